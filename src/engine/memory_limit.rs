@@ -1,34 +1,33 @@
 //! `maxmemory`: keys go when the node has more memory than it may, and commands that need more are refused when none can go.
 //!
-//! The limit is the node's, the keys are the cores'. Whoever finds the node above its limit shares the excess out: each
-//! core is asked for bytes in proportion to the keys that it could evict, so that, as in a redis-server, every key of the node
-//! has the same chance to be looked at. A small excess is asked of one core, drawn with these weights. What a core is asked
-//! for it works off before its next command and at the end of its turns, for no longer than
-//! `maxmemory-eviction-tenacity` allows at a time; who writes does not wait for the others.
+//! The limit is the node's, the keys are the cores'. A core that finds the node above its limit asks the cores with the
+//! coldest keys to free the excess (`shares`). A core works off what it is asked for before its next command and at the
+//! end of its turns, for no longer than `maxmemory-eviction-tenacity` allows at a time. If its keys turn out to be too
+//! hot, it passes the rest on. No write waits for another core.
 //!
 //! What waits to be freed goes first: before a key is evicted or a command refused this core frees what it has of that, and what the
 //! others have counts as free. What waits for readers (replicas, files, the walk of a snapshot) is no reason to evict either: it is
 //! not counted, and bounded where it is kept.
 //!
-//! `execute` asks [`refuses`] before a command, the runtime calls [`relieve`] at the end of a turn. The cores' counters are
+//! `execute` asks [`refuses`] before a command, the runtime calls [`end_turn`]. The cores' counters are
 //! behind [`Ledger`], which the runtime implements. While there is no limit only [`enter_spared`] is.
+
+mod shares;
+
+pub use shares::ExcessTrend;
+use shares::{Contender, Shares, tolerance_bytes};
 
 use super::core::{Core, Effect};
 use super::flush;
 use super::loans;
 use super::spec::Flags;
 use crate::base::core_id::CoreId;
-use crate::base::random::Random;
 use crate::base::system_memory::{MAXMEMORY_ADVISED_PERCENT, is_maxmemory_unsafe};
 use crate::config::{BytesOrPercent, Config, NotifyFlags};
-use crate::keyspace::{Disposal, EvictionRule};
+use crate::keyspace::{Disposal, EvictionRule, KeySample, NoVictim};
 
-/// An excess up to this is asked of one core.
-const SMALL_EXCESS_BYTES: i64 = 32 << 10;
 /// A core that is asked for this much is woken; for less it waits until it does something anyway.
 const WAKE_BYTES: i64 = 4 << 10;
-/// A core that is so far behind is not asked for more while others are not.
-const BEHIND_BYTES: i64 = 1 << 20;
 /// Keys that are evicted between two looks at the clock.
 const KEYS_PER_LOOK: u32 = 16;
 /// Entries freed at a time while memory is short.
@@ -73,11 +72,20 @@ pub trait Ledger {
     /// What all cores keep for a snapshot.
     fn held_bytes(&self) -> u64;
 
-    /// Enters how many keys a core could evict.
-    fn offer(&self, core: CoreId, keys: u64);
+    /// Enters how many keys a core could evict under its settings. `rule` is `None` if these let it evict nothing.
+    fn offer(&self, core: CoreId, rule: Option<EvictionRule>, keys_count: u64);
 
-    /// How many keys a core could evict.
-    fn offered(&self, core: CoreId) -> u64;
+    /// How many keys a core could evict. `None` if its last entry is for another rule.
+    fn offered(&self, core: CoreId, rule: EvictionRule) -> Option<u64>;
+
+    /// Enters a sample of the keys that a core could evict.
+    fn offer_sample(&self, core: CoreId, sample: &KeySample);
+
+    /// The last sample of a core. While that core enters a new one, the result can be a mix of both.
+    fn sample(&self, core: CoreId) -> KeySample;
+
+    /// What this core has seen of the node's excess. It is not shared.
+    fn excess_trend(&mut self) -> &mut ExcessTrend;
 
     /// Asks a core to free so many bytes more; how many it is asked for now.
     fn ask(&self, core: CoreId, bytes: i64) -> i64;
@@ -130,7 +138,7 @@ pub trait Ledger {
 
 /// How the node stands to its limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Pressure {
+enum Pressure {
     /// Within it.
     None,
     /// Above it, but keys are on their way out.
@@ -152,9 +160,20 @@ pub fn lacks_memory(core: &mut Core) -> bool {
     core.config.maxmemory.bytes != 0 && relieve(core) == Pressure::Full
 }
 
+/// Does what a turn's end must do for the limit. Returns true if this core has still to free memory. Call it only when
+/// there is a limit.
+pub fn end_turn(core: &mut Core) -> bool {
+    offer(core);
+    let pressure = relieve(core);
+    if pressure == Pressure::None {
+        *core.ledger.excess_trend() = ExcessTrend::default();
+    }
+    pressure == Pressure::Easing && core.ledger.asked(core.id) > 0
+}
+
 /// Makes room on this core, and has others make room, if the node is above its limit. Call it only when there is a limit.
 #[inline]
-pub fn relieve(core: &mut Core) -> Pressure {
+fn relieve(core: &mut Core) -> Pressure {
     if excess_bytes(core) <= 0 && core.stats.eviction_exceeded_since_us == 0 && core.ledger.asked(core.id) <= 0 {
         return Pressure::None;
     }
@@ -267,10 +286,10 @@ fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
         core.ledger.answer(core.id, core.ledger.asked(core.id));
         return if is_above { Pressure::Full } else { Pressure::None };
     };
-    // A core that turns out to have nothing leaves what it was asked for to the others: hence a second time.
+    offer(core);
+    // A core that runs out of cold keys passes the rest on, and may be asked again: hence a second time.
     for _ in 0..2 {
-        offer(core);
-        if !share_out(core) {
+        if !share_out(core, rule) {
             return Pressure::Full;
         }
         for lender in loans::lenders(core) {
@@ -284,30 +303,72 @@ fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
             Outcome::Nothing => {}
         }
     }
-    let elsewhere = (0..core.facts.cores_count).any(|other| core.ledger.offered(CoreId::new(other)) > 0);
-    if elsewhere { Pressure::Easing } else { Pressure::Full }
+    if share_out(core, rule) { Pressure::Easing } else { Pressure::Full }
 }
 
 /// Asks cores for what is above the limit and nobody is asked for yet. False when no core has a key to evict.
-fn share_out(core: &mut Core) -> bool {
-    let excess = bytes_to_evict(core);
-    let shares = Shares::of(core.ledger.as_ref(), core.facts.cores_count);
-    let Some(total) = shares.total() else { return false };
-    let uncovered = excess.saturating_sub(shares.asked);
-    if uncovered <= 0 {
+fn share_out(core: &mut Core, rule: EvictionRule) -> bool {
+    let excess_bytes = bytes_to_evict(core);
+    let is_lagging = is_lagging(core, excess_bytes);
+    let offers = || slot_cores(core).map(|other| core.ledger.offered(other, rule));
+    if !is_lagging && offers().any(|offer| offer.is_none()) {
+        // New settings have not reached a core, which may have the coldest keys. It shares the excess out when they do.
         return true;
     }
-    if uncovered <= SMALL_EXCESS_BYTES {
-        let one = shares.draw(total, &mut core.random);
-        ask(core, one, uncovered);
+    if offers().flatten().all(|keys_count| keys_count == 0) {
+        return false;
+    }
+    let asked = (0..core.facts.cores_count).map(|other| core.ledger.asked(CoreId::new(other)).max(0));
+    let uncovered_bytes = asked.fold(excess_bytes, i64::saturating_sub);
+    if uncovered_bytes <= 0 {
         return true;
     }
-    for (index, weight) in shares.weights.iter().enumerate().filter(|(_, weight)| **weight > 0) {
-        let share = i128::from(uncovered) * i128::from(*weight) / i128::from(total);
-        // At least a byte: a key.
-        ask(core, CoreId::new(index), i64::try_from(share).unwrap_or(i64::MAX).max(1));
+    if !core.are_slots_spread() {
+        ask(core, CoreId::FIRST, uncovered_bytes);
+        return true;
+    }
+    let key_bytes_max = tolerance_bytes(core.config.maxmemory.bytes);
+    for (other, bytes) in shares(core, rule, is_lagging).split(uncovered_bytes, key_bytes_max, &mut core.random) {
+        ask(core, other, bytes);
     }
     true
+}
+
+fn slot_cores(core: &Core) -> impl Iterator<Item = CoreId> + use<> {
+    (0..core.owners.cores_count()).map(CoreId::new)
+}
+
+/// Whether the writes have got so far ahead of eviction that the limit matters more than the choice of keys.
+fn is_lagging(core: &mut Core, excess_bytes: i64) -> bool {
+    core.ledger.excess_trend().observe(excess_bytes) > tolerance_bytes(core.config.maxmemory.bytes)
+}
+
+/// Compares the samples of the cores. While eviction lags, the cores that are far behind are left out, unless all are.
+fn shares(core: &Core, rule: EvictionRule, is_lagging: bool) -> Shares {
+    let contender = |other| {
+        let keys_count = core.ledger.offered(other, rule).filter(|count| *count > 0)?;
+        Some(Contender { core: other, keys_count, sample: core.ledger.sample(other) })
+    };
+    let mut contenders: Vec<Contender> = slot_cores(core).filter_map(contender).collect();
+    let keeps_up = |other: &Contender| core.ledger.asked(other.core) <= tolerance_bytes(core.config.maxmemory.bytes);
+    if is_lagging && contenders.iter().any(keeps_up) {
+        contenders.retain(keeps_up);
+    }
+    Shares::of(&contenders, core.config.maxmemory_samples)
+}
+
+/// The least score of a key that this core may evict. `None` if the samples show no cold key here.
+fn threshold(core: &mut Core, rule: EvictionRule, excess_bytes: i64) -> Option<u64> {
+    if !core.are_slots_spread() {
+        return Some(0);
+    }
+    let is_lagging = is_lagging(core, excess_bytes);
+    if is_lagging && core.ledger.asked(core.id) > tolerance_bytes(core.config.maxmemory.bytes) {
+        // The other cores no longer compare their keys with those of this one.
+        return Some(0);
+    }
+    let shares = shares(core, rule, is_lagging);
+    shares.includes(core.id).then_some(shares.threshold)
 }
 
 fn ask(core: &mut Core, of: CoreId, bytes: i64) {
@@ -317,50 +378,13 @@ fn ask(core: &mut Core, of: CoreId, bytes: i64) {
     }
 }
 
-/// How an excess is spread over the cores.
-struct Shares {
-    /// By core: the keys that it could evict, 0 for one that is far behind with what it was asked for.
-    weights: Vec<u64>,
-    /// Bytes that all cores are asked for.
-    asked: i64,
-}
-
-impl Shares {
-    fn of(ledger: &dyn Ledger, cores_count: usize) -> Shares {
-        let cores = || (0..cores_count).map(CoreId::new);
-        let asked = cores().map(|core| ledger.asked(core).max(0)).fold(0, i64::saturating_add);
-        let weight = |core: CoreId| if ledger.asked(core) > BEHIND_BYTES { 0 } else { ledger.offered(core) };
-        let mut weights: Vec<u64> = cores().map(weight).collect();
-        if weights.iter().all(|weight| *weight == 0) {
-            weights = cores().map(|core| ledger.offered(core)).collect();
-        }
-        Shares { weights, asked }
-    }
-
-    /// The sum of the weights, unless it is 0.
-    fn total(&self) -> Option<u64> {
-        Some(self.weights.iter().sum()).filter(|total| *total > 0)
-    }
-
-    /// A core, with a probability that follows its weight.
-    fn draw(&self, total: u64, random: &mut Random) -> CoreId {
-        let mut left = random.below(total);
-        let found = self.weights.iter().position(|weight| {
-            let here = left < *weight;
-            left -= if here { 0 } else { *weight };
-            here
-        });
-        CoreId::new(found.unwrap_or_default())
-    }
-}
-
 /// How a round of freeing ended.
 enum Outcome {
     /// The node is within its limit.
     Enough,
     /// The time is over, or the rest is for others.
     More,
-    /// This core has nothing left.
+    /// This core has no key that is cold enough. Nobody is asked for the rest.
     Nothing,
 }
 
@@ -368,9 +392,11 @@ enum Outcome {
 fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> Outcome {
     let time_ns = time_limit_ns(core.config.maxmemory_eviction_tenacity);
     let mut keys = 0;
+    let mut known_threshold = None;
     loop {
         let asked = core.ledger.asked(core.id);
-        if bytes_to_evict(core) <= 0 {
+        let excess_bytes = bytes_to_evict(core);
+        if excess_bytes <= 0 {
             core.ledger.answer(core.id, asked);
             return Outcome::Enough;
         }
@@ -380,9 +406,22 @@ fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> Outcome {
         let before = (core.memory)().allocated_bytes;
         if core.keyspace.has_garbage() {
             core.keyspace.free_slice(FREED_AT_ONCE);
-        } else if !evict_one(core, rule) {
-            core.ledger.answer(core.id, asked);
-            return Outcome::Nothing;
+        } else {
+            known_threshold = known_threshold.or_else(|| threshold(core, rule, excess_bytes));
+            match known_threshold.ok_or(NoVictim::NoKeys).and_then(|threshold| evict_one(core, rule, threshold)) {
+                Ok(()) => {}
+                Err(NoVictim::TooHot) => {
+                    // A new sample finds a colder key, lowers the threshold, or shows that this core has no cold key.
+                    core.ledger.offer_sample(core.id, &core.keyspace.sample_candidates(rule));
+                    known_threshold = None;
+                    continue;
+                }
+                Err(NoVictim::NoKeys) => {
+                    offer_own(core);
+                    core.ledger.answer(core.id, asked);
+                    return Outcome::Nothing;
+                }
+            }
         }
         let freed = before.saturating_sub((core.memory)().allocated_bytes).clamp(0, asked);
         // Keys do not come in bytes: a rest that is less than half of one is left, so that on average nobody gives more than
@@ -396,11 +435,11 @@ fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> Outcome {
     }
 }
 
-/// Evicts a key and tells those who listen; false when there is none.
-fn evict_one(core: &mut Core, rule: EvictionRule) -> bool {
+/// Evicts a key with a score of at least `threshold`, and tells those who listen.
+fn evict_one(core: &mut Core, rule: EvictionRule, threshold: u64) -> Result<(), NoVictim> {
     let disposal = if core.config.lazyfree_lazy_eviction { Disposal::Background } else { Disposal::Now };
     let begun_ns = if core.config.latency_monitor_threshold > 0 { core.nanos.now_ns() } else { 0 };
-    let Some(evicted) = core.keyspace.evict(rule, core.config.maxmemory_samples, disposal) else { return false };
+    let evicted = core.keyspace.evict(rule, core.config.maxmemory_samples, threshold, disposal)?;
     if begun_ns > 0 {
         core.note_latency("eviction-del", core.nanos.now_ns().saturating_sub(begun_ns));
     }
@@ -411,7 +450,7 @@ fn evict_one(core: &mut Core, rule: EvictionRule) -> bool {
         core.journal.record_removal(db, &evicted.key, core.config.lazyfree_lazy_eviction);
         core.journal.close_unit();
     }
-    true
+    Ok(())
 }
 
 /// How long one round of freeing may take: up to tenacity 10 half a millisecond, then 15 % longer for each step, at 100
@@ -447,11 +486,22 @@ fn eviction_rule(core: &Core) -> Option<EvictionRule> {
 }
 
 /// Tells the other cores what could be evicted here: when a turn ends, and when the settings have changed.
-pub fn offer(core: &Core) {
-    let rule = eviction_rule(core).filter(|_| !core.is_busy());
-    for (owner, keyspace) in loans::keyspaces(core) {
-        core.ledger.offer(owner, rule.map_or(0, |rule| keyspace.evictable_len(rule)));
+fn offer(core: &mut Core) {
+    offer_own(core);
+    for lender in loans::lenders(core) {
+        loans::as_owner(core, lender, offer_own);
     }
+}
+
+fn offer_own(core: &mut Core) {
+    let Some(rule) = eviction_rule(core).filter(|_| core.config.maxmemory.bytes != 0) else {
+        return core.ledger.offer(core.id, None, 0);
+    };
+    let keys_count = if core.is_busy() { 0 } else { core.keyspace.evictable_len(rule) };
+    if keys_count > 0 && core.are_slots_spread() && core.keyspace.is_sample_outdated(rule, keys_count) {
+        core.ledger.offer_sample(core.id, &core.keyspace.sample_keys(rule));
+    }
+    core.ledger.offer(core.id, Some(rule), keys_count);
 }
 
 /// The settings have changed.
@@ -512,99 +562,6 @@ mod tests {
         assert_eq!(time_limit_ns(11), 575_000);
         assert!((100..200).contains(&(time_limit_ns(99) / 1_000_000_000)), "about two minutes");
         assert_eq!(time_limit_ns(100), u64::MAX);
-    }
-
-    #[test]
-    fn an_excess_is_drawn_by_the_keys_of_the_cores() {
-        let shares = Shares { weights: vec![0, 100, 0, 300], asked: 0 };
-        let mut random = Random::new(7);
-        let mut drawn = [0; 4];
-        (0..4000).for_each(|_| drawn[shares.draw(400, &mut random).index()] += 1);
-        assert_eq!((drawn[0], drawn[2], drawn[1] + drawn[3]), (0, 0, 4000));
-        assert!((850..1150).contains(&drawn[1]), "{drawn:?}");
-        assert_eq!(Shares { weights: vec![0, 0], asked: 0 }.total(), None);
-    }
-
-    /// What the test's cores have offered and are asked for.
-    struct Fixed(Vec<(u64, i64)>);
-
-    impl Ledger for Fixed {
-        fn settle(&mut self, own_bytes: i64) -> i64 {
-            own_bytes
-        }
-        fn note_peak(&mut self, _: i64) {}
-        fn raise_peak(&self, _: i64) {}
-        fn spare(&mut self, _: i64, _: i64) {}
-        fn spared_bytes(&self) -> i64 {
-            0
-        }
-        fn enter_waste(&self, _: CoreId, _: i64) {}
-        fn has_waste(&self) -> bool {
-            false
-        }
-        fn waste_elsewhere(&self) -> i64 {
-            0
-        }
-        fn hold(&self, _: u64) {}
-        fn held_bytes(&self) -> u64 {
-            0
-        }
-        fn offer(&self, _: CoreId, _: u64) {}
-        fn offered(&self, core: CoreId) -> u64 {
-            self.0[core.index()].0
-        }
-        fn ask(&self, core: CoreId, bytes: i64) -> i64 {
-            self.asked(core) + bytes
-        }
-        fn asked(&self, core: CoreId) -> i64 {
-            self.0[core.index()].1
-        }
-        fn answer(&self, _: CoreId, _: i64) {}
-        fn settle_clients(&mut self, own_bytes: i64) -> i64 {
-            own_bytes
-        }
-        fn offer_client(&self, _: u64) {}
-        fn clients_bytes(&self) -> i64 {
-            0
-        }
-        fn largest_client(&self) -> u64 {
-            0
-        }
-        fn offer_changes(&self, _: u64) {}
-
-        fn enter_tracked_keys(&self, _: CoreId, _: u64) {}
-
-        fn tracked_keys(&self) -> u64 {
-            0
-        }
-
-        fn offer_other_databases(&self, _: bool) {}
-
-        fn uses_other_databases(&self) -> bool {
-            false
-        }
-
-        fn offer_expiring_fields(&self, _: bool) {}
-
-        fn has_expiring_fields(&self) -> bool {
-            false
-        }
-
-        fn changes(&self) -> u64 {
-            0
-        }
-
-        fn largest_client_elsewhere(&self) -> (u64, CoreId) {
-            (0, CoreId::FIRST)
-        }
-    }
-
-    #[test]
-    fn a_core_far_behind_is_spared_unless_all_are() {
-        let shares = Shares::of(&Fixed(vec![(10, 0), (20, BEHIND_BYTES + 1)]), 2);
-        assert_eq!((shares.weights, shares.asked), (vec![10, 0], BEHIND_BYTES + 1));
-        let shares = Shares::of(&Fixed(vec![(0, 0), (20, BEHIND_BYTES + 1)]), 2);
-        assert_eq!(shares.weights, [0, 20]);
     }
 
     #[test]

@@ -2,18 +2,26 @@
 //!
 //! As in Redis: a few keys are sampled, the best of all that were sampled lately are kept in a pool, and the best of the
 //! pool goes. A key of the pool that was used or removed since is passed over. Called by the command layer, which knows
-//! the limit and the settings; nothing here looks at memory.
+//! the limit and the settings; nothing here looks at the node's memory.
+//!
+//! Scores compare between cores and over time. A [`KeySample`] tells the other cores how cold the keys of this one are.
 
-use super::access::AccessClock;
 use super::entry::EntryRef;
-use super::garbage::Disposal;
+use super::garbage::{Disposal, entry_bytes};
 use super::table::{EntryPlace, KeyHash};
 use super::{Key, Keyspace};
+use crate::base::clock::UnixMillis;
 use crate::base::slot::Slot;
 use crate::config::MaxmemoryPolicy;
 
 /// Keys that are remembered as good to go.
 const POOL_MAX: usize = 16;
+/// The keys in a [`KeySample`].
+pub const SAMPLED_KEYS: usize = 32;
+/// A sample is out of date after this time,
+const SAMPLE_AGE_MS_MAX: u64 = 50;
+/// or when one key in so many has come or gone, and at least so many keys.
+const SAMPLE_TURNOVER: u64 = 8;
 
 /// Which keys may go, and which of them first: a `maxmemory-policy` that evicts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,17 +58,37 @@ impl EvictionRule {
         Some(EvictionRule { volatile_only, order })
     }
 
-    /// How good it is to evict an entry, among those of the same rule.
-    fn score(self, entry: EntryRef<'_>, access: &AccessClock) -> u64 {
-        match self.order {
-            EvictionOrder::LeastRecentlyUsed => access.idle_seconds(entry.access()),
-            EvictionOrder::LeastFrequentlyUsed => u64::from(u8::MAX - access.frequency(entry.access())),
-            EvictionOrder::ShortestToLive => {
-                u64::MAX - u64::try_from(entry.expiry().unwrap_or(i64::MAX)).unwrap_or_default()
-            }
-            EvictionOrder::Random => 0,
-        }
+    /// A number for this rule that is not 0, and that no other rule has.
+    pub fn code(self) -> u8 {
+        1 + self.order as u8 * 2 + u8::from(self.volatile_only)
     }
+}
+
+/// How cold and how large the evictable keys of a keyspace are, judged by a few random ones.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct KeySample {
+    /// From the highest to the lowest. A key with a higher score is evicted first. All are 0 if there is no key.
+    pub scores: [u64; SAMPLED_KEYS],
+    /// The mean memory of a key with its value.
+    pub key_bytes: u64,
+}
+
+/// Why no key was evicted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NoVictim {
+    /// The rule allows none.
+    NoKeys,
+    /// The best candidate has a score below the threshold.
+    TooHot,
+}
+
+/// The state of the keyspace at its last [`KeySample`].
+#[derive(Clone, Copy)]
+struct SampleMark {
+    at: UnixMillis,
+    keys_count: u64,
+    /// Keys that were evicted since.
+    evicted_count: u64,
 }
 
 /// A key that was evicted.
@@ -84,8 +112,8 @@ pub(super) struct EvictionPool {
     /// By which the scores were given.
     rule: Option<EvictionRule>,
     candidates: Vec<Candidate>,
-    /// Where the next random key is looked for first.
-    next_db: usize,
+    /// `None` until a sample is taken with this rule.
+    last_sample: Option<SampleMark>,
 }
 
 impl EvictionPool {
@@ -94,6 +122,7 @@ impl EvictionPool {
         if self.rule != Some(rule) {
             self.rule = Some(rule);
             self.candidates.clear();
+            self.last_sample = None;
         }
     }
 
@@ -120,38 +149,101 @@ impl Keyspace {
         if rule.volatile_only { self.volatile_len(db) } else { self.len(db) }
     }
 
-    /// Removes the key that the rule likes least, judging by `samples` keys of each database and those of the calls before;
-    /// `None` when there is none that may go.
-    pub fn evict(&mut self, rule: EvictionRule, samples: u32, disposal: Disposal) -> Option<Evicted> {
+    /// Removes the key with the highest score, judging by `samples` keys of each database and those of the calls
+    /// before.
+    ///
+    /// # Errors
+    /// There is no key that the rule allows, or the score is below `threshold`.
+    pub fn evict(
+        &mut self,
+        rule: EvictionRule,
+        samples: u32,
+        threshold: u64,
+        disposal: Disposal,
+    ) -> Result<Evicted, NoVictim> {
         let mut pool = std::mem::take(&mut self.eviction);
         pool.begin(rule);
         let victim = match rule.order {
-            EvictionOrder::Random => self.random_victim(rule, &mut pool),
+            EvictionOrder::Random => self.random_victim(rule),
             _ => self.best_victim(rule, samples, &mut pool),
         };
         self.eviction = pool;
-        let Candidate { db, slot, key: bytes, .. } = victim?;
-        let key = Key { bytes: &bytes, slot };
-        let table = self.databases[db].table(slot.index())?;
-        let place = table.find(self.hasher.hash(&bytes), &bytes)?;
+        let victim = victim.ok_or(NoVictim::NoKeys)?;
+        if victim.score < threshold {
+            return Err(NoVictim::TooHot);
+        }
+        let (place, _) = self.find_candidate(&victim).expect("the victim was just found");
+        let Candidate { db, slot, key: bytes, .. } = victim;
         self.discard(db, slot, place, disposal);
         self.stats.evicted_keys += 1;
-        self.changed(db, key, 0);
-        Some(Evicted { db, key: bytes })
+        if let Some(mark) = &mut self.eviction.last_sample {
+            mark.evicted_count += 1;
+        }
+        self.changed(db, Key { bytes: &bytes, slot }, 0);
+        Ok(Evicted { db, key: bytes })
     }
 
-    /// A key of the next database that has one.
-    fn random_victim(&mut self, rule: EvictionRule, pool: &mut EvictionPool) -> Option<Candidate> {
-        let count = self.databases.len();
-        for _ in 0..count {
-            pool.next_db = (pool.next_db + 1) % count;
-            let db = pool.next_db;
-            if let Some((slot, place)) = self.sample(db, rule) {
-                let key = self.databases[db].table(slot.index())?.entry(place).key().to_vec();
-                return Some(Candidate { score: 0, db, slot, key });
+    /// Looks at random keys that the rule allows. It allocates nothing.
+    pub fn sample_keys(&mut self, rule: EvictionRule) -> KeySample {
+        self.sample_into(rule, None)
+    }
+
+    /// As [`Keyspace::sample_keys`], and the best of the keys replace the pool. So the next [`Keyspace::evict`] reaches
+    /// the highest score of the sample.
+    pub fn sample_candidates(&mut self, rule: EvictionRule) -> KeySample {
+        let mut pool = EvictionPool::default();
+        let sample = self.sample_into(rule, Some(&mut pool));
+        self.eviction.candidates = pool.candidates;
+        sample
+    }
+
+    fn sample_into(&mut self, rule: EvictionRule, mut pool: Option<&mut EvictionPool>) -> KeySample {
+        let keys_count = self.evictable_len(rule);
+        self.eviction.begin(rule);
+        self.eviction.last_sample = Some(SampleMark { at: self.now, keys_count, evicted_count: 0 });
+        let mut scores = [0; SAMPLED_KEYS];
+        let mut all_bytes = 0;
+        for score in &mut scores {
+            let Some((db, slot, place)) = self.sample_any(rule, keys_count) else { break };
+            let Some(table) = self.databases[db].table(slot.index()) else { break };
+            let entry = table.entry(place);
+            *score = self.score(rule, entry);
+            all_bytes += entry_bytes(entry);
+            if let Some(pool) = &mut pool {
+                pool.add(*score, db, slot, || entry.key().to_vec());
             }
         }
-        None
+        scores.sort_unstable_by(|first, second| second.cmp(first));
+        KeySample { scores, key_bytes: all_bytes / SAMPLED_KEYS as u64 }
+    }
+
+    /// Whether the last [`Keyspace::sample_keys`] may no longer describe the keys. `keys_count` is
+    /// [`Keyspace::evictable_len`].
+    pub fn is_sample_outdated(&self, rule: EvictionRule, keys_count: u64) -> bool {
+        let Some(mark) = self.eviction.last_sample.filter(|_| self.eviction.rule == Some(rule)) else { return true };
+        let turnover = keys_count.abs_diff(mark.keys_count).max(mark.evicted_count);
+        turnover >= (mark.keys_count / SAMPLE_TURNOVER).max(SAMPLE_TURNOVER)
+            || self.now.get().abs_diff(mark.at.get()) >= SAMPLE_AGE_MS_MAX
+    }
+
+    /// How good it is to evict an entry, among those of the same rule. Scores of LRU stand for the time of the last
+    /// use, and not for the idle time, so that a score does not depend on when it was taken.
+    fn score(&self, rule: EvictionRule, entry: EntryRef<'_>) -> u64 {
+        let earliest_first = |time: i64| i64::MAX.abs_diff(time);
+        match rule.order {
+            EvictionOrder::LeastRecentlyUsed => {
+                earliest_first(self.now.seconds().saturating_sub_unsigned(self.access.idle_seconds(entry.access())))
+            }
+            EvictionOrder::LeastFrequentlyUsed => u64::from(u8::MAX - self.access.frequency(entry.access())),
+            EvictionOrder::ShortestToLive => earliest_first(entry.expiry().unwrap_or(i64::MAX)),
+            EvictionOrder::Random => 0,
+        }
+    }
+
+    fn random_victim(&mut self, rule: EvictionRule) -> Option<Candidate> {
+        let (db, slot, place) = self.sample_any(rule, self.evictable_len(rule))?;
+        let key = self.databases[db].table(slot.index())?.entry(place).key().to_vec();
+        Some(Candidate { score: 0, db, slot, key })
     }
 
     /// The best of the pool, after some of each database were added to it.
@@ -163,7 +255,7 @@ impl Keyspace {
                     let Some((slot, place)) = self.sample(db, rule) else { break };
                     let entry = self.databases[db].table(slot.index())?.entry(place);
                     any = true;
-                    pool.add(rule.score(entry, &self.access), db, slot, || entry.key().to_vec());
+                    pool.add(self.score(rule, entry), db, slot, || entry.key().to_vec());
                 }
             }
             if !any {
@@ -179,11 +271,27 @@ impl Keyspace {
     }
 
     fn is_still_good(&self, candidate: &Candidate, rule: EvictionRule) -> bool {
-        let hash = self.hasher.hash(&candidate.key);
-        let Some(table) = self.databases[candidate.db].table(candidate.slot.index()) else { return false };
-        let Some(place) = table.find(hash, &candidate.key) else { return false };
-        let entry = table.entry(place);
-        (!rule.volatile_only || entry.expiry().is_some()) && rule.score(entry, &self.access) >= candidate.score
+        self.find_candidate(candidate).is_some_and(|(_, entry)| {
+            (!rule.volatile_only || entry.expiry().is_some()) && self.score(rule, entry) >= candidate.score
+        })
+    }
+
+    fn find_candidate(&self, candidate: &Candidate) -> Option<(EntryPlace, EntryRef<'_>)> {
+        let table = self.databases[candidate.db].table(candidate.slot.index())?;
+        let place = table.find(self.hasher.hash(&candidate.key), &candidate.key)?;
+        Some((place, table.entry(place)))
+    }
+
+    /// Any of the `keys_count` keys of all databases that may go, roughly each with the same probability.
+    fn sample_any(&mut self, rule: EvictionRule, keys_count: u64) -> Option<(usize, Slot, EntryPlace)> {
+        let mut left = self.random.below(keys_count.max(1));
+        let db = (0..self.databases.len()).find(|db| {
+            let len = self.evictable_len_of(*db, rule);
+            let is_here = left < len;
+            left = left.saturating_sub(len);
+            is_here
+        })?;
+        self.sample(db, rule).map(|(slot, place)| (db, slot, place))
     }
 
     /// Any key of a database that may go, roughly each with the same probability.
@@ -204,7 +312,6 @@ impl Keyspace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::clock::UnixMillis;
     use crate::keyspace::{AccessPolicy, KeyspaceOptions};
 
     const START: UnixMillis = UnixMillis(1_800_000_000_000);
@@ -227,7 +334,7 @@ mod tests {
     }
 
     fn evict(keyspace: &mut Keyspace, policy: MaxmemoryPolicy) -> Option<u32> {
-        let evicted = keyspace.evict(rule(policy), 5, Disposal::Now)?;
+        let evicted = keyspace.evict(rule(policy), 5, 0, Disposal::Now).ok()?;
         Some(String::from_utf8(evicted.key).unwrap().parse().unwrap())
     }
 
@@ -304,7 +411,7 @@ mod tests {
         keyspace.set_clock(START.plus(60_000), false);
         keyspace.eviction.begin(rule(MaxmemoryPolicy::AllkeysLru));
         for name in ["7", "gone"] {
-            keyspace.eviction.add(1000, 0, Key::new(name.as_bytes()).slot, || name.into());
+            keyspace.eviction.add(u64::MAX, 0, Key::new(name.as_bytes()).slot, || name.into());
         }
         keyspace.read(0, Key::new(b"7"));
         let gone: Vec<u32> = (0..100).filter_map(|_| evict(&mut keyspace, MaxmemoryPolicy::AllkeysLru)).collect();
@@ -332,6 +439,40 @@ mod tests {
         let gone: Vec<u32> = (0..200).filter_map(|_| evict(&mut keyspace, MaxmemoryPolicy::VolatileTtl)).collect();
         let early = gone.iter().filter(|number| **number < 300).count();
         assert!(early >= 180, "{early} of 200");
+    }
+
+    #[test]
+    fn a_key_below_the_threshold_stays() {
+        let (mut keyspace, rule) = (keyspace(AccessPolicy::Lru), rule(MaxmemoryPolicy::AllkeysLru));
+        set(&mut keyspace, 0, 1, None);
+        let threshold = keyspace.sample_keys(rule).scores[0];
+        keyspace.set_clock(START.plus(60_000), false);
+        assert_eq!(keyspace.sample_keys(rule).scores, [threshold; SAMPLED_KEYS], "time alone changes no score");
+        set(&mut keyspace, 0, 2, None);
+        assert_eq!(keyspace.sample_candidates(rule).scores[0], threshold);
+        let mut evict = |threshold| keyspace.evict(rule, 5, threshold, Disposal::Now).map(|evicted| evicted.key);
+        assert_eq!([evict(threshold), evict(threshold)], [Ok(b"1".to_vec()), Err(NoVictim::TooHot)]);
+        assert_eq!([evict(0), evict(0)], [Ok(b"2".to_vec()), Err(NoVictim::NoKeys)]);
+    }
+
+    #[test]
+    fn a_sample_is_outdated_by_time_new_keys_and_another_rule() {
+        let (mut keyspace, lru) = (keyspace(AccessPolicy::Lru), rule(MaxmemoryPolicy::AllkeysLru));
+        (0..800).for_each(|number| set(&mut keyspace, 0, number, None));
+        assert!(keyspace.is_sample_outdated(lru, 800));
+        keyspace.sample_keys(lru);
+        assert_eq!([899, 900, 700].map(|count| keyspace.is_sample_outdated(lru, count)), [false, true, true]);
+        assert!(keyspace.is_sample_outdated(rule(MaxmemoryPolicy::AllkeysLfu), 800));
+        keyspace.set_clock(START.plus(100), false);
+        assert!(keyspace.is_sample_outdated(lru, 800));
+    }
+
+    #[test]
+    fn a_random_key_of_a_small_database_has_the_chance_of_any_other() {
+        let mut keyspace = keyspace(AccessPolicy::Lru);
+        (0..1100).for_each(|number| set(&mut keyspace, usize::from(number < 100), number, None));
+        (0..550).for_each(|_| assert!(evict(&mut keyspace, MaxmemoryPolicy::AllkeysRandom).is_some()));
+        assert!((30..70).contains(&keyspace.len(1)), "{}", keyspace.len(1));
     }
 
     #[test]

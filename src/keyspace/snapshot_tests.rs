@@ -188,7 +188,7 @@ fn large_values_that_go_or_change_are_handed_out_in_parts_all_the_same() {
         |keyspace, _| _ = keyspace.flush(None, Disposal::Now),
         |keyspace, _| {
             let rule = EvictionRule { order: EvictionOrder::Random, volatile_only: false };
-            assert!(keyspace.evict(rule, 5, Disposal::Now).is_some());
+            assert!(keyspace.evict(rule, 5, 0, Disposal::Now).is_ok());
         },
     ];
     for remove in ways {

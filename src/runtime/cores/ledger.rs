@@ -4,10 +4,11 @@
 //! enters its own changes in steps, so that the sum's cache line is not fought over.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 
 use crate::base::core_id::CoreId;
-use crate::engine::memory_limit::Ledger;
+use crate::engine::memory_limit::{ExcessTrend, Ledger};
+use crate::keyspace::{EvictionRule, KeySample, SAMPLED_KEYS};
 
 /// Changes smaller than this are not told to the others at once.
 const STEP_BYTES: i64 = 1024;
@@ -27,6 +28,9 @@ pub struct NodeLedger {
 struct CoreLine {
     /// Keys that it could evict.
     offered: AtomicU64,
+    /// The `EvictionRule::code` that `offered` and `sample` are for, or 0.
+    rule_code: AtomicU8,
+    sample: SampleLines,
     /// Bytes that it is asked to free.
     asked_bytes: AtomicI64,
     /// Bytes that it will free in any case.
@@ -40,6 +44,14 @@ struct CoreLine {
     tracked_keys: AtomicU64,
     has_expiring_fields: AtomicBool,
     uses_other_databases: AtomicBool,
+}
+
+/// A [`KeySample`]. It changes rarely, so it shares no cache line with the counters.
+#[derive(Default)]
+#[repr(align(128))]
+struct SampleLines {
+    scores: [AtomicU64; SAMPLED_KEYS],
+    key_bytes: AtomicU64,
 }
 
 impl NodeLedger {
@@ -67,11 +79,19 @@ pub struct CoreLedger {
     entered_bytes: i64,
     entered_clients_bytes: i64,
     entered_spared_bytes: i64,
+    excess_trend: ExcessTrend,
 }
 
 impl CoreLedger {
     pub fn new(node: Arc<NodeLedger>, id: CoreId) -> CoreLedger {
-        CoreLedger { node, id, entered_bytes: 0, entered_clients_bytes: 0, entered_spared_bytes: 0 }
+        CoreLedger {
+            node,
+            id,
+            entered_bytes: 0,
+            entered_clients_bytes: 0,
+            entered_spared_bytes: 0,
+            excess_trend: ExcessTrend::default(),
+        }
     }
 
     fn line(&self, core: CoreId) -> &CoreLine {
@@ -148,12 +168,32 @@ impl Ledger for CoreLedger {
         self.node.cores.iter().map(|line| line.held_bytes.load(Ordering::Relaxed)).sum()
     }
 
-    fn offer(&self, core: CoreId, keys: u64) {
-        self.line(core).offered.store(keys, Ordering::Relaxed);
+    fn offer(&self, core: CoreId, rule: Option<EvictionRule>, keys_count: u64) {
+        let line = self.line(core);
+        line.offered.store(keys_count, Ordering::Relaxed);
+        // A core that sees the rule also sees the count and the sample for it.
+        line.rule_code.store(rule.map_or(0, EvictionRule::code), Ordering::Release);
     }
 
-    fn offered(&self, core: CoreId) -> u64 {
-        self.line(core).offered.load(Ordering::Relaxed)
+    fn offered(&self, core: CoreId, rule: EvictionRule) -> Option<u64> {
+        let line = self.line(core);
+        (line.rule_code.load(Ordering::Acquire) == rule.code()).then(|| line.offered.load(Ordering::Relaxed))
+    }
+
+    fn offer_sample(&self, core: CoreId, sample: &KeySample) {
+        let lines = &self.line(core).sample;
+        lines.scores.iter().zip(sample.scores).for_each(|(entry, score)| entry.store(score, Ordering::Relaxed));
+        lines.key_bytes.store(sample.key_bytes, Ordering::Relaxed);
+    }
+
+    fn sample(&self, core: CoreId) -> KeySample {
+        let lines = &self.line(core).sample;
+        let scores = lines.scores.each_ref().map(|entry| entry.load(Ordering::Relaxed));
+        KeySample { scores, key_bytes: lines.key_bytes.load(Ordering::Relaxed) }
+    }
+
+    fn excess_trend(&mut self) -> &mut ExcessTrend {
+        &mut self.excess_trend
     }
 
     fn ask(&self, core: CoreId, bytes: i64) -> i64 {
@@ -224,6 +264,7 @@ impl Ledger for CoreLedger {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::MaxmemoryPolicy;
 
     fn handles(count: usize) -> Vec<CoreLedger> {
         let node = Arc::new(NodeLedger::new(count));
@@ -272,10 +313,19 @@ mod tests {
     }
 
     #[test]
+    fn an_offer_counts_only_for_its_rule() {
+        use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, VolatileLru};
+        let cores = handles(2);
+        let rules = [AllkeysLru, VolatileLru, AllkeysLfu].map(|policy| EvictionRule::of(policy).unwrap());
+        let offered = || rules.map(|rule| cores[0].offered(CoreId::new(1), rule));
+        assert_eq!(offered(), [None; 3]);
+        cores[1].offer(CoreId::new(1), Some(rules[0]), 7);
+        assert_eq!(offered(), [Some(7), None, None]);
+    }
+
+    #[test]
     fn what_a_core_is_asked_for_adds_up_until_it_answers() {
         let cores = handles(2);
-        cores[1].offer(CoreId::new(1), 7);
-        assert_eq!((cores[0].offered(CoreId::new(1)), cores[0].offered(CoreId::FIRST)), (7, 0));
         assert_eq!(cores[0].ask(CoreId::new(1), 100), 100);
         assert_eq!(cores[1].ask(CoreId::new(1), 50), 150);
         cores[1].answer(CoreId::new(1), 120);

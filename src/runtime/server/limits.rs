@@ -4,7 +4,7 @@ use super::CoreServer;
 use super::tick::report;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Effect;
-use crate::engine::memory_limit::{self, Pressure};
+use crate::engine::memory_limit;
 
 /// One core's state of the memory limits.
 #[derive(Default)]
@@ -35,9 +35,7 @@ impl CoreServer {
         self.limits.is_evicting = false;
         // What is being loaded is all loaded.
         if self.core.config.maxmemory.bytes != 0 && !self.core.disk.loading {
-            memory_limit::offer(&self.core);
-            let pressure = memory_limit::relieve(&mut self.core);
-            self.limits.is_evicting = pressure == Pressure::Easing && self.core.ledger.asked(self.core.id) > 0;
+            self.limits.is_evicting = memory_limit::end_turn(&mut self.core);
             self.core.settle();
             self.carry_out_effects();
         }

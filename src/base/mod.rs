@@ -30,6 +30,7 @@ pub mod stamp;
 pub mod system_memory;
 pub mod tally;
 pub mod text;
+pub mod timestamp;
 pub mod user_data;
 pub mod version;
 pub mod words;

@@ -261,7 +261,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "publish",
         summary: "Sends a message to the listeners of a channel.",
-        run: Run::OnConnection(publish_command),
+        run: Run::OnOwner(publish_command),
         ..TELLING
     },
     CommandSpec {
@@ -271,7 +271,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sends a message to the listeners of a shard channel.",
         complexity: "O(N) in the number of subscribers",
         syntax: "shardchannel message",
-        run: Run::OnConnection(spublish),
+        run: Run::OnOwner(spublish),
         ..TELLING
     },
     CommandSpec {

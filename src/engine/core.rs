@@ -15,7 +15,7 @@ use super::blocking::{Blocked, Wait};
 use super::client::{Client, CloseReason};
 use super::command_log::{CommandLogs, LogEntry};
 use super::hot_keys::Session;
-use super::journal::{Journal, JournalReader};
+use super::journal::{Journal, JournalReader, Route};
 use super::key_moves::KeyMoves;
 use super::keys::likely_key;
 use super::latency::LatencyEvents;
@@ -35,6 +35,7 @@ use super::scripting::reach::Reach;
 use super::slot_usage::SlotUsage;
 use super::stamps::{self, Stamps};
 use super::stats::CoreStats;
+use super::time::OrderTime;
 use super::tracking::{Prefixes, Redirect, Redirects};
 use super::watch::Watches;
 use crate::base::client_ref::ClientRef;
@@ -132,6 +133,7 @@ pub struct Core {
     /// The time of the running request (see `time`), and where it comes from.
     pub clock: Clock,
     pub core_clock: CoreClock,
+    pub order_time: Option<OrderTime>,
     /// Measures how long calls take. The end of one call is the beginning of the next, so each needs only one reading.
     pub nanos: NanoClock,
     pub random: Random,
@@ -404,10 +406,13 @@ impl Core {
     }
 
     /// Whether keys have changed that clients wait for. At the barrier they are served when the request has ended on all
-    /// cores, and beside a half-done script when that has ended.
+    /// cores, after the last part of a split request, and beside a half-done script when that has ended.
     #[inline]
     pub fn has_waiters_to_serve(&self) -> bool {
-        self.blocked.has_ready() && !self.pause.is_at_barrier && !self.is_any_script_half_done()
+        self.blocked.has_ready()
+            && !self.pause.is_at_barrier
+            && !self.journal.is_in_part()
+            && !self.is_any_script_half_done()
     }
 
     /// As `Node::show_life`, on core 0.
@@ -487,6 +492,16 @@ impl Core {
     #[inline]
     pub fn relays_records(&self) -> bool {
         self.id != CoreId::FIRST && !self.config.cluster_enabled
+    }
+
+    /// Lets the journal and the time follow the number of cores with slots. Only allowed while no records are on their way.
+    pub fn follow_owners(&mut self) {
+        self.journal.set_route(match self.config.cluster_enabled {
+            _ if self.id == CoreId::FIRST && !self.are_slots_spread() => Route::Direct,
+            true => Route::LogMerged,
+            false => Route::AllMerged,
+        });
+        self.order_time = None;
     }
 
     /// Whether append-only files are on but do not contain the data yet. Until they do, nothing that is recorded is

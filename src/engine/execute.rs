@@ -65,6 +65,22 @@ pub struct Share {
 /// Runs the handler and writes its reply, or the error that it returns, to `output`. If there is no memory left, a
 /// command that needs memory is refused. In a transaction it is not, because a transaction is refused as a whole.
 pub fn run(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
+    run_with(core, call, output, true);
+}
+
+/// Like [`run`], for a call that may be a part of a split command. The statistics count one call for all its parts.
+#[inline]
+pub fn run_whole_or_part(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
+    if core.journal.continues_command() { run_later_part(core, call, output) } else { run(core, call, output) }
+}
+
+#[inline(never)]
+fn run_later_part(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
+    run_with(core, call, output, false);
+}
+
+#[inline(always)]
+fn run_with(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer, is_call: bool) {
     if call.caller.is_slot_open
         && let Err(error) = routing::judge_call(core, &call.caller, call.slot, call.command.spec(), &call.args)
     {
@@ -80,7 +96,7 @@ pub fn run(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     {
         return run_beside_expired_keys(core, call, output);
     }
-    timed(core, call, 0, output, |cx| handle(cx, call));
+    timed_with(core, call, 0, output, is_call, |cx| handle(cx, call));
 }
 
 /// Calls the handler of a command that runs on one core, with the context that its row names.
@@ -279,6 +295,18 @@ fn timed(
     output: &mut ReplyBuffer,
     handler: impl FnOnce(&mut Context<'_>) -> Result<(), CommandError>,
 ) {
+    timed_with(core, call, spent_ns, output, true, handler);
+}
+
+#[inline(always)]
+fn timed_with(
+    core: &mut Core,
+    call: &Call<'_>,
+    spent_ns: u64,
+    output: &mut ReplyBuffer,
+    is_call: bool,
+    handler: impl FnOnce(&mut Context<'_>) -> Result<(), CommandError>,
+) {
     let begun_ns = core.stats.last_instant_ns;
     let mark = output.mark();
     core.keyspace.no_touch = call.caller.no_touch;
@@ -324,7 +352,10 @@ fn timed(
     if core.wait.is_some() || core.key_moves.has_begun() || core.has_parked_script() {
         return; // counted when the reply is ready
     }
-    core.stats.called(call.command, duration_ns, failed, core.config.latency_tracking);
+    match is_call {
+        true => core.stats.called(call.command, duration_ns, failed, core.config.latency_tracking),
+        false => core.stats.add_time(call.command, duration_ns),
+    }
     if output.len_bytes() >= sent_before + core.observed_reply_bytes {
         observe(core, call, duration_ns, output.len_bytes() - sent_before);
     }

@@ -58,7 +58,7 @@ impl Routes {
             return Ok(Destination::EveryCore(command));
         }
         // PFCOUNT reads, and writes down in the key what it has counted.
-        let is_kept = spec.flags.has(Flags::MAY_REPLICATE) && spec.run.is_for_owner();
+        let is_kept = spec.flags.has(Flags::MAY_REPLICATE) && spec.run.is_for_owner() && !spec.is_publish();
         if !spec.flags.has(Flags::WRITE) && !is_kept {
             return Ok(Destination::Nowhere);
         }

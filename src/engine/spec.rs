@@ -565,6 +565,11 @@ impl CommandSpec {
         self.group == Group::PubSub && self.flags.has(Flags::NOSCRIPT)
     }
 
+    /// Whether the command is PUBLISH or SPUBLISH.
+    pub fn is_publish(&self) -> bool {
+        self.group == Group::PubSub && self.run.is_for_owner()
+    }
+
     /// The names of the container and the subcommand, if this is the row of a subcommand.
     pub fn sub_name(&self) -> Option<(&'static str, &'static str)> {
         self.name.split_once('|')

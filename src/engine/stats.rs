@@ -79,6 +79,8 @@ pub struct CoreStats {
     pub active_cores_changes: u64,
     /// Requests of this core's clients that have needed all keys, and how often this core has borrowed those of the others.
     pub requests_for_all_keys: u64,
+    /// Requests of this core's clients that were split among the owners of their keys.
+    pub requests_split: u64,
     pub loans: u64,
     pub defrag: DefragStats,
     /// When the last call ended or the turn began, monotonic: calls are timed back to back with one clock reading each.
@@ -259,6 +261,12 @@ impl CoreStats {
         }
     }
 
+    /// Adds to the time of a call that has been counted.
+    pub fn add_time(&mut self, command: CommandId, duration_ns: u64) {
+        self.commands_ns += duration_ns;
+        self.commands[command.index()].duration_ns += duration_ns;
+    }
+
     /// Counts an error reply under its code, the first word of its text.
     pub fn error(&mut self, line: impl AsRef<[u8]>) {
         self.error_replies += 1;
@@ -320,6 +328,7 @@ impl CoreStats {
         self.clients_relocated += other.clients_relocated;
         self.active_cores_changes += other.active_cores_changes;
         self.requests_for_all_keys += other.requests_for_all_keys;
+        self.requests_split += other.requests_split;
         self.loans += other.loans;
         self.defrag.merge(&other.defrag);
         self.clients_peak = self.clients_peak.max(other.clients_peak);

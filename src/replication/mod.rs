@@ -22,7 +22,6 @@ pub mod payload;
 pub mod replicas;
 mod role;
 pub mod screen;
-pub mod selection;
 pub mod state;
 pub mod throttle;
 pub mod upstream;

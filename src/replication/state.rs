@@ -35,7 +35,6 @@ pub struct Replication {
     pub upstream: Option<Upstream>,
     /// The database that a reader of the log has selected at its end, while the log is a primary's stream.
     pub stream_db: u16,
-    pub(super) selected: Option<super::selection::Selected>,
 }
 
 /// For what commands that write may have to wait; for several at a time.
@@ -116,7 +115,6 @@ impl Replication {
             cluster_hold_until_ms: None,
             leaves_by: None,
             stream_db: 0,
-            selected: None,
         }
     }
 

@@ -76,6 +76,14 @@ impl<'a> Args<'a> {
         Args { spans: self.spans.get(first..).unwrap_or_default(), ..*self }
     }
 
+    /// The arguments with these indexes.
+    ///
+    /// # Panics
+    /// There are fewer.
+    pub fn range(&self, range: std::ops::Range<usize>) -> Args<'a> {
+        Args { spans: &self.spans[range], ..*self }
+    }
+
     /// The argument as a shared buffer, when it was large enough to be received into one: no copy.
     pub fn shared(&self, index: usize) -> Option<Bytes> {
         let span = self.spans.get(index)?;

@@ -255,6 +255,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         stamps: Stamps::new(id, Box::new(CoreStamps { node: setup.census.stamps.clone(), id })),
         clock: Clock::read(),
         core_clock: CoreClock::read(),
+        order_time: None,
         nanos: NanoClock::new(),
         random,
         stats: CoreStats::new(crate::engine::table::table().len()),
@@ -297,5 +298,6 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         config: Box::new(config),
     };
     core.settings_changed();
+    core.follow_owners();
     core
 }

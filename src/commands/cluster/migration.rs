@@ -489,7 +489,7 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         // The role has changed in this turn, and the job hears of it next. The new primary would never remove these keys.
         return Verdict::Dropped;
     }
-    if !spec.run.is_for_owner() {
+    if !spec.run.is_for_owner() || spec.is_publish() {
         return refusal(refused("ERR not a command about a key"));
     }
     let mut common = None;

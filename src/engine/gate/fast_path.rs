@@ -17,6 +17,7 @@ use crate::engine::core::Core;
 use crate::engine::execute::Call;
 use crate::engine::spec::CommandSpec;
 use crate::engine::spec::{Flags, Keys, Run};
+use crate::engine::split;
 use crate::engine::table::{CommandTable, table};
 use crate::keyspace::Key;
 use crate::resp::Args;
@@ -98,11 +99,12 @@ impl<'a> FastPath<'a> {
     }
 }
 
-/// The slot of all keys of a request without cluster mode. Counts a request that has none, unless the gate will.
+/// The slot of all keys of a request without cluster mode. Counts a request that has none and cannot be split,
+/// unless the gate will.
 #[inline(never)]
 fn only_slot(core: &mut Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Slot> {
     let Span::Slot(slot) = span::of_arguments(spec, args) else {
-        core.stats.requests_for_all_keys += u64::from(!core.are_slots_spread());
+        core.stats.requests_for_all_keys += u64::from(!core.are_slots_spread() && split::join_of(spec, args).is_none());
         return None;
     };
     Some(slot)

@@ -42,6 +42,14 @@ pub fn judge_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
     refusal.map_or(Ok(is_slot_open && !is_piece), Err)
 }
 
+/// Judges a part of a split request whose other parts run on other cores. A slow script of these does not stop it.
+///
+/// # Errors
+/// The part must not touch the data any more.
+pub fn judge_bound_part(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
+    rules::data_refusal(core, asked_by(call)).map_or(Ok(false), Err)
+}
+
 /// Judges this core's share of a command of every core. Only shares that read or change keys can be refused. Others
 /// must be done by all cores or by none, and so must those of a request that was accepted at the barrier.
 ///
@@ -50,7 +58,12 @@ pub fn judge_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
 #[cold]
 pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
     let has_keys = core.cluster.enabled || core.id.index() < core.owners.cores_count();
-    let uses_keys = call.command.spec().flags.has_any(Flags::WRITE.and(Flags::READONLY));
+    let spec = call.command.spec();
+    // It would see the first writes of a script without the later ones.
+    if core.is_any_script_half_done() && (spec.flags.has(Flags::READONLY) || spec.name == "info") {
+        return Err(core.busy_error());
+    }
+    let uses_keys = spec.flags.has_any(Flags::WRITE.and(Flags::READONLY));
     if !has_keys || !uses_keys || core.pause.is_at_barrier {
         return Ok(());
     }

@@ -454,7 +454,11 @@ pub(super) fn place(
     standing: Standing<'_>,
 ) -> Result<Placed, CommandError> {
     let settled = |place, slot| Ok(Placed { place, slot, is_slot_open: false });
-    let place = place_without_keys(spec.run);
+    let place = match place_without_keys(spec.run) {
+        // Messages are put in order where they are delivered, so any core can publish.
+        Place::Core(_) if core.are_slots_spread() && spec.is_publish() => Place::Core(core.id),
+        place => place,
+    };
     if let Keys::SlotNumber(at) = spec.keys {
         // If the argument is not a slot, the command still goes to its handler, which returns the error.
         let slot = args.get(at).and_then(parse_i64).and_then(Slot::checked);
@@ -463,7 +467,7 @@ pub(super) fn place(
     let roams = core.is_roaming_script(spec, args);
     if !core.cluster.enabled {
         let span = match place {
-            _ if core.facts.cores_count == 1 => Span::NoKeys,
+            _ if core.facts.cores_count == 1 || spec.is_publish() => Span::NoKeys,
             Place::Every if core.are_slots_spread() && flush::drops_all_keys(spec) => Span::AllKeys,
             _ if roams => Span::AllKeys,
             _ => span::of_arguments(spec, args),

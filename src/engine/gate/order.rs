@@ -1,6 +1,6 @@
 //! Which requests of one connection may be under way at the same time.
 //!
-//! Requests with keys run on the cores of their keys, in parallel, and in order on each core. Every other request is a
+//! Requests with keys run on the cores of their keys, in parallel, each at its place in the order. Every other request is a
 //! *fence*: it begins when all earlier requests of its connection have run, and later ones begin when it has run. A
 //! command opts out with `Flags::UNORDERED`.
 
@@ -9,7 +9,7 @@ use super::{find, queue_of_exec};
 use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::spec::Run;
-use crate::engine::transactions;
+use crate::engine::{split, transactions};
 
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::resp::Args;
@@ -22,7 +22,7 @@ const MAY_WAIT: Flags = Flags::BLOCKING.and(Flags::LATE).and(Flags::SLICED);
 pub enum Order {
     /// It neither sees nor changes what other requests do.
     Unordered,
-    /// It runs on the core of its keys, after earlier requests for that core.
+    /// It runs on the cores of its keys, whole or split.
     ByKeys,
     /// A script without declared keys. It is a fence, except towards other such scripts: core 0 runs them all in order.
     KeylessScript,
@@ -50,15 +50,20 @@ impl Order {
                 let mut orders =
                     queue.iter().map(|one| Order::of_command(core, one.command.spec(), &one.args.as_args()));
                 match orders.all(|order| matches!(order, Order::ByKeys | Order::AllKeys)) {
-                    true if core.are_slots_spread() && transactions::needs_all_keys(core, queue) => Order::AllKeys,
+                    true if core.are_slots_spread() && transactions::needs_all_keys(core, queue) => {
+                        let is_split = split::is_allowed(core) && split::can_split_transaction(core, client, queue);
+                        if is_split { Order::ByKeys } else { Order::AllKeys }
+                    }
                     true => Order::ByKeys,
                     false => Order::Fence,
                 }
             }
             _ => Order::of_command(core, spec, args),
         };
-        // Each core feeds the monitors what it runs, and they must see a connection's requests in order.
-        if core.monitors.is_empty() || order == Order::FenceAfterReplies { order } else { Order::Fence }
+        // Each core feeds the monitors what it runs, and they must see a connection's requests in order. A subscriber's
+        // replies have their place among its messages.
+        let is_alone = !core.monitors.is_empty() || client.is_listening() && core.are_slots_spread();
+        if !is_alone || order == Order::FenceAfterReplies { order } else { Order::Fence }
     }
 
     #[inline]
@@ -77,9 +82,15 @@ impl Order {
         match () {
             // The core that runs new or nearly evicted code gives it to the others. A later EVALSHA must find it there.
             () if has_code && !args.get(1).is_some_and(|code| core.scripting.cache.holds_safely(code)) => Order::Fence,
+            // The gate ends watches when it refuses EXEC, which must not happen before they have begun.
+            () if super::is_watch(spec) => Order::Fence,
+            () if split::join_of(spec, args).is_some() && split::is_allowed(core) => Order::ByKeys,
             () if span::needs_all_keys(core, spec, args) => {
-                // The gate ends watches when it refuses EXEC, which must not happen before they have begun.
-                if spec.flags.has_any(MAY_WAIT) || super::is_watch(spec) { Order::Fence } else { Order::AllKeys }
+                if spec.flags.has_any(MAY_WAIT) {
+                    Order::Fence
+                } else {
+                    Order::AllKeys
+                }
             }
             () if spec.runs_script() && args.get(2) == Some(b"0") => Order::KeylessScript,
             () => Order::ByKeys,

@@ -14,23 +14,48 @@
 //! A *position* counts the bytes that this core has ever recorded. A reply that must not leave before its change is safe waits
 //! for the position that the journal had when its unit was closed.
 //!
+//! While several cores record, the log and a standalone node's file get their units through core 0 ([`Route`]): as `records`
+//! with timestamps, which its `merge` puts in order.
+//!
 //! While nobody reads the journal, nothing is recorded.
 //!
 //! Slot migrations are a third reader: see `taps`.
 
+mod merge;
+mod records;
 mod taps;
 #[cfg(test)]
 mod tests;
 
 use std::ops::Range;
 
+use self::merge::Merge;
+pub use self::records::Records;
+use self::records::{Entry, Kind};
 pub use self::taps::{Tap, TapOutput};
 use super::client::Caller;
+use crate::base::core_id::CoreId;
+use crate::base::timestamp::{PartOf, Timestamp};
 use crate::persistence::aof::recorder::Source;
 use crate::resp::write_request;
 
 /// Bytes of a buffer that is kept when what it held was taken.
 const KEPT_BYTES_MAX: usize = 1 << 20;
+
+const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
+const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
+
+/// How the units of a core reach their readers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Route {
+    /// The readers take them from this core, which is the only one with keys.
+    #[default]
+    Direct,
+    /// The log gets them from core 0's merge. The core has its own file.
+    LogMerged,
+    /// The log and the file get them from core 0's merge.
+    AllMerged,
+}
 
 /// Who reads a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,8 +81,9 @@ pub struct Journal {
     /// The database that readers have selected at the end of `bytes`.
     db: Option<u16>,
     unit: OpenUnit,
-    /// The commands of a suspended script, and their number. No reader gets them before the script ends.
-    aside: Option<(Vec<u8>, usize)>,
+    /// The commands of a suspended script, their number and their first database. No reader gets them before the script
+    /// ends.
+    aside: Option<(Vec<u8>, usize, u16)>,
     /// A transaction runs: what its commands record is one unit.
     held: bool,
     taps: Vec<Tap>,
@@ -65,8 +91,22 @@ pub struct Journal {
     borrowed_taps: Vec<Tap>,
     /// Commands in `bytes` that only the log gets, in their order, and what the file gets in their place.
     stand_ins: Vec<(Range<usize>, Vec<u8>)>,
-    /// The database that is selected at the start of `bytes`.
-    first_db: Option<u16>,
+    /// The bytes that this core itself has ever recorded, wherever they have gone.
+    recorded_bytes: u64,
+    ordering: Ordering,
+}
+
+/// The journal's part in the order of all cores.
+#[derive(Default)]
+struct Ordering {
+    route: Route,
+    /// The place of what the core runs now, and whether that is a part of a split request.
+    timestamp: Timestamp,
+    part_of: Option<PartOf>,
+    /// What has not been sent to core 0.
+    records: Records,
+    /// Only core 0's gets any records.
+    merge: Merge,
 }
 
 /// The unit under way.
@@ -77,15 +117,8 @@ struct OpenUnit {
     /// The number of its commands, and the database of the first one.
     commands: usize,
     db: u16,
-}
-
-/// What the reader of some units must know about their databases.
-#[derive(Clone, Copy)]
-pub struct Databases {
-    /// It must be selected before the units. `None` if they select one themselves.
-    first: Option<u16>,
-    /// It is selected after the units, if that is known.
-    last: Option<u16>,
+    /// Where that command begins. A SELECT may stand before it.
+    first_command: usize,
 }
 
 impl Source for Journal {
@@ -165,10 +198,18 @@ impl Journal {
 
     /// What follows is for a reader that has not read what came before (a new file).
     pub fn restart(&mut self) {
-        self.db = None;
+        let merge = &mut self.ordering.merge;
+        (self.db, merge.for_log.db, merge.for_file.db) = (None, None, None);
     }
 
-    /// Bytes recorded since the start of the node.
+    /// Counts the bytes that this core has recorded since the start of the node. Unlike the position, that includes those
+    /// which go to another core's file, and excludes those of other cores.
+    #[inline]
+    pub fn recorded_bytes(&self) -> u64 {
+        self.recorded_bytes
+    }
+
+    /// Bytes recorded for this core's file since the start of the node.
     #[inline]
     pub fn position(&self) -> u64 {
         self.position
@@ -181,7 +222,7 @@ impl Journal {
             write_select(&mut self.bytes, usize::from(db));
         }
         if self.unit.commands == 0 {
-            self.unit.db = db;
+            (self.unit.db, self.unit.first_command) = (db, self.bytes.len());
         }
         self.unit.commands += 1;
         if !self.has_taps() {
@@ -208,6 +249,9 @@ impl Journal {
         let begin = self.bytes.len();
         write_select(&mut self.bytes, usize::from(db));
         self.db = Some(db);
+        if self.unit.commands == 0 {
+            (self.unit.db, self.unit.first_command) = (db, begin);
+        }
         self.unit.commands += 1;
         self.position += commands.len() as u64;
         self.stand_ins.push((begin..self.bytes.len(), [&self.bytes[begin..], commands].concat()));
@@ -260,7 +304,7 @@ impl Journal {
     #[cold]
     pub(super) fn put_unit_aside(&mut self) {
         if self.unit.commands > 0 {
-            let (bytes, commands_count) = self.aside.get_or_insert_default();
+            let (bytes, commands_count, _) = self.aside.get_or_insert((Vec::new(), 0, self.unit.db));
             write_select(bytes, usize::from(self.unit.db));
             bytes.extend(self.bytes.drain(self.unit.begin..));
             *commands_count += std::mem::take(&mut self.unit.commands);
@@ -271,20 +315,21 @@ impl Journal {
     /// Makes what was put aside the beginning of the unit under way.
     #[cold]
     pub(super) fn bring_unit_back(&mut self) {
-        let Some((mut bytes, commands_count)) = self.aside.take().filter(|_| self.is_kept()) else { return };
+        let Some((mut bytes, commands_count, db)) = self.aside.take().filter(|_| self.is_kept()) else { return };
         if self.unit.commands > 0 {
             write_select(&mut bytes, usize::from(self.unit.db));
         }
-        self.prepend_to_unit(bytes);
+        self.prepend_to_unit(&bytes);
+        (self.unit.db, self.unit.first_command) = (db, self.unit.begin);
         self.unit.commands += commands_count;
         self.restart();
     }
 
-    fn prepend_to_unit(&mut self, bytes: Vec<u8>) {
+    fn prepend_to_unit(&mut self, bytes: &[u8]) {
         for (place, _) in self.stand_ins.iter_mut().filter(|(place, _)| place.start >= self.unit.begin) {
             *place = place.start + bytes.len()..place.end + bytes.len();
         }
-        self.bytes.splice(self.unit.begin..self.unit.begin, bytes);
+        self.bytes.splice(self.unit.begin..self.unit.begin, bytes.iter().copied());
     }
 
     /// Ends the unit under way, if there is one and no transaction goes on.
@@ -303,16 +348,46 @@ impl Journal {
     }
 
     fn close(&mut self) {
+        if self.ordering.route != Route::Direct {
+            return self.close_for_merge();
+        }
+        self.close_in_place();
+    }
+
+    #[inline(always)]
+    fn close_in_place(&mut self) {
         if self.unit.commands > 1 {
             // Rare: most units are one command. SELECT stands behind MULTI, as in Redis.
-            let mut multi = Vec::new();
-            write_request(&mut multi, [&b"MULTI"[..]].into_iter());
-            self.prepend_to_unit(multi);
-            write_request(&mut self.bytes, [&b"EXEC"[..]].into_iter());
+            self.prepend_to_unit(MULTI);
+            self.bytes.extend_from_slice(EXEC);
         }
-        self.position += (self.bytes.len() - self.unit.begin) as u64;
+        let unit_bytes = (self.bytes.len() - self.unit.begin) as u64;
+        self.position += unit_bytes;
+        self.recorded_bytes += unit_bytes;
         self.unit.begin = self.bytes.len();
         self.unit.commands = 0;
+    }
+
+    #[inline(never)]
+    fn close_for_merge(&mut self) {
+        let Ordering { route, timestamp, part_of, ref mut records, .. } = self.ordering;
+        let (is_single, is_for_file) = (self.unit.commands == 1, self.for_file && route == Route::AllMerged);
+        if self.for_log || is_for_file {
+            let whole = if is_single { Kind::Commands } else { Kind::Transaction };
+            let kind = part_of.map_or(whole, |of| Kind::Part { of, is_single });
+            // No database has this number, so the next unit selects its own.
+            let databases = Some((self.unit.db, self.db.unwrap_or(u16::MAX)));
+            let entry = Entry { timestamp, kind, databases, is_for_log: self.for_log, is_for_file };
+            records.push(entry, &self.bytes[self.unit.first_command..]);
+        }
+        if route == Route::LogMerged {
+            self.close_in_place();
+        } else {
+            self.recorded_bytes += (self.bytes.len() - self.unit.begin) as u64;
+            self.bytes.truncate(self.unit.begin);
+            self.unit.commands = 0;
+        }
+        self.fed_bytes = self.bytes.len();
     }
 
     /// Whether a unit has commands, and has not ended.
@@ -329,25 +404,24 @@ impl Journal {
     /// Whether there is something to take.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.unit.begin == 0
+        self.unit.begin == 0 && self.ordering.merge.for_file.bytes.is_empty()
     }
 
-    /// The database that is selected after the last whole unit, if that is known.
-    pub fn db_after_units(&self) -> Option<u16> {
-        self.db.filter(|_| self.unit.commands == 0)
-    }
-
-    /// Returns the whole units that the log has not been given yet.
-    pub fn feed(&mut self) -> &[u8] {
+    /// Gives `read` the whole units that the log has not had yet (core 0).
+    pub fn feed(&mut self, mut read: impl FnMut(&[u8])) {
         let fed = std::mem::replace(&mut self.fed_bytes, self.unit.begin);
-        if self.for_log { self.bytes.get(fed..self.unit.begin).unwrap_or_default() } else { &[] }
+        let own = self.bytes.get(fed..self.unit.begin).filter(|_| self.for_log).unwrap_or_default();
+        let merged = &mut self.ordering.merge.for_log;
+        [own, &merged.bytes].into_iter().filter(|units| !units.is_empty()).for_each(&mut read);
+        merged.clear();
     }
 
     /// Memory of what nobody has taken yet.
     pub fn buffer_bytes(&self) -> u64 {
         let taps: usize = self.taps.iter().map(|tap| tap.output.memory_bytes()).sum();
-        let aside = self.aside.as_ref().map_or(0, |(bytes, _)| bytes.capacity());
-        (self.bytes.capacity() + taps + aside) as u64
+        let aside = self.aside.as_ref().map_or(0, |(bytes, ..)| bytes.capacity());
+        let ordering = self.ordering.records.memory_bytes() + self.ordering.merge.memory_bytes();
+        (self.bytes.capacity() + taps + aside + ordering) as u64
     }
 
     /// Whether there is something for the log.
@@ -361,6 +435,7 @@ impl Journal {
         assert!(self.unit.commands == 0 && !self.has_unfed(), "a unit is taken whole, and by the log first");
         self.bytes.clear();
         self.stand_ins.clear();
+        self.ordering.merge.for_file.bytes.clear();
         self.let_go();
     }
 
@@ -378,35 +453,12 @@ impl Journal {
         } else {
             into.extend_from_slice(&self.bytes);
         }
+        if !self.ordering.merge.for_file.bytes.is_empty() {
+            into.extend_from_slice(&self.ordering.merge.for_file.bytes);
+            self.ordering.merge.for_file.clear();
+        }
         self.bytes.clear();
         self.let_go();
-    }
-
-    /// Takes what was recorded since the last time, for [`Journal::append_relayed`] on another core.
-    ///
-    /// # Panics
-    /// As [`Journal::take_into`].
-    pub fn take_relayed(&mut self) -> (Vec<u8>, Databases) {
-        assert!(self.stand_ins.is_empty(), "only a cluster node has commands for one reader");
-        let relayed = (self.bytes.clone(), Databases { first: self.first_db, last: self.db });
-        self.discard();
-        relayed
-    }
-
-    /// Adds another core's units for the file. That core gives them to the log itself.
-    ///
-    /// # Panics
-    /// As [`Journal::take_into`].
-    pub fn append_relayed(&mut self, units: &[u8], databases: Databases) {
-        assert!(self.unit.commands == 0 && !self.has_unfed(), "the log has all that stands before");
-        if let Some(db) = databases.first.filter(|db| self.db != Some(*db)) {
-            write_select(&mut self.bytes, usize::from(db));
-        }
-        self.bytes.extend_from_slice(units);
-        self.position += (self.bytes.len() - self.unit.begin) as u64;
-        (self.unit.begin, self.fed_bytes) = (self.bytes.len(), self.bytes.len());
-        // The log may have another database selected than the file.
-        self.db = databases.last.filter(|_| !self.for_log);
     }
 
     /// Advances the position without a record, so that replies can wait for something that another core has recorded.
@@ -418,7 +470,104 @@ impl Journal {
         if self.bytes.capacity() > KEPT_BYTES_MAX {
             self.bytes = Vec::new();
         }
-        (self.unit.begin, self.fed_bytes, self.first_db) = (0, 0, self.db);
+        (self.unit.begin, self.fed_bytes) = (0, 0);
+    }
+}
+
+/// The order of all cores.
+impl Journal {
+    #[inline]
+    pub fn route(&self) -> Route {
+        self.ordering.route
+    }
+
+    /// Changes the route. The log must have had all units, and no records may be on their way.
+    pub(super) fn set_route(&mut self, route: Route) {
+        assert!(self.unit.commands == 0 && !self.has_unfed(), "the route changes between units");
+        self.bytes.append(&mut self.ordering.merge.for_file.bytes);
+        (self.unit.begin, self.fed_bytes, self.ordering.route) = (self.bytes.len(), self.bytes.len(), route);
+        self.restart();
+    }
+
+    /// The place in the order of what this core runs now.
+    #[inline]
+    pub fn timestamp(&self) -> Timestamp {
+        self.ordering.timestamp
+    }
+
+    /// Sets that place. With `part_of`, the units at its number become one with those of the other parts.
+    #[inline]
+    pub fn enter(&mut self, timestamp: Timestamp, part_of: Option<PartOf>) {
+        (self.ordering.timestamp, self.ordering.part_of) = (timestamp, part_of);
+    }
+
+    /// Whether a part of a split request runs.
+    #[inline]
+    pub fn is_in_part(&self) -> bool {
+        self.ordering.part_of.is_some()
+    }
+
+    /// Whether a part of a split command runs that is not its first.
+    #[inline]
+    pub fn continues_command(&self) -> bool {
+        self.ordering.part_of == Some(PartOf::Command) && self.ordering.timestamp.step > 0
+    }
+
+    /// Adds commands that need no database and that only the log gets, if it gets them through the merge.
+    pub fn record_for_merged_log(&mut self, commands: &[u8]) {
+        let (timestamp, kind) = (self.ordering.timestamp, Kind::Commands);
+        let entry = Entry { timestamp, kind, databases: None, is_for_log: true, is_for_file: false };
+        self.ordering.records.push(entry, commands);
+    }
+
+    /// Takes what must go to core 0's merge, if there is anything.
+    #[inline]
+    pub fn take_records(&mut self) -> Option<Records> {
+        (!self.ordering.records.is_empty()).then(|| self.ordering.records.take())
+    }
+
+    /// Takes the records of a core into the merge (core 0).
+    pub fn add_records(&mut self, from: CoreId, records: Records) {
+        self.ordering.merge.push(from, records);
+    }
+
+    /// Whether records wait in the merge.
+    #[inline]
+    pub fn is_merging(&self) -> bool {
+        self.ordering.merge.has_waiting()
+    }
+
+    /// The timestamp of the first of these records.
+    pub fn first_unmerged(&self) -> Option<Timestamp> {
+        self.ordering.merge.first().map(|(timestamp, _)| timestamp)
+    }
+
+    /// The memory of these records.
+    pub fn unmerged_bytes(&self) -> usize {
+        self.ordering.merge.queued_bytes()
+    }
+
+    /// Whether the readers of this core's records, and of those that it merges, have taken everything.
+    pub fn is_drained(&self) -> bool {
+        self.is_empty() && self.ordering.records.is_empty() && !self.is_merging()
+    }
+
+    /// Gives the readers the records of all cores up to `watermark`. The caller must [`Journal::feed`] the log then.
+    pub fn merge_up_to(&mut self, watermark: u64) {
+        let has_file = self.is_for(JournalReader::File);
+        let merge = &mut self.ordering.merge;
+        let before = merge.for_file.bytes.len();
+        merge.release(watermark, has_file);
+        self.position += (merge.for_file.bytes.len() - before) as u64;
+        if self.ordering.route == Route::Direct {
+            // This core's own units and the merged ones take turns.
+            self.restart();
+        }
+    }
+
+    /// Counts a byte without a record, so that replies can wait for something that another core has recorded.
+    pub fn skip_record(&mut self) {
+        self.recorded_bytes += 1;
     }
 }
 

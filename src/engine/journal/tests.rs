@@ -94,13 +94,13 @@ fn the_log_is_given_what_a_file_is_and_each_byte_once() {
         record(&mut journal, 0, &format!("SET a {number}"));
         journal.close_unit();
         if number % 2 == 0 {
-            log.extend_from_slice(journal.feed());
+            log.extend(fed(&mut journal));
         }
         if number % 6 == 0 {
             journal.take_into(&mut file);
         }
     }
-    log.extend_from_slice(journal.feed());
+    log.extend(fed(&mut journal));
     assert!(!journal.has_unfed());
     journal.take_into(&mut file);
     // All but what was recorded before the log wanted it.
@@ -108,7 +108,7 @@ fn the_log_is_given_what_a_file_is_and_each_byte_once() {
     journal.set(JournalReader::File, false);
     record(&mut journal, 0, "SET a b");
     journal.close_unit();
-    assert!(journal.has_unfed() && !journal.feed().is_empty());
+    assert!(journal.has_unfed() && !fed(&mut journal).is_empty());
     journal.discard();
     assert!(journal.is_empty());
 }
@@ -174,9 +174,77 @@ fn the_file_gets_annotations_in_place_of_what_only_the_log_gets() {
         let text = String::from_utf8_lossy(bytes);
         text.lines().filter(|line| !line.starts_with(['*', '$', 'S', '0'])).map(str::to_owned).collect()
     };
-    assert_eq!(said(journal.feed()), ["A", "MULTI", "B", "C", "EXEC"]);
+    assert_eq!(said(&fed(&mut journal)), ["A", "MULTI", "B", "C", "EXEC"]);
     let mut file = Vec::new();
     journal.take_into(&mut file);
     assert_eq!(said(&file)[8..], ["#longer than its command", "MULTI", "#b", "C", "EXEC"]);
     assert!(journal.position() >= file.len() as u64);
+}
+
+fn fed(journal: &mut Journal) -> Vec<u8> {
+    let mut units = Vec::new();
+    journal.feed(|some| units.extend_from_slice(some));
+    units
+}
+
+/// What core 0 gives the log and the file if each command is recorded by its core, at its number and step.
+fn merged(commands: &[(usize, u64, u32, Option<PartOf>, u16, &str)]) -> String {
+    let mut journals: Vec<Journal> = (0..3).map(|_| Journal::default()).collect();
+    for journal in &mut journals {
+        [JournalReader::Log, JournalReader::File].into_iter().for_each(|reader| journal.set(reader, true));
+        journal.set_route(Route::AllMerged);
+    }
+    for &(core, ns, step, part_of, db, unit) in commands {
+        journals[core].enter(Timestamp { ns, step }, part_of);
+        for command in unit.split("; ") {
+            journals[core].record(db, command.split(' ').map(str::as_bytes).collect::<Vec<_>>().into_iter());
+        }
+        journals[core].close_unit();
+    }
+    for core in (0..3).rev() {
+        if let Some(records) = journals[core].take_records() {
+            journals[0].add_records(CoreId::new(core), records);
+        }
+    }
+    journals[0].merge_up_to(100);
+    let (log, mut file) = (fed(&mut journals[0]), Vec::new());
+    journals[0].take_into(&mut file);
+    assert_eq!((&log, journals[0].position()), (&file, file.len() as u64));
+    let text = String::from_utf8(log).unwrap();
+    let words = text
+        .split("\r\n")
+        .filter(|line| !line.starts_with('$'))
+        .map(|line| if line.starts_with('*') { "|" } else { line });
+    words.collect::<Vec<_>>().join(" ").trim().to_owned()
+}
+
+#[test]
+fn the_merge_writes_what_a_single_core_would() {
+    let commands = [
+        (1, 1, 0, None, 0, "SET a 1"),
+        (1, 4, 0, None, 3, "SET d 1; SET e 1"),
+        (0, 2, 0, None, 0, "SET b 1"),
+        (2, 3, 0, None, 3, "SET c 1"),
+        (0, 5, 0, None, 0, "SET f 1"),
+        (2, 101, 0, None, 0, "SET later 1"),
+    ];
+    let expected =
+        "| SELECT 0 | SET a 1 | SET b 1 | SELECT 3 | SET c 1 | MULTI | SET d 1 | SET e 1 | EXEC | SELECT 0 | SET f 1";
+    assert_eq!(merged(&commands), expected);
+}
+
+#[test]
+fn the_parts_of_a_split_request_become_one_unit() {
+    let (command, transaction) = (Some(PartOf::Command), Some(PartOf::Transaction));
+    let mset =
+        [(1, 7, 0, command, 0, "MSET a 1 b 2"), (0, 7, 1, command, 0, "MSET c 3"), (1, 7, 2, command, 0, "MSET d 4")];
+    assert_eq!(merged(&mset), "| SELECT 0 | MSET a 1 b 2 c 3 d 4");
+    let with_expiry = [(1, 7, 0, command, 0, "DEL a; MSET a 1"), (0, 7, 1, command, 0, "MSET c 3")];
+    assert_eq!(merged(&with_expiry), "| MULTI | SELECT 0 | DEL a | MSET a 1 | MSET c 3 | EXEC");
+    let served = [
+        (0, 7, 0, transaction, 0, "RPUSH list x"),
+        (0, 7, u32::MAX, None, 0, "LPOP list"),
+        (2, 7, 1, transaction, 0, "RPUSH other y"),
+    ];
+    assert_eq!(merged(&served), "| MULTI | SELECT 0 | RPUSH list x | RPUSH other y | EXEC | LPOP list");
 }

@@ -60,12 +60,6 @@ impl Layout {
         !(config.cluster_enabled && config.appendonly && config.auto_aof_rewrite_percentage == 0)
     }
 
-    /// Whether the load must leave all slots on one core. Writes of different cores reach replicas and files in any
-    /// order, and clients of a standalone node rely on the order of their pipelines.
-    pub fn keeps_slots_together(config: &Config) -> bool {
-        !config.cluster_enabled
-    }
-
     /// The layout that the settings prescribe for a node with so many cores. `None` if the load decides.
     pub fn fixed(config: &Config, cores_count: usize) -> Option<Layout> {
         let active_cores = match config.active_cores {

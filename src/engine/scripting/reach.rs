@@ -116,6 +116,7 @@ fn is_call_with_keys(tokens: &[Token<'_>], is_key: impl Fn(&[Token<'_>]) -> bool
     let Some(spec) = table().find(name).map(|command| command.spec()) else { return false };
     let mut positions = match (spec.run, spec.keys) {
         (Run::Anywhere(_) | Run::OnConnection(_), Keys::None) => return true,
+        (_, Keys::None) if spec.is_publish() => return true,
         (Run::OnKeys(_), Keys::At(at, _)) => at..at + 1,
         (Run::OnKeys(_), Keys::Pair(at, ..)) => at..at + 2,
         (Run::OnKeys(_), Keys::Range { first: 1, .. } | Keys::Into(1, _)) => 1..arguments.len(),

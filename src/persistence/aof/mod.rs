@@ -17,6 +17,7 @@ pub mod files;
 pub mod format;
 pub mod orders;
 pub mod recorder;
+pub mod relayed;
 mod timestamps;
 pub mod waits;
 mod writer;

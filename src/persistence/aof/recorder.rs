@@ -226,11 +226,6 @@ impl<F, R> Recorder<F, R> {
         }
     }
 
-    /// The greatest position that a reply waits for, or 0.
-    pub fn last_awaited_position(&self) -> u64 {
-        self.replies.back().map_or(0, |(position, _)| *position)
-    }
-
     // ---- events ------------------------------------------------------------------------------------------------------
 
     /// A turn ends: carries out the orders, and takes what the journal has recorded.
@@ -262,12 +257,6 @@ impl<F, R> Recorder<F, R> {
         }
         let news = self.writer.turn_ends(journal, clock, config, node);
         self.conclude(news, journal.position());
-    }
-
-    /// This core has no file, and core 0 has confirmed its records up to this position.
-    pub fn confirmed(&mut self, position: u64) {
-        self.released_position = self.released_position.max(position);
-        self.release_replies();
     }
 
     /// The write under way has ended. `result` is a number of bytes, or a negated error number. The core has waited

@@ -57,8 +57,8 @@ pub struct Facts {
     pub has_slow_script: bool,
     /// It has written, so a snapshot would have half of it.
     pub is_script_half_done: bool,
-    /// Records of other cores may be on their way to core 0's append-only file. The cut of a rewrite would overtake them.
-    pub may_have_relayed_records: bool,
+    /// Several cores have keys and run requests, so their cuts would have different places in the order.
+    pub do_cores_run: bool,
 }
 
 /// What the caller must do, in this order. `W` is a client that waits, and `B` a buffer.
@@ -124,7 +124,7 @@ pub struct Snapshots<W, B> {
     asked: VecDeque<(SaveFor, Option<W>)>,
     /// Since when the next snapshot waits for a slow script, in monotonic milliseconds.
     waits_since_ms: Option<u64>,
-    /// Only `Facts::may_have_relayed_records` has kept the next snapshot from beginning.
+    /// Only `Facts::do_cores_run` has kept the next snapshot from beginning.
     awaits_records: bool,
     current: Option<Box<Current<W, B>>>,
 }
@@ -161,7 +161,7 @@ impl<W, B: Deref<Target = [u8]>> Snapshots<W, B> {
             cx.actions.push(Action::HoldStream);
             // What a core has put off may wait for a script without end.
             cx.actions.extend((facts.is_ending || facts.has_slow_script).then_some(Action::HurryCores));
-        } else if facts.may_have_relayed_records && matches!(self.asked.front(), Some((SaveFor::Rewrite, _))) {
+        } else if facts.do_cores_run && !self.asked.is_empty() {
             self.awaits_records = true;
         } else if let Some((purpose, waiting)) = self.asked.pop_front() {
             cx.actions.extend([Action::Open { purpose, waiting }, Action::ReleaseStream]);

@@ -1,10 +1,13 @@
 //! Requests and replies as they cross between cores: laid out in a few shared buffers, one batch per destination
 //! and turn, so that a request costs a copy of its bytes and no allocation.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::base::client_ref::ClientRef;
 use crate::base::slot::Slot;
+use crate::base::timestamp::PartOf;
 use crate::engine::client::Caller;
 use crate::engine::execute::Call;
 use crate::engine::keys::likely_key;
@@ -20,14 +23,33 @@ pub struct ReplyTarget {
     pub sequence: u32,
 }
 
+/// How a request has come into its batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// It has taken the gate's fast path.
+    FastPath,
+    Gate,
+    Split(PartOf),
+}
+
+/// Where a request of a batch stands.
+#[derive(Clone, Copy, Debug)]
+pub struct Position {
+    /// The sequence number of its reply.
+    pub sequence: u32,
+    /// Its place in all that its core has sent in one turn (`order`). The parts of a split request have the same.
+    pub place: u32,
+    /// Which of these parts it is, from 0. Otherwise 0.
+    pub step: u32,
+    pub origin: Origin,
+}
+
 struct RequestHead {
     command: CommandId,
     slot: Option<Slot>,
-    /// It has taken the gate's fast path.
-    is_ordinary: bool,
+    position: Position,
     /// The place of its caller in `RequestBatch::callers`.
     caller: u32,
-    sequence: u32,
     spans_end: u32,
     large_end: u32,
 }
@@ -51,18 +73,32 @@ pub struct RequestBatch {
 impl RequestBatch {
     /// Appends a request: small arguments are copied, large ones shared. Returns about how many bytes it takes.
     #[inline]
-    pub fn push(&mut self, call: &Call<'_>, sequence: u32, is_ordinary: bool) -> usize {
-        let (data_before, large_before) = (self.data.len(), self.large.len());
+    pub fn push(&mut self, call: &Call<'_>, position: Position) -> usize {
+        let before = (self.data.len(), self.large.len());
         call.args.copy_at_once(&mut self.data, &mut self.spans, &mut self.large);
+        self.push_head(call, position, before)
+    }
+
+    /// Like [`RequestBatch::push`], with only the command's name and these of its arguments.
+    pub fn push_some(&mut self, call: &Call<'_>, arguments: Range<usize>, position: Position) -> usize {
+        let before = (self.data.len(), self.large.len());
+        for range in [0..1, arguments] {
+            call.args.range(range).copy_into(&mut self.data, &mut self.spans, &mut self.large, before.1);
+        }
+        self.push_head(call, position, before)
+    }
+
+    /// Completes a request whose arguments were appended to `data` and `large` when these had the given lengths.
+    #[inline(always)]
+    fn push_head(&mut self, call: &Call<'_>, position: Position, (data_before, large_before): (usize, usize)) -> usize {
         if self.callers.last() != Some(&call.caller) {
             self.callers.push(call.caller);
         }
         self.heads.push(RequestHead {
             command: call.command,
             slot: call.slot,
-            is_ordinary,
+            position,
             caller: self.callers.len() as u32 - 1,
-            sequence,
             spans_end: self.spans.len() as u32,
             large_end: self.large.len() as u32,
         });
@@ -106,11 +142,16 @@ impl RequestBatch {
         self.data.len() < DATA_BYTES_MAX
     }
 
-    /// The request at this place, with the sequence number of its reply, and whether it has taken the gate's fast path.
+    /// The request at this index.
     #[inline(always)]
-    pub fn get(&self, place: usize) -> (Call<'_>, u32, bool) {
-        let RequestHead { command, slot, is_ordinary, caller, sequence, .. } = self.heads[place];
-        (Call { command, caller: self.callers[caller as usize], slot, args: self.args(place) }, sequence, is_ordinary)
+    pub fn get(&self, index: usize) -> (Call<'_>, Position) {
+        let RequestHead { command, slot, position, caller, .. } = self.heads[index];
+        (Call { command, caller: self.callers[caller as usize], slot, args: self.args(index) }, position)
+    }
+
+    /// Whether the request at this index is the last part of its request in this batch.
+    pub fn ends_request(&self, index: usize) -> bool {
+        self.heads.get(index + 1).is_none_or(|next| next.position.place != self.heads[index].position.place)
     }
 
     /// The likely key of the request at this place.
@@ -151,6 +192,11 @@ pub struct ReplyBatch {
 }
 
 impl ReplyBatch {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.heads.is_empty()
+    }
+
     /// Removes all replies.
     pub fn clear(&mut self) {
         clear(&mut self.heads);

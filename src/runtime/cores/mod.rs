@@ -1,4 +1,4 @@
-//! What connects the cores of a node: the mesh, the barrier, and counters that they share.
+//! What connects the cores of a node: the mesh and its order, the barrier, and counters that they share.
 
 pub mod barrier;
 pub mod batch;
@@ -6,5 +6,7 @@ pub mod census;
 pub mod heartbeat;
 pub mod ledger;
 pub mod loans;
+pub mod merge;
 pub mod mesh;
+pub mod order;
 pub mod stamps;

@@ -79,6 +79,13 @@ pub trait Cores {
     /// Sends a message to another core. Drivers use [`Driver::send`], which takes only their own messages.
     fn send(&mut self, to: CoreId, message: FeatureMessage);
 
+    /// Sends a message to any core, which gets it after the records of all cores up to this core's place in the order.
+    fn send_in_order(&mut self, to: CoreId, message: FeatureMessage);
+
+    /// Sends messages that have one place in the order, behind the requests that this core has sent. That includes a
+    /// message to this core.
+    fn multicast(&mut self, messages: Vec<(CoreId, FeatureMessage)>);
+
     /// Handles what other cores have sent until now.
     fn receive_messages(&mut self);
 
@@ -245,6 +252,8 @@ pub enum Pending<'a> {
     Flush,
     /// Waiting work that concerns one of these slots, or all keys.
     ForSlots(&'a SlotSet),
+    /// A request that waits on any core although other cores have run later ones of its connection.
+    Backlog,
 }
 
 /// The output of this core's connections.

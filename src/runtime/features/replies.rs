@@ -8,7 +8,7 @@ use crate::resp::{Reply, ReplyBuffer, RespVersion};
 /// What decides whether a reply waits for the append-only file. It is taken before the request runs.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyScope {
-    /// The journal's position before the request.
+    /// What the core had recorded before the request (`Journal::recorded_bytes`).
     pub start_position: u64,
     pub keys: KeyScope,
 }
@@ -17,7 +17,7 @@ impl ReplyScope {
     /// The scope of the reply to a request about these keys that is about to run.
     #[inline]
     pub fn new(core: &Core, keys: KeyScope) -> ReplyScope {
-        ReplyScope { start_position: core.journal.position(), keys }
+        ReplyScope { start_position: core.journal.recorded_bytes(), keys }
     }
 }
 

@@ -174,11 +174,14 @@ impl CoreServer {
     /// from an ordinary turn, in which it may have sent messages.
     fn arrive(&mut self, has_served: bool) -> BarrierStep {
         self.core.gained_bytes = self.mesh.gained_bytes();
-        self.take_messages();
+        self.catch_up();
         self.send_collected_invalidations();
         replication::feed::flush_journal(self);
         relay::flush(self);
-        self.meet(has_served || self.mesh.has_outgoing() || !self.core.stamps.unsent.is_empty())
+        self.send_records();
+        // A backlog may hold the watermark for longer than the cores may stand still.
+        let is_merging = self.is_merging() && !self.mesh.order.is_stalled();
+        self.meet(has_served || is_merging || self.mesh.has_outgoing() || !self.core.stamps.unsent.is_empty())
     }
 
     /// Sends this core's messages, and arrives at the next meeting.
@@ -205,7 +208,7 @@ impl CoreServer {
             self.admit(transaction, false);
         }
         self.core.pause.is_at_barrier = false;
-        self.core.set_time_of_keys(self.core.clock.unix());
+        self.core.reset_time_of_keys();
         self.carry_out_effects();
     }
 

@@ -99,7 +99,7 @@ impl CoreServer {
                 }
             }
         }
-        self.core.set_time_of_keys(self.core.clock.unix());
+        self.core.reset_time_of_keys();
         let has_ended = !self.core.has_parked_script();
         if self.core.own_busy() != before {
             // Before the reply, so that the client's next request finds no core that still answers BUSY.
@@ -112,6 +112,7 @@ impl CoreServer {
         self.carry_out_effects();
         if has_ended {
             self.busy_script = BusyScript::default();
+            self.run_backlog();
             self.run_deferred();
             replication::stream::apply_held_units(self);
         }

@@ -3,6 +3,7 @@
 use super::input::InputRun;
 use super::message::{Message, Progress};
 use super::replies::{replies_at_once, scope_of_call};
+use super::splitting::{Restraint, Way, enter_lane};
 use super::waits::Until;
 use super::work::{Work, awaits_keys};
 use super::{CoreServer, PREFETCH_MIN, tick};
@@ -18,15 +19,18 @@ use crate::engine::gate::order::{self, Order};
 use crate::engine::gate::{self, Awaited, Place, Verdict};
 use crate::engine::keys::likely_key;
 use crate::engine::loans::{self, Lack};
-use crate::engine::monitor;
 use crate::engine::spec::Run;
-use crate::engine::spec::{Flags, Group};
+use crate::engine::spec::{CommandSpec, Flags, Group};
+use crate::engine::{memory_limit, monitor, split, transactions};
 use crate::keyspace::Key;
 use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
-use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
+use crate::runtime::cores::batch::{Origin, OwnedCall, ReplyTarget};
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::migration;
 use crate::runtime::features::replication::throttle;
+
+/// A core whose turn takes longer than this is slow.
+const SLOW_TURN_US: u64 = 100_000;
 
 impl CoreServer {
     /// Begins the requests that were read ahead, until the client must wait or is closed. Returns how many have begun.
@@ -50,11 +54,19 @@ impl CoreServer {
             if !(holds_replies && writer::holds_reads(self))
                 && let Some(fast) = &mut FastPath::of(&self.core, index, may_write)
             {
-                let (core, connection) = (&mut self.core, self.connections.at(index));
+                let restraint = Restraint { is_throttled: throttle::is_on(self), is_lone_read: false };
+                let (core, mesh, connection) = (&mut self.core, &mut self.mesh, self.connections.at(index));
                 while let Some(key) = keys.get(place)
                     && let Some((call, owner)) = fast.admit(core, ahead.request(place, data), *key)
-                    && (owner == core.id || self.mesh.can_forward(owner))
                 {
+                    let is_here = owner == core.id && !(connection.pending.has_running() && core.are_slots_spread());
+                    let may_go = is_here
+                        || mesh.can_forward(owner)
+                            && (!core.are_slots_spread()
+                                || enter_lane(core, &mut mesh.order, (run.client, connection), Some(owner), restraint));
+                    if !may_go {
+                        break;
+                    }
                     test_assert!(fast_path::gate_agrees(core, call, owner), "the fast path took {:?}", call.command);
                     test_assert!(!awaits_keys(core, call) && !call.may_wait());
                     note_begun(&mut self.begun_requests, run.client);
@@ -65,13 +77,13 @@ impl CoreServer {
                         client.affinity.note(owner);
                     }
                     place += 1;
-                    let has_more_to_do = if owner == core.id {
+                    let has_more_to_do = if is_here {
                         connection.reply(|out| execute::run(core, call, out));
                         core.advance_clock();
                         core.has_effects() || connection.unsent_bytes() > run.output_max_bytes
                     } else {
-                        core.stats.requests_forwarded += 1;
-                        self.mesh.forward(owner, call, connection.pending.reserve(true), true)
+                        core.stats.requests_forwarded += u64::from(owner != core.id);
+                        mesh.forward(owner, call, connection.pending.reserve(true), Origin::FastPath)
                     };
                     if has_more_to_do {
                         self.after_own_request(run, &call.caller, false);
@@ -132,7 +144,7 @@ impl CoreServer {
     #[inline(never)]
     pub(super) fn request(&mut self, run: InputRun, args: &Args<'_>) -> bool {
         let (client, index) = (run.client, run.client.index);
-        if let Some(until) = self.earlier_requests(index, args) {
+        if let Some(until) = self.earlier_requests(index, args).or_else(|| self.earlier_messages(client)) {
             self.wait(client, until);
             return false;
         }
@@ -145,7 +157,23 @@ impl CoreServer {
             self.wait(client, if awaited == Awaited::Barrier { Until::Barrier } else { Until::PauseEnds });
             return false;
         }
+        if matches!(verdict, Verdict::Run { command, place: Place::Every, .. } if self.awaits_slow_core(command.spec()))
+        {
+            self.wait(client, Until::NextTick);
+            return false;
+        }
+        let way = match verdict {
+            Verdict::Run { command, place, is_slot_open, .. } if self.core.are_slots_spread() => {
+                let Some(way) = self.choose_way(client, command.spec(), args, place, is_slot_open) else {
+                    self.wait(client, Until::RequestsHaveRun);
+                    return false;
+                };
+                Some(way)
+            }
+            _ => None,
+        };
         note_begun(&mut self.begun_requests, client);
+        self.connections.at(index).has_caught_up = false;
         let may_write =
             matches!(verdict, Verdict::Run { command, .. } if command.spec().flags.has_any(Flags::REPLICATES));
         let own = &mut self.core.clients[index as usize];
@@ -155,12 +183,13 @@ impl CoreServer {
                 // The confirmation of a subscription is a message, not a reply, so CLIENT REPLY does not suppress it.
                 let wants_reply = is_wanted || command.spec().is_subscription();
                 let has_running = self.connections.at(index).pending.has_running();
-                let joins = has_running && order::joins_series(own, command.spec());
                 // The stamp of a request comes with its reply.
                 let stamp = if has_running { Stamp::UNKNOWN } else { own.writes.stamp() };
-                self.core.stats.requests_for_all_keys += u64::from(place == Place::AllKeys);
-                let place = if joins { Place::AllKeys } else { place };
-                let needs_all_keys = place == Place::AllKeys;
+                if place == Place::AllKeys && split::join_of(command.spec(), args).is_none() {
+                    self.core.stats.requests_for_all_keys += 1;
+                }
+                let way = way.unwrap_or(Way::Whole(place));
+                let needs_all_keys = way == Way::Whole(Place::AllKeys);
                 let caller = Caller {
                     wants_reply,
                     is_slot_open,
@@ -170,7 +199,7 @@ impl CoreServer {
                     stamp,
                     ..caller
                 };
-                self.begin(&Call { command, caller, slot, args: *args }, place);
+                self.begin(&Call { command, caller, slot, args: *args }, way);
             }
             Verdict::Refused { error, command } if is_wanted => {
                 self.connections.at(index).reply(|out| execute::refuse(&mut self.core, command, &error, out));
@@ -195,31 +224,72 @@ impl CoreServer {
         if pending.is_empty() {
             return None;
         }
+        // Whether a command may be queued, or run, depends on the memory that earlier ones free.
+        let is_queued = self.core.clients[index as usize].transaction.is_some();
+        if is_queued && pending.has_running() && memory_limit::lacks_memory(&mut self.core) {
+            return Some(Until::RequestsHaveRun);
+        }
         match order::conflict(&self.core, &self.core.clients[index as usize], args)? {
             Order::FenceAfterReplies => Some(Until::RepliesHaveArrived),
             _ => pending.has_running().then_some(Until::RequestsHaveRun),
         }
     }
 
+    /// Whether a command of all cores must not begin, because one of them may be running a script that takes too long. The
+    /// gate can refuse it as a whole once that is known.
+    #[cold]
+    fn awaits_slow_core(&self, spec: &CommandSpec) -> bool {
+        let before_us = self.core.clock.monotonic_us().saturating_sub(SLOW_TURN_US);
+        !spec.flags.has(Flags::ALLOW_BUSY)
+            && !self.core.pause.is_at_barrier
+            && self.mesh.order.is_any_in_turn_since(before_us)
+    }
+
+    /// Lets a subscriber's request wait for the messages that other cores have sent before it.
+    #[inline]
+    fn earlier_messages(&mut self, client: ClientRef) -> Option<Until> {
+        let is_behind = self.core.are_slots_spread()
+            && self.core.clients[client.index as usize].is_listening()
+            && !self.connections.at(client.index).has_caught_up
+            && !self.core.pause.is_at_barrier;
+        is_behind.then(|| {
+            self.send_in_order(client.core, Message::CaughtUp(client));
+            Until::MessagesHaveArrived
+        })
+    }
+
     /// Begins a request that the gate has accepted. If later ones must not begin yet, the client waits.
     #[inline]
-    fn begin(&mut self, call: &Call<'_>, place: Place) {
+    fn begin(&mut self, call: &Call<'_>, way: Way) {
         let (client, spec) = (call.caller.client, call.command.spec());
         let order = Order::of(&self.core, &self.core.clients[client.index as usize], spec, &call.args);
+        let is_spread = self.core.are_slots_spread();
+        // It could be split, but is not, or it follows a request that needs all keys.
+        let needs_loan = order == Order::ByKeys && is_spread && self.needs_loan(client, way);
         let own = &mut self.core.clients[client.index as usize];
         (own.last_command, own.asking) = (Some(spec), false);
         own.writes.note_command(spec.flags);
         if order != Order::Unordered {
-            let has_joined = order == Order::ByKeys && call.caller.needs_all_keys;
-            own.series = if has_joined { own.series } else { order.series() };
+            own.series = if needs_loan { Order::AllKeys } else { order }.series();
         }
-        if let (Place::Core(core), Some(_)) = (place, call.slot) {
+        if let (Way::Whole(Place::Core(core)), Some(_)) = (way, call.slot) {
             own.affinity.note(core);
         }
         if own.tracking.is_some() {
             own.note_request(spec);
         }
-        let (is_here, may_wait) = (place == Place::Connection || place == Place::Core(self.core.id), call.may_wait());
+        let place = match way {
+            Way::Whole(place) => place,
+            Way::Split(join) => {
+                self.begin_split(call, join);
+                if order.is_fence() {
+                    self.wait(client, Until::RequestsHaveRun);
+                }
+                return;
+            }
+        };
+        let is_here = place == Place::Connection || place == Place::Core(self.core.id) && !self.is_pinned(client);
+        let may_wait = call.may_wait();
         if is_here && !may_wait && replies_at_once(self, call) && !self.may_hold(call) {
             return self.run_in_place(call);
         }
@@ -249,13 +319,30 @@ impl CoreServer {
         }
     }
 
+    /// Whether a request that is about to go this way waits on core 0 for the keys of others.
+    fn needs_loan(&self, client: ClientRef, way: Way) -> bool {
+        let transaction = &self.core.clients[client.index as usize].transaction;
+        match (way, transaction) {
+            (Way::Whole(Place::Transaction), Some(own)) => transactions::needs_all_keys(&self.core, &own.queue),
+            _ => way == Way::Whole(Place::AllKeys),
+        }
+    }
+
+    /// Whether the next request of a client of this core must go through the batch, even if it is for this core.
+    #[inline]
+    pub(super) fn is_pinned(&self, client: ClientRef) -> bool {
+        self.core.are_slots_spread() && self.connections.get(client.index).is_some_and(|own| own.lane.is_pinned())
+    }
+
     /// Runs a request here, or sends it to the cores that run it. Its reply has the place `sequence`.
     #[inline]
     pub(super) fn send_to(&mut self, place: Place, call: &Call<'_>, sequence: u32) {
         match place {
             Place::Transaction => self.begin_exec(call, sequence),
             Place::Every => self.begin_gather(call, sequence),
-            Place::Core(core) if core != self.core.id => self.forward(core, call, sequence),
+            Place::Core(core) if core != self.core.id || self.is_pinned(call.caller.client) => {
+                self.forward(core, call, sequence)
+            }
             Place::AllKeys if self.core.id != CoreId::FIRST => self.forward(CoreId::FIRST, call, sequence),
             _ if self.may_hold(call) => self.admit(Work::call(call, sequence), false),
             Place::Core(_) | Place::AllKeys => self.run_call(call, sequence, None),
@@ -267,9 +354,9 @@ impl CoreServer {
     }
 
     fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32) {
-        self.core.stats.requests_forwarded += 1;
+        self.core.stats.requests_forwarded += u64::from(core != self.core.id);
         if self.core.monitors.is_empty() && self.mesh.can_forward(core) {
-            self.mesh.forward(core, call, sequence, false);
+            self.mesh.forward(core, call, sequence, Origin::Gate);
         } else {
             let peer = Some(Box::new(self.core.clients[call.caller.client.index as usize].peer.clone()));
             self.mesh.send(core, Message::Work(Work::Call { call: Box::new(OwnedCall::new(call)), sequence, peer }));
@@ -344,7 +431,7 @@ impl CoreServer {
             } else if call.may_wait() {
                 blocking::run(&mut self.core, call, sequence, &mut reply)
             } else {
-                execute::run(&mut self.core, call, &mut reply);
+                execute::run_whole_or_part(&mut self.core, call, &mut reply);
                 true
             };
             match has_ended {

@@ -11,6 +11,7 @@ use crate::engine::blocking;
 use crate::engine::client::CloseReason;
 use crate::engine::command_log::{self, LogEntry};
 use crate::engine::core::Effect;
+use crate::engine::journal::Route;
 use crate::engine::relocation::Relocation;
 use crate::engine::tracking;
 use crate::persistence::aof::recorder::KeyScope;
@@ -121,11 +122,11 @@ impl CoreServer {
             Effect::Relocate { slot, home } => {
                 relocation::order(self, Relocation { homes: vec![(slot, home)], ..Relocation::default() }, None);
             }
-            Effect::Broadcast { channel, message, is_sharded } if self.core.id == CoreId::FIRST => {
+            Effect::Broadcast { channel, message, is_sharded } if self.core.journal.route() == Route::Direct => {
                 bus::broadcast(self, channel, message, is_sharded);
             }
             Effect::Broadcast { channel, message, is_sharded } => {
-                self.mesh.send(CoreId::FIRST, Message::Broadcast { channel, message, is_sharded });
+                self.send_in_order(CoreId::FIRST, Message::Broadcast { channel, message, is_sharded });
             }
             Effect::Publish(update) => self.publish(vec![update], None),
         }

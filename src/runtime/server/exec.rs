@@ -15,8 +15,8 @@ use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::{self, Place};
-use crate::engine::memory_limit;
 use crate::engine::transactions::{self, Exec, Objection, Plan, Queued, Ran, Transaction};
+use crate::engine::{memory_limit, split};
 use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::{Reply, ReplyBuffer};
 use crate::runtime::cores::batch::ReplyTarget;
@@ -48,6 +48,9 @@ impl CoreServer {
     #[cold]
     pub(super) fn begin_exec(&mut self, call: &Call<'_>, sequence: u32) {
         let (target, core) = (ReplyTarget { client: call.caller.client, sequence }, &mut self.core);
+        let client = &core.clients[target.client.index as usize];
+        let can_be_split = core.facts.cores_count > 1
+            && client.transaction.as_ref().is_some_and(|own| split::can_split_transaction(core, client, &own.queue));
         let client = &mut core.clients[target.client.index as usize];
         let mut transaction = client.transaction.take().expect("the gate has found a transaction");
         let mut watch_cores = std::mem::take(&mut client.watch_cores);
@@ -56,7 +59,7 @@ impl CoreServer {
         let lacks_memory = memory_limit::lacks_memory(core);
         let plan = plan(core, &call.caller, &mut transaction, lacks_memory);
         let needs_all_keys = transactions::needs_all_keys(core, &transaction.queue);
-        core.stats.requests_for_all_keys += u64::from(needs_all_keys);
+        core.stats.requests_for_all_keys += u64::from(needs_all_keys && !can_be_split);
         let mut exec = Box::new(Exec {
             caller: Caller { is_slot_open: transaction.is_slot_open, lacks_memory, needs_all_keys, ..call.caller },
             command: call.command,
@@ -112,14 +115,14 @@ impl CoreServer {
 
     fn send_exec(&mut self, runs_on: CoreId, mut exec: Box<Exec>, sequence: u32) {
         let index = exec.caller.client.index as usize;
-        if runs_on == self.core.id {
+        if runs_on == self.core.id && !self.is_pinned(exec.caller.client) {
             self.take_work(Work::Exec { exec, sequence });
         } else {
             // Monitors are shown where a command came from.
             if exec.uses_client || !self.core.monitors.is_empty() {
                 exec.copy_client(&mut self.core);
             }
-            self.core.stats.requests_forwarded += 1;
+            self.core.stats.requests_forwarded += u64::from(runs_on != self.core.id);
             self.mesh.send(runs_on, Message::Work(Work::Exec { exec, sequence }));
         }
         self.core.clients[index].end_caching();

@@ -45,6 +45,14 @@ impl Cores for CoreServer {
         self.mesh.send(to, Message::Feature(Box::new(message)));
     }
 
+    fn send_in_order(&mut self, to: CoreId, message: FeatureMessage) {
+        CoreServer::send_in_order(self, to, Message::Feature(Box::new(message)));
+    }
+
+    fn multicast(&mut self, messages: Vec<(CoreId, FeatureMessage)>) {
+        self.mesh.multicast(messages.into_iter().map(|(to, message)| (to, Message::Feature(Box::new(message)))));
+    }
+
     fn receive_messages(&mut self) {
         self.take_messages();
     }
@@ -246,10 +254,12 @@ impl Requests for CoreServer {
         match work {
             Pending::Flush => self.gathers.iter().any(|(_, gather)| flush::drops_all_keys(gather.call.command.spec())),
             Pending::ForSlots(slots) => self.has_work_for(slots),
+            Pending::Backlog => self.mesh.order.is_stalled(),
         }
     }
 
     fn resume_key_waiters(&mut self) {
+        self.run_backlog();
         self.waits.end_all(|until| until == Until::KeysAreUnlocked);
     }
 

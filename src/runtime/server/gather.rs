@@ -8,10 +8,11 @@ use crate::base::core_id::CoreId;
 use crate::commands::{self, debug};
 use crate::engine::client::WaitState;
 use crate::engine::core::Effect;
+use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, Share};
 use crate::engine::monitor;
 use crate::engine::relocation::Relocation;
-use crate::engine::spec::{Group, Run};
+use crate::engine::spec::{Flags, Group, Part, Run};
 use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
@@ -34,12 +35,20 @@ impl CoreServer {
     pub(super) fn begin_gather(&mut self, call: &Call<'_>, sequence: u32) {
         let (spec, target) = (call.command.spec(), ReplyTarget { client: call.caller.client, sequence });
         let is_order = spec.name == "debug" && debug::is_order(&call.args);
-        let scope = scope_of_call(&self.core, call);
-        let own = self.run_share(call);
+        // Only the first cores have keys.
+        let reads_keys = spec.is_about_keyspace() && spec.flags.has(Flags::READONLY);
+        let cores_count = if reads_keys { self.core.owners.cores_count() } else { self.core.facts.cores_count };
+        let is_alone = is_order || call.is_for_own_core() || cores_count == 1 && self.core.id == CoreId::FIRST;
+        // A share that sees keys or messages must have the same place in the order on all cores.
+        let is_ordered = (reads_keys || spec.group == Group::PubSub)
+            && self.core.are_slots_spread()
+            && !self.core.pause.is_at_barrier;
+        let has_own_now = is_alone || !is_ordered && self.core.id.index() < cores_count;
+        let own = has_own_now.then(|| (scope_of_call(&self.core, call), self.run_share(call)));
         if !self.core.monitors.is_empty() {
             monitor::feed(&mut self.core, call, None);
         }
-        if is_order || call.is_for_own_core() || self.core.facts.cores_count == 1 {
+        if is_alone && let Some((scope, own)) = own {
             let mut reply = Box::new(ReplyBuffer::new());
             execute::merge(&mut self.core, call, vec![own], &mut reply);
             if !(is_order && self.hand_to_feature(target)) {
@@ -51,7 +60,7 @@ impl CoreServer {
             // Other cores may still send messages, which must come before the confirmation.
             self.report(target, Progress::Delayed);
         }
-        self.ask_for_shares(call, target, own, scope);
+        self.ask_for_shares(call, target, cores_count, own);
     }
 
     /// If DEBUG has asked for a reload, a relocation or a restart, gives that order to its feature, which replies.
@@ -84,7 +93,7 @@ impl CoreServer {
                 let updates = self.take_state_updates();
                 self.publish(updates, None);
                 let own = self.run_share(call);
-                return self.ask_for_shares(call, target, own, scope);
+                return self.ask_for_shares(call, target, self.core.facts.cores_count, Some((scope, own)));
             }
             Run::OnFirstCoreAfterAll { .. } => {
                 let own = self.run_share(call);
@@ -95,13 +104,52 @@ impl CoreServer {
         self.finish_for_node(scope, target, reply);
     }
 
-    /// Asks the other cores for their shares. `scope` was taken before this core did its own.
-    fn ask_for_shares(&mut self, call: &Call<'_>, target: ReplyTarget, own: Share, scope: ReplyScope) {
-        let (to, missing_count) = (self.core.id, self.core.facts.cores_count);
-        let (call, shares) = (Box::new(OwnedCall::new(call)), (0..missing_count).map(|_| None).collect());
+    /// Asks the first `cores_count` cores for their shares. `own` is that of this core if it has been done, with the scope
+    /// that was taken before.
+    fn ask_for_shares(
+        &mut self,
+        call: &Call<'_>,
+        target: ReplyTarget,
+        cores_count: usize,
+        own: Option<(ReplyScope, Share)>,
+    ) {
+        let (to, has_own) = (self.core.id, own.is_some());
+        // A core without keys can take over a subscription when it next has work. Only the own share is in the reply.
+        let (is_subscription, slot_cores) = (call.command.spec().is_subscription(), self.core.owners.cores_count());
+        let is_awaited = |core: CoreId| !is_subscription || core.index() < slot_cores || core == to;
+        let cores = || (0..cores_count).map(CoreId::new);
+        let stand_in = || Share { part: Ok(Part::new(())), duration_ns: 0, counted_bytes: 0 };
+        let shares = cores().map(|core| (!is_awaited(core)).then(stand_in)).collect();
+        let (call, missing_count) = (Box::new(OwnedCall::new(call)), cores().filter(|core| is_awaited(*core)).count());
         let gather = self.gathers.insert(Gather { call: call.clone(), target, shares, missing_count }) as u32;
-        self.finish_share(scope, to, gather, own);
-        self.mesh.send_to_others(|| Message::Work(Work::Share { call: call.clone(), to, gather }));
+        let work = |core| Work::Share { call: call.clone(), to, gather: is_awaited(core).then_some(gather) };
+        let asked = cores().filter(|core| !(has_own && *core == to));
+        self.mesh.multicast(asked.map(|core| (core, Message::Work(work(core)))));
+        if let Some((scope, own)) = own {
+            self.finish_share(scope, to, gather, own);
+        }
+    }
+
+    /// Does or refuses the share that the core `to` has asked for, and sends it there if it is awaited.
+    pub(super) fn run_asked_share(
+        &mut self,
+        call: &Call<'_>,
+        refusal: Option<CommandError>,
+        to: CoreId,
+        gather: Option<u32>,
+    ) {
+        let (scope, is_refused) = (scope_of_call(&self.core, call), refusal.is_some());
+        let refused = |error| Share { part: Err(error), duration_ns: 0, counted_bytes: 0 };
+        let share = refusal.map_or_else(|| self.run_share(call), refused);
+        match gather {
+            None => {}
+            Some(gather) if is_refused => self.send_share(to, gather, share),
+            // The confirmation has its place among the messages.
+            Some(gather) if call.command.spec().is_subscription() => {
+                self.send_in_order(to, Message::Share { gather, share });
+            }
+            Some(gather) => self.finish_share(scope, to, gather, share),
+        }
     }
 
     /// Does this core's share of a command.

@@ -105,6 +105,11 @@ impl CoreServer {
     pub(super) fn begin_loan(&mut self) {
         self.lending.next_step = Some(Step::Run);
         self.lending.owners = self.owners_for_loan();
+        if self.core.id == CoreId::FIRST {
+            // The place of the loan: behind all that any core has run, and before any goes on.
+            self.mesh.advance();
+            self.enter_reading();
+        }
         if self.is_lender() {
             // While `next_step` is set, the turn loop only steps the barrier, which then opens no envelope.
             self.mesh.loans[0].send(Loan::take(&mut self.core));

@@ -2,54 +2,74 @@
 
 use std::ops::Range;
 
+use super::backlog::Pinned;
 use super::message::Message;
 use super::replies::replies_at_once;
 use super::work::Work;
 use super::{CoreServer, PREFETCH_MIN};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::timestamp::{PartOf, Timestamp};
+use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
 use crate::engine::scripting::cache;
 use crate::engine::spec::Flags;
 use crate::engine::{tracking, transactions};
 use crate::resp::LOOKAHEAD_MAX;
-use crate::runtime::cores::batch::{ReplyTarget, RequestBatch};
-use crate::runtime::cores::mesh::Envelope;
+use crate::runtime::cores::batch::{Origin, ReplyTarget, RequestBatch};
+use crate::runtime::cores::mesh::{Due, Envelope, Letter, Mail};
+use crate::runtime::cores::order::Ticket;
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::{self, bus, replication, snapshots};
+
+/// Replies from this size on count against the output limit of a pinned client at once.
+const COUNTED_REPLY_BYTES: usize = 1024;
+
+/// Where the content of an envelope comes from.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    from: CoreId,
+    stamp: u64,
+    ticket: &'a Ticket,
+    /// The state by which the sender's gate has checked the requests.
+    checked_version: u64,
+}
+
+/// The large replies that one client has got in a row. A pinned client cannot be slowed down here.
+#[derive(Default)]
+struct Output {
+    client_id: u64,
+    bytes: usize,
+    is_overrun: bool,
+}
 
 impl CoreServer {
     /// Handles what other cores have sent until now. Returns true if there was anything.
     #[inline]
     pub fn take_messages(&mut self) -> bool {
-        self.mesh.has_envelopes() && self.open_envelopes()
+        self.mesh.has_mail() && self.open_envelopes()
     }
 
-    /// Sends the collected envelopes. The stamps of writes go with them, so that no reply arrives before its stamp.
-    #[inline]
-    pub(super) fn send_envelopes(&mut self) {
-        if !self.core.stamps.unsent.is_empty() {
-            self.core.stamps.unsent.drain(..).for_each(|(client, stamp)| self.mesh.send_stamp(client, stamp));
-        }
-        self.mesh.flush();
-    }
-
-    fn open_envelopes(&mut self) -> bool {
+    /// Draws a reading, opens all envelopes below it, and takes its place in the order.
+    pub(super) fn open_envelopes(&mut self) -> bool {
         let mut worked = replication::stream::apply_if_due(self);
         self.mesh.collect();
         // The requests may have been sent since this turn began.
         self.core.begin_requests();
+        self.mesh.order.follow_clock(&self.core.clock);
         self.prefetch_for_small_batches();
-        while let Some((from, mut envelope)) = self.mesh.receive() {
+        while let Some((stamp, from, mut envelope)) = self.mesh.receive() {
             worked = true;
-            self.open(from, &mut envelope);
+            self.open(from, stamp, &mut envelope);
             self.mesh.give_back(from, envelope);
         }
+        self.confirm_envelopes();
+        self.enter_reading();
         worked
     }
 
-    fn open(&mut self, from: CoreId, envelope: &mut Envelope<Message>) {
+    fn open(&mut self, from: CoreId, stamp: u64, envelope: &mut Envelope<Message>) {
         // The content may come after the sender's cut.
         if envelope.cut.number > self.mesh.cut().number {
             // Core 0 did not know of a half-done script here. The snapshot must have all of it.
@@ -59,24 +79,49 @@ impl CoreServer {
         if envelope.confirms_envelopes() {
             self.tallies[from.index()].clear();
         }
-        let Envelope { stamps, replies, requests, messages, checked_version, .. } = envelope;
+        let Envelope { stamps, replies, requests, messages, checked_version, ticket, .. } = envelope;
+        let ticket = ticket.as_deref().expect("an envelope is sent with a ticket");
+        let source = Source { from, stamp, ticket, checked_version: *checked_version };
+        self.enter_time(stamp, ticket.has_pinned());
         stamps.iter().for_each(|(client, stamp)| self.core.add_stamp(*client, *stamp));
         replies.drain(|heads, buffer| self.on_replies(heads, buffer));
         let mut begin = 0;
-        for (end, message) in messages.drain(..) {
-            self.run_batch(from, requests, std::mem::replace(&mut begin, end)..end, *checked_version);
-            self.handle_message(from, message);
-            self.carry_out_effects();
+        for Letter { requests_before, due, message } in messages.drain(..) {
+            self.run_batch(source, requests, std::mem::replace(&mut begin, requests_before)..requests_before);
+            match due {
+                Due::AtPlace(place) => self.handle_letter(source, Timestamp::at(stamp + u64::from(place)), message),
+                Due::InOrder(timestamp) => self.merge.push(from, timestamp, message.queued_bytes(), message),
+            }
         }
-        self.run_batch(from, requests, begin..requests.len(), *checked_version);
+        self.run_batch(source, requests, begin..requests.len());
+        if !self.mesh.own_replies.is_empty() {
+            let mut replies = std::mem::take(&mut self.mesh.own_replies);
+            replies.drain(|heads, buffer| self.on_replies(heads, buffer));
+            replies.clear();
+            self.mesh.own_replies = replies;
+        }
     }
 
-    fn handle_message(&mut self, from: CoreId, message: Message) {
+    fn handle_letter(&mut self, source: Source<'_>, timestamp: Timestamp, message: Message) {
+        self.enter(timestamp, None);
+        match message {
+            Message::Work(work) if work.keeps_place() && source.ticket.is_pinned(work.client().id) => {
+                self.core.stats.requests_for_others += u64::from(source.from != self.core.id);
+                self.admit_pinned(Pinned { work, timestamp, part_of: None });
+            }
+            message => self.handle_message(source.from, message),
+        }
+        self.carry_out_effects();
+    }
+
+    pub(super) fn handle_message(&mut self, from: CoreId, message: Message) {
         match message {
             Message::Work(work) => {
-                self.core.stats.requests_for_others += u64::from(work.target().is_some());
+                self.core.stats.requests_for_others += u64::from(work.target().is_some() && from != self.core.id);
                 self.take_work(work);
             }
+            Message::Records(records) => self.core.journal.add_records(from, records),
+            Message::CaughtUp(client) => self.on_caught_up(client),
             Message::Reply { target, reply } => self.answer(target, reply),
             Message::Progress(target, progress) => self.report(target, progress),
             Message::Share { gather, share } => self.on_share(from, gather, share),
@@ -116,8 +161,14 @@ impl CoreServer {
                 self.mesh.drop_from(from, (channel, message));
             }
             Message::Publish { ticket, update, .. } => {
+                let role = self.core.replication.role.is_replica();
+                let changes_role = matches!(&update, StateUpdate::Replication(view) if view.role.is_replica() != role);
                 self.apply_state_update(update);
-                self.mesh.send(from, Message::Published { ticket });
+                match changes_role {
+                    // The log has what this core has recorded in its old role then.
+                    true => self.send_in_order(from, Message::Published { ticket }),
+                    false => self.mesh.send(from, Message::Published { ticket }),
+                }
             }
             Message::Published { ticket } => self.published(ticket),
             Message::ScriptUse(used) => cache::record_use(&mut self.core, *used),
@@ -150,37 +201,95 @@ impl CoreServer {
         }
     }
 
-    /// Runs these requests of the clients of another core. Its gate has checked them by the state `checked_version`.
-    fn run_batch(&mut self, from: CoreId, batch: &RequestBatch, places: Range<usize>, checked_version: u64) {
-        self.core.stats.requests_for_others += places.len() as u64;
-        self.mesh.take_filled();
-        // A request of the fast path cannot change this, except by its effects.
-        let mut is_clear = false;
-        for place in places {
-            if place % LOOKAHEAD_MAX == 0 && batch.len() - place >= PREFETCH_MIN {
-                let group = place..batch.len().min(place + LOOKAHEAD_MAX);
-                self.core.prefetch_keys(batch.db(place), group.filter_map(|place| batch.key(place)));
-            }
-            let (call, sequence, is_ordinary) = batch.get(place);
-            let target = ReplyTarget { client: call.caller.client, sequence };
-            if is_clear && is_ordinary {
-                let core = &mut self.core;
-                if !(self.mesh.reply(from, target, |out| execute::run(core, &call, out)) || core.has_effects()) {
-                    core.advance_clock();
-                    continue;
-                }
-            } else if self.needs_second_check(&call, checked_version) {
-                self.admit(Work::call(&call, sequence), false);
-                is_clear = false;
-                continue;
-            } else if !call.may_wait() && replies_at_once(self, &call) {
-                self.mesh.reply(from, target, |out| execute::run(&mut self.core, &call, out));
-            } else {
-                self.run_call(&call, sequence, None);
-            }
-            self.after_request(&call.caller, call.command.spec().flags.has_any(Flags::REPLICATES));
-            is_clear = self.is_clear_for_ordinary(checked_version);
+    /// Runs the requests with these indexes, each at its place in the order.
+    fn run_batch(&mut self, source: Source<'_>, batch: &RequestBatch, indexes: Range<usize>) {
+        if indexes.is_empty() {
+            return;
         }
+        let Source { from, stamp, checked_version, .. } = source;
+        self.core.stats.requests_for_others += if from == self.core.id { 0 } else { indexes.len() as u64 };
+        self.mesh.take_filled();
+        // A request that the gate has found ordinary cannot change this, except by its effects.
+        let (mut is_clear, mut output) = (self.is_clear_for_ordinary(checked_version), Output::default());
+        for index in indexes {
+            if index % LOOKAHEAD_MAX == 0 && batch.len() - index >= PREFETCH_MIN {
+                let group = index..batch.len().min(index + LOOKAHEAD_MAX);
+                self.core.prefetch_keys(batch.db(index), group.filter_map(|index| batch.key(index)));
+            }
+            let (call, position) = batch.get(index);
+            let target = ReplyTarget { client: call.caller.client, sequence: position.sequence };
+            let timestamp = Timestamp { ns: stamp + u64::from(position.place), step: position.step };
+            let part_of = if let Origin::Split(part_of) = position.origin { Some(part_of) } else { None };
+            self.enter(timestamp, part_of);
+            if is_clear && position.origin != Origin::Gate {
+                let core = &mut self.core;
+                let bytes = self.mesh.reply(from, target, |out| execute::run_whole_or_part(core, &call, out));
+                if bytes < COUNTED_REPLY_BYTES && !(self.mesh.is_full(from) || core.has_effects()) {
+                    core.advance_clock();
+                } else {
+                    self.after_answer(source, &call, bytes, &mut output);
+                    is_clear = !output.is_overrun && self.is_clear_for_ordinary(checked_version);
+                }
+            } else {
+                self.run_checked(source, &call, position.sequence, (timestamp, part_of), &mut output);
+                is_clear = !output.is_overrun && self.is_clear_for_ordinary(checked_version);
+            }
+            if part_of.is_some() && batch.ends_request(index) {
+                self.end_parts(timestamp.ns);
+            }
+        }
+    }
+
+    /// Runs a request of a batch that may have to be checked again, to wait, or to hold its reply.
+    #[inline(never)]
+    fn run_checked(
+        &mut self,
+        source: Source<'_>,
+        call: &Call<'_>,
+        sequence: u32,
+        (timestamp, part_of): (Timestamp, Option<PartOf>),
+        output: &mut Output,
+    ) {
+        let (spec, target) = (call.command.spec(), ReplyTarget { client: call.caller.client, sequence });
+        // Nothing of its connection follows a command that may wait.
+        let is_pinned = source.ticket.is_pinned(target.client.id) && !call.may_wait();
+        if output.is_overrun && output.client_id == target.client.id && !spec.may_write() {
+            self.answer(target, Box::default());
+        } else if self.needs_second_check(call, source.checked_version) {
+            match Work::call(call, sequence) {
+                work if is_pinned => self.admit_pinned(Pinned { work, timestamp, part_of }),
+                work => self.admit(work, false),
+            }
+        } else if !call.may_wait() && replies_at_once(self, call) {
+            let bytes =
+                self.mesh.reply(source.from, target, |out| execute::run_whole_or_part(&mut self.core, call, out));
+            self.after_answer(source, call, bytes, output);
+        } else {
+            self.run_call(call, sequence, None);
+            if is_pinned {
+                self.note_pinned_script(timestamp.ns);
+            }
+            self.after_request(&call.caller, spec.flags.has_any(Flags::REPLICATES));
+        }
+    }
+
+    /// The step after a request of a batch whose reply has so many bytes.
+    fn after_answer(&mut self, source: Source<'_>, call: &Call<'_>, bytes: usize, output: &mut Output) {
+        let client = call.caller.client;
+        if bytes >= COUNTED_REPLY_BYTES
+            && let Some(max_bytes) = execute::reply_bytes_max(&self.core, &call.caller)
+            && call.caller.wants_reply
+            && source.ticket.is_pinned(client.id)
+        {
+            if output.client_id != client.id {
+                *output = Output { client_id: client.id, ..Output::default() };
+            }
+            output.bytes += bytes;
+            if output.bytes > max_bytes && !std::mem::replace(&mut output.is_overrun, true) {
+                self.core.effects.push(Effect::Overran(client));
+            }
+        }
+        self.after_request(&call.caller, call.command.spec().flags.has_any(Flags::REPLICATES));
     }
 
     /// The gate's verdict holds if the node's state has not changed since, and nothing here is in the way.

@@ -24,6 +24,13 @@ pub struct Maintenance {
     garbage_upkeep: Upkeep,
 }
 
+impl Maintenance {
+    /// Whether keys may expire before the next turn.
+    pub fn is_expiring(&self) -> bool {
+        self.expiring.is_some()
+    }
+}
+
 impl CoreServer {
     /// Whether there is something to work off: the core does not sleep then.
     #[inline]

@@ -10,6 +10,7 @@ use crate::engine::client::{Caller, Client};
 use crate::engine::command_log::LogEntry;
 use crate::engine::core::StateUpdate;
 use crate::engine::execute::Share;
+use crate::engine::journal::Records;
 use crate::engine::pubsub::Delivery;
 use crate::engine::scripting::ScriptName;
 use crate::engine::scripting::cache::ScriptUse;
@@ -56,6 +57,10 @@ pub enum Message {
         gather: u32,
         share: Share,
     },
+    /// What the sender has recorded, for core 0's merge.
+    Records(Records),
+    /// This subscriber has got all messages that come before its next request.
+    CaughtUp(ClientRef),
     /// A value from core 0 for every core. The receiver takes it over and sends `Published`.
     Publish {
         ticket: u32,
@@ -183,6 +188,7 @@ impl Mail for Message {
                 exec.queue.iter().map(|queued| queued.args.as_args().total_bytes() + size_of::<Queued>()).sum()
             }
             Message::Share { share, .. } => usize::try_from(share.counted_bytes).unwrap_or(0),
+            Message::Records(records) => records.memory_bytes(),
             Message::Reply { reply, .. } => reply.len_bytes(),
             // So the client's core applies the output limit before much more is made.
             Message::Progress(_, Progress::HasRun(reply_bytes)) => *reply_bytes,
@@ -193,6 +199,10 @@ impl Mail for Message {
             _ => 0,
         };
         Message::OVERHEAD_BYTES + payload_bytes
+    }
+
+    fn is_quiet(&self) -> bool {
+        matches!(self, Message::Work(Work::Share { gather: None, .. }))
     }
 
     fn counted_bytes(&self) -> i64 {
@@ -209,6 +219,7 @@ impl Mail for Message {
             Message::Share { share: Share { counted_bytes, .. }, .. } | Message::Publish { counted_bytes, .. } => {
                 *counted_bytes
             }
+            Message::Records(records) => records.allocations().map(counted).iter().sum(),
             Message::Feature(message) => counted(size_of::<FeatureMessage>()) + message.counted_bytes(),
             _ => 0,
         }

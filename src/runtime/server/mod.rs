@@ -6,6 +6,8 @@
 //! - `accepting`, `clients`, `connections`: who is connected
 //! - `input`: parsing
 //! - `dispatch`: the order among a connection's requests, the gate, and the step after every request
+//! - `splitting`: requests whose parts run on the owners of their keys
+//! - `ordering`, `backlog`: this core's place in the order of all cores, and what leaves the node in that order
 //! - `mail`, `message`, `work`: requests that run on another core, and their second check
 //! - `gather`, `state_updates`, `exec`, `at_barrier`, `lending`: requests that concern several cores
 //! - `waits`, `waiting`, `busy_script`: requests that cannot go on at once
@@ -17,6 +19,7 @@
 
 mod accepting;
 pub mod at_barrier;
+mod backlog;
 mod busy_script;
 mod clients;
 mod connections;
@@ -32,9 +35,11 @@ mod limits;
 mod mail;
 mod maintenance;
 pub mod message;
+mod ordering;
 mod output;
 mod pushes;
 mod replies;
+mod splitting;
 mod state_updates;
 mod tick;
 mod turn_progress;
@@ -50,6 +55,7 @@ use slab::Slab;
 
 use accepting::StandbyAcceptor;
 use at_barrier::AtBarrier;
+use backlog::Backlog;
 use busy_script::BusyScript;
 use connections::Connections;
 use gather::Gather;
@@ -62,6 +68,7 @@ use turn_progress::TurnProgress;
 use waits::{Until, Waits};
 
 use super::cores::census::Census;
+use super::cores::merge::Merge;
 use super::cores::mesh::Mesh;
 use super::features::replication::throttle;
 use super::features::{self, Features, loading, migration};
@@ -88,6 +95,9 @@ pub struct CoreServer {
     /// An empty buffer, so that a reply which cannot be written in place needs no allocation.
     spare_reply: Option<Box<ReplyBuffer>>,
     waits: Waits,
+    backlog: Backlog,
+    /// The messages that wait for the watermark.
+    merge: Merge<Message>,
     /// A pause or a hold has changed, so the clients that wait for its end must be checked again.
     has_pause_changed: bool,
     gathers: Slab<Gather>,
@@ -114,6 +124,8 @@ impl CoreServer {
         core.startup_bytes = (core.memory)().allocated_bytes;
         CoreServer {
             waits: Waits::new(core.id),
+            backlog: Backlog::default(),
+            merge: Merge::new(core.facts.cores_count),
             tallies: (0..core.facts.cores_count).map(|_| Tally::default()).collect(),
             core,
             mesh,
@@ -143,6 +155,7 @@ impl CoreServer {
     pub fn begin_pass(&mut self) {
         let now_ns = self.core.read_clock();
         self.core.stats.turn_begins(now_ns);
+        self.mesh.order.show_turn(self.core.clock.monotonic_us());
     }
 
     /// Does what is due after the requests of a turn: resumes the clients whose wait is over, and sends the
@@ -152,6 +165,7 @@ impl CoreServer {
             self.remove_if_finished(index);
         }
         features::after_poll(self);
+        self.run_backlog();
         self.resume_clients();
         self.send_collected_invalidations();
     }
@@ -184,7 +198,7 @@ impl CoreServer {
 
     /// Whether a client waits on this core, or a request waits for other cores.
     pub fn has_waits(&self) -> bool {
-        !(self.waits.is_empty() && self.gathers.is_empty() && self.publishing.is_empty())
+        self.is_merging() || !(self.waits.is_empty() && self.gathers.is_empty() && self.publishing.is_empty())
     }
 
     /// The requests and replies that this turn has collected for other cores, and the time that its commands have taken.
@@ -214,7 +228,7 @@ impl CoreServer {
     /// A thread that loads files wakes the core after it has left data for this core. So either the thread sees that
     /// the core sleeps, or the core sees the data here.
     fn stays_waiting(&mut self) -> bool {
-        let stays = !loading::has_more_to_load(self);
+        let stays = !loading::has_more_to_load(self) && (!self.is_merging() || self.await_watermark());
         if !stays {
             self.mesh.end_wait();
         }

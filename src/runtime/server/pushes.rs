@@ -63,15 +63,25 @@ impl Pushes<'_> {
             to.to_mut().iter_mut().for_each(|client| *client = *moved.get(&client.id).unwrap_or(client));
         }
         let to = &to[..];
-        let others: CoreSet = to.iter().map(|client| client.core).filter(|core| *core != self.core.id).collect();
+        // Several cores may publish, and all subscribers must get their messages in the same order.
+        let is_merged = self.core.are_slots_spread() && !delivery.is_about_copies();
+        let others: CoreSet =
+            to.iter().map(|client| client.core).filter(|core| is_merged || *core != self.core.id).collect();
         for core in others {
             let theirs: Vec<ClientRef> = to.iter().filter(|client| client.core == core).copied().collect();
             let to = self.within_limit(core, theirs, delivery.payload_bytes(), limit_bytes);
-            if !to.is_empty() {
-                self.mesh.send(core, Message::Deliver { to, delivery: delivery.clone() });
+            if to.is_empty() {
+                continue;
+            }
+            let message = Message::Deliver { to, delivery: delivery.clone() };
+            match is_merged {
+                true => self.mesh.send_in_order(core, self.core.journal.timestamp(), message),
+                false => self.mesh.send(core, message),
             }
         }
-        self.deliver_here(to, delivery);
+        if !is_merged {
+            self.deliver_here(to, delivery);
+        }
     }
 
     /// Delivers a message from another core, unless the end of the subscription has been confirmed meanwhile. A client

@@ -20,7 +20,7 @@ use crate::runtime::features::shutdown;
 impl CoreServer {
     /// Releases the reply to a request that has run: at once, or when the append-only file has what it tells about.
     pub(super) fn finish(&mut self, scope: ReplyScope, target: ReplyTarget, reply: Box<ReplyBuffer>) {
-        if self.core.journal.position() != scope.start_position {
+        if self.core.journal.recorded_bytes() != scope.start_position {
             // Its unit may have ended later than its handlers, in another batch.
             self.core.note_writer(target.client);
         }

@@ -75,6 +75,10 @@ impl CoreServer {
             // A transaction in pieces may have asked for a failover, which counts on the writes so far being in the log.
             self.core.journal.break_unit();
         }
+        if matches!(update, StateUpdate::Replication(_) | StateUpdate::Cluster(_) | StateUpdate::Disk(_)) {
+            // The other cores get what the primary has sent so far before the update, too.
+            replication::apply::run_own(self);
+        }
         if let StateUpdate::Replication(view) = &update {
             if self.core.id == CoreId::FIRST {
                 log::set_role(view.role.is_replica());

@@ -85,6 +85,14 @@ impl CoreServer {
         }
     }
 
+    /// Lets a subscriber of this core go on that has waited for earlier messages.
+    pub(super) fn on_caught_up(&mut self, client: ClientRef) {
+        if self.waits.get(client.id).is_some_and(|wait| wait.until == Until::MessagesHaveArrived) {
+            self.connections.at(client.index).has_caught_up = true;
+            self.waits.end(client.id);
+        }
+    }
+
     /// Ends the waits whose reason has gone, and resumes their clients.
     #[inline]
     pub(super) fn resume_clients(&mut self) {
@@ -194,6 +202,10 @@ impl CoreServer {
     /// Tells all cores that a client of this core is leaving.
     pub(super) fn announce(&mut self, client: ClientRef, departure: Departure) {
         self.mesh.send_to_others(|| Message::Departure(client, departure));
+        if self.core.are_slots_spread() && departure != Departure::Reset {
+            // Behind the requests that this core has sent to itself.
+            self.mesh.send(self.core.id, Message::Departure(client, departure));
+        }
         self.on_departure(client, departure);
     }
 

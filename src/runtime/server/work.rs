@@ -5,7 +5,6 @@
 
 use super::CoreServer;
 use super::message::Departure;
-use super::replies::scope_of_call;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
@@ -14,7 +13,7 @@ use crate::engine::accounts;
 use crate::engine::client::{Caller, Endpoint};
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
-use crate::engine::execute::{self, Call, Share};
+use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
 use crate::engine::large_writes;
 use crate::engine::loans::{self, Lack};
@@ -42,10 +41,11 @@ pub enum Work {
         sequence: u32,
     },
     /// This core's share of a command of all cores. The core `to` gathers the shares under the number `gather`.
+    /// Without that, nobody waits for the share.
     Share {
         call: Box<OwnedCall>,
         to: CoreId,
-        gather: u32,
+        gather: Option<u32>,
     },
 }
 
@@ -136,7 +136,12 @@ impl Work {
         }
     }
 
-    fn may_write(&self) -> bool {
+    /// Whether the work must take effect at its place in the order if its client is pinned.
+    pub fn keeps_place(&self) -> bool {
+        self.is_for_keys() && !matches!(self, Work::Call { call, .. } if call.as_call().may_wait())
+    }
+
+    pub fn may_write(&self) -> bool {
         match self {
             Work::Call { call, .. } | Work::Share { call, .. } => call.command.spec().may_write(),
             Work::Exec { exec, .. } => exec.may_write(),
@@ -170,11 +175,11 @@ impl Work {
     /// Whether the work must wait for a suspended script. Other work gets BUSY then, or does not disturb the script.
     fn follows_script(&self, core: &Core, has_waited: bool) -> bool {
         let Work::Share { call, .. } = self else { return has_waited || core.is_busy_with(self.client().id) };
-        // A share cannot be refused, because other cores have done theirs.
+        // A share that changes something cannot be refused, because other cores have done theirs.
         let spec = call.command.spec();
         let changes_script = spec.flags.has(Flags::WRITE) || spec.group == Group::Scripting;
-        // A new monitor would see only the second half of the script, and a reader only its first writes.
-        let sees_half = spec.name == "monitor" || core.is_any_script_half_done();
+        // A new monitor would see only the second half of the script, and DEBUG only its first writes.
+        let sees_half = spec.name == "monitor" || spec.name == "debug" && core.is_any_script_half_done();
         (changes_script || sees_half) && !spec.flags.has(Flags::ALLOW_BUSY)
     }
 
@@ -191,13 +196,21 @@ impl Work {
         core.pause.holds_late(writes, core.clock.unix()) || writes && core.migration.held.is_some()
     }
 
-    /// What else the work must wait for, if the gate's rules accept it.
-    fn obstacle(&self, core: &Core, has_waited: bool) -> Option<Until> {
-        let is_locked = match self {
+    /// Whether MIGRATE or RESTORE has locked keys that the work needs.
+    pub fn is_locked(&self, core: &Core) -> bool {
+        match self {
             Work::Call { call, .. } => core.active_key_moves().any(|moves| moves.holds(&call.as_call())),
             Work::Exec { exec, .. } => core.active_key_moves().any(|moves| moves.holds_transaction(exec)),
-            Work::Share { .. } => return None,
-        };
+            Work::Share { .. } => false,
+        }
+    }
+
+    /// What else the work must wait for, if the gate's rules accept it. With `is_behind`, pinned requests wait for keys.
+    fn obstacle(&self, core: &Core, has_waited: bool, is_behind: bool) -> Option<Until> {
+        if matches!(self, Work::Share { .. }) {
+            return None;
+        }
+        let is_locked = self.is_locked(core) || is_behind && self.is_for_keys();
         match () {
             () if has_waited && self.is_paused(core) => Some(Until::PauseEnds),
             // Another core does not tell this one when it unlocks keys.
@@ -231,7 +244,7 @@ impl Work {
     }
 
     /// Applies the gate's rules again. Returns whether the slot is moving between nodes.
-    fn judge(&self, core: &Core) -> Result<bool, CommandError> {
+    pub fn judge(&self, core: &Core) -> Result<bool, CommandError> {
         match self {
             Work::Call { call, .. } => late::judge_call(core, &call.as_call()),
             Work::Exec { exec, .. } => late::judge_transaction(core, exec, false),
@@ -256,6 +269,7 @@ impl CoreServer {
     pub(super) fn may_hold(&self, call: &Call<'_>) -> bool {
         let spec = call.command.spec();
         awaits_keys(&self.core, call)
+            || self.backlog.is_stalled() && spec.run.is_for_owner()
             || throttle::defers_write(self, || call.args.wire_bytes()) && spec.run.is_for_owner() && spec.may_write()
     }
 
@@ -278,6 +292,10 @@ impl CoreServer {
                 return self.hold(work, until);
             }
         }
+        if lack.is_some() && self.mesh.order.is_stalled() && !self.core.is_busy() && !self.core.pause.is_at_barrier {
+            // A loan would overtake the backlog of some core.
+            return self.hold(work, Until::NextTick);
+        }
         if let Some(lack) = lack {
             return self.await_keys(work, lack);
         }
@@ -290,15 +308,21 @@ impl CoreServer {
             return self.hold(work, Until::PauseEnds);
         }
         let verdict = work.judge(&self.core);
-        if let Some(until) = verdict.as_ref().ok().and_then(|_| work.obstacle(&self.core, has_waited)) {
+        let is_behind = self.backlog.is_stalled() && !self.core.has_parked_script() && !self.core.pause.is_at_barrier;
+        if let Some(until) = verdict.as_ref().ok().and_then(|_| work.obstacle(&self.core, has_waited, is_behind)) {
             return self.hold(work, until);
         }
         let may_defer = !has_waited && verdict.is_ok() && !self.core.pause.is_at_barrier && !self.core.is_borrowing();
         if may_defer && throttle::defers_write(self, || work.deferrable_write_bytes()) {
             return self.hold(work, Until::WritesAreAllowed);
         }
+        self.run_judged(work, verdict);
+    }
+
+    /// Runs or refuses work, and does the step after it. `verdict` is that of `Work::judge`.
+    pub(super) fn run_judged(&mut self, work: Work, verdict: Result<bool, CommandError>) {
         self.mesh.take_filled();
-        let may_write = work.may_write();
+        let (caller, may_write) = (*work.caller(), work.may_write());
         self.run_work(work, verdict);
         self.after_request(&caller, may_write);
     }
@@ -323,14 +347,7 @@ impl CoreServer {
                 }
             }
             Work::Exec { exec, sequence } => self.run_exec(exec, sequence, verdict),
-            Work::Share { call, to, gather } => match verdict {
-                Ok(_) => {
-                    let scope = scope_of_call(&self.core, &call.as_call());
-                    let share = self.run_share(&call.as_call());
-                    self.finish_share(scope, to, gather, share);
-                }
-                Err(error) => self.send_share(to, gather, Share { part: Err(error), duration_ns: 0, counted_bytes: 0 }),
-            },
+            Work::Share { call, to, gather } => self.run_asked_share(&call.as_call(), verdict.err(), to, gather),
         }
     }
 

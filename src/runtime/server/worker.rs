@@ -194,7 +194,7 @@ impl<B: Backend> Worker<B> {
         self.server.begin_pass();
         features::begin_turn(&mut self.server);
         // Messages that other cores had sent before these bytes arrived come first (see `mesh`).
-        worked |= self.server.take_messages();
+        worked |= self.server.catch_up();
         worked |= self.handle_completions();
         // If input is left, other cores wait for the end of this turn.
         if self.completions.is_empty() {

@@ -18,10 +18,10 @@ fn standalone(directives: &str) -> (TestNode, [ClientId; 2], [String; 4]) {
 #[test]
 fn one_loan_serves_a_pipeline_and_the_keys_stay_on_their_cores() {
     let (mut node, [client, _], [a, b, c, d]) = standalone("");
-    let requests = format!("MSET {a} 1 {b} 2 {c} 3\nINCR {b}\nRENAME {b} {d}\nGET {d}\nMGET {a} {b} {c} {d}");
-    node.expect(client, &requests, &["+OK", ":3", "+OK", "'3'", "['1', nil, '3', '3']"]);
+    let requests = format!("MSETNX {a} 1 {b} 2 {c} 3\nINCR {b}\nRENAME {b} {d}\nGET {d}\nMGET {a} {b} {c} {d}");
+    node.expect(client, &requests, &[":1", ":3", "+OK", "'3'", "['1', nil, '3', '3']"]);
     assert_eq!(info(&mut node, client, "keys"), [1, 0, 1, 1]);
-    assert_eq!(info(&mut node, client, "all_keys_requests"), [3]);
+    assert_eq!(info(&mut node, client, "all_keys_requests"), [2]);
     assert_eq!(info(&mut node, client, "all_keys_stops"), [1]);
 }
 
@@ -173,7 +173,7 @@ fn a_blocking_command_that_need_not_wait_moves_no_slot_and_survives_the_end_of_i
 fn a_request_that_has_waited_for_a_loan_gets_busy() {
     let (mut node, [client, runner], [a, b, c, _]) = standalone("busy-reply-threshold 5");
     node.send(runner, &format!("EVAL \"{SPIN}\" 1 {c} 60000"));
-    node.send(client, &format!("MSET {a} 1 {b} 1"));
+    node.send(client, &format!("MSETNX {a} 1 {b} 1"));
     assert!(node.reply(client).to_string().starts_with("-BUSY"));
     node.expect(client, &format!("WATCH {a} {b}\nSCRIPT KILL"), &["+OK", "+OK"]);
 }
@@ -190,7 +190,7 @@ fn a_pipeline_with_much_output_takes_several_loans() {
     let (mut node, [other, _], [_, b, c, _]) = standalone("");
     let client = node.client(0);
     node.expect(other, &format!("SETRANGE {b} 1999999 x"), &[":2000000"]);
-    node.send(client, &format!("MGET {b} {c}\n").repeat(10));
+    node.send(client, &format!("EVAL \"return redis.call('GET', KEYS[1])\" 2 {b} {c}\n").repeat(10));
     node.settle();
     assert!(info(&mut node, other, "all_keys_stops")[0] > 1, "one loan has made all replies");
 }

@@ -15,5 +15,6 @@ mod queues;
 mod reply;
 mod scaling;
 mod script;
+mod split;
 mod time;
 mod waits;

@@ -81,10 +81,11 @@ fn no_message_follows_the_reply_to_reset() {
     node.call(subscriber, "PSUBSCRIBE *");
     node.send(writer, &format!("SET {key} 1"));
     node.step(0);
-    // The message of that write comes back from core 1 while PUNSUBSCRIBE is under way.
+    // The message of that write has not come back from core 1 yet.
     node.send(subscriber, "RESET\nPUNSUBSCRIBE *");
     node.step(0);
-    node.expect(subscriber, "", &["+RESET", "['punsubscribe', '*', :0]"]);
+    let message = format!("['pmessage', '*', '__keyspace@0__:{key}', 'set']");
+    node.expect(subscriber, "", &[&message, "+RESET", "['punsubscribe', '*', :0]"]);
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn a_publisher_waits_for_the_slow_core_of_a_subscriber() {
 
 #[test]
 fn many_publishers_take_a_subscriber_behind_a_full_queue_to_its_limit() {
-    let mut node = TestNode::new(2, "client-output-buffer-limit pubsub 8mb 0 0");
+    let mut node = TestNode::new(2, "cluster-enabled no\nclient-output-buffer-limit pubsub 8mb 0 0");
     let subscriber = node.client(1);
     node.call(subscriber, "SUBSCRIBE news");
     node.hold(1);

@@ -56,8 +56,8 @@ fn slots_and_clients_spread_evenly_and_gather_again() {
 }
 
 #[test]
-fn only_an_explicit_setting_keeps_the_slots_of_a_standalone_node_spread() {
-    for (mode, slot_cores) in [("no", 1), ("yes", 4)] {
+fn auto_leaves_the_slots_spread_in_both_modes() {
+    for mode in ["no", "yes"] {
         let mut node = TestNode::new(4, &format!("cluster-enabled {mode}\nactive-cores auto"));
         let admin = node.client(0);
         set_active(&mut node, admin, 4);
@@ -65,7 +65,7 @@ fn only_an_explicit_setting_keeps_the_slots_of_a_standalone_node_spread() {
         node.expect(admin, "CONFIG SET active-cores auto", &["+OK"]);
         node.advance(Duration::from_secs(1));
         assert_eq!(info(&mut node, admin, "active_cores"), [4]);
-        assert_eq!(info(&mut node, admin, "slot_cores"), [slot_cores]);
+        assert_eq!(info(&mut node, admin, "slot_cores"), [4]);
     }
 }
 

@@ -56,7 +56,7 @@ fn a_push_reaches_a_client_that_waits() {
     }) {
         let (mut node, admin, client) = waiting(*wait);
         node.expect(admin, "PUBLISH news hello", &[":1"]);
-        assert_eq!(node.frames(client), [">['message', 'news', 'hello']"], "{name}");
+        assert_eq!(node.reply(client).to_string(), ">['message', 'news', 'hello']", "{name}");
     }
 }
 

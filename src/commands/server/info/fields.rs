@@ -531,6 +531,7 @@ pub const FIELDS: &[Field] = &[
     is(Cores, "clients_relocated", |f| f.stats.clients_relocated.to_string()),
     is(Cores, "active_cores", |f| f.common.layout.active_cores.to_string()),
     is(Cores, "slot_cores", |f| f.common.layout.slot_cores.to_string()),
+    is(Cores, "split_requests", |f| f.stats.requests_split.to_string()),
     is(Cores, "all_keys_requests", |f| f.stats.requests_for_all_keys.to_string()),
     is(Cores, "all_keys_stops", |f| f.stats.loans.to_string()),
     is(Cores, "active_cores_changes", |f| f.stats.active_cores_changes.to_string()),

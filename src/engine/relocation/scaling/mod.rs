@@ -80,8 +80,6 @@ pub struct Context<'a> {
     pub cores_max: usize,
     /// Whether the number of cores with slots may change.
     pub may_move_slots: bool,
-    /// Whether all slots belong on core 0, so that only clients spread.
-    pub keeps_slots_together: bool,
     /// By core.
     pub cores: &'a [CoreLoad],
     /// How many of the process's CPUs were idle, if that was measured.
@@ -253,15 +251,8 @@ impl Scaler {
 
     fn begin_trial(&mut self, cx: &Context<'_>) -> Option<Step> {
         let load = Load::mean(&self.periods);
-        if cx.may_move_slots && cx.layout.slot_cores > 1 {
-            let layout = Layout { slot_cores: 1, ..cx.layout };
-            // An earlier value of `active-cores` has spread them.
-            if cx.keeps_slots_together {
-                return Some(Step { layout, reason: "pipelines must keep their order" });
-            }
-            if load.needs_all_keys(2.0 * ALL_KEYS_SHARE_MAX) {
-                return Some(Step { layout, reason: "many requests need all keys" });
-            }
+        if cx.may_move_slots && cx.layout.slot_cores > 1 && load.needs_all_keys(2.0 * ALL_KEYS_SHARE_MAX) {
+            return Some(Step { layout: Layout { slot_cores: 1, ..cx.layout }, reason: "many requests need all keys" });
         }
         let step = self.spread(cx, &load).or_else(|| self.gather(cx, &load))?;
         let is_spread = load.busiest >= SATURATED;
@@ -285,10 +276,8 @@ impl Scaler {
             return None;
         }
         let Layout { active_cores, slot_cores } = cx.layout;
-        let may_spread_slots = cx.may_move_slots
-            && !cx.keeps_slots_together
-            && cx.now_ms >= self.slots_resume_ms
-            && !load.needs_all_keys(ALL_KEYS_SHARE_MAX);
+        let may_spread_slots =
+            cx.may_move_slots && cx.now_ms >= self.slots_resume_ms && !load.needs_all_keys(ALL_KEYS_SHARE_MAX);
         let is_at_limit = active_cores >= cx.cores_max;
         if may_spread_slots && slot_cores < active_cores && (is_at_limit || load.most_in_commands >= FULL_OF_COMMANDS) {
             let layout = Layout { active_cores, slot_cores: active_cores.min(2 * slot_cores) };

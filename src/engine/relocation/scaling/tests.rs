@@ -18,7 +18,6 @@ struct World {
     idle_cpus: f64,
     /// Whether relocations that move slots fail.
     are_slots_stuck: bool,
-    keeps_slots_together: bool,
     random: Random,
 }
 
@@ -34,7 +33,6 @@ impl World {
             all_keys_share: 0.0,
             idle_cpus: 64.0,
             are_slots_stuck: false,
-            keeps_slots_together: false,
             random: Random::new(7),
         }
     }
@@ -60,7 +58,6 @@ impl World {
                 layout: self.layout,
                 cores_max: self.cores_max,
                 may_move_slots: true,
-                keeps_slots_together: self.keeps_slots_together,
                 cores: &vec![core; count],
                 idle_cpus: self.scaler.needs_idle_cpus().then_some(self.idle_cpus),
             };
@@ -111,16 +108,6 @@ fn slots_are_on_one_core_while_many_requests_need_all_keys() {
         world.run(10, 1e9);
         assert_eq!(world.layout, Layout { active_cores: 4, slot_cores }, "{all_keys_share}");
     }
-}
-
-#[test]
-fn only_clients_spread_where_slots_are_kept_together() {
-    let mut world = World { keeps_slots_together: true, ..World::new(4, scales) };
-    assert_eq!(counts(&world.run(600, 1e9)), [2, 4]);
-    assert_eq!(world.layout, Layout { active_cores: 4, slot_cores: 1 });
-    world.layout = Layout::of(4);
-    assert_eq!(world.run(60, 1e9), [(PERIOD_MS, 4)]);
-    assert_eq!(world.layout, Layout { active_cores: 4, slot_cores: 1 });
 }
 
 #[test]

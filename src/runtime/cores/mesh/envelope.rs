@@ -1,10 +1,14 @@
 //! What one core sends to another at once. An envelope goes back to its sender when it has been read, so that its
 //! buffers are used again.
 
+use std::sync::Arc;
+
 use crate::base::client_ref::ClientRef;
 use crate::base::stamp::Stamp;
+use crate::base::timestamp::Timestamp;
 use crate::persistence::snapshots::cut::Cut;
 use crate::runtime::cores::batch::{ReplyBatch, RequestBatch};
+use crate::runtime::cores::order::Ticket;
 use crate::runtime::process::allocator::{counted, counted_list};
 
 /// An empty envelope keeps room for so many messages and stamps.
@@ -18,6 +22,26 @@ pub trait Mail {
 
     /// The memory that goes to the receiver with the message, as the allocator counts it. Rare and small parts may be missing.
     fn counted_bytes(&self) -> i64;
+
+    /// Whether the message can wait until the receiver has other work, and makes it send nothing.
+    fn is_quiet(&self) -> bool;
+}
+
+/// When the receiver handles a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Due {
+    /// At this place of the batch, like a request.
+    AtPlace(u32),
+    /// When the watermark has reached this timestamp (`merge`).
+    InOrder(Timestamp),
+}
+
+/// A message in an envelope.
+pub struct Letter<M> {
+    /// How many requests of the envelope come before it.
+    pub requests_before: usize,
+    pub due: Due,
+    pub message: M,
 }
 
 /// Everything that one core sends to another at the end of a turn. The receiver takes stamps and replies first, and then
@@ -25,12 +49,10 @@ pub trait Mail {
 pub struct Envelope<M> {
     /// The last cut that the sender had begun when it sent the envelope.
     pub cut: Cut,
-    /// The last state update that the sender had applied by then.
-    pub(super) state_version: u64,
     /// The state version by which the gate has checked the first request. The others had this version or a later one.
     pub checked_version: u64,
-    /// When it was sent (see `Mesh::now`).
-    pub(super) sent: Option<u64>,
+    /// That of its batch, from when it is sent until it is given back.
+    pub ticket: Option<Arc<Ticket>>,
     /// What the envelope counts against the limit of its queue.
     pub(super) queued_bytes: usize,
     /// The `queued_bytes` of envelopes in the other direction that the sender has opened.
@@ -41,17 +63,15 @@ pub struct Envelope<M> {
     pub stamps: Vec<(ClientRef, Stamp)>,
     pub replies: ReplyBatch,
     pub requests: RequestBatch,
-    /// Each with the number of requests that come before it.
-    pub messages: Vec<(usize, M)>,
+    pub messages: Vec<Letter<M>>,
 }
 
 impl<M> Default for Envelope<M> {
     fn default() -> Self {
         Envelope {
             cut: Cut::default(),
-            state_version: 0,
             checked_version: 0,
-            sent: None,
+            ticket: None,
             queued_bytes: 0,
             confirmed_bytes: 0,
             counted_bytes: 0,
@@ -69,9 +89,15 @@ impl<M: Mail> Envelope<M> {
         self.confirmed_bytes > 0
     }
 
+    /// Whether the receiver need not be woken for it.
+    pub(super) fn is_quiet(&self) -> bool {
+        let has_only_messages = self.requests.is_empty() && self.replies.is_empty() && self.stamps.is_empty();
+        has_only_messages && self.confirmed_bytes == 0 && self.messages.iter().all(|letter| letter.message.is_quiet())
+    }
+
     /// Empties the envelope. It keeps its buffers unless they have grown large.
     pub(super) fn clear(&mut self) {
-        self.confirmed_bytes = 0;
+        (self.confirmed_bytes, self.ticket) = (0, None);
         self.stamps.clear();
         self.stamps.shrink_to(KEPT_STAMPS_COUNT);
         self.replies.clear();
@@ -82,7 +108,7 @@ impl<M: Mail> Envelope<M> {
 
     /// Sets `counted_bytes` to the memory of the envelope and its content, and returns it.
     pub(super) fn weigh(&mut self) -> i64 {
-        let messages_bytes: i64 = self.messages.iter().map(|(_, message)| message.counted_bytes()).sum();
+        let messages_bytes: i64 = self.messages.iter().map(|letter| letter.message.counted_bytes()).sum();
         let batches_bytes = self.replies.counted_bytes() + self.requests.counted_bytes() + counted_list(&self.stamps);
         self.counted_bytes = counted(size_of::<Self>()) + batches_bytes + counted_list(&self.messages) + messages_bytes;
         self.counted_bytes

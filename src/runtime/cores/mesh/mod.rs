@@ -4,13 +4,13 @@
 //! collects everything for another core in an [`Envelope`]. At the end of the turn it sends at most one envelope to
 //! each core, because messages between cores are cheap only in batches.
 //!
-//! A core opens envelopes in the order in which they were sent, whoever sent them. It does so before it runs what its
-//! clients have sent meanwhile. And a core sends its envelopes before its replies. So if a client has seen a reply, every
-//! core has heard of that request before it hears of a later one. This keeps the messages of Pub/Sub in order.
+//! The envelopes of one turn are a batch, and all cores open batches in one order (`order`). A core does so before it runs
+//! what its clients have sent meanwhile, and it sends its envelopes before its replies. So if a client has seen a reply,
+//! every core has heard of that request before it hears of a later one. A core also writes to itself, for what must take
+//! effect at the batch's place in the order.
 //!
-//! What core 0 publishes to all cores is a *state update*: settings, the role, the view of the cluster. All cores apply
-//! the same state updates in the same order. An envelope says how many its sender had applied, and stays closed until
-//! the receiver has applied as many. So no core acts by an older state than the core that has asked it to.
+//! What core 0 publishes to all cores is a *state update*: settings, the role, the view of the cluster. Because of the
+//! order, no core acts by an older state than the core that has asked it to.
 //!
 //! Each queue has a limit in bytes. Sending never fails or waits, because that would break the order. Instead the mesh
 //! says when a queue is full, and the server lets the client wait that has filled it.
@@ -22,22 +22,24 @@ mod envelope;
 mod queue;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::os::fd::RawFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 
-pub use envelope::{Envelope, Mail};
+pub use envelope::{Due, Envelope, Letter, Mail};
 use queue::{Receiver, Sender};
 use rtrb::{Consumer, Producer, RingBuffer};
 
 use super::barrier::Barrier;
-use super::batch::{ReplyTarget, RequestBatch};
+use super::batch::{Origin, Position, ReplyBatch, ReplyTarget, RequestBatch};
 use super::heartbeat::Heartbeat;
 use super::loans::LoanLink;
+use super::order::Sequencer;
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::monotonic_ns;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::stamp::Stamp;
+use crate::base::timestamp::Timestamp;
 use crate::engine::execute::Call;
 use crate::persistence::snapshots::cut::Cut;
 use crate::resp::ReplyBuffer;
@@ -53,29 +55,7 @@ const CONFIRMED_AT_BYTES: usize = QUEUE_MAX_BYTES / 4;
 /// About the memory of an envelope without its content.
 const ENVELOPE_BYTES: usize = 2048;
 
-/// The cores that have sent envelopes to one core since it last looked: a bit each, on a cache line of their own.
-#[derive(Default)]
-#[repr(align(128))]
-struct Senders([AtomicU64; 2]);
-
-impl Senders {
-    fn add(&self, core: CoreId) {
-        self.0[core.index() / 64].fetch_or(1 << (core.index() % 64), Ordering::Release);
-    }
-
-    #[inline]
-    fn is_empty(&self) -> bool {
-        self.0[0].load(Ordering::Relaxed) | self.0[1].load(Ordering::Relaxed) == 0
-    }
-
-    fn take(&self) -> CoreSet {
-        let take =
-            |word: &AtomicU64| if word.load(Ordering::Relaxed) == 0 { 0 } else { word.swap(0, Ordering::Acquire) };
-        CoreSet::from_bits(u128::from(take(&self.0[0])) | u128::from(take(&self.0[1])) << 64)
-    }
-}
-
-/// What a core has of its exchange with one other core. A core has such a link to itself too, which stays unused.
+/// What a core has of its exchange with one other core. A core has such a link to itself too.
 struct Link<M> {
     /// What has been collected in this turn.
     outgoing: Option<Box<Envelope<M>>>,
@@ -102,12 +82,15 @@ pub struct Mesh<M> {
     state_version: u64,
     /// By core.
     links: Vec<Link<M>>,
-    /// By receiver.
-    senders: Arc<[Senders]>,
+    pub order: Sequencer,
+    /// The replies to requests that this core has sent to itself.
+    pub own_replies: ReplyBatch,
+    /// The cores whose envelopes are not confirmed, because too much of what they have sent is still waiting here.
+    unconfirmed: CoreSet,
     /// The cores whose queues had envelopes that were too new when this core last collected.
     unread: CoreSet,
-    /// Envelopes that have been collected from the queues, with their senders, in the order in which they were sent.
-    inbox: VecDeque<(CoreId, Box<Envelope<M>>)>,
+    /// Envelopes that have been collected from the queues, with their stamps and senders, in the order of the stamps.
+    inbox: VecDeque<(u64, CoreId, Box<Envelope<M>>)>,
     /// The cores for which there is an outgoing envelope.
     addressed: CoreSet,
     /// How many requests and replies these envelopes contain.
@@ -142,13 +125,14 @@ impl<M: Mail> Mesh<M> {
         let count = wakers.cores_count();
         let heartbeat = Heartbeat::new(count);
         let freed_bytes: Arc<[AtomicI64]> = (0..count).map(|_| AtomicI64::new(0)).collect();
-        let senders: Arc<[Senders]> = (0..count).map(|_| Senders::default()).collect();
-        let end = |(index, ((barrier, links), loans))| Mesh {
+        let end = |(index, (((barrier, links), loans), order))| Mesh {
             me: CoreId::new(index),
             cut: Cut::default(),
             state_version: 0,
             links,
-            senders: senders.clone(),
+            order,
+            own_replies: ReplyBatch::default(),
+            unconfirmed: CoreSet::default(),
             unread: CoreSet::default(),
             inbox: VecDeque::new(),
             addressed: CoreSet::default(),
@@ -167,6 +151,7 @@ impl<M: Mail> Mesh<M> {
             .into_iter()
             .zip(link_all(count))
             .zip(LoanLink::build(count))
+            .zip(Sequencer::build(count))
             .enumerate()
             .map(end)
             .collect()
@@ -253,7 +238,6 @@ impl<M: Mail> Mesh<M> {
 
     #[inline(never)]
     fn begin_envelope(&mut self, core: CoreId) {
-        assert!(core != self.me, "a core does not write to itself");
         self.addressed.insert(core);
         let link = &mut self.links[core.index()];
         let spare = link.spares.pop().inspect(|spare| self.gained_bytes += spare.counted_bytes);
@@ -266,27 +250,49 @@ impl<M: Mail> Mesh<M> {
         self.links[core.index()].outgoing.as_ref().is_none_or(|envelope| envelope.requests.has_room())
     }
 
-    /// Adds a request to the batch for `core`. Its reply has the place `sequence`. `is_ordinary` says that it has taken
-    /// the fast path of the gate. Returns true if the queue is full.
+    /// Whether `forward` can take another request for every core in this turn.
+    pub fn can_forward_to_all(&self) -> bool {
+        self.addressed.iter().all(|core| self.can_forward(core))
+    }
+
+    /// Adds a request to the batch for `core`. Its reply has the place `sequence`. Returns true if the queue is full.
     #[inline]
-    pub fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32, is_ordinary: bool) -> bool {
+    pub fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32, origin: Origin) -> bool {
+        let position = Position { sequence, place: self.order.next_place(), step: 0, origin };
+        let bytes = self.requests_for(core).push(call, position);
+        self.count(core, bytes)
+    }
+
+    /// Adds a part of a split request to the batch for `core`: the call with only these of its arguments.
+    pub fn forward_part(&mut self, core: CoreId, call: &Call<'_>, arguments: Range<usize>, position: Position) {
+        let bytes = self.requests_for(core).push_some(call, arguments, position);
+        self.count(core, bytes);
+    }
+
+    /// The batch for `core`, to which one request is about to be added.
+    #[inline(always)]
+    fn requests_for(&mut self, core: CoreId) -> &mut RequestBatch {
         self.hops_count += 1;
         let state_version = self.state_version;
         let envelope = self.envelope(core);
         if envelope.requests.is_empty() {
             envelope.checked_version = state_version;
         }
-        let bytes = envelope.requests.push(call, sequence, is_ordinary);
-        self.count(core, bytes)
+        &mut envelope.requests
     }
 
-    /// Lets `write` add a reply to the batch for the clients of `core`. It overtakes the messages of this turn.
-    /// Returns true if the queue is full.
+    /// Lets `write` add a reply to the batch for the clients of `core`, or to `own_replies`. It overtakes the messages of
+    /// this turn. Returns about how many bytes it takes.
     #[inline]
-    pub fn reply(&mut self, core: CoreId, target: ReplyTarget, write: impl FnOnce(&mut ReplyBuffer)) -> bool {
-        self.hops_count += 1;
-        let bytes = self.envelope(core).replies.push(target, write);
-        self.count(core, bytes)
+    pub fn reply(&mut self, core: CoreId, target: ReplyTarget, write: impl FnOnce(&mut ReplyBuffer)) -> usize {
+        let is_own = core == self.me;
+        let replies = if is_own { &mut self.own_replies } else { &mut self.envelope(core).replies };
+        let bytes = replies.push(target, write);
+        if !is_own {
+            self.hops_count += 1;
+            self.count(core, bytes);
+        }
+        bytes
     }
 
     /// Tells a client of another core the stamp of its writes.
@@ -300,19 +306,34 @@ impl<M: Mail> Mesh<M> {
         self.links[core.index()].outgoing.as_ref().is_some_and(|envelope| !envelope.messages.is_empty())
     }
 
-    /// # Panics
-    /// `core` is this core.
+    /// Sends a message that takes effect at the next place of this turn's batch.
     pub fn send(&mut self, core: CoreId, message: M) {
-        let bytes = message.queued_bytes();
-        let envelope = self.envelope(core);
-        envelope.messages.push((envelope.requests.len(), message));
-        if bytes > 0 {
-            self.count(core, bytes);
-        }
+        let place = self.order.next_place();
+        self.post(core, Due::AtPlace(place), message);
+    }
+
+    /// Sends messages that take effect at the same place of this turn's batch.
+    pub fn multicast(&mut self, messages: impl IntoIterator<Item = (CoreId, M)>) {
+        let place = self.order.next_place();
+        messages.into_iter().for_each(|(core, message)| self.post(core, Due::AtPlace(place), message));
     }
 
     pub fn send_to_others(&mut self, message: impl Fn() -> M) {
-        self.others().for_each(|core| self.send(core, message()));
+        self.multicast(self.others().map(|core| (core, message())));
+    }
+
+    /// Sends a message that the receiver handles after all that any core has produced before `timestamp`.
+    pub fn send_in_order(&mut self, core: CoreId, timestamp: Timestamp, message: M) {
+        self.post(core, Due::InOrder(timestamp), message);
+    }
+
+    fn post(&mut self, core: CoreId, due: Due, message: M) {
+        let bytes = message.queued_bytes();
+        let envelope = self.envelope(core);
+        envelope.messages.push(Letter { requests_before: envelope.requests.len(), due, message });
+        if bytes > 0 {
+            self.count(core, bytes);
+        }
     }
 
     /// Counts bytes against the limit of the queue to `core`. Returns true if it is full.
@@ -350,20 +371,27 @@ impl<M: Mail> Mesh<M> {
         self.hops_count
     }
 
-    /// Sends the collected envelopes, one to each core.
-    pub fn flush(&mut self) {
-        if self.has_outgoing() {
-            self.send_envelopes();
-        }
+    /// Sends the collected envelopes, one to each core. `next_ns` is the lowest number under which this core may still
+    /// produce something. `None`: nothing before its next reading.
+    #[inline]
+    pub fn flush(&mut self, next_ns: Option<u64>) {
+        let mut woken = if self.has_outgoing() { self.send_envelopes() } else { CoreSet::default() };
+        // Envelopes that were too new for the reading have left the set of senders.
+        let next_ns = next_ns.or_else(|| (!self.unread.is_empty()).then_some(u64::MAX));
+        woken.extend(self.order.report(next_ns));
+        // Only now: a core that wakes may take this core's CPU, and act on its envelope before the others have left.
+        woken.iter().for_each(|core| self.wakers.wake(core));
         if let Some((now_ms, has_replicas)) = self.beats.take() {
             self.send_heartbeat(now_ms, has_replicas);
         }
     }
 
-    fn send_envelopes(&mut self) {
-        let (now, receivers) = (self.now(), std::mem::take(&mut self.addressed));
+    /// Returns the receivers that must be woken.
+    fn send_envelopes(&mut self) -> CoreSet {
+        let (ticket, receivers) = (self.order.close_batch(), std::mem::take(&mut self.addressed));
         self.hops_count = 0;
         self.recent[0].extend(receivers);
+        let (mut woken, mut quiet) = (CoreSet::default(), CoreSet::default());
         for core in receivers {
             let link = &mut self.links[core.index()];
             let mut envelope = link.outgoing.take().expect("an addressed core has an envelope");
@@ -371,18 +399,14 @@ impl<M: Mail> Mesh<M> {
                 link.queued_bytes += ENVELOPE_BYTES;
             }
             envelope.queued_bytes = link.queued_bytes - std::mem::replace(&mut link.sent_bytes, link.queued_bytes);
-            (envelope.cut, envelope.state_version, envelope.sent) = (self.cut, self.state_version, now);
+            let is_quiet = envelope.is_quiet() && link.queued_bytes < QUEUE_MAX_BYTES / 2;
+            if is_quiet { &mut quiet } else { &mut woken }.insert(core);
+            (envelope.cut, envelope.ticket) = (self.cut, Some(ticket.clone()));
             self.gained_bytes -= envelope.weigh();
             link.to.push(envelope);
         }
-        receivers.iter().for_each(|core| self.senders[core.index()].add(self.me));
-        // Only now: a core that wakes may take this core's CPU, and act on its envelope before the others have left.
-        receivers.iter().for_each(|core| self.wakers.wake(core));
-    }
-
-    /// The time by which envelopes are ordered. `None` with two cores, where all envelopes come from the same sender.
-    fn now(&self) -> Option<u64> {
-        (self.links.len() > 2).then(monotonic_ns)
+        self.order.publish(ticket, woken, quiet);
+        woken
     }
 
     fn send_heartbeat(&self, now_ms: u64, has_replicas: bool) {
@@ -393,50 +417,59 @@ impl<M: Mail> Mesh<M> {
         }
     }
 
-    /// Collects the envelopes that other cores have sent until now. What they send later stays in the queues: an
-    /// envelope that was sent before it may be in a queue that has been looked at already.
-    #[inline]
+    /// Draws a reading. The caller must [`Mesh::collect`] instead, unless no envelope is on its way.
+    pub fn advance(&mut self) {
+        self.unread.extend(self.order.read());
+    }
+
+    /// Draws a reading, and collects the envelopes whose stamps are below it. All must be received before this core runs
+    /// anything else.
     pub fn collect(&mut self) {
-        if !self.has_mail() {
-            return;
-        }
-        // The time comes first: an envelope that was announced before it is found then.
-        let now = self.now();
-        let mut senders = std::mem::take(&mut self.unread);
-        senders.extend(self.senders[self.me.index()].take());
+        self.advance();
+        let (senders, order) = (std::mem::take(&mut self.unread), &self.order);
+        let stamp_of = |envelope: &Envelope<M>| {
+            order.stamp_of(envelope.ticket.as_deref()?).filter(|stamp| *stamp < order.reading())
+        };
         for core in senders {
             let queue = &mut self.links[core.index()].from;
-            while let Some(envelope) = queue.pop_if(|envelope| envelope.sent <= now) {
-                self.inbox.push_back((core, envelope));
+            while let Some(envelope) = queue.pop_if(|envelope| stamp_of(envelope).is_some()) {
+                self.inbox.push_back((stamp_of(&envelope).expect("a stamp stays"), core, envelope));
             }
             if !queue.is_empty() {
                 self.unread.insert(core);
             }
         }
-        if now.is_some() {
-            self.inbox.make_contiguous().sort_by_key(|(_, envelope)| envelope.sent);
-        }
+        self.inbox.make_contiguous().sort_unstable_by_key(|(stamp, ..)| *stamp);
     }
 
     /// The requests of the collected envelopes, in order.
     pub fn collected_requests(&self) -> impl Iterator<Item = &RequestBatch> {
-        self.inbox.iter().map(|(_, envelope)| &envelope.requests)
+        self.inbox.iter().map(|(.., envelope)| &envelope.requests)
     }
 
-    /// Returns the next of the collected envelopes that may be opened. It should go to [`Mesh::give_back`] afterwards.
+    /// Returns the next of the collected envelopes, with its stamp and its sender. It should go to [`Mesh::give_back`]
+    /// afterwards.
     #[inline]
-    pub fn receive(&mut self) -> Option<(CoreId, Box<Envelope<M>>)> {
-        let (from, envelope) = self.inbox.remove(self.next_to_open()?)?;
+    pub fn receive(&mut self) -> Option<(u64, CoreId, Box<Envelope<M>>)> {
+        let (stamp, from, envelope) = self.inbox.pop_front()?;
         self.gained_bytes += envelope.counted_bytes;
         let link = &mut self.links[from.index()];
         link.queued_bytes -= envelope.confirmed_bytes;
         link.sent_bytes -= envelope.confirmed_bytes;
         link.opened_bytes += envelope.queued_bytes;
         if link.opened_bytes >= CONFIRMED_AT_BYTES {
-            let opened_bytes = std::mem::take(&mut link.opened_bytes);
-            self.envelope(from).confirmed_bytes += opened_bytes;
+            self.unconfirmed.insert(from);
         }
-        Some((from, envelope))
+        Some((stamp, from, envelope))
+    }
+
+    /// Tells the senders of many opened envelopes that their queues have room again.
+    #[inline]
+    pub fn confirm(&mut self) {
+        for core in std::mem::take(&mut self.unconfirmed) {
+            let opened_bytes = std::mem::take(&mut self.links[core.index()].opened_bytes);
+            self.envelope(core).confirmed_bytes += opened_bytes;
+        }
     }
 
     /// Returns an envelope that has been read to its sender, unless that has enough spare ones.
@@ -466,23 +499,10 @@ impl<M: Mail> Mesh<M> {
         self.recent[1] = kept;
     }
 
-    /// Whether an envelope waits, collected or not.
+    /// Whether an envelope waits to be collected.
     #[inline]
-    pub fn has_envelopes(&self) -> bool {
-        !self.inbox.is_empty() || self.has_mail()
-    }
-
-    #[inline]
-    fn has_mail(&self) -> bool {
-        !(self.unread.is_empty() && self.senders[self.me.index()].is_empty())
-    }
-
-    /// The envelopes of core 0 may always be opened, because they bring the state updates.
-    #[inline]
-    fn next_to_open(&self) -> Option<usize> {
-        self.inbox
-            .iter()
-            .position(|(from, envelope)| *from == CoreId::FIRST || envelope.state_version <= self.state_version)
+    pub fn has_mail(&self) -> bool {
+        !self.unread.is_empty() || self.order.has_mail()
     }
 
     /// Announces that this core is about to sleep. Returns false if an envelope has arrived meanwhile, or the barrier
@@ -491,7 +511,7 @@ impl<M: Mail> Mesh<M> {
         self.wakers.begin_wait(self.me);
         let quiet = match self.barrier.is_at_meeting() {
             true => !self.barrier.has_result(),
-            false => !self.has_mail() && self.next_to_open().is_none() && !self.barrier.is_called(),
+            false => !self.has_mail() && !self.barrier.is_called(),
         };
         if !quiet {
             self.end_wait();
@@ -550,8 +570,10 @@ mod tests {
 
     impl Mesh {
         fn take(&mut self) -> Option<(CoreId, Envelope)> {
-            self.collect();
-            self.receive()
+            if self.inbox.is_empty() {
+                self.collect();
+            }
+            self.receive().map(|(_, from, envelope)| (from, envelope))
         }
     }
 
@@ -559,7 +581,7 @@ mod tests {
         envelope
             .messages
             .into_iter()
-            .filter_map(|(_, m)| if let Message::Push { bytes, .. } = m { Some(bytes) } else { None })
+            .filter_map(|letter| if let Message::Push { bytes, .. } = letter.message { Some(bytes) } else { None })
             .collect()
     }
 
@@ -571,7 +593,7 @@ mod tests {
         for text in ["a", "b"] {
             first.send(CoreId::new(1), Message::Push { to: ClientRef::default(), bytes: Bytes::from(text) });
         }
-        first.flush();
+        first.flush(None);
         let (from, envelope) = second.take().unwrap();
         assert_eq!(from, CoreId::FIRST);
         assert_eq!(pushed(envelope), ["a", "b"]);
@@ -584,30 +606,42 @@ mod tests {
         let bytes = Bytes::from(vec![0; QUEUE_MAX_BYTES / 8]);
         for sent in 1..=10 {
             first.send(second.me, Message::Push { to: ClientRef::default(), bytes: bytes.clone() });
-            first.flush();
+            first.flush(None);
             assert_eq!(first.take_filled(), (sent >= 8).then_some(second.me));
         }
         assert_eq!(std::iter::from_fn(|| second.take()).count(), 10);
         assert!(first.is_full(second.me));
-        second.flush();
+        second.confirm();
+        second.flush(None);
         assert!(first.take().is_some() && !first.is_full(second.me) && !first.has_outgoing());
     }
 
     #[test]
-    fn an_envelope_waits_for_the_state_updates_that_its_sender_has_applied() {
-        let Ok([mut first, mut second, mut third]) = <[Mesh; 3]>::try_from(Mesh::build(3).unwrap()) else { panic!() };
-        [&mut first, &mut second].into_iter().for_each(Mesh::advance_state_version);
-        second.send(third.me, Message::FreeMemory);
-        second.flush();
-        assert!(third.take().is_none());
-        assert!(third.begin_wait(), "core 0 wakes it");
-        first.send(third.me, Message::FreeMemory);
-        first.flush();
-        assert_eq!(third.wakers.take_wake_ups(third.me), 1);
-        assert_eq!(third.take().map(|(from, _)| from), Some(first.me));
-        assert!(third.take().is_none());
-        third.advance_state_version();
-        assert_eq!(third.take().map(|(from, _)| from), Some(second.me));
+    fn threads_open_all_batches_in_one_order() {
+        const BATCHES_COUNT: usize = 2000;
+        let exchange = |mut mesh: Mesh| {
+            let mut opened = Vec::new();
+            for turn in 0.. {
+                if turn < BATCHES_COUNT {
+                    mesh.multicast((0..3).map(|core| (CoreId::new(core), Message::FreeMemory)));
+                } else if opened.len() == 3 * BATCHES_COUNT {
+                    break;
+                } else {
+                    std::thread::yield_now();
+                }
+                mesh.flush(None);
+                mesh.collect();
+                while let Some((stamp, from, envelope)) = mesh.receive() {
+                    opened.push((stamp, from));
+                    mesh.give_back(from, envelope);
+                }
+            }
+            opened
+        };
+        let threads: Vec<_> =
+            Mesh::build(3).unwrap().into_iter().map(|mesh| std::thread::spawn(move || exchange(mesh))).collect();
+        let orders: Vec<_> = threads.into_iter().map(|thread| thread.join().unwrap()).collect();
+        assert!(orders[0].is_sorted() && orders.iter().all(|order| *order == orders[0]));
     }
 
     #[test]
@@ -618,9 +652,7 @@ mod tests {
         for sender in &senders {
             let (channel, message) = (Bytes::new(), Bytes::new());
             ends[*sender].send(last.me, Message::Broadcast { channel, message, is_sharded: false });
-            ends[*sender].flush();
-            let sent = monotonic_ns();
-            while monotonic_ns() == sent {}
+            ends[*sender].flush(None);
         }
         let opened: Vec<usize> = std::iter::from_fn(|| last.take()).map(|(from, _)| from.index()).collect();
         assert_eq!(opened, senders);
@@ -631,7 +663,7 @@ mod tests {
         let Ok([mut first, mut second]) = <[Mesh; 2]>::try_from(Mesh::build(2).unwrap()) else { panic!() };
         let mut exchange = |first: &mut Mesh| {
             let ((), allocated_bytes) = measure(|| first.send(second.me, Message::FreeMemory));
-            first.flush();
+            first.flush(None);
             let (from, envelope) = second.take().unwrap();
             second.give_back(from, envelope);
             allocated_bytes
@@ -651,7 +683,7 @@ mod tests {
         let mut first = ends.pop().unwrap();
         assert!(second.begin_wait());
         first.send(CoreId::new(1), Message::Stop);
-        first.flush();
+        first.flush(None);
         assert_eq!(second.wakers.take_wake_ups(second.me), 1);
         assert!(!second.begin_wait());
     }

@@ -8,13 +8,15 @@ use std::ops::RangeInclusive;
 
 use super::receipts::FileReceipts;
 use crate::base::core_id::CoreId;
+use crate::base::slot::Slot;
 use crate::config::AppendFsync;
 use crate::engine::blocking;
 use crate::engine::execute::Share;
-use crate::engine::journal::JournalReader;
+use crate::engine::journal::{JournalReader, Route};
 use crate::persistence::aof::fault::DiskFault;
 use crate::persistence::aof::orders::{FileReport, RecorderMessage, SwitchKind};
 use crate::persistence::aof::recorder::{self, Action, Asker, Conditions, KeyScope, Recorder};
+use crate::persistence::aof::relayed::RelayedReplies;
 use crate::persistence::aof::waits::{DurableWaits, Waiter};
 use crate::persistence::snapshots::cut::Cut;
 use crate::resp::ReplyBuffer;
@@ -48,6 +50,8 @@ pub enum Unreleased {
 #[derive(Default)]
 pub struct WriterDriver {
     recorder: Recorder<File, Unreleased>,
+    /// What waits for core 0's confirmation instead.
+    relayed: RelayedReplies<Unreleased>,
     disk: Disk,
     /// When the last fsync began, in monotonic nanoseconds.
     sync_begun_ns: u64,
@@ -175,12 +179,21 @@ pub fn recorder(host: &mut impl Host) -> &mut Recorder<File, Unreleased> {
 
 // ---- replies that wait -----------------------------------------------------------------------------------------------
 
+/// Whether this core's records reach the file through core 0's merge.
+#[inline]
+fn relays(host: &impl Host) -> bool {
+    host.core().journal.route() == Route::AllMerged
+}
+
 /// Whether replies may have to wait.
 #[inline]
 pub fn holds_replies(host: &impl Host) -> bool {
-    host.core().journal.is_for(JournalReader::File)
-        && state(host).recorder.holds_replies(host.core().config.appendfsync)
-        && (!host.core().relays_records() || host.core().id.index() < host.core().owners.cores_count())
+    let core = host.core();
+    core.journal.is_for(JournalReader::File)
+        && match relays(host) {
+            true => core.id.index() < core.owners.cores_count(),
+            false => state(host).recorder.holds_replies(core.config.appendfsync),
+        }
 }
 
 /// Whether the settings make a read wait until the changes of its keys are on disk. Not on a replica that is to go on
@@ -195,17 +208,23 @@ pub fn reads_await_disk(host: &impl Host) -> bool {
 /// Whether replies to reads may have to wait. Only meaningful while [`holds_replies`].
 #[inline]
 pub fn holds_reads(host: &impl Host) -> bool {
-    state(host).recorder.holds_reads(host.core().config.appendfsync)
+    match relays(host) {
+        true => state(host).relayed.holds_reads(),
+        false => state(host).recorder.holds_reads(host.core().config.appendfsync),
+    }
 }
 
 /// The journal position that a reply about these keys would have to wait for, or `None` if it could leave.
 #[inline]
 pub fn awaited_position(host: &impl Host, keys: KeyScope) -> Option<u64> {
     let (core, recorder) = (host.core(), &state(host).recorder);
-    if !holds_replies(host) || matches!(keys, KeyScope::Read(_)) && !reads_await_disk(host) {
-        return None;
+    match keys {
+        _ if !holds_replies(host) => None,
+        // A replica's primary has the data that it shows.
+        KeyScope::Read(_) if !reads_await_disk(host) && (!relays(host) || core.replication.role.is_replica()) => None,
+        _ if relays(host) => state(host).relayed.awaited_position(keys, core.journal.recorded_bytes()),
+        _ => recorder.awaited_position(core.config.appendfsync, keys, core.journal.position()),
     }
-    recorder.awaited_position(core.config.appendfsync, keys, core.journal.position())
 }
 
 /// A request has run. Returns the journal position that its reply must wait for, or `None` if it may leave.
@@ -213,14 +232,22 @@ pub fn end_request(host: &mut impl Host, scope: ReplyScope) -> Option<u64> {
     if !holds_replies(host) {
         return None;
     }
-    let (policy, position) = (host.core().config.appendfsync, host.core().journal.position());
-    let has_recorded = position != scope.start_position;
+    let has_recorded = host.core().journal.recorded_bytes() != scope.start_position;
     let keys = if has_recorded && scope.keys == KeyScope::None { KeyScope::Write(None) } else { scope.keys };
     // A read records only the removal of expired keys, which a start would repeat.
     if let (true, KeyScope::Write(slot)) = (has_recorded, keys) {
-        recorder(host).note_change(policy, slot, position);
+        note_change(host, slot);
     }
     awaited_position(host, keys)
+}
+
+/// Keys of this slot, or of any, have changed just now.
+fn note_change(host: &mut impl Host, slot: Option<Slot>) {
+    let (core, own) = host.split::<WriterDriver>();
+    match core.journal.route() {
+        Route::AllMerged => own.relayed.note_change(slot, core.journal.recorded_bytes()),
+        _ => own.recorder.note_change(core.config.appendfsync, slot, core.journal.position()),
+    }
 }
 
 /// This core is about to do its share of a command.
@@ -236,24 +263,44 @@ pub fn end_share(host: &mut impl Host, scope: ReplyScope) -> Option<u64> {
 
 /// Holds a reply or a share until the journal is safe up to `position`.
 pub fn hold(host: &mut impl Host, position: u64, reply: Unreleased) {
-    recorder(host).hold(position, reply);
+    match relays(host) {
+        true => state_mut(host).relayed.hold(position, reply),
+        false => recorder(host).hold(position, reply),
+    }
 }
 
-/// Releases the replies of a relaying core up to this position of its journal.
+/// Holds the confirmation of what `from` has relayed until the file has all that was merged. Returns false if it has (core 0).
+pub(super) fn hold_confirmation(host: &mut impl Host, from: CoreId, position: u64) -> bool {
+    let (core, WriterDriver { recorder, .. }) = host.split();
+    let policy = core.config.appendfsync;
+    let may_wait = core.journal.is_for(JournalReader::File) && recorder.holds_replies(policy);
+    let awaited =
+        recorder.awaited_position(policy, KeyScope::Write(None), core.journal.position()).filter(|_| may_wait);
+    awaited.map(|awaited| recorder.hold(awaited, Unreleased::Relayed { from, position })).is_some()
+}
+
+/// Releases the replies of a relaying core up to this position.
 pub fn release_relayed(host: &mut impl Host, position: u64) {
-    recorder(host).confirmed(position);
-    act(host);
+    state_mut(host).relayed.confirm(position);
+    while let Some(unreleased) = state_mut(host).relayed.next_released() {
+        release(host, unreleased);
+    }
+}
+
+fn release(host: &mut impl Host, unreleased: Unreleased) {
+    match unreleased {
+        Unreleased::Reply { target, reply } => host.answer(target, reply),
+        Unreleased::Share { to, gather, share } => host.send_share(to, gather, share),
+        Unreleased::Relayed { from, position } => emit(host, Event::RelayedRecordsSafe { from, position }),
+    }
 }
 
 /// This core has got keys from another one, with a loan or with their slots. If both share a file, replies must now wait
 /// for what the other has changed.
 pub fn on_keys_arrived(host: &mut impl Host) {
-    let (core, own) = host.split::<WriterDriver>();
-    if core.journal.has_file() && !core.cluster.enabled {
-        if core.relays_records() {
-            core.journal.skip_position();
-        }
-        own.recorder.note_change(core.config.appendfsync, None, core.journal.position());
+    if host.core().journal.has_file() && !host.core().cluster.enabled {
+        host.core_mut().journal.skip_record();
+        note_change(host, None);
     }
 }
 
@@ -402,15 +449,14 @@ fn on_ended(host: &mut impl Host, ended: Ended, blocked_ns: u64) {
 fn act(host: &mut impl Host) {
     while let Some(action) = recorder(host).next_action() {
         match action {
-            Action::Release(Unreleased::Reply { target, reply }) => host.answer(target, reply),
-            Action::Release(Unreleased::Share { to, gather, share }) => host.send_share(to, gather, share),
-            Action::Release(Unreleased::Relayed { from, position }) => {
-                emit(host, Event::RelayedRecordsSafe { from, position })
-            }
+            Action::Release(unreleased) => release(host, unreleased),
             Action::Tell { asker, is_durable } => tell_durable(host, asker, is_durable),
             Action::Report(report) => emit(host, Event::FileChanged(report)),
             Action::Reached(position) => emit(host, Event::JournalFsynced(position)),
             Action::StopRecording => {
+                // No confirmation is asked for any more.
+                let position = host.core().journal.recorded_bytes();
+                release_relayed(host, position);
                 host.core_mut().set_journal(JournalReader::File, false);
                 // There will be no base.
                 for (asker, _) in std::mem::take(&mut state_mut(host).await_base) {
@@ -460,7 +506,7 @@ fn tell_when_durable(host: &mut impl Host, asker: Asker, is_urgent: bool) {
     if host.core().relays_records() {
         // Core 0 gets this core's records, and then answers in its place.
         emit(host, Event::JournalBoundary);
-        return tell(host, CoreId::FIRST, RecorderMessage::AwaitDurable { asker, is_urgent });
+        return WriterDriver::send_in_order(host, CoreId::FIRST, RecorderMessage::AwaitDurable { asker, is_urgent });
     }
     let position = host.core().journal.position();
     if is_urgent {

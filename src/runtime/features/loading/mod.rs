@@ -260,10 +260,10 @@ fn tell_of_journal(host: &mut impl Host, number: u64) {
     host.abort_script();
     let is_flushing = host.has_pending(Pending::Flush);
     let figures = host.core().append_figures;
-    let is_written = !is_flushing && host.core().journal.is_empty() && figures.buffer_bytes == 0;
+    let is_written = !is_flushing && host.core().journal.is_drained() && figures.buffer_bytes == 0;
     if is_written || figures.is_failing {
         state_mut(host).awaits_journal = None;
-        LoadingDriver::send(host, CoreId::FIRST, LoadingMessage::JournalWritten { number, is_written });
+        LoadingDriver::send_in_order(host, CoreId::FIRST, LoadingMessage::JournalWritten { number, is_written });
     }
 }
 

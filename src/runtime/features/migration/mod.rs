@@ -104,7 +104,7 @@ impl Feature for MigrationDriver {
             Said::Dropped(job) => (Some(job), own.traffic.dropped(job)),
             Said::Walk { job, slots } => return own.exporting.begin(core, job, &slots),
             Said::Sent(job) => return own.exporting.exports.sent(job),
-            Said::Quiesce(job) => return Self::send_to_all(host, || Said::Mark(job)),
+            Said::Quiesce(job) => return Self::send_behind_requests(host, || Said::Mark(job)),
             Said::Stop(job) => return own.exporting.exports.stop(core, job),
             Said::Prepare { job, slots } => return import::prepare(host, job, &slots),
             Said::Begin { client, job, slots } => return import::begin(host, client, job, slots),

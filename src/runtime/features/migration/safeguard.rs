@@ -13,8 +13,9 @@
 //!
 //! A source of an earlier release gives up after `repl-timeout`, whatever it hears. For its slots the snapshot follows.
 
-use super::{MigrationDriver, Said, discards, job_named, ownership, say_words, send, state_mut, step, tell_first};
+use super::{MigrationDriver, Said, discards, job_named, ownership, say_words, send, state_mut, step};
 use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::base::slot::SlotSet;
@@ -158,7 +159,7 @@ fn wait(host: &mut impl Host, name: HexId, purpose: Purpose, syncs: bool, to_sav
 pub(super) fn feed(host: &mut impl Host, name: HexId, to_save: Option<&SlotSet>) {
     feed::flush_journal(host);
     let needs_snapshot = to_save.is_some_and(|slots| !host.core().keyspace.used_slots(slots).is_empty());
-    tell_first(host, Said::Fed { name, needs_snapshot });
+    MigrationDriver::send_in_order(host, CoreId::FIRST, Said::Fed { name, needs_snapshot });
 }
 
 pub(super) fn on_fed(host: &mut impl Host, name: HexId, needs_snapshot: bool) {

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use parking::Parking;
 
 use super::aof::{manager, writer};
+use super::events::{Event, emit};
 use super::host::{MovingClient, Pending};
 use super::replies::{error_reply, ok_reply};
 use super::{Driver, Feature, Host, loading, replication, shutdown, snapshots};
@@ -246,11 +247,11 @@ fn move_slots(host: &mut impl Host, number: u64, transfers: Transfers) {
     if id == CoreId::FIRST && transfers.givers_count() > 0 {
         state_mut(host).unsafe_givers.insert(number, transfers.givers_count());
     }
-    // From now on, other cores may select databases in the log.
-    host.core_mut().journal.restart();
+    emit(host, Event::JournalBoundary);
     for (taker, moved) in transfers.apply(host.core_mut()) {
         RelocationDriver::send(host, taker, RelocationMessage::Tables(moved));
     }
+    host.core_mut().follow_owners();
     if id == CoreId::FIRST {
         replication::stream::owners_changed(host);
     }
@@ -263,7 +264,7 @@ fn move_slots(host: &mut impl Host, number: u64, transfers: Transfers) {
     }
     if is_taker && has_file {
         writer::switch_file(host, SwitchKind::HandOver(number));
-    } else if is_taker {
+    } else if is_taker || id == CoreId::FIRST {
         writer::on_keys_arrived(host);
     }
 }
@@ -355,6 +356,7 @@ fn carry_out(host: &mut impl Host, action: Action<ReplyTarget>) {
 fn obstacle_of_all(host: &impl Host) -> Option<&'static str> {
     match () {
         () if shutdown::is_under_way(host) => Some("the node is about to end"),
+        () if host.has_pending(Pending::Backlog) => Some("requests wait for a script or for locked keys"),
         () if snapshots::is_cut_beginning(host) => Some("a snapshot begins"),
         () => None,
     }

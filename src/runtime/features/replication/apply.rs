@@ -3,12 +3,14 @@
 //! A command that fails ends the stream: the core runs nothing more of it, and core 0 halts the link
 //! (`Following::halt`). Other cores may have applied later commands by then, but these are never acknowledged.
 
+use std::collections::VecDeque;
 use std::mem::take;
 
 use super::{ReplicationDriver, ReplicationMessage, state_mut};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
+use crate::base::timestamp::Timestamp;
 use crate::base::user_data;
 use crate::config::PropagationErrorBehavior;
 use crate::engine::client::{Caller, Endpoint};
@@ -111,6 +113,9 @@ impl Words {
 pub(super) struct Applier {
     /// Batches that wait for the end of a slow script, which would see its keys change.
     put_off: Vec<ApplyBatch>,
+    /// Core 0's own batches that wait for their place in the order, and how many have been applied before theirs.
+    own: VecDeque<ApplyBatch>,
+    early_count: usize,
     /// The last stream of which a command has failed on this core.
     failed: Option<Origin>,
     /// When the log last said that the disk does not take what is applied.
@@ -125,6 +130,29 @@ pub(super) fn batch_or_put_off(host: &mut impl Host, batch: ApplyBatch) {
     match host.core().has_parked_script() {
         true => state_mut(host).applier.put_off.push(batch),
         false => apply_batch(host, batch),
+    }
+}
+
+/// Keeps a batch of core 0 until `ReplicationMessage::ApplyOwn` comes back to it.
+pub(super) fn keep_own(host: &mut impl Host, batch: ApplyBatch) {
+    state_mut(host).applier.own.push_back(batch);
+}
+
+/// Applies the oldest of these batches, unless that has been done early.
+pub(super) fn run_next_own(host: &mut impl Host) {
+    let applier = &mut state_mut(host).applier;
+    if applier.early_count > 0 {
+        applier.early_count -= 1;
+    } else if let Some(batch) = applier.own.pop_front() {
+        batch_or_put_off(host, batch);
+    }
+}
+
+/// Applies all of these batches now, because something is about to happen that must follow them.
+pub fn run_own(host: &mut impl Host) {
+    while let Some(batch) = state_mut(host).applier.own.pop_front() {
+        state_mut(host).applier.early_count += 1;
+        batch_or_put_off(host, batch);
     }
 }
 
@@ -167,7 +195,10 @@ fn run_commands(
         let split = words.split(&batch.block, commands);
         let keys = split.clone().filter_map(|(routed, args)| key_to_prefetch(&args, routed.slot));
         host.core().prefetch_keys(usize::from(commands[0].db), keys);
-        for (&Routed { command, slot, db, mark, .. }, args) in split {
+        for (&Routed { start, command, slot, db, mark }, args) in split {
+            // The batches of one block have the same number, so the file gets their commands in the primary's order.
+            let journal = &mut host.core_mut().journal;
+            journal.enter(Timestamp { step: start as u32, ..journal.timestamp() }, None);
             if mark != Mark::Alone && !is_open {
                 is_open = true;
                 host.core_mut().journal.begin_transaction();

@@ -1,8 +1,7 @@
 //! From the journals of the cores to the log, and from the log to the connections of replicas.
 //!
-//! At the end of a turn each core sends core 0 what its journal has, in whole units. Core 0 puts that in one order
-//! (`replication::intake`), and gives the connections of replicas as much of the log as their sockets take. Each core
-//! copies its own bytes into blocks, which the log and the connections refer to.
+//! Core 0's journal has the units of all cores in one order (`engine::journal`). Core 0 copies them into the log, and gives
+//! the connections of replicas as much of that as their sockets take.
 
 use slab::Slab;
 
@@ -13,59 +12,54 @@ use crate::base::core_id::CoreId;
 use crate::config::OutputLimit;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
-use crate::engine::journal::JournalReader;
+use crate::engine::journal::{JournalReader, Route};
 use crate::persistence::aof::orders::SwitchKind;
-use crate::replication::log::{BLOCK_BYTES, Block, Piece};
+use crate::replication::log::Piece;
 use crate::replication::machine::{self, Outputs};
 use crate::replication::replicas::{Replica, ReplicaState};
-use crate::replication::selection::Selection;
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::host::ClientOutputs;
 use crate::runtime::features::{Driver, Host, snapshots};
-use crate::runtime::process::allocator::Uncounted;
 
 /// Gives the log what this core has recorded since the last time. This ends its batch of writes.
 #[inline]
 pub fn flush_journal(host: &mut impl Host) {
     if host.core().journal.has_unfed() {
-        flush_journal_now(host);
+        feed_log(host);
     }
     if host.core().stamps.has_open_batch() {
         waits::end_batch(host);
     }
 }
 
-fn flush_journal_now(host: &mut impl Host) {
-    let core = host.core_mut();
-    let is_interleaved = core.are_slots_spread() && !core.config.has_cluster_databases();
-    // What other cores put in between may select other databases.
-    let selects_again =
-        is_interleaved && !core.cluster.enabled || core.config.has_cluster_databases() && core.facts.cores_count > 1;
-    let last_db = core.journal.db_after_units();
-    let mut bytes = core.journal.feed();
-    let selection = is_interleaved.then(|| Selection::split_off(&mut bytes, last_db));
-    match &mut core.node {
-        Some(node) => {
-            let books = &mut node.replication;
-            books.select(CoreId::FIRST.index(), selection);
-            books.intake.put(&mut books.log, CoreId::FIRST.index(), bytes);
+/// Gives the log what core 0's journal has for it.
+pub fn feed_log(host: &mut impl Host) {
+    let Core { node: Some(node), journal, .. } = host.core_mut() else { return };
+    let (books, is_merged) = (&mut node.replication, journal.route() != Route::Direct);
+    journal.feed(|units| match is_merged {
+        // Nothing that follows a flush is recorded before the log has that flush.
+        true => books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), units),
+        false => books.intake.put(&mut books.log, CoreId::FIRST.index(), units),
+    });
+}
+
+/// Gives the log commands that are in no file and need no database, at this core's place in the order.
+pub fn append(host: &mut impl Host, bytes: Vec<u8>) {
+    if host.core().replication.feeds {
+        throttle::count_published(host, bytes.len());
+        match host.core().journal.route() {
+            Route::Direct => append_now(host, &bytes),
+            Route::LogMerged | Route::AllMerged => host.core_mut().journal.record_for_merged_log(&bytes),
         }
-        None => {
-            let blocks = bytes.chunks(BLOCK_BYTES).map(|bytes| Uncounted::from(bytes.to_vec())).collect();
-            ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(blocks, selection));
-        }
-    }
-    if selects_again {
-        host.core_mut().journal.restart();
     }
 }
 
-/// Gives the log bytes that are in no journal, behind what this core has changed before.
-pub fn append(host: &mut impl Host, bytes: Vec<u8>) {
+/// Like [`append`], at the present end of the log (core 0).
+pub fn append_now(host: &mut impl Host, bytes: &[u8]) {
     if host.core().replication.feeds {
         flush_journal(host);
-        throttle::count_published(host, bytes.len());
-        ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(vec![Uncounted::from(bytes)], None));
+        let books = &mut host.core_mut().node().replication;
+        books.intake.put(&mut books.log, CoreId::FIRST.index(), bytes);
     }
 }
 
@@ -89,18 +83,7 @@ pub fn core_flushed(host: &mut impl Host, db: Option<u16>) {
     // The primary's stream has its flushes already.
     if !host.core().replication.role.is_replica() {
         let term = host.core().replication.term;
-        ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::FlushPassed { term, db });
-    }
-}
-
-/// Gives the log the blocks of a core. They count as memory of core 0 from now on, which also frees them.
-pub(super) fn fed(host: &mut impl Host, from: CoreId, blocks: Vec<Uncounted>, selection: Option<Selection>) {
-    let books = &mut host.core_mut().node().replication;
-    if selection.is_some() {
-        books.select(from.index(), selection);
-    }
-    for bytes in blocks {
-        books.intake.put(&mut books.log, from.index(), Block::from(bytes.into_counted()));
+        ReplicationDriver::send_in_order(host, CoreId::FIRST, ReplicationMessage::FlushPassed { term, db });
     }
 }
 
@@ -108,7 +91,9 @@ pub(super) fn flush_passed(host: &mut impl Host, core: CoreId, term: u64, db: Op
     let books = &mut host.core_mut().node().replication;
     if books.term == term {
         let is_said = books.feeds_log();
-        return books.intake.pass_flush(&mut books.log, core.index(), db, is_said);
+        books.intake.pass_flush(&mut books.log, core.index(), db, is_said);
+        // The flush may select a database.
+        return host.core_mut().journal.restart();
     }
     // This node has changed its role since, so no log has the flush.
     stream::apply_now(host);

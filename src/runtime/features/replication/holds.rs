@@ -6,6 +6,7 @@ use crate::cluster::machine::Machine;
 use crate::replication::machine::{HoldMessage, hand_over};
 use crate::replication::state::Hold;
 use crate::runtime::features::events::{Event, emit};
+use crate::runtime::features::host::Pending;
 use crate::runtime::features::{Driver, Host, bus, key_moves};
 
 // ---- every core ------------------------------------------------------------------------------------------------------
@@ -19,7 +20,9 @@ pub(super) fn receive(host: &mut impl Host, message: HoldMessage) {
         }
         HoldMessage::MovesEnded(number) => step(host, |machines, cx| machines.holds.moves_ended(cx, number)),
         HoldMessage::StopWrites(number) => {
-            ReplicationDriver::send_to_all(host, || ReplicationMessage::Hold(HoldMessage::WritesStopped(number)));
+            ReplicationDriver::send_behind_requests(host, || {
+                ReplicationMessage::Hold(HoldMessage::WritesStopped(number))
+            });
         }
         HoldMessage::WritesStopped(number) => {
             if state_mut(host).core_holds.writes_stopped(number, cores_count) {
@@ -50,7 +53,9 @@ pub(super) fn tell_if_moves_have_ended(host: &mut impl Host) {
 /// clients that wait for its end.
 #[inline]
 pub(super) fn is_still(host: &impl Host) -> bool {
-    !state(host).core_holds.still_after_script.is_empty() && !host.core().is_any_script_half_done()
+    !state(host).core_holds.still_after_script.is_empty()
+        && !host.core().is_any_script_half_done()
+        && !host.has_pending(Pending::Backlog)
 }
 
 #[inline]
@@ -58,7 +63,11 @@ pub(super) fn tell_if_still(host: &mut impl Host) {
     if is_still(host) {
         for number in std::mem::take(&mut state_mut(host).core_holds.still_after_script) {
             feed::flush_journal(host);
-            tell_first(host, HoldMessage::StandsStill(number));
+            ReplicationDriver::send_in_order(
+                host,
+                CoreId::FIRST,
+                ReplicationMessage::Hold(HoldMessage::StandsStill(number)),
+            );
         }
     }
 }

@@ -32,16 +32,13 @@ use crate::replication::history::HistoryFacts;
 use crate::replication::machine::{
     Action, Closing, Context, CoreHolds, Following, HoldMessage, Holds, Receipt, Serving, Waits,
 };
-use crate::replication::selection::Selection;
 use crate::replication::upstream::Halt;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::process::allocator::{Uncounted, counted_list};
+use crate::runtime::process::allocator::counted_list;
 
 /// What the cores tell each other about replication.
 pub enum ReplicationMessage {
-    /// What the sender has recorded, for the log. The blocks together are whole units, less their `Selection`.
-    Feed(Vec<Uncounted>, Option<Selection>),
     /// The sender has removed all its keys in this term. What it records from now on comes after the flush.
     FlushPassed {
         /// The database, unless it has flushed all.
@@ -58,6 +55,8 @@ pub enum ReplicationMessage {
     Arrival(Box<arrivals::Arrival>),
     /// Commands from the primary's stream. The receiver applies them and sends `Applied`.
     Apply(apply::ApplyBatch),
+    /// It is the turn of the batch that core 0 has kept for itself.
+    ApplyOwn,
     /// The sender has applied this batch. It comes back so that core 0 frees it, whose memory it is.
     Applied(apply::ApplyBatch),
     /// A command of this stream has failed on the sender, which runs no more of it. `Applied` still follows.
@@ -97,13 +96,8 @@ pub struct ReplicationDriver {
 impl Feature for ReplicationDriver {
     type Message = ReplicationMessage;
 
-    fn queued_bytes(message: &ReplicationMessage) -> usize {
-        if let ReplicationMessage::Feed(blocks, _) = message { blocks.iter().map(|block| block.len()).sum() } else { 0 }
-    }
-
     fn counted_bytes(message: &ReplicationMessage) -> i64 {
         match message {
-            ReplicationMessage::Feed(blocks, _) => counted_list(blocks),
             ReplicationMessage::Receipts(receipts) => counted_list(receipts),
             _ => 0,
         }
@@ -111,13 +105,13 @@ impl Feature for ReplicationDriver {
 
     fn receive(host: &mut impl Host, from: CoreId, message: ReplicationMessage) {
         match message {
-            ReplicationMessage::Feed(blocks, selection) => feed::fed(host, from, blocks, selection),
             ReplicationMessage::FlushPassed { term, db } => feed::flush_passed(host, from, term, db),
             ReplicationMessage::BatchFed(number) => state_mut(host).machines.waits.batch_arrived(number),
             ReplicationMessage::BatchAwaited(number) => waits::on_awaited(host, number),
             ReplicationMessage::Receipts(receipts) => waits::on_receipts(host, receipts),
             ReplicationMessage::Arrival(arrival) => arrivals::arrive(host, *arrival),
             ReplicationMessage::Apply(batch) => apply::batch_or_put_off(host, batch),
+            ReplicationMessage::ApplyOwn => apply::run_next_own(host),
             ReplicationMessage::Applied(batch) => stream::batch_applied(host, batch),
             ReplicationMessage::Failed { origin, halt } => stream::fail(host, origin, *halt),
             ReplicationMessage::Hold(message) => holds::receive(host, message),

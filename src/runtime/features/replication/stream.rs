@@ -1,8 +1,8 @@
 //! The primary's stream on its way to the cores (core 0).
 //!
-//! `engine::primary_stream` finds the units in it. Core 0 runs those for its own keys at once. The bytes then become a
-//! block, which the log refers to. Each other core gets one batch that says where its commands begin in the block. Cores
-//! apply their batches in order, and send them back.
+//! `engine::primary_stream` finds the units in it. The bytes then become a block, which the log refers to. Each core gets
+//! one batch that says where its commands begin in the block. All apply them at one place in the order, and send them back.
+//! Core 0 runs its commands at once if it has all keys, or if the cores stand at the barrier.
 //!
 //! A unit with keys of several cores waits for the barrier. In a cluster each of its commands has one slot, and the cores
 //! apply their parts there. With append-only files the slots first move to core 0, so that one file gets the unit.
@@ -89,6 +89,8 @@ struct Gathered {
     lists: Vec<Vec<Routed>>,
     /// The cores whose lists are not empty.
     cores: Vec<CoreId>,
+    /// The first core that gets a batch: 0 or 1.
+    first_core: usize,
 }
 
 impl Gathered {
@@ -266,6 +268,7 @@ pub fn apply_now(host: &mut impl Host) {
 /// again.
 pub fn apply_before_leading(host: &mut impl Host) {
     if !host.core().disk.loading {
+        apply::run_own(host);
         deal_put_aside(host, MayAwait::Nothing);
     }
 }
@@ -358,6 +361,11 @@ fn deal(host: &mut impl Host, client: ClientRef, may_await: MayAwait) -> bool {
     let wants_one_file =
         may_await != MayAwait::Nothing && !host.core().may_borrow() && !Condition::ShuttingDown.holds(host);
     let has_loan = has_loan(host);
+    let has_own_batch = may_wait && host.core().are_slots_spread() && !has_loan && !host.core().pause.is_at_barrier;
+    if !has_own_batch {
+        apply::run_own(host);
+    }
+    dealer(host).gathered.first_core = usize::from(!has_own_batch);
     let Some(routes) = dealer(host).routes_mut(has_loan).take() else { return false };
     let flush_waits = may_wait && !Condition::ShuttingDown.holds(host) && flush::needs_barrier(host.core());
     let begin = host.core_mut().node().replication.place_of_all();
@@ -450,7 +458,8 @@ fn deal_group(
     scratch: &mut ReplyBuffer,
 ) -> Result<(), Box<Halt>> {
     let runs_here = |item: &&Item| matches!(item.action, Action::Data(Destination::Core { core: CoreId::FIRST, .. }));
-    let mut here = stream.runnable_items().filter(runs_here).peekable();
+    let first_core = dealer(host).gathered.first_core;
+    let mut here = stream.runnable_items().filter(|item| first_core > 0 && runs_here(item)).peekable();
     if let Some(db) = here.peek().map(|first| first.db) {
         let keys = here.filter_map(|item| apply::key_to_prefetch(&stream.args(item), item.slot()));
         host.core().prefetch_keys(usize::from(db), keys);
@@ -465,7 +474,7 @@ fn deal_group(
             host.core_mut().journal.begin_transaction();
         }
         let outcome = match item.action {
-            Action::Data(Destination::Core { command, core, .. }) if core != CoreId::FIRST => {
+            Action::Data(Destination::Core { command, core, .. }) if core.index() >= first_core => {
                 dealer(host).gathered.push(core, command, item);
                 Ok(())
             }
@@ -505,8 +514,11 @@ fn run_item(
             apply::call(host, &call(*command), None, scratch)?
         }
         Action::Data(Destination::EveryCore(command)) => {
-            apply::call(host, &call(*command), None, scratch)?;
-            for core in (1..host.core().facts.cores_count).map(CoreId::new) {
+            let first_core = dealer(host).gathered.first_core;
+            if first_core > 0 {
+                apply::call(host, &call(*command), None, scratch)?;
+            }
+            for core in (first_core..host.core().facts.cores_count).map(CoreId::new) {
                 dealer(host).gathered.push(core, *command, item);
             }
         }
@@ -556,10 +568,18 @@ fn send_batches(host: &mut impl Host, client: ClientRef, block: &Block, begin: u
     let ReplicationDriver { dealer: Dealer { gathered, origin, .. }, machines, .. } = state_mut(host);
     let memory_bytes = (block.memory_bytes() + gathered.memory_bytes()) as u64;
     let (origin, ticket) = (*origin, machines.following.applying.sent(begin, memory_bytes, gathered.cores.len()));
+    let mut messages = Vec::new();
     while let Some((core, commands)) = dealer(host).gathered.pop() {
         let batch = ApplyBatch { block: block.clone(), commands, client, peer: peer.clone(), origin, ticket };
-        ReplicationDriver::send(host, core, ReplicationMessage::Apply(batch));
+        let message = if core == CoreId::FIRST {
+            apply::keep_own(host, batch);
+            ReplicationMessage::ApplyOwn
+        } else {
+            ReplicationMessage::Apply(batch)
+        };
+        messages.push((core, ReplicationDriver::wrap(message)));
     }
+    host.multicast(messages);
 }
 
 /// Brings the books up to date.

@@ -18,7 +18,7 @@ pub(super) struct Throttle {
 impl Throttle {
     /// Counts the bytes that this core has added to the stream.
     fn position(&self, core: &Core) -> u64 {
-        core.journal.position() + self.published_bytes
+        core.journal.recorded_bytes() + self.published_bytes
     }
 }
 
@@ -26,7 +26,7 @@ impl Throttle {
 pub(super) fn set_limit(host: &mut impl Host, rate: Option<u64>) {
     let core = host.core();
     let share = rate.map(|rate| rate / core.owners.cores_count() as u64);
-    let (now_us, position) = (core.clock.monotonic_us(), core.journal.position());
+    let (now_us, position) = (core.clock.monotonic_us(), core.journal.recorded_bytes());
     let begin = |share| {
         let budget = WriteBudget::new(share, now_us, position);
         Box::new(Throttle { budget, allowances: Allowances::default(), published_bytes: 0, seen_position: position })

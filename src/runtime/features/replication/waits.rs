@@ -13,7 +13,7 @@ use crate::runtime::features::{Driver, Host};
 /// Ends this core's batch of writes. The log must have been sent its records.
 pub(super) fn end_batch(host: &mut impl Host) {
     if let Some(number) = host.core_mut().stamps.end_batch() {
-        ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::BatchFed(number));
+        ReplicationDriver::send_in_order(host, CoreId::FIRST, ReplicationMessage::BatchFed(number));
     }
 }
 

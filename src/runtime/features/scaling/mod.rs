@@ -221,7 +221,6 @@ fn decide(host: &mut impl Host) {
                 layout,
                 cores_max,
                 may_move_slots: Layout::may_move_slots(&core.config) && !is_gathered,
-                keeps_slots_together: Layout::keeps_slots_together(&core.config),
                 cores: &cores,
                 idle_cpus: own.idle_cpus.measure(is_of_interest),
             })

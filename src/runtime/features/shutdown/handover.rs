@@ -167,5 +167,5 @@ fn ask(host: &mut impl Host, replica: Option<HexId>, heir: Heir) {
     words.extend(replica.iter().flat_map(|id| [&b"REPLICAID"[..], id.as_bytes()]));
     let mut order = Vec::new();
     write_request(&mut order, words.into_iter());
-    replication::feed::append(host, order);
+    replication::feed::append_now(host, &order);
 }

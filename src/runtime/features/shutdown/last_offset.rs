@@ -84,10 +84,10 @@ impl LastOffset {
 #[cold]
 pub(super) fn report_if_written(host: &mut impl Host, offset: u64) {
     let figures = host.core().append_figures;
-    let is_written = host.core().journal.is_empty() && figures.buffer_bytes == 0 && !figures.is_failing;
+    let is_written = host.core().journal.is_drained() && figures.buffer_bytes == 0 && !figures.is_failing;
     if is_written && !host.has_pending(Pending::Flush) {
         state_mut(host).offset_to_write = None;
-        ShutdownDriver::send(host, CoreId::FIRST, ShutdownMessage::JournalWritten(offset));
+        ShutdownDriver::send_in_order(host, CoreId::FIRST, ShutdownMessage::JournalWritten(offset));
     }
 }
 

@@ -1,7 +1,7 @@
 //! The driver of snapshots (`persistence::snapshots`): every core's cut and walk, and core 0's target. BGSAVE, the base of
 //! a rewrite and a full synchronisation all use it.
 //!
-//! Core 0 begins a *cut*. Its number goes with every envelope of the mesh, so a core begins its own cut before it runs
+//! Core 0 begins a *cut*, during a loan if the slots are spread, so that it has one place in the order. Its number goes with every envelope of the mesh, so a core begins its own cut before it runs
 //! anything that was sent after another core's. No reply leaves until all cores have begun.
 //!
 //! From its cut on, a core's keyspace hands out each old value before it changes. The `walk` hands out the others in
@@ -22,6 +22,7 @@ mod walk;
 use std::path::PathBuf;
 
 use super::events::{Condition, Event, emit};
+use super::host::Pending;
 use super::replies::error_reply;
 use super::{Driver, Feature, Host, retired};
 use crate::base::core_id::CoreId;
@@ -157,6 +158,7 @@ impl Feature for SnapshotsDriver {
         let can_begin = has_next(host)
             && !wants_loan(host)
             && !host.core().is_any_script_half_done()
+            && !host.has_pending(Pending::Backlog)
             && !Condition::ApplyingStream.holds(host);
         let is_due = state(host).walk.is_due() || host.core().keyspace.is_snapshot_awaited();
         can_begin || is_due || machine(host).is_over()
@@ -248,7 +250,7 @@ pub fn wants_loan(host: &impl Host) -> bool {
 /// Begins the next snapshot if it may. The other cores have sent all their records, and record nothing before its cut.
 pub fn begin_in_loan(host: &mut impl Host) {
     step(host, |machine, cx| {
-        cx.facts.may_have_relayed_records = false;
+        cx.facts.do_cores_run = false;
         machine.begin_next(cx);
     });
 }
@@ -384,8 +386,8 @@ fn facts(host: &impl Host) -> Facts {
         is_replica: core.replication.role.is_replica(),
         is_behind: Condition::ApplyingStream.holds(host),
         has_slow_script: core.is_busy(),
-        is_script_half_done: core.is_any_script_half_done(),
-        may_have_relayed_records: !core.cluster.enabled && core.are_slots_spread(),
+        is_script_half_done: core.is_any_script_half_done() || host.has_pending(Pending::Backlog),
+        do_cores_run: core.are_slots_spread(),
     }
 }
 

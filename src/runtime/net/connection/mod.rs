@@ -2,6 +2,7 @@
 
 mod encryption;
 mod input;
+pub mod lane;
 mod pending;
 mod receive;
 mod send_budget;
@@ -10,6 +11,7 @@ use std::os::fd::{OwnedFd, RawFd};
 
 pub use encryption::Encryption;
 use input::Input;
+use lane::Lane;
 use pending::PendingReplies;
 use receive::ReceiveState;
 use send_budget::SendBudget;
@@ -43,6 +45,9 @@ pub struct Connection {
     /// The client has a wait on its core, so no request begins.
     pub is_waiting: bool,
     pub pending: PendingReplies,
+    pub lane: Lane,
+    /// The client is a subscriber, and has got the messages that come before its next request.
+    pub has_caught_up: bool,
     /// Bytes received since no reply was pending.
     unanswered_bytes: usize,
     /// What may be sent.
@@ -100,6 +105,8 @@ impl Connection {
             input: Input::default(),
             is_waiting: false,
             pending: PendingReplies::default(),
+            lane: Lane::default(),
+            has_caught_up: false,
             unanswered_bytes: 0,
             output: ReplyBuffer::new(),
             sending: ReplyBuffer::new(),

@@ -6,7 +6,9 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::resp::ReplyBuffer;
+use crate::base::number::parse_i64;
+use crate::engine::split::Join;
+use crate::resp::{Reply, ReplyBuffer, RespVersion};
 
 /// Replies that arrive early share one buffer of up to this size. The others need an allocation each.
 const PACKED_BYTES_MAX: usize = 64 * 1024;
@@ -20,6 +22,8 @@ enum Stage {
     HasRun(usize),
     /// The reply has arrived before an earlier one.
     Arrived(Early),
+    /// The request was split. So many places behind this one are for the replies to its parts.
+    Split(Join, u32),
 }
 
 /// Where a reply is kept until the earlier ones have arrived.
@@ -52,6 +56,8 @@ pub struct PendingReplies {
     /// The replies that are `Early::Packed`, and how many these are. The buffer is emptied when none is left.
     early: Vec<u8>,
     packed_count: usize,
+    /// If the first place is `Split`: how many of its parts are known to have arrived, from the first one on.
+    arrived_parts_count: usize,
     /// The bytes of the replies to all places that are `HasRun` or `Arrived`.
     made_bytes: usize,
 }
@@ -88,7 +94,8 @@ impl PendingReplies {
     /// Whether the next reply is about to come from another core, and no request waits for anything else.
     #[inline]
     pub fn expects_reply_soon(&self) -> bool {
-        let is_under_way = |place: Option<&Place>| place.is_some_and(|place| matches!(place.stage, Stage::Running));
+        let is_under_way =
+            |place: Option<&Place>| place.is_some_and(|place| matches!(place.stage, Stage::Running | Stage::Split(..)));
         is_under_way(self.places.front()) && !matches!(self.places.back(), Some(Place { stage: Stage::Waiting, .. }))
     }
 
@@ -131,6 +138,21 @@ impl PendingReplies {
         self.places.extend(std::iter::repeat_with(element).take(count));
         self.running_count += count;
         first
+    }
+
+    /// Reserves the place of the reply to a split request, and returns its sequence number. Each part must get a place with
+    /// [`PendingReplies::reserve_part`] next.
+    pub fn reserve_split(&mut self, join: Join, is_wanted: bool) -> u32 {
+        self.places.push_back(Place { stage: Stage::Split(join, 0), following_bytes: 0, is_wanted, is_fixed: true });
+        self.next_sequence().wrapping_sub(1)
+    }
+
+    /// Reserves the place for the next part of the split request `whole`, and returns its sequence number.
+    pub fn reserve_part(&mut self, whole: u32) -> u32 {
+        let position = self.position(whole);
+        let Stage::Split(_, parts_count) = &mut self.places[position].stage else { unreachable!("it was split") };
+        *parts_count += 1;
+        self.reserve_elements(1, true)
     }
 
     /// Lets `write` append the reply to a request that runs here and now.
@@ -210,6 +232,9 @@ impl PendingReplies {
                 }
             });
             self.made_bytes += kept;
+            if self.join_first(output) {
+                self.release_first(output);
+            }
         }
         if kept < length {
             from.advance(length);
@@ -224,22 +249,93 @@ impl PendingReplies {
             if first.following_bytes > 0 {
                 self.queued.drain_into(output, first.following_bytes);
             }
-            let Some(Place { stage: Stage::Arrived(reply), .. }) = self.places.front_mut() else { return };
-            match reply {
-                Early::Packed(range) => {
-                    output.extend(&self.early[range.start as usize..range.end as usize]);
-                    self.made_bytes -= range.len();
-                    self.packed_count -= 1;
-                    if self.packed_count == 0 {
-                        self.early.clear();
-                    }
+            if matches!(self.places.front(), Some(Place { stage: Stage::Arrived(_), .. })) {
+                self.take_early(0, 0, Some(output));
+            } else if !self.join_first(output) {
+                return;
+            }
+        }
+    }
+
+    /// Moves the reply that has arrived at this position to `output`, without its first `skipped_bytes`, or drops it.
+    #[inline]
+    fn take_early(&mut self, position: usize, skipped_bytes: usize, output: Option<&mut ReplyBuffer>) {
+        match &mut self.places[position].stage {
+            Stage::Arrived(Early::Packed(range)) => {
+                if let Some(output) = output {
+                    output.extend(&self.early[range.start as usize + skipped_bytes..range.end as usize]);
                 }
-                Early::Apart(reply) => {
-                    let length = reply.len_bytes();
-                    reply.drain_into(output, length);
-                    self.made_bytes -= length;
+                self.made_bytes -= range.len();
+                self.packed_count -= 1;
+                if self.packed_count == 0 {
+                    self.early.clear();
                 }
             }
+            Stage::Arrived(Early::Apart(reply)) => {
+                let length = reply.len_bytes();
+                if let Some(output) = output {
+                    reply.advance(skipped_bytes);
+                    reply.drain_into(output, length - skipped_bytes);
+                }
+                self.made_bytes -= length;
+            }
+            _ => unreachable!("the reply has arrived"),
+        }
+    }
+
+    /// The first line of the reply that has arrived at this position, with its end. Empty for an empty reply.
+    fn first_line(&self, position: usize) -> &[u8] {
+        let bytes = match &self.places[position].stage {
+            Stage::Arrived(Early::Packed(range)) => &self.early[range.start as usize..range.end as usize],
+            Stage::Arrived(Early::Apart(reply)) => reply.slices(1).next().unwrap_or_default(),
+            _ => &[],
+        };
+        bytes.split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default()
+    }
+
+    /// If the first place is that of a split request whose parts have all arrived, writes its reply to `output` and returns
+    /// true. One place is left of them then, the first one.
+    #[inline]
+    fn join_first(&mut self, output: &mut ReplyBuffer) -> bool {
+        let Some(&Place { stage: Stage::Split(join, count), is_wanted, .. }) = self.places.front() else {
+            return false;
+        };
+        while self.arrived_parts_count < count as usize {
+            if !matches!(self.places[self.arrived_parts_count + 1].stage, Stage::Arrived(_)) {
+                return false;
+            }
+            self.arrived_parts_count += 1;
+        }
+        self.arrived_parts_count = 0;
+        self.write_joined(join, count as usize, is_wanted.then_some(output));
+        self.places.drain(..count as usize);
+        self.first_sequence = self.first_sequence.wrapping_add(count);
+        true
+    }
+
+    /// Takes the replies at the positions from 1 to `count`, and writes what they add up to. If a core has refused its part
+    /// of a command, that error is the reply.
+    fn write_joined(&mut self, join: Join, count: usize, mut output: Option<&mut ReplyBuffer>) {
+        let is_error = |position: &usize| join != Join::Transaction && self.first_line(*position).starts_with(b"-");
+        let error = (1..=count).find(is_error);
+        if let Some(output) = output.as_deref_mut().filter(|_| error.is_none()) {
+            let number = |position| parse_i64(self.first_line(position).get(1..)?.trim_ascii_end());
+            let mut reply = Reply::new(output, RespVersion::V2);
+            match join {
+                Join::Elements(count) => reply.array(count as usize),
+                Join::Sum => reply.integer((1..=count).filter_map(number).sum()),
+                Join::Ok => reply.ok(),
+                Join::Transaction => reply.array(count),
+            }
+        }
+        for position in 1..=count {
+            let (is_kept, skipped_bytes) = match join {
+                _ if error.is_some() => (error == Some(position), 0),
+                Join::Elements(_) => (true, self.first_line(position).len()),
+                Join::Sum | Join::Ok => (false, 0),
+                Join::Transaction => (true, 0),
+            };
+            self.take_early(position, skipped_bytes, output.as_deref_mut().filter(|_| is_kept));
         }
     }
 

@@ -1,0 +1,76 @@
+//! Requests whose keys are on several cores, and whose parts do not depend on each other.
+//!
+//! The client's core sends each part to its owner. All parts have one place in the order, so the request is atomic although
+//! no core waits for another. The connection joins their replies (`runtime::net::connection`), and the journal their
+//! records. Only a standalone node has such requests.
+
+use std::ops::Range;
+
+use super::accounts::rights::Request;
+use super::client::Client;
+use super::core::Core;
+use super::spec::{CommandSpec, Flags, Keys, Run};
+use super::transactions::Queued;
+use crate::base::core_id::CoreId;
+use crate::base::slot::key_slot;
+use crate::resp::Args;
+
+/// How the replies to the parts become the reply to the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Join {
+    /// Each part replies with an array. The reply has all their elements, which are so many.
+    Elements(u32),
+    /// Each part replies with a number. The reply is their sum.
+    Sum,
+    /// Each part replies with OK, as the request does.
+    Ok,
+    /// The reply is an array of the parts' replies.
+    Transaction,
+}
+
+/// Whether requests may be split now. Monitors, and logs or measurements of every call, must see whole requests.
+pub fn is_allowed(core: &Core) -> bool {
+    core.are_slots_spread()
+        && !core.cluster.enabled
+        && core.monitors.is_empty()
+        && core.observed_reply_bytes > 0
+        && core.slow_threshold_ns > 0
+}
+
+/// How the replies to the parts of this command are joined. `None` if it cannot be split.
+pub fn join_of(spec: &CommandSpec, args: &Args<'_>) -> Option<Join> {
+    match spec.name {
+        "mget" => u32::try_from(args.len() - 1).ok().map(Join::Elements),
+        "mset" if args.len() % 2 == 1 => Some(Join::Ok),
+        "del" | "unlink" | "exists" | "touch" => Some(Join::Sum),
+        _ => None,
+    }
+}
+
+/// The next part of a command that can be split: the longest run of arguments from `first` on whose keys have one owner.
+/// Returns that core and the arguments.
+pub fn next_part(core: &Core, spec: &CommandSpec, args: &Args<'_>, first: usize) -> (CoreId, Range<usize>) {
+    let step = if let Keys::Range { step, .. } = spec.keys { step } else { 1 };
+    let owner = core.owners.owner(key_slot(&args[first]));
+    let mut later = (first + step..args.len()).step_by(step);
+    let end = later.find(|index| core.owners.owner(key_slot(&args[*index])) != owner);
+    (owner, first..end.unwrap_or(args.len()))
+}
+
+/// Whether each command of a client's transaction can run as a part: on the owner of its slot, or anywhere.
+pub fn can_split_transaction(core: &Core, client: &Client, queue: &[Queued]) -> bool {
+    const MAY_WAIT: Flags = Flags::BLOCKING.and(Flags::LATE).and(Flags::SLICED);
+    let is_part = |queued: &Queued| {
+        let spec = queued.command.spec();
+        let has_one_slot = matches!(spec.run, Run::OnKeys(_)) && queued.slot.is_some() && !queued.needs_all_keys;
+        has_one_slot && !spec.flags.has_any(MAY_WAIT) || spec.is_publish()
+    };
+    // The user may have changed since the commands were queued.
+    let is_permitted = |queued: &Queued| {
+        let request = Request::new(queued.command, queued.args.as_args(), client.db, &core.config);
+        core.accounts.get(client.user).rights.check(&request).is_ok()
+    };
+    client.watch_cores.is_empty()
+        && queue.iter().all(is_part)
+        && (core.accounts.trusts(client.user) || queue.iter().all(is_permitted))
+}

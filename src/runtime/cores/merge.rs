@@ -1,0 +1,75 @@
+//! Puts messages of several cores into the order of their timestamps (`order`).
+
+use std::collections::VecDeque;
+
+use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::timestamp::Timestamp;
+
+/// An empty queue keeps room for so many messages.
+const KEPT_COUNT: usize = 64;
+
+/// The messages that wait for the watermark. Those of one core stay in the order in which they came.
+pub struct Merge<M> {
+    /// By sender, each with its timestamp and its size in bytes.
+    queues: Vec<VecDeque<(Timestamp, usize, M)>>,
+    /// The senders whose queues are not empty.
+    senders: CoreSet,
+    len_bytes: usize,
+}
+
+impl<M> Merge<M> {
+    pub fn new(cores_count: usize) -> Merge<M> {
+        Merge { queues: (0..cores_count).map(|_| VecDeque::new()).collect(), senders: CoreSet::default(), len_bytes: 0 }
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.senders.is_empty()
+    }
+
+    /// The sum of the sizes of the messages.
+    pub fn len_bytes(&self) -> usize {
+        self.len_bytes
+    }
+
+    pub fn push(&mut self, from: CoreId, timestamp: Timestamp, bytes: usize, message: M) {
+        self.queues[from.index()].push_back((timestamp, bytes, message));
+        self.senders.insert(from);
+        self.len_bytes += bytes;
+    }
+
+    /// The timestamp and the sender of the next message.
+    pub fn first(&self) -> Option<(Timestamp, CoreId)> {
+        self.senders.iter().map(|core| (self.queues[core.index()][0].0, core)).min()
+    }
+
+    /// Takes the next message with its sender, if its number is at most `watermark`.
+    pub fn pop(&mut self, watermark: u64) -> Option<(CoreId, M)> {
+        let (_, from) = self.first().filter(|(timestamp, _)| timestamp.ns <= watermark)?;
+        let queue = &mut self.queues[from.index()];
+        let (_, bytes, message) = queue.pop_front()?;
+        if queue.is_empty() {
+            queue.shrink_to(KEPT_COUNT);
+            self.senders.remove(from);
+        }
+        self.len_bytes -= bytes;
+        Some((from, message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_leave_by_timestamp_up_to_the_watermark() {
+        let mut merge = Merge::new(3);
+        for (core, ns, step) in [(2, 10, 1), (2, 30, 0), (0, 10, 2), (0, 20, 0), (1, 10, 0)] {
+            merge.push(CoreId::new(core), Timestamp { ns, step }, 100, (ns, step));
+        }
+        let released: Vec<_> = std::iter::from_fn(|| merge.pop(29)).map(|(_, message)| message).collect();
+        assert_eq!(released, [(10, 0), (10, 1), (10, 2), (20, 0)]);
+        assert_eq!((merge.len_bytes(), merge.first()), (100, Some((Timestamp::at(30), CoreId::new(2)))));
+        assert!(merge.pop(30).is_some() && merge.is_empty());
+    }
+}

@@ -1,0 +1,133 @@
+//! Pinned requests that cannot run when their turn has come (`net::connection::lane`).
+//!
+//! Other cores have run earlier or later requests of the same connection, or other parts of the same request. So such a
+//! request keeps its place in the order: no later request uses this core's keys before it, and the watermark stays below
+//! it. That is rare, because no core pins requests while another one has locked keys or a suspended script.
+
+use std::collections::VecDeque;
+
+use super::CoreServer;
+use super::work::Work;
+use crate::base::timestamp::{PartOf, Timestamp};
+use crate::engine::gate::late;
+
+/// A pinned request, and its place in the order.
+pub struct Pinned {
+    pub work: Work,
+    pub timestamp: Timestamp,
+    pub part_of: Option<PartOf>,
+}
+
+impl Pinned {
+    /// Whether it must not be refused alone, because other cores carry out the rest of its request.
+    fn is_bound(&self) -> bool {
+        self.part_of == Some(PartOf::Transaction) || self.part_of.is_some() && self.work.may_write()
+    }
+}
+
+/// The pinned requests that wait on one core, in their order.
+pub struct Backlog {
+    queue: VecDeque<Pinned>,
+    /// The number of the suspended script, if that is pinned.
+    script_ns: Option<u64>,
+    /// The number before those of all these requests. `u64::MAX` if there are none.
+    limit_ns: u64,
+}
+
+impl Default for Backlog {
+    fn default() -> Backlog {
+        Backlog { queue: VecDeque::new(), script_ns: None, limit_ns: u64::MAX }
+    }
+}
+
+impl Backlog {
+    #[inline]
+    pub fn limit_ns(&self) -> u64 {
+        self.limit_ns
+    }
+
+    #[inline]
+    pub fn is_stalled(&self) -> bool {
+        self.limit_ns != u64::MAX
+    }
+
+    fn update_limit(&mut self) {
+        let first_ns = self.script_ns.or(self.queue.front().map(|first| first.timestamp.ns));
+        self.limit_ns = first_ns.map_or(u64::MAX, |first_ns| first_ns - 1);
+    }
+}
+
+impl CoreServer {
+    /// Runs or refuses a pinned request, or puts it into the backlog.
+    pub(super) fn admit_pinned(&mut self, mut pinned: Pinned) {
+        let must_wait = match self.core.has_parked_script() {
+            // The others get BUSY.
+            true => pinned.is_bound() || self.core.is_busy_with(pinned.work.client().id),
+            false => self.backlog.is_stalled() || pinned.work.is_locked(&self.core),
+        };
+        if !must_wait {
+            return self.run_pinned(pinned);
+        }
+        pinned.work.prepare_to_wait(&mut self.core);
+        self.backlog.queue.push_back(pinned);
+        self.backlog.update_limit();
+    }
+
+    /// Keeps the place of a pinned request if its script has just been suspended.
+    #[inline]
+    pub(super) fn note_pinned_script(&mut self, ns: u64) {
+        if self.core.has_parked_script() {
+            self.backlog.script_ns = Some(ns);
+            self.backlog.update_limit();
+        }
+    }
+
+    /// Runs the backlog as far as it need not wait any more. This must follow the end of a script or of a lock at once.
+    #[inline]
+    pub(super) fn run_backlog(&mut self) {
+        if self.backlog.is_stalled() && !self.core.has_parked_script() {
+            self.drain_backlog();
+        }
+    }
+
+    #[cold]
+    fn drain_backlog(&mut self) {
+        self.backlog.script_ns = None;
+        while let Some(first) = self
+            .backlog
+            .queue
+            .pop_front_if(|first| !(self.core.has_parked_script() || first.work.is_locked(&self.core)))
+        {
+            let ns = first.timestamp.ns;
+            self.backlog.limit_ns = u64::MAX;
+            self.core.begin_requests();
+            self.enter_time(ns, true);
+            self.enter(first.timestamp, first.part_of);
+            self.run_pinned(first);
+            if self.backlog.queue.front().is_none_or(|next| next.timestamp.ns != ns) {
+                self.end_parts(ns);
+            }
+        }
+        self.backlog.update_limit();
+        self.enter_reading();
+    }
+
+    fn run_pinned(&mut self, pinned: Pinned) {
+        let verdict = match &pinned.work {
+            Work::Call { call, .. } if pinned.is_bound() => late::judge_bound_part(&self.core, &call.as_call()),
+            work => work.judge(&self.core),
+        };
+        let had_script = self.core.has_parked_script();
+        self.run_judged(pinned.work, verdict);
+        if !had_script {
+            self.note_pinned_script(pinned.timestamp.ns);
+        }
+    }
+
+    /// This core has run its parts of the request with this number. Blocked clients may be served now.
+    #[inline]
+    pub(super) fn end_parts(&mut self, ns: u64) {
+        self.enter(Timestamp::after(ns), None);
+        self.carry_out_effects();
+    }
+}

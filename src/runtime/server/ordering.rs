@@ -1,0 +1,129 @@
+//! This core's place in the order of all cores (`cores::order`), and what leaves the node in that order.
+//!
+//! Records for replicas and for a standalone node's file go to core 0. Messages of Pub/Sub go to the cores of their
+//! subscribers. Each receiver merges what it gets by timestamp, and releases it up to the watermark.
+
+use super::CoreServer;
+use super::message::Message;
+use crate::base::core_id::CoreId;
+use crate::base::timestamp::{PartOf, Timestamp};
+use crate::engine::time::OrderTime;
+use crate::runtime::features::replication;
+
+/// A core with more than this in its merges confirms no envelopes, so that their senders slow down.
+const MERGED_BYTES_MAX: usize = 16 << 20;
+
+impl CoreServer {
+    /// Takes the place of the last reading, at which this core runs the requests of its own clients.
+    pub(super) fn enter_reading(&mut self) {
+        let reading = self.mesh.order.reading();
+        self.enter_time(reading, false);
+        self.enter(Timestamp::at(reading), None);
+    }
+
+    /// Takes a place in the order. Nothing gets a later place than a pinned request that waits here.
+    #[inline]
+    pub(super) fn enter(&mut self, timestamp: Timestamp, part_of: Option<PartOf>) {
+        let ns = timestamp.ns.min(self.backlog.limit_ns());
+        self.core.journal.enter(Timestamp { ns, ..timestamp }, part_of);
+    }
+
+    /// Lets keys expire by the time of this number, if the slots are spread.
+    #[inline]
+    pub(super) fn enter_time(&mut self, ns: u64, is_pinned: bool) {
+        if self.core.are_slots_spread() {
+            self.core.set_order_time(Some(OrderTime { time: self.mesh.order.time_at(ns), is_pinned }));
+        }
+    }
+
+    /// Handles what other cores have sent, and releases what has waited for the watermark. Afterwards this core has a place
+    /// in the order behind all input that it has received. Returns true if there was anything to do.
+    #[inline]
+    pub(super) fn catch_up(&mut self) -> bool {
+        if !(self.core.are_slots_spread() || self.is_merging()) {
+            return self.take_messages();
+        }
+        let watermark = self.is_merging().then(|| self.mesh.order.watermark());
+        self.open_envelopes() | watermark.is_some_and(|watermark| self.release(watermark))
+    }
+
+    /// Sends a message that must follow what all cores have done up to this core's place in the order.
+    pub(super) fn send_in_order(&mut self, to: CoreId, message: Message) {
+        match self.core.are_slots_spread() {
+            true => self.mesh.send_in_order(to, self.core.journal.timestamp(), message),
+            false if to == self.core.id => self.handle_message(to, message),
+            false => self.mesh.send(to, message),
+        }
+    }
+
+    /// Sends core 0 what this core has recorded for its merge.
+    #[inline]
+    pub(super) fn send_records(&mut self) {
+        if let Some(records) = self.core.journal.take_records() {
+            self.mesh.send(CoreId::FIRST, Message::Records(records));
+        }
+    }
+
+    /// Sends the collected envelopes, and shows how far this core has come. The stamps of writes go with them, so that no
+    /// reply arrives before its stamp.
+    #[inline]
+    pub(super) fn send_envelopes(&mut self) {
+        if !self.core.stamps.unsent.is_empty() {
+            self.core.stamps.unsent.drain(..).for_each(|(client, stamp)| self.mesh.send_stamp(client, stamp));
+        }
+        self.send_records();
+        let next_ns = if self.core.are_slots_spread() { self.show_progress() } else { None };
+        self.mesh.order.show_turn(0);
+        self.mesh.flush(next_ns);
+    }
+
+    /// Shows whether pinned requests are welcome. Returns the lowest number under which this core may produce something
+    /// before its next reading.
+    fn show_progress(&mut self) -> Option<u64> {
+        let is_obstructed = self.core.key_moves.is_active() || self.core.has_parked_script();
+        self.mesh.order.show_obstacles(is_obstructed, self.backlog.is_stalled());
+        let goes_on = self.backlog.is_stalled()
+            || self.core.id == CoreId::FIRST && self.lending.is_about_to_run()
+            || self.at_barrier.checked.is_some()
+            || self.maintenance.is_expiring();
+        goes_on.then(|| self.backlog.limit_ns().saturating_add(1))
+    }
+
+    /// Whether records or messages wait here for the watermark.
+    #[inline]
+    pub(super) fn is_merging(&self) -> bool {
+        !self.merge.is_empty() || self.core.journal.is_merging()
+    }
+
+    /// Announces that the watermark must wake this core. Returns false if something can be released already.
+    #[cold]
+    pub(super) fn await_watermark(&self) -> bool {
+        self.mesh.order.await_watermark(true);
+        let firsts = [self.merge.first().map(|(timestamp, _)| timestamp), self.core.journal.first_unmerged()];
+        firsts.into_iter().flatten().min().is_none_or(|first| first.ns > self.mesh.order.watermark())
+    }
+
+    /// Lets the senders of the opened envelopes send more, unless too much waits here.
+    pub(super) fn confirm_envelopes(&mut self) {
+        if self.merge.len_bytes() + self.core.journal.unmerged_bytes() <= MERGED_BYTES_MAX {
+            self.mesh.confirm();
+        }
+    }
+
+    /// Releases the records, and then the messages, which may count on them. Returns true if there were any.
+    fn release(&mut self, watermark: u64) -> bool {
+        let mut worked = self.core.journal.first_unmerged().is_some_and(|first| first.ns <= watermark);
+        if worked {
+            self.core.journal.merge_up_to(watermark);
+            replication::feed::feed_log(self);
+        }
+        while let Some((from, message)) = self.merge.pop(watermark) {
+            worked = true;
+            self.handle_message(from, message);
+            self.carry_out_effects();
+        }
+        self.mesh.order.await_watermark(false);
+        self.confirm_envelopes();
+        worked
+    }
+}

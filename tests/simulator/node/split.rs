@@ -1,0 +1,56 @@
+//! Requests that are split among the owners of their keys, and pinned requests that cannot run at once.
+
+use super::order::SPIN;
+use super::scaling::info;
+use super::script::TestNode;
+
+fn standalone(directives: &str) -> (TestNode, [String; 3]) {
+    let node = TestNode::new(3, &format!("cluster-enabled no\n{directives}"));
+    let keys = [0, 1, 2].map(|core| node.key(core, "k"));
+    (node, keys)
+}
+
+#[test]
+fn the_replies_to_the_parts_are_joined_and_count_as_one_call() {
+    let (mut node, [a, b, c]) = standalone("");
+    let client = node.client(1);
+    let requests = format!(
+        "MSET {a} 1 {b} 2 {a} 3\nMGET {b} {c} {a} {a}\nEXISTS {a} {b} {c} {a}\nPING\nMULTI\nINCR {a}\nLPUSH {b} x\nEXEC\n\
+         CLIENT REPLY SKIP\nTOUCH {a} {b}\nDEL {a} {c} {b} {a}\nMSET {a} 1 {b}"
+    );
+    let exec = "[:4, -WRONGTYPE Operation against a key holding the wrong kind of value]";
+    let wrong = "-ERR wrong number of arguments for 'mset' command";
+    let replies = ["+OK", "['2', nil, '3', '3']", ":3", "+PONG", "+OK", "+QUEUED", "+QUEUED", exec, ":2", wrong];
+    node.expect(client, &requests, &replies);
+    assert_eq!(info(&mut node, client, "split_requests"), [6]);
+    let stats = node.call(client, "INFO commandstats").to_string();
+    assert!(["mget", "exists", "del", "exec"].iter().all(|name| stats.contains(&format!("cmdstat_{name}:calls=1,"))));
+}
+
+#[test]
+fn a_split_write_that_has_begun_waits_for_a_slow_script_and_stays_whole() {
+    let (mut node, [a, b, c]) = standalone("busy-reply-threshold 5");
+    let [writer, runner, killer] = [0, 2, 1].map(|core| node.client(core));
+    node.send(runner, &format!("EVAL \"{SPIN}\" 1 {c} 60000"));
+    node.send(writer, &format!("MSET {a} 1 {c} 1 {b} 1"));
+    [2, 0, 2, 1].into_iter().for_each(|core| _ = node.step(core));
+    assert!(node.call(killer, &format!("MGET {a} {c}")).to_string().starts_with("-BUSY"));
+    node.expect(killer, "SCRIPT KILL", &["+OK"]);
+    node.expect(writer, "", &["+OK"]);
+    node.expect(writer, &format!("MGET {a} {b} {c}"), &["['1', '1', '1']"]);
+}
+
+#[test]
+fn cores_without_keys_sleep_through_scans_and_subscriptions() {
+    let mut node = TestNode::new(4, "cluster-enabled no\nactive-cores 1");
+    let client = node.client(0);
+    for request in ["SCAN 0", "DBSIZE", "SUBSCRIBE news"] {
+        // Just after a tick, so that no timer wakes a core.
+        node.jump(std::time::Duration::from_secs(1));
+        node.settle();
+        node.send(client, request);
+        node.step(0);
+        assert_eq!(node.frames(client).len(), 1, "{request}");
+        assert_eq!([1, 2, 3].map(|core| node.is_awake(core)), [false; 3], "{request}");
+    }
+}

@@ -84,24 +84,26 @@ impl Op {
         if let Some(Frame { value: Value::Error(text), .. }) = &self.reply { text } else { "" }
     }
 
+    /// Whether the request was refused because of a slow script.
+    pub fn is_busy(&self) -> bool {
+        self.error().contains("BUSY Redis is busy")
+    }
+
     pub fn overlaps(&self, other: &Op) -> bool {
         self.sent < other.answered() && other.sent < self.answered()
     }
 
+    /// Whether the request begins a transaction, or was queued in one.
+    pub fn only_queues(&self) -> bool {
+        self.is(&["MULTI"]) || matches!(&self.reply, Some(Frame { value: Value::Simple(text), .. }) if text == "QUEUED")
+    }
+
     /// Whether every valid order has this op before `later`: by real time, or by the order of their connection.
     pub fn precedes(&self, later: &Op) -> bool {
-        let may_overtake = matches!((self.step.lane, later.step.lane), (Some(one), Some(other)) if one != other);
-        let may_overtake = may_overtake && self.timeout_ns().is_none();
-        // A connection can end before the timeout does.
-        let may_overtake = may_overtake || matches!(self.step.action, Action::TimeOut(_)) && later.words().is_empty();
+        // A connection can end before the timeout of its blocked request does.
+        let is_unordered = matches!(self.step.action, Action::TimeOut(_)) && later.words().is_empty();
         let is_same_client = self.step.client == later.step.client;
-        // One core can run a request before a transaction of the same client only if that has not been queued yet.
-        let only_queues = self.is(&["MULTI"])
-            || self.reply.as_ref().is_some_and(|reply| reply.value == Value::Simple("QUEUED".into()));
-        if is_same_client && may_overtake && only_queues {
-            return false;
-        }
-        self.answered() < later.sent || is_same_client && self.sequence < later.sequence && !may_overtake
+        self.answered() < later.sent || is_same_client && self.sequence < later.sequence && !is_unordered
     }
 }
 
@@ -123,6 +125,32 @@ impl std::fmt::Display for Op {
 impl History {
     pub fn note(&mut self, time: Time, line: std::fmt::Arguments<'_>) {
         writeln!(self.log, "{:>14.3} ms  {line}", time as f64 / 1e6).expect("a string takes anything");
+    }
+
+    /// The requests that an EXEC runs. Other ops have none.
+    pub fn queue_of(&self, exec: &Op) -> Vec<&Op> {
+        if !exec.is(&["EXEC"]) {
+            return Vec::new();
+        }
+        let is_earlier = |op: &&Op| op.step.client == exec.step.client && op.sequence < exec.sequence;
+        let earlier = self.ops.iter().filter(is_earlier).filter(|op| !op.words().is_empty());
+        let mut queue: Vec<&Op> = earlier.rev().take_while(|op| !op.is(&["MULTI"])).collect();
+        queue.reverse();
+        queue
+    }
+
+    /// Whether `other` is a slow script of another client, or a transaction with one, that may have run during `op`.
+    pub fn meets_slow_script(&self, op: &Op, other: &Op) -> bool {
+        other.step.client != op.step.client
+            && other.overlaps(op)
+            && (other.is_slow_script() || self.queue_of(other).iter().any(|queued| queued.is_slow_script()))
+    }
+
+    /// Whether Redis could have answered `op` in the middle of `other`: with BUSY, or because a slow script allows it.
+    pub fn may_run_within(&self, op: &Op, other: &Op) -> bool {
+        let allowed = ["MULTI", "DISCARD", "WATCH", "UNWATCH", "HELLO", "RESET", "QUIT"];
+        let is_allowed = op.is(&["SCRIPT", "KILL"]) || allowed.iter().any(|name| op.is(&[name]));
+        (is_allowed || op.is_busy()) && self.meets_slow_script(op, other)
     }
 
     /// Whether this client may have lost output by this time, because its connection broke or was killed.

@@ -2,7 +2,8 @@
 //!
 //! Each seed draws clients and requests (`workload`), and runs them on 2, 4 or 8 cores in a random order (`run`). Then
 //! `search` looks for an order of the requests that respects real time and each connection's order, and in which a node
-//! with one core gives the same replies and pushes (`replay`). `exceptions` lists what may differ.
+//! with one core gives the same replies and pushes (`replay`), in the same order for each client (`pushes`). Nothing may
+//! differ because of the cores.
 //!
 //! ```text
 //! cargo test --test simulator oracle                             the first 200 seeds
@@ -11,7 +12,6 @@
 //! ```
 
 mod commands;
-mod exceptions;
 mod history;
 mod pushes;
 mod replay;
@@ -24,11 +24,18 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 
 use history::History;
-use workload::Workload;
+use replay::{Explanation, Failure};
+use workload::{Mode, Workload};
 
 use crate::number_from_env;
 
 const SEEDS_COUNT: u64 = 200;
+const ONE_CORE_SEEDS_COUNT: u64 = 20;
+/// A failing seed takes a whole search, so a run ends after so many.
+const FAILURES_MAX: usize = 10;
+/// How many differences and ops the summary of a failure shows.
+const SHOWN_DIFFERENCES_MAX: usize = 3;
+const SHOWN_OPS_MAX: usize = 12;
 
 /// Why a seed has failed.
 struct Report {
@@ -36,8 +43,9 @@ struct Report {
     log: String,
 }
 
-fn check(seed: u64) -> Result<(), Report> {
-    let (workload, mut history) = (Workload::draw(seed), History::default());
+fn check(seed: u64, mode: Mode) -> Result<(), Report> {
+    let workload = Workload::draw(seed, mode);
+    let mut history = History::default();
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         run::run(&workload, &mut history);
         search::explain(&workload, &history)
@@ -50,8 +58,7 @@ fn check(seed: u64) -> Result<(), Report> {
             log += history.log.split(&format!("---- burst {}", failure.burst + 1)).next().unwrap_or_default();
             log += "\nNo order explains the last burst. This one comes closest:\n";
             closest.orders[failure.burst].iter().for_each(|op| _ = writeln!(log, "    {}", history.ops[*op]));
-            let texts: Vec<String> = failure.differences.into_iter().map(|difference| difference.text).collect();
-            format!("burst {}: {}", failure.burst, texts.join("\n    "))
+            counterexample(&history, &closest, &failure)
         }
         Err(panic) => {
             log += &history.log;
@@ -62,27 +69,65 @@ fn check(seed: u64) -> Result<(), Report> {
     Err(Report { summary, log })
 }
 
-#[test]
-fn several_cores_answer_as_one() {
+/// The first differences of the order that came closest, and the ops that they concern.
+fn counterexample(history: &History, closest: &Explanation, failure: &Failure) -> String {
+    let mut text = format!("No order explains burst {}. In the closest one:", failure.burst);
+    for difference in failure.differences.iter().take(SHOWN_DIFFERENCES_MAX) {
+        _ = write!(text, "\n      {:.300}", difference.text);
+    }
+    let suspects = search::suspects(history, closest, failure);
+    let start = suspects.iter().map(|op| history.ops[*op].sent).min().unwrap_or_default();
+    let micros = |time: u64| time.saturating_sub(start) / 1000;
+    for op in suspects.into_iter().take(SHOWN_OPS_MAX) {
+        let op = &history.ops[op];
+        let end = op.reply.as_ref().map_or(String::new(), |reply| micros(reply.time).to_string());
+        let reply = op.reply.as_ref().map_or("no reply".to_owned(), |reply| reply.value.to_string());
+        let queue: Vec<String> = history.queue_of(op).iter().map(|queued| queued.words().join(" ")).collect();
+        let request = if queue.is_empty() { op.to_string() } else { format!("{op} ({})", queue.join("; ")) };
+        _ = write!(text, "\n      {:>7} to {end:>7} µs  {request:.120}  ->  {reply:.60}", micros(op.sent));
+    }
+    text
+}
+
+/// Checks the seeds that the environment asks for, or else the first `default_count`, on all CPUs.
+fn check_seeds(mode: Mode, default_count: u64) {
+    let test = std::thread::current().name().unwrap_or("oracle").to_owned();
     let first = number_from_env("SLOTCORE_SIM_FIRST").unwrap_or(0);
     let seeds = match number_from_env("SLOTCORE_SIM_SEED") {
         Some(seed) => seed..seed + 1,
-        None => first..first + number_from_env("SLOTCORE_SIM_SEEDS").unwrap_or(SEEDS_COUNT),
+        None => first..first + number_from_env("SLOTCORE_SIM_SEEDS").unwrap_or(default_count),
     };
     let (left, failed) = (Mutex::new(seeds.clone()), Mutex::new(Vec::new()));
-    let next = || left.lock().expect("nobody panics with it").next();
+    let goes_on = || failed.lock().expect("nobody panics with it").len() < FAILURES_MAX;
+    let next = || goes_on().then(|| left.lock().expect("nobody panics with it").next()).flatten();
     let work = || {
         while let Some(seed) = next() {
-            let Err(Report { summary, log }) = check(seed) else { continue };
+            let Err(Report { summary, log }) = check(seed, mode) else { continue };
             let log = if seeds.end - seeds.start == 1 { log } else { String::new() };
-            println!("{log}SLOTCORE_SIM_SEED={seed} cargo test --test simulator several_cores\n    {summary}");
+            println!("{log}SLOTCORE_SIM_SEED={seed} cargo test --test simulator {test}\n    {summary}");
             failed.lock().expect("nobody panics with it").push(seed);
         }
     };
     let threads_count = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| (0..threads_count).for_each(|_| _ = scope.spawn(work)));
     let failed = failed.into_inner().expect("nobody panics with it");
-    assert!(failed.is_empty(), "{} of the seeds {seeds:?} have failed: {failed:?}", failed.len());
+    let checked = seeds.start..left.into_inner().expect("nobody panics with it").start;
+    assert!(failed.is_empty(), "{} of the seeds {checked:?} have failed: {failed:?}", failed.len());
+}
+
+#[test]
+fn several_cores_answer_as_one() {
+    check_seeds(Mode::SeveralCores, SEEDS_COUNT);
+}
+
+#[test]
+fn one_active_core_of_several_answers_as_one() {
+    check_seeds(Mode::OneActiveCore, ONE_CORE_SEEDS_COUNT);
+}
+
+#[test]
+fn the_oracle_accepts_a_node_with_one_core() {
+    check_seeds(Mode::OneCore, ONE_CORE_SEEDS_COUNT);
 }
 
 #[test]
@@ -90,7 +135,7 @@ fn the_same_seed_gives_the_same_run() {
     for seed in 0..12 {
         let [first, second] = [(); 2].map(|()| {
             let mut history = History::default();
-            run::run(&Workload::draw(seed), &mut history);
+            run::run(&Workload::draw(seed, Mode::SeveralCores), &mut history);
             history.log
         });
         let differing = first.lines().zip(second.lines()).find(|(one, other)| one != other);

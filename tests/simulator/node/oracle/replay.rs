@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use slotcore::runtime::simulation::{ClientId, Options};
 
 use super::history::{History, Op, is_push};
-use super::pushes::{self, ExpectedPush};
+use super::pushes::{self, Content, Output};
 use super::run::await_burst;
 use super::workload::{Action, OBSERVER, Workload};
 use crate::node::reply::Value;
@@ -21,9 +21,10 @@ pub struct Explanation {
 }
 
 /// Something that the node with one core has done otherwise.
+#[derive(PartialEq)]
 pub struct Difference {
-    /// The op to blame, if there is one.
-    pub op: Option<usize>,
+    /// The ops to blame, as far as they are known.
+    pub ops: Vec<usize>,
     pub text: String,
 }
 
@@ -39,9 +40,10 @@ struct Replay<'a> {
     clients: Vec<ClientId>,
     /// By client: the request that has no reply yet.
     waiting: Vec<Option<usize>>,
-    /// The replies of this burst, each with the op that has caused it.
-    replies: BTreeMap<usize, (Value, usize)>,
-    pushes: Vec<ExpectedPush>,
+    /// The replies of this burst, by their ops.
+    replies: BTreeMap<usize, Value>,
+    /// The replies and pushes of this burst, each client's in their order.
+    outputs: Vec<Output>,
     differences: Vec<Difference>,
 }
 
@@ -50,8 +52,9 @@ pub fn replay(workload: &Workload, history: &History, explanation: &Explanation)
     // Next to no time passes here. Timeouts, pauses and slow scripts are replaced by their outcomes.
     let directives = &workload.directives();
     let options = Options { seed: workload.seed, cores_count: 1, directives, has_short_io: false, clock_reading_ns: 1 };
-    let (clients, waiting, replies, pushes, differences) = Default::default();
-    let mut replay = Replay { history, node: TestNode::with(&options), clients, waiting, replies, pushes, differences };
+    let (clients, waiting, replies, outputs, differences) = Default::default();
+    let mut replay =
+        Replay { history, node: TestNode::with(&options), clients, waiting, replies, outputs, differences };
     for (burst, order) in explanation.orders.iter().enumerate() {
         for _ in &workload.bursts[burst].new_clients {
             replay.clients.push(replay.node.client(0));
@@ -68,7 +71,7 @@ pub fn replay(workload: &Workload, history: &History, explanation: &Explanation)
 
 impl Replay<'_> {
     fn differ(&mut self, op: usize, text: &str) {
-        self.differences.push(Difference { op: Some(op), text: format!("{}: {text}", self.history.ops[op]) });
+        self.differences.push(Difference { ops: vec![op], text: format!("{}: {text}", self.history.ops[op]) });
     }
 
     fn perform(&mut self, index: usize, is_dropped: bool) {
@@ -96,13 +99,14 @@ impl Replay<'_> {
         self.node.settle();
         for client in 0..self.clients.len() {
             while let Some(value) = self.node.try_frame(self.clients[client]) {
-                if is_push(&value) {
-                    let is_before_reply = self.waiting[client] == Some(index);
-                    self.pushes.push(ExpectedPush { client, value, cause: index, is_before_reply });
+                let content = if is_push(&value) {
+                    Content::Push(value)
                 } else {
                     let request = self.waiting[client].take().expect("one core answers only requests");
-                    self.replies.insert(request, (value, index));
-                }
+                    self.replies.insert(request, value);
+                    Content::Reply(request)
+                };
+                self.outputs.push(Output { client, cause: index, content });
             }
         }
     }
@@ -116,14 +120,11 @@ impl Replay<'_> {
             match (reply, replies.get(&index)) {
                 (None, None) => {}
                 (None, Some(_)) if history.is_cut_off(op.step.client, seen.end) && op.reply.is_none() => {}
-                (None, Some((expected, _))) => self.differ(index, &format!("no reply, but {expected} with one core")),
+                (None, Some(expected)) => self.differ(index, &format!("no reply, but {expected} with one core")),
                 (Some(reply), None) => self.differ(index, &format!("{}, but no reply with one core", reply.value)),
-                (Some(reply), Some((_, cause))) if reply.time < history.ops[*cause].sent => {
-                    self.differ(index, &format!("answered before its cause, {}", history.ops[*cause]));
-                }
                 (Some(_), Some(_)) if stand_in(history, op, false).is_some() => {}
-                (Some(reply), Some((expected, _))) => {
-                    let queue = queue_of(history, op);
+                (Some(reply), Some(expected)) => {
+                    let queue = history.queue_of(op);
                     if comparable(op, &queue, &reply.value) != comparable(op, &queue, expected) {
                         self.differ(index, &format!("{}, but {expected} with one core", reply.value));
                     }
@@ -133,10 +134,10 @@ impl Replay<'_> {
         for (client, is_closed) in seen.closed.iter().enumerate() {
             if self.node.is_closed(self.clients[client]) != *is_closed {
                 let text = format!("client {}: is closed: {is_closed}, but not so with one core", client + 1);
-                self.differences.push(Difference { op: None, text });
+                self.differences.push(Difference { ops: Vec::new(), text });
             }
         }
-        self.differences.extend(pushes::compare(history, seen, order, &std::mem::take(&mut self.pushes)));
+        self.differences.extend(pushes::compare(history, seen, order, &std::mem::take(&mut self.outputs)));
     }
 }
 
@@ -151,18 +152,15 @@ fn without_delay(op: &Op) -> Vec<String> {
     words
 }
 
-/// What to send instead of a request whose reply depends on the cores or on a slow script. It has
-/// the same effect, and its reply is not compared.
+/// What to send instead of a request that has met a slow script, was lost, or names a core. It has the same effect, and
+/// its reply is not compared.
 fn stand_in(history: &History, op: &Op, is_dropped: bool) -> Option<Vec<String>> {
     let words = |words: &[&str]| Some(words.iter().map(ToString::to_string).collect());
     let any_other = |is_meant: &dyn Fn(&Op) -> bool| {
         history.ops.iter().any(|other| other.step.client != op.step.client && is_meant(other))
     };
-    // A script in a transaction runs until EXEC is answered.
-    let runs_slow_script = |other: &Op| {
-        other.overlaps(op) && (other.is_slow_script() || queue_of(history, other).iter().any(|op| op.is_slow_script()))
-    };
-    let is_busy = op.error().contains("BUSY Redis is busy") && any_other(&runs_slow_script);
+    let runs_slow_script = |other: &Op| history.meets_slow_script(op, other);
+    let is_busy = op.is_busy() && any_other(&runs_slow_script);
     let is_killed = op.error().contains("Script killed by user")
         && any_other(&|other| other.is(&["SCRIPT", "KILL"]) && other.overlaps(op) && other.error().is_empty());
     if op.is_slow_script() && (is_killed || is_dropped) {
@@ -180,18 +178,6 @@ fn stand_in(history: &History, op: &Op, is_dropped: bool) -> Option<Vec<String>>
     } else {
         None
     }
-}
-
-/// The requests that an EXEC runs. Other ops have none.
-fn queue_of<'h>(history: &'h History, exec: &Op) -> Vec<&'h Op> {
-    if !exec.is(&["EXEC"]) {
-        return Vec::new();
-    }
-    let is_earlier = |op: &&Op| op.step.client == exec.step.client && op.sequence < exec.sequence;
-    let earlier = history.ops.iter().filter(is_earlier).filter(|op| !op.words().is_empty());
-    let mut queue: Vec<&Op> = earlier.rev().take_while(|op| !op.is(&["MULTI"])).collect();
-    queue.reverse();
-    queue
 }
 
 /// The text of a reply, without what two runs on one core would not agree on either.

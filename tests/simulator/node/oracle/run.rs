@@ -10,7 +10,7 @@ use slotcore::runtime::simulation::{ClientId, Options};
 
 use super::commands::Feature;
 use super::history::{BurstHistory, Frame, History, Op, Time, is_push};
-use super::workload::{Action, OBSERVER, Step, Workload};
+use super::workload::{Action, Mode, OBSERVER, Step, Workload};
 use crate::node::reply::Value;
 use crate::node::script::{TestNode, encode};
 
@@ -111,7 +111,7 @@ impl Run<'_> {
         self.run_until_quiet(QUIET_NS);
         self.clients[OBSERVER].queue.extend(AUDIT.map(|words| {
             let action = Action::Request(words.iter().map(ToString::to_string).collect());
-            Step { client: OBSERVER, action, waits: false, lane: None }
+            Step { client: OBSERVER, action, waits: false }
         }));
         self.run_until_quiet(AUDIT_QUIET_NS);
         self.burst.end = self.now();
@@ -125,7 +125,7 @@ impl Run<'_> {
         let sent = self.now();
         await_burst(&mut self.node, burst);
         (0..self.clients.len()).for_each(|client| self.receive(client));
-        let step = Step { client: OBSERVER, action: Action::AwaitBurst(burst), waits: false, lane: None };
+        let step = Step { client: OBSERVER, action: Action::AwaitBurst(burst), waits: false };
         let (sequence, reply) =
             (2 * self.clients[OBSERVER].ops_count + 1, Frame { value: Value::Null, time: self.now() });
         self.burst.order.push(self.history.ops.len());
@@ -169,7 +169,13 @@ impl Run<'_> {
             return;
         }
         self.node.step(core);
-        for id in self.node.take_begun(core) {
+        let mut begun = self.node.take_begun(core);
+        if self.workload.mode == Mode::OneCore {
+            // The search must not depend on the order in which a turn has begun the requests of different clients.
+            let mask = self.random.below(8);
+            begun.sort_by_key(|id| id.number ^ mask);
+        }
+        for id in begun {
             let client = self.clients.iter().position(|client| client.id == id).expect("the client is known");
             let op = self.clients[client].unbegun.pop_front().expect("a request begins once");
             self.active_at = self.now();
@@ -296,7 +302,7 @@ impl Run<'_> {
                 if begun < Some(due) {
                     continue;
                 }
-                let step = Step { action: Action::TimeOut(index), lane: None, ..op.step };
+                let step = Step { action: Action::TimeOut(index), ..op.step };
                 self.burst.order.push(ops.len());
                 ops.push(Op { step, sequence: op.sequence + 1, sent: due, begun, reply: op.reply.clone() });
             }

@@ -3,13 +3,10 @@
 //! A workload is a row of *bursts*. In a burst all clients send a few requests at the same time. Then the node comes to
 //! rest, and an observer asks for its state. So a difference shows in the burst that has caused it.
 
-use std::collections::BTreeSet;
-
 use sha1::{Digest, Sha1};
 use slotcore::base::random::Random;
 use slotcore::base::slot::key_slot;
 use slotcore::base::words::split_words;
-use slotcore::cluster::view::SlotOwners;
 
 use super::commands::{ALONE, ANYWHERE, FEATURES, Feature, LISTENING, LOADED_SCRIPT, SLOW_SCRIPT};
 
@@ -37,9 +34,6 @@ pub struct Step {
     pub action: Action,
     /// The client first waits for the replies to all its earlier requests.
     pub waits: bool,
-    /// Set for a command with keys. Requests of one client in different lanes may run in either order
-    /// (`Exception::PipelineOrder`).
-    pub lane: Option<usize>,
 }
 
 #[derive(Default)]
@@ -49,12 +43,22 @@ pub struct Burst {
     pub steps: Vec<Step>,
 }
 
+/// Which cores of the node work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// All of them at first. Clients may change that.
+    SeveralCores,
+    /// Core 0 has all slots and clients, and the others sleep.
+    OneActiveCore,
+    /// The node has no other core, so a failure is most likely a fault of the oracle.
+    OneCore,
+}
+
 pub struct Workload {
     pub seed: u64,
+    pub mode: Mode,
     pub cores_count: usize,
     pub is_cluster: bool,
-    /// How many clients send requests at a time, besides the observer.
-    pub seats_count: usize,
     pub features: Vec<Feature>,
     pub bursts: Vec<Burst>,
 }
@@ -71,7 +75,6 @@ struct Seat {
 struct Generator {
     random: Random,
     workload: Workload,
-    owners: SlotOwners,
     /// The hash tags of all keys.
     tags: Vec<String>,
     seats: Vec<Option<Seat>>,
@@ -83,7 +86,7 @@ struct Generator {
 }
 
 impl Workload {
-    pub fn draw(seed: u64) -> Workload {
+    pub fn draw(seed: u64, mode: Mode) -> Workload {
         let mut random = Random::new(seed);
         let is_cluster = random.below(2) > 0;
         // With few features, their rare combinations come often.
@@ -97,17 +100,17 @@ impl Workload {
         let has_slow_scripts = has(&features, Feature::SlowScripts);
         features.retain(|feature| match feature {
             Feature::ScriptKill => has_slow_scripts,
-            Feature::Relocation => is_cluster,
+            Feature::Relocation => is_cluster && mode == Mode::SeveralCores,
+            Feature::Scaling => mode == Mode::SeveralCores,
             _ => true,
         });
         let seats_count = [1, 2, 3, 3, 4, 5][random.below(6) as usize];
-        let cores_count = [2, 4, 8][(seed % 3) as usize];
+        let cores_count = if mode == Mode::OneCore { 1 } else { [2, 4, 8][(seed % 3) as usize] };
         let mut generator = Generator {
             tags: (0..1 + random.below(4)).map(|_| format!("{{{}}}", random.below(1000))).collect(),
             waiting_percent: [0, 20, 60][random.below(3) as usize],
             random,
-            workload: Workload { seed, cores_count, is_cluster, seats_count, features, bursts: Vec::new() },
-            owners: SlotOwners::striped(cores_count),
+            workload: Workload { seed, mode, cores_count, is_cluster, features, bursts: Vec::new() },
             seats: vec![None; seats_count],
             clients_count: 0,
             values_count: 0,
@@ -126,7 +129,11 @@ impl Workload {
     pub fn directives(&self) -> String {
         let cluster = if self.is_cluster { "yes" } else { "no" };
         let events = if self.has(Feature::Notifications) { "KA" } else { "\"\"" };
-        format!("cluster-enabled {cluster}\ndatabases 2\nbusy-reply-threshold 1\nnotify-keyspace-events {events}")
+        let active = if self.mode == Mode::OneActiveCore { "1" } else { "all" };
+        format!(
+            "cluster-enabled {cluster}\ndatabases 2\nbusy-reply-threshold 1\nnotify-keyspace-events {events}\n\
+             active-cores {active}"
+        )
     }
 }
 
@@ -149,7 +156,7 @@ impl Generator {
 
     fn connect(&mut self) -> usize {
         let core = self.below(self.workload.cores_count);
-        self.burst.new_clients.push(core);
+        self.burst.new_clients.push(if self.workload.mode == Mode::OneActiveCore { 0 } else { core });
         self.clients_count += 1;
         self.clients_count - 1
     }
@@ -165,7 +172,7 @@ impl Generator {
             (0..self.below(requests_max + 1)).for_each(|_| self.add_requests(seat));
             if self.has(Feature::Disconnects) && self.chance(20) {
                 let end = self.pick(&[Action::EndInput, Action::Break, Action::Request(vec!["QUIT".to_owned()])]);
-                self.push(seat.client, end, None);
+                self.push(seat.client, end);
                 self.seats[place] = None;
             }
         }
@@ -219,7 +226,6 @@ impl Generator {
     }
 
     fn add_transaction(&mut self, client: usize, tag: &str) {
-        let first = self.burst.steps.len();
         for _ in 0..if self.has(Feature::Watch) { self.below(3) } else { 0 } {
             let watched = self.pick(&self.tags.clone());
             self.add(client, "WATCH $s", &watched);
@@ -238,11 +244,6 @@ impl Generator {
         }
         let end = if self.chance(92) { "EXEC" } else { "DISCARD" };
         self.add(client, end, tag);
-        // Without watches, a transaction whose commands all have keys is ordered like one of them.
-        let steps = &mut self.burst.steps[first..];
-        let queued = &steps[1..steps.len() - 1];
-        let lane = queued[0].lane.filter(|_| queued.iter().all(|step| step.lane.is_some()));
-        steps.iter_mut().for_each(|step| step.lane = lane);
         // What comes right behind a transaction must find its effects complete.
         if self.has(Feature::Blocking) && self.chance(50) {
             self.add(client, "LPOP $l", tag);
@@ -259,23 +260,12 @@ impl Generator {
             let tag = if is_foreign { &self.pick(&self.tags.clone()) } else { tag };
             words.push(self.fill(choice, tag));
         }
-        let tags: BTreeSet<&String> =
-            self.tags.iter().filter(|tag| words.iter().any(|word| word.starts_with(*tag))).collect();
-        // A request that needs all keys keeps its place in a pipeline.
-        let has_keys = tags.len() == 1 && !template.contains("$foreign");
-        let tag = tags.first().map_or(tag, |tag| tag);
-        let is_plain = has_keys && !template.contains("$shard");
-        let slot = key_slot(tag.as_bytes());
-        let lane = match self.has(Feature::Relocation) || !self.workload.is_cluster {
-            true => slot.index(),
-            false => self.owners.owner(slot).index(),
-        };
-        self.push(client, Action::Request(words), is_plain.then_some(lane));
+        self.push(client, Action::Request(words));
     }
 
-    fn push(&mut self, client: usize, action: Action, lane: Option<usize>) {
+    fn push(&mut self, client: usize, action: Action) {
         let waits = self.chance(self.waiting_percent);
-        self.burst.steps.push(Step { client, action, waits, lane });
+        self.burst.steps.push(Step { client, action, waits });
     }
 
     fn fill(&mut self, word: &str, tag: &str) -> String {

@@ -18,6 +18,10 @@ pub enum Feature {
     Collections,
     Streams,
     Keys,
+    /// Commands that do the same to each of several keys.
+    SeveralKeys,
+    /// Commands in which the result for one key depends on another key.
+    LinkedKeys,
     Expiry,
     Connection,
     AllCores,
@@ -52,6 +56,8 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (Collections, 25),
     (Streams, 25),
     (Keys, 30),
+    (SeveralKeys, 50),
+    (LinkedKeys, 35),
     (Expiry, 20),
     (Connection, 25),
     (AllCores, 35),
@@ -62,7 +68,7 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (SlowScripts, 20),
     (ScriptKill, 40),
     (Blocking, 40),
-    (PubSub, 30),
+    (PubSub, 40),
     (Notifications, 30),
     (Tracking, 30),
     (Monitor, 12),
@@ -120,6 +126,7 @@ pub const ANYWHERE: &[(Feature, &str)] = &[
     (Streams, "XRANGE $x - +"),
     (Streams, "XTRIM $x MAXLEN 0|1"),
     (Streams, "XREAD COUNT 2 STREAMS $x 0"),
+    (Streams, "XREAD STREAMS $x $x 0 0"),
     (Streams, "XGROUP CREATE $x group 0 MKSTREAM"),
     (Streams, "XREADGROUP GROUP group $m STREAMS $x >"),
     (Streams, "XPENDING $x group"),
@@ -127,6 +134,24 @@ pub const ANYWHERE: &[(Feature, &str)] = &[
     (Keys, "DEL $s|$l"),
     (Keys, "RENAME|RENAMENX|COPY $k $k"),
     (Keys, "OBJECT ENCODING $k"),
+    (SeveralKeys, "MGET $s $s $s"),
+    (SeveralKeys, "MGET $s $s"),
+    (SeveralKeys, "MSET $s $v $s $v $s $v"),
+    (SeveralKeys, "MSET $s $v $s $v"),
+    (SeveralKeys, "DEL|UNLINK $s $s|$k"),
+    (SeveralKeys, "EXISTS|TOUCH $s $s $k"),
+    (SeveralKeys, "APPEND $s $v"),
+    (SeveralKeys, "GET $s"),
+    (LinkedKeys, "RENAME|RENAMENX|COPY $s $s"),
+    (LinkedKeys, "MSETNX $s $v $s $v"),
+    (LinkedKeys, "APPEND $s $v"),
+    (LinkedKeys, "LMOVE $l $l LEFT|RIGHT RIGHT"),
+    (LinkedKeys, "LMPOP 2 $l $l LEFT"),
+    (LinkedKeys, "RPUSH $l $v $v"),
+    (LinkedKeys, "SUNIONSTORE|SINTERSTORE|SDIFFSTORE $e $e $e"),
+    (LinkedKeys, "SUNION|SINTER|SDIFF $e $e"),
+    (LinkedKeys, "SMOVE $e $e $m"),
+    (LinkedKeys, "SADD $e $m $m"),
     // Bursts are 100 seconds apart, so no key expires during one.
     (Expiry, "EXPIRE $k 50|150"),
     (Expiry, "SET $s $v EX 50|150"),
@@ -156,6 +181,11 @@ pub const ANYWHERE: &[(Feature, &str)] = &[
     ),
     (Scripts, r#"EVAL "return {redis.call('GET', ARGV[1]), redis.call('GETDEL', ARGV[2])}" 0 $foreign $foreign"#),
     (Scripts, r#"EVAL "redis.call('FLUSHDB') return redis.call('SET', ARGV[1], ARGV[2])" 0 $foreign $v"#),
+    (
+        Scripts,
+        r#"EVAL "redis.call('APPEND', KEYS[1], ARGV[2]) return redis.call('APPEND', ARGV[1], ARGV[2])" 1 $s $foreign $v"#,
+    ),
+    (Scripts, r#"EVAL "return redis.call('APPEND', KEYS[2], redis.call('STRLEN', KEYS[1]))" 2 $s $s"#),
     (Scripts, "SCRIPT LOAD $script"),
     (Scripts, "SCRIPT EXISTS $digest"),
     (Scripts, "SCRIPT FLUSH"),
@@ -170,6 +200,7 @@ pub const ANYWHERE: &[(Feature, &str)] = &[
     (Blocking, "BLPOP $l $l $t"),
     (Blocking, "BLMOVE $l $l LEFT RIGHT $t"),
     (Blocking, "BZPOPMIN $z $t"),
+    (Blocking, "XREAD BLOCK $ms STREAMS $x $x $ $"),
     (Blocking, "XREAD BLOCK $ms STREAMS $x $"),
     (Blocking, "RPUSH $l $v"),
     (Blocking, "RPUSH $l $v"),
@@ -190,11 +221,23 @@ pub const ANYWHERE: &[(Feature, &str)] = &[
     (Tracking, "FLUSHDB"),
 ];
 
+/// Commands with one key or channel. A transaction of these needs nothing but their order.
+pub const SINGLE_KEY: &[(Feature, &str)] = &[
+    (Transactions, "APPEND|SET $s $v"),
+    (Transactions, "GET $s"),
+    (Transactions, "RPUSH $l $v"),
+    (Transactions, "LPOP $l"),
+    (Watch, "APPEND $s $v"),
+    (Watch, "GET $s"),
+    (PubSub, "PUBLISH $c $v"),
+];
+
 /// Commands that are sent only outside of transactions.
 pub const ALONE: &[(Feature, &str)] = &[
     (Connection, "HELLO 2|3"),
     (Blocking, "BLPOP $l $t"),
-    (Blocking, "BLPOP $l $t"),
+    (Blocking, "BLPOP $l $l $t"),
+    (Blocking, "BLPOP $l $l $l $t"),
     (Watch, "UNWATCH"),
     (Watch, "SET $s $v"),
     (SlowScripts, "EVAL $slow 1 $s $slow_ms $v"),
@@ -223,6 +266,10 @@ pub const ALONE: &[(Feature, &str)] = &[
     (Scaling, "CONFIG SET active-cores $count"),
     (Scaling, "CONFIG SET active-cores 1|all"),
 ];
+
+/// What a new client may subscribe to at once, so that several subscribers get the same messages.
+pub const SUBSCRIPTIONS: &[(Feature, &str)] =
+    &[(PubSub, "PSUBSCRIBE channel*"), (PubSub, "SUBSCRIBE $c"), (Notifications, "PSUBSCRIBE __keyspace@*|*")];
 
 /// Commands of clients that listen. Each has exactly one reply.
 pub const LISTENING: &[(Feature, &str)] = &[

@@ -11,6 +11,9 @@ use super::workload::{Action, OBSERVER, Workload};
 use crate::node::reply::Value;
 use crate::node::script::{TestNode, encode};
 
+/// Commands whose replies have the order of a hash table.
+const UNORDERED_REPLIES: [&str; 4] = ["KEYS", "SUNION", "SINTER", "SDIFF"];
+
 /// One way to explain a history.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Explanation {
@@ -186,10 +189,10 @@ fn comparable(op: &Op, queue: &[&Op], reply: &Value) -> String {
         Value::Array(replies) if op.is(&["EXEC"]) && replies.len() == queue.len() => {
             queue.iter().zip(replies).map(|(op, reply)| comparable(op, &[], reply) + "; ").collect()
         }
-        Value::Array(keys) if op.is(&["KEYS"]) => {
-            let mut keys: Vec<String> = keys.iter().map(Value::to_string).collect();
-            keys.sort();
-            keys.join(" ")
+        Value::Array(names) | Value::Set(names) if UNORDERED_REPLIES.iter().any(|command| op.is(&[command])) => {
+            let mut names: Vec<String> = names.iter().map(Value::to_string).collect();
+            names.sort();
+            names.join(" ")
         }
         Value::Integer(seconds @ 0..) if op.is(&["TTL"]) => format!("{} hundred seconds", seconds / 100),
         reply => reply.to_string(),

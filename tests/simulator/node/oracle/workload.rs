@@ -8,7 +8,9 @@ use slotcore::base::random::Random;
 use slotcore::base::slot::key_slot;
 use slotcore::base::words::split_words;
 
-use super::commands::{ALONE, ANYWHERE, FEATURES, Feature, LISTENING, LOADED_SCRIPT, SLOW_SCRIPT};
+use super::commands::{
+    ALONE, ANYWHERE, FEATURES, Feature, LISTENING, LOADED_SCRIPT, SINGLE_KEY, SLOW_SCRIPT, SUBSCRIPTIONS,
+};
 
 /// The client that only asks for the state of the node after each burst.
 pub const OBSERVER: usize = 0;
@@ -82,13 +84,16 @@ struct Generator {
     values_count: usize,
     /// The percentage of requests before which a client waits for its replies.
     waiting_percent: u64,
+    /// Without cluster mode: the percentage of keys whose hash tag is drawn anew, and is not that of their request.
+    foreign_percent: u64,
     burst: Burst,
 }
 
 impl Workload {
     pub fn draw(seed: u64, mode: Mode) -> Workload {
         let mut random = Random::new(seed);
-        let is_cluster = random.below(2) > 0;
+        // Only a standalone node takes requests with keys of several slots.
+        let is_cluster = random.below(3) == 0;
         // With few features, their rare combinations come often.
         let end = [100, 100, 200][random.below(3) as usize];
         let mut features: Vec<Feature> =
@@ -107,8 +112,11 @@ impl Workload {
         let seats_count = [1, 2, 3, 3, 4, 5][random.below(6) as usize];
         let cores_count = if mode == Mode::OneCore { 1 } else { [2, 4, 8][(seed % 3) as usize] };
         let mut generator = Generator {
-            tags: (0..1 + random.below(4)).map(|_| format!("{{{}}}", random.below(1000))).collect(),
+            tags: (0..[1, 2, 2, 3, 3, 4][random.below(6) as usize])
+                .map(|_| format!("{{{}}}", random.below(1000)))
+                .collect(),
             waiting_percent: [0, 20, 60][random.below(3) as usize],
+            foreign_percent: [30, 100][random.below(2) as usize],
             random,
             workload: Workload { seed, mode, cores_count, is_cluster, features, bursts: Vec::new() },
             seats: vec![None; seats_count],
@@ -197,7 +205,11 @@ impl Generator {
             let mode = self.pick(&["CLIENT TRACKING ON", "CLIENT TRACKING ON", "CLIENT TRACKING ON BCAST"]);
             self.add(client, mode, "");
         }
-        Seat { client, only_listens: !is_resp3 && place > 0 && self.chance(40), is_monitor }
+        let only_listens = !is_resp3 && place > 0 && self.chance(40);
+        if !is_monitor && (only_listens || is_resp3 && self.chance(50)) {
+            self.template(&[SUBSCRIPTIONS]).inspect(|template| self.add(client, template, ""));
+        }
+        Seat { client, only_listens, is_monitor }
     }
 
     /// One of the templates whose feature is on.
@@ -231,8 +243,10 @@ impl Generator {
             self.add(client, "WATCH $s", &watched);
         }
         self.add(client, "MULTI", tag);
+        let has_single_keys = self.chance(40);
         for _ in 0..1 + self.below(3) {
             let template = match self.below(10) {
+                _ if has_single_keys => self.template(&[SINGLE_KEY]),
                 0..3 if self.has(Feature::Watch) => Some("APPEND $s $v"),
                 4..7 if self.has(Feature::Blocking) => Some("RPUSH $l $v"),
                 3 if self.has(Feature::SlowScripts) && !self.has(Feature::ScriptKill) => {
@@ -256,7 +270,8 @@ impl Generator {
             let word = String::from_utf8(word).expect("a template is text");
             let choice = self.pick(&word.split('|').collect::<Vec<_>>());
             // Without cluster mode, one request may have keys of any slots.
-            let is_foreign = choice == "$foreign" || !self.workload.is_cluster && !tag.is_empty() && self.chance(30);
+            let is_foreign = choice == "$foreign"
+                || !self.workload.is_cluster && !tag.is_empty() && self.chance(self.foreign_percent);
             let tag = if is_foreign { &self.pick(&self.tags.clone()) } else { tag };
             words.push(self.fill(choice, tag));
         }

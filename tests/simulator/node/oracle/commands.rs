@@ -9,6 +9,7 @@
 //! | `$k` | Any of these keys |
 //! | `$v`, `$n`, `$m` | A value that no other request has; a small number; one of a few members |
 //! | `$c`, `$id`, `$t` | A channel; the id of a client; the timeout of a blocking command, in seconds |
+//! | `$deadline` | The Unix time in milliseconds at which keys expire during the next burst |
 
 /// What a seed can turn on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +24,8 @@ pub enum Feature {
     /// Commands in which the result for one key depends on another key.
     LinkedKeys,
     Expiry,
+    /// Keys expire in the middle of bursts. Only requests delete them, so that the order decides when.
+    Deadlines,
     Connection,
     AllCores,
     Transactions,
@@ -59,6 +62,7 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (SeveralKeys, 50),
     (LinkedKeys, 35),
     (Expiry, 20),
+    (Deadlines, 15),
     (Connection, 25),
     (AllCores, 35),
     (Transactions, 50),
@@ -152,10 +156,15 @@ pub const ANYWHERE: &[(Feature, &str)] = &[
     (LinkedKeys, "SUNION|SINTER|SDIFF $e $e"),
     (LinkedKeys, "SMOVE $e $e $m"),
     (LinkedKeys, "SADD $e $m $m"),
-    // Bursts are 100 seconds apart, so no key expires during one.
+    // Bursts are 100 seconds apart, so these keys expire between two of them.
     (Expiry, "EXPIRE $k 50|150"),
     (Expiry, "SET $s $v EX 50|150"),
     (Expiry, "TTL|PERSIST $s"),
+    (Deadlines, "SET $s $v PXAT $deadline"),
+    (Deadlines, "SET $s $v PXAT $deadline"),
+    (Deadlines, "PEXPIREAT $k $deadline"),
+    (Deadlines, "MGET|EXISTS $s $s $s"),
+    (Deadlines, "GET $s"),
     (Connection, "PING"),
     (Connection, "ECHO $v"),
     (Connection, "SELECT 0|0|1"),

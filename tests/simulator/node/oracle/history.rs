@@ -118,6 +118,7 @@ impl std::fmt::Display for Op {
             Action::Break => write!(out, "(breaks the connection)"),
             Action::TimeOut(_) => write!(out, "(times out)"),
             Action::AwaitBurst(_) => write!(out, "(lets keys expire)"),
+            Action::PassDeadline(_) => write!(out, "(the deadline passes)"),
         }
     }
 }

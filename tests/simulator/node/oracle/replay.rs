@@ -6,7 +6,7 @@ use slotcore::runtime::simulation::{ClientId, Options};
 
 use super::history::{History, Op, is_push};
 use super::pushes::{self, Content, Output};
-use super::run::await_burst;
+use super::run::{await_burst, time_until};
 use super::workload::{Action, OBSERVER, Workload};
 use crate::node::reply::Value;
 use crate::node::script::{TestNode, encode};
@@ -38,6 +38,7 @@ pub struct Failure {
 }
 
 struct Replay<'a> {
+    workload: &'a Workload,
     history: &'a History,
     node: TestNode,
     clients: Vec<ClientId>,
@@ -57,7 +58,7 @@ pub fn replay(workload: &Workload, history: &History, explanation: &Explanation)
     let options = Options { seed: workload.seed, cores_count: 1, directives, has_short_io: false, clock_reading_ns: 1 };
     let (clients, waiting, replies, outputs, differences) = Default::default();
     let mut replay =
-        Replay { history, node: TestNode::with(&options), clients, waiting, replies, outputs, differences };
+        Replay { workload, history, node: TestNode::with(&options), clients, waiting, replies, outputs, differences };
     for (burst, order) in explanation.orders.iter().enumerate() {
         for _ in &workload.bursts[burst].new_clients {
             replay.clients.push(replay.node.client(0));
@@ -97,7 +98,8 @@ impl Replay<'_> {
                 self.node.call(self.clients[OBSERVER], &format!("CLIENT UNBLOCK {} TIMEOUT", id.number));
             }
             Action::TimeOut(_) => {}
-            Action::AwaitBurst(burst) => await_burst(&mut self.node, burst),
+            Action::AwaitBurst(burst) => await_burst(&mut self.node, self.workload, burst),
+            Action::PassDeadline(burst) => self.node.jump(time_until(self.workload.deadline(burst).plus(2))),
         }
         self.node.settle();
         for client in 0..self.clients.len() {
@@ -194,7 +196,7 @@ fn comparable(op: &Op, queue: &[&Op], reply: &Value) -> String {
             names.sort();
             names.join(" ")
         }
-        Value::Integer(seconds @ 0..) if op.is(&["TTL"]) => format!("{} hundred seconds", seconds / 100),
+        Value::Integer(seconds @ 0..) if op.is(&["TTL"]) => format!("about {} seconds", (seconds + 25) / 50 * 50),
         reply => reply.to_string(),
     }
 }

@@ -5,12 +5,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use slotcore::base::clock::{Clock, UnixMillis};
 use slotcore::base::random::Random;
 use slotcore::runtime::simulation::{ClientId, Options};
 
 use super::commands::Feature;
 use super::history::{BurstHistory, Frame, History, Op, Time, is_push};
-use super::workload::{Action, Mode, OBSERVER, Step, Workload};
+use super::workload::{Action, EXPIRY_MS, Mode, OBSERVER, Step, Workload};
 use crate::node::reply::Value;
 use crate::node::script::{TestNode, encode};
 
@@ -18,6 +19,10 @@ use crate::node::script::{TestNode, encode};
 const QUIET_NS: u64 = 170_000_000;
 /// The observer waits only for the naps after short sends.
 const AUDIT_QUIET_NS: u64 = 20_000_000;
+/// How far the node's idea of the time may be off: each reading of a clock takes time, and it reads several.
+const CLOCK_ERROR_NS: u64 = 20_000;
+/// Most bursts take about this long, so they begin at most this long before their deadline.
+const DEADLINE_LEAD_MAX_US: u64 = 700;
 /// No burst takes nearly as many events.
 const EVENTS_MAX: usize = 200_000;
 /// What the observer asks after each burst.
@@ -62,11 +67,15 @@ struct Run<'a> {
 }
 
 /// Lets the time pass until a burst is due, and for some ticks more, in which the expired keys are deleted.
-pub fn await_burst(node: &mut TestNode, index: usize) {
-    let due = Duration::from_secs(100 * (index as u64 + 1)) - Duration::from_nanos(node.now_ns());
-    node.jump(due);
-    node.advance(Duration::from_millis(250));
+pub fn await_burst(node: &mut TestNode, workload: &Workload, index: usize) {
+    node.jump(time_until(workload.due_time(index)));
+    node.advance(Duration::from_millis(EXPIRY_MS));
     node.settle();
+}
+
+/// How long it is until this millisecond begins, on the clock of the node that this thread simulates.
+pub fn time_until(time: UnixMillis) -> Duration {
+    Duration::from_micros(u64::try_from(time.get() * 1000 - Clock::read().unix_us()).unwrap_or(0))
 }
 
 /// Fills `history`. Panics if a check fails.
@@ -107,6 +116,10 @@ impl Run<'_> {
         if self.workload.has(Feature::Expiry) {
             self.let_keys_expire(index);
         }
+        // The first burst only stops the expiry in the background.
+        if self.workload.has(Feature::Deadlines) && index > 0 {
+            self.add_deadline(index);
+        }
         burst.steps.iter().for_each(|step| self.clients[step.client].queue.push_back(step.clone()));
         self.run_until_quiet(QUIET_NS);
         self.clients[OBSERVER].queue.extend(AUDIT.map(|words| {
@@ -123,13 +136,33 @@ impl Run<'_> {
 
     fn let_keys_expire(&mut self, burst: usize) {
         let sent = self.now();
-        await_burst(&mut self.node, burst);
+        await_burst(&mut self.node, self.workload, burst);
         (0..self.clients.len()).for_each(|client| self.receive(client));
         let step = Step { client: OBSERVER, action: Action::AwaitBurst(burst), waits: false };
         let (sequence, reply) =
             (2 * self.clients[OBSERVER].ops_count + 1, Frame { value: Value::Null, time: self.now() });
         self.burst.order.push(self.history.ops.len());
         self.history.ops.push(Op { step, sequence, sent, begun: Some(sent), reply: Some(reply) });
+    }
+
+    /// Lets time pass until just before the keys with this burst's deadline expire, and adds that moment as an op.
+    /// Requests that are under way then may come before or after it.
+    fn add_deadline(&mut self, burst: usize) {
+        let left = time_until(self.workload.deadline(burst).plus(1));
+        let moment = self.node.now_ns() + left.as_nanos() as u64;
+        self.node.jump(left.saturating_sub(Duration::from_micros(self.random.below(DEADLINE_LEAD_MAX_US))));
+        self.history.note(self.node.now_ns(), format_args!("keys expire at {:.3} ms", moment as f64 / 1e6));
+        let step = Step { client: OBSERVER, action: Action::PassDeadline(burst), waits: false };
+        let sequence = 2 * self.clients[OBSERVER].ops_count + 1;
+        let reply = Frame { value: Value::Null, time: moment + CLOCK_ERROR_NS };
+        self.burst.order.push(self.history.ops.len());
+        self.history.ops.push(Op {
+            step,
+            sequence,
+            sent: moment - CLOCK_ERROR_NS,
+            begun: Some(moment),
+            reply: Some(reply),
+        });
     }
 
     fn run_until_quiet(&mut self, quiet_ns: u64) {
@@ -216,7 +249,7 @@ impl Run<'_> {
             }
             Action::EndInput => self.node.end_input(client.id),
             Action::Break => self.node.break_connection(client.id),
-            Action::TimeOut(_) | Action::AwaitBurst(_) => unreachable!("no client sends it"),
+            Action::TimeOut(_) | Action::AwaitBurst(_) | Action::PassDeadline(_) => unreachable!("no client sends it"),
         }
         (client.sent_bytes, client.ops_count) = (0, client.ops_count + 1);
         let (step, sequence) = (client.queue.pop_front().expect("it was looked at"), 2 * client.ops_count);

@@ -4,7 +4,9 @@
 //! rest, and an observer asks for its state. So a difference shows in the burst that has caused it.
 
 use sha1::{Digest, Sha1};
+use slotcore::base::clock::{Clock, UnixMillis};
 use slotcore::base::random::Random;
+use slotcore::base::simulated::Environment;
 use slotcore::base::slot::key_slot;
 use slotcore::base::words::split_words;
 
@@ -14,6 +16,9 @@ use super::commands::{
 
 /// The client that only asks for the state of the node after each burst.
 pub const OBSERVER: usize = 0;
+/// If keys expire: the time from one burst to the next, and how long the node deletes expired keys before each.
+const BURST_INTERVAL_MS: i64 = 100_000;
+pub const EXPIRY_MS: u64 = 250;
 
 /// What a client does.
 #[derive(Clone, Debug, PartialEq)]
@@ -27,6 +32,8 @@ pub enum Action {
     TimeOut(usize),
     /// Time passes until this burst is due, and keys expire. Only histories have it.
     AwaitBurst(usize),
+    /// The deadline of this burst passes. Only histories have it.
+    PassDeadline(usize),
 }
 
 /// One action of one client.
@@ -62,6 +69,8 @@ pub struct Workload {
     pub cores_count: usize,
     pub is_cluster: bool,
     pub features: Vec<Feature>,
+    /// The time at which every simulation starts.
+    start: UnixMillis,
     pub bursts: Vec<Burst>,
 }
 
@@ -102,11 +111,17 @@ impl Workload {
         if !ANYWHERE.iter().any(|(feature, _)| has(&features, *feature)) {
             features.push(Feature::Strings);
         }
+        let has_deadlines = has(&features, Feature::Deadlines);
+        if has_deadlines && !has(&features, Feature::Expiry) {
+            features.push(Feature::Expiry);
+        }
         let has_slow_scripts = has(&features, Feature::SlowScripts);
         features.retain(|feature| match feature {
             Feature::ScriptKill => has_slow_scripts,
             Feature::Relocation => is_cluster && mode == Mode::SeveralCores,
             Feature::Scaling => mode == Mode::SeveralCores,
+            // A pause keeps expired keys, and KEYS deletes them in any order. The replay does neither alike.
+            Feature::Pause | Feature::AllCores => !has_deadlines,
             _ => true,
         });
         let seats_count = [1, 2, 3, 3, 4, 5][random.below(6) as usize];
@@ -118,19 +133,41 @@ impl Workload {
             waiting_percent: [0, 20, 60][random.below(3) as usize],
             foreign_percent: [30, 100][random.below(2) as usize],
             random,
-            workload: Workload { seed, mode, cores_count, is_cluster, features, bursts: Vec::new() },
+            workload: Workload {
+                seed,
+                mode,
+                cores_count,
+                is_cluster,
+                features,
+                start: start_time(),
+                bursts: Vec::new(),
+            },
             seats: vec![None; seats_count],
             clients_count: 0,
             values_count: 0,
             burst: Burst::default(),
         };
         generator.connect();
+        if has_deadlines {
+            generator.add(OBSERVER, "DEBUG SET-ACTIVE-EXPIRE 0", "");
+            generator.workload.bursts.push(std::mem::take(&mut generator.burst));
+        }
         (0..8).for_each(|_| generator.add_burst());
         generator.workload
     }
 
     pub fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
+    }
+
+    /// If keys expire: when the node begins to delete them before this burst.
+    pub fn due_time(&self, burst: usize) -> UnixMillis {
+        self.start.plus(BURST_INTERVAL_MS * (burst as i64 + 1))
+    }
+
+    /// The last millisecond of the keys that expire during this burst.
+    pub fn deadline(&self, burst: usize) -> UnixMillis {
+        self.due_time(burst).plus(EXPIRY_MS as i64 + 2)
     }
 
     /// The directives of the node, one a line.
@@ -143,6 +180,11 @@ impl Workload {
              active-cores {active}"
         )
     }
+}
+
+fn start_time() -> UnixMillis {
+    let _environment = Environment::enter(0, 1);
+    Clock::read().unix()
 }
 
 impl Generator {
@@ -304,6 +346,7 @@ impl Generator {
             }
             "$t" => self.pick(&["0", "0.005", "0.02", "0.05", "0.05"]).to_owned(),
             "$ms" => self.pick(&["0", "5", "20", "50", "50"]).to_owned(),
+            "$deadline" => self.workload.deadline(self.workload.bursts.len() + 1).get().to_string(),
             "$slot" => key_slot(tag.as_bytes()).index().to_string(),
             "$count" => (1 + self.below(self.workload.cores_count)).to_string(),
             "$core" => self.below(self.workload.cores_count).to_string(),

@@ -16,5 +16,6 @@ mod reply;
 mod scaling;
 mod script;
 mod split;
+mod stops;
 mod time;
 mod waits;

@@ -16,6 +16,7 @@ mod interrupted_moves;
 mod large;
 mod linux;
 mod moves;
+mod one_order;
 mod partitions;
 mod pauses;
 mod program;

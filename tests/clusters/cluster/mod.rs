@@ -28,7 +28,7 @@ use std::time::Duration;
 
 pub use client::{Client, words};
 pub use node::{Node, PORT};
-pub use reply::Value;
+pub use reply::{Value, parse as parse_value};
 pub use routes::{Routes, check_service};
 use slotcore::base::slot::{SLOTS_COUNT, key_slot};
 pub use survey::{Report, Survey};

@@ -1,0 +1,26 @@
+//! One order of a node's requests explains its replies, and every copy of its data holds a beginning of that order.
+//!
+//! The order keeps each connection's order and real time. `life` runs a seed, `requests` draws what its clients send,
+//! `copies` reads the copies, and `history` finds a counterexample. `SLOTCORE_SIM_SEEDS` asks for more seeds.
+
+mod copies;
+mod history;
+mod life;
+mod requests;
+
+use life::{Cores, Subject};
+
+use crate::run::simulate;
+
+const ALL_SUBJECTS: [Subject; 4] = [Subject::Stream, Subject::Snapshots, Subject::ReadsOnReplica, Subject::File];
+
+/// Every second seed has no file, and so no crash and perhaps cluster mode.
+fn several_subjects(seed: u64) -> &'static [Subject] {
+    &ALL_SUBJECTS[..3 + seed as usize % 2]
+}
+
+/// Such a node is one thread, so a failure is most likely a fault of the checks.
+#[test]
+fn the_checks_accept_one_active_core() {
+    simulate(6, |seed| life::run(seed, several_subjects(seed), Cores::OneActive));
+}

@@ -24,3 +24,8 @@ fn several_subjects(seed: u64) -> &'static [Subject] {
 fn the_checks_accept_one_active_core() {
     simulate(6, |seed| life::run(seed, several_subjects(seed), Cores::OneActive));
 }
+
+#[test]
+fn the_replication_stream_has_the_order() {
+    simulate(12, |seed| life::run(seed, &[Subject::Stream], Cores::Several));
+}

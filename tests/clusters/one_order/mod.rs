@@ -29,3 +29,8 @@ fn the_checks_accept_one_active_core() {
 fn the_replication_stream_has_the_order() {
     simulate(12, |seed| life::run(seed, &[Subject::Stream], Cores::Several));
 }
+
+#[test]
+fn a_snapshot_holds_a_beginning_of_the_order() {
+    simulate(24, |seed| life::run(seed, &[Subject::Snapshots], Cores::Several));
+}

@@ -34,3 +34,8 @@ fn the_replication_stream_has_the_order() {
 fn a_snapshot_holds_a_beginning_of_the_order() {
     simulate(24, |seed| life::run(seed, &[Subject::Snapshots], Cores::Several));
 }
+
+#[test]
+fn the_file_of_a_standalone_node_holds_a_beginning_of_the_order_after_a_crash() {
+    simulate(12, |seed| life::run(seed, &[Subject::File], Cores::Several));
+}

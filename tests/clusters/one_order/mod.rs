@@ -39,3 +39,8 @@ fn a_snapshot_holds_a_beginning_of_the_order() {
 fn the_file_of_a_standalone_node_holds_a_beginning_of_the_order_after_a_crash() {
     simulate(12, |seed| life::run(seed, &[Subject::File], Cores::Several));
 }
+
+#[test]
+fn reads_on_a_replica_never_go_back_in_time() {
+    simulate(12, |seed| life::run(seed, &[Subject::ReadsOnReplica], Cores::Several));
+}

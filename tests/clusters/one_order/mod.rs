@@ -44,3 +44,8 @@ fn the_file_of_a_standalone_node_holds_a_beginning_of_the_order_after_a_crash() 
 fn reads_on_a_replica_never_go_back_in_time() {
     simulate(12, |seed| life::run(seed, &[Subject::ReadsOnReplica], Cores::Several));
 }
+
+#[test]
+fn all_copies_hold_beginnings_of_the_same_order() {
+    simulate(12, |seed| life::run(seed, several_subjects(seed), Cores::Several));
+}

@@ -12,6 +12,7 @@
 //! ```
 
 mod commands;
+mod examples;
 mod history;
 mod pushes;
 mod replay;

@@ -60,10 +60,8 @@ impl Order {
             }
             _ => Order::of_command(core, spec, args),
         };
-        // Each core feeds the monitors what it runs, and they must see a connection's requests in order. A subscriber's
-        // replies have their place among its messages.
-        let is_alone = !core.monitors.is_empty() || client.is_listening() && core.are_slots_spread();
-        if !is_alone || order == Order::FenceAfterReplies { order } else { Order::Fence }
+        // Each core feeds the monitors what it runs, and they must see a connection's requests in order.
+        if core.monitors.is_empty() || order == Order::FenceAfterReplies { order } else { Order::Fence }
     }
 
     #[inline]
@@ -114,6 +112,11 @@ impl Order {
 #[inline]
 pub fn joins_series(client: &Client, spec: &CommandSpec) -> bool {
     client.series == Some(Order::AllKeys) && matches!(spec.run, Run::OnKeys(_)) && !spec.flags.has_any(MAY_WAIT)
+}
+
+/// Whether this request of `client` is a fence.
+pub fn is_fence(core: &Core, client: &Client, args: &Args<'_>) -> bool {
+    find(args).is_ok_and(|command| Order::of(core, client, command.spec(), args).is_fence())
 }
 
 /// If a request must not begin while earlier ones of its client are under way, returns its order.

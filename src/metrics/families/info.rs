@@ -135,6 +135,11 @@ pub(super) const FAMILIES: &[Family] = &[
     gauge("cores", field("cores"), "Threads that can serve clients."),
     gauge("active_cores", field("active_cores"), "Cores that get clients."),
     gauge("slot_cores", field("slot_cores"), "Cores that own slots."),
+    counter(
+        "split_requests_total",
+        field("split_requests"),
+        "Requests that were split among the owners of their keys.",
+    ),
     counter("all_keys_requests_total", field("all_keys_requests"), "Requests that may use keys of any core."),
     counter("all_keys_stops_total", field("all_keys_stops"), "How often all cores have stopped for such requests."),
     counter("active_cores_changes_total", field("active_cores_changes"), "Changes of the number of active cores."),

@@ -1,25 +1,42 @@
 //! The replies of a core whose records reach the file through core 0's merge.
 //!
 //! A reply to a write waits until core 0 has confirmed the records so far. A reply to a read waits for the last change of its
-//! slot, so that it shows nothing that the end of the process would undo. Positions count the bytes that the core has recorded.
+//! slot, so that it shows nothing that the end of the process would undo. Unless `appendfsync` is `always`, it waits only until
+//! core 0 has merged that change: a slow disk must not hold up reads. Positions count the bytes that the core has recorded.
 
 use std::collections::VecDeque;
 
 use super::changed_slots::ChangedSlots;
 use super::recorder::KeyScope;
 use crate::base::slot::Slot;
+use crate::config::AppendFsync;
+
+/// How far the records have come on core 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// They are written, unless the disk is slow or the file is being replaced.
+    Merged,
+    /// They are as safe as `appendfsync` requires.
+    Safe,
+}
 
 /// One core's state. `R` is a reply.
 pub struct RelayedReplies<R> {
-    /// Sorted by the positions that they wait for.
-    replies: VecDeque<(u64, R)>,
+    /// By [`Stage`]: the confirmed position, and the replies that wait, sorted by their positions.
+    stages: [(u64, VecDeque<(u64, R)>); 2],
     changed: ChangedSlots,
-    confirmed_position: u64,
 }
 
 impl<R> Default for RelayedReplies<R> {
     fn default() -> Self {
-        RelayedReplies { replies: VecDeque::new(), changed: ChangedSlots::default(), confirmed_position: 0 }
+        RelayedReplies { stages: Default::default(), changed: ChangedSlots::default() }
+    }
+}
+
+impl Stage {
+    /// The stage that a reply about these keys waits for.
+    pub fn of(keys: KeyScope, policy: AppendFsync) -> Stage {
+        if matches!(keys, KeyScope::Read(_)) && policy != AppendFsync::Always { Stage::Merged } else { Stage::Safe }
     }
 }
 
@@ -29,37 +46,36 @@ impl<R> RelayedReplies<R> {
         self.changed.note(slot, position);
     }
 
-    /// Whether replies to reads may have to wait.
-    #[inline]
-    pub fn holds_reads(&self) -> bool {
-        self.changed.position_of(None) > self.confirmed_position
-    }
-
     /// The position for which a reply about these keys must wait, or `None` if it may leave. The core has recorded up to
     /// `position`.
-    pub fn awaited_position(&self, keys: KeyScope, position: u64) -> Option<u64> {
+    #[inline]
+    pub fn awaited_position(&self, policy: AppendFsync, keys: KeyScope, position: u64) -> Option<u64> {
         let awaited = match keys {
             KeyScope::Read(slot) => self.changed.position_of(slot),
+            KeyScope::Write(slot @ Some(_)) if policy == AppendFsync::Always => self.changed.position_of(slot),
             KeyScope::Write(_) => position,
             KeyScope::None => return None,
         };
-        (awaited > self.confirmed_position).then_some(awaited)
+        (awaited > self.stages[Stage::of(keys, policy) as usize].0).then_some(awaited)
     }
 
-    /// Keeps a reply until `position` is confirmed.
-    pub fn hold(&mut self, position: u64, reply: R) {
-        let place = self.replies.partition_point(|(other, _)| *other <= position);
-        self.replies.insert(place, (position, reply));
+    /// Keeps a reply until the records up to `position` have reached `stage`.
+    pub fn hold(&mut self, stage: Stage, position: u64, reply: R) {
+        let replies = &mut self.stages[stage as usize].1;
+        replies.insert(replies.partition_point(|(other, _)| *other <= position), (position, reply));
     }
 
-    /// Core 0 has confirmed the records up to `position`.
-    pub fn confirm(&mut self, position: u64) {
-        self.confirmed_position = self.confirmed_position.max(position);
+    /// The records up to `position` have reached `stage`.
+    pub fn confirm(&mut self, stage: Stage, position: u64) {
+        self.stages[..=stage as usize].iter_mut().for_each(|(confirmed, _)| *confirmed = position.max(*confirmed));
     }
 
     /// Takes the next reply that may leave.
     pub fn next_released(&mut self) -> Option<R> {
-        self.replies.pop_front_if(|(position, _)| *position <= self.confirmed_position).map(|(_, reply)| reply)
+        let released = |(confirmed, replies): &mut (u64, VecDeque<(u64, R)>)| {
+            replies.pop_front_if(|(position, _)| position <= confirmed)
+        };
+        self.stages.iter_mut().find_map(released).map(|(_, reply)| reply)
     }
 }
 
@@ -72,14 +88,14 @@ mod tests {
         let (mut replies, [first, second, other]) = (RelayedReplies::default(), [1, 2, 3].map(|n| Some(Slot::new(n))));
         replies.note_change(first, 10);
         replies.note_change(second, 20);
-        let awaited = [first, second, other, None].map(|slot| replies.awaited_position(KeyScope::Read(slot), 20));
-        assert_eq!(awaited, [Some(10), Some(20), None, Some(20)]);
-        replies.hold(20, "write");
-        replies.hold(10, "read");
-        replies.confirm(10);
+        let read = |slot| replies.awaited_position(AppendFsync::Always, KeyScope::Read(slot), 20);
+        assert_eq!([first, second, other, None].map(read), [Some(10), Some(20), None, Some(20)]);
+        replies.hold(Stage::Safe, 10, "write");
+        replies.hold(Stage::Merged, 20, "read");
+        replies.confirm(Stage::Merged, 20);
         assert_eq!([replies.next_released(), replies.next_released()], [Some("read"), None]);
-        assert!(replies.holds_reads());
-        replies.confirm(20);
-        assert!(replies.next_released() == Some("write") && !replies.holds_reads());
+        assert_eq!(replies.awaited_position(AppendFsync::Always, KeyScope::Read(first), 20), Some(10));
+        replies.confirm(Stage::Safe, 10);
+        assert_eq!(replies.next_released(), Some("write"));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::input::InputRun;
 use super::message::{Message, Progress};
-use super::replies::{replies_at_once, scope_of_call};
+use super::replies::{is_complete_at_once, replies_at_once, scope_of_call};
 use super::splitting::{Restraint, Way, enter_lane};
 use super::waits::Until;
 use super::work::{Work, awaits_keys};
@@ -28,6 +28,7 @@ use crate::runtime::cores::batch::{Origin, OwnedCall, ReplyTarget};
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::migration;
 use crate::runtime::features::replication::throttle;
+use crate::runtime::net::connection::Connection;
 
 /// A core whose turn takes longer than this is slow.
 const SLOW_TURN_US: u64 = 100_000;
@@ -144,7 +145,7 @@ impl CoreServer {
     #[inline(never)]
     pub(super) fn request(&mut self, run: InputRun, args: &Args<'_>) -> bool {
         let (client, index) = (run.client, run.client.index);
-        if let Some(until) = self.earlier_requests(index, args).or_else(|| self.earlier_messages(client)) {
+        if let Some(until) = self.earlier_requests(index, args).or_else(|| self.prepare_listener(client, args)) {
             self.wait(client, until);
             return false;
         }
@@ -173,7 +174,6 @@ impl CoreServer {
             _ => None,
         };
         note_begun(&mut self.begun_requests, client);
-        self.connections.at(index).has_caught_up = false;
         let may_write =
             matches!(verdict, Verdict::Run { command, .. } if command.spec().flags.has_any(Flags::REPLICATES));
         let own = &mut self.core.clients[index as usize];
@@ -202,16 +202,17 @@ impl CoreServer {
                 self.begin(&Call { command, caller, slot, args: *args }, way);
             }
             Verdict::Refused { error, command } if is_wanted => {
-                self.connections.at(index).reply(|out| execute::refuse(&mut self.core, command, &error, out));
+                self.reply_here(client, |core, out| execute::refuse(core, command, &error, out));
             }
             Verdict::Refused { error, command } => {
                 execute::refuse(&mut self.core, command, &error, &mut ReplyBuffer::new());
             }
             Verdict::Queued if is_wanted => {
-                self.connections.at(index).reply(|out| Reply::new(out, RespVersion::V2).simple("QUEUED"));
+                self.reply_here(client, |_, out| Reply::new(out, RespVersion::V2).simple("QUEUED"));
             }
             Verdict::Queued | Verdict::Dropped | Verdict::Wait(_) => {}
         }
+        self.connections.at(index).has_caught_up = false;
         self.core.clients[index as usize].traffic.requests_count += 1;
         self.after_own_request(run, &caller, may_write);
         true
@@ -243,19 +244,6 @@ impl CoreServer {
         !spec.flags.has(Flags::ALLOW_BUSY)
             && !self.core.pause.is_at_barrier
             && self.mesh.order.is_any_in_turn_since(before_us)
-    }
-
-    /// Lets a subscriber's request wait for the messages that other cores have sent before it.
-    #[inline]
-    fn earlier_messages(&mut self, client: ClientRef) -> Option<Until> {
-        let is_behind = self.core.are_slots_spread()
-            && self.core.clients[client.index as usize].is_listening()
-            && !self.connections.at(client.index).has_caught_up
-            && !self.core.pause.is_at_barrier;
-        is_behind.then(|| {
-            self.send_in_order(client.core, Message::CaughtUp(client));
-            Until::MessagesHaveArrived
-        })
     }
 
     /// Begins a request that the gate has accepted. If later ones must not begin yet, the client waits.
@@ -290,7 +278,9 @@ impl CoreServer {
         };
         let is_here = place == Place::Connection || place == Place::Core(self.core.id) && !self.is_pinned(client);
         let may_wait = call.may_wait();
-        if is_here && !may_wait && replies_at_once(self, call) && !self.may_hold(call) {
+        let is_at_once =
+            if place == Place::Connection { is_complete_at_once(self, call) } else { replies_at_once(self, call) };
+        if is_here && !may_wait && is_at_once && !self.may_hold(call) {
             return self.run_in_place(call);
         }
         let connection = self.connections.at(client.index);
@@ -331,7 +321,9 @@ impl CoreServer {
     /// Whether the next request of a client of this core must go through the batch, even if it is for this core.
     #[inline]
     pub(super) fn is_pinned(&self, client: ClientRef) -> bool {
-        self.core.are_slots_spread() && self.connections.get(client.index).is_some_and(|own| own.lane.is_pinned())
+        let follows_others =
+            |own: &Connection| own.lane.is_pinned() || own.pending.is_merged() && !own.pending.is_empty();
+        self.core.are_slots_spread() && self.connections.get(client.index).is_some_and(follows_others)
     }
 
     /// Runs a request here, or sends it to the cores that run it. Its reply has the place `sequence`.
@@ -376,21 +368,19 @@ impl CoreServer {
     #[inline]
     fn run_in_place(&mut self, call: &Call<'_>) {
         self.report_buffers(call);
-        let index = call.caller.client.index;
-        let (core, connection) = (&mut self.core, self.connections.at(index));
+        let client = call.caller.client;
         if call.caller.wants_reply {
-            connection.reply(|out| execute::run(core, call, out));
+            self.reply_here(client, |core, out| execute::run(core, call, out));
         } else {
             let mut scratch = ReplyBuffer::new();
-            execute::run(core, call, &mut scratch);
+            execute::run(&mut self.core, call, &mut scratch);
             // CLIENT REPLY ON gets a reply although replies were off.
-            if core.clients[index as usize].reply_mode == ReplyMode::On {
-                let length = scratch.len_bytes();
-                connection.reply(|out| scratch.drain_into(out, length));
+            if self.core.clients[client.index as usize].reply_mode == ReplyMode::On {
+                self.reply_here(client, |_, out| out.take_all_of(&mut scratch));
             }
         }
-        if !core.monitors.is_empty() {
-            monitor::feed(core, call, None);
+        if !self.core.monitors.is_empty() {
+            monitor::feed(&mut self.core, call, None);
         }
     }
 

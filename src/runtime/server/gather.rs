@@ -4,6 +4,7 @@ use super::message::{Departure, Message, Progress};
 use super::replies::scope_of_call;
 use super::work::Work;
 use super::{CoreServer, tick};
+use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::commands::{self, debug};
 use crate::engine::client::WaitState;
@@ -39,9 +40,9 @@ impl CoreServer {
         let reads_keys = spec.is_about_keyspace() && spec.flags.has(Flags::READONLY);
         let cores_count = if reads_keys { self.core.owners.cores_count() } else { self.core.facts.cores_count };
         let is_alone = is_order || call.is_for_own_core() || cores_count == 1 && self.core.id == CoreId::FIRST;
-        // A share that sees keys or messages must have the same place in the order on all cores.
-        let is_ordered = (reads_keys || spec.group == Group::PubSub)
-            && self.core.are_slots_spread()
+        // A share that concerns keys or pushes must have the same place in the order on all cores.
+        let is_ordered = (reads_keys || spec.group == Group::PubSub || spec.name == "client|tracking")
+            && self.merges_pushes()
             && !self.core.pause.is_at_barrier;
         let has_own_now = is_alone || !is_ordered && self.core.id.index() < cores_count;
         let own = has_own_now.then(|| (scope_of_call(&self.core, call), self.run_share(call)));
@@ -126,7 +127,7 @@ impl CoreServer {
         let asked = cores().filter(|core| !(has_own && *core == to));
         self.mesh.multicast(asked.map(|core| (core, Message::Work(work(core)))));
         if let Some((scope, own)) = own {
-            self.finish_share(scope, to, gather, own);
+            self.finish_share(scope, (target.client, to), gather, own);
         }
     }
 
@@ -145,10 +146,12 @@ impl CoreServer {
             None => {}
             Some(gather) if is_refused => self.send_share(to, gather, share),
             // The confirmation has its place among the messages.
-            Some(gather) if call.command.spec().is_subscription() => {
-                self.send_in_order(to, Message::Share { gather, share });
+            Some(gather)
+                if call.command.spec().is_subscription() && (self.core.are_slots_spread() || to != CoreId::FIRST) =>
+            {
+                self.mesh.send_in_order(to, self.core.journal.timestamp(), Message::Share { gather, share });
             }
-            Some(gather) => self.finish_share(scope, to, gather, share),
+            Some(gather) => self.finish_share(scope, (call.caller.client, to), gather, share),
         }
     }
 
@@ -176,10 +179,16 @@ impl CoreServer {
     }
 
     /// Releases this core's share: at once, or when the append-only file has what it has changed.
-    pub(super) fn finish_share(&mut self, scope: ReplyScope, to: CoreId, gather: u32, share: Share) {
+    pub(super) fn finish_share(
+        &mut self,
+        scope: ReplyScope,
+        (client, to): (ClientRef, CoreId),
+        gather: u32,
+        share: Share,
+    ) {
         match writer::end_share(self, scope) {
-            Some(position) => writer::hold(self, position, Unreleased::Share { to, gather, share }),
-            None => self.send_share(to, gather, share),
+            Some(position) => writer::hold(self, position, scope.keys, Unreleased::Share { to, gather, share }),
+            None => self.send_to_client(client, to, Message::Share { gather, share }),
         }
     }
 
@@ -208,7 +217,8 @@ impl CoreServer {
             self.finish_for_node(scope, target, reply);
         } else if self.core.own_client(target.client).is_some() {
             execute::merge(&mut self.core, &call, shares, &mut reply);
-            self.finish(scope, target, reply);
+            // The shares of a listener have come through the merge.
+            self.answer_at_once(target, reply);
         } else if matches!(call.command.spec().group, Group::PubSub | Group::Connection) {
             // A share may have subscribed the client, or made it track keys, after its core had forgotten it.
             self.announce(target.client, Departure::Gone);

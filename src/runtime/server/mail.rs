@@ -94,6 +94,10 @@ impl CoreServer {
             }
         }
         self.run_batch(source, requests, begin..requests.len());
+        if self.core.are_slots_spread() && !self.core.pause.is_at_barrier {
+            // Within the numbers of this batch, so that no client begins or ends its tracking between those of two cores.
+            self.send_collected_invalidations();
+        }
         if !self.mesh.own_replies.is_empty() {
             let mut replies = std::mem::take(&mut self.mesh.own_replies);
             replies.drain(|heads, buffer| self.on_replies(heads, buffer));
@@ -121,8 +125,12 @@ impl CoreServer {
                 self.take_work(work);
             }
             Message::Records(records) => self.core.journal.add_records(from, records),
+            Message::ToMerge(message) => {
+                self.merge.push(from, self.core.journal.timestamp(), message.queued_bytes(), *message)
+            }
+            Message::Listener { client_id, is_listener } => self.note_listener(client_id, is_listener),
             Message::CaughtUp(client) => self.on_caught_up(client),
-            Message::Reply { target, reply } => self.answer(target, reply),
+            Message::Reply { target, reply } => self.answer_at_once(target, reply),
             Message::Progress(target, progress) => self.report(target, progress),
             Message::Share { gather, share } => self.on_share(from, gather, share),
             Message::ClientChanged(copy) => {
@@ -221,7 +229,9 @@ impl CoreServer {
             let timestamp = Timestamp { ns: stamp + u64::from(position.place), step: position.step };
             let part_of = if let Origin::Split(part_of) = position.origin { Some(part_of) } else { None };
             self.enter(timestamp, part_of);
-            if is_clear && position.origin != Origin::Gate {
+            if is_clear
+                && (position.origin == Origin::FastPath || part_of.is_some() && !self.is_listener(target.client))
+            {
                 let core = &mut self.core;
                 let bytes = self.mesh.reply(from, target, |out| execute::run_whole_or_part(core, &call, out));
                 if bytes < COUNTED_REPLY_BYTES && !(self.mesh.is_full(from) || core.has_effects()) {

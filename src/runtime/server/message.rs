@@ -59,7 +59,14 @@ pub enum Message {
     },
     /// What the sender has recorded, for core 0's merge.
     Records(Records),
-    /// This subscriber has got all messages that come before its next request.
+    /// The receiver puts this message into its merge, with the timestamp that it has in its batch.
+    ToMerge(Box<Message>),
+    /// A client of the sender is a listener from now on, or no longer (`listeners`).
+    Listener {
+        client_id: u64,
+        is_listener: bool,
+    },
+    /// This listener has got all pushes that come before its next request.
     CaughtUp(ClientRef),
     /// A value from core 0 for every core. The receiver takes it over and sends `Published`.
     Publish {
@@ -182,6 +189,7 @@ impl Mail for Message {
         let of_call = |call: &OwnedCall| call.args.as_args().total_bytes();
         let payload_bytes = match self {
             Message::Feature(message) => return message.queued_bytes(),
+            Message::ToMerge(message) => return message.queued_bytes(),
             Message::Publish { .. } | Message::Published { .. } => return 0,
             Message::Work(Work::Call { call, .. } | Work::Share { call, .. }) => of_call(call),
             Message::Work(Work::Exec { exec, .. }) => {
@@ -202,7 +210,7 @@ impl Mail for Message {
     }
 
     fn is_quiet(&self) -> bool {
-        matches!(self, Message::Work(Work::Share { gather: None, .. }))
+        matches!(self, Message::Work(Work::Share { gather: None, .. }) | Message::Listener { .. })
     }
 
     fn counted_bytes(&self) -> i64 {

@@ -11,7 +11,7 @@
 //! - `mail`, `message`, `work`: requests that run on another core, and their second check
 //! - `gather`, `state_updates`, `exec`, `at_barrier`, `lending`: requests that concern several cores
 //! - `waits`, `waiting`, `busy_script`: requests that cannot go on at once
-//! - `effects`, `pushes`: what handlers leave to the runtime
+//! - `effects`, `pushes`, `listeners`: what handlers leave to the runtime
 //! - `replies`, `output`: what clients are sent, and how much may wait for them
 //!
 //! `limits`, `maintenance` and `tick` work beside the requests. The drivers of features see the server in
@@ -32,6 +32,7 @@ pub mod host;
 mod input;
 mod lending;
 mod limits;
+mod listeners;
 mod mail;
 mod maintenance;
 pub mod message;
@@ -72,6 +73,7 @@ use super::cores::merge::Merge;
 use super::cores::mesh::Mesh;
 use super::features::replication::throttle;
 use super::features::{self, Features, loading, migration};
+use crate::base::hash::HashSet;
 use crate::engine::core::Core;
 use crate::engine::pubsub::Tally;
 use crate::engine::{blocking, flush, tracking};
@@ -98,6 +100,8 @@ pub struct CoreServer {
     backlog: Backlog,
     /// The messages that wait for the watermark.
     merge: Merge<Message>,
+    /// The ids of the clients of all cores whose replies go through a merge.
+    listeners: HashSet<u64>,
     /// A pause or a hold has changed, so the clients that wait for its end must be checked again.
     has_pause_changed: bool,
     gathers: Slab<Gather>,
@@ -125,6 +129,7 @@ impl CoreServer {
         CoreServer {
             waits: Waits::new(core.id),
             backlog: Backlog::default(),
+            listeners: HashSet::default(),
             merge: Merge::new(core.facts.cores_count),
             tallies: (0..core.facts.cores_count).map(|_| Tally::default()).collect(),
             core,

@@ -15,6 +15,7 @@ use crate::engine::pubsub::{Delivery, Tally};
 use crate::engine::tracking::{self, Told};
 use crate::resp::RespVersion;
 use crate::runtime::cores::mesh::Mesh;
+use crate::runtime::net::connection::Connection;
 
 /// The parts of a core that pushes need.
 pub struct Pushes<'a> {
@@ -63,10 +64,11 @@ impl Pushes<'_> {
             to.to_mut().iter_mut().for_each(|client| *client = *moved.get(&client.id).unwrap_or(client));
         }
         let to = &to[..];
-        // Several cores may publish, and all subscribers must get their messages in the same order.
-        let is_merged = self.core.are_slots_spread() && !delivery.is_about_copies();
+        let (me, is_spread) = (self.core.id, self.core.are_slots_spread());
+        // As in `CoreServer::merges_pushes`.
+        let is_merged = |core: CoreId| is_spread || core != CoreId::FIRST;
         let others: CoreSet =
-            to.iter().map(|client| client.core).filter(|core| is_merged || *core != self.core.id).collect();
+            to.iter().map(|client| client.core).filter(|core| is_merged(*core) || *core != me).collect();
         for core in others {
             let theirs: Vec<ClientRef> = to.iter().filter(|client| client.core == core).copied().collect();
             let to = self.within_limit(core, theirs, delivery.payload_bytes(), limit_bytes);
@@ -74,12 +76,12 @@ impl Pushes<'_> {
                 continue;
             }
             let message = Message::Deliver { to, delivery: delivery.clone() };
-            match is_merged {
+            match is_merged(core) {
                 true => self.mesh.send_in_order(core, self.core.journal.timestamp(), message),
                 false => self.mesh.send(core, message),
             }
         }
-        if !is_merged {
+        if !is_merged(me) {
             self.deliver_here(to, delivery);
         }
     }
@@ -93,8 +95,12 @@ impl Pushes<'_> {
                 // After RESET, a client no longer listens, whatever it sends next.
                 let own = self.core.clients.get(client.index as usize).filter(|own| own.is_listening());
                 let command = own.and_then(|own| own.last_command);
-                command.is_some_and(|spec| spec.is_subscription())
-                    && self.connections.get(client.index).is_some_and(|connection| connection.pending.is_last_passed())
+                // The merge releases only messages that come before the end of the subscription.
+                let is_early = |connection: &Connection| match connection.pending.is_merged() {
+                    true => connection.is_waiting,
+                    false => command.is_some_and(|spec| spec.is_subscription()) && connection.pending.is_last_passed(),
+                };
+                own.is_some() && self.connections.get(client.index).is_some_and(is_early)
             };
             to.retain(|client| is_subscribed(client.id) || is_unsubscribing(client));
         }

@@ -26,8 +26,9 @@ impl CoreServer {
         }
         match writer::end_request(self, scope) {
             Some(position) => {
-                self.report(target, Progress::HasRun(reply.len_bytes()));
-                writer::hold(self, position, Unreleased::Reply { target, reply });
+                let progress = Message::Progress(target, Progress::HasRun(reply.len_bytes()));
+                self.send_to_client(target.client, target.client.core, progress);
+                writer::hold(self, position, scope.keys, Unreleased::Reply { target, reply });
             }
             None => self.answer(target, reply),
         }
@@ -42,6 +43,10 @@ impl CoreServer {
             return self.publish(updates, None);
         };
         if !updates.is_empty() && self.core.facts.cores_count > 1 {
+            if self.is_listener(target.client) {
+                // The pushes that the request has caused follow its reply.
+                self.send_to_client(target.client, target.client.core, Message::Progress(target, Progress::HasRun(0)));
+            }
             return self.publish(updates, Some((scope, target, reply)));
         }
         updates.into_iter().for_each(|update| self.apply_state_update(update));
@@ -55,7 +60,16 @@ impl CoreServer {
     }
 
     /// Sends a reply that waits for nothing more to its client, on any core.
-    pub(super) fn answer(&mut self, target: ReplyTarget, mut reply: Box<ReplyBuffer>) {
+    #[inline]
+    pub(super) fn answer(&mut self, target: ReplyTarget, reply: Box<ReplyBuffer>) {
+        match self.is_listener(target.client) {
+            true => self.send_to_client(target.client, target.client.core, Message::Reply { target, reply }),
+            false => self.answer_at_once(target, reply),
+        }
+    }
+
+    /// Like [`CoreServer::answer`], past the merge of a listener.
+    pub(super) fn answer_at_once(&mut self, target: ReplyTarget, mut reply: Box<ReplyBuffer>) {
         let (ClientRef { core, index, id }, length) = (target.client, reply.len_bytes());
         if core == self.core.id {
             let head = ReplyHead { client_index: index, sequence: target.sequence, client_id: id, length };
@@ -92,6 +106,12 @@ impl CoreServer {
 /// (`Call::may_wait`).
 #[inline]
 pub fn replies_at_once(server: &CoreServer, call: &Call<'_>) -> bool {
+    is_complete_at_once(server, call) && !server.is_listener(call.caller.client)
+}
+
+/// Like [`replies_at_once`], also if the reply must find its place among the pushes of a listener.
+#[inline]
+pub fn is_complete_at_once(server: &CoreServer, call: &Call<'_>) -> bool {
     let spec = call.command.spec();
     let awaits_disk = writer::holds_replies(server) && may_await_disk(server, call);
     !(awaits_disk || call.caller.needs_all_keys || spec.run.is_for_first_core() || spec.runs_script())

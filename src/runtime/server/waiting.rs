@@ -85,14 +85,6 @@ impl CoreServer {
         }
     }
 
-    /// Lets a subscriber of this core go on that has waited for earlier messages.
-    pub(super) fn on_caught_up(&mut self, client: ClientRef) {
-        if self.waits.get(client.id).is_some_and(|wait| wait.until == Until::MessagesHaveArrived) {
-            self.connections.at(client.index).has_caught_up = true;
-            self.waits.end(client.id);
-        }
-    }
-
     /// Ends the waits whose reason has gone, and resumes their clients.
     #[inline]
     pub(super) fn resume_clients(&mut self) {
@@ -242,6 +234,7 @@ impl CoreServer {
                     self.core.moved_clients.shrink_if_sparse();
                 }
                 if departure == Departure::Gone {
+                    self.note_listener(client.id, false);
                     self.core.redirects.on_receiver_gone(client.id);
                 }
             }

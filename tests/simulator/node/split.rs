@@ -30,10 +30,11 @@ fn the_replies_to_the_parts_are_joined_and_count_as_one_call() {
 #[test]
 fn a_split_write_that_has_begun_waits_for_a_slow_script_and_stays_whole() {
     let (mut node, [a, b, c]) = standalone("busy-reply-threshold 5");
-    let [writer, runner, killer] = [0, 2, 1].map(|core| node.client(core));
+    let [writer, runner, killer] = [0, 1, 1].map(|core| node.client(core));
+    // The script has an earlier place in the order, and begins when the write has been split.
     node.send(runner, &format!("EVAL \"{SPIN}\" 1 {c} 60000"));
     node.send(writer, &format!("MSET {a} 1 {c} 1 {b} 1"));
-    [2, 0, 2, 1].into_iter().for_each(|core| _ = node.step(core));
+    [1, 0, 2].into_iter().for_each(|core| _ = node.step(core));
     assert!(node.call(killer, &format!("MGET {a} {c}")).to_string().starts_with("-BUSY"));
     node.expect(killer, "SCRIPT KILL", &["+OK"]);
     node.expect(writer, "", &["+OK"]);

@@ -29,19 +29,6 @@ const INDEPENDENT_PARTS: &[Case] = &[
     ("INCR $bs\nPUBLISH $anews x\nINCR $as\nPUBLISH $bnews y", ":1"),
 ];
 
-/// These need the keys of both owners in one place.
-const LINKED_PARTS: &[Case] = &[
-    ("RENAME $as $bs", "+OK"),
-    ("LMOVE $al $bl LEFT RIGHT", "'x'"),
-    ("SINTER $ae $be", "['y']"),
-    ("SUNIONSTORE $be $ae $be", ":3"),
-    ("SDIFFSTORE $ae $ae $be", ":1"),
-    ("SMOVE $ae $be x", ":1"),
-    ("WATCH $as\nMULTI\nINCR $bs\nEXEC", "[:3]"),
-    ("WATCH $as $bs\nMULTI\nINCR $as\nINCR $bs\nEXEC", "[:2, :3]"),
-    ("EVAL \"return redis.call('INCRBY', KEYS[2], redis.call('GET', KEYS[1]))\" 2 $as $bs", ":3"),
-];
-
 /// The roles of the four cores.
 #[derive(Clone, Copy, Debug)]
 struct Cores {
@@ -162,19 +149,4 @@ fn independent_parts_stop_no_core_and_hold_no_key_while_an_owner_is_slow() {
         scene.answer(reader, "GET $as").map(drop).ok_or("its key on the other owner is held".to_owned())
     };
     check(INDEPENDENT_PARTS, |scene, case| with_a_slow_owner(scene, case, serves_its_key));
-}
-
-#[test]
-fn info_counts_no_stop_for_linked_parts() {
-    check(LINKED_PARTS, is_not_counted_as_a_stop);
-}
-
-#[test]
-fn linked_parts_need_only_their_owners() {
-    check(LINKED_PARTS, needs_no_bystander);
-}
-
-#[test]
-fn linked_parts_hold_only_their_keys_while_an_owner_is_slow() {
-    check(LINKED_PARTS, |scene, case| with_a_slow_owner(scene, case, |_| Ok(())));
 }

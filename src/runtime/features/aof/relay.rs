@@ -13,13 +13,17 @@ use std::ops::RangeInclusive;
 
 use super::writer;
 use crate::base::core_id::CoreId;
+use crate::config::AppendFsync;
 use crate::engine::journal::{JournalReader, Route};
+use crate::persistence::aof::relayed::Stage;
 use crate::runtime::features::{Driver, Feature, Host};
 
 /// What a relaying core and core 0 tell each other. Positions count the bytes that the relaying core has recorded.
 pub enum RelayMessage {
     /// The merge has released the sender's records up to `position`. The batches of writes with these numbers end in them.
     Merged { position: u64, batches: Option<RangeInclusive<u64>> },
+    /// The records up to `position` are merged, but must wait for the disk. Replies to reads may leave.
+    Delayed { position: u64 },
     /// Replies that wait for `position` may leave.
     Confirmed { position: u64, has_file: bool },
 }
@@ -40,12 +44,15 @@ impl Feature for RelayDriver {
             RelayMessage::Merged { position, batches } => {
                 if !writer::hold_confirmation(host, from, position) {
                     confirm(host, from, position);
+                } else if host.core().config.appendfsync != AppendFsync::Always {
+                    Self::send(host, from, RelayMessage::Delayed { position });
                 }
                 batches.into_iter().for_each(|numbers| writer::add_batches(host, from, numbers));
             }
+            RelayMessage::Delayed { position } => writer::release_relayed(host, Stage::Merged, position),
             RelayMessage::Confirmed { position, has_file } => {
                 host.split::<Self>().1.has_file_ended = !has_file && !host.core().config.appendonly;
-                writer::release_relayed(host, position);
+                writer::release_relayed(host, Stage::Safe, position);
             }
         }
     }
@@ -99,6 +106,6 @@ fn follow_setting(host: &mut impl Host) {
     if must_be_on != is_on {
         core.set_journal(JournalReader::File, must_be_on);
         let position = core.journal.recorded_bytes();
-        writer::release_relayed(host, position);
+        writer::release_relayed(host, Stage::Safe, position);
     }
 }

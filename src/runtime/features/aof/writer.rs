@@ -16,7 +16,7 @@ use crate::engine::journal::{JournalReader, Route};
 use crate::persistence::aof::fault::DiskFault;
 use crate::persistence::aof::orders::{FileReport, RecorderMessage, SwitchKind};
 use crate::persistence::aof::recorder::{self, Action, Asker, Conditions, KeyScope, Recorder};
-use crate::persistence::aof::relayed::RelayedReplies;
+use crate::persistence::aof::relayed::{RelayedReplies, Stage};
 use crate::persistence::aof::waits::{DurableWaits, Waiter};
 use crate::persistence::snapshots::cut::Cut;
 use crate::resp::ReplyBuffer;
@@ -209,7 +209,7 @@ pub fn reads_await_disk(host: &impl Host) -> bool {
 #[inline]
 pub fn holds_reads(host: &impl Host) -> bool {
     match relays(host) {
-        true => state(host).relayed.holds_reads(),
+        true => awaited_position(host, KeyScope::Read(None)).is_some(),
         false => state(host).recorder.holds_reads(host.core().config.appendfsync),
     }
 }
@@ -222,7 +222,9 @@ pub fn awaited_position(host: &impl Host, keys: KeyScope) -> Option<u64> {
         _ if !holds_replies(host) => None,
         // A replica's primary has the data that it shows.
         KeyScope::Read(_) if !reads_await_disk(host) && (!relays(host) || core.replication.role.is_replica()) => None,
-        _ if relays(host) => state(host).relayed.awaited_position(keys, core.journal.recorded_bytes()),
+        _ if relays(host) => {
+            state(host).relayed.awaited_position(core.config.appendfsync, keys, core.journal.recorded_bytes())
+        }
         _ => recorder.awaited_position(core.config.appendfsync, keys, core.journal.position()),
     }
 }
@@ -261,10 +263,11 @@ pub fn end_share(host: &mut impl Host, scope: ReplyScope) -> Option<u64> {
     if std::mem::take(&mut state_mut(host).has_flushed) { Some(0) } else { end_request(host, scope) }
 }
 
-/// Holds a reply or a share until the journal is safe up to `position`.
-pub fn hold(host: &mut impl Host, position: u64, reply: Unreleased) {
+/// Holds a reply or a share about these keys until the journal is safe up to `position`.
+pub fn hold(host: &mut impl Host, position: u64, keys: KeyScope, reply: Unreleased) {
+    let stage = Stage::of(keys, host.core().config.appendfsync);
     match relays(host) {
-        true => state_mut(host).relayed.hold(position, reply),
+        true => state_mut(host).relayed.hold(stage, position, reply),
         false => recorder(host).hold(position, reply),
     }
 }
@@ -280,8 +283,8 @@ pub(super) fn hold_confirmation(host: &mut impl Host, from: CoreId, position: u6
 }
 
 /// Releases the replies of a relaying core up to this position.
-pub fn release_relayed(host: &mut impl Host, position: u64) {
-    state_mut(host).relayed.confirm(position);
+pub fn release_relayed(host: &mut impl Host, stage: Stage, position: u64) {
+    state_mut(host).relayed.confirm(stage, position);
     while let Some(unreleased) = state_mut(host).relayed.next_released() {
         release(host, unreleased);
     }
@@ -456,7 +459,7 @@ fn act(host: &mut impl Host) {
             Action::StopRecording => {
                 // No confirmation is asked for any more.
                 let position = host.core().journal.recorded_bytes();
-                release_relayed(host, position);
+                release_relayed(host, Stage::Safe, position);
                 host.core_mut().set_journal(JournalReader::File, false);
                 // There will be no base.
                 for (asker, _) in std::mem::take(&mut state_mut(host).await_base) {

@@ -46,7 +46,7 @@ pub struct Connection {
     pub is_waiting: bool,
     pub pending: PendingReplies,
     pub lane: Lane,
-    /// The client is a subscriber, and has got the messages that come before its next request.
+    /// The client is a listener, and has got the pushes that come before its next request, which is a fence.
     pub has_caught_up: bool,
     /// Bytes received since no reply was pending.
     unanswered_bytes: usize,

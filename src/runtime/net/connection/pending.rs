@@ -58,6 +58,9 @@ pub struct PendingReplies {
     packed_count: usize,
     /// If the first place is `Split`: how many of its parts are known to have arrived, from the first one on.
     arrived_parts_count: usize,
+    /// While replies and pushes come through a merge: the sequence number behind the last request that has taken effect.
+    /// Pushes pass the replies to later ones.
+    merged_end: Option<u32>,
     /// The bytes of the replies to all places that are `HasRun` or `Arrived`.
     made_bytes: usize,
 }
@@ -102,7 +105,11 @@ impl PendingReplies {
     /// Frees the buffers if no reply is pending.
     pub fn release(&mut self) {
         if self.is_empty() {
-            *self = PendingReplies { first_sequence: self.first_sequence, ..PendingReplies::default() };
+            *self = PendingReplies {
+                first_sequence: self.first_sequence,
+                merged_end: self.merged_end,
+                ..PendingReplies::default()
+            };
         }
     }
 
@@ -119,7 +126,51 @@ impl PendingReplies {
     /// Whether a push would leave before the reply to the last request.
     #[inline]
     pub fn is_last_passed(&self) -> bool {
-        self.places.back().is_some_and(|last| matches!(last.stage, Stage::Waiting) && !last.is_fixed)
+        self.preceding_count() < self.places.len()
+    }
+
+    /// Whether replies and pushes arrive in the order in which they must leave.
+    #[inline]
+    pub fn is_merged(&self) -> bool {
+        self.merged_end.is_some()
+    }
+
+    /// Says whether they do from now on. No reply may be pending.
+    pub fn set_merged(&mut self, is_merged: bool) {
+        self.merged_end = is_merged.then_some(self.first_sequence);
+    }
+
+    /// How many of the pending replies a push must follow.
+    #[inline]
+    fn preceding_count(&self) -> usize {
+        let Some(end) = self.merged_end else {
+            let is_passed = |last: &Place| matches!(last.stage, Stage::Waiting) && !last.is_fixed;
+            return self.places.len() - usize::from(self.places.back().is_some_and(is_passed));
+        };
+        let count = Some(self.position(end)).filter(|count| *count <= self.places.len()).unwrap_or(0);
+        // A reply that has begun has no push among its elements.
+        let is_element = |place: &&Place| place.is_fixed && !matches!(place.stage, Stage::Split(..));
+        count + self.places.range(count..).take_while(is_element).count()
+    }
+
+    /// The request at this position has taken effect, so later pushes follow its reply.
+    #[inline]
+    fn note_effect(&mut self, position: usize) {
+        if self.is_merged() && self.preceding_count() <= position {
+            self.merged_end = Some(self.first_sequence.wrapping_add(position as u32 + 1));
+        }
+    }
+
+    /// Reserves the place of a reply of `reply_bytes` that has been made, and arrives when the merge releases it.
+    pub fn reserve_made(&mut self, reply_bytes: usize) -> u32 {
+        self.places.push_back(Place {
+            stage: Stage::HasRun(reply_bytes),
+            following_bytes: 0,
+            is_wanted: true,
+            is_fixed: false,
+        });
+        self.made_bytes += reply_bytes;
+        self.next_sequence().wrapping_sub(1)
     }
 
     /// Reserves the place of a reply, and returns its sequence number.
@@ -163,12 +214,12 @@ impl PendingReplies {
         write(&mut self.queued);
         last.following_bytes += self.queued.len_bytes() - before;
         last.is_fixed = true;
+        self.note_effect(self.places.len() - 1);
     }
 
     /// Lets `write` append a push. It follows the replies to all requests so far, except to a last one that waits.
     pub fn push(&mut self, output: &mut ReplyBuffer, write: impl FnOnce(&mut ReplyBuffer)) {
-        let preceding_count = self.places.len() - usize::from(self.is_last_passed());
-        let Some(position) = preceding_count.checked_sub(1) else { return write(output) };
+        let Some(position) = self.preceding_count().checked_sub(1) else { return write(output) };
         let before = self.queued.len_bytes();
         write(&mut self.queued);
         self.places[position].following_bytes += self.queued.len_bytes() - before;
@@ -179,7 +230,7 @@ impl PendingReplies {
         let position = self.position(sequence);
         let Some(place) = self.places.get_mut(position).filter(|place| place.is_running()) else { return };
         place.stage = Stage::Waiting;
-        if position + 1 == self.places.len() && self.is_last_passed() {
+        if position + 1 == self.places.len() && !self.is_merged() && self.is_last_passed() {
             let bytes = std::mem::take(&mut self.places[position].following_bytes);
             match position.checked_sub(1) {
                 Some(before) => self.places[before].following_bytes += bytes,
@@ -196,6 +247,7 @@ impl PendingReplies {
             place.stage = Stage::HasRun(kept);
             self.made_bytes += kept;
             self.running_count -= 1;
+            self.note_effect(position);
         }
     }
 
@@ -232,6 +284,7 @@ impl PendingReplies {
                 }
             });
             self.made_bytes += kept;
+            self.note_effect(position);
             if self.join_first(output) {
                 self.release_first(output);
             }

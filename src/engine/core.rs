@@ -27,11 +27,9 @@ use super::own_expiries::OwnExpiries;
 use super::pause::Pause;
 use super::pubsub::{Delivery, Subscriptions};
 use super::relocation::Layout;
-use super::scripting::ScriptName;
 use super::scripting::Scripting;
 use super::scripting::cache::ScriptUse;
 use super::scripting::libraries::LibraryChange;
-use super::scripting::reach::Reach;
 use super::slot_usage::SlotUsage;
 use super::stamps::{self, Stamps};
 use super::stats::CoreStats;
@@ -341,8 +339,6 @@ pub enum Effect {
     AwaitDurable(ClientRef),
     /// This core has used a script of EVAL. The caches of the other cores must record that, too.
     ScriptUse(Box<ScriptUse>),
-    /// A run has shown this about the script or function with this name. The other cores must know it, too.
-    ScriptReach(Box<(ScriptName, Reach)>),
     /// Simulate this fault of the disk from now on. For tests only.
     DiskFault(DiskFault),
     /// Return free memory of this core's thread to the system.

@@ -143,7 +143,27 @@ pub fn needs_all_keys(core: &Core, queue: &[Queued]) -> bool {
     };
     core.facts.cores_count > 1
         && (queue.iter().any(|queued| queued.needs_all_keys || writes_on_first(queued))
+            || has_roaming_script(core, queue)
             || !core.cluster.enabled && (has_several_homes(core, queue) || queue.iter().any(needs_first_core)))
+}
+
+/// Whether a script of a transaction may need all keys. Its code may have changed since it was queued, and the transaction
+/// itself may load it.
+fn has_roaming_script(core: &Core, queue: &[Queued]) -> bool {
+    if !queue.iter().any(|queued| queued.command.spec().runs_script()) {
+        return false;
+    }
+    let has_any = |names: &[&str]| queue.iter().any(|queued| names.contains(&queued.command.spec().name));
+    let loads_functions = has_any(&["function|load", "function|restore"]);
+    let loads_scripts = has_any(&["script|load", "eval", "eval_ro"]);
+    queue.iter().filter(|queued| queued.command.spec().runs_script()).any(|queued| {
+        let spec = queued.command.spec();
+        let roams = core.does_script_roam(spec, &queued.args.as_args());
+        match spec.name {
+            "fcall" | "fcall_ro" => loads_functions || roams == Some(true),
+            _ => roams.unwrap_or(loads_scripts),
+        }
+    })
 }
 
 /// The slots that the commands of a transaction name.

@@ -6,8 +6,9 @@ use memchr::memmem;
 /// A token of Lua 5.1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Token<'s> {
-    /// A name, a keyword, or the digits and letters of a number.
+    /// A name or a keyword.
     Word(&'s [u8]),
+    Number(&'s [u8]),
     /// What stands between the quotes. Escapes are not resolved.
     Text(&'s [u8]),
     Symbol(&'s [u8]),
@@ -39,9 +40,17 @@ pub fn tokens(mut source: &[u8]) -> impl Iterator<Item = Token<'_>> {
 
 /// The token at the start of `source`, which is not empty, and its length.
 fn first_token(source: &[u8]) -> (Token<'_>, usize) {
-    let word_length = count_while(source, |byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let word_length = count_while(source, is_of_word);
     let symbol = |length: usize| (Token::Symbol(&source[..length]), length);
     match source {
+        [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => {
+            let mut length = count_while(source, |byte| byte.is_ascii_digit() || byte == b'.');
+            if let [b'e' | b'E', b'+' | b'-', ..] = source[length..] {
+                length += 2;
+            }
+            length += count_while(&source[length..], is_of_word);
+            (Token::Number(&source[..length]), length)
+        }
         _ if word_length > 0 => (Token::Word(&source[..word_length]), word_length),
         [quote @ (b'"' | b'\''), rest @ ..] => {
             let mut end = 0;
@@ -63,6 +72,10 @@ fn long_text(source: &[u8]) -> Option<(&[u8], usize)> {
     let rest = rest.strip_prefix(b"[")?;
     let end = memmem::find(rest, &[b"]", level, b"]"].concat()).unwrap_or(rest.len());
     Some((&rest[..end], end + 2 * (level.len() + 2)))
+}
+
+fn is_of_word(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'_'
 }
 
 fn count_while(bytes: &[u8], holds: impl Fn(u8) -> bool) -> usize {

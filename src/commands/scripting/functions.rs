@@ -239,6 +239,9 @@ const FCALL: CommandSpec = CommandSpec {
     run: Run::OnOwner(fcall),
 };
 
+/// The gate sends FCALL to a core by the code of its function. So no FCALL may be on its way while that code changes.
+const ADDS_FUNCTIONS: Flags = Flags::NOSCRIPT.and(Flags::WRITE).and(Flags::DENYOOM).and(Flags::AT_BARRIER);
+
 const FUNCTION: CommandSpec = CommandSpec {
     name: "function",
     arity: Arity::AtLeast(2),
@@ -271,7 +274,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "function|load",
         arity: Arity::AtLeast(3),
-        flags: Flags::NOSCRIPT.and(Flags::WRITE).and(Flags::DENYOOM),
+        flags: ADDS_FUNCTIONS,
         summary: "Adds a library.",
         complexity: "O(1), the compilation left aside",
         syntax: "[REPLACE] function-code",
@@ -336,7 +339,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "function|restore",
         arity: Arity::AtLeast(3),
-        flags: Flags::NOSCRIPT.and(Flags::WRITE).and(Flags::DENYOOM),
+        flags: ADDS_FUNCTIONS,
         summary: "Adds the libraries of a payload.",
         complexity: "O(N) in the number of functions",
         syntax: "serialized-value [FLUSH | APPEND | REPLACE]",

@@ -11,10 +11,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use hashbrown::{HashMap, HashSet};
+use hashbrown::HashMap;
 
-use super::reach::Reach;
-use super::reach_of_code;
+use super::reach::{Profile, Reach};
 use super::run::prepare;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
@@ -26,8 +25,6 @@ pub const NO_SCRIPT: CommandError = CommandError::text_static("NOSCRIPT No match
 const EVICTABLE_MAX: usize = 500;
 /// A script is far from eviction until later generations hold so many scripts.
 const RECENT_SCRIPTS: usize = 400;
-/// For so many evicted scripts, at least, a core remembers that they need all keys.
-const ROAMING_MAX: usize = 5000;
 
 /// A use of a script that came with EVAL. It has the code, because the receiver may not have the script.
 #[derive(Clone, Debug)]
@@ -51,42 +48,11 @@ pub struct ScriptCache {
     evictable_count: usize,
     /// The latest generation that this core has heard of.
     generation: u64,
-    /// Scripts with [`Reach::WholeNode`] that have left the cache. Without this, they would fail again when they return.
-    roaming: RecentDigests,
-}
-
-/// A set that keeps the last [`ROAMING_MAX`] digests that were inserted, and at most twice as many.
-#[derive(Default)]
-struct RecentDigests {
-    newer: HashSet<Digest>,
-    older: HashSet<Digest>,
-}
-
-impl RecentDigests {
-    fn len(&self) -> usize {
-        self.newer.len() + self.older.len()
-    }
-
-    fn contains(&self, digest: Digest) -> bool {
-        self.newer.contains(&digest) || self.older.contains(&digest)
-    }
-
-    /// Returns whether the digest is new.
-    fn insert(&mut self, digest: Digest) -> bool {
-        let was_older = self.older.remove(&digest);
-        let is_new = self.newer.insert(digest) && !was_older;
-        if self.newer.len() == ROAMING_MAX {
-            self.older = std::mem::take(&mut self.newer);
-        }
-        is_new
-    }
 }
 
 pub(super) struct CachedScript {
     pub code: Bytes,
-    /// Those of the shebang, if there is one.
-    pub flags: Option<FunctionFlags>,
-    pub reach: Reach,
+    pub profile: Profile,
     /// The generation of its last use. `None` for a script of SCRIPT LOAD.
     generation: Option<u64>,
 }
@@ -118,20 +84,11 @@ impl ScriptCache {
         self.scripts.get(&digest)
     }
 
-    /// Which keys the script with this code may use, whether it is cached or not. `None` if its shebang is invalid.
-    pub(super) fn reach_of_code(&self, code: &[u8]) -> Option<Reach> {
+    /// The profile of the script with this code, whether it is cached or not. `None` if its shebang is invalid.
+    pub(super) fn profile_of_code(&self, code: &[u8]) -> Option<Profile> {
         match self.digest_of(code) {
-            Some(digest) => self.get(digest).map(|script| script.reach),
-            None if self.roaming.len() > 0 && self.roaming.contains(Digest::of(code)) => Some(Reach::WholeNode),
-            None => Some(reach_of_code(code, &Shebang::of_script(code).ok()?)),
-        }
-    }
-
-    /// Notes what a run has shown, also if its script has been evicted since. Returns false if that is nothing new.
-    pub(super) fn note_reach(&mut self, digest: Digest, seen: Reach) -> bool {
-        match self.scripts.get_mut(&digest) {
-            Some(script) => script.reach.raise_to(seen),
-            None => seen == Reach::WholeNode && self.roaming.insert(digest),
+            Some(digest) => self.get(digest).map(|script| script.profile),
+            None => Some(read_profile(code, &Shebang::of_script(code).ok()?)),
         }
     }
 
@@ -142,8 +99,7 @@ impl ScriptCache {
     /// The code of all scripts and what it takes to find them, about.
     pub(super) fn memory_bytes(&self) -> usize {
         const ENTRY_BYTES: usize = size_of::<(Digest, CachedScript)>() + size_of::<(Bytes, Digest)>();
-        let digests_count = self.evictable_count + self.roaming.len();
-        self.code_bytes + self.scripts.len() * ENTRY_BYTES + digests_count * size_of::<Digest>()
+        self.code_bytes + self.scripts.len() * ENTRY_BYTES + self.evictable_count * size_of::<Digest>()
     }
 
     /// Whether a use of this script is its first in the latest generation.
@@ -186,7 +142,6 @@ impl ScriptCache {
             let script = self.scripts.remove(digest).expect("an evictable script is cached");
             self.digests.remove(&script.code);
             self.code_bytes -= script.code.len();
-            self.note_reach(*digest, script.reach);
         }
         evicted
     }
@@ -210,12 +165,15 @@ impl ScriptCache {
     }
 
     fn insert(&mut self, digest: Digest, code: Bytes, generation: Option<u64>) {
-        let shebang = Shebang::of_script(&code).unwrap_or_default();
+        let profile = read_profile(&code, &Shebang::of_script(&code).unwrap_or_default());
         self.code_bytes += code.len();
         self.digests.insert(code.clone(), digest);
-        let reach = if self.roaming.contains(digest) { Reach::WholeNode } else { reach_of_code(&code, &shebang) };
-        self.scripts.insert(digest, CachedScript { code, flags: shebang.flags, reach, generation });
+        self.scripts.insert(digest, CachedScript { code, profile, generation });
     }
+}
+
+fn read_profile(code: &[u8], shebang: &Shebang) -> Profile {
+    Profile { reach: Reach::of_script(code.get(shebang.length_bytes..).unwrap_or_default()), flags: shebang.flags }
 }
 
 /// Caches a script for SCRIPT LOAD. It is never evicted, even if EVAL has brought it first.
@@ -248,7 +206,7 @@ pub fn add(core: &mut Core, code: Bytes) -> Result<Digest, CommandError> {
 /// [`NO_SCRIPT`], or the error of the compiler.
 pub fn prepare_run(core: &mut Core, digest: Digest) -> Result<Option<FunctionFlags>, CommandError> {
     let Some(script) = core.scripting.cache.get(digest) else { return Err(NO_SCRIPT) };
-    let (flags, must_record) = (script.flags, core.scripting.cache.must_record_use(script));
+    let (flags, must_record) = (script.profile.flags, core.scripting.cache.must_record_use(script));
     let must_compile = !core.scripting.has_compiled(digest);
     if must_compile || must_record {
         let code = script.code.clone();
@@ -333,29 +291,6 @@ mod tests {
             }
             assert!(recent.iter().all(|number| cache.digest_of(&code(*number)).is_some()), "round {round}");
         }
-    }
-
-    #[test]
-    fn a_script_needs_all_keys_whether_that_is_learnt_before_or_after_its_eviction() {
-        let mut cache = ScriptCache::default();
-        let [early, late] = [0, 1].map(|number| Digest::of(&code(number)));
-        eval(&mut cache, 0);
-        assert!(cache.note_reach(early, Reach::WholeNode));
-        (1..503).for_each(|number| _ = eval(&mut cache, number));
-        assert!(!cache.contains(early) && !cache.contains(late));
-        assert_eq!([(); 2].map(|()| cache.note_reach(late, Reach::WholeNode)), [true, false]);
-        let roams = |cache: &ScriptCache| [0, 1, 2].map(|n| cache.reach_of_code(&code(n)) == Some(Reach::WholeNode));
-        assert_eq!(roams(&cache), [true, true, false]);
-        (0..3).for_each(|number| _ = eval(&mut cache, number));
-        assert_eq!(roams(&cache), [true, true, false]);
-    }
-
-    #[test]
-    fn only_the_latest_digests_are_remembered() {
-        let digests: Vec<Digest> = (0..12_000).map(|number| Digest::of(&code(number))).collect();
-        let mut recent = RecentDigests::default();
-        assert!(digests.iter().all(|digest| recent.insert(*digest) && recent.len() <= 2 * ROAMING_MAX));
-        assert!(digests.iter().rev().take(ROAMING_MAX).all(|digest| recent.contains(*digest)));
     }
 
     #[test]

@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use super::reach::Reach;
 use super::run::Order;
 use crate::engine::flush;
 
@@ -60,8 +59,6 @@ pub(super) struct Run {
     allows_oom: bool,
     allows_cross_slot: bool,
     has_written: bool,
-    /// It has called a command that may concern another core than that of its declared keys.
-    has_roamed: bool,
     /// The node was above `maxmemory` when the script or its transaction began, and nothing could go.
     lacks_memory: bool,
 }
@@ -93,7 +90,6 @@ impl Run {
             allows_oom: has(FunctionFlags::ALLOW_OOM),
             allows_cross_slot: !core.cluster.enabled || flags.is_none() || has(FunctionFlags::ALLOW_CROSS_SLOT),
             has_written: false,
-            has_roamed: false,
             lacks_memory,
         })
     }
@@ -155,14 +151,6 @@ impl Run {
         let is_exposed = self.is_in_transaction || core.replication.role.is_replica() || is_migrating;
         let is_loaded = core.journal.is_suspended();
         !self.has_written || is_loaded || !is_exposed && core.journal.can_put_unit_aside()
-    }
-
-    /// What this run has shown about the script, if the gate may have to know it.
-    pub fn seen_reach(&self, core: &Core) -> Option<Reach> {
-        match self.has_roamed {
-            true => Some(Reach::WholeNode),
-            false => (core.cluster.enabled && self.caller.needs_all_keys).then_some(Reach::OwnSlot),
-        }
     }
 
     /// `redis.acl_check_cmd`: whether the user may run this.
@@ -321,29 +309,27 @@ impl Run {
         }
         self.used_slots = used_slots;
         if core.facts.cores_count > 1 && (slot.is_none() || slot != self.named_slot || place == Place::Every) {
-            self.leave_own_slot(core, spec, place)?;
+            check_other_place(core, spec, place)?;
         }
         Ok(slot)
     }
-
-    /// Judges a command that is not about the slot of the declared keys, on a node with several cores.
-    fn leave_own_slot(&mut self, core: &Core, spec: &CommandSpec, place: Place) -> Result<(), String> {
-        if place == Place::Connection || spec.group == Group::PubSub {
-            return Ok(());
-        }
-        // These change the slots of the node, which every core must do by itself.
-        let drops_slots = place == Place::Every && spec.flags.has(Flags::WRITE) && !flush::drops_all_keys(spec);
-        if drops_slots || matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
-            return Err(ELSEWHERE.to_owned());
-        }
-        self.has_roamed = true;
-        if core.has_all_keys() || place == Place::Core(core.id) { Ok(()) } else { Err(UNFORESEEN.to_owned()) }
-    }
 }
 
-/// No TRYAGAIN: clients would repeat what the script has written so far.
-const UNFORESEEN: &str =
-    "Script attempted to access keys of another core for the first time. Its next run may use them";
+/// Judges a command that is not about the slot of the declared keys, on a node with several cores.
+fn check_other_place(core: &Core, spec: &CommandSpec, place: Place) -> Result<(), String> {
+    if place == Place::Connection || spec.group == Group::PubSub {
+        return Ok(());
+    }
+    // These change the slots of the node, which every core must do by itself.
+    let drops_slots = place == Place::Every && spec.flags.has(Flags::WRITE) && !flush::drops_all_keys(spec);
+    if drops_slots || matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
+        return Err(ELSEWHERE.to_owned());
+    }
+    // A client's script that can come here has all keys (`reach`). One of an old append-only file may lack them.
+    if core.has_all_keys() || place == Place::Core(core.id) { Ok(()) } else { Err(OTHER_CORE.to_owned()) }
+}
+
+const OTHER_CORE: &str = "Script attempted to access keys of another core. Load this file with --cores 1";
 const ELSEWHERE: &str = "This Redis command is not allowed from script: it concerns other cores of this node";
 
 /// What the script says of itself against how the node stands: as if the script were a command with these flags

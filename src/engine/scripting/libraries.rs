@@ -9,6 +9,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 
 use super::Scripting;
+use super::reach::{Profile, Reach};
 use super::run::prepare;
 use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::script::{FunctionFacts, Job, Outcome, Shebang};
@@ -22,6 +23,8 @@ pub struct Library {
     /// Another one for each library that was ever loaded.
     pub generation: u64,
     pub functions: Vec<FunctionFacts>,
+    /// One for each function.
+    reaches: Vec<Reach>,
 }
 
 /// A set of libraries, in which no two have the same name or a function of the same name.
@@ -75,10 +78,20 @@ impl Libraries {
     /// Finds a function by its name in any case. Returns its library, too.
     #[inline]
     pub fn find(&self, function: &[u8]) -> Option<(&Library, &FunctionFacts)> {
+        self.locate(function).map(|(library, index)| (library, &library.functions[index]))
+    }
+
+    /// The profile of a function, by its name in any case.
+    pub(super) fn profile_of(&self, function: &[u8]) -> Option<Profile> {
+        let (library, index) = self.locate(function)?;
+        Some(Profile { reach: library.reaches[index], flags: Some(library.functions[index].flags) })
+    }
+
+    #[inline]
+    fn locate(&self, function: &[u8]) -> Option<(&Library, usize)> {
         let found = self.by_function.get(function).or_else(|| self.by_function.get(&function.to_ascii_lowercase()));
         let (name, index) = found?;
-        let library = &self.by_name[name];
-        Some((library, &library.functions[*index]))
+        Some((&self.by_name[name], *index))
     }
 
     /// Fails with Redis's text if a function of `new` exists in a library that is not about to be replaced.
@@ -122,7 +135,6 @@ impl Scripting {
             LibraryChange::Delete(name) => (Vec::from_iter(self.libraries.remove(&name)), Vec::new()),
         };
         for library in gone {
-            library.functions.iter().for_each(|facts| _ = self.function_reach.remove(&facts.name));
             self.unload(library.generation);
         }
         new.into_iter().for_each(|library| self.libraries.insert(library));
@@ -201,14 +213,15 @@ fn compile_all(core: &mut Core, codes: &[impl AsRef<[u8]>]) -> Result<Libraries,
 }
 
 fn compile_into(core: &mut Core, libraries: &mut Libraries, code: &[u8]) -> Result<(), Vec<u8>> {
-    let (name, _) = Shebang::of_library(code)?;
+    let (name, begin) = Shebang::of_library(code)?;
     if libraries.contains(&name) {
         return Err(name_is_taken(&name));
     }
     core.scripting.next_generation += 1;
     let generation = core.scripting.next_generation;
     let functions = compile(core, generation, code)?;
-    let library = Library { name, code: Bytes::copy_from_slice(code), generation, functions };
+    let reaches = Reach::of_functions(&code[begin..], &functions);
+    let library = Library { name, code: Bytes::copy_from_slice(code), generation, functions, reaches };
     libraries.check_functions(&library, |_| false).inspect_err(|_| core.scripting.unload(generation))?;
     libraries.insert(library);
     Ok(())

@@ -20,8 +20,6 @@ pub mod reach;
 pub mod replayed;
 pub mod run;
 
-use hashbrown::HashMap;
-
 use cache::ScriptCache;
 use libraries::Libraries;
 use machine::Interpreter;
@@ -34,7 +32,7 @@ use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
 use crate::resp::{Args, ArgsBuf};
 use crate::script::{Digest, FunctionFlags, Shebang};
-use reach::Reach;
+use reach::Profile;
 
 /// One core's scripts.
 #[derive(Default)]
@@ -49,8 +47,6 @@ pub struct Scripting {
     /// The client of the last script's commands, whose memory the next script uses again.
     spare_client: Option<Box<Client>>,
     libraries: Libraries,
-    /// What runs have shown about functions, by their registered names.
-    function_reach: HashMap<Vec<u8>, Reach>,
     /// For the next library (core 0).
     next_generation: u64,
     /// The script that has been running for too long.
@@ -63,24 +59,6 @@ pub struct Scripting {
     pub published: Tally,
     /// The only slot that the last script has used, if it declared no keys. Its cost is added to that slot.
     pub undeclared_slot: Option<Slot>,
-}
-
-fn reach_of_code(code: &[u8], shebang: &Shebang) -> Reach {
-    match Reach::of_source(code.get(shebang.length_bytes..).unwrap_or_default()) {
-        Reach::Unknown => shebang.flags.map_or(Reach::Unknown, reach_of_flags),
-        reach => reach,
-    }
-}
-
-fn reach_of_flags(flags: FunctionFlags) -> Reach {
-    if flags.has(FunctionFlags::ALLOW_CROSS_SLOT) { Reach::WholeNode } else { Reach::Unknown }
-}
-
-/// A script, or a function with its name as it was registered.
-#[derive(Clone)]
-pub enum ScriptName {
-    Script(Digest),
-    Function(Vec<u8>),
 }
 
 /// Which script runs, and since when.
@@ -159,33 +137,25 @@ impl Scripting {
         let named = args.get(1).unwrap_or_default();
         match spec.name {
             "eval" | "eval_ro" => Shebang::of_script(named).ok().and_then(|shebang| shebang.flags),
-            "evalsha" | "evalsha_ro" => self.cache.get(Digest::named(named)?)?.flags,
+            "evalsha" | "evalsha_ro" => self.cache.get(Digest::named(named)?)?.profile.flags,
             _ => self.libraries.find(named).map(|(_, facts)| facts.flags),
         }
     }
 
-    /// Which keys the script or function of a request may use. `None` if this core does not know it.
-    pub fn reach_of(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<Reach> {
+    /// The profile of the script or function of a request. `None` if this core does not know it.
+    fn profile_of(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<Profile> {
         let named = args.get(1)?;
         match spec.name {
-            "evalsha" | "evalsha_ro" => self.cache.get(Digest::named(named)?).map(|script| script.reach),
-            "eval" | "eval_ro" => self.cache.reach_of_code(named),
-            _ => self.reach_of_function(named),
+            "eval" | "eval_ro" => self.cache.profile_of_code(named),
+            name => self.profile_by_name(named, !matches!(name, "evalsha" | "evalsha_ro")),
         }
     }
 
-    fn reach_of_function(&self, name: &[u8]) -> Option<Reach> {
-        let (_, facts) = self.libraries.find(name)?;
-        Some(self.function_reach.get(&facts.name).copied().unwrap_or(reach_of_flags(facts.flags)))
-    }
-
-    /// Notes what a run has shown. Returns false if that is nothing new.
-    pub fn note_reach(&mut self, name: &ScriptName, seen: Reach) -> bool {
-        match name {
-            ScriptName::Script(digest) => self.cache.note_reach(*digest, seen),
-            ScriptName::Function(name) => self
-                .reach_of_function(name)
-                .is_some_and(|reach| self.function_reach.entry(name.clone()).or_insert(reach).raise_to(seen)),
+    /// The same for the name of a function, or the digest of a script.
+    fn profile_by_name(&self, name: &[u8], is_function: bool) -> Option<Profile> {
+        match is_function {
+            true => self.libraries.profile_of(name),
+            false => self.cache.get(Digest::named(name)?).map(|script| script.profile),
         }
     }
 

@@ -235,9 +235,6 @@ impl Core {
                 let Script { machine, run } = script;
                 // A script that has changed nothing can be sent again when the new data are there.
                 let can_retry = !run.has_written() && (self.disk.loading || self.replication.role.is_replica());
-                if let Some(seen) = run.seen_reach(self) {
-                    super::run::share_reach(self, &running.name, running.is_function, seen);
-                }
                 self.scripting.put_back(machine);
                 let failed = !matches!(outcome, Outcome::Reply { failed: false, .. });
                 count(self, caller, run.slot(), &running, failed);

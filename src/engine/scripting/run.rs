@@ -1,19 +1,16 @@
 //! Driving the engine: a job is begun, what it demands is done, until it is done itself.
 
 use super::Running;
-use super::ScriptName;
+use super::cache::NO_SCRIPT;
 use super::call::Run;
 use super::machine::Interpreter;
-use super::reach::Reach;
 use crate::base::user_data;
 use crate::engine::client::Caller;
 use crate::engine::context::Context;
 use crate::engine::core::Core;
-use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::execute;
 use crate::resp::{Args, ArgsBuf, ReplyBuffer};
-use crate::script::Digest;
 use crate::script::{Demand, Engine, FunctionFlags, Job, Outcome, ReplyFormat, Supply};
 
 /// How long the code of a library may run (FUNCTION LOAD).
@@ -22,6 +19,8 @@ const LOAD_LIMIT_US: u64 = 500_000;
 const COMPILE_LIMIT_US: u64 = 5_000_000;
 /// Both limits grow by one microsecond for so many bytes of code. The parser is about ten times as fast.
 const CODE_BYTES_PER_US: u64 = 4;
+
+const REPLACED: CommandError = CommandError::text_static("TRYAGAIN the function was replaced while the request waited");
 
 /// How a script is to be run.
 pub struct Order<'a> {
@@ -140,6 +139,9 @@ impl Script {
 /// # Errors
 /// Why it may not run.
 pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<(), CommandError> {
+    if cx.core.are_slots_spread() && !cx.core.has_all_keys() {
+        check_place(cx.core, args, &order)?;
+    }
     let run = Run::begin(cx, &order)?;
     // The commands of the script say what is recorded of it.
     cx.data().journal_nothing();
@@ -153,9 +155,6 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
 
     match came {
         Came::ToAnEnd(outcome) => {
-            if let Some(seen) = script.run.seen_reach(core) {
-                share_reach(core, name, is_function, seen);
-            }
             core.scripting.put_back(script.machine);
             script.run.end(core);
             let mut reply = reply_of(core, &cx.caller, outcome).map_err(|failure| {
@@ -172,13 +171,15 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
     Ok(())
 }
 
-/// Tells all cores what a run has shown, if that is new.
-#[cold]
-pub(super) fn share_reach(core: &mut Core, name: &[u8], is_function: bool, seen: Reach) {
-    let digest = Digest::named(name).filter(|_| !is_function);
-    let name = digest.map_or_else(|| ScriptName::Function(name.to_vec()), ScriptName::Script);
-    if core.scripting.note_reach(&name, seen) {
-        core.effects.push(Effect::ScriptReach(Box::new((name, seen))));
+/// Keeps a script that needs all keys from beginning without them. The gate has not seen such code: it has arrived while
+/// the request was under way.
+fn check_place(core: &Core, args: &Args<'_>, order: &Order<'_>) -> Result<(), CommandError> {
+    let profile = core.scripting.profile_by_name(order.name, order.is_function);
+    match profile.is_some_and(|profile| profile.leaves_declared_slots(args, core.cluster.enabled)) && !core.obeys() {
+        false => Ok(()),
+        true if order.is_function => Err(REPLACED),
+        // That was true when the request arrived.
+        true => Err(NO_SCRIPT),
     }
 }
 

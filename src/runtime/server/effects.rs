@@ -80,7 +80,6 @@ impl CoreServer {
             Effect::Left(client) => self.announce(client, Departure::Reset),
             Effect::MonitorLeft(client) => self.monitor_left(client),
             Effect::ScriptUse(used) => self.mesh.send_to_others(|| Message::ScriptUse(used.clone())),
-            Effect::ScriptReach(seen) => self.mesh.send_to_others(|| Message::ScriptReach(seen.clone())),
             Effect::Close { index, reason } => self.close(index, reason),
             Effect::Log { client, entry } => self.log_command(client, entry),
             Effect::Refused { client, refusal } => self.log_refusal(client, refusal, None),

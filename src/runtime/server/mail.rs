@@ -181,7 +181,6 @@ impl CoreServer {
             Message::Published { ticket } => self.published(ticket),
             Message::ScriptUse(used) => cache::record_use(&mut self.core, *used),
             Message::Busy(busy) => self.core.note_busy(from, busy),
-            Message::ScriptReach(seen) => _ = self.core.scripting.note_reach(&seen.0, seen.1),
             Message::BeginUnit => self.begin_unit(self.core.id),
             Message::EndUnit { target, reply, for_replicas } => {
                 self.at_barrier.after_unit.get_or_insert_default().extend(for_replicas);

@@ -12,10 +12,8 @@ use crate::engine::core::StateUpdate;
 use crate::engine::execute::Share;
 use crate::engine::journal::Records;
 use crate::engine::pubsub::Delivery;
-use crate::engine::scripting::ScriptName;
 use crate::engine::scripting::cache::ScriptUse;
 use crate::engine::scripting::parked::Busy;
-use crate::engine::scripting::reach::Reach;
 use crate::engine::tracking::Redirect;
 use crate::engine::transactions::{Exec, Objection, Queued};
 use crate::resp::{ArgsBuf, ReplyBuffer};
@@ -97,8 +95,6 @@ pub enum Message {
     MonitorLeft(ClientRef),
     /// The sender has used a script of EVAL.
     ScriptUse(Box<ScriptUse>),
-    /// A run on the sender has shown this about a script.
-    ScriptReach(Box<(ScriptName, Reach)>),
     /// About a request of a client of the receiver.
     Progress(ReplyTarget, Progress),
     /// A client of the sender is leaving.

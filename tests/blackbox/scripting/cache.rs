@@ -60,7 +60,7 @@ fn a_script_of_a_steady_set_outlives_499_new_ones() {
 }
 
 #[test]
-fn a_script_that_has_left_its_slot_gets_all_keys_after_its_eviction() {
+fn a_script_that_has_kept_to_its_slot_can_leave_it() {
     const CODE: &str = "for _, key in ipairs(ARGV) do redis.call('incr', key) end return 1";
     for appendonly in ["no", "yes"] {
         let spread = ["--cluster-enabled", "yes", "--cores", "2", "--active-cores", "all"];
@@ -69,11 +69,7 @@ fn a_script_that_has_left_its_slot_gets_all_keys_after_its_eviction() {
         own_all_slots(client);
         let stay = format!("EVAL \"{CODE}\" 1 a a");
         let roam = format!("{stay} b c d e f g h i j k l");
-        client.must(&stay);
-        assert!(client.line(&roam).to_string().contains("keys of another core for the first time"));
-        generate(client, 0..510, "");
-        assert!(!exists(client, CODE));
-        check(client, &[(&stay, ":1"), (&roam, ":1")]);
+        check(client, &[(&stay, ":1"), (&roam, ":1"), ("GET a", "'2'"), ("GET l", "'1'")]);
     }
 }
 

@@ -8,6 +8,16 @@ use super::order::SPIN;
 use super::scaling::{info, set_active};
 use super::script::TestNode;
 
+const MODES: [&str; 2] = ["cluster-enabled yes", "cluster-enabled no"];
+
+/// The request that loads a function `f`, which increments the key with this expression.
+fn load_function(key: &str) -> String {
+    let callback = format!("function(keys, args) return redis.call('INCR', {key}) end");
+    let flags = "flags = {'allow-cross-slot-keys'}";
+    let code = format!("redis.register_function{{function_name = 'f', callback = {callback}, {flags}}}");
+    format!("FUNCTION LOAD REPLACE \"#!lua name=lib\\n{code}\"")
+}
+
 /// A standalone node with four cores, clients on the cores 1 and 2, and a key of each core.
 fn standalone(directives: &str) -> (TestNode, [ClientId; 2], [String; 4]) {
     let mut node = TestNode::new(4, &format!("cluster-enabled no\n{directives}"));
@@ -102,7 +112,7 @@ fn the_keys_that_a_client_waits_for_stay_together() {
 
 #[test]
 fn a_script_sees_the_whole_node_in_both_modes() {
-    for mode in ["cluster-enabled yes", "cluster-enabled no"] {
+    for mode in MODES {
         let (mut node, [client, _], keys) = standalone(mode);
         keys.iter().for_each(|key| node.expect(client, &format!("SET {key} 1"), &["+OK"]));
         let mut check = |code: &str, reply| node.expect(client, &format!("EVAL \"{code}\" 1 {}", keys[3]), &[reply]);
@@ -115,14 +125,75 @@ fn a_script_sees_the_whole_node_in_both_modes() {
 }
 
 #[test]
-fn in_a_cluster_a_script_runs_on_its_own_core_until_it_leaves_its_slot() {
-    let (mut node, [client, other], [_, b, c, _]) = standalone("cluster-enabled yes");
-    let script = |key: &str| format!("EVAL \"return redis.call('INCR', ARGV[1])\" 1 {b} {key}");
-    node.expect(client, &script(&format!("{{{b}}}x")), &[":1"]);
-    node.expect(other, &script(&format!("{{{b}}}x")), &[":2"]);
-    assert_eq!(info(&mut node, client, "all_keys_stops"), [1]);
-    assert!(node.call(client, &script(&c)).to_string().contains("Its next run may use them"));
-    node.expect(other, &script(&c), &[":1"]);
+fn a_script_can_leave_its_slot_in_any_run() {
+    let scripts = [
+        "return redis.call('INCR', ARGV[1])",
+        "local _, all = ipairs(KEYS) all[1] = ARGV[1] return redis.call('INCR', KEYS[1])",
+        "local arg = KEYS local function f(...) return redis.call('INCR', arg[1]) end return f(ARGV[1])",
+    ];
+    for mode in MODES {
+        let (mut node, [client, other], [_, b, c, _]) = standalone(mode);
+        for (code, count) in scripts.into_iter().zip(1..) {
+            let reply = format!(":{count}");
+            node.expect(client, &format!("EVAL \"{code}\" 1 {b} {b}"), &[&reply]);
+            node.expect(other, &format!("EVAL \"{code}\" 1 {b} {c}"), &[&reply]);
+        }
+    }
+}
+
+#[test]
+fn scripts_that_cannot_leave_their_slot_stop_no_core() {
+    for mode in MODES {
+        let (mut node, [client, _], [_, _, c, _]) = standalone(mode);
+        node.expect(client, &load_function("keys[1]"), &["'lib'"]);
+        node.hold(0);
+        node.hold(3);
+        let each = "for _, key in ipairs(KEYS) do redis.call('INCR', key) end return 0";
+        node.expect(client, &format!("EVAL \"{each}\" 1 {c}\nFCALL f 1 {c}"), &[":0", ":2"]);
+        node.expect(client, &format!("EVAL \"return redis.call('INCR', KEYS[1] .. 'x')\" 1 {{{c}}}"), &[":1"]);
+        assert!(node.call(client, &format!("EVALSHA {} 1 {c}", "0".repeat(40))).to_string().starts_with("-NOSCRIPT"));
+        if mode.ends_with("yes") {
+            node.expect(client, &format!("EVAL \"#!lua\\nreturn redis.call('INCR', ARGV[1])\" 1 {c} {c}"), &[":3"]);
+        }
+    }
+}
+
+#[test]
+fn a_transaction_runs_code_that_has_come_after_its_call_was_queued() {
+    const CODE: &str = "return redis.call('INCR', ARGV[1])";
+    for mode in MODES {
+        let (mut node, [client, other], [_, b, c, _]) = standalone(mode);
+        let digest = node.call(other, &format!("SCRIPT LOAD \"{CODE}\"")).text().to_string();
+        let calls = [
+            (format!("SCRIPT LOAD \"{CODE}\""), format!("EVALSHA {digest} 1 {b} {c}")),
+            (load_function("args[1]"), format!("FCALL f 1 {b} {c}")),
+        ];
+        for (load, call) in calls {
+            for loader in [client, other] {
+                let reset = format!("SCRIPT FLUSH\n{}\nSET {c} 6", load_function("keys[1]"));
+                node.expect(other, &reset, &["+OK", "'lib'", "+OK"]);
+                node.expect(client, "MULTI", &["+OK"]);
+                let requests = [(loader, &load), (client, &call)];
+                let order = if loader == client { [0, 1] } else { [1, 0] };
+                order.into_iter().for_each(|at| assert!(!node.call(requests[at].0, requests[at].1).is_error()));
+                let reply = node.call(client, "EXEC").to_string();
+                assert!(reply.ends_with(":7]"), "{mode}, {call}: {reply}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_function_does_not_fail_while_it_is_replaced_by_one_that_needs_all_keys() {
+    for steps_count in 0..24 {
+        let (mut node, [client, other], [_, _, c, d]) = standalone("");
+        node.expect(other, &load_function("keys[1]"), &["'lib'"]);
+        node.send(other, &load_function("args[1]"));
+        (0..steps_count).for_each(|step| _ = node.step((step + 2) % 4));
+        node.send(client, &format!("FCALL f 1 {d} {c}"));
+        node.step(1);
+        assert_eq!([other, client].map(|one| node.reply(one).to_string()), ["'lib'", ":1"], "{steps_count} steps");
+    }
 }
 
 #[test]

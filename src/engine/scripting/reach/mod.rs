@@ -1,0 +1,112 @@
+//! Which keys a script may use, as far as its source proves.
+//!
+//! A script that has written cannot be undone, and cannot wait for another core that runs such a script too. So the gate
+//! decides before a script begins: it runs on the owner of its declared keys if it cannot use others, and with all keys
+//! otherwise. Any doubt gives it all keys, which costs time and never changes a result.
+//!
+//! `parser` reads the source, `flow` follows keys and `redis.call` through variables and functions, and `commands` judges
+//! each call by the command table.
+
+mod commands;
+mod flow;
+mod parser;
+#[cfg(test)]
+mod tests;
+
+use crate::base::slot::hash_tag;
+use crate::engine::core::Core;
+use crate::engine::keys;
+use crate::engine::spec::CommandSpec;
+use crate::resp::Args;
+use crate::script::tokens::{Token, tokens};
+use crate::script::{FunctionFacts, FunctionFlags};
+use flow::{Flow, Source};
+
+/// The proof is not tried for longer sources.
+const TOKENS_MAX: usize = 1 << 16;
+/// Each pass through the source takes a value at least one step backwards. Usual scripts need two or three.
+const PASSES_MAX: usize = 16;
+
+/// What a script may use. Each variant includes the earlier ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reach {
+    /// Only the keys that the request declares.
+    #[default]
+    DeclaredKeys,
+    /// Keys that begin with a declared key. They are in its slot if it has a hash tag.
+    ExtendedKeys,
+    /// Any key, but only through commands that name their keys.
+    AnyKey,
+    /// Any command, also one about the whole node such as SCAN.
+    WholeNode,
+}
+
+impl Reach {
+    /// Reads the source of a script, without its shebang.
+    pub fn of_script(source: &[u8]) -> Reach {
+        follow(source, Source::Script).map_or(Reach::WholeNode, |flow| flow.reach_of_script())
+    }
+
+    /// Reads the source of a library, without its first line. Returns the reach of each of its `functions`.
+    pub fn of_functions(source: &[u8], functions: &[FunctionFacts]) -> Vec<Reach> {
+        match follow(source, Source::Library) {
+            Some(flow) => flow.reach_of_functions(functions.iter().map(|facts| facts.name.as_slice())),
+            None => vec![Reach::WholeNode; functions.len()],
+        }
+    }
+}
+
+/// What decides where a script or function runs.
+#[derive(Clone, Copy)]
+pub struct Profile {
+    pub reach: Reach,
+    /// `None` for a script without a shebang.
+    pub flags: Option<FunctionFlags>,
+}
+
+impl Profile {
+    /// Whether the request `args` may use more than the slots of its declared keys.
+    pub(super) fn leaves_declared_slots(self, args: &Args<'_>, is_cluster: bool) -> bool {
+        let mut declared = args.iter().skip(3).take(keys::keys_count(args, 2).unwrap_or(0)).peekable();
+        // Such a script is refused any other slot. Without declared keys, its first command chooses the slot.
+        let is_confined = is_cluster
+            && self.flags.is_some_and(|flags| !flags.has(FunctionFlags::ALLOW_CROSS_SLOT))
+            && declared.peek().is_some();
+        match self.reach {
+            Reach::DeclaredKeys => false,
+            Reach::ExtendedKeys => !is_confined && declared.any(|key| hash_tag(key).len() == key.len()),
+            Reach::AnyKey => !is_confined,
+            Reach::WholeNode => true,
+        }
+    }
+}
+
+impl Core {
+    /// Whether this is a script that gets all keys, whichever it declares. An unknown one gets none: it only fails.
+    #[inline]
+    pub fn is_roaming_script(&self, spec: &CommandSpec, args: &Args<'_>) -> bool {
+        spec.runs_script() && self.facts.cores_count > 1 && self.does_script_roam(spec, args) == Some(true)
+    }
+
+    /// Whether the script of a request needs all keys. `None` if this core does not know the script.
+    pub fn does_script_roam(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<bool> {
+        Some(self.scripting.profile_of(spec, args)?.leaves_declared_slots(args, self.cluster.enabled))
+    }
+}
+
+/// Goes through the source until a pass finds nothing new. `None` if the source is too long, or is not Lua.
+fn follow(source: &[u8], kind: Source) -> Option<Flow<'_>> {
+    let tokens: Vec<Token<'_>> = tokens(source).take(TOKENS_MAX + 1).collect();
+    if tokens.len() > TOKENS_MAX {
+        return None;
+    }
+    let mut flow = Flow::new(kind);
+    for _ in 0..PASSES_MAX {
+        flow.begin_pass();
+        parser::read(&tokens, &mut flow)?;
+        if flow.is_settled() {
+            return Some(flow);
+        }
+    }
+    None
+}

@@ -262,8 +262,8 @@ pub struct Exec {
     pub watches: bool,
     /// It also watches keys of other cores, which that core borrows.
     pub watches_elsewhere: bool,
-    /// The core's count of changes when the transaction began to run.
-    pub dirty_before: u64,
+    /// The commands that have run so far have changed data.
+    pub has_written: bool,
 }
 
 impl Exec {
@@ -374,7 +374,6 @@ pub fn run(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
         return Ran::ToItsEnd;
     }
     exec.caller.is_slot_open = false;
-    exec.dirty_before = core.keyspace.stats.dirty;
     Reply::new(output, exec.caller.resp).array(exec.queue.len());
     go_on(core, exec, output)
 }
@@ -383,7 +382,9 @@ pub fn run(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
 pub fn go_on(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
     core.guest = exec.guest.take();
     core.journal.begin_transaction();
+    let dirty_before = core.keyspace.stats.dirty;
     let stands_at = exec.queue.iter().position(|queued| {
+        core.scripting.follows_writes = exec.has_written || core.keyspace.stats.dirty != dirty_before;
         run_queued(core, exec, queued, output);
         if execute::reply_bytes_max(core, &exec.caller).is_some_and(|max_bytes| output.len_bytes() > max_bytes) {
             // The transaction runs to its end, but its client is closed.
@@ -392,6 +393,8 @@ pub fn go_on(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran 
         }
         core.has_parked_script()
     });
+    core.scripting.follows_writes = false;
+    exec.has_written |= core.keyspace.stats.dirty != dirty_before;
     core.journal.end_transaction();
     exec.guest = core.guest.take();
     let Some(place) = stands_at else {
@@ -421,8 +424,7 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
     match call.command.spec().run {
         Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => execute::run_alone(core, &call, output),
         _ => {
-            // Half of a transaction must not show. So a script stands still only if nothing was changed before it.
-            core.scripting.may_park = core.keyspace.stats.dirty == exec.dirty_before;
+            core.scripting.may_park = true;
             execute::run(core, &call, output);
             core.scripting.may_park = false;
         }

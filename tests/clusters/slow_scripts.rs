@@ -30,6 +30,17 @@ fn begin_script(node: &Node, seed: u64, duration_ms: u64) -> Client {
     runner
 }
 
+/// Sends a transaction with the same two writes. Between them is a script that only takes time.
+fn begin_transaction(node: &Node, seed: u64, duration_ms: u64) -> Client {
+    linux::preempt_busy_threads();
+    linux::set_reading_time(Duration::from_micros(5));
+    let (mut runner, all_keys) = (node.client(), ["", "redis.call('DBSIZE')"][seed as usize % 2]);
+    let script = format!("EVAL \"{all_keys} {SPIN}\" 1 {{b2}}1 {duration_ms}");
+    runner.check(&[("MULTI", "+OK"), ("INCR {b2}1", "+QUEUED"), (&script, "+QUEUED"), ("INCR {b2}2", "+QUEUED")]);
+    runner.send(&["EXEC".to_owned()]).unwrap();
+    runner
+}
+
 /// Begins a script on another core than core 0. Returns its client and one of another core, while the script is not suspended yet.
 fn before_first_busy(node: &Node) -> [Client; 2] {
     node.must("CONFIG SET busy-reply-threshold 100");
@@ -75,6 +86,44 @@ fn only_shutdown_nosave_ends_it_and_keeps_none_of_it() {
         assert_eq!(replica.ask(READ), ABSENT);
         primary.restart();
         primary.client().check(&[(READ, ABSENT), ("GET other", "'kept'")]);
+    });
+}
+
+#[test]
+fn its_transaction_is_stored_whole_after_a_kill_and_not_at_all_after_a_crash() {
+    simulate(12, |seed| {
+        let ([primary, replica], is_killed) = (pair(seed), seed / 6 % 2 == 0);
+        follow(&replica, &primary);
+        primary.must("SET other kept");
+        replica.wait_for_data_of(&primary);
+        let mut runner = begin_transaction(&primary, seed, ENDLESS_MS);
+        wait_until_busy(&primary);
+        sleep_ms(10);
+        assert_eq!(replica.ask(READ), ABSENT);
+        if is_killed {
+            primary.must("SCRIPT KILL");
+            assert!(runner.receive().unwrap().to_string().ends_with(":1]"));
+            assert_eq!(runner.ask("WAIT 1 0"), ":1");
+            assert_eq!(replica.ask(READ), WHOLE);
+        }
+        primary.lose_power();
+        primary.restart();
+        assert_eq!(primary.ask(READ), if is_killed { WHOLE } else { ABSENT });
+    });
+}
+
+#[test]
+fn a_failover_waits_for_its_transaction() {
+    simulate(6, |seed| {
+        let cluster = Cluster::joined(1, &[0], &with_cores(seed, &format!("{OPTIONS} --appendonly no")));
+        let [primary, replica] = cluster.first();
+        replica.wait_for_data_of(&primary);
+        let mut runner = begin_transaction(&primary, seed, 150);
+        wait_until_busy(&primary);
+        replica.must("CLUSTER FAILOVER");
+        assert_eq!(runner.receive().unwrap(), "[:1, nil, :1]");
+        wait_until("the replica takes over", || replica.is_primary());
+        assert_eq!(replica.ask(READ), WHOLE);
     });
 }
 

@@ -27,7 +27,7 @@ pub(super) fn kill_function_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<P
 fn kill(core: &mut Core, of_functions: bool) -> Result<Part, CommandError> {
     let outcome = match core.scripting.slow_script().map(|running| running.is_function) {
         None => None,
-        Some(_) if core.has_half_done_script() => Some(Err(UNKILLABLE)),
+        Some(_) if core.scripting.has_slow_script_written() => Some(Err(UNKILLABLE)),
         Some(is_function) if is_function != of_functions => Some(Err(core.busy_error())),
         Some(_) => {
             core.scripting.kill_slow_script();

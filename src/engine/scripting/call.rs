@@ -53,7 +53,8 @@ pub(super) struct Run {
     /// The slot of the keys that the request names.
     named_slot: Option<Slot>,
     reads_only: bool,
-    is_in_transaction: bool,
+    /// Earlier commands of its transaction have changed data.
+    follows_writes: bool,
     /// The node became a replica while the script was suspended.
     is_demoted: bool,
     allows_oom: bool,
@@ -85,7 +86,7 @@ impl Run {
             used_slots: cx.slot.map_or(UsedSlots::None, UsedSlots::One),
             named_slot: cx.slot,
             reads_only: order.reads_only || has(FunctionFlags::NO_WRITES),
-            is_in_transaction,
+            follows_writes: core.scripting.follows_writes,
             is_demoted: false,
             allows_oom: has(FunctionFlags::ALLOW_OOM),
             allows_cross_slot: !core.cluster.enabled || flags.is_none() || has(FunctionFlags::ALLOW_CROSS_SLOT),
@@ -137,20 +138,25 @@ impl Run {
         self.has_written
     }
 
+    /// Whether the script or its transaction has written. Nobody must see that before both have ended.
+    pub fn is_half_done(&self) -> bool {
+        self.has_written || self.follows_writes
+    }
+
     /// For whom the script runs.
     pub fn caller(&self) -> &Caller {
         &self.caller
     }
 
     /// Whether the core may serve clients before the script has ended. After a write, nothing may be under way that
-    /// would see half of the script or act between its halves: a transaction, the stream of a primary, a migration.
+    /// would see half of the script or act between its halves: the stream of a primary, or a migration.
     #[cold]
     pub fn may_be_suspended(&self, core: &Core) -> bool {
         let is_migrating = core.migration.hidden.is_some()
             || core.node.as_ref().is_some_and(|node| node.migrations.iter().any(|job| !job.state.is_over()));
-        let is_exposed = self.is_in_transaction || core.replication.role.is_replica() || is_migrating;
+        let is_exposed = core.replication.role.is_replica() || is_migrating;
         let is_loaded = core.journal.is_suspended();
-        !self.has_written || is_loaded || !is_exposed && core.journal.can_put_unit_aside()
+        !self.is_half_done() || is_loaded || !is_exposed && core.journal.can_put_unit_aside()
     }
 
     /// `redis.acl_check_cmd`: whether the user may run this.

@@ -55,6 +55,8 @@ pub struct Scripting {
     busy_elsewhere: Vec<(CoreId, Busy)>,
     /// The runtime can take the reply to the script that is about to run later.
     pub may_park: bool,
+    /// That script is part of a transaction that has changed data.
+    pub follows_writes: bool,
     /// What the running script has published since it began or was resumed.
     pub published: Tally,
     /// The only slot that the last script has used, if it declared no keys. Its cost is added to that slot.

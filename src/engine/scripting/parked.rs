@@ -3,8 +3,8 @@
 //! Redis answers its clients from within the script then. Here the script stands still between two slices, in which its core serves
 //! whoever comes: with BUSY, but for the few commands that are allowed then.
 //!
-//! A parked script that has written is *half done*. It cannot be killed. The journal keeps its commands aside, so files and
-//! replicas get all of them or none. Snapshots and failovers wait for it.
+//! A parked script is *half done* if it has written, or its transaction has. The journal keeps these commands aside, so files
+//! and replicas get all of them or none. Snapshots and failovers wait for it. Only its own writes keep it from being killed.
 //!
 //! Until the script ends, no key of any core expires or is evicted, and FLUSHALL waits. So does what a replica is sent by its primary.
 
@@ -79,6 +79,11 @@ impl Scripting {
         self.parked.as_ref().map(|parked| &parked.running)
     }
 
+    /// Whether the script that stands still has written, so that it must not be killed.
+    pub fn has_slow_script_written(&self) -> bool {
+        self.parked.as_ref().is_some_and(|parked| parked.script.run.has_written() && parked.killed.is_none())
+    }
+
     /// Makes the script that stands still end with an error in its next slice.
     pub fn kill_slow_script(&mut self) {
         if let Some(parked) = &mut self.parked {
@@ -112,11 +117,11 @@ impl Core {
     /// The state of this core's parked script.
     pub fn own_busy(&self) -> Option<Busy> {
         let parked = self.scripting.parked.as_ref()?;
-        let is_half_done = parked.script.run.has_written() && parked.killed.is_none();
+        let is_half_done = parked.script.run.is_half_done() && parked.killed != Some(GIVEN_UP);
         Some(Busy { is_function: parked.running.is_function, is_half_done })
     }
 
-    /// Whether the parked script of this core has changed keys, and the journal lacks that.
+    /// Whether the parked script of this core or its transaction has changed keys, and the journal lacks that.
     pub fn has_half_done_script(&self) -> bool {
         self.own_busy().is_some_and(|busy| busy.is_half_done)
     }
@@ -143,7 +148,7 @@ impl Core {
         let only_reads = |parked: &Parked| parked.script.run.only_reads() && !parked.caller.must_not_wait;
         // The handover waits for a script that has written.
         let may_go_on =
-            |parked: &Parked| parked.killed.is_some() || only_reads(parked) || parked.script.run.has_written();
+            |parked: &Parked| parked.killed.is_some() || only_reads(parked) || parked.script.run.is_half_done();
         self.scripting.parked.as_ref().is_some_and(|parked| may_go_on(parked) || !self.is_handing_over())
     }
 
@@ -188,7 +193,7 @@ impl Core {
     /// The view of the cluster has replaced `old`. A half-done script keeps its view, so that a failure elsewhere does not
     /// end it halfway. It loses only the slots that another node has now.
     pub fn keep_view_for_script(&mut self, old: ClusterView) {
-        let Some(parked) = self.scripting.parked.as_mut().filter(|parked| parked.script.run.has_written()) else {
+        let Some(parked) = self.scripting.parked.as_mut().filter(|parked| parked.script.run.is_half_done()) else {
             return;
         };
         let view = parked.view.get_or_insert(old);
@@ -234,7 +239,7 @@ impl Core {
                 let Parked { script, running, caller, sequence, killed, .. } = *parked;
                 let Script { machine, run } = script;
                 // A script that has changed nothing can be sent again when the new data are there.
-                let can_retry = !run.has_written() && (self.disk.loading || self.replication.role.is_replica());
+                let can_retry = !run.is_half_done() && (self.disk.loading || self.replication.role.is_replica());
                 self.scripting.put_back(machine);
                 let failed = !matches!(outcome, Outcome::Reply { failed: false, .. });
                 count(self, caller, run.slot(), &running, failed);

@@ -109,7 +109,7 @@ impl Script {
                 Demand::Log { level, line } => log(level, &line),
                 Demand::Tick => match until_us {
                     Some(until_us) if now_us() >= until_us && self.run.may_be_suspended(core) => {
-                        if self.run.has_written() {
+                        if self.run.is_half_done() {
                             core.journal.put_unit_aside();
                         }
                         break Came::ThisFar;

@@ -15,7 +15,7 @@ use crate::engine::execute;
 use crate::engine::gate::late;
 use crate::engine::loans;
 use crate::engine::scripting::parked::Stretch;
-use crate::engine::transactions;
+use crate::engine::transactions::{self, Exec};
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::replication;
@@ -25,8 +25,6 @@ use crate::runtime::features::replication;
 pub struct BusyScript {
     /// The transaction that the script belongs to.
     pub transaction: Option<RunningExec>,
-    /// Whether a script of that transaction has changed data.
-    has_written: bool,
     /// The rest of the transaction must not write: since it began, the node has been a replica or got other data.
     is_stale: bool,
     /// What a half-done script has published. Replicas get it after the script's writes.
@@ -79,10 +77,10 @@ impl CoreServer {
         true
     }
 
-    /// Runs a half-done script to its end, because something has begun that must see all of it. Core 0 begins no such
-    /// thing once it knows of the script, so a script that needs a loan never has to.
+    /// Runs a half-done script and its transaction to their end, because something has begun that must see all of them.
+    /// Core 0 begins no such thing once it knows of the script, so a script that needs a loan never has to.
     pub(super) fn complete_script(&mut self) {
-        if self.core.has_half_done_script() && !self.core.does_parked_script_lack_keys() {
+        while self.core.has_half_done_script() && !self.core.does_parked_script_lack_keys() {
             self.run_script(Stretch::ToItsEnd);
         }
     }
@@ -90,7 +88,7 @@ impl CoreServer {
     fn run_script(&mut self, stretch: Stretch) {
         let before = self.core.own_busy();
         match self.busy_script.transaction.take() {
-            Some(running) => self.resume_transaction(running),
+            Some(running) => self.resume_transaction(running, stretch),
             None => {
                 self.core.go_on_with_script(stretch);
                 if !self.core.has_parked_script() {
@@ -137,12 +135,12 @@ impl CoreServer {
     }
 
     /// Runs the next slice of a transaction's script. If the script ends, goes on with the transaction.
-    fn resume_transaction(&mut self, mut running: RunningExec) {
+    fn resume_transaction(&mut self, mut running: RunningExec, stretch: Stretch) {
         let (core, own) = (&mut self.core, &mut self.busy_script);
         core.journal.begin_transaction();
         let dirty = core.keyspace.stats.dirty;
-        core.go_on_with_script(Stretch::Slice);
-        own.has_written |= core.keyspace.stats.dirty != dirty;
+        core.go_on_with_script(stretch);
+        running.exec.has_written |= core.keyspace.stats.dirty != dirty;
         if core.has_parked_script() {
             core.journal.end_transaction();
             own.transaction = Some(running);
@@ -155,19 +153,9 @@ impl CoreServer {
         let length = of_script.len_bytes();
         of_script.drain_into(reply, length);
         exec.drop_needless_copy(core);
-        if !own.has_written {
-            // What the primary has sent meanwhile does not count.
-            exec.dirty_before = core.keyspace.stats.dirty;
-        }
-        // It does not matter whether the slot is open: no key has left this core while the script was suspended.
-        let lacks_keys = exec.caller.needs_all_keys && !core.has_all_keys();
-        let verdict = match lacks_keys || (own.is_stale || core.is_handing_over()) && exec.may_write() {
-            true => Err(CommandError::STATE_CHANGED),
-            false => late::judge_transaction(core, exec, true),
-        };
-        match verdict {
-            Ok(_) => {}
-            Err(error) if own.has_written => transactions::refuse_rest(core, exec, &error, reply),
+        match judge_rest(core, exec, own.is_stale) {
+            Ok(()) => {}
+            Err(error) if exec.has_written => transactions::refuse_rest(core, exec, &error, reply),
             Err(error) => {
                 // Nothing has changed, so the client can send the transaction again, here or elsewhere.
                 **reply = ReplyBuffer::new();
@@ -177,5 +165,20 @@ impl CoreServer {
         }
         let ran = transactions::go_on(core, exec, reply);
         self.after_exec_step(running, ran);
+    }
+}
+
+/// Judges what is left of a transaction whose script has ended. Once it has written, only the loss of its keys stops it.
+fn judge_rest(core: &Core, exec: &Exec, is_stale: bool) -> Result<(), CommandError> {
+    let lacks_keys = exec.caller.needs_all_keys && !core.has_all_keys();
+    // A handover waits for a transaction that has written.
+    let must_not_write = is_stale || core.is_handing_over() && !exec.has_written;
+    if lacks_keys || must_not_write && exec.may_write() {
+        return Err(CommandError::STATE_CHANGED);
+    }
+    // It does not matter whether the slot is open: no key has left this core while the script was suspended.
+    match late::judge_transaction(core, exec, true) {
+        Err(error) if !exec.has_written || is_stale || matches!(error, CommandError::Moved { .. }) => Err(error),
+        _ => Ok(()),
     }
 }

@@ -69,7 +69,7 @@ impl CoreServer {
             guest: None,
             watches: false,
             watches_elsewhere: false,
-            dirty_before: 0,
+            has_written: false,
         });
         if plan.is_ok() {
             core.stats.called(call.command, 0, false, false);

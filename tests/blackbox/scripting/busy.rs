@@ -124,7 +124,7 @@ fn is_busy_in_a_whole_transaction() -> bool {
     let (mut runner, mut client) = (server.connect(), server.connect());
     client.must("RPUSH list first");
     let own = ["MULTI", "CLIENT SETNAME me", "LLEN list"].map(|line| encode(&split_line(line)));
-    // The second one is slow, too, and may not stand still any more.
+    // The second one is suspended behind the write of the first.
     let scripts = [encode(&["EVAL", SLOW, "1", "list"]), encode(&["EVAL", SLOW, "1", "list"])];
     let rest = ["RPUSH list last", "CLIENT GETNAME", "EXEC", "CLIENT GETNAME"].map(|line| encode(&split_line(line)));
     runner.send(&[own.concat(), scripts.concat(), rest.concat()].concat());
@@ -139,7 +139,8 @@ fn is_busy_in_a_whole_transaction() -> bool {
     let replies: Vec<String> = (0..9).map(|_| runner.read().to_string()).collect();
     assert_eq!(replies[7..], ["[+OK, :1, :2, :3, :4, 'me']", "'me'"]);
     let commands = aof::commands_up_to(&server, &["EXEC"]);
-    let names: Vec<String> = commands.iter().map(|words| aof::shown(words)).collect();
+    // What was kept aside during a suspension selects its database again.
+    let names: Vec<String> = commands.iter().map(|words| aof::shown(words)).filter(|line| line != "SELECT 0").collect();
     let whole = ["MULTI", "RPUSH list script", "RPUSH list script", "RPUSH list last", "EXEC"];
     assert!(names.ends_with(&whole.map(str::to_owned)), "{names:?}");
     was_busy

@@ -212,6 +212,36 @@ fn every_client_gets_busy_and_can_kill_the_script() {
 }
 
 #[test]
+fn a_script_behind_a_write_of_its_transaction_can_be_killed() {
+    for (mode, call) in MODES.into_iter().flat_map(|mode| ["", "redis.call('DBSIZE')"].map(|call| (mode, call))) {
+        let (mut node, [runner, other], [_, _, _, d]) = standalone(&format!("{mode}\nbusy-reply-threshold 5"));
+        let waiter = node.client(3);
+        node.send(waiter, &format!("BRPOP {d} 0"));
+        node.settle();
+        let queue = format!("MULTI\nRPUSH {d} first\nEVAL \"{call} {SPIN}\" 1 {d} 60000\nRPUSH {d} last");
+        node.expect(runner, &queue, &["+OK", "+QUEUED", "+QUEUED", "+QUEUED"]);
+        node.send(runner, "EXEC");
+        (0..50).for_each(|_| _ = node.step_all());
+        assert!(node.call(other, &format!("LLEN {d}")).to_string().starts_with("-BUSY"));
+        node.expect(other, "SCRIPT KILL", &["+OK"]);
+        let reply = node.reply(runner).to_string();
+        assert!(reply.starts_with("[:1, -ERR Script killed") && reply.ends_with(":2]"), "{reply}");
+        node.expect(waiter, "", &[&format!("['{d}', 'last']")]);
+    }
+}
+
+#[test]
+fn a_script_that_has_written_in_a_transaction_is_busy_and_cannot_be_killed() {
+    let (mut node, [runner, other], [_, _, _, d]) = standalone("busy-reply-threshold 5");
+    let queue = format!("MULTI\nEVAL \"redis.call('INCR', KEYS[1]) {SPIN}\" 1 {d} 500\nINCR {d}");
+    node.expect(runner, &queue, &["+OK", "+QUEUED", "+QUEUED"]);
+    node.send(runner, "EXEC");
+    (0..10).for_each(|_| _ = node.step_all());
+    assert!(node.call(other, "SCRIPT KILL").to_string().starts_with("-UNKILLABLE"));
+    node.expect(runner, "", &["[nil, :2]"]);
+}
+
+#[test]
 fn a_key_of_another_core_does_not_expire_under_a_slow_script() {
     let (mut node, [client, _], [_, _, _, d]) = standalone("busy-reply-threshold 5");
     let script = format!("EVAL \"{SPIN} return redis.call('GET', ARGV[2])\" 0 300 {d}");

@@ -407,7 +407,7 @@ impl Core {
     pub fn has_waiters_to_serve(&self) -> bool {
         self.blocked.has_ready()
             && !self.pause.is_at_barrier
-            && !self.journal.is_in_part()
+            && !self.journal.ordering.is_in_part()
             && !self.is_any_script_half_done()
     }
 

@@ -64,6 +64,7 @@ pub struct Share {
 
 /// Runs the handler and writes its reply, or the error that it returns, to `output`. If there is no memory left, a
 /// command that needs memory is refused. In a transaction it is not, because a transaction is refused as a whole.
+#[inline]
 pub fn run(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     run_with(core, call, output, true);
 }
@@ -71,15 +72,10 @@ pub fn run(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
 /// Like [`run`], for a call that may be a part of a split command. The statistics count one call for all its parts.
 #[inline]
 pub fn run_whole_or_part(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
-    if core.journal.continues_command() { run_later_part(core, call, output) } else { run(core, call, output) }
+    run_with(core, call, output, !core.journal.ordering.continues_command());
 }
 
 #[inline(never)]
-fn run_later_part(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
-    run_with(core, call, output, false);
-}
-
-#[inline(always)]
 fn run_with(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer, is_call: bool) {
     if call.caller.is_slot_open
         && let Err(error) = routing::judge_call(core, &call.caller, call.slot, call.command.spec(), &call.args)

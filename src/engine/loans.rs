@@ -4,15 +4,16 @@
 //! (`runtime::server::lending`), with everything that belongs to keys. Handlers notice nothing: the keyspace of core 0
 //! leads to the others (`keyspace::borrowed`). The journal of core 0 records the changes, so they are one unit.
 //!
-//! A loan ends within its step of the barrier. So it is of no use to a command that waits, such as BLPOP. And it cannot
-//! serve where each core has an append-only file. In these cases the slots move to core 0 ([`Lack`]).
+//! A loan ends within its step of the barrier. So it is of no use to a command that waits, such as BLPOP. Where each core
+//! has an append-only file, a crash can keep the changes in one file and lose those in another. So there it serves only
+//! requests that are expected to change one slot. In the other cases the slots move to core 0 ([`Lack`]).
 
 use std::mem::{replace, swap, take};
 
 use super::blocking::{self, Blocked};
 use super::core::Core;
 use super::execute::Call;
-use super::journal::Tap;
+use super::journal::{JournalReader, LentFiles, Tap};
 use super::key_moves::KeyMoves;
 use super::keys;
 use super::own_expiries::OwnExpiries;
@@ -29,6 +30,8 @@ pub struct Loan {
     keyspace: Keyspace,
     taps: Vec<Tap>,
     users: KeyUsers,
+    /// On the way back: what core 0 has recorded for the lender's file.
+    units: Vec<u8>,
     /// On the way back: the parked script of core 0. The lender must know of it before it uses a key.
     pub busy: Option<Busy>,
 }
@@ -76,12 +79,19 @@ impl Loan {
     pub fn take(core: &mut Core) -> Loan {
         let mut users = KeyUsers::default();
         users.swap_with(core);
-        Loan { keyspace: core.keyspace.lend(), taps: take(core.journal.taps_mut()), users, busy: None }
+        Loan {
+            keyspace: core.keyspace.lend(),
+            taps: take(core.journal.taps_mut()),
+            users,
+            units: Vec::new(),
+            busy: None,
+        }
     }
 
     /// What stands for a core that is no lender. Any use of its keys panics.
     fn nothing() -> Loan {
-        Loan { keyspace: Keyspace::without_databases(), taps: Vec::new(), users: KeyUsers::default(), busy: None }
+        let (taps, users, units) = Default::default();
+        Loan { keyspace: Keyspace::without_databases(), taps, users, units, busy: None }
     }
 
     /// Gives the keys back to the core that they were taken from.
@@ -89,6 +99,9 @@ impl Loan {
         let now = core.keyspace.now().max(self.keyspace.now());
         (core.keyspace, *core.journal.taps_mut()) = (self.keyspace, self.taps);
         self.users.swap_with(core);
+        if !self.units.is_empty() && core.journal.is_for(JournalReader::File) {
+            core.journal.append_for_file(&self.units);
+        }
         core.note_busy(CoreId::FIRST, self.busy);
         core.set_clock(core.clock);
         core.set_time_of_keys(now);
@@ -114,9 +127,8 @@ impl Core {
         self.id == CoreId::FIRST && (!self.are_slots_spread() || self.is_borrowing() && !self.loans.is_partial)
     }
 
-    /// Whether core 0 may record changes of other cores' keys. It may not if these have append-only files of their own:
-    /// files are read one after the other, so the changes of a key must stand in one.
-    pub fn may_borrow(&self) -> bool {
+    /// Whether a unit with keys of several cores stays whole in the files. It does not if each core has its own.
+    pub fn keeps_units_whole(&self) -> bool {
         !(self.cluster.enabled && self.journal.has_file())
     }
 
@@ -128,8 +140,13 @@ impl Core {
 }
 
 /// What keeps core 0 from running a request that needs all keys. `call` is the request, unless it is a transaction.
-/// `owners` returns the cores of its keys, if these are known.
-pub fn lack(core: &Core, call: Option<&Call<'_>>, owners: impl FnOnce() -> Option<CoreSet>) -> Option<Lack> {
+/// `owners` returns the cores of its keys, if these are known. `has_one_slot`: it is expected to change only one slot.
+pub fn lack(
+    core: &Core,
+    call: Option<&Call<'_>>,
+    has_one_slot: bool,
+    owners: impl FnOnce() -> Option<CoreSet>,
+) -> Option<Lack> {
     if let Some(call) = call.filter(|call| call.may_wait() && !call.caller.must_not_wait) {
         let slots = slots_to_gather(core, call)?;
         // A blocking command is tried first: it may not have to wait.
@@ -137,9 +154,12 @@ pub fn lack(core: &Core, call: Option<&Call<'_>>, owners: impl FnOnce() -> Optio
             return Some(Lack::Slots(slots));
         }
     }
+    if !(has_one_slot || core.keeps_units_whole()) {
+        return Some(Lack::AllSlots);
+    }
     let are_here = |owners: CoreSet| owners.iter().all(|owner| owner == core.id || core.loans.lenders.contains(owner));
     let has_keys = core.has_all_keys() || core.is_borrowing() && owners().is_some_and(are_here);
-    (!has_keys).then(|| if core.may_borrow() { Lack::Loan } else { Lack::AllSlots })
+    (!has_keys).then_some(Lack::Loan)
 }
 
 /// The cores that own the keys of a command. `None` unless it uses only keys, and only those at fixed places.
@@ -184,6 +204,9 @@ pub fn borrow(core: &mut Core, loans: Vec<Option<Loan>>) {
         core.loans.parts.push((users, taps.len()));
         core.journal.borrowed_taps_mut().append(&mut taps);
     }
+    if !core.keeps_units_whole() {
+        core.journal.ordering.lent_files = Some(LentFiles::new(core.owners.table(), core.owners.cores_count()));
+    }
     core.keyspace.borrow_all(core.owners.table(), keyspaces);
     super::attention::settings_changed(core);
 }
@@ -194,10 +217,14 @@ pub fn end(core: &mut Core) -> Vec<Option<Loan>> {
     super::memory_limit::enter_spared(core);
     let Loans { parts, lenders, .. } = take(&mut core.loans);
     let all = core.keyspace.return_all().into_iter().zip(parts);
+    let mut files = core.journal.ordering.lent_files.take();
     let taps = core.journal.borrowed_taps_mut();
-    let loan = |(keyspace, (users, count))| Loan { keyspace, taps: taps.drain(..count).collect(), users, busy: None };
-    let loans =
-        all.map(loan).zip(1..).map(|(loan, owner)| lenders.contains(CoreId::new(owner)).then_some(loan)).collect();
+    let loan = |((keyspace, (users, count)), owner)| {
+        let units = files.as_mut().map_or_else(Vec::new, |files| files.take(owner));
+        let loan = Loan { keyspace, taps: taps.drain(..count).collect(), users, units, busy: None };
+        lenders.contains(owner).then_some(loan)
+    };
+    let loans = all.zip((1..).map(CoreId::new)).map(loan).collect();
     super::attention::settings_changed(core);
     loans
 }

@@ -196,7 +196,12 @@ fn prefixes_are_broadcast_to_whoever_asked() {
             ],
         );
         two.must("MSET user:1 a user:2 b other c x1 d");
-        assert_eq!(invalidated(one), Some(vec!["user:1".into(), "user:2".into()]));
+        // Each core sends its own keys.
+        let mut keys = std::collections::BTreeSet::new();
+        while keys.len() < 2 {
+            keys.extend(invalidated(one).expect("keys"));
+        }
+        assert!(keys.iter().eq(["user:1", "user:2"]), "{keys:?}");
         two.must("DEL other x1");
         quiet(one, two);
         two.must("INCR item:1");

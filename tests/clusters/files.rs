@@ -151,3 +151,38 @@ fn a_node_that_gossip_has_removed_stays_away_after_a_loss_of_power() {
         assert_eq!(replica.view().unwrap().len(), 2);
     });
 }
+
+/// Such a script runs on core 0 with a loan, but its commands must stand in the files of their slots.
+#[test]
+fn a_cluster_script_with_undeclared_keys_moves_no_slot_and_survives_a_loss_of_power() {
+    const KEYS: [&str; 4] = ["a", "b", "c", "d"];
+    const SCRIPT: &str = "EVAL \"redis.call(ARGV[1], ARGV[2], 2) return redis.call(ARGV[1], KEYS[1], 3)\" 1";
+    simulate(4, |seed| {
+        let node = Node::new(
+            0,
+            &format!("{OPTIONS} --active-cores all --cluster-enabled yes --appendonly yes --appendfsync always"),
+        );
+        node.host.set_disk(Disk { sync_delay_max: Duration::from_millis(20), ..Disk::default() });
+        let start = || {
+            node.start();
+            node.wait_until_up();
+        };
+        start();
+        node.must("CLUSTER ADDSLOTSRANGE 0 16383");
+        wait_until("the cluster is up", || !node.ask("GET a").is_error());
+        KEYS.iter().for_each(|key| _ = node.must(&format!("SET {key} 0")));
+        node.must("EVAL \"return redis.call(ARGV[1])\" 1 a FLUSHALL");
+        KEYS.iter().for_each(|key| _ = node.must(&format!("APPEND {key} 1")));
+        for step in 0..4 {
+            let index = seed as usize + step;
+            node.must(&format!("{SCRIPT} {} APPEND {}", KEYS[index % 4], KEYS[(index + 1) % 4]));
+        }
+        let values = || KEYS.map(|key| node.ask(&format!("GET {key}")).to_string());
+        let expected = [0, 1, 2, 3].map(|index| if index == seed % 4 { "'132'" } else { "'123'" });
+        assert_eq!(node.field("INFO cores", "slots_relocated").as_deref(), Some("0"));
+        node.lose_power();
+        start();
+        wait_until("the cluster is up", || !node.ask("GET a").is_error());
+        assert_eq!(values(), expected);
+    });
+}

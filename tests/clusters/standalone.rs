@@ -206,9 +206,9 @@ fn a_replica_with_a_slow_core_takes_over_with_all_that_it_has_received() {
 }
 
 #[test]
-fn saturation_spreads_the_clients_of_a_standalone_node_but_not_its_slots() {
+fn saturation_spreads_the_slots_in_both_modes() {
     simulate(2, |seed| {
-        let (mode, slot_cores) = [("no", "1"), ("yes", "2")][seed as usize % 2];
+        let mode = ["no", "yes"][seed as usize % 2];
         let node = Node::new(0, &format!("{OPTIONS} --cores 2 --active-cores auto --cluster-enabled {mode}"));
         node.start();
         node.wait_until_up();
@@ -227,6 +227,6 @@ fn saturation_spreads_the_clients_of_a_standalone_node_but_not_its_slots() {
             let log = node.process().output();
             Some(log.split_once("2 core(s) are active, ")?.1.split_once(' ')?.0.to_owned())
         });
-        assert_eq!(spread.as_deref(), Some(slot_cores));
+        assert_eq!(spread.as_deref(), Some("2"));
     });
 }

@@ -107,6 +107,13 @@ fn record_flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) {
             db.inspect(|db| record_keys_for_file(cx.core, *db));
             cx.core.effects.push(Effect::Flushed { db });
         }
+    } else if cx.core.journal.ordering.lent_files.is_some() {
+        // A script flushes during a loan, and no file can be replaced in the middle of it.
+        let flushed = (0..cx.core.keyspace.databases()).filter(|one| db.is_none_or(|db| db == *one));
+        flushed.for_each(|db| record_keys_for_file(cx.core, db as u16));
+        if cx.core.id == CoreId::FIRST && !cx.caller.is_muted {
+            cx.core.journal.record_for_log(Some(cx.caller.db), &args.iter().collect::<Vec<_>>(), String::new());
+        }
     } else if cx.core.id == CoreId::FIRST {
         cx.data().journal_with(args, &[]);
     }

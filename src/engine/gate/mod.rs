@@ -454,20 +454,20 @@ pub(super) fn place(
     standing: Standing<'_>,
 ) -> Result<Placed, CommandError> {
     let settled = |place, slot| Ok(Placed { place, slot, is_slot_open: false });
-    let place = match place_without_keys(spec.run) {
-        // Messages are put in order where they are delivered, so any core can publish.
-        Place::Core(_) if core.are_slots_spread() && spec.is_publish() => Place::Core(core.id),
-        place => place,
-    };
+    let place = place_without_keys(spec.run);
     if let Keys::SlotNumber(at) = spec.keys {
         // If the argument is not a slot, the command still goes to its handler, which returns the error.
         let slot = args.get(at).and_then(parse_i64).and_then(Slot::checked);
         return settled(slot.map_or(place, |slot| Place::Core(core.owners.owner(slot))), slot);
     }
+    if spec.is_publish() && (!core.cluster.enabled || matches!(spec.keys, Keys::None)) {
+        // Messages are put in order where they are delivered, so any core can publish while the slots are spread.
+        return settled(if core.are_slots_spread() { Place::Core(core.id) } else { place }, None);
+    }
     let roams = core.is_roaming_script(spec, args);
     if !core.cluster.enabled {
         let span = match place {
-            _ if core.facts.cores_count == 1 || spec.is_publish() => Span::NoKeys,
+            _ if core.facts.cores_count == 1 => Span::NoKeys,
             Place::Every if core.are_slots_spread() && flush::drops_all_keys(spec) => Span::AllKeys,
             _ if roams => Span::AllKeys,
             _ => span::of_arguments(spec, args),

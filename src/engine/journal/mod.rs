@@ -21,7 +21,9 @@
 //!
 //! Slot migrations are a third reader: see `taps`.
 
+mod lent_files;
 mod merge;
+mod ordering;
 mod records;
 mod taps;
 #[cfg(test)]
@@ -29,13 +31,11 @@ mod tests;
 
 use std::ops::Range;
 
-use self::merge::Merge;
+pub use self::lent_files::LentFiles;
+pub use self::ordering::{Ordering, Route};
 pub use self::records::Records;
-use self::records::{Entry, Kind};
 pub use self::taps::{Tap, TapOutput};
 use super::client::Caller;
-use crate::base::core_id::CoreId;
-use crate::base::timestamp::{PartOf, Timestamp};
 use crate::persistence::aof::recorder::Source;
 use crate::resp::write_request;
 
@@ -44,18 +44,6 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
-
-/// How the units of a core reach their readers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Route {
-    /// The readers take them from this core, which is the only one with keys.
-    #[default]
-    Direct,
-    /// The log gets them from core 0's merge. The core has its own file.
-    LogMerged,
-    /// The log and the file get them from core 0's merge.
-    AllMerged,
-}
 
 /// Who reads a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,20 +81,7 @@ pub struct Journal {
     stand_ins: Vec<(Range<usize>, Vec<u8>)>,
     /// The bytes that this core itself has ever recorded, wherever they have gone.
     recorded_bytes: u64,
-    ordering: Ordering,
-}
-
-/// The journal's part in the order of all cores.
-#[derive(Default)]
-struct Ordering {
-    route: Route,
-    /// The place of what the core runs now, and whether that is a part of a split request.
-    timestamp: Timestamp,
-    part_of: Option<PartOf>,
-    /// What has not been sent to core 0.
-    records: Records,
-    /// Only core 0's gets any records.
-    merge: Merge,
+    pub ordering: Ordering,
 }
 
 /// The unit under way.
@@ -234,11 +209,11 @@ impl Journal {
     }
 
     /// Adds a command without keys that only some servers know. A replica passes over its error, but Redis does not start
-    /// with it in a file. So the file gets these annotations in its place.
-    pub fn record_for_log(&mut self, words: &[&[u8]], annotations: String) {
+    /// with it in a file. So the file gets these annotations in its place. `db` is for a command that needs one.
+    pub fn record_for_log(&mut self, db: Option<u16>, words: &[&[u8]], annotations: String) {
         let mut command = Vec::new();
         write_request(&mut command, words.iter().copied());
-        self.record(self.db.unwrap_or(0), words.iter().copied());
+        self.record(db.or(self.db).unwrap_or(0), words.iter().copied());
         // The file's writer makes room by the position.
         self.position += annotations.len().saturating_sub(command.len()) as u64;
         self.stand_ins.push((self.bytes.len() - command.len()..self.bytes.len(), annotations.into_bytes()));
@@ -368,28 +343,6 @@ impl Journal {
         self.unit.commands = 0;
     }
 
-    #[inline(never)]
-    fn close_for_merge(&mut self) {
-        let Ordering { route, timestamp, part_of, ref mut records, .. } = self.ordering;
-        let (is_single, is_for_file) = (self.unit.commands == 1, self.for_file && route == Route::AllMerged);
-        if self.for_log || is_for_file {
-            let whole = if is_single { Kind::Commands } else { Kind::Transaction };
-            let kind = part_of.map_or(whole, |of| Kind::Part { of, is_single });
-            // No database has this number, so the next unit selects its own.
-            let databases = Some((self.unit.db, self.db.unwrap_or(u16::MAX)));
-            let entry = Entry { timestamp, kind, databases, is_for_log: self.for_log, is_for_file };
-            records.push(entry, &self.bytes[self.unit.first_command..]);
-        }
-        if route == Route::LogMerged {
-            self.close_in_place();
-        } else {
-            self.recorded_bytes += (self.bytes.len() - self.unit.begin) as u64;
-            self.bytes.truncate(self.unit.begin);
-            self.unit.commands = 0;
-        }
-        self.fed_bytes = self.bytes.len();
-    }
-
     /// Whether a unit has commands, and has not ended.
     #[inline]
     pub fn has_open_unit(&self) -> bool {
@@ -471,103 +424,6 @@ impl Journal {
             self.bytes = Vec::new();
         }
         (self.unit.begin, self.fed_bytes) = (0, 0);
-    }
-}
-
-/// The order of all cores.
-impl Journal {
-    #[inline]
-    pub fn route(&self) -> Route {
-        self.ordering.route
-    }
-
-    /// Changes the route. The log must have had all units, and no records may be on their way.
-    pub(super) fn set_route(&mut self, route: Route) {
-        assert!(self.unit.commands == 0 && !self.has_unfed(), "the route changes between units");
-        self.bytes.append(&mut self.ordering.merge.for_file.bytes);
-        (self.unit.begin, self.fed_bytes, self.ordering.route) = (self.bytes.len(), self.bytes.len(), route);
-        self.restart();
-    }
-
-    /// The place in the order of what this core runs now.
-    #[inline]
-    pub fn timestamp(&self) -> Timestamp {
-        self.ordering.timestamp
-    }
-
-    /// Sets that place. With `part_of`, the units at its number become one with those of the other parts.
-    #[inline]
-    pub fn enter(&mut self, timestamp: Timestamp, part_of: Option<PartOf>) {
-        (self.ordering.timestamp, self.ordering.part_of) = (timestamp, part_of);
-    }
-
-    /// Whether a part of a split request runs.
-    #[inline]
-    pub fn is_in_part(&self) -> bool {
-        self.ordering.part_of.is_some()
-    }
-
-    /// Whether a part of a split command runs that is not its first.
-    #[inline]
-    pub fn continues_command(&self) -> bool {
-        self.ordering.part_of == Some(PartOf::Command) && self.ordering.timestamp.step > 0
-    }
-
-    /// Adds commands that need no database and that only the log gets, if it gets them through the merge.
-    pub fn record_for_merged_log(&mut self, commands: &[u8]) {
-        let (timestamp, kind) = (self.ordering.timestamp, Kind::Commands);
-        let entry = Entry { timestamp, kind, databases: None, is_for_log: true, is_for_file: false };
-        self.ordering.records.push(entry, commands);
-    }
-
-    /// Takes what must go to core 0's merge, if there is anything.
-    #[inline]
-    pub fn take_records(&mut self) -> Option<Records> {
-        (!self.ordering.records.is_empty()).then(|| self.ordering.records.take())
-    }
-
-    /// Takes the records of a core into the merge (core 0).
-    pub fn add_records(&mut self, from: CoreId, records: Records) {
-        self.ordering.merge.push(from, records);
-    }
-
-    /// Whether records wait in the merge.
-    #[inline]
-    pub fn is_merging(&self) -> bool {
-        self.ordering.merge.has_waiting()
-    }
-
-    /// The timestamp of the first of these records.
-    pub fn first_unmerged(&self) -> Option<Timestamp> {
-        self.ordering.merge.first().map(|(timestamp, _)| timestamp)
-    }
-
-    /// The memory of these records.
-    pub fn unmerged_bytes(&self) -> usize {
-        self.ordering.merge.queued_bytes()
-    }
-
-    /// Whether the readers of this core's records, and of those that it merges, have taken everything.
-    pub fn is_drained(&self) -> bool {
-        self.is_empty() && self.ordering.records.is_empty() && !self.is_merging()
-    }
-
-    /// Gives the readers the records of all cores up to `watermark`. The caller must [`Journal::feed`] the log then.
-    pub fn merge_up_to(&mut self, watermark: u64) {
-        let has_file = self.is_for(JournalReader::File);
-        let merge = &mut self.ordering.merge;
-        let before = merge.for_file.bytes.len();
-        merge.release(watermark, has_file);
-        self.position += (merge.for_file.bytes.len() - before) as u64;
-        if self.ordering.route == Route::Direct {
-            // This core's own units and the merged ones take turns.
-            self.restart();
-        }
-    }
-
-    /// Counts a byte without a record, so that replies can wait for something that another core has recorded.
-    pub fn skip_record(&mut self) {
-        self.recorded_bytes += 1;
     }
 }
 

@@ -122,7 +122,7 @@ impl Journal {
 }
 
 /// The slot of the keys of a recorded command: in a cluster they have one.
-fn slot_of(words: &[&[u8]]) -> Option<Slot> {
+pub(super) fn slot_of(words: &[&[u8]]) -> Option<Slot> {
     let command = table().find_recorded(words.first()?, words.get(1).copied())?;
     let at = match command.spec().keys {
         Keys::None | Keys::SlotNumber(_) => return None,

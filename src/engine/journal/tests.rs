@@ -1,8 +1,10 @@
 //! What the readers of a journal get.
 
 use super::*;
+use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::key_slot;
+use crate::base::timestamp::{PartOf, Timestamp};
 
 fn record(journal: &mut Journal, db: u16, line: &str) {
     let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
@@ -165,9 +167,9 @@ fn the_file_gets_annotations_in_place_of_what_only_the_log_gets() {
     let mut journal = Journal::default();
     journal.set(JournalReader::File, true);
     journal.set(JournalReader::Log, true);
-    journal.record_for_log(&[b"A"], "#longer than its command\r\n".repeat(9));
+    journal.record_for_log(None, &[b"A"], "#longer than its command\r\n".repeat(9));
     journal.close_unit();
-    journal.record_for_log(&[b"B"], "#b\r\n".to_owned());
+    journal.record_for_log(None, &[b"B"], "#b\r\n".to_owned());
     journal.record(0, [&b"C"[..]].into_iter());
     journal.close_unit();
     let said = |bytes: &[u8]| -> Vec<String> {
@@ -195,15 +197,15 @@ fn merged(commands: &[(usize, u64, u32, Option<PartOf>, u16, &str)]) -> String {
         journal.set_route(Route::AllMerged);
     }
     for &(core, ns, step, part_of, db, unit) in commands {
-        journals[core].enter(Timestamp { ns, step }, part_of);
+        journals[core].ordering.enter(Timestamp { ns, step }, part_of);
         for command in unit.split("; ") {
             journals[core].record(db, command.split(' ').map(str::as_bytes).collect::<Vec<_>>().into_iter());
         }
         journals[core].close_unit();
     }
     for core in (0..3).rev() {
-        if let Some(records) = journals[core].take_records() {
-            journals[0].add_records(CoreId::new(core), records);
+        if let Some(records) = journals[core].ordering.take_records() {
+            journals[0].ordering.add_records(CoreId::new(core), records);
         }
     }
     journals[0].merge_up_to(100);

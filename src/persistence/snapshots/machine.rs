@@ -59,6 +59,8 @@ pub struct Facts {
     pub is_script_half_done: bool,
     /// Several cores have keys and run requests, so their cuts would have different places in the order.
     pub do_cores_run: bool,
+    /// The socket of a replica that waits for a snapshot is about to take some bytes, so no thread can have it yet.
+    pub is_replica_sent_to: bool,
 }
 
 /// What the caller must do, in this order. `W` is a client that waits, and `B` a buffer.
@@ -161,6 +163,8 @@ impl<W, B: Deref<Target = [u8]>> Snapshots<W, B> {
             cx.actions.push(Action::HoldStream);
             // What a core has put off may wait for a script without end.
             cx.actions.extend((facts.is_ending || facts.has_slow_script).then_some(Action::HurryCores));
+        } else if facts.is_replica_sent_to && matches!(self.asked.front(), Some((SaveFor::Replicas, _))) {
+            // The next turn finds the send complete.
         } else if facts.do_cores_run && !self.asked.is_empty() {
             self.awaits_records = true;
         } else if let Some((purpose, waiting)) = self.asked.pop_front() {

@@ -192,6 +192,8 @@ pub enum Condition {
     FullSyncReceived,
     /// This node was without its primary's data already when their loading was announced.
     LackedData,
+    /// A replica that waits for a snapshot has output which its socket is about to take.
+    SendingToNewReplica,
     /// A shutdown has begun. It may still wait for replicas.
     ShutdownRequested,
     /// A shutdown has begun, and no longer waits for replicas.
@@ -208,6 +210,7 @@ impl Condition {
             Condition::ApplyingStream => replication::primary::is_behind(host),
             Condition::FullSyncReceived => replication::primary::has_received_data(host),
             Condition::LackedData => replication::primary::lacked_data(host),
+            Condition::SendingToNewReplica => replication::replicas::is_sending_to_waiting(host),
             Condition::ShutdownRequested => shutdown::is_asked(host),
             Condition::ShuttingDown => shutdown::is_under_way(host),
         }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::replies::ReplyScope;
 use super::{Driver, FeatureMessage, Features};
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::SlotSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, StateUpdate};
@@ -130,6 +130,9 @@ pub trait Cores {
 pub trait Clients {
     /// Sends a reply that waits for nothing more to its client, on any core.
     fn answer(&mut self, to: ReplyTarget, reply: Box<ReplyBuffer>);
+
+    /// Like `answer`, when the files of these cores have all that the cores have recorded.
+    fn answer_after(&mut self, cores: CoreSet, to: ReplyTarget, reply: Box<ReplyBuffer>);
 
     /// Sends bytes that are no reply to a client of this core, unless it is being closed.
     fn push(&mut self, to: ClientRef, bytes: &Bytes);

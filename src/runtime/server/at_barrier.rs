@@ -245,7 +245,9 @@ impl CoreServer {
         let Some(transaction) = &mut own.transaction else { return self.run_first_parsed(client) };
         transaction.objection = None;
         let check = Box::new((caller, transaction.queue.clone()));
-        if self.core.are_slots_spread() && !self.core.may_borrow() && transactions::needs_all_keys(&self.core, &check.1)
+        if self.core.are_slots_spread()
+            && !self.core.keeps_units_whole()
+            && transactions::needs_all_keys(&self.core, &check.1)
         {
             // Slots cannot move between two pieces.
             relocation::gathering::request_all(self);

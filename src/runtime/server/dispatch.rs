@@ -230,6 +230,10 @@ impl CoreServer {
         if is_queued && pending.has_running() && memory_limit::lacks_memory(&mut self.core) {
             return Some(Until::RequestsHaveRun);
         }
+        // A request that waits for a loan has no place in the order yet, so no reply can be put behind it.
+        if pending.is_merged() && pending.has_running() && self.core.clients[index as usize].series.is_some() {
+            return Some(Until::RequestsHaveRun);
+        }
         match order::conflict(&self.core, &self.core.clients[index as usize], args)? {
             Order::FenceAfterReplies => Some(Until::RepliesHaveArrived),
             _ => pending.has_running().then_some(Until::RequestsHaveRun),

@@ -121,7 +121,9 @@ impl CoreServer {
             Effect::Relocate { slot, home } => {
                 relocation::order(self, Relocation { homes: vec![(slot, home)], ..Relocation::default() }, None);
             }
-            Effect::Broadcast { channel, message, is_sharded } if self.core.journal.route() == Route::Direct => {
+            Effect::Broadcast { channel, message, is_sharded }
+                if self.core.journal.ordering.route() == Route::Direct =>
+            {
                 bus::broadcast(self, channel, message, is_sharded);
             }
             Effect::Broadcast { channel, message, is_sharded } => {

@@ -11,7 +11,7 @@ use super::replies::scope_of_call;
 use super::waits::Until;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::SlotSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, StateUpdate};
@@ -114,6 +114,10 @@ impl Cores for CoreServer {
 impl Clients for CoreServer {
     fn answer(&mut self, to: ReplyTarget, reply: Box<ReplyBuffer>) {
         CoreServer::answer(self, to, reply);
+    }
+
+    fn answer_after(&mut self, cores: CoreSet, to: ReplyTarget, reply: Box<ReplyBuffer>) {
+        CoreServer::answer_after(self, cores, to, reply);
     }
 
     fn push(&mut self, to: ClientRef, bytes: &Bytes) {

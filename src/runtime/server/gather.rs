@@ -149,7 +149,7 @@ impl CoreServer {
             Some(gather)
                 if call.command.spec().is_subscription() && (self.core.are_slots_spread() || to != CoreId::FIRST) =>
             {
-                self.mesh.send_in_order(to, self.core.journal.timestamp(), Message::Share { gather, share });
+                self.mesh.send_in_order(to, self.core.journal.ordering.timestamp(), Message::Share { gather, share });
             }
             Some(gather) => self.finish_share(scope, (call.caller.client, to), gather, share),
         }

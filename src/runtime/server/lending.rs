@@ -85,7 +85,13 @@ impl CoreServer {
 
     #[inline]
     fn wants_loan_beside_queue(&self) -> bool {
-        self.lending.is_slice_due || replication::stream::wants_loan(self) || snapshots::wants_loan(self)
+        self.lending.is_slice_due || replication::stream::wants_loan(self) || self.wants_cut()
+    }
+
+    /// Whether a snapshot waits for its cut, and no request is under way at the barrier.
+    #[inline]
+    fn wants_cut(&self) -> bool {
+        snapshots::wants_loan(self) && !self.core.pause.is_at_barrier
     }
 
     /// Lets work wait until core 0 has the keys that it lacks.
@@ -176,18 +182,18 @@ impl CoreServer {
         if let Some(owners) = self.lending.owners {
             self.send_back(&mut lent, owners);
         }
-        if self.core.may_borrow() && !lent.is_empty() {
+        if self.wants_cut() && self.loan_needs_all_cores() {
+            // The queue waits for the next loan. Its records would still be on their way at the cut.
+            snapshots::begin_in_loan(self);
+        } else if !lent.is_empty() {
             self.core.stats.loans += 1;
             loans::borrow(&mut self.core, lent);
             writer::on_keys_arrived(self);
             self.run_queue();
             lent = loans::end(&mut self.core);
         } else {
-            // Append-only files have begun meanwhile, so the work must wait for its slots.
+            // The slots have gathered meanwhile.
             self.run_queue();
-        }
-        if snapshots::wants_loan(self) && self.loan_needs_all_cores() {
-            snapshots::begin_in_loan(self);
         }
         self.send_collected_invalidations();
         replication::feed::flush_journal(self);

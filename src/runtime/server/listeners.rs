@@ -90,7 +90,7 @@ impl CoreServer {
     /// Sends a message about a request to the core of its client. For a listener, it has its place among the pushes.
     pub(super) fn send_to_client(&mut self, client: ClientRef, to: CoreId, message: Message) {
         match self.is_listener(client) {
-            true => self.mesh.send_in_order(to, self.core.journal.timestamp(), message),
+            true => self.mesh.send_in_order(to, self.core.journal.ordering.timestamp(), message),
             false if to == self.core.id => self.handle_message(to, message),
             false => self.mesh.send(to, message),
         }

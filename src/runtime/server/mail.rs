@@ -16,11 +16,13 @@ use crate::engine::gate::late;
 use crate::engine::scripting::cache;
 use crate::engine::spec::Flags;
 use crate::engine::{tracking, transactions};
+use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::LOOKAHEAD_MAX;
 use crate::runtime::cores::batch::{Origin, ReplyTarget, RequestBatch};
 use crate::runtime::cores::mesh::{Due, Envelope, Letter, Mail};
 use crate::runtime::cores::order::Ticket;
 use crate::runtime::features::aof::writer;
+use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{self, bus, replication, snapshots};
 
 /// Replies from this size on count against the output limit of a pinned client at once.
@@ -124,13 +126,21 @@ impl CoreServer {
                 self.core.stats.requests_for_others += u64::from(work.target().is_some() && from != self.core.id);
                 self.take_work(work);
             }
-            Message::Records(records) => self.core.journal.add_records(from, records),
+            Message::Records(records) => self.core.journal.ordering.add_records(from, records),
             Message::ToMerge(message) => {
-                self.merge.push(from, self.core.journal.timestamp(), message.queued_bytes(), *message)
+                self.merge.push(from, self.core.journal.ordering.timestamp(), message.queued_bytes(), *message)
             }
             Message::Listener { client_id, is_listener } => self.note_listener(client_id, is_listener),
             Message::CaughtUp(client) => self.on_caught_up(client),
             Message::Reply { target, reply } => self.answer_at_once(target, reply),
+            Message::AwaitFiles { target, reply, others } => {
+                self.finish_before(
+                    others,
+                    ReplyScope { start_position: 0, keys: KeyScope::Write(None) },
+                    target,
+                    reply,
+                );
+            }
             Message::Progress(target, progress) => self.report(target, progress),
             Message::Share { gather, share } => self.on_share(from, gather, share),
             Message::ClientChanged(copy) => {

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::accepting::StandbyMessage;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreSet;
 use crate::engine::accounts::log::Refusal;
 use crate::engine::client::{Caller, Client};
 use crate::engine::command_log::LogEntry;
@@ -80,6 +81,12 @@ pub enum Message {
     Reply {
         target: ReplyTarget,
         reply: Box<ReplyBuffer>,
+    },
+    /// A reply that must wait for the receiver's file, which has got changes during a loan, and then for those of `others`.
+    AwaitFiles {
+        target: ReplyTarget,
+        reply: Box<ReplyBuffer>,
+        others: CoreSet,
     },
     /// Bytes for a client of the receiver.
     Push {
@@ -193,7 +200,7 @@ impl Mail for Message {
             }
             Message::Share { share, .. } => usize::try_from(share.counted_bytes).unwrap_or(0),
             Message::Records(records) => records.memory_bytes(),
-            Message::Reply { reply, .. } => reply.len_bytes(),
+            Message::Reply { reply, .. } | Message::AwaitFiles { reply, .. } => reply.len_bytes(),
             // So the client's core applies the output limit before much more is made.
             Message::Progress(_, Progress::HasRun(reply_bytes)) => *reply_bytes,
             Message::Push { bytes, .. } | Message::MonitorLine { line: bytes, .. } => bytes.len(),
@@ -215,7 +222,9 @@ impl Mail for Message {
             Message::Work(Work::Call { call, .. } | Work::Share { call, .. }) => {
                 counted(size_of::<OwnedCall>()) + of_args(&call.args)
             }
-            Message::Reply { reply, .. } => reply.allocations().chain([size_of::<ReplyBuffer>()]).map(counted).sum(),
+            Message::Reply { reply, .. } | Message::AwaitFiles { reply, .. } => {
+                reply.allocations().chain([size_of::<ReplyBuffer>()]).map(counted).sum()
+            }
             Message::Work(Work::Exec { exec, .. }) => {
                 let args_bytes: i64 = exec.queue.iter().map(|queued| of_args(&queued.args)).sum();
                 counted(size_of::<Exec>()) + counted_list(&exec.queue) + args_bytes

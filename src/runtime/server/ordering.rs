@@ -25,7 +25,7 @@ impl CoreServer {
     #[inline]
     pub(super) fn enter(&mut self, timestamp: Timestamp, part_of: Option<PartOf>) {
         let ns = timestamp.ns.min(self.backlog.limit_ns());
-        self.core.journal.enter(Timestamp { ns, ..timestamp }, part_of);
+        self.core.journal.ordering.enter(Timestamp { ns, ..timestamp }, part_of);
     }
 
     /// Lets keys expire by the time of this number, if the slots are spread.
@@ -50,7 +50,7 @@ impl CoreServer {
     /// Sends a message that must follow what all cores have done up to this core's place in the order.
     pub(super) fn send_in_order(&mut self, to: CoreId, message: Message) {
         match self.core.are_slots_spread() {
-            true => self.mesh.send_in_order(to, self.core.journal.timestamp(), message),
+            true => self.mesh.send_in_order(to, self.core.journal.ordering.timestamp(), message),
             false if to == self.core.id => self.handle_message(to, message),
             false => self.mesh.send(to, message),
         }
@@ -59,7 +59,7 @@ impl CoreServer {
     /// Sends core 0 what this core has recorded for its merge.
     #[inline]
     pub(super) fn send_records(&mut self) {
-        if let Some(records) = self.core.journal.take_records() {
+        if let Some(records) = self.core.journal.ordering.take_records() {
             self.mesh.send(CoreId::FIRST, Message::Records(records));
         }
     }
@@ -92,27 +92,27 @@ impl CoreServer {
     /// Whether records or messages wait here for the watermark.
     #[inline]
     pub(super) fn is_merging(&self) -> bool {
-        !self.merge.is_empty() || self.core.journal.is_merging()
+        !self.merge.is_empty() || self.core.journal.ordering.is_merging()
     }
 
     /// Announces that the watermark must wake this core. Returns false if something can be released already.
     #[cold]
     pub(super) fn await_watermark(&self) -> bool {
         self.mesh.order.await_watermark(true);
-        let firsts = [self.merge.first().map(|(timestamp, _)| timestamp), self.core.journal.first_unmerged()];
+        let firsts = [self.merge.first().map(|(timestamp, _)| timestamp), self.core.journal.ordering.first_unmerged()];
         firsts.into_iter().flatten().min().is_none_or(|first| first.ns > self.mesh.order.watermark())
     }
 
     /// Lets the senders of the opened envelopes send more, unless too much waits here.
     pub(super) fn confirm_envelopes(&mut self) {
-        if self.merge.len_bytes() + self.core.journal.unmerged_bytes() <= MERGED_BYTES_MAX {
+        if self.merge.len_bytes() + self.core.journal.ordering.unmerged_bytes() <= MERGED_BYTES_MAX {
             self.mesh.confirm();
         }
     }
 
     /// Releases the records, and then the messages, which may count on them. Returns true if there were any.
     fn release(&mut self, watermark: u64) -> bool {
-        let mut worked = self.core.journal.first_unmerged().is_some_and(|first| first.ns <= watermark);
+        let mut worked = self.core.journal.ordering.first_unmerged().is_some_and(|first| first.ns <= watermark);
         if worked {
             self.core.journal.merge_up_to(watermark);
             replication::feed::feed_log(self);

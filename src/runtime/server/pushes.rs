@@ -77,7 +77,7 @@ impl Pushes<'_> {
             }
             let message = Message::Deliver { to, delivery: delivery.clone() };
             match is_merged(core) {
-                true => self.mesh.send_in_order(core, self.core.journal.timestamp(), message),
+                true => self.mesh.send_in_order(core, self.core.journal.ordering.timestamp(), message),
                 false => self.mesh.send(core, message),
             }
         }

@@ -6,9 +6,11 @@
 use super::CoreServer;
 use super::message::{Message, Progress};
 use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreSet;
 use crate::base::slot::{Slot, key_slot};
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
+use crate::engine::loans;
 use crate::engine::spec::{Flags, Keys, Run};
 use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::{ReplyBuffer, SHARED_BYTES_MIN};
@@ -20,6 +22,23 @@ use crate::runtime::features::shutdown;
 impl CoreServer {
     /// Releases the reply to a request that has run: at once, or when the append-only file has what it tells about.
     pub(super) fn finish(&mut self, scope: ReplyScope, target: ReplyTarget, reply: Box<ReplyBuffer>) {
+        let lenders = match &self.core.journal.ordering.lent_files {
+            None => CoreSet::default(),
+            // The reply may show changes that these have not fsynced.
+            Some(_) if writer::reads_await_disk(self) => loans::lenders(&self.core).collect(),
+            Some(files) => files.written(),
+        };
+        self.finish_before(lenders, scope, target, reply);
+    }
+
+    /// Like [`CoreServer::finish`], for a reply that must then wait for the files of `others`.
+    pub(super) fn finish_before(
+        &mut self,
+        others: CoreSet,
+        scope: ReplyScope,
+        target: ReplyTarget,
+        reply: Box<ReplyBuffer>,
+    ) {
         if self.core.journal.recorded_bytes() != scope.start_position {
             // Its unit may have ended later than its handlers, in another batch.
             self.core.note_writer(target.client);
@@ -28,10 +47,18 @@ impl CoreServer {
             Some(position) => {
                 let progress = Message::Progress(target, Progress::HasRun(reply.len_bytes()));
                 self.send_to_client(target.client, target.client.core, progress);
-                writer::hold(self, position, scope.keys, Unreleased::Reply { target, reply });
+                writer::hold(self, position, scope.keys, Unreleased::Reply { target, reply, others });
             }
-            None => self.answer(target, reply),
+            None => self.answer_after(others, target, reply),
         }
+    }
+
+    /// Sends a reply to its client when the files of these cores have all that the cores have recorded.
+    #[inline]
+    pub(super) fn answer_after(&mut self, mut cores: CoreSet, target: ReplyTarget, reply: Box<ReplyBuffer>) {
+        let Some(next) = cores.iter().next() else { return self.answer(target, reply) };
+        cores.remove(next);
+        self.mesh.send(next, Message::AwaitFiles { target, reply, others: cores });
     }
 
     /// Like [`CoreServer::finish`], for a request that may have changed the node. Its reply first waits for the snapshot

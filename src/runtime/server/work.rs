@@ -19,7 +19,7 @@ use crate::engine::large_writes;
 use crate::engine::loans::{self, Lack};
 use crate::engine::spec::CommandSpec;
 use crate::engine::spec::{Flags, Group};
-use crate::engine::transactions::Exec;
+use crate::engine::transactions::{Exec, Queued};
 use crate::keyspace::Key;
 use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::ArgsBuf;
@@ -236,11 +236,19 @@ impl Work {
 
     /// What core 0 lacks to run work that needs all keys.
     fn lack(&self, core: &Core) -> Option<Lack> {
-        match self {
-            _ if !(self.caller().needs_all_keys && core.are_slots_spread()) => None,
-            Work::Call { call, .. } => loans::lack(core, Some(&call.as_call()), || self.owners(core)),
-            Work::Exec { .. } | Work::Share { .. } => loans::lack(core, None, || self.owners(core)),
+        if !(self.caller().needs_all_keys && core.are_slots_spread()) {
+            return None;
         }
+        let is_for_one_slot = |spec, args: &ArgsBuf| core.is_script_for_one_slot(spec, &args.as_args());
+        let (call, has_one_slot) = match self {
+            Work::Call { call, .. } => (Some(call.as_call()), is_for_one_slot(call.command.spec(), &call.args)),
+            Work::Exec { exec, .. } => {
+                let needs_more = |one: &Queued| one.needs_all_keys || one.command.spec().run.is_for_first_core();
+                (None, exec.queue.iter().all(|one| !needs_more(one) || is_for_one_slot(one.command.spec(), &one.args)))
+            }
+            Work::Share { .. } => (None, false),
+        };
+        loans::lack(core, call.as_ref(), has_one_slot, || self.owners(core))
     }
 
     /// Applies the gate's rules again. Returns whether the slot is moving between nodes.

@@ -145,7 +145,8 @@ fn an_order_that_takes_the_target_away_ends_the_job_and_leaves_the_keys_on_the_s
         fill(&source);
         wait_for_state(&source, "failed");
         assert_has_all_keys(&source);
-        wait_until("the target drops the keys", || target.must("CLUSTER COUNTKEYSINSLOT 0").integer() == 0);
+        // As a new replica, it may be loading.
+        wait_until("the target drops the keys", || target.ask("CLUSTER COUNTKEYSINSLOT 0") == ":0");
     });
 }
 

@@ -337,6 +337,13 @@ pub fn settle_members(stage: &Stage) -> Result<(), String> {
     }
     let nodes = stage.cluster.nodes();
     let views = nodes.iter().map(view).collect::<Result<Vec<_>, _>>()?;
+    for stayed in half_members.iter().filter(|node| !node.is_retired()) {
+        // It has been elected while `del-node` made the others forget it.
+        let (id, address) = (stayed.id(), stayed.address());
+        for (node, _) in nodes.iter().zip(&views).filter(|(_, view)| view.iter().all(|member| member.id != id)) {
+            order(node, &format!("CLUSTER MEET {} {}", address.ip(), address.port()));
+        }
+    }
     let is_alive = |id: &str| views.iter().flatten().any(|member| member.id == id && member.has_flag("myself"));
     for (node, view) in nodes.iter().zip(&views) {
         for member in view.iter().filter(|member| !is_alive(&member.id) && !member.has_flag("handshake")) {

@@ -88,6 +88,15 @@ impl Core {
         spec.runs_script() && self.facts.cores_count > 1 && self.does_script_roam(spec, args) == Some(true)
     }
 
+    /// Whether this is a script that is meant to keep to the slot of its declared keys in cluster mode, proven or not.
+    pub fn is_script_for_one_slot(&self, spec: &CommandSpec, args: &Args<'_>) -> bool {
+        let crosses_slots =
+            |profile: Profile| profile.flags.is_some_and(|flags| flags.has(FunctionFlags::ALLOW_CROSS_SLOT));
+        spec.runs_script()
+            && keys::keys_count(args, 2).is_some_and(|count| count > 0)
+            && !self.scripting.profile_of(spec, args).is_some_and(crosses_slots)
+    }
+
     /// Whether the script of a request needs all keys. `None` if this core does not know the script.
     pub fn does_script_roam(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<bool> {
         Some(self.scripting.profile_of(spec, args)?.leaves_declared_slots(args, self.cluster.enabled))

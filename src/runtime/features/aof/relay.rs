@@ -73,7 +73,7 @@ impl Feature for RelayDriver {
 /// Asks core 0 to confirm what this core has recorded for the file, if it relays that.
 #[inline]
 pub fn flush(host: &mut impl Host) {
-    if host.core().journal.route() == Route::AllMerged && !host.core().journal.has_open_unit() {
+    if host.core().journal.ordering.route() == Route::AllMerged && !host.core().journal.has_open_unit() {
         ask_for_confirmation(host);
         if host.core().relays_records() {
             follow_setting(host);

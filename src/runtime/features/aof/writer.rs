@@ -7,7 +7,7 @@ use std::fs::File;
 use std::ops::RangeInclusive;
 
 use super::receipts::FileReceipts;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::Slot;
 use crate::config::AppendFsync;
 use crate::engine::blocking;
@@ -32,18 +32,13 @@ pub enum Unreleased {
     Reply {
         target: ReplyTarget,
         reply: Box<ReplyBuffer>,
+        /// The cores for whose files it waits next.
+        others: CoreSet,
     },
     /// This core's share of a command of all cores, which the core `to` gathers.
-    Share {
-        to: CoreId,
-        gather: u32,
-        share: Share,
-    },
+    Share { to: CoreId, gather: u32, share: Share },
     /// The confirmation of what the core `from` has relayed, up to this position of its journal.
-    Relayed {
-        from: CoreId,
-        position: u64,
-    },
+    Relayed { from: CoreId, position: u64 },
 }
 
 /// This core's part in the append-only files.
@@ -182,7 +177,7 @@ pub fn recorder(host: &mut impl Host) -> &mut Recorder<File, Unreleased> {
 /// Whether this core's records reach the file through core 0's merge.
 #[inline]
 fn relays(host: &impl Host) -> bool {
-    host.core().journal.route() == Route::AllMerged
+    host.core().journal.ordering.route() == Route::AllMerged
 }
 
 /// Whether replies may have to wait.
@@ -246,7 +241,7 @@ pub fn end_request(host: &mut impl Host, scope: ReplyScope) -> Option<u64> {
 /// Keys of this slot, or of any, have changed just now.
 fn note_change(host: &mut impl Host, slot: Option<Slot>) {
     let (core, own) = host.split::<WriterDriver>();
-    match core.journal.route() {
+    match core.journal.ordering.route() {
         Route::AllMerged => own.relayed.note_change(slot, core.journal.recorded_bytes()),
         _ => own.recorder.note_change(core.config.appendfsync, slot, core.journal.position()),
     }
@@ -292,16 +287,16 @@ pub fn release_relayed(host: &mut impl Host, stage: Stage, position: u64) {
 
 fn release(host: &mut impl Host, unreleased: Unreleased) {
     match unreleased {
-        Unreleased::Reply { target, reply } => host.answer(target, reply),
+        Unreleased::Reply { target, reply, others } => host.answer_after(others, target, reply),
         Unreleased::Share { to, gather, share } => host.send_share(to, gather, share),
         Unreleased::Relayed { from, position } => emit(host, Event::RelayedRecordsSafe { from, position }),
     }
 }
 
-/// This core has got keys from another one, with a loan or with their slots. If both share a file, replies must now wait
-/// for what the other has changed.
+/// This core has got keys from another one, with a loan or with their slots. Replies must now wait for
+/// what the other has changed.
 pub fn on_keys_arrived(host: &mut impl Host) {
-    if host.core().journal.has_file() && !host.core().cluster.enabled {
+    if host.core().journal.has_file() {
         host.core_mut().journal.skip_record();
         note_change(host, None);
     }

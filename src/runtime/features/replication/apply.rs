@@ -198,7 +198,7 @@ fn run_commands(
         for (&Routed { start, command, slot, db, mark }, args) in split {
             // The batches of one block have the same number, so the file gets their commands in the primary's order.
             let journal = &mut host.core_mut().journal;
-            journal.enter(Timestamp { step: start as u32, ..journal.timestamp() }, None);
+            journal.ordering.enter(Timestamp { step: start as u32, ..journal.ordering.timestamp() }, None);
             if mark != Mark::Alone && !is_open {
                 is_open = true;
                 host.core_mut().journal.begin_transaction();

@@ -35,7 +35,7 @@ pub fn flush_journal(host: &mut impl Host) {
 /// Gives the log what core 0's journal has for it.
 pub fn feed_log(host: &mut impl Host) {
     let Core { node: Some(node), journal, .. } = host.core_mut() else { return };
-    let (books, is_merged) = (&mut node.replication, journal.route() != Route::Direct);
+    let (books, is_merged) = (&mut node.replication, journal.ordering.route() != Route::Direct);
     journal.feed(|units| match is_merged {
         // Nothing that follows a flush is recorded before the log has that flush.
         true => books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), units),
@@ -47,9 +47,9 @@ pub fn feed_log(host: &mut impl Host) {
 pub fn append(host: &mut impl Host, bytes: Vec<u8>) {
     if host.core().replication.feeds {
         throttle::count_published(host, bytes.len());
-        match host.core().journal.route() {
+        match host.core().journal.ordering.route() {
             Route::Direct => append_now(host, &bytes),
-            Route::LogMerged | Route::AllMerged => host.core_mut().journal.record_for_merged_log(&bytes),
+            Route::LogMerged | Route::AllMerged => host.core_mut().journal.ordering.record_for_merged_log(&bytes),
         }
     }
 }

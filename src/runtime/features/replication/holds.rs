@@ -63,17 +63,14 @@ pub(super) fn tell_if_still(host: &mut impl Host) {
     if is_still(host) {
         for number in std::mem::take(&mut state_mut(host).core_holds.still_after_script) {
             feed::flush_journal(host);
-            ReplicationDriver::send_in_order(
-                host,
-                CoreId::FIRST,
-                ReplicationMessage::Hold(HoldMessage::StandsStill(number)),
-            );
+            tell_first(host, HoldMessage::StandsStill(number));
         }
     }
 }
 
+/// Core 0 gets the message when the log and its file have what this core has recorded.
 fn tell_first(host: &mut impl Host, message: HoldMessage) {
-    ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Hold(message));
+    ReplicationDriver::send_in_order(host, CoreId::FIRST, ReplicationMessage::Hold(message));
 }
 
 // ---- core 0 ----------------------------------------------------------------------------------------------------------

@@ -266,6 +266,15 @@ fn are_quiet(host: &impl Host, state: ReplicaState) -> bool {
         .all(|replica| host.connection(replica.client.index).is_some_and(is_quiet))
 }
 
+/// Whether a replica that waits for a snapshot has output, and its socket is not known to be full.
+pub fn is_sending_to_waiting(host: &impl Host) -> bool {
+    let is_sending =
+        |connection: &Connection| connection.has_output() && !(connection.is_stalled || connection.is_shut);
+    let nodes = host.core().node.iter();
+    let mut waiting = nodes.flat_map(|node| node.replication.replicas.in_state(ReplicaState::WaitsForSnapshot));
+    !host.is_output_held() && waiting.any(|replica| host.connection(replica.client.index).is_some_and(is_sending))
+}
+
 /// The thread of an earlier snapshot may still have the TLS session.
 fn is_quiet(connection: &Connection) -> bool {
     connection.is_drained() && connection.encryption.as_ref().is_none_or(|encryption| encryption.is_ready())

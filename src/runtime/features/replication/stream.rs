@@ -359,7 +359,7 @@ fn deal_put_aside(host: &mut impl Host, may_await: MayAwait) {
 fn deal(host: &mut impl Host, client: ClientRef, may_await: MayAwait) -> bool {
     let may_wait = may_await == MayAwait::SlotsAndBarrier;
     let wants_one_file =
-        may_await != MayAwait::Nothing && !host.core().may_borrow() && !Condition::ShuttingDown.holds(host);
+        may_await != MayAwait::Nothing && !host.core().keeps_units_whole() && !Condition::ShuttingDown.holds(host);
     let has_loan = has_loan(host);
     let has_own_batch = may_wait && host.core().are_slots_spread() && !has_loan && !host.core().pause.is_at_barrier;
     if !has_own_batch {

@@ -388,6 +388,7 @@ fn facts(host: &impl Host) -> Facts {
         has_slow_script: core.is_busy(),
         is_script_half_done: core.is_any_script_half_done() || host.has_pending(Pending::Backlog),
         do_cores_run: core.are_slots_spread(),
+        is_replica_sent_to: Condition::SendingToNewReplica.holds(host),
     }
 }
 

@@ -147,11 +147,14 @@ impl History {
             && (other.is_slow_script() || self.queue_of(other).iter().any(|queued| queued.is_slow_script()))
     }
 
-    /// Whether Redis could have answered `op` in the middle of `other`: with BUSY, or because a slow script allows it.
+    /// Whether Redis could have answered `op` in the middle of `other`: with BUSY, with an error that it checks
+    /// before that one, or because a slow script allows the request.
     pub fn may_run_within(&self, op: &Op, other: &Op) -> bool {
         let allowed = ["MULTI", "DISCARD", "WATCH", "UNWATCH", "HELLO", "RESET", "QUIT"];
         let is_allowed = op.is(&["SCRIPT", "KILL"]) || allowed.iter().any(|name| op.is(&[name]));
-        (is_allowed || op.is_busy()) && self.meets_slow_script(op, other)
+        let early_errors = ["wrong number of arguments", "NOPERM", "Can't execute"];
+        let is_refused = op.is_busy() || early_errors.iter().any(|text| op.error().contains(text));
+        (is_allowed || is_refused) && self.meets_slow_script(op, other)
     }
 
     /// Whether this client may have lost output by this time, because its connection broke or was killed.

@@ -6,9 +6,10 @@
 //! The replay runs one request a turn, and no script of it is slow. Redis differs from that in four ways, which are
 //! allowed here:
 //!
-//! - It sends the invalidations of `BCAST` at the end of a turn, one for all changes of a key.
+//! - It sends the invalidations of `BCAST` at the end of a turn, one for all changes of a key. Here each core sends
+//!   its own, so the keys of one turn may come in any order.
 //! - It answers some requests in the middle of a slow script.
-//! - It deletes expired keys in the background in any order.
+//! - It goes through keys in the order of a hash table when it deletes expired ones in the background, and for SWAPDB.
 //! - It sends no more pushes to a client that it is closing.
 
 use super::history::{BurstHistory, History, Op, Time};
@@ -130,7 +131,6 @@ impl Comparison<'_> {
         let client = self.client;
         let broadcasters = self.broadcasters();
         let mut grouped: Vec<Item> = Vec::new();
-        let mut last_group_time = 0;
         let own = || outputs.iter().filter(|output| output.client == client);
         let expected: Vec<Item> = own()
             .flat_map(|output| if let Content::Push(push) = &output.content { items(push) } else { Vec::new() })
@@ -152,9 +152,7 @@ impl Comparison<'_> {
                             self.match_push(item, cause, &expected);
                             continue;
                         }
-                        // Each tracking client has its own groups.
-                        let earliest = if broadcasters.len() == 1 { last_group_time } else { 0 };
-                        last_group_time = self.match_grouped(&item, cause, earliest, &broadcasters).unwrap_or(earliest);
+                        self.match_grouped(&item, cause, &broadcasters);
                         grouped.push(item);
                     }
                 }
@@ -195,13 +193,13 @@ impl Comparison<'_> {
         }
     }
 
-    /// Returns the time of the group that has `item`. It comes after all earlier outputs, not before `earliest`, and
-    /// before the reply to any request of a later turn.
-    fn match_grouped(&mut self, item: &Item, cause: usize, earliest: Time, broadcasters: &[usize]) -> Option<Time> {
+    /// Looks for the group that has `item`. It comes after all earlier outputs, and before the reply to any request of a
+    /// later turn.
+    fn match_grouped(&mut self, item: &Item, cause: usize, broadcasters: &[usize]) {
         let history = self.history;
         let change = &history.ops[cause];
         let earlier = self.matches.iter().filter(|earlier| !self.may_interleave(earlier.cause, cause));
-        let earliest = earlier.map(|earlier| earlier.time).fold(earliest.max(change.sent), Time::max);
+        let earliest = earlier.map(|earlier| earlier.time).fold(change.sent, Time::max);
         let is_later_request = |op: &&Op| op.step.client == self.client && op.sent > change.answered();
         let latest = history.ops.iter().filter(is_later_request).map(Op::answered).min().unwrap_or(Time::MAX);
         let is_it = |received: &&Received| received.item == *item && (earliest..latest).contains(&received.time);
@@ -215,7 +213,6 @@ impl Comparison<'_> {
         if time.is_none() && !is_excused() {
             self.differ(&[cause], &format!("lacks {} in the turn of {change}", item.text));
         }
-        time
     }
 
     /// The client's requests of this burst that can begin or end its interest in `item`.
@@ -280,8 +277,9 @@ impl Comparison<'_> {
     fn may_interleave(&self, earlier: usize, later: usize) -> bool {
         let history = self.history;
         let (one, other) = (&history.ops[earlier], &history.ops[later]);
+        let swaps = || history.queue_of(one).into_iter().chain([one]).any(|op| op.is(&["SWAPDB"]));
         match earlier == later {
-            true => matches!(one.step.action, Action::AwaitBurst(_)),
+            true => matches!(one.step.action, Action::AwaitBurst(_)) || swaps(),
             false => history.may_run_within(one, other) || history.may_run_within(other, one),
         }
     }

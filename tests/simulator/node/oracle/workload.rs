@@ -115,12 +115,12 @@ impl Workload {
         if has_deadlines && !has(&features, Feature::Expiry) {
             features.push(Feature::Expiry);
         }
-        let has_slow_scripts = has(&features, Feature::SlowScripts);
+        let has_slow_scripts = has(&features, Feature::SlowScripts) && !has_deadlines;
         features.retain(|feature| match feature {
-            Feature::ScriptKill => has_slow_scripts,
+            Feature::SlowScripts | Feature::ScriptKill => has_slow_scripts,
             Feature::Relocation => is_cluster && mode == Mode::SeveralCores,
             Feature::Scaling => mode == Mode::SeveralCores,
-            // A pause keeps expired keys, and KEYS deletes them in any order. The replay does neither alike.
+            // The replay cannot delete expired keys alike: a pause or a slow script keeps them, and KEYS has no order.
             Feature::Pause | Feature::AllCores => !has_deadlines,
             _ => true,
         });

@@ -1,0 +1,94 @@
+//! What core 0 records during a loan in a cluster node, where each core has its own append-only file.
+//!
+//! Files are read one after the other, so all changes of a key must stand in one. Each command of a unit therefore goes to
+//! the file of its slot's owner, as a transaction if that gets several.
+
+use super::taps::slot_of;
+use super::{EXEC, Journal, MULTI, write_select};
+use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::number::parse_i64;
+use crate::base::slot::SLOTS_COUNT;
+use crate::persistence::aof::format::{CommandReader, Step};
+use crate::resp::Args;
+
+/// The units that the owners of slots must add to their journals.
+pub struct LentFiles {
+    owners: Box<[CoreId; SLOTS_COUNT]>,
+    /// By core. Each unit selects its database.
+    units: Vec<Vec<u8>>,
+}
+
+/// What one file gets of a unit.
+#[derive(Clone, Default)]
+struct Share {
+    bytes: Vec<u8>,
+    commands_count: usize,
+    db: Option<i64>,
+}
+
+impl LentFiles {
+    /// `owners` names cores below `cores_count`.
+    pub fn new(owners: Box<[CoreId; SLOTS_COUNT]>, cores_count: usize) -> LentFiles {
+        LentFiles { owners, units: vec![Vec::new(); cores_count] }
+    }
+
+    /// The cores that have got units.
+    pub fn written(&self) -> CoreSet {
+        (0..self.units.len()).filter(|core| !self.units[*core].is_empty()).map(CoreId::new).collect()
+    }
+
+    /// Takes the units of one core, for [`Journal::append_for_file`].
+    pub fn take(&mut self, core: CoreId) -> Vec<u8> {
+        std::mem::take(&mut self.units[core.index()])
+    }
+
+    /// Gives each command of a unit to its file. The first one is in the database `db`.
+    fn distribute(&mut self, mut unit: &[u8], mut db: i64) {
+        let (mut shares, mut reader) = (vec![Share::default(); self.units.len()], CommandReader::default());
+        while let Ok(step @ (Step::Command { bytes } | Step::Annotation { bytes })) = reader.next(unit) {
+            let is_command = matches!(step, Step::Command { .. });
+            let words: Vec<&[u8]> = Args::from_parts(unit, reader.spans(), &[]).iter().filter(|_| is_command).collect();
+            if let [b"SELECT", number] = words[..] {
+                db = parse_i64(number).expect("the journal has written this number");
+            } else {
+                let share = &mut shares[slot_of(&words).map_or(0, |slot| self.owners[slot.index()].index())];
+                if share.db.replace(db) != Some(db) {
+                    write_select(&mut share.bytes, db as usize);
+                }
+                share.bytes.extend_from_slice(&unit[..bytes]);
+                share.commands_count += usize::from(is_command);
+            }
+            reader.pass();
+            unit = &unit[bytes..];
+        }
+        assert!(unit.is_empty(), "a unit has whole commands");
+        for (units, share) in self.units.iter_mut().zip(shares) {
+            let (before, after) = if share.commands_count > 1 { (MULTI, EXEC) } else { Default::default() };
+            [before, &share.bytes, after].iter().for_each(|bytes| units.extend_from_slice(bytes));
+        }
+    }
+}
+
+impl Journal {
+    /// Ends the unit under way, and keeps only the commands for this core's own file.
+    pub(super) fn close_for_lent_files(&mut self) {
+        while let Some((place, for_file)) = self.stand_ins.pop_if(|(place, _)| place.start >= self.unit.begin) {
+            self.bytes.splice(place, for_file);
+        }
+        let files = self.ordering.lent_files.as_mut().expect("files are lent");
+        files.distribute(&self.bytes[self.unit.first_command..], i64::from(self.unit.db));
+        let own = files.take(CoreId::FIRST);
+        self.recorded_bytes += (self.bytes.len() - self.unit.begin).saturating_sub(own.len()) as u64;
+        self.bytes.truncate(self.unit.begin);
+        self.unit.commands = 0;
+        self.append_for_file(&own);
+    }
+
+    /// Adds whole units that select their databases, and that the log gets in another way. Only allowed between units.
+    pub(in crate::engine) fn append_for_file(&mut self, units: &[u8]) {
+        self.bytes.extend_from_slice(units);
+        self.position += units.len() as u64;
+        self.recorded_bytes += units.len() as u64;
+        (self.unit.begin, self.fed_bytes, self.db) = (self.bytes.len(), self.bytes.len(), None);
+    }
+}

@@ -240,6 +240,15 @@ fn slots_that_cross_each_other_stay_while_replicas_take_over() {
     });
 }
 
+/// With these seeds a former owner got a late offer of a slot, and took the slot when its owner granted it to a third node.
+#[test]
+fn a_late_offer_does_not_take_a_slot_that_is_granted_again() {
+    for seed in [50, 83, 140, 207] {
+        let mut moves = Moves::new(seed, true);
+        (0..ROUNDS).for_each(|_| moves.round());
+    }
+}
+
 /// What a primary that is cut off may do with its slots, about the time that it is replaced or hears of it.
 #[derive(Clone, Copy, Debug)]
 enum Deed {

@@ -37,6 +37,11 @@ impl Abandoned {
     fn schedule(&mut self, slot: Slot, at_ms: u64) {
         self.due_ms.entry(slot).and_modify(|due_ms| *due_ms = at_ms.min(*due_ms)).or_insert(at_ms);
     }
+
+    /// Another node claims these slots, so earlier offers no longer count.
+    pub(super) fn forget(&mut self, claimed: &SlotSet) {
+        self.due_ms.retain(|slot, _| !claimed.contains(*slot));
+    }
 }
 
 impl Machine {
@@ -70,6 +75,10 @@ impl Machine {
             };
             if owner.is_some_and(|owner| owner == sender || speaks_for(owner)) {
                 self.state.unclaimed.leave_out_one(slot, Epoch(0));
+            }
+            // The offer may be older than the owner's claim. It must not count when the owner next grants the slot.
+            if owner.is_some() && !self.state.unclaimed.contains(slot) {
+                continue;
             }
             // After a restart, neither node may know which of them has given the slot to the other. Then the one with
             // the smaller id goes first.

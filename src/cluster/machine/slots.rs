@@ -82,6 +82,7 @@ impl Machine {
         // It may be late, or repeated (`ask_for_granted`).
         let is_latest = self.state.node(owner).config_epoch <= epoch;
         if is_latest && !self.state.unclaimed.is_empty() {
+            self.abandoned.forget(claimed);
             claimed.common(&own).iter().for_each(|slot| self.state.unclaimed.remove(slot));
         }
         for slot in claimed.without(&own).iter() {

@@ -1,5 +1,7 @@
 //! Judges one `redis.call` by what is known of its arguments.
 
+use std::num::NonZeroU16;
+
 use super::Reach;
 use super::flow::{Value, Values};
 use crate::engine::spec::{CommandSpec, Flags, Keys, Run};
@@ -44,8 +46,14 @@ fn has_keys_of_owner(spec: &CommandSpec) -> bool {
 fn reach_of_keys(keys: Keys, arguments: &Values<'_>) -> Option<Reach> {
     let count = arguments.listed.len();
     let number_at = |at: usize| match arguments.get(at) {
-        Value::Text(digits) => str::from_utf8(digits).ok()?.parse::<u16>().ok().map(usize::from),
+        Value::Text(digits) => {
+            str::from_utf8(digits).ok()?.parse::<NonZeroU16>().ok().map(|number| usize::from(number.get()))
+        }
         _ => None,
+    };
+    // With too few arguments, the gate finds no keys and asks for all.
+    let counted = |at: usize, step: usize| {
+        Some(at + 1 + step * number_at(at)?).filter(|end| *end <= count || arguments.rest != Value::Nothing)
     };
     let (single, first, end, step) = match keys {
         Keys::At(at, _) => (None, at, at + 1, 1),
@@ -55,9 +63,9 @@ fn reach_of_keys(keys: Keys, arguments: &Values<'_>) -> Option<Reach> {
         }
         Keys::Range { first, step, .. } => (None, first, usize::MAX, step),
         Keys::Into(at, _) => (None, at, usize::MAX, 1),
-        Keys::Counted { count_at: at, .. } => (None, at + 1, at + 1 + number_at(at)?, 1),
-        Keys::CountedPairs { count_at: at, .. } => (None, at + 1, at + 1 + 2 * number_at(at)?, 2),
-        Keys::IntoCounted { into, count_at: at } => (Some(into), at + 1, at + 1 + number_at(at)?, 1),
+        Keys::Counted { count_at: at, .. } => (None, at + 1, counted(at, 1)?, 1),
+        Keys::CountedPairs { count_at: at, .. } => (None, at + 1, counted(at, 2)?, 2),
+        Keys::IntoCounted { into, count_at: at } => (Some(into), at + 1, counted(at, 1)?, 1),
         _ => return None,
     };
     // All arguments behind the listed ones are alike, so one of them is enough.

@@ -14,6 +14,8 @@ use super::commands::{has_single_key, reach_of_call};
 
 /// With these globals, code can reach `redis` or the keys without naming them, or keep a key for a later call.
 const REFLECTION: [&[u8]; 6] = [b"_G", b"getfenv", b"setfenv", b"load", b"loadstring", b"coroutine"];
+/// The proof is given up after so many steps, which take some ten milliseconds. A step compares two names or values.
+const STEPS_MAX: usize = 1 << 22;
 /// The number of the function that is the source itself.
 const MAIN: usize = 0;
 
@@ -110,6 +112,8 @@ pub(super) struct Flow<'s> {
     has_metatables: bool,
     /// This pass has found something new.
     has_changed: bool,
+    /// Of all passes.
+    steps_count: usize,
 }
 
 /// Passes and their result.
@@ -127,6 +131,7 @@ impl<'s> Flow<'s> {
             has_redis_escaped: false,
             has_metatables: false,
             has_changed: false,
+            steps_count: 0,
         }
     }
 
@@ -135,6 +140,12 @@ impl<'s> Flow<'s> {
         self.functions_count = 1;
         self.registered.clear();
         self.has_changed = false;
+    }
+
+    /// Counts steps. `None` if there have been too many.
+    pub fn spend(&mut self, steps_count: usize) -> Option<()> {
+        self.steps_count += steps_count;
+        (self.steps_count <= STEPS_MAX).then_some(())
     }
 
     /// Whether another pass could not change the result.
@@ -370,6 +381,7 @@ impl<'s> Flow<'s> {
 
     fn pass_arguments(&mut self, function: usize, arguments: &Values<'s>) {
         let count = self.functions[function].parameters.len();
+        self.steps_count += 4 * count;
         for index in 0..count {
             self.widen(self.functions[function].parameters[index], arguments.get(index));
         }

@@ -103,7 +103,7 @@ impl Core {
     }
 }
 
-/// Goes through the source until a pass finds nothing new. `None` if the source is too long, or is not Lua.
+/// Goes through the source until a pass finds nothing new. `None` if that takes too long, or the source is not Lua.
 fn follow(source: &[u8], kind: Source) -> Option<Flow<'_>> {
     let tokens: Vec<Token<'_>> = tokens(source).take(TOKENS_MAX + 1).collect();
     if tokens.len() > TOKENS_MAX {

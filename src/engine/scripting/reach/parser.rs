@@ -5,6 +5,8 @@
 use super::flow::{Flow, Value, Values};
 use crate::script::tokens::Token::{self, Number, Symbol, Text, Word};
 
+/// Longer names and strings would make each comparison slow.
+const TEXT_BYTES_MAX: usize = 256;
 /// Lua itself compiles no deeper blocks and expressions.
 const DEPTH_MAX: usize = 200;
 /// A name is looked for among all variables in scope. Lua allows 200 in one function.
@@ -398,8 +400,10 @@ impl<'s> Parser<'_, 's> {
 
     fn variable(&mut self) -> Option<Expression<'s>> {
         let name = self.name()?;
-        Some(match self.scope.iter().rfind(|(visible, _)| *visible == name) {
-            Some((_, variable)) => Expression::Local(*variable),
+        let place = self.scope.iter().rposition(|(visible, _)| *visible == name);
+        self.flow.spend(self.scope.len() - place.unwrap_or(0))?;
+        Some(match place {
+            Some(place) => Expression::Local(self.scope[place].1),
             None => Expression::One(self.flow.global(name)),
         })
     }
@@ -413,10 +417,11 @@ impl<'s> Parser<'_, 's> {
     }
 
     fn name(&mut self) -> Option<&'s [u8]> {
-        if let Word(name) = self.take()? { Some(name) } else { None }
+        if let Word(name) = self.take()? { Some(name).filter(|name| name.len() <= TEXT_BYTES_MAX) } else { None }
     }
 
     fn take(&mut self) -> Option<Token<'s>> {
+        self.flow.spend(1)?;
         self.tokens.split_off_first().copied()
     }
 
@@ -443,9 +448,13 @@ fn priorities(operator: Token<'_>) -> Option<(u8, u8)> {
     }
 }
 
-/// A string literal is known if it has no escapes or line ends, which Lua would change.
+/// A string literal is known if it is short and has no escapes or line ends, which Lua would change.
 fn of_text(text: &[u8]) -> Value<'_> {
-    if memchr::memchr3(b'\\', b'\n', b'\r', text).is_none() { Value::Text(text) } else { Value::Other }
+    if text.len() <= TEXT_BYTES_MAX && memchr::memchr3(b'\\', b'\n', b'\r', text).is_none() {
+        Value::Text(text)
+    } else {
+        Value::Other
+    }
 }
 
 /// A number is known if Lua would write it the same way.

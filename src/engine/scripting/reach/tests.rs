@@ -58,6 +58,19 @@ fn keys_that_begin_with_a_declared_one_are_told_from_others() {
 }
 
 #[test]
+fn a_count_of_keys_that_the_command_refuses_proves_nothing() {
+    check(Reach::AnyKey, &["redis.call('zunionstore', KEYS[1], 0, 'x')", "redis.call('zunion', 2, KEYS[1])"]);
+}
+
+#[test]
+fn a_costly_proof_is_given_up() {
+    let parameters = (0..199).map(|number| format!("p{number}")).collect::<Vec<_>>().join(",");
+    let with_calls = |count| format!("local function f({parameters}) end {}", "f'' ".repeat(count));
+    check(Reach::DeclaredKeys, &[&with_calls(100)]);
+    check(Reach::WholeNode, &[&with_calls(30_000), &format!("return {}", "x".repeat(1000))]);
+}
+
+#[test]
 fn every_way_to_change_the_table_of_keys_is_found() {
     let changes = [
         "KEYS[1] = 'a'",

@@ -2,7 +2,7 @@
 
 use super::merge::Merge;
 use super::records::{Entry, Kind, Records};
-use super::{Journal, JournalReader, LentFiles};
+use super::{Journal, LentFiles};
 use crate::base::core_id::CoreId;
 use crate::base::timestamp::{PartOf, Timestamp};
 
@@ -138,7 +138,7 @@ impl Journal {
 
     /// Gives the readers the records of all cores up to `watermark`. The caller must [`Journal::feed`] the log then.
     pub fn merge_up_to(&mut self, watermark: u64) {
-        let has_file = self.is_for(JournalReader::File);
+        let has_file = self.has_file();
         let merge = &mut self.ordering.merge;
         let before = merge.for_file.bytes.len();
         merge.release(watermark, has_file);

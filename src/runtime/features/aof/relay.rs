@@ -93,6 +93,9 @@ fn ask_for_confirmation(host: &mut impl Host) {
     let is_new = std::mem::replace(&mut own.sent_position, position) < position;
     if is_new && core.journal.has_file() || batches.is_some() {
         RelayDriver::send_in_order(host, CoreId::FIRST, RelayMessage::Merged { position, batches });
+    } else if is_new {
+        // These records are only for the log. No reply may wait for them when a file begins.
+        writer::release_relayed(host, Stage::Safe, position);
     }
 }
 

@@ -271,7 +271,7 @@ pub fn hold(host: &mut impl Host, position: u64, keys: KeyScope, reply: Unreleas
 pub(super) fn hold_confirmation(host: &mut impl Host, from: CoreId, position: u64) -> bool {
     let (core, WriterDriver { recorder, .. }) = host.split();
     let policy = core.config.appendfsync;
-    let may_wait = core.journal.is_for(JournalReader::File) && recorder.holds_replies(policy);
+    let may_wait = core.journal.has_file() && recorder.holds_replies(policy);
     let awaited =
         recorder.awaited_position(policy, KeyScope::Write(None), core.journal.position()).filter(|_| may_wait);
     awaited.map(|awaited| recorder.hold(awaited, Unreleased::Relayed { from, position })).is_some()

@@ -206,6 +206,8 @@ pub struct Blocked {
     ready: VecDeque<KeyInDb>,
     /// Keys that were ready while MIGRATE or RESTORE held one of their waiters.
     put_off: BTreeSet<KeyInDb>,
+    /// By client id: the sequence number and the deadline of a request that cannot wait here yet ([`try_once`]).
+    early_deadlines: HashMap<u64, (u32, u64)>,
 }
 
 /// The number of a database, and a key.
@@ -260,6 +262,12 @@ impl Blocked {
     /// The next moment, in monotonic milliseconds, when somebody has waited long enough, or is to be run again.
     pub fn next_deadline_ms(&self) -> Option<u64> {
         self.deadlines.first().into_iter().chain(self.retries.first()).map(|(at_ms, _)| *at_ms).min()
+    }
+
+    /// The deadline of a request that waits for `timeout`, counted from its first try.
+    fn deadline_of(&mut self, caller: &Caller, sequence: u32, timeout: Timeout, now_ms: u64) -> Option<u64> {
+        let early = self.early_deadlines.remove(&caller.client.id).filter(|(own, _)| *own == sequence);
+        timeout.0.map(|timeout_ms| early.map_or(now_ms.saturating_add(timeout_ms), |(_, deadline_ms)| deadline_ms))
     }
 
     fn set_retry(&mut self, index: usize, at_ms: Option<u64>) {
@@ -401,12 +409,28 @@ pub fn run(core: &mut Core, call: &Call<'_>, sequence: u32, output: &mut ReplyBu
     let Some(mut wait) = core.wait.take() else { return true };
     let args = wait.request.take().unwrap_or_else(|| ArgsBuf::from(&call.args));
     let now_ms = core.clock.monotonic_us() / 1000;
-    let deadline_ms = wait.timeout.0.map(|timeout_ms| now_ms.saturating_add(timeout_ms));
+    let deadline_ms = core.blocked.deadline_of(&call.caller, sequence, wait.timeout, now_ms);
     let retry_at_ms = wait.retry_ms.map(|retry_ms| now_ms.saturating_add(retry_ms));
     let (command, caller, slot) = (call.command, call.caller, call.slot);
     let waiter = Waiter { command, caller, slot, args, sequence, wait, deadline_ms, retry_at_ms, arrival: 0 };
     core.blocked.add(&mut core.keyspace, waiter);
     false
+}
+
+/// Runs a blocking command whose keys are borrowed, so that it cannot wait for them. Unless it has its reply, returns the
+/// arguments with which it must be run again. Its timeout counts from the first try.
+pub fn try_once(core: &mut Core, call: &Call<'_>, sequence: u32, output: &mut ReplyBuffer) -> Option<ArgsBuf> {
+    execute::run(core, call, output);
+    let (wait, now_ms) = (core.wait.take()?, core.clock.monotonic_us() / 1000);
+    if let Some(deadline_ms) = core.blocked.deadline_of(&call.caller, sequence, wait.timeout, now_ms) {
+        if deadline_ms <= now_ms {
+            Nothing::NullArray.write(&mut Reply::new(output, call.caller.resp));
+            core.stats.called(call.command, 0, false, false);
+            return None;
+        }
+        core.blocked.early_deadlines.insert(call.caller.client.id, (sequence, deadline_ms));
+    }
+    Some(wait.request.unwrap_or_else(|| ArgsBuf::from(&call.args)))
 }
 
 /// Data were loaded: everybody who waits is looked at as if all keys had changed.
@@ -644,6 +668,7 @@ fn dismiss_waiters(core: &mut Core) {
 
 /// The client has gone: nobody waits for the answer. True when it was waiting here.
 pub fn forget(core: &mut Core, client_id: u64) -> bool {
+    core.blocked.early_deadlines.remove(&client_id);
     let waiting = core.blocked.by_client.get(&client_id).copied();
     if let Some(index) = waiting {
         core.blocked.remove(&mut core.keyspace, index);

@@ -66,17 +66,20 @@ pub struct Share {
 /// command that needs memory is refused. In a transaction it is not, because a transaction is refused as a whole.
 #[inline]
 pub fn run(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
-    run_with(core, call, output, true);
+    run_with::<true>(core, call, output);
 }
 
 /// Like [`run`], for a call that may be a part of a split command. The statistics count one call for all its parts.
 #[inline]
 pub fn run_whole_or_part(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
-    run_with(core, call, output, !core.journal.ordering.continues_command());
+    match core.journal.ordering.continues_command() {
+        true => run_with::<false>(core, call, output),
+        false => run(core, call, output),
+    }
 }
 
 #[inline(never)]
-fn run_with(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer, is_call: bool) {
+fn run_with<const IS_CALL: bool>(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     if call.caller.is_slot_open
         && let Err(error) = routing::judge_call(core, &call.caller, call.slot, call.command.spec(), &call.args)
     {
@@ -92,7 +95,7 @@ fn run_with(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer, is_call:
     {
         return run_beside_expired_keys(core, call, output);
     }
-    timed_with(core, call, 0, output, is_call, |cx| handle(cx, call));
+    timed_with(core, call, 0, output, IS_CALL, |cx| handle(cx, call));
 }
 
 /// Calls the handler of a command that runs on one core, with the context that its row names.

@@ -230,3 +230,21 @@ fn saturation_spreads_the_slots_in_both_modes() {
         assert_eq!(spread.as_deref(), Some("2"));
     });
 }
+
+#[test]
+fn blocking_commands_with_keys_of_two_cores_work_while_a_snapshot_keeps_their_slots_apart() {
+    simulate(2, |_| {
+        let node = Node::new(0, &format!("{OPTIONS} --cores 4 --rdb-key-save-delay 10000000"));
+        node.start();
+        node.wait_until_up();
+        node.client().ask_all(&["XADD {a}s 1-1 old 1", "XADD {b}s 1-1 old 1", "BGSAVE"]);
+        let mut reader = node.client();
+        reader.send(&["XREAD BLOCK 0 STREAMS {a}s {b}s $ $"]).unwrap();
+        let begun = linux::now();
+        assert_eq!(node.ask("BRPOP {a}l {b}l 1"), Value::NullArray);
+        assert!((1000..1300).contains(&(linux::now() - begun).as_millis()));
+        node.must("XADD {b}s 2-1 new 1");
+        assert_eq!(reader.receive().unwrap(), "[['{b}s', [['2-1', ['new', '1']]]]]");
+        assert_eq!(node.info("rdb_bgsave_in_progress"), "1");
+    });
+}

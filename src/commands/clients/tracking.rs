@@ -1,6 +1,7 @@
 //! CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO. `engine::tracking` sends the invalidations.
 
 use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
 use crate::base::sorting::CompactSort;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::client::Client;
@@ -67,6 +68,10 @@ fn tracking_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandE
     } else if !options.on {
         core.tracking.remove_client(client.id);
         core.redirects.set(client.id, None);
+        // The core with all keys tells its own clients of a change at once, so it cannot wait for the other shares.
+        if (client.core, core.id) == (CoreId::FIRST, CoreId::FIRST) && !core.are_slots_spread() {
+            core.own_client(client).into_iter().for_each(|own| own.tracking = None);
+        }
     }
     prefixes_changed(core);
     let wanted = options.redirect.and_then(|id| u64::try_from(id).ok());

@@ -147,7 +147,11 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
             client.has_footprint = true;
             verdict
         }
-        Verdict::Run { place: Place::Every, .. } => or_barrier(core, index, verdict),
+        Verdict::Run { command, place, .. }
+            if *place == Place::Every || command.spec().flags.has(Flags::AT_BARRIER) =>
+        {
+            or_barrier(core, index, verdict)
+        }
         _ => verdict,
     }
 }
@@ -460,14 +464,13 @@ pub(super) fn place(
         let slot = args.get(at).and_then(parse_i64).and_then(Slot::checked);
         return settled(slot.map_or(place, |slot| Place::Core(core.owners.owner(slot))), slot);
     }
-    if spec.is_publish() && (!core.cluster.enabled || matches!(spec.keys, Keys::None)) {
-        // Messages are put in order where they are delivered, so any core can publish while the slots are spread.
-        return settled(if core.are_slots_spread() { Place::Core(core.id) } else { place }, None);
-    }
+    // Messages are put in order where they are delivered, so any core can publish while the slots are spread.
+    let publisher = || if core.are_slots_spread() { Place::Core(core.id) } else { place };
     let roams = core.is_roaming_script(spec, args);
     if !core.cluster.enabled {
         let span = match place {
             _ if core.facts.cores_count == 1 => Span::NoKeys,
+            _ if spec.is_publish() => return settled(publisher(), None),
             Place::Every if core.are_slots_spread() && flush::drops_all_keys(spec) => Span::AllKeys,
             _ if roams => Span::AllKeys,
             _ => span::of_arguments(spec, args),
@@ -483,6 +486,7 @@ pub(super) fn place(
     let place = match slot {
         _ if roams => Place::AllKeys,
         Some(slot) if spec.run.is_for_owner() => Place::Core(core.owners.owner(slot)),
+        None if spec.is_publish() => publisher(),
         _ => place,
     };
     Ok(Placed { place, slot, is_slot_open })

@@ -43,7 +43,14 @@ impl Order {
             // What another node sends has its order from there.
             return Order::Unordered;
         }
-        let order = match spec.name {
+        let order = Order::without_monitors(core, client, spec, args);
+        // Each core feeds the monitors what it runs, and they must see a connection's requests in order.
+        if core.monitors.is_empty() || order == Order::FenceAfterReplies { order } else { Order::Fence }
+    }
+
+    #[inline]
+    fn without_monitors(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>) -> Order {
+        match spec.name {
             "exec" if !client.watch_cores.is_empty() => Order::Fence,
             "exec" => {
                 let queue = queue_of_exec(client, spec);
@@ -59,9 +66,7 @@ impl Order {
                 }
             }
             _ => Order::of_command(core, spec, args),
-        };
-        // Each core feeds the monitors what it runs, and they must see a connection's requests in order.
-        if core.monitors.is_empty() || order == Order::FenceAfterReplies { order } else { Order::Fence }
+        }
     }
 
     #[inline]
@@ -114,9 +119,9 @@ pub fn joins_series(client: &Client, spec: &CommandSpec) -> bool {
     client.series == Some(Order::AllKeys) && matches!(spec.run, Run::OnKeys(_)) && !spec.flags.has_any(MAY_WAIT)
 }
 
-/// Whether this request of `client` is a fence.
+/// Whether this request of `client` is a fence even without monitors.
 pub fn is_fence(core: &Core, client: &Client, args: &Args<'_>) -> bool {
-    find(args).is_ok_and(|command| Order::of(core, client, command.spec(), args).is_fence())
+    find(args).is_ok_and(|command| Order::without_monitors(core, client, command.spec(), args).is_fence())
 }
 
 /// If a request must not begin while earlier ones of its client are under way, returns its order.

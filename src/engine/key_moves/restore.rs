@@ -7,6 +7,7 @@ use crate::base::slot::Slot;
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
+use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::table::CommandId;
 use crate::keyspace::LoadedValue;
 use crate::persistence::rdb::Sliced;
@@ -47,7 +48,19 @@ impl Again {
 
 /// Whether the value of this RESTORE may be made in slices: not where the next command must not wait for it.
 pub fn may_be_sliced(caller: &Caller, args: &Args<'_>) -> bool {
-    !caller.must_not_wait && args.get(3).is_some_and(|payload| payload.len() >= PAYLOAD_BYTES_MIN)
+    !caller.must_not_wait && has_large_payload(args)
+}
+
+fn has_large_payload(args: &Args<'_>) -> bool {
+    args.get(3).is_some_and(|payload| payload.len() >= PAYLOAD_BYTES_MIN)
+}
+
+/// Whether this request may lock keys: it is MIGRATE, or the RESTORE of a large value.
+#[inline]
+pub fn may_lock(spec: &CommandSpec, args: &Args<'_>) -> bool {
+    spec.flags.has_any(Flags::LATE.and(Flags::SLICED))
+        && spec.run.is_for_owner()
+        && (spec.flags.has(Flags::LATE) || has_large_payload(args))
 }
 
 /// The same for a call of RESTORE.

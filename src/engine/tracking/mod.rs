@@ -145,11 +145,15 @@ pub fn invalidate_all_redirected(core: &mut Core) -> Vec<u64> {
     core.redirects.iter().map(|redirect| redirect.from.id).collect()
 }
 
-/// Tells the tracking clients of this core that all keys have gone, except those whose ids are in the sorted `told`.
-pub fn invalidate_all_here(core: &mut Core, told: &[u64]) {
+/// The tracking clients of this core, except those whose ids are in the sorted `told`.
+pub fn own_clients(core: &Core, told: &[u64]) -> Vec<ClientRef> {
     let is_due = |client: &Client| client.tracking.is_some() && told.binary_search(&client.id).is_err();
-    let tracking = core.clients.iter().filter(|(_, client)| is_due(client));
-    let to: Vec<ClientRef> = tracking.map(|(_, client)| client.caller(core.id).client).collect();
+    core.clients.iter().filter(|(_, client)| is_due(client)).map(|(_, client)| client.caller(core.id).client).collect()
+}
+
+/// Tells [`own_clients`] that all keys have gone.
+pub fn invalidate_all_here(core: &mut Core, told: &[u64]) {
+    let to = own_clients(core, told);
     if !to.is_empty() {
         core.effects.push(Effect::Deliver { to, delivery: Delivery::InvalidateAll { is_again: false } });
     }

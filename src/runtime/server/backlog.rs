@@ -2,7 +2,7 @@
 //!
 //! Other cores have run earlier or later requests of the same connection, or other parts of the same request. So such a
 //! request keeps its place in the order: no later request uses this core's keys before it, and the watermark stays below
-//! it. That is rare, because no core pins requests while another one has locked keys or a suspended script.
+//! it. That is rare: no core pins requests while a script is suspended, or from before keys are locked (`precautions`).
 
 use std::collections::VecDeque;
 
@@ -59,7 +59,7 @@ impl Backlog {
 
 impl CoreServer {
     /// Runs or refuses a pinned request, or puts it into the backlog.
-    pub(super) fn admit_pinned(&mut self, mut pinned: Pinned) {
+    pub(super) fn admit_pinned(&mut self, pinned: Pinned) {
         let must_wait = match self.core.has_parked_script() {
             // The others get BUSY.
             true => pinned.is_bound() || self.core.is_busy_with(pinned.work.client().id),
@@ -68,6 +68,11 @@ impl CoreServer {
         if !must_wait {
             return self.run_pinned(pinned);
         }
+        self.add_to_backlog(pinned);
+    }
+
+    /// Lets work wait at its place in the order.
+    pub(super) fn add_to_backlog(&mut self, mut pinned: Pinned) {
         pinned.work.prepare_to_wait(&mut self.core);
         self.backlog.queue.push_back(pinned);
         self.backlog.update_limit();

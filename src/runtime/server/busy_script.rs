@@ -54,6 +54,7 @@ impl CoreServer {
         self.core.answer_parked_as(target.sequence);
         self.announce_busy();
         self.report(target, Progress::Delayed);
+        self.send_to_client(target.client, target.client.core, Message::Progress(target, Progress::Suspended));
     }
 
     /// Tells the other cores the state of this core's script. Lenders learn it when their keys come back.

@@ -20,7 +20,7 @@ use crate::engine::gate::{self, Awaited, Place, Verdict};
 use crate::engine::keys::likely_key;
 use crate::engine::loans::{self, Lack};
 use crate::engine::spec::Run;
-use crate::engine::spec::{CommandSpec, Flags, Group};
+use crate::engine::spec::{Flags, Group};
 use crate::engine::{memory_limit, monitor, split, transactions};
 use crate::keyspace::Key;
 use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
@@ -29,9 +29,6 @@ use crate::runtime::features::aof::writer;
 use crate::runtime::features::migration;
 use crate::runtime::features::replication::throttle;
 use crate::runtime::net::connection::Connection;
-
-/// A core whose turn takes longer than this is slow.
-const SLOW_TURN_US: u64 = 100_000;
 
 impl CoreServer {
     /// Begins the requests that were read ahead, until the client must wait or is closed. Returns how many have begun.
@@ -158,9 +155,10 @@ impl CoreServer {
             self.wait(client, if awaited == Awaited::Barrier { Until::Barrier } else { Until::PauseEnds });
             return false;
         }
-        if matches!(verdict, Verdict::Run { command, place: Place::Every, .. } if self.awaits_slow_core(command.spec()))
+        if let Verdict::Run { command, place, .. } = verdict
+            && let Some(until) = self.precaution(client, command.spec(), args, place)
         {
-            self.wait(client, Until::NextTick);
+            self.wait(client, until);
             return false;
         }
         let way = match verdict {
@@ -240,16 +238,6 @@ impl CoreServer {
         }
     }
 
-    /// Whether a command of all cores must not begin, because one of them may be running a script that takes too long. The
-    /// gate can refuse it as a whole once that is known.
-    #[cold]
-    fn awaits_slow_core(&self, spec: &CommandSpec) -> bool {
-        let before_us = self.core.clock.monotonic_us().saturating_sub(SLOW_TURN_US);
-        !spec.flags.has(Flags::ALLOW_BUSY)
-            && !self.core.pause.is_at_barrier
-            && self.mesh.order.is_any_in_turn_since(before_us)
-    }
-
     /// Begins a request that the gate has accepted. If later ones must not begin yet, the client waits.
     #[inline]
     fn begin(&mut self, call: &Call<'_>, way: Way) {
@@ -304,6 +292,10 @@ impl CoreServer {
             };
         }
         let sequence = connection.pending.reserve(call.caller.wants_reply);
+        if self.core.pause.is_at_barrier {
+            // All pushes from now on come from this request or from later ones.
+            connection.pending.note_effect(connection.pending.len() - 1);
+        }
         self.send_to(place, call, sequence);
         let pending = &self.connections.at(client.index).pending;
         if order.is_fence() && pending.has_running() || may_wait && pending.is_running(sequence) {
@@ -385,6 +377,9 @@ impl CoreServer {
         }
         if !self.core.monitors.is_empty() {
             monitor::feed(&mut self.core, call, None);
+            if !call.command.spec().run.is_for_owner() {
+                self.put_lines_behind_reply(client);
+            }
         }
     }
 
@@ -412,13 +407,10 @@ impl CoreServer {
                 .then(|| loans::slots_to_gather(&self.core, call))
                 .flatten()
             {
-                execute::run(&mut self.core, call, &mut reply);
-                if self.core.wait.take().is_some() {
-                    let work = Work::Call {
-                        call: Box::new(OwnedCall::new(call)),
-                        sequence,
-                        peer: peer.cloned().map(Box::new),
-                    };
+                if let Some(args) = blocking::try_once(&mut self.core, call, sequence, &mut reply) {
+                    let call =
+                        Box::new(OwnedCall { command: call.command, caller: call.caller, slot: call.slot, args });
+                    let work = Work::Call { call, sequence, peer: peer.cloned().map(Box::new) };
                     return self.await_keys(work, Lack::Slots(slots));
                 }
                 true

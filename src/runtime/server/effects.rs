@@ -54,7 +54,10 @@ impl CoreServer {
             Effect::MonitorLine { to, line } => self.pushes().monitor_line(to, line),
             Effect::InvalidateAll => {
                 let told = tracking::invalidate_all_redirected(&mut self.core);
-                self.mesh.send_to_others(|| Message::InvalidateAll { told: told.clone() });
+                let timestamp = self.core.journal.ordering.timestamp();
+                for core in self.mesh.others() {
+                    self.mesh.send_in_order(core, timestamp, Message::InvalidateAll { told: told.clone() });
+                }
                 tracking::invalidate_all_here(&mut self.core, &told);
             }
             Effect::Redirect { client_id, redirect } => {

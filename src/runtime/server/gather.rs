@@ -46,7 +46,8 @@ impl CoreServer {
             && !self.core.pause.is_at_barrier;
         let has_own_now = is_alone || !is_ordered && self.core.id.index() < cores_count;
         let own = has_own_now.then(|| (scope_of_call(&self.core, call), self.run_share(call)));
-        if !self.core.monitors.is_empty() {
+        let has_own_later = !has_own_now && self.core.id.index() < cores_count;
+        if !(has_own_later || self.core.monitors.is_empty()) {
             monitor::feed(&mut self.core, call, None);
         }
         if is_alone && let Some((scope, own)) = own {
@@ -142,6 +143,9 @@ impl CoreServer {
         let (scope, is_refused) = (scope_of_call(&self.core, call), refusal.is_some());
         let refused = |error| Share { part: Err(error), duration_ns: 0, counted_bytes: 0 };
         let share = refusal.map_or_else(|| self.run_share(call), refused);
+        if to == self.core.id && !(is_refused || self.core.monitors.is_empty()) {
+            monitor::feed(&mut self.core, call, None);
+        }
         match gather {
             None => {}
             Some(gather) if is_refused => self.send_share(to, gather, share),

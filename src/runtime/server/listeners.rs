@@ -1,5 +1,5 @@
-//! Gives the replies to a *listener* their place among its pushes. That is a client which gets messages or invalidations
-//! from other cores.
+//! Gives the replies to a *listener* their place among its pushes. That is a client which gets messages, invalidations or
+//! MONITOR lines from other cores.
 //!
 //! Its replies go through its core's merge, like its pushes (`ordering`). So it sees both as one thread would have sent
 //! them, and still pipelines its requests.
@@ -10,7 +10,7 @@ use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::arguments::is_word;
-use crate::engine::core::Core;
+use crate::engine::core::{Core, Effect};
 use crate::engine::gate::order;
 use crate::resp::{Args, ReplyBuffer};
 use crate::runtime::cores::batch::ReplyTarget;
@@ -33,12 +33,14 @@ impl CoreServer {
     #[inline]
     pub(super) fn prepare_listener(&mut self, client: ClientRef, args: &Args<'_>) -> Option<Until> {
         let own = &self.core.clients[client.index as usize];
-        let is_wanted = (own.is_listening() || own.tracking.is_some()) && self.merges_pushes();
-        let connection = self.connections.at(client.index);
-        if !(is_wanted || connection.pending.is_merged()) {
+        let is_wanted = (own.is_listening() || own.tracking.is_some() || own.monitor) && self.merges_pushes();
+        // A client that has come from another core is still known as a listener, but its replies are not merged.
+        let is_known = self.is_listener(client);
+        if !(is_wanted || is_known) {
             return None;
         }
-        if is_wanted != connection.pending.is_merged() {
+        let connection = self.connections.at(client.index);
+        if is_wanted != is_known || is_wanted != connection.pending.is_merged() {
             if !connection.pending.is_empty() {
                 return Some(Until::RepliesHaveArrived);
             }
@@ -57,7 +59,7 @@ impl CoreServer {
             let cores = (0..self.core.facts.cores_count).filter(|_| is_reset).map(CoreId::new);
             let resets = cores.map(|core| (core, Message::Departure(client, Departure::Reset)));
             self.mesh.multicast(resets.chain([(client.core, Message::ToMerge(Box::new(Message::CaughtUp(client))))]));
-            Until::PushesHaveArrived
+            Until::MergeHasCaughtUp
         })
     }
 
@@ -65,9 +67,9 @@ impl CoreServer {
         _ = if is_listener { self.listeners.insert(client_id) } else { self.listeners.remove(&client_id) };
     }
 
-    /// Lets a listener of this core go on that has waited for earlier pushes.
+    /// Lets a client of this core go on that has waited for the merge.
     pub(super) fn on_caught_up(&mut self, client: ClientRef) {
-        if self.waits.get(client.id).is_some_and(|wait| wait.until == Until::PushesHaveArrived) {
+        if self.waits.get(client.id).is_some_and(|wait| wait.until == Until::MergeHasCaughtUp) {
             self.connections.at(client.index).has_caught_up = true;
             self.waits.end(client.id);
         }
@@ -85,6 +87,20 @@ impl CoreServer {
         let target = ReplyTarget { client, sequence: connection.pending.reserve_made(reply.len_bytes()) };
         // At the next place of the batch, which is behind those of the client's earlier requests.
         self.mesh.send(client.core, Message::ToMerge(Box::new(Message::Reply { target, reply })));
+    }
+
+    /// Gives the MONITOR lines of a request without keys the place that [`CoreServer::reply_here`] has given its reply.
+    pub(super) fn put_lines_behind_reply(&mut self, client: ClientRef) {
+        let connection = self.connections.at(client.index);
+        if !connection.pending.is_merged() || connection.has_caught_up {
+            return;
+        }
+        let is_spread = self.core.are_slots_spread();
+        let is_merged_line = |effect: &mut Effect| matches!(effect, Effect::MonitorLine { to, .. } if is_spread || to.core != CoreId::FIRST);
+        for effect in self.core.effects.extract_if(.., is_merged_line) {
+            let Effect::MonitorLine { to, line } = effect else { unreachable!("only lines were extracted") };
+            self.mesh.send(to.core, Message::ToMerge(Box::new(Message::MonitorLine { to, line })));
+        }
     }
 
     /// Sends a message about a request to the core of its client. For a listener, it has its place among the pushes.

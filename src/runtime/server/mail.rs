@@ -13,6 +13,7 @@ use crate::base::timestamp::{PartOf, Timestamp};
 use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
+use crate::engine::pubsub::Delivery;
 use crate::engine::scripting::cache;
 use crate::engine::spec::Flags;
 use crate::engine::{tracking, transactions};
@@ -115,6 +116,10 @@ impl CoreServer {
                 self.core.stats.requests_for_others += u64::from(source.from != self.core.id);
                 self.admit_pinned(Pinned { work, timestamp, part_of: None });
             }
+            // A new subscriber must not get the messages of the requests before it.
+            Message::Work(work) if self.backlog.is_stalled() && work.is_subscription() => {
+                self.add_to_backlog(Pinned { work, timestamp, part_of: None });
+            }
             message => self.handle_message(source.from, message),
         }
         self.carry_out_effects();
@@ -127,8 +132,9 @@ impl CoreServer {
                 self.take_work(work);
             }
             Message::Records(records) => self.core.journal.ordering.add_records(from, records),
+            // It follows what this core has sent itself so far.
             Message::ToMerge(message) => {
-                self.merge.push(from, self.core.journal.ordering.timestamp(), message.queued_bytes(), *message)
+                self.mesh.send_in_order(self.core.id, self.core.journal.ordering.timestamp(), *message)
             }
             Message::Listener { client_id, is_listener } => self.note_listener(client_id, is_listener),
             Message::CaughtUp(client) => self.on_caught_up(client),
@@ -162,14 +168,17 @@ impl CoreServer {
             Message::Objection(objection) => self.on_objection(objection),
             Message::Push { to, bytes } => self.pushes().push(to, bytes),
             Message::MonitorLine { to, line } => {
-                self.pushes().monitor_line(to, line.clone());
+                self.pushes().monitor_line_here(to, &line);
                 self.mesh.drop_from(from, line);
             }
             Message::Deliver { mut to, delivery } => {
                 self.pushes().deliver_late(&mut to, &delivery);
                 self.mesh.drop_from(from, (to, delivery));
             }
-            Message::InvalidateAll { told } => tracking::invalidate_all_here(&mut self.core, &told),
+            Message::InvalidateAll { told } => {
+                let mut to = tracking::own_clients(&self.core, &told);
+                self.pushes().deliver_late(&mut to, &Delivery::InvalidateAll { is_again: false });
+            }
             Message::Redirect { client_id, redirect } => {
                 self.core.redirects.set(client_id, redirect.as_deref().copied())
             }

@@ -6,6 +6,7 @@
 //! - `accepting`, `clients`, `connections`: who is connected
 //! - `input`: parsing
 //! - `dispatch`: the order among a connection's requests, the gate, and the step after every request
+//! - `precautions`: what some requests wait for before they begin
 //! - `splitting`: requests whose parts run on the owners of their keys
 //! - `ordering`, `backlog`: this core's place in the order of all cores, and what leaves the node in that order
 //! - `mail`, `message`, `work`: requests that run on another core, and their second check
@@ -38,6 +39,7 @@ mod maintenance;
 pub mod message;
 mod ordering;
 mod output;
+mod precautions;
 mod pushes;
 mod replies;
 mod splitting;
@@ -64,6 +66,7 @@ use lending::Lending;
 use limits::Limits;
 use maintenance::Maintenance;
 use message::Message;
+use precautions::Precautions;
 use state_updates::Publishing;
 use turn_progress::TurnProgress;
 use waits::{Until, Waits};
@@ -98,6 +101,7 @@ pub struct CoreServer {
     spare_reply: Option<Box<ReplyBuffer>>,
     waits: Waits,
     backlog: Backlog,
+    precautions: Precautions,
     /// The messages that wait for the watermark.
     merge: Merge<Message>,
     /// The ids of the clients of all cores whose replies go through a merge.
@@ -129,6 +133,7 @@ impl CoreServer {
         CoreServer {
             waits: Waits::new(core.id),
             backlog: Backlog::default(),
+            precautions: Precautions::default(),
             listeners: HashSet::default(),
             merge: Merge::new(core.facts.cores_count),
             tallies: (0..core.facts.cores_count).map(|_| Tally::default()).collect(),

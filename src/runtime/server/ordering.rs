@@ -80,7 +80,8 @@ impl CoreServer {
     /// Shows whether pinned requests are welcome. Returns the lowest number under which this core may produce something
     /// before its next reading.
     fn show_progress(&mut self) -> Option<u64> {
-        let is_obstructed = self.core.key_moves.is_active() || self.core.has_parked_script();
+        let is_obstructed =
+            self.precautions.has_lockers() || self.core.key_moves.is_active() || self.core.has_parked_script();
         self.mesh.order.show_obstacles(is_obstructed, self.backlog.is_stalled());
         let goes_on = self.backlog.is_stalled()
             || self.core.id == CoreId::FIRST && self.lending.is_about_to_run()

@@ -15,7 +15,6 @@ use crate::engine::pubsub::{Delivery, Tally};
 use crate::engine::tracking::{self, Told};
 use crate::resp::RespVersion;
 use crate::runtime::cores::mesh::Mesh;
-use crate::runtime::net::connection::Connection;
 
 /// The parts of a core that pushes need.
 pub struct Pushes<'a> {
@@ -44,13 +43,32 @@ impl Pushes<'_> {
 
     /// Sends a line to a client, if it still is a monitor.
     pub fn monitor_line(&mut self, to: ClientRef, line: Bytes) {
-        if to.core != self.core.id {
-            let limit_bytes = self.core.config.client_output_buffer_limit.normal.hard_bytes;
-            if !self.within_limit(to.core, vec![to], line.len(), limit_bytes).is_empty() {
-                self.mesh.send(to.core, Message::MonitorLine { to, line });
-            }
-        } else if self.core.own_client(to).is_some_and(|client| client.monitor) {
-            self.push_here(to, &line);
+        let is_merged = self.is_merged(to.core);
+        if !is_merged && to.core == self.core.id {
+            return self.monitor_line_here(to, &line);
+        }
+        let limit_bytes = self.core.config.client_output_buffer_limit.normal.hard_bytes;
+        if !self.within_limit(to.core, vec![to], line.len(), limit_bytes).is_empty() {
+            self.send(to.core, Message::MonitorLine { to, line });
+        }
+    }
+
+    /// Like [`Pushes::monitor_line`], for a line that has its turn on the monitor's core.
+    pub fn monitor_line_here(&mut self, to: ClientRef, line: &Bytes) {
+        if self.core.own_client(to).is_some_and(|client| client.monitor) {
+            self.push_here(to, line);
+        }
+    }
+
+    /// As `CoreServer::merges_pushes`, for any core.
+    fn is_merged(&self, core: CoreId) -> bool {
+        self.core.are_slots_spread() || core != CoreId::FIRST
+    }
+
+    fn send(&mut self, core: CoreId, push: Message) {
+        match self.is_merged(core) {
+            true => self.mesh.send_in_order(core, self.core.journal.ordering.timestamp(), push),
+            false => self.mesh.send(core, push),
         }
     }
 
@@ -64,24 +82,18 @@ impl Pushes<'_> {
             to.to_mut().iter_mut().for_each(|client| *client = *moved.get(&client.id).unwrap_or(client));
         }
         let to = &to[..];
-        let (me, is_spread) = (self.core.id, self.core.are_slots_spread());
-        // As in `CoreServer::merges_pushes`.
-        let is_merged = |core: CoreId| is_spread || core != CoreId::FIRST;
+        let me = self.core.id;
         let others: CoreSet =
-            to.iter().map(|client| client.core).filter(|core| is_merged(*core) || *core != me).collect();
+            to.iter().map(|client| client.core).filter(|core| self.is_merged(*core) || *core != me).collect();
         for core in others {
             let theirs: Vec<ClientRef> = to.iter().filter(|client| client.core == core).copied().collect();
             let to = self.within_limit(core, theirs, delivery.payload_bytes(), limit_bytes);
             if to.is_empty() {
                 continue;
             }
-            let message = Message::Deliver { to, delivery: delivery.clone() };
-            match is_merged(core) {
-                true => self.mesh.send_in_order(core, self.core.journal.ordering.timestamp(), message),
-                false => self.mesh.send(core, message),
-            }
+            self.send(core, Message::Deliver { to, delivery: delivery.clone() });
         }
-        if !is_merged(me) {
+        if !self.is_merged(me) {
             self.deliver_here(to, delivery);
         }
     }
@@ -92,15 +104,17 @@ impl Pushes<'_> {
         if !delivery.is_about_copies() {
             let is_subscribed = self.core.subscriptions.test_for(delivery);
             let is_unsubscribing = |client: &ClientRef| {
-                // After RESET, a client no longer listens, whatever it sends next.
-                let own = self.core.clients.get(client.index as usize).filter(|own| own.is_listening());
-                let command = own.and_then(|own| own.last_command);
-                // The merge releases only messages that come before the end of the subscription.
-                let is_early = |connection: &Connection| match connection.pending.is_merged() {
-                    true => connection.is_waiting,
-                    false => command.is_some_and(|spec| spec.is_subscription()) && connection.pending.is_last_passed(),
-                };
-                own.is_some() && self.connections.get(client.index).is_some_and(is_early)
+                let own = self.core.clients.get(client.index as usize).filter(|own| own.id == client.id);
+                own.zip(self.connections.get(client.index)).is_some_and(|(own, connection)| {
+                    if connection.pending.is_merged() {
+                        // The merge releases only messages that come before the end of the subscription.
+                        return connection.is_waiting;
+                    }
+                    // After RESET, a client no longer listens, whatever it sends next.
+                    own.is_listening()
+                        && own.last_command.is_some_and(|spec| spec.is_subscription())
+                        && connection.pending.is_last_passed()
+                })
             };
             to.retain(|client| is_subscribed(client.id) || is_unsubscribing(client));
         }

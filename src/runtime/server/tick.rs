@@ -39,6 +39,7 @@ impl CoreServer {
             self.core.ledger.offer_other_databases(self.core.keyspace.uses_other_databases());
         }
         features::begin_tick(self);
+        self.end_precautions();
         self.waits.end_all(|until| matches!(until, Until::NextTick | Until::SlotsHaveMoved));
         if self.core.paused_tick {
             return;

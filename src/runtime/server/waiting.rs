@@ -58,6 +58,9 @@ impl CoreServer {
             self.connections.mark_dirty(client.index);
             return self.end_wait_for_requests(client);
         }
+        if progress == Progress::Suspended {
+            return connection.pending.mark_begun(target.sequence);
+        }
         connection.pending.mark_waiting(&mut connection.output, target.sequence);
         self.connections.mark_dirty(client.index);
         // Only now does the client show as blocked, so that whoever sees that can unblock it.

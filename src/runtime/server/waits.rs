@@ -20,8 +20,8 @@ pub enum Until {
     RequestsHaveRun,
     /// All requests that the client has begun have their replies.
     RepliesHaveArrived,
-    /// The client has got the pushes that come before its next request.
-    PushesHaveArrived,
+    /// The merge has released all that comes before the client's next request.
+    MergeHasCaughtUp,
     /// CLIENT PAUSE, or a hold for a failover or a migration, ends or changes.
     PauseEnds,
     /// All cores stand at the barrier, and it is this client's turn.

@@ -141,6 +141,11 @@ impl Work {
         self.is_for_keys() && !matches!(self, Work::Call { call, .. } if call.as_call().may_wait())
     }
 
+    /// Whether this is a share of a command that begins or ends subscriptions.
+    pub fn is_subscription(&self) -> bool {
+        matches!(self, Work::Share { call, .. } if call.command.spec().is_subscription())
+    }
+
     pub fn may_write(&self) -> bool {
         match self {
             Work::Call { call, .. } | Work::Share { call, .. } => call.command.spec().may_write(),
@@ -345,7 +350,11 @@ impl CoreServer {
     fn run_work(&mut self, work: Work, verdict: Result<bool, CommandError>) {
         match work {
             Work::Call { mut call, sequence, peer } => {
-                let may_run = |is_open| accounts::admit_again(&mut self.core, &call.as_call()).map(|()| is_open);
+                // The gate has accepted a split request as a whole. The cores learn of a changed user at different times.
+                let may_run = |is_open| match self.core.journal.ordering.is_in_part() {
+                    true => Ok(is_open),
+                    false => accounts::admit_again(&mut self.core, &call.as_call()).map(|()| is_open),
+                };
                 match verdict.and_then(may_run) {
                     Ok(is_slot_open) => {
                         call.caller.is_slot_open = is_slot_open;

@@ -1,5 +1,6 @@
 //! One seed: clients send bursts of pipelines, while cores lag, spread and gather, and the node makes its copies.
 
+use std::net::TcpListener;
 use std::thread::{self, sleep};
 use std::time::Duration;
 
@@ -7,9 +8,9 @@ use slotcore::base::random::Random;
 
 use super::copies::{self, LAST_WRITE, Stream};
 use super::history::{Data, Exchange, History, Image, Recording};
-use super::requests::{Generator, Request};
+use super::requests::{self, Generator, Request};
 use crate::cluster::{Client, Cluster, Node, PORT, Value, wait_until};
-use crate::linux::{self, Disk};
+use crate::linux::{self, Disk, Host};
 
 const BURSTS_COUNT: usize = 4;
 /// The clients of the primary, and how many pipelines each sends in a burst.
@@ -55,6 +56,7 @@ struct Life {
     cores_count: u64,
     is_cluster: bool,
     is_fsync_always: bool,
+    has_locks: bool,
     /// The primary, and the replica if reads on it are a subject.
     nodes: Vec<Node>,
     /// Loads the snapshots.
@@ -94,6 +96,7 @@ impl Life {
         let has_file = subjects.contains(&Subject::File);
         let is_cluster = !has_file && seed % 3 == 2;
         let is_fsync_always = random.below(2) == 0;
+        let has_locks = random.below(2) == 0;
         let cores_count = 2 + random.below(3);
         let options = format!(
             "--cores {cores_count} --active-cores {} --cluster-enabled {} --appendonly {} --appendfsync {} \
@@ -114,7 +117,7 @@ impl Life {
         let loader = Node::new(nodes.len(), LOADER_OPTIONS);
         let subjects = subjects.to_vec();
         let history = History::default();
-        Life { subjects, cores, cores_count, is_cluster, is_fsync_always, nodes, loader, random, history }
+        Life { subjects, cores, cores_count, is_cluster, is_fsync_always, has_locks, nodes, loader, random, history }
     }
 
     fn has(&self, subject: Subject) -> bool {
@@ -123,7 +126,7 @@ impl Life {
 
     /// Connects the clients, draws their requests, and creates the keys that these remove.
     fn connect(&mut self) -> Vec<Session> {
-        let mut generator = Generator::new(Random::new(self.random.next_u64()), self.is_cluster);
+        let mut generator = Generator::new(Random::new(self.random.next_u64()), self.is_cluster, self.has_locks);
         let readers_count = if self.has(Subject::ReadsOnReplica) { READERS_COUNT } else { 0 };
         let mut sessions = Vec::new();
         for number in 0..WRITERS_COUNT + readers_count {
@@ -215,12 +218,27 @@ impl Life {
                 });
             }
         }
+        if self.has_locks {
+            self.lock_keys();
+        }
         sleep(self.draw_delay());
         if self.has(Subject::File) && self.random.below(4) == 0 {
             self.nodes[0].ask("BGREWRITEAOF");
         }
         let now = linux::now();
         (self.has(Subject::Snapshots) && !self.nodes[0].ask("BGSAVE").is_error()).then_some(now)
+    }
+
+    /// Lets MIGRATE lock a few ledgers in turn, for as long as it waits for a target that never answers.
+    fn lock_keys(&mut self) {
+        let primary = self.nodes[0].clone();
+        let ledgers = [(); 3].map(|()| requests::any_ledger(&mut self.random));
+        let (ip, port) = (Host::current().ip(), PORT + 1 + self.random.below(10_000) as u16);
+        let target = TcpListener::bind((ip, port)).unwrap();
+        thread::spawn(move || {
+            ledgers.iter().for_each(|key| _ = primary.try_ask(&format!("MIGRATE {ip} {port} {key} 0 1 COPY")));
+            drop(target);
+        });
     }
 
     /// Ends the primary. Returns the time before which no answered write may be lost.

@@ -35,9 +35,16 @@ pub struct Generator {
     pub random: Random,
     /// The keys of one request must have one slot then.
     is_cluster: bool,
+    /// MIGRATE locks ledgers. A script that writes one without declaring it would be refused.
+    has_locks: bool,
     /// Of how many writes nine have several keys. These can hide a wrong order of the others.
     writes_per_nine: u64,
     requests_count: usize,
+}
+
+/// One of the keys to which writes append.
+pub fn any_ledger(random: &mut Random) -> String {
+    format!("{}{}", TAGS[random.below(4) as usize], LEDGERS[random.below(2) as usize])
 }
 
 fn mark(number: usize) -> String {
@@ -60,9 +67,9 @@ impl Request {
 }
 
 impl Generator {
-    pub fn new(mut random: Random, is_cluster: bool) -> Generator {
+    pub fn new(mut random: Random, is_cluster: bool, has_locks: bool) -> Generator {
         let writes_per_nine = [18, 200][random.below(2) as usize];
-        Generator { random, is_cluster, writes_per_nine, requests_count: 0 }
+        Generator { random, is_cluster, has_locks, writes_per_nine, requests_count: 0 }
     }
 
     /// A read or a write.
@@ -93,7 +100,7 @@ impl Generator {
                 vec![Change::Removes(first.clone()), Change::Creates(second.clone())],
             ),
             7 => (format!("EVAL \"{APPEND_DECLARED}\" 2 {one} {other} {mark}"), both),
-            8 => (format!("EVAL \"{APPEND_UNDECLARED}\" 1 {one} {other} {mark}"), both),
+            8 if !self.has_locks => (format!("EVAL \"{APPEND_UNDECLARED}\" 1 {one} {other} {mark}"), both),
             _ => (format!("APPEND {one} {mark}"), vec![Change::Appends(one)]),
         };
         self.request(&commands, changes, Vec::new())

@@ -36,6 +36,20 @@ fn one_loan_serves_a_pipeline_and_the_keys_stay_on_their_cores() {
 }
 
 #[test]
+fn a_call_is_not_refused_because_its_function_is_replaced_by_one_with_more_keys() {
+    for first in 0..64 {
+        let (mut node, [admin, caller], [.., d]) = standalone("");
+        node.expect(admin, &load_function("keys[1]"), &["'lib'"]);
+        node.send(admin, &load_function("args[1]"));
+        let cores = [1, 0, first % 4, first / 4 % 4, first / 16];
+        cores[..2 + first % 3].iter().for_each(|core| _ = node.step(*core));
+        node.send(caller, &format!("FCALL f 1 {d} {d}"));
+        [2].iter().chain(&cores).for_each(|core| _ = node.step(*core));
+        node.expect(caller, "", &[":1"]);
+    }
+}
+
+#[test]
 fn requests_for_one_slot_need_no_other_core() {
     let (mut node, [client, _], [_, _, c, _]) = standalone("");
     node.hold(0);

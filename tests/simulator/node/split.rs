@@ -42,6 +42,22 @@ fn a_split_write_that_has_begun_waits_for_a_slow_script_and_stays_whole() {
 }
 
 #[test]
+fn a_change_of_the_user_refuses_a_split_write_whole_or_not_at_all() {
+    for first in 0..27 {
+        let (mut node, [a, b, c]) = standalone("");
+        let [admin, writer] = [0, 1].map(|core| node.client(core));
+        node.expect(admin, "ACL SETUSER u on nopass ~* +@all", &["+OK"]);
+        node.expect(writer, "AUTH u any", &["+OK"]);
+        node.send(writer, &format!("MSET {a} 1 {b} 1 {c} 1"));
+        node.send(admin, "ACL SETUSER u -mset");
+        [first % 3, first / 3 % 3, first / 9].into_iter().for_each(|core| _ = node.step(core));
+        node.expect(admin, "", &["+OK"]);
+        let count = if node.frames(writer)[0] == "+OK" { ":3" } else { ":0" };
+        node.expect(admin, &format!("EXISTS {a} {b} {c}"), &[count]);
+    }
+}
+
+#[test]
 fn cores_without_keys_sleep_through_scans_and_subscriptions() {
     let mut node = TestNode::new(4, "cluster-enabled no\nactive-cores 1");
     let client = node.client(0);

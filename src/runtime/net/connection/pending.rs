@@ -147,17 +147,26 @@ impl PendingReplies {
             let is_passed = |last: &Place| matches!(last.stage, Stage::Waiting) && !last.is_fixed;
             return self.places.len() - usize::from(self.places.back().is_some_and(is_passed));
         };
-        let count = Some(self.position(end)).filter(|count| *count <= self.places.len()).unwrap_or(0);
-        // A reply that has begun has no push among its elements.
+        self.end_of_reply(self.count_before(end))
+    }
+
+    /// How many places precede this sequence number. 0 if its place has been released.
+    #[inline]
+    fn count_before(&self, sequence: u32) -> usize {
+        Some(self.position(sequence)).filter(|count| *count <= self.places.len()).unwrap_or(0)
+    }
+
+    /// The first position from this one on that is no element of a reply which has begun. No push comes among those.
+    fn end_of_reply(&self, position: usize) -> usize {
         let is_element = |place: &&Place| place.is_fixed && !matches!(place.stage, Stage::Split(..));
-        count + self.places.range(count..).take_while(is_element).count()
+        position + self.places.range(position..).take_while(is_element).count()
     }
 
     /// The request at this position has taken effect, so later pushes follow its reply.
     #[inline]
-    fn note_effect(&mut self, position: usize) {
-        if self.is_merged() && self.preceding_count() <= position {
-            self.merged_end = Some(self.first_sequence.wrapping_add(position as u32 + 1));
+    pub fn note_effect(&mut self, position: usize) {
+        if self.merged_end.is_some_and(|end| self.count_before(end) <= position) {
+            self.merged_end = Some(self.first_sequence.wrapping_add(self.end_of_reply(position + 1) as u32));
         }
     }
 
@@ -236,6 +245,15 @@ impl PendingReplies {
                 Some(before) => self.places[before].following_bytes += bytes,
                 None => self.queued.drain_into(output, bytes),
             }
+        }
+    }
+
+    /// Notes that a request which waits has begun to take effect, so that later pushes follow its reply.
+    pub fn mark_begun(&mut self, sequence: u32) {
+        let position = self.position(sequence);
+        match self.is_merged() {
+            true => self.note_effect(position),
+            false => self.places[position].is_fixed = true,
         }
     }
 

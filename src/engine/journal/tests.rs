@@ -189,8 +189,11 @@ fn fed(journal: &mut Journal) -> Vec<u8> {
     units
 }
 
-/// What core 0 gives the log and the file if each command is recorded by its core, at its number and step.
-fn merged(commands: &[(usize, u64, u32, Option<PartOf>, u16, &str)]) -> String {
+/// A core, the number and the step of a timestamp, what the command is a part of, a database, and the command.
+type Recorded<'a> = (usize, u64, u32, Option<PartOf>, u16, &'a str);
+
+/// What core 0 gives the log and the file if each command is recorded by its core.
+fn merged(commands: &[Recorded<'_>]) -> String {
     let mut journals: Vec<Journal> = (0..3).map(|_| Journal::default()).collect();
     for journal in &mut journals {
         [JournalReader::Log, JournalReader::File].into_iter().for_each(|reader| journal.set(reader, true));

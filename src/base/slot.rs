@@ -187,8 +187,11 @@ fn step<const N: usize>(crc: u16, block: &[u8; N]) -> u16 {
     const { assert!(N >= 2 && N <= 16) };
     let [high, low] = crc.to_be_bytes();
     let mut next = TABLES[N - 1][(block[0] ^ high) as usize] ^ TABLES[N - 2][(block[1] ^ low) as usize];
-    for (number, &byte) in block.iter().enumerate().skip(2) {
-        next ^= TABLES[N - 1 - number][byte as usize];
+    // With an iterator's adapters, the loop is not always unrolled.
+    let mut number = 2;
+    while number < N {
+        next ^= TABLES[N - 1 - number][block[number] as usize];
+        number += 1;
     }
     next
 }

@@ -113,7 +113,8 @@ fn small_request(data: &[u8], spans: &mut Vec<Span>) -> Option<usize> {
 #[inline(always)]
 pub fn small_number(data: &[u8], mark: u8) -> Option<(usize, &[u8])> {
     let digit = |byte: u8| usize::from(byte - b'0');
-    match *data.strip_prefix(&[mark])? {
+    let (_, digits) = data.split_first().filter(|(first, _)| **first == mark)?;
+    match *digits {
         [a @ b'0'..=b'9', b'\r', b'\n', ref rest @ ..] => Some((digit(a), rest)),
         [a @ b'1'..=b'9', b @ b'0'..=b'9', ref rest @ ..] => {
             let two = digit(a) * 10 + digit(b);

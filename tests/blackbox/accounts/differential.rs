@@ -41,10 +41,10 @@ const FORMS: &[&str] = &[
     "swapdb N N",
 ];
 
-/// Commands that are left out. Valkey refuses CLIENT REPLY in a transaction before it looks at the rights. Redis 7.0 does not
-/// count WAIT as blocking.
-fn left_out(kind: Kind) -> &'static str {
-    if kind == Kind::Valkey { "client|reply" } else { "wait" }
+/// Commands that are left out. Valkey refuses CLIENT REPLY in a transaction before it looks at the rights, and lets a user
+/// who may only read a hash expire its fields by HGETEX. Redis 7.0 does not count WAIT as blocking.
+fn left_out(kind: Kind) -> &'static [&'static str] {
+    if kind == Kind::Valkey { &["client|reply", "hgetex"] } else { &["wait"] }
 }
 
 /// A command that both servers have.
@@ -221,7 +221,7 @@ fn compare_with(kind: Kind) {
     let their_rows = rows(&mut theirs.admin);
     let mut common = rows(&mut ours.admin);
     common.retain(|row| their_rows.iter().any(|other| (&other.name, other.arity) == (&row.name, row.arity)));
-    common.retain(|row| row.name != left_out(kind));
+    common.retain(|row| !left_out(kind).contains(&row.name.as_str()));
     // Valkey 9.1.0 does not check the selected database for these two. Later releases do.
     if theirs.admin.info("valkey_version").as_deref() == Some("9.1.0") {
         common.retain(|row| row.name != "move" && row.name != "copy");

@@ -216,6 +216,7 @@ fn the_keys_that_count_are_those_that_the_command_uses() {
         &[
             ("SET w 1", "+OK"),
             ("SET w 1 GET", NO_KEY),
+            ("HGETEX r EX 1 FIELDS 1 f", NO_KEY),
             ("COPY r w", ":0"),
             ("COPY w a", NO_KEY),
             ("GEORADIUS a 0 0 1 km STORE a2 STORE b", NO_KEY),

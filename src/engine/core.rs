@@ -44,9 +44,7 @@ use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::base::slot::Slot;
 use crate::base::stamp::Stamp;
-use crate::cluster::core_ports::CorePorts;
 use crate::cluster::machine::Action;
-use crate::cluster::membership::Step;
 use crate::cluster::view::{ClusterView, SlotOwners};
 use crate::config::Config;
 use crate::keyspace::{Key, Keyspace};
@@ -360,24 +358,6 @@ pub enum StateUpdate {
 }
 
 impl Core {
-    /// Makes the runtime carry out what the cluster's state machine has decided, and publish its view (core 0 only).
-    pub fn take_step(&mut self, step: Step) {
-        if let Some(view) = step.view {
-            self.effects.push(Effect::Publish(StateUpdate::Cluster(Box::new(view))));
-        }
-        if !step.actions.is_empty() {
-            self.effects.push(Effect::Cluster(step.actions));
-        }
-    }
-
-    /// Tells the cluster which ports the cores have and which slots each core owns now (core 0 only).
-    pub fn tell_cluster_of_core_ports(&mut self) {
-        let ports = CorePorts::of(&self.config, self.facts.cores_count, &self.owners);
-        if let Some(cluster) = self.node().cluster.as_deref_mut() {
-            cluster.note_core_ports(ports);
-        }
-    }
-
     /// Whether a request that has already passed the gate must not write now: writes are paused, they are held because
     /// slots are being handed over, or a slow script runs.
     pub fn holds_late_writes(&self) -> bool {
@@ -409,13 +389,6 @@ impl Core {
             && !self.pause.is_at_barrier
             && !self.journal.ordering.is_in_part()
             && !self.is_any_script_half_done()
-    }
-
-    /// As `Node::show_life`, on core 0.
-    pub fn show_life(&mut self, began: Clock) {
-        if let Some(node) = &mut self.node {
-            node.show_life(&began);
-        }
     }
 
     /// Takes over a value that core 0 has published.
@@ -498,20 +471,6 @@ impl Core {
             false => Route::AllMerged,
         });
         self.order_time = None;
-    }
-
-    /// Whether append-only files are on but do not contain the data yet. Until they do, nothing that is recorded is
-    /// safe (core 0 only).
-    pub fn awaits_base(&self) -> bool {
-        let has_base = self.node.as_ref().is_some_and(|node| node.persistence.append_only.has_base());
-        self.records_in_files() && !self.disk.loading && !has_base
-    }
-
-    /// Whether what is in memory is a whole data set, and not half of what is being loaded, or what is left where that has failed (core 0). Only
-    /// then may a file be written from it.
-    pub fn has_whole_data(&self) -> bool {
-        let is_partial = self.node.as_ref().is_some_and(|node| node.persistence.saving.has_partial_data());
-        !self.disk.loading && !self.disk.replaces_files && !is_partial
     }
 
     /// Whether the running command has run before, on this or another node: it comes from a file, from the primary or
@@ -631,13 +590,5 @@ impl Core {
     /// The settings have never wanted TLS.
     pub fn credentials(&self) -> &Credentials {
         self.tls.as_ref().expect("credentials are published before the settings that need them")
-    }
-
-    /// Returns what exists once per node.
-    ///
-    /// # Panics
-    /// On any core except core 0. The command's row must say `OnFirstCore`.
-    pub fn node(&mut self) -> &mut Node {
-        self.node.as_mut().expect("only core 0 owns the node's state")
     }
 }

@@ -1,5 +1,7 @@
 //! What there is once per node, owned by core 0: handlers that say `OnFirstCore` reach it.
 
+use super::core::{Core, Effect, StateUpdate};
+use crate::cluster::core_ports::CorePorts;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -146,5 +148,54 @@ impl Node {
     /// Bytes that all connections of the cluster bus keep.
     pub fn links_bytes(&self) -> u64 {
         self.links.values().map(|link| link.received_bytes + link.allocated_bytes).sum()
+    }
+}
+
+impl Core {
+    /// Makes the runtime carry out what the cluster's state machine has decided, and publish its view (core 0 only).
+    pub fn take_step(&mut self, step: Step) {
+        if let Some(view) = step.view {
+            self.effects.push(Effect::Publish(StateUpdate::Cluster(Box::new(view))));
+        }
+        if !step.actions.is_empty() {
+            self.effects.push(Effect::Cluster(step.actions));
+        }
+    }
+
+    /// Tells the cluster which ports the cores have and which slots each core owns now (core 0 only).
+    pub fn tell_cluster_of_core_ports(&mut self) {
+        let ports = CorePorts::of(&self.config, self.facts.cores_count, &self.owners);
+        if let Some(cluster) = self.node().cluster.as_deref_mut() {
+            cluster.note_core_ports(ports);
+        }
+    }
+
+    /// As `Node::show_life`, on core 0.
+    pub fn show_life(&mut self, began: Clock) {
+        if let Some(node) = &mut self.node {
+            node.show_life(&began);
+        }
+    }
+
+    /// Whether append-only files are on but do not contain the data yet. Until they do, nothing that is recorded is
+    /// safe (core 0 only).
+    pub fn awaits_base(&self) -> bool {
+        let has_base = self.node.as_ref().is_some_and(|node| node.persistence.append_only.has_base());
+        self.records_in_files() && !self.disk.loading && !has_base
+    }
+
+    /// Whether what is in memory is a whole data set, and not half of what is being loaded, or what is left where that has failed (core 0). Only
+    /// then may a file be written from it.
+    pub fn has_whole_data(&self) -> bool {
+        let is_partial = self.node.as_ref().is_some_and(|node| node.persistence.saving.has_partial_data());
+        !self.disk.loading && !self.disk.replaces_files && !is_partial
+    }
+
+    /// Returns what exists once per node.
+    ///
+    /// # Panics
+    /// On any core except core 0. The command's row must say `OnFirstCore`.
+    pub fn node(&mut self) -> &mut Node {
+        self.node.as_mut().expect("only core 0 owns the node's state")
     }
 }

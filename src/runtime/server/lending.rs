@@ -91,7 +91,7 @@ impl CoreServer {
     /// Whether a snapshot waits for its cut, and no request is under way at the barrier.
     #[inline]
     fn wants_cut(&self) -> bool {
-        snapshots::wants_loan(self) && !self.core.pause.is_at_barrier
+        snapshots::wants_barrier(self) && !self.core.pause.is_at_barrier
     }
 
     /// Lets work wait until core 0 has the keys that it lacks.
@@ -184,7 +184,7 @@ impl CoreServer {
         }
         if self.wants_cut() && self.loan_needs_all_cores() {
             // The queue waits for the next loan. Its records would still be on their way at the cut.
-            snapshots::begin_in_loan(self);
+            snapshots::begin_at_barrier(self);
         } else if !lent.is_empty() {
             self.core.stats.loans += 1;
             loans::borrow(&mut self.core, lent);

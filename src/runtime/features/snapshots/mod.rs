@@ -156,7 +156,7 @@ impl Feature for SnapshotsDriver {
     #[inline]
     fn has_work(host: &impl Host) -> bool {
         let can_begin = has_next(host)
-            && !wants_loan(host)
+            && !wants_barrier(host)
             && !host.core().is_any_script_half_done()
             && !host.has_pending(Pending::Backlog)
             && !Condition::ApplyingStream.holds(host);
@@ -241,14 +241,14 @@ pub fn register_and_ask(host: &mut impl Host, purpose: SaveFor) {
     ask(host, purpose, None);
 }
 
-/// Whether the next snapshot waits for [`begin_in_loan`].
+/// Whether the next snapshot waits for [`begin_at_barrier`].
 #[inline]
-pub fn wants_loan(host: &impl Host) -> bool {
+pub fn wants_barrier(host: &impl Host) -> bool {
     machine(host).awaits_records()
 }
 
 /// Begins the next snapshot if it may. The other cores have sent all their records, and record nothing before its cut.
-pub fn begin_in_loan(host: &mut impl Host) {
+pub fn begin_at_barrier(host: &mut impl Host) {
     step(host, |machine, cx| {
         cx.facts.do_cores_run = false;
         machine.begin_next(cx);

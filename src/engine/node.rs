@@ -11,6 +11,7 @@ use super::error::CommandError;
 use super::host::Host;
 use super::readiness::Readiness;
 use crate::base::clock::{Clock, MonotonicMillis};
+use crate::base::core_id::CoreId;
 use crate::base::hash::HashMap;
 use crate::base::slot::Slot;
 use crate::cluster::describe;
@@ -152,6 +153,12 @@ impl Node {
 }
 
 impl Core {
+    /// The core whose keys `keyspace` holds now. It differs from `id` only inside `loans::as_owner`.
+    #[inline]
+    pub fn keys_owner(&self) -> CoreId {
+        self.id
+    }
+
     /// Makes the runtime carry out what the cluster's state machine has decided, and publish its view (core 0 only).
     pub fn take_step(&mut self, step: Step) {
         if let Some(view) = step.view {

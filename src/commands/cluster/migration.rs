@@ -300,7 +300,7 @@ pub fn event(core: &mut Core, job: &HexId, event: Event) {
 /// SYNCSLOTS on each core. Where it is run again, by a replica or from a file, it tells of a job of another node, or of an earlier
 /// time; core 0 takes note.
 fn note_word(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    if cx.core.id == CoreId::FIRST && cx.core.obeys() && cx.core.cluster.enabled {
+    if cx.core.keys_owner() == CoreId::FIRST && cx.core.obeys() && cx.core.cluster.enabled {
         note_known(cx.core, args)?;
     }
     Ok(Part::done())

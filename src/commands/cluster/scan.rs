@@ -143,7 +143,7 @@ fn scan(
         cursor = ScanCursor::before(slot);
         // An empty slot costs nothing here, and would cost the client a call.
         let is_full = left == 0 && core.keyspace.slot_len(cx.db(), slot) > 0;
-        if is_full || core.owners.owner(slot) != core.id || !core.cluster.is_of_own_shard(slot) {
+        if is_full || core.owners.owner(slot) != core.keys_owner() || !core.cluster.is_of_own_shard(slot) {
             return Some(cursor);
         }
     }

@@ -148,7 +148,8 @@ pub fn slot_stats_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, Co
     needs_cluster(cx)?;
     let core = &*cx.core;
     let query = Query::parse(args, shows_all(core))?;
-    let has_figures = |slot| core.owners.owner(slot) == core.id || core.slot_usage.of(slot) != SlotCost::default();
+    let has_figures =
+        |slot| core.owners.owner(slot) == core.keys_owner() || core.slot_usage.of(slot) != SlotCost::default();
     let slots = query.slots().filter(|slot| has_figures(*slot) && core.cluster.is_of_own_shard(*slot));
     let databases = core.keyspace.used_databases();
     let stats = slots.map(|slot| {

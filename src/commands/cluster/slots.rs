@@ -177,7 +177,7 @@ pub fn count_keys_of_slot(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part,
         refuse_beside(job_in_the_way(cx.core, slot, form))?;
     }
     let slot = parse_i64(&args[2]).and_then(Slot::checked);
-    let own = slot.filter(|slot| cx.core.owners.owner(*slot) == cx.core.id);
+    let own = slot.filter(|slot| cx.core.owners.owner(*slot) == cx.core.keys_owner());
     let Some(slot) = own else { return Ok(Part::new(0_u64)) };
     let mut keys_count = 0;
     for db in cx.core.keyspace.used_databases() {

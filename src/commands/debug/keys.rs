@@ -16,7 +16,7 @@ const SLICE_KEYS: usize = 1000;
 /// The key, if this core owns its slot.
 fn own_key<'k>(cx: &Context<'_>, bytes: &'k [u8]) -> Option<Key<'k>> {
     let key = Key::new(bytes);
-    (cx.core.owners.owner(key.slot) == cx.core.id).then_some(key)
+    (cx.core.owners.owner(key.slot) == cx.core.keys_owner()).then_some(key)
 }
 
 // ---- digests ----------------------------------------------------------------------------------------------------

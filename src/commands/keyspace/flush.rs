@@ -48,7 +48,7 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
         return Ok(Part::done());
     }
     record_flush(cx, args, db);
-    if cx.core.id == CoreId::FIRST {
+    if cx.core.keys_owner() == CoreId::FIRST {
         end_migrations(cx.core);
     }
     tracking::flushed(cx.core, cx.caller.needs_all_keys);
@@ -111,10 +111,10 @@ fn record_flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) {
         // A script flushes during a loan, and no file can be replaced in the middle of it.
         let flushed = (0..cx.core.keyspace.databases()).filter(|one| db.is_none_or(|db| db == *one));
         flushed.for_each(|db| record_keys_for_file(cx.core, db as u16));
-        if cx.core.id == CoreId::FIRST && !cx.caller.is_muted {
+        if cx.core.keys_owner() == CoreId::FIRST && !cx.caller.is_muted {
             cx.core.journal.record_for_log(Some(cx.caller.db), &args.iter().collect::<Vec<_>>(), String::new());
         }
-    } else if cx.core.id == CoreId::FIRST {
+    } else if cx.core.keys_owner() == CoreId::FIRST {
         cx.data().journal_with(args, &[]);
     }
 }

@@ -1,8 +1,10 @@
 //! What a handler gets.
 //!
 //! The handler of a data command gets a [`DataContext`]: keys, settings, time, random numbers and the reply. It cannot
-//! reach clients, the cluster or replication. Other handlers get a [`Context`], with the whole core. The command's row
-//! says which one it is (`spec::Run`).
+//! reach clients, the cluster or replication. Other handlers get a [`Context`], with the whole core, or on core 0 a
+//! [`FirstContext`], which also has the node's state. The command's row says which one it is (`spec::Run`).
+
+use std::ops::DerefMut;
 
 use super::accounts::Accounts;
 use super::accounts::rights::Request;
@@ -10,7 +12,9 @@ use super::attention;
 use super::blocking::Wait;
 use super::client::{Caller, Client};
 use super::core::Core;
+use super::error::CommandError;
 use super::journal::{Journal, removal};
+use super::node::FirstCore;
 use super::spec::CommandResult;
 use super::table::table;
 use crate::base::random::Random;
@@ -21,8 +25,8 @@ use crate::persistence::aof::format::values::UNLINK_MOVED;
 use crate::resp::{Args, Reply};
 
 /// One call of a command that may use the whole core.
-pub struct Context<'a> {
-    pub core: &'a mut Core,
+pub struct Context<'a, C = &'a mut Core> {
+    pub core: C,
     pub caller: Caller,
     pub reply: Reply<'a>,
     /// The slot of all keys of the command, if the gate has computed it. In cluster mode it always has.
@@ -32,6 +36,9 @@ pub struct Context<'a> {
     /// The error that the handler returns has been counted already, because a command of its script has failed with it.
     pub(super) is_error_counted: bool,
 }
+
+/// One call of a command on core 0, which may also use the node's state.
+pub type FirstContext<'a> = Context<'a, FirstCore<'a>>;
 
 /// One call of a data command. The keyspace has the time (`Keyspace::now`).
 pub struct DataContext<'a> {
@@ -56,6 +63,33 @@ impl<'a> Context<'a> {
         Context { core, caller, reply, slot, is_recorded: false, is_error_counted: false }
     }
 
+    /// The client itself. Only for commands that run on its connection's core.
+    ///
+    /// # Panics
+    /// The row says that the command runs elsewhere, which is a bug.
+    pub fn client(&mut self) -> &mut Client {
+        self.core.own_client(self.caller.client).expect("a connection command runs where its client is")
+    }
+
+    /// Calls a handler that needs the node's state.
+    ///
+    /// # Errors
+    /// Those of the handler. If a bug has brought the call to another core than core 0, the handler does not run.
+    #[inline(never)]
+    pub(super) fn on_first(&mut self, handler: impl FnOnce(&mut FirstContext<'_>) -> CommandResult) -> CommandResult {
+        const WRONG_CORE: CommandError =
+            CommandError::text_static("ERR internal error: the command must run on core 0");
+        let Context { caller, slot, is_recorded, is_error_counted, .. } = *self;
+        let core = self.core.require_first().ok_or(WRONG_CORE)?;
+        let mut first = Context { core, caller, reply: self.reply.reborrow(), slot, is_recorded, is_error_counted };
+        let result = handler(&mut first);
+        self.is_recorded = first.is_recorded;
+        self.is_error_counted = first.is_error_counted;
+        result
+    }
+}
+
+impl<C: DerefMut<Target = Core>> Context<'_, C> {
     /// The part of this context that a data command may use.
     #[inline(always)]
     pub fn data(&mut self) -> DataContext<'_> {
@@ -91,14 +125,6 @@ impl<'a> Context<'a> {
     /// As [`DataContext::help`].
     pub fn help(&mut self, container: &str, lines: &[&str]) {
         self.data().help(container, lines);
-    }
-
-    /// The client itself. Only for commands that run on its connection's core.
-    ///
-    /// # Panics
-    /// The row says that the command runs elsewhere, which is a bug.
-    pub fn client(&mut self) -> &mut Client {
-        self.core.own_client(self.caller.client).expect("a connection command runs where its client is")
     }
 }
 

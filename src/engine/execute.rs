@@ -106,9 +106,8 @@ fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
         Run::OnOwner(handler) if cx.core.is_borrowing() && call.command.spec().group == Group::Cluster => {
             handle_as_owner(cx, call, handler)
         }
-        Run::OnConnection(handler) | Run::ContainerOr(handler) | Run::OnOwner(handler) | Run::OnFirstCore(handler) => {
-            handler(cx, &call.args)
-        }
+        Run::OnConnection(handler) | Run::ContainerOr(handler) | Run::OnOwner(handler) => handler(cx, &call.args),
+        Run::OnFirstCore(handler) => cx.on_first(|cx| handler(cx, &call.args)),
         Run::Container | Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
             unreachable!("the gate sends these elsewhere")
         }
@@ -217,15 +216,16 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> Share {
 /// Writes the reply from the shares of all cores, which come in the order of the cores' numbers. The duration of the
 /// call is that of the slowest share and of the merge.
 pub fn merge(core: &mut Core, call: &Call<'_>, shares: Vec<Share>, output: &mut ReplyBuffer) {
-    let (Run::OnEveryCore { merge, .. } | Run::OnFirstCoreAfterAll { merge, .. }) = call.command.spec().run else {
-        unreachable!("only rows that say so have parts")
-    };
     let slowest_ns = shares.iter().map(|share| share.duration_ns).max().unwrap_or(0);
     let parts: Result<Vec<Part>, CommandError> = shares.into_iter().map(|share| share.part).collect();
-    if let (Err(_), Run::OnFirstCoreAfterAll { call_off, .. }) = (&parts, call.command.spec().run) {
-        call_off(core, &call.args);
-    }
-    timed(core, call, slowest_ns, output, |cx| merge(cx, &call.args, parts?));
+    timed(core, call, slowest_ns, output, |cx| match call.command.spec().run {
+        Run::OnEveryCore { merge, .. } => merge(cx, &call.args, parts?),
+        Run::OnFirstCoreAfterAll { merge, call_off, .. } => cx.on_first(|cx| {
+            let parts = parts.inspect_err(|_| call_off(&mut cx.core, &call.args))?;
+            merge(cx, &call.args, parts)
+        }),
+        _ => unreachable!("only rows that say so have parts"),
+    });
 }
 
 /// Runs a command of every core without the other cores: in a script or a transaction, or with their keys on loan. If

@@ -1,8 +1,13 @@
-//! What there is once per node, owned by core 0: handlers that say `OnFirstCore` reach it.
+//! The state that exists once per node. Core 0 owns it.
+//!
+//! Code that needs this state takes a [`FirstCore`], which only [`Core::first`] can make. The handlers of rows that say
+//! `OnFirstCore` get one in their context, and drivers get one from their `FirstHost`.
 
 use super::core::{Core, Effect, StateUpdate};
 use crate::cluster::core_ports::CorePorts;
 use std::collections::BTreeSet;
+use std::ops::{Deref, DerefMut};
+use std::panic::Location;
 
 use bytes::Bytes;
 
@@ -13,6 +18,7 @@ use super::readiness::Readiness;
 use crate::base::clock::{Clock, MonotonicMillis};
 use crate::base::core_id::CoreId;
 use crate::base::hash::HashMap;
+use crate::base::random::Random;
 use crate::base::slot::Slot;
 use crate::cluster::describe;
 use crate::cluster::machine::LinkId;
@@ -159,22 +165,21 @@ impl Core {
         self.id
     }
 
-    /// Makes the runtime carry out what the cluster's state machine has decided, and publish its view (core 0 only).
-    pub fn take_step(&mut self, step: Step) {
-        if let Some(view) = step.view {
-            self.effects.push(Effect::Publish(StateUpdate::Cluster(Box::new(view))));
-        }
-        if !step.actions.is_empty() {
-            self.effects.push(Effect::Cluster(step.actions));
-        }
+    /// This core with the node's state, or `None` if it is not core 0.
+    #[inline]
+    pub fn first(&mut self) -> Option<FirstCore<'_>> {
+        self.node.is_some().then_some(FirstCore(self))
     }
 
-    /// Tells the cluster which ports the cores have and which slots each core owns now (core 0 only).
-    pub fn tell_cluster_of_core_ports(&mut self) {
-        let ports = CorePorts::of(&self.config, self.facts.cores_count, &self.owners);
-        if let Some(cluster) = self.node().cluster.as_deref_mut() {
-            cluster.note_core_ports(ports);
+    /// Like [`Core::first`], for work that is only ever sent to core 0. On another core it reports a bug, and the caller
+    /// must drop the work.
+    #[inline]
+    #[track_caller]
+    pub fn require_first(&mut self) -> Option<FirstCore<'_>> {
+        if self.node.is_none() {
+            report_wrong_core(self.id, Location::caller());
         }
+        self.first()
     }
 
     /// As `Node::show_life`, on core 0.
@@ -197,12 +202,69 @@ impl Core {
         let is_partial = self.node.as_ref().is_some_and(|node| node.persistence.saving.has_partial_data());
         !self.disk.loading && !self.disk.replaces_files && !is_partial
     }
+}
 
-    /// Returns what exists once per node.
-    ///
-    /// # Panics
-    /// On any core except core 0. The command's row must say `OnFirstCore`.
-    pub fn node(&mut self) -> &mut Node {
-        self.node.as_mut().expect("only core 0 owns the node's state")
+/// Logs that work for core 0 has reached another core. A debug build stops, so that no test passes with such a bug.
+#[cold]
+fn report_wrong_core(core: CoreId, place: &Location<'_>) {
+    let line = format!("Internal error: core {} has refused work that is for core 0 ({place})", core.index());
+    tracing::error!("{line}");
+    debug_assert!(false, "{line}");
+}
+
+/// Core 0: a core that is known to have the node's state. `Core::node` is set when a core is made, and is never taken.
+pub struct FirstCore<'a>(&'a mut Core);
+
+const CHECKED: &str = "`Core::first` has seen the node's state";
+
+impl FirstCore<'_> {
+    #[inline]
+    pub fn node(&self) -> &Node {
+        self.0.node.as_deref().expect(CHECKED)
+    }
+
+    #[inline]
+    pub fn node_mut(&mut self) -> &mut Node {
+        self.split().0
+    }
+
+    /// The node's state, with the core's settings and random numbers, which its machines need at the same time.
+    #[inline]
+    pub fn split(&mut self) -> (&mut Node, &Config, &mut Random) {
+        (self.0.node.as_deref_mut().expect(CHECKED), &self.0.config, &mut self.0.random)
+    }
+
+    /// Makes the runtime carry out what the cluster's state machine has decided, and publish its view.
+    pub fn take_step(&mut self, step: Step) {
+        if let Some(view) = step.view {
+            self.effects.push(Effect::Publish(StateUpdate::Cluster(Box::new(view))));
+        }
+        if !step.actions.is_empty() {
+            self.effects.push(Effect::Cluster(step.actions));
+        }
+    }
+
+    /// Tells the cluster which ports the cores have and which slots each core owns now.
+    pub fn tell_cluster_of_core_ports(&mut self) {
+        let ports = CorePorts::of(&self.config, self.facts.cores_count, &self.owners);
+        if let Some(cluster) = self.node_mut().cluster.as_deref_mut() {
+            cluster.note_core_ports(ports);
+        }
+    }
+}
+
+impl Deref for FirstCore<'_> {
+    type Target = Core;
+
+    #[inline]
+    fn deref(&self) -> &Core {
+        self.0
+    }
+}
+
+impl DerefMut for FirstCore<'_> {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Core {
+        self.0
     }
 }

@@ -81,8 +81,9 @@ impl Outage {
 
 /// Takes note of the state of replication. Core 0 calls this with each tick.
 pub fn observe(core: &mut Core) {
+    let Some(mut core) = core.require_first() else { return };
     let now_ms = core.clock.monotonic_us() / 1000;
-    let node = core.node();
+    let node = core.node_mut();
     let primary = machine_of(node).and_then(primary_of);
     // Without a cluster, a replica does not know its primary's offset.
     let announced = primary.map_or(0, |primary| primary.contact.offset);

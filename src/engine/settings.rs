@@ -1,18 +1,19 @@
 //! What follows from the settings: all that is made of them and kept is made anew here, before the reply to CONFIG SET leaves.
 //!
-//! Each core keeps some things for itself ([`Core::settings_changed`]), and core 0 some for all ([`Core::publish_settings`]). All of it is made
+//! Each core keeps some things for itself ([`Core::settings_changed`]), and core 0 some for all ([`FirstCore::publish_settings`]). All of it is made
 //! anew whatever has changed. Whoever keeps something new that depends on a setting adds it to one of the two; the rest of the code reads
 //! the settings when it needs them.
 
 use super::core::{Core, Effect, StateUpdate};
 use super::hot_keys;
 use super::memory_limit;
+use super::node::FirstCore;
 use super::slot_usage;
 use crate::config::{Config, MaxmemoryPolicy};
 use crate::keyspace::{AccessPolicy, Disposal, LazyFree};
 
-impl Core {
-    /// Gives every core the settings that core 0 has now, and what it makes of them for all (core 0). `changed`: the directives that have
+impl FirstCore<'_> {
+    /// Gives every core the settings that core 0 has now, and what it makes of them for all. `changed`: the directives that have
     /// another value.
     pub fn publish_settings(&mut self, changed: &[&'static str]) {
         let config = StateUpdate::Config(Box::new(self.node().config.clone()));
@@ -30,7 +31,7 @@ impl Core {
         self.tell_cluster_of_core_ports();
 
         let (clock, old) = (self.clock, self.disk.clone());
-        let node = self.node();
+        let node = self.node_mut();
         node.trim_migrations();
         let disk = node.persistence.view(&node.config, &old);
         let replication = node.replication_view(clock.monotonic());
@@ -46,6 +47,18 @@ impl Core {
         }
     }
 
+    /// `appendonly` was set; the runtime sees to the files. While data are loaded nothing is recorded in any case.
+    fn append_only_changed(&mut self) {
+        let begins = self.awaits_base();
+        let persistence = &mut self.node_mut().persistence;
+        match begins {
+            true => persistence.append_only.turned_on(persistence.saving.is_under_way()),
+            false => persistence.append_only.does_not_begin(),
+        }
+    }
+}
+
+impl Core {
     /// Makes anew what this core has made of its settings. Core 0 does it twice for each change.
     pub fn settings_changed(&mut self) {
         self.keyspace.set_access_policy(super::settings::access_policy(&self.config));
@@ -71,16 +84,6 @@ impl Core {
         self.slow_threshold_ns = slow_threshold_ns(&self.config);
         self.observed_reply_bytes = if measures_all { 0 } else { bytes(self.config.commandlog_reply_larger_than) };
         self.large_request_bytes = bytes(self.config.commandlog_request_larger_than);
-    }
-
-    /// `appendonly` was set; the runtime sees to the files. While data are loaded nothing is recorded in any case.
-    fn append_only_changed(&mut self) {
-        let begins = self.awaits_base();
-        let persistence = &mut self.node().persistence;
-        match begins {
-            true => persistence.append_only.turned_on(persistence.saving.is_under_way()),
-            false => persistence.append_only.does_not_begin(),
-        }
     }
 }
 

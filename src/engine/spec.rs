@@ -6,9 +6,10 @@
 use std::any::Any;
 use std::ops::BitOr;
 
-use super::context::{Context, DataContext};
+use super::context::{Context, DataContext, FirstContext};
 use super::core::Core;
 use super::error::CommandError;
+use super::node::FirstCore;
 use crate::acl::KeyUse;
 use crate::base::sorting::CompactSort;
 use crate::resp::Args;
@@ -19,13 +20,19 @@ pub type CommandResult = Result<(), CommandError>;
 pub type Handler = fn(&mut Context<'_>, &Args<'_>) -> CommandResult;
 /// A handler that needs nothing but keys, settings, time and random numbers.
 pub type DataHandler = fn(&mut DataContext<'_>, &Args<'_>) -> CommandResult;
+/// A handler that needs the node's state.
+pub type FirstHandler = fn(&mut FirstContext<'_>, &Args<'_>) -> CommandResult;
 /// Prepares a command on core 0 before the other cores do their shares. They get what it publishes before they begin.
 /// Not called if core 0 is the only core.
 pub type PrepareHandler = fn(&mut Core, &Args<'_>);
+/// Undoes what a [`PrepareHandler`] has done.
+pub type CallOffHandler = fn(&mut FirstCore<'_>, &Args<'_>);
 /// Does one core's share of a command that runs on every core.
 pub type PartHandler = fn(&mut Context<'_>, &Args<'_>) -> Result<Part, CommandError>;
 /// Writes the reply from all shares, which come in the order of the cores' numbers.
 pub type MergeHandler = fn(&mut Context<'_>, &Args<'_>, Vec<Part>) -> CommandResult;
+/// A [`MergeHandler`] that needs the node's state.
+pub type FirstMergeHandler = fn(&mut FirstContext<'_>, &Args<'_>, Vec<Part>) -> CommandResult;
 /// Finds the keys of a command if their positions depend on its arguments. Adds the argument indexes to the list.
 pub type KeyFinder = fn(&Args<'_>, &mut Vec<usize>) -> Result<(), CommandError>;
 
@@ -63,12 +70,17 @@ pub enum Run {
     /// On the core that owns the slot of the keys. The command needs more than a data command (EVAL, WATCH, MIGRATE).
     OnOwner(Handler),
     /// On core 0, which owns what exists once per node: the configuration, the state of the cluster, the shutdown.
-    OnFirstCore(Handler),
+    OnFirstCore(FirstHandler),
     /// On every core. The connection's core merges the shares.
     OnEveryCore { part: PartHandler, merge: MergeHandler },
     /// On core 0, after every core has done its share. For what exists once per node and depends on all cores. Where there are several,
     /// `prepare` comes first, and `call_off` undoes that when a core has refused its share.
-    OnFirstCoreAfterAll { prepare: PrepareHandler, call_off: PrepareHandler, part: PartHandler, merge: MergeHandler },
+    OnFirstCoreAfterAll {
+        prepare: PrepareHandler,
+        call_off: CallOffHandler,
+        part: PartHandler,
+        merge: FirstMergeHandler,
+    },
 }
 
 impl Run {

@@ -14,6 +14,7 @@ use super::cores::mesh::Mesh;
 use super::cores::stamps::CoreStamps;
 use super::features::aof::{Folder, manager};
 use super::features::bus::links::Bus;
+use super::features::host::Host;
 use super::features::loading::{Inbox, KeyRules, Reading};
 use super::features::metrics::Snapshots;
 use super::features::{bus, loading, metrics};
@@ -112,7 +113,7 @@ impl NodeSetup {
 }
 
 /// What only core 0 starts with.
-pub struct FirstCore<A> {
+pub struct FirstCoreSetup<A> {
     pub acceptor: A,
     /// The node's place in the cluster, in cluster mode.
     pub membership: Option<Box<Membership>>,
@@ -125,10 +126,10 @@ pub struct FirstCore<A> {
     pub reading: Option<Reading>,
 }
 
-impl<A> FirstCore<A> {
+impl<A> FirstCoreSetup<A> {
     /// Core 0 of a standalone node without files.
-    pub fn new(acceptor: A) -> FirstCore<A> {
-        FirstCore { acceptor, membership: None, bus: None, append_only: None, reading: None }
+    pub fn new(acceptor: A) -> FirstCoreSetup<A> {
+        FirstCoreSetup { acceptor, membership: None, bus: None, append_only: None, reading: None }
     }
 }
 
@@ -139,7 +140,7 @@ pub fn assemble_core<B: Backend>(
     backend: B,
     setup: &NodeSetup,
     mesh: Mesh<Message>,
-    first: Option<FirstCore<impl Acceptor + 'static>>,
+    first: Option<FirstCoreSetup<impl Acceptor + 'static>>,
     load: Option<(Inbox, KeyRules)>,
     mut random: Random,
 ) -> Worker<B> {
@@ -150,11 +151,13 @@ pub fn assemble_core<B: Backend>(
     let node = acceptor.clone().map(|acceptor| new_node(setup, membership, acceptor, &mut random));
     let core = new_core(id, setup, node, random);
     let mut server = CoreServer::new(core, mesh, setup.census.clone());
-    if let Some((folder, files)) = append_only {
-        manager::start(&mut server, folder, files);
-    }
-    if let Some(bus) = bus {
-        bus::join(&mut server, bus);
+    if let Some(host) = &mut server.first() {
+        if let Some((folder, files)) = append_only {
+            manager::start(host, folder, files);
+        }
+        if let Some(bus) = bus {
+            bus::join(host, bus);
+        }
     }
     if let Some((inbox, rules)) = load {
         loading::start(&mut server, inbox, rules, reading);

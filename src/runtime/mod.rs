@@ -29,7 +29,7 @@ pub mod simulation;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
-use assembly::{FirstCore, NodeSetup};
+use assembly::{FirstCoreSetup, NodeSetup};
 use core_threads::{CoreBackend, CoreThreads, Work};
 use cores::mesh::Mesh;
 use features::aof::marker::{Gap, Marker};
@@ -135,7 +135,7 @@ pub fn start(
         threads::spawn("companion", companion).map_err(|error| format!("Can't start a thread: {error}"))?;
     }
     let acceptor = KernelAcceptor::new(listeners, signals).map_err(cannot_watch)?;
-    let first = FirstCore { membership, bus, ..FirstCore::new(acceptor) };
+    let first = FirstCoreSetup { membership, bus, ..FirstCoreSetup::new(acceptor) };
     let result = run(setup, first, wakers, core_threads, prepared);
     for path in unix_paths {
         let _ = std::fs::remove_file(path);
@@ -146,7 +146,7 @@ pub fn start(
 /// Looks for data to load and runs the cores.
 fn run(
     mut setup: NodeSetup,
-    mut first: FirstCore<KernelAcceptor>,
+    mut first: FirstCoreSetup<KernelAcceptor>,
     wakers: Wakers,
     core_threads: CoreThreads,
     prepared: impl FnOnce(),
@@ -208,7 +208,7 @@ fn writers_count(config: &Config, cores_count: usize) -> usize {
 
 fn run_cores(
     setup: &NodeSetup,
-    mut first: FirstCore<KernelAcceptor>,
+    mut first: FirstCoreSetup<KernelAcceptor>,
     load: Option<(Plan, Option<(Folder, usize)>)>,
     wakers: Wakers,
     core_threads: CoreThreads,
@@ -240,7 +240,7 @@ fn run_core(
     id: CoreId,
     backend: impl Backend,
     setup: &NodeSetup,
-    first: Option<FirstCore<KernelAcceptor>>,
+    first: Option<FirstCoreSetup<KernelAcceptor>>,
     load: Option<(Inbox, KeyRules)>,
     mesh: Mesh<Message>,
 ) -> Result<(), String> {

@@ -63,7 +63,7 @@ fn foreign_state(sources: &[Source]) -> Vec<String> {
         names.extend(states.map(|name| (name, rank(&source.module()))));
     }
     let host = ORDER.iter().position(|name| *name == "host");
-    names.extend(["Features", "FeatureMessage", "parts_mut", "parts()"].map(|name| (name, host)));
+    names.extend(["Features", "FeatureMessage", "parts_mut", "parts()", "server()"].map(|name| (name, host)));
     let mut wrong = Vec::new();
     for source in drivers() {
         for (name, _) in names.iter().filter(|(_, owner)| *owner != rank(&source.module())) {
@@ -82,6 +82,21 @@ fn drivers_name_only_drivers_below_them() {
 #[test]
 fn drivers_name_only_their_own_state() {
     assert_none("drivers that name the state of another", &foreign_state(&sources()));
+}
+
+/// `FirstCore` and `First` rely on this: they check for the node's state once, when they are made.
+#[test]
+fn the_state_of_the_node_is_never_taken_from_its_core() {
+    let mut wrong = Vec::new();
+    for source in sources() {
+        for (index, line) in source.code.lines().enumerate() {
+            let moves = ["core.node.take", "core.node = ", "take(&mut core.node", "take(&mut self.core.node"];
+            if moves.iter().any(|text| line.contains(text)) {
+                wrong.push(format!("src/{}:{}", source.path, index + 1));
+            }
+        }
+    }
+    assert_none("places that take or replace `Core::node`", &wrong);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::optional_argument;
 use crate::base::client_ref::ClientRef;
 use crate::commands::clients::listing::describe;
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::FirstContext;
 use crate::engine::core::Core;
 use crate::engine::spec::CommandResult;
 use crate::resp::Args;
@@ -22,9 +22,9 @@ pub fn client_line(core: &Core, client: ClientRef) -> Vec<u8> {
 }
 
 /// ACL LOG [count | RESET].
-pub(super) fn show(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+pub(super) fn show(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let now = cx.core.clock.unix();
-    let (entries, reply) = (&mut cx.core.node().refusals.entries, &mut cx.reply);
+    let (entries, reply) = (&mut cx.core.node_mut().refusals.entries, &mut cx.reply);
     let count = match optional_argument(args)? {
         None => SHOWN_BY_DEFAULT,
         Some(word) if is_word(word, "RESET") => {

@@ -2,7 +2,7 @@
 
 use crate::acl::{self, DEFAULT_USER, Notation, RuleError, RuleFault, Selector, User};
 use crate::engine::accounts::{self, check_rule};
-use crate::engine::context::Context;
+use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
 use crate::resp::{Args, Reply};
@@ -14,7 +14,7 @@ const NO_FILE: CommandError = CommandError::text_static(
 );
 
 /// ACL SETUSER username [rule ...]: all rules or none.
-pub(super) fn set(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+pub(super) fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let name = &args[2];
     if !acl::is_valid_name(name) {
         return Err(CommandError::text_static("ERR Usernames can't contain spaces or null characters"));
@@ -29,10 +29,10 @@ pub(super) fn set(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         _ => CommandError::quoting("ERR Error in ACL SETUSER modifier '", &rule, &format!("': {}", fault.text())),
     })?;
     let ends_requirepass = name == DEFAULT_USER && user.passwords.is_none() && !cx.core.config.requirepass.is_empty();
-    accounts::change(cx.core, vec![(name.to_vec(), Some(user))], cx.caller.client)?;
+    accounts::change(&mut cx.core, vec![(name.to_vec(), Some(user))], cx.caller.client)?;
     if ends_requirepass {
         // It would win over `nopass` at the next start.
-        cx.core.node().config.requirepass.clear();
+        cx.core.node_mut().config.requirepass.clear();
         cx.core.publish_settings(&["requirepass"]);
     }
     cx.reply.ok();
@@ -40,12 +40,12 @@ pub(super) fn set(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// ACL DELUSER username [username ...]. Replies with the number of users that existed.
-pub(super) fn delete(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+pub(super) fn delete(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if args.iter().skip(2).any(|name| name == DEFAULT_USER) {
         return Err(CommandError::text_static("ERR The 'default' user cannot be removed"));
     }
     let count_before = cx.core.accounts.all().len();
-    accounts::change(cx.core, args.iter().skip(2).map(|name| (name.to_vec(), None)).collect(), cx.caller.client)?;
+    accounts::change(&mut cx.core, args.iter().skip(2).map(|name| (name.to_vec(), None)).collect(), cx.caller.client)?;
     cx.reply.integer((count_before - cx.core.accounts.all().len()) as i64);
     Ok(())
 }
@@ -116,7 +116,7 @@ pub(super) fn names(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 }
 
 /// ACL LOAD: the whole file or nothing. Other clients of users that remain stay connected.
-pub(super) fn load(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+pub(super) fn load(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     if cx.core.config.aclfile.is_empty() {
         return Err(NO_FILE);
     }
@@ -137,13 +137,13 @@ pub(super) fn load(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
         }
     }
     changes.extend(loaded.into_iter().map(|(name, user)| (name, Some(user))));
-    accounts::load(cx.core, changes, &cx.caller)?;
+    accounts::load(&mut cx.core, changes, &cx.caller)?;
     cx.reply.ok();
     Ok(())
 }
 
 /// ACL SAVE.
-pub(super) fn save(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+pub(super) fn save(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     if cx.core.config.aclfile.is_empty() {
         return Err(NO_FILE);
     }

@@ -11,7 +11,7 @@ use crate::cluster::settings::BUS_PORT_OFFSET;
 use crate::commands::replication::upstream;
 use crate::config::Primary;
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run};
 use crate::replication::upstream::Halt;
@@ -106,13 +106,13 @@ pub fn id_of(argument: &[u8]) -> HexId {
     HexId::parse(argument).unwrap_or(HexId::ZEROS)
 }
 
-fn find(cx: &mut Context<'_>, id: &[u8]) -> Result<NodeIndex, CommandError> {
+fn find(cx: &mut FirstContext<'_>, id: &[u8]) -> Result<NodeIndex, CommandError> {
     let state = membership(cx)?.state();
     HexId::parse(id).and_then(|id| state.find(&id)).ok_or_else(|| unknown_node(id))
 }
 
 /// CLUSTER MEET ip port [cluster-bus-port].
-fn meet(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn meet(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     membership(cx)?;
     if args.len() > 5 {
         return Err(unknown_or_wrong(args));
@@ -139,7 +139,7 @@ fn meet(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// CLUSTER FORGET node-id.
-fn forget(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn forget(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     membership(cx)?;
     let id = id_of(&args[2]);
     order(cx, |machine, now| machine.forget(now, &id))?.map_err(|refusal| match refusal {
@@ -153,7 +153,7 @@ fn forget(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// CLUSTER REPLICATE (node-id | NO ONE).
-fn replicate(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
+fn replicate(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     membership(cx)?;
     if args.len() == 4 && is_word(&args[2], "NO") && is_word(&args[3], "ONE") {
         order(cx, |machine, _| machine.stop_replicating())?;
@@ -173,16 +173,16 @@ fn replicate(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Command
     // The cluster gives no order if the primary is the same, and a halted replica needs one.
     let halted = cx.core.node().replication.upstream.as_ref().filter(|upstream| upstream.needs_order());
     if let Some(primary) = halted.map(|upstream| Primary { host: upstream.host.clone(), port: upstream.port }) {
-        upstream::follow(cx.core, &primary);
+        upstream::follow(&mut cx.core, &primary);
     }
     cx.reply.ok();
     Ok(())
 }
 
 /// CLUSTER REPLICAS node-id, and SLAVES: the lines that CLUSTER NODES has of them.
-fn replicas(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn replicas(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let index = find(cx, &args[2])?;
-    let state = cx.core.node().cluster()?.state();
+    let state = cx.core.node_mut().cluster()?.state();
     if state.node(index).is_replica() {
         return Err(refused("ERR The specified node is not a master"));
     }
@@ -196,7 +196,7 @@ fn replicas(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// CLUSTER FAILOVER [FORCE | TAKEOVER].
-fn fail_over(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn fail_over(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     membership(cx)?;
     let kind = match args.get(2) {
         Some(_) if args.len() > 3 => return Err(unknown_or_wrong(args)),
@@ -223,7 +223,7 @@ fn fail_over(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// CLUSTER COUNT-FAILURE-REPORTS node-id.
-fn count_failure_reports(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn count_failure_reports(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let index = find(cx, &args[2])?;
     let clock = cx.core.clock;
     let (count, step) = membership(cx)?.step(&clock, |machine, now| machine.reports_count(now, index));

@@ -18,14 +18,14 @@ use crate::engine::accounts::log::Place as LogPlace;
 use crate::engine::accounts::rights::Request;
 use crate::engine::arguments::is_word;
 use crate::engine::client::MigrationEnd;
-use crate::engine::context::Context;
+use crate::engine::context::{Context, FirstContext};
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::gate::{self, Place, Verdict};
 use crate::engine::keys;
 use crate::engine::memory_limit;
 use crate::engine::migration::Order;
-use crate::engine::node::Node;
+use crate::engine::node::FirstCore;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run};
 use crate::persistence::aof::format;
 use crate::resp::{Args, ArgsBuf};
@@ -164,7 +164,7 @@ impl Ranges {
 /// CLUSTER MIGRATESLOTS SLOTSRANGE first last [first last ...] NODE id [SLOTSRANGE ... NODE id ...].
 ///
 /// A target that asks for a move (`tasks`) adds `NAME name` after its id, so that it knows the move again.
-fn migrate(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn migrate(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     check_node(membership(cx)?.state())?;
     let node = cx.core.node();
     let Some(state) = node.cluster.as_deref().map(|cluster| cluster.state()) else { return Ok(()) };
@@ -213,10 +213,10 @@ fn migrate(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         }
         wanted.push((ranges, target, name));
     }
-    let now = moment(cx.core);
+    let now = moment(&cx.core);
     for (ranges, target, name) in wanted {
         let name = name.unwrap_or_else(|| HexId::random(&mut cx.core.random));
-        cx.core.node().migrations.begin_export(now, name, ranges.list, source, target);
+        cx.core.node_mut().migrations.begin_export(now, name, ranges.list, source, target);
         cx.core.effects.push(Effect::Migration(Order::Do { job: name, acts: vec![Act::Connect] }));
     }
     cx.reply.ok();
@@ -224,9 +224,9 @@ fn migrate(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// CLUSTER GETSLOTMIGRATIONS: a map for each job, the latest first. The last two of its fields are slotcore's own.
-fn list(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+fn list(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     membership(cx)?;
-    let Node { migrations, .. } = cx.core.node.as_deref().ok_or(CommandError::ClusterDisabled)?;
+    let migrations = &cx.core.node().migrations;
     cx.reply.array(migrations.len());
     for job in migrations.iter() {
         describe(&mut cx.reply, job);
@@ -272,22 +272,22 @@ fn describe(reply: &mut crate::resp::Reply<'_>, job: &Job) {
 }
 
 /// CLUSTER CANCELSLOTMIGRATIONS.
-fn cancel(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+fn cancel(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     membership(cx)?;
     let exports: Vec<HexId> = cx.core.node().migrations.open(End::Export).map(|job| job.name).collect();
     if exports.is_empty() {
         return Err(refused("ERR No migrations ongoing"));
     }
-    exports.iter().for_each(|job| event(cx.core, job, Event::Cancelled));
+    exports.iter().for_each(|job| event(&mut cx.core, job, Event::Cancelled));
     tracing::info!("Canceled all in progress slot migrations (user request)");
     cx.reply.ok();
     Ok(())
 }
 
 /// Tells a job of an event, and sees to it that what follows is done (core 0).
-pub fn event(core: &mut Core, job: &HexId, event: Event) {
+pub fn event(core: &mut FirstCore<'_>, job: &HexId, event: Event) {
     let now = moment(core);
-    let node = core.node();
+    let node = core.node_mut();
     let limits = node.migration_limits();
     let acts = node.migrations.handle(now, &limits, job, event);
     if !acts.is_empty() {
@@ -300,24 +300,28 @@ pub fn event(core: &mut Core, job: &HexId, event: Event) {
 /// SYNCSLOTS on each core. Where it is run again, by a replica or from a file, it tells of a job of another node, or of an earlier
 /// time; core 0 takes note.
 fn note_word(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    if cx.core.keys_owner() == CoreId::FIRST && cx.core.obeys() && cx.core.cluster.enabled {
-        note_known(cx.core, args)?;
+    if cx.core.keys_owner() == CoreId::FIRST
+        && cx.core.obeys()
+        && cx.core.cluster.enabled
+        && let Some(core) = &mut cx.core.first()
+    {
+        note_known(core, args)?;
     }
     Ok(Part::done())
 }
 
-fn note_known(core: &mut Core, args: &Args<'_>) -> CommandResult {
+fn note_known(core: &mut FirstCore<'_>, args: &Args<'_>) -> CommandResult {
     let (now, words) = (moment(core), args.iter().collect::<Vec<_>>());
     if is_word(&args[2], "ESTABLISH") {
         let Establish { name: Some(name), ranges: Some(ranges), .. } = Establish::parse(None, args)? else {
             return Err(CommandError::Syntax);
         };
         record(core, &words, &facts::of_beginning(&name, &ranges.list));
-        core.node().migrations.note_import(now, name, ranges.list);
+        core.node_mut().migrations.note_import(now, name, ranges.list);
     } else if is_word(&args[2], "FINISH") {
         let Finish { name, succeeded, message } = Finish::parse(args)?;
         record(core, &words, &[facts::of_end(&name, succeeded, &message)]);
-        let node = core.node();
+        let node = core.node_mut();
         let limits = node.migration_limits();
         node.migrations.note_end(now, &limits, &name, succeeded, message);
     }
@@ -417,9 +421,9 @@ impl Finish {
 ///
 /// # Errors
 /// Valkey's text; nothing has changed then.
-pub fn establish(core: &mut Core, args: &Args<'_>) -> Result<(HexId, Box<SlotSet>), CommandError> {
+pub fn establish(core: &mut FirstCore<'_>, args: &Args<'_>) -> Result<(HexId, Box<SlotSet>), CommandError> {
     let now = moment(core);
-    let node = core.node();
+    let node = core.node_mut();
     let state = node.cluster.as_deref().ok_or(CommandError::ClusterDisabled)?.state();
     check_node(state)?;
     let fields = Establish::parse(Some(state), args)?;
@@ -445,7 +449,7 @@ pub fn establish(core: &mut Core, args: &Args<'_>) -> Result<(HexId, Box<SlotSet
 }
 
 /// FINISH from somebody who is not this node's primary.
-pub fn finish_refusal(core: &mut Core, args: &Args<'_>) -> CommandError {
+pub fn finish_refusal(core: &FirstCore<'_>, args: &Args<'_>) -> CommandError {
     match Finish::parse(args) {
         Ok(finish) if core.node().migrations.get(&finish.name).is_none() => refused("ERR No such slot migration job"),
         Ok(_) => refused("ERR CLUSTER SYNCSLOTS FINISH should only be used by the primary of a node"),

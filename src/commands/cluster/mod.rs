@@ -22,7 +22,7 @@ use crate::cluster::membership::Membership;
 use crate::cluster::node::Epoch;
 use crate::cluster::state::{EpochRefusal, Reset};
 use crate::config::AppendFsync;
-use crate::engine::context::Context;
+use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::resp::Args;
@@ -292,8 +292,8 @@ pub const COMMANDS: &[CommandSpec] = &[
 ];
 
 /// The cluster as this node knows it. Only on core 0.
-fn membership<'c>(cx: &'c mut Context<'_>) -> Result<&'c mut Membership, CommandError> {
-    cx.core.node().cluster()
+fn membership<'c>(cx: &'c mut FirstContext<'_>) -> Result<&'c mut Membership, CommandError> {
+    cx.core.node_mut().cluster()
 }
 
 /// Refuses in standalone mode; on any core.
@@ -302,7 +302,7 @@ fn needs_cluster(cx: &Context<'_>) -> CommandResult {
 }
 
 /// Has an order carried out and saved; what follows from it is done, and the new view published, before the reply leaves.
-fn order<T>(cx: &mut Context<'_>, order: impl FnOnce(&mut Machine, Now) -> T) -> Result<T, CommandError> {
+fn order<T>(cx: &mut FirstContext<'_>, order: impl FnOnce(&mut Machine, Now) -> T) -> Result<T, CommandError> {
     let clock = cx.core.clock;
     let (outcome, step) = membership(cx)?.order(&clock, order).map_err(|error| not_saved(&error))?;
     cx.core.take_step(step);
@@ -311,7 +311,7 @@ fn order<T>(cx: &mut Context<'_>, order: impl FnOnce(&mut Machine, Now) -> T) ->
 
 /// As `order`, for what there are thousands of in a row: it is on the disk soon after. With `appendfsync always` it is
 /// there at once, because the keys that follow it are.
-fn order_soon<T>(cx: &mut Context<'_>, order: impl FnOnce(&mut Machine, Now) -> T) -> Result<T, CommandError> {
+fn order_soon<T>(cx: &mut FirstContext<'_>, order: impl FnOnce(&mut Machine, Now) -> T) -> Result<T, CommandError> {
     if cx.core.config.appendonly && cx.core.config.appendfsync == AppendFsync::Always {
         return self::order(cx, order);
     }
@@ -331,14 +331,14 @@ fn not_saved(error: &std::io::Error) -> CommandError {
 }
 
 /// CLUSTER MYID.
-fn my_id(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+fn my_id(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     let id = membership(cx)?.state().myself().id;
     cx.reply.bulk(id.as_bytes());
     Ok(())
 }
 
 /// CLUSTER MYSHARDID.
-fn my_shard_id(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+fn my_shard_id(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     let shard = membership(cx)?.state().myself().shard;
     cx.reply.bulk(shard.as_bytes());
     Ok(())
@@ -352,7 +352,7 @@ fn key_slot_of(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// CLUSTER BUMPEPOCH: `BUMPED epoch`, or `STILL epoch` when this node's is the largest already.
-fn bump_epoch(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+fn bump_epoch(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     let bumped = order(cx, |machine, now| machine.order_epoch(now))?;
     let epoch = membership(cx)?.state().myself().config_epoch;
     cx.reply.simple(&format!("{} {epoch}", if bumped { "BUMPED" } else { "STILL" }));
@@ -360,7 +360,7 @@ fn bump_epoch(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 }
 
 /// CLUSTER SET-CONFIG-EPOCH config-epoch.
-fn set_config_epoch(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn set_config_epoch(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     membership(cx)?;
     let epoch = parse_i64(&args[2]).ok_or(CommandError::NotAnInteger)?;
     let Ok(epoch) = u64::try_from(epoch) else {
@@ -377,16 +377,16 @@ fn set_config_epoch(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// CLUSTER SAVECONFIG.
-fn save_config(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+fn save_config(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     membership(cx)?.save().map_err(|error| not_saved(&error))?;
     cx.reply.ok();
     Ok(())
 }
 
 /// CLUSTER RESET [HARD | SOFT]: forgets slots and nodes; HARD takes a new identity.
-fn reset(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<crate::engine::spec::Part>) -> CommandResult {
+fn reset(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<crate::engine::spec::Part>) -> CommandResult {
     let is_primary = membership(cx)?.state().myself().is_primary();
-    slots::open_all(cx.core, args);
+    slots::open_all(&mut cx.core, args);
     let hard = match args.get(2) {
         None => false,
         Some(kind) if args.len() == 3 && kind.eq_ignore_ascii_case(b"hard") => true,

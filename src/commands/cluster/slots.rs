@@ -10,36 +10,37 @@ use crate::cluster::migration::Job;
 use crate::cluster::state::{SlotOrder, SlotRefusal};
 use crate::engine::arguments::is_word;
 use crate::engine::blocking::Timeout;
-use crate::engine::context::Context;
+use crate::engine::context::{Context, FirstContext};
 use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::migration::Order;
+use crate::engine::node::{FirstCore, Node};
 use crate::engine::spec::{CommandResult, Part};
 use crate::keyspace::Key;
 use crate::resp::{Args, write_request};
 
 /// CLUSTER ADDSLOTS slot [slot ...].
-pub fn add_slots(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+pub fn add_slots(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     one_by_one(cx, args, SlotOrder::Assign)
 }
 
 /// CLUSTER DELSLOTS slot [slot ...].
-pub fn del_slots(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+pub fn del_slots(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     one_by_one(cx, args, SlotOrder::Release)
 }
 
 /// CLUSTER ADDSLOTSRANGE start-slot end-slot [start-slot end-slot ...].
-pub fn add_slots_range(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+pub fn add_slots_range(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     by_ranges(cx, args, SlotOrder::Assign)
 }
 
 /// CLUSTER DELSLOTSRANGE start-slot end-slot [start-slot end-slot ...].
-pub fn del_slots_range(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+pub fn del_slots_range(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     by_ranges(cx, args, SlotOrder::Release)
 }
 
 /// Every argument must be a slot before any is looked at.
-fn one_by_one(cx: &mut Context<'_>, args: &Args<'_>, order: SlotOrder) -> CommandResult {
+fn one_by_one(cx: &mut FirstContext<'_>, args: &Args<'_>, order: SlotOrder) -> CommandResult {
     let state = membership(cx)?.state();
     let slots = args.iter().skip(2).map(slot).collect::<Result<Vec<Slot>, CommandError>>()?;
     let mut picked = SlotSet::new();
@@ -50,7 +51,7 @@ fn one_by_one(cx: &mut Context<'_>, args: &Args<'_>, order: SlotOrder) -> Comman
 }
 
 /// Each range is judged before the next is read.
-fn by_ranges(cx: &mut Context<'_>, args: &Args<'_>, order: SlotOrder) -> CommandResult {
+fn by_ranges(cx: &mut FirstContext<'_>, args: &Args<'_>, order: SlotOrder) -> CommandResult {
     let state = membership(cx)?.state();
     if args.len() % 2 == 1 {
         let name = if order == SlotOrder::Assign { "cluster|addslotsrange" } else { "cluster|delslotsrange" };
@@ -68,7 +69,7 @@ fn by_ranges(cx: &mut Context<'_>, args: &Args<'_>, order: SlotOrder) -> Command
     carry_out(cx, order, &picked)
 }
 
-fn carry_out(cx: &mut Context<'_>, order: SlotOrder, picked: &SlotSet) -> CommandResult {
+fn carry_out(cx: &mut FirstContext<'_>, order: SlotOrder, picked: &SlotSet) -> CommandResult {
     refuse_beside(cx.core.node().migrations.moving_any_of(picked))?;
     super::order(cx, |machine, _| machine.order_slots(order, picked))?;
     cx.reply.ok();
@@ -90,6 +91,7 @@ fn refusal(refusal: SlotRefusal) -> CommandError {
 /// Before the cores count all keys, because this node may give up its slots only without any: it serves none until that is decided.
 /// In Redis nothing comes between.
 pub fn close_all(core: &mut Core, args: &Args<'_>) {
+    let Some(core) = &mut core.require_first() else { return };
     // With keys, or other words, it is refused, which clients need not notice.
     let is_known = args.len() == 2 || args.len() == 3 && (is_word(&args[2], "HARD") || is_word(&args[2], "SOFT"));
     if is_known && core.keyspace.total_len() == 0 {
@@ -98,12 +100,12 @@ pub fn close_all(core: &mut Core, args: &Args<'_>) {
 }
 
 /// What this node serves is served again.
-pub fn open_all(core: &mut Core, _: &Args<'_>) {
+pub fn open_all(core: &mut FirstCore<'_>, _: &Args<'_>) {
     close(core, false);
 }
 
-fn close(core: &mut Core, is_closed: bool) {
-    if let Ok(cluster) = core.node().cluster() {
+fn close(core: &mut FirstCore<'_>, is_closed: bool) {
+    if let Ok(cluster) = core.node_mut().cluster() {
         let view = cluster.close(is_closed);
         core.effects.push(Effect::Publish(StateUpdate::Cluster(Box::new(view))));
     }
@@ -120,9 +122,9 @@ pub fn total(parts: Vec<Part>) -> u64 {
 }
 
 /// CLUSTER FLUSHSLOTS.
-pub fn flush_slots(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
+pub fn flush_slots(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     membership(cx)?;
-    open_all(cx.core, args);
+    open_all(&mut cx.core, args);
     if total(parts) != 0 {
         return Err(CommandError::text_static("ERR DB must be empty to perform CLUSTER FLUSHSLOTS."));
     }
@@ -136,12 +138,13 @@ pub fn flush_slots(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> C
 /// Before the cores count the keys of a slot that is to be another node's, and is not on its way yet: it is put on its way, so that
 /// none makes a key behind its count. In Redis nothing comes between.
 pub fn close_slot(core: &mut Core, args: &Args<'_>) {
+    let Some(core) = &mut core.require_first() else { return };
     let Some((slot, SetSlot::Node(target))) = set_slot_of(args) else { return };
-    if !core.cluster.is_settled_here(slot) || job_in_the_way(core, slot, SetSlot::Node(target)).is_some() {
+    if !core.cluster.is_settled_here(slot) || job_in_the_way(core.node(), slot, SetSlot::Node(target)).is_some() {
         return;
     }
     let clock = core.clock;
-    let Ok(cluster) = core.node().cluster() else { return };
+    let Ok(cluster) = core.node_mut().cluster() else { return };
     if cluster.state().myself().id == target {
         return;
     }
@@ -149,19 +152,19 @@ pub fn close_slot(core: &mut Core, args: &Args<'_>) {
     // What is wrong with it is said by `set_slot`.
     if let Ok((Ok(()), step)) = cluster.order_soon(&clock, |machine, now| machine.set_slot(now, slot, migrating, false))
     {
-        core.node().closing_slots.insert(slot);
+        core.node_mut().closing_slots.insert(slot);
         core.take_step(step);
     }
 }
 
 /// The slot stays where it is after all.
-pub fn open_slot(core: &mut Core, args: &Args<'_>) {
+pub fn open_slot(core: &mut FirstCore<'_>, args: &Args<'_>) {
     let Some((slot, SetSlot::Node(_))) = set_slot_of(args) else { return };
-    if !core.node().closing_slots.remove(&slot) {
+    if !core.node_mut().closing_slots.remove(&slot) {
         return;
     }
     let clock = core.clock;
-    let Ok(cluster) = core.node().cluster() else { return };
+    let Ok(cluster) = core.node_mut().cluster() else { return };
     // Whether it can be saved at once or not.
     let (_, step) = cluster.step(&clock, |machine, now| machine.set_slot(now, slot, SetSlot::Stable, true));
     core.take_step(step);
@@ -171,10 +174,10 @@ pub fn open_slot(core: &mut Core, args: &Args<'_>) {
 /// them.
 pub fn count_keys_of_slot(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     // `close_slot` has left such a slot open to writes. The count would be wrong if the job ended before the merge.
-    if let Some((slot, form)) =
-        set_slot_of(args).filter(|_| cx.core.node.is_some() && !cx.core.replication.role.is_replica())
+    if let Some(core) = cx.core.first().filter(|core| !core.replication.role.is_replica())
+        && let Some((slot, form)) = set_slot_of(args)
     {
-        refuse_beside(job_in_the_way(cx.core, slot, form))?;
+        refuse_beside(job_in_the_way(core.node(), slot, form))?;
     }
     let slot = parse_i64(&args[2]).and_then(Slot::checked);
     let own = slot.filter(|slot| cx.core.owners.owner(*slot) == cx.core.keys_owner());
@@ -191,26 +194,26 @@ pub fn count_keys_of_slot(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part,
 }
 
 /// CLUSTER SETSLOT slot (IMPORTING | MIGRATING | NODE) node-id, or STABLE, with an optional TIMEOUT.
-pub fn set_slot(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
+pub fn set_slot(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     let outcome = set_slot_closed(cx, args, parts);
     if outcome.is_err() {
-        open_slot(cx.core, args);
+        open_slot(&mut cx.core, args);
     }
     outcome
 }
 
-fn set_slot_closed(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
+fn set_slot_closed(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     if membership(cx)?.state().myself().is_replica() {
         return Err(set_slot_refusal(SetSlotRefusal::Replica, args));
     }
     let slot = slot(&args[2])?;
     let form = form_of(args)?;
-    refuse_beside(job_in_the_way(cx.core, slot, form))?;
+    refuse_beside(job_in_the_way(cx.core.node(), slot, form))?;
     let has_keys = total(parts) != 0;
     let outcome = super::order_soon(cx, |machine, now| machine.set_slot(now, slot, form, has_keys))?;
     outcome.map_err(|refusal| set_slot_refusal(refusal, args))?;
     if matches!(form, SetSlot::Node(_)) {
-        cx.core.node().closing_slots.remove(&slot);
+        cx.core.node_mut().closing_slots.remove(&slot);
     }
     let is_importing = matches!(form, SetSlot::Importing(_));
     cx.core.effects.push(Effect::Migration(Order::SlotSet { slot, is_importing }));
@@ -219,8 +222,8 @@ fn set_slot_closed(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> C
 }
 
 /// The migration of whole slots that must end before this SETSLOT is carried out.
-fn job_in_the_way(core: &mut Core, slot: Slot, form: SetSlot) -> Option<&Job> {
-    let (jobs, opens) = (&core.node().migrations, matches!(form, SetSlot::Migrating(_) | SetSlot::Importing(_)));
+fn job_in_the_way(node: &Node, slot: Slot, form: SetSlot) -> Option<&Job> {
+    let (jobs, opens) = (&node.migrations, matches!(form, SetSlot::Migrating(_) | SetSlot::Importing(_)));
     jobs.moving_any_of(&[slot].into_iter().collect()).or_else(|| jobs.excluding_key_moves().filter(|_| opens))
 }
 

@@ -6,7 +6,7 @@ use crate::base::hash::HashMap;
 use crate::cluster::machine::{Link, LinkId};
 use crate::cluster::replies::{Replies, Shown};
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
 use crate::engine::node::LinkBuffers;
 use crate::engine::spec::CommandResult;
@@ -14,17 +14,17 @@ use crate::resp::{Args, Reply};
 
 /// Has a reply written that describes the topology.
 fn describe_topology<T>(
-    cx: &mut Context<'_>,
+    cx: &mut FirstContext<'_>,
     write: impl FnOnce(&mut Replies, &Shown<'_>, &mut Reply<'_>) -> T,
 ) -> Result<T, CommandError> {
-    let node = cx.core.node();
+    let node = cx.core.node_mut();
     let own_offset = node.replication.log.end();
     let (replies, shown) = node.cluster()?.replies(own_offset, cx.caller.kind);
     Ok(write(replies, &shown, &mut cx.reply))
 }
 
 /// CLUSTER NODES [INTERNAL]. With INTERNAL, which only slotcore has, tools get the nodes' own addresses.
-pub fn nodes(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+pub fn nodes(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let is_internal = match args.get(2) {
         None => false,
         Some(word) if args.len() == 3 && is_word(word, "INTERNAL") => true,
@@ -34,24 +34,24 @@ pub fn nodes(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// CLUSTER SLOTS.
-pub fn slots(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+pub fn slots(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     describe_topology(cx, Replies::slots)
 }
 
 /// CLUSTER SHARDS.
-pub fn shards(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+pub fn shards(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     describe_topology(cx, Replies::shards)
 }
 
 /// CLUSTER INFO.
-pub fn info(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+pub fn info(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     let text = cx.core.node().cluster_info().ok_or(CommandError::ClusterDisabled)?;
     cx.reply.verbatim("txt", text.as_bytes());
     Ok(())
 }
 
 /// CLUSTER LINKS: of each node, the connection to it and the one from it.
-pub fn links(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+pub fn links(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     let node = cx.core.node();
     let machine = node.cluster.as_deref().ok_or(CommandError::ClusterDisabled)?.machine();
     let known: HashMap<LinkId, &Link> = machine.links().collect();

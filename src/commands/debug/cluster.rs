@@ -12,9 +12,10 @@ use crate::resp::Args;
 /// Lets the machine do something, where there is one: on core 0, in cluster mode.
 fn on_machine<T>(cx: &mut Context<'_>, act: impl FnOnce(&mut Machine, Now) -> T) -> Option<T> {
     let clock = cx.core.clock;
-    let membership = cx.core.node.as_mut()?.cluster.as_mut()?;
+    let mut core = cx.core.first()?;
+    let membership = core.node_mut().cluster.as_mut()?;
     let (outcome, step) = membership.step(&clock, act);
-    cx.core.take_step(step);
+    core.take_step(step);
     Some(outcome)
 }
 

@@ -10,6 +10,7 @@ use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::flush::{RECORDED_KEYS_MAX, is_flush_shared, tell_removals};
 use crate::engine::journal::JournalReader;
+use crate::engine::node::FirstCore;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::engine::tracking;
 use crate::keyspace::Disposal;
@@ -48,8 +49,10 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
         return Ok(Part::done());
     }
     record_flush(cx, args, db);
-    if cx.core.keys_owner() == CoreId::FIRST {
-        end_migrations(cx.core);
+    if cx.core.keys_owner() == CoreId::FIRST
+        && let Some(core) = &mut cx.core.first()
+    {
+        end_migrations(core);
     }
     tracking::flushed(cx.core, cx.caller.needs_all_keys);
     let removed = cx.core.keyspace.flush(db, disposal);
@@ -89,9 +92,8 @@ fn flush_own_slots(core: &mut Core, db: Option<usize>, disposal: Disposal) {
 }
 
 /// What was sent to another node is no more, and what came from one neither (core 0).
-fn end_migrations(core: &mut Core) {
-    let jobs = core.node.iter().flat_map(|node| node.migrations.under_way());
-    let jobs: Vec<_> = jobs.map(|job| job.name).collect();
+fn end_migrations(core: &mut FirstCore<'_>) {
+    let jobs: Vec<_> = core.node().migrations.under_way().map(|job| job.name).collect();
     jobs.iter().for_each(|job| migration::event(core, job, Event::Flushed));
 }
 

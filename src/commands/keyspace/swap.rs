@@ -2,14 +2,14 @@
 
 use crate::commands::data::keys::database;
 use crate::engine::arguments::int;
-use crate::engine::context::Context;
+use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
 use crate::engine::loans;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::resp::Args;
 
 /// SWAPDB index1 index2. Core 0 runs it with all keys.
-fn swapdb(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn swapdb(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if cx.core.cluster.enabled {
         return Err(CommandError::text_static("ERR SWAPDB is not allowed in cluster mode"));
     }
@@ -18,8 +18,8 @@ fn swapdb(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let second = number(2, "ERR invalid second DB index")?;
     let (first, second) = (database(&cx.data(), first)?, database(&cx.data(), second)?);
     let dirty = cx.core.keyspace.stats.dirty;
-    for owner in loans::lenders(cx.core).chain([cx.core.id]) {
-        loans::as_owner(cx.core, owner, |core| {
+    for owner in loans::lenders(&cx.core).chain([cx.core.id]) {
+        loans::as_owner(&mut cx.core, owner, |core| {
             core.keyspace.swap_databases(first, second);
             core.key_moves.databases_swapped(first, second);
         });

@@ -1,7 +1,7 @@
 //! BGREWRITEAOF.
 
 use super::INCOMPLETE;
-use crate::engine::context::Context;
+use crate::engine::context::FirstContext;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
@@ -23,13 +23,13 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
 
 /// BGREWRITEAOF. While another file is being written it is scheduled for afterwards. With `appendonly no` too: a base is written that
 /// has all there is, and nothing follows it.
-fn bgrewriteaof(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+fn bgrewriteaof(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     if !cx.core.has_whole_data() {
         return Err(INCOMPLETE);
     }
     let in_transaction = cx.caller.must_not_wait;
     let now_s = cx.core.clock.unix().seconds();
-    let persistence = &mut cx.core.node().persistence;
+    let persistence = &mut cx.core.node_mut().persistence;
     let is_saving = persistence.saving.is_under_way();
     let files = &mut persistence.append_only;
     if files.is_rewriting() {

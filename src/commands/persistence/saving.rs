@@ -2,7 +2,7 @@
 
 use super::INCOMPLETE;
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::FirstContext;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
@@ -52,12 +52,12 @@ pub const COMMANDS: &[CommandSpec] = &[
 const IN_PROGRESS: CommandError = CommandError::text_static("ERR Background save already in progress");
 
 /// SAVE.
-fn save(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+fn save(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     if !cx.core.has_whole_data() {
         return Err(INCOMPLETE);
     }
     let now_s = cx.core.clock.unix().seconds();
-    let saving = &mut cx.core.node().persistence.saving;
+    let saving = &mut cx.core.node_mut().persistence.saving;
     if saving.is_under_way() {
         return Err(IN_PROGRESS);
     }
@@ -68,7 +68,7 @@ fn save(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 }
 
 /// BGSAVE [SCHEDULE | CANCEL].
-fn bgsave(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn bgsave(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let schedules = match args.get(1) {
         None => false,
         Some(word) if args.len() == 2 && is_word(word, "SCHEDULE") => true,
@@ -79,7 +79,7 @@ fn bgsave(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         return Err(INCOMPLETE);
     }
     let (now_s, in_transaction) = (cx.core.clock.unix().seconds(), cx.caller.must_not_wait);
-    let persistence = &mut cx.core.node().persistence;
+    let persistence = &mut cx.core.node_mut().persistence;
     let is_busy = persistence.is_rewriting();
     let saving = &mut persistence.saving;
     if saving.is_under_way() {
@@ -103,8 +103,8 @@ fn bgsave(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// BGSAVE CANCEL. A snapshot that SAVE, a rewrite or a replica waits for goes on.
-fn cancel(cx: &mut Context<'_>) -> CommandResult {
-    let saving = &mut cx.core.node().persistence.saving;
+fn cancel(cx: &mut FirstContext<'_>) -> CommandResult {
+    let saving = &mut cx.core.node_mut().persistence.saving;
     let was_scheduled = saving.unschedule();
     if saving.cancel_background() {
         cx.core.effects.push(Effect::CancelSave);
@@ -118,7 +118,7 @@ fn cancel(cx: &mut Context<'_>) -> CommandResult {
 }
 
 /// LASTSAVE.
-fn lastsave(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+fn lastsave(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     let last_save_s = cx.core.node().persistence.saving.figures().last_save_s;
     cx.reply.integer(last_save_s);
     Ok(())

@@ -3,7 +3,7 @@
 use crate::base::number::parse_i64;
 use crate::config::Primary;
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::FirstContext;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
@@ -54,14 +54,14 @@ fn wanted(args: &Args<'_>) -> Result<Wanted, CommandError> {
 }
 
 /// FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds].
-fn failover(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn failover(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if cx.core.config.cluster_enabled {
         return Err(CommandError::text_static(
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
         ));
     }
     let now_ms = cx.core.clock.monotonic_us() / 1000;
-    let replication = &mut cx.core.node().replication;
+    let replication = &mut cx.core.node_mut().replication;
     if args.len() == 2 && is_word(&args[1], "ABORT") {
         if replication.failover.is_none() {
             return Err(CommandError::text_static("ERR No failover in progress."));

@@ -206,8 +206,8 @@ fn acked(cx: &mut Context<'_>, args: &Args<'_>) {
         return;
     }
     let (id, now) = (cx.caller.client.id, cx.core.clock.monotonic());
-    if let Some(node) = cx.core.node.as_mut() {
-        let has_snapshot = node.replication.replicas.acked(id, applied, durable, now);
-        cx.core.effects.push(Effect::ReplicaAcked { client: cx.caller.client, has_snapshot });
+    if let Some(mut core) = cx.core.require_first() {
+        let has_snapshot = core.node_mut().replication.replicas.acked(id, applied, durable, now);
+        core.effects.push(Effect::ReplicaAcked { client: cx.caller.client, has_snapshot });
     }
 }

@@ -4,32 +4,34 @@ use crate::base::number::parse_i64;
 use crate::base::user_data;
 use crate::config::Primary;
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::FirstContext;
 use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::error::CommandError;
+use crate::engine::node::FirstCore;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::replication::upstream::FollowOrder;
 use crate::resp::Args;
 
 /// Makes this node a replica of another one: core 0. What every core must know is published before the reply leaves.
-pub fn follow(core: &mut Core, primary: &Primary) {
+pub fn follow(core: &mut FirstCore<'_>, primary: &Primary) {
     let now = core.clock.monotonic();
-    core.node().replication.follow(primary, now);
+    core.node_mut().replication.follow(primary, now);
     core.effects.push(Effect::Follow(FollowOrder::Begin));
     role_changed(core, Some(primary.clone()));
 }
 
 /// Makes this node a primary, with the data that it has.
-pub fn lead(core: &mut Core) {
-    let Some(node) = &mut core.node else { return };
-    node.replication.lead(core.clock.monotonic(), &mut core.random);
+pub fn lead(core: &mut FirstCore<'_>) {
+    let now = core.clock.monotonic();
+    let (node, _, random) = core.split();
+    node.replication.lead(now, random);
     core.effects.push(Effect::Follow(FollowOrder::End));
     role_changed(core, None);
 }
 
 /// The settings and all cores follow what the books say now.
-fn role_changed(core: &mut Core, primary: Option<Primary>) {
-    let node = core.node();
+fn role_changed(core: &mut FirstCore<'_>, primary: Option<Primary>) {
+    let node = core.node_mut();
     node.config.replicaof = primary;
     let config = Box::new(node.config.clone());
     let view = node.replication.view(0);
@@ -47,14 +49,14 @@ fn names_no_one(args: &Args<'_>) -> bool {
 }
 
 /// REPLICAOF host port | NO ONE.
-fn replicaof(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn replicaof(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if cx.core.config.cluster_enabled {
         return Err(CommandError::text_static("ERR REPLICAOF not allowed in cluster mode."));
     }
     let asked_by = asked_by(cx);
     if names_no_one(args) {
         if cx.core.node().replication.upstream.is_some() {
-            lead(cx.core);
+            lead(&mut cx.core);
             tracing::warn!("MASTER MODE enabled (user request from '{asked_by}')");
         }
         cx.reply.ok();
@@ -72,14 +74,14 @@ fn replicaof(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         cx.reply.simple("OK Already connected to specified master");
         return Ok(());
     }
-    follow(cx.core, &Primary { host: host.clone(), port });
+    follow(&mut cx.core, &Primary { host: host.clone(), port });
     tracing::warn!("REPLICAOF {host}:{port} enabled (user request from '{asked_by}')");
     cx.reply.ok();
     Ok(())
 }
 
 /// Who asks, as far as this core knows.
-fn asked_by(cx: &mut Context<'_>) -> String {
+fn asked_by(cx: &mut FirstContext<'_>) -> String {
     let client = cx.caller.client;
     match cx.core.own_client(client) {
         Some(found) => format!("id={} addr={} name={}", found.id, found.peer, user_data::value(&found.name)),
@@ -88,8 +90,8 @@ fn asked_by(cx: &mut Context<'_>) -> String {
 }
 
 /// ROLE.
-fn role(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    let replication = &cx.core.node.as_ref().expect("the row says core 0").replication;
+fn role(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
+    let replication = &cx.core.node().replication;
     match &replication.upstream {
         Some(upstream) => {
             let place = if upstream.is_linked() { upstream.applied.cast_signed() } else { -1 };

@@ -3,7 +3,7 @@
 use super::slow;
 use crate::base::glob::matches;
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
 use crate::engine::scripting::Running;
 use crate::engine::scripting::libraries::{self, LibraryChange, RestorePolicy, compile};
@@ -43,7 +43,7 @@ fn failed(text: Vec<u8>) -> CommandError {
 }
 
 /// FUNCTION LOAD [REPLACE] code.
-fn load(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn load(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut replaces = false;
     for option in args.iter().take(args.len() - 1).skip(2) {
         if !is_word(option, "REPLACE") {
@@ -51,32 +51,32 @@ fn load(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         }
         replaces = true;
     }
-    let name = libraries::load(cx.core, &args[args.len() - 1], replaces).map_err(failed)?;
+    let name = libraries::load(&mut cx.core, &args[args.len() - 1], replaces).map_err(failed)?;
     cx.core.keyspace.stats.dirty += 1;
     cx.reply.bulk(&name);
     Ok(())
 }
 
 /// FUNCTION DELETE library.
-fn delete(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn delete(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if !cx.core.scripting.libraries().contains(&args[2]) {
         return Err(CommandError::text_static("ERR Library not found"));
     }
-    libraries::publish(cx.core, LibraryChange::Delete(args[2].to_vec()));
+    libraries::publish(&mut cx.core, LibraryChange::Delete(args[2].to_vec()));
     cx.core.keyspace.stats.dirty += 1;
     cx.reply.ok();
     Ok(())
 }
 
 /// FUNCTION FLUSH [ASYNC | SYNC].
-fn flush(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn flush(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     match (args.get(2), args.len()) {
         (None, _) => {}
         (Some(mode), 3) if is_word(mode, "ASYNC") || is_word(mode, "SYNC") => {}
         (_, 3) => return Err(CommandError::text_static("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
         _ => return Err(subcommand_error(&args[1])),
     }
-    libraries::forget_all(cx.core);
+    libraries::forget_all(&mut cx.core);
     cx.core.keyspace.stats.dirty += 1;
     cx.reply.ok();
     Ok(())
@@ -87,7 +87,7 @@ fn subcommand_error(given: &[u8]) -> CommandError {
 }
 
 /// FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE].
-fn list(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn list(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let (mut pattern, mut with_code) = (None, false);
     let mut place = 2;
     while let Some(option) = args.get(place) {
@@ -158,7 +158,7 @@ fn stats(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult 
 }
 
 /// FUNCTION DUMP.
-fn dump(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+fn dump(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     let mut encoder = Encoder::new(cx.core.config.rdbcompression);
     let codes = cx.core.scripting.libraries().iter().map(|library| &*library.code);
     let mut bytes = Vec::new();
@@ -168,7 +168,7 @@ fn dump(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 }
 
 /// FUNCTION RESTORE payload [FLUSH | APPEND | REPLACE].
-fn restore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn restore(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let policy = match (args.get(3), args.len()) {
         (None, _) => RestorePolicy::Append,
         (Some(policy), 4) if is_word(policy, "APPEND") => RestorePolicy::Append,
@@ -184,7 +184,7 @@ fn restore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let sealed = payload::open_with(&args[2], cx.core.skips_checksums, cx.core.config.rdb_version_check)
         .map_err(|_| CommandError::text_static("ERR DUMP payload version or checksum are wrong"))?;
     let codes = sealed.functions().map_err(|text| CommandError::formatted(format!("ERR {text}")))?;
-    libraries::restore(cx.core, &codes, policy).map_err(failed)?;
+    libraries::restore(&mut cx.core, &codes, policy).map_err(failed)?;
     if !sealed.is_portable() {
         // A replica, or this node at its next start, may refuse the version that the client has sent.
         let mut portable = Vec::new();

@@ -6,10 +6,11 @@
 use crate::acl::DEFAULT_USER;
 use crate::config::{Change, Config, Requester, SetError, announced_ip};
 use crate::engine::accounts;
-use crate::engine::context::Context;
-use crate::engine::core::{Core, Effect, StateUpdate};
+use crate::engine::context::{Context, FirstContext};
+use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::host::Host;
+use crate::engine::node::FirstCore;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::resp::Args;
 use crate::tls::{self, Credentials};
@@ -96,7 +97,7 @@ pub const COMMANDS: &[CommandSpec] = &[
 ];
 
 /// CONFIG GET parameter [parameter ...].
-fn get(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn get(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let patterns: Vec<&[u8]> = args.iter().skip(2).collect();
     let found = cx.core.node().config.get(&patterns);
     cx.reply.map(found.len());
@@ -110,14 +111,14 @@ fn get(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 /// CONFIG SET parameter value [parameter value ...].
 ///
 /// All cores have taken the change over, and what follows from it, before the reply leaves.
-fn set(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if !args.len().is_multiple_of(2) {
         return Err(CommandError::Syntax);
     }
     let values: Vec<&[u8]> = args.iter().skip(2).collect();
     let pairs: Vec<(&[u8], &[u8])> = values.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
     let requester = Requester { local: cx.caller.local, loading: cx.core.disk.loading };
-    let node = cx.core.node();
+    let node = cx.core.node_mut();
     let Change { config, changed } = node.config.set(&pairs, requester).map_err(refusal)?;
     let opens_folder = config.appendonly && !requester.loading && !node.persistence.append_only.has_folder;
     let credentials = load_credentials(&config, &changed).map_err(refusal)?;
@@ -130,7 +131,7 @@ fn set(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     cx.core.publish_settings(&changed);
     if changed.contains(&"requirepass") {
         let user = cx.core.accounts.default_user().with_requirepass(&cx.core.config.requirepass);
-        accounts::change(cx.core, vec![(DEFAULT_USER.to_vec(), Some(user))], cx.caller.client)?;
+        accounts::change(&mut cx.core, vec![(DEFAULT_USER.to_vec(), Some(user))], cx.caller.client)?;
     }
     cx.reply.ok();
     Ok(())
@@ -221,14 +222,14 @@ fn reason(error: &std::io::Error) -> String {
 }
 
 /// CONFIG REWRITE.
-fn rewrite(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    rewrite_file(cx.core)?;
+fn rewrite(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
+    rewrite_file(&cx.core)?;
     cx.reply.ok();
     Ok(())
 }
 
 /// Writes the settings in effect to the file that the node was started with.
-pub fn rewrite_file(core: &mut Core) -> Result<(), CommandError> {
+pub fn rewrite_file(core: &FirstCore<'_>) -> Result<(), CommandError> {
     let path = core.facts.config_file.clone();
     if path.is_empty() {
         return Err(CommandError::text_static("ERR The server is running without a config file"));

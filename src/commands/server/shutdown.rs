@@ -3,9 +3,10 @@
 use super::config::rewrite_file;
 use crate::config;
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
-use crate::engine::core::{Core, Effect};
+use crate::engine::context::FirstContext;
+use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
+use crate::engine::node::FirstCore;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::Args;
@@ -66,7 +67,7 @@ pub fn by_signal(options: config::ShutdownOptions) -> ShutdownOptions {
 
 /// Whether the data would be in a file: with `appendonly yes` they are in none before the first rewrite has ended, nor would a start
 /// look into a snapshot; and what was loaded in part is not saved, whoever asks for it. Said on core 0, before the node begins to end.
-pub fn may_end(core: &mut Core, options: ShutdownOptions) -> bool {
+pub fn may_end(core: &FirstCore<'_>, options: ShutdownOptions) -> bool {
     // While data are being loaded, the file has them.
     let is_partial = !core.disk.loading && !core.has_whole_data();
     let has_slots = core.node().cluster.as_deref().is_some_and(|cluster| cluster.state().myself().slots_count() > 0);
@@ -96,7 +97,7 @@ pub fn log_failure() {
 ///
 /// With save points the data are saved first, or with SAVE. A node that cannot save, or whose first append-only files are being made,
 /// does not end, unless FORCE says so; then this has a reply.
-fn shutdown(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn shutdown(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let Some(options) = options(args)? else {
         if !cx.core.node().persistence.saving.is_shutting_down() {
             return Err(CommandError::text_static("ERR No shutdown in progress."));
@@ -109,7 +110,7 @@ fn shutdown(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         return Err(cx.core.busy_error());
     }
     tracing::info!("User requested shutdown...");
-    if !may_end(cx.core, options) {
+    if !may_end(&cx.core, options) {
         return Err(CANNOT_END);
     }
     cx.core.effects.push(Effect::Shutdown(options));
@@ -120,7 +121,7 @@ fn shutdown(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 ///
 /// # Errors
 /// The node is ending already, or would lose data or settings.
-pub fn prepare_restart(core: &mut Core, options: ShutdownOptions) -> CommandResult {
+pub fn prepare_restart(core: &FirstCore<'_>, options: ShutdownOptions) -> CommandResult {
     if core.node().persistence.saving.is_shutting_down() {
         return Err(CommandError::text_static("ERR A shutdown is in progress"));
     }

@@ -1,11 +1,12 @@
-//! How a driver reaches the drivers above it, which it must not name: it emits an [`Event`], or checks a [`Condition`].
+//! How a driver reaches the drivers above it, which it must not name: it emits an [`Event`] or a [`NodeEvent`], or
+//! checks a [`Condition`].
 //!
-//! The two tables here route them. An event is handled before `emit` returns, so its place among the emitter's other
-//! steps is the order in which things happen. Handlers may call the emitter's driver again.
+//! The tables here route them. An event is handled before the call that emits it returns, so its place among the
+//! emitter's other steps is the order in which things happen. Handlers may call the emitter's driver again.
 
 use super::aof::{manager, relay, writer};
 use super::snapshots::DueSnapshot;
-use super::{Host, bus, loading, migration, relocation, replication, shutdown};
+use super::{FirstHost, Host, bus, loading, migration, relocation, replication, shutdown};
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::cluster::slot_changes::SlotChanges;
@@ -18,12 +19,39 @@ use crate::replication::history::HistoryFacts;
 use crate::replication::machine::Delivery;
 use crate::replication::state::Hold;
 
-/// What has happened in a driver. Events are emitted on core 0, except those marked "any core".
-pub enum Event<'a> {
+/// What has happened in a function of a driver that runs on any core.
+pub enum Event {
     // ---- from snapshots, append-only files and loading
-    /// The journal is about to be cut, discarded or suspended. Its readers must take what it has (any core).
+    /// The journal is about to be cut, discarded or suspended. Its readers must take what it has.
     JournalBoundary,
 
+    // ---- from snapshots
+    /// This core has begun a cut, and has not told core 0 yet.
+    CutBegun(Cut),
+
+    // ---- from the writer of append-only files
+    /// This core, core 0, records for a new file from the cut with this number on.
+    RecordingBegun { cut: u64 },
+    /// A turn ends, and its records are about to be written.
+    AppendDue,
+    /// This core's file has changed.
+    FileChanged(FileReport),
+    /// This core's file is safe up to this position of the journal.
+    JournalFsynced(u64),
+    /// What the core `from` has relayed up to this position of its journal is as safe as replies require.
+    RelayedRecordsSafe { from: CoreId, position: u64 },
+    /// All cores have fsynced what they had applied of the primary's stream, or there are no files.
+    StreamFsynced { has_files: bool },
+    /// All cores have fsynced what this import had brought when its driver asked.
+    ImportFsynced(HexId),
+
+    // ---- from loading
+    /// This core begins to load the node's files as a primary.
+    LoadingAsPrimary,
+}
+
+/// What has happened in a function of a driver that runs on core 0.
+pub enum NodeEvent<'a> {
     // ---- from the bus
     /// The cluster's periodic work begins.
     ClusterTick,
@@ -51,8 +79,6 @@ pub enum Event<'a> {
     CutMayNotWait,
     /// The next snapshot does not wait for the primary's stream any more.
     CutWaitEnded,
-    /// This core has begun a cut, and has not told core 0 yet (any core).
-    CutBegun(Cut),
     /// All cores have begun the cut.
     CutComplete,
     /// The cut of a snapshot for replicas is at this replication offset. The header is written next.
@@ -66,29 +92,11 @@ pub enum Event<'a> {
     /// The client that has waited for the snapshot, if any, has its reply.
     SnapshotAnswered,
 
-    // ---- from the writer of append-only files
-    /// This core, core 0, records for a new file from the cut with this number on.
-    RecordingBegun { cut: u64 },
-    /// A turn ends, and its records are about to be written (any core).
-    AppendDue,
-    /// This core's file has changed (any core).
-    FileChanged(FileReport),
-    /// This core's file is safe up to this position of the journal (any core).
-    JournalFsynced(u64),
-    /// What the core `from` has relayed up to this position of its journal is as safe as replies require.
-    RelayedRecordsSafe { from: CoreId, position: u64 },
-    /// All cores have fsynced what they had applied of the primary's stream, or there are no files.
-    StreamFsynced { has_files: bool },
-    /// All cores have fsynced what this import had brought when its driver asked.
-    ImportFsynced(HexId),
-
     // ---- from the manager of append-only files
     /// A job on the folder has ended.
     FolderJobEnded,
 
     // ---- from loading
-    /// This core begins to load the node's files as a primary (any core).
-    LoadingAsPrimary,
     /// A reload is about to give this node other data than its replicas have.
     DataDiverges,
     /// The loaded files have these facts about imports. With `are_primarys`, they came from this node's primary.
@@ -112,31 +120,48 @@ pub enum Event<'a> {
 }
 
 /// Delivers an event to the driver that handles it.
-pub fn emit(host: &mut impl Host, event: Event<'_>) {
+pub fn emit(host: &mut impl Host, event: Event) {
     match event {
         Event::JournalBoundary => {
             replication::feed::flush_journal(host);
             relay::flush(host);
         }
 
-        Event::ClusterTick => replication::holds::release_if_late(host),
-        Event::PrimaryAssigned { ip, port, is_heir } => replication::cluster::follow(host, ip, port, is_heir),
-        Event::Promoted => replication::cluster::lead(host),
-        Event::FailoverStarted { for_ms } => replication::holds::begin_for_cluster(host, for_ms),
-        Event::FailoverEnded => replication::holds::release(host, Hold::Cluster),
-        Event::FailoverCaughtUp => writer::fsync_now(host, Waiter::Failover),
-        Event::OpenSlotsChanged(changes) => replication::cluster::report_slots(host, changes),
-
-        Event::BaseDue(due) => manager::begin_base(host, due),
-        Event::StreamDue(due) => replication::replicas::begin_stream(host, due),
-        Event::CutWaits => replication::primary::pause(host),
-        Event::CutMayNotWait => replication::primary::resume_if_caught_up(host),
-        Event::CutWaitEnded => replication::primary::resume(host),
         Event::CutBegun(cut) => writer::on_cut(host, cut),
-        Event::CutComplete | Event::SnapshotReleased => manager::advance(host),
-        Event::ReplicaCutPlaced { delivery, offset } => replication::replicas::on_cut(host, delivery, offset),
-        Event::ReplicaLost(client_id) => replication::replicas::lost_during_snapshot(host, client_id),
-        Event::SnapshotEnded { purpose, outcome } => match (purpose, outcome == Outcome::Saved) {
+        Event::RecordingBegun { cut } => manager::begin_at(host, cut),
+        Event::AppendDue => manager::end_unwanted(host),
+        Event::FileChanged(report) => manager::report(host, report),
+        Event::JournalFsynced(position) => relocation::on_fsynced(host, position),
+        Event::RelayedRecordsSafe { from, position } => relay::confirm(host, from, position),
+        Event::StreamFsynced { has_files } => {
+            host.on_first(|host| replication::primary::on_stream_fsynced(host, has_files))
+        }
+        Event::ImportFsynced(job) => host.on_first(|host| migration::safeguard::on_fsynced(host, job)),
+
+        Event::LoadingAsPrimary => replication::feed::keep_from_start(host),
+    }
+}
+
+/// Delivers an event of core 0 to the driver that handles it.
+pub fn emit_on_first(host: &mut impl FirstHost, event: NodeEvent<'_>) {
+    match event {
+        NodeEvent::ClusterTick => replication::holds::release_if_late(host),
+        NodeEvent::PrimaryAssigned { ip, port, is_heir } => replication::cluster::follow(host, ip, port, is_heir),
+        NodeEvent::Promoted => replication::cluster::lead(host),
+        NodeEvent::FailoverStarted { for_ms } => replication::holds::begin_for_cluster(host, for_ms),
+        NodeEvent::FailoverEnded => replication::holds::release(host, Hold::Cluster),
+        NodeEvent::FailoverCaughtUp => writer::fsync_now(host, Waiter::Failover),
+        NodeEvent::OpenSlotsChanged(changes) => replication::cluster::report_slots(host, changes),
+
+        NodeEvent::BaseDue(due) => manager::begin_base(host, due),
+        NodeEvent::StreamDue(due) => replication::replicas::begin_stream(host, due),
+        NodeEvent::CutWaits => replication::primary::pause(host),
+        NodeEvent::CutMayNotWait => replication::primary::resume_if_caught_up(host),
+        NodeEvent::CutWaitEnded => replication::primary::resume(host),
+        NodeEvent::CutComplete | NodeEvent::SnapshotReleased => manager::advance(host),
+        NodeEvent::ReplicaCutPlaced { delivery, offset } => replication::replicas::on_cut(host, delivery, offset),
+        NodeEvent::ReplicaLost(client_id) => replication::replicas::lost_during_snapshot(host, client_id),
+        NodeEvent::SnapshotEnded { purpose, outcome } => match (purpose, outcome == Outcome::Saved) {
             (SaveFor::Background | SaveFor::Foreground, _) => {}
             (SaveFor::Reload, is_saved) => loading::on_saved(host, is_saved),
             (SaveFor::Rewrite, _) => manager::on_base_saved(host, outcome.success()),
@@ -144,35 +169,26 @@ pub fn emit(host: &mut impl Host, event: Event<'_>) {
             (SaveFor::ReplicasFile, is_saved) => replication::replicas::on_saved(host, Delivery::File, is_saved),
             (SaveFor::Shutdown(_), _) => shutdown::on_saved(host, outcome),
         },
-        Event::SnapshotAnswered => shutdown::resume(host),
+        NodeEvent::SnapshotAnswered => shutdown::resume(host),
 
-        Event::RecordingBegun { cut } => manager::begin_at(host, cut),
-        Event::AppendDue => manager::end_unwanted(host),
-        Event::FileChanged(report) => manager::report(host, report),
-        Event::JournalFsynced(position) => relocation::on_fsynced(host, position),
-        Event::RelayedRecordsSafe { from, position } => relay::confirm(host, from, position),
-        Event::StreamFsynced { has_files } => replication::primary::on_stream_fsynced(host, has_files),
-        Event::ImportFsynced(job) => migration::safeguard::on_fsynced(host, job),
+        NodeEvent::FolderJobEnded => shutdown::on_folder_job_ended(host),
 
-        Event::FolderJobEnded => shutdown::on_folder_job_ended(host),
-
-        Event::LoadingAsPrimary => replication::feed::keep_from_start(host),
-        Event::DataDiverges => replication::replicas::begin_history_anew(host),
-        Event::ImportsLoaded { facts, are_primarys } => migration::import::on_loaded(host, facts, are_primarys),
-        Event::HistoryLoaded(facts) => {
+        NodeEvent::DataDiverges => replication::replicas::begin_history_anew(host),
+        NodeEvent::ImportsLoaded { facts, are_primarys } => migration::import::on_loaded(host, facts, are_primarys),
+        NodeEvent::HistoryLoaded(facts) => {
             bus::on_history_loaded(host, facts);
             replication::on_history_loaded(host, facts);
         }
-        Event::Started => migration::import::on_started(host),
-        Event::FullSyncLoaded(outcome) => replication::primary::on_loaded(host, outcome),
+        NodeEvent::Started => migration::import::on_started(host),
+        NodeEvent::FullSyncLoaded(outcome) => replication::primary::on_loaded(host, outcome),
 
-        Event::UnitSpansFiles => relocation::gathering::request_all(host),
-        Event::ReplicaAcked => {
+        NodeEvent::UnitSpansFiles => relocation::gathering::request_all(host),
+        NodeEvent::ReplicaAcked => {
             migration::safeguard::poll(host);
             shutdown::leave_if_replicas_follow(host);
         }
-        Event::WritesStopped => shutdown::on_writes_stopped(host),
-        Event::NoReplicasToAwait => {
+        NodeEvent::WritesStopped => shutdown::on_writes_stopped(host),
+        NodeEvent::NoReplicasToAwait => {
             shutdown::on_writes_stopped(host);
             shutdown::leave_if_replicas_follow(host);
         }

@@ -2,6 +2,8 @@
 //!
 //! A client's `index` is its key in `Core::clients`. Functions do nothing for an index without a client.
 
+mod first;
+
 use std::io;
 
 use bytes::Bytes;
@@ -16,15 +18,21 @@ use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::execute::{Call, Share};
 use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
-use crate::persistence::state::DiskView;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::io::wake::{Waker, Wakers};
 use crate::runtime::net::connection::{Connection, ConnectionParts};
 use crate::runtime::net::transport::Transport;
 
-/// The context of a driver: the core's data, the driver's own state, and the services of the three traits below.
+pub use first::{First, FirstHost};
+
+/// The context of a driver: the core's data, the driver's own state, and the services that every core has.
 pub trait Host: Cores + Clients + Requests {
+    /// The host without any [`First`] around it, so that these never nest. Drivers do not use it.
+    type Server: Host + Announcements;
+
+    fn server(&mut self) -> &mut Self::Server;
+
     /// The core's data and the state of all drivers. Drivers use the functions below instead.
     fn parts(&self) -> (&Core, &Features);
 
@@ -59,17 +67,27 @@ pub trait Host: Cores + Clients + Requests {
         self.core().clock.monotonic_us() / 1000
     }
 
-    /// Publishes the state of the disk to all cores (core 0).
-    fn publish_disk(&mut self, view: DiskView) {
-        self.publish(vec![StateUpdate::Disk(view)], None);
+    /// This host with the node's state, or `None` if it is not core 0. For hooks that run on every core.
+    #[inline]
+    fn first(&mut self) -> Option<First<'_, Self::Server>> {
+        First::of(self.server())
     }
 
-    /// Publishes whether the disk refuses writes, if that has changed (core 0).
-    fn publish_refusal(&mut self) {
-        let Some(node) = &self.core().node else { return };
-        let view = node.persistence.view(&node.config, &self.core().disk);
-        if view != self.core().disk {
-            self.publish_disk(view);
+    /// Like [`Host::first`], for a message, an effect or an event that is only ever sent to core 0. On another core it
+    /// reports a bug, and the caller must drop the work.
+    #[inline]
+    #[track_caller]
+    fn require_first(&mut self) -> Option<First<'_, Self::Server>> {
+        self.core_mut().require_first()?;
+        self.first()
+    }
+
+    /// Runs `work` with the host that [`Host::require_first`] returns.
+    #[inline]
+    #[track_caller]
+    fn on_first(&mut self, work: impl FnOnce(&mut First<'_, Self::Server>)) {
+        if let Some(host) = &mut self.require_first() {
+            work(host);
         }
     }
 }
@@ -89,12 +107,6 @@ pub trait Cores {
     /// Handles what other cores have sent until now.
     fn receive_messages(&mut self);
 
-    /// Sends updates of the node's state to all cores, in one order (core 0). The reply leaves when all have them.
-    fn publish(&mut self, updates: Vec<StateUpdate>, reply: Option<(ReplyTarget, Box<ReplyBuffer>)>);
-
-    /// Publishes the updates among the core's effects together, and then carries out the other effects (core 0).
-    fn publish_effects(&mut self);
-
     /// Whether some core has not applied all updates yet (core 0).
     fn is_publishing(&self) -> bool;
 
@@ -103,9 +115,6 @@ pub trait Cores {
 
     /// Marks all that this core sends from now on as coming after this cut.
     fn begin_cut(&mut self, cut: Cut);
-
-    /// Shows the other cores that core 0 is alive, and whether a replica could replace this node (core 0).
-    fn send_heartbeat(&mut self, has_replicas: bool);
 
     /// Whether core 0's heartbeat has been missing for too long. Not for core 0.
     fn is_heartbeat_missing(&self) -> bool;
@@ -119,11 +128,23 @@ pub trait Cores {
     /// Lets a thread wake any core.
     fn wakers(&self) -> Wakers;
 
-    /// Stops every core after its turn (core 0).
-    fn stop_node(&mut self, options: ShutdownOptions);
-
     /// Whether this core stops after this turn.
     fn is_stopping(&self) -> bool;
+}
+
+/// What core 0 tells all cores. Drivers have these services only in a [`FirstHost`].
+pub trait Announcements {
+    /// Sends updates of the node's state to all cores, in one order. The reply leaves when all have them.
+    fn publish(&mut self, updates: Vec<StateUpdate>, reply: Option<(ReplyTarget, Box<ReplyBuffer>)>);
+
+    /// Publishes the updates among the core's effects together, and then carries out the other effects.
+    fn publish_effects(&mut self);
+
+    /// Shows the other cores that core 0 is alive, and whether a replica could replace this node.
+    fn send_heartbeat(&mut self, has_replicas: bool);
+
+    /// Stops every core after its turn.
+    fn stop_node(&mut self, options: ShutdownOptions);
 }
 
 /// The clients of this core and their connections.

@@ -5,6 +5,8 @@
 //! and facts, and carries out its actions.
 //!
 //! A driver is a set of functions over a [`Host`], which gives it the core's data, its own state and a list of services.
+//! A function that needs the node's state takes a [`FirstHost`] instead, which exists only on core 0.
+//!
 //! Drivers have an order, which `tests/structure/drivers.rs` states. A driver may call those below it. It reaches those
 //! above it only through `events`, and never sees another's state. `pace`, `replies` and `retired` serve all drivers.
 //!
@@ -33,7 +35,7 @@ pub mod tls;
 mod tracking;
 
 use aof::{manager, writer};
-use host::Host;
+use host::{FirstHost, Host};
 use tls::{certificates, encryption};
 
 use crate::base::core_id::CoreId;

@@ -21,7 +21,9 @@ use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::host::{ClientOutputs, Clients, Cores, Host, MovingClient, Pending, Requests};
+use crate::runtime::features::host::{
+    Announcements, ClientOutputs, Clients, Cores, Host, MovingClient, Pending, Requests,
+};
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{FeatureMessage, Features};
 use crate::runtime::io::wake::{Waker, Wakers};
@@ -29,6 +31,13 @@ use crate::runtime::net::connection::Connection;
 use crate::runtime::net::transport::Transport;
 
 impl Host for CoreServer {
+    type Server = Self;
+
+    #[inline]
+    fn server(&mut self) -> &mut Self {
+        self
+    }
+
     #[inline]
     fn parts(&self) -> (&Core, &Features) {
         (&self.core, &self.features)
@@ -57,17 +66,6 @@ impl Cores for CoreServer {
         self.take_messages();
     }
 
-    fn publish(&mut self, updates: Vec<StateUpdate>, reply: Option<(ReplyTarget, Box<ReplyBuffer>)>) {
-        match reply {
-            Some((to, reply)) => self.publish_and_answer(updates, to, reply),
-            None => CoreServer::publish(self, updates, None),
-        }
-    }
-
-    fn publish_effects(&mut self) {
-        CoreServer::publish_effects(self);
-    }
-
     fn is_publishing(&self) -> bool {
         CoreServer::is_publishing(self)
     }
@@ -78,10 +76,6 @@ impl Cores for CoreServer {
 
     fn begin_cut(&mut self, cut: Cut) {
         self.mesh.begin_cut(cut);
-    }
-
-    fn send_heartbeat(&mut self, has_replicas: bool) {
-        self.mesh.beat(self.now_ms(), has_replicas);
     }
 
     #[inline]
@@ -101,13 +95,30 @@ impl Cores for CoreServer {
         self.mesh.wakers()
     }
 
+    fn is_stopping(&self) -> bool {
+        self.stopped.is_some()
+    }
+}
+
+impl Announcements for CoreServer {
+    fn publish(&mut self, updates: Vec<StateUpdate>, reply: Option<(ReplyTarget, Box<ReplyBuffer>)>) {
+        match reply {
+            Some((to, reply)) => self.publish_and_answer(updates, to, reply),
+            None => CoreServer::publish(self, updates, None),
+        }
+    }
+
+    fn publish_effects(&mut self) {
+        CoreServer::publish_effects(self);
+    }
+
+    fn send_heartbeat(&mut self, has_replicas: bool) {
+        self.mesh.beat(self.now_ms(), has_replicas);
+    }
+
     fn stop_node(&mut self, options: ShutdownOptions) {
         self.mesh.send_to_others(|| Message::Stop);
         self.stopped = Some(Some(options));
-    }
-
-    fn is_stopping(&self) -> bool {
-        self.stopped.is_some()
     }
 }
 

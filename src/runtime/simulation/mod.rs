@@ -20,7 +20,7 @@ use backend::SimulatedBackend;
 use listener::MemoryListener;
 use sockets::MEMORY_SOCKETS;
 
-use super::assembly::{self, FirstCore, NodeSetup};
+use super::assembly::{self, FirstCoreSetup, NodeSetup};
 use super::cores::mesh::Mesh;
 use super::features::bus::links::Bus;
 use super::features::relocation;
@@ -113,7 +113,7 @@ impl Node {
         let backends: Vec<SimulatedBackend> = (0..options.cores_count).map(|_| SimulatedBackend::default()).collect();
         let meshes = Mesh::with_wakers(Wakers::of(backends.iter().map(|backend| backend.wake_flag.clone())));
         let mut first =
-            Some(FirstCore { membership, bus, ..FirstCore::new(MemoryListener { port: setup.config.port }) });
+            Some(FirstCoreSetup { membership, bus, ..FirstCoreSetup::new(MemoryListener { port: setup.config.port }) });
         let assemble = |(index, (backend, mesh))| {
             let (id, mut allocated_bytes) = (CoreId::new(index), 0);
             let mut worker = counted_in(&mut allocated_bytes, || {

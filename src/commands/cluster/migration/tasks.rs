@@ -9,10 +9,11 @@ use crate::base::number::parse_i64;
 use crate::cluster::migration::{End, Event, Job, State};
 use crate::cluster::node::NodeIndex;
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
-use crate::engine::core::{Core, Effect};
+use crate::engine::context::FirstContext;
+use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::migration::Order;
+use crate::engine::node::Node;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Run};
 use crate::resp::{Args, Reply};
 
@@ -36,13 +37,13 @@ fn wrong_arity() -> CommandError {
 }
 
 /// CLUSTER MIGRATION <IMPORT first last [first last ...] | CANCEL <ID id | ALL> | STATUS <ID id | ALL>>.
-fn migration(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn migration(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     membership(cx)?;
     match &args[2] {
         word if is_word(word, "IMPORT") => import(cx, args),
         word if is_word(word, "CANCEL") => cancel(cx, args),
         word if is_word(word, "STATUS") => {
-            let tasks = selected(cx.core, args)?;
+            let tasks = selected(cx.core.node(), args)?;
             cx.reply.array(tasks.len());
             tasks.into_iter().for_each(|task| describe(&mut cx.reply, task));
             Ok(())
@@ -52,12 +53,12 @@ fn migration(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// Replies with the name of the move. Whether the source agrees shows later, in STATUS.
-fn import(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn import(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if args.len().is_multiple_of(2) {
         return Err(wrong_arity());
     }
-    let (now, name) = (moment(cx.core), HexId::random(&mut cx.core.random));
-    let node = cx.core.node();
+    let (now, name) = (moment(&cx.core), HexId::random(&mut cx.core.random));
+    let node = cx.core.node_mut();
     let state = node.cluster.as_deref().ok_or(CommandError::ClusterDisabled)?.state();
     check_node(state)?;
     if args.iter().skip(3).any(|word| parse_i64(word).is_none()) {
@@ -87,26 +88,26 @@ fn import(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// The requests and jobs that `ID id` or `ALL` means.
-fn selected<'c>(core: &'c Core, args: &Args<'_>) -> Result<Vec<&'c Job>, CommandError> {
+fn selected<'n>(node: &'n Node, args: &Args<'_>) -> Result<Vec<&'n Job>, CommandError> {
     let id = match (&args[3], args.len()) {
         (word, 4) if is_word(word, "ALL") => None,
         (word, 5) if is_word(word, "ID") => args.get(4),
         (word, _) if is_word(word, "ALL") || is_word(word, "ID") => return Err(wrong_arity()),
         _ => return Err(UNKNOWN_ARGUMENT),
     };
-    let jobs = &core.node.as_deref().ok_or(CommandError::ClusterDisabled)?.migrations;
+    let jobs = &node.migrations;
     let tasks = jobs.requests().chain(jobs.iter());
     Ok(tasks.filter(|job| id.is_none_or(|id| job.name.as_str().as_bytes() == id)).collect())
 }
 
 /// Replies with the number of cancelled moves. Once the source has granted the slots, it is too late.
-fn cancel(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn cancel(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let can_end = |job: &&Job| job.state.is_under_way() && job.state != State::FailoverGranted && !job.is_only_known();
-    let names: Vec<HexId> = selected(cx.core, args)?.into_iter().filter(can_end).map(|job| job.name).collect();
-    let now = moment(cx.core);
+    let names: Vec<HexId> = selected(cx.core.node(), args)?.into_iter().filter(can_end).map(|job| job.name).collect();
+    let now = moment(&cx.core);
     for name in &names {
-        cx.core.node().migrations.end_request(now, name, State::Cancelled, "");
-        event(cx.core, name, Event::Cancelled);
+        cx.core.node_mut().migrations.end_request(now, name, State::Cancelled, "");
+        event(&mut cx.core, name, Event::Cancelled);
     }
     cx.reply.integer(names.len() as i64);
     Ok(())

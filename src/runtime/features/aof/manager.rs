@@ -15,9 +15,9 @@ use crate::persistence::aof::files::{
 use crate::persistence::aof::orders::{AppendFile, FileReport, RecorderMessage, SwitchKind};
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
-use crate::runtime::features::events::{Condition, Event, emit};
+use crate::runtime::features::events::{Condition, NodeEvent, emit_on_first};
 use crate::runtime::features::snapshots::{self, Base, DueSnapshot, header};
-use crate::runtime::features::{Driver, Feature, Host, bus, retired};
+use crate::runtime::features::{Driver, Feature, FirstHost, Host, bus, retired};
 use crate::runtime::process::threads;
 
 /// What the thread sends back.
@@ -40,18 +40,17 @@ impl Feature for ManagerDriver {
     type Message = FileReport;
 
     fn receive(host: &mut impl Host, from: CoreId, report: FileReport) {
+        let Some(host) = &mut host.require_first() else { return };
         let is_flush = matches!(report, FileReport::Switched { kind: SwitchKind::Flush, .. });
         if is_flush && from == CoreId::FIRST && files(host).is_recording() {
-            let base = header::base_without_keys(host.core_mut());
+            let base = header::base_without_keys(&mut host.first_core());
             state_mut(host).files.keep_flushed_base(base);
         }
         step(host, |files, cx| files.reported(cx, from, report));
     }
 
     fn tick(host: &mut impl Host) {
-        if host.core().id != CoreId::FIRST {
-            return;
-        }
+        let Some(host) = &mut host.first() else { return };
         if host.core().disk.loading {
             // A flush waits for its files, and the reload waits for the flush.
             if Condition::PreparingReload.holds(host) && are_pending(host) {
@@ -75,9 +74,7 @@ impl Feature for ManagerDriver {
     /// Takes in what the thread has done, and begins or ends the files.
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        if host.core().id != CoreId::FIRST {
-            return false;
-        }
+        let Some(host) = &mut host.first() else { return false };
         clear_marker_if_complete(host);
         let done = state_mut(host).job.as_ref().and_then(|job| job.try_recv().ok());
         let has_ended = done.map(|done| end_job(host, done)).is_some();
@@ -117,7 +114,7 @@ fn files(host: &impl Host) -> &Files {
 // ---- events ----------------------------------------------------------------------------------------------------------
 
 /// The files of this folder lead to the data that were just loaded. Gives each core its file, in their order.
-pub fn start(host: &mut impl Host, folder: Folder, files: Vec<AppendFile>) {
+pub fn start(host: &mut impl FirstHost, folder: Folder, files: Vec<AppendFile>) {
     let facts = facts_of(&folder);
     state_mut(host).folder = Some(folder);
     state_mut(host).marker = Marker::of(&host.core().config);
@@ -140,22 +137,23 @@ pub fn report(host: &mut impl Host, report: FileReport) {
 #[inline]
 pub fn end_unwanted(host: &mut impl Host) {
     if files(host).is_recording() && !host.core().records_in_files() {
-        step(host, Files::end_unwanted);
+        host.on_first(|host| step(host, Files::end_unwanted));
     }
 }
 
 /// Begins the next job, if there is one.
-pub fn advance(host: &mut impl Host) {
+pub fn advance(host: &mut impl FirstHost) {
     step(host, Files::advance);
 }
 
 /// Begins the rewrite that BGREWRITEAOF has registered.
 pub fn begin_rewrite(host: &mut impl Host) {
+    let Some(host) = &mut host.require_first() else { return };
     step(host, Files::begin_rewrite);
 }
 
 /// Begins the snapshot of the rewrite.
-pub fn begin_base(host: &mut impl Host, due: DueSnapshot) {
+pub fn begin_base(host: &mut impl FirstHost, due: DueSnapshot) {
     let base = rewrite(host).map(|rewrite| Base {
         folder: rewrite.place.folder.clone(),
         name: rewrite.place.name.clone(),
@@ -166,20 +164,21 @@ pub fn begin_base(host: &mut impl Host, due: DueSnapshot) {
 }
 
 /// Handles the end of the rewrite's snapshot. `outcome` says whether it was saved, and is `None` if it was cancelled.
-pub fn on_base_saved(host: &mut impl Host, outcome: Option<bool>) {
+pub fn on_base_saved(host: &mut impl FirstHost, outcome: Option<bool>) {
     step(host, |files, cx| files.base_is_written(cx, outcome));
 }
 
-pub fn cancel_rewrite(host: &mut impl Host) {
+pub fn cancel_rewrite(host: &mut impl FirstHost) {
     step(host, Files::give_up_rewrite);
 }
 
 pub fn givers_are_safe(host: &mut impl Host, relocation: u64) {
+    let Some(host) = &mut host.require_first() else { return };
     step(host, |files, cx| files.givers_are_safe(cx, relocation));
 }
 
 /// The node is to end as soon as [`lets_node_end`].
-pub fn end_with_node(host: &mut impl Host) {
+pub fn end_with_node(host: &mut impl FirstHost) {
     step(host, Files::end_with_node);
 }
 
@@ -216,14 +215,14 @@ pub fn does_taker_wait(host: &impl Host) -> bool {
     files(host).does_taker_wait()
 }
 
-pub fn lets_node_end(host: &mut impl Host) -> bool {
+pub fn lets_node_end(host: &mut impl FirstHost) -> bool {
     step(host, |files, cx| files.lets_node_end(cx))
 }
 
 // ---- actions ---------------------------------------------------------------------------------------------------------
 
 /// Gives the machine an event, and carries out its actions.
-fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Files, &mut Context<'_>) -> T) -> T {
+fn step<T>(host: &mut impl FirstHost, event: impl FnOnce(&mut Files, &mut Context<'_>) -> T) -> T {
     let core = host.core();
     let facts = Facts {
         now_ms: host.now_ms(),
@@ -238,16 +237,16 @@ fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Files, &mut Context<'_>
             && core.has_whole_data()
             && !Condition::FullSyncReceived.holds(host),
     };
-    let (core, own) = host.split::<ManagerDriver>();
-    let node = core.node.as_mut().expect("only core 0 has the folder");
-    let (books, config) = (&mut node.persistence.append_only, &core.config);
+    let (mut core, own) = host.split_first::<ManagerDriver>();
+    let (node, config, _) = core.split();
+    let books = &mut node.persistence.append_only;
     let mut cx = Context { books, config, facts, actions: Vec::new() };
     let outcome = event(&mut own.files, &mut cx);
     cx.actions.into_iter().for_each(|action| carry_out(host, action));
     outcome
 }
 
-fn carry_out(host: &mut impl Host, action: Action) {
+fn carry_out(host: &mut impl FirstHost, action: Action) {
     match action {
         Action::Order { core, begun_at, order } => {
             writer::tell(host, core, RecorderMessage::Order { begun_at, order });
@@ -268,7 +267,7 @@ fn carry_out(host: &mut impl Host, action: Action) {
     }
 }
 
-fn open_for_rewrite(host: &mut impl Host, number: u64) {
+fn open_for_rewrite(host: &mut impl FirstHost, number: u64) {
     let folder = state_mut(host).folder.take().map_or_else(|| Folder::open(&host.core().config), Ok);
     if !files(host).is_recording() {
         // The folder may be new, and nothing is appended to its files yet.
@@ -289,7 +288,7 @@ fn mark_incomplete(host: &mut impl Host) {
 
 /// Deletes the marker once the files have all data of this node, and these are the data of its shard.
 #[inline]
-fn clear_marker_if_complete(host: &mut impl Host) {
+fn clear_marker_if_complete(host: &mut impl FirstHost) {
     let is_marked = state(host).marker.as_ref().and_then(Marker::gap).is_some();
     if is_marked && !host.core().disk.loading && files(host).are_on() && bus::has_data_of_shard(host) {
         state_mut(host).marker.iter_mut().for_each(Marker::clear);
@@ -319,12 +318,12 @@ fn begin_job(host: &mut impl Host, job: FolderJob) {
     state_mut(host).job = Some(done);
 }
 
-fn end_job(host: &mut impl Host, (folder, result): Done) {
+fn end_job(host: &mut impl FirstHost, (folder, result): Done) {
     let facts = facts_of(&folder);
     let own = state_mut(host);
     (own.folder, own.job) = (Some(folder), None);
     step(host, |files, cx| files.job_ended(cx, facts, result));
-    emit(host, Event::FolderJobEnded);
+    emit_on_first(host, NodeEvent::FolderJobEnded);
 }
 
 /// A thread deletes them, because they may be large. Without a thread they stay until the next time.

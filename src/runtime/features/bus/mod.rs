@@ -23,8 +23,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::events::{Condition, Event, emit};
-use super::{Driver, Feature, Host};
+use super::events::{Condition, NodeEvent, emit_on_first};
+use super::{Driver, Feature, FirstHost, Host};
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::cluster::machine::{Action, Ends, LinkId, Machine, Now, SetSlot, standstill_ms};
@@ -75,7 +75,7 @@ impl Feature for BusDriver {
 
     fn receive(host: &mut impl Host, _: CoreId, message: BusMessage) {
         match message {
-            BusMessage::StoodStill => publish_view(host),
+            BusMessage::StoodStill => host.on_first(|host| publish_view(host)),
             BusMessage::DropSlots(slots) => drop_slots(host, &slots),
         }
     }
@@ -86,7 +86,7 @@ impl Feature for BusDriver {
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        state(host).on_bus.is_some() && poll(host)
+        state(host).on_bus.is_some() && host.first().as_mut().is_some_and(poll)
     }
 
     #[inline]
@@ -105,10 +105,10 @@ impl Feature for BusDriver {
 
     fn on_completion(host: &mut impl Host, _: &mut dyn Backend, operation: Operation, result: i32) {
         match operation {
-            Operation::BusAccept => accept(host),
-            Operation::BusRead(link) if result != -libc::ECANCELED => readable(host, link),
-            Operation::BusWrite(link) if result != -libc::ECANCELED => writable(host, link),
-            Operation::Timer(Timer::BusTick) => tick(host),
+            Operation::BusAccept => host.on_first(|host| accept(host)),
+            Operation::BusRead(link) if result != -libc::ECANCELED => host.on_first(|host| readable(host, link)),
+            Operation::BusWrite(link) if result != -libc::ECANCELED => host.on_first(|host| writable(host, link)),
+            Operation::Timer(Timer::BusTick) => host.on_first(|host| tick(host)),
             _ => {}
         }
     }
@@ -124,6 +124,7 @@ impl Feature for BusDriver {
 
     #[inline]
     fn submit(host: &mut impl Host, backend: &mut dyn Backend) {
+        let Some(host) = &mut host.first() else { return };
         flush(host);
         if let Some(on_bus) = &state(host).on_bus {
             on_bus.sockets().orders.drain(..).for_each(|order| order.give_to(backend));
@@ -170,10 +171,10 @@ impl OnBus {
 }
 
 /// Makes this core, core 0, serve the cluster bus.
-pub fn join(host: &mut impl Host, bus: Bus) {
+pub fn join(host: &mut impl FirstHost, bus: Bus) {
     let bus = Rc::new(RefCell::new(bus));
     let shared = Rc::downgrade(&bus);
-    host.core_mut().node().lifeline = Some(Lifeline::new(Box::new(move |packets| {
+    host.node_mut().lifeline = Some(Lifeline::new(Box::new(move |packets| {
         let Some(bus) = shared.upgrade() else { return };
         let mut bus = bus.borrow_mut();
         packets.into_iter().for_each(|(link, packet)| bus.send(link, packet));
@@ -184,11 +185,12 @@ pub fn join(host: &mut impl Host, bus: Bus) {
         Some(Box::new(OnBus { bus, is_open: false, loaded: None, published, lost, lost_at_once, messages }));
 }
 
-/// Lets the state machine take note of an event, and does what it decides.
+/// Lets the state machine take note of an event, and does what it decides (core 0). `None` without cluster mode.
 pub fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Machine, Now) -> T) -> Option<T> {
+    let host = &mut host.require_first()?;
     let clock = host.core().clock;
-    progress::report(host.core_mut());
-    let cluster = host.core_mut().node.as_mut()?.cluster.as_deref_mut()?;
+    progress::report(&mut host.first_core());
+    let cluster = host.node_mut().cluster.as_deref_mut()?;
     let (outcome, step) = cluster.step(&clock, event);
     take_step(host, step);
     Some(outcome)
@@ -197,12 +199,11 @@ pub fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Machine, Now) -> T)
 /// Like `step`, for a change that must be in nodes.conf before it counts.
 ///
 /// # Errors
-/// The file cannot be written. Nothing has changed then.
-pub fn order<T>(host: &mut impl Host, order: impl FnOnce(&mut Machine, Now) -> T) -> io::Result<T> {
+/// The file cannot be written, or cluster mode is off. Nothing has changed then.
+pub fn order<T>(host: &mut impl FirstHost, order: impl FnOnce(&mut Machine, Now) -> T) -> io::Result<T> {
     let clock = host.core().clock;
-    progress::report(host.core_mut());
-    let cluster =
-        host.core_mut().node().cluster.as_deref_mut().expect("only a cluster node has orders for the cluster");
+    progress::report(&mut host.first_core());
+    let cluster = host.node_mut().cluster.as_deref_mut().ok_or_else(|| io::Error::other("cluster mode is off"))?;
     let (outcome, step) = cluster.order(&clock, order)?;
     take_step(host, step);
     Ok(outcome)
@@ -214,7 +215,7 @@ pub fn apply_slot_changes(host: &mut impl Host, changes: &SlotChanges) {
 }
 
 /// Carries out what the cluster's state machine has decided outside of a request.
-fn take_step(host: &mut impl Host, step: Step) {
+fn take_step(host: &mut impl FirstHost, step: Step) {
     if let Some(view) = step.view {
         host.publish(vec![StateUpdate::Cluster(Box::new(view))], None);
     }
@@ -271,21 +272,21 @@ fn stood_still(host: &mut impl Host) {
 }
 
 /// Gives every core the view once more.
-fn publish_view(host: &mut impl Host) {
-    let Some(cluster) = host.core_mut().node.as_mut().and_then(|node| node.cluster.as_deref_mut()) else { return };
+fn publish_view(host: &mut impl FirstHost) {
+    let Some(cluster) = host.node_mut().cluster.as_deref_mut() else { return };
     let view = cluster.publish();
     host.publish(vec![StateUpdate::Cluster(Box::new(view))], None);
 }
 
 /// The end of a turn: what has gathered becomes a step. True when there was anything.
-fn poll(host: &mut impl Host) -> bool {
+fn poll(host: &mut impl FirstHost) -> bool {
     let Some(on_bus) = &mut state_mut(host).on_bus else { return false };
     if !on_bus.is_open {
         return open_if_loaded(host);
     }
     let (published, lost) = (std::mem::take(&mut on_bus.published), std::mem::take(&mut on_bus.lost));
-    let is_replica = host.core_mut().node().replication.upstream.is_some();
-    let is_reached = is_replica && progress::report(host.core_mut());
+    let is_replica = host.node().replication.upstream.is_some();
+    let is_reached = is_replica && progress::report(&mut host.first_core());
     if published.is_empty() && lost.is_empty() && !is_reached {
         return false;
     }
@@ -307,13 +308,13 @@ pub fn on_history_loaded(host: &mut impl Host, facts: HistoryFacts) {
 }
 
 /// Whether this node is a primary that waits for no replica with newer data, or a replica that is linked to its primary.
-pub fn has_data_of_shard(host: &impl Host) -> bool {
+pub fn has_data_of_shard(host: &impl FirstHost) -> bool {
     let is_open = state(host).on_bus.as_ref().is_some_and(|on_bus| on_bus.is_open);
-    let cluster = host.core().node.as_ref().and_then(|node| node.cluster.as_deref());
+    let cluster = host.node().cluster.as_deref();
     is_open && cluster.is_some_and(|cluster| cluster.machine().has_data_of_shard())
 }
 
-fn open_if_loaded(host: &mut impl Host) -> bool {
+fn open_if_loaded(host: &mut impl FirstHost) -> bool {
     if host.core().disk.loading || Condition::Loading.holds(host) {
         return false;
     }
@@ -328,11 +329,11 @@ fn open_if_loaded(host: &mut impl Host) -> bool {
 }
 
 /// Tells the other cores that this one, core 0, speaks with the cluster, and whether a replica may take over when it does not.
-pub fn beat(host: &mut impl Host) {
+pub fn beat(host: &mut impl FirstHost) {
     if state(host).on_bus.is_none() {
         return;
     }
-    let node = host.core_mut().node();
+    let node = host.node();
     // One whose connection has just broken may be elected all the same, and one that has just come is not known to the cluster yet.
     let is_known = |cluster: &Membership| cluster.state().replicas_of(NodeIndex::MYSELF).next().is_some();
     let has_replicas = !node.replication.replicas.list.is_empty() || node.cluster.as_deref().is_some_and(is_known);
@@ -340,7 +341,7 @@ pub fn beat(host: &mut impl Host) {
 }
 
 /// The cluster's periodic work.
-fn tick(host: &mut impl Host) {
+fn tick(host: &mut impl FirstHost) {
     beat(host);
     let (core, BusDriver { on_bus: Some(on_bus), .. }) = host.split() else { return };
     on_bus.sockets().orders.push(IoOrder::Tick(Duration::from_millis(TICK_MS)));
@@ -352,11 +353,11 @@ fn tick(host: &mut impl Host) {
     on_bus.lost.extend(unreachable);
     on_bus.lost.append(&mut on_bus.lost_at_once);
     close_overrun_links(host);
-    emit(host, Event::ClusterTick);
-    progress::report(host.core_mut());
+    emit_on_first(host, NodeEvent::ClusterTick);
+    progress::report(&mut host.first_core());
     let clock = host.core().clock;
-    host.core_mut().tell_cluster_of_core_ports();
-    if let Some(step) = host.core_mut().node().tick(&clock) {
+    host.first_core().tell_cluster_of_core_ports();
+    if let Some(step) = host.node_mut().tick(&clock) {
         take_step(host, step);
     }
     host.carry_out_effects();
@@ -390,7 +391,7 @@ fn close_overrun_links(host: &mut impl Host) {
 // ---- links -----------------------------------------------------------------------------------------------------
 
 /// Other nodes want to be let in.
-fn accept(host: &mut impl Host) {
+fn accept(host: &mut impl FirstHost) {
     let Some(on_bus) = &state(host).on_bus else { return };
     let accepted = on_bus.sockets().accept(&host.core().config);
     for stream in accepted {
@@ -406,8 +407,8 @@ fn accept(host: &mut impl Host) {
 }
 
 /// Whoever is known has its place; of those who have not said who they are, the one that came first goes for a new one.
-fn make_room_for_link(host: &mut impl Host) {
-    let Some(cluster) = host.core().node.as_ref().and_then(|node| node.cluster.as_deref()) else { return };
+fn make_room_for_link(host: &mut impl FirstHost) {
+    let Some(cluster) = host.node().cluster.as_deref() else { return };
     let machine = cluster.machine();
     let inbound = || machine.links().filter(|(_, link)| link.is_inbound);
     if inbound().count() < 2 * machine.state().nodes().len() + STRANGERS_MAX {
@@ -421,7 +422,7 @@ fn make_room_for_link(host: &mut impl Host) {
 }
 
 /// A link can be read from, or is broken.
-fn readable(host: &mut impl Host, number: u32) {
+fn readable(host: &mut impl FirstHost, number: u32) {
     let Some((id, is_known)) = find_link(host, number) else { return };
     let Some(on_bus) = &mut state_mut(host).on_bus else { return };
     let mut messages = std::mem::take(&mut on_bus.messages);
@@ -444,7 +445,7 @@ fn readable(host: &mut impl Host, number: u32) {
 }
 
 /// A link can be written to, or has come to be, or not.
-fn writable(host: &mut impl Host, number: u32) {
+fn writable(host: &mut impl FirstHost, number: u32) {
     let Some((id, _)) = find_link(host, number) else { return };
     let Some(on_bus) = &mut state_mut(host).on_bus else { return };
     let outcome = on_bus.sockets().writable(id);
@@ -456,16 +457,16 @@ fn writable(host: &mut impl Host, number: u32) {
 }
 
 /// The link that has this number in the backend, and whether somebody known is at its other end.
-fn find_link(host: &impl Host, number: u32) -> Option<(LinkId, bool)> {
+fn find_link(host: &impl FirstHost, number: u32) -> Option<(LinkId, bool)> {
     let id = state(host).on_bus.as_ref()?.sockets().find(number)?;
-    let machine = host.core().node.as_ref()?.cluster.as_deref()?.machine();
+    let machine = host.node().cluster.as_deref()?.machine();
     machine.link(id).map(|link| (id, machine.knows(link)))
 }
 
 /// A connection is broken: it is reported at the end of the turn, or with the next tick.
-fn link_is_lost(host: &mut impl Host, id: LinkId) {
+fn link_is_lost(host: &mut impl FirstHost, id: LinkId) {
     let now_ms = host.core().clock.monotonic_us() / 1000;
-    let Some(cluster) = host.core().node.as_ref().and_then(|node| node.cluster.as_deref()) else { return };
+    let Some(cluster) = host.node().cluster.as_deref() else { return };
     let Some(link) = cluster.machine().link(id) else { return };
     let is_young = link.is_up && !link.is_inbound && now_ms.saturating_sub(link.created_ms) < STABLE_MS;
     let Some(on_bus) = &mut state_mut(host).on_bus else { return };
@@ -473,31 +474,32 @@ fn link_is_lost(host: &mut impl Host, id: LinkId) {
     if is_young { on_bus.lost_at_once.push(id) } else { on_bus.lost.push(id) }
 }
 
-fn close_link(host: &mut impl Host, id: LinkId) {
+fn close_link(host: &mut impl FirstHost, id: LinkId) {
     if let Some(on_bus) = &mut state_mut(host).on_bus {
         on_bus.sockets().close(id);
     }
-    host.core_mut().node().links.remove(&id);
+    host.node_mut().links.remove(&id);
 }
 
 /// Brings what INFO tells up to date.
-fn note_link(host: &mut impl Host, id: LinkId) {
+fn note_link(host: &mut impl FirstHost, id: LinkId) {
     let Some(buffers) = state(host).on_bus.as_ref().and_then(|on_bus| on_bus.sockets().buffers(id)) else {
         return;
     };
-    host.core_mut().node().links.insert(id, buffers);
+    host.node_mut().links.insert(id, buffers);
 }
 
 /// Sends what links have gathered in this turn, once nodes.conf has what was ordered in it. Replies leave later: with the backend's next
 /// enter, and with the mesh.
 #[inline]
-fn flush(host: &mut impl Host) {
-    let (core, BusDriver { on_bus: Some(on_bus), .. }) = host.split() else { return };
-    if let Some(cluster) = core.node.as_mut().and_then(|node| node.cluster.as_deref_mut()) {
-        cluster.write_noted(&core.clock);
+fn flush(host: &mut impl FirstHost) {
+    let (mut core, BusDriver { on_bus: Some(on_bus), .. }) = host.split_first() else { return };
+    let clock = core.clock;
+    let node = core.node_mut();
+    if let Some(cluster) = node.cluster.as_deref_mut() {
+        cluster.write_noted(&clock);
     }
     if on_bus.sockets().has_output() {
-        let Some(node) = &mut core.node else { return };
         let broken = on_bus.sockets().flush(|id, buffers| _ = node.links.insert(id, buffers));
         broken.into_iter().for_each(|id| link_is_lost(host, id));
     }
@@ -507,6 +509,7 @@ fn flush(host: &mut impl Host) {
 
 /// Carries out what the state machine has decided.
 pub fn act(host: &mut impl Host, actions: Vec<Action>) {
+    let Some(host) = &mut host.require_first() else { return };
     let mut dropped = None;
     for action in actions {
         match action {
@@ -517,13 +520,15 @@ pub fn act(host: &mut impl Host, actions: Vec<Action>) {
                     on_bus.sockets().send(link, packet);
                 }
             }
-            Action::Follow { ip, port, is_heir } => emit(host, Event::PrimaryAssigned { ip, port, is_heir }),
-            Action::Lead => emit(host, Event::Promoted),
-            Action::HoldWrites { for_ms } => emit(host, Event::FailoverStarted { for_ms }),
-            Action::ReleaseWrites => emit(host, Event::FailoverEnded),
-            Action::SyncFiles => emit(host, Event::FailoverCaughtUp),
+            Action::Follow { ip, port, is_heir } => {
+                emit_on_first(host, NodeEvent::PrimaryAssigned { ip, port, is_heir })
+            }
+            Action::Lead => emit_on_first(host, NodeEvent::Promoted),
+            Action::HoldWrites { for_ms } => emit_on_first(host, NodeEvent::FailoverStarted { for_ms }),
+            Action::ReleaseWrites => emit_on_first(host, NodeEvent::FailoverEnded),
+            Action::SyncFiles => emit_on_first(host, NodeEvent::FailoverCaughtUp),
             Action::DropKeys(slots) => dropped = Some(slots),
-            Action::ReportSlots(changes) => emit(host, Event::OpenSlotsChanged(&changes)),
+            Action::ReportSlots(changes) => emit_on_first(host, NodeEvent::OpenSlotsChanged(&changes)),
             Action::Publish { channel, message, is_sharded: false } => {
                 pubsub::publish(host.core_mut(), &channel, &message);
             }
@@ -555,11 +560,11 @@ pub fn drop_slots(host: &mut impl Host, slots: &SlotSet) {
 /// Handles loaded keys of slots that this primary does not serve, as Redis does: it takes slots without an owner, and
 /// marks the others as IMPORTING. No key is deleted, because only the owner could tell whether it is an old copy or
 /// the only one. `slotcore cluster check` reports such slots, and `fix` compares the keys with the owner's.
-pub fn claim_slots(host: &mut impl Host, with_keys: &SlotSet) -> Option<StateUpdate> {
+pub fn claim_slots(host: &mut impl FirstHost, with_keys: &SlotSet) -> Option<StateUpdate> {
     let clock = host.core().clock;
     // Those that were on their way as a whole go.
-    let coming = host.core_mut().node().migrations.hidden_slots();
-    let cluster = host.core_mut().node().cluster.as_deref_mut()?;
+    let coming = host.node().migrations.hidden_slots();
+    let cluster = host.node_mut().cluster.as_deref_mut()?;
     let state = cluster.state();
     if state.myself().is_replica() {
         return None;
@@ -605,7 +610,8 @@ pub fn claim_slots(host: &mut impl Host, with_keys: &SlotSet) -> Option<StateUpd
 
 /// A client of any core has published (core 0).
 pub fn broadcast(host: &mut impl Host, channel: Bytes, message: Bytes, is_sharded: bool) {
-    let cluster = host.core().node.as_ref().and_then(|node| node.cluster.as_deref());
+    let Some(host) = &mut host.require_first() else { return };
+    let cluster = host.node().cluster.as_deref();
     let has_others = cluster.is_some_and(|cluster| cluster.state().nodes().len() > 1);
     if let Some(on_bus) = state_mut(host).on_bus.as_mut().filter(|on_bus| has_others && on_bus.is_open) {
         on_bus.published.push((channel, message, is_sharded));

@@ -3,12 +3,16 @@
 use crate::base::leadership::{Files, HistoryMark, HistoryPlace};
 use crate::cluster::machine::{DataFacts, UpstreamFacts};
 use crate::config::Config;
-use crate::engine::core::Core;
+use crate::engine::node::FirstCore;
 use crate::replication::history::HistoryFacts;
 
 /// Tells the cluster's machine this node's replication offset. Returns true if a manual failover has waited for it.
-pub fn report(core: &mut Core) -> bool {
-    let Some(node) = &mut core.node else { return false };
+pub fn report(core: &mut FirstCore<'_>) -> bool {
+    let now = core.clock.monotonic();
+    // The node lacks its data from when the primary's are loaded until they are there. Data that only wait for the end
+    // of a pause are there: a promotion swaps them in.
+    let lacks_data = core.disk.replaces_files && !core.disk.is_swap_held;
+    let node = core.node_mut();
     let Some(cluster) = &mut node.cluster else { return false };
     let replication = &node.replication;
     let at = |offset| HistoryPlace { history: HistoryMark::of(&replication.history.id), offset };
@@ -27,14 +31,12 @@ pub fn report(core: &mut Core) -> bool {
                 upstream: Some(UpstreamFacts {
                     is_linked: upstream.is_linked() && is_ordered,
                     has_synced: upstream.has_synced && is_ordered,
-                    age_ms: heard.map(|heard| core.clock.monotonic().since(heard).max(0).unsigned_abs()),
+                    age_ms: heard.map(|heard| now.since(heard).max(0).unsigned_abs()),
                 }),
             }
         }
     };
-    // The node lacks its data from when the primary's are loaded until they are there. Data that only wait for the end
-    // of a pause are there: a promotion swaps them in.
-    cluster.note_data(data, core.disk.replaces_files && !core.disk.is_swap_held)
+    cluster.note_data(data, lacks_data)
 }
 
 /// Describes the files from which the node has started. `loaded` is what they say, or `None` if there were none.

@@ -21,10 +21,10 @@ use std::sync::atomic::Ordering;
 
 use super::aof::Folder;
 use super::aof::manager;
-use super::events::{Condition, Event, emit};
+use super::events::{Condition, Event, NodeEvent, emit, emit_on_first};
 use super::host::Pending;
 use super::replies::{error_reply, ok_reply};
-use super::{Driver, Feature, Host, bus, snapshots};
+use super::{Driver, Feature, FirstHost, Host, bus, snapshots};
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::base::user_data;
@@ -98,12 +98,12 @@ impl Feature for LoadingDriver {
             LoadingMessage::Reload { client, order } => state_mut(host).loader.ask(client, order),
             LoadingMessage::WriteJournal(number) => state_mut(host).awaits_journal = Some(number),
             LoadingMessage::JournalWritten { number, is_written } => {
-                step(host, |loader| loader.journal_written(number, is_written))
+                host.on_first(|host| step(host, |loader| loader.journal_written(number, is_written)));
             }
             LoadingMessage::Load(order) => take_order(host, order),
             LoadingMessage::Loaded(slots) => {
                 state_mut(host).loader.part_loaded(slots.as_deref());
-                finish_if_due(host);
+                host.on_first(|host| finish_if_due(host));
             }
             LoadingMessage::Swap => swap(host),
             LoadingMessage::Discard => discard(host),
@@ -117,12 +117,14 @@ impl Feature for LoadingDriver {
 
     #[inline]
     fn after_poll(host: &mut impl Host) {
-        if is_reload_due(host) {
-            judge_reloads(host);
-        }
-        if host.core().disk.loading && host.core().id == CoreId::FIRST {
-            finish_if_due(host);
-            end_vain_loading(host);
+        if let Some(host) = &mut host.first() {
+            if is_reload_due(host) {
+                judge_reloads(host);
+            }
+            if host.core().disk.loading {
+                finish_if_due(host);
+                end_vain_loading(host);
+            }
         }
         if let Some(number) = state_mut(host).awaits_journal {
             tell_of_journal(host, number);
@@ -240,7 +242,9 @@ fn load_slice(host: &mut impl Host, mut part: Box<Part>) -> bool {
     };
     // What was loaded is no change.
     host.core_mut().keyspace.stats.dirty = dirty;
-    note_progress(host);
+    if let Some(host) = &mut host.first() {
+        note_progress(host);
+    }
     if came_to == Slice::Ended {
         host.core_mut().suspend_journal(false);
         let slots = host.core().cluster.enabled.then(|| Box::new(slots_with_keys(host.core())));
@@ -299,12 +303,12 @@ fn awaits_slots(host: &impl Host) -> bool {
 }
 
 /// Handles the end of the snapshot that a reload has asked for.
-pub fn on_saved(host: &mut impl Host, is_saved: bool) {
+pub fn on_saved(host: &mut impl FirstHost, is_saved: bool) {
     step(host, |loader| loader.saved(is_saved));
 }
 
 /// Refuses the reload that has been accepted, and does not load yet.
-pub fn cancel_reload(host: &mut impl Host) {
+pub fn cancel_reload(host: &mut impl FirstHost) {
     step(host, Loader::call_off);
 }
 
@@ -313,7 +317,7 @@ pub fn cancel_reload(host: &mut impl Host) {
 ///
 /// # Errors
 /// A line for the log. The data are untouched.
-pub fn load_primarys(host: &mut impl Host, plan: Plan) -> Result<(), String> {
+pub fn load_primarys(host: &mut impl FirstHost, plan: Plan) -> Result<(), String> {
     // On a replica that takes writes, what clients have sent before may still come.
     let replaces = !host.core().config.replica_read_only;
     let opened = host.core().config.appendonly.then(|| Folder::open(&host.core().config));
@@ -341,9 +345,9 @@ fn is_reload_due(host: &impl Host) -> bool {
         && !Condition::ShutdownRequested.holds(host)
 }
 
-fn judge_reloads(host: &mut impl Host) {
+fn judge_reloads(host: &mut impl FirstHost) {
     let (cores_count, is_loading) = (host.core().facts.cores_count, host.core().disk.loading);
-    let node = host.core_mut().node();
+    let node = host.node();
     let has_migrations = node.migrations.iter().any(|job| !job.state.is_over());
     let facts = Facts { cores_count, is_loading, is_saving: node.persistence.saving.is_under_way(), has_migrations };
     step(host, |loader| loader.judge_asked(facts));
@@ -351,17 +355,17 @@ fn judge_reloads(host: &mut impl Host) {
 
 /// The cores were told that data are about to be loaded. Meanwhile the node has another primary, or none.
 #[cold]
-fn end_vain_loading(host: &mut impl Host) {
+fn end_vain_loading(host: &mut impl FirstHost) {
     if is_under_way(host) || is_preparing(host) || Condition::FullSyncReceived.holds(host) {
         return;
     }
     // The data stay, and so does what the files must have.
-    let replaces_files = host.core_mut().node().replication.upstream.is_some() && Condition::LackedData.holds(host);
+    let replaces_files = host.node().replication.upstream.is_some() && Condition::LackedData.holds(host);
     host.publish_disk(host.core().disk.after_loading(replaces_files));
 }
 
 /// Gives the machine an event, and carries out its actions.
-fn step(host: &mut impl Host, event: impl FnOnce(&mut Loader<ReplyTarget>) -> Vec<Action<ReplyTarget>>) {
+fn step(host: &mut impl FirstHost, event: impl FnOnce(&mut Loader<ReplyTarget>) -> Vec<Action<ReplyTarget>>) {
     for action in event(&mut state_mut(host).loader) {
         match action {
             Action::Refuse(client, refusal) => host.answer(client, error_reply(&error_of(refusal))),
@@ -374,7 +378,7 @@ fn step(host: &mut impl Host, event: impl FnOnce(&mut Loader<ReplyTarget>) -> Ve
     }
 }
 
-fn reload(host: &mut impl Host, client: ReplyTarget, order: Reload) {
+fn reload(host: &mut impl FirstHost, client: ReplyTarget, order: Reload) {
     let old_data = if order.empties { OldData::Flushed(Disposal::Now) } else { OldData::Merged };
     let prepared = plan_of(host, order).and_then(|plan| prepare(host, plan, None, order.replaces, old_data));
     let Ok(prepared) = prepared.inspect_err(|line| tracing::error!("{line}")) else {
@@ -382,7 +386,7 @@ fn reload(host: &mut impl Host, client: ReplyTarget, order: Reload) {
     };
     let are_the_same = order.saves || order.append_only && host.core().journal.has_file();
     if !are_the_same {
-        emit(host, Event::DataDiverges);
+        emit_on_first(host, NodeEvent::DataDiverges);
     }
     begin(host, prepared, LoadFor::Command(client), old_data);
 }
@@ -420,7 +424,7 @@ fn prepare(
 }
 
 /// Has all cores load.
-fn begin(host: &mut impl Host, (reading, parts): Started, purpose: LoadFor<ReplyTarget>, old_data: OldData) {
+fn begin(host: &mut impl FirstHost, (reading, parts): Started, purpose: LoadFor<ReplyTarget>, old_data: OldData) {
     state_mut(host).loader.begin(purpose, parts.len());
     state_mut(host).reading = Some(reading);
     for (index, (inbox, rules)) in parts.into_iter().enumerate() {
@@ -431,12 +435,12 @@ fn begin(host: &mut impl Host, (reading, parts): Started, purpose: LoadFor<Reply
 }
 
 /// Brings INFO and the supervisor up to date, and tells the reader what CONFIG SET has changed.
-fn note_progress(host: &mut impl Host) {
-    let (core, own) = host.split();
+fn note_progress(host: &mut impl FirstHost) {
+    let (mut core, own) = host.split_first();
     let LoadingDriver { reading: Some(reading), loader, .. } = own else { return };
     reading.shared.key_delay_us.store(core.config.key_load_delay, Ordering::Relaxed);
     let now = core.clock.unix();
-    let loading = &mut core.node().persistence.loading;
+    let loading = &mut core.node_mut().persistence.loading;
     let progress = reading.progress(loading.progress.map_or(now, |progress| progress.started));
     loading.progress = Some(progress);
     let (now_s, loaded_bytes) = (now.seconds(), Some(progress.loaded_bytes));
@@ -449,7 +453,7 @@ fn note_progress(host: &mut impl Host) {
 
 /// Ends the load if all cores have their parts, unless that would change the data that clients see during CLIENT PAUSE.
 #[cold]
-fn finish_if_due(host: &mut impl Host) {
+fn finish_if_due(host: &mut impl FirstHost) {
     let (core, own) = (host.core(), state(host));
     if !own.loader.are_all_parts_loaded() {
         return;
@@ -464,20 +468,20 @@ fn finish_if_due(host: &mut impl Host) {
 }
 
 /// All cores are done. In cluster mode, these slots have keys.
-fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) {
+fn finish(host: &mut impl FirstHost, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) {
     let Some(reading) = state_mut(host).reading.take() else { return };
     let (shared, is_primarys) = (&reading.shared, matches!(purpose, LoadFor::Primary));
     let failure = shared.failure();
-    host.core_mut().node().persistence.loading.progress = None;
+    host.node_mut().persistence.loading.progress = None;
     if state(host).staging.is_some()
         && let Err(line) = failure.clone().map_or_else(|| swap_all(host, &shared.take_deferred_libraries()), Err)
     {
         // Nothing has changed, so `end_vain_loading` follows.
         LoadingDriver::send_to_all(host, || LoadingMessage::Discard);
-        return emit(host, Event::FullSyncLoaded(Err(line)));
+        return emit_on_first(host, NodeEvent::FullSyncLoaded(Err(line)));
     }
-    emit(host, Event::ImportsLoaded { facts: &shared.take_imports(), are_primarys: is_primarys });
-    let node = host.core_mut().node();
+    emit_on_first(host, NodeEvent::ImportsLoaded { facts: &shared.take_imports(), are_primarys: is_primarys });
+    let node = host.node_mut();
     let loading = &mut node.persistence.loading;
     loading.last_keys_loaded = shared.keys.loaded.load(Ordering::Relaxed);
     loading.last_keys_expired = shared.keys.expired.load(Ordering::Relaxed);
@@ -492,7 +496,7 @@ fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) 
                 manager::start(host, folder, files);
                 // The base is in the primary's format, and may be the same file as `dbfilename`.
                 if host.core().config.appendonly {
-                    host.core_mut().node().persistence.append_only.schedule();
+                    host.node_mut().persistence.append_only.schedule();
                 }
             }
             if failure.is_none() {
@@ -504,10 +508,10 @@ fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) 
                 LoadingDriver::send_to_all(host, || LoadingMessage::Discard);
             }
             host.publish_disk(view);
-            emit(host, Event::FullSyncLoaded(failure.map_or(Ok(shared.history()), Err)));
+            emit_on_first(host, NodeEvent::FullSyncLoaded(failure.map_or(Ok(shared.history()), Err)));
         }
         LoadFor::Command(client) => {
-            let reply = reload_reply(host.core_mut(), reading.source, failure);
+            let reply = reload_reply(host, reading.source, failure);
             host.publish(vec![StateUpdate::Disk(view)], Some((client, reply)));
         }
     }
@@ -526,7 +530,7 @@ fn count_unsaved_changes(core: &mut Core, reading: &Reading) {
 ///
 /// # Errors
 /// A line for the log. The old data are untouched.
-fn swap_all(host: &mut impl Host, codes: &[Vec<u8>]) -> Result<(), String> {
+fn swap_all(host: &mut impl FirstHost, codes: &[Vec<u8>]) -> Result<(), String> {
     host.abort_script();
     libraries::restore(host.core_mut(), codes, libraries::RestorePolicy::Flush)
         .map_err(|text| format!("Failed creating the library: {}", user_data::command_error(&text)))?;
@@ -535,26 +539,26 @@ fn swap_all(host: &mut impl Host, codes: &[Vec<u8>]) -> Result<(), String> {
     Ok(())
 }
 
-fn finish_start(host: &mut impl Host, reading: &Reading, slots: &SlotSet, view: DiskView) {
-    emit(host, Event::HistoryLoaded(reading.shared.history()));
+fn finish_start(host: &mut impl FirstHost, reading: &Reading, slots: &SlotSet, view: DiskView) {
+    emit_on_first(host, NodeEvent::HistoryLoaded(reading.shared.history()));
     if let Some((folder, files)) = reading.shared.take_folder() {
         manager::start(host, folder, files);
     }
     let updates = [StateUpdate::Disk(view)].into_iter().chain(bus::claim_slots(host, slots));
     host.publish(updates.collect(), None);
     bus::step(host, |machine, _| machine.note_start(slots));
-    emit(host, Event::Started);
+    emit_on_first(host, NodeEvent::Started);
     process::log_readiness(&host.core().config);
     supervisor::ready();
 }
 
-fn reload_reply(core: &mut Core, source: Source, failure: Option<String>) -> Box<ReplyBuffer> {
+fn reload_reply(host: &mut impl FirstHost, source: Source, failure: Option<String>) -> Box<ReplyBuffer> {
     match (source, &failure) {
         (Source::Snapshot, _) => tracing::warn!("DB reloaded by DEBUG RELOAD"),
         (Source::AppendOnly, None) => {
             tracing::warn!("Append Only File loaded by DEBUG LOADAOF");
-            let changes = core.ledger.changes();
-            core.node().persistence.saving.forget_changes(changes);
+            let changes = host.core().ledger.changes();
+            host.node_mut().persistence.saving.forget_changes(changes);
         }
         // The node cannot go on with half of the append-only files.
         (Source::AppendOnly, Some(line)) => {

@@ -12,7 +12,7 @@ use crate::engine::error::CommandError;
 use crate::engine::flush;
 use crate::engine::migration::Discard;
 use crate::resp::Args;
-use crate::runtime::features::{Driver, Host};
+use crate::runtime::features::{Driver, FirstHost, Host};
 
 const TOO_LATE: &str = "ERR CLUSTER SYNCSLOTS DISCARD must follow a refused SECURE at once";
 
@@ -25,7 +25,7 @@ pub(super) fn permit(host: &mut impl Host, client: ClientRef, limit_ms: u64) {
 }
 
 /// CLUSTER SYNCSLOTS DISCARD term db key [key ...]: deletes keys of one IMPORTING slot, and their receipts (core 0).
-pub(super) fn hear(host: &mut impl Host, client: ClientRef, args: &Args<'_>) -> Result<(), CommandError> {
+pub(super) fn hear(host: &mut impl FirstHost, client: ClientRef, args: &Args<'_>) -> Result<(), CommandError> {
     let (term, db) = ownership::term_and_database(args)?;
     let slot = key_slot(args.get(5).ok_or(CommandError::Syntax)?);
     let keys: Vec<Box<[u8]>> = args.iter().skip(5).filter(|key| key_slot(key) == slot).map(Box::from).collect();
@@ -41,7 +41,7 @@ pub(super) fn hear(host: &mut impl Host, client: ClientRef, args: &Args<'_>) -> 
 }
 
 /// Whether `slot` is IMPORTING, and the primary of `term` is not known to have been replaced.
-fn is_sent_by(host: &mut impl Host, term: HexId, slot: Slot) -> bool {
+fn is_sent_by(host: &mut impl FirstHost, term: HexId, slot: Slot) -> bool {
     ownership::sources_of_open_slots(host).contains_key(&slot) && ownership::receipts(host).accepts(slot, term)
 }
 

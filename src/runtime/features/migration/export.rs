@@ -20,7 +20,7 @@ use crate::engine::core::Core;
 use crate::engine::migration::export::{Exports, WINDOW_BYTES};
 use crate::resp::write_request;
 use crate::runtime::features::pace::Pace;
-use crate::runtime::features::{Driver, Host, bus, retired};
+use crate::runtime::features::{Driver, FirstHost, Host, bus, retired};
 use crate::runtime::net::transport::Transport;
 use crate::runtime::process::allocator::Uncounted;
 
@@ -94,13 +94,13 @@ pub(super) fn end_turn(host: &mut impl Host) {
 }
 
 /// Goes on with all exports on core 0. Returns true if there was anything to do.
-pub(super) fn poll(host: &mut impl Host) -> bool {
+pub(super) fn poll(host: &mut impl FirstHost) -> bool {
     poll_attempts(host) | poll_connections(host) | grant_to_informed(host)
 }
 
 // ---- attempts --------------------------------------------------------------------------------------------------------
 
-pub(super) fn connect(host: &mut impl Host, job: HexId) {
+pub(super) fn connect(host: &mut impl FirstHost, job: HexId) {
     match settings(host, job).and_then(|settings| TargetAttempt::begin(settings, host.waker())) {
         Ok(attempt) => exporting(host).attempts.push((job, attempt)),
         Err(why) => step(host, job, Event::Refused(format!("Unable to connect to target node: {why}"))),
@@ -113,7 +113,7 @@ pub(super) fn cancel_attempt(host: &mut impl Host, job: HexId) {
     retired::join_later(host, threads);
 }
 
-fn settings(host: &impl Host, name: HexId) -> Result<Settings, String> {
+fn settings(host: &impl FirstHost, name: HexId) -> Result<Settings, String> {
     let job = job_named(host, name).ok_or("the job is gone")?;
     let (source, target) = job.source.zip(job.target).ok_or("target node not found")?;
     let words = ["CLUSTER", "SYNCSLOTS", "ESTABLISH", "SOURCE", source.as_str(), "NAME", name.as_str(), "SLOTSRANGE"];
@@ -123,9 +123,14 @@ fn settings(host: &impl Host, name: HexId) -> Result<Settings, String> {
 }
 
 /// The settings of a connection to the client port of the node `id`, over which `words` is the first request.
-pub(super) fn link_settings(host: &impl Host, peer: Peer, id: HexId, words: &[String]) -> Result<Settings, String> {
+pub(super) fn link_settings(
+    host: &impl FirstHost,
+    peer: Peer,
+    id: HexId,
+    words: &[String],
+) -> Result<Settings, String> {
     let config = &host.core().config;
-    let state = host.core().node.as_ref().and_then(|node| node.cluster.as_deref()).ok_or("no cluster")?.state();
+    let state = host.node().cluster.as_deref().ok_or("no cluster")?.state();
     let address = &state.node(state.find(&id).ok_or_else(|| format!("{} node not found", peer.name()))?).address;
     let request = |words: Vec<&[u8]>| {
         let mut bytes = Vec::new();
@@ -147,7 +152,7 @@ pub(super) fn link_settings(host: &impl Host, peer: Peer, id: HexId, words: &[St
     })
 }
 
-fn poll_attempts(host: &mut impl Host) -> bool {
+fn poll_attempts(host: &mut impl FirstHost) -> bool {
     let attempts = exporting(host).attempts.iter();
     let reports: Vec<_> = attempts.flat_map(|(job, attempt)| attempt.reports().map(|report| (*job, report))).collect();
     let worked = !reports.is_empty();
@@ -169,7 +174,7 @@ fn poll_attempts(host: &mut impl Host) -> bool {
 }
 
 /// The target has accepted the job. `rest` has been read behind its answer.
-fn established(host: &mut impl Host, job: HexId, socket: Transport, mut rest: Vec<u8>) {
+fn established(host: &mut impl FirstHost, job: HexId, socket: Transport, mut rest: Vec<u8>) {
     if job_named(host, job).is_none_or(|job| !job.state.is_under_way()) {
         return;
     }
@@ -192,15 +197,15 @@ fn established(host: &mut impl Host, job: HexId, socket: Transport, mut rest: Ve
 
 // ---- what is on its way ----------------------------------------------------------------------------------------------
 
-pub(super) fn begin_walk(host: &mut impl Host, job: HexId) {
+pub(super) fn begin_walk(host: &mut impl FirstHost, job: HexId) {
     let Some(slots) = job_named(host, job).map(|job| job.slots.clone()) else { return };
     let cores_count = host.core().facts.cores_count;
     state_mut(host).traffic.begin_export(job, cores_count);
     MigrationDriver::send_to_all(host, || Said::Walk { job, slots: slots.clone() });
 }
 
-pub(super) fn chunk_came(host: &mut impl Host, from: CoreId, job: HexId, bytes: Uncounted, keys: u64) {
-    host.core_mut().node().migrations.note_sent(&job, keys, bytes.len() as u64);
+pub(super) fn chunk_came(host: &mut impl FirstHost, from: CoreId, job: HexId, bytes: Uncounted, keys: u64) {
+    host.node_mut().migrations.note_sent(&job, keys, bytes.len() as u64);
     let traffic = &mut state_mut(host).traffic;
     if traffic.put(job, from, bytes.len())
         && let Some(end) = traffic.end_of(job)
@@ -211,13 +216,13 @@ pub(super) fn chunk_came(host: &mut impl Host, from: CoreId, job: HexId, bytes: 
 }
 
 /// Gives the cores their windows back, and tells the jobs how much waits for their targets.
-fn poll_connections(host: &mut impl Host) -> bool {
+fn poll_connections(host: &mut impl FirstHost) -> bool {
     // Beyond the windows of the walks, as much may wait as for a replica.
     let windows_bytes = (host.core().facts.cores_count * WINDOW_BYTES + QUEUED_BYTES_MAX) as u64;
     let limit_bytes = host.core().config.client_output_buffer_limit.replica.hard_bytes;
     let extra_bytes = if limit_bytes > 0 { TOLERATED_BYTES.min(limit_bytes / 4) } else { TOLERATED_BYTES };
     let (now_ms, tolerated_bytes) = (host.now_ms(), (windows_bytes + extra_bytes) as usize);
-    let jobs: Vec<_> = host.core_mut().node().migrations.open(End::Export).map(|job| (job.name, job.state)).collect();
+    let jobs: Vec<_> = host.node().migrations.open(End::Export).map(|job| (job.name, job.state)).collect();
     let mut worked = false;
     for (job, job_state) in jobs {
         let connection = state_mut(host).traffic.end_of(job).and_then(|end| host.connection(end.index));
@@ -228,10 +233,10 @@ fn poll_connections(host: &mut impl Host) -> bool {
             continue;
         }
         let Some(sent) = state_mut(host).traffic.take_sent(job, queued_bytes) else { continue };
-        host.core_mut().node().migrations.note_queued(&job, queued_bytes as u64);
+        host.node_mut().migrations.note_queued(&job, queued_bytes as u64);
         worked |= !sent.is_empty();
         sent.into_iter().for_each(|(core, _)| MigrationDriver::send(host, core, Said::Sent(job)));
-        let is_ready = job_state == State::WaitingToPause && !host.core_mut().node().migrations.stalls.before_pause;
+        let is_ready = job_state == State::WaitingToPause && !host.node().migrations.stalls.before_pause;
         if is_ready {
             step(host, job, Event::Queued { bytes: queued_bytes as u64 });
         }
@@ -246,13 +251,13 @@ fn poll_connections(host: &mut impl Host) -> bool {
 // ---- the grant -------------------------------------------------------------------------------------------------------
 
 /// The target asks for its slots.
-pub(super) fn target_asks(host: &mut impl Host, job: HexId) {
+pub(super) fn target_asks(host: &mut impl FirstHost, job: HexId) {
     exporting(host).asking.push(job);
     grant_to_informed(host);
 }
 
 /// Grants targets their slots once they know this node's epoch, so that they claim with a later one. Returns true if it has.
-fn grant_to_informed(host: &mut impl Host) -> bool {
+fn grant_to_informed(host: &mut impl FirstHost) -> bool {
     let mut has_granted = false;
     for job in std::mem::take(&mut exporting(host).asking) {
         if is_handing_over(host) {
@@ -292,7 +297,7 @@ fn is_informed(host: &mut impl Host, target: HexId) -> bool {
 }
 
 /// Pings a target that was granted its slots until it is known whether it has taken them, and tells the job.
-pub(super) fn ask_granted_target(host: &mut impl Host, job: HexId, job_state: State, target: Option<HexId>) {
+pub(super) fn ask_granted_target(host: &mut impl FirstHost, job: HexId, job_state: State, target: Option<HexId>) {
     let Some(target) = target.filter(|_| job_state == State::FailoverGranted) else { return };
     let since_ms = host.now_ms().saturating_sub(TICK_MS);
     let facts = bus::step(host, |machine, now| {
@@ -304,8 +309,8 @@ pub(super) fn ask_granted_target(host: &mut impl Host, job: HexId, job_state: St
 }
 
 /// Tells the cluster which targets may be about to take slots. Meanwhile it helps no replica of this node to take over.
-pub(super) fn note_grants(host: &mut impl Host) {
-    let jobs = host.core_mut().node().migrations.open(End::Export).filter(|job| job.state == State::FailoverGranted);
+pub(super) fn note_grants(host: &mut impl FirstHost) {
+    let jobs = host.node().migrations.open(End::Export).filter(|job| job.state == State::FailoverGranted);
     let granted = jobs.filter_map(|job| Some(Grant { target: job.target?, slots: job.slots.clone() })).collect();
     bus::step(host, |machine, _| machine.note_grants(granted));
 }

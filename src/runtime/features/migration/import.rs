@@ -13,12 +13,12 @@ use crate::commands::cluster::migration as words;
 use crate::engine::client::{MigrationEnd, ReplyMode};
 use crate::engine::flush;
 use crate::resp::Args;
-use crate::runtime::features::{Driver, Host, bus};
+use crate::runtime::features::{Driver, FirstHost, Host, bus};
 
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
 
 /// A source wants to send these slots, and its request `args` has been accepted.
-pub(super) fn establish(host: &mut impl Host, client: ClientRef, job: HexId, slots: &SlotSet, args: &Args<'_>) {
+pub(super) fn establish(host: &mut impl FirstHost, client: ClientRef, job: HexId, slots: &SlotSet, args: &Args<'_>) {
     let cores_count = host.core().facts.cores_count;
     state_mut(host).traffic.begin_import(job, client, cores_count);
     // Before any key of the slots is recorded.
@@ -28,7 +28,7 @@ pub(super) fn establish(host: &mut impl Host, client: ClientRef, job: HexId, slo
     MigrationDriver::send_to_all(host, || Said::Prepare { job, slots: Box::new(slots.clone()) });
 }
 
-pub(super) fn core_has_prepared(host: &mut impl Host, job: HexId) {
+pub(super) fn core_has_prepared(host: &mut impl FirstHost, job: HexId) {
     if state_mut(host).traffic.prepared(job)
         && let Some(client) = state_mut(host).traffic.end_of(job)
         && let Some(waiting) = job_named(host, job).filter(|job| job.state == State::WaitingForAck)
@@ -39,7 +39,7 @@ pub(super) fn core_has_prepared(host: &mut impl Host, job: HexId) {
 }
 
 /// Makes the slots this node's, if that can be written down.
-pub(super) fn claim(host: &mut impl Host, job: HexId) {
+pub(super) fn claim(host: &mut impl FirstHost, job: HexId) {
     let Some((slots, Some(source))) = job_named(host, job).map(|job| (job.slots.clone(), job.source)) else {
         return;
     };
@@ -65,9 +65,9 @@ pub(super) fn claim(host: &mut impl Host, job: HexId) {
 }
 
 /// Has all cores drop the keys that have come, except those of slots that this node owns by now.
-pub(super) fn undo(host: &mut impl Host, job: HexId) {
+pub(super) fn undo(host: &mut impl FirstHost, job: HexId) {
     let Some(mut slots) = job_named(host, job).map(|job| job.slots.clone()) else { return };
-    if let Some(own) = host.core_mut().node().cluster.as_deref().and_then(|cluster| cluster.state().myself().slots()) {
+    if let Some(own) = host.node().cluster.as_deref().and_then(|cluster| cluster.state().myself().slots()) {
         own.iter().for_each(|slot| _ = slots.remove(slot));
     }
     let cores_count = host.core().facts.cores_count;
@@ -76,7 +76,7 @@ pub(super) fn undo(host: &mut impl Host, job: HexId) {
 }
 
 /// Tells replicas and files how the job has ended.
-pub(super) fn record_end(host: &mut impl Host, name: HexId) {
+pub(super) fn record_end(host: &mut impl FirstHost, name: HexId) {
     state_mut(host).traffic.end_import(name);
     let Some(job) = job_named(host, name) else { return };
     let (succeeded, message) = (job.state == State::Success, job.message.clone());
@@ -90,12 +90,12 @@ pub(super) fn record_end(host: &mut impl Host, name: HexId) {
 }
 
 /// Takes over the facts about imports from loaded files. With `are_primarys`, they replace what was known.
-pub fn on_loaded(host: &mut impl Host, imports: &[String], are_primarys: bool) {
+pub fn on_loaded(host: &mut impl FirstHost, imports: &[String], are_primarys: bool) {
     // Without a cluster no import could end, and its keys would be hidden for ever.
     if !host.core().cluster.enabled {
         return;
     }
-    let (now, node) = (moment(host), host.core_mut().node());
+    let (now, node) = (moment(host), host.node_mut());
     if are_primarys {
         node.migrations.forget_known();
     }
@@ -108,8 +108,8 @@ pub fn on_loaded(host: &mut impl Host, imports: &[String], are_primarys: bool) {
 }
 
 /// Ends the imports that were under way before the start, and drops their keys. A replica leaves that to its primary.
-pub fn on_started(host: &mut impl Host) {
-    let node = host.core_mut().node();
+pub fn on_started(host: &mut impl FirstHost) {
+    let node = host.node();
     let is_replica = node.cluster.as_deref().is_none_or(|cluster| cluster.state().myself().is_replica());
     let jobs: Vec<HexId> = node.migrations.open(End::Import).map(|job| job.name).filter(|_| !is_replica).collect();
     jobs.into_iter().for_each(|job| step(host, job, Event::Broken("Process restarted".to_owned())));

@@ -23,7 +23,7 @@ pub mod safeguard;
 
 use bytes::Bytes;
 
-use super::{Driver, Feature, Host, bus};
+use super::{Driver, Feature, FirstHost, Host, bus};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
@@ -80,25 +80,31 @@ impl Feature for MigrationDriver {
         }
         let (core, own) = host.split::<Self>();
         let (job, event) = match message {
-            Said::Word { client, words } => return hear_word(host, client, &words),
+            Said::Word { client, words } => return host.on_first(|host| hear_word(host, client, &words)),
             Said::Broken { client, why } => (own.traffic.job_of(client), Some(Event::Broken(why))),
             Said::Data(client) => (own.traffic.job_of(client), Some(Event::Data)),
             Said::Left(client) => {
                 (own.traffic.job_of(client).inspect(|job| _ = own.traffic.disconnect(*job)), Some(Event::Lost))
             }
-            Said::Chunk { job, bytes, keys } => return export::chunk_came(host, from, job, bytes, keys),
+            Said::Chunk { job, bytes, keys } => {
+                return host.on_first(|host| export::chunk_came(host, from, job, bytes, keys));
+            }
             Said::WalkEnds(job) => (Some(job), own.traffic.walk_ended(job)),
             Said::Quiet(job) => (Some(job), own.traffic.is_quiet(job)),
-            Said::Prepared(job) => return import::core_has_prepared(host, job),
+            Said::Prepared(job) => return host.on_first(|host| import::core_has_prepared(host, job)),
             Said::Feed { name, to_save } => return safeguard::feed(host, name, to_save.as_deref()),
-            Said::Fed { name, needs_snapshot } => return safeguard::on_fed(host, name, needs_snapshot),
+            Said::Fed { name, needs_snapshot } => {
+                return host.on_first(|host| safeguard::on_fed(host, name, needs_snapshot));
+            }
             Said::Survey { term, departed } => return ownership::survey(host, term, &departed),
-            Said::Surveyed { term, with_keys } => return ownership::on_surveyed(host, term, &with_keys),
+            Said::Surveyed { term, with_keys } => {
+                return host.on_first(|host| ownership::on_surveyed(host, term, &with_keys));
+            }
             Said::Delete { term, node, slots, migrating, keys } => {
                 ownership::delete(host, &slots, &migrating, &keys);
                 return tell_first(host, Said::Deleted { term, node });
             }
-            Said::Deleted { term, node } => return ownership::on_deleted(host, term, node),
+            Said::Deleted { term, node } => return host.on_first(|host| ownership::on_deleted(host, term, node)),
             Said::Discard(discard) => return discards::carry_out(host, discard),
             Said::KeysLeft(slot) => return ownership::on_keys_left(host, slot),
             Said::Dropped(job) => (Some(job), own.traffic.dropped(job)),
@@ -118,7 +124,7 @@ impl Feature for MigrationDriver {
             Said::Drop { job, slots } => return import::drop_keys(host, job, &slots),
         };
         if let Some((job, event)) = job.zip(event) {
-            step(host, job, event);
+            host.on_first(|host| step(host, job, event));
         }
     }
 
@@ -130,8 +136,9 @@ impl Feature for MigrationDriver {
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        let Some(node) = host.core().node.as_ref().filter(|node| node.cluster.is_some()) else { return false };
-        let has_jobs = !node.migrations.is_empty() || node.migrations.requests().next().is_some();
+        let Some(host) = &mut host.first().filter(|host| host.node().cluster.is_some()) else { return false };
+        let jobs = &host.node().migrations;
+        let has_jobs = !jobs.is_empty() || jobs.requests().next().is_some();
         let has_answers = ownership::poll(host);
         revocations::poll(host);
         has_answers | safeguard::poll(host) | (has_jobs && !host.core().disk.loading && poll_jobs(host))
@@ -186,16 +193,16 @@ fn tell_first(host: &mut impl Host, message: Said) {
 /// Carries out what a handler has ordered.
 pub fn carry_out(host: &mut impl Host, order: Order) {
     match order {
-        Order::Do { job, acts } => act(host, job, acts),
+        Order::Do { job, acts } => host.on_first(|host| act(host, job, acts)),
         Order::Word { client, words } => tell_first(host, Said::Word { client, words }),
         Order::Broken { client, why } => tell_first(host, Said::Broken { client, why }),
-        Order::AskSource(name) => request::ask_source(host, name),
+        Order::AskSource(name) => host.on_first(|host| request::ask_source(host, name)),
         Order::KeysLeft(slot) => tell_first(host, Said::KeysLeft(slot)),
-        Order::SlotSet { slot, is_importing } => ownership::on_slot_set(host, slot, is_importing),
-        Order::Known => {
+        Order::SlotSet { slot, is_importing } => host.on_first(|host| ownership::on_slot_set(host, slot, is_importing)),
+        Order::Known => host.on_first(|host| {
             ownership::review(host);
             publish(host);
-        }
+        }),
     }
 }
 
@@ -222,11 +229,11 @@ pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>) -> Verdict {
 
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
 
-fn poll_jobs(host: &mut impl Host) -> bool {
+fn poll_jobs(host: &mut impl FirstHost) -> bool {
     let worked = export::poll(host) | request::poll(host);
     let now_ms = host.now_ms();
     let is_due = now_ms.saturating_sub(state_mut(host).ticked_ms) >= TICK_MS;
-    let (core, own) = host.split::<MigrationDriver>();
+    let (core, own) = host.split_first::<MigrationDriver>();
     let node = core.node();
     if let Some(cluster) = node.cluster.as_deref()
         && (std::mem::replace(&mut own.generation, cluster.generation()) != cluster.generation() || is_due)
@@ -236,11 +243,10 @@ fn poll_jobs(host: &mut impl Host) -> bool {
     }
     if is_due && !host.core().paused_tick {
         state_mut(host).ticked_ms = now_ms;
-        let (now, node) = (moment(host), host.core_mut().node());
+        let (now, node) = (moment(host), host.node_mut());
         let limits = node.migration_limits();
         node.migrations.expire_requests(now, &limits);
-        let jobs: Vec<_> =
-            host.core_mut().node().migrations.under_way().map(|job| (job.name, job.state, job.target)).collect();
+        let jobs: Vec<_> = host.node().migrations.under_way().map(|job| (job.name, job.state, job.target)).collect();
         for (job, state, target) in jobs {
             step(host, job, Event::Tick);
             export::ask_granted_target(host, job, state, target);
@@ -250,7 +256,7 @@ fn poll_jobs(host: &mut impl Host) -> bool {
 }
 
 /// A client has sent CLUSTER SYNCSLOTS.
-fn hear_word(host: &mut impl Host, client: ClientRef, words: &ArgsBuf) {
+fn hear_word(host: &mut impl FirstHost, client: ClientRef, words: &ArgsBuf) {
     let args = words.as_args();
     let said = args.get(2).unwrap_or_default();
     let refusal = match (state_mut(host).traffic.job_of(client), Word::parse(said)) {
@@ -263,11 +269,13 @@ fn hear_word(host: &mut impl Host, client: ClientRef, words: &ArgsBuf) {
                 "ERR CLUSTER SYNCSLOTS {word} should only be used by slot migration clients"
             ))
         }
-        (None, None) if said.eq_ignore_ascii_case(b"ESTABLISH") => match words::establish(host.core_mut(), &args) {
-            Ok((job, slots)) => return import::establish(host, client, job, &slots, &args),
-            Err(error) => error,
-        },
-        (None, None) if said.eq_ignore_ascii_case(b"FINISH") => words::finish_refusal(host.core_mut(), &args),
+        (None, None) if said.eq_ignore_ascii_case(b"ESTABLISH") => {
+            match words::establish(&mut host.first_core(), &args) {
+                Ok((job, slots)) => return import::establish(host, client, job, &slots, &args),
+                Err(error) => error,
+            }
+        }
+        (None, None) if said.eq_ignore_ascii_case(b"FINISH") => words::finish_refusal(&host.first_core(), &args),
         (Some(job), None) if args.iter().skip(2).eq(safeguard::PROGRESS) => return step(host, job, Event::Securing),
         // Nothing else that it might name is supported yet.
         (_, None) if said.eq_ignore_ascii_case(b"CAPA") => return,
@@ -281,7 +289,12 @@ fn hear_word(host: &mut impl Host, client: ClientRef, words: &ArgsBuf) {
 }
 
 /// A word that belongs to no job: it comes from the source of a key-by-key move, or from a new primary.
-fn hear_key_move(host: &mut impl Host, client: ClientRef, word: &[u8], args: &Args<'_>) -> Result<(), CommandError> {
+fn hear_key_move(
+    host: &mut impl FirstHost,
+    client: ClientRef,
+    word: &[u8],
+    args: &Args<'_>,
+) -> Result<(), CommandError> {
     match word.to_ascii_uppercase().as_slice() {
         b"SECURE" => safeguard::hear_secure(host, client, args),
         b"RELEASE" => ownership::hear_release(host, client, args),
@@ -293,14 +306,14 @@ fn hear_key_move(host: &mut impl Host, client: ClientRef, word: &[u8], args: &Ar
 }
 
 /// Gives a job an event, and carries out what follows.
-fn step(host: &mut impl Host, job: HexId, event: Event) {
-    let (now, node) = (moment(host), host.core_mut().node());
+fn step(host: &mut impl FirstHost, job: HexId, event: Event) {
+    let (now, node) = (moment(host), host.node_mut());
     let limits = node.migration_limits();
     let acts = node.migrations.handle(now, &limits, &job, event);
     act(host, job, acts);
 }
 
-fn act(host: &mut impl Host, job: HexId, acts: Vec<Act>) {
+fn act(host: &mut impl FirstHost, job: HexId, acts: Vec<Act>) {
     if acts.is_empty() {
         return;
     }
@@ -328,12 +341,12 @@ fn act(host: &mut impl Host, job: HexId, acts: Vec<Act>) {
             Act::TellEnd => import::record_end(host, job),
         }
     }
-    host.core_mut().node().trim_migrations();
+    host.node_mut().trim_migrations();
     publish(host);
     host.carry_out_effects();
 }
 
-fn say(host: &mut impl Host, job: HexId, word: Word) {
+fn say(host: &mut impl FirstHost, job: HexId, word: Word) {
     if word == Word::FailoverGranted {
         export::note_grants(host);
     }
@@ -354,7 +367,7 @@ fn send(host: &mut impl Host, to: ClientRef, bytes: Vec<u8>) {
 }
 
 /// Ends whatever leads to the other node.
-fn close(host: &mut impl Host, job: HexId) {
+fn close(host: &mut impl FirstHost, job: HexId) {
     export::cancel_attempt(host, job);
     safeguard::cancel(host, job);
     if state_mut(host).traffic.end_export(job) {
@@ -366,9 +379,9 @@ fn close(host: &mut impl Host, job: HexId) {
 }
 
 /// Gives every core the view of migrations, if it has changed.
-fn publish(host: &mut impl Host) {
-    let (core, MigrationDriver { traffic, custody, .. }) = host.split();
-    let jobs = &core.node().migrations;
+fn publish(host: &mut impl FirstHost) {
+    let MigrationDriver { traffic, custody, .. } = state(host);
+    let jobs = &host.node().migrations;
     let mut held = jobs.held_slots();
     held.extend(jobs.under_way().filter(|job| traffic.is_braking(job.name)).flat_map(|job| job.slots.iter()));
     let some = |slots: SlotSet| (!slots.is_empty()).then(|| Box::new(slots));
@@ -383,13 +396,13 @@ fn publish(host: &mut impl Host) {
     }
 }
 
-fn job_named(host: &impl Host, name: HexId) -> Option<&Job> {
-    host.core().node.as_ref()?.migrations.get(&name)
+fn job_named(host: &impl FirstHost, name: HexId) -> Option<&Job> {
+    host.node().migrations.get(&name)
 }
 
 /// Whether this node helps its replica to take over.
-fn is_handing_over(host: &impl Host) -> bool {
-    let cluster = host.core().node.as_ref().and_then(|node| node.cluster.as_deref());
+fn is_handing_over(host: &impl FirstHost) -> bool {
+    let cluster = host.node().cluster.as_deref();
     cluster.is_some_and(|cluster| cluster.machine().is_handing_over())
 }
 

@@ -29,7 +29,7 @@ use crate::engine::flush;
 use crate::engine::migration::ConfirmedMoves;
 use crate::resp::{Args, write_word};
 use crate::runtime::features::events::Condition;
-use crate::runtime::features::{Driver, Host, bus, retired};
+use crate::runtime::features::{Driver, FirstHost, Host, bus, retired};
 
 /// Core 0's state.
 #[derive(Default)]
@@ -106,15 +106,15 @@ pub(super) fn receipts(host: &mut impl Host) -> &mut Receipts {
     &mut custody(host).receipts
 }
 
-pub(super) fn cluster(host: &impl Host) -> Option<&Membership> {
-    host.core().node.as_ref()?.cluster.as_deref()
+pub(super) fn cluster(host: &impl FirstHost) -> Option<&Membership> {
+    host.node().cluster.as_deref()
 }
 
 // ---- core 0: the node's own keys -------------------------------------------------------------------------------------
 
 /// Follows the state of the cluster, and takes the answers of other nodes. Returns true if there were any.
 #[inline]
-pub(super) fn poll(host: &mut impl Host) -> bool {
+pub(super) fn poll(host: &mut impl FirstHost) -> bool {
     let Some(generation) = cluster(host).map(Membership::generation) else { return false };
     let is_current = |custody: &Custody| {
         custody.generation == Some(generation) && custody.review_ms.is_none_or(|ms| host.now_ms() < ms)
@@ -126,7 +126,7 @@ pub(super) fn poll(host: &mut impl Host) -> bool {
 }
 
 /// The node has loaded data. At its start, this must be called before it serves them.
-pub(super) fn on_loaded(host: &mut impl Host) {
+pub(super) fn on_loaded(host: &mut impl FirstHost) {
     let is_start = custody(host).generation.is_none();
     review(host);
     if is_start && cluster(host).is_some_and(|cluster| cluster.state().myself().is_primary()) {
@@ -136,9 +136,9 @@ pub(super) fn on_loaded(host: &mut impl Host) {
 }
 
 /// Takes note of the slots as they are now.
-pub(super) fn review(host: &mut impl Host) {
-    let (Some(cluster), Some(node)) = (cluster(host), &host.core().node) else { return };
-    let roles = SlotRoles::of(cluster.state(), &node.migrations.hidden_slots());
+pub(super) fn review(host: &mut impl FirstHost) {
+    let Some(cluster) = cluster(host) else { return };
+    let roles = SlotRoles::of(cluster.state(), &host.node().migrations.hidden_slots());
     let own = custody(host);
     own.receipts.review(&roles);
     let abandoned = if own.term.is_some() { roles.abandoned_since(own.ownership.roles()) } else { Vec::new() };
@@ -149,7 +149,7 @@ pub(super) fn review(host: &mut impl Host) {
 }
 
 /// CLUSTER SETSLOT has been accepted. The next one may undo it before the cluster's state is looked at again.
-pub(super) fn on_slot_set(host: &mut impl Host, slot: Slot, is_importing: bool) {
+pub(super) fn on_slot_set(host: &mut impl FirstHost, slot: Slot, is_importing: bool) {
     if is_importing {
         // A new move begins. Its source may have served the keys of the last one meanwhile.
         receipts(host).revoke(slot);
@@ -159,13 +159,13 @@ pub(super) fn on_slot_set(host: &mut impl Host, slot: Slot, is_importing: bool) 
 }
 
 /// Keys have come from another shard. With save points, they must be in a snapshot soon.
-pub(super) fn note_arrival(host: &mut impl Host) {
-    let (now_s, node) = (host.core().clock.unix().seconds(), host.core_mut().node());
+pub(super) fn note_arrival(host: &mut impl FirstHost) {
+    let (now_s, node) = (host.core().clock.unix().seconds(), host.node_mut());
     node.persistence.saving.note_arrival(&node.config, now_s);
 }
 
 #[cold]
-fn follow_cluster(host: &mut impl Host) {
+fn follow_cluster(host: &mut impl FirstHost) {
     let Some(cluster) = cluster(host) else { return };
     let (generation, is_primary) = (cluster.generation(), cluster.state().myself().is_primary());
     let is_loading = host.core().disk.loading || Condition::Loading.holds(host);
@@ -188,7 +188,7 @@ fn follow_cluster(host: &mut impl Host) {
     publish(host);
 }
 
-fn begin_term(host: &mut impl Host, foreign_at_start: Option<SlotSet>) {
+fn begin_term(host: &mut impl FirstHost, foreign_at_start: Option<SlotSet>) {
     let (id, config) = (HexId::random(&mut host.core_mut().random), &host.core().config);
     let is_restore = foreign_at_start.is_some() && !config.appendonly && config.save.is_empty();
     let missing_cores_count = host.core().facts.cores_count;
@@ -214,7 +214,7 @@ fn term_named(host: &mut impl Host, id: HexId) -> Option<&mut Term> {
 }
 
 /// A core has keys of these slots.
-pub(super) fn on_surveyed(host: &mut impl Host, id: HexId, with_keys: &SlotSet) {
+pub(super) fn on_surveyed(host: &mut impl FirstHost, id: HexId, with_keys: &SlotSet) {
     let Some(Term { survey: open @ Some(_), .. }) = term_named(host, id) else { return };
     let is_last = |survey: &mut Survey| {
         survey.with_keys.extend(with_keys.iter());
@@ -250,7 +250,7 @@ fn mark_importing(host: &mut impl Host, stray: &SlotSet) {
 }
 
 /// One check for each node that may have receipts for keys of this one.
-fn plan_checks(host: &impl Host, with_keys: &SlotSet, stray: &SlotSet) -> Vec<Check> {
+fn plan_checks(host: &impl FirstHost, with_keys: &SlotSet, stray: &SlotSet) -> Vec<Check> {
     let Some(cluster) = cluster(host) else { return Vec::new() };
     let (state, mut by_node) = (cluster.state(), BTreeMap::<HexId, (SlotSet, SlotSet)>::new());
     for (slot, form) in cluster.machine().open_slots().into_iter().filter(|(slot, _)| with_keys.contains(*slot)) {
@@ -269,7 +269,7 @@ fn plan_checks(host: &impl Host, with_keys: &SlotSet, stray: &SlotSet) -> Vec<Ch
     by_node.into_iter().filter(|(id, _)| may_have_receipts(id)).map(check).collect()
 }
 
-fn ask(host: &mut impl Host, term: HexId, check: Check) -> Option<Check> {
+fn ask(host: &mut impl FirstHost, term: HexId, check: Check) -> Option<Check> {
     let shard = cluster(host)?.state().myself().shard;
     match ask_about(host, check.node, &["RECEIPTS", term.as_str(), shard.as_str()], &check.migrating) {
         Ok(attempt) => Some(Check { attempt: Some(attempt), ..check }),
@@ -282,7 +282,7 @@ fn ask(host: &mut impl Host, term: HexId, check: Check) -> Option<Check> {
 
 /// Sends `node` CLUSTER SYNCSLOTS with these words and slots, and waits for `cluster-node-timeout` at most.
 pub(super) fn ask_about(
-    host: &mut impl Host,
+    host: &mut impl FirstHost,
     node: HexId,
     words: &[&str],
     slots: &SlotSet,
@@ -300,7 +300,7 @@ fn keep_unchecked(host: &mut impl Host, node: HexId, migrating: &SlotSet, why: &
     tracing::warn!("Node {node} has not said which keys it has got from this shard, so they all stay here: {why}");
 }
 
-fn poll_checks(host: &mut impl Host) -> bool {
+fn poll_checks(host: &mut impl FirstHost) -> bool {
     let Some(term) = &mut custody(host).term else { return false };
     let answered = term.checks.iter_mut().find_map(|check| {
         let report = check.attempt.as_ref()?.reports().find(|report| !matches!(report, Report::Connected))?;
@@ -325,7 +325,7 @@ fn poll_checks(host: &mut impl Host) -> bool {
 }
 
 /// Has all cores delete what `node` has receipts for: whole slots that it still owns, and keys of slots that move to it.
-fn delete_received(host: &mut impl Host, term: HexId, node: HexId, received: &SlotSet, keys: &[u8]) {
+fn delete_received(host: &mut impl FirstHost, term: HexId, node: HexId, received: &SlotSet, keys: &[u8]) {
     let cores_count = host.core().facts.cores_count;
     let Some(check) = check_of(host, term, node) else { return };
     check.deleting_cores_count = cores_count;
@@ -338,7 +338,7 @@ fn delete_received(host: &mut impl Host, term: HexId, node: HexId, received: &Sl
         bus::step(host, |machine, now| {
             slots.iter().for_each(|slot| _ = machine.set_slot(now, slot, SetSlot::Stable, false))
         });
-        let (now_s, own) = (host.core().clock.unix().seconds(), host.core_mut().node());
+        let (now_s, own) = (host.core().clock.unix().seconds(), host.node_mut());
         own.persistence.saving.note_departure(&own.config, now_s);
     }
     let delete = || Said::Delete { term, node, slots: slots.clone(), migrating: migrating.clone(), keys: keys.into() };
@@ -346,7 +346,7 @@ fn delete_received(host: &mut impl Host, term: HexId, node: HexId, received: &Sl
 }
 
 /// A core has deleted what `node` has receipts for.
-pub(super) fn on_deleted(host: &mut impl Host, term: HexId, node: HexId) {
+pub(super) fn on_deleted(host: &mut impl FirstHost, term: HexId, node: HexId) {
     let Some(check) = check_of(host, term, node) else { return };
     check.deleting_cores_count -= 1;
     if check.deleting_cores_count == 0 {
@@ -358,7 +358,7 @@ fn check_of(host: &mut impl Host, term: HexId, node: HexId) -> Option<&mut Check
     term_named(host, term)?.checks.iter_mut().find(|check| check.node == node)
 }
 
-fn end_check(host: &mut impl Host, term: HexId, node: HexId) {
+fn end_check(host: &mut impl FirstHost, term: HexId, node: HexId) {
     term_named(host, term).into_iter().for_each(|term| term.checks.retain(|check| check.node != node));
     publish(host);
     host.carry_out_effects();
@@ -367,7 +367,7 @@ fn end_check(host: &mut impl Host, term: HexId, node: HexId) {
 // ---- core 0: receipts for other nodes --------------------------------------------------------------------------------
 
 /// These slots have come as a whole from the node `source`.
-pub(super) fn note_received(host: &mut impl Host, slots: &SlotSet, source: HexId) {
+pub(super) fn note_received(host: &mut impl FirstHost, slots: &SlotSet, source: HexId) {
     let state = cluster(host).map(Membership::state);
     if let Some(shard) = state.and_then(|state| Some(state.node(state.find(&source)?).shard)) {
         custody(host).receipts.note_slots(slots, shard);
@@ -375,7 +375,7 @@ pub(super) fn note_received(host: &mut impl Host, slots: &SlotSet, source: HexId
 }
 
 /// CLUSTER SYNCSLOTS RELEASE term db key [key ...]. Keys of slots that are not IMPORTING are passed over.
-pub(super) fn hear_release(host: &mut impl Host, client: ClientRef, args: &Args<'_>) -> Result<(), CommandError> {
+pub(super) fn hear_release(host: &mut impl FirstHost, client: ClientRef, args: &Args<'_>) -> Result<(), CommandError> {
     let (term, db) = term_and_database(args)?;
     let sources = sources_of_open_slots(host);
     for key in args.iter().skip(5) {
@@ -400,7 +400,7 @@ pub(super) fn slots_from(args: &Args<'_>, first: usize) -> Result<SlotSet, Comma
 }
 
 /// CLUSTER SYNCSLOTS RECEIPTS term shard [slot ...].
-pub(super) fn hear_question(host: &mut impl Host, client: ClientRef, args: &Args<'_>) -> Result<(), CommandError> {
+pub(super) fn hear_question(host: &mut impl FirstHost, client: ClientRef, args: &Args<'_>) -> Result<(), CommandError> {
     let id = |at| args.get(at).and_then(HexId::parse).ok_or(CommandError::Syntax);
     let (term, shard) = (id(3)?, id(4)?);
     let slots = slots_from(args, 5)?;
@@ -418,7 +418,7 @@ pub(super) fn on_keys_left(host: &mut impl Host, slot: Slot) {
 }
 
 /// The slots that are IMPORTING on this primary, each with the shard of its source.
-pub(super) fn sources_of_open_slots(host: &impl Host) -> BTreeMap<Slot, HexId> {
+pub(super) fn sources_of_open_slots(host: &impl FirstHost) -> BTreeMap<Slot, HexId> {
     let Some(cluster) = cluster(host).filter(|cluster| cluster.state().myself().is_primary()) else {
         return BTreeMap::new();
     };

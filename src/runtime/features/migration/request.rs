@@ -5,11 +5,11 @@ use super::link::{Peer, Report, TargetAttempt};
 use super::{moment, state_mut};
 use crate::base::hex::HexId;
 use crate::cluster::migration::State;
-use crate::runtime::features::{Host, retired};
+use crate::runtime::features::{FirstHost, retired};
 
 /// Sends the source CLUSTER MIGRATESLOTS for the request of this name.
-pub(super) fn ask_source(host: &mut impl Host, name: HexId) {
-    let request = host.core_mut().node().migrations.requests().find(|job| job.name == name);
+pub(super) fn ask_source(host: &mut impl FirstHost, name: HexId) {
+    let request = host.node().migrations.requests().find(|job| job.name == name);
     let Some((ranges, Some(source), Some(target))) = request.map(|job| (job.ranges.clone(), job.source, job.target))
     else {
         return;
@@ -25,7 +25,7 @@ pub(super) fn ask_source(host: &mut impl Host, name: HexId) {
 }
 
 /// Takes the answers of sources. Returns true if there were any.
-pub(super) fn poll(host: &mut impl Host) -> bool {
+pub(super) fn poll(host: &mut impl FirstHost) -> bool {
     let attempts = state_mut(host).requests.iter();
     let reports = attempts.flat_map(|(name, attempt)| attempt.reports().map(|report| (*name, report)));
     let answers: Vec<_> = reports.filter(|(_, report)| !matches!(report, Report::Connected)).collect();
@@ -42,7 +42,7 @@ pub(super) fn poll(host: &mut impl Host) -> bool {
     has_answers
 }
 
-fn fail(host: &mut impl Host, name: HexId, why: &str) {
+fn fail(host: &mut impl FirstHost, name: HexId, why: &str) {
     let now = moment(host);
-    host.core_mut().node().migrations.end_request(now, &name, State::Failed, why);
+    host.node_mut().migrations.end_request(now, &name, State::Failed, why);
 }

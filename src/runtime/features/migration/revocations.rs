@@ -14,7 +14,7 @@ use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::migration::ownership::may_be_slotcore;
 use crate::engine::error::CommandError;
 use crate::resp::Args;
-use crate::runtime::features::{Host, retired};
+use crate::runtime::features::{FirstHost, Host, retired};
 
 /// The pause after an attempt that has not reached the target.
 const RETRY_MS: u64 = 250;
@@ -39,7 +39,7 @@ pub(super) fn revoke(host: &mut impl Host, target: HexId, slot: Slot) {
 
 /// Begins the attempts that are due, and takes their outcomes.
 #[inline]
-pub(super) fn poll(host: &mut impl Host) {
+pub(super) fn poll(host: &mut impl FirstHost) {
     if !state(host).revocations.is_empty() {
         let mut revocations = std::mem::take(&mut state_mut(host).revocations);
         revocations.retain(|target, revocation| revocation.go_on(host, *target));
@@ -49,7 +49,7 @@ pub(super) fn poll(host: &mut impl Host) {
 
 impl Revocation {
     /// Returns false when nothing is left to do.
-    fn go_on(&mut self, host: &mut impl Host, target: HexId) -> bool {
+    fn go_on(&mut self, host: &mut impl FirstHost, target: HexId) -> bool {
         self.take_outcome(host);
         if self.attempt.is_some() || host.now_ms() < self.due_ms {
             return true;

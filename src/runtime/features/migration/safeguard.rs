@@ -23,17 +23,16 @@ use crate::cluster::migration::ownership::may_be_slotcore;
 use crate::cluster::migration::{Event, Word};
 use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
 use crate::engine::arguments::is_word;
-use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::gate::rules::lacks_replicas;
-use crate::engine::node::Node;
+use crate::engine::node::{FirstCore, Node};
 use crate::persistence::aof::waits::Waiter;
 use crate::persistence::snapshots::saving::relies_on_snapshots;
 use crate::replication::replicas::{Having, Replica};
 use crate::resp::Args;
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::replication::feed;
-use crate::runtime::features::{Driver, Host};
+use crate::runtime::features::{Driver, FirstHost, Host};
 
 /// How long a move waits for replicas while clients write: this long, or two node timeouts if that is more. A replica
 /// that has died is declared failed by then.
@@ -89,20 +88,20 @@ struct Progress {
 }
 
 /// The source has connected. Tells a slotcore target that this node waits for as long as it hears of progress (core 0).
-pub(super) fn offer_patience(host: &mut impl Host, job: HexId) {
+pub(super) fn offer_patience(host: &mut impl FirstHost, job: HexId) {
     if is_slotcore(host, job_named(host, job).and_then(|job| job.target)) {
         say_words(host, job, &PROGRESS);
     }
 }
 
 /// Whether the node `id` may be a slotcore node.
-fn is_slotcore(host: &impl Host, id: Option<HexId>) -> bool {
+fn is_slotcore(host: &impl FirstHost, id: Option<HexId>) -> bool {
     let state = ownership::cluster(host).map(|cluster| cluster.state());
     state.zip(id).is_some_and(|(state, id)| state.find(&id).is_some_and(|index| may_be_slotcore(state.node(index))))
 }
 
 /// The source has said `word`, and all cores have applied what came before it (core 0).
-pub(super) fn begin(host: &mut impl Host, job: HexId, word: Word) {
+pub(super) fn begin(host: &mut impl FirstHost, job: HexId, word: Word) {
     if find(host, job).is_some() {
         // A source that does not wait for the answer to its last word: the job refuses that.
         return step(host, job, Event::Heard(word));
@@ -116,7 +115,7 @@ pub(super) fn begin(host: &mut impl Host, job: HexId, word: Word) {
 
 /// CLUSTER SYNCSLOTS SECURE milliseconds [NOSYNC]: replies `OK` when all that this node has is safe, or `NOREPLICAS` or
 /// `IOERR` when the time is over. With NOSYNC it waits only for replicas. They must answer anew, even if they have all data.
-pub(super) fn hear_secure(host: &mut impl Host, client: ClientRef, args: &Args<'_>) -> Result<(), CommandError> {
+pub(super) fn hear_secure(host: &mut impl FirstHost, client: ClientRef, args: &Args<'_>) -> Result<(), CommandError> {
     let syncs = args.len() == 4;
     if !(syncs || args.len() == 5 && is_word(&args[4], "NOSYNC")) {
         return Err(CommandError::Syntax);
@@ -134,9 +133,9 @@ pub(super) fn hear_secure(host: &mut impl Host, client: ClientRef, args: &Args<'
 }
 
 /// Begins a wait. With `syncs` it includes the append-only files. It includes a snapshot if there are keys of the slots `to_save`.
-fn wait(host: &mut impl Host, name: HexId, purpose: Purpose, syncs: bool, to_save: Option<Box<SlotSet>>) {
+fn wait(host: &mut impl FirstHost, name: HexId, purpose: Purpose, syncs: bool, to_save: Option<Box<SlotSet>>) {
     let (awaits_fsync, now_ms) = (syncs && host.core().records_in_files(), host.now_ms());
-    let first_number = host.core_mut().node().persistence.saving.last_number();
+    let first_number = host.node().persistence.saving.last_number();
     let safeguard = Safeguard {
         name,
         purpose,
@@ -162,8 +161,8 @@ pub(super) fn feed(host: &mut impl Host, name: HexId, to_save: Option<&SlotSet>)
     MigrationDriver::send_in_order(host, CoreId::FIRST, Said::Fed { name, needs_snapshot });
 }
 
-pub(super) fn on_fed(host: &mut impl Host, name: HexId, needs_snapshot: bool) {
-    let node = host.core_mut().node();
+pub(super) fn on_fed(host: &mut impl FirstHost, name: HexId, needs_snapshot: bool) {
+    let node = host.node();
     let (offset, last_snapshot) = (node.replication.place_of_data(), node.persistence.saving.last_number());
     let Some(safeguard) = find(host, name) else { return };
     (safeguard.unfed_cores_count, safeguard.offset) = (safeguard.unfed_cores_count - 1, offset);
@@ -171,14 +170,14 @@ pub(super) fn on_fed(host: &mut impl Host, name: HexId, needs_snapshot: bool) {
         safeguard.last_early_snapshot = Some(last_snapshot);
     }
     if safeguard.unfed_cores_count == 0 {
-        let replicas = &mut host.core_mut().node().replication.replicas;
+        let replicas = &mut host.node_mut().replication.replicas;
         (replicas.is_awaited_by_import, replicas.must_be_asked) = (true, true);
         poll(host);
     }
 }
 
 /// All cores have on the disk what they had when the wait of this name began.
-pub fn on_fsynced(host: &mut impl Host, name: HexId) {
+pub fn on_fsynced(host: &mut impl FirstHost, name: HexId) {
     if let Some(safeguard) = find(host, name) {
         safeguard.awaits_fsync = false;
         poll(host);
@@ -187,15 +186,15 @@ pub fn on_fsynced(host: &mut impl Host, name: HexId) {
 
 /// Ends the waits whose keys are safe, or cannot be made safe (core 0). Returns true if there were any.
 #[inline]
-pub fn poll(host: &mut impl Host) -> bool {
+pub fn poll(host: &mut impl FirstHost) -> bool {
     !state_mut(host).safeguards.is_empty() && poll_waits(host)
 }
 
-fn poll_waits(host: &mut impl Host) -> bool {
+fn poll_waits(host: &mut impl FirstHost) -> bool {
     let (now_ms, mut ended, mut slow_jobs) = (host.now_ms(), Vec::new(), Vec::new());
-    let (core, own) = host.split::<MigrationDriver>();
+    let (mut core, own) = host.split_first::<MigrationDriver>();
     own.safeguards.retain_mut(|safeguard| {
-        let outcome = safeguard.outcome(core, now_ms);
+        let outcome = safeguard.outcome(&mut core, now_ms);
         if outcome.is_none() && now_ms >= safeguard.told_ms + PROGRESS_EVERY_MS {
             safeguard.told_ms = now_ms;
             slow_jobs.push(safeguard.name);
@@ -203,7 +202,7 @@ fn poll_waits(host: &mut impl Host) -> bool {
         ended.extend(outcome.map(|outcome| (safeguard.name, safeguard.purpose, safeguard.offset, outcome)));
         outcome.is_none()
     });
-    core.node().replication.replicas.is_awaited_by_import = !own.safeguards.is_empty();
+    core.node_mut().replication.replicas.is_awaited_by_import = !own.safeguards.is_empty();
     slow_jobs.into_iter().for_each(|job| report_progress(host, job));
     let has_ended = !ended.is_empty();
     ended.into_iter().for_each(|(name, purpose, offset, outcome)| end(host, name, purpose, offset, outcome));
@@ -211,13 +210,13 @@ fn poll_waits(host: &mut impl Host) -> bool {
 }
 
 /// Keeps a patient source from giving up.
-fn report_progress(host: &mut impl Host, job: HexId) {
+fn report_progress(host: &mut impl FirstHost, job: HexId) {
     if job_named(host, job).is_some_and(|job| job.is_source_patient) {
         say_words(host, job, &PROGRESS);
     }
 }
 
-fn end(host: &mut impl Host, name: HexId, purpose: Purpose, offset: u64, outcome: Result<(), Danger>) {
+fn end(host: &mut impl FirstHost, name: HexId, purpose: Purpose, offset: u64, outcome: Result<(), Danger>) {
     match (purpose, outcome) {
         (Purpose::Keys { client, .. }, Ok(())) => send(host, client, b"+OK\r\n".into()),
         (Purpose::Keys { client, limit_ms }, Err(danger)) => {
@@ -227,7 +226,7 @@ fn end(host: &mut impl Host, name: HexId, purpose: Purpose, offset: u64, outcome
         }
         (Purpose::Job(_), Err(danger)) => step(host, name, Event::Broken(danger.text())),
         (Purpose::Job(word), Ok(())) => {
-            let count = host.core_mut().node().replication.replicas.count_having(Having::Applied, Some(offset));
+            let count = host.node().replication.replicas.count_having(Having::Applied, Some(offset));
             if let Some(job) = job_named(host, name).filter(|job| word == Word::Paused && !job.state.is_over()) {
                 tracing::info!("Slot migration {}: {count} replica(s) have all keys", job.description());
             }
@@ -261,7 +260,7 @@ impl Danger {
 
 impl Safeguard {
     /// `None` while the wait goes on. Asks for the snapshot that it needs.
-    fn outcome(&mut self, core: &mut Core, now_ms: u64) -> Option<Result<(), Danger>> {
+    fn outcome(&mut self, core: &mut FirstCore<'_>, now_ms: u64) -> Option<Result<(), Danger>> {
         if core.replication.role.is_replica() {
             // A job hears of the new role by itself.
             return matches!(self.purpose, Purpose::Keys { .. }).then_some(Err(Danger::Demoted));
@@ -272,7 +271,7 @@ impl Safeguard {
         if self.unfed_cores_count > 0 {
             return None;
         }
-        let (lacks_replicas, node) = (lacks_replicas(core), core.node());
+        let (lacks_replicas, node) = (lacks_replicas(core), core.node_mut());
         let is_late = now_ms.saturating_sub(self.begun_ms) >= self.limit_ms(node);
         if self.awaits_fsync && node.persistence.append_only.failure().is_some() {
             return Some(Err(Danger::Disk));
@@ -343,9 +342,9 @@ fn missing_replica(node: &Node, confirms: impl Fn(&Replica) -> bool) -> Option<H
 }
 
 /// The job has ended.
-pub(super) fn cancel(host: &mut impl Host, job: HexId) {
+pub(super) fn cancel(host: &mut impl FirstHost, job: HexId) {
     state_mut(host).safeguards.retain(|safeguard| safeguard.name != job);
-    host.core_mut().node().replication.replicas.is_awaited_by_import = !state_mut(host).safeguards.is_empty();
+    host.node_mut().replication.replicas.is_awaited_by_import = !state_mut(host).safeguards.is_empty();
 }
 
 fn find(host: &mut impl Host, name: HexId) -> Option<&mut Safeguard> {

@@ -52,7 +52,7 @@ pub(super) fn after_poll(host: &mut impl Host) {
         return;
     }
     for (target, request) in std::mem::take(&mut own.asking) {
-        if host.core().id == CoreId::FIRST {
+        if let Some(host) = &mut host.first() {
             replicas::asks(host, target, &request);
             continue;
         }

@@ -7,7 +7,7 @@ use crate::commands::replication::upstream;
 use crate::config::Primary;
 use crate::replication::state::Hold;
 use crate::resp::{Args, write_request};
-use crate::runtime::features::{Host, bus};
+use crate::runtime::features::{FirstHost, Host, bus};
 
 /// Applies CLUSTER SETSLOT from the primary's stream.
 pub(super) fn follow_set_slot(host: &mut impl Host, args: &Args<'_>) {
@@ -18,8 +18,8 @@ pub(super) fn follow_set_slot(host: &mut impl Host, args: &Args<'_>) {
 
 /// Writes the whole set of open slots to the stream, because a replica has begun to read it. The replica may have
 /// another set: after a restart, either node has its set from nodes.conf.
-pub fn tell_open_slots(host: &mut impl Host) {
-    let node = host.core_mut().node();
+pub fn tell_open_slots(host: &mut impl FirstHost) {
+    let node = host.node();
     let Some(cluster) = node.cluster.as_deref() else { return };
     let open = cluster.machine().open_slots();
     let has_reader = node.replication.replicas.list.iter().any(|replica| replica.facts.slot_states);
@@ -31,8 +31,8 @@ pub fn tell_open_slots(host: &mut impl Host) {
 }
 
 /// Writes changes of open slots to the stream, also while no replica is connected: one may continue from the backlog.
-pub fn report_slots(host: &mut impl Host, changes: &SlotChanges) {
-    let replication = &host.core_mut().node().replication;
+pub fn report_slots(host: &mut impl FirstHost, changes: &SlotChanges) {
+    let replication = &host.node().replication;
     if replication.upstream.is_some() {
         return;
     }
@@ -50,10 +50,10 @@ pub fn report_slots(host: &mut impl Host, changes: &SlotChanges) {
 
 /// Makes this node a replica of the node at that address. With `is_heir`, that node has taken over from this one, with
 /// everything that it had.
-pub fn follow(host: &mut impl Host, ip: String, port: u16, is_heir: bool) {
+pub fn follow(host: &mut impl FirstHost, ip: String, port: u16, is_heir: bool) {
     let now = host.core().clock.monotonic();
     // With another address in the same shard, the data stay as old as they are.
-    let down_since = match &host.core_mut().node().replication.upstream {
+    let down_since = match &host.node().replication.upstream {
         Some(old) if old.is(&ip, port) => return, // as nodes.conf had it at the start
         Some(old) if !old.is_linked() => old.down_since,
         Some(_) => Some(now),
@@ -61,14 +61,14 @@ pub fn follow(host: &mut impl Host, ip: String, port: u16, is_heir: bool) {
         None => is_heir.then_some(now),
     };
     tracing::info!("Following the master at {ip}:{port}");
-    upstream::follow(host.core_mut(), &Primary { host: ip, port });
-    host.core_mut().node().replication.upstream.iter_mut().for_each(|upstream| upstream.down_since = down_since);
+    upstream::follow(&mut host.first_core(), &Primary { host: ip, port });
+    host.node_mut().replication.upstream.iter_mut().for_each(|upstream| upstream.down_since = down_since);
     host.publish_effects();
 }
 
 /// Makes this node a primary, with the data that it has.
-pub fn lead(host: &mut impl Host) {
-    if host.core_mut().node().replication.upstream.is_some() {
+pub fn lead(host: &mut impl FirstHost) {
+    if host.node().replication.upstream.is_some() {
         super::lead(host);
     }
 }

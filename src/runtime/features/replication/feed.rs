@@ -19,7 +19,7 @@ use crate::replication::machine::{self, Outputs};
 use crate::replication::replicas::{Replica, ReplicaState};
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::host::ClientOutputs;
-use crate::runtime::features::{Driver, Host, snapshots};
+use crate::runtime::features::{Driver, FirstHost, Host, snapshots};
 
 /// Gives the log what this core has recorded since the last time. This ends its batch of writes.
 #[inline]
@@ -48,17 +48,17 @@ pub fn append(host: &mut impl Host, bytes: Vec<u8>) {
     if host.core().replication.feeds {
         throttle::count_published(host, bytes.len());
         match host.core().journal.ordering.route() {
-            Route::Direct => append_now(host, &bytes),
+            Route::Direct => host.on_first(|host| append_now(host, &bytes)),
             Route::LogMerged | Route::AllMerged => host.core_mut().journal.ordering.record_for_merged_log(&bytes),
         }
     }
 }
 
 /// Like [`append`], at the present end of the log (core 0).
-pub fn append_now(host: &mut impl Host, bytes: &[u8]) {
+pub fn append_now(host: &mut impl FirstHost, bytes: &[u8]) {
     if host.core().replication.feeds {
         flush_journal(host);
-        let books = &mut host.core_mut().node().replication;
+        let books = &mut host.node_mut().replication;
         books.intake.put(&mut books.log, CoreId::FIRST.index(), bytes);
     }
 }
@@ -87,8 +87,8 @@ pub fn core_flushed(host: &mut impl Host, db: Option<u16>) {
     }
 }
 
-pub(super) fn flush_passed(host: &mut impl Host, core: CoreId, term: u64, db: Option<u16>) {
-    let books = &mut host.core_mut().node().replication;
+pub(super) fn flush_passed(host: &mut impl FirstHost, core: CoreId, term: u64, db: Option<u16>) {
+    let books = &mut host.node_mut().replication;
     if books.term == term {
         let is_said = books.feeds_log();
         books.intake.pass_flush(&mut books.log, core.index(), db, is_said);
@@ -102,14 +102,14 @@ pub(super) fn flush_passed(host: &mut impl Host, core: CoreId, term: u64, db: Op
 
 /// Gives the replicas what is new in the log, as far as they take it.
 #[inline]
-pub(super) fn send_to_replicas(host: &mut impl Host) {
-    let Some(node) = &host.core().node else { return };
+pub(super) fn send_to_replicas(host: &mut impl FirstHost) {
+    let node = host.node();
     if !node.replication.replicas.list.is_empty() || node.replication.log.is_kept() || throttle::is_on(host) {
         send_to_replicas_now(host);
     }
 }
 
-fn send_to_replicas_now(host: &mut impl Host) {
+fn send_to_replicas_now(host: &mut impl FirstHost) {
     let ahead_bytes = snapshots::ahead_of_replicas_bytes(host);
     let (core, connections) = host.outputs();
     let Core { node: Some(node), clients, config, clock, .. } = core else { return };

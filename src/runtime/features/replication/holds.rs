@@ -5,9 +5,9 @@ use crate::base::core_id::CoreId;
 use crate::cluster::machine::Machine;
 use crate::replication::machine::{HoldMessage, hand_over};
 use crate::replication::state::Hold;
-use crate::runtime::features::events::{Event, emit};
+use crate::runtime::features::events::{NodeEvent, emit_on_first};
 use crate::runtime::features::host::Pending;
-use crate::runtime::features::{Driver, Host, bus, key_moves};
+use crate::runtime::features::{Driver, FirstHost, Host, bus, key_moves};
 
 // ---- every core ------------------------------------------------------------------------------------------------------
 
@@ -18,7 +18,9 @@ pub(super) fn receive(host: &mut impl Host, message: HoldMessage) {
             state_mut(host).core_holds.end_moves(number, hold);
             tell_if_moves_have_ended(host);
         }
-        HoldMessage::MovesEnded(number) => step(host, |machines, cx| machines.holds.moves_ended(cx, number)),
+        HoldMessage::MovesEnded(number) => {
+            host.on_first(|host| step(host, |machines, cx| machines.holds.moves_ended(cx, number)))
+        }
         HoldMessage::StopWrites(number) => {
             ReplicationDriver::send_behind_requests(host, || {
                 ReplicationMessage::Hold(HoldMessage::WritesStopped(number))
@@ -30,7 +32,9 @@ pub(super) fn receive(host: &mut impl Host, message: HoldMessage) {
                 tell_if_still(host);
             }
         }
-        HoldMessage::StandsStill(number) => step(host, |machines, cx| machines.holds.stands_still(cx, number)),
+        HoldMessage::StandsStill(number) => {
+            host.on_first(|host| step(host, |machines, cx| machines.holds.stands_still(cx, number)))
+        }
     }
 }
 
@@ -77,53 +81,55 @@ fn tell_first(host: &mut impl Host, message: HoldMessage) {
 
 /// Lets writes wait as soon as no keys move to other nodes.
 pub fn begin(host: &mut impl Host, hold: Hold) {
+    let Some(host) = &mut host.require_first() else { return };
     step(host, |machines, cx| machines.holds.begin(cx, hold));
 }
 
 /// Lets writes wait for a replica that takes over in the cluster, for so long from now on at most.
-pub fn begin_for_cluster(host: &mut impl Host, for_ms: u64) {
+pub fn begin_for_cluster(host: &mut impl FirstHost, for_ms: u64) {
     step(host, |machines, cx| machines.holds.begin_for_cluster(cx, for_ms));
 }
 
 /// Lets writes wait whether keys move or not, if the hold is still wanted.
-pub fn stop_writes(host: &mut impl Host, hold: Hold) {
+pub fn stop_writes(host: &mut impl FirstHost, hold: Hold) {
     let does_replica_wait = is_failing_over(host);
     // What other cores have acknowledged may still be on its way to the log, so a replica's offset says nothing yet.
-    let has_replicas = !host.core_mut().node().replication.replicas.list.is_empty();
+    let has_replicas = !host.node().replication.replicas.list.is_empty();
     match hold {
         _ if !state_mut(host).machines.holds.is_awaited(hold) => {}
-        Hold::Leaving if !has_replicas => emit(host, Event::NoReplicasToAwait),
+        Hold::Leaving if !has_replicas => emit_on_first(host, NodeEvent::NoReplicasToAwait),
         Hold::Cluster if !does_replica_wait => release(host, hold),
         _ => step(host, |machines, cx| machines.holds.stop_writes(cx, hold)),
     }
 }
 
 /// Lets writes go on, unless another hold keeps them.
-pub fn release(host: &mut impl Host, hold: Hold) {
+pub fn release(host: &mut impl FirstHost, hold: Hold) {
     step(host, |machines, cx| machines.holds.release(cx, hold));
 }
 
 /// Ends the hold for the cluster if its time is over, and the cluster's machine no longer needs it.
-pub fn release_if_late(host: &mut impl Host) {
+pub fn release_if_late(host: &mut impl FirstHost) {
     if !is_failing_over(host) {
         step(host, |machines, cx| machines.holds.release_if_late(cx));
     }
 }
 
-fn is_failing_over(host: &mut impl Host) -> bool {
-    host.core_mut().node().cluster.as_deref().is_some_and(|cluster| cluster.machine().is_asked_to_stand_still())
+fn is_failing_over(host: &impl FirstHost) -> bool {
+    host.node().cluster.as_deref().is_some_and(|cluster| cluster.machine().is_asked_to_stand_still())
 }
 
 /// FAILOVER ABORT.
 pub fn cancel_failover(host: &mut impl Host) {
+    let Some(host) = &mut host.require_first() else { return };
     step(host, |_, cx| hand_over::call_off(cx, "Failover manually aborted"));
 }
 
 /// Nothing is written any more, and the log has everything that was.
-pub(super) fn writes_have_stopped(host: &mut impl Host, hold: Hold) {
+pub(super) fn writes_have_stopped(host: &mut impl FirstHost, hold: Hold) {
     match hold {
         Hold::HandOver => step(host, |_, cx| hand_over::writes_have_stopped(cx)),
         Hold::Cluster => _ = bus::step(host, Machine::writes_are_held),
-        Hold::Leaving => emit(host, Event::WritesStopped),
+        Hold::Leaving => emit_on_first(host, NodeEvent::WritesStopped),
     }
 }

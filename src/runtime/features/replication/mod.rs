@@ -22,11 +22,11 @@ pub mod waits;
 use bytes::Bytes;
 
 use super::aof::writer;
-use super::{Driver, Feature, Host, bus};
+use super::{Driver, Feature, FirstHost, Host, bus};
 use crate::base::core_id::CoreId;
 use crate::commands::replication::upstream;
 use crate::engine::client::{Client, CloseReason};
-use crate::engine::core::{Core, StateUpdate};
+use crate::engine::core::StateUpdate;
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::history::HistoryFacts;
 use crate::replication::machine::{
@@ -105,22 +105,24 @@ impl Feature for ReplicationDriver {
 
     fn receive(host: &mut impl Host, from: CoreId, message: ReplicationMessage) {
         match message {
-            ReplicationMessage::FlushPassed { term, db } => feed::flush_passed(host, from, term, db),
+            ReplicationMessage::FlushPassed { term, db } => {
+                host.on_first(|host| feed::flush_passed(host, from, term, db))
+            }
             ReplicationMessage::BatchFed(number) => state_mut(host).machines.waits.batch_arrived(number),
-            ReplicationMessage::BatchAwaited(number) => waits::on_awaited(host, number),
+            ReplicationMessage::BatchAwaited(number) => host.on_first(|host| waits::on_awaited(host, number)),
             ReplicationMessage::Receipts(receipts) => waits::on_receipts(host, receipts),
             ReplicationMessage::Arrival(arrival) => arrivals::arrive(host, *arrival),
             ReplicationMessage::Apply(batch) => apply::batch_or_put_off(host, batch),
             ReplicationMessage::ApplyOwn => apply::run_next_own(host),
-            ReplicationMessage::Applied(batch) => stream::batch_applied(host, batch),
-            ReplicationMessage::Failed { origin, halt } => stream::fail(host, origin, *halt),
+            ReplicationMessage::Applied(batch) => host.on_first(|host| stream::batch_applied(host, batch)),
+            ReplicationMessage::Failed { origin, halt } => host.on_first(|host| stream::fail(host, origin, *halt)),
             ReplicationMessage::Hold(message) => holds::receive(host, message),
             ReplicationMessage::LimitWrites(rate) => throttle::set_limit(host, rate),
         }
     }
 
     fn tick(host: &mut impl Host) {
-        if host.core().id == CoreId::FIRST {
+        if let Some(host) = &mut host.first() {
             replicas::tick(host);
             primary::tick(host);
         }
@@ -136,7 +138,7 @@ impl Feature for ReplicationDriver {
         // What the last turn has answered of moves has left by now.
         holds::tell_if_moves_have_ended(host);
         holds::tell_if_still(host);
-        host.core().id == CoreId::FIRST && (replicas::poll(host) | primary::poll(host))
+        host.first().as_mut().is_some_and(|host| replicas::poll(host) | primary::poll(host))
     }
 
     #[inline]
@@ -148,16 +150,18 @@ impl Feature for ReplicationDriver {
     #[inline]
     fn end_turn(host: &mut impl Host) {
         feed::flush_journal(host);
-        waits::end_turn(host);
-        feed::send_to_replicas(host);
+        if let Some(host) = &mut host.first() {
+            waits::end_turn(host);
+            feed::send_to_replicas(host);
+        }
     }
 
     fn client_left(host: &mut impl Host, client: &Client) {
         if client.is_upstream {
-            primary::left(host, client.id);
+            host.on_first(|host| primary::left(host, client.id));
         }
         if client.is_replica {
-            step(host, |machines, cx| machines.serving.left(cx, client.id));
+            host.on_first(|host| step(host, |machines, cx| machines.serving.left(cx, client.id)));
         }
     }
 
@@ -180,7 +184,9 @@ impl Feature for ReplicationDriver {
     }
 
     fn stop(host: &mut impl Host) {
-        primary::abandon(host);
+        if let Some(host) = &mut host.first() {
+            primary::abandon(host);
+        }
     }
 }
 
@@ -195,27 +201,29 @@ fn state_mut(host: &mut impl Host) -> &mut ReplicationDriver {
 }
 
 /// Takes over the replication history from the files that were loaded at the start.
-pub fn on_history_loaded(host: &mut impl Host, facts: HistoryFacts) {
+pub fn on_history_loaded(host: &mut impl FirstHost, facts: HistoryFacts) {
     let now = host.core().clock.monotonic();
-    host.core_mut().node().replication.take_history_up(facts, now);
+    host.node_mut().replication.take_history_up(facts, now);
     publish_role(host);
 }
 
 /// Gives one of core 0's machines an event, and carries out its actions.
-fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Machines, &mut Context<'_>) -> T) -> T {
+fn step<T>(host: &mut impl FirstHost, event: impl FnOnce(&mut Machines, &mut Context<'_>) -> T) -> T {
     let has_files = host.core().records_in_files();
-    let (Core { node, config, clock, random, facts, .. }, own) = host.split::<ReplicationDriver>();
-    let node = node.as_mut().expect("only core 0 has the machines");
+    let clock = host.core().clock;
+    let cores_count = host.core().facts.cores_count;
+    let (mut core, own) = host.split_first::<ReplicationDriver>();
+    let (node, config, random) = core.split();
     let holds_acks = node.cluster.as_deref().is_some_and(|cluster| cluster.machine().holds_acknowledgements());
     node.replication.replicas.are_refused = node.cluster.as_deref().is_some_and(|own| own.machine().has_lost_data());
-    let (books, clock, cores_count) = (&mut node.replication, *clock, facts.cores_count);
+    let books = &mut node.replication;
     let mut cx = Context { books, config, clock, random, cores_count, has_files, holds_acks, actions: Vec::new() };
     let outcome = event(&mut own.machines, &mut cx);
     cx.actions.into_iter().for_each(|action| carry_out(host, action));
     outcome
 }
 
-fn carry_out(host: &mut impl Host, action: Action) {
+fn carry_out(host: &mut impl FirstHost, action: Action) {
     match action {
         Action::Send(client, bytes) => host.push(client, &Bytes::from(bytes)),
         Action::Answer { client, sequence, bytes } => {
@@ -242,8 +250,8 @@ fn carry_out(host: &mut impl Host, action: Action) {
         Action::WritesStopped(hold) => holds::writes_have_stopped(host, hold),
         Action::Release(hold) => holds::release(host, hold),
         Action::HandOverTo(replica) => {
-            upstream::follow(host.core_mut(), &replica);
-            host.core_mut().node().replication.upstream.iter_mut().for_each(|upstream| upstream.takes_over = true);
+            upstream::follow(&mut host.first_core(), &replica);
+            host.node_mut().replication.upstream.iter_mut().for_each(|upstream| upstream.takes_over = true);
             host.publish_effects();
         }
         Action::Lead => lead(host),
@@ -251,16 +259,16 @@ fn carry_out(host: &mut impl Host, action: Action) {
 }
 
 /// Makes this node a primary, with everything that it has received.
-fn lead(host: &mut impl Host) {
+fn lead(host: &mut impl FirstHost) {
     stream::apply_before_leading(host);
-    upstream::lead(host.core_mut());
+    upstream::lead(&mut host.first_core());
     host.publish_effects();
 }
 
 /// Gives every core the view of replication, if it has changed.
-fn publish_role(host: &mut impl Host) {
+fn publish_role(host: &mut impl FirstHost) {
     let now = host.core().clock.monotonic();
-    let view = host.core_mut().node().replication_view(now);
+    let view = host.node().replication_view(now);
     if view != host.core().replication {
         host.publish(vec![StateUpdate::Replication(view)], None);
     }

@@ -9,7 +9,6 @@ use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
 use crate::base::user_data;
 use crate::config::DisklessLoad;
-use crate::engine::core::Core;
 use crate::engine::scripting::libraries;
 use crate::persistence::rdb::LoadLimits;
 use crate::persistence::snapshots::machine::Outcome;
@@ -22,7 +21,7 @@ use crate::replication::upstream::{FollowOrder, Transfer};
 use crate::runtime::features::aof::manager;
 use crate::runtime::features::events::Condition;
 use crate::runtime::features::loading::Plan;
-use crate::runtime::features::{Host, loading, retired, snapshots};
+use crate::runtime::features::{FirstHost, Host, loading, retired, snapshots};
 
 /// What there is of the link before it is a connection.
 #[derive(Default)]
@@ -44,6 +43,7 @@ pub(super) fn following(host: &impl Host) -> &Following {
 
 /// The node has another primary, or none any more.
 pub fn follow(host: &mut impl Host, order: FollowOrder) {
+    let Some(host) = &mut host.require_first() else { return };
     match order {
         // The node is a primary already, so its journal would put these commands into the log a second time. They were
         // never acknowledged, and count as not received.
@@ -57,23 +57,21 @@ pub fn follow(host: &mut impl Host, order: FollowOrder) {
 }
 
 /// The process ends, which the thread of an attempt would not see.
-pub(super) fn abandon(host: &mut impl Host) {
-    if host.core().node.is_some() {
-        stream::apply_now(host);
-        stream::discard(host);
-        step(host, |machines, cx| machines.following.drop_link(cx));
-    }
+pub(super) fn abandon(host: &mut impl FirstHost) {
+    stream::apply_now(host);
+    stream::discard(host);
+    step(host, |machines, cx| machines.following.drop_link(cx));
 }
 
 /// Applies what has come from the primary, and closes the link. No other is made while the node is shutting down.
-pub fn disconnect(host: &mut impl Host) {
+pub fn disconnect(host: &mut impl FirstHost) {
     stream::apply_now(host);
     stream::discard(host);
     step(host, |machines, cx| machines.following.disconnect(cx));
 }
 
 /// A connection to a primary is gone.
-pub(super) fn left(host: &mut impl Host, client_id: u64) {
+pub(super) fn left(host: &mut impl FirstHost, client_id: u64) {
     // The node may have another primary by now.
     let is_the_link = |following: &Following| following.client().is_some_and(|client| client.id == client_id);
     if is_the_link(following(host)) {
@@ -88,11 +86,11 @@ pub(super) fn left(host: &mut impl Host, client_id: u64) {
 
 /// Goes on with the link. Returns true if there was anything to do.
 #[inline]
-pub(super) fn poll(host: &mut impl Host) -> bool {
-    host.core_mut().node().replication.upstream.is_some() && poll_now(host)
+pub(super) fn poll(host: &mut impl FirstHost) -> bool {
+    host.node().replication.upstream.is_some() && poll_now(host)
 }
 
-fn poll_now(host: &mut impl Host) -> bool {
+fn poll_now(host: &mut impl FirstHost) -> bool {
     let mut worked = false;
     while let Some(report) = state_mut(host).link.attempt.as_ref().and_then(PrimaryAttempt::report) {
         worked = true;
@@ -114,7 +112,7 @@ fn poll_now(host: &mut impl Host) -> bool {
     worked
 }
 
-pub(super) fn tick(host: &mut impl Host) {
+pub(super) fn tick(host: &mut impl FirstHost) {
     note_transfer(host);
     if let Some(attempt) = &state(host).link.attempt {
         attempt.set_timeout_s(host.core().config.repl_timeout);
@@ -137,14 +135,15 @@ pub(super) fn tick(host: &mut impl Host) {
 }
 
 /// Tells the machine that all cores have fsynced what they had applied, or that there are no files.
-pub fn on_stream_fsynced(host: &mut impl Host, has_files: bool) {
+pub fn on_stream_fsynced(host: &mut impl FirstHost, has_files: bool) {
     step(host, |machines, cx| machines.following.is_durable(cx, has_files));
 }
 
 // ---- attempts --------------------------------------------------------------------------------------------------------
 
-pub(super) fn connect(host: &mut impl Host, known: Option<(HexId, u64)>) {
-    let (config, Some(node)) = (&host.core().config, &host.core().node) else { return };
+pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
+    let config = &host.core().config;
+    let node = host.node();
     let Some(upstream) = &node.replication.upstream else { return };
     let own_port = if config.tls_replication && config.tls_port != 0 { config.tls_port } else { config.port };
     let settings = LinkSettings {
@@ -183,7 +182,7 @@ pub(super) fn cancel_attempt(host: &mut impl Host) {
     retired::join_later(host, attempt.map(PrimaryAttempt::cancel));
 }
 
-fn reported(host: &mut impl Host, report: Report) {
+fn reported(host: &mut impl FirstHost, report: Report) {
     if !matches!(report, Report::Connected | Report::Full(_)) {
         note_transfer(host);
         let attempt = state_mut(host).link.attempt.take();
@@ -208,15 +207,15 @@ fn reported(host: &mut impl Host, report: Report) {
     }
 }
 
-fn failed(host: &mut impl Host, line: &str) {
+fn failed(host: &mut impl FirstHost, line: &str) {
     step(host, |machines, cx| machines.following.failed(cx, line));
 }
 
 /// Brings INFO up to date with what the attempt has received.
-fn note_transfer(host: &mut impl Host) {
+fn note_transfer(host: &mut impl FirstHost) {
     let Some(attempt) = &state(host).link.attempt else { return };
     let ((total_bytes, read_bytes), heard_ms) = (attempt.transferred(), attempt.heard_ms());
-    let Some(upstream) = &mut host.core_mut().node().replication.upstream else { return };
+    let Some(upstream) = &mut host.node_mut().replication.upstream else { return };
     let new_bytes = read_bytes.saturating_sub(upstream.transfer.read_bytes);
     upstream.transfer = Transfer { total_bytes, read_bytes, ..upstream.transfer };
     if heard_ms > 0 {
@@ -228,7 +227,7 @@ fn note_transfer(host: &mut impl Host) {
 
 /// From now on the stream is received and applied. With `awaits_ack`, the primary sends nothing before it hears that its
 /// data have come.
-fn take_link_up(host: &mut impl Host, mut link: Made, awaits_ack: bool) {
+fn take_link_up(host: &mut impl FirstHost, mut link: Made, awaits_ack: bool) {
     let client = match host.add_link(link.socket, &mut link.rest, |client| client.is_upstream = true) {
         Ok(client) => client,
         Err(error) => return failed(host, &format!("The link to the master is gone: {error}")),
@@ -257,7 +256,7 @@ pub(super) fn discard_data(host: &mut impl Host) {
 }
 
 /// Begins to load what has come, once nothing else is done with the data.
-fn load_received(host: &mut impl Host) {
+fn load_received(host: &mut impl FirstHost) {
     if loading::is_preparing(host) || loading::is_under_way(host) || Condition::ShuttingDown.holds(host) {
         return;
     }
@@ -278,7 +277,7 @@ fn load_received(host: &mut impl Host) {
         // From here on nobody changes data. Each core writes its records and closes its file before its turn ends.
         step(host, |machines, cx| machines.following.announce_loading(cx));
         state_mut(host).link.lacked_data = host.core().disk.replaces_files;
-        let serves_old_data = is_loading_async(host.core());
+        let serves_old_data = is_loading_async(host);
         let view = DiskView { loading: true, serves_old_data, replaces_files: true, ..host.core().disk.clone() };
         return host.publish_disk(view);
     }
@@ -293,9 +292,9 @@ fn load_received(host: &mut impl Host) {
     }
 }
 
-fn is_loading_async(core: &Core) -> bool {
-    let upstream = core.node.as_ref().and_then(|node| node.replication.upstream.as_ref());
-    upstream.is_some_and(|upstream| upstream.transfer.is_async(&core.config))
+fn is_loading_async(host: &impl FirstHost) -> bool {
+    let upstream = host.node().replication.upstream.as_ref();
+    upstream.is_some_and(|upstream| upstream.transfer.is_async(&host.core().config))
 }
 
 /// Compiles the libraries of the snapshot once, while this node still has its own data. The error is a line for the log.
@@ -311,7 +310,7 @@ fn check_libraries(host: &mut impl Host) -> Result<(), String> {
 }
 
 /// Begins to read the stream once the primary's data are loaded. The error is a line for the log.
-pub fn on_loaded(host: &mut impl Host, outcome: Result<HistoryFacts, String>) {
+pub fn on_loaded(host: &mut impl FirstHost, outcome: Result<HistoryFacts, String>) {
     let Some(received) = state_mut(host).link.received.take() else { return };
     match outcome {
         Ok(facts) if step(host, |machines, cx| machines.following.loaded(cx, facts)) => {
@@ -326,7 +325,7 @@ pub fn on_loaded(host: &mut impl Host, outcome: Result<HistoryFacts, String>) {
                 return step(host, |machines, cx| machines.following.refuse_data(cx, "The old data have been kept."));
             }
             let changes = host.core().ledger.changes();
-            host.core_mut().node().persistence.saving.forget_changes(changes);
+            host.node_mut().persistence.saving.forget_changes(changes);
             step(host, |machines, cx| machines.following.not_loaded(cx));
         }
     }
@@ -348,8 +347,8 @@ pub(super) fn is_paused(host: &impl Host, index: u32) -> bool {
 
 /// Whether a core keeps so much for its append-only file that nothing more must be received.
 #[inline]
-pub(super) fn has_full_buffer(host: &impl Host) -> bool {
-    host.core().node.as_ref().is_some_and(|node| node.persistence.append_only.has_full_buffer())
+pub(super) fn has_full_buffer(host: &impl FirstHost) -> bool {
+    host.node().persistence.append_only.has_full_buffer()
 }
 
 /// Receives nothing from the primary for now.
@@ -374,7 +373,7 @@ pub fn resume(host: &mut impl Host) {
 
 /// Like [`resume`], unless the cores or their append-only files are far behind, or a snapshot waits for the cores.
 #[inline]
-pub fn resume_if_caught_up(host: &mut impl Host) {
+pub fn resume_if_caught_up(host: &mut impl FirstHost) {
     let (applying, aside_bytes) = (&following(host).applying, state(host).dealer.aside_bytes());
     let is_held = || host.core().disk.loading || snapshots::holds_stream(host) || has_full_buffer(host);
     if applying.is_paused() && applying.has_room(aside_bytes) && !is_held() {

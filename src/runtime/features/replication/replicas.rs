@@ -19,14 +19,14 @@ use crate::replication::machine::{Delivery, Serving, hand_over};
 use crate::replication::replicas::{Replica, ReplicaState, SyncRequest};
 use crate::replication::screen::ReplicaKind;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::events::{Condition, Event, emit};
+use crate::runtime::features::events::{Condition, NodeEvent, emit_on_first};
 use crate::runtime::features::replies::error_reply;
 use crate::runtime::features::snapshots::file_stream::{FileStream, Sent};
 use crate::runtime::features::snapshots::sink::Sink;
 use crate::runtime::features::snapshots::stream::{SnapshotStream, StreamSettings};
 use crate::runtime::features::snapshots::{self, DueSnapshot};
 use crate::runtime::features::tls::encryption;
-use crate::runtime::features::{Host, retired};
+use crate::runtime::features::{FirstHost, Host, retired};
 use crate::runtime::net::connection::Connection;
 
 /// Why a replica is refused that has only database 0 in cluster mode.
@@ -47,7 +47,7 @@ pub(super) struct Transfers {
 // ---- replicas come ---------------------------------------------------------------------------------------------------
 
 /// A client of core 0 asks to be a replica.
-pub(super) fn asks(host: &mut impl Host, target: ReplyTarget, request: &SyncRequest) {
+pub(super) fn asks(host: &mut impl FirstHost, target: ReplyTarget, request: &SyncRequest) {
     let now = host.core().clock.monotonic();
     let Some(client) = host.core_mut().own_client(target.client) else { return };
     let facts = client.replica_facts.as_deref().cloned().unwrap_or_default();
@@ -69,7 +69,7 @@ pub(super) fn asks(host: &mut impl Host, target: ReplyTarget, request: &SyncRequ
         return host.answer(target, error_reply(&error));
     }
     if let SyncRequest::Psync { id, id_text, takes_over: true, .. } = request {
-        let verdict = hand_over::may_take_over(&host.core_mut().node().replication, *id);
+        let verdict = hand_over::may_take_over(&host.node().replication, *id);
         if verdict.is_ok() && !super::stream::try_apply_before_leading(host) {
             return super::arrivals::asks(host, target, request.clone());
         }
@@ -98,18 +98,19 @@ pub(super) fn adopt(host: &mut impl Host, replica: ClientRef) {
 
 /// A replica has acknowledged a place. With `has_snapshot`, it has waited for the log since its snapshot.
 pub fn acked(host: &mut impl Host, client: ClientRef, has_snapshot: bool) {
+    let Some(host) = &mut host.require_first() else { return };
     let is_stream_at_end = snapshots::is_stream_at_end(host);
     step(host, |machines, cx| machines.serving.acked(cx, client.id, has_snapshot, is_stream_at_end));
-    emit(host, Event::ReplicaAcked);
+    emit_on_first(host, NodeEvent::ReplicaAcked);
     step(host, |_, cx| hand_over::go_on(cx));
 }
 
 /// This node is about to have other data than its replicas.
-pub fn begin_history_anew(host: &mut impl Host) {
+pub fn begin_history_anew(host: &mut impl FirstHost) {
     step(host, |machines, cx| machines.serving.begin_history_anew(cx));
 }
 
-pub(super) fn tick(host: &mut impl Host) {
+pub(super) fn tick(host: &mut impl FirstHost) {
     let bytes = state_mut(host).transfers.sent_bytes.swap(0, Ordering::Relaxed);
     host.core_mut().stats.sent_bytes += bytes;
     host.core_mut().stats.replication_sent_bytes += bytes;
@@ -124,7 +125,7 @@ pub(super) fn tick(host: &mut impl Host) {
     }
     cancel_snapshot_if_needless(host);
     begin_snapshot_if_due(host);
-    let Core { node: Some(node), clients, clock, config, .. } = host.core() else { return };
+    let Core { clients, clock, config, .. } = host.core();
     let heard = |replica: &Replica| {
         let index = replica.client.index as usize;
         // A client that does not read its earlier replies would keep all replicas from their snapshot (`are_quiet`).
@@ -133,16 +134,16 @@ pub(super) fn tick(host: &mut impl Host) {
         host.connection(replica.client.index).filter(|connection| !(is_late && connection.is_stalled))?;
         Some((replica.client, clients.get(index)?.last_interaction))
     };
-    let heard: Vec<_> = node.replication.replicas.list.iter().filter_map(heard).collect();
+    let heard: Vec<_> = host.node().replication.replicas.list.iter().filter_map(heard).collect();
     let heard = |replica| heard.iter().find(|(client, _)| *client == replica).map(|(_, time)| *time);
     step(host, |machines, cx| machines.serving.tick(cx, heard));
 }
 
 // ---- snapshots -------------------------------------------------------------------------------------------------------
 
-fn begin_snapshot_if_due(host: &mut impl Host) {
+fn begin_snapshot_if_due(host: &mut impl FirstHost) {
     let Some(delivery) = step(host, |machines, cx| machines.serving.due_snapshot(cx)) else { return };
-    let persistence = &host.core_mut().node().persistence;
+    let persistence = &host.node().persistence;
     let is_busy = persistence.saving.is_under_way()
         || persistence.is_rewriting()
         || snapshots::current(host).is_some()
@@ -157,7 +158,7 @@ fn begin_snapshot_if_due(host: &mut impl Host) {
 }
 
 /// Gives up a snapshot whose replicas have all gone. It costs time and memory, and delays the next one.
-fn cancel_snapshot_if_needless(host: &mut impl Host) {
+fn cancel_snapshot_if_needless(host: &mut impl FirstHost) {
     let delivery = match snapshots::current(host) {
         Some(SaveFor::Replicas) => Delivery::Stream,
         Some(SaveFor::ReplicasFile) => Delivery::File,
@@ -171,7 +172,7 @@ fn cancel_snapshot_if_needless(host: &mut impl Host) {
 }
 
 /// Begins the snapshot that is streamed to the waiting replicas.
-pub fn begin_stream(host: &mut impl Host, due: DueSnapshot) {
+pub fn begin_stream(host: &mut impl FirstHost, due: DueSnapshot) {
     snapshots::begin_stream(host, due, open_stream);
 }
 
@@ -179,7 +180,7 @@ pub fn begin_stream(host: &mut impl Host, due: DueSnapshot) {
 ///
 /// # Errors
 /// A line for the log.
-fn open_stream(host: &mut impl Host) -> Result<SnapshotStream, String> {
+fn open_stream(host: &mut impl FirstHost) -> Result<SnapshotStream, String> {
     let (clients, mark) = step(host, |machines, cx| machines.serving.begin_stream(cx));
     if clients.is_empty() {
         return Err("no replica waits for a snapshot any more".to_owned());
@@ -190,7 +191,7 @@ fn open_stream(host: &mut impl Host) -> Result<SnapshotStream, String> {
 }
 
 /// Tells the replicas of a snapshot at which replication offset its cut is.
-pub fn on_cut(host: &mut impl Host, delivery: Delivery, offset: u64) {
+pub fn on_cut(host: &mut impl FirstHost, delivery: Delivery, offset: u64) {
     // Redis exits if a snapshot has a database that it lacks. The first such key may have come since the replica asked.
     if host.core().ledger.uses_other_databases() {
         step(host, |machines, cx| machines.serving.close_unfit(cx, NEEDS_DATABASES, |one| one.facts.lacks_databases));
@@ -201,7 +202,7 @@ pub fn on_cut(host: &mut impl Host, delivery: Delivery, offset: u64) {
 }
 
 /// Handles the end of a snapshot for replicas. A file is opened, to be sent to them.
-pub fn on_saved(host: &mut impl Host, delivery: Delivery, mut is_saved: bool) {
+pub fn on_saved(host: &mut impl FirstHost, delivery: Delivery, mut is_saved: bool) {
     if is_saved && delivery == Delivery::File {
         let path = Path::new(&host.core().config.dir).join(&host.core().config.dbfilename);
         let warn = |error: &_| tracing::warn!("Can't open {} for the replicas: {error}", path.display());
@@ -213,13 +214,13 @@ pub fn on_saved(host: &mut impl Host, delivery: Delivery, mut is_saved: bool) {
 }
 
 /// A replica does not take its snapshot.
-pub fn lost_during_snapshot(host: &mut impl Host, client_id: u64) {
+pub fn lost_during_snapshot(host: &mut impl FirstHost, client_id: u64) {
     step(host, |machines, cx| machines.serving.lost_during_snapshot(cx, client_id));
 }
 
 /// Sends off the file that is ready, and takes in what is reported of files on their way. Returns true if there was anything.
 #[inline]
-pub(super) fn poll(host: &mut impl Host) -> bool {
+pub(super) fn poll(host: &mut impl FirstHost) -> bool {
     let own = &state_mut(host).transfers;
     if own.ready.is_none() && own.files.is_empty() {
         return false;
@@ -243,7 +244,7 @@ pub(super) fn poll(host: &mut impl Host) -> bool {
     worked
 }
 
-fn send_ready_file(host: &mut impl Host) -> bool {
+fn send_ready_file(host: &mut impl FirstHost) -> bool {
     let are_quiet = are_quiet(host, ReplicaState::WaitsForFile);
     let Some(file) = state_mut(host).transfers.ready.take_if(|_| are_quiet) else { return false };
     let clients = step(host, |machines, cx| machines.serving.begin_file(cx));
@@ -258,12 +259,9 @@ fn send_ready_file(host: &mut impl Host) -> bool {
 }
 
 /// Whether nothing is on its way to the replicas in this state. Only then may a thread write to their sockets.
-fn are_quiet(host: &impl Host, state: ReplicaState) -> bool {
-    host.core()
-        .node
-        .iter()
-        .flat_map(|node| node.replication.replicas.in_state(state))
-        .all(|replica| host.connection(replica.client.index).is_some_and(is_quiet))
+fn are_quiet(host: &impl FirstHost, state: ReplicaState) -> bool {
+    let mut replicas = host.node().replication.replicas.in_state(state);
+    replicas.all(|replica| host.connection(replica.client.index).is_some_and(is_quiet))
 }
 
 /// Whether a replica that waits for a snapshot has output, and its socket is not known to be full.
@@ -281,7 +279,7 @@ fn is_quiet(connection: &Connection) -> bool {
 }
 
 /// Returns the sockets of these replicas for a thread.
-fn sinks(host: &mut impl Host, replicas: &[ClientRef]) -> Vec<Sink> {
+fn sinks(host: &mut impl FirstHost, replicas: &[ClientRef]) -> Vec<Sink> {
     let mut sinks = Vec::new();
     for replica in replicas {
         // A snapshot that was put off also takes replicas that have come since, and have not been looked at.
@@ -295,8 +293,7 @@ fn sinks(host: &mut impl Host, replicas: &[ClientRef]) -> Vec<Sink> {
                 sinks.push(Sink { client_id: replica.id, socket, sent_bytes, loan: encryption::lend(host, *replica) });
             }
             Err(why) => {
-                let name =
-                    host.core_mut().node().replication.replicas.get_mut(replica.id).map(|replica| replica.name());
+                let name = host.node_mut().replication.replicas.get_mut(replica.id).map(|replica| replica.name());
                 let name = name.unwrap_or_default();
                 tracing::warn!("Disconnecting replica {name}: {why}");
                 host.close(replica.index, CloseReason::Killed);

@@ -26,8 +26,8 @@ use crate::engine::{flush, monitor};
 use crate::replication::log::{Block, Piece};
 use crate::replication::upstream::Halt;
 use crate::resp::{Args, ReplyBuffer, write_request};
-use crate::runtime::features::events::{Condition, Event, emit};
-use crate::runtime::features::{Driver, Host, bus};
+use crate::runtime::features::events::{Condition, NodeEvent, emit_on_first};
+use crate::runtime::features::{Driver, FirstHost, Host, bus};
 use crate::runtime::io::backend::RECEIVE_BUFFER_BYTES;
 
 /// A command or transaction of the primary may be so large, even if `client-query-buffer-limit` is lower.
@@ -133,9 +133,9 @@ fn dealer(host: &mut impl Host) -> &mut Dealer {
 }
 
 /// A stream begins, or goes on, over the connection `link`. It replaces what was put aside of an earlier link.
-pub(super) fn begin(host: &mut impl Host, link: ClientRef) {
+pub(super) fn begin(host: &mut impl FirstHost, link: ClientRef) {
     discard(host);
-    let (core, ReplicationDriver { dealer, .. }) = host.split();
+    let (core, ReplicationDriver { dealer, .. }) = host.split_first();
     let (in_cluster, databases) = (core.config.cluster_enabled, u64::from(core.config.databases_count()));
     dealer.routes = Some(Routes { owners: core.owners.clone(), in_cluster, databases });
     dealer.routes_with_loan = (!in_cluster).then(|| Routes { owners: SlotOwners::all_first(), in_cluster, databases });
@@ -146,22 +146,22 @@ pub(super) fn begin(host: &mut impl Host, link: ClientRef) {
 }
 
 /// The link has ended. What was put aside stays. Otherwise only an incomplete unit is left, which comes again.
-pub(super) fn cut_off(host: &mut impl Host) {
+pub(super) fn cut_off(host: &mut impl FirstHost) {
     if dealer(host).aside_bytes > 0 { note_offsets(host) } else { discard(host) }
 }
 
 /// Drops everything that has come and has not gone to the cores.
-pub(super) fn discard(host: &mut impl Host) {
-    let (core, ReplicationDriver { dealer, .. }) = host.split();
+pub(super) fn discard(host: &mut impl FirstHost) {
+    let (mut core, ReplicationDriver { dealer, .. }) = host.split_first();
     dealer.stream = Stream::new(dealer.stream.db());
     (dealer.aside_bytes, dealer.awaits_barrier, dealer.overrides_pause) = (0, false, false);
-    core.node().replication.upstream.iter_mut().for_each(|upstream| upstream.aside_bytes = 0);
+    core.node_mut().replication.upstream.iter_mut().for_each(|upstream| upstream.aside_bytes = 0);
 }
 
 /// The link to the primary is lost. Begins a forced failover if the stream has ended with the order for that. An order
 /// that has more after it comes from a backlog, or from a primary that went on, and would lose writes.
-pub(super) fn take_over_if_ordered(host: &mut impl Host) {
-    let end = host.core_mut().node().replication.place_of_all();
+pub(super) fn take_over_if_ordered(host: &mut impl FirstHost) {
+    let end = host.node().replication.place_of_all();
     if dealer(host).takeover_offset.take() == Some(end) {
         tracing::info!("The master has shut down, and has asked this replica to take over.");
         if let Some(Err(refusal)) = bus::step(host, |machine, now| machine.fail_over(now, FailoverKind::Force)) {
@@ -185,6 +185,7 @@ pub fn owners_changed(host: &mut impl Host) {
 /// Bytes have come over a connection to a primary.
 pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
     let Some(client) = primary::following(host).client().filter(|client| client.index == index) else { return };
+    let Some(host) = &mut host.require_first() else { return };
     // Behind a full receive buffer more is likely to come in this turn, and fewer and larger batches cost less.
     let expects_more = chunk.len() >= RECEIVE_BUFFER_BYTES;
     let mut rest = chunk;
@@ -210,7 +211,7 @@ pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
 }
 
 /// A core has applied a batch.
-pub(super) fn batch_applied(host: &mut impl Host, batch: ApplyBatch) {
+pub(super) fn batch_applied(host: &mut impl FirstHost, batch: ApplyBatch) {
     state_mut(host).machines.following.applying.applied(batch.ticket);
     primary::resume_if_caught_up(host);
     note_offsets(host);
@@ -218,7 +219,7 @@ pub(super) fn batch_applied(host: &mut impl Host, batch: ApplyBatch) {
 
 /// A command of this stream has failed on some core. Only the first failure of a stream counts.
 #[cold]
-pub(super) fn fail(host: &mut impl Host, origin: Origin, halt: Halt) {
+pub(super) fn fail(host: &mut impl FirstHost, origin: Origin, halt: Halt) {
     let current = &mut dealer(host).origin;
     if origin.failures_count != current.failures_count {
         return;
@@ -226,7 +227,7 @@ pub(super) fn fail(host: &mut impl Host, origin: Origin, halt: Halt) {
     current.failures_count += 1;
     discard(host);
     step(host, |machines, cx| machines.following.halt(cx, origin.term, halt));
-    if host.core_mut().node().replication.upstream.is_some() {
+    if host.node().replication.upstream.is_some() {
         bus::step(host, |machine, _| machine.note_diverged_data());
     }
 }
@@ -240,7 +241,7 @@ pub fn apply_if_due(host: &mut impl Host) -> bool {
     let dealer = dealer(host);
     let is_due = dealer.aside_bytes > 0 && !dealer.awaits_barrier && may_apply(host);
     if is_due {
-        deal_put_aside(host, MayAwait::SlotsAndBarrier);
+        host.on_first(|host| deal_put_aside(host, MayAwait::SlotsAndBarrier));
     }
     is_due
 }
@@ -248,7 +249,10 @@ pub fn apply_if_due(host: &mut impl Host) -> bool {
 /// Applies what waits for the barrier. Either all cores stand at the barrier, or a slow script of this core has
 /// ended. The next script might begin before the barrier does, and the one after that too.
 pub fn apply_held_units(host: &mut impl Host) {
-    if dealer(host).aside_bytes > 0 && may_apply(host) {
+    if dealer(host).aside_bytes > 0
+        && may_apply(host)
+        && let Some(host) = &mut host.require_first()
+    {
         deal_put_aside(host, MayAwait::Slots);
         primary::resume_if_caught_up(host);
     }
@@ -267,7 +271,9 @@ pub fn apply_now(host: &mut impl Host) {
 /// Like [`apply_now`], also during CLIENT PAUSE. This node is about to become a primary, so the writes would not come
 /// again.
 pub fn apply_before_leading(host: &mut impl Host) {
-    if !host.core().disk.loading {
+    if !host.core().disk.loading
+        && let Some(host) = &mut host.first()
+    {
         apply::run_own(host);
         deal_put_aside(host, MayAwait::Nothing);
     }
@@ -311,12 +317,12 @@ pub fn outlasts_link(host: &impl Host, index: u32) -> bool {
 }
 
 /// Asks core 0 to take all slots, so that one file gets a unit of several cores. Returns whether the unit waits for that.
-fn request_slots(host: &mut impl Host) -> bool {
+fn request_slots(host: &mut impl FirstHost) -> bool {
     let (now_ms, until_ms) = (host.now_ms(), &mut dealer(host).awaits_slots_until_ms);
     if until_ms.is_none_or(|until_ms| now_ms > until_ms + SLOTS_WAIT_PAUSE_MS) {
         *until_ms = Some(now_ms + SLOTS_WAIT_MAX_MS);
     }
-    emit(host, Event::UnitSpansFiles);
+    emit_on_first(host, NodeEvent::UnitSpansFiles);
     awaits_slots(host)
 }
 
@@ -338,16 +344,16 @@ pub(super) fn is_paused_by_client(host: &impl Host) -> bool {
     host.core().pause.is_by_client(host.core().clock.unix())
 }
 
-fn deal_put_aside(host: &mut impl Host, may_await: MayAwait) {
+fn deal_put_aside(host: &mut impl FirstHost, may_await: MayAwait) {
     dealer(host).awaits_barrier = false;
     dealer(host).overrides_pause = false;
     if dealer(host).aside_bytes == 0 {
         return;
     }
     let link = dealer(host).link;
-    let begin = host.core_mut().node().replication.place_of_all();
+    let begin = host.node().replication.place_of_all();
     deal(host, link, may_await);
-    if primary::following(host).client().is_none() && host.core_mut().node().replication.place_of_all() != begin {
+    if primary::following(host).client().is_none() && host.node().replication.place_of_all() != begin {
         step(host, |machines, cx| machines.following.advanced_without_link(cx));
     }
 }
@@ -356,7 +362,7 @@ fn deal_put_aside(host: &mut impl Host, may_await: MayAwait) {
 
 /// Runs the complete units that have come, or sends them to their cores. A unit that must wait is put aside, with
 /// everything behind it. Returns false if the stream has ended with an error.
-fn deal(host: &mut impl Host, client: ClientRef, may_await: MayAwait) -> bool {
+fn deal(host: &mut impl FirstHost, client: ClientRef, may_await: MayAwait) -> bool {
     let may_wait = may_await == MayAwait::SlotsAndBarrier;
     let wants_one_file =
         may_await != MayAwait::Nothing && !host.core().keeps_units_whole() && !Condition::ShuttingDown.holds(host);
@@ -368,7 +374,7 @@ fn deal(host: &mut impl Host, client: ClientRef, may_await: MayAwait) -> bool {
     dealer(host).gathered.first_core = usize::from(!has_own_batch);
     let Some(routes) = dealer(host).routes_mut(has_loan).take() else { return false };
     let flush_waits = may_wait && !Condition::ShuttingDown.holds(host) && flush::needs_barrier(host.core());
-    let begin = host.core_mut().node().replication.place_of_all();
+    let begin = host.node().replication.place_of_all();
     let mut stream = std::mem::take(&mut dealer(host).stream);
     // A half received transaction has been read by the other routes.
     has_loan.then(|| stream.rewind());
@@ -439,8 +445,8 @@ pub(super) fn has_loan(host: &impl Host) -> bool {
 }
 
 /// The stream cannot be read. What this node has may be wrong as well, so it asks for all data again.
-fn give_link_up(host: &mut impl Host, client: ClientRef, reason: CloseReason) {
-    host.core_mut().node().replication.upstream.iter_mut().for_each(|upstream| upstream.resumes = false);
+fn give_link_up(host: &mut impl FirstHost, client: ClientRef, reason: CloseReason) {
+    host.node_mut().replication.upstream.iter_mut().for_each(|upstream| upstream.resumes = false);
     match primary::following(host).client() == Some(client) {
         true => host.close(client.index, reason),
         // An attempt may be asking for the rest of this stream.
@@ -451,7 +457,7 @@ fn give_link_up(host: &mut impl Host, client: ClientRef, reason: CloseReason) {
 /// Runs the commands of the group that was just read, or gathers them for their cores. Stops at the first one that fails
 /// here. The stream's buffer begins at the place `begin`.
 fn deal_group(
-    host: &mut impl Host,
+    host: &mut impl FirstHost,
     client: ClientRef,
     stream: &Stream,
     begin: u64,
@@ -495,7 +501,7 @@ fn deal_group(
 
 /// Does what an item asks of core 0.
 fn run_item(
-    host: &mut impl Host,
+    host: &mut impl FirstHost,
     client: ClientRef,
     item: &Item,
     args: &Args<'_>,
@@ -533,7 +539,7 @@ fn run_item(
         // As in Redis, what is acknowledged ends where the question begins.
         Action::Acknowledge => state_mut(host).machines.following.ack_is_wanted(begin + item.start as u64),
         Action::TakeOver(id) => {
-            if host.core_mut().node().cluster.as_deref().is_some_and(|cluster| cluster.state().myself().id == **id) {
+            if host.node().cluster.as_deref().is_some_and(|cluster| cluster.state().myself().id == **id) {
                 let mut order = Vec::new();
                 write_request(&mut order, args.iter());
                 dealer(host).takeover_offset = Some(begin + (item.start + order.len()) as u64);
@@ -550,14 +556,14 @@ fn run_item(
 
 /// Gives the bytes that were dealt to the log, and to the cores for which commands were gathered. They begin at the place
 /// `begin`.
-fn hand_on(host: &mut impl Host, client: ClientRef, stream: &mut Stream, begin: u64) {
-    host.core_mut().node().replication.stream_db = stream.db();
+fn hand_on(host: &mut impl FirstHost, client: ClientRef, stream: &mut Stream, begin: u64) {
+    host.node_mut().replication.stream_db = stream.db();
     let has_batches = !dealer(host).gathered.cores.is_empty();
     stream.take_passed(has_batches, |piece| {
         if has_batches && let Piece::Shared(block) = &piece {
             send_batches(host, client, block, begin);
         }
-        let books = &mut host.core_mut().node().replication;
+        let books = &mut host.node_mut().replication;
         books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), piece);
     });
 }
@@ -583,9 +589,9 @@ fn send_batches(host: &mut impl Host, client: ClientRef, block: &Block, begin: u
 }
 
 /// Brings the books up to date.
-fn note_offsets(host: &mut impl Host) {
-    let (core, own) = host.split::<ReplicationDriver>();
-    let books = &mut core.node().replication;
+fn note_offsets(host: &mut impl FirstHost) {
+    let (mut core, own) = host.split_first::<ReplicationDriver>();
+    let books = &mut core.node_mut().replication;
     let place = own.machines.following.applying.place(books.place_of_all());
     if let Some(upstream) = &mut books.upstream {
         (upstream.applied, upstream.aside_bytes) = (place, own.dealer.aside_bytes as u64);

@@ -6,7 +6,7 @@ use crate::base::core_id::CoreId;
 use crate::base::stamp::Stamp;
 use crate::engine::blocking;
 use crate::replication::machine::Receipt;
-use crate::runtime::features::{Driver, Host};
+use crate::runtime::features::{Driver, FirstHost, Host};
 
 // ---- every core ------------------------------------------------------------------------------------------------------
 
@@ -29,20 +29,20 @@ pub(super) fn on_receipts(host: &mut impl Host, receipts: Vec<Receipt>) {
 
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
 
-pub(super) fn on_awaited(host: &mut impl Host, number: u64) {
-    host.core_mut().node().replication.replicas.await_batch(number);
+pub(super) fn on_awaited(host: &mut impl FirstHost, number: u64) {
+    host.node_mut().replication.replicas.await_batch(number);
 }
 
 /// Tells all cores what the replicas have, if that has changed in this turn.
 #[inline]
 pub(super) fn after_poll(host: &mut impl Host) {
     if state(host).machines.waits.are_receipts_stale {
-        send_receipts(host);
+        host.on_first(|host| send_receipts(host));
     }
 }
 
-fn send_receipts(host: &mut impl Host) {
-    let (core, own) = host.split::<ReplicationDriver>();
+fn send_receipts(host: &mut impl FirstHost) {
+    let (core, own) = host.split_first::<ReplicationDriver>();
     if let Some(receipts) = own.machines.waits.new_receipts(&core.node().replication) {
         ReplicationDriver::send_to_all(host, || ReplicationMessage::Receipts(receipts.clone()));
         host.carry_out_effects();
@@ -50,9 +50,7 @@ fn send_receipts(host: &mut impl Host) {
 }
 
 #[inline]
-pub(super) fn end_turn(host: &mut impl Host) {
-    let (core, own) = host.split::<ReplicationDriver>();
-    if let Some(node) = &mut core.node {
-        own.machines.waits.end_turn(&mut node.replication);
-    }
+pub(super) fn end_turn(host: &mut impl FirstHost) {
+    let (mut core, own) = host.split_first::<ReplicationDriver>();
+    own.machines.waits.end_turn(&mut core.node_mut().replication);
 }

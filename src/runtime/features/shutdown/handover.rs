@@ -16,7 +16,7 @@ use crate::cluster::machine::{Heir, Machine};
 use crate::engine::node::Node;
 use crate::replication::replicas::{Having, Replica};
 use crate::resp::write_request;
-use crate::runtime::features::{Driver, Host, bus, replication};
+use crate::runtime::features::{Driver, FirstHost, Host, bus, replication};
 
 /// The handover may take this long with NOW, or with `shutdown-timeout 0`.
 const TIMEOUT_MIN_MS: u64 = 1000;
@@ -65,9 +65,9 @@ pub(super) enum Progress {
 
 impl Handover {
     /// Asks the replicas how far they are. The handover takes `timeout_ms` at most, or a second if that is more.
-    pub fn begin(host: &mut impl Host, timeout_ms: u64) -> Handover {
+    pub fn begin(host: &mut impl FirstHost, timeout_ms: u64) -> Handover {
         let (now_ms, timeout_ms) = (host.now_ms(), timeout_ms.max(TIMEOUT_MIN_MS));
-        let replication = &mut host.core_mut().node().replication;
+        let replication = &mut host.node_mut().replication;
         replication.replicas.must_be_asked = true;
         let offset = replication.place_of_all();
         let stage = Stage::Choosing { offset, asked: host.core().clock.monotonic(), until_ms: now_ms + timeout_ms / 2 };
@@ -75,10 +75,10 @@ impl Handover {
     }
 
     /// Takes the next step if it is due.
-    pub fn advance(&mut self, host: &mut impl Host) -> Progress {
+    pub fn advance(&mut self, host: &mut impl FirstHost) -> Progress {
         let now_ms = host.now_ms();
         let failover_ms = u64::from(host.core().config.cluster_manual_failover_timeout);
-        let node = &*host.core_mut().node();
+        let node = host.node();
         let Some(machine) = node.cluster.as_deref().map(|cluster| cluster.machine()) else { return Progress::Failed };
         let obstacle = match self.stage {
             Stage::Redirecting { .. } => return self.redirect(host),
@@ -115,7 +115,7 @@ impl Handover {
         Progress::Failed
     }
 
-    fn redirect(&mut self, host: &mut impl Host) -> Progress {
+    fn redirect(&mut self, host: &mut impl FirstHost) -> Progress {
         let now_ms = host.now_ms();
         let Stage::Redirecting { counted_ms, redirected_ms, until_ms } = &mut self.stage else { return Progress::Done };
         if now_ms >= *counted_ms + COUNT_EVERY_MS {
@@ -125,7 +125,7 @@ impl Handover {
         if std::mem::take(&mut state_mut(host).has_redirected) {
             *redirected_ms = now_ms;
         }
-        let cluster = host.core_mut().node().cluster.as_deref();
+        let cluster = host.node().cluster.as_deref();
         let is_known = cluster.is_none_or(|cluster| cluster.machine().is_successor_known());
         let is_over = now_ms >= *until_ms || is_known && now_ms >= *redirected_ms + QUIET_MS;
         if is_over { Progress::Done } else { Progress::Pending }
@@ -133,8 +133,8 @@ impl Handover {
 }
 
 /// Whether this node has anything to hand over.
-pub(super) fn has_slots(host: &mut impl Host) -> bool {
-    host.core_mut().node().cluster.as_deref().is_some_and(|cluster| cluster.state().myself().slots_count() > 0)
+pub(super) fn has_slots(host: &impl FirstHost) -> bool {
+    host.node().cluster.as_deref().is_some_and(|cluster| cluster.state().myself().slots_count() > 0)
 }
 
 /// Tells core 0 if this core has answered MOVED since it was last asked.
@@ -157,7 +157,7 @@ fn candidates<'a>(node: &'a Node, machine: &'a Machine) -> impl Iterator<Item = 
     replicas.filter_map(|replica| Some((replica, machine.heir(replica.facts.node_id)?)))
 }
 
-fn ask(host: &mut impl Host, replica: Option<HexId>, heir: Heir) {
+fn ask(host: &mut impl FirstHost, replica: Option<HexId>, heir: Heir) {
     if heir == Heir::Slotcore {
         bus::step(host, |machine, _| machine.ask_to_take_over(replica));
         return;

@@ -9,7 +9,7 @@ use crate::runtime::features::aof::manager;
 use crate::runtime::features::aof::offset_file::{self, StreamOffset};
 use crate::runtime::features::host::Pending;
 use crate::runtime::features::replication::primary;
-use crate::runtime::features::{Driver, Host};
+use crate::runtime::features::{Driver, FirstHost, Host};
 
 /// The shutdown waits so long for the cores and the disk.
 const WAIT_MAX_MS: u64 = 5000;
@@ -31,7 +31,7 @@ pub(super) enum LastOffset {
 }
 
 impl LastOffset {
-    pub fn begin(host: &mut impl Host) -> LastOffset {
+    pub fn begin(host: &mut impl FirstHost) -> LastOffset {
         if offset_of_files(host).is_none() {
             return LastOffset::Unknown;
         }
@@ -40,7 +40,7 @@ impl LastOffset {
     }
 
     /// Takes the next step if it is due.
-    pub fn advance(self, host: &mut impl Host) -> LastOffset {
+    pub fn advance(self, host: &mut impl FirstHost) -> LastOffset {
         let (LastOffset::Applying { until_ms } | LastOffset::Writing { until_ms, .. }) = self else { return self };
         let Some(at) = offset_of_files(host).filter(|_| host.now_ms() < until_ms) else { return LastOffset::Unknown };
         if matches!(self, LastOffset::Applying { .. }) && !primary::is_behind(host) {
@@ -67,7 +67,7 @@ impl LastOffset {
     }
 
     /// Writes the offset file, if the data are still those that the cores have written.
-    pub fn save(self, host: &mut impl Host) {
+    pub fn save(self, host: &mut impl FirstHost) {
         let LastOffset::Written(at) = self else { return };
         let is_current = offset_of_files(host) == Some(at) && !manager::are_pending(host);
         let Some(folder) = manager::open_folder(host).filter(|_| is_current) else { return };
@@ -92,11 +92,11 @@ pub(super) fn report_if_written(host: &mut impl Host, offset: u64) {
 }
 
 /// The offset of what this replica has received, if its append-only files record exactly that stream.
-fn offset_of_files(host: &mut impl Host) -> Option<StreamOffset> {
-    let core = host.core_mut();
+fn offset_of_files(host: &impl FirstHost) -> Option<StreamOffset> {
+    let core = host.core();
     let has_files = core.records_in_files() && core.has_whole_data() && !core.awaits_base();
     let is_exact = has_files && core.disk.refusal.is_none() && core.config.replica_read_only;
-    let replication = &core.node().replication;
+    let replication = &host.node().replication;
     let upstream = replication.upstream.as_ref()?;
     let (id, offset) = (replication.history.id, replication.place_of_all());
     let is_in_history = upstream.resumes && !upstream.is_diverged && offset > 0;

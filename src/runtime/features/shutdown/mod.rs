@@ -18,9 +18,10 @@ mod handover;
 mod last_offset;
 
 use super::aof::manager;
+use super::host::Requests;
 use super::replies::error_reply;
 use super::snapshots::Waiting;
-use super::{Driver, Feature, Host, bus, loading, replication, snapshots};
+use super::{Driver, Feature, FirstHost, Host, bus, loading, replication, snapshots};
 use crate::base::core_id::CoreId;
 use crate::commands::server::shutdown;
 use crate::engine::core::Effect;
@@ -90,10 +91,7 @@ impl Feature for ShutdownDriver {
     fn receive(host: &mut impl Host, _: CoreId, message: ShutdownMessage) {
         match message {
             ShutdownMessage::CountRedirects => handover::report_redirects(host),
-            ShutdownMessage::Restart(client, options) => match shutdown::prepare_restart(host.core_mut(), options) {
-                Ok(()) => begin(host, options, Some((client, Box::new(ReplyBuffer::new())))),
-                Err(error) => host.answer(client, error_reply(&error)),
-            },
+            ShutdownMessage::Restart(client, options) => host.on_first(|host| restart(host, client, options)),
             ShutdownMessage::Redirected => state_mut(host).has_redirected = true,
             ShutdownMessage::WriteJournal(offset) => state_mut(host).offset_to_write = Some(offset),
             ShutdownMessage::JournalWritten(offset) => {
@@ -109,6 +107,7 @@ impl Feature for ShutdownDriver {
         if let Some(offset) = state(host).offset_to_write {
             last_offset::report_if_written(host, offset);
         }
+        let Some(host) = &mut host.first() else { return false };
         if state_mut(host).ending.is_some() {
             skip_snapshots_behind_script(host);
             stop_if_files_are_done(host);
@@ -121,7 +120,7 @@ impl Feature for ShutdownDriver {
     }
 
     fn on_signal(host: &mut impl Host, is_interrupt: bool) {
-        handle_signal(host, is_interrupt);
+        host.on_first(|host| handle_signal(host, is_interrupt));
     }
 }
 
@@ -149,14 +148,13 @@ pub fn is_asked(host: &impl Host) -> bool {
 // ---- signals ---------------------------------------------------------------------------------------------------------
 
 /// Begins a shutdown for SIGINT or SIGTERM, or ends the process at once.
-fn handle_signal(host: &mut impl Host, is_interrupt: bool) {
+fn handle_signal(host: &mut impl FirstHost, is_interrupt: bool) {
     if loading::is_under_way(host) {
         // While data are loaded, there are no changes that must be saved.
         tracing::warn!("Received shutdown signal during loading, exiting now.");
         process::exit(0);
     }
-    let is_second =
-        state_mut(host).signalled.is_some() || host.core_mut().node().persistence.saving.is_ending_by_signal();
+    let is_second = state_mut(host).signalled.is_some() || host.node().persistence.saving.is_ending_by_signal();
     if is_interrupt && is_second {
         tracing::warn!("You insist... exiting now.");
         snapshots::remove_unfinished_file(host);
@@ -172,7 +170,7 @@ fn handle_signal(host: &mut impl Host, is_interrupt: bool) {
 }
 
 /// Handles a signal that has waited for a job on the folder of append-only files.
-pub fn on_folder_job_ended(host: &mut impl Host) {
+pub fn on_folder_job_ended(host: &mut impl FirstHost) {
     if let Some((name, options)) = state_mut(host).signalled.take() {
         end_by_signal(host, name, options);
     }
@@ -180,12 +178,12 @@ pub fn on_folder_job_ended(host: &mut impl Host) {
 
 /// The node does not end before it has its first append-only files. A signal that comes while their base is being named
 /// waits for that, because the operator may have seen the manifest already.
-fn end_by_signal(host: &mut impl Host, name: &'static str, options: ShutdownOptions) {
+fn end_by_signal(host: &mut impl FirstHost, name: &'static str, options: ShutdownOptions) {
     if manager::is_naming_base(host) && !options.force && host.core().awaits_base() {
         state_mut(host).signalled = Some((name, options));
-    } else if shutdown::may_end(host.core_mut(), options) {
+    } else if shutdown::may_end(&host.first_core(), options) {
         begin(host, options, None);
-        host.core_mut().node().persistence.saving.signalled();
+        host.node_mut().persistence.saving.signalled();
     } else {
         tracing::warn!(
             "{name} received but errors trying to shut down the server, check the logs for more information"
@@ -225,8 +223,16 @@ pub fn request_restart(host: &mut impl Host, client: ReplyTarget, options: Shutd
     ShutdownDriver::send(host, CoreId::FIRST, ShutdownMessage::Restart(client, options));
 }
 
+fn restart(host: &mut impl FirstHost, client: ReplyTarget, options: ShutdownOptions) {
+    match shutdown::prepare_restart(&host.first_core(), options) {
+        Ok(()) => begin(host, options, Some((client, Box::new(ReplyBuffer::new())))),
+        Err(error) => host.answer(client, error_reply(&error)),
+    }
+}
+
 /// Ends the node, once its replicas and its files have the data.
 pub fn begin(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>) {
+    let Some(host) = &mut host.require_first() else { return };
     if options.save == Some(false) && host.core().is_any_script_half_done() {
         // The snapshot of an earlier shutdown would wait for the script, which may have no end.
         let own = state_mut(host);
@@ -242,7 +248,7 @@ pub fn begin(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Wai
     replication::stream::apply_now(host);
     host.run_deferred();
     host.run_deferred_on_other_cores();
-    let is_primary = host.core_mut().node().replication.upstream.is_none();
+    let is_primary = host.node().replication.upstream.is_none();
     let may_wait = !options.now && host.core().config.shutdown_timeout > 0;
     let hands_over = options.failover && handover::has_slots(host);
     set_leaving(host, true);
@@ -257,16 +263,17 @@ pub fn begin(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Wai
 
 /// Cancels the shutdown, for SHUTDOWN ABORT or because the data could not be saved. Clients that wait get an error.
 pub fn cancel(host: &mut impl Host) {
+    let Some(host) = &mut host.require_first() else { return };
     set_leaving(host, false);
     if let Some(leaving) = state_mut(host).leaving.take() {
-        let node = host.core_mut().node();
+        let node = host.node_mut();
         node.persistence.saving.set_shutting_down(false);
         node.replication.leaves_by = None;
         replication::holds::release(host, Hold::Leaving);
         answer_with_error(host, leaving.waiting);
     }
     let Some(ending) = state_mut(host).ending.take() else { return };
-    host.core_mut().node().persistence.saving.set_shutting_down(false);
+    host.node_mut().persistence.saving.set_shutting_down(false);
     manager::release_node(host);
     let is_last = |purpose| matches!(purpose, SaveFor::Shutdown(_));
     if snapshots::current(host).is_some_and(is_last) {
@@ -299,12 +306,12 @@ fn answer_with_error(host: &mut impl Host, waiting: Vec<Waiting>) {
 
 // ---- the wait for replicas -------------------------------------------------------------------------------------------
 
-fn begin_leaving(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>, hands_over: bool) {
+fn begin_leaving(host: &mut impl FirstHost, options: ShutdownOptions, waiting: Option<Waiting>, hands_over: bool) {
     let timeout_ms = if options.now { 0 } else { u64::from(host.core().config.shutdown_timeout) * 1000 };
     let now_ms = host.now_ms();
     let handover = hands_over.then(|| Handover::begin(host, timeout_ms));
     let leaves_by = host.core().clock.monotonic().plus(timeout_ms.cast_signed());
-    let node = host.core_mut().node();
+    let node = host.node_mut();
     node.replication.leaves_by = Some(leaves_by);
     node.persistence.saving.set_shutting_down(true);
     state_mut(host).leaving = Some(Leaving {
@@ -322,7 +329,7 @@ fn begin_leaving(host: &mut impl Host, options: ShutdownOptions, waiting: Option
 }
 
 /// Goes on with the handover, if there is one. When it is over, writes stop as in any shutdown.
-fn continue_handover(host: &mut impl Host) {
+fn continue_handover(host: &mut impl FirstHost) {
     let own = state_mut(host);
     let Some(leaving) = own.leaving.as_mut().filter(|_| own.ending.is_none()) else { return };
     let Some(mut handover) = leaving.handover else { return };
@@ -336,7 +343,7 @@ fn continue_handover(host: &mut impl Host) {
     (leaving.handover, leaving.options) = (None, options);
     if progress == Progress::Done {
         end_leaving(host, options);
-    } else if options.safe && !options.force && !shutdown::may_end(host.core_mut(), options) {
+    } else if options.safe && !options.force && !shutdown::may_end(&host.first_core(), options) {
         supervisor::cannot_stop();
         cancel(host);
     } else {
@@ -345,8 +352,8 @@ fn continue_handover(host: &mut impl Host) {
 }
 
 /// Notes the offset that the replicas must reach, now that all cores have stopped writing.
-pub fn on_writes_stopped(host: &mut impl Host) {
-    let books = &mut host.core_mut().node().replication;
+pub fn on_writes_stopped(host: &mut impl FirstHost) {
+    let books = &mut host.node_mut().replication;
     let place = books.place_of_data();
     if books.replicas.behind(place).next().is_some() {
         tracing::info!("Waiting for replicas before shutting down.");
@@ -358,14 +365,14 @@ pub fn on_writes_stopped(host: &mut impl Host) {
 }
 
 /// Goes on to the end if the replicas have everything, or have had their time.
-pub fn leave_if_replicas_follow(host: &mut impl Host) {
+pub fn leave_if_replicas_follow(host: &mut impl FirstHost) {
     let now_ms = host.now_ms();
-    let (core, own) = host.split::<ShutdownDriver>();
-    let Some(leaving) = own.leaving.as_ref().filter(|leaving| !leaving.is_over && leaving.handover.is_none()) else {
+    let Some(leaving) = state(host).leaving.as_ref().filter(|leaving| !leaving.is_over && leaving.handover.is_none())
+    else {
         return;
     };
     let (is_late, options) = (now_ms >= leaving.deadline_ms, leaving.options);
-    let books = &core.node().replication;
+    let books = &host.node().replication;
     let count = books.replicas.list.len();
     let are_moves_late = is_late || count > 0 && now_ms >= leaving.moves_end_ms;
     if leaving.place.is_none() && are_moves_late && books.hold(Hold::Leaving) == Some(HoldStage::EndsMoves) {
@@ -386,9 +393,9 @@ pub fn leave_if_replicas_follow(host: &mut impl Host) {
     end_leaving(host, options);
 }
 
-fn end_leaving(host: &mut impl Host, options: ShutdownOptions) {
+fn end_leaving(host: &mut impl FirstHost, options: ShutdownOptions) {
     // Append-only files may have been switched on meanwhile.
-    if !shutdown::may_end(host.core_mut(), options) {
+    if !shutdown::may_end(&host.first_core(), options) {
         return cancel(host);
     }
     let Some(leaving) = &mut state_mut(host).leaving else { return };
@@ -400,18 +407,18 @@ fn end_leaving(host: &mut impl Host, options: ShutdownOptions) {
 
 // ---- the wait for files ----------------------------------------------------------------------------------------------
 
-fn begin_ending(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>) {
+fn begin_ending(host: &mut impl FirstHost, options: ShutdownOptions, waiting: Option<Waiting>) {
     if manager::rewrite(host).is_some() {
         manager::cancel_rewrite(host);
         // In case the node goes on after all.
-        host.core_mut().node().persistence.append_only.schedule();
+        host.node_mut().persistence.append_only.schedule();
     }
     // A DEBUG RELOAD that has not begun to load leaves the data as they are.
     loading::cancel_reload(host);
     // Half of what is being loaded would replace the file that has all of it.
     let saves = host.core().has_whole_data() && options.save.unwrap_or(!host.core().config.save.is_empty());
     snapshots::take_back(host, |purpose| saves || purpose != SaveFor::Foreground);
-    host.core_mut().node().persistence.saving.set_shutting_down(true);
+    host.node_mut().persistence.saving.set_shutting_down(true);
     state_mut(host).ending = Some(Ending { options, saves, waiting: waiting.into_iter().collect(), last_offset: None });
     match saves && snapshots::current(host).is_some() {
         true => snapshots::cancel(host, Outcome::GivenUp),
@@ -420,7 +427,7 @@ fn begin_ending(host: &mut impl Host, options: ShutdownOptions, waiting: Option<
 }
 
 /// Goes on with a shutdown that has waited for another snapshot.
-pub fn resume(host: &mut impl Host) {
+pub fn resume(host: &mut impl FirstHost) {
     match state(host).ending {
         Some(Ending { options, saves: true, .. }) => {
             tracing::info!("Saving the final RDB snapshot before exiting.");
@@ -432,7 +439,7 @@ pub fn resume(host: &mut impl Host) {
 }
 
 /// Lets a shutdown that does not save go on without the snapshots that wait for a half-done script.
-fn skip_snapshots_behind_script(host: &mut impl Host) {
+fn skip_snapshots_behind_script(host: &mut impl FirstHost) {
     let awaits_others = matches!(state(host).ending, Some(Ending { saves: false, last_offset: None, .. }));
     if awaits_others && host.core().is_any_script_half_done() && snapshots::has_next(host) {
         snapshots::take_back(host, |_| true);
@@ -441,7 +448,7 @@ fn skip_snapshots_behind_script(host: &mut impl Host) {
 }
 
 /// Handles the end of the last snapshot.
-pub fn on_saved(host: &mut impl Host, outcome: Outcome) {
+pub fn on_saved(host: &mut impl FirstHost, outcome: Outcome) {
     // The SHUTDOWN that has asked for it may have been called off.
     let Some(Ending { options, .. }) = state_mut(host).ending else { return };
     if outcome == Outcome::Failed {
@@ -459,7 +466,7 @@ pub fn on_saved(host: &mut impl Host, outcome: Outcome) {
     }
 }
 
-fn await_files(host: &mut impl Host) {
+fn await_files(host: &mut impl FirstHost) {
     let Some(Ending { last_offset, .. }) = state(host).ending else { return };
     let last_offset = last_offset.unwrap_or_else(|| LastOffset::begin(host));
     set_last_offset(host, last_offset);
@@ -472,7 +479,7 @@ fn set_last_offset(host: &mut impl Host, last_offset: LastOffset) {
 }
 
 /// Stops every core after its turn, if none waits for a file any more.
-fn stop_if_files_are_done(host: &mut impl Host) {
+fn stop_if_files_are_done(host: &mut impl FirstHost) {
     let Some(Ending { options, last_offset: Some(last_offset), .. }) = state_mut(host).ending else { return };
     let last_offset = last_offset.advance(host);
     set_last_offset(host, last_offset);
@@ -480,20 +487,20 @@ fn stop_if_files_are_done(host: &mut impl Host) {
         return;
     }
     // Append-only files may have been switched on meanwhile.
-    if !options.force && host.core().awaits_base() && !shutdown::may_end(host.core_mut(), options) {
+    if !options.force && host.core().awaits_base() && !shutdown::may_end(&host.first_core(), options) {
         supervisor::cannot_stop();
         return cancel(host);
     }
-    assert!(host.core().id == CoreId::FIRST, "core 0 ends the node");
+
     // It cannot be called off any more. systemd would kill a process that says it stops, and then runs on.
     if options.restart_after.is_none() {
         supervisor::stopping();
     }
     last_offset.save(host);
-    host.core_mut().node().persistence.saving.set_shutting_down(false);
+    host.node_mut().persistence.saving.set_shutting_down(false);
     manager::release_node(host);
     snapshots::remove_unfinished_file(host);
-    if let Ok(cluster) = host.core_mut().node().cluster() {
+    if let Ok(cluster) = host.node_mut().cluster() {
         cluster.end();
     }
     host.stop_node(options);

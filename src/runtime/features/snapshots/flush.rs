@@ -11,11 +11,12 @@ use crate::base::core_id::CoreId;
 use crate::persistence::snapshots::cut::SnapshotMessage;
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
-use crate::runtime::features::{Driver, Host, retired};
+use crate::runtime::features::{Driver, FirstHost, Host, retired};
 
 /// The node has removed all keys (core 0). Gives up a snapshot that would put them into `dbfilename`, and with save
 /// points empties that file, or else removes it.
 pub fn replace_file(host: &mut impl Host) {
+    let Some(host) = &mut host.require_first() else { return };
     let has_save_points = !host.core().config.save.is_empty();
     let outdated = current(host).filter(|purpose| match purpose {
         SaveFor::Background | SaveFor::ReplicasFile => true,
@@ -31,7 +32,7 @@ pub fn replace_file(host: &mut impl Host) {
         // SAVE has asked for a file with the present data, and there is one.
         Some(SaveFor::Foreground) => cancel(host, if is_saved { Outcome::Saved } else { Outcome::Failed }),
         Some(_) => {
-            host.core_mut().node().persistence.saving.cancel_background();
+            host.node_mut().persistence.saving.cancel_background();
             cancel(host, Outcome::GivenUp);
         }
         None => {}
@@ -44,15 +45,15 @@ pub fn schedule(host: &mut impl Host) {
 }
 
 /// Returns whether the file is in its place. If the disk refuses it, the old file is removed, which may make room.
-fn save_without_keys(host: &mut impl Host) -> bool {
-    let bytes = header::without_keys(host.core_mut(), header::Kind::Flushed);
+fn save_without_keys(host: &mut impl FirstHost) -> bool {
+    let bytes = header::without_keys(&mut host.first_core(), header::Kind::Flushed);
     if write(host, &bytes) {
         return true;
     }
     if let Err(line) = file::remove_now(&file_settings(host, None)) {
         tracing::warn!("A restart would bring back the keys that FLUSHALL has removed: {line}");
         let now_s = host.core().clock.unix().seconds();
-        host.core_mut().node().persistence.saving.note_failure(now_s);
+        host.node_mut().persistence.saving.note_failure(now_s);
         host.publish_refusal();
         return false;
     }

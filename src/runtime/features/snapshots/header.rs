@@ -7,7 +7,7 @@ use crate::base::version::REDIS_VERSION;
 use crate::cluster::machine::SetSlot;
 use crate::cluster::migration::{End, Job};
 use crate::cluster::slot_changes::SlotChanges;
-use crate::engine::core::Core;
+use crate::engine::node::FirstCore;
 use crate::persistence::rdb::file::{self, FileFacts, ReplicationFacts};
 use crate::persistence::rdb::{Checksum, Dialect, Encoder};
 use crate::persistence::snapshots::cut::AtCut;
@@ -37,7 +37,7 @@ pub struct Front {
 }
 
 impl Front {
-    pub fn of(core: &mut Core, dialect: Dialect) -> Front {
+    pub fn of(core: &FirstCore<'_>, dialect: Dialect) -> Front {
         Front {
             dialect,
             stream_db: core.node().replication.stream_db,
@@ -48,7 +48,7 @@ impl Front {
     }
 
     /// Returns the bytes before the first key.
-    pub fn header(self, core: &mut Core, kind: Kind, at_cut: &AtCut) -> Vec<u8> {
+    pub fn header(self, core: &mut FirstCore<'_>, kind: Kind, at_cut: &AtCut) -> Vec<u8> {
         let replication = &core.node().replication;
         let history = replication.history.id;
         let replication = match kind {
@@ -86,12 +86,12 @@ impl Front {
 }
 
 /// A snapshot without its footer, with everything that stays when all keys are removed.
-pub fn without_keys(core: &mut Core, kind: Kind) -> Vec<u8> {
+pub fn without_keys(core: &mut FirstCore<'_>, kind: Kind) -> Vec<u8> {
     Front::of(core, Dialect::Redis7).header(core, kind, &AtCut::default())
 }
 
 /// A base of append-only files, with everything that stays when all keys are removed.
-pub fn base_without_keys(core: &mut Core) -> Vec<u8> {
+pub fn base_without_keys(core: &mut FirstCore<'_>) -> Vec<u8> {
     let mut base = without_keys(core, Kind::Base);
     let checksum = core.config.rdbchecksum.then(|| {
         let mut checksum = Checksum::new();

@@ -21,10 +21,10 @@ mod walk;
 
 use std::path::PathBuf;
 
-use super::events::{Condition, Event, emit};
-use super::host::Pending;
+use super::events::{Condition, Event, NodeEvent, emit, emit_on_first};
+use super::host::{Clients, Pending};
 use super::replies::error_reply;
-use super::{Driver, Feature, Host, retired};
+use super::{Driver, Feature, FirstHost, Host, retired};
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::core::Effect;
@@ -86,18 +86,20 @@ impl Feature for SnapshotsDriver {
         match message {
             SnapshotMessage::Cut => {}
             SnapshotMessage::CutBegun { number, at_cut } => {
-                step(host, |machine, cx| machine.cut_begun(cx, from, number, &at_cut));
+                host.on_first(|host| step(host, |machine, cx| machine.cut_begun(cx, from, number, &at_cut)));
             }
             SnapshotMessage::ReleaseOutput { number } => {
                 if number == host.cut().number {
                     host.hold_output(false);
                 }
             }
-            SnapshotMessage::Chunk(chunk) => step(host, |machine, cx| machine.chunk_came(cx, from, chunk)),
+            SnapshotMessage::Chunk(chunk) => {
+                host.on_first(|host| step(host, |machine, cx| machine.chunk_came(cx, from, chunk)))
+            }
             SnapshotMessage::Written { number, buffer } => walk.written(number, buffer),
             SnapshotMessage::Abandon { number } => walk.abandon(core, number),
             SnapshotMessage::CoreFlushed if core.config.save.is_empty() => {}
-            SnapshotMessage::CoreFlushed => core.node().persistence.saving.schedule(),
+            SnapshotMessage::CoreFlushed => host.on_first(|host| host.node_mut().persistence.saving.schedule()),
         }
     }
 
@@ -110,12 +112,10 @@ impl Feature for SnapshotsDriver {
 
     /// Asks for a snapshot if a save point is reached, or slots have left.
     fn tick(host: &mut impl Host) {
-        let core = host.core_mut();
-        if core.id != CoreId::FIRST || core.disk.loading {
-            return;
-        }
+        let Some(host) = &mut host.first().filter(|host| !host.core().disk.loading) else { return };
+        let core = host.core();
         let (now_s, changes, is_whole) = (core.clock.unix().seconds(), core.ledger.changes(), core.has_whole_data());
-        let node = core.node();
+        let node = host.node_mut();
         if let Some(myself) = node.cluster.as_deref().map(|cluster| cluster.state().myself()) {
             let none = SlotSet::new();
             let slots = myself.is_primary().then(|| myself.slots().unwrap_or(&none));
@@ -130,6 +130,7 @@ impl Feature for SnapshotsDriver {
     /// Takes in what the target reports.
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
+        let Some(host) = &mut host.first() else { return false };
         let mut worked = false;
         while let Some(report) = state_mut(host).target.as_ref().and_then(SnapshotTarget::report) {
             worked = true;
@@ -144,6 +145,7 @@ impl Feature for SnapshotsDriver {
 
     #[inline]
     fn after_poll(host: &mut impl Host) {
+        let Some(host) = &mut host.first() else { return };
         if has_next(host) {
             step(host, Machine::begin_next);
         }
@@ -231,13 +233,14 @@ fn send_chunks(host: &mut impl Host, chunks: Vec<Chunk<Uncounted>>) {
 
 /// Asks for a snapshot that the books have already.
 pub fn ask(host: &mut impl Host, purpose: SaveFor, waiting: Option<Waiting>) {
+    let Some(host) = &mut host.require_first() else { return };
     step(host, |machine, cx| machine.ask(cx, purpose, waiting));
 }
 
 /// Asks for a snapshot that no command has registered.
-pub fn register_and_ask(host: &mut impl Host, purpose: SaveFor) {
+pub fn register_and_ask(host: &mut impl FirstHost, purpose: SaveFor) {
     let now_s = host.core().clock.unix().seconds();
-    host.core_mut().node().persistence.saving.begin(purpose, now_s);
+    host.node_mut().persistence.saving.begin(purpose, now_s);
     ask(host, purpose, None);
 }
 
@@ -249,6 +252,7 @@ pub fn wants_barrier(host: &impl Host) -> bool {
 
 /// Begins the next snapshot if it may. The other cores have sent all their records, and record nothing before its cut.
 pub fn begin_at_barrier(host: &mut impl Host) {
+    let Some(host) = &mut host.require_first() else { return };
     step(host, |machine, cx| {
         cx.facts.do_cores_run = false;
         machine.begin_next(cx);
@@ -268,17 +272,18 @@ pub fn hold_until_cut(host: &mut impl Host, to: ReplyTarget, reply: Box<ReplyBuf
 }
 
 /// Takes back the snapshots with such a purpose that have not begun.
-pub fn take_back(host: &mut impl Host, is_meant: impl Fn(SaveFor) -> bool) {
+pub fn take_back(host: &mut impl FirstHost, is_meant: impl Fn(SaveFor) -> bool) {
     step(host, |machine, cx| machine.take_back(cx, is_meant));
 }
 
 /// Cancels the snapshot under way.
-pub fn cancel(host: &mut impl Host, outcome: Outcome) {
+pub fn cancel(host: &mut impl FirstHost, outcome: Outcome) {
     step(host, |machine, cx| machine.give_up(cx, outcome));
 }
 
 /// Gives up the snapshot of BGSAVE or of a save point, whether it has begun or still waits.
 pub fn cancel_background(host: &mut impl Host) {
+    let Some(host) = &mut host.require_first() else { return };
     tracing::info!("Background saving cancelled");
     take_back(host, |purpose| purpose == SaveFor::Background);
     if current(host) == Some(SaveFor::Background) {
@@ -302,14 +307,14 @@ pub fn remove_unfinished_file(host: &mut impl Host) {
     }
 }
 
-fn reported(host: &mut impl Host, report: Written) {
+fn reported(host: &mut impl FirstHost, report: Written) {
     match report {
         Written::Bytes(core, buffer) => {
             if let Some(number) = state_mut(host).machine.written(buffer.len()) {
                 SnapshotsDriver::send(host, core, SnapshotMessage::Written { number, buffer });
             }
         }
-        Written::Gone(client_id) => emit(host, Event::ReplicaLost(client_id)),
+        Written::Gone(client_id) => emit_on_first(host, NodeEvent::ReplicaLost(client_id)),
         Written::End(result) => {
             let writer = state_mut(host).target.take().map(SnapshotTarget::retire);
             retired::join_later(host, writer);
@@ -393,24 +398,24 @@ fn facts(host: &impl Host) -> Facts {
 }
 
 /// Gives the machine an event, and carries out its actions.
-fn step(host: &mut impl Host, event: impl FnOnce(&mut Machine, &mut Context<'_, Waiting, Uncounted>)) {
+fn step(host: &mut impl FirstHost, event: impl FnOnce(&mut Machine, &mut Context<'_, Waiting, Uncounted>)) {
     let facts = facts(host);
-    let (core, own) = host.split::<SnapshotsDriver>();
-    let mut cx = Context { books: &mut core.node().persistence.saving, facts, actions: Vec::new() };
+    let (mut core, own) = host.split_first::<SnapshotsDriver>();
+    let mut cx = Context { books: &mut core.node_mut().persistence.saving, facts, actions: Vec::new() };
     event(&mut own.machine, &mut cx);
     cx.actions.into_iter().for_each(|action| carry_out(host, action));
 }
 
-fn carry_out(host: &mut impl Host, action: Action<Waiting, Uncounted>) {
+fn carry_out(host: &mut impl FirstHost, action: Action<Waiting, Uncounted>) {
     let target = &state(host).target;
     match action {
         Action::Open { purpose, waiting } => open(host, DueSnapshot { purpose, waiting }),
         Action::Decline((client, _)) => host.answer(client, not_saved()),
-        Action::HoldStream => emit(host, Event::CutWaits),
-        Action::EaseStream => emit(host, Event::CutMayNotWait),
-        Action::ReleaseStream => emit(host, Event::CutWaitEnded),
+        Action::HoldStream => emit_on_first(host, NodeEvent::CutWaits),
+        Action::EaseStream => emit_on_first(host, NodeEvent::CutMayNotWait),
+        Action::ReleaseStream => emit_on_first(host, NodeEvent::CutWaitEnded),
         Action::HurryCores => host.run_deferred_on_other_cores(),
-        Action::PassCut(core) => host.core_mut().node().replication.intake.pass_cut(core.index()),
+        Action::PassCut(core) => host.node_mut().replication.intake.pass_cut(core.index()),
         Action::WriteHeader { purpose, at_cut } => write_header(host, purpose, &at_cut),
         Action::Write(core, bytes) => target.as_ref().map_or((), |target| target.write(core, bytes)),
         Action::Finish => target.iter().for_each(SnapshotTarget::finish),
@@ -421,22 +426,22 @@ fn carry_out(host: &mut impl Host, action: Action<Waiting, Uncounted>) {
 }
 
 /// Begins a snapshot whose turn it is, or has the driver begin it that knows where it goes.
-fn open(host: &mut impl Host, due: DueSnapshot) {
+fn open(host: &mut impl FirstHost, due: DueSnapshot) {
     match due.purpose {
-        SaveFor::Rewrite => emit(host, Event::BaseDue(due)),
-        SaveFor::Replicas => emit(host, Event::StreamDue(due)),
+        SaveFor::Rewrite => emit_on_first(host, NodeEvent::BaseDue(due)),
+        SaveFor::Replicas => emit_on_first(host, NodeEvent::StreamDue(due)),
         _ => begin_file(host, due, None),
     }
 }
 
 /// Begins a snapshot that is written to a file: the base of a rewrite, or else `dbfilename`.
-pub fn begin_file(host: &mut impl Host, due: DueSnapshot, base: Option<Base>) {
+pub fn begin_file(host: &mut impl FirstHost, due: DueSnapshot, base: Option<Base>) {
     let (plan, settings) = (plan(host, due.purpose, base.as_ref()), file_settings(host, base));
     begin(host, due, plan, |host| SnapshotFile::begin(settings, host.waker()).map(SnapshotTarget::File));
 }
 
 /// Begins a snapshot that is streamed to replicas. The error of `open` is a line for the log.
-pub fn begin_stream<H: Host>(host: &mut H, due: DueSnapshot, open: fn(&mut H) -> Result<SnapshotStream, String>) {
+pub fn begin_stream<H: FirstHost>(host: &mut H, due: DueSnapshot, open: fn(&mut H) -> Result<SnapshotStream, String>) {
     let plan = plan(host, due.purpose, None);
     begin(host, due, plan, |host| open(host).map(SnapshotTarget::Replicas));
 }
@@ -452,7 +457,7 @@ pub fn send_preface(host: &impl Host, preface: Vec<u8>) {
 }
 
 /// Opens the target, and begins the cut.
-fn begin<H: Host>(
+fn begin<H: FirstHost>(
     host: &mut H,
     DueSnapshot { purpose, waiting }: DueSnapshot,
     plan: CutPlan,
@@ -470,18 +475,18 @@ fn begin<H: Host>(
     let Ok(target) = target.inspect_err(|line| tracing::warn!("{line}")) else {
         return state_mut(host).machine.begin(purpose, waiting, cut.number, 0);
     };
-    let (front, cores_count) = (Front::of(host.core_mut(), plan.dialect), host.core().facts.cores_count);
+    let (front, cores_count) = (Front::of(&host.first_core(), plan.dialect), host.core().facts.cores_count);
     let own = state_mut(host);
     (own.target, own.front) = (Some(target), front);
     own.machine.begin(purpose, waiting, cut.number, cores_count);
-    host.core_mut().node().replication.intake.begin_cut();
+    host.node_mut().replication.intake.begin_cut();
     begin_cut(host, cut);
     SnapshotsDriver::send_to_others(host, || SnapshotMessage::Cut);
 }
 
-fn plan(host: &mut impl Host, purpose: SaveFor, base: Option<&Base>) -> CutPlan {
+fn plan(host: &mut impl FirstHost, purpose: SaveFor, base: Option<&Base>) -> CutPlan {
     let dialect = match delivery_of(purpose) {
-        Some(_) => host.core_mut().node().replication.replicas.choose_dialect(),
+        Some(_) => host.node_mut().replication.replicas.choose_dialect(),
         None => Dialect::of(&host.core().config),
     };
     CutPlan {
@@ -489,7 +494,7 @@ fn plan(host: &mut impl Host, purpose: SaveFor, base: Option<&Base>) -> CutPlan 
         begins_files: base.is_some_and(|base| base.begins_files),
         switches_files: base.is_some_and(|base| base.switches_files),
         // A node with a log has all cores in it, from this cut on at the latest.
-        feeds: host.core().node.as_ref().is_some_and(|node| node.replication.feeds_log()),
+        feeds: host.node().replication.feeds_log(),
         is_hurried: matches!(purpose, SaveFor::Foreground | SaveFor::Shutdown(_) | SaveFor::Reload),
         ..CutPlan::of(&host.core().config)
     }
@@ -515,22 +520,22 @@ fn file_settings(host: &impl Host, base: Option<Base>) -> FileSettings {
     }
 }
 
-fn write_header(host: &mut impl Host, purpose: SaveFor, at_cut: &AtCut) {
-    emit(host, Event::CutComplete);
-    let books = &mut host.core_mut().node().replication;
+fn write_header(host: &mut impl FirstHost, purpose: SaveFor, at_cut: &AtCut) {
+    emit_on_first(host, NodeEvent::CutComplete);
+    let books = &mut host.node_mut().replication;
     let place = books.intake.end_cut(&mut books.log);
     let front = std::mem::take(&mut state_mut(host).front);
     let kind = if purpose == SaveFor::Rewrite { header::Kind::Base } else { header::Kind::AtOffset(place) };
-    let header = front.header(host.core_mut(), kind, at_cut);
+    let header = front.header(&mut host.first_core(), kind, at_cut);
     if let Some(delivery) = delivery_of(purpose) {
-        emit(host, Event::ReplicaCutPlaced { delivery, offset: place });
+        emit_on_first(host, NodeEvent::ReplicaCutPlaced { delivery, offset: place });
     }
     if let Some(target) = &state(host).target {
         target.write(CoreId::FIRST, header);
     }
 }
 
-fn abandon(host: &mut impl Host, number: u64) {
+fn abandon(host: &mut impl FirstHost, number: u64) {
     match state_mut(host).target.take().map(SnapshotTarget::give_up) {
         Some(Ok(writer)) => {
             retired::join_later(host, [writer]);
@@ -544,20 +549,20 @@ fn abandon(host: &mut impl Host, number: u64) {
 }
 
 /// Tells the feature that has asked for the snapshot, and the client that waits.
-fn ended(host: &mut impl Host, purpose: SaveFor, outcome: Outcome, waiting: Option<Waiting>) {
-    emit(host, Event::SnapshotEnded { purpose, outcome });
+fn ended(host: &mut impl FirstHost, purpose: SaveFor, outcome: Outcome, waiting: Option<Waiting>) {
+    emit_on_first(host, NodeEvent::SnapshotEnded { purpose, outcome });
     match purpose {
         // A reload and a shutdown go on by themselves.
         SaveFor::Reload if !Condition::ShuttingDown.holds(host) => return,
         SaveFor::Shutdown(_) => return,
         _ => {}
     }
-    emit(host, Event::SnapshotReleased);
+    emit_on_first(host, NodeEvent::SnapshotReleased);
     host.publish_refusal();
     if let Some((client, reply)) = waiting {
         host.answer(client, if outcome == Outcome::Saved { reply } else { not_saved() });
     }
-    emit(host, Event::SnapshotAnswered);
+    emit_on_first(host, NodeEvent::SnapshotAnswered);
 }
 
 fn delivery_of(purpose: SaveFor) -> Option<Delivery> {

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use crate::config::Config;
 use crate::engine::core::StateUpdate;
 use crate::runtime::features::retired::{self, Retired};
-use crate::runtime::features::{Feature, Host};
+use crate::runtime::features::{Feature, FirstHost, Host};
 use crate::runtime::process::allocator;
 use crate::runtime::process::threads;
 use crate::tls::{self, Credentials, TlsError};
@@ -31,9 +31,10 @@ impl Feature for CertificatesDriver {
     type Message = std::convert::Infallible;
 
     fn tick(host: &mut impl Host) {
+        let Some(host) = &mut host.first() else { return };
         let (config, own) = (&host.core().config, state(host));
         let interval_ms = u64::from(config.tls_auto_reload_interval) * 1000;
-        let is_wanted = interval_ms > 0 && host.core().node.is_some() && tls::is_wanted(config);
+        let is_wanted = interval_ms > 0 && tls::is_wanted(config);
         if own.reading.is_some() {
             finish(host);
         } else if is_wanted && host.now_ms() >= own.begun_ms + interval_ms {
@@ -70,7 +71,7 @@ fn begin(host: &mut impl Host) {
     }
 }
 
-fn finish(host: &mut impl Host) {
+fn finish(host: &mut impl FirstHost) {
     let Some(reading) = state_mut(host).reading.take() else { return };
     match reading.result.try_recv() {
         Err(TryRecvError::Empty) => state_mut(host).reading = Some(reading),

@@ -31,6 +31,42 @@ pub struct CoreSet(u128);
 const _: () = assert!(CoreId::COUNT_MAX == u128::BITS as usize);
 
 impl CoreSet {
+    /// The set of only this core.
+    #[inline]
+    pub const fn of(core: CoreId) -> CoreSet {
+        CoreSet(1 << core.index())
+    }
+
+    /// The set of the first cores. `count` is from 1 to [`CoreId::COUNT_MAX`].
+    #[inline]
+    pub const fn first(count: usize) -> CoreSet {
+        CoreSet(u128::MAX >> (CoreId::COUNT_MAX - count))
+    }
+
+    /// Whether all cores of `other` are in this set.
+    #[inline]
+    pub const fn includes(self, other: CoreSet) -> bool {
+        other.without(self).is_empty()
+    }
+
+    /// The cores of this set that are not in `other`.
+    #[inline]
+    pub const fn without(self, other: CoreSet) -> CoreSet {
+        CoreSet(self.0 & !other.0)
+    }
+
+    /// How many cores of this set come before `core`. `None` if that is not in the set.
+    #[inline]
+    pub fn rank_of(self, core: CoreId) -> Option<usize> {
+        self.contains(core).then(|| (self.0 & (CoreSet::of(core).0 - 1)).count_ones() as usize)
+    }
+
+    /// The cores that are in both sets.
+    #[inline]
+    pub const fn common(self, other: CoreSet) -> CoreSet {
+        CoreSet(self.0 & other.0)
+    }
+
     /// The set with core `n` for each bit `n` that is set.
     pub const fn from_bits(bits: u128) -> CoreSet {
         CoreSet(bits)

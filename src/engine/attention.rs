@@ -25,9 +25,7 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
     for Note { db, key, what } in core.keyspace.take_notes() {
         match what {
             Happening::Changed => {
-                let (watches, blocked) = loans::users_of(core, &key);
-                watches.key_changed(db, &key);
-                blocked.key_changed(db, &key);
+                loans::key_changed(core, db, &key, true);
                 tracking::key_changed(core, db, &key);
             }
             Happening::Expired => {
@@ -58,7 +56,7 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
             }
             Happening::Event { class, event } => publish(core, class, event, db, &key),
             Happening::FieldEvent { event, fields } => publish_with_fields(core, event, db, &key, &fields),
-            Happening::Stirred => loans::users_of(core, &key).1.key_changed(db, &key),
+            Happening::Stirred => loans::key_changed(core, db, &key, false),
             Happening::Lapsed => tracking::key_changed(core, db, &key),
         }
     }

@@ -14,7 +14,7 @@ use super::transactions::Transaction;
 use super::watch::WatchedKeys;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
 use crate::base::stamp::Stamp;
@@ -255,7 +255,7 @@ pub struct Client {
     /// CLIENT TRACKING.
     pub tracking: Option<Box<Tracking>>,
     /// Cores on which the client watches keys.
-    pub watch_cores: Vec<CoreId>,
+    pub watch_cores: CoreSet,
     pub watched_keys: WatchedKeys,
     /// Channels, patterns and shard channels that it listens to.
     pub subscriptions: [usize; 3],
@@ -345,7 +345,7 @@ impl Client {
             reply_mode: ReplyMode::On,
             transaction: None,
             tracking: None,
-            watch_cores: Vec::new(),
+            watch_cores: CoreSet::default(),
             watched_keys: WatchedKeys::default(),
             subscriptions: [0; 3],
             wait: WaitState::None,
@@ -541,7 +541,7 @@ impl Client {
         self.monitor = false;
         self.transaction = None;
         self.tracking = None;
-        self.watch_cores.clear();
+        self.watch_cores = CoreSet::default();
         self.watched_keys.clear();
         self.subscriptions = [0; 3];
         self.reply_mode = ReplyMode::On;

@@ -19,7 +19,7 @@ use super::journal::{Journal, JournalReader, Route};
 use super::key_moves::KeyMoves;
 use super::keys::likely_key;
 use super::latency::LatencyEvents;
-use super::loans::Loans;
+use super::loans::KeysAtHand;
 use super::memory_limit::Ledger;
 use super::migration::{MigrationView, Order};
 use super::node::Node;
@@ -38,7 +38,7 @@ use super::tracking::{Prefixes, Redirect, Redirects};
 use super::watch::Watches;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::{Clock, CoreClock, NanoClock};
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
@@ -148,8 +148,8 @@ pub struct Core {
     /// Keys that MIGRATE sends to other nodes, or that RESTORE is making of a large value.
     pub key_moves: KeyMoves,
     pub watches: Watches,
-    /// What this core has borrowed from the others, beside their keyspaces.
-    pub loans: Loans,
+    /// Whether this core works with the keys of others.
+    pub keys_at_hand: KeysAtHand,
     pub scripting: Scripting,
     /// Whether a script has called the running command.
     pub in_script: bool,
@@ -242,10 +242,16 @@ pub enum Effect {
         reply: Box<ReplyBuffer>,
         has_run: bool,
     },
-    /// A client of this core no longer watches any keys. These cores must forget its watches.
+    /// A wait has ended, and `owner` must remove its copy of the waiter.
+    EndWait {
+        owner: CoreId,
+        client_id: u64,
+        sequence: u32,
+    },
+    /// A client no longer watches any keys. These cores must forget its watches.
     Unwatch {
         client: ClientRef,
-        cores: Vec<CoreId>,
+        cores: CoreSet,
     },
     /// A client of this core does not track these key prefixes after all, because CLIENT TRACKING has failed.
     Untrack {
@@ -471,6 +477,7 @@ impl Core {
             false => Route::AllMerged,
         });
         self.order_time = None;
+        self.blocked.follow_owners(&self.owners);
     }
 
     /// Whether the running command has run before, on this or another node: it comes from a file, from the primary or

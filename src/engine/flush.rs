@@ -58,7 +58,7 @@ pub fn drop_moved_keys<'k>(core: &mut Core, keys: impl Iterator<Item = (usize, &
     let recorded_as = core.journal.is_kept().then_some(UNLINK_MOVED);
     for (db, name) in keys {
         let key = Key::new(name);
-        let is_own = db < core.keyspace.databases() && core.owners.owner(key.slot) == core.id;
+        let is_own = db < core.keyspace.databases() && core.owners.owner(key.slot) == core.keys_owner();
         if is_own && core.keyspace.remove(db, key, Disposal::Background) {
             tell_removals(core, db, &[name.into()], recorded_as);
         }

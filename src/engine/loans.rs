@@ -1,27 +1,26 @@
-//! Requests whose keys may be on any core: core 0 runs them while it has all keys.
+//! Requests whose result depends on keys of several cores: one core *borrows* the keys of the others, and runs them.
 //!
-//! Core 0 has all keys while the slots are not spread. Otherwise the other cores *lend* it theirs at the barrier
-//! (`runtime::server::lending`), with everything that belongs to keys. Handlers notice nothing: the keyspace of core 0
-//! leads to the others (`keyspace::borrowed`). The journal of core 0 records the changes, so they are one unit.
+//! The lenders hand over their keyspaces, with all that belongs to keys, at one place in the order
+//! (`runtime::server::lending`). Handlers notice nothing: the borrower's keyspace leads to the others
+//! (`keyspace::borrowed`). The borrower's journal records the changes, so they are one unit.
 //!
-//! A loan ends within its step of the barrier. So it is of no use to a command that waits, such as BLPOP. Where each core
-//! has an append-only file, a crash can keep the changes in one file and lose those in another. So there it serves only
-//! requests that are expected to change one slot. In the other cases the slots move to core 0 ([`Lack`]).
+//! Where each core has an append-only file, a crash can keep the changes in one file and lose those in another. So there
+//! a loan serves only requests that are expected to change one slot.
 
 use std::mem::{replace, swap, take};
 
-use super::blocking::{self, Blocked};
+use super::blocking::Blocked;
 use super::core::Core;
-use super::execute::Call;
+use super::gate::span;
 use super::journal::{JournalReader, LentFiles, Tap};
 use super::key_moves::KeyMoves;
 use super::keys;
 use super::own_expiries::OwnExpiries;
-use super::scripting::parked::Busy;
-use super::spec::{CommandSpec, Flags, Keys, Run};
+use super::spec::{CommandSpec, Keys};
 use super::watch::Watches;
-use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::core_id::{CoreId, CoreSet, CoreSetIter};
 use crate::base::slot::{Slot, key_slot};
+use crate::cluster::view::SlotOwners;
 use crate::keyspace::Keyspace;
 use crate::resp::Args;
 
@@ -30,10 +29,8 @@ pub struct Loan {
     keyspace: Keyspace,
     taps: Vec<Tap>,
     users: KeyUsers,
-    /// On the way back: what core 0 has recorded for the lender's file.
+    /// On the way back: what the borrower has recorded for the lender's file.
     units: Vec<u8>,
-    /// On the way back: the parked script of core 0. The lender must know of it before it uses a key.
-    pub busy: Option<Busy>,
 }
 
 /// Who watches the keys of one core, waits for them, has locked them, or has set their expiries on a replica.
@@ -45,24 +42,30 @@ struct KeyUsers {
     own_expiries: OwnExpiries,
 }
 
-/// What core 0 has borrowed beside the keyspaces.
+/// Whose keys a core works with.
 #[derive(Default)]
-pub struct Loans {
-    /// From core 1, core 2 and so on, with the number of each one's taps. It is empty for a core that is no lender.
-    parts: Vec<(KeyUsers, usize)>,
-    lenders: CoreSet,
-    /// Some cores with slots are no lenders.
-    is_partial: bool,
+pub enum KeysAtHand {
+    #[default]
+    Own,
+    /// Its own, and those of lenders.
+    Borrowed(Box<Borrowed>),
+    /// Only those of this lender, for the time of [`as_owner`].
+    OfLender(CoreId),
 }
 
-/// What must happen before core 0 can run a request that needs all keys.
-pub enum Lack {
-    /// The other cores lend it their keys.
-    Loan,
-    /// These slots move to core 0.
-    Slots(Vec<Slot>),
-    /// All slots move to core 0.
-    AllSlots,
+/// What a core has borrowed beside the keyspaces.
+pub struct Borrowed {
+    lenders: CoreSet,
+    /// In the order of the lenders, with the number of each one's taps.
+    parts: Vec<(KeyUsers, usize)>,
+}
+
+/// The keyspace of one core, and who watches or waits for its keys.
+pub struct Users<'c> {
+    pub keyspace: &'c mut Keyspace,
+    pub watches: &'c mut Watches,
+    pub blocked: &'c mut Blocked,
+    pub owners: &'c SlotOwners,
 }
 
 impl KeyUsers {
@@ -74,24 +77,29 @@ impl KeyUsers {
     }
 }
 
+impl KeysAtHand {
+    fn parts(&self) -> impl Iterator<Item = &KeyUsers> {
+        let parts = if let KeysAtHand::Borrowed(borrowed) = self { &borrowed.parts[..] } else { &[] };
+        parts.iter().map(|(users, _)| users)
+    }
+
+    fn part(&self, lender: CoreId) -> Option<&KeyUsers> {
+        let KeysAtHand::Borrowed(borrowed) = self else { return None };
+        Some(&borrowed.parts[borrowed.lenders.rank_of(lender)?].0)
+    }
+
+    fn part_mut(&mut self, lender: CoreId) -> Option<&mut KeyUsers> {
+        let KeysAtHand::Borrowed(borrowed) = self else { return None };
+        Some(&mut borrowed.parts[borrowed.lenders.rank_of(lender)?].0)
+    }
+}
+
 impl Loan {
     /// Takes the keys out of a core. It must run nothing until [`Loan::put_back`].
     pub fn take(core: &mut Core) -> Loan {
         let mut users = KeyUsers::default();
         users.swap_with(core);
-        Loan {
-            keyspace: core.keyspace.lend(),
-            taps: take(core.journal.taps_mut()),
-            users,
-            units: Vec::new(),
-            busy: None,
-        }
-    }
-
-    /// What stands for a core that is no lender. Any use of its keys panics.
-    fn nothing() -> Loan {
-        let (taps, users, units) = Default::default();
-        Loan { keyspace: Keyspace::without_databases(), taps, users, units, busy: None }
+        Loan { keyspace: core.keyspace.lend(), taps: take(core.journal.taps_mut()), users, units: Vec::new() }
     }
 
     /// Gives the keys back to the core that they were taken from.
@@ -102,7 +110,6 @@ impl Loan {
         if !self.units.is_empty() && core.journal.is_for(JournalReader::File) {
             core.journal.append_for_file(&self.units);
         }
-        core.note_busy(CoreId::FIRST, self.busy);
         core.set_clock(core.clock);
         core.set_time_of_keys(now);
     }
@@ -115,16 +122,28 @@ impl Core {
         self.owners.cores_count() > 1
     }
 
-    /// Whether this is core 0, and others have lent it their keys.
+    /// The cores that have slots.
     #[inline]
-    pub fn is_borrowing(&self) -> bool {
-        !self.loans.parts.is_empty()
+    pub fn slot_cores(&self) -> CoreSet {
+        CoreSet::first(self.owners.cores_count())
     }
 
-    /// Whether this core can use every key of the node now.
+    /// The core whose keys `keyspace` holds: this one, except within [`as_owner`].
+    #[inline]
+    pub fn keys_owner(&self) -> CoreId {
+        if let KeysAtHand::OfLender(lender) = self.keys_at_hand { lender } else { self.id }
+    }
+
+    /// Whether other cores have lent this one their keys.
+    #[inline]
+    pub fn is_borrowing(&self) -> bool {
+        matches!(self.keys_at_hand, KeysAtHand::Borrowed(_))
+    }
+
+    /// Whether this is core 0, and it can use every key of the node now.
     #[inline]
     pub fn has_all_keys(&self) -> bool {
-        self.id == CoreId::FIRST && (!self.are_slots_spread() || self.is_borrowing() && !self.loans.is_partial)
+        self.id == CoreId::FIRST && here(self).includes(self.slot_cores())
     }
 
     /// Whether a unit with keys of several cores stays whole in the files. It does not if each core has its own.
@@ -134,147 +153,149 @@ impl Core {
 
     /// The jobs that have locked keys which this core can use.
     pub fn active_key_moves(&self) -> impl Iterator<Item = &KeyMoves> {
-        let borrowed = self.loans.parts.iter().map(|(users, _)| &users.key_moves);
+        let borrowed = self.keys_at_hand.parts().map(|users| &users.key_moves);
         [&self.key_moves].into_iter().chain(borrowed).filter(|moves| moves.is_active())
     }
 }
 
-/// What keeps core 0 from running a request that needs all keys. `call` is the request, unless it is a transaction.
-/// `owners` returns the cores of its keys, if these are known. `has_one_slot`: it is expected to change only one slot.
-pub fn lack(
-    core: &Core,
-    call: Option<&Call<'_>>,
-    has_one_slot: bool,
-    owners: impl FnOnce() -> Option<CoreSet>,
-) -> Option<Lack> {
-    if let Some(call) = call.filter(|call| call.may_wait() && !call.caller.must_not_wait) {
-        let slots = slots_to_gather(core, call)?;
-        // A blocking command is tried first: it may not have to wait.
-        if !call.may_block() {
-            return Some(Lack::Slots(slots));
-        }
+/// Adds the slots of the keys that a command uses to `slots`. `None` if it may use any key, or needs core 0.
+pub fn add_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>, slots: &mut Vec<Slot>) -> Option<()> {
+    if spec.is_publish() || super::gate::place_without_keys(spec.run) == super::gate::Place::Connection {
+        return Some(());
     }
-    if !(has_one_slot || core.keeps_units_whole()) {
-        return Some(Lack::AllSlots);
-    }
-    let are_here = |owners: CoreSet| owners.iter().all(|owner| owner == core.id || core.loans.lenders.contains(owner));
-    let has_keys = core.has_all_keys() || core.is_borrowing() && owners().is_some_and(are_here);
-    (!has_keys).then_some(Lack::Loan)
-}
-
-/// The cores that own the keys of a command. `None` unless it uses only keys, and only those at fixed places.
-pub fn owners_of(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Option<CoreSet> {
-    use Keys::{At, Counted, CountedPairs, Into, IntoCounted, Pair, Range};
-    let has_fixed_places = matches!(
-        spec.keys,
-        At(..) | Pair(..) | Into(..) | Range { .. } | Counted { .. } | CountedPairs { .. } | IntoCounted { .. }
-    );
-    if !has_fixed_places || !matches!(spec.run, Run::OnKeys(_)) || spec.flags.has(Flags::SORTS) {
+    let names_keys = !matches!(spec.keys, Keys::None | Keys::SlotNumber(_)) && !span::has_key_patterns(spec, args);
+    if !spec.run.is_for_owner() || !names_keys || core.is_roaming_script(spec, args) {
         return None;
     }
-    let mut owners = CoreSet::default();
-    for index in keys::indexes(spec, args).ok()? {
-        owners.insert(core.owners.owner(key_slot(&args[index])));
-        if owners.iter().count() == core.owners.cores_count() {
-            break;
-        }
-    }
-    Some(owners)
+    slots.extend(keys::indexes(spec, args).ok()?.map(|index| key_slot(&args[index])));
+    Some(())
 }
 
-/// The slots of a request's keys, unless this core owns them all.
-pub fn slots_to_gather(core: &Core, call: &Call<'_>) -> Option<Vec<Slot>> {
-    // A request with wrong keys fails by itself.
-    let indexes = keys::indexes(call.command.spec(), &call.args).into_iter().flatten();
-    let slots: Vec<Slot> = indexes.map(|index| key_slot(&call.args[index])).collect();
-    slots.iter().any(|slot| core.owners.owner(*slot) != core.id).then_some(slots)
+/// The slots of the keys that a command uses, as for [`add_slots`].
+pub fn slots_of(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Vec<Slot>> {
+    let mut slots = Vec::new();
+    add_slots(core, spec, args, &mut slots).map(|()| slots)
 }
 
-/// Gives core 0 the loans of the other cores that have slots, in their order. Those with `None` keep their keys.
-pub fn borrow(core: &mut Core, loans: Vec<Option<Loan>>) {
-    let mut keyspaces = Vec::with_capacity(loans.len());
-    for (loan, owner) in loans.into_iter().zip((1..).map(CoreId::new)) {
-        if loan.is_some() {
-            core.loans.lenders.insert(owner)
-        } else {
-            core.loans.is_partial = true
-        }
-        let Loan { keyspace, mut taps, users, .. } = loan.unwrap_or_else(Loan::nothing);
+/// Gives a core the loans of `lenders`, in their order. There must be at least one.
+pub fn borrow(core: &mut Core, lenders: CoreSet, loans: Vec<Loan>) {
+    let (mut keyspaces, mut parts) = (Vec::with_capacity(loans.len()), Vec::with_capacity(loans.len()));
+    for Loan { keyspace, mut taps, mut users, .. } in loans {
+        users.blocked.retry_unserved();
+        core.blocked.ready.append(&mut users.blocked.ready);
         keyspaces.push(keyspace);
-        core.loans.parts.push((users, taps.len()));
+        parts.push((users, taps.len()));
         core.journal.borrowed_taps_mut().append(&mut taps);
     }
+    let before = replace(&mut core.keys_at_hand, KeysAtHand::Borrowed(Box::new(Borrowed { lenders, parts })));
+    assert!(matches!(before, KeysAtHand::Own), "a core has one loan at a time");
     if !core.keeps_units_whole() {
-        core.journal.ordering.lent_files = Some(LentFiles::new(core.owners.table(), core.owners.cores_count()));
+        core.journal.ordering.lent_files = Some(LentFiles::new(&core.owners, core.id));
     }
-    core.keyspace.borrow_all(core.owners.table(), keyspaces);
+    core.keyspace.borrow_all(core.owners.table(), lenders, keyspaces);
     super::attention::settings_changed(core);
 }
 
-/// Takes from core 0 what [`borrow`] has given it.
-pub fn end(core: &mut Core) -> Vec<Option<Loan>> {
+/// Takes from a core what [`borrow`] has given it.
+///
+/// # Panics
+/// The core has borrowed nothing.
+pub fn end(core: &mut Core) -> Vec<Loan> {
     // What a flush has left to be freed is no reason to evict keys.
     super::memory_limit::enter_spared(core);
-    let Loans { parts, lenders, .. } = take(&mut core.loans);
-    let all = core.keyspace.return_all().into_iter().zip(parts);
+    for place in take(&mut core.blocked.ready) {
+        users_of(core, holder(core, &place.1)).blocked.ready.push_back(place);
+    }
+    let KeysAtHand::Borrowed(borrowed) = take(&mut core.keys_at_hand) else { panic!("no loan is under way") };
+    let all = core.keyspace.return_all().into_iter().zip(borrowed.parts).zip(borrowed.lenders);
     let mut files = core.journal.ordering.lent_files.take();
     let taps = core.journal.borrowed_taps_mut();
     let loan = |((keyspace, (users, count)), owner)| {
         let units = files.as_mut().map_or_else(Vec::new, |files| files.take(owner));
-        let loan = Loan { keyspace, taps: taps.drain(..count).collect(), users, units, busy: None };
-        lenders.contains(owner).then_some(loan)
+        Loan { keyspace, taps: taps.drain(..count).collect(), users, units }
     };
-    let loans = all.zip((1..).map(CoreId::new)).map(loan).collect();
+    let loans = all.map(loan).collect();
     super::attention::settings_changed(core);
     loans
 }
 
 /// The cores whose keys this one has borrowed.
-pub fn lenders(core: &Core) -> impl Iterator<Item = CoreId> + use<> {
-    core.loans.lenders.iter()
+#[inline]
+pub fn lenders(core: &Core) -> CoreSetIter {
+    if let KeysAtHand::Borrowed(borrowed) = &core.keys_at_hand { borrowed.lenders } else { CoreSet::default() }.iter()
+}
+
+/// The cores whose keys this one can use now.
+#[inline]
+pub fn here(core: &Core) -> CoreSet {
+    let mut cores = CoreSet::of(core.keys_owner());
+    if let KeysAtHand::Borrowed(borrowed) = &core.keys_at_hand {
+        cores.extend(borrowed.lenders);
+    }
+    cores
+}
+
+/// The owner of a key that this core can use now.
+#[inline]
+pub fn holder(core: &Core, key: &[u8]) -> CoreId {
+    if core.is_borrowing() { core.owners.owner(key_slot(key)) } else { core.keys_owner() }
 }
 
 /// This core's keyspace and those that it has borrowed, with their owners.
 #[inline]
 pub fn keyspaces(core: &Core) -> impl Iterator<Item = (CoreId, &Keyspace)> {
-    [(core.id, &core.keyspace)].into_iter().chain(lenders(core).zip(core.keyspace.borrowed()))
+    [(core.keys_owner(), &core.keyspace)].into_iter().chain(lenders(core).zip(core.keyspace.borrowed()))
 }
 
-/// Runs `work` as the core `owner` would, with its number and only its keys. That is this core or a lender.
+/// Runs `work` with only the keys of `owner`, which is this core or a lender.
 pub fn as_owner<T>(core: &mut Core, owner: CoreId, work: impl FnOnce(&mut Core) -> T) -> T {
-    if owner == core.id {
+    if owner == core.keys_owner() {
         return work(core);
     }
-    let (borrowed, mut loans) = (core.keyspace.enter_borrowed(owner), take(&mut core.loans));
-    let id = replace(&mut core.id, owner);
-    let users = &mut loans.parts[owner.index() - 1].0;
+    let borrowed = core.keyspace.enter_borrowed(owner);
+    let mut all = replace(&mut core.keys_at_hand, KeysAtHand::OfLender(owner));
+    let users = all.part_mut(owner).expect("the owner has lent its keys");
     users.swap_with(core);
     let result = work(core);
     users.swap_with(core);
-    (core.id, core.loans) = (id, loans);
+    core.blocked.ready.append(&mut users.blocked.ready);
+    core.keys_at_hand = all;
     core.keyspace.leave_borrowed(borrowed);
     result
 }
 
-/// The watches and the blocked clients that may concern a key.
-pub(super) fn users_of<'c>(core: &'c mut Core, key: &[u8]) -> (&'c mut Watches, &'c mut Blocked) {
-    let lender = core.is_borrowing().then(|| core.owners.owner(key_slot(key)).index().checked_sub(1)).flatten();
-    match lender.map(|index| &mut core.loans.parts[index].0) {
-        Some(users) => (&mut users.watches, &mut users.blocked),
-        None => (&mut core.watches, &mut core.blocked),
-    }
-}
-
-/// Whether the borrowed keys that a client watches are unchanged.
-pub(super) fn are_watches_intact(core: &Core, client_id: u64) -> bool {
-    core.loans.parts.iter().all(|(users, _)| users.watches.are_intact(&core.keyspace, client_id) != Some(false))
-}
-
-/// Serves the clients that wait for borrowed keys which have changed, so that they come before the next request.
-pub fn serve_blocked_clients(core: &mut Core) {
-    for lender in lenders(core) {
-        if core.loans.parts[lender.index() - 1].0.blocked.has_ready() {
-            as_owner(core, lender, blocking::serve);
+/// The keys of this core or of a lender, and their users.
+pub fn users_of(core: &mut Core, owner: CoreId) -> Users<'_> {
+    let Core { keys_at_hand, keyspace, watches, blocked, owners, .. } = core;
+    match keys_at_hand.part_mut(owner) {
+        Some(KeyUsers { watches, blocked, .. }) => {
+            Users { keyspace: keyspace.keyspace_of(owner), watches, blocked, owners }
         }
+        None => Users { keyspace, watches, blocked, owners },
     }
+}
+
+/// The clients that wait for keys of `owner`. `None` if these keys are not here.
+pub(super) fn blocked_of(core: &Core, owner: CoreId) -> Option<&Blocked> {
+    if owner == core.keys_owner() { Some(&core.blocked) } else { Some(&core.keys_at_hand.part(owner)?.blocked) }
+}
+
+/// Whether a slot that this core can use may be tied to one of another core (`blocking`).
+#[inline]
+pub fn has_ties(core: &Core) -> bool {
+    core.are_slots_spread()
+        && (core.blocked.has_ties() || core.keys_at_hand.parts().any(|users| users.blocked.has_ties()))
+}
+
+/// Tells the clients that wait for a key of its change, and with `is_written` also those that watch it.
+pub(super) fn key_changed(core: &mut Core, db: usize, key: &[u8], is_written: bool) {
+    let owner = holder(core, key);
+    let lent = core.keys_at_hand.part_mut(owner);
+    let Some(KeyUsers { watches, blocked, .. }) = lent else {
+        is_written.then(|| core.watches.key_changed(db, key));
+        return core.blocked.key_changed(db, key);
+    };
+    is_written.then(|| watches.key_changed(db, key));
+    blocked.key_changed(db, key);
+    core.blocked.ready.append(&mut blocked.ready);
 }

@@ -168,13 +168,16 @@ pub fn end_turn(core: &mut Core) -> bool {
     if pressure == Pressure::None {
         *core.ledger.excess_trend() = ExcessTrend::default();
     }
-    pressure == Pressure::Easing && core.ledger.asked(core.id) > 0
+    pressure == Pressure::Easing && core.ledger.asked(core.keys_owner()) > 0
 }
 
 /// Makes room on this core, and has others make room, if the node is above its limit. Call it only when there is a limit.
 #[inline]
 fn relieve(core: &mut Core) -> Pressure {
-    if excess_bytes(core) <= 0 && core.stats.eviction_exceeded_since_us == 0 && core.ledger.asked(core.id) <= 0 {
+    if excess_bytes(core) <= 0
+        && core.stats.eviction_exceeded_since_us == 0
+        && core.ledger.asked(core.keys_owner()) <= 0
+    {
         return Pressure::None;
     }
     relieve_slowly(core)
@@ -189,7 +192,7 @@ fn relieve_slowly(core: &mut Core) -> Pressure {
     }
     if core.is_busy() {
         // Other cores give what this one was asked for.
-        core.ledger.answer(core.id, core.ledger.asked(core.id));
+        core.ledger.answer(core.keys_owner(), core.ledger.asked(core.keys_owner()));
         return Pressure::None;
     }
     let begun_ns = core.nanos.now_ns();
@@ -283,7 +286,7 @@ fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
     }
     let rule = eviction_rule(core);
     let Some(rule) = rule.filter(|_| is_above) else {
-        core.ledger.answer(core.id, core.ledger.asked(core.id));
+        core.ledger.answer(core.keys_owner(), core.ledger.asked(core.keys_owner()));
         return if is_above { Pressure::Full } else { Pressure::None };
     };
     offer(core);
@@ -363,12 +366,12 @@ fn threshold(core: &mut Core, rule: EvictionRule, excess_bytes: i64) -> Option<u
         return Some(0);
     }
     let is_lagging = is_lagging(core, excess_bytes);
-    if is_lagging && core.ledger.asked(core.id) > tolerance_bytes(core.config.maxmemory.bytes) {
+    if is_lagging && core.ledger.asked(core.keys_owner()) > tolerance_bytes(core.config.maxmemory.bytes) {
         // The other cores no longer compare their keys with those of this one.
         return Some(0);
     }
     let shares = shares(core, rule, is_lagging);
-    shares.includes(core.id).then_some(shares.threshold)
+    shares.includes(core.keys_owner()).then_some(shares.threshold)
 }
 
 fn ask(core: &mut Core, of: CoreId, bytes: i64) {
@@ -394,10 +397,10 @@ fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> Outcome {
     let mut keys = 0;
     let mut known_threshold = None;
     loop {
-        let asked = core.ledger.asked(core.id);
+        let asked = core.ledger.asked(core.keys_owner());
         let excess_bytes = bytes_to_evict(core);
         if excess_bytes <= 0 {
-            core.ledger.answer(core.id, asked);
+            core.ledger.answer(core.keys_owner(), asked);
             return Outcome::Enough;
         }
         if asked <= 0 {
@@ -412,13 +415,13 @@ fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> Outcome {
                 Ok(()) => {}
                 Err(NoVictim::TooHot) => {
                     // A new sample finds a colder key, lowers the threshold, or shows that this core has no cold key.
-                    core.ledger.offer_sample(core.id, &core.keyspace.sample_candidates(rule));
+                    core.ledger.offer_sample(core.keys_owner(), &core.keyspace.sample_candidates(rule));
                     known_threshold = None;
                     continue;
                 }
                 Err(NoVictim::NoKeys) => {
                     offer_own(core);
-                    core.ledger.answer(core.id, asked);
+                    core.ledger.answer(core.keys_owner(), asked);
                     return Outcome::Nothing;
                 }
             }
@@ -427,7 +430,7 @@ fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> Outcome {
         // Keys do not come in bytes: a rest that is less than half of one is left, so that on average nobody gives more than
         // it was asked for.
         let rest = asked - freed;
-        core.ledger.answer(core.id, if rest <= freed / 2 { asked } else { freed });
+        core.ledger.answer(core.keys_owner(), if rest <= freed / 2 { asked } else { freed });
         keys += 1;
         if keys % KEYS_PER_LOOK == 0 && core.nanos.now_ns().saturating_sub(begun_ns) > time_ns {
             return Outcome::More;
@@ -495,13 +498,13 @@ fn offer(core: &mut Core) {
 
 fn offer_own(core: &mut Core) {
     let Some(rule) = eviction_rule(core).filter(|_| core.config.maxmemory.bytes != 0) else {
-        return core.ledger.offer(core.id, None, 0);
+        return core.ledger.offer(core.keys_owner(), None, 0);
     };
     let keys_count = if core.is_busy() { 0 } else { core.keyspace.evictable_len(rule) };
     if keys_count > 0 && core.are_slots_spread() && core.keyspace.is_sample_outdated(rule, keys_count) {
-        core.ledger.offer_sample(core.id, &core.keyspace.sample_keys(rule));
+        core.ledger.offer_sample(core.keys_owner(), &core.keyspace.sample_keys(rule));
     }
-    core.ledger.offer(core.id, Some(rule), keys_count);
+    core.ledger.offer(core.keys_owner(), Some(rule), keys_count);
 }
 
 /// The settings have changed.

@@ -159,12 +159,6 @@ impl Node {
 }
 
 impl Core {
-    /// The core whose keys `keyspace` holds now. It differs from `id` only inside `loans::as_owner`.
-    #[inline]
-    pub fn keys_owner(&self) -> CoreId {
-        self.id
-    }
-
     /// This core with the node's state, or `None` if it is not core 0.
     #[inline]
     pub fn first(&mut self) -> Option<FirstCore<'_>> {

@@ -69,8 +69,7 @@ pub fn written(core: &mut Core, call: &Call<'_>) {
     // What could not be found is in no key either.
     let _ = keys::for_each_key(call.command.spec(), &call.args, &mut |key| {
         if core.keyspace.peek_info(usize::from(db), Key::new(key)).is_some_and(|info| info.expiry.is_some()) {
-            let owner = if core.is_borrowing() { core.owners.owner(key_slot(key)) } else { core.id };
-            loans::as_owner(core, owner, |core| core.own_expiries.add((db, key.into())));
+            loans::as_owner(core, loans::holder(core, key), |core| core.own_expiries.add((db, key.into())));
         }
         Ok(())
     });

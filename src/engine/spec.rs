@@ -7,7 +7,6 @@ use std::any::Any;
 use std::ops::BitOr;
 
 use super::context::{Context, DataContext, FirstContext};
-use super::core::Core;
 use super::error::CommandError;
 use super::node::FirstCore;
 use crate::acl::KeyUse;
@@ -24,9 +23,7 @@ pub type DataHandler = fn(&mut DataContext<'_>, &Args<'_>) -> CommandResult;
 pub type FirstHandler = fn(&mut FirstContext<'_>, &Args<'_>) -> CommandResult;
 /// Prepares a command on core 0 before the other cores do their shares. They get what it publishes before they begin.
 /// Not called if core 0 is the only core.
-pub type PrepareHandler = fn(&mut Core, &Args<'_>);
-/// Undoes what a [`PrepareHandler`] has done.
-pub type CallOffHandler = fn(&mut FirstCore<'_>, &Args<'_>);
+pub type PrepareHandler = fn(&mut FirstCore<'_>, &Args<'_>);
 /// Does one core's share of a command that runs on every core.
 pub type PartHandler = fn(&mut Context<'_>, &Args<'_>) -> Result<Part, CommandError>;
 /// Writes the reply from all shares, which come in the order of the cores' numbers.
@@ -77,7 +74,7 @@ pub enum Run {
     /// `prepare` comes first, and `call_off` undoes that when a core has refused its share.
     OnFirstCoreAfterAll {
         prepare: PrepareHandler,
-        call_off: CallOffHandler,
+        call_off: PrepareHandler,
         part: PartHandler,
         merge: FirstMergeHandler,
     },

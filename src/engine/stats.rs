@@ -81,7 +81,9 @@ pub struct CoreStats {
     pub requests_for_all_keys: u64,
     /// Requests of this core's clients that were split among the owners of their keys.
     pub requests_split: u64,
+    /// How often this core has borrowed keys, and how often that was for a request that may use any key.
     pub loans: u64,
+    pub all_keys_stops: u64,
     pub defrag: DefragStats,
     /// When the last call ended or the turn began, monotonic: calls are timed back to back with one clock reading each.
     pub last_instant_ns: u64,
@@ -330,6 +332,7 @@ impl CoreStats {
         self.requests_for_all_keys += other.requests_for_all_keys;
         self.requests_split += other.requests_split;
         self.loans += other.loans;
+        self.all_keys_stops += other.all_keys_stops;
         self.defrag.merge(&other.defrag);
         self.clients_peak = self.clients_peak.max(other.clients_peak);
         self.commands_ns += other.commands_ns;

@@ -2,13 +2,11 @@
 //!
 //! The gate queues requests in the client's [`Transaction`] on its connection's core. EXEC asks [`plan`] where they run:
 //! - on one core, the owner of their keys, as one message ([`Exec`], run by [`run`]). Commands about the connection find a copy
-//!   of the client there (`Core::guest`), whose settings go back with the reply; if the keys may be on several cores,
-//!   core 0 runs it with all keys (`loans`);
+//!   of the client there (`Core::guest`), whose settings go back with the reply; if its keys, or those that
+//!   its client watches, are on several cores, the core that runs it borrows them (`loans`);
 //! - or, where a command in it concerns every core of a node with several, one request after the other as if they had come
 //!   outside of a transaction. All cores stand at the barrier meanwhile.
-//!
-//! A transaction whose client watches keys of another core than the one that runs it begins at the barrier, too. There
-//! every core can object ([`objection`]), and no key changes between that check and the run.
+//!   Before that, every core can object ([`objection`]).
 
 use super::accounts;
 use super::accounts::log::Place as LogPlace;
@@ -23,7 +21,7 @@ use super::monitor;
 use super::routing::{self, Standing};
 use super::spec::{CommandSpec, Flags, Group, Keys, Run};
 use super::table::CommandId;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::number::parse_i64;
 use crate::base::slot::Slot;
 use crate::resp::{ArgsBuf, Reply, ReplyBuffer};
@@ -119,8 +117,8 @@ pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Resu
     Ok(if core.facts.cores_count > 1 && has_pieces(core, &transaction.queue) { Plan::Pieces } else { Plan::OneCore })
 }
 
-/// Whether the commands of a transaction must run on several cores.
-fn has_pieces(core: &Core, queue: &[Queued]) -> bool {
+/// Whether the commands of a transaction must run on several cores, at the barrier.
+pub fn has_pieces(core: &Core, queue: &[Queued]) -> bool {
     // A command that names a slot by its number may ask another core than that of the keys.
     core.cluster.enabled && has_several_homes(core, queue)
         || queue.iter().any(|queued| !queued.needs_all_keys && concerns_other_cores(core, queued.command.spec()))
@@ -131,7 +129,7 @@ fn has_several_homes(core: &Core, queue: &[Queued]) -> bool {
     homes.next().is_some_and(|first| homes.any(|home| home != first))
 }
 
-/// Whether core 0 must run the transaction's commands for keys, with all keys.
+/// Whether the transaction's commands may use keys of several cores.
 pub fn needs_all_keys(core: &Core, queue: &[Queued]) -> bool {
     let needs_first_core = |queued: &Queued| {
         let spec = queued.command.spec();
@@ -173,11 +171,11 @@ fn slots(queue: &[Queued]) -> impl Iterator<Item = Slot> {
 
 /// The core that runs a transaction as a whole: that of its keys, or core 0 if a command would run there alone. Any core
 /// can run the others, so one is chosen on which the client watches keys.
-pub fn running_core(core: &Core, queue: &[Queued], watch_cores: &[CoreId]) -> CoreId {
+pub fn running_core(core: &Core, queue: &[Queued], watch_cores: CoreSet) -> CoreId {
     let needs_first = |queued: &Queued| gate::place_without_keys(queued.command.spec().run) != Place::Connection;
     let of_keys = slots(queue).next().map(|slot| core.owners.owner(slot));
     let needed = of_keys.or_else(|| queue.iter().any(needs_first).then_some(CoreId::FIRST));
-    needed.or(watch_cores.first().copied()).unwrap_or(core.id)
+    needed.or(watch_cores.iter().next()).unwrap_or(core.id)
 }
 
 /// Whether a command cannot run on the core that has a transaction's keys alone. Without cluster mode, core 0 can have them.
@@ -189,11 +187,17 @@ fn concerns_other_cores(core: &Core, spec: &CommandSpec) -> bool {
     }
 }
 
-/// Whether a transaction must run at the barrier: its commands, or the keys that its client watches, concern several
-/// cores.
-pub fn needs_barrier(core: &Core, queue: &[Queued], watch_cores: &[CoreId]) -> bool {
-    let watches_elsewhere = watch_cores.iter().any(|other| *other != running_core(core, queue, watch_cores));
-    has_pieces(core, queue) || watches_elsewhere && !needs_all_keys(core, queue)
+/// Whether a transaction may need a loan, for its own keys or for those that its client watches on `watch_cores`.
+pub fn needs_loan(core: &Core, queue: &[Queued], watch_cores: CoreSet) -> bool {
+    let watched = watch_cores.common(core.slot_cores());
+    needs_all_keys(core, queue) || !watched.is_empty() && watched != CoreSet::of(running_core(core, queue, watched))
+}
+
+/// The slots of the keys that a transaction uses. `None` if it may use any key, or needs core 0.
+pub fn slots_of(core: &Core, queue: &[Queued]) -> Option<Vec<Slot>> {
+    let mut slots = Vec::new();
+    queue.iter().try_for_each(|one| loans::add_slots(core, one.command.spec(), &one.args.as_args(), &mut slots))?;
+    (!has_roaming_script(core, queue)).then_some(slots)
 }
 
 /// Why a core does not let a transaction run at the barrier. Later variants are stronger.
@@ -258,10 +262,8 @@ pub struct Exec {
     pub guest: Option<Box<Client>>,
     /// Commands about the connection are queued.
     pub uses_client: bool,
-    /// The client watches keys of the core that runs it.
-    pub watches: bool,
-    /// It also watches keys of other cores, which that core borrows.
-    pub watches_elsewhere: bool,
+    /// The cores on which the client may watch keys. The core that runs the transaction has their keys.
+    pub watch_cores: CoreSet,
     /// The commands that have run so far have changed data.
     pub has_written: bool,
 }
@@ -293,12 +295,11 @@ impl Exec {
 
     /// Ends the client's watches. Returns true if the keys are unchanged.
     fn end_watches(&self, core: &mut Core) -> bool {
-        let client = self.caller.client;
-        if self.watches_elsewhere {
-            core.effects
-                .push(Effect::Unwatch { client, cores: (1..core.facts.cores_count).map(CoreId::new).collect() });
-        }
-        !self.watches || end_watches(core, client.id) && loans::are_watches_intact(core, client.id)
+        let (client, here) = (self.caller.client, self.watch_cores.common(loans::here(core)));
+        // A transaction that is refused may not have had its loan.
+        let cores = self.watch_cores.without(here);
+        core.effects.extend((!cores.is_empty()).then_some(Effect::Unwatch { client, cores }));
+        here.iter().filter(|owner| !end_watches(core, *owner, client.id)).count() == 0
     }
 
     /// Whether a command that is left writes, or may.
@@ -322,10 +323,11 @@ fn is_about_connection(spec: &CommandSpec) -> bool {
         || spec.name == "monitor"
 }
 
-/// Ends the watches of a client on this core. Returns true if the keys are unchanged.
-pub fn end_watches(core: &mut Core, client_id: u64) -> bool {
-    let are_intact = core.watches.are_intact(&core.keyspace, client_id);
-    core.watches.end(&mut core.keyspace, client_id);
+/// Ends a client's watches of the keys of `owner`, which is this core or a lender. Returns true if they are unchanged.
+pub fn end_watches(core: &mut Core, owner: CoreId, client_id: u64) -> bool {
+    let loans::Users { keyspace, watches, .. } = loans::users_of(core, owner);
+    let are_intact = watches.are_intact(keyspace, client_id);
+    watches.end(keyspace, client_id);
     are_intact.unwrap_or(true)
 }
 

@@ -5,13 +5,14 @@
 //! one keyspace. Methods without a key concern only the keyspace on which they are called.
 
 use super::{AccessPolicy, Keyspace, KeyspaceOptions, NotesWanted};
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::{SLOTS_COUNT, Slot};
 
-/// What core 0 has borrowed.
+/// What a core has borrowed.
 pub struct Borrowed {
     owners: Box<[CoreId; SLOTS_COUNT]>,
-    /// Those of core 1, core 2, and so on.
+    lenders: CoreSet,
+    /// In the order of the lenders.
     keyspaces: Vec<Lent>,
     /// The index of the only one that may have notes and changes which are not collected.
     last_used: usize,
@@ -26,27 +27,27 @@ struct Lent {
 
 impl Keyspace {
     /// What stands in the place of a keyspace that is elsewhere. Any use of a key panics.
-    pub fn without_databases() -> Keyspace {
+    fn without_databases() -> Keyspace {
         Keyspace::new(KeyspaceOptions { databases: 0, hash_seeds: [0; 4], access: AccessPolicy::Lru })
     }
 
-    /// Takes everything out, and leaves a keyspace [`Keyspace::without_databases`].
+    /// Takes everything out, and leaves a keyspace without databases.
     pub fn lend(&mut self) -> Keyspace {
         let mut empty = Keyspace::without_databases();
         empty.now = self.now;
         std::mem::replace(self, empty)
     }
 
-    /// Makes the keyspaces of core 1, core 2 and so on part of this one, which is that of core 0. There must be at least
-    /// one, and one for each other core that `owners` names.
-    pub fn borrow_all(&mut self, owners: Box<[CoreId; SLOTS_COUNT]>, keyspaces: Vec<Keyspace>) {
+    /// Makes the keyspaces of `lenders` part of this one. There must be at least one. Until [`Keyspace::return_all`], no key
+    /// may be used whose owner is neither a lender nor this core.
+    pub fn borrow_all(&mut self, owners: Box<[CoreId; SLOTS_COUNT]>, lenders: CoreSet, keyspaces: Vec<Keyspace>) {
         let lent = |mut keyspace: Keyspace| Lent {
             dirty: std::mem::take(&mut keyspace.stats.dirty),
             wanted: keyspace.notes_wanted(),
             keyspace,
         };
         let keyspaces = keyspaces.into_iter().map(lent).collect();
-        self.borrowed = Some(Box::new(Borrowed { owners, keyspaces, last_used: 0 }));
+        self.borrowed = Some(Box::new(Borrowed { owners, lenders, keyspaces, last_used: 0 }));
     }
 
     /// Returns what [`Keyspace::borrow_all`] has taken.
@@ -62,8 +63,7 @@ impl Keyspace {
 
     /// The keyspaces that this one has borrowed.
     pub fn borrowed(&self) -> impl Iterator<Item = &Keyspace> {
-        let all = self.borrowed.iter().flat_map(|borrowed| &borrowed.keyspaces).map(|lent| &lent.keyspace);
-        all.filter(|keyspace| keyspace.databases() > 0)
+        self.borrowed.iter().flat_map(|borrowed| &borrowed.keyspaces).map(|lent| &lent.keyspace)
     }
 
     /// Puts the keyspace of `lender` in the place of this one, until [`Keyspace::leave_borrowed`] gets the result.
@@ -95,7 +95,10 @@ impl Keyspace {
     pub(super) fn holder(&self, slot: Slot) -> &Keyspace {
         let Some(borrowed) = &self.borrowed else { return self };
         std::hint::cold_path();
-        borrowed.owners[slot.index()].index().checked_sub(1).map_or(self, |index| &borrowed.keyspaces[index].keyspace)
+        borrowed
+            .lenders
+            .rank_of(borrowed.owners[slot.index()])
+            .map_or(self, |index| &borrowed.keyspaces[index].keyspace)
     }
 
     /// The keyspace that has the keys of this slot, with the time and the modes of this one.
@@ -107,11 +110,12 @@ impl Keyspace {
         }
     }
 
+    /// The keyspace of a lender, with the time and the modes of this one. For any other core, this one.
     #[cold]
-    fn keyspace_of(&mut self, core: CoreId) -> &mut Keyspace {
+    pub fn keyspace_of(&mut self, core: CoreId) -> &mut Keyspace {
         // Notes must stay in the order of what has happened.
         self.collect_borrowed();
-        let Some(index) = core.index().checked_sub(1) else { return self };
+        let Some(index) = self.borrowed.as_ref().and_then(|all| all.lenders.rank_of(core)) else { return self };
         let borrowed = self.borrowed.as_mut().expect("keyspaces are borrowed");
         borrowed.last_used = index;
         let other = &mut borrowed.keyspaces[index].keyspace;

@@ -271,7 +271,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         blocked: Default::default(),
         key_moves: Default::default(),
         watches: Default::default(),
-        loans: Default::default(),
+        keys_at_hand: Default::default(),
         scripting: Default::default(),
         in_script: false,
         allows_all_in_scripts: false,

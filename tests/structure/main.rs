@@ -48,6 +48,7 @@ const UNSAFE_FILES: &[&str] = &[
     "admin/backup/follow.rs",
     "keyspace/bucket.rs",
     "keyspace/entry.rs",
+    "runtime/cores/mailbox.rs",
     "runtime/process/allocator.rs",
     "runtime/process/pages.rs",
     "runtime/net/connection/mod.rs",

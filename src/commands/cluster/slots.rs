@@ -11,7 +11,7 @@ use crate::cluster::state::{SlotOrder, SlotRefusal};
 use crate::engine::arguments::is_word;
 use crate::engine::blocking::Timeout;
 use crate::engine::context::{Context, FirstContext};
-use crate::engine::core::{Core, Effect, StateUpdate};
+use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::migration::Order;
 use crate::engine::node::{FirstCore, Node};
@@ -90,8 +90,7 @@ fn refusal(refusal: SlotRefusal) -> CommandError {
 
 /// Before the cores count all keys, because this node may give up its slots only without any: it serves none until that is decided.
 /// In Redis nothing comes between.
-pub fn close_all(core: &mut Core, args: &Args<'_>) {
-    let Some(core) = &mut core.require_first() else { return };
+pub fn close_all(core: &mut FirstCore<'_>, args: &Args<'_>) {
     // With keys, or other words, it is refused, which clients need not notice.
     let is_known = args.len() == 2 || args.len() == 3 && (is_word(&args[2], "HARD") || is_word(&args[2], "SOFT"));
     if is_known && core.keyspace.total_len() == 0 {
@@ -137,8 +136,7 @@ pub fn flush_slots(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>)
 
 /// Before the cores count the keys of a slot that is to be another node's, and is not on its way yet: it is put on its way, so that
 /// none makes a key behind its count. In Redis nothing comes between.
-pub fn close_slot(core: &mut Core, args: &Args<'_>) {
-    let Some(core) = &mut core.require_first() else { return };
+pub fn close_slot(core: &mut FirstCore<'_>, args: &Args<'_>) {
     let Some((slot, SetSlot::Node(target))) = set_slot_of(args) else { return };
     if !core.cluster.is_settled_here(slot) || job_in_the_way(core.node(), slot, SetSlot::Node(target)).is_some() {
         return;

@@ -71,7 +71,7 @@ pub enum Place {
     /// On the connection's core, with access to the client.
     Connection,
     Core(CoreId),
-    /// On core 0, when it has all keys (`loans`).
+    /// On a core that borrows the keys which it lacks (`loans`).
     AllKeys,
     Every,
     /// EXEC of a transaction that may run. `transactions::plan` decides where.
@@ -139,11 +139,7 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         }
         Verdict::Run { command, .. } if is_watch(command.spec()) => {
             args.iter().skip(1).for_each(|key| client.watched_keys.add(client.db, key));
-            for owner in args.iter().skip(1).map(|key| core.owners.owner(key_slot(key))) {
-                if !client.watch_cores.contains(&owner) {
-                    client.watch_cores.push(owner);
-                }
-            }
+            args.iter().skip(1).for_each(|key| client.watch_cores.insert(core.owners.owner(key_slot(key))));
             client.has_footprint = true;
             verdict
         }
@@ -173,7 +169,7 @@ fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
         && !core.pause.is_at_barrier
         && (command.spec().flags.has(Flags::AT_BARRIER)
             || flush::is_flush_shared(core) && !client.is_on_core_port && flush::drops_all_keys(command.spec())
-            || is_exec(command.spec()) && transactions::needs_barrier(core, queue, &client.watch_cores));
+            || is_exec(command.spec()) && transactions::has_pieces(core, queue));
     if needs_barrier { Verdict::Wait(Awaited::Barrier) } else { verdict }
 }
 

@@ -124,6 +124,14 @@ pub fn is_fence(core: &Core, client: &Client, args: &Args<'_>) -> bool {
     find(args).is_ok_and(|command| Order::without_monitors(core, client, command.spec(), args).is_fence())
 }
 
+/// Whether the core of `client` answers this request by itself, and without any keys.
+pub fn is_answered_here(client: &Client, args: &Args<'_>) -> bool {
+    find(args).ok().map(|command| command.spec()).is_none_or(|spec| match &client.transaction {
+        Some(transaction) => !super::is_exec(spec) || transaction.failed,
+        None => super::place_without_keys(spec.run) == super::Place::Connection,
+    })
+}
+
 /// If a request must not begin while earlier ones of its client are under way, returns its order.
 #[inline]
 pub fn conflict(core: &Core, client: &Client, args: &Args<'_>) -> Option<Order> {

@@ -1,4 +1,4 @@
-//! Whether one core can run a request with its own keys. If not, core 0 runs it with all keys (`loans`).
+//! Whether one core can run a request with its own keys. If not, it may need a loan (`loans`).
 //!
 //! The answer does not depend on how many cores have slots. So it still holds for a request that has waited.
 
@@ -29,9 +29,13 @@ pub fn of_arguments(spec: &CommandSpec, args: &Args<'_>) -> Span {
     }
 }
 
+/// Whether this is a SORT that may read keys which are not among its arguments.
+pub fn has_key_patterns(spec: &CommandSpec, args: &Args<'_>) -> bool {
+    spec.flags.has(Flags::SORTS) && args.iter().skip(2).any(|word| is_word(word, "BY") || is_word(word, "GET"))
+}
+
 fn of_several_keys(spec: &CommandSpec, args: &Args<'_>) -> Span {
-    let names_keys = |word: &[u8]| ["BY", "GET", "STORE"].iter().any(|option| is_word(word, option));
-    if spec.flags.has(Flags::SORTS) && args.iter().skip(2).any(names_keys) {
+    if has_key_patterns(spec, args) {
         return Span::AllKeys;
     }
     let Ok(indexes) = keys::indexes(spec, args) else { return Span::AllKeys };
@@ -43,7 +47,7 @@ fn of_several_keys(spec: &CommandSpec, args: &Args<'_>) -> Span {
     }
 }
 
-/// Whether core 0 must run this request with all keys.
+/// Whether this request may use keys of several slots.
 pub fn needs_all_keys(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
     !core.cluster.enabled && of_arguments(spec, args) == Span::AllKeys || core.is_roaming_script(spec, args)
 }

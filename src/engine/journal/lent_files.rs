@@ -1,4 +1,4 @@
-//! What core 0 records during a loan in a cluster node, where each core has its own append-only file.
+//! What the borrower records during a loan in a cluster node, where each core has its own append-only file.
 //!
 //! Files are read one after the other, so all changes of a key must stand in one. Each command of a unit therefore goes to
 //! the file of its slot's owner, as a transaction if that gets several.
@@ -8,12 +8,14 @@ use super::{EXEC, Journal, MULTI, write_select};
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::number::parse_i64;
 use crate::base::slot::SLOTS_COUNT;
+use crate::cluster::view::SlotOwners;
 use crate::persistence::aof::format::{CommandReader, Step};
 use crate::resp::Args;
 
 /// The units that the owners of slots must add to their journals.
 pub struct LentFiles {
     owners: Box<[CoreId; SLOTS_COUNT]>,
+    borrower: CoreId,
     /// By core. Each unit selects its database.
     units: Vec<Vec<u8>>,
 }
@@ -27,9 +29,9 @@ struct Share {
 }
 
 impl LentFiles {
-    /// `owners` names cores below `cores_count`.
-    pub fn new(owners: Box<[CoreId; SLOTS_COUNT]>, cores_count: usize) -> LentFiles {
-        LentFiles { owners, units: vec![Vec::new(); cores_count] }
+    pub fn new(owners: &SlotOwners, borrower: CoreId) -> LentFiles {
+        let cores_count = owners.cores_count().max(borrower.index() + 1);
+        LentFiles { owners: owners.table(), borrower, units: vec![Vec::new(); cores_count] }
     }
 
     /// The cores that have got units.
@@ -51,7 +53,8 @@ impl LentFiles {
             if let [b"SELECT", number] = words[..] {
                 db = parse_i64(number).expect("the journal has written this number");
             } else {
-                let share = &mut shares[slot_of(&words).map_or(0, |slot| self.owners[slot.index()].index())];
+                let share =
+                    &mut shares[slot_of(&words).map_or(self.borrower, |slot| self.owners[slot.index()]).index()];
                 if share.db.replace(db) != Some(db) {
                     write_select(&mut share.bytes, db as usize);
                 }
@@ -77,7 +80,7 @@ impl Journal {
         }
         let files = self.ordering.lent_files.as_mut().expect("files are lent");
         files.distribute(&self.bytes[self.unit.first_command..], i64::from(self.unit.db));
-        let own = files.take(CoreId::FIRST);
+        let own = files.take(files.borrower);
         self.recorded_bytes += (self.bytes.len() - self.unit.begin).saturating_sub(own.len()) as u64;
         self.bytes.truncate(self.unit.begin);
         self.unit.commands = 0;

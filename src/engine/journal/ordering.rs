@@ -29,7 +29,7 @@ pub struct Ordering {
     pub(super) records: Records,
     /// Only core 0's gets any records.
     pub(super) merge: Merge,
-    /// While core 0 has borrowed the keys of cores with their own files.
+    /// While this core has borrowed the keys of cores with their own files.
     pub lent_files: Option<LentFiles>,
 }
 

@@ -165,9 +165,7 @@ impl Transfers {
         let given = takers.map(|taker| (taker, Box::new(Moved::take(core, &slots_for(taker))))).collect();
         for (_, client) in core.clients.iter_mut().filter(|(_, client)| !client.watch_cores.is_empty()) {
             // A watched key may be on any taker now, or still on the giver.
-            let mut cores: CoreSet = client.watch_cores.iter().copied().collect();
-            client.watch_cores.iter().for_each(|giver| cores.extend(self.takers[giver.index()]));
-            client.watch_cores = cores.iter().collect();
+            client.watch_cores.iter().for_each(|giver| client.watch_cores.extend(self.takers[giver.index()]));
         }
         core.owners = self.owners;
         given
@@ -186,7 +184,7 @@ impl Moved {
             tables,
             memory_bytes,
             own_expiries: core.own_expiries.take_slots(slots),
-            waiters: core.blocked.take_slots(&mut core.keyspace, slots),
+            waiters: core.blocked.take_slots(&mut core.keyspace, slots, &core.owners),
             watches: core.watches.take_slots(&mut core.keyspace, slots),
         }
     }
@@ -199,7 +197,7 @@ impl Moved {
         core.own_expiries.put_slots(self.own_expiries);
         core.watches.put_slots(&mut core.keyspace, self.watches);
         self.costs.into_iter().for_each(|(slot, cost)| core.slot_usage.add(slot, cost));
-        core.blocked.put_slots(&mut core.keyspace, self.waiters);
+        core.blocked.put_slots(&mut core.keyspace, self.waiters, &core.owners);
     }
 }
 
@@ -220,9 +218,6 @@ fn leaving_bytes(core: &Core, tables: &MovedTables) -> i64 {
 pub fn obstacle_of_giver(core: &Core, slots: &SlotSet) -> Option<&'static str> {
     match () {
         () if !core.keyspace.has_walked(slots) => Some("a snapshot has not been through it"),
-        () if core.blocked.tied_slots().iter().any(|slot| slots.contains(slot)) => {
-            Some("a client waits for it and for others")
-        }
         () if core.key_moves.locks_in(slots) => Some("keys of it are on their way"),
         () if core.keyspace.leaving_slots().any(|slot| slots.contains(slot)) => Some("its old keys are being removed"),
 

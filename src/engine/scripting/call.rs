@@ -15,6 +15,7 @@ use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::{self, Place, Placed, rules};
+use crate::engine::loans;
 use crate::engine::memory_limit;
 use crate::engine::monitor;
 use crate::engine::routing::{self, Standing};
@@ -288,6 +289,13 @@ impl Run {
     fn place(&mut self, core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<Option<Slot>, String> {
         let Some(client) = core.guest.as_deref() else { unreachable!("the script's client is in place") };
         if !core.cluster.enabled && core.has_all_keys() && !matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
+            return Ok(None);
+        }
+        let are_here = |slots: Vec<Slot>| slots.iter().all(|slot| loans::here(core).contains(core.owners.owner(*slot)));
+        if !core.cluster.enabled
+            && self.caller.needs_all_keys
+            && loans::slots_of(core, spec, args).is_some_and(are_here)
+        {
             return Ok(None);
         }
         // Of a slot that moves key by key, the script's own keys were looked at before it ran. It may name others, or have removed them.

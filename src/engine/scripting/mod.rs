@@ -53,6 +53,8 @@ pub struct Scripting {
     parked: Option<Box<Parked>>,
     /// The other cores that have one.
     busy_elsewhere: Vec<(CoreId, Busy)>,
+    /// A transaction of this core in pieces waits for a parked script of any core, or for the barrier after it.
+    transaction: Option<Busy>,
     /// The runtime can take the reply to the script that is about to run later.
     pub may_park: bool,
     /// That script is part of a transaction that has changed data.

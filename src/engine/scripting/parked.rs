@@ -11,13 +11,14 @@
 use super::run::{Came, Failure, Script, now_us, reply_of};
 use super::{Running, Scripting};
 use crate::base::clock::UnixMillis;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::Slot;
 use crate::cluster::view::{ClusterView, Serving};
 use crate::engine::client::Caller;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
+use crate::engine::loans;
 use crate::engine::table::table;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 use crate::script::{Outcome, Supply};
@@ -39,6 +40,8 @@ pub(super) struct Parked {
     view: Option<ClusterView>,
     /// Under which number its client awaits the reply; the runtime says it.
     sequence: u32,
+    /// The cores whose keys it had borrowed when it began. Each slice needs them again.
+    lenders: CoreSet,
     /// What it is to end with.
     killed: Option<&'static [u8]>,
 }
@@ -48,6 +51,7 @@ pub(super) struct Parked {
 pub struct Busy {
     is_function: bool,
     is_half_done: bool,
+    lenders: CoreSet,
 }
 
 /// For how long a parked script goes on.
@@ -68,8 +72,9 @@ pub(super) fn park(core: &mut Core, caller: Caller, script: Script, running: Run
         String::from_utf8_lossy(name)
     );
     let time_of_keys = core.keyspace.now();
-    core.scripting.parked =
-        Some(Box::new(Parked { script, running, caller, time_of_keys, view: None, sequence: 0, killed: None }));
+    let lenders = loans::lenders(core).collect();
+    let parked = Parked { script, running, caller, time_of_keys, view: None, sequence: 0, lenders, killed: None };
+    core.scripting.parked = Some(Box::new(parked));
     core.set_time_of_keys(time_of_keys);
 }
 
@@ -98,13 +103,36 @@ impl Core {
     /// RESTORE and what a primary sends wait, so that the script finds the same keys as when it began.
     #[inline]
     pub fn is_busy(&self) -> bool {
+        self.has_parked_script() || !self.scripting.busy_elsewhere.is_empty() || self.scripting.transaction.is_some()
+    }
+
+    /// Whether a script is parked on any core. Unlike [`Core::is_busy`], this core's suspended transaction does not count.
+    pub fn is_any_script_parked(&self) -> bool {
         self.has_parked_script() || !self.scripting.busy_elsewhere.is_empty()
+    }
+
+    /// Keeps the node busy for a transaction in pieces, whose script is parked. It may go on with the keys of any core.
+    pub fn suspend_transaction(&mut self, is_half_done: bool) {
+        let (is_function, lenders) = (self.all_busy().any(|busy| busy.is_function), self.slot_cores());
+        self.scripting.transaction = Some(Busy { is_function, is_half_done, lenders });
+    }
+
+    /// Undoes [`Core::suspend_transaction`].
+    pub fn resume_transaction(&mut self) {
+        self.scripting.transaction = None;
+        self.set_time_of_keys(self.keyspace.now());
     }
 
     /// Whether such a script runs on this core.
     #[inline]
     pub fn has_parked_script(&self) -> bool {
         self.scripting.parked.is_some()
+    }
+
+    /// Whether such a script may use keys of this core: it runs here, or has borrowed them.
+    #[inline]
+    pub fn is_under_script(&self) -> bool {
+        self.has_parked_script() || self.is_busy() && self.all_busy().any(|busy| busy.lenders.contains(self.id))
     }
 
     /// Hands the parked script to a caller that resumes it by itself. The core is no longer busy.
@@ -114,16 +142,20 @@ impl Core {
         Some(parked.script)
     }
 
-    /// The state of this core's parked script.
+    /// What the other cores must know about this core's parked script or suspended transaction.
     pub fn own_busy(&self) -> Option<Busy> {
+        self.scripting.transaction.or_else(|| self.busy_of_script())
+    }
+
+    fn busy_of_script(&self) -> Option<Busy> {
         let parked = self.scripting.parked.as_ref()?;
         let is_half_done = parked.script.run.is_half_done() && parked.killed != Some(GIVEN_UP);
-        Some(Busy { is_function: parked.running.is_function, is_half_done })
+        Some(Busy { is_function: parked.running.is_function, is_half_done, lenders: parked.lenders })
     }
 
     /// Whether the parked script of this core or its transaction has changed keys, and the journal lacks that.
     pub fn has_half_done_script(&self) -> bool {
-        self.own_busy().is_some_and(|busy| busy.is_half_done)
+        self.busy_of_script().is_some_and(|busy| busy.is_half_done)
     }
 
     /// The same for the script of any core.
@@ -159,10 +191,10 @@ impl Core {
         }
     }
 
-    /// Whether the script that stands still cannot go on before this core has all keys.
-    pub fn does_parked_script_lack_keys(&self) -> bool {
-        let needs_keys = |parked: &Parked| parked.caller.needs_all_keys && parked.killed != Some(GIVEN_UP);
-        self.scripting.parked.as_deref().is_some_and(needs_keys) && !self.has_all_keys()
+    /// The cores whose keys the parked script needs for its next slice, and which this core does not have now.
+    pub fn lenders_of_parked_script(&self) -> CoreSet {
+        let parked = self.scripting.parked.as_deref().filter(|parked| parked.killed != Some(GIVEN_UP));
+        parked.map_or_else(CoreSet::default, |parked| parked.lenders.without(loans::here(self)))
     }
 
     /// Whether a script of this client has been running for too long.

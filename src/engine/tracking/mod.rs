@@ -101,7 +101,8 @@ fn invalidate(core: &mut Core, read: ReadKey, by: u64) {
 fn send(core: &mut Core, mut to: Vec<ClientRef>, keys: Vec<(Bytes, u64)>, bcast: bool) {
     to.retain(|client| {
         let Some(redirect) = core.redirects.get(client.id) else { return true };
-        core.effects.extend(redirect.filter.keys_of(&keys, bcast).map(|keys| redirect.invalidate(Some(keys))));
+        let told = redirect.filter.keys_of(&keys, bcast).map(|keys| redirect.invalidate(Some(keys)));
+        core.effects.extend(told.map(|(to, delivery)| Effect::Deliver { to: vec![to], delivery }));
         false
     });
     if !to.is_empty() {
@@ -122,10 +123,10 @@ pub fn flushed(core: &mut Core, has_all_keys: bool) {
     let mut readers = core.keyspace.take_all_readers();
     core.keyspace.free_readers(FREED_AT_ONCE);
     if has_all_keys || !core.config.cluster_enabled && !core.are_slots_spread() {
-        core.effects.extend((core.id == CoreId::FIRST).then_some(Effect::InvalidateAll));
+        core.effects.extend((core.keys_owner() == CoreId::FIRST).then_some(Effect::InvalidateAll));
         return;
     }
-    invalidate_all_here(core, &[]);
+    invalidate_all_here(core);
     if core.pause.is_at_barrier {
         return;
     }
@@ -139,10 +140,9 @@ pub fn flushed(core: &mut Core, has_all_keys: bool) {
     }
 }
 
-/// Tells the receivers of all redirects that all keys have gone. Returns the ids of the tracking clients, in order.
-pub fn invalidate_all_redirected(core: &mut Core) -> Vec<u64> {
-    core.effects.extend(core.redirects.iter().map(|redirect| redirect.invalidate(None)));
-    core.redirects.iter().map(|redirect| redirect.from.id).collect()
+/// The ids of the clients that redirect their invalidations, in order, and what tells their receivers that all keys have gone.
+pub fn invalidate_all_redirected(core: &Core) -> (Vec<u64>, Vec<(ClientRef, Delivery)>) {
+    core.redirects.iter().map(|redirect| (redirect.from.id, redirect.invalidate(None))).unzip()
 }
 
 /// The tracking clients of this core, except those whose ids are in the sorted `told`.
@@ -151,9 +151,9 @@ pub fn own_clients(core: &Core, told: &[u64]) -> Vec<ClientRef> {
     core.clients.iter().filter(|(_, client)| is_due(client)).map(|(_, client)| client.caller(core.id).client).collect()
 }
 
-/// Tells [`own_clients`] that all keys have gone.
-pub fn invalidate_all_here(core: &mut Core, told: &[u64]) {
-    let to = own_clients(core, told);
+/// Tells the tracking clients of this core that all keys have gone.
+fn invalidate_all_here(core: &mut Core) {
+    let to = own_clients(core, &[]);
     if !to.is_empty() {
         core.effects.push(Effect::Deliver { to, delivery: Delivery::InvalidateAll { is_again: false } });
     }
@@ -164,12 +164,12 @@ pub fn invalidate_all_here(core: &mut Core, told: &[u64]) {
 #[inline]
 fn excess(core: &Core) -> usize {
     let (count, max) = (core.keyspace.readers().keys_count() as u64, core.config.tracking_table_max_keys);
-    core.ledger.enter_tracked_keys(core.id, count);
+    core.ledger.enter_tracked_keys(core.keys_owner(), count);
     if count == 0 || max == 0 {
         return 0;
     }
     // The shares of all cores add up to the limit.
-    let share = max.saturating_sub(core.id.index() as u64).div_ceil(core.owners.cores_count() as u64);
+    let share = max.saturating_sub(core.keys_owner().index() as u64).div_ceil(core.owners.cores_count() as u64);
     if count <= share { 0 } else { (count - share).min(core.ledger.tracked_keys().saturating_sub(max)) as usize }
 }
 

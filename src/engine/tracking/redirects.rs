@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use crate::base::client_ref::ClientRef;
-use crate::engine::core::Effect;
 use crate::engine::pubsub::Delivery;
 
 /// Which invalidations a tracking client wants.
@@ -41,10 +40,10 @@ pub struct Redirect {
 
 impl Redirect {
     /// The effect that tells of these keys. `None` stands for all keys.
-    pub fn invalidate(&self, keys: Option<Vec<Bytes>>) -> Effect {
+    pub fn invalidate(&self, keys: Option<Vec<Bytes>>) -> (ClientRef, Delivery) {
         match self.is_broken {
-            false => Effect::Deliver { to: vec![self.to], delivery: Delivery::Redirected { keys, from: self.from } },
-            true => Effect::Deliver { to: vec![self.from], delivery: Delivery::RedirectBroken { to: self.to.id } },
+            false => (self.to, Delivery::Redirected { keys, from: self.from }),
+            true => (self.from, Delivery::RedirectBroken { to: self.to.id }),
         }
     }
 }

@@ -142,6 +142,7 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     counter("all_keys_requests_total", field("all_keys_requests"), "Requests that may use keys of any core."),
     counter("all_keys_stops_total", field("all_keys_stops"), "How often all cores have stopped for such requests."),
+    counter("key_loans_total", field("key_loans"), "How often a core has borrowed the keys of others."),
     counter("active_cores_changes_total", field("active_cores_changes"), "Changes of the number of active cores."),
     counter("relocated_slots_total", field("slots_relocated"), "Slots that have moved to another core."),
     counter("relocated_clients_total", field("clients_relocated"), "Clients that have moved to another core."),

@@ -1,8 +1,8 @@
 //! The replies of a core whose records reach the file through core 0's merge.
 //!
 //! A reply to a write waits until core 0 has confirmed the records so far. A reply to a read waits for the last change of its
-//! slot, so that it shows nothing that the end of the process would undo. Unless `appendfsync` is `always`, it waits only until
-//! core 0 has merged that change: a slow disk must not hold up reads. Positions count the bytes that the core has recorded.
+//! slot, so that it shows nothing that the end of the process would undo. Unless `appendfsync` is `always`, it does not wait
+//! long for that: a slow disk must not hold up reads. Positions count the bytes that the core has recorded.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ use crate::config::AppendFsync;
 /// How far the records have come on core 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// They are written, unless the disk is slow or the file is being replaced.
+    /// They are written, or have waited for that too long.
     Merged,
     /// They are as safe as `appendfsync` requires.
     Safe,

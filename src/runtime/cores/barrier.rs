@@ -22,21 +22,17 @@ use crate::base::core_id::CoreId;
 use crate::runtime::io::wake::Wakers;
 
 /// How long a core waits at a meeting before it may leave. A core that takes longer to arrive is late.
-const PATIENCE_US: u64 = 20_000;
+pub const PATIENCE_US: u64 = 20_000;
 
 /// What one core reports at a meeting, or the sum of all reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// Messages between cores may be in flight.
     pub has_messages: bool,
-    /// A core has a checked transaction to run before the next request begins.
-    pub has_transaction: bool,
     /// The core that runs a request next: the highest one that has a request for the barrier.
     pub wanted_by: Option<CoreId>,
     /// That core is in the middle of a request, so it goes before all others.
     pub is_mid_request: bool,
-    /// Core 0 waits for the keys of the others. That goes before everything else.
-    pub wants_loan: bool,
 }
 
 impl Report {
@@ -45,13 +41,7 @@ impl Report {
     fn plus(self, other: Report) -> Report {
         let (is_mid_request, wanted_by) =
             (self.is_mid_request, self.wanted_by).max((other.is_mid_request, other.wanted_by));
-        Report {
-            has_messages: self.has_messages || other.has_messages,
-            has_transaction: self.has_transaction || other.has_transaction,
-            wanted_by,
-            is_mid_request,
-            wants_loan: self.wants_loan || other.wants_loan,
-        }
+        Report { has_messages: self.has_messages || other.has_messages, wanted_by, is_mid_request }
     }
 
     /// Whether a meeting with this result is the last one of its call.
@@ -61,20 +51,14 @@ impl Report {
 
     fn pack(self) -> u64 {
         let wanted_by = self.wanted_by.map_or(0, |core| core.index() as u64 + 1);
-        u64::from(self.wants_loan) << 11
-            | u64::from(self.is_mid_request) << 10
-            | wanted_by << 2
-            | u64::from(self.has_transaction) << 1
-            | u64::from(self.has_messages)
+        u64::from(self.is_mid_request) << 10 | wanted_by << 2 | u64::from(self.has_messages)
     }
 
     fn unpack(bits: u64) -> Report {
         Report {
             has_messages: bits & 1 != 0,
-            has_transaction: bits & 2 != 0,
             wanted_by: (bits >> 2 & 0xff).checked_sub(1).map(|index| CoreId::new(index as usize)),
             is_mid_request: bits >> 10 & 1 != 0,
-            wants_loan: bits >> 11 & 1 != 0,
         }
     }
 }
@@ -284,13 +268,7 @@ mod tests {
     use super::*;
     use crate::base::random::Random;
 
-    const GOES_ON: Report = Report {
-        has_messages: true,
-        has_transaction: false,
-        wanted_by: None,
-        is_mid_request: false,
-        wants_loan: false,
-    };
+    const GOES_ON: Report = Report { has_messages: true, wanted_by: None, is_mid_request: false };
 
     fn ends(count: usize) -> Vec<Barrier> {
         Barrier::build(count, &Wakers::new(count).unwrap())
@@ -299,8 +277,7 @@ mod tests {
     #[test]
     fn a_state_fits_its_word() {
         let wanted_by = Some(CoreId::new(CoreId::COUNT_MAX - 1));
-        let all =
-            Report { has_messages: true, has_transaction: true, wanted_by, is_mid_request: true, wants_loan: true };
+        let all = Report { has_messages: true, wanted_by, is_mid_request: true };
         let count = CoreId::COUNT_MAX as u8;
         let full =
             State { reports: all, result: all, present: count, came: 1, round: 0xff, is_odd: true, is_open: true };

@@ -8,7 +8,7 @@ use crate::base::timestamp::Timestamp;
 /// An empty queue keeps room for so many messages.
 const KEPT_COUNT: usize = 64;
 
-/// The messages that wait for the watermark. Those of one core stay in the order in which they came.
+/// The messages that wait for the watermark. Those of one core with the same timestamp stay in their order.
 pub struct Merge<M> {
     /// By sender, each with its timestamp and its size in bytes.
     queues: Vec<VecDeque<(Timestamp, usize, M)>>,
@@ -33,7 +33,13 @@ impl<M> Merge<M> {
     }
 
     pub fn push(&mut self, from: CoreId, timestamp: Timestamp, bytes: usize, message: M) {
-        self.queues[from.index()].push_back((timestamp, bytes, message));
+        let queue = &mut self.queues[from.index()];
+        match queue.back().is_none_or(|(last, ..)| *last <= timestamp) {
+            true => queue.push_back((timestamp, bytes, message)),
+            false => {
+                queue.insert(queue.partition_point(|(other, ..)| *other <= timestamp), (timestamp, bytes, message))
+            }
+        }
         self.senders.insert(from);
         self.len_bytes += bytes;
     }

@@ -32,11 +32,13 @@ pub struct Backlog {
     script_ns: Option<u64>,
     /// The number before those of all these requests. `u64::MAX` if there are none.
     limit_ns: u64,
+    /// The core's place in the order, to which it returns when it has run them.
+    pub place_ns: u64,
 }
 
 impl Default for Backlog {
     fn default() -> Backlog {
-        Backlog { queue: VecDeque::new(), script_ns: None, limit_ns: u64::MAX }
+        Backlog { queue: VecDeque::new(), script_ns: None, limit_ns: u64::MAX, place_ns: 0 }
     }
 }
 
@@ -60,7 +62,7 @@ impl Backlog {
 impl CoreServer {
     /// Runs or refuses a pinned request, or puts it into the backlog.
     pub(super) fn admit_pinned(&mut self, pinned: Pinned) {
-        let must_wait = match self.core.has_parked_script() {
+        let must_wait = match self.core.is_under_script() {
             // The others get BUSY.
             true => pinned.is_bound() || self.core.is_busy_with(pinned.work.client().id),
             false => self.backlog.is_stalled() || pinned.work.is_locked(&self.core),
@@ -90,7 +92,7 @@ impl CoreServer {
     /// Runs the backlog as far as it need not wait any more. This must follow the end of a script or of a lock at once.
     #[inline]
     pub(super) fn run_backlog(&mut self) {
-        if self.backlog.is_stalled() && !self.core.has_parked_script() {
+        if self.backlog.is_stalled() && !self.core.is_under_script() {
             self.drain_backlog();
         }
     }
@@ -98,10 +100,8 @@ impl CoreServer {
     #[cold]
     fn drain_backlog(&mut self) {
         self.backlog.script_ns = None;
-        while let Some(first) = self
-            .backlog
-            .queue
-            .pop_front_if(|first| !(self.core.has_parked_script() || first.work.is_locked(&self.core)))
+        while let Some(first) =
+            self.backlog.queue.pop_front_if(|first| !(self.core.is_under_script() || first.work.is_locked(&self.core)))
         {
             let ns = first.timestamp.ns;
             self.backlog.limit_ns = u64::MAX;
@@ -114,7 +114,7 @@ impl CoreServer {
             }
         }
         self.backlog.update_limit();
-        self.enter_reading();
+        self.enter_place(self.backlog.place_ns, false);
     }
 
     fn run_pinned(&mut self, pinned: Pinned) {

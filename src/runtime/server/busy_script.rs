@@ -9,6 +9,7 @@ use super::exec::RunningExec;
 use super::message::{Message, Progress};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::hash::HashMap;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::execute;
@@ -18,6 +19,7 @@ use crate::engine::scripting::parked::Stretch;
 use crate::engine::transactions::{self, Exec};
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::cores::loans::ScriptNews;
 use crate::runtime::features::replication;
 
 /// What the server keeps about the suspended script of its core.
@@ -29,9 +31,16 @@ pub struct BusyScript {
     is_stale: bool,
     /// What a half-done script has published. Replicas get it after the script's writes.
     pub for_replicas: Vec<u8>,
+    /// By core, also this one: the number of the last news of its script. News in a loan overtake those in envelopes.
+    news_numbers: HashMap<CoreId, u64>,
 }
 
 impl BusyScript {
+    /// The last news of this core's script.
+    pub fn news(&self, core: &Core) -> ScriptNews {
+        ScriptNews { number: self.news_numbers.get(&core.id).copied().unwrap_or(0), busy: core.own_busy() }
+    }
+
     /// Keeps the transaction from using a client that has gone.
     pub fn on_client_gone(&mut self, client: ClientRef) {
         let running = self.transaction.iter_mut().filter(|running| running.target.client.id == client.id);
@@ -57,11 +66,31 @@ impl CoreServer {
         self.send_to_client(target.client, target.client.core, Message::Progress(target, Progress::Suspended));
     }
 
-    /// Tells the other cores the state of this core's script. Lenders learn it when their keys come back.
-    fn announce_busy(&mut self) {
-        let is_lender = |core: &CoreId| loans::lenders(&self.core).any(|lender| lender == *core);
-        for core in self.mesh.others().filter(|core| !is_lender(core)).collect::<Vec<CoreId>>() {
-            self.mesh.send(core, Message::Busy(self.core.own_busy()));
+    /// Tells the other cores the state of this core's script.
+    pub(super) fn announce_busy(&mut self) {
+        *self.busy_script.news_numbers.entry(self.core.id).or_default() += 1;
+        let news = self.busy_script.news(&self.core);
+        self.mesh.send_to_others(|| Message::Busy(news));
+    }
+
+    /// Notes the state of another core's script, unless later news have come.
+    pub(super) fn on_script_news(&mut self, from: CoreId, news: ScriptNews) {
+        if news.number > self.busy_script.news_numbers.get(&from).copied().unwrap_or(0) {
+            self.busy_script.news_numbers.insert(from, news.number);
+            let was_under_script = self.core.is_under_script();
+            self.core.note_busy(from, news.busy);
+            if was_under_script && !self.core.pause.is_at_barrier {
+                self.after_script();
+            }
+        }
+    }
+
+    /// Runs what has waited for a script with this core's keys, unless there still is one.
+    pub(super) fn after_script(&mut self) {
+        if !self.core.is_under_script() {
+            self.run_backlog();
+            self.run_deferred();
+            replication::stream::apply_held_units(self);
         }
     }
 
@@ -70,7 +99,7 @@ impl CoreServer {
         if !self.core.has_script_to_go_on_with() {
             return false;
         }
-        if self.core.does_parked_script_lack_keys() {
+        if !self.core.lenders_of_parked_script().is_empty() {
             self.lending.is_slice_due = true;
             return true;
         }
@@ -81,7 +110,7 @@ impl CoreServer {
     /// Runs a half-done script and its transaction to their end, because something has begun that must see all of them.
     /// Core 0 begins no such thing once it knows of the script, so a script that needs a loan never has to.
     pub(super) fn complete_script(&mut self) {
-        while self.core.has_half_done_script() && !self.core.does_parked_script_lack_keys() {
+        while self.core.has_half_done_script() && self.core.lenders_of_parked_script().is_empty() {
             self.run_script(Stretch::ToItsEnd);
         }
     }
@@ -110,10 +139,8 @@ impl CoreServer {
         }
         self.carry_out_effects();
         if has_ended {
-            self.busy_script = BusyScript::default();
-            self.run_backlog();
-            self.run_deferred();
-            replication::stream::apply_held_units(self);
+            (self.busy_script.transaction, self.busy_script.is_stale) = (None, false);
+            self.after_script();
         }
     }
 
@@ -150,11 +177,12 @@ impl CoreServer {
         let Some(Effect::Answer { reply: mut of_script, .. }) = core.effects.pop() else {
             unreachable!("a script that has ended is answered")
         };
+        let lacks_keys = !loans::here(core).includes(running.owners);
         let RunningExec { exec, reply, .. } = &mut running;
         let length = of_script.len_bytes();
         of_script.drain_into(reply, length);
         exec.drop_needless_copy(core);
-        match judge_rest(core, exec, own.is_stale) {
+        match judge_rest(core, exec, own.is_stale, lacks_keys) {
             Ok(()) => {}
             Err(error) if exec.has_written => transactions::refuse_rest(core, exec, &error, reply),
             Err(error) => {
@@ -170,8 +198,7 @@ impl CoreServer {
 }
 
 /// Judges what is left of a transaction whose script has ended. Once it has written, only the loss of its keys stops it.
-fn judge_rest(core: &Core, exec: &Exec, is_stale: bool) -> Result<(), CommandError> {
-    let lacks_keys = exec.caller.needs_all_keys && !core.has_all_keys();
+fn judge_rest(core: &Core, exec: &Exec, is_stale: bool, lacks_keys: bool) -> Result<(), CommandError> {
     // A handover waits for a transaction that has written.
     let must_not_write = is_stale || core.is_handing_over() && !exec.has_written;
     if lacks_keys || must_not_write && exec.may_write() {

@@ -102,7 +102,8 @@ impl CoreServer {
     pub fn remove_if_finished(&mut self, index: u32) {
         let is_finished =
             |connection: &Connection| connection.is_shut && !connection.receiving && !connection.is_sending;
-        if !self.connections.get(index).is_some_and(is_finished) {
+        let is_in_transaction = self.at_barrier.suspended.as_ref().is_some_and(|rest| rest.client().index == index);
+        if is_in_transaction || !self.connections.get(index).is_some_and(is_finished) {
             return;
         }
         if replication::stream::outlasts_link(self, index) {

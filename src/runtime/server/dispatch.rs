@@ -5,7 +5,7 @@ use super::message::{Message, Progress};
 use super::replies::{is_complete_at_once, replies_at_once, scope_of_call};
 use super::splitting::{Restraint, Way, enter_lane};
 use super::waits::Until;
-use super::work::{Work, awaits_keys};
+use super::work::Work;
 use super::{CoreServer, PREFETCH_MIN, tick};
 use crate::base::assertions::test_assert;
 use crate::base::client_ref::ClientRef;
@@ -18,10 +18,9 @@ use crate::engine::gate::fast_path::{self, FastPath};
 use crate::engine::gate::order::{self, Order};
 use crate::engine::gate::{self, Awaited, Place, Verdict};
 use crate::engine::keys::likely_key;
-use crate::engine::loans::{self, Lack};
 use crate::engine::spec::Run;
 use crate::engine::spec::{Flags, Group};
-use crate::engine::{memory_limit, monitor, split, transactions};
+use crate::engine::{memory_limit, monitor, split};
 use crate::keyspace::Key;
 use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::cores::batch::{Origin, OwnedCall, ReplyTarget};
@@ -54,19 +53,28 @@ impl CoreServer {
             {
                 let restraint = Restraint { is_throttled: throttle::is_on(self), is_lone_read: false };
                 let (core, mesh, connection) = (&mut self.core, &mut self.mesh, self.connections.at(index));
+                let has_ties = core.are_slots_spread() && !mesh.tied_slots.is_empty();
                 while let Some(key) = keys.get(place)
                     && let Some((call, owner)) = fast.admit(core, ahead.request(place, data), *key)
                 {
                     let is_here = owner == core.id && !(connection.pending.has_running() && core.are_slots_spread());
-                    let may_go = is_here
-                        || mesh.can_forward(owner)
-                            && (!core.are_slots_spread()
-                                || enter_lane(core, &mut mesh.order, (run.client, connection), Some(owner), restraint));
+                    let is_tied = has_ties && call.slot.is_some_and(|slot| mesh.tied_slots.contains(slot));
+                    let may_go = !is_tied
+                        && (is_here
+                            || mesh.can_forward(owner)
+                                && (!core.are_slots_spread()
+                                    || enter_lane(
+                                        core,
+                                        &mut mesh.order,
+                                        (run.client, connection),
+                                        Some(owner),
+                                        restraint,
+                                    )));
                     if !may_go {
                         break;
                     }
                     test_assert!(fast_path::gate_agrees(core, call, owner), "the fast path took {:?}", call.command);
-                    test_assert!(!awaits_keys(core, call) && !call.may_wait());
+                    test_assert!(!call.may_wait());
                     note_begun(&mut self.begun_requests, run.client);
                     let (client, spec) = (&mut core.clients[index as usize], call.command.spec());
                     client.last_command = Some(spec);
@@ -187,7 +195,7 @@ impl CoreServer {
                     self.core.stats.requests_for_all_keys += 1;
                 }
                 let way = way.unwrap_or(Way::Whole(place));
-                let needs_all_keys = way == Way::Whole(Place::AllKeys);
+                let needs_all_keys = matches!(way, Way::Whole(Place::AllKeys) | Way::WithLoan(Place::AllKeys, _));
                 let caller = Caller {
                     wants_reply,
                     is_slot_open,
@@ -228,10 +236,6 @@ impl CoreServer {
         if is_queued && pending.has_running() && memory_limit::lacks_memory(&mut self.core) {
             return Some(Until::RequestsHaveRun);
         }
-        // A request that waits for a loan has no place in the order yet, so no reply can be put behind it.
-        if pending.is_merged() && pending.has_running() && self.core.clients[index as usize].series.is_some() {
-            return Some(Until::RequestsHaveRun);
-        }
         match order::conflict(&self.core, &self.core.clients[index as usize], args)? {
             Order::FenceAfterReplies => Some(Until::RepliesHaveArrived),
             _ => pending.has_running().then_some(Until::RequestsHaveRun),
@@ -243,9 +247,8 @@ impl CoreServer {
     fn begin(&mut self, call: &Call<'_>, way: Way) {
         let (client, spec) = (call.caller.client, call.command.spec());
         let order = Order::of(&self.core, &self.core.clients[client.index as usize], spec, &call.args);
-        let is_spread = self.core.are_slots_spread();
         // It could be split, but is not, or it follows a request that needs all keys.
-        let needs_loan = order == Order::ByKeys && is_spread && self.needs_loan(client, way);
+        let needs_loan = order == Order::ByKeys && matches!(way, Way::WithLoan(..));
         let own = &mut self.core.clients[client.index as usize];
         (own.last_command, own.asking) = (Some(spec), false);
         own.writes.note_command(spec.flags);
@@ -258,8 +261,9 @@ impl CoreServer {
         if own.tracking.is_some() {
             own.note_request(spec);
         }
-        let place = match way {
-            Way::Whole(place) => place,
+        let (place, borrower) = match way {
+            Way::Whole(place) => (place, CoreId::FIRST),
+            Way::WithLoan(place, borrower) => (place, borrower),
             Way::Split(join) => {
                 self.begin_split(call, join);
                 if order.is_fence() {
@@ -296,21 +300,14 @@ impl CoreServer {
             // All pushes from now on come from this request or from later ones.
             connection.pending.note_effect(connection.pending.len() - 1);
         }
-        self.send_to(place, call, sequence);
+        self.send_to(place, borrower, call, sequence);
+        // A write for this core may wait for a loan, to serve blocked clients.
+        let is_fence = order.is_fence() || self.lending.has_work_of(client) && !matches!(way, Way::WithLoan(..));
         let pending = &self.connections.at(client.index).pending;
-        if order.is_fence() && pending.has_running() || may_wait && pending.is_running(sequence) {
+        if is_fence && pending.has_running() || may_wait && pending.is_running(sequence) {
             self.wait(client, Until::RequestsHaveRun);
         } else if may_wait {
             self.core.clients[client.index as usize].wait = WaitState::None;
-        }
-    }
-
-    /// Whether a request that is about to go this way waits on core 0 for the keys of others.
-    fn needs_loan(&self, client: ClientRef, way: Way) -> bool {
-        let transaction = &self.core.clients[client.index as usize].transaction;
-        match (way, transaction) {
-            (Way::Whole(Place::Transaction), Some(own)) => transactions::needs_all_keys(&self.core, &own.queue),
-            _ => way == Way::Whole(Place::AllKeys),
         }
     }
 
@@ -322,16 +319,17 @@ impl CoreServer {
         self.core.are_slots_spread() && self.connections.get(client.index).is_some_and(follows_others)
     }
 
-    /// Runs a request here, or sends it to the cores that run it. Its reply has the place `sequence`.
+    /// Runs a request here, or sends it to the cores that run it. Its reply has the place `sequence`. `borrower` runs
+    /// it if it needs a loan.
     #[inline]
-    pub(super) fn send_to(&mut self, place: Place, call: &Call<'_>, sequence: u32) {
+    pub(super) fn send_to(&mut self, place: Place, borrower: CoreId, call: &Call<'_>, sequence: u32) {
         match place {
-            Place::Transaction => self.begin_exec(call, sequence),
+            Place::Transaction => self.begin_exec(call, sequence, borrower),
             Place::Every => self.begin_gather(call, sequence),
             Place::Core(core) if core != self.core.id || self.is_pinned(call.caller.client) => {
                 self.forward(core, call, sequence)
             }
-            Place::AllKeys if self.core.id != CoreId::FIRST => self.forward(CoreId::FIRST, call, sequence),
+            Place::AllKeys if self.core.id != borrower => self.forward(borrower, call, sequence),
             _ if self.may_hold(call) => self.admit(Work::call(call, sequence), false),
             Place::Core(_) | Place::AllKeys => self.run_call(call, sequence, None),
             Place::Connection => {
@@ -377,9 +375,6 @@ impl CoreServer {
         }
         if !self.core.monitors.is_empty() {
             monitor::feed(&mut self.core, call, None);
-            if !call.command.spec().run.is_for_owner() {
-                self.put_lines_behind_reply(client);
-            }
         }
     }
 
@@ -395,24 +390,15 @@ impl CoreServer {
             let (scope, mut reply) = (scope_of_call(&self.core, call), self.new_reply());
             let has_ended = if spec.runs_script() {
                 is_monitored.then(|| monitor::feed_script(&mut self.core, call, peer));
-                // In a transaction that runs in pieces, the next piece would overtake a suspended script.
-                self.core.scripting.may_park = !call.caller.must_not_wait;
+                // Only a piece of a transaction finds a unit open.
+                let follows_writes = self.core.journal.has_open_unit();
+                (self.core.scripting.may_park, self.core.scripting.follows_writes) =
+                    (!call.caller.is_import, follows_writes);
                 execute::run(&mut self.core, call, &mut reply);
-                self.core.scripting.may_park = false;
+                (self.core.scripting.may_park, self.core.scripting.follows_writes) = (false, false);
                 !self.core.has_parked_script()
             } else if matches!(spec.run, Run::OnEveryCore { .. }) {
                 execute::run_alone(&mut self.core, call, &mut reply);
-                true
-            } else if let Some(slots) = (self.core.is_borrowing() && call.may_block())
-                .then(|| loans::slots_to_gather(&self.core, call))
-                .flatten()
-            {
-                if let Some(args) = blocking::try_once(&mut self.core, call, sequence, &mut reply) {
-                    let call =
-                        Box::new(OwnedCall { command: call.command, caller: call.caller, slot: call.slot, args });
-                    let work = Work::Call { call, sequence, peer: peer.cloned().map(Box::new) };
-                    return self.await_keys(work, Lack::Slots(slots));
-                }
                 true
             } else if call.may_wait() {
                 blocking::run(&mut self.core, call, sequence, &mut reply)

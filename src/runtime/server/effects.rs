@@ -13,7 +13,6 @@ use crate::engine::command_log::{self, LogEntry};
 use crate::engine::core::Effect;
 use crate::engine::journal::Route;
 use crate::engine::relocation::Relocation;
-use crate::engine::tracking;
 use crate::persistence::aof::recorder::KeyScope;
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::state::Hold;
@@ -52,14 +51,7 @@ impl CoreServer {
             Effect::Push { to, bytes } => self.pushes().push(to, bytes),
             Effect::Deliver { to, delivery } => self.pushes().deliver(&to, &delivery),
             Effect::MonitorLine { to, line } => self.pushes().monitor_line(to, line),
-            Effect::InvalidateAll => {
-                let told = tracking::invalidate_all_redirected(&mut self.core);
-                let timestamp = self.core.journal.ordering.timestamp();
-                for core in self.mesh.others() {
-                    self.mesh.send_in_order(core, timestamp, Message::InvalidateAll { told: told.clone() });
-                }
-                tracking::invalidate_all_here(&mut self.core, &told);
-            }
+            Effect::InvalidateAll => self.pushes().invalidate_all(),
             Effect::Redirect { client_id, redirect } => {
                 self.core.redirects.set(client_id, redirect.as_deref().copied());
                 self.mesh.send_to_others(|| Message::Redirect { client_id, redirect: redirect.clone() });
@@ -75,7 +67,10 @@ impl CoreServer {
                 };
                 self.finish(scope, ReplyTarget { client: to, sequence }, reply);
             }
-            Effect::Unwatch { client, cores } => self.unwatch(client.id, &cores),
+            Effect::Unwatch { client, cores } => self.unwatch(client.id, cores),
+            Effect::EndWait { owner, client_id, sequence } => {
+                self.mesh.send(owner, Message::EndWait { client_id, sequence });
+            }
             Effect::Untrack { client, prefixes } => {
                 self.core.untrack(client, &prefixes);
                 self.mesh.send_to_others(|| Message::Untrack { client, prefixes: prefixes.clone() });

@@ -8,7 +8,8 @@ use super::CoreServer;
 use super::at_barrier::Amid;
 use super::message::Message;
 use super::work::Work;
-use crate::base::core_id::CoreId;
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::commands::replication::upstream;
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
@@ -16,7 +17,7 @@ use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::{self, Place};
 use crate::engine::transactions::{self, Exec, Objection, Plan, Queued, Ran, Transaction};
-use crate::engine::{memory_limit, split};
+use crate::engine::{loans, memory_limit, split};
 use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::{Reply, ReplyBuffer};
 use crate::runtime::cores::batch::ReplyTarget;
@@ -31,6 +32,8 @@ pub struct RunningExec {
     /// The replies so far.
     pub reply: Box<ReplyBuffer>,
     scope: ReplyScope,
+    /// The cores whose keys it had when it began.
+    pub owners: CoreSet,
 }
 
 /// The pieces of a transaction that have not been sent yet.
@@ -43,22 +46,37 @@ pub struct Pieces {
     unit: Option<(CoreId, ReplyTarget, Box<ReplyBuffer>)>,
 }
 
+impl Pieces {
+    /// The client, which must stay until the last piece has been sent.
+    pub fn client(&self) -> ClientRef {
+        self.exec.caller.client
+    }
+
+    /// Whether any command of the transaction may write.
+    pub fn may_write(&self) -> bool {
+        self.unit.is_some()
+    }
+}
+
 impl CoreServer {
     /// Begins a transaction that the gate has accepted, on its client's core. The client's watches end with it.
+    /// `borrower` runs it if it needs a loan.
     #[cold]
-    pub(super) fn begin_exec(&mut self, call: &Call<'_>, sequence: u32) {
+    pub(super) fn begin_exec(&mut self, call: &Call<'_>, sequence: u32, borrower: CoreId) {
         let (target, core) = (ReplyTarget { client: call.caller.client, sequence }, &mut self.core);
         let client = &core.clients[target.client.index as usize];
         let can_be_split = core.facts.cores_count > 1
             && client.transaction.as_ref().is_some_and(|own| split::can_split_transaction(core, client, &own.queue));
         let client = &mut core.clients[target.client.index as usize];
         let mut transaction = client.transaction.take().expect("the gate has found a transaction");
-        let mut watch_cores = std::mem::take(&mut client.watch_cores);
+        let watch_cores = std::mem::take(&mut client.watch_cores);
         client.watched_keys.clear();
         transaction.queue.iter().for_each(|one| client.writes.note_command(one.command.spec().flags));
         let lacks_memory = memory_limit::lacks_memory(core);
         let plan = plan(core, &call.caller, &mut transaction, lacks_memory);
-        let needs_all_keys = transactions::needs_all_keys(core, &transaction.queue);
+        // At the barrier, each core has looked at its own watches.
+        let watched = if matches!(plan, Ok(Plan::Pieces)) { CoreSet::default() } else { watch_cores };
+        let needs_all_keys = transactions::needs_loan(core, &transaction.queue, watched);
         core.stats.requests_for_all_keys += u64::from(needs_all_keys && !can_be_split);
         let mut exec = Box::new(Exec {
             caller: Caller { is_slot_open: transaction.is_slot_open, lacks_memory, needs_all_keys, ..call.caller },
@@ -67,8 +85,7 @@ impl CoreServer {
             uses_client: Exec::needs_client(&transaction.queue),
             queue: transaction.queue,
             guest: None,
-            watches: false,
-            watches_elsewhere: false,
+            watch_cores: watched,
             has_written: false,
         });
         if plan.is_ok() {
@@ -78,19 +95,13 @@ impl CoreServer {
         match plan {
             Err(error) => execute::refuse(core, Some(call.command), &error, &mut reply),
             Ok(_) if transaction.objection.is_some() => transactions::write_aborted(core, &exec, &mut reply),
-            Ok(Plan::OneCore) if needs_all_keys => {
-                exec.watches = !watch_cores.is_empty();
-                exec.watches_elsewhere = watch_cores.iter().any(|other| *other != CoreId::FIRST);
-                return self.send_exec(CoreId::FIRST, exec, sequence);
-            }
+            Ok(Plan::OneCore) if needs_all_keys => return self.send_exec(borrower, exec, sequence),
             Ok(Plan::OneCore) => {
-                let runs_on = transactions::running_core(core, &exec.queue, &watch_cores);
-                exec.watches = watch_cores.extract_if(.., |other| *other == runs_on).count() > 0;
-                self.unwatch(target.client.id, &watch_cores);
+                let runs_on = transactions::running_core(core, &exec.queue, watched.common(core.slot_cores()));
                 return self.send_exec(runs_on, exec, sequence);
             }
             Ok(Plan::Pieces) => {
-                self.unwatch(target.client.id, &watch_cores);
+                self.unwatch(target.client.id, watch_cores);
                 let pending = &mut self.connections.at(target.client.index).pending;
                 let sequence = pending.reserve_elements(exec.queue.len(), call.caller.wants_reply);
                 Reply::new(&mut reply, call.caller.resp).array(exec.queue.len());
@@ -108,7 +119,7 @@ impl CoreServer {
                 return self.send_pieces(Pieces { exec, queue, sequence, unit });
             }
         }
-        self.unwatch(target.client.id, &watch_cores);
+        self.unwatch(target.client.id, watch_cores);
         self.core.clients[target.client.index as usize].end_caching();
         self.answer(target, reply);
     }
@@ -116,7 +127,7 @@ impl CoreServer {
     fn send_exec(&mut self, runs_on: CoreId, mut exec: Box<Exec>, sequence: u32) {
         let index = exec.caller.client.index as usize;
         if runs_on == self.core.id && !self.is_pinned(exec.caller.client) {
-            self.take_work(Work::Exec { exec, sequence });
+            self.admit(Work::Exec { exec, sequence }, false);
         } else {
             // Monitors are shown where a command came from.
             if exec.uses_client || !self.core.monitors.is_empty() {
@@ -129,11 +140,11 @@ impl CoreServer {
     }
 
     /// Ends a client's watches on these cores, whatever became of the keys.
-    pub(super) fn unwatch(&mut self, client_id: u64, cores: &[CoreId]) {
+    pub(super) fn unwatch(&mut self, client_id: u64, cores: CoreSet) {
         for core in cores {
-            match *core == self.core.id {
-                true => _ = transactions::end_watches(&mut self.core, client_id),
-                false => self.mesh.send(*core, Message::Unwatch { client_id }),
+            match core == self.core.id {
+                true => _ = transactions::end_watches(&mut self.core, core, client_id),
+                false => self.mesh.send(core, Message::Unwatch { client_id }),
             }
         }
     }
@@ -161,7 +172,7 @@ impl CoreServer {
                 Ran::ToItsEnd
             }
         };
-        self.after_exec_step(RunningExec { exec, target, reply, scope }, ran);
+        self.after_exec_step(RunningExec { exec, target, reply, scope, owners: loans::here(&self.core) }, ran);
     }
 
     /// Replies to a transaction that has ended, or keeps it while a script of it is suspended.
@@ -223,7 +234,7 @@ impl CoreServer {
 
             pieces.sequence = sequence.wrapping_add(1);
             match transactions::admit_queued(&mut self.core, &call) {
-                Ok(()) => self.send_to(place, &call, sequence),
+                Ok(()) => self.send_to(place, CoreId::FIRST, &call, sequence),
                 Err(error) => {
                     let mut reply = Box::new(ReplyBuffer::new());
                     execute::refuse(&mut self.core, Some(call.command), &error, &mut reply);
@@ -234,7 +245,11 @@ impl CoreServer {
             let follows_at_once = |next: &Queued| {
                 let are_for_owner = [next, &queued].iter().all(|piece| piece.command.spec().run.is_for_owner());
                 // With an output limit, each reply is counted before the next piece runs.
-                max_bytes.is_none() && are_for_owner && place_of(&self.core, &pieces.exec, next) == place
+                let may_be_suspended = queued.command.spec().runs_script();
+                max_bytes.is_none()
+                    && are_for_owner
+                    && !may_be_suspended
+                    && place_of(&self.core, &pieces.exec, next) == place
             };
             // Monitors see EXEC after the last piece, and the unit ends there.
             let may_end = self.core.monitors.is_empty() && pieces.unit.is_none();
@@ -250,6 +265,7 @@ impl CoreServer {
         transactions::feed_exec(&mut self.core, &pieces.exec);
         self.core.clients[client.index as usize].end_caching();
         self.carry_out_effects();
+        self.remove_if_finished(client.index);
     }
 }
 

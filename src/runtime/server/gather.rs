@@ -1,5 +1,6 @@
 //! Commands that concern all cores. Each core does its share, and one core gathers the shares and merges them.
 
+use super::listeners::merges_pushes;
 use super::message::{Departure, Message, Progress};
 use super::replies::scope_of_call;
 use super::work::Work;
@@ -7,7 +8,7 @@ use super::{CoreServer, tick};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::commands::{self, debug};
-use crate::engine::client::WaitState;
+use crate::engine::client::{Endpoint, WaitState};
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, Share};
@@ -26,6 +27,8 @@ use crate::runtime::process::allocator;
 pub struct Gather {
     pub call: Box<OwnedCall>,
     target: ReplyTarget,
+    /// The client's address if there are monitors. The client may go before this core does its share.
+    peer: Option<Endpoint>,
     /// By core.
     shares: Vec<Option<Share>>,
     missing_count: usize,
@@ -42,7 +45,7 @@ impl CoreServer {
         let is_alone = is_order || call.is_for_own_core() || cores_count == 1 && self.core.id == CoreId::FIRST;
         // A share that concerns keys or pushes must have the same place in the order on all cores.
         let is_ordered = (reads_keys || spec.group == Group::PubSub || spec.name == "client|tracking")
-            && self.merges_pushes()
+            && merges_pushes(&self.core, self.core.id)
             && !self.core.pause.is_at_barrier;
         let has_own_now = is_alone || !is_ordered && self.core.id.index() < cores_count;
         let own = has_own_now.then(|| (scope_of_call(&self.core, call), self.run_share(call)));
@@ -91,7 +94,7 @@ impl CoreServer {
         let (scope, mut reply) = (scope_of_call(&self.core, call), Box::new(ReplyBuffer::new()));
         match call.command.spec().run {
             Run::OnFirstCoreAfterAll { prepare, .. } if self.core.facts.cores_count > 1 => {
-                prepare(&mut self.core, &call.args);
+                self.core.require_first().iter_mut().for_each(|core| prepare(core, &call.args));
                 let updates = self.take_state_updates();
                 self.publish(updates, None);
                 let own = self.run_share(call);
@@ -123,7 +126,9 @@ impl CoreServer {
         let stand_in = || Share { part: Ok(Part::new(())), duration_ns: 0, counted_bytes: 0 };
         let shares = cores().map(|core| (!is_awaited(core)).then(stand_in)).collect();
         let (call, missing_count) = (Box::new(OwnedCall::new(call)), cores().filter(|core| is_awaited(*core)).count());
-        let gather = self.gathers.insert(Gather { call: call.clone(), target, shares, missing_count }) as u32;
+        let is_monitored = !self.core.monitors.is_empty();
+        let peer = self.core.own_client(target.client).filter(|_| is_monitored).map(|own| own.peer.clone());
+        let gather = self.gathers.insert(Gather { call: call.clone(), target, peer, shares, missing_count }) as u32;
         let work = |core| Work::Share { call: call.clone(), to, gather: is_awaited(core).then_some(gather) };
         let asked = cores().filter(|core| !(has_own && *core == to));
         self.mesh.multicast(asked.map(|core| (core, Message::Work(work(core)))));
@@ -144,15 +149,14 @@ impl CoreServer {
         let refused = |error| Share { part: Err(error), duration_ns: 0, counted_bytes: 0 };
         let share = refusal.map_or_else(|| self.run_share(call), refused);
         if to == self.core.id && !(is_refused || self.core.monitors.is_empty()) {
-            monitor::feed(&mut self.core, call, None);
+            let peer = gather.and_then(|gather| self.gathers[gather as usize].peer.as_ref());
+            monitor::feed(&mut self.core, call, peer);
         }
         match gather {
             None => {}
             Some(gather) if is_refused => self.send_share(to, gather, share),
             // The confirmation has its place among the messages.
-            Some(gather)
-                if call.command.spec().is_subscription() && (self.core.are_slots_spread() || to != CoreId::FIRST) =>
-            {
+            Some(gather) if call.command.spec().is_subscription() && merges_pushes(&self.core, to) => {
                 self.mesh.send_in_order(to, self.core.journal.ordering.timestamp(), Message::Share { gather, share });
             }
             Some(gather) => self.finish_share(scope, (call.caller.client, to), gather, share),

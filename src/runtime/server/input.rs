@@ -95,7 +95,7 @@ impl CoreServer {
         self.end_run(client, 0);
     }
 
-    /// Runs only the request that has waited for the barrier. The later ones run in the next turn.
+    /// Runs only the request that has waited for the barrier or the merge. The later ones run in the next turn.
     pub(super) fn run_first_parsed(&mut self, client: ClientRef) {
         self.stop_waiting(client);
         let run = self.begin_run(client);
@@ -247,6 +247,10 @@ impl CoreServer {
         let Some(own) = self.core.clients.get(index as usize) else { return };
         let client = ClientRef { core: self.core.id, index, id: own.id };
         let wait = self.waits.get(client.id);
+        if wait.is_none() && own.closing.is_none() && !own.is_node() && self.await_last_pushes(client) {
+            return;
+        }
+        let (own, wait) = (&self.core.clients[index as usize], self.waits.get(client.id));
         // The end of another node's connection counts at once, even if its requests wait.
         if own.is_node() || wait.is_none() {
             return self.close(index, if own.may_be_blocked() { CloseReason::Peer } else { CloseReason::AfterReply });

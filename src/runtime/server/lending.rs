@@ -1,18 +1,13 @@
-//! Runs the requests that need all keys (`engine::loans`) on core 0. If the slots are spread, these requests queue up
-//! there, and one loan serves all of them:
+//! Runs the requests that need keys of other cores (`engine::loans`). They queue up on one of their owners, the *borrower*,
+//! and one loan serves all of them:
 //!
 //! ```text
-//! each core   stops at the barrier, and handles messages until none is in flight
-//! the others  lend their keys
-//! core 0      runs the queue, gives the log what it has recorded, and sends the keys back
-//! the others  take their keys back
+//! the borrower   asks the other owners at the end of its turn
+//! each of them   comes to that place in the order, lends its keys, and waits (`cores::loans`)
+//! the borrower   runs the queue, sends what that has caused, and gives the keys back
 //! ```
 //!
-//! A meeting of the barrier stands between these steps. Because no request is in flight, these requests never see the
-//! later write of a pipeline without the earlier one, and they stand in the log where they have run.
-//!
-//! If all requests of the queue name their keys, the barrier ends as soon as the keys are lent. Core 0 returns those that
-//! it does not need before it runs the queue, and only the owners of the others wait for it.
+//! No other core takes part. A request that may use any key, or the state of the node, is borrowed for by core 0.
 
 use std::collections::VecDeque;
 
@@ -23,213 +18,183 @@ use super::waits::Until;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::engine::loans::{self, Lack, Loan};
-
+use crate::base::hash::HashSet;
+use crate::base::timestamp::Timestamp;
+use crate::engine::blocking;
+use crate::engine::loans::{self, Loan};
+use crate::runtime::cores::loans::{Parcel, Turn};
 use crate::runtime::features::aof::writer;
-use crate::runtime::features::{relocation, replication, snapshots};
+use crate::runtime::features::replication;
 
-/// One core's part in loans.
+/// What waits on one core for a loan.
 #[derive(Default)]
 pub struct Lending {
-    /// The step that follows the next meeting. Until the last one, the core does nothing else.
-    next_step: Option<Step>,
-    /// Core 0: the work for the next loan. It is newer than any work of its client that has a `Wait`.
+    /// It is newer than any work of its client that has a `Wait`.
     queue: VecDeque<Work>,
-    /// Core 0: the cores whose keys the loan under way needs. `None` if all cores must stand still.
-    owners: Option<CoreSet>,
-    /// Core 0: the clients with queued work whose input has ended. If their last command blocks, they are closed.
+    /// The ids of the clients of this work.
+    clients: HashSet<u64>,
+    /// Those whose input has ended. If their last command blocks, they are closed.
     ended: Vec<ClientRef>,
-    /// Core 0: the suspended script needs a loan for its next slice.
+    /// The cores that the last loan has shown to be needed too.
+    more: CoreSet,
+    /// The suspended script needs a loan for its next slice.
     pub is_slice_due: bool,
-}
-
-#[derive(Clone, Copy)]
-enum Step {
-    Run,
-    TakeBack,
-    /// No meeting follows. The core waits only for its keys.
-    AwaitKeys,
+    /// When this core last asked, its primary's stream waited for a loan. So all that came before has its place.
+    is_for_stream: bool,
 }
 
 impl Lending {
-    /// Whether the keys of some cores are away.
-    pub fn is_under_way(&self) -> bool {
-        self.next_step.is_some()
+    /// Lets work wait for the next loan.
+    pub fn push(&mut self, work: Work) {
+        self.clients.insert(work.client().id);
+        self.queue.push_back(work);
     }
 
-    /// Whether core 0 runs the queue after the next meeting.
-    pub fn is_about_to_run(&self) -> bool {
-        matches!(self.next_step, Some(Step::Run))
+    /// Whether any work waits.
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        !self.queue.is_empty()
     }
 
-    /// Whether the barrier has ended, and this core has not got its keys back.
-    pub fn is_outside_of_barrier(&self) -> bool {
-        matches!(self.next_step, Some(Step::AwaitKeys))
+    /// Whether work of this client waits, which its later work must not overtake.
+    #[inline]
+    pub fn has_work_of(&self, client: ClientRef) -> bool {
+        self.has_work() && self.clients.contains(&client.id)
     }
 
     /// Drops the queued work that must not run for a client that is leaving.
     pub fn on_departure(&mut self, client: ClientRef, departure: Departure) {
+        if !self.has_work_of(client) {
+            return;
+        }
         if departure == Departure::InputEnded {
-            return self.ended.extend(self.queue.iter().any(|work| work.client().id == client.id).then_some(client));
+            return self.ended.push(client);
         }
         self.queue.retain_mut(|work| work.client().id != client.id || work.survives(departure, Until::SlotsHaveMoved));
     }
 }
 
 impl CoreServer {
-    /// Whether this is core 0, and it waits for a loan.
+    /// Whether anything on this core waits for a loan.
     #[inline]
     pub(super) fn wants_loan(&self) -> bool {
-        !self.lending.queue.is_empty() || self.wants_loan_beside_queue()
+        self.lending.has_work()
+            || self.lending.is_slice_due
+            || self.core.blocked.has_unserved()
+            || replication::stream::wants_loan(self)
     }
 
+    /// Sends the collected envelopes, and then asks for a loan if one is wanted.
     #[inline]
-    fn wants_loan_beside_queue(&self) -> bool {
-        self.lending.is_slice_due || replication::stream::wants_loan(self) || self.wants_cut()
-    }
-
-    /// Whether a snapshot waits for its cut, and no request is under way at the barrier.
-    #[inline]
-    fn wants_cut(&self) -> bool {
-        snapshots::wants_barrier(self) && !self.core.pause.is_at_barrier
-    }
-
-    /// Lets work wait until core 0 has the keys that it lacks.
-    pub(super) fn await_keys(&mut self, mut work: Work, lack: Lack) {
-        match lack {
-            Lack::Loan => {
-                work.prepare_to_wait(&mut self.core);
-                return self.lending.queue.push_back(work);
-            }
-            Lack::Slots(slots) => relocation::gathering::gather_slots(self, &slots),
-            Lack::AllSlots => relocation::gathering::request_all(self),
-        }
-        self.hold(work, Until::SlotsHaveMoved);
-    }
-
-    /// Begins a loan. All cores stand at the barrier, and no message is in flight.
-    pub(super) fn begin_loan(&mut self) {
-        self.lending.next_step = Some(Step::Run);
-        self.lending.owners = self.owners_for_loan();
-        if self.core.id == CoreId::FIRST {
-            // The place of the loan: behind all that any core has run, and before any goes on.
-            self.mesh.advance();
-            self.enter_reading();
-        }
-        if self.is_lender() {
-            // While `next_step` is set, the turn loop only steps the barrier, which then opens no envelope.
-            self.mesh.loans[0].send(Loan::take(&mut self.core));
-        }
-    }
-
-    /// Whether the loan that has just begun must keep all cores at the barrier.
-    pub(super) fn loan_needs_all_cores(&self) -> bool {
-        self.lending.owners.is_none()
-    }
-
-    /// Takes the step of the loan that follows a meeting. Returns false after the last one.
-    pub(super) fn step_loan(&mut self) -> bool {
-        if !self.lending.is_about_to_run() {
-            assert!(self.try_end_loan(), "the keys were sent back before the meeting");
-            return false;
-        }
-        if self.core.id == CoreId::FIRST {
-            self.run_with_loans();
-        }
-        self.lending.next_step = Some(Step::TakeBack);
-        true
-    }
-
-    /// A meeting has ended the barrier. Returns true if that was before core 0 ran the queue, which it does now.
-    pub(super) fn run_loan_outside(&mut self) -> bool {
-        let was_due = self.lending.is_about_to_run() && self.step_loan();
-        if was_due {
-            self.lending.next_step = Some(Step::AwaitKeys);
-        }
-        was_due
-    }
-
-    /// Takes this core's keys back. Returns false if they have not come yet.
-    pub(super) fn try_end_loan(&mut self) -> bool {
-        if self.is_lender() {
-            if !self.mesh.loans[0].has_arrived() {
-                return false;
-            }
-            self.mesh.loans[0].receive().put_back(&mut self.core);
-            writer::on_keys_arrived(self);
-        }
-        self.lending.next_step = None;
-        true
-    }
-
-    fn is_lender(&self) -> bool {
-        (1..self.core.owners.cores_count()).contains(&self.core.id.index())
-    }
-
-    fn owners_for_loan(&self) -> Option<CoreSet> {
-        if self.wants_loan_beside_queue() || self.core.pause.is_at_barrier {
-            return None;
-        }
-        self.lending.queue.iter().try_fold(CoreSet::default(), |mut all, work| {
-            all.extend(work.owners(&self.core)?);
-            Some(all)
-        })
-    }
-
-    fn run_with_loans(&mut self) {
-        let links = &mut self.mesh.loans[..self.core.owners.cores_count() - 1];
-        let mut lent: Vec<Option<Loan>> = links.iter_mut().map(|link| Some(link.receive())).collect();
-        if let Some(owners) = self.lending.owners {
-            self.send_back(&mut lent, owners);
-        }
-        if self.wants_cut() && self.loan_needs_all_cores() {
-            // The queue waits for the next loan. Its records would still be on their way at the cut.
-            snapshots::begin_at_barrier(self);
-        } else if !lent.is_empty() {
-            self.core.stats.loans += 1;
-            loans::borrow(&mut self.core, lent);
-            writer::on_keys_arrived(self);
-            self.run_queue();
-            lent = loans::end(&mut self.core);
-        } else {
-            // The slots have gathered meanwhile.
-            self.run_queue();
-        }
-        self.send_collected_invalidations();
-        replication::feed::flush_journal(self);
-        // Before the lenders go on, so that their messages about the same keys come later.
+    pub(super) fn end_pass(&mut self) {
         self.send_envelopes();
-        self.send_back(&mut lent, CoreSet::default());
-    }
-
-    /// Returns the loans of all cores but `kept`.
-    fn send_back(&mut self, lent: &mut [Option<Loan>], kept: CoreSet) {
-        for (loan, owner) in lent.iter_mut().zip((1..).map(CoreId::new)) {
-            if let Some(mut loan) = loan.take_if(|_| !kept.contains(owner)) {
-                loan.busy = self.core.own_busy();
-                self.mesh.loans[owner.index() - 1].send(loan);
-                self.mesh.wake(owner);
-            }
+        if self.wants_loan() && !(self.mesh.loans.is_asking() || self.mesh.loans.is_waiting()) {
+            self.ask_for_loan();
         }
     }
 
-    fn run_queue(&mut self) {
-        if std::mem::take(&mut self.lending.is_slice_due) {
-            // The slots cannot move while the script is suspended.
-            if self.core.has_all_keys() {
-                _ = self.resume_script()
-            } else {
-                self.abort_script()
-            }
-            self.serve_clients_of_lenders();
+    /// Asks the owners for all that waits and needs no core that is late.
+    #[cold]
+    fn ask_for_loan(&mut self) {
+        let (core, lending, late) = (&self.core, &self.lending, self.mesh.loans.late_cores());
+        let is_for_stream = replication::stream::wants_loan(self);
+        let needs = (lending.queue.iter().map(|work| work.owners(core).unwrap_or(core.slot_cores())))
+            .chain(lending.is_slice_due.then(|| core.lenders_of_parked_script()))
+            .chain(core.blocked.has_unserved().then(|| blocking::partners(core, &core.blocked.unserved_slots())))
+            .chain(is_for_stream.then(|| core.slot_cores()));
+        let mut timely = needs.filter(|cores| cores.common(late).is_empty()).peekable();
+        if timely.peek().is_none() {
+            return;
         }
-        if replication::stream::wants_loan(self) && self.loan_needs_all_cores() {
+        let cores: CoreSet = timely.flatten().chain(lending.more.without(late)).collect();
+        self.lending.is_for_stream = is_for_stream;
+        self.mesh.ask_for_loan(cores.common(self.core.slot_cores()).without(CoreSet::of(self.core.id)));
+    }
+
+    /// Takes this core's next step in the loan that is next in the order. Returns true if that has ended for this core.
+    #[cold]
+    pub(super) fn step_loan(&mut self) -> bool {
+        let (stamp, handover) = self.mesh.next_loan().map(|(stamp, own)| (stamp, own.clone())).expect("a loan is next");
+        let (now_us, is_new) = (self.core.clock.monotonic_us(), !self.mesh.loans.is_waiting());
+        if is_new {
+            self.enter_place(stamp, false);
+            // What this core has done so far must reach the others before anything that the borrower does.
+            self.send_all();
+            let loan = self.mesh.loans.is_lender(&handover).then(|| Loan::take(&mut self.core));
+            self.mesh.loans.arrive(handover, loan.map(|loan| self.parcel(loan)), now_us);
+        }
+        match self.mesh.loans.poll(if self.stopped.is_some() { u64::MAX } else { now_us }) {
+            Turn::Wait => return false,
+            Turn::GiveUp => {}
+            Turn::Run(lenders, parcels) => self.run_with_loans(stamp + 1, lenders, parcels),
+            Turn::TakeBack(borrower, parcel) => {
+                parcel.loan.put_back(&mut self.core);
+                self.enter_place(stamp + 1, false);
+                self.enter(Timestamp::after(stamp + 1), None);
+                if let Some(borrower) = borrower {
+                    writer::on_keys_arrived(self);
+                    self.on_script_news(borrower, parcel.script);
+                }
+                self.carry_out_effects();
+            }
+        }
+        true
+    }
+
+    fn parcel(&self, loan: Loan) -> Parcel {
+        let (script, state_version) = (self.busy_script.news(&self.core), self.mesh.state_version());
+        Parcel { loan, script, state_version, limit_ns: self.backlog.limit_ns() }
+    }
+
+    /// Runs what waits for the keys of `lenders`, at the place `ns`, and gives these back.
+    fn run_with_loans(&mut self, ns: u64, lenders: CoreSet, parcels: Vec<Parcel>) {
+        lenders.iter().zip(&parcels).for_each(|(lender, parcel)| self.on_script_news(lender, parcel.script));
+        let limit_ns = parcels.iter().map(|parcel| parcel.limit_ns).fold(self.backlog.limit_ns(), u64::min);
+        // Core 0 applies a state update before the others. They must not use its keys by the old state.
+        let is_outdated = parcels.iter().any(|parcel| parcel.state_version > self.mesh.state_version());
+        // The stream has gone on since the loan was asked for, so its last units come later in the order.
+        let is_early = replication::stream::wants_loan(self) && !self.lending.is_for_stream;
+        let mut loans: Vec<Loan> = parcels.into_iter().map(|parcel| parcel.loan).collect();
+        if !(is_outdated || is_early) {
+            self.core.begin_requests();
+            self.enter_place(ns, false);
+            // Requests that wait for a suspended script come behind its slices.
+            self.enter(Timestamp::at(ns.min(limit_ns)), None);
+            self.core.blocked.retry_unserved();
+            if !lenders.is_empty() {
+                loans::borrow(&mut self.core, lenders, std::mem::take(&mut loans));
+                writer::on_keys_arrived(self);
+            }
+            self.run_queue(limit_ns != u64::MAX);
+            if !lenders.is_empty() {
+                loans = loans::end(&mut self.core);
+            }
+            // Before the lenders go on, so that nobody sees the keys without what else their requests have done.
+            self.send_all();
+        }
+        let parcels: Vec<Parcel> = loans.into_iter().map(|loan| self.parcel(loan)).collect();
+        self.mesh.loans.give_back(parcels);
+    }
+
+    /// With `is_behind`, pinned requests wait for some of the keys.
+    fn run_queue(&mut self, is_behind: bool) {
+        let needs_all = |work: &Work| work.owners(&self.core).is_none();
+        let is_for_all = self.core.has_all_keys() && self.lending.queue.iter().any(needs_all);
+        self.core.stats.loans += u64::from(self.core.is_borrowing());
+        self.core.stats.all_keys_stops += u64::from(self.core.is_borrowing() && is_for_all);
+        self.carry_out_effects();
+        if self.lending.is_slice_due && self.core.lenders_of_parked_script().is_empty() {
+            self.lending.is_slice_due = false;
+            self.resume_script();
+        }
+        if replication::stream::wants_loan(self) && self.core.has_all_keys() && !is_behind {
             replication::stream::apply_held_units(self);
-            self.serve_clients_of_lenders();
+            self.carry_out_effects();
         }
         // The pieces of a transaction must not wait for a pause that has begun since the gate.
         let is_piece = self.core.pause.is_at_barrier;
         let mut run: Option<InputRun> = None;
+        self.lending.clients.clear();
         for work in std::mem::take(&mut self.lending.queue) {
             // As in a turn, the output limits apply before a pipeline can exceed them by far.
             let client = work.client();
@@ -237,22 +202,28 @@ impl CoreServer {
                 self.connections.of(&self.core, client).filter(|_| !is_piece).map(|own| own.unsent_bytes());
             run =
                 unsent_bytes.map(|_| run.filter(|run| run.client == client).unwrap_or_else(|| self.begin_run(client)));
-            if unsent_bytes > run.map(|run| run.output_max_bytes) {
-                self.hold(work, Until::NextTurn);
-                continue;
+            match () {
+                () if self.lending.has_work_of(client) => self.lending.push(work),
+                () if unsent_bytes > run.map(|run| run.output_max_bytes) => self.hold(work, Until::NextTurn),
+                () if is_behind && !is_piece && !self.core.is_busy() => self.hold(work, Until::NextTick),
+                () => self.admit(work, !is_piece),
             }
-            self.admit(work, !is_piece);
-            self.serve_clients_of_lenders();
         }
         for client in std::mem::take(&mut self.lending.ended) {
             self.on_departure(client, Departure::InputEnded);
         }
+        // Only the lenders knew with which other cores their slots are tied.
+        let (core, late) = (&self.core, self.mesh.loans.late_cores());
+        let needs = self.lending.queue.iter().filter_map(|work| work.owners(core));
+        let needs = needs.chain([blocking::partners(core, &core.blocked.unserved_slots())]);
+        self.lending.more = needs.filter(|cores| cores.common(late).is_empty()).flatten().collect();
     }
+}
 
-    fn serve_clients_of_lenders(&mut self) {
-        if !self.core.pause.is_at_barrier && !self.core.is_any_script_half_done() {
-            loans::serve_blocked_clients(&mut self.core);
-            self.carry_out_effects();
-        }
-    }
+/// The core that borrows for a request with keys of `owners`, and that the client's core `me` sends it to. `None` stands
+/// for any key.
+pub fn borrower(me: CoreId, owners: Option<CoreSet>) -> CoreId {
+    let Some(owners) = owners else { return CoreId::FIRST };
+    // The client's core itself, or the next owner behind it. So the cores share this work.
+    owners.iter().find(|owner| *owner >= me).or(owners.iter().next()).unwrap_or(me)
 }

@@ -2,40 +2,73 @@
 //! MONITOR lines from other cores.
 //!
 //! Its replies go through its core's merge, like its pushes (`ordering`). So it sees both as one thread would have sent
-//! them, and still pipelines its requests.
+//! them, and still pipelines its requests. A request that may change which pushes it gets first *catches up*: it takes a
+//! place in the order, and begins when the merge has released all that comes before.
+
+use std::collections::VecDeque;
 
 use super::CoreServer;
 use super::message::{Departure, Message};
+use super::splitting::{Restraint, enter_lane};
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::hash::HashSet;
+use crate::base::timestamp::Timestamp;
 use crate::engine::arguments::is_word;
-use crate::engine::core::{Core, Effect};
+use crate::engine::core::Core;
 use crate::engine::gate::order;
 use crate::resp::{Args, ReplyBuffer};
 use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::features::replication::throttle;
 
-impl CoreServer {
-    /// Whether pushes for the clients of this core go through its merge. With all keys, core 0 makes its own in order.
-    #[inline]
-    pub(super) fn merges_pushes(&self) -> bool {
-        self.core.are_slots_spread() || self.core.id != CoreId::FIRST
-    }
+/// What one core knows about listeners.
+#[derive(Default)]
+pub struct Listeners {
+    /// The ids of the clients of all cores whose replies go through a merge.
+    ids: HashSet<u64>,
+    /// The places of this core's clients that catch up, in order. The watermark must stay below the first.
+    places_ns: VecDeque<u64>,
+}
 
+impl Listeners {
     /// Whether a client of any core is a listener.
     #[inline]
-    pub(super) fn is_listener(&self, client: ClientRef) -> bool {
-        !self.listeners.is_empty() && self.listeners.contains(&client.id)
+    pub fn contains(&self, client: ClientRef) -> bool {
+        !self.ids.is_empty() && self.ids.contains(&client.id)
     }
 
+    pub fn set(&mut self, client_id: u64, is_listener: bool) {
+        _ = if is_listener { self.ids.insert(client_id) } else { self.ids.remove(&client_id) };
+    }
+
+    /// The lowest place at which a request of this core has still to run.
+    #[inline]
+    pub fn first_place_ns(&self) -> Option<u64> {
+        self.places_ns.front().copied()
+    }
+}
+
+/// Whether pushes for the clients of the core `to` go through its merge. With all keys, core 0 makes its own in order.
+#[inline]
+pub fn merges_pushes(core: &Core, to: CoreId) -> bool {
+    core.are_slots_spread() || to != CoreId::FIRST
+}
+
+/// Whether the client of this core at `index` gets pushes through the merge.
+#[inline]
+fn listens(core: &Core, index: u32) -> bool {
+    let own = &core.clients[index as usize];
+    (own.is_listening() || own.tracking.is_some() || own.monitor) && merges_pushes(core, core.id)
+}
+
+impl CoreServer {
     /// Finds out whether a client of this core is a listener from this request on. Returns what the request must wait for
-    /// then: a fence may change which pushes the client gets, so the earlier ones must have arrived.
+    /// then.
     #[inline]
     pub(super) fn prepare_listener(&mut self, client: ClientRef, args: &Args<'_>) -> Option<Until> {
-        let own = &self.core.clients[client.index as usize];
-        let is_wanted = (own.is_listening() || own.tracking.is_some() || own.monitor) && self.merges_pushes();
         // A client that has come from another core is still known as a listener, but its replies are not merged.
-        let is_known = self.is_listener(client);
+        let (is_wanted, is_known) = (listens(&self.core, client.index), self.listeners.contains(client));
         if !(is_wanted || is_known) {
             return None;
         }
@@ -47,32 +80,67 @@ impl CoreServer {
             connection.pending.set_merged(is_wanted);
             self.core.clients[client.index as usize].has_footprint = true;
             self.mesh.send_to_others(|| Message::Listener { client_id: client.id, is_listener: is_wanted });
-            self.note_listener(client.id, is_wanted);
+            self.listeners.set(client.id, is_wanted);
         }
-        let is_behind = is_wanted
-            && !self.connections.at(client.index).has_caught_up
-            && !self.core.pause.is_at_barrier
-            && order::is_fence(&self.core, &self.core.clients[client.index as usize], args);
-        is_behind.then(|| {
+        let is_throttled = throttle::is_on(self);
+        let (core, connection) = (&mut self.core, self.connections.at(client.index));
+        if !is_wanted || connection.has_caught_up || core.pause.is_at_barrier {
+            return None;
+        }
+        let own = &core.clients[client.index as usize];
+        if order::is_fence(core, own, args) {
             // All cores must end the subscriptions at the same place, or PUBLISH would count a message that is dropped.
-            let is_reset = args.len() == 1 && is_word(&args[0], "RESET");
-            let cores = (0..self.core.facts.cores_count).filter(|_| is_reset).map(CoreId::new);
-            let resets = cores.map(|core| (core, Message::Departure(client, Departure::Reset)));
-            self.mesh.multicast(resets.chain([(client.core, Message::ToMerge(Box::new(Message::CaughtUp(client))))]));
-            Until::MergeHasCaughtUp
-        })
-    }
-
-    pub(super) fn note_listener(&mut self, client_id: u64, is_listener: bool) {
-        _ = if is_listener { self.listeners.insert(client_id) } else { self.listeners.remove(&client_id) };
-    }
-
-    /// Lets a client of this core go on that has waited for the merge.
-    pub(super) fn on_caught_up(&mut self, client: ClientRef) {
-        if self.waits.get(client.id).is_some_and(|wait| wait.until == Until::MergeHasCaughtUp) {
-            self.connections.at(client.index).has_caught_up = true;
-            self.waits.end(client.id);
+            return Some(self.catch_up_with_pushes(client, args.len() == 1 && is_word(&args[0], "RESET")));
         }
+        // Its reply takes the next place of the batch, so the earlier requests must not leave theirs.
+        let must_pin = connection.pending.has_running() && order::is_answered_here(own, args);
+        let restraint = Restraint { is_throttled, is_lone_read: false };
+        let mut pin =
+            || core.are_slots_spread() && enter_lane(core, &mut self.mesh.order, (client, connection), None, restraint);
+        (must_pin && !pin()).then_some(Until::RequestsHaveRun)
+    }
+
+    /// Lets a listener whose input has ended get its pushes so far. Returns false if it has them, or is no listener.
+    pub(super) fn await_last_pushes(&mut self, client: ClientRef) -> bool {
+        let is_behind = listens(&self.core, client.index) && !self.connections.at(client.index).has_caught_up;
+        if is_behind {
+            let until = self.catch_up_with_pushes(client, false);
+            self.wait(client, until);
+        }
+        is_behind
+    }
+
+    /// Gives a client of this core a place in the order. With `is_reset`, all cores forget the client there. Returns the wait
+    /// that ends when every core has sent all that it has produced or pinned before that place.
+    pub(super) fn catch_up_with_pushes(&mut self, client: ClientRef, is_reset: bool) -> Until {
+        // The merge waits for the number before that place.
+        self.mesh.order.next_place();
+        let cores = CoreSet::first(self.core.facts.cores_count).iter().filter(|_| is_reset);
+        let resets = cores.map(|core| (core, Message::Departure(client, Departure::Reset)));
+        self.mesh.multicast(resets.chain([(client.core, Message::CatchUp(client))]));
+        Until::MergeHasCaughtUp
+    }
+
+    /// This core has come to the place `ns` of one of its clients that catches up.
+    pub(super) fn on_catch_up(&mut self, client: ClientRef, ns: u64) {
+        self.listeners.places_ns.push_back(ns);
+        self.merge.push(client.core, Timestamp::at(ns - 1), 0, Message::CaughtUp(client));
+    }
+
+    /// The merge has come to that place. A request about the connection runs there, and any other at this core's place.
+    pub(super) fn on_caught_up(&mut self, client: ClientRef) {
+        let ns = self.listeners.places_ns.pop_front().expect("each client that catches up has a place");
+        if self.waits.get(client.id).is_none_or(|wait| wait.until != Until::MergeHasCaughtUp) {
+            return;
+        }
+        let (own, connection) = (&self.core.clients[client.index as usize], self.connections.at(client.index));
+        connection.has_caught_up = true;
+        if !connection.input.parsed.front().is_some_and(|next| order::is_answered_here(own, &next.as_args())) {
+            return self.waits.end(client.id);
+        }
+        self.enter(Timestamp::at(ns), None);
+        self.run_first_parsed(client);
+        self.enter_place(self.backlog.place_ns, false);
     }
 
     /// Lets `write` make the reply to a request of a client of this core that needs no other core.
@@ -85,27 +153,15 @@ impl CoreServer {
         let mut reply = Box::new(ReplyBuffer::new());
         write(core, &mut reply);
         let target = ReplyTarget { client, sequence: connection.pending.reserve_made(reply.len_bytes()) };
-        // At the next place of the batch, which is behind those of the client's earlier requests.
-        self.mesh.send(client.core, Message::ToMerge(Box::new(Message::Reply { target, reply })));
-    }
-
-    /// Gives the MONITOR lines of a request without keys the place that [`CoreServer::reply_here`] has given its reply.
-    pub(super) fn put_lines_behind_reply(&mut self, client: ClientRef) {
-        let connection = self.connections.at(client.index);
-        if !connection.pending.is_merged() || connection.has_caught_up {
-            return;
-        }
-        let is_spread = self.core.are_slots_spread();
-        let is_merged_line = |effect: &mut Effect| matches!(effect, Effect::MonitorLine { to, .. } if is_spread || to.core != CoreId::FIRST);
-        for effect in self.core.effects.extract_if(.., is_merged_line) {
-            let Effect::MonitorLine { to, line } = effect else { unreachable!("only lines were extracted") };
-            self.mesh.send(to.core, Message::ToMerge(Box::new(Message::MonitorLine { to, line })));
+        match connection.pending.has_running() {
+            true => self.mesh.send(client.core, Message::ToMerge(Box::new(Message::Reply { target, reply }))),
+            false => self.send_to_client(client, client.core, Message::Reply { target, reply }),
         }
     }
 
     /// Sends a message about a request to the core of its client. For a listener, it has its place among the pushes.
     pub(super) fn send_to_client(&mut self, client: ClientRef, to: CoreId, message: Message) {
-        match self.is_listener(client) {
+        match self.listeners.contains(client) {
             true => self.mesh.send_in_order(to, self.core.journal.ordering.timestamp(), message),
             false if to == self.core.id => self.handle_message(to, message),
             false => self.mesh.send(to, message),

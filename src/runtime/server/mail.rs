@@ -8,15 +8,14 @@ use super::replies::replies_at_once;
 use super::work::Work;
 use super::{CoreServer, PREFETCH_MIN};
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::timestamp::{PartOf, Timestamp};
 use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
-use crate::engine::pubsub::Delivery;
 use crate::engine::scripting::cache;
 use crate::engine::spec::Flags;
-use crate::engine::{tracking, transactions};
+use crate::engine::{blocking, loans, transactions};
 use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::LOOKAHEAD_MAX;
 use crate::runtime::cores::batch::{Origin, ReplyTarget, RequestBatch};
@@ -48,27 +47,40 @@ struct Output {
 }
 
 impl CoreServer {
-    /// Handles what other cores have sent until now. Returns true if there was anything.
+    /// Handles what other cores have sent until now, up to the next loan. Returns true if there was anything.
     #[inline]
     pub fn take_messages(&mut self) -> bool {
-        self.mesh.has_mail() && self.open_envelopes()
+        self.mesh.has_mail() && self.collect_envelopes(false) | self.open_envelopes(false)
     }
 
-    /// Draws a reading, opens all envelopes below it, and takes its place in the order.
-    pub(super) fn open_envelopes(&mut self) -> bool {
-        let mut worked = replication::stream::apply_if_due(self);
+    /// Draws a reading, and collects the envelopes below it. Returns true if there was anything to do before that.
+    pub(super) fn collect_envelopes(&mut self, may_lend: bool) -> bool {
+        let worked = !self.mesh.loans.is_waiting() && replication::stream::apply_if_due(self);
         self.mesh.collect();
         // The requests may have been sent since this turn began.
         self.core.begin_requests();
         self.mesh.order.follow_clock(&self.core.clock);
-        self.prefetch_for_small_batches();
-        while let Some((stamp, from, mut envelope)) = self.mesh.receive() {
+        if may_lend && self.mesh.has_loan() {
+            writer::recorder(self).hold_turn();
+        } else {
+            self.prefetch_for_small_batches();
+        }
+        worked
+    }
+
+    /// Opens the collected envelopes, and takes the place of the reading. It stops at a loan for which it must wait, and
+    /// without `may_lend` before any loan. Returns true if it has opened any.
+    pub(super) fn open_envelopes(&mut self, may_lend: bool) -> bool {
+        let mut worked = false;
+        while (self.mesh.next_loan().is_none() || may_lend && self.step_loan())
+            && let Some((stamp, from, mut envelope)) = self.mesh.receive()
+        {
             worked = true;
             self.open(from, stamp, &mut envelope);
             self.mesh.give_back(from, envelope);
         }
         self.confirm_envelopes();
-        self.enter_reading();
+        self.enter_place(self.mesh.next_loan().map_or(self.mesh.order.reading(), |(stamp, _)| stamp), false);
         worked
     }
 
@@ -86,6 +98,7 @@ impl CoreServer {
         let ticket = ticket.as_deref().expect("an envelope is sent with a ticket");
         let source = Source { from, stamp, ticket, checked_version: *checked_version };
         self.enter_time(stamp, ticket.has_pinned());
+        self.backlog.place_ns = stamp;
         stamps.iter().for_each(|(client, stamp)| self.core.add_stamp(*client, *stamp));
         replies.drain(|heads, buffer| self.on_replies(heads, buffer));
         let mut begin = 0;
@@ -116,6 +129,7 @@ impl CoreServer {
                 self.core.stats.requests_for_others += u64::from(source.from != self.core.id);
                 self.admit_pinned(Pinned { work, timestamp, part_of: None });
             }
+            Message::CatchUp(client) => self.on_catch_up(client, timestamp.ns),
             // A new subscriber must not get the messages of the requests before it.
             Message::Work(work) if self.backlog.is_stalled() && work.is_subscription() => {
                 self.add_to_backlog(Pinned { work, timestamp, part_of: None });
@@ -129,14 +143,14 @@ impl CoreServer {
         match message {
             Message::Work(work) => {
                 self.core.stats.requests_for_others += u64::from(work.target().is_some() && from != self.core.id);
-                self.take_work(work);
+                self.admit(work, false);
             }
             Message::Records(records) => self.core.journal.ordering.add_records(from, records),
-            // It follows what this core has sent itself so far.
             Message::ToMerge(message) => {
-                self.mesh.send_in_order(self.core.id, self.core.journal.ordering.timestamp(), *message)
+                self.merge.push(from, self.core.journal.ordering.timestamp(), message.queued_bytes(), *message)
             }
-            Message::Listener { client_id, is_listener } => self.note_listener(client_id, is_listener),
+            Message::CatchUp(_) => unreachable!("it is sent with a place"),
+            Message::Listener { client_id, is_listener } => self.listeners.set(client_id, is_listener),
             Message::CaughtUp(client) => self.on_caught_up(client),
             Message::Reply { target, reply } => self.answer_at_once(target, reply),
             Message::AwaitFiles { target, reply, others } => {
@@ -157,7 +171,11 @@ impl CoreServer {
             Message::Abandoned(client) => self.abandon(client),
             Message::Dismiss(client) => self.dismiss(client),
             Message::Overran(client) => self.close_for_output(client),
-            Message::Unwatch { client_id } => _ = transactions::end_watches(&mut self.core, client_id),
+            Message::Unwatch { client_id } => self.unwatch(client_id, CoreSet::of(self.core.id)),
+            Message::EndWait { client_id, sequence } => {
+                let owner = self.core.id;
+                blocking::remove_copy(&mut self.core, owner, client_id, sequence);
+            }
             Message::Untrack { client, prefixes } => self.core.untrack(client, &prefixes),
             Message::MonitorLeft(client) => self.core.monitors.retain(|monitor| *monitor != client),
             Message::CheckTransaction(check) => {
@@ -175,10 +193,7 @@ impl CoreServer {
                 self.pushes().deliver_late(&mut to, &delivery);
                 self.mesh.drop_from(from, (to, delivery));
             }
-            Message::InvalidateAll { told } => {
-                let mut to = tracking::own_clients(&self.core, &told);
-                self.pushes().deliver_late(&mut to, &Delivery::InvalidateAll { is_again: false });
-            }
+            Message::InvalidateAll { told } => self.pushes().invalidate_all_here(&told),
             Message::Redirect { client_id, redirect } => {
                 self.core.redirects.set(client_id, redirect.as_deref().copied())
             }
@@ -199,7 +214,7 @@ impl CoreServer {
             }
             Message::Published { ticket } => self.published(ticket),
             Message::ScriptUse(used) => cache::record_use(&mut self.core, *used),
-            Message::Busy(busy) => self.core.note_busy(from, busy),
+            Message::Busy(news) => self.on_script_news(from, news),
             Message::BeginUnit => self.begin_unit(self.core.id),
             Message::EndUnit { target, reply, for_replicas } => {
                 self.at_barrier.after_unit.get_or_insert_default().extend(for_replicas);
@@ -248,7 +263,7 @@ impl CoreServer {
             let part_of = if let Origin::Split(part_of) = position.origin { Some(part_of) } else { None };
             self.enter(timestamp, part_of);
             if is_clear
-                && (position.origin == Origin::FastPath || part_of.is_some() && !self.is_listener(target.client))
+                && (position.origin == Origin::FastPath || part_of.is_some() && !self.listeners.contains(target.client))
             {
                 let core = &mut self.core;
                 let bytes = self.mesh.reply(from, target, |out| execute::run_whole_or_part(core, &call, out));
@@ -333,7 +348,11 @@ impl CoreServer {
     #[inline]
     fn is_clear_for_ordinary(&self, checked_version: u64) -> bool {
         let core = &self.core;
-        let may_wait = core.key_moves.is_active() || core.keyspace.is_in_snapshot() || self.waits.has_any_foreign();
+        let may_wait = core.key_moves.is_active()
+            || core.keyspace.is_in_snapshot()
+            || self.waits.has_any_foreign()
+            || self.lending.has_work()
+            || loans::has_ties(core);
         let may_be_held = writer::holds_replies(self) || self.may_slow_writers();
         checked_version == self.mesh.state_version() && !(late::has_own_objections(core) || may_wait || may_be_held)
     }

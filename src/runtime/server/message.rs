@@ -14,11 +14,11 @@ use crate::engine::execute::Share;
 use crate::engine::journal::Records;
 use crate::engine::pubsub::Delivery;
 use crate::engine::scripting::cache::ScriptUse;
-use crate::engine::scripting::parked::Busy;
 use crate::engine::tracking::Redirect;
 use crate::engine::transactions::{Exec, Objection, Queued};
 use crate::resp::{ArgsBuf, ReplyBuffer};
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
+use crate::runtime::cores::loans::ScriptNews;
 use crate::runtime::cores::mesh::Mail;
 use crate::runtime::features::FeatureMessage;
 use crate::runtime::net::listen::Accepted;
@@ -67,7 +67,9 @@ pub enum Message {
         client_id: u64,
         is_listener: bool,
     },
-    /// This listener has got all pushes that come before its next request.
+    /// This client of the receiver has its place in the order here (`listeners`).
+    CatchUp(ClientRef),
+    /// This client has got all pushes that come before its next request.
     CaughtUp(ClientRef),
     /// A value from core 0 for every core. The receiver takes it over and sends `Published`.
     Publish {
@@ -125,8 +127,13 @@ pub enum Message {
     },
     /// The new state of a client of the receiver, whose transaction has run on the sender.
     ClientChanged(Box<Client>),
-    /// A script of the sender takes too long. `None`: not any more.
-    Busy(Option<Busy>),
+    /// A script of the sender takes too long, or not any more.
+    Busy(ScriptNews),
+    /// The receiver removes its copy of a waiter, whose wait has ended.
+    EndWait {
+        client_id: u64,
+        sequence: u32,
+    },
     /// At the barrier: this client is about to run this transaction. The receiver sends its `Objection`, if it has one.
     CheckTransaction(Box<(Caller, Vec<Queued>)>),
     Objection(Objection),
@@ -215,7 +222,10 @@ impl Mail for Message {
     }
 
     fn is_quiet(&self) -> bool {
-        matches!(self, Message::Work(Work::Share { gather: None, .. }) | Message::Listener { .. })
+        matches!(
+            self,
+            Message::Work(Work::Share { gather: None, .. }) | Message::Listener { .. } | Message::EndWait { .. }
+        )
     }
 
     fn counted_bytes(&self) -> i64 {

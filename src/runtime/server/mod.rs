@@ -64,6 +64,7 @@ use connections::Connections;
 use gather::Gather;
 use lending::Lending;
 use limits::Limits;
+use listeners::Listeners;
 use maintenance::Maintenance;
 use message::Message;
 use precautions::Precautions;
@@ -76,7 +77,6 @@ use super::cores::merge::Merge;
 use super::cores::mesh::Mesh;
 use super::features::replication::throttle;
 use super::features::{self, Features, loading, migration};
-use crate::base::hash::HashSet;
 use crate::engine::core::Core;
 use crate::engine::pubsub::Tally;
 use crate::engine::{blocking, flush, tracking};
@@ -104,8 +104,9 @@ pub struct CoreServer {
     precautions: Precautions,
     /// The messages that wait for the watermark.
     merge: Merge<Message>,
-    /// The ids of the clients of all cores whose replies go through a merge.
-    listeners: HashSet<u64>,
+    /// The watermark from before the last reading, until all envelopes below that reading have been opened.
+    watermark: Option<u64>,
+    listeners: Listeners,
     /// A pause or a hold has changed, so the clients that wait for its end must be checked again.
     has_pause_changed: bool,
     gathers: Slab<Gather>,
@@ -134,9 +135,10 @@ impl CoreServer {
             waits: Waits::new(core.id),
             backlog: Backlog::default(),
             precautions: Precautions::default(),
-            listeners: HashSet::default(),
+            listeners: Listeners::default(),
             merge: Merge::new(core.facts.cores_count),
             tallies: (0..core.facts.cores_count).map(|_| Tally::default()).collect(),
+            watermark: None,
             core,
             mesh,
             features: Features::default(),
@@ -208,7 +210,9 @@ impl CoreServer {
 
     /// Whether a client waits on this core, or a request waits for other cores.
     pub fn has_waits(&self) -> bool {
-        self.is_merging() || !(self.waits.is_empty() && self.gathers.is_empty() && self.publishing.is_empty())
+        self.is_merging()
+            || self.lending.has_work()
+            || !(self.waits.is_empty() && self.gathers.is_empty() && self.publishing.is_empty())
     }
 
     /// The requests and replies that this turn has collected for other cores, and the time that its commands have taken.

@@ -8,17 +8,19 @@ use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::base::timestamp::{PartOf, Timestamp};
 use crate::engine::time::OrderTime;
+use crate::runtime::features::aof::relay;
 use crate::runtime::features::replication;
 
 /// A core with more than this in its merges confirms no envelopes, so that their senders slow down.
 const MERGED_BYTES_MAX: usize = 16 << 20;
 
 impl CoreServer {
-    /// Takes the place of the last reading, at which this core runs the requests of its own clients.
-    pub(super) fn enter_reading(&mut self) {
-        let reading = self.mesh.order.reading();
-        self.enter_time(reading, false);
-        self.enter(Timestamp::at(reading), None);
+    /// Takes the place and the time of a stamp or a reading.
+    #[inline]
+    pub(super) fn enter_place(&mut self, ns: u64, is_pinned: bool) {
+        self.backlog.place_ns = ns;
+        self.enter_time(ns, is_pinned);
+        self.enter(Timestamp::at(ns), None);
     }
 
     /// Takes a place in the order. Nothing gets a later place than a pinned request that waits here.
@@ -37,14 +39,35 @@ impl CoreServer {
     }
 
     /// Handles what other cores have sent, and releases what has waited for the watermark. Afterwards this core has a place
-    /// in the order behind all input that it has received. Returns true if there was anything to do.
+    /// in the order behind all input that it has received, unless it waits at a loan. [`CoreServer::go_on_catching_up`]
+    /// must follow then. Returns true if there was anything to do.
     #[inline]
     pub(super) fn catch_up(&mut self) -> bool {
-        if !(self.core.are_slots_spread() || self.is_merging()) {
-            return self.take_messages();
+        if !(self.core.are_slots_spread() || self.is_merging() || self.mesh.has_mail()) {
+            return false;
         }
-        let watermark = self.is_merging().then(|| self.mesh.order.watermark());
-        self.open_envelopes() | watermark.is_some_and(|watermark| self.release(watermark))
+        self.watermark = self.is_merging().then(|| self.mesh.order.watermark());
+        self.collect_envelopes(true) | self.go_on_catching_up()
+    }
+
+    /// Like [`CoreServer::catch_up`], without a new reading.
+    pub(super) fn go_on_catching_up(&mut self) -> bool {
+        let worked = self.open_envelopes(true);
+        let watermark = self.watermark.take_if(|_| !self.mesh.loans.is_waiting());
+        worked | watermark.is_some_and(|watermark| self.release(watermark))
+    }
+
+    /// Puts into the envelopes what otherwise goes there at the end of a turn.
+    pub(super) fn collect_for_others(&mut self) {
+        self.send_collected_invalidations();
+        replication::feed::flush_journal(self);
+        relay::flush(self);
+    }
+
+    /// Sends all that this core has for others, in the middle of a turn.
+    pub(super) fn send_all(&mut self) {
+        self.collect_for_others();
+        self.send_envelopes();
     }
 
     /// Sends a message that must follow what all cores have done up to this core's place in the order.
@@ -58,7 +81,7 @@ impl CoreServer {
 
     /// Sends core 0 what this core has recorded for its merge.
     #[inline]
-    pub(super) fn send_records(&mut self) {
+    fn send_records(&mut self) {
         if let Some(records) = self.core.journal.ordering.take_records() {
             self.mesh.send(CoreId::FIRST, Message::Records(records));
         }
@@ -72,7 +95,7 @@ impl CoreServer {
             self.core.stamps.unsent.drain(..).for_each(|(client, stamp)| self.mesh.send_stamp(client, stamp));
         }
         self.send_records();
-        let next_ns = if self.core.are_slots_spread() { self.show_progress() } else { None };
+        let next_ns = if self.core.are_slots_spread() { self.show_progress() } else { self.listeners.first_place_ns() };
         self.mesh.order.show_turn(0);
         self.mesh.flush(next_ns);
     }
@@ -81,13 +104,11 @@ impl CoreServer {
     /// before its next reading.
     fn show_progress(&mut self) -> Option<u64> {
         let is_obstructed =
-            self.precautions.has_lockers() || self.core.key_moves.is_active() || self.core.has_parked_script();
+            self.precautions.has_lockers() || self.core.key_moves.is_active() || self.core.is_under_script();
         self.mesh.order.show_obstacles(is_obstructed, self.backlog.is_stalled());
-        let goes_on = self.backlog.is_stalled()
-            || self.core.id == CoreId::FIRST && self.lending.is_about_to_run()
-            || self.at_barrier.checked.is_some()
-            || self.maintenance.is_expiring();
-        goes_on.then(|| self.backlog.limit_ns().saturating_add(1))
+        let goes_on = self.backlog.is_stalled() || self.maintenance.is_expiring();
+        let next_ns = goes_on.then(|| self.backlog.limit_ns().saturating_add(1));
+        next_ns.into_iter().chain(self.listeners.first_place_ns()).min()
     }
 
     /// Whether records or messages wait here for the watermark.

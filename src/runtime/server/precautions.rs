@@ -1,14 +1,17 @@
 //! What a request waits for before it begins, so that no request gets stuck half way on some core.
 //!
-//! A request that locks keys first stops all cores from pinning requests (`backlog`). A command of all cores first lets
+//! A request that locks keys first stops all cores from pinning requests (`backlog`). A blocking command with
+//! keys of several slots does that for the writes to these slots (`cores::tied_slots`). A command of all cores first lets
 //! slow turns of other cores end.
 
 use std::collections::BTreeMap;
 
 use super::CoreServer;
-use super::message::Message;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
+use crate::base::hash::HashMap;
+use crate::base::slot::Slot;
+use crate::engine::blocking::Span;
 use crate::engine::gate::Place;
 use crate::engine::key_moves;
 use crate::engine::spec::{CommandSpec, Flags};
@@ -22,11 +25,26 @@ const SLOW_TURN_US: u64 = 100_000;
 pub struct Precautions {
     /// Those that may be locking keys.
     lockers: Vec<ClientRef>,
+    /// By client id: the slots that its last blocking command may have tied.
+    waiters: HashMap<u64, (ClientRef, Vec<Slot>)>,
+    /// The slots that this core has announced. One without waiters is withdrawn by the next tick.
+    announced: HashMap<Slot, Announcement>,
     /// By client id: the turns that began before this monotonic time must end.
     awaited_turns_us: BTreeMap<u64, (ClientRef, u64)>,
 }
 
+#[derive(Default)]
+struct Announcement {
+    waiters_count: usize,
+    /// All requests that were pinned without knowing of it have their places in the order.
+    is_known: bool,
+}
+
 impl Precautions {
+    fn forget_slots(&mut self, slots: &[Slot]) {
+        slots.iter().for_each(|slot| self.announced.entry(*slot).or_default().waiters_count -= 1);
+    }
+
     /// Whether a client of this core may be locking keys on any core.
     #[inline]
     pub fn has_lockers(&self) -> bool {
@@ -47,8 +65,30 @@ impl CoreServer {
         match place {
             Place::Every => self.awaits_slow_core(client, spec).then_some(Until::NextTick),
             _ if key_moves::may_lock(spec, args) => self.announce_lock(client),
+            Place::AllKeys if spec.flags.has(Flags::BLOCKING) => self.announce_ties(client, Span::of(spec, args)?),
             _ => None,
         }
+    }
+
+    /// Stops the pinning of writes to the slots that a blocking command waits for. If that is new, the client must wait.
+    #[inline(never)]
+    fn announce_ties(&mut self, client: ClientRef, span: Span) -> Option<Until> {
+        let own = &mut self.precautions;
+        let last = own.waiters.insert(client.id, (client, span.awaited.clone())).map_or_else(Vec::new, |last| last.1);
+        // A client that comes with the same slots again has waited for them.
+        let has_waited = last == span.awaited || !self.core.are_slots_spread();
+        let mut is_known = true;
+        for slot in &span.awaited {
+            let announcement = own.announced.entry(*slot).or_insert_with(|| {
+                self.mesh.tied_slots.announce(*slot);
+                Announcement::default()
+            });
+            announcement.waiters_count += 1;
+            announcement.is_known |= has_waited;
+            is_known &= announcement.is_known;
+        }
+        own.forget_slots(&last);
+        (!is_known).then(|| self.catch_up_with_pushes(client, false))
     }
 
     /// Stops the pinning of requests. The client must wait until those that are pinned already have their places in the order.
@@ -60,9 +100,7 @@ impl CoreServer {
         }
         self.precautions.lockers.push(client);
         self.mesh.order.show_obstacles(true, self.backlog.is_stalled());
-        // The merge releases it when every core has sent what it had pinned without knowing of the obstacle.
-        self.mesh.send(client.core, Message::ToMerge(Box::new(Message::CaughtUp(client))));
-        Some(Until::MergeHasCaughtUp)
+        Some(self.catch_up_with_pushes(client, false))
     }
 
     /// Whether a command of all cores must not begin, because one of them may be running a script that takes too long. The
@@ -83,11 +121,15 @@ impl CoreServer {
 
     /// Forgets the clients whose requests have ended. Called with each tick, before it ends any waits.
     pub(super) fn end_precautions(&mut self) {
-        let CoreServer { core, connections, precautions, .. } = self;
+        let CoreServer { core, connections, precautions, mesh, .. } = self;
         let mut is_under_way = |client: ClientRef| {
             connections.of(core, client).is_some_and(|own| own.is_waiting || own.pending.has_running())
         };
         precautions.lockers.retain(|client| is_under_way(*client));
         precautions.awaited_turns_us.retain(|_, (client, _)| is_under_way(*client));
+        let ended: Vec<_> = precautions.waiters.extract_if(|_, (client, _)| !is_under_way(*client)).collect();
+        ended.iter().for_each(|(_, (_, slots))| precautions.forget_slots(slots));
+        let unused = precautions.announced.extract_if(|_, announcement| announcement.waiters_count == 0);
+        unused.for_each(|(slot, _)| mesh.tied_slots.withdraw(slot));
     }
 }

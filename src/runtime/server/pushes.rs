@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::CoreServer;
 use super::connections::Connections;
+use super::listeners::merges_pushes;
 use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
@@ -60,9 +61,25 @@ impl Pushes<'_> {
         }
     }
 
-    /// As `CoreServer::merges_pushes`, for any core.
     fn is_merged(&self, core: CoreId) -> bool {
-        self.core.are_slots_spread() || core != CoreId::FIRST
+        merges_pushes(self.core, core)
+    }
+
+    /// Tells the tracking clients of all cores that all keys have gone.
+    pub fn invalidate_all(&mut self) {
+        let (told, redirected) = tracking::invalidate_all_redirected(self.core);
+        redirected.into_iter().for_each(|(to, delivery)| self.deliver(&[to], &delivery));
+        for core in CoreSet::first(self.core.facts.cores_count) {
+            match core == self.core.id && !self.is_merged(core) {
+                true => self.invalidate_all_here(&told),
+                false => self.send(core, Message::InvalidateAll { told: told.clone() }),
+            }
+        }
+    }
+
+    /// Tells that to the tracking clients of this core whose ids are not in the sorted `told`.
+    pub fn invalidate_all_here(&mut self, told: &[u64]) {
+        self.deliver_here(&tracking::own_clients(self.core, told), &Delivery::InvalidateAll { is_again: false });
     }
 
     fn send(&mut self, core: CoreId, push: Message) {

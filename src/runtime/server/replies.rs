@@ -70,7 +70,7 @@ impl CoreServer {
             return self.publish(updates, None);
         };
         if !updates.is_empty() && self.core.facts.cores_count > 1 {
-            if self.is_listener(target.client) {
+            if self.listeners.contains(target.client) {
                 // The pushes that the request has caused follow its reply.
                 self.send_to_client(target.client, target.client.core, Message::Progress(target, Progress::HasRun(0)));
             }
@@ -89,7 +89,7 @@ impl CoreServer {
     /// Sends a reply that waits for nothing more to its client, on any core.
     #[inline]
     pub(super) fn answer(&mut self, target: ReplyTarget, reply: Box<ReplyBuffer>) {
-        match self.is_listener(target.client) {
+        match self.listeners.contains(target.client) {
             true => self.send_to_client(target.client, target.client.core, Message::Reply { target, reply }),
             false => self.answer_at_once(target, reply),
         }
@@ -133,7 +133,7 @@ impl CoreServer {
 /// (`Call::may_wait`).
 #[inline]
 pub fn replies_at_once(server: &CoreServer, call: &Call<'_>) -> bool {
-    is_complete_at_once(server, call) && !server.is_listener(call.caller.client)
+    is_complete_at_once(server, call) && !server.listeners.contains(call.caller.client)
 }
 
 /// Like [`replies_at_once`], also if the reply must find its place among the pushes of a listener.

@@ -1,16 +1,18 @@
 //! Chooses the way of a request while the slots are spread, and sends the parts of a split one (`engine::split`).
 
-use super::CoreServer;
+use super::{CoreServer, lending};
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::slot::Slot;
 use crate::base::timestamp::PartOf;
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
-use crate::engine::gate::{Place, order};
-use crate::engine::spec::CommandSpec;
+use crate::engine::gate::Place;
+use crate::engine::gate::order::{self, Order};
+use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::split::{self, Join};
-use crate::engine::{memory_limit, transactions};
+use crate::engine::{loans, memory_limit, transactions};
 use crate::resp::Args;
 use crate::runtime::cores::batch::{Origin, Position};
 use crate::runtime::cores::order::Sequencer;
@@ -22,6 +24,8 @@ use crate::runtime::net::connection::lane::{Entry, Lane};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
     Whole(Place),
+    /// To this core, which borrows the keys that it lacks. Its place is `AllKeys` or `Transaction`.
+    WithLoan(Place, CoreId),
     Split(Join),
 }
 
@@ -32,6 +36,12 @@ pub struct Restraint {
     pub is_throttled: bool,
     /// The request is a read, and is alone. No limit for writes or memory concerns it.
     pub is_lone_read: bool,
+}
+
+/// The cores that may borrow for a request with these slots.
+fn owners_of(core: &Core, slots: &[Slot], is_transaction: bool, watch_cores: CoreSet) -> CoreSet {
+    let watched = watch_cores.common(core.slot_cores()).iter().filter(|_| is_transaction && slots.is_empty());
+    slots.iter().map(|slot| core.owners.owner(*slot)).chain(watched).collect()
 }
 
 /// Adds a request for `owner`, or a split one, to its connection's lane. Returns false if it cannot join it now.
@@ -68,24 +78,42 @@ impl CoreServer {
         let is_throttled = throttle::is_on(self);
         let (core, connection) = (&mut self.core, self.connections.at(client.index));
         let (own, has_running) = (&core.clients[client.index as usize], connection.pending.has_running());
+        let queue = own.transaction.as_ref().map_or(&[][..], |transaction| &transaction.queue);
+        let slots = |core: &Core| match place {
+            Place::Transaction => transactions::slots_of(core, queue),
+            _ => loans::slots_of(core, spec, args),
+        };
+        let series_core = match connection.lane {
+            Lane::One { core, .. } if has_running && own.series == Some(Order::AllKeys) => Some(core),
+            _ => None,
+        };
         let (owner, join) = match place {
-            _ if has_running && order::joins_series(own, spec) => return Some(Way::Whole(Place::AllKeys)),
+            _ if series_core.is_some() && order::joins_series(own, spec) => (None, None),
             // What another node sends has its order from there.
             _ if place == Place::Connection || own.is_node() => return Some(Way::Whole(place)),
             Place::Core(owner) => (Some(owner), None),
             Place::AllKeys => (None, split::join_of(spec, args)),
-            Place::Transaction => {
-                let queue = &own.transaction.as_ref().expect("the gate has found a transaction").queue;
-                match transactions::needs_all_keys(core, queue) {
-                    true => (None, split::can_split_transaction(core, own, queue).then_some(Join::Transaction)),
-                    false => (Some(transactions::running_core(core, queue, &own.watch_cores)), None),
-                }
+            Place::Transaction if transactions::needs_loan(core, queue, own.watch_cores) => {
+                (None, split::can_split_transaction(core, own, queue).then_some(Join::Transaction))
             }
-            Place::Connection | Place::Every => (None, None),
+            Place::Transaction => {
+                (Some(transactions::running_core(core, queue, own.watch_cores.common(core.slot_cores()))), None)
+            }
+            Place::Connection | Place::Every => {
+                return (!has_running).then(|| {
+                    connection.lane = Lane::default();
+                    Way::Whole(place)
+                });
+            }
         };
-        let join = join.filter(|_| split::is_allowed(core) && self.mesh.can_forward_to_all());
-        if let Some(owner) = owner.filter(|_| is_slot_open) {
-            // MIGRATE may lock its keys at any time, so it must be free to wait.
+        let tied = &self.mesh.tied_slots;
+        let is_tied = !tied.is_empty()
+            && (spec.may_write() || place == Place::Transaction)
+            && slots(core).is_some_and(|slots| slots.iter().any(|slot| tied.contains(*slot)));
+        let join = join
+            .filter(|_| !is_tied && series_core.is_none() && split::is_allowed(core) && self.mesh.can_forward_to_all());
+        if let Some(owner) = owner.filter(|_| is_slot_open || is_tied) {
+            // It must be free to wait: for keys that MIGRATE locks, or for a loan that lets it serve blocked clients.
             let may_go = !has_running || matches!(connection.lane, Lane::One { core, .. } if core == owner);
             return may_go.then(|| {
                 connection.lane = Lane::One { core: owner, batch: None };
@@ -94,17 +122,26 @@ impl CoreServer {
         }
         let is_lone_read = !has_running && place == Place::AllKeys && !spec.may_write();
         let restraint = Restraint { is_throttled, is_lone_read };
-        let has_series = own.series.is_some();
         if (owner.is_some() || join.is_some())
             && enter_lane(core, &mut self.mesh.order, (client, connection), owner, restraint)
         {
             return Some(join.map_or(Way::Whole(place), Way::Split));
         }
-        // It runs alone, or with other requests that need all keys.
-        let may_go = !has_running || has_series && owner.is_none();
-        may_go.then(|| {
-            connection.lane = Lane::default();
-            Way::Whole(place)
+        if owner.is_some() || has_running && series_core.is_none() {
+            return None;
+        }
+        // It runs alone, or behind other requests that wait for a loan on the same core.
+        let own = &core.clients[client.index as usize];
+        let slots = match &own.transaction {
+            Some(transaction) => transactions::slots_of(core, &transaction.queue),
+            None if spec.flags.has(Flags::LATE) => None,
+            None => loans::slots_of(core, spec, args),
+        };
+        let owners = slots.map(|slots| owners_of(core, &slots, place == Place::Transaction, own.watch_cores));
+        let borrower = series_core.unwrap_or_else(|| lending::borrower(core.id, owners));
+        (owners.is_some() || borrower == CoreId::FIRST).then(|| {
+            connection.lane = Lane::One { core: borrower, batch: None };
+            Way::WithLoan(if place == Place::Transaction { place } else { Place::AllKeys }, borrower)
         })
     }
 

@@ -40,6 +40,8 @@ impl CoreServer {
         }
         features::begin_tick(self);
         self.end_precautions();
+        // Another core does not tell this one when it unlocks the target of a BLMOVE.
+        self.core.blocked.resume_put_off();
         self.waits.end_all(|until| matches!(until, Until::NextTick | Until::SlotsHaveMoved));
         if self.core.paused_tick {
             return;

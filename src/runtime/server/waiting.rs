@@ -7,6 +7,7 @@ use super::message::{Departure, Message, Progress};
 use super::waits::{Until, Wait};
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreSet;
 use crate::base::slot::SlotSet;
 use crate::base::sparse::Sparse;
 use crate::engine::blocking;
@@ -32,6 +33,13 @@ impl CoreServer {
     pub(super) fn hold(&mut self, mut work: Work, until: Until) {
         let client = work.client();
         work.prepare_to_wait(&mut self.core);
+        if let Work::Exec { exec, .. } = &mut work
+            && exec.caller.needs_all_keys
+            && !exec.watch_cores.is_empty()
+        {
+            // The watched keys may move to any core meanwhile.
+            exec.watch_cores = CoreSet::first(self.core.facts.cores_count);
+        }
         if self.waits.get(client.id).is_some_and(|wait| wait.until.is_own() && wait.work.is_empty()) {
             // The client has waited for this very work, which was queued for a loan.
             self.waits.remove(client.id);
@@ -237,7 +245,7 @@ impl CoreServer {
                     self.core.moved_clients.shrink_if_sparse();
                 }
                 if departure == Departure::Gone {
-                    self.note_listener(client.id, false);
+                    self.listeners.set(client.id, false);
                     self.core.redirects.on_receiver_gone(client.id);
                 }
             }

@@ -8,7 +8,7 @@ use super::message::Departure;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::base::slot::{Slot, SlotSet};
+use crate::base::slot::{Slot, SlotSet, key_slot};
 use crate::engine::accounts;
 use crate::engine::client::{Caller, Endpoint};
 use crate::engine::core::Core;
@@ -16,15 +16,16 @@ use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
 use crate::engine::large_writes;
-use crate::engine::loans::{self, Lack};
 use crate::engine::spec::CommandSpec;
 use crate::engine::spec::{Flags, Group};
 use crate::engine::transactions::{Exec, Queued};
+use crate::engine::{blocking, keys, loans, transactions};
 use crate::keyspace::Key;
 use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::ArgsBuf;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
+use crate::runtime::features::relocation;
 use crate::runtime::features::replication::throttle;
 use crate::runtime::features::replies::ReplyScope;
 
@@ -47,6 +48,16 @@ pub enum Work {
         to: CoreId,
         gather: Option<u32>,
     },
+}
+
+/// What must happen before a core can run some work.
+enum Lack {
+    /// Other cores lend it their keys.
+    Loan,
+    /// These slots move to core 0. MIGRATE needs its keys for longer than a loan lasts.
+    Slots(Vec<Slot>),
+    /// All slots move to core 0, so that one append-only file gets the changes.
+    AllSlots,
 }
 
 impl Work {
@@ -82,6 +93,8 @@ impl Work {
         match self {
             // The gate has let later requests follow it, which would not wait for its loan.
             _ if self.caller().needs_all_keys && !core.are_slots_spread() => !slots.is_empty(),
+            // Only core 0 is sure to keep slots, and to borrow for its work.
+            _ if self.caller().needs_all_keys && core.id != CoreId::FIRST => true,
             Work::Call { call, .. } if call.caller.needs_all_keys => false,
             // The fast path lets keys of several slots pass while these are not spread.
             Work::Call { call, .. } if call.slot.is_none() => self.is_for_keys() && !slots.is_empty(),
@@ -121,7 +134,7 @@ impl Work {
             (Work::Exec { exec, .. }, _) => {
                 exec.client_has_left();
                 // The watches end with the client, so nothing could abort the transaction.
-                !exec.watches
+                exec.watch_cores.is_empty()
             }
         }
     }
@@ -225,35 +238,54 @@ impl Work {
         }
     }
 
-    /// The cores whose keys the work uses. `None` if it may use any key, or more than keys.
+    /// The cores whose keys the work uses, watches, or needs for the blocked clients that it may serve. `None` if it may use
+    /// any key, or more than keys.
     pub fn owners(&self, core: &Core) -> Option<CoreSet> {
-        match self {
-            Work::Call { call, .. } => loans::owners_of(core, call.command.spec(), &call.args.as_args()),
-            Work::Exec { exec, .. } if !exec.watches => {
-                exec.queue.iter().try_fold(CoreSet::default(), |mut all, one| {
-                    all.extend(loans::owners_of(core, one.command.spec(), &one.args.as_args())?);
-                    Some(all)
-                })
+        let (slots, mut owners) = match self {
+            Work::Call { call, .. } => {
+                (loans::slots_of(core, call.command.spec(), &call.args.as_args())?, CoreSet::default())
             }
-            Work::Exec { .. } | Work::Share { .. } => None,
+            Work::Exec { exec, .. } => (transactions::slots_of(core, &exec.queue)?, exec.watch_cores),
+            Work::Share { .. } => return None,
+        };
+        slots.iter().for_each(|slot| owners.insert(core.owners.owner(*slot)));
+        if self.may_write() && loans::has_ties(core) {
+            owners.extend(blocking::partners(core, &slots));
         }
+        Some(owners.common(core.slot_cores()))
     }
 
-    /// What core 0 lacks to run work that needs all keys.
+    /// What this core lacks to run the work.
     fn lack(&self, core: &Core) -> Option<Lack> {
-        if !(self.caller().needs_all_keys && core.are_slots_spread()) {
+        let are_here = |owners: CoreSet| loans::here(core).includes(owners);
+        if !self.caller().needs_all_keys {
+            let may_serve =
+                loans::has_ties(core) && self.is_for_keys() && self.may_write() && !self.caller().must_not_wait;
+            return (may_serve && !self.owners(core).is_none_or(are_here)).then_some(Lack::Loan);
+        }
+        if !core.are_slots_spread() {
             return None;
         }
         let is_for_one_slot = |spec, args: &ArgsBuf| core.is_script_for_one_slot(spec, &args.as_args());
-        let (call, has_one_slot) = match self {
-            Work::Call { call, .. } => (Some(call.as_call()), is_for_one_slot(call.command.spec(), &call.args)),
+        let has_one_slot = match self {
+            Work::Call { call, .. } if call.command.spec().flags.has(Flags::LATE) => {
+                // A request with wrong keys fails by itself.
+                let (args, spec) = (call.args.as_args(), call.command.spec());
+                let slots: Vec<Slot> =
+                    keys::indexes(spec, &args).into_iter().flatten().map(|index| key_slot(&args[index])).collect();
+                return slots.iter().any(|slot| core.owners.owner(*slot) != core.id).then_some(Lack::Slots(slots));
+            }
+            Work::Call { call, .. } => is_for_one_slot(call.command.spec(), &call.args),
             Work::Exec { exec, .. } => {
                 let needs_more = |one: &Queued| one.needs_all_keys || one.command.spec().run.is_for_first_core();
-                (None, exec.queue.iter().all(|one| !needs_more(one) || is_for_one_slot(one.command.spec(), &one.args)))
+                exec.queue.iter().all(|one| !needs_more(one) || is_for_one_slot(one.command.spec(), &one.args))
             }
-            Work::Share { .. } => (None, false),
+            Work::Share { .. } => false,
         };
-        loans::lack(core, call.as_ref(), has_one_slot, || self.owners(core))
+        if !(has_one_slot || core.keeps_units_whole()) {
+            return Some(Lack::AllSlots);
+        }
+        (!are_here(self.owners(core).unwrap_or(core.slot_cores()))).then_some(Lack::Loan)
     }
 
     /// Applies the gate's rules again. Returns whether the slot is moving between nodes.
@@ -269,8 +301,9 @@ impl Work {
 /// Whether a call may have to wait for keys: those of other cores, those that MIGRATE or RESTORE has locked, or
 /// those that a snapshot has to save first.
 #[inline]
-pub fn awaits_keys(core: &Core, call: &Call<'_>) -> bool {
+fn awaits_keys(core: &Core, call: &Call<'_>) -> bool {
     call.caller.needs_all_keys && core.are_slots_spread()
+        || loans::has_ties(core) && call.command.spec().may_write()
         || core.key_moves.is_active() && core.key_moves.holds(call)
         || large_writes::may_wait(core, &call.caller)
             && !large_writes::awaited_keys(core, call.caller.db, call.command.spec(), call.args).is_empty()
@@ -282,21 +315,15 @@ impl CoreServer {
     pub(super) fn may_hold(&self, call: &Call<'_>) -> bool {
         let spec = call.command.spec();
         awaits_keys(&self.core, call)
+            || self.lending.has_work_of(call.caller.client) && spec.run.is_for_owner()
             || self.backlog.is_stalled() && spec.run.is_for_owner()
             || throttle::defers_write(self, || call.args.wire_bytes()) && spec.run.is_for_owner() && spec.may_write()
     }
 
-    /// Takes work that has just left the gate of its client's core.
-    pub(super) fn take_work(&mut self, work: Work) {
-        match work {
-            Work::Exec { .. } if self.core.pause.is_at_barrier => self.at_barrier.checked = Some(work),
-            _ => self.admit(work, false),
-        }
-    }
-
     /// Runs the work, refuses it, or lets it wait. `has_waited` is true if it has waited on this core before.
     pub(super) fn admit(&mut self, work: Work, has_waited: bool) {
-        let (caller, lack) = (*work.caller(), work.lack(&self.core));
+        let is_queued = self.lending.has_work_of(work.client()) && work.target().is_some();
+        let (caller, lack) = (*work.caller(), if is_queued { Some(Lack::Loan) } else { work.lack(&self.core) });
         if let Some(wait) = self.waits.get(caller.client.id) {
             // All cores wait for work at the barrier.
             let may_slow_down = work.is_for_keys() && !self.core.pause.is_at_barrier && lack.is_none();
@@ -304,10 +331,6 @@ impl CoreServer {
                 let until = wait.until;
                 return self.hold(work, until);
             }
-        }
-        if lack.is_some() && self.mesh.order.is_stalled() && !self.core.is_busy() && !self.core.pause.is_at_barrier {
-            // A loan would overtake the backlog of some core.
-            return self.hold(work, Until::NextTick);
         }
         if let Some(lack) = lack {
             return self.await_keys(work, lack);
@@ -321,7 +344,7 @@ impl CoreServer {
             return self.hold(work, Until::PauseEnds);
         }
         let verdict = work.judge(&self.core);
-        let is_behind = self.backlog.is_stalled() && !self.core.has_parked_script() && !self.core.pause.is_at_barrier;
+        let is_behind = self.backlog.is_stalled() && !self.core.is_under_script() && !self.core.pause.is_at_barrier;
         if let Some(until) = verdict.as_ref().ok().and_then(|_| work.obstacle(&self.core, has_waited, is_behind)) {
             return self.hold(work, until);
         }
@@ -330,6 +353,19 @@ impl CoreServer {
             return self.hold(work, Until::WritesAreAllowed);
         }
         self.run_judged(work, verdict);
+    }
+
+    /// Lets work wait until this core has the keys that it lacks.
+    fn await_keys(&mut self, mut work: Work, lack: Lack) {
+        match lack {
+            Lack::Loan => {
+                work.prepare_to_wait(&mut self.core);
+                return self.lending.push(work);
+            }
+            Lack::Slots(slots) => relocation::gathering::gather_slots(self, &slots),
+            Lack::AllSlots => relocation::gathering::request_all(self),
+        }
+        self.hold(work, Until::SlotsHaveMoved);
     }
 
     /// Runs or refuses work, and does the step after it. `verdict` is that of `Work::judge`.

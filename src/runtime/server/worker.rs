@@ -7,7 +7,7 @@
 //!    cores, and prepares replies and envelopes.
 //! 3. It submits all operations to the backend. If there is nothing left to do, the core sleeps there.
 //!
-//! While a core is at the barrier, a pass takes one step there instead of doing background work and a turn.
+//! While a core is at the barrier or waits for a loan, a pass takes one step there instead.
 //!
 //! These events wake a core: sockets, other cores and threads, the tick (`hz` times a second), the deadline of a blocked
 //! client, and the nap timer. All work that must continue in a moment shares the nap timer, because a timeout with every
@@ -43,6 +43,19 @@ const GATHERED_BYTES: usize = 16 * 1024;
 /// How many keys of slots that have left this node are reported as removed in one turn. This takes about 0.2 ms.
 const DROPPED_KEYS_PER_TURN: usize = 512;
 
+/// How often a core polls a meeting or a loan before it sleeps. Most take less time than a wake-up.
+const SPINS_MAX: u32 = 50;
+
+/// What the next pass begins with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Turn,
+    /// The core is at the barrier, between two turns.
+    Barrier,
+    /// The turn has come to a loan before it has handled any completion.
+    Loan,
+}
+
 /// The state of a core after a pass of its loop.
 #[derive(Clone, Copy)]
 pub enum Step {
@@ -70,6 +83,8 @@ pub struct Worker<B> {
     completions: Vec<Completion>,
     /// Received bytes that wait for the next turn, in order.
     deferred: Vec<Completion>,
+    /// What has completed during a loan. It is newer than the turn's reading, so it waits for the next turn.
+    later: Vec<Completion>,
     starved: Starved,
     read_budgets: ReadBudgets,
     stream_share: StreamShare,
@@ -80,8 +95,8 @@ pub struct Worker<B> {
     is_napping: bool,
     /// Whether other cores have been told that this core sleeps.
     is_waiting: bool,
-    /// Whether the core waits for other cores, between two turns.
-    is_at_barrier: bool,
+    /// With the number of polls since the core last got on.
+    phase: (Phase, u32),
     /// The earliest deadline for which a timer is running, in monotonic milliseconds.
     deadline_ms: Option<u64>,
 }
@@ -102,6 +117,7 @@ impl<B: Backend> Worker<B> {
             stopping: None,
             completions: Vec::with_capacity(1024),
             deferred: Vec::new(),
+            later: Vec::new(),
             starved: Starved::default(),
             read_budgets: ReadBudgets::default(),
             stream_share: StreamShare::default(),
@@ -109,7 +125,7 @@ impl<B: Backend> Worker<B> {
             sends: TurnSends::default(),
             is_napping: false,
             is_waiting: false,
-            is_at_barrier: false,
+            phase: (Phase::Turn, 0),
             deadline_ms: None,
         };
         worker.start_tick_timer();
@@ -138,18 +154,30 @@ impl<B: Backend> Worker<B> {
         if std::mem::take(&mut self.is_waiting) {
             self.server.mesh.end_wait();
         }
-        self.backend.reap(&mut self.completions);
+        let phase = self.phase.0;
+        self.backend.reap(if phase == Phase::Loan { &mut self.later } else { &mut self.completions });
         if let Some(options) = self.stopping {
             return self.continue_stop(options);
         }
-        if !self.is_at_barrier {
+        if phase == Phase::Turn {
             self.work_between_turns();
         }
-        let has_met = self.is_at_barrier || self.server.is_barrier_due();
+        let has_met = phase == Phase::Barrier || self.server.is_barrier_due();
         if has_met && self.step_barrier()? {
             return Ok(Step::Running);
         }
-        let is_busy = self.turn(has_met);
+        self.server.begin_pass();
+        if !self.server.mesh.loans.is_waiting() {
+            features::begin_turn(&mut self.server);
+        }
+        // Messages that other cores had sent before these bytes arrived come first (see `mesh`).
+        let worked =
+            if phase == Phase::Loan && !has_met { self.server.go_on_catching_up() } else { self.server.catch_up() };
+        if self.server.mesh.loans.is_waiting() {
+            return self.stand_by(Phase::Loan, worked).map(|()| Step::Running);
+        }
+        self.phase.0 = Phase::Turn;
+        let is_busy = self.turn(has_met || worked);
         if let Some(options) = self.server.stopped.take() {
             return self.begin_stop(options);
         }
@@ -168,34 +196,40 @@ impl<B: Backend> Worker<B> {
     /// completions are only collected.
     #[cold]
     fn step_barrier(&mut self) -> io::Result<bool> {
+        self.completions.append(&mut self.later);
         let step = self.server.step_barrier();
-        self.is_at_barrier = !matches!(step, BarrierStep::Left);
-        match step {
-            BarrierStep::Left => {}
-            BarrierStep::Spin => {
-                self.backend.yield_cpu();
-                self.backend.submit(0)?;
-            }
-            BarrierStep::Sleep => {
-                let naps = self.completions.extract_if(.., |event| event.operation == Operation::Timer(Timer::Nap));
-                if naps.count() > 0 || !self.is_napping {
-                    self.start_nap_timer(NAP);
-                }
-                self.is_waiting = self.server.begin_wait_at_barrier();
-                self.backend.submit(usize::from(self.is_waiting))?;
-            }
+        if step != BarrierStep::Left {
+            self.stand_by(Phase::Barrier, step == BarrierStep::Arrived)?;
         }
-        Ok(self.is_at_barrier)
+        Ok(step != BarrierStep::Left)
     }
 
-    /// Does the work of one turn. `worked` is true if the core has just left the barrier. Returns true if there is more
-    /// to do at once.
+    /// Ends a pass in which the core waits for others. At first it only offers its CPU to other threads. Later it sleeps until
+    /// it is woken, but at most for a nap. `has_got_on` is true if this is a new wait.
+    #[cold]
+    fn stand_by(&mut self, phase: Phase, has_got_on: bool) -> io::Result<()> {
+        let polls_count = if has_got_on || self.phase.0 != phase { 0 } else { SPINS_MAX.min(self.phase.1 + 1) };
+        self.phase = (phase, polls_count);
+        if polls_count < SPINS_MAX {
+            self.backend.yield_cpu();
+            return self.backend.submit(0);
+        }
+        let is_nap = |event: &mut Completion| event.operation == Operation::Timer(Timer::Nap);
+        let naps = self.completions.extract_if(.., is_nap).chain(self.later.extract_if(.., is_nap));
+        if naps.count() > 0 || !self.is_napping {
+            self.start_nap_timer(NAP);
+        }
+        self.is_waiting = self.server.mesh.begin_wait();
+        self.backend.submit(usize::from(self.is_waiting))
+    }
+
+    /// Does the rest of a turn that has caught up with the other cores. `worked` is true if that was any work. Returns true if
+    /// there is more to do at once.
     fn turn(&mut self, mut worked: bool) -> bool {
-        self.server.begin_pass();
-        features::begin_turn(&mut self.server);
-        // Messages that other cores had sent before these bytes arrived come first (see `mesh`).
-        worked |= self.server.catch_up();
         worked |= self.handle_completions();
+        if !self.later.is_empty() {
+            self.completions.append(&mut self.later);
+        }
         // If input is left, other cores wait for the end of this turn.
         if self.completions.is_empty() {
             worked |= self.server.take_messages();
@@ -220,7 +254,7 @@ impl<B: Backend> Worker<B> {
         if worked {
             self.server.core.stats.turn_ends();
         }
-        self.server.send_envelopes();
+        self.server.end_pass();
         !self.completions.is_empty() || self.starved.is_active() || self.server.has_more_to_do()
     }
 
@@ -228,7 +262,9 @@ impl<B: Backend> Worker<B> {
     fn submit(&mut self, is_busy: bool) -> io::Result<()> {
         self.start_deadline_timer();
         let sends = std::mem::take(&mut self.sends);
-        if !self.is_napping && (sends.count > 0 || features::needs_short_timer(&self.server)) {
+        if !self.is_napping
+            && (sends.count > 0 || features::needs_short_timer(&self.server) || self.server.wants_loan())
+        {
             self.start_nap_timer(NAP);
         }
         // Each send of this turn completes within the call, so the core sleeps until there is one more event. If a

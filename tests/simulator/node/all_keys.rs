@@ -5,7 +5,7 @@ use std::time::Duration;
 use slotcore::runtime::simulation::ClientId;
 
 use super::order::SPIN;
-use super::scaling::{info, set_active};
+use super::scaling::info;
 use super::script::TestNode;
 
 const MODES: [&str; 2] = ["cluster-enabled yes", "cluster-enabled no"];
@@ -32,7 +32,8 @@ fn one_loan_serves_a_pipeline_and_the_keys_stay_on_their_cores() {
     node.expect(client, &requests, &[":1", ":3", "+OK", "'3'", "['1', nil, '3', '3']"]);
     assert_eq!(info(&mut node, client, "keys"), [1, 0, 1, 1]);
     assert_eq!(info(&mut node, client, "all_keys_requests"), [2]);
-    assert_eq!(info(&mut node, client, "all_keys_stops"), [1]);
+    assert_eq!(info(&mut node, client, "key_loans"), [1]);
+    assert_eq!(info(&mut node, client, "all_keys_stops"), [0]);
 }
 
 #[test]
@@ -106,22 +107,6 @@ fn a_blocked_client_is_served_between_two_requests_of_a_loan() {
     node.settle();
     node.expect(writer, &format!("RENAME {a} {d}\nEXISTS {a} {d}"), &["+OK", ":0"]);
     node.expect(waiter, "", &[&format!("['{d}', 'x']")]);
-}
-
-#[test]
-fn the_keys_that_a_client_waits_for_stay_together() {
-    for (before, after) in [(4, 4), (1, 4), (2, 4), (4, 1)] {
-        let (mut node, [writer, waiter], [_, b, c, d]) = standalone("");
-        set_active(&mut node, writer, before);
-        node.send(waiter, &format!("BLMOVE {c} {d} LEFT LEFT 0\nBLPOP {c} {b} 0"));
-        node.advance(Duration::from_millis(10));
-        set_active(&mut node, writer, after);
-        assert_eq!(info(&mut node, writer, "slot_cores"), [after]);
-        node.expect(writer, &format!("RPUSH {c} x\nLLEN {d}"), &[":1", ":1"]);
-        node.advance(Duration::from_millis(10));
-        node.expect(writer, &format!("RPUSH {b} y"), &[":1"]);
-        node.expect(waiter, "", &["'x'", &format!("['{b}', 'y']")]);
-    }
 }
 
 #[test]
@@ -288,7 +273,7 @@ fn a_blocking_command_that_need_not_wait_moves_no_slot_and_survives_the_end_of_i
 fn a_request_that_has_waited_for_a_loan_gets_busy() {
     let (mut node, [client, runner], [a, b, c, _]) = standalone("busy-reply-threshold 5");
     node.send(runner, &format!("EVAL \"{SPIN}\" 1 {c} 60000"));
-    node.send(client, &format!("MSETNX {a} 1 {b} 1"));
+    node.send(client, &format!("MSETNX {a} 1 {c} 1"));
     assert!(node.reply(client).to_string().starts_with("-BUSY"));
     node.expect(client, &format!("WATCH {a} {b}\nSCRIPT KILL"), &["+OK", "+OK"]);
 }
@@ -301,13 +286,43 @@ fn a_slow_script_that_leaves_its_slot_late_keeps_getting_all_keys() {
 }
 
 #[test]
+fn a_script_can_be_killed_in_a_transaction_with_commands_for_all_cores() {
+    for mode in MODES {
+        let (mut node, [client, other], [.., d]) = standalone(&format!("{mode}\nbusy-reply-threshold 5"));
+        node.send(client, &format!("MULTI\nINCR {d}\nINFO cpu\nEVAL \"{SPIN}\" 1 {d} 60000\nINCR {d}\nEXEC\nGET {d}"));
+        node.advance(Duration::from_millis(20));
+        assert!(node.call(other, &format!("GET {d}")).to_string().starts_with("-BUSY"), "{mode}");
+        node.send(other, &format!("SCRIPT KILL\nGET {d}"));
+        assert_eq!(node.reply(other).to_string(), "+OK");
+        let seen = node.reply(other).to_string();
+        assert!(seen == "'2'" || seen.starts_with("-BUSY"), "{seen}");
+        (0..5).for_each(|_| _ = node.reply(client));
+        let replies = node.reply(client);
+        let replies: Vec<String> = replies.items().iter().map(ToString::to_string).collect();
+        assert!(replies[2].contains("Script killed by user") && replies[3] == ":2", "{replies:?}");
+        node.expect(client, "", &["'2'"]);
+    }
+}
+
+#[test]
+fn a_transaction_whose_script_is_slow_ends_although_its_client_has_gone() {
+    let (mut node, [client, other], [_, b, _, d]) = standalone("busy-reply-threshold 5");
+    node.send(client, &format!("MULTI\nINCR {b}\nEVAL \"{SPIN}\" 1 {d} 40\nINFO cpu\nINCR {d}\nEXEC"));
+    node.advance(Duration::from_millis(10));
+    node.break_connection(client);
+    node.advance(Duration::from_millis(200));
+    node.expect(other, &format!("MGET {b} {d}"), &["['1', '1']"]);
+    assert!(node.call(other, "INFO clients").text().contains("connected_clients:1\r"));
+}
+
+#[test]
 fn a_pipeline_with_much_output_takes_several_loans() {
     let (mut node, [other, _], [_, b, c, _]) = standalone("");
     let client = node.client(0);
     node.expect(other, &format!("SETRANGE {b} 1999999 x"), &[":2000000"]);
     node.send(client, &format!("EVAL \"return redis.call('GET', KEYS[1])\" 2 {b} {c}\n").repeat(10));
     node.settle();
-    assert!(info(&mut node, other, "all_keys_stops")[0] > 1, "one loan has made all replies");
+    assert!(info(&mut node, other, "key_loans")[0] > 1, "one loan has made all replies");
 }
 
 #[test]

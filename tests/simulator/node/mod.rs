@@ -5,6 +5,7 @@
 mod accepting;
 mod all_keys;
 mod barrier;
+mod blocking;
 mod eviction;
 mod large_arguments;
 mod oracle;

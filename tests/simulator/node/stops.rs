@@ -3,6 +3,8 @@
 //! Each test holds one core, as a slow command would, and lets no time pass. So whatever is answered has not waited for
 //! that core, not even until a timeout.
 
+use std::time::Duration;
+
 use slotcore::runtime::simulation::ClientId;
 
 use super::scaling::info;
@@ -27,6 +29,19 @@ const INDEPENDENT_PARTS: &[Case] = &[
     ("MULTI\nINCR $as\nINCR $bs\nEXEC", "[:2, :3]"),
     ("MULTI\nINCR $as\nGET $bs\nPUBLISH $anews x\nEXEC", "[:2, '2', :1]"),
     ("INCR $bs\nPUBLISH $anews x\nINCR $as\nPUBLISH $bnews y", ":1"),
+];
+
+/// These need the keys of both owners in one place.
+const LINKED_PARTS: &[Case] = &[
+    ("RENAME $as $bs", "+OK"),
+    ("LMOVE $al $bl LEFT RIGHT", "'x'"),
+    ("SINTER $ae $be", "['y']"),
+    ("SUNIONSTORE $be $ae $be", ":3"),
+    ("SDIFFSTORE $ae $ae $be", ":1"),
+    ("SMOVE $ae $be x", ":1"),
+    ("WATCH $as\nMULTI\nINCR $bs\nEXEC", "[:3]"),
+    ("WATCH $as $bs\nMULTI\nINCR $as\nINCR $bs\nEXEC", "[:2, :3]"),
+    ("EVAL \"return redis.call('INCRBY', KEYS[2], redis.call('GET', KEYS[1]))\" 2 $as $bs", ":3"),
 ];
 
 /// The roles of the four cores.
@@ -149,4 +164,34 @@ fn independent_parts_stop_no_core_and_hold_no_key_while_an_owner_is_slow() {
         scene.answer(reader, "GET $as").map(drop).ok_or("its key on the other owner is held".to_owned())
     };
     check(INDEPENDENT_PARTS, |scene, case| with_a_slow_owner(scene, case, serves_its_key));
+}
+
+#[test]
+fn info_counts_no_stop_for_linked_parts() {
+    check(LINKED_PARTS, is_not_counted_as_a_stop);
+}
+
+#[test]
+fn linked_parts_need_only_their_owners() {
+    check(LINKED_PARTS, needs_no_bystander);
+}
+
+#[test]
+fn a_slow_owner_holds_up_the_other_owner_once_and_briefly() {
+    check(LINKED_PARTS, |scene, (requests, reply)| {
+        let [other, slow] = scene.cores.owners;
+        scene.node.hold(slow);
+        assert_eq!(scene.answer(scene.client, requests), None, "{requests} needs core {slow}");
+        if let Some(core) = (0..CORES_COUNT).find(|core| ![other, slow].contains(core) && !scene.serves(*core)) {
+            return Err(format!("core {core} has stopped for it"));
+        }
+        for _ in 0..3 {
+            scene.node.advance(Duration::from_millis(22));
+            scene.serves(other).then_some(()).ok_or("the other owner still waits")?;
+        }
+        scene.node.release(slow);
+        scene.node.advance(Duration::from_millis(5));
+        assert_eq!(scene.node.frames(scene.client).last().map(String::as_str), Some(reply), "{requests}");
+        Ok(())
+    });
 }

@@ -533,7 +533,8 @@ pub const FIELDS: &[Field] = &[
     is(Cores, "slot_cores", |f| f.common.layout.slot_cores.to_string()),
     is(Cores, "split_requests", |f| f.stats.requests_split.to_string()),
     is(Cores, "all_keys_requests", |f| f.stats.requests_for_all_keys.to_string()),
-    is(Cores, "all_keys_stops", |f| f.stats.loans.to_string()),
+    is(Cores, "all_keys_stops", |f| f.stats.all_keys_stops.to_string()),
+    is(Cores, "key_loans", |f| f.stats.loans.to_string()),
     is(Cores, "active_cores_changes", |f| f.stats.active_cores_changes.to_string()),
     is(Cores, "active_cores_reason", |f| f.common.active_cores_reason.to_owned()),
     //

@@ -8,6 +8,7 @@ use crate::base::stamp::Stamp;
 use crate::base::timestamp::Timestamp;
 use crate::persistence::snapshots::cut::Cut;
 use crate::runtime::cores::batch::{ReplyBatch, RequestBatch};
+use crate::runtime::cores::loans::Handover;
 use crate::runtime::cores::order::Ticket;
 use crate::runtime::process::allocator::{counted, counted_list};
 
@@ -53,6 +54,8 @@ pub struct Envelope<M> {
     pub checked_version: u64,
     /// That of its batch, from when it is sent until it is given back.
     pub ticket: Option<Arc<Ticket>>,
+    /// A loan that takes place here in the order. Such an envelope has nothing else.
+    pub(super) handover: Option<Arc<Handover>>,
     /// What the envelope counts against the limit of its queue.
     pub(super) queued_bytes: usize,
     /// The `queued_bytes` of envelopes in the other direction that the sender has opened.
@@ -72,6 +75,7 @@ impl<M> Default for Envelope<M> {
             cut: Cut::default(),
             checked_version: 0,
             ticket: None,
+            handover: None,
             queued_bytes: 0,
             confirmed_bytes: 0,
             counted_bytes: 0,
@@ -92,12 +96,15 @@ impl<M: Mail> Envelope<M> {
     /// Whether the receiver need not be woken for it.
     pub(super) fn is_quiet(&self) -> bool {
         let has_only_messages = self.requests.is_empty() && self.replies.is_empty() && self.stamps.is_empty();
-        has_only_messages && self.confirmed_bytes == 0 && self.messages.iter().all(|letter| letter.message.is_quiet())
+        has_only_messages
+            && self.handover.is_none()
+            && self.confirmed_bytes == 0
+            && self.messages.iter().all(|letter| letter.message.is_quiet())
     }
 
     /// Empties the envelope. It keeps its buffers unless they have grown large.
     pub(super) fn clear(&mut self) {
-        (self.confirmed_bytes, self.ticket) = (0, None);
+        (self.confirmed_bytes, self.ticket, self.handover) = (0, None, None);
         self.stamps.clear();
         self.stamps.shrink_to(KEPT_STAMPS_COUNT);
         self.replies.clear();

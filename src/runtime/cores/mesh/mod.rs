@@ -34,8 +34,9 @@ use rtrb::{Consumer, Producer, RingBuffer};
 use super::barrier::Barrier;
 use super::batch::{Origin, Position, ReplyBatch, ReplyTarget, RequestBatch};
 use super::heartbeat::Heartbeat;
-use super::loans::LoanLink;
+use super::loans::{Handover, Loans};
 use super::order::Sequencer;
+use super::tied_slots::TiedSlots;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::stamp::Stamp;
@@ -101,7 +102,8 @@ pub struct Mesh<M> {
     filled: Option<CoreId>,
     wakers: Wakers,
     pub barrier: Barrier,
-    pub loans: Vec<LoanLink>,
+    pub loans: Loans,
+    pub tied_slots: TiedSlots,
     heartbeat: Heartbeat,
     /// Core 0: it is to say that it was there at this moment, and whether it has replicas.
     beats: Option<(u64, bool)>,
@@ -123,9 +125,9 @@ impl<M: Mail> Mesh<M> {
     /// Connects the cores that `wakers` can wake. Returns their ends of the mesh, by core.
     pub fn with_wakers(wakers: Wakers) -> Vec<Self> {
         let count = wakers.cores_count();
-        let heartbeat = Heartbeat::new(count);
+        let (heartbeat, tied_slots) = (Heartbeat::new(count), TiedSlots::default());
         let freed_bytes: Arc<[AtomicI64]> = (0..count).map(|_| AtomicI64::new(0)).collect();
-        let end = |(index, (((barrier, links), loans), order))| Mesh {
+        let end = |(index, ((barrier, links), order))| Mesh {
             me: CoreId::new(index),
             cut: Cut::default(),
             state_version: 0,
@@ -141,7 +143,8 @@ impl<M: Mail> Mesh<M> {
             filled: None,
             wakers: wakers.clone(),
             barrier,
-            loans,
+            loans: Loans::new(CoreId::new(index), wakers.clone()),
+            tied_slots: tied_slots.clone(),
             heartbeat: heartbeat.clone(),
             beats: None,
             gained_bytes: 0,
@@ -150,7 +153,6 @@ impl<M: Mail> Mesh<M> {
         Barrier::build(count, &wakers)
             .into_iter()
             .zip(link_all(count))
-            .zip(LoanLink::build(count))
             .zip(Sequencer::build(count))
             .enumerate()
             .map(end)
@@ -378,12 +380,36 @@ impl<M: Mail> Mesh<M> {
         let mut woken = if self.has_outgoing() { self.send_envelopes() } else { CoreSet::default() };
         // Envelopes that were too new for the reading have left the set of senders.
         let next_ns = next_ns.or_else(|| (!self.unread.is_empty()).then_some(u64::MAX));
+        let next_ns =
+            self.inbox.front().map_or(next_ns, |(stamp, ..)| Some(next_ns.map_or(*stamp, |ns| ns.min(*stamp))));
         woken.extend(self.order.report(next_ns));
         // Only now: a core that wakes may take this core's CPU, and act on its envelope before the others have left.
         woken.iter().for_each(|core| self.wakers.wake(core));
         if let Some((now_ms, has_replicas)) = self.beats.take() {
             self.send_heartbeat(now_ms, has_replicas);
         }
+    }
+
+    /// Asks `lenders` for their keys, in a batch of its own. No envelope may be waiting to be sent. The loan has the
+    /// number behind the batch's stamp.
+    pub fn ask_for_loan(&mut self, lenders: CoreSet) {
+        assert!(!self.has_outgoing(), "a loan has a batch of its own");
+        let handover = self.loans.ask(lenders);
+        lenders.iter().chain([self.me]).for_each(|core| self.envelope(core).handover = Some(handover.clone()));
+        (0..2).for_each(|_| _ = self.order.next_place());
+        self.send_envelopes().iter().for_each(|core| self.wakers.wake(core));
+    }
+
+    /// The stamp and the hand-over of the next collected envelope, if that is a loan.
+    #[inline]
+    pub fn next_loan(&self) -> Option<(u64, &Arc<Handover>)> {
+        self.inbox.front().and_then(|(stamp, _, envelope)| Some((*stamp, envelope.handover.as_ref()?)))
+    }
+
+    /// Whether any collected envelope is a loan.
+    #[inline]
+    pub fn has_loan(&self) -> bool {
+        self.inbox.iter().any(|(.., envelope)| envelope.handover.is_some())
     }
 
     /// Returns the receivers that must be woken.
@@ -417,15 +443,10 @@ impl<M: Mail> Mesh<M> {
         }
     }
 
-    /// Draws a reading. The caller must [`Mesh::collect`] instead, unless no envelope is on its way.
-    pub fn advance(&mut self) {
-        self.unread.extend(self.order.read());
-    }
-
     /// Draws a reading, and collects the envelopes whose stamps are below it. All must be received before this core runs
-    /// anything else.
+    /// anything at that reading.
     pub fn collect(&mut self) {
-        self.advance();
+        self.unread.extend(self.order.read());
         let (senders, order) = (std::mem::take(&mut self.unread), &self.order);
         let stamp_of = |envelope: &Envelope<M>| {
             order.stamp_of(envelope.ticket.as_deref()?).filter(|stamp| *stamp < order.reading())
@@ -499,39 +520,25 @@ impl<M: Mail> Mesh<M> {
         self.recent[1] = kept;
     }
 
-    /// Whether an envelope waits to be collected.
+    /// Whether an envelope waits to be collected or received.
     #[inline]
     pub fn has_mail(&self) -> bool {
-        !self.unread.is_empty() || self.order.has_mail()
+        !(self.unread.is_empty() && self.inbox.is_empty()) || self.order.has_mail()
     }
 
     /// Announces that this core is about to sleep. Returns false if an envelope has arrived meanwhile, or the barrier
-    /// needs the core. It must not sleep then. At a meeting of the barrier, only the end of that meeting counts.
+    /// needs the core. It must not sleep then. At a meeting of the barrier or at a loan, envelopes do not count.
     pub fn begin_wait(&mut self) -> bool {
         self.wakers.begin_wait(self.me);
         let quiet = match self.barrier.is_at_meeting() {
             true => !self.barrier.has_result(),
+            false if self.loans.is_waiting() => !self.loans.has_news() && !self.barrier.is_called(),
             false => !self.has_mail() && !self.barrier.is_called(),
         };
         if !quiet {
             self.end_wait();
         }
         quiet
-    }
-
-    /// As [`Mesh::begin_wait`], for a core that waits only for the return of its loan.
-    pub fn begin_wait_for_loan(&mut self) -> bool {
-        self.wakers.begin_wait(self.me);
-        let has_arrived = self.loans[0].has_arrived();
-        if has_arrived {
-            self.end_wait();
-        }
-        !has_arrived
-    }
-
-    /// Wakes a core if it sleeps.
-    pub fn wake(&self, core: CoreId) {
-        self.wakers.wake(core);
     }
 
     /// Notes that this core is awake and looks into its queues by itself.

@@ -9,6 +9,7 @@
 //! that core  releases the replies
 //! ```
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::writer;
@@ -22,18 +23,23 @@ use crate::runtime::features::{Driver, Feature, Host};
 pub enum RelayMessage {
     /// The merge has released the sender's records up to `position`. The batches of writes with these numbers end in them.
     Merged { position: u64, batches: Option<RangeInclusive<u64>> },
-    /// The records up to `position` are merged, but must wait for the disk. Replies to reads may leave.
+    /// The records up to `position` are merged, but the disk is slow. Replies to reads may leave.
     Delayed { position: u64 },
     /// Replies that wait for `position` may leave.
     Confirmed { position: u64, has_file: bool },
 }
 
-/// The state of a relaying core.
+/// Reads of changed keys wait for the write of the change, but only so long. Then the disk counts as slow.
+const READ_PATIENCE_MS: u64 = 250;
+
+/// The state of a relaying core, and that of core 0.
 #[derive(Default)]
 pub struct RelayDriver {
     sent_position: u64,
     /// `appendonly` is off, and core 0 has closed the file.
     has_file_ended: bool,
+    /// On core 0, by relaying core: its last position that is not confirmed, and since when it has got no confirmation.
+    held: BTreeMap<CoreId, (u64, u64)>,
 }
 
 impl Feature for RelayDriver {
@@ -45,7 +51,9 @@ impl Feature for RelayDriver {
                 if !writer::hold_confirmation(host, from, position) {
                     confirm(host, from, position);
                 } else if host.core().config.appendfsync != AppendFsync::Always {
-                    Self::send(host, from, RelayMessage::Delayed { position });
+                    let now_ms = host.now_ms();
+                    host.split::<Self>().1.held.entry(from).or_insert((position, now_ms)).0 = position;
+                    release_overdue_reads(host);
                 }
                 batches.into_iter().for_each(|numbers| writer::add_batches(host, from, numbers));
             }
@@ -68,6 +76,21 @@ impl Feature for RelayDriver {
     fn end_turn(host: &mut impl Host) {
         flush(host);
     }
+
+    fn tick(host: &mut impl Host) {
+        release_overdue_reads(host);
+    }
+}
+
+/// Lets the cores answer reads that have had no confirmation for too long (core 0).
+fn release_overdue_reads(host: &mut impl Host) {
+    let now_ms = host.now_ms();
+    let held = host.split::<RelayDriver>().1.held.iter();
+    let overdue: Vec<_> = held
+        .filter(|(_, (_, since_ms))| now_ms - since_ms >= READ_PATIENCE_MS)
+        .map(|(core, (position, _))| (*core, *position))
+        .collect();
+    overdue.into_iter().for_each(|(core, position)| RelayDriver::send(host, core, RelayMessage::Delayed { position }));
 }
 
 /// Asks core 0 to confirm what this core has recorded for the file, if it relays that.
@@ -83,7 +106,10 @@ pub fn flush(host: &mut impl Host) {
 
 /// Tells a relaying core that its replies up to this position may leave (core 0).
 pub fn confirm(host: &mut impl Host, to: CoreId, position: u64) {
-    let has_file = host.core().journal.has_file();
+    let (has_file, now_ms) = (host.core().journal.has_file(), host.now_ms());
+    let held = &mut host.split::<RelayDriver>().1.held;
+    let rest = held.remove(&to).filter(|(last, _)| *last > position);
+    held.extend(rest.map(|(last, _)| (to, (last, now_ms))));
     RelayDriver::send(host, to, RelayMessage::Confirmed { position, has_file });
 }
 

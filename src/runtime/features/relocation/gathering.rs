@@ -51,11 +51,8 @@ pub(super) fn order_if_due(host: &mut impl Host) {
     }
 }
 
-/// Returns `relocation` without the moves that must not happen now. A blocked client needs all its keys on one core.
+/// Returns `relocation` without the moves that must not happen now.
 pub(super) fn restrict(host: &impl Host, mut relocation: Relocation) -> Relocation {
     relocation.layout = relocation.layout.map(|layout| limit(host, layout));
-    if relocation.layout.is_some_and(|layout| layout.slot_cores > 1) {
-        relocation.homes.extend(host.core().blocked.tied_slots().iter().map(|slot| (slot, CoreId::FIRST)));
-    }
     relocation
 }

@@ -127,7 +127,7 @@ pub(super) struct Applier {
 
 /// Applies a batch, unless it must wait for a script.
 pub(super) fn batch_or_put_off(host: &mut impl Host, batch: ApplyBatch) {
-    match host.core().has_parked_script() {
+    match host.core().is_under_script() {
         true => state_mut(host).applier.put_off.push(batch),
         false => apply_batch(host, batch),
     }

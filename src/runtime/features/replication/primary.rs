@@ -127,7 +127,7 @@ pub(super) fn tick(host: &mut impl FirstHost) {
         let _ = received.link.socket.write(b"\n");
     }
     // It is no silence of the primary if this node does not receive.
-    let is_busy = host.core().has_parked_script() || following(host).applying.is_paused();
+    let is_busy = host.core().is_under_script() || following(host).applying.is_paused();
     let client = following(host).client().filter(|_| !is_busy);
     let heard =
         client.and_then(|client| host.core_mut().own_client(client)).map_or(now, |client| client.last_interaction);

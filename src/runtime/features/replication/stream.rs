@@ -335,7 +335,7 @@ fn may_apply(host: &impl Host) -> bool {
     // In a cluster the cores apply their own parts, for which they need their keys.
     let lacks_keys = core.is_borrowing() && core.cluster.enabled;
     let is_paused = is_paused_by_client(host) && !state(host).dealer.overrides_pause;
-    !(core.disk.loading || core.has_parked_script() || lacks_keys || is_paused)
+    !(core.disk.loading || core.is_under_script() || lacks_keys || is_paused)
 }
 
 /// Whether CLIENT PAUSE keeps the data of this replica as they are.

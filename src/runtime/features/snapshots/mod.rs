@@ -254,7 +254,7 @@ pub fn wants_barrier(host: &impl Host) -> bool {
 pub fn begin_at_barrier(host: &mut impl Host) {
     let Some(host) = &mut host.require_first() else { return };
     step(host, |machine, cx| {
-        cx.facts.do_cores_run = false;
+        (cx.facts.do_cores_run, cx.facts.are_cores_tied) = (false, false);
         machine.begin_next(cx);
     });
 }

@@ -6,8 +6,8 @@
 //! The replay runs one request a turn, and no script of it is slow. Redis differs from that in four ways, which are
 //! allowed here:
 //!
-//! - It sends the invalidations of `BCAST` at the end of a turn, one for all changes of a key. Here each core sends
-//!   its own, so the keys of one turn may come in any order.
+//! - It sends the invalidations of `BCAST` at the end of a turn, one for all changes of a key, and in the order
+//!   of the keys' names.
 //! - It answers some requests in the middle of a slow script.
 //! - It goes through keys in the order of a hash table when it deletes expired ones in the background, and for SWAPDB.
 //! - It sends no more pushes to a client that it is closing.
@@ -32,7 +32,7 @@ pub enum Content {
 }
 
 /// A push in a form that can be compared. An invalidation has one for each of its keys.
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 struct Item {
     text: String,
     /// The key of an invalidation.
@@ -153,7 +153,10 @@ impl Comparison<'_> {
                             continue;
                         }
                         self.match_grouped(&item, cause, &broadcasters);
-                        grouped.push(item);
+                        // Each slow script of a transaction ends a turn, also with one core.
+                        let queue = self.history.queue_of(&self.history.ops[cause]);
+                        let turns_count = 1 + queue.iter().filter(|queued| queued.is_slow_script()).count();
+                        grouped.extend(std::iter::repeat_n(item, turns_count));
                     }
                 }
             }

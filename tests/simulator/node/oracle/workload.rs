@@ -116,10 +116,7 @@ impl Workload {
             features.push(Feature::Expiry);
         }
         let has_slow_scripts = has(&features, Feature::SlowScripts) && !has_deadlines;
-        let has_monitor = has(&features, Feature::Monitor);
         features.retain(|feature| match feature {
-            // A monitor sees a subscriber's RESET when that is answered, which is later than the end of its messages.
-            Feature::Reset => !has_monitor || mode == Mode::OneCore,
             Feature::SlowScripts | Feature::ScriptKill => has_slow_scripts,
             Feature::Relocation => is_cluster && mode == Mode::SeveralCores,
             Feature::Scaling => mode == Mode::SeveralCores,

@@ -1,0 +1,311 @@
+//! The requests that wait on one core, by key, by client and by deadline.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use slab::Slab;
+
+use super::ties::{Span, Ties};
+use super::wait::{Nothing, Wait};
+use crate::base::hash::HashMap;
+use crate::base::slot::{Slot, SlotSet, key_slot};
+use crate::base::sparse::Sparse;
+use crate::cluster::view::SlotOwners;
+use crate::engine::client::Caller;
+use crate::engine::table::CommandId;
+use crate::keyspace::Keyspace;
+use crate::resp::ArgsBuf;
+
+/// A request that waits on this core, whose client may be on another.
+#[derive(Clone)]
+pub(super) struct Waiter {
+    pub command: CommandId,
+    pub caller: Caller,
+    pub slot: Option<Slot>,
+    pub args: ArgsBuf,
+    /// The place of the request among its client's.
+    pub sequence: u32,
+    pub wait: Wait,
+    /// Monotonic milliseconds.
+    pub deadline_ms: Option<u64>,
+    /// When `Wait::retry_ms` is over, in monotonic milliseconds.
+    pub retry_at_ms: Option<u64>,
+    /// Of two waiters for the same key, the earlier one has the lower number.
+    pub arrival: u64,
+    /// If it has several slots: all of them, and the sorted ones for which this copy stands.
+    pub copy: Option<Box<(Span, Vec<Slot>)>>,
+}
+
+impl Waiter {
+    /// Whether this is the only copy, or the one that decides when the wait ends.
+    pub fn is_home(&self) -> bool {
+        self.copy.as_deref().is_none_or(|(span, here)| here.contains(&span.home))
+    }
+
+    /// The keys for which this copy waits.
+    fn own_keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+        let is_here = |key: &[u8], (_, here): &(Span, Vec<Slot>)| here.binary_search(&key_slot(key)).is_ok();
+        self.wait.keys.iter().filter(move |key| self.copy.as_deref().is_none_or(|copy| is_here(key, copy)))
+    }
+
+    /// Returns a copy for only some of the slots of this one, if there are such.
+    pub fn copy_for(&self, is_kept: impl Fn(Slot) -> bool) -> Option<Waiter> {
+        let (span, here) = self.copy.as_deref()?;
+        let here: Vec<Slot> = here.iter().copied().filter(|slot| is_kept(*slot)).collect();
+        (!here.is_empty()).then(|| Waiter { copy: Some(Box::new((span.clone(), here))), ..self.clone() })
+    }
+}
+
+/// The requests that wait for keys of some slots, on their way to another core.
+pub struct MovedWaiters(Vec<Waiter>);
+
+/// The requests that wait on one core.
+#[derive(Default)]
+pub struct Blocked {
+    pub(super) waiters: Slab<Waiter>,
+    /// The highest `Waiter::arrival` so far.
+    pub(super) last_arrival: u64,
+    by_key: HashMap<KeyInDb, Line>,
+    /// How many of these keys have a waiter whose wait ends when the key is removed.
+    keys_or_removed: usize,
+    pub(super) by_client: HashMap<u64, usize>,
+    pub(super) deadlines: BTreeSet<(u64, usize)>,
+    pub(super) retries: BTreeSet<(u64, usize)>,
+    /// The waiters of WAIT and WAITAOF.
+    pub(super) for_copies: BTreeSet<usize>,
+    pub(super) ties: Ties,
+    /// Keys that have changed since the waiters were last looked at. During a loan, the borrower has those of all.
+    pub(in crate::engine) ready: VecDeque<KeyInDb>,
+    /// Keys that are ready, and whose waiters need a loan.
+    pub(super) unserved: VecDeque<KeyInDb>,
+    /// Keys that were ready while MIGRATE or RESTORE held one of their waiters.
+    pub(super) put_off: BTreeSet<KeyInDb>,
+}
+
+/// The number of a database, and a key.
+pub type KeyInDb = (usize, Box<[u8]>);
+
+/// Who waits for one key.
+#[derive(Default)]
+struct Line {
+    /// In the order of arrival.
+    waiters: Vec<usize>,
+    /// How many of them have `Wait::or_removed`.
+    or_removed_count: usize,
+    /// The key is in [`Blocked::ready`].
+    is_ready: bool,
+}
+
+/// Who waits, in numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WaitFigures {
+    /// Clients that wait for a limited time.
+    pub with_deadline: usize,
+    /// Keys that are waited for.
+    pub keys: usize,
+    /// Of those, keys whose removal ends a wait, too.
+    pub keys_or_removed: usize,
+}
+
+impl WaitFigures {
+    /// Another core's numbers.
+    pub fn add(&mut self, other: WaitFigures) {
+        self.with_deadline += other.with_deadline;
+        self.keys += other.keys;
+        self.keys_or_removed += other.keys_or_removed;
+    }
+}
+
+impl Blocked {
+    /// Whether keys that somebody waits for have changed.
+    #[inline]
+    pub fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// The next moment, in monotonic milliseconds, when somebody has waited long enough, or is to be run again.
+    pub fn next_deadline_ms(&self) -> Option<u64> {
+        self.deadlines.first().into_iter().chain(self.retries.first()).map(|(at_ms, _)| *at_ms).min()
+    }
+
+    /// Whether a client waits for keys of several slots.
+    #[inline]
+    pub fn has_ties(&self) -> bool {
+        !self.ties.is_empty()
+    }
+
+    /// The slots of the keys that are ready, and whose waiters need a loan.
+    pub fn unserved_slots(&self) -> Vec<Slot> {
+        self.unserved.iter().map(|(_, key)| key_slot(key)).collect()
+    }
+
+    /// Whether there are such keys.
+    #[inline]
+    pub fn has_unserved(&self) -> bool {
+        !self.unserved.is_empty()
+    }
+
+    /// Lets the next `serve` look at these keys again.
+    pub fn retry_unserved(&mut self) {
+        self.ready.append(&mut self.unserved);
+    }
+
+    /// The index of the copy of a client's request.
+    pub(super) fn find(&self, client_id: u64, sequence: u32) -> Option<usize> {
+        self.by_client.get(&client_id).copied().filter(|index| self.waiters[*index].sequence == sequence)
+    }
+
+    pub(super) fn set_retry(&mut self, index: usize, at_ms: Option<u64>) {
+        if let Some(old_ms) = std::mem::replace(&mut self.waiters[index].retry_at_ms, at_ms) {
+            self.retries.remove(&(old_ms, index));
+        }
+        self.retries.extend(at_ms.map(|at_ms| (at_ms, index)));
+    }
+
+    /// A marked key has changed.
+    pub fn key_changed(&mut self, db: usize, key: &[u8]) {
+        if !self.waiters.is_empty() {
+            self.make_ready((db, Box::from(key)));
+        }
+    }
+
+    pub(super) fn make_ready(&mut self, place: KeyInDb) {
+        if self.by_key.get_mut(&place).is_some_and(|line| !std::mem::replace(&mut line.is_ready, true)) {
+            self.ready.push_back(place);
+        }
+    }
+
+    /// Lets all keys that are waited for count as changed.
+    pub(super) fn make_all_ready(&mut self) {
+        let places: Vec<KeyInDb> = self.by_key.keys().cloned().collect();
+        places.into_iter().for_each(|place| self.make_ready(place));
+    }
+
+    /// Returns the waiters of a key that has been taken from [`Blocked::ready`], the earliest first.
+    pub(super) fn take_line(&mut self, place: &KeyInDb) -> Vec<usize> {
+        self.by_key.get_mut(place).map_or_else(Vec::new, |line| {
+            line.is_ready = false;
+            line.waiters.clone()
+        })
+    }
+
+    /// MIGRATE or RESTORE has given its keys back: the waiters that it has held get another chance.
+    pub fn resume_put_off(&mut self) {
+        std::mem::take(&mut self.put_off).into_iter().for_each(|place| self.make_ready(place));
+    }
+
+    /// What INFO tells.
+    pub fn figures(&self) -> WaitFigures {
+        WaitFigures {
+            with_deadline: self.deadlines.len(),
+            keys: self.by_key.len(),
+            keys_or_removed: self.keys_or_removed,
+        }
+    }
+
+    /// Takes out who waits for keys of these slots. A waiter that has other slots here stays for these. Nothing that they
+    /// wait for may be ready.
+    pub fn take_slots(&mut self, keyspace: &mut Keyspace, slots: &SlotSet, owners: &SlotOwners) -> MovedWaiters {
+        assert!(self.ready.is_empty() && self.unserved.is_empty(), "who can be served is served first");
+        let is_among = |waiter: &Waiter| waiter.own_keys().any(|key| slots.contains(key_slot(key)));
+        let among: Vec<usize> = self.waiters.iter().filter(|(_, own)| is_among(own)).map(|(index, _)| index).collect();
+        let mut moved = Vec::new();
+        for index in among {
+            let waiter = self.remove(keyspace, index);
+            waiter.copy_for(|slot| !slots.contains(slot)).into_iter().for_each(|rest| self.add(keyspace, rest, owners));
+            moved.push(waiter.copy_for(|slot| slots.contains(slot)).unwrap_or(waiter));
+        }
+        MovedWaiters(moved)
+    }
+
+    /// Puts in who has waited on another core, and joins copies of the same waiter.
+    pub fn put_slots(&mut self, keyspace: &mut Keyspace, moved: MovedWaiters, owners: &SlotOwners) {
+        for mut waiter in moved.0 {
+            if let Some(index) = self.find(waiter.caller.client.id, waiter.sequence) {
+                let mut other = self.remove(keyspace, index);
+                if other.is_home() {
+                    std::mem::swap(&mut waiter, &mut other);
+                }
+                if let Some(((_, here), (_, more))) = waiter.copy.as_deref_mut().zip(other.copy.as_deref()) {
+                    here.extend(more);
+                    here.sort_unstable();
+                }
+            }
+            self.add(keyspace, waiter, owners);
+        }
+    }
+
+    /// The slots have other owners now.
+    pub fn follow_owners(&mut self, owners: &SlotOwners) {
+        self.ties = Ties::default();
+        for (span, here) in self.waiters.iter().filter_map(|(_, waiter)| waiter.copy.as_deref()) {
+            self.ties.add(here, span, owners);
+        }
+    }
+
+    pub(super) fn add(&mut self, keyspace: &mut Keyspace, waiter: Waiter, owners: &SlotOwners) {
+        let (db, client) = (usize::from(waiter.caller.db), waiter.caller.client.id);
+        // A copy of the client's last wait may not have heard of its end yet.
+        if let Some(index) = self.by_client.get(&client).copied() {
+            self.remove(keyspace, index);
+        }
+        self.last_arrival = self.last_arrival.max(waiter.arrival);
+        let index = self.waiters.insert(waiter);
+        let (waiters, waiter) = (&self.waiters, &self.waiters[index]);
+        for key in waiter.own_keys() {
+            let line = self.by_key.entry((db, key.as_slice().into())).or_default();
+            let place = line.waiters.partition_point(|other| waiters[*other].arrival < waiter.arrival);
+            if line.waiters.get(place) != Some(&index) {
+                line.waiters.insert(place, index);
+                keyspace.mark(db, key);
+                if waiter.wait.or_removed {
+                    self.keys_or_removed += usize::from(line.or_removed_count == 0);
+                    line.or_removed_count += 1;
+                }
+            }
+        }
+        if let Some((span, here)) = waiter.copy.as_deref() {
+            self.ties.add(here, span, owners);
+        }
+        if waiter.is_home() {
+            self.deadlines.extend(waiter.deadline_ms.map(|at_ms| (at_ms, index)));
+            self.retries.extend(waiter.retry_at_ms.map(|at_ms| (at_ms, index)));
+        }
+        self.for_copies.extend(matches!(waiter.wait.nothing, Nothing::Copies(_)).then_some(index));
+        self.by_client.insert(client, index);
+    }
+
+    pub(super) fn remove(&mut self, keyspace: &mut Keyspace, index: usize) -> Waiter {
+        let waiter = self.waiters.remove(index);
+        let db = usize::from(waiter.caller.db);
+        for key in waiter.own_keys() {
+            let place = (db, Box::from(key.as_slice()));
+            let Some(Line { waiters: waiting, or_removed_count, .. }) = self.by_key.get_mut(&place) else { continue };
+            let before = waiting.len();
+            waiting.retain(|other| *other != index);
+            if waiting.len() < before {
+                keyspace.unmark(db, key);
+                if waiter.wait.or_removed {
+                    *or_removed_count -= 1;
+                    self.keys_or_removed -= usize::from(*or_removed_count == 0);
+                }
+            }
+            if waiting.is_empty() {
+                self.by_key.remove(&place);
+            }
+        }
+        if let Some((span, here)) = waiter.copy.as_deref() {
+            self.ties.remove(here, span);
+        }
+        if let Some(deadline_ms) = waiter.deadline_ms {
+            self.deadlines.remove(&(deadline_ms, index));
+        }
+        if let Some(at_ms) = waiter.retry_at_ms {
+            self.retries.remove(&(at_ms, index));
+        }
+        self.for_copies.remove(&index);
+        self.by_client.remove(&waiter.caller.client.id);
+        self.by_key.shrink_if_sparse();
+        self.by_client.shrink_if_sparse();
+        waiter
+    }
+}

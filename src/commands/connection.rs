@@ -264,7 +264,7 @@ fn reset(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     let open = cx.core.accounts.is_open();
     let monitored = cx.client().monitor;
     // It stays the receiver of the invalidations that others redirect to it.
-    let is_receiver = cx.core.redirects.has_receiver(cx.caller.client.id);
+    let is_receiver = cx.core.caching.redirects.has_receiver(cx.caller.client.id);
     if std::mem::replace(&mut cx.client().has_footprint, is_receiver) {
         let client = cx.caller.client;
         cx.core.effects.push(Effect::Left(client));

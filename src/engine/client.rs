@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 
 use super::accounts::UserId;
 use super::error::CommandError;
-use super::gate::order::Order;
 use super::relocation::clients::Affinity;
 use super::spec::{CommandSpec, Keys};
 use super::stamps::Writes;
@@ -262,8 +261,8 @@ pub struct Client {
     pub wait: WaitState,
     /// The last request that a pause has held, as the `Traffic::requests_count` before it.
     pub paused_request: Option<u64>,
-    /// The order of its last request, if only others of that kind may follow while it runs.
-    pub series: Option<Order>,
+    /// Its last request may wait for a loan, and later ones may join it (`gate::order`).
+    pub is_in_series: bool,
     pub writes: Writes,
     /// What it has said with REPLCONF.
     pub replica_facts: Option<Box<PeerFacts>>,
@@ -350,7 +349,7 @@ impl Client {
             subscriptions: [0; 3],
             wait: WaitState::None,
             paused_request: None,
-            series: None,
+            is_in_series: false,
             writes: Writes::default(),
             replica_facts: None,
             is_upstream: false,

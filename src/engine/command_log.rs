@@ -125,7 +125,7 @@ pub fn add(core: &mut Core, client: ClientRef, mut entry: LogEntry) {
         entry.client_address = client.peer.to_string();
         entry.client_name.clone_from(&client.name);
     }
-    let (logs, kind) = (&mut core.command_logs, entry.kind as usize);
+    let (logs, kind) = (&mut core.observed.command_logs, entry.kind as usize);
     entry.id = logs.added_counts[kind] * core.facts.cores_count as u64 + core.id.index() as u64;
     logs.added_counts[kind] += 1;
     logs.entries[kind].push_front(entry);
@@ -137,7 +137,7 @@ pub fn add(core: &mut Core, client: ClientRef, mut entry: LogEntry) {
 #[cold]
 pub fn note_request(core: &mut Core, client: ClientRef, args: &Args<'_>) {
     let bytes = args.wire_bytes();
-    if bytes < core.large_request_bytes {
+    if bytes < core.observed.large_request_bytes {
         return;
     }
     let is_open = core.accounts.is_open();

@@ -104,8 +104,8 @@ impl<C: DerefMut<Target = Core>> Context<'_, C> {
             slot: self.slot,
             journal: &mut core.journal,
             is_recorded: &mut self.is_recorded,
-            wait: &mut core.wait,
-            is_in_script: &core.in_script,
+            wait: &mut core.running.wait,
+            is_in_script: &core.running.in_script,
             decides_expiry: !core.replication.role.is_replica() && !core.disk.loading,
         }
     }

@@ -156,10 +156,10 @@ fn with_expired_keys<T>(core: &mut Core, caller: &Caller, work: impl FnOnce(&mut
         return work(core);
     }
     // The calls of a script come here again.
-    let before = (core.keyspace.expires_nothing, core.serves_import_source);
-    (core.keyspace.expires_nothing, core.serves_import_source) = (true, true);
+    let before = (core.keyspace.expires_nothing, core.running.serves_import_source);
+    (core.keyspace.expires_nothing, core.running.serves_import_source) = (true, true);
     let result = work(core);
-    (core.keyspace.expires_nothing, core.serves_import_source) = before;
+    (core.keyspace.expires_nothing, core.running.serves_import_source) = before;
     result
 }
 
@@ -193,7 +193,7 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> Share {
     let mut scratch = ReplyBuffer::new();
     core.keyspace.no_touch = call.caller.no_touch;
     let reply = Reply::new(&mut scratch, call.caller.resp);
-    core.running_client = call.caller.client.id;
+    core.running.client_id = call.caller.client.id;
     let part = with_expired_keys(core, &call.caller, |core| {
         part(&mut Context::new(core, call.caller, call.slot, reply), &call.args)
     });
@@ -247,7 +247,7 @@ pub fn run_alone(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
 /// The command has failed although the node that wrote the file had run it. The load must stop.
 pub fn replay(core: &mut Core, call: &Call<'_>, scratch: &mut ReplyBuffer) -> CommandResult {
     let mark = scratch.mark();
-    core.running_client = call.caller.client.id;
+    core.running.client_id = call.caller.client.id;
     let reply = Reply::new(scratch, call.caller.resp);
     let mut cx = Context::new(core, call.caller, call.slot, reply);
     let outcome = match call.command.spec().run {
@@ -309,7 +309,7 @@ fn timed_with(
     let begun_ns = core.stats.last_instant_ns;
     let mark = output.mark();
     core.keyspace.no_touch = call.caller.no_touch;
-    core.running_client = call.caller.client.id;
+    core.running.client_id = call.caller.client.id;
     let dirty_before = core.keyspace.stats.dirty;
     let sent_before = output.len_bytes();
     let reply_bytes_max = reply_bytes_max(core, &call.caller);
@@ -348,17 +348,17 @@ fn timed_with(
     let ended_ns = core.nanos.now_ns();
     let duration_ns = ended_ns.saturating_sub(begun_ns) + spent_ns;
     core.stats.last_instant_ns = ended_ns;
-    if core.wait.is_some() || core.key_moves.has_begun() || core.has_parked_script() {
+    if core.running.wait.is_some() || core.key_moves.has_begun() || core.has_parked_script() {
         return; // counted when the reply is ready
     }
     match is_call {
         true => core.stats.called(call.command, duration_ns, failed, core.config.latency_tracking),
         false => core.stats.add_time(call.command, duration_ns),
     }
-    if output.len_bytes() >= sent_before + core.observed_reply_bytes {
+    if output.len_bytes() >= sent_before + core.observed.reply_bytes {
         observe(core, call, duration_ns, output.len_bytes() - sent_before);
     }
-    if duration_ns >= core.slow_threshold_ns {
+    if duration_ns >= core.observed.slow_threshold_ns {
         note_slow(core, call, duration_ns);
     }
 }
@@ -366,10 +366,10 @@ fn timed_with(
 /// Counts a call whose end came long after its handler had returned.
 pub(super) fn count_late(core: &mut Core, call: &Call<'_>, duration_ns: u64, failed: bool) {
     core.stats.called(call.command, duration_ns, failed, core.config.latency_tracking);
-    if core.observed_reply_bytes == 0 {
+    if core.observed.reply_bytes == 0 {
         observe(core, call, duration_ns, 0);
     }
-    if duration_ns >= core.slow_threshold_ns {
+    if duration_ns >= core.observed.slow_threshold_ns {
         note_slow(core, call, duration_ns);
     }
 }
@@ -382,7 +382,7 @@ pub fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
     let limits = &core.config.client_output_buffer_limit;
     let bytes = match (limits.normal.hard_bytes, limits.pubsub.hard_bytes) {
         (0, _) => return None,
-        (normal, _) if core.in_script => normal.max(core.config.proto_max_bulk_len),
+        (normal, _) if core.running.in_script => normal.max(core.config.proto_max_bulk_len),
         (normal, _) if caller.resp == crate::resp::RespVersion::V2 => normal,
         (_, 0) => return None,
         (normal, subscriber) => normal.max(subscriber),
@@ -393,7 +393,7 @@ pub fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
 /// A reply has exceeded [`reply_bytes_max`]. A script gets an error in its place, and a client is disconnected.
 #[cold]
 pub(super) fn note_cut_reply(core: &mut Core, caller: &Caller) -> Result<(), CommandError> {
-    if core.in_script {
+    if core.running.in_script {
         return Err(CommandError::text_static("ERR the reply exceeds the output limit and proto-max-bulk-len"));
     }
     if caller.wants_reply {
@@ -406,13 +406,13 @@ pub(super) fn note_cut_reply(core: &mut Core, caller: &Caller) -> Result<(), Com
 /// script are left out, because the script's own duration includes them.
 #[inline(never)]
 fn observe(core: &mut Core, call: &Call<'_>, duration_ns: u64, reply_bytes: usize) {
-    if core.in_script {
+    if core.running.in_script {
         return;
     }
     let sent_bytes = if call.caller.wants_reply { reply_bytes as u64 } else { 0 };
     let cost = SlotCost { cpu_ns: duration_ns, received_bytes: call.args.wire_bytes() as u64, sent_bytes };
     if let Some(slot) = call.slot.or_else(|| core.scripting.undeclared_slot.take()) {
-        core.slot_usage.add(slot, cost);
+        core.observed.slot_usage.add(slot, cost);
     }
     if hot_keys::is_active(core) {
         let cost = hot_keys::Cost { cpu_ns: duration_ns, net_bytes: cost.received_bytes + sent_bytes };

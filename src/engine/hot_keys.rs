@@ -137,12 +137,12 @@ fn process_cpu(core: &Core) -> CpuTime {
 
 /// Whether a session runs.
 pub fn is_active(core: &Core) -> bool {
-    core.hot_keys.as_ref().is_some_and(|session| session.ended.is_none())
+    core.observed.hot_keys.as_ref().is_some_and(|session| session.ended.is_none())
 }
 
 /// Begins a session in place of the last one.
 pub fn start(core: &mut Core, options: Options) {
-    core.hot_keys = Some(Box::new(Session {
+    core.observed.hot_keys = Some(Box::new(Session {
         options,
         begun: core.clock.unix(),
         ended: None,
@@ -159,7 +159,7 @@ pub fn start(core: &mut Core, options: Options) {
 /// Ends the session, and keeps its results. Returns false if none runs.
 pub fn stop(core: &mut Core) -> bool {
     let (now, cpu) = (core.clock.unix(), process_cpu(core));
-    let Some(session) = core.hot_keys.as_mut().filter(|session| session.ended.is_none()) else { return false };
+    let Some(session) = core.observed.hot_keys.as_mut().filter(|session| session.ended.is_none()) else { return false };
     (session.ended, session.process_cpu[1]) = (Some(now), cpu);
     core.update_thresholds();
     true
@@ -167,7 +167,7 @@ pub fn stop(core: &mut Core) -> bool {
 
 /// Ends the session if its DURATION is over. Called at each tick.
 pub fn stop_if_due(core: &mut Core) {
-    let Some(session) = core.hot_keys.as_deref().filter(|session| session.ended.is_none()) else { return };
+    let Some(session) = core.observed.hot_keys.as_deref().filter(|session| session.ended.is_none()) else { return };
     if session.options.duration_s.is_some_and(|seconds| core.clock.unix().since(session.begun) >= seconds * 1000) {
         stop(core);
     }
@@ -175,7 +175,7 @@ pub fn stop_if_due(core: &mut Core) {
 
 /// A copy of this core's results so far.
 pub fn results(core: &Core) -> Option<Session> {
-    let mut session = core.hot_keys.as_deref()?.clone();
+    let mut session = core.observed.hot_keys.as_deref()?.clone();
     if session.ended.is_none() {
         session.process_cpu[1] = process_cpu(core);
     }
@@ -184,7 +184,7 @@ pub fn results(core: &Core) -> Option<Session> {
 
 /// Counts a call while a session runs. Its cost is divided evenly among its keys.
 pub(super) fn note_call(core: &mut Core, call: &Call<'_>, cost: Cost) {
-    let Some(session) = core.hot_keys.as_deref_mut() else { return };
+    let Some(session) = core.observed.hot_keys.as_deref_mut() else { return };
     let spec = call.command.spec();
     let indexes = keys::key_indexes(spec, &call.args).unwrap_or_default();
     // Shard channels stand where keys do.

@@ -234,7 +234,7 @@ pub fn enter_spared(core: &mut Core) {
     });
     let spared_bytes = log_bytes.saturating_sub(backlog_bytes)
         + core.append_figures.memory_bytes
-        + core.unread_bytes
+        + core.memory.unread_bytes
         + core.journal.buffer_bytes()
         + core.keyspace.kept_for_snapshot_bytes();
     let allocated_bytes = core.allocated_bytes();
@@ -406,7 +406,7 @@ fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> Outcome {
         if asked <= 0 {
             return Outcome::More;
         }
-        let before = (core.memory)().allocated_bytes;
+        let before = (core.memory.figures)().allocated_bytes;
         if core.keyspace.has_garbage() {
             core.keyspace.free_slice(FREED_AT_ONCE);
         } else {
@@ -426,7 +426,7 @@ fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> Outcome {
                 }
             }
         }
-        let freed = before.saturating_sub((core.memory)().allocated_bytes).clamp(0, asked);
+        let freed = before.saturating_sub((core.memory.figures)().allocated_bytes).clamp(0, asked);
         // Keys do not come in bytes: a rest that is less than half of one is left, so that on average nobody gives more than
         // it was asked for.
         let rest = asked - freed;

@@ -124,7 +124,7 @@ pub fn serve(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<bool, Co
 /// node serves its slot now, and however the cluster stands.
 #[cold]
 pub(super) fn is_replayed_script(core: &Core) -> bool {
-    core.in_script && core.obeys()
+    core.running.in_script && core.obeys()
 }
 
 /// Checks in this order: whether any node serves the slot, whether the cluster is healthy, and which node serves the
@@ -270,8 +270,8 @@ pub fn follow(core: &mut Core, view: ClusterView) {
     if is_closed {
         return;
     }
-    if core.slot_usage.is_measured() {
-        core.slot_usage.retain(|slot| core.cluster.is_of_own_shard(slot));
+    if core.observed.slot_usage.is_measured() {
+        core.observed.slot_usage.retain(|slot| core.cluster.is_of_own_shard(slot));
     }
     end_dropping_of_returned(core);
     blocking::redirect(core);

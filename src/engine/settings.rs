@@ -63,8 +63,8 @@ impl Core {
     pub fn settings_changed(&mut self) {
         self.keyspace.set_access_policy(super::settings::access_policy(&self.config));
         self.keyspace.lazy_free = lazy_free(&self.config);
-        self.command_logs.trim(&self.config);
-        self.slot_usage.measure(slot_usage::is_wanted(&self.config));
+        self.observed.command_logs.trim(&self.config);
+        self.observed.slot_usage.measure(slot_usage::is_wanted(&self.config));
         self.update_thresholds();
         self.set_time_of_keys(self.keyspace.now());
         memory_limit::settings_changed(self);
@@ -80,10 +80,10 @@ impl Core {
         // Never reached, and small enough to be added to another size.
         const OFF: usize = usize::MAX / 4;
         let bytes = |setting: i64| usize::try_from(setting).map_or(OFF, |bytes| bytes.min(OFF));
-        let measures_all = self.slot_usage.is_measured() || hot_keys::is_active(self);
-        self.slow_threshold_ns = slow_threshold_ns(&self.config);
-        self.observed_reply_bytes = if measures_all { 0 } else { bytes(self.config.commandlog_reply_larger_than) };
-        self.large_request_bytes = bytes(self.config.commandlog_request_larger_than);
+        let measures_all = self.observed.slot_usage.is_measured() || hot_keys::is_active(self);
+        self.observed.slow_threshold_ns = slow_threshold_ns(&self.config);
+        self.observed.reply_bytes = if measures_all { 0 } else { bytes(self.config.commandlog_reply_larger_than) };
+        self.observed.large_request_bytes = bytes(self.config.commandlog_request_larger_than);
     }
 }
 

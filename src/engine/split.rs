@@ -33,8 +33,8 @@ pub fn is_allowed(core: &Core) -> bool {
     core.are_slots_spread()
         && !core.cluster.enabled
         && core.monitors.is_empty()
-        && core.observed_reply_bytes > 0
-        && core.slow_threshold_ns > 0
+        && core.observed.reply_bytes > 0
+        && core.observed.slow_threshold_ns > 0
 }
 
 /// How the replies to the parts of this command are joined. `None` if it cannot be split.

@@ -382,7 +382,7 @@ pub fn run(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
 
 /// Runs what is left of a transaction. Its changes are one unit of the journal.
 pub fn go_on(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
-    core.guest = exec.guest.take();
+    core.running.guest = exec.guest.take();
     core.journal.begin_transaction();
     let dirty_before = core.keyspace.stats.dirty;
     let stands_at = exec.queue.iter().position(|queued| {
@@ -398,7 +398,7 @@ pub fn go_on(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran 
     core.scripting.follows_writes = false;
     exec.has_written |= core.keyspace.stats.dirty != dirty_before;
     core.journal.end_transaction();
-    exec.guest = core.guest.take();
+    exec.guest = core.running.guest.take();
     let Some(place) = stands_at else {
         feed_exec(core, exec);
         return Ran::ToItsEnd;

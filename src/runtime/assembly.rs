@@ -35,12 +35,10 @@ use crate::cluster::membership::Membership;
 use crate::cluster::view::{ClusterView, SlotOwners};
 use crate::config::Config;
 use crate::engine::accounts::Accounts;
-use crate::engine::core::{Core, NodeFacts};
-use crate::engine::latency::LatencyEvents;
+use crate::engine::core::{Core, CoreMemory, NodeFacts};
 use crate::engine::node::Node;
 use crate::engine::pause::Pause;
 use crate::engine::relocation::Layout;
-use crate::engine::slot_usage::SlotUsage;
 use crate::engine::stamps::Stamps;
 use crate::engine::stats::CoreStats;
 use crate::keyspace::{Keyspace, KeyspaceOptions};
@@ -253,7 +251,6 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         own_expiries: Default::default(),
         disk: DiskView { loading: setup.loads, ..DiskView::default() },
         append_figures: Default::default(),
-        unread_bytes: 0,
         journal: Default::default(),
         stamps: Stamps::new(id, Box::new(CoreStamps { node: setup.census.stamps.clone(), id })),
         clock: Clock::read(),
@@ -262,41 +259,21 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         nanos: NanoClock::new(),
         random,
         stats: CoreStats::new(crate::engine::table::table().len()),
-        slot_usage: SlotUsage::default(),
-        command_logs: Default::default(),
-        hot_keys: None,
-        latency: LatencyEvents::default(),
-        guest: None,
-        wait: None,
         blocked: Default::default(),
         key_moves: Default::default(),
         watches: Default::default(),
         keys_at_hand: Default::default(),
         scripting: Default::default(),
-        in_script: false,
-        allows_all_in_scripts: false,
-        tracking: Default::default(),
-        redirects: Default::default(),
-        running_client: 0,
         subscriptions: Default::default(),
-        moved_clients: HashMap::default(),
         monitors: Vec::new(),
         pause: Pause::default(),
-        active_expire: true,
-        slow_threshold_ns: u64::MAX,
-        observed_reply_bytes: 0,
-        large_request_bytes: 0,
-        serves_import_source: false,
+        debug: Default::default(),
+        memory: CoreMemory::new(allocator::figures, allocator::count),
+        running: Default::default(),
+        observed: Default::default(),
+        caching: Default::default(),
         effects: Vec::new(),
         node,
-        startup_bytes: 0,
-        paused_tick: false,
-        skips_checksums: false,
-        memory: allocator::figures,
-        memory_counter: allocator::count,
-        departing_bytes: 0,
-        gained_bytes: 0,
-        relocated_bytes: 0,
         ledger: Box::new(CoreLedger::new(setup.census.ledger.clone(), id)),
         config: Box::new(config),
     };

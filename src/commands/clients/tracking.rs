@@ -64,10 +64,10 @@ fn tracking_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandE
     let client = cx.caller.client;
     let core = &mut *cx.core;
     if options.on && options.tracking.bcast {
-        options.tracking.prefixes.iter().for_each(|prefix| core.tracking.add_prefix(prefix, client));
+        options.tracking.prefixes.iter().for_each(|prefix| core.caching.prefixes.add_prefix(prefix, client));
     } else if !options.on {
-        core.tracking.remove_client(client.id);
-        core.redirects.set(client.id, None);
+        core.caching.prefixes.remove_client(client.id);
+        core.caching.redirects.set(client.id, None);
         // The core with all keys tells its own clients of a change at once, so it cannot wait for the other shares.
         if (client.core, core.id) == (CoreId::FIRST, CoreId::FIRST) && !core.are_slots_spread() {
             core.own_client(client).into_iter().for_each(|own| own.tracking = None);
@@ -100,7 +100,7 @@ fn tracking_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Co
     }
     switch_on(cx.client(), options.tracking, redirect);
     let redirect = cx.client().tracking.as_ref().and_then(|tracking| tracking.redirect_of(own));
-    if redirect.is_some() || cx.core.redirects.get(own.id).is_some() {
+    if redirect.is_some() || cx.core.caching.redirects.get(own.id).is_some() {
         cx.core.effects.push(Effect::Redirect { client_id: own.id, redirect: redirect.map(Box::new) });
     }
     cx.reply.ok();

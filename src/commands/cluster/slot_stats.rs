@@ -149,12 +149,12 @@ pub fn slot_stats_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, Co
     let core = &*cx.core;
     let query = Query::parse(args, shows_all(core))?;
     let has_figures =
-        |slot| core.owners.owner(slot) == core.keys_owner() || core.slot_usage.of(slot) != SlotCost::default();
+        |slot| core.owners.owner(slot) == core.keys_owner() || core.observed.slot_usage.of(slot) != SlotCost::default();
     let slots = query.slots().filter(|slot| has_figures(*slot) && core.cluster.is_of_own_shard(*slot));
     let databases = core.keyspace.used_databases();
     let stats = slots.map(|slot| {
         let keys = databases.iter().map(|db| core.keyspace.slot_len(*db, slot)).sum();
-        SlotStats { slot, keys, cost: core.slot_usage.of(slot) }
+        SlotStats { slot, keys, cost: core.observed.slot_usage.of(slot) }
     });
     Ok(Part::new(stats.collect::<Vec<_>>()))
 }

@@ -293,17 +293,17 @@ fn is_on(argument: &[u8]) -> bool {
 }
 
 fn set_active_expire(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    cx.core.active_expire = is_on(&args[2]);
+    cx.core.debug.active_expire = is_on(&args[2]);
     Ok(Part::done())
 }
 
 fn allow_all_in_scripts(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    cx.core.allows_all_in_scripts = is_on(&args[2]);
+    cx.core.debug.allows_all_in_scripts = is_on(&args[2]);
     Ok(Part::done())
 }
 
 fn skip_checksums(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    cx.core.skips_checksums = is_on(&args[2]);
+    cx.core.debug.skips_checksums = is_on(&args[2]);
     Ok(Part::done())
 }
 
@@ -313,7 +313,7 @@ fn jump_counter(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandEr
 }
 
 fn pause_cron(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    cx.core.paused_tick = is_on(&args[2]);
+    cx.core.debug.paused_tick = is_on(&args[2]);
     Ok(Part::done())
 }
 

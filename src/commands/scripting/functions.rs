@@ -181,7 +181,7 @@ fn restore(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         }
         _ => return Err(subcommand_error(&args[1])),
     };
-    let sealed = payload::open_with(&args[2], cx.core.skips_checksums, cx.core.config.rdb_version_check)
+    let sealed = payload::open_with(&args[2], cx.core.debug.skips_checksums, cx.core.config.rdb_version_check)
         .map_err(|_| CommandError::text_static("ERR DUMP payload version or checksum are wrong"))?;
     let codes = sealed.functions().map_err(|text| CommandError::formatted(format!("ERR {text}")))?;
     libraries::restore(&mut cx.core, &codes, policy).map_err(failed)?;

@@ -180,7 +180,8 @@ fn count(args: &Args<'_>) -> Result<usize, CommandError> {
 /// SLOWLOG GET [count] and COMMANDLOG GET count type, one core's share.
 fn get_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let count = count(args)?;
-    let entries: Vec<LogEntry> = cx.core.command_logs.entries(kind(args)?).iter().take(count).cloned().collect();
+    let entries: Vec<LogEntry> =
+        cx.core.observed.command_logs.entries(kind(args)?).iter().take(count).cloned().collect();
     Ok(Part::new(entries))
 }
 
@@ -203,7 +204,7 @@ fn get_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Command
 }
 
 fn len_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    Ok(Part::new(cx.core.command_logs.entries(kind(args)?).len()))
+    Ok(Part::new(cx.core.observed.command_logs.entries(kind(args)?).len()))
 }
 
 /// SLOWLOG LEN and COMMANDLOG LEN type.
@@ -214,7 +215,7 @@ fn len_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Command
 }
 
 fn reset_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    cx.core.command_logs.clear(kind(args)?);
+    cx.core.observed.command_logs.clear(kind(args)?);
     Ok(Part::done())
 }
 

@@ -252,7 +252,7 @@ pub fn rewrite_file(core: &FirstCore<'_>) -> Result<(), CommandError> {
 fn reset_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {
     cx.core.stats.reset();
     cx.core.stats.syncs_delayed_before_reset = cx.core.append_figures.syncs_delayed;
-    cx.core.slot_usage.reset();
+    cx.core.observed.slot_usage.reset();
     if let Some(node) = &mut cx.core.node {
         node.cluster.iter_mut().for_each(|cluster| cluster.reset_stats());
         node.replication.reset_stats();

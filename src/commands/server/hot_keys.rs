@@ -168,7 +168,7 @@ fn reset_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> 
     if hot_keys::is_active(cx.core) {
         return Err(CommandError::text_static("ERR hotkey tracking session in progress, stop tracking first"));
     }
-    cx.core.hot_keys = None;
+    cx.core.observed.hot_keys = None;
     Ok(Part::done())
 }
 

@@ -65,7 +65,7 @@ pub fn run(core: &mut Core, call: &Call<'_>, sequence: u32, output: &mut ReplyBu
     if core.key_moves.admit(call, sequence) {
         return false;
     }
-    let Some(mut wait) = core.wait.take() else { return true };
+    let Some(mut wait) = core.running.wait.take() else { return true };
     let args = wait.request.take().unwrap_or_else(|| ArgsBuf::from(&call.args));
     let after = |delay_ms: u64| (core.clock.monotonic_us() / 1000).saturating_add(delay_ms);
     let (deadline_ms, retry_at_ms) = (wait.timeout.0.map(after), wait.retry_ms.map(after));
@@ -182,7 +182,7 @@ fn run_again(core: &mut Core, home: At, call: &Call<'_>) -> bool {
     core.begin_requests();
     let effects_before = core.effects.len();
     execute::run(core, call, &mut reply);
-    if let Some(wait) = core.wait.take() {
+    if let Some(wait) = core.running.wait.take() {
         let now_ms = core.clock.monotonic_us() / 1000;
         home.table(core).set_retry(home.index, wait.retry_ms.map(|retry_ms| now_ms.saturating_add(retry_ms)));
         return false;

@@ -48,7 +48,7 @@ impl<'a> FastPath<'a> {
             && client.reply_mode == ReplyMode::On
             && !client.asking
             && !(client.routing.follows_redirects() && core.replication.role.is_replica())
-            && client.series.is_none()
+            && !client.is_in_series
             && !client.is_listening();
         let is_node_ordinary = rules::accept_data_commands(core)
             && core.cluster.ok

@@ -24,10 +24,8 @@ pub enum Order {
     Unordered,
     /// It runs on the cores of its keys, whole or split.
     ByKeys,
-    /// A script without declared keys. It is a fence, except towards other such scripts: core 0 runs them all in order.
-    KeylessScript,
-    /// It waits on core 0 for the keys of other cores. It is a fence, except towards other such requests. Data commands
-    /// that follow it run there too ([`joins_series`]), so that a pipeline needs one loan.
+    /// It may wait for a loan. It is a fence, except towards other such requests. Data commands that follow it run on the
+    /// same core ([`joins_series`]), so that a pipeline needs one loan.
     AllKeys,
     Fence,
     /// A fence that also waits until earlier writes are acknowledged. Administrative commands may end the node or give
@@ -95,15 +93,8 @@ impl Order {
                     Order::AllKeys
                 }
             }
-            () if spec.runs_script() && args.get(2) == Some(b"0") => Order::KeylessScript,
             () => Order::ByKeys,
         }
-    }
-
-    /// This order, if only requests of the same kind may begin while such a one runs.
-    #[inline]
-    pub fn series(self) -> Option<Order> {
-        matches!(self, Order::KeylessScript | Order::AllKeys).then_some(self)
     }
 
     /// Whether no later request may begin before this one has run.
@@ -113,10 +104,10 @@ impl Order {
     }
 }
 
-/// Whether a request runs with all keys like the one before it, if that one has not run yet.
+/// Whether a request waits for a loan with the one before it, if that one has not run yet.
 #[inline]
 pub fn joins_series(client: &Client, spec: &CommandSpec) -> bool {
-    client.series == Some(Order::AllKeys) && matches!(spec.run, Run::OnKeys(_)) && !spec.flags.has_any(MAY_WAIT)
+    client.is_in_series && matches!(spec.run, Run::OnKeys(_)) && !spec.flags.has_any(MAY_WAIT)
 }
 
 /// Whether this request of `client` is a fence even without monitors.
@@ -140,8 +131,8 @@ pub fn conflict(core: &Core, client: &Client, args: &Args<'_>) -> Option<Order> 
     let order = Order::of(core, client, spec, args);
     let may_begin = match order {
         Order::Unordered => true,
-        Order::ByKeys => client.series.is_none() || joins_series(client, spec),
-        Order::KeylessScript | Order::AllKeys => client.series == Some(order),
+        Order::ByKeys => !client.is_in_series || joins_series(client, spec),
+        Order::AllKeys => client.is_in_series,
         Order::Fence | Order::FenceAfterReplies => false,
     };
     (!may_begin).then_some(order)

@@ -238,7 +238,7 @@ pub struct Answer {
 /// Ends a job: removes those of its keys (by their places) that have moved, and makes the answer. Who has waited for them can run.
 pub fn end(core: &mut Core, number: usize, moved: &[usize], outcome: Outcome) -> Answer {
     let job = core.key_moves.remove(number);
-    core.running_client = job.caller.client.id;
+    core.running.client_id = job.caller.client.id;
     let is_short = !job.order.copies && remove_keys(core, &job, moved) < moved.len();
     let slot = job.keys.first().map(|key| key_slot(key));
     let is_migrating = |slot: &Slot| matches!(core.cluster.open(*slot), Some(Open::MigratingTo(_)));

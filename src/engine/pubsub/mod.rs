@@ -30,10 +30,10 @@ pub fn publish(core: &mut Core, channel: &[u8], payload: &[u8]) -> usize {
 pub fn publish_in_shard(core: &mut Core, channel: &[u8], payload: &[u8]) -> usize {
     let delivery = core.subscriptions.shard_delivery(channel, payload);
     let receivers = delivery.as_ref().map_or(0, |(to, _)| to.len());
-    if core.slot_usage.is_measured() {
+    if core.observed.slot_usage.is_measured() {
         let message_bytes = wire_bytes(3, [b"smessage".len(), channel.len(), payload.len()].into_iter());
         let sent_bytes = (receivers * message_bytes) as u64;
-        core.slot_usage.add(key_slot(channel), SlotCost { sent_bytes, ..SlotCost::default() });
+        core.observed.slot_usage.add(key_slot(channel), SlotCost { sent_bytes, ..SlotCost::default() });
     }
     delivery.into_iter().for_each(|(to, delivery)| deliver(core, to, delivery));
     receivers
@@ -42,7 +42,7 @@ pub fn publish_in_shard(core: &mut Core, channel: &[u8], payload: &[u8]) -> usiz
 /// Leaves a message as an effect. Effects wait for the end of a script, which can publish without end, so the output
 /// limit of subscribers applies to them too.
 fn deliver(core: &mut Core, mut to: Vec<ClientRef>, delivery: Delivery) {
-    if core.in_script {
+    if core.running.in_script {
         let limit_bytes = core.config.client_output_buffer_limit.pubsub.hard_bytes;
         let overrun = core.scripting.published.add(&mut to, delivery.payload_bytes(), limit_bytes);
         core.effects.extend(overrun.into_iter().map(Effect::Overran));

@@ -176,8 +176,8 @@ impl Moved {
     fn take(core: &mut Core, slots: &SlotSet) -> Moved {
         let tables = core.keyspace.take_slots(slots);
         let memory_bytes = leaving_bytes(core, &tables);
-        core.relocated_bytes -= memory_bytes;
-        let costs = slots.iter().map(|slot| (slot, core.slot_usage.take(slot)));
+        core.memory.relocated_bytes -= memory_bytes;
+        let costs = slots.iter().map(|slot| (slot, core.observed.slot_usage.take(slot)));
         Moved {
             slots_count: slots.count(),
             costs: costs.filter(|(_, cost)| *cost != SlotCost::default()).collect(),
@@ -193,10 +193,10 @@ impl Moved {
     pub fn put(self, core: &mut Core) {
         core.stats.slots_relocated += self.slots_count as u64;
         core.keyspace.put_slots(self.tables);
-        core.relocated_bytes += self.memory_bytes;
+        core.memory.relocated_bytes += self.memory_bytes;
         core.own_expiries.put_slots(self.own_expiries);
         core.watches.put_slots(&mut core.keyspace, self.watches);
-        self.costs.into_iter().for_each(|(slot, cost)| core.slot_usage.add(slot, cost));
+        self.costs.into_iter().for_each(|(slot, cost)| core.observed.slot_usage.add(slot, cost));
         core.blocked.put_slots(&mut core.keyspace, self.waiters, &core.owners);
     }
 }
@@ -207,8 +207,8 @@ fn leaving_bytes(core: &Core, tables: &MovedTables) -> i64 {
     let buffers_bytes = core.clients.iter().map(|(_, client)| client.memory_bytes() as u64).sum::<u64>()
         + core.append_figures.memory_bytes
         + core.keyspace.garbage_bytes();
-    let held_bytes = core.allocated_bytes() + core.gained_bytes + core.relocated_bytes
-        - core.startup_bytes
+    let held_bytes = core.allocated_bytes() + core.memory.gained_bytes + core.memory.relocated_bytes
+        - core.memory.startup_bytes
         - buffers_bytes.cast_signed();
     let are_last = core.id != CoreId::FIRST && (0..core.keyspace.databases()).all(|db| core.keyspace.len(db) == 0);
     if are_last { held_bytes } else { tables.estimate_bytes().cast_signed().min(held_bytes).max(0) }

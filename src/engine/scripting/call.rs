@@ -98,20 +98,20 @@ impl Run {
 
     /// The script is about to go on: its client is in place of the caller's.
     pub fn enter(&mut self, core: &mut Core) {
-        core.in_script = true;
-        std::mem::swap(&mut core.guest, &mut self.other_guest);
+        core.running.in_script = true;
+        std::mem::swap(&mut core.running.guest, &mut self.other_guest);
     }
 
     /// The script stands still, or is done.
     pub fn leave(&mut self, core: &mut Core) {
-        core.in_script = false;
+        core.running.in_script = false;
         core.scripting.published.clear();
-        std::mem::swap(&mut core.guest, &mut self.other_guest);
+        std::mem::swap(&mut core.running.guest, &mut self.other_guest);
     }
 
     /// The script is done, and has left. Its client is kept for the next one.
     pub fn end(self, core: &mut Core) {
-        if self.named_slot.is_none() && core.slot_usage.is_measured() {
+        if self.named_slot.is_none() && core.observed.slot_usage.is_measured() {
             core.scripting.undeclared_slot = self.slot();
         }
         core.scripting.spare_client = self.other_guest;
@@ -177,7 +177,7 @@ impl Run {
 
     /// The database that the script has selected.
     fn db(&self, core: &Core) -> u16 {
-        core.guest.as_ref().map_or(self.caller.db, |client| client.db)
+        core.running.guest.as_ref().map_or(self.caller.db, |client| client.db)
     }
 
     /// Refuses and logs what the user may not do.
@@ -235,7 +235,7 @@ impl Run {
         if !spec.arity.accepts(args.len()) || matches!(spec.run, Where::Container) {
             return refused("Wrong number of args calling Redis command from script".to_owned());
         }
-        if (spec.flags.has(Flags::NOSCRIPT) && !core.allows_all_in_scripts) || spec.flags.has(Flags::LATE) {
+        if (spec.flags.has(Flags::NOSCRIPT) && !core.debug.allows_all_in_scripts) || spec.flags.has(Flags::LATE) {
             return refused("This Redis command is not allowed from script".to_owned());
         }
         if rules::is_stale(core) && !core.obeys() && !spec.flags.has(Flags::STALE) {
@@ -287,7 +287,7 @@ impl Run {
 
     /// The slot of the command's keys, which this core must have.
     fn place(&mut self, core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<Option<Slot>, String> {
-        let Some(client) = core.guest.as_deref() else { unreachable!("the script's client is in place") };
+        let Some(client) = core.running.guest.as_deref() else { unreachable!("the script's client is in place") };
         if !core.cluster.enabled && core.has_all_keys() && !matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
             return Ok(None);
         }

@@ -65,7 +65,7 @@ pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
 }
 
 fn take_machine(core: &mut Core) -> Result<Interpreter, CommandError> {
-    core.scripting.take_machine(|| Engine::new(core.random.next_u64() as u32, core.memory_counter))
+    core.scripting.take_machine(|| Engine::new(core.random.next_u64() as u32, core.memory.counter))
 }
 
 /// The time, which does not stand still while a script runs.

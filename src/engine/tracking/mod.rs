@@ -85,8 +85,8 @@ pub fn remember(core: &mut Core, call: &Call<'_>) {
 
 /// A marked key, or any key while somebody listens to prefixes, has changed.
 pub fn key_changed(core: &mut Core, db: usize, key: &[u8]) {
-    let by = core.running_client;
-    core.tracking.key_changed(key, by);
+    let by = core.running.client_id;
+    core.caching.prefixes.key_changed(key, by);
     if let Some(read) = core.keyspace.take_readers(db, key) {
         invalidate(core, read, by);
     }
@@ -100,7 +100,7 @@ fn invalidate(core: &mut Core, read: ReadKey, by: u64) {
 /// Sends an invalidation to tracking clients, or to those that they redirect it to.
 fn send(core: &mut Core, mut to: Vec<ClientRef>, keys: Vec<(Bytes, u64)>, bcast: bool) {
     to.retain(|client| {
-        let Some(redirect) = core.redirects.get(client.id) else { return true };
+        let Some(redirect) = core.caching.redirects.get(client.id) else { return true };
         let told = redirect.filter.keys_of(&keys, bcast).map(|keys| redirect.invalidate(Some(keys)));
         core.effects.extend(told.map(|(to, delivery)| Effect::Deliver { to: vec![to], delivery }));
         false
@@ -112,7 +112,7 @@ fn send(core: &mut Core, mut to: Vec<ClientRef>, keys: Vec<(Bytes, u64)>, bcast:
 
 /// Tells those who listen to prefixes what has changed in this turn.
 pub fn broadcast(core: &mut Core) {
-    for changes in core.tracking.take_news() {
+    for changes in core.caching.prefixes.take_news() {
         send(core, changes.to, changes.keys, true);
     }
 }
@@ -131,8 +131,8 @@ pub fn flushed(core: &mut Core, has_all_keys: bool) {
         return;
     }
     // Another core may have flushed earlier, and its clients may have read keys here since it told them.
-    readers.extend(core.tracking.listeners());
-    readers.retain(|reader| core.moved_clients.get(&reader.id).unwrap_or(reader).core != core.id);
+    readers.extend(core.caching.prefixes.listeners());
+    readers.retain(|reader| core.caching.moved_clients.get(&reader.id).unwrap_or(reader).core != core.id);
     readers.sort_unstable_by_key(|reader| reader.id);
     readers.dedup();
     if !readers.is_empty() {
@@ -142,7 +142,7 @@ pub fn flushed(core: &mut Core, has_all_keys: bool) {
 
 /// The ids of the clients that redirect their invalidations, in order, and what tells their receivers that all keys have gone.
 pub fn invalidate_all_redirected(core: &Core) -> (Vec<u64>, Vec<(ClientRef, Delivery)>) {
-    core.redirects.iter().map(|redirect| (redirect.from.id, redirect.invalidate(None))).unzip()
+    core.caching.redirects.iter().map(|redirect| (redirect.from.id, redirect.invalidate(None))).unzip()
 }
 
 /// The tracking clients of this core, except those whose ids are in the sorted `told`.
@@ -247,7 +247,7 @@ pub fn redirect_broken(client: &mut Client, delivery: &Delivery) -> Told {
 
 /// While somebody listens to prefixes every change is noted.
 pub fn prefixes_changed(core: &mut Core) {
-    let wanted = NotesWanted { changed: core.tracking.has_prefixes(), ..core.keyspace.notes_wanted() };
+    let wanted = NotesWanted { changed: core.caching.prefixes.has_prefixes(), ..core.keyspace.notes_wanted() };
     core.keyspace.set_notes(wanted);
 }
 

@@ -121,7 +121,7 @@ impl CoreServer {
     /// Handles the messages that have come, sends this core's, and arrives at the next meeting. `has_served` is true if the
     /// core comes from an ordinary turn, in which it may have sent messages.
     fn arrive(&mut self, has_served: bool) -> BarrierStep {
-        self.core.gained_bytes = self.mesh.gained_bytes();
+        self.core.memory.gained_bytes = self.mesh.gained_bytes();
         let batch = self.mesh.order.batch();
         self.catch_up();
         self.collect_for_others();

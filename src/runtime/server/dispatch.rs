@@ -247,13 +247,11 @@ impl CoreServer {
     fn begin(&mut self, call: &Call<'_>, way: Way) {
         let (client, spec) = (call.caller.client, call.command.spec());
         let order = Order::of(&self.core, &self.core.clients[client.index as usize], spec, &call.args);
-        // It could be split, but is not, or it follows a request that needs all keys.
-        let needs_loan = order == Order::ByKeys && matches!(way, Way::WithLoan(..));
         let own = &mut self.core.clients[client.index as usize];
         (own.last_command, own.asking) = (Some(spec), false);
         own.writes.note_command(spec.flags);
         if order != Order::Unordered {
-            own.series = if needs_loan { Order::AllKeys } else { order }.series();
+            own.is_in_series = matches!(way, Way::WithLoan(..));
         }
         if let (Way::Whole(Place::Core(core)), Some(_)) = (way, call.slot) {
             own.affinity.note(core);

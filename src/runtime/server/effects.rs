@@ -53,7 +53,7 @@ impl CoreServer {
             Effect::MonitorLine { to, line } => self.pushes().monitor_line(to, line),
             Effect::InvalidateAll => self.pushes().invalidate_all(),
             Effect::Redirect { client_id, redirect } => {
-                self.core.redirects.set(client_id, redirect.as_deref().copied());
+                self.core.caching.redirects.set(client_id, redirect.as_deref().copied());
                 self.mesh.send_to_others(|| Message::Redirect { client_id, redirect: redirect.clone() });
             }
             Effect::Overran(client) if client.core == self.core.id => self.close_for_output(client),

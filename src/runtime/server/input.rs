@@ -186,7 +186,7 @@ impl CoreServer {
             let batch_start = at;
             let stopped = ahead.fill(&mut parser, data, &mut at, &limits, count);
             let begun_count = self.run_ahead(run, &ahead, data);
-            if at - batch_start >= self.core.large_request_bytes {
+            if at - batch_start >= self.core.observed.large_request_bytes {
                 for place in 0..ahead.len() {
                     command_log::note_request(&mut self.core, run.client, &ahead.request(place, data));
                 }

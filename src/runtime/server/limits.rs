@@ -79,7 +79,7 @@ impl CoreServer {
     pub fn account_gone(&mut self, client: &Client) {
         let bytes = client.accounted_bytes as i64;
         match client.closing {
-            Some(CloseReason::Evicted) => self.core.departing_bytes -= bytes,
+            Some(CloseReason::Evicted) => self.core.memory.departing_bytes -= bytes,
             _ => self.limits.clients_bytes -= bytes,
         }
     }
@@ -122,7 +122,7 @@ impl CoreServer {
             self.core.stats.evicted_clients += 1;
             self.close(index, CloseReason::Evicted);
             self.limits.clients_bytes -= bytes as i64;
-            self.core.departing_bytes += bytes as i64;
+            self.core.memory.departing_bytes += bytes as i64;
         }
     }
 }

@@ -195,7 +195,7 @@ impl CoreServer {
             }
             Message::InvalidateAll { told } => self.pushes().invalidate_all_here(&told),
             Message::Redirect { client_id, redirect } => {
-                self.core.redirects.set(client_id, redirect.as_deref().copied())
+                self.core.caching.redirects.set(client_id, redirect.as_deref().copied())
             }
             Message::Broadcast { channel, message, is_sharded } => {
                 // The bus keeps them until the turn ends, so it gets copies of this core.

@@ -130,7 +130,7 @@ pub struct CoreServer {
 
 impl CoreServer {
     pub fn new(mut core: Core, mesh: Mesh<Message>, census: Arc<Census>) -> CoreServer {
-        core.startup_bytes = (core.memory)().allocated_bytes;
+        core.memory.startup_bytes = (core.memory.figures)().allocated_bytes;
         CoreServer {
             waits: Waits::new(core.id),
             backlog: Backlog::default(),
@@ -186,7 +186,7 @@ impl CoreServer {
     /// the invalidations leave no later than the replies to the writes.
     #[inline]
     fn send_collected_invalidations(&mut self) {
-        if self.core.tracking.has_news() {
+        if self.core.caching.prefixes.has_news() {
             tracking::broadcast(&mut self.core);
             self.carry_out_effects();
         }

@@ -94,8 +94,8 @@ impl Pushes<'_> {
         let limits = &self.core.config.client_output_buffer_limit;
         let limit_bytes = if delivery.is_about_copies() { limits.normal.hard_bytes } else { limits.pubsub.hard_bytes };
         let mut to = Cow::Borrowed(to);
-        if delivery.is_about_copies() && !self.core.moved_clients.is_empty() {
-            let moved = &self.core.moved_clients;
+        if delivery.is_about_copies() && !self.core.caching.moved_clients.is_empty() {
+            let moved = &self.core.caching.moved_clients;
             to.to_mut().iter_mut().for_each(|client| *client = *moved.get(&client.id).unwrap_or(client));
         }
         let to = &to[..];

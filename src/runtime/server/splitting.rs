@@ -8,8 +8,7 @@ use crate::base::timestamp::PartOf;
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
-use crate::engine::gate::Place;
-use crate::engine::gate::order::{self, Order};
+use crate::engine::gate::{Place, order};
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::split::{self, Join};
 use crate::engine::{loans, memory_limit, transactions};
@@ -84,7 +83,7 @@ impl CoreServer {
             _ => loans::slots_of(core, spec, args),
         };
         let series_core = match connection.lane {
-            Lane::One { core, .. } if has_running && own.series == Some(Order::AllKeys) => Some(core),
+            Lane::One { core, .. } if has_running && own.is_in_series => Some(core),
             _ => None,
         };
         let (owner, join) = match place {

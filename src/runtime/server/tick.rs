@@ -43,7 +43,7 @@ impl CoreServer {
         // Another core does not tell this one when it unlocks the target of a BLMOVE.
         self.core.blocked.resume_put_off();
         self.waits.end_all(|until| matches!(until, Until::NextTick | Until::SlotsHaveMoved));
-        if self.core.paused_tick {
+        if self.core.debug.paused_tick {
             return;
         }
         let begun_ns = self.core.nanos.now_ns();
@@ -105,7 +105,8 @@ impl CoreServer {
 /// Goes on with a round through the keys with a time to live, for about so long, and deletes those whose time has come, unless they are
 /// loaded or CLIENT PAUSE keeps them as they are. A replica deletes its own ones alone. True when there is more to do before the next tick.
 pub fn expire(core: &mut Core, round: &mut ExpireRound, time_ns: u64) -> bool {
-    if core.disk.loading || !core.active_expire || core.is_busy() || core.pause.until(core.clock.unix()).is_some() {
+    if core.disk.loading || !core.debug.active_expire || core.is_busy() || core.pause.until(core.clock.unix()).is_some()
+    {
         return false;
     }
     if core.replication.role.is_replica() {

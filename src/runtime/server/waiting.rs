@@ -235,18 +235,18 @@ impl CoreServer {
             // The client is removed some turns later. Requests that follow CLIENT KILL must not count it as a receiver.
             Departure::Killed => {
                 self.core.subscriptions.remove_client(client.id);
-                self.core.redirects.on_receiver_gone(client.id);
+                self.core.caching.redirects.on_receiver_gone(client.id);
             }
             Departure::Reset | Departure::Gone => {
                 self.busy_script.on_client_gone(client);
                 self.core.client_left(client);
-                if departure == Departure::Gone || !self.core.redirects.has_receiver(client.id) {
-                    self.core.moved_clients.remove(&client.id);
-                    self.core.moved_clients.shrink_if_sparse();
+                if departure == Departure::Gone || !self.core.caching.redirects.has_receiver(client.id) {
+                    self.core.caching.moved_clients.remove(&client.id);
+                    self.core.caching.moved_clients.shrink_if_sparse();
                 }
                 if departure == Departure::Gone {
                     self.listeners.set(client.id, false);
-                    self.core.redirects.on_receiver_gone(client.id);
+                    self.core.caching.redirects.on_receiver_gone(client.id);
                 }
             }
         }

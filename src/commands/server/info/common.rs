@@ -45,7 +45,7 @@ impl CommonFigures {
             channels_count: core.subscriptions.names(Kind::Channel).len(),
             patterns_count: core.subscriptions.names(Kind::Pattern).len(),
             shard_channels_count: core.subscriptions.names(Kind::Shard).len(),
-            tracking_prefixes_count: core.tracking.prefixes_count(),
+            tracking_prefixes_count: core.caching.prefixes.prefixes_count(),
             pause: core.pause,
             holds_slots: core.migration.held.is_some(),
             layout: core.layout(),

@@ -208,7 +208,7 @@ impl Share {
     /// A core's share, for a caller that has the sums over its clients. Changes nothing, and visits no client.
     pub fn with_clients(core: &Core, wanted: Wanted, clients: ClientFigures) -> Share {
         // Before anything is copied, so that INFO does not count its own memory.
-        let allocated_bytes = (core.memory)().allocated_bytes;
+        let allocated_bytes = (core.memory.figures)().allocated_bytes;
         let node = core.node.as_ref().map(|node| NodeShare {
             memory: if wanted.memory { node.host.memory() } else { ProcessMemory::default() },
             cpu: node.host.cpu_times(),
@@ -230,8 +230,8 @@ impl Share {
             lazyfree_pending: core.keyspace.lazyfree_pending(),
             memory: CoreMemory {
                 allocated_bytes,
-                startup_bytes: core.startup_bytes,
-                held_bytes: allocated_bytes + core.gained_bytes + core.relocated_bytes,
+                startup_bytes: core.memory.startup_bytes,
+                held_bytes: allocated_bytes + core.memory.gained_bytes + core.memory.relocated_bytes,
             },
             clients: ClientFigures { watched_keys_count: core.watches.keys_count() as u64, ..clients },
             waits: core.blocked.figures(),

@@ -75,7 +75,7 @@ const fn on_events(merge: fn(&mut Context<'_>, &Args<'_>, Vec<Part>) -> CommandR
 }
 
 fn events_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {
-    Ok(Part::new(cx.core.latency.clone()))
+    Ok(Part::new(cx.core.observed.latency.clone()))
 }
 
 fn merged(parts: Vec<Part>) -> LatencyEvents {
@@ -143,9 +143,9 @@ fn reset_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandErro
     let is_asked =
         |name: &str| asked.is_empty() || asked.iter().any(|event| event.eq_ignore_ascii_case(name.as_bytes()));
     let found: Vec<String> =
-        cx.core.latency.events().map(|(name, _)| name.to_owned()).filter(|name| is_asked(name)).collect();
+        cx.core.observed.latency.events().map(|(name, _)| name.to_owned()).filter(|name| is_asked(name)).collect();
     for name in &found {
-        cx.core.latency.remove(name);
+        cx.core.observed.latency.remove(name);
     }
     Ok(Part::new(found))
 }

@@ -345,7 +345,7 @@ fn tick(host: &mut impl FirstHost) {
     beat(host);
     let (core, BusDriver { on_bus: Some(on_bus), .. }) = host.split() else { return };
     on_bus.sockets().orders.push(IoOrder::Tick(Duration::from_millis(TICK_MS)));
-    if core.paused_tick {
+    if core.debug.paused_tick {
         return;
     }
     on_bus.sockets().retry_accepts();

@@ -89,7 +89,8 @@ pub(super) fn end_turn(host: &mut impl Host) {
         own.exporting.targets.retain(|target| core.own_client(*target).is_some());
         let targets = state(host).exporting.targets.iter();
         let connections = targets.filter_map(|target| host.connection(target.index));
-        host.core_mut().unread_bytes = connections.map(|connection| connection.output_memory_bytes() as u64).sum();
+        host.core_mut().memory.unread_bytes =
+            connections.map(|connection| connection.output_memory_bytes() as u64).sum();
     }
 }
 
@@ -210,7 +211,7 @@ pub(super) fn chunk_came(host: &mut impl FirstHost, from: CoreId, job: HexId, by
     if traffic.put(job, from, bytes.len())
         && let Some(end) = traffic.end_of(job)
     {
-        host.core_mut().unread_bytes += bytes.len() as u64;
+        host.core_mut().memory.unread_bytes += bytes.len() as u64;
         host.push(end, &Bytes::from(bytes.into_counted()));
     }
 }

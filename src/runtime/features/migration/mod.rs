@@ -241,7 +241,7 @@ fn poll_jobs(host: &mut impl FirstHost) -> bool {
         let events = node.migrations.review(cluster.state());
         events.into_iter().for_each(|(job, event)| step(host, job, event));
     }
-    if is_due && !host.core().paused_tick {
+    if is_due && !host.core().debug.paused_tick {
         state_mut(host).ticked_ms = now_ms;
         let (now, node) = (moment(host), host.node_mut());
         let limits = node.migration_limits();

@@ -4,61 +4,49 @@
 //! A `Core` is plain data. It uses no sockets and does not know the other cores. The runtime sets its clock, runs
 //! requests through the gate and `execute`, and carries out the [`Effect`]s that handlers leave.
 
+mod effect;
+mod parts;
+
 use std::rc::Rc;
 
-use bytes::Bytes;
 use slab::Slab;
 
-use super::accounts::log::Refusal;
-use super::accounts::{Accounts, UserChanges};
-use super::blocking::{Blocked, Wait};
-use super::client::{Client, CloseReason};
-use super::command_log::{CommandLogs, LogEntry};
-use super::hot_keys::Session;
-use super::journal::{Journal, JournalReader, Route};
-use super::key_moves::KeyMoves;
-use super::keys::likely_key;
-use super::latency::LatencyEvents;
-use super::loans::KeysAtHand;
-use super::memory_limit::Ledger;
-use super::migration::{MigrationView, Order};
-use super::node::Node;
-use super::own_expiries::OwnExpiries;
-use super::pause::Pause;
-use super::pubsub::{Delivery, Subscriptions};
-use super::relocation::Layout;
-use super::scripting::Scripting;
-use super::scripting::cache::ScriptUse;
-use super::scripting::libraries::LibraryChange;
-use super::slot_usage::SlotUsage;
-use super::stamps::{self, Stamps};
-use super::stats::CoreStats;
-use super::time::OrderTime;
-use super::tracking::{Prefixes, Redirect, Redirects};
-use super::watch::Watches;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::{Clock, CoreClock, NanoClock};
-use crate::base::core_id::{CoreId, CoreSet};
-use crate::base::hash::HashMap;
+use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::base::slot::Slot;
-use crate::base::stamp::Stamp;
-use crate::cluster::machine::Action;
 use crate::cluster::view::{ClusterView, SlotOwners};
 use crate::config::Config;
+use crate::engine::accounts::Accounts;
+use crate::engine::blocking::Blocked;
+use crate::engine::client::Client;
+use crate::engine::journal::{Journal, JournalReader, Route};
+use crate::engine::key_moves::KeyMoves;
+use crate::engine::keys::likely_key;
+use crate::engine::loans::KeysAtHand;
+use crate::engine::memory_limit::Ledger;
+use crate::engine::migration::MigrationView;
+use crate::engine::node::Node;
+use crate::engine::own_expiries::OwnExpiries;
+use crate::engine::pause::Pause;
+use crate::engine::pubsub::Subscriptions;
+use crate::engine::relocation::Layout;
+use crate::engine::scripting::Scripting;
+use crate::engine::stamps::{self, Stamps};
+use crate::engine::stats::CoreStats;
+use crate::engine::time::OrderTime;
+use crate::engine::watch::Watches;
 use crate::keyspace::{Key, Keyspace};
 use crate::persistence::aof::books::AppendFigures;
-use crate::persistence::aof::fault::DiskFault;
-use crate::persistence::loading::Reload;
-use crate::persistence::snapshots::saving::{SaveFor, ShutdownOptions};
 use crate::persistence::state::DiskView;
-use crate::replication::replicas::SyncRequest;
 use crate::replication::state::ReplicationView;
-use crate::replication::upstream::FollowOrder;
-use crate::resp::{Args, LOOKAHEAD_MAX, ReplyBuffer};
-use crate::script::Counter;
+use crate::resp::{Args, LOOKAHEAD_MAX};
 use crate::tls::Credentials;
+
+pub use effect::{Effect, StateUpdate};
+pub use parts::{Caching, CoreMemory, DebugSwitches, MemoryFigures, Observations, RunningCommand};
 
 /// Facts about the process that never change and are the same on every core.
 #[derive(Clone, Debug)]
@@ -82,14 +70,6 @@ pub struct NodeFacts {
     pub has_gone: fn(i32) -> bool,
     /// Shuts down the receiving side of the socket with this descriptor. `has_gone` is true for it afterwards.
     pub end_input: fn(i32),
-}
-
-/// The allocator's counters for one thread or for the whole process.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct MemoryFigures {
-    /// Bytes that this core has allocated, minus those that it has freed. May be negative, because a core can free what
-    /// another core has allocated.
-    pub allocated_bytes: i64,
 }
 
 /// Everything that one core owns.
@@ -120,8 +100,6 @@ pub struct Core {
     pub disk: DiskView,
     /// The state of this core's append-only file, as reported by the runtime.
     pub append_figures: AppendFigures,
-    /// Memory of the output that the targets of migrations have not read yet, as reported by the runtime (core 0 only).
-    pub unread_bytes: u64,
     /// What this core has changed, for the append-only file and for replicas.
     pub journal: Journal,
     /// Which clients have written to the journal, and how far replicas and files have their writes.
@@ -134,16 +112,6 @@ pub struct Core {
     pub nanos: NanoClock,
     pub random: Random,
     pub stats: CoreStats,
-    /// What requests to this core's slots have cost, while this is measured.
-    pub slot_usage: SlotUsage,
-    pub command_logs: CommandLogs,
-    /// The last session of HOTKEYS, until it is reset.
-    pub hot_keys: Option<Box<Session>>,
-    pub latency: LatencyEvents,
-    /// A client of another core, while its transaction runs here.
-    pub guest: Option<Box<Client>>,
-    /// What the last handler waits for (see `blocking`).
-    pub wait: Option<Wait>,
     pub blocked: Blocked,
     /// Keys that MIGRATE sends to other nodes, or that RESTORE is making of a large value.
     pub key_moves: KeyMoves,
@@ -151,216 +119,22 @@ pub struct Core {
     /// Whether this core works with the keys of others.
     pub keys_at_hand: KeysAtHand,
     pub scripting: Scripting,
-    /// Whether a script has called the running command.
-    pub in_script: bool,
-    /// DEBUG SET-DISABLE-DENY-SCRIPTS: scripts may call commands that they normally may not. For tests only.
-    pub allows_all_in_scripts: bool,
-    /// Which clients cache which keys (client-side caching).
-    pub tracking: Prefixes,
-    /// Which of these clients have their invalidations sent to others.
-    pub redirects: Redirects,
-    /// The id of the client whose command runs. 0 in background work.
-    pub running_client: u64,
     /// The channels to which the clients of all cores have subscribed.
     pub subscriptions: Subscriptions,
-    /// By id: the present addresses of clients that have moved, and whose old ones may be stored for invalidations.
-    pub moved_clients: HashMap<u64, ClientRef>,
     /// Clients of any core in MONITOR mode.
     pub monitors: Vec<ClientRef>,
     pub pause: Pause,
-    /// DEBUG SET-ACTIVE-EXPIRE. Only tests switch this off.
-    pub active_expire: bool,
-    /// Calls that take this long are reported: the lower threshold of the slow log and the latency monitor.
-    pub slow_threshold_ns: u64,
-    /// Calls with a reply of at least this size are observed (`execute::observe`). 0 while every call is measured.
-    pub observed_reply_bytes: usize,
-    /// Requests of at least this size are logged.
-    pub large_request_bytes: usize,
-    /// The running command is one of a client that sees expired keys (CLIENT IMPORT-SOURCE).
-    pub serves_import_source: bool,
+    pub debug: DebugSwitches,
+    pub memory: CoreMemory,
+    pub running: RunningCommand,
+    pub observed: Observations,
+    pub caching: Caching,
     /// What handlers want the runtime to do. Emptied after every request.
     pub effects: Vec<Effect>,
     /// What exists once per node. `None` on all cores but core 0.
     pub node: Option<Box<Node>>,
-    /// Bytes that this core had allocated before the first client came.
-    pub startup_bytes: i64,
-    /// DEBUG PAUSE-CRON: the tick does nothing. For tests only.
-    pub paused_tick: bool,
-    /// DEBUG SET-SKIP-CHECKSUM-VALIDATION: payloads and files are read even if their checksums are wrong. For tests
-    /// only.
-    pub skips_checksums: bool,
-    /// Reads the allocator's counters of this thread.
-    pub memory: fn() -> MemoryFigures,
-    /// Adds to these counters. Lua uses it for the memory that scripts take.
-    pub memory_counter: Counter,
-    /// Memory of clients that are being closed to free memory. It counts as free already.
-    pub departing_bytes: i64,
-    /// Memory that other cores have allocated and sent here, minus the reverse, as reported by the runtime.
-    pub gained_bytes: i64,
-    /// About the memory of the slots that have come from other cores, minus that of those that have left.
-    pub relocated_bytes: i64,
     /// What all cores know about the node's memory.
     pub ledger: Box<dyn Ledger>,
-}
-
-/// What a handler wants the runtime to do outside of its core's data.
-pub enum Effect {
-    /// Send a push message to a client of any core.
-    Push {
-        to: ClientRef,
-        bytes: Bytes,
-    },
-    /// Send a line to a client of any core in MONITOR mode. The line is dropped if the client has left that mode.
-    MonitorLine {
-        to: ClientRef,
-        line: Bytes,
-    },
-    /// A client of this core has left MONITOR mode. No core must send it lines any more.
-    MonitorLeft(ClientRef),
-    /// Close a client of this core.
-    Close {
-        index: u32,
-        reason: CloseReason,
-    },
-    /// Close this client of any core. Output for it has exceeded its output limit, and was cut off or dropped.
-    Overran(ClientRef),
-    /// Close this client of any core when it has the replies to the requests that have begun.
-    Dismiss(ClientRef),
-    /// Send a message to clients of any core.
-    Deliver {
-        to: Vec<ClientRef>,
-        delivery: Delivery,
-    },
-    /// Tell the tracking clients of all cores that all keys have gone.
-    InvalidateAll,
-    /// A client has gone while its request waited here. Its core may not know that yet.
-    Gone(ClientRef),
-    /// Send the reply to a request that had to wait. With `has_run`, the reply may show keys or their changes.
-    Answer {
-        to: ClientRef,
-        sequence: u32,
-        reply: Box<ReplyBuffer>,
-        has_run: bool,
-    },
-    /// A wait has ended, and `owner` must remove its copy of the waiter.
-    EndWait {
-        owner: CoreId,
-        client_id: u64,
-        sequence: u32,
-    },
-    /// A client no longer watches any keys. These cores must forget its watches.
-    Unwatch {
-        client: ClientRef,
-        cores: CoreSet,
-    },
-    /// A client of this core does not track these key prefixes after all, because CLIENT TRACKING has failed.
-    Untrack {
-        client: ClientRef,
-        prefixes: Vec<Vec<u8>>,
-    },
-    /// A client of this core redirects its invalidations in this way from now on, or no longer.
-    Redirect {
-        client_id: u64,
-        redirect: Option<Box<Redirect>>,
-    },
-    /// This client of this core has been reset. The other cores must forget what they know about it.
-    Left(ClientRef),
-    /// Give every core a new copy of a value before the reply leaves (core 0 only).
-    Publish(StateUpdate),
-    /// Add an entry to a command log of the core that holds the client. That core completes the entry.
-    Log {
-        client: ClientRef,
-        entry: Box<LogEntry>,
-    },
-    /// Add an entry to ACL LOG. The core that holds the client describes it, and core 0 keeps the entry.
-    Refused {
-        client: ClientRef,
-        refusal: Box<Refusal>,
-    },
-    /// A pause has changed, so the waiting clients must be checked again.
-    PauseChanged,
-    /// End the process, after a snapshot if one is required (core 0 only).
-    Shutdown(ShutdownOptions),
-    /// DEBUG RELOAD or DEBUG LOADAOF: load the data again. The reply waits until that is done.
-    Reload(Reload),
-    /// Cancel the shutdown (core 0 only).
-    CallShutdownOff,
-    /// Begin a snapshot that `saving` has registered (core 0 only).
-    Save(SaveFor),
-    /// Give up the snapshot of BGSAVE, which `saving` has marked as cancelled (core 0 only).
-    CancelSave,
-    /// `FLUSHALL` has run, and no snapshot must bring the keys back. Core 0 reports it for the node, and with
-    /// `is_partial` any core reports that it has flushed only its own keys.
-    FlushSnapshot {
-        is_partial: bool,
-    },
-    /// Wake another core that has been asked to free memory.
-    FreeMemory(CoreId),
-    /// This core has removed all its keys, and other cores have keys, too. The journal does not record this flush.
-    /// Instead, this core's append-only file is replaced by an empty one. Core 0 records the flush in the log when all
-    /// cores are done. With `db`, only that one of several databases is empty, and the file goes on.
-    Flushed {
-        db: Option<u16>,
-    },
-    /// Begin a rewrite of the append-only files that `append_only` has registered (core 0 only).
-    Rewrite,
-    /// A client of this core wants to become a replica.
-    Sync {
-        client: ClientRef,
-        request: SyncRequest,
-    },
-    /// A replica has acknowledged an offset (core 0 only). With `has_snapshot`, it has received its snapshot and can
-    /// read the log from now on.
-    ReplicaAcked {
-        client: ClientRef,
-        has_snapshot: bool,
-    },
-    /// A client of this core waits until replicas have the writes up to this stamp (WAIT, WAITAOF).
-    AskReplicas(Stamp),
-    /// FAILOVER: hand over to the replica that `failover` has registered. `CallFailoverOff` cancels this (core 0 only).
-    HandOver,
-    CallFailoverOff,
-    /// Send bytes to the replicas that are not in the append-only files, such as PUBLISH.
-    ForReplicas(Vec<u8>),
-    /// Follow another primary, or none any more (core 0 only).
-    Follow(FollowOrder),
-    /// Carry out what the cluster's state machine has decided (core 0 only).
-    Cluster(Vec<Action>),
-    /// Carry out an order for a migration.
-    Migration(Order),
-    /// DEBUG SLOT-CORE: give a slot another home. The reply waits until that is done.
-    Relocate {
-        slot: Slot,
-        home: CoreId,
-    },
-    /// A client has published this message. Send it to the subscribers on other nodes.
-    Broadcast {
-        channel: Bytes,
-        message: Bytes,
-        is_sharded: bool,
-    },
-    /// A client of this core waits until everything that the cores have recorded so far is on the disk (WAITAOF).
-    AwaitDurable(ClientRef),
-    /// This core has used a script of EVAL. The caches of the other cores must record that, too.
-    ScriptUse(Box<ScriptUse>),
-    /// Simulate this fault of the disk from now on. For tests only.
-    DiskFault(DiskFault),
-    /// Return free memory of this core's thread to the system.
-    PurgeMemory,
-}
-
-/// A value that core 0 publishes to every core, in one order (see `runtime::cores::mesh`).
-#[derive(Clone)]
-pub enum StateUpdate {
-    Config(Box<Config>),
-    Cluster(Box<ClusterView>),
-    Disk(DiskView),
-    Replication(ReplicationView),
-    Migration(MigrationView),
-    Libraries(LibraryChange),
-    Tls(Credentials),
-    /// With the client that has asked for the change.
-    Users(UserChanges, ClientRef),
 }
 
 impl Core {
@@ -484,7 +258,7 @@ impl Core {
     /// from a migration. Such commands are not checked again.
     #[inline]
     pub fn obeys(&self) -> bool {
-        self.keyspace.expires_nothing && !self.serves_import_source
+        self.keyspace.expires_nothing && !self.running.serves_import_source
     }
 
     /// Loads the likely keys of the next requests into the CPU's cache. A wrong guess is harmless.
@@ -504,7 +278,7 @@ impl Core {
 
     /// Returns a client if it is on this core and still exists. `ClientRef`s may also refer to clients of other cores.
     pub fn own_client(&mut self, client: ClientRef) -> Option<&mut Client> {
-        if let Some(guest) = &mut self.guest
+        if let Some(guest) = &mut self.running.guest
             && guest.id == client.id
         {
             return Some(guest);
@@ -519,7 +293,7 @@ impl Core {
     pub fn note_latency(&mut self, event: &str, duration_ns: u64) {
         let (threshold_ms, duration_ms) = (self.config.latency_monitor_threshold, duration_ns / 1_000_000);
         if threshold_ms > 0 && duration_ms >= threshold_ms {
-            self.latency.add(event, self.clock.unix().seconds(), duration_ms);
+            self.observed.latency.add(event, self.clock.unix().seconds(), duration_ms);
         }
     }
 
@@ -535,12 +309,12 @@ impl Core {
     /// Bytes that this core has allocated, as the memory limits count them.
     #[inline]
     pub fn allocated_bytes(&self) -> i64 {
-        (self.memory)().allocated_bytes - self.departing_bytes
+        (self.memory.figures)().allocated_bytes - self.memory.departing_bytes
     }
 
     /// Handles what background work has done to keys.
     pub fn settle(&mut self) {
-        self.running_client = 0;
+        self.running.client_id = 0;
         if self.keyspace.has_notes() {
             super::attention::settle_apart(self);
         }
@@ -569,15 +343,15 @@ impl Core {
         super::blocking::forget(self, client.id);
         self.watches.end(&mut self.keyspace, client.id);
         self.subscriptions.remove_client(client.id);
-        self.tracking.remove_client(client.id);
-        self.redirects.set(client.id, None);
+        self.caching.prefixes.remove_client(client.id);
+        self.caching.redirects.set(client.id, None);
         super::tracking::prefixes_changed(self);
     }
 
     /// Notes the new address of a client that has moved to another core.
     pub fn client_moved(&mut self, client: ClientRef) {
         self.subscriptions.move_client(client);
-        self.moved_clients.insert(client.id, client);
+        self.caching.moved_clients.insert(client.id, client);
     }
 
     /// Which cores work now.
@@ -587,7 +361,7 @@ impl Core {
 
     /// Forgets that a client of any core tracks these key prefixes.
     pub fn untrack(&mut self, client: ClientRef, prefixes: &[Vec<u8>]) {
-        prefixes.iter().for_each(|prefix| self.tracking.remove_prefix(prefix, client.id));
+        prefixes.iter().for_each(|prefix| self.caching.prefixes.remove_prefix(prefix, client.id));
         super::tracking::prefixes_changed(self);
     }
 

@@ -1,0 +1,189 @@
+//! What leaves a core's data: the effects of handlers, and the state updates of core 0.
+
+use bytes::Bytes;
+
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::slot::Slot;
+use crate::base::stamp::Stamp;
+use crate::cluster::machine::Action;
+use crate::cluster::view::ClusterView;
+use crate::config::Config;
+use crate::engine::accounts::UserChanges;
+use crate::engine::accounts::log::Refusal;
+use crate::engine::client::CloseReason;
+use crate::engine::command_log::LogEntry;
+use crate::engine::migration::{MigrationView, Order};
+use crate::engine::pubsub::Delivery;
+use crate::engine::scripting::cache::ScriptUse;
+use crate::engine::scripting::libraries::LibraryChange;
+use crate::engine::tracking::Redirect;
+use crate::persistence::aof::fault::DiskFault;
+use crate::persistence::loading::Reload;
+use crate::persistence::snapshots::saving::{SaveFor, ShutdownOptions};
+use crate::persistence::state::DiskView;
+use crate::replication::replicas::SyncRequest;
+use crate::replication::state::ReplicationView;
+use crate::replication::upstream::FollowOrder;
+use crate::resp::ReplyBuffer;
+use crate::tls::Credentials;
+
+/// What a handler wants the runtime to do outside of its core's data.
+pub enum Effect {
+    /// Send a push message to a client of any core.
+    Push {
+        to: ClientRef,
+        bytes: Bytes,
+    },
+    /// Send a line to a client of any core in MONITOR mode. The line is dropped if the client has left that mode.
+    MonitorLine {
+        to: ClientRef,
+        line: Bytes,
+    },
+    /// A client of this core has left MONITOR mode. No core must send it lines any more.
+    MonitorLeft(ClientRef),
+    /// Close a client of this core.
+    Close {
+        index: u32,
+        reason: CloseReason,
+    },
+    /// Close this client of any core. Output for it has exceeded its output limit, and was cut off or dropped.
+    Overran(ClientRef),
+    /// Close this client of any core when it has the replies to the requests that have begun.
+    Dismiss(ClientRef),
+    /// Send a message to clients of any core.
+    Deliver {
+        to: Vec<ClientRef>,
+        delivery: Delivery,
+    },
+    /// Tell the tracking clients of all cores that all keys have gone.
+    InvalidateAll,
+    /// A client has gone while its request waited here. Its core may not know that yet.
+    Gone(ClientRef),
+    /// Send the reply to a request that had to wait. With `has_run`, the reply may show keys or their changes.
+    Answer {
+        to: ClientRef,
+        sequence: u32,
+        reply: Box<ReplyBuffer>,
+        has_run: bool,
+    },
+    /// A wait has ended, and `owner` must remove its copy of the waiter.
+    EndWait {
+        owner: CoreId,
+        client_id: u64,
+        sequence: u32,
+    },
+    /// A client no longer watches any keys. These cores must forget its watches.
+    Unwatch {
+        client: ClientRef,
+        cores: CoreSet,
+    },
+    /// A client of this core does not track these key prefixes after all, because CLIENT TRACKING has failed.
+    Untrack {
+        client: ClientRef,
+        prefixes: Vec<Vec<u8>>,
+    },
+    /// A client of this core redirects its invalidations in this way from now on, or no longer.
+    Redirect {
+        client_id: u64,
+        redirect: Option<Box<Redirect>>,
+    },
+    /// This client of this core has been reset. The other cores must forget what they know about it.
+    Left(ClientRef),
+    /// Give every core a new copy of a value before the reply leaves (core 0 only).
+    Publish(StateUpdate),
+    /// Add an entry to a command log of the core that holds the client. That core completes the entry.
+    Log {
+        client: ClientRef,
+        entry: Box<LogEntry>,
+    },
+    /// Add an entry to ACL LOG. The core that holds the client describes it, and core 0 keeps the entry.
+    Refused {
+        client: ClientRef,
+        refusal: Box<Refusal>,
+    },
+    /// A pause has changed, so the waiting clients must be checked again.
+    PauseChanged,
+    /// End the process, after a snapshot if one is required (core 0 only).
+    Shutdown(ShutdownOptions),
+    /// DEBUG RELOAD or DEBUG LOADAOF: load the data again. The reply waits until that is done.
+    Reload(Reload),
+    /// Cancel the shutdown (core 0 only).
+    CallShutdownOff,
+    /// Begin a snapshot that `saving` has registered (core 0 only).
+    Save(SaveFor),
+    /// Give up the snapshot of BGSAVE, which `saving` has marked as cancelled (core 0 only).
+    CancelSave,
+    /// `FLUSHALL` has run, and no snapshot must bring the keys back. Core 0 reports it for the node, and with
+    /// `is_partial` any core reports that it has flushed only its own keys.
+    FlushSnapshot {
+        is_partial: bool,
+    },
+    /// Wake another core that has been asked to free memory.
+    FreeMemory(CoreId),
+    /// This core has removed all its keys, and other cores have keys, too. The journal does not record this flush.
+    /// Instead, this core's append-only file is replaced by an empty one. Core 0 records the flush in the log when all
+    /// cores are done. With `db`, only that one of several databases is empty, and the file goes on.
+    Flushed {
+        db: Option<u16>,
+    },
+    /// Begin a rewrite of the append-only files that `append_only` has registered (core 0 only).
+    Rewrite,
+    /// A client of this core wants to become a replica.
+    Sync {
+        client: ClientRef,
+        request: SyncRequest,
+    },
+    /// A replica has acknowledged an offset (core 0 only). With `has_snapshot`, it has received its snapshot and can
+    /// read the log from now on.
+    ReplicaAcked {
+        client: ClientRef,
+        has_snapshot: bool,
+    },
+    /// A client of this core waits until replicas have the writes up to this stamp (WAIT, WAITAOF).
+    AskReplicas(Stamp),
+    /// FAILOVER: hand over to the replica that `failover` has registered. `CallFailoverOff` cancels this (core 0 only).
+    HandOver,
+    CallFailoverOff,
+    /// Send bytes to the replicas that are not in the append-only files, such as PUBLISH.
+    ForReplicas(Vec<u8>),
+    /// Follow another primary, or none any more (core 0 only).
+    Follow(FollowOrder),
+    /// Carry out what the cluster's state machine has decided (core 0 only).
+    Cluster(Vec<Action>),
+    /// Carry out an order for a migration.
+    Migration(Order),
+    /// DEBUG SLOT-CORE: give a slot another home. The reply waits until that is done.
+    Relocate {
+        slot: Slot,
+        home: CoreId,
+    },
+    /// A client has published this message. Send it to the subscribers on other nodes.
+    Broadcast {
+        channel: Bytes,
+        message: Bytes,
+        is_sharded: bool,
+    },
+    /// A client of this core waits until everything that the cores have recorded so far is on the disk (WAITAOF).
+    AwaitDurable(ClientRef),
+    /// This core has used a script of EVAL. The caches of the other cores must record that, too.
+    ScriptUse(Box<ScriptUse>),
+    /// Simulate this fault of the disk from now on. For tests only.
+    DiskFault(DiskFault),
+    /// Return free memory of this core's thread to the system.
+    PurgeMemory,
+}
+
+/// A value that core 0 publishes to every core, in one order (see `runtime::cores::mesh`).
+#[derive(Clone)]
+pub enum StateUpdate {
+    Config(Box<Config>),
+    Cluster(Box<ClusterView>),
+    Disk(DiskView),
+    Replication(ReplicationView),
+    Migration(MigrationView),
+    Libraries(LibraryChange),
+    Tls(Credentials),
+    /// With the client that has asked for the change.
+    Users(UserChanges, ClientRef),
+}

@@ -1,0 +1,115 @@
+//! The parts of a core that have no module of their own.
+
+use crate::base::client_ref::ClientRef;
+use crate::base::hash::HashMap;
+use crate::engine::blocking::Wait;
+use crate::engine::client::Client;
+use crate::engine::command_log::CommandLogs;
+use crate::engine::hot_keys::Session;
+use crate::engine::latency::LatencyEvents;
+use crate::engine::slot_usage::SlotUsage;
+use crate::engine::tracking::{Prefixes, Redirects};
+use crate::script::Counter;
+
+/// The allocator's counters for one thread or for the whole process.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MemoryFigures {
+    /// Bytes that this core has allocated, minus those that it has freed. May be negative, because a core can free what
+    /// another core has allocated.
+    pub allocated_bytes: i64,
+}
+
+/// What DEBUG has switched, for tests.
+pub struct DebugSwitches {
+    /// DEBUG SET-DISABLE-DENY-SCRIPTS: scripts may call commands that they normally may not. For tests only.
+    pub allows_all_in_scripts: bool,
+    /// DEBUG SET-ACTIVE-EXPIRE. Only tests switch this off.
+    pub active_expire: bool,
+    /// DEBUG PAUSE-CRON: the tick does nothing. For tests only.
+    pub paused_tick: bool,
+    /// DEBUG SET-SKIP-CHECKSUM-VALIDATION: payloads and files are read even if their checksums are wrong. For tests
+    /// only.
+    pub skips_checksums: bool,
+}
+
+/// How much memory one core has, by the allocator and by what that cannot see.
+pub struct CoreMemory {
+    /// Reads the allocator's counters of this thread.
+    pub figures: fn() -> MemoryFigures,
+    /// Adds to these counters. Lua uses it for the memory that scripts take.
+    pub counter: Counter,
+    /// Bytes that this core had allocated before the first client came.
+    pub startup_bytes: i64,
+    /// Memory of clients that are being closed to free memory. It counts as free already.
+    pub departing_bytes: i64,
+    /// Memory that other cores have allocated and sent here, minus the reverse, as reported by the runtime.
+    pub gained_bytes: i64,
+    /// About the memory of the slots that have come from other cores, minus that of those that have left.
+    pub relocated_bytes: i64,
+    /// Memory of the output that the targets of migrations have not read yet, as reported by the runtime (core 0 only).
+    pub unread_bytes: u64,
+}
+
+/// What is known about the command that runs now, beside its `Call`.
+#[derive(Default)]
+pub struct RunningCommand {
+    /// The id of the client whose command runs. 0 in background work.
+    pub client_id: u64,
+    /// A client of another core, while its transaction runs here.
+    pub guest: Option<Box<Client>>,
+    /// What the last handler waits for (see `blocking`).
+    pub wait: Option<Wait>,
+    /// Whether a script has called the running command.
+    pub in_script: bool,
+    /// The running command is one of a client that sees expired keys (CLIENT IMPORT-SOURCE).
+    pub serves_import_source: bool,
+}
+
+/// What a core logs and measures of single calls.
+#[derive(Default)]
+pub struct Observations {
+    /// What requests to this core's slots have cost, while this is measured.
+    pub slot_usage: SlotUsage,
+    pub command_logs: CommandLogs,
+    /// The last session of HOTKEYS, until it is reset.
+    pub hot_keys: Option<Box<Session>>,
+    pub latency: LatencyEvents,
+    /// Calls that take this long are reported: the lower threshold of the slow log and the latency monitor.
+    pub slow_threshold_ns: u64,
+    /// Calls with a reply of at least this size are observed (`execute::observe`). 0 while every call is measured.
+    pub reply_bytes: usize,
+    /// Requests of at least this size are logged.
+    pub large_request_bytes: usize,
+}
+
+/// What one core knows about the clients of all cores that cache keys (`tracking`).
+#[derive(Default)]
+pub struct Caching {
+    /// Which clients cache which keys (client-side caching).
+    pub prefixes: Prefixes,
+    /// Which of these clients have their invalidations sent to others.
+    pub redirects: Redirects,
+    /// By id: the present addresses of clients that have moved, and whose old ones may be stored for invalidations.
+    pub moved_clients: HashMap<u64, ClientRef>,
+}
+
+impl Default for DebugSwitches {
+    fn default() -> DebugSwitches {
+        DebugSwitches { allows_all_in_scripts: false, active_expire: true, paused_tick: false, skips_checksums: false }
+    }
+}
+
+impl CoreMemory {
+    /// Nothing is counted beside the allocator's figures yet.
+    pub fn new(figures: fn() -> MemoryFigures, counter: Counter) -> CoreMemory {
+        CoreMemory {
+            figures,
+            counter,
+            startup_bytes: 0,
+            departing_bytes: 0,
+            gained_bytes: 0,
+            relocated_bytes: 0,
+            unread_bytes: 0,
+        }
+    }
+}

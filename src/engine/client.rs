@@ -274,6 +274,10 @@ pub struct Client {
     pub is_replica: bool,
     /// Other cores may know of this client, and are told when it leaves.
     pub has_footprint: bool,
+    /// Another client has redirected its invalidations to this one.
+    pub is_receiver: bool,
+    /// It had subscriptions when its last request began.
+    pub was_listening: bool,
     /// Set by handlers and limits; the runtime closes the connection at the end of the turn.
     pub closing: Option<CloseReason>,
     pub created: MonotonicMillis,
@@ -356,6 +360,8 @@ impl Client {
             migration: None,
             is_replica: false,
             has_footprint: false,
+            is_receiver: false,
+            was_listening: false,
             closing: None,
             created: now,
             last_interaction: now,

@@ -117,8 +117,15 @@ pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Resu
     Ok(if core.facts.cores_count > 1 && has_pieces(core, &transaction.queue) { Plan::Pieces } else { Plan::OneCore })
 }
 
-/// Whether the commands of a transaction must run on several cores, at the barrier.
-pub fn has_pieces(core: &Core, queue: &[Queued]) -> bool {
+/// Whether a transaction must run at the barrier: in pieces, or because it may change the state of the node. No core may
+/// see its writes without that change.
+pub fn needs_barrier(core: &Core, queue: &[Queued]) -> bool {
+    let may_publish = |queued: &Queued| queued.command.spec().run.is_for_first_core() && !queued.needs_all_keys;
+    has_pieces(core, queue) || core.are_slots_spread() && queue.iter().any(may_publish)
+}
+
+/// Whether the commands of a transaction must run on several cores.
+fn has_pieces(core: &Core, queue: &[Queued]) -> bool {
     // A command that names a slot by its number may ask another core than that of the keys.
     core.cluster.enabled && has_several_homes(core, queue)
         || queue.iter().any(|queued| !queued.needs_all_keys && concerns_other_cores(core, queued.command.spec()))
@@ -316,7 +323,8 @@ impl Exec {
     }
 }
 
-fn is_about_connection(spec: &CommandSpec) -> bool {
+/// Whether a command reads or changes its client.
+pub fn is_about_connection(spec: &CommandSpec) -> bool {
     matches!(spec.run, Run::OnConnection(_) | Run::ContainerOr(_))
         || spec.group == Group::Connection
         || spec.is_subscription()

@@ -34,7 +34,7 @@ impl Keyspace {
     /// Takes everything out, and leaves a keyspace without databases.
     pub fn lend(&mut self) -> Keyspace {
         let mut empty = Keyspace::without_databases();
-        empty.now = self.now;
+        (empty.now, empty.stats.dirty) = (self.now, self.stats.dirty);
         std::mem::replace(self, empty)
     }
 

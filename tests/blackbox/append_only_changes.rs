@@ -327,21 +327,21 @@ fn a_flush_beside_a_reload_is_whole_or_refused() {
     assert!(server.stop().success());
 }
 
-/// The client leaves a reply unread, so its connection ends with a reset. No element is taken for it.
+/// The client leaves a reply unread, so its connection ends with a reset. No element is taken for it. CONFIG SET
+/// waits until the write before it is acknowledged.
 #[test]
 fn a_flush_that_waits_for_earlier_writes_runs_although_its_client_has_gone() {
     let server = server("always", &[]);
     let (mut client, mut other) = (server.connect(), server.connect());
     other.must("DEBUG DISK-FAULT FSYNC HOLD");
-    client.send(b"PING\r\nSET before 1\r\nFLUSHALL\r\nRPUSH behind job\r\nBLPOP behind 0\r\n");
+    client.send(b"PING\r\nSET before 1\r\nCONFIG SET hz 10\r\nFLUSHALL\r\nRPUSH behind job\r\nBLPOP behind 0\r\n");
     client.writer().peek(&mut [0]).expect("the first reply");
     drop(client);
     // Every core has a whole turn in which it sees the reset.
     (0..2).for_each(|_| _ = other.must("INFO"));
     other.must("DEBUG DISK-FAULT FSYNC NONE");
     assert!(holds_within(LONG, || other.info_number("connected_clients") == 1));
-    // With one core, no request waits for another. So BLPOP runs while its client is still there, as in Redis.
-    check(&mut other, &[("KEYS *", if crate::support::server::cores() > 1 { "['behind']" } else { "[]" })]);
+    check(&mut other, &[("KEYS *", "['behind']")]);
 }
 
 #[test]

@@ -76,7 +76,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|kill",
         arity: Arity::AtLeast(3),
-        flags: ADMIN,
+        flags: ADMIN.and(Flags::AT_BARRIER),
         summary: "Closes connections.",
         complexity: "O(N) where N is the number of client connections",
         syntax: "<ip:port | <[ID client-id [client-id ...]] | [TYPE <NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB>] \

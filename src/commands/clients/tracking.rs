@@ -1,7 +1,6 @@
 //! CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO. `engine::tracking` sends the invalidations.
 
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
 use crate::base::sorting::CompactSort;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::client::Client;
@@ -68,17 +67,13 @@ fn tracking_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandE
     } else if !options.on {
         core.caching.prefixes.remove_client(client.id);
         core.caching.redirects.set(client.id, None);
-        // The core with all keys tells its own clients of a change at once, so it cannot wait for the other shares.
-        if (client.core, core.id) == (CoreId::FIRST, CoreId::FIRST) && !core.are_slots_spread() {
-            core.own_client(client).into_iter().for_each(|own| own.tracking = None);
-        }
     }
     prefixes_changed(core);
     let wanted = options.redirect.and_then(|id| u64::try_from(id).ok());
     let found = core.clients.iter_mut().find(|(_, client)| Some(client.id) == wanted);
     Ok(Part::new(found.map(|(_, receiver)| {
         // All cores must hear when it goes.
-        receiver.has_footprint = true;
+        (receiver.has_footprint, receiver.is_receiver) = (true, true);
         receiver.caller(core.id).client
     })))
 }
@@ -278,6 +273,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         complexity: "O(1). Some options may introduce additional complexity.",
         syntax: "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
         run: Run::OnEveryCore { part: tracking_part, merge: tracking_merge },
+        flags: SUB.flags.and(Flags::AT_BARRIER),
         ..SUB
     },
     CommandSpec {

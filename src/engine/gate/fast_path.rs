@@ -44,6 +44,7 @@ impl<'a> FastPath<'a> {
         let is_client_ordinary = client.authenticated
             && client.transaction.is_none()
             && client.tracking.is_none()
+            && !client.is_receiver
             && client.migration.is_none()
             && client.reply_mode == ReplyMode::On
             && !client.asking

@@ -38,7 +38,7 @@ pub fn judge_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
     let is_slot_open = route(core, slot_of_keys(spec, call.slot), Standing::of_call(&call.caller, spec, &call.args))?;
     // The keys of a transaction in pieces have been judged together.
     let is_piece = call.caller.must_not_wait && core.pause.is_at_barrier;
-    let refusal = redirection(core, asked, &call.caller).or_else(|| refusal(core, asked));
+    let refusal = redirection(core, asked, &call.caller).or_else(|| refusal(core, asked, &call.caller));
     refusal.map_or(Ok(is_slot_open && !is_piece), Err)
 }
 
@@ -81,12 +81,14 @@ pub fn judge_transaction(core: &Core, exec: &Exec, has_begun: bool) -> Result<bo
     if !has_begun && let Some(redirection) = redirection(core, asked, &exec.caller) {
         return Err(redirection);
     }
-    let refusal = if has_begun { rules::data_refusal(core, asked) } else { refusal(core, asked) };
+    let refusal = if has_begun { rules::data_refusal(core, asked) } else { refusal(core, asked, &exec.caller) };
     refusal.map_or(Ok(is_slot_open), |error| Err(transactions::discarded(&error)))
 }
 
-fn refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
-    rules::data_refusal(core, asked).or_else(|| rules::busy_refusal(core, asked))
+/// A client's own slow script does not refuse the rest of its pipeline: that follows the script in the order.
+fn refusal(core: &Core, asked: Asked<'_>, caller: &Caller) -> Option<CommandError> {
+    let busy_refusal = || rules::busy_refusal(core, asked).filter(|_| core.is_busy_for(caller.client.id));
+    rules::data_refusal(core, asked).or_else(busy_refusal)
 }
 
 /// A piece of a transaction is not redirected: its client would repeat the pieces that have run.

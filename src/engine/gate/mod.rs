@@ -169,7 +169,7 @@ fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
         && !core.pause.is_at_barrier
         && (command.spec().flags.has(Flags::AT_BARRIER)
             || flush::is_flush_shared(core) && !client.is_on_core_port && flush::drops_all_keys(command.spec())
-            || is_exec(command.spec()) && transactions::has_pieces(core, queue));
+            || is_exec(command.spec()) && transactions::needs_barrier(core, queue));
     if needs_barrier { Verdict::Wait(Awaited::Barrier) } else { verdict }
 }
 
@@ -467,7 +467,7 @@ pub(super) fn place(
         let span = match place {
             _ if core.facts.cores_count == 1 => Span::NoKeys,
             _ if spec.is_publish() => return settled(publisher(), None),
-            Place::Every if core.are_slots_spread() && flush::drops_all_keys(spec) => Span::AllKeys,
+            Place::Every if flush::drops_all_keys(spec) => Span::AllKeys,
             _ if roams => Span::AllKeys,
             _ => span::of_arguments(spec, args),
         };

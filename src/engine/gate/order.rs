@@ -123,6 +123,16 @@ pub fn is_answered_here(client: &Client, args: &Args<'_>) -> bool {
     })
 }
 
+/// Whether this request may change its client, and so the pushes that the client gets.
+pub fn is_about_connection(args: &Args<'_>) -> bool {
+    find(args).is_ok_and(|command| transactions::is_about_connection(command.spec()))
+}
+
+/// Whether this is a blocking command.
+pub fn may_block(args: &Args<'_>) -> bool {
+    find(args).is_ok_and(|command| command.spec().flags.has(Flags::BLOCKING))
+}
+
 /// If a request must not begin while earlier ones of its client are under way, returns its order.
 #[inline]
 pub fn conflict(core: &Core, client: &Client, args: &Args<'_>) -> Option<Order> {

@@ -51,6 +51,7 @@ pub(super) struct Parked {
 pub struct Busy {
     is_function: bool,
     is_half_done: bool,
+    client_id: u64,
     lenders: CoreSet,
 }
 
@@ -112,9 +113,9 @@ impl Core {
     }
 
     /// Keeps the node busy for a transaction in pieces, whose script is parked. It may go on with the keys of any core.
-    pub fn suspend_transaction(&mut self, is_half_done: bool) {
+    pub fn suspend_transaction(&mut self, client_id: u64, is_half_done: bool) {
         let (is_function, lenders) = (self.all_busy().any(|busy| busy.is_function), self.slot_cores());
-        self.scripting.transaction = Some(Busy { is_function, is_half_done, lenders });
+        self.scripting.transaction = Some(Busy { is_function, is_half_done, client_id, lenders });
     }
 
     /// Undoes [`Core::suspend_transaction`].
@@ -150,7 +151,12 @@ impl Core {
     fn busy_of_script(&self) -> Option<Busy> {
         let parked = self.scripting.parked.as_ref()?;
         let is_half_done = parked.script.run.is_half_done() && parked.killed != Some(GIVEN_UP);
-        Some(Busy { is_function: parked.running.is_function, is_half_done, lenders: parked.lenders })
+        Some(Busy {
+            is_function: parked.running.is_function,
+            is_half_done,
+            client_id: parked.caller.client.id,
+            lenders: parked.lenders,
+        })
     }
 
     /// Whether the parked script of this core or its transaction has changed keys, and the journal lacks that.
@@ -197,9 +203,16 @@ impl Core {
         parked.map_or_else(CoreSet::default, |parked| parked.lenders.without(loans::here(self)))
     }
 
-    /// Whether a script of this client has been running for too long.
+    /// Whether a script of this client has been running for too long, and may use keys of this core.
     pub fn is_busy_with(&self, client_id: u64) -> bool {
+        let uses_keys = |busy: Busy| busy.client_id == client_id && busy.lenders.contains(self.id);
         self.scripting.parked.as_ref().is_some_and(|parked| parked.caller.client.id == client_id)
+            || self.all_busy().any(uses_keys)
+    }
+
+    /// Whether a script of another client than this one has been running for too long, on any core.
+    pub fn is_busy_for(&self, client_id: u64) -> bool {
+        self.all_busy().any(|busy| busy.client_id != client_id)
     }
 
     /// The script that stands still must not write any more. If it has written, it fails: its writes will not last.

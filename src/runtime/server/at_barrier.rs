@@ -128,8 +128,9 @@ impl CoreServer {
         // A backlog may hold the watermark for longer than the cores may stand still.
         let is_merging = self.is_merging() && !self.mesh.order.is_stalled();
         let is_in_loan = self.mesh.loans.is_waiting() || self.mesh.loans.is_asking() || self.wants_loan();
-        // Blocked clients that need a loan must be served before any core goes on.
-        let must_serve = self.core.pause.is_at_barrier && self.core.blocked.has_ready() && loans::has_ties(&self.core);
+        // What follows the end of the request and concerns other cores must be done before any core goes on.
+        let has_waiters = self.core.blocked.has_ready() && loans::has_ties(&self.core);
+        let must_serve = self.core.pause.is_at_barrier && (has_waiters || self.core.caching.prefixes.has_news());
         let wanted_by = (must_serve || self.wants_barrier()).then_some(self.core.id);
         self.end_pass();
         let has_messages = has_served || is_merging || is_in_loan || self.mesh.order.batch() != batch;
@@ -154,7 +155,7 @@ impl CoreServer {
     fn run_alone(&mut self) {
         match self.at_barrier.amid.take() {
             Some(Amid::Pieces(pieces)) if self.core.is_busy() => {
-                self.core.suspend_transaction(pieces.may_write());
+                self.core.suspend_transaction(pieces.client().id, pieces.may_write());
                 self.at_barrier.suspended = Some(pieces);
                 return self.announce_busy();
             }

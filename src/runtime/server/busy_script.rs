@@ -31,11 +31,25 @@ pub struct BusyScript {
     is_stale: bool,
     /// What a half-done script has published. Replicas get it after the script's writes.
     pub for_replicas: Vec<u8>,
+    /// The script's first pushes, until the other cores know of the script. What those run meanwhile comes first.
+    unshown: Option<Vec<Effect>>,
+    /// Where its reply goes, until it has made a push, which must follow that reply.
+    unbegun: Option<ReplyTarget>,
     /// By core, also this one: the number of the last news of its script. News in a loan overtake those in envelopes.
     news_numbers: HashMap<CoreId, u64>,
 }
 
+fn is_push(effect: &Effect) -> bool {
+    matches!(effect, Effect::Deliver { .. } | Effect::MonitorLine { .. } | Effect::InvalidateAll)
+}
+
 impl BusyScript {
+    /// Whether listeners must not learn of the script's changes yet.
+    #[inline]
+    pub fn hides_changes(&self, core: &Core) -> bool {
+        self.unshown.is_some() && core.has_half_done_script()
+    }
+
     /// The last news of this core's script.
     pub fn news(&self, core: &Core) -> ScriptNews {
         ScriptNews { number: self.news_numbers.get(&core.id).copied().unwrap_or(0), busy: core.own_busy() }
@@ -63,7 +77,21 @@ impl CoreServer {
         self.core.answer_parked_as(target.sequence);
         self.announce_busy();
         self.report(target, Progress::Delayed);
-        self.send_to_client(target.client, target.client.core, Message::Progress(target, Progress::Suspended));
+        self.busy_script.unbegun = Some(target);
+        self.busy_script.unshown = Some(self.core.effects.extract_if(.., |effect| is_push(effect)).collect());
+        match self.core.facts.cores_count > 1 {
+            true => self.mesh.send(self.core.id, Message::Busy(self.busy_script.news(&self.core))),
+            false => self.show_script_begun(),
+        }
+    }
+
+    /// Lets listeners see what the suspended script has done so far. The caller carries out the effects.
+    pub(super) fn show_script_begun(&mut self) {
+        self.core.effects.splice(..0, self.busy_script.unshown.take().unwrap_or_default());
+        let has_pushes = self.core.effects.iter().any(is_push) || self.core.caching.prefixes.has_news();
+        if let Some(target) = self.busy_script.unbegun.take_if(|_| has_pushes && self.core.has_parked_script()) {
+            self.send_to_client(target.client, target.client.core, Message::Progress(target, Progress::Begun));
+        }
     }
 
     /// Tells the other cores the state of this core's script.
@@ -99,6 +127,9 @@ impl CoreServer {
         if !self.core.has_script_to_go_on_with() {
             return false;
         }
+        if self.busy_script.unshown.is_some() {
+            return true;
+        }
         if !self.core.lenders_of_parked_script().is_empty() {
             self.lending.is_slice_due = true;
             return true;
@@ -116,6 +147,8 @@ impl CoreServer {
     }
 
     fn run_script(&mut self, stretch: Stretch) {
+        self.show_script_begun();
+        self.carry_out_effects();
         let before = self.core.own_busy();
         match self.busy_script.transaction.take() {
             Some(running) => self.resume_transaction(running, stretch),
@@ -137,8 +170,12 @@ impl CoreServer {
             let published = std::mem::take(&mut self.busy_script.for_replicas);
             replication::feed::append(self, published);
         }
+        if self.busy_script.unshown.is_none() {
+            self.show_script_begun();
+        }
         self.carry_out_effects();
         if has_ended {
+            self.send_collected_invalidations();
             (self.busy_script.transaction, self.busy_script.is_stale) = (None, false);
             self.after_script();
         }
@@ -148,6 +185,7 @@ impl CoreServer {
     pub(super) fn abort_script(&mut self) {
         self.complete_script();
         if self.core.has_parked_script() {
+            self.show_script_begun();
             self.core.give_parked_script_up();
             self.busy_script.is_stale = true;
             self.resume_script();

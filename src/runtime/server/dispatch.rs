@@ -236,6 +236,11 @@ impl CoreServer {
         if is_queued && pending.has_running() && memory_limit::lacks_memory(&mut self.core) {
             return Some(Until::RequestsHaveRun);
         }
+        // The rest of a pipeline follows its slow script, and gets no BUSY because of it.
+        if self.core.is_busy() && pending.has_running() && !self.core.is_busy_for(self.core.clients[index as usize].id)
+        {
+            return Some(Until::RequestsHaveRun);
+        }
         match order::conflict(&self.core, &self.core.clients[index as usize], args)? {
             Order::FenceAfterReplies => Some(Until::RepliesHaveArrived),
             _ => pending.has_running().then_some(Until::RequestsHaveRun),
@@ -251,6 +256,7 @@ impl CoreServer {
         (own.last_command, own.asking) = (Some(spec), false);
         own.writes.note_command(spec.flags);
         if order != Order::Unordered {
+            own.was_listening = own.is_listening();
             own.is_in_series = matches!(way, Way::WithLoan(..));
         }
         if let (Way::Whole(Place::Core(core)), Some(_)) = (way, call.slot) {
@@ -327,7 +333,9 @@ impl CoreServer {
             Place::Core(core) if core != self.core.id || self.is_pinned(call.caller.client) => {
                 self.forward(core, call, sequence)
             }
-            Place::AllKeys if self.core.id != borrower => self.forward(borrower, call, sequence),
+            Place::AllKeys if self.core.id != borrower || self.is_pinned(call.caller.client) => {
+                self.forward(borrower, call, sequence)
+            }
             _ if self.may_hold(call) => self.admit(Work::call(call, sequence), false),
             Place::Core(_) | Place::AllKeys => self.run_call(call, sequence, None),
             Place::Connection => {

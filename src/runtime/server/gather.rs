@@ -44,7 +44,7 @@ impl CoreServer {
         let cores_count = if reads_keys { self.core.owners.cores_count() } else { self.core.facts.cores_count };
         let is_alone = is_order || call.is_for_own_core() || cores_count == 1 && self.core.id == CoreId::FIRST;
         // A share that concerns keys or pushes must have the same place in the order on all cores.
-        let is_ordered = (reads_keys || spec.group == Group::PubSub || spec.name == "client|tracking")
+        let is_ordered = (reads_keys || spec.group == Group::PubSub || self.listeners.contains(target.client))
             && merges_pushes(&self.core, self.core.id)
             && !self.core.pause.is_at_barrier;
         let has_own_now = is_alone || !is_ordered && self.core.id.index() < cores_count;
@@ -78,6 +78,7 @@ impl CoreServer {
         match order {
             Effect::Reload(order) => loading::request_reload(self, target, order),
             Effect::Relocate { slot, home } => {
+                self.send_to_client(target.client, self.core.id, Message::Progress(target, Progress::Begun));
                 relocation::request(self, Relocation { homes: vec![(slot, home)], ..Relocation::default() }, target);
             }
             Effect::Shutdown(options) => shutdown::request_restart(self, target, options),

@@ -159,7 +159,7 @@ impl CoreServer {
             self.core.begin_requests();
             self.enter_place(ns, false);
             // Requests that wait for a suspended script come behind its slices.
-            self.enter(Timestamp::at(ns.min(limit_ns)), None);
+            self.enter(Timestamp::at(ns).min(Timestamp::after(limit_ns)), None);
             self.core.blocked.retry_unserved();
             if !lenders.is_empty() {
                 loans::borrow(&mut self.core, lenders, std::mem::take(&mut loans));

@@ -16,6 +16,7 @@ use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::hash::HashSet;
 use crate::base::timestamp::Timestamp;
 use crate::engine::arguments::is_word;
+use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::gate::order;
 use crate::resp::{Args, ReplyBuffer};
@@ -49,17 +50,17 @@ impl Listeners {
     }
 }
 
-/// Whether pushes for the clients of the core `to` go through its merge. With all keys, core 0 makes its own in order.
+/// Whether pushes for the clients of the core `to` go through its merge. While it is the only active one, core 0 makes its
+/// own in order.
 #[inline]
 pub fn merges_pushes(core: &Core, to: CoreId) -> bool {
-    core.are_slots_spread() || to != CoreId::FIRST
+    core.active_cores > 1 || to != CoreId::FIRST
 }
 
-/// Whether the client of this core at `index` gets pushes through the merge.
+/// Whether a client gets pushes.
 #[inline]
-fn listens(core: &Core, index: u32) -> bool {
-    let own = &core.clients[index as usize];
-    (own.is_listening() || own.tracking.is_some() || own.monitor) && merges_pushes(core, core.id)
+fn listens(client: &Client) -> bool {
+    client.is_listening() || client.tracking.is_some() || client.is_receiver || client.monitor
 }
 
 impl CoreServer {
@@ -68,7 +69,10 @@ impl CoreServer {
     #[inline]
     pub(super) fn prepare_listener(&mut self, client: ClientRef, args: &Args<'_>) -> Option<Until> {
         // A client that has come from another core is still known as a listener, but its replies are not merged.
-        let (is_wanted, is_known) = (listens(&self.core, client.index), self.listeners.contains(client));
+        let is_known = self.listeners.contains(client);
+        // More cores may become active while a command blocks.
+        let may_merge = |core| merges_pushes(core, client.core) || core.facts.cores_count > 1 && order::may_block(args);
+        let is_wanted = listens(&self.core.clients[client.index as usize]) && may_merge(&self.core);
         if !(is_wanted || is_known) {
             return None;
         }
@@ -88,7 +92,8 @@ impl CoreServer {
             return None;
         }
         let own = &core.clients[client.index as usize];
-        if order::is_fence(core, own, args) {
+        if order::is_fence(core, own, args) && (!order::is_answered_here(own, args) || order::is_about_connection(args))
+        {
             // All cores must end the subscriptions at the same place, or PUBLISH would count a message that is dropped.
             return Some(self.catch_up_with_pushes(client, args.len() == 1 && is_word(&args[0], "RESET")));
         }
@@ -102,7 +107,9 @@ impl CoreServer {
 
     /// Lets a listener whose input has ended get its pushes so far. Returns false if it has them, or is no listener.
     pub(super) fn await_last_pushes(&mut self, client: ClientRef) -> bool {
-        let is_behind = listens(&self.core, client.index) && !self.connections.at(client.index).has_caught_up;
+        let is_behind = listens(&self.core.clients[client.index as usize])
+            && merges_pushes(&self.core, client.core)
+            && !self.connections.at(client.index).has_caught_up;
         if is_behind {
             let until = self.catch_up_with_pushes(client, false);
             self.wait(client, until);
@@ -161,7 +168,7 @@ impl CoreServer {
 
     /// Sends a message about a request to the core of its client. For a listener, it has its place among the pushes.
     pub(super) fn send_to_client(&mut self, client: ClientRef, to: CoreId, message: Message) {
-        match self.listeners.contains(client) {
+        match self.listeners.contains(client) && merges_pushes(&self.core, to) {
             true => self.mesh.send_in_order(to, self.core.journal.ordering.timestamp(), message),
             false if to == self.core.id => self.handle_message(to, message),
             false => self.mesh.send(to, message),

@@ -110,7 +110,7 @@ impl CoreServer {
             }
         }
         self.run_batch(source, requests, begin..requests.len());
-        if self.core.are_slots_spread() && !self.core.pause.is_at_barrier {
+        if self.core.active_cores > 1 && !self.core.pause.is_at_barrier {
             // Within the numbers of this batch, so that no client begins or ends its tracking between those of two cores.
             self.send_collected_invalidations();
         }
@@ -129,6 +129,7 @@ impl CoreServer {
                 self.core.stats.requests_for_others += u64::from(source.from != self.core.id);
                 self.admit_pinned(Pinned { work, timestamp, part_of: None });
             }
+            Message::ToMerge(message) => self.merge.push(source.from, timestamp, message.queued_bytes(), *message),
             Message::CatchUp(client) => self.on_catch_up(client, timestamp.ns),
             // A new subscriber must not get the messages of the requests before it.
             Message::Work(work) if self.backlog.is_stalled() && work.is_subscription() => {
@@ -146,10 +147,7 @@ impl CoreServer {
                 self.admit(work, false);
             }
             Message::Records(records) => self.core.journal.ordering.add_records(from, records),
-            Message::ToMerge(message) => {
-                self.merge.push(from, self.core.journal.ordering.timestamp(), message.queued_bytes(), *message)
-            }
-            Message::CatchUp(_) => unreachable!("it is sent with a place"),
+            Message::ToMerge(_) | Message::CatchUp(_) => unreachable!("these are sent with a place"),
             Message::Listener { client_id, is_listener } => self.listeners.set(client_id, is_listener),
             Message::CaughtUp(client) => self.on_caught_up(client),
             Message::Reply { target, reply } => self.answer_at_once(target, reply),
@@ -214,6 +212,7 @@ impl CoreServer {
             }
             Message::Published { ticket } => self.published(ticket),
             Message::ScriptUse(used) => cache::record_use(&mut self.core, *used),
+            Message::Busy(_) if from == self.core.id => self.show_script_begun(),
             Message::Busy(news) => self.on_script_news(from, news),
             Message::BeginUnit => self.begin_unit(self.core.id),
             Message::EndUnit { target, reply, for_replicas } => {

@@ -29,8 +29,8 @@ use crate::runtime::process::allocator::{counted, counted_list};
 pub enum Progress {
     /// It waits before or while it runs.
     Delayed,
-    /// It is a script that has been suspended. No push may pass its reply.
-    Suspended,
+    /// It waits, but has begun to take effect. No push may pass its reply.
+    Begun,
     /// It has run and waits for something that may never come, as BLPOP does.
     Blocked,
     /// It has run. Its reply, of this many bytes, waits for the disk.

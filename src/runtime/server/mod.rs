@@ -186,7 +186,7 @@ impl CoreServer {
     /// the invalidations leave no later than the replies to the writes.
     #[inline]
     fn send_collected_invalidations(&mut self) {
-        if self.core.caching.prefixes.has_news() {
+        if self.core.caching.prefixes.has_news() && !self.busy_script.hides_changes(&self.core) {
             tracking::broadcast(&mut self.core);
             self.carry_out_effects();
         }

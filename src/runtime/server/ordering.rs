@@ -26,8 +26,11 @@ impl CoreServer {
     /// Takes a place in the order. Nothing gets a later place than a pinned request that waits here.
     #[inline]
     pub(super) fn enter(&mut self, timestamp: Timestamp, part_of: Option<PartOf>) {
-        let ns = timestamp.ns.min(self.backlog.limit_ns());
-        self.core.journal.ordering.enter(Timestamp { ns, ..timestamp }, part_of);
+        let limit_ns = self.backlog.limit_ns();
+        self.core
+            .journal
+            .ordering
+            .enter(if timestamp.ns > limit_ns { Timestamp::after(limit_ns) } else { timestamp }, part_of);
     }
 
     /// Lets keys expire by the time of this number, if the slots are spread.
@@ -43,7 +46,7 @@ impl CoreServer {
     /// must follow then. Returns true if there was anything to do.
     #[inline]
     pub(super) fn catch_up(&mut self) -> bool {
-        if !(self.core.are_slots_spread() || self.is_merging() || self.mesh.has_mail()) {
+        if !(self.core.active_cores > 1 || self.is_merging() || self.mesh.has_mail()) && self.core.monitors.is_empty() {
             return false;
         }
         self.watermark = self.is_merging().then(|| self.mesh.order.watermark());
@@ -59,7 +62,9 @@ impl CoreServer {
 
     /// Puts into the envelopes what otherwise goes there at the end of a turn.
     pub(super) fn collect_for_others(&mut self) {
-        self.send_collected_invalidations();
+        if !self.core.pause.is_at_barrier {
+            self.send_collected_invalidations();
+        }
         replication::feed::flush_journal(self);
         relay::flush(self);
     }
@@ -95,7 +100,7 @@ impl CoreServer {
             self.core.stamps.unsent.drain(..).for_each(|(client, stamp)| self.mesh.send_stamp(client, stamp));
         }
         self.send_records();
-        let next_ns = if self.core.are_slots_spread() { self.show_progress() } else { self.listeners.first_place_ns() };
+        let next_ns = if self.core.active_cores > 1 { self.show_progress() } else { self.listeners.first_place_ns() };
         self.mesh.order.show_turn(0);
         self.mesh.flush(next_ns);
     }

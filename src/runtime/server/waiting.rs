@@ -66,7 +66,7 @@ impl CoreServer {
             self.connections.mark_dirty(client.index);
             return self.end_wait_for_requests(client);
         }
-        if progress == Progress::Suspended {
+        if progress == Progress::Begun {
             return connection.pending.mark_begun(target.sequence);
         }
         connection.pending.mark_waiting(&mut connection.output, target.sequence);
@@ -140,7 +140,8 @@ impl CoreServer {
         while let Some(next) = work.pop_front() {
             self.core.begin_requests();
             self.admit(next, true);
-            if let Some(wait) = self.waits.get_mut(client.id) {
+            // A wait for the client's own requests would never end if it held one of them.
+            if let Some(wait) = self.waits.get_mut(client.id).filter(|wait| !wait.until.is_own()) {
                 // This moves only the short new queue, however long the old one is.
                 wait.work.drain(..).rev().for_each(|held| work.push_front(held));
                 wait.work = std::mem::take(&mut work);

@@ -112,8 +112,12 @@ impl Work {
     pub fn prepare_to_wait(&mut self, core: &mut Core) {
         let (db, keys) = self.unsaved_keys(core);
         keys.into_iter().for_each(|key| core.keyspace.hurry_snapshot(db, key));
-        if let Work::Exec { exec, .. } = self {
-            exec.copy_client(core);
+        match self {
+            Work::Exec { exec, .. } => exec.copy_client(core),
+            Work::Call { call, peer: peer @ None, .. } if !core.monitors.is_empty() => {
+                *peer = core.own_client(call.caller.client).map(|own| Box::new(own.peer.clone()));
+            }
+            Work::Call { .. } | Work::Share { .. } => {}
         }
     }
 

@@ -316,6 +316,16 @@ fn a_transaction_whose_script_is_slow_ends_although_its_client_has_gone() {
 }
 
 #[test]
+fn the_requests_of_a_listener_that_wait_for_a_loan_keep_their_order() {
+    let (mut node, [client, _], [_, b, c, _]) = standalone("");
+    node.send(client, "HELLO 3\nCLIENT TRACKING ON");
+    node.settle();
+    node.frames(client);
+    let requests = format!("MULTI\nMSET {b} 1 {c} 1\nEXEC\nSET {b} 2\nGET {b}");
+    node.expect(client, &requests, &["+OK", "+QUEUED", "[+OK]", "+OK", "'2'"]);
+}
+
+#[test]
 fn a_pipeline_with_much_output_takes_several_loans() {
     let (mut node, [other, _], [_, b, c, _]) = standalone("");
     let client = node.client(0);

@@ -150,8 +150,9 @@ impl History {
     /// Whether Redis could have answered `op` in the middle of `other`: with BUSY, with an error that it checks
     /// before that one, or because a slow script allows the request.
     pub fn may_run_within(&self, op: &Op, other: &Op) -> bool {
-        let allowed = ["MULTI", "DISCARD", "WATCH", "UNWATCH", "HELLO", "RESET", "QUIT"];
-        let is_allowed = op.is(&["SCRIPT", "KILL"]) || allowed.iter().any(|name| op.is(&[name]));
+        let allowed = ["MULTI", "DISCARD", "WATCH", "UNWATCH", "HELLO", "RESET", "QUIT", "SELECT"];
+        let is_about_client = ["SETNAME", "GETNAME", "ID", "CACHING"].iter().any(|name| op.is(&["CLIENT", name]));
+        let is_allowed = op.is(&["SCRIPT", "KILL"]) || is_about_client || allowed.iter().any(|name| op.is(&[name]));
         let early_errors = ["wrong number of arguments", "NOPERM", "Can't execute"];
         let is_refused = op.is_busy() || early_errors.iter().any(|text| op.error().contains(text));
         (is_allowed || is_refused) && self.meets_slow_script(op, other)

@@ -9,7 +9,8 @@
 //! - It sends the invalidations of `BCAST` at the end of a turn, one for all changes of a key, and in the order
 //!   of the keys' names.
 //! - It answers some requests in the middle of a slow script.
-//! - It goes through keys in the order of a hash table when it deletes expired ones in the background, and for SWAPDB.
+//! - It goes through keys in the order of a hash table when it deletes expired ones in the background, for SWAPDB and for
+//!   DEBUG DIGEST.
 //! - It sends no more pushes to a client that it is closing.
 
 use super::history::{BurstHistory, History, Op, Time};
@@ -282,7 +283,7 @@ impl Comparison<'_> {
         let (one, other) = (&history.ops[earlier], &history.ops[later]);
         let swaps = || history.queue_of(one).into_iter().chain([one]).any(|op| op.is(&["SWAPDB"]));
         match earlier == later {
-            true => matches!(one.step.action, Action::AwaitBurst(_)) || swaps(),
+            true => matches!(one.step.action, Action::AwaitBurst(_)) || one.is(&["DEBUG", "DIGEST"]) || swaps(),
             false => history.may_run_within(one, other) || history.may_run_within(other, one),
         }
     }

@@ -26,7 +26,7 @@ const DEADLINE_LEAD_MAX_US: u64 = 700;
 /// No burst takes nearly as many events.
 const EVENTS_MAX: usize = 200_000;
 /// What the observer asks after each burst.
-const AUDIT: [&[&str]; 2] = [&["DEBUG", "DIGEST"], &["PUBSUB", "NUMPAT"]];
+const AUDIT: [&[&str]; 3] = [&["DEBUG", "DIGEST"], &["PUBSUB", "NUMPAT"], &["FUNCTION", "LIST", "WITHCODE"]];
 /// Fields of INFO that are 0 when all clients have gone.
 const ZERO_FIELDS: [&str; 8] = [
     "blocked_clients",

@@ -14,7 +14,7 @@ use super::replay::{Explanation, Failure, replay};
 use super::workload::Workload;
 
 /// The search gives up after so many replays without progress.
-const REPLAYS_MAX: usize = 400;
+const REPLAYS_MAX: usize = 3000;
 /// Of how many requests without a reply all subsets are tried.
 const LOST_MAX: usize = 8;
 /// Ops that have begun closer together than this have begun in one turn, in which their order means little.

@@ -327,12 +327,14 @@ impl Progress {
 fn missing_replica(node: &Node, confirms: impl Fn(&Replica) -> bool) -> Option<HexId> {
     let state = node.cluster.as_deref()?.state();
     let links = &node.replication.replicas.list;
-    // The cluster may not know yet that a node has become a replica.
-    let behind = links.iter().filter(|link| !confirms(link)).filter_map(|link| state.find(&link.facts.node_id?));
+    let confirming = || links.iter().filter(|link| confirms(link)).map(|link| link.facts.node_id);
+    // The cluster may not know yet that a node has become a replica. One that has lost its power leaves a dead link behind.
+    let behind =
+        links.iter().filter_map(|link| link.facts.node_id).filter(|id| confirming().all(|other| other != Some(*id)));
+    let behind = behind.filter_map(|id| state.find(&id));
     if let Some(member) = behind.map(|index| state.node(index)).find(|member| !member.has_failed()) {
         return Some(member.id);
     }
-    let confirming = || links.iter().filter(|link| confirms(link)).map(|link| link.facts.node_id);
     // Another node has taken the address of a member that has none. The cluster may never declare that member failed.
     let may_be_elected = |member: &&ClusterNode| !member.has_failed() && !member.flags.has(NodeFlags::NO_ADDRESS);
     let members = state.replicas_of(NodeIndex::MYSELF).map(|index| state.node(index)).filter(may_be_elected);

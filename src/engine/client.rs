@@ -102,7 +102,7 @@ pub struct Caller {
     pub kind: ClientKind,
     /// A script asks that neither files nor replicas have what this call changes (`redis.set_repl`).
     pub is_muted: bool,
-    /// The request may use any key of the node, so core 0 runs it when it has them all (`loans`).
+    /// The request may use keys of several cores, so the core that runs it may have to borrow them (`loans`).
     pub needs_all_keys: bool,
     /// The client's descriptor, by which the runtime finds out whether the client is still there. `NO_DESCRIPTOR` where there is no client.
     pub descriptor: i32,

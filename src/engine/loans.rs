@@ -225,6 +225,12 @@ pub fn lenders(core: &Core) -> CoreSetIter {
     if let KeysAtHand::Borrowed(borrowed) = &core.keys_at_hand { borrowed.lenders } else { CoreSet::default() }.iter()
 }
 
+/// The lenders whose keys a script that runs now may use. In cluster mode, any other core than core 0 borrows
+/// only to check watches.
+pub fn lenders_for_script(core: &Core) -> CoreSet {
+    lenders(core).filter(|_| !core.cluster.enabled || core.id == CoreId::FIRST).collect()
+}
+
 /// The cores whose keys this one can use now.
 #[inline]
 pub fn here(core: &Core) -> CoreSet {

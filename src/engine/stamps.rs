@@ -54,7 +54,7 @@ pub struct Copies {
 /// One core's part.
 pub struct Stamps {
     pub board: Box<dyn StampBoard>,
-    /// The core whose thread this is. `Core::id` names a lender while core 0 works on borrowed keys.
+    /// The core that has these stamps.
     home: CoreId,
     /// The stamp of the open batch. A number is 0 until it is drawn.
     open: Stamp,

@@ -120,7 +120,7 @@ pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Resu
 /// Whether a transaction must run at the barrier: in pieces, or because it may change the state of the node. No core may
 /// see its writes without that change.
 pub fn needs_barrier(core: &Core, queue: &[Queued]) -> bool {
-    let may_publish = |queued: &Queued| queued.command.spec().run.is_for_first_core() && !queued.needs_all_keys;
+    let may_publish = |queued: &Queued| queued.command.spec().run.is_for_first_core();
     has_pieces(core, queue) || core.are_slots_spread() && queue.iter().any(may_publish)
 }
 

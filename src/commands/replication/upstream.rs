@@ -115,7 +115,7 @@ fn role(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
 const REPLICAOF: CommandSpec = CommandSpec {
     name: "replicaof",
     arity: Arity::Exactly(3),
-    flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::STALE).and(Flags::NO_ASYNC_LOADING),
+    flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::STALE).and(Flags::NO_ASYNC_LOADING).and(Flags::AT_BARRIER),
     keys: Keys::None,
     group: Group::Server,
     since: "5.0.0",

@@ -42,7 +42,7 @@ struct At {
 
 impl At {
     fn own(core: &Core, index: usize) -> At {
-        At { owner: core.id, index }
+        At { owner: core.keys_owner(), index }
     }
 
     fn get(self, core: &Core) -> &Waiter {
@@ -99,7 +99,7 @@ pub fn look_again(core: &mut Core) {
 pub fn serve(core: &mut Core) {
     if core.replication.is_failing_over && core.replication.role.is_replica() && !core.disk.loading {
         // The new primary has written, so it has taken over. Nothing must be popped here.
-        loans::here(core).iter().for_each(|owner| dismiss_waiters(core, owner));
+        dismiss_waiters(core);
     }
     // Keys may have expired while the command that made them ready took its time.
     core.read_clock();
@@ -312,10 +312,17 @@ pub fn redirect(core: &mut Core) {
     if core.cluster.is_closed || !core.cluster.enabled && core.replication.holds_writes {
         return;
     }
-    let waiters = core.blocked.waiters.iter().filter(|(_, waiter)| waiter.is_home());
-    let redirected: Vec<(usize, CommandError)> =
-        waiters.filter_map(|(index, waiter)| Some((index, slot_or_role_redirection(core, waiter)?))).collect();
-    redirected.into_iter().for_each(|(index, error)| refuse(core, At::own(core, index), &error));
+    let redirected: Vec<(At, CommandError)> =
+        homes(core).filter_map(|home| Some((home, slot_or_role_redirection(core, home.get(core))?))).collect();
+    redirected.into_iter().for_each(|(home, error)| refuse(core, home, &error));
+}
+
+/// The homes of all waiters on this core and its lenders.
+fn homes(core: &Core) -> impl Iterator<Item = At> {
+    loans::here(core).iter().flat_map(move |owner| {
+        let waiters = loans::blocked_of(core, owner).into_iter().flat_map(|table| &table.waiters);
+        waiters.filter(|(_, waiter)| waiter.is_home()).map(move |(index, _)| At { owner, index })
+    })
 }
 
 /// Returns the error that sends a waiter to the node that serves it now: the slot's owner, or this node's primary.
@@ -343,19 +350,17 @@ fn refuse(core: &mut Core, home: At, error: &CommandError) {
 /// During FAILOVER they go on waiting, because the node may become the primary again. Call this again when it has ended.
 pub fn on_demotion(core: &mut Core) {
     if !core.replication.is_failing_over {
-        dismiss_waiters(core, core.id);
+        dismiss_waiters(core);
     }
 }
 
-fn dismiss_waiters(core: &mut Core, owner: CoreId) {
+fn dismiss_waiters(core: &mut Core) {
     let can_stay = |waiter: &Waiter| match core.cluster.enabled {
         _ if waiter.wait.keys.is_empty() => false,
         true => !waiter.command.spec().flags.has(Flags::WRITE),
         false => waiter.caller.routing.follows_redirects(),
     };
-    let waiters = loans::blocked_of(core, owner).into_iter().flat_map(|table| &table.waiters);
-    let dismissed = waiters.filter(|(_, waiter)| waiter.is_home() && !can_stay(waiter));
-    for home in dismissed.map(|(index, _)| At { owner, index }).collect::<Vec<At>>() {
+    for home in homes(core).filter(|home| !can_stay(home.get(core))).collect::<Vec<At>>() {
         // Before the reply, so that no later request of the client runs.
         core.effects.push(Effect::Dismiss(home.get(core).caller.client));
         refuse(core, home, &CommandError::STATE_CHANGED);

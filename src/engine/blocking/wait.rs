@@ -151,25 +151,3 @@ pub fn waits(timeout: Timeout, nothing: Nothing) -> Wait {
         request: None,
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_end_of_a_move_looks_only_at_keys_that_were_put_off_and_at_each_once() {
-        let place = |number: u32| (0, Box::from(number.to_be_bytes()));
-        let mut blocked = Blocked::default();
-        blocked.by_key.extend((0..1000).map(|number| (place(number), Line::default())));
-        blocked.resume_put_off();
-        assert!(!blocked.has_ready());
-        // Nobody waits for the last one any more.
-        blocked.put_off.extend([7, 9, 5000].map(place));
-        blocked.make_ready(place(9));
-        blocked.resume_put_off();
-        let ready: Vec<KeyInDb> = std::iter::from_fn(|| blocked.next_ready()).map(|(place, _)| place).collect();
-        assert_eq!(ready, [9, 7].map(place));
-        blocked.make_ready(place(9));
-        assert!(blocked.has_ready());
-    }
-}

@@ -51,6 +51,7 @@ pub(super) struct Parked {
 pub struct Busy {
     is_function: bool,
     is_half_done: bool,
+    is_transaction: bool,
     client_id: u64,
     lenders: CoreSet,
 }
@@ -73,7 +74,7 @@ pub(super) fn park(core: &mut Core, caller: Caller, script: Script, running: Run
         String::from_utf8_lossy(name)
     );
     let time_of_keys = core.keyspace.now();
-    let lenders = loans::lenders(core).collect();
+    let lenders = loans::lenders_for_script(core);
     let parked = Parked { script, running, caller, time_of_keys, view: None, sequence: 0, lenders, killed: None };
     core.scripting.parked = Some(Box::new(parked));
     core.set_time_of_keys(time_of_keys);
@@ -115,7 +116,12 @@ impl Core {
     /// Keeps the node busy for a transaction in pieces, whose script is parked. It may go on with the keys of any core.
     pub fn suspend_transaction(&mut self, client_id: u64, is_half_done: bool) {
         let (is_function, lenders) = (self.all_busy().any(|busy| busy.is_function), self.slot_cores());
-        self.scripting.transaction = Some(Busy { is_function, is_half_done, client_id, lenders });
+        self.scripting.transaction = Some(Busy { is_function, is_half_done, is_transaction: true, client_id, lenders });
+    }
+
+    /// Whether a transaction of any core is suspended.
+    pub fn is_transaction_suspended(&self) -> bool {
+        self.all_busy().any(|busy| busy.is_transaction)
     }
 
     /// Undoes [`Core::suspend_transaction`].
@@ -154,6 +160,7 @@ impl Core {
         Some(Busy {
             is_function: parked.running.is_function,
             is_half_done,
+            is_transaction: false,
             client_id: parked.caller.client.id,
             lenders: parked.lenders,
         })
@@ -184,10 +191,14 @@ impl Core {
     pub fn has_script_to_go_on_with(&self) -> bool {
         // In a transaction, what stands behind it may write.
         let only_reads = |parked: &Parked| parked.script.run.only_reads() && !parked.caller.must_not_wait;
-        // The handover waits for a script that has written.
+        // The handover waits for a script that has written, and for a suspended transaction that may.
+        let is_awaited = || self.all_busy().any(|busy| busy.is_transaction && busy.is_half_done);
         let may_go_on =
             |parked: &Parked| parked.killed.is_some() || only_reads(parked) || parked.script.run.is_half_done();
-        self.scripting.parked.as_ref().is_some_and(|parked| may_go_on(parked) || !self.is_handing_over())
+        self.scripting
+            .parked
+            .as_ref()
+            .is_some_and(|parked| may_go_on(parked) || !self.is_handing_over() || is_awaited())
     }
 
     /// The script that has just been parked is to be answered under this number.

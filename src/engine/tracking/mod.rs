@@ -228,8 +228,8 @@ pub fn receive(client: &mut Client, me: ClientRef, delivery: &Delivery, awaits_r
     }
 }
 
-/// What another client would have been told has reached the client to which it is redirected. With `is_early`, it comes before
-/// the reply to that client's last request.
+/// What another client would have been told has reached the client to which it is redirected. With `is_early`, the last request
+/// of that client has not taken effect for it yet.
 pub fn redirected(client: &Client, delivery: &Delivery, is_early: bool) -> Told {
     // In version 2 only a client that listens can be told anything.
     if client.resp == RespVersion::V3 || if is_early { client.was_listening } else { client.is_listening() } {

@@ -278,6 +278,8 @@ pub enum Pending<'a> {
     ForSlots(&'a SlotSet),
     /// A request that waits on any core although other cores have run later ones of its connection.
     Backlog,
+    /// A client of any core may be blocked on keys of several cores.
+    TiedSlots,
 }
 
 /// The output of this core's connections.

@@ -21,7 +21,7 @@ use super::exec::Pieces;
 use super::message::Message;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::Clock;
+use crate::base::clock::{Clock, UnixMillis};
 use crate::engine::loans;
 use crate::engine::transactions::{self, Objection};
 use crate::runtime::cores::barrier::{Meeting, Report};
@@ -35,6 +35,8 @@ pub struct AtBarrier {
     pub amid: Option<Amid>,
     /// The rest of a transaction whose script takes too long. Meanwhile the cores leave the barrier, and answer BUSY.
     pub suspended: Option<Pieces>,
+    /// The time by which keys expire in such a transaction of any core.
+    suspended_time: Option<UnixMillis>,
     /// During a transaction in pieces that writes: its messages, which replicas must get after its writes.
     pub after_unit: Option<Vec<u8>>,
     /// When this core stopped serving its clients. `None` while it serves them.
@@ -113,6 +115,9 @@ impl CoreServer {
             return self.end_moment();
         }
         self.core.pause.is_at_barrier = true;
+        if let Some(time) = self.at_barrier.suspended_time.take_if(|_| !self.core.is_transaction_suspended()) {
+            self.core.set_time_of_keys(time);
+        }
         if all.wanted_by == Some(self.core.id) {
             self.run_alone();
         }
@@ -143,6 +148,9 @@ impl CoreServer {
 
     /// A request has ended on all cores. Keys expire again, and blocked clients are served.
     fn end_moment(&mut self) {
+        if self.core.is_transaction_suspended() {
+            self.at_barrier.suspended_time.get_or_insert(self.core.keyspace.now());
+        }
         self.core.pause.is_at_barrier = false;
         self.core.reset_time_of_keys();
         if !(self.core.is_under_script() || self.mesh.loans.is_waiting()) {

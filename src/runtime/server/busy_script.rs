@@ -139,7 +139,8 @@ impl CoreServer {
     }
 
     /// Runs a half-done script and its transaction to their end, because something has begun that must see all of them.
-    /// Core 0 begins no such thing once it knows of the script, so a script that needs a loan never has to.
+    /// A script that needs a loan stays. So such things are decided at the barrier, where core 0 knows of all scripts, or
+    /// wait for `Core::is_any_script_half_done`.
     pub(super) fn complete_script(&mut self) {
         while self.core.has_half_done_script() && self.core.lenders_of_parked_script().is_empty() {
             self.run_script(Stretch::ToItsEnd);
@@ -215,7 +216,7 @@ impl CoreServer {
         let Some(Effect::Answer { reply: mut of_script, .. }) = core.effects.pop() else {
             unreachable!("a script that has ended is answered")
         };
-        let lacks_keys = !loans::here(core).includes(running.owners);
+        let lacks_keys = !loans::here(core).includes(running.lenders);
         let RunningExec { exec, reply, .. } = &mut running;
         let length = of_script.len_bytes();
         of_script.drain_into(reply, length);

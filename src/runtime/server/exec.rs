@@ -32,8 +32,8 @@ pub struct RunningExec {
     /// The replies so far.
     pub reply: Box<ReplyBuffer>,
     scope: ReplyScope,
-    /// The cores whose keys it had when it began.
-    pub owners: CoreSet,
+    /// The cores whose keys it may need again.
+    pub lenders: CoreSet,
 }
 
 /// The pieces of a transaction that have not been sent yet.
@@ -172,7 +172,10 @@ impl CoreServer {
                 Ran::ToItsEnd
             }
         };
-        self.after_exec_step(RunningExec { exec, target, reply, scope, owners: loans::here(&self.core) }, ran);
+        self.after_exec_step(
+            RunningExec { exec, target, reply, scope, lenders: loans::lenders_for_script(&self.core) },
+            ran,
+        );
     }
 
     /// Replies to a transaction that has ended, or keeps it while a script of it is suspended.

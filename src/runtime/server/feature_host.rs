@@ -269,6 +269,7 @@ impl Requests for CoreServer {
         match work {
             Pending::Flush => self.gathers.iter().any(|(_, gather)| flush::drops_all_keys(gather.call.command.spec())),
             Pending::ForSlots(slots) => self.has_work_for(slots),
+            Pending::TiedSlots => !self.mesh.tied_slots.is_empty(),
             Pending::Backlog => self.mesh.order.is_stalled(),
         }
     }

@@ -37,6 +37,8 @@ pub struct Lending {
     ended: Vec<ClientRef>,
     /// The cores that the last loan has shown to be needed too.
     more: CoreSet,
+    /// Some of the work has waited for a slow core.
+    is_overdue: bool,
     /// The suspended script needs a loan for its next slice.
     pub is_slice_due: bool,
     /// When this core last asked, its primary's stream waited for a loan. So all that came before has its place.
@@ -98,17 +100,30 @@ impl CoreServer {
     fn ask_for_loan(&mut self) {
         let (core, lending, late) = (&self.core, &self.lending, self.mesh.loans.late_cores());
         let is_for_stream = replication::stream::wants_loan(self);
-        let needs = (lending.queue.iter().map(|work| work.owners(core).unwrap_or(core.slot_cores())))
-            .chain(lending.is_slice_due.then(|| core.lenders_of_parked_script()))
-            .chain(core.blocked.has_unserved().then(|| blocking::partners(core, &core.blocked.unserved_slots())))
+        let others = (lending.is_slice_due.then(|| core.lenders_of_parked_script()).into_iter())
             .chain(is_for_stream.then(|| core.slot_cores()));
-        let mut timely = needs.filter(|cores| cores.common(late).is_empty()).peekable();
+        let mut timely = self.timely_needs(late).chain(others.filter(|cores| cores.common(late).is_empty())).peekable();
         if timely.peek().is_none() {
             return;
         }
         let cores: CoreSet = timely.flatten().chain(lending.more.without(late)).collect();
         self.lending.is_for_stream = is_for_stream;
         self.mesh.ask_for_loan(cores.common(self.core.slot_cores()).without(CoreSet::of(self.core.id)));
+    }
+
+    /// The cores that each piece of queued work needs, and those for blocked clients, unless any of them is `late`. Work behind
+    /// such work of its client is left out too.
+    fn timely_needs(&self, late: CoreSet) -> impl Iterator<Item = CoreSet> {
+        let (core, mut delayed) = (&self.core, HashSet::default());
+        let of_work = self.lending.queue.iter().filter_map(move |work| {
+            let (cores, id) = (work.owners(core).unwrap_or(core.slot_cores()), work.client().id);
+            if !cores.common(late).is_empty() {
+                delayed.insert(id);
+            }
+            (!delayed.contains(&id)).then_some(cores)
+        });
+        let of_waiters = core.blocked.has_unserved().then(|| blocking::partners(core, &core.blocked.unserved_slots()));
+        of_work.chain(of_waiters.filter(|cores| cores.common(late).is_empty()))
     }
 
     /// Takes this core's next step in the loan that is next in the order. Returns true if that has ended for this core.
@@ -125,7 +140,7 @@ impl CoreServer {
         }
         match self.mesh.loans.poll(if self.stopped.is_some() { u64::MAX } else { now_us }) {
             Turn::Wait => return false,
-            Turn::GiveUp => {}
+            Turn::GiveUp => self.lending.is_overdue = true,
             Turn::Run(lenders, parcels) => self.run_with_loans(stamp + 1, lenders, parcels),
             Turn::TakeBack(borrower, parcel) => {
                 parcel.loan.put_back(&mut self.core);
@@ -195,15 +210,19 @@ impl CoreServer {
         let is_piece = self.core.pause.is_at_barrier;
         let mut run: Option<InputRun> = None;
         self.lending.clients.clear();
-        for work in std::mem::take(&mut self.lending.queue) {
+        for mut work in std::mem::take(&mut self.lending.queue) {
             // As in a turn, the output limits apply before a pipeline can exceed them by far.
             let client = work.client();
             let unsent_bytes =
                 self.connections.of(&self.core, client).filter(|_| !is_piece).map(|own| own.unsent_bytes());
             run =
                 unsent_bytes.map(|_| run.filter(|run| run.client == client).unwrap_or_else(|| self.begin_run(client)));
+            // Others may have pushed elements since its client has gone, which nobody would get.
+            let has_gone = self.lending.is_overdue && self.lending.ended.contains(&client);
+            let is_abandoned = has_gone && !work.survives(Departure::InputEnded, Until::SlotsHaveMoved);
             match () {
                 () if self.lending.has_work_of(client) => self.lending.push(work),
+                () if is_abandoned => self.abandon(client),
                 () if unsent_bytes > run.map(|run| run.output_max_bytes) => self.hold(work, Until::NextTurn),
                 () if is_behind && !is_piece && !self.core.is_busy() => self.hold(work, Until::NextTick),
                 () => self.admit(work, !is_piece),
@@ -213,10 +232,8 @@ impl CoreServer {
             self.on_departure(client, Departure::InputEnded);
         }
         // Only the lenders knew with which other cores their slots are tied.
-        let (core, late) = (&self.core, self.mesh.loans.late_cores());
-        let needs = self.lending.queue.iter().filter_map(|work| work.owners(core));
-        let needs = needs.chain([blocking::partners(core, &core.blocked.unserved_slots())]);
-        self.lending.more = needs.filter(|cores| cores.common(late).is_empty()).flatten().collect();
+        self.lending.more = self.timely_needs(self.mesh.loans.late_cores()).flatten().collect();
+        self.lending.is_overdue &= self.lending.has_work();
     }
 }
 

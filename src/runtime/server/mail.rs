@@ -55,7 +55,8 @@ impl CoreServer {
 
     /// Draws a reading, and collects the envelopes below it. Returns true if there was anything to do before that.
     pub(super) fn collect_envelopes(&mut self, may_lend: bool) -> bool {
-        let worked = !self.mesh.loans.is_waiting() && replication::stream::apply_if_due(self);
+        let is_free = !(self.mesh.loans.is_waiting() || self.core.pause.is_at_barrier);
+        let worked = is_free && replication::stream::apply_if_due(self);
         self.mesh.collect();
         // The requests may have been sent since this turn began.
         self.core.begin_requests();

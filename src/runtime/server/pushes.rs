@@ -182,7 +182,7 @@ impl Pushes<'_> {
     /// Tells a tracking client of this core of a change, in the way that its options ask for.
     fn invalidate(&mut self, to: ClientRef, delivery: &Delivery) {
         let awaits_replies = self.connections.get(to.index).is_some_and(|connection| !connection.pending.is_empty());
-        let is_early = self.connections.get(to.index).is_some_and(|connection| connection.pending.is_last_passed());
+        let is_early = self.connections.get(to.index).is_some_and(|connection| connection.pending.has_running());
         let client = self.receiver(to).filter(|client| client.closing.is_none());
         let told = match (client, delivery) {
             (Some(client), Delivery::Redirected { .. }) => tracking::redirected(client, delivery, is_early),

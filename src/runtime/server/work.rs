@@ -200,8 +200,8 @@ impl Work {
         // A share that changes something cannot be refused, because other cores have done theirs.
         let spec = call.command.spec();
         let changes_script = spec.flags.has(Flags::WRITE) || spec.group == Group::Scripting;
-        // A new monitor would see only the second half of the script, and DEBUG only its first writes.
-        let sees_half = spec.name == "monitor" || spec.name == "debug" && core.is_any_script_half_done();
+        // DEBUG would see only the first writes of the script.
+        let sees_half = spec.name == "debug" && core.is_any_script_half_done();
         (changes_script || sees_half) && !spec.flags.has(Flags::ALLOW_BUSY)
     }
 

@@ -1,7 +1,7 @@
 //! A primary whose keys lie on several cores, each of which adds to the one log: a cluster node, and a redis-server outside of any
 //! cluster that copies it.
 
-use super::nodes::{Info, SYNC_LIMIT, follow, node, settle, wait_for_replicas};
+use super::nodes::{Info, SYNC_LIMIT, follow, node, pair, settle, wait_for_replicas};
 use super::seed;
 use crate::cluster::nodes as cluster;
 use crate::support::random::Random;
@@ -158,4 +158,16 @@ fn wait_covers_the_writes_of_all_cores() {
             assert_eq!(theirs.must(&format!("GET {number}:{part}")).text(), number.to_string());
         }
     }
+}
+
+#[test]
+fn a_reader_that_is_blocked_on_two_cores_of_a_replica_misses_no_entry() {
+    let (primary, replica) = pair(Kind::Slotcore, Kind::Slotcore, &["--cores", "2", "--active-cores", "all"]);
+    let (mut reader, mut watcher) = (replica.connect(), replica.connect());
+    // The slots of `a` and `b` are 15495 and 3300, which have different cores.
+    reader.send(b"XREAD BLOCK 0 STREAMS a b $ $\r\n");
+    assert!(holds_within(SYNC_LIMIT, || watcher.info_number("blocked_clients") == 1));
+    primary.connect().pipeline(&["XADD b MAXLEN 1 1-1 f v", "XADD b MAXLEN 1 2-1 f v"].map(str::to_owned));
+    let entries = reader.read().to_string();
+    assert!(entries.contains("1-1") && !entries.contains("2-1"), "{entries}");
 }

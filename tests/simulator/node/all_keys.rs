@@ -326,6 +326,57 @@ fn the_requests_of_a_listener_that_wait_for_a_loan_keep_their_order() {
 }
 
 #[test]
+fn no_key_expires_in_a_transaction_while_its_script_is_suspended() {
+    for mode in MODES {
+        let (mut node, [client, _], [.., d]) = standalone(&format!("{mode}\nbusy-reply-threshold 5"));
+        node.send(client, &format!("MULTI\nSET {d} 5 PX 10\nINFO cpu\nEVAL \"{SPIN}\" 1 {d} 40\nINCR {d}\nEXEC"));
+        (0..5).for_each(|_| _ = node.reply(client));
+        assert_eq!(node.reply(client).items()[3].to_string(), ":6", "{mode}");
+    }
+}
+
+#[test]
+fn a_pipeline_gets_no_busy_for_its_own_slow_script() {
+    let (mut node, [client, _], [a, _, c, d]) = standalone("busy-reply-threshold 5");
+    let script = |key| format!("EVAL \"{SPIN} return 0\" 1 {key} 20");
+    node.expect(client, &format!("{}\n{}\nINCR {c}\nINCR {a}", script(&c), script(&d)), &[":0", ":0", ":1", ":1"]);
+}
+
+#[test]
+fn failover_does_not_begin_beside_a_script_that_has_written_to_borrowed_keys() {
+    let (mut node, [client, _], [_, b, c, _]) = standalone("busy-reply-threshold 5");
+    let admin = node.client(0);
+    node.hold(0);
+    let code = format!("redis.call('INCR', KEYS[1]) {SPIN} return redis.call('INCR', KEYS[2])");
+    node.send(client, &format!("EVAL \"{code}\" 2 {b} {c} 100"));
+    node.send(admin, "FAILOVER");
+    (0..6).for_each(|_| [1, 2].into_iter().for_each(|core| _ = node.step(core)));
+    node.release(0);
+    assert!(node.reply(admin).to_string().starts_with("-BUSY"));
+    node.expect(client, "", &[":1"]);
+}
+
+#[test]
+fn no_loan_is_taken_for_work_behind_work_that_waits_for_a_slow_core() {
+    let (mut node, [client, _], [_, b, c, d]) = standalone("");
+    node.hold(2);
+    node.send(client, &format!("COPY {b} {c}\nGET {d}"));
+    node.advance(Duration::from_millis(100));
+    node.release(2);
+    node.expect(client, "", &[":0", "nil"]);
+    assert_eq!(info(&mut node, client, "key_loans"), [1]);
+}
+
+#[test]
+fn a_slow_script_in_a_cluster_keeps_getting_the_keys_that_core_0_has_borrowed_for_it() {
+    let (mut node, [client, _], [.., d]) = standalone("cluster-enabled yes\nbusy-reply-threshold 5");
+    let script = format!("EVAL \"{SPIN} return redis.call('INCR', KEYS[1])\" 1 {d} 20");
+    node.send(client, &format!("MULTI\nINCR {d}\nFUNCTION FLUSH\n{script}\nEXEC"));
+    (0..4).for_each(|_| _ = node.reply(client));
+    node.expect(client, &format!("GET {d}"), &["[:1, +OK, :2]", "'2'"]);
+}
+
+#[test]
 fn a_pipeline_with_much_output_takes_several_loans() {
     let (mut node, [other, _], [_, b, c, _]) = standalone("");
     let client = node.client(0);

@@ -86,6 +86,27 @@ fn a_wait_that_has_ended_leaves_nothing_at_any_owner() {
 }
 
 #[test]
+fn nothing_is_taken_for_a_client_that_has_gone_while_an_owner_was_slow() {
+    let (mut node, [admin, waiter, ..], [_, b, c, _]) = standalone();
+    node.hold(2);
+    node.send(waiter, &format!("BLPOP {b} {c} 0"));
+    node.advance(Duration::from_millis(50));
+    node.end_input(waiter);
+    node.expect(admin, &format!("RPUSH {b} job"), &[":1"]);
+    node.release(2);
+    node.advance(Duration::from_millis(50));
+    node.expect(admin, &format!("LLEN {b}"), &[":1"]);
+}
+
+#[test]
+fn a_transaction_that_demotes_the_node_serves_no_waiter() {
+    let (mut node, [admin, waiter, ..], [.., d]) = standalone();
+    block(&mut node, waiter, &format!("BLPOP {d} 0"));
+    node.send(admin, &format!("MULTI\nRPUSH {d} x\nREPLICAOF 127.0.0.1 1\nEXEC"));
+    assert!(node.reply(waiter).to_string().starts_with("-UNBLOCKED"));
+}
+
+#[test]
 fn waiters_keep_their_order_while_the_slots_spread_and_gather() {
     for counts in [[4, 4, 4], [1, 4, 2], [2, 4, 1], [4, 1, 3], [3, 2, 4]] {
         let (mut node, [writer, first, second, third], [_, b, c, d]) = standalone();

@@ -33,8 +33,10 @@ fn a_redirected_invalidation_does_not_wait_for_the_core_of_the_tracking_client()
         node.expect(reader, &requests, &["+OK", "null"]);
         node.hold(1);
         assert!(!node.call(writer, &write.replace("{k}", &key)).is_error());
-        node.expect(receiver, "PING", &[&format!(">['invalidate', {}]", keys.replace("{k}", &key)), "+PONG"]);
+        node.send(receiver, "PING");
+        node.expect(receiver, "", &[&format!(">['invalidate', {}]", keys.replace("{k}", &key))]);
         node.release(1);
+        node.expect(receiver, "", &["+PONG"]);
         node.settle();
         assert!(node.frames(receiver).is_empty() && node.frames(reader).is_empty());
 
@@ -55,12 +57,12 @@ fn a_new_monitor_does_not_see_half_of_a_slow_script() {
         local last = now() + 5 while now() < last do end return redis.call('INCR', KEYS[1])";
     node.send(runner, &format!("EVAL \"{script}\" 1 {key}"));
     node.step(1);
-    // MONITOR passes the gate before the script has begun, and finds it suspended.
+    // MONITOR comes to the gate before the script has begun, and finds it suspended at the barrier.
     node.send(monitor, "MONITOR");
     node.step(1);
     node.settle();
     assert_eq!(node.frames(runner), [":1"]);
-    assert_eq!(node.frames(monitor), ["+OK"]);
+    assert!(matches!(&node.frames(monitor)[..], [only] if only.starts_with("-BUSY")));
 }
 
 #[test]
@@ -69,8 +71,6 @@ fn a_killed_subscriber_is_no_receiver_once_client_kill_has_answered() {
     let (killer, subscriber) = (node.client(0), node.client(1));
     node.call(subscriber, "SUBSCRIBE news");
     node.send(killer, &format!("CLIENT KILL ID {}\nPUBLISH news late", subscriber.number));
-    [0, 1].into_iter().for_each(|core| _ = node.step(core));
-    node.hold(1);
     node.expect(killer, "", &[":1", ":0"]);
 }
 

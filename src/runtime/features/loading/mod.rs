@@ -261,6 +261,11 @@ fn load_slice(host: &mut impl Host, mut part: Box<Part>) -> bool {
 #[cold]
 fn tell_of_journal(host: &mut impl Host, number: u64) {
     // A slow script, or a flush under way, would change data later. The files would lack that.
+    host.complete_script();
+    if host.core().is_any_script_half_done() {
+        // It has borrowed keys, so it can end only slice by slice.
+        return;
+    }
     host.abort_script();
     let is_flushing = host.has_pending(Pending::Flush);
     let figures = host.core().append_figures;

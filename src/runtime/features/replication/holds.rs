@@ -54,11 +54,12 @@ pub(super) fn tell_if_moves_have_ended(host: &mut impl Host) {
 }
 
 /// Whether core 0 must be told that this core writes no more. A half-done script still writes, and so do the blocked
-/// clients that wait for its end.
+/// clients that wait for its end, and the rest of a transaction at the barrier.
 #[inline]
 pub(super) fn is_still(host: &impl Host) -> bool {
     !state(host).core_holds.still_after_script.is_empty()
         && !host.core().is_any_script_half_done()
+        && !host.core().pause.is_at_barrier
         && !host.has_pending(Pending::Backlog)
 }
 

@@ -27,6 +27,7 @@ use crate::replication::log::{Block, Piece};
 use crate::replication::upstream::Halt;
 use crate::resp::{Args, ReplyBuffer, write_request};
 use crate::runtime::features::events::{Condition, NodeEvent, emit_on_first};
+use crate::runtime::features::host::Pending;
 use crate::runtime::features::{Driver, FirstHost, Host, bus};
 use crate::runtime::io::backend::RECEIVE_BUFFER_BYTES;
 
@@ -301,7 +302,7 @@ pub fn wants_barrier(host: &impl Host) -> bool {
 /// Whether the stream waits only for the keys of the other cores.
 #[inline]
 pub fn wants_loan(host: &impl Host) -> bool {
-    wants_barrier(host) && !host.core().cluster.enabled
+    wants_barrier(host) && !host.core().cluster.enabled && !host.core().pause.is_at_barrier
 }
 
 /// Whether this is the connection to the primary, and what was put aside of it may need a loan. It must not be removed
@@ -378,8 +379,9 @@ fn deal(host: &mut impl FirstHost, client: ClientRef, may_await: MayAwait) -> bo
     let mut stream = std::mem::take(&mut dealer(host).stream);
     // A half received transaction has been read by the other routes.
     has_loan.then(|| stream.rewind());
-    // Monitors must see the commands in their order.
-    let all_wait = may_wait && routes.is_spread_standalone() && !host.core().monitors.is_empty();
+    // Monitors must see the commands in their order, and clients that are blocked on several cores each change.
+    let needs_one_core = !host.core().monitors.is_empty() || host.has_pending(Pending::TiedSlots);
+    let all_wait = may_wait && routes.is_spread_standalone() && needs_one_core;
     let unit_waits = flush_waits || routes.is_spread_standalone();
     dealer(host).aside_bytes = 0;
     let (mut halt, mut scratch) = (None, ReplyBuffer::new());

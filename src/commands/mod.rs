@@ -30,6 +30,14 @@ pub fn shows_client_buffers(spec: &CommandSpec, args: &Args<'_>) -> bool {
     }
 }
 
+/// Whether a command shows the replication offset. The runtime must put all acknowledged writes into the log first.
+pub fn shows_offset(spec: &CommandSpec, args: &Args<'_>) -> bool {
+    match spec.name {
+        "info" => server::info::shows_replication(args),
+        name => matches!(name, "role" | "cluster|shards"),
+    }
+}
+
 /// The command table, by family.
 pub const FAMILIES: &[&[CommandSpec]] = &[
     connection::COMMANDS,

@@ -151,6 +151,7 @@ impl CoreServer {
             Message::ToMerge(_) | Message::CatchUp(_) => unreachable!("these are sent with a place"),
             Message::Listener { client_id, is_listener } => self.listeners.set(client_id, is_listener),
             Message::CaughtUp(client) => self.on_caught_up(client),
+            Message::LogCaughtUp(client) => self.on_log_caught_up(client),
             Message::Reply { target, reply } => self.answer_at_once(target, reply),
             Message::AwaitFiles { target, reply, others } => {
                 self.finish_before(

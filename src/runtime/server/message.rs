@@ -71,6 +71,8 @@ pub enum Message {
     CatchUp(ClientRef),
     /// This client has got all pushes that come before its next request.
     CaughtUp(ClientRef),
+    /// The log has all writes that come before this client's next request, once this message leaves core 0's merge.
+    LogCaughtUp(ClientRef),
     /// A value from core 0 for every core. The receiver takes it over and sends `Published`.
     Publish {
         ticket: u32,

@@ -2,20 +2,24 @@
 //!
 //! A request that locks keys first stops all cores from pinning requests (`backlog`). A blocking command with
 //! keys of several slots does that for the writes to these slots (`cores::tied_slots`). A command of all cores first lets
-//! slow turns of other cores end.
+//! slow turns of other cores end. A command that shows the replication offset first lets the log get all earlier writes.
 
 use std::collections::BTreeMap;
 
 use super::CoreServer;
+use super::message::Message;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
 use crate::base::hash::HashMap;
 use crate::base::slot::Slot;
+use crate::commands;
 use crate::engine::blocking::Span;
 use crate::engine::gate::Place;
 use crate::engine::key_moves;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::resp::Args;
+use crate::runtime::features::replication;
 
 /// A core whose turn takes longer than this is slow.
 const SLOW_TURN_US: u64 = 100_000;
@@ -31,6 +35,8 @@ pub struct Precautions {
     announced: HashMap<Slot, Announcement>,
     /// By client id: the turns that began before this monotonic time must end.
     awaited_turns_us: BTreeMap<u64, (ClientRef, u64)>,
+    /// By client id: the number of its request that has waited for the log.
+    offset_readers: HashMap<u64, (ClientRef, u64)>,
 }
 
 #[derive(Default)]
@@ -63,10 +69,42 @@ impl CoreServer {
         place: Place,
     ) -> Option<Until> {
         match place {
-            Place::Every => self.awaits_slow_core(client, spec).then_some(Until::NextTick),
+            Place::Every if self.awaits_slow_core(client, spec) => Some(Until::NextTick),
+            Place::Every => self.await_log(client, spec, args),
             _ if key_moves::may_lock(spec, args) => self.announce_lock(client),
             Place::AllKeys if spec.flags.has(Flags::BLOCKING) => self.announce_ties(client, Span::of(spec, args)?),
+            _ if spec.run.is_for_first_core() => self.await_log(client, spec, args),
             _ => None,
+        }
+    }
+
+    /// If a command shows the replication offset, lets the log get all writes that have been acknowledged. Clients compare that
+    /// offset with a replica's to learn whether it has their writes.
+    #[cold]
+    fn await_log(&mut self, client: ClientRef, spec: &CommandSpec, args: &Args<'_>) -> Option<Until> {
+        let view = &self.core.replication;
+        if !view.feeds || view.role.is_replica() || self.core.pause.is_at_barrier || !commands::shows_offset(spec, args)
+        {
+            return None;
+        }
+        if !self.core.are_slots_spread() {
+            replication::feed::flush_journal(self);
+            return None;
+        }
+        let request = (client, self.core.clients[client.index as usize].traffic.requests_count);
+        if self.precautions.offset_readers.insert(client.id, request) == Some(request) {
+            return None;
+        }
+        self.mesh.send(CoreId::FIRST, Message::ToMerge(Box::new(Message::LogCaughtUp(client))));
+        Some(Until::LogHasCaughtUp)
+    }
+
+    /// Ends the wait of [`CoreServer::await_log`], or tells the client's core to do so.
+    pub(super) fn on_log_caught_up(&mut self, client: ClientRef) {
+        if client.core != self.core.id {
+            self.mesh.send(client.core, Message::LogCaughtUp(client));
+        } else if self.waits.get(client.id).is_some_and(|wait| wait.until == Until::LogHasCaughtUp) {
+            self.waits.end(client.id);
         }
     }
 
@@ -127,6 +165,7 @@ impl CoreServer {
         };
         precautions.lockers.retain(|client| is_under_way(*client));
         precautions.awaited_turns_us.retain(|_, (client, _)| is_under_way(*client));
+        precautions.offset_readers.retain(|_, (client, _)| is_under_way(*client));
         let ended: Vec<_> = precautions.waiters.extract_if(|_, (client, _)| !is_under_way(*client)).collect();
         ended.iter().for_each(|(_, (_, slots))| precautions.forget_slots(slots));
         let unused = precautions.announced.extract_if(|_, announcement| announcement.waiters_count == 0);

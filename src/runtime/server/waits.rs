@@ -22,6 +22,8 @@ pub enum Until {
     RepliesHaveArrived,
     /// The merge has released all that comes before the client's next request.
     MergeHasCaughtUp,
+    /// Core 0's log has all writes that come before the client's next request.
+    LogHasCaughtUp,
     /// CLIENT PAUSE, or a hold for a failover or a migration, ends or changes.
     PauseEnds,
     /// All cores stand at the barrier, and it is this client's turn.

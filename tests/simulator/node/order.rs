@@ -3,6 +3,7 @@
 use slotcore::engine::spec::Flags;
 use slotcore::engine::table::table;
 
+use super::reply::Value;
 use super::script::TestNode;
 
 /// Runs for ARGV[1] milliseconds of virtual time.
@@ -30,6 +31,42 @@ fn a_command_without_keys_waits_for_earlier_requests() {
     assert!(node.frames(subscriber).is_empty());
     node.release(1);
     node.expect(subscriber, "", &["['message', 'news', 'written']"]);
+}
+
+#[test]
+fn the_replication_offset_counts_every_acknowledged_write() {
+    type Offset = fn(&Value) -> i64;
+    let offset_of: [(&str, Offset); 2] = [
+        ("ROLE", |reply| reply.items()[1].integer()),
+        ("INFO replication", |reply| {
+            let text = reply.text();
+            text.lines().find_map(|line| line.strip_prefix("master_repl_offset:")).unwrap().parse().unwrap()
+        }),
+    ];
+    for (cores_count, home, owner) in [(1, 0, 0), (3, 0, 0), (3, 0, 1), (3, 1, 1), (3, 1, 0)] {
+        for (request, offset) in offset_of {
+            let mut node = TestNode::new(cores_count, "repl-diskless-sync-delay 0");
+            let (replica, client, key) = (node.client(0), node.client(home), node.key(owner, "k"));
+            node.send(replica, "REPLCONF capa eof\nPSYNC ? -1");
+            node.advance(std::time::Duration::from_millis(1500));
+            let before = offset(&node.call(client, request));
+            // A core that has work to do holds back the records of the others.
+            let slow = (cores_count > 1).then(|| (node.client(0), node.key(2, "k")));
+            if let Some((other, key)) = &slow {
+                node.hold(2);
+                node.send(*other, &format!("GET {key}"));
+                node.settle();
+            }
+            node.send(client, &format!("SET {key} 1\n{request}"));
+            node.settle();
+            slow.iter().for_each(|_| node.release(2));
+            assert_eq!(node.reply(client).to_string(), "+OK");
+            let shown = offset(&node.reply(client));
+            node.settle();
+            assert!(shown > before, "{request} on core {home} of {cores_count}");
+            assert_eq!(shown, offset(&node.call(client, request)), "{request} on core {home} of {cores_count}");
+        }
+    }
 }
 
 #[test]

@@ -49,6 +49,11 @@ pub fn shows_memory(args: &Args<'_>) -> bool {
     sections(args).contains(&Section::Memory)
 }
 
+/// Whether this INFO shows the section on replication.
+pub fn shows_replication(args: &Args<'_>) -> bool {
+    sections(args).contains(&Section::Replication)
+}
+
 /// INFO [section ...], one core's share.
 fn info_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let sections = sections(args);

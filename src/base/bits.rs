@@ -3,6 +3,8 @@
 //! Bit 0 is the highest bit of the first byte, as SETBIT counts. Whole strings are worked on in words of 64 bits.
 //! Called by the bitmap commands; knows nothing of keys or replies.
 
+use super::vectors::Vectors;
+
 /// What a string of bits is combined with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Operation {
@@ -35,9 +37,16 @@ type Lanes = [u64; 4];
 const LANES_BYTES: usize = size_of::<Lanes>();
 
 /// How many bits are set.
-///
-/// Adds up vectors bit by bit (carry-save adders, after Harley and Seal), so that only one in eight has its bits counted.
 pub fn count_ones(bytes: &[u8]) -> u64 {
+    Vectors::widest().run(
+        #[inline(always)]
+        || count_by_vectors(bytes),
+    )
+}
+
+/// Adds up vectors bit by bit (carry-save adders, after Harley and Seal), so that only one in eight has its bits counted.
+#[inline(always)]
+fn count_by_vectors(bytes: &[u8]) -> u64 {
     let (blocks, rest) = bytes.as_chunks::<{ 8 * LANES_BYTES }>();
     let (mut ones, mut twos, mut fours) = (Lanes::default(), Lanes::default(), Lanes::default());
     let mut eights_count = 0;
@@ -58,22 +67,26 @@ pub fn count_ones(bytes: &[u8]) -> u64 {
     8 * eights_count + 4 * count_lanes(&fours) + 2 * count_lanes(&twos) + count_lanes(&ones) + count_words(rest)
 }
 
+#[inline(always)]
 fn lanes(bytes: &[u8; LANES_BYTES]) -> Lanes {
     let (words, _) = bytes.as_chunks::<WORD_BYTES>();
     std::array::from_fn(|lane| u64::from_ne_bytes(words[lane]))
 }
 
 /// The sum of three bits in each place: what stays and what is carried.
+#[inline(always)]
 fn add_bits(a: Lanes, b: Lanes, c: Lanes) -> (Lanes, Lanes) {
     let sum = std::array::from_fn(|lane| a[lane] ^ b[lane] ^ c[lane]);
     let carry = std::array::from_fn(|lane| (a[lane] & b[lane]) | ((a[lane] ^ b[lane]) & c[lane]));
     (sum, carry)
 }
 
+#[inline(always)]
 fn count_lanes(lanes: &Lanes) -> u64 {
     lanes.iter().map(|word| u64::from(word.count_ones())).sum()
 }
 
+#[inline(always)]
 fn count_words(bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<WORD_BYTES>();
     let in_words: u64 = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
@@ -114,7 +127,11 @@ fn first_other_byte(bytes: &[u8], byte: u8) -> Option<usize> {
         let (words, _) = block.as_chunks::<WORD_BYTES>();
         words.iter().fold(0, |different, word| different | u64::from_ne_bytes(*word) ^ same) == 0
     };
-    let skipped = bytes.as_chunks().0.iter().take_while(is_same).count() * SEARCHED_BYTES;
+    let blocks_count = Vectors::widest().run(
+        #[inline(always)]
+        || bytes.as_chunks().0.iter().take_while(is_same).count(),
+    );
+    let skipped = blocks_count * SEARCHED_BYTES;
     bytes[skipped..].iter().position(|other| *other != byte).map(|at| skipped + at)
 }
 
@@ -262,6 +279,7 @@ mod tests {
             let bytes = random_bytes(&mut random, len);
             let bits = len as u64 * 8;
             assert_eq!(count_ones(&bytes), (0..bits).filter(|at| bit(&bytes, *at)).count() as u64, "{len}");
+            assert_eq!(count_by_vectors(&bytes), count_ones(&bytes), "{len}, with the baseline's vectors");
             for _ in 0..50 {
                 let (first, last) = (random.below(bits + 9), random.below(bits + 9));
                 let range = || (first..=last).filter(|at| *at < bits);

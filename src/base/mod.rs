@@ -32,5 +32,6 @@ pub mod tally;
 pub mod text;
 pub mod timestamp;
 pub mod user_data;
+pub mod vectors;
 pub mod version;
 pub mod words;

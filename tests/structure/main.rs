@@ -46,6 +46,8 @@ const RUNTIME_ONLY: &[&str] = &[
 const UNSAFE_FILES: &[&str] = &[
     "main.rs",
     "admin/backup/follow.rs",
+    "base/hyperloglog/dense_avx2.rs",
+    "base/vectors.rs",
     "keyspace/bucket.rs",
     "keyspace/entry.rs",
     "runtime/cores/mailbox.rs",

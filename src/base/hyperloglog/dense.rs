@@ -6,6 +6,8 @@
 //! ```
 
 use super::{REGISTERS, Registers};
+#[cfg(target_arch = "x86_64")]
+use super::{Vectors, dense_avx2};
 
 const REGISTER_BITS: usize = 6;
 const REGISTER_MAX: u8 = (1 << REGISTER_BITS) - 1;
@@ -19,6 +21,14 @@ pub(super) const DENSE_REGISTERS_BYTES: usize = REGISTERS * REGISTER_BITS / 8;
 
 /// Raises `registers` to the packed values.
 pub(super) fn merge_into(registers: &mut Registers, packed: &[u8]) {
+    #[cfg(target_arch = "x86_64")]
+    if dense_avx2::try_merge_into(Vectors::widest(), registers, packed) {
+        return;
+    }
+    merge_by_words(registers, packed);
+}
+
+fn merge_by_words(registers: &mut Registers, packed: &[u8]) {
     let mut values = [0; REGISTERS];
     for (eight, &[a, b, c, d, e, f]) in values.as_chunks_mut().0.iter_mut().zip(packed.as_chunks::<GROUP_BYTES>().0) {
         let group = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
@@ -30,6 +40,14 @@ pub(super) fn merge_into(registers: &mut Registers, packed: &[u8]) {
 
 /// Overwrites all packed values. Those of `registers` must fit six bits.
 pub(super) fn set_all(packed: &mut [u8], registers: &Registers) {
+    #[cfg(target_arch = "x86_64")]
+    if dense_avx2::try_set_all(Vectors::widest(), packed, registers) {
+        return;
+    }
+    set_by_words(packed, registers);
+}
+
+fn set_by_words(packed: &mut [u8], registers: &Registers) {
     for (group, eight) in packed.as_chunks_mut::<GROUP_BYTES>().0.iter_mut().zip(registers.as_chunks().0) {
         let join = |word: u64, (low, bits, gap): &(u64, u32, u32)| word & low | word >> gap & low << bits;
         group.copy_from_slice(&STEPS.iter().rfold(u64::from_le_bytes(*eight), join).to_le_bytes()[..GROUP_BYTES]);
@@ -96,6 +114,24 @@ mod tests {
             set_all(&mut again, &values(&packed));
             assert_eq!(again, packed);
             assert!((0..REGISTERS).all(|index| get(&packed, index) == expected[index]));
+        }
+    }
+
+    #[test]
+    fn vectors_and_words_merge_and_pack_alike() {
+        let mut random = Random::new(2);
+        let packed: Vec<u8> = (0..DENSE_REGISTERS_BYTES).map(|_| random.next_u32() as u8).collect();
+        let old: Registers = std::array::from_fn(|_| random.next_u32() as u8 & REGISTER_MAX);
+        let expected: Registers = std::array::from_fn(|index| old[index].max(get(&packed, index)));
+        for merge in [merge_into, merge_by_words] {
+            let mut merged = old;
+            merge(&mut merged, &packed);
+            assert!(merged == expected);
+        }
+        for pack in [set_all, set_by_words] {
+            let mut again = packed.clone();
+            pack(&mut again, &expected);
+            assert!((0..REGISTERS).all(|index| get(&again, index) == expected[index]));
         }
     }
 

@@ -1,7 +1,7 @@
 //! From registers to a number: the improved estimator of Otmar Ertl, "New cardinality estimation algorithms for
 //! HyperLogLog sketches" (arXiv:1702.01284), which Redis uses.
 
-use super::{REGISTERS, RUN_BITS, Registers};
+use super::{REGISTERS, RUN_BITS, Registers, Vectors};
 
 /// Half the inverse of the natural logarithm of 2: the limit of the estimator's factor for many registers.
 const ALPHA: f64 = 0.721_347_520_444_481_7;
@@ -16,14 +16,33 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Counts values that are below 64.
-    pub(super) fn of(registers: &Registers) -> Histogram {
-        // Neighbours often have the same value. With counters of their own, one increment need not wait for the last.
-        let mut lanes = [[0; 64]; 8];
-        for eight in registers.as_chunks::<8>().0 {
-            lanes.iter_mut().zip(eight).for_each(|(counts, value)| counts[usize::from(value % 64)] += 1);
-        }
-        Histogram(std::array::from_fn(|value| lanes.iter().map(|counts| counts[value]).sum()))
+    /// Counts values that are below 64. Registers have only about a dozen different ones, so comparing whole vectors with each
+    /// of these is faster than an increment for each register.
+    pub(super) fn of(vectors: Vectors, registers: &Registers) -> Histogram {
+        /// A block has 32 rows, so the counter of a column fits a byte.
+        const BLOCK_BYTES: usize = 4096;
+        const ROW_BYTES: usize = 128;
+        let mut counts = [0; 64];
+        vectors.run(
+            #[inline(always)]
+            || {
+                for block in registers.as_chunks::<BLOCK_BYTES>().0 {
+                    let widen = |(low, high): (u8, u8), value: &u8| (low.min(*value), high.max(*value));
+                    let (low, high) = block.iter().fold((u8::MAX, 0), widen);
+                    for value in low..=high {
+                        let mut columns = [0u8; ROW_BYTES];
+                        for row in block.as_chunks::<ROW_BYTES>().0 {
+                            for (count, register) in columns.iter_mut().zip(row) {
+                                *count = count.wrapping_add(u8::from(*register == value));
+                            }
+                        }
+                        counts[usize::from(value)] +=
+                            columns.iter().fold(0u32, |sum, count| sum.wrapping_add(u32::from(*count)));
+                    }
+                }
+            },
+        );
+        Histogram(counts)
     }
 
     /// `value` is below 64.
@@ -87,6 +106,19 @@ mod tests {
         let mut histogram = Histogram::default();
         values.iter().for_each(|(value, count)| histogram.add(*value, *count));
         histogram.estimate()
+    }
+
+    #[test]
+    fn all_vectors_count_each_value() {
+        let mut random = crate::base::random::Random::new(1);
+        for (lowest, values_count) in [(0, 1), (63, 1), (5, 12), (0, 64)] {
+            let registers: Registers = std::array::from_fn(|_| lowest + random.below(values_count) as u8);
+            let mut expected = Histogram::default();
+            registers.iter().for_each(|value| expected.add(*value, 1));
+            for vectors in [Vectors::BASELINE, Vectors::widest()] {
+                assert_eq!(Histogram::of(vectors, &registers).0, expected.0, "{vectors:?}");
+            }
+        }
     }
 
     #[test]

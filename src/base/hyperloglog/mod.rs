@@ -12,12 +12,16 @@
 //! Called by the commands, with the bytes of a string. Damaged bytes are an error, never a panic.
 
 mod dense;
+#[cfg(target_arch = "x86_64")]
+mod dense_avx2;
 mod estimate;
 mod self_test;
 mod sparse;
 
 use dense::DENSE_REGISTERS_BYTES;
 pub use self_test::self_test;
+
+use super::vectors::Vectors;
 
 /// Bits of a hash that choose the register.
 const INDEX_BITS: u32 = 14;
@@ -188,7 +192,7 @@ pub fn count(bytes: &[u8]) -> Result<i64, Damaged> {
 
 /// About how many different elements were added to what was merged into `registers`.
 pub fn count_merged(registers: &Registers) -> i64 {
-    estimate::Histogram::of(registers).estimate()
+    estimate::Histogram::of(Vectors::widest(), registers).estimate()
 }
 
 /// Do the runs of a sparse one add up? A dense one is never damaged.

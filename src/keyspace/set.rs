@@ -82,6 +82,25 @@ impl Set {
         Set { form: Form::Integers(integers) }
     }
 
+    /// The union of sets of integers, if all are in that form and the result fits it too. It merges them, where adding the
+    /// members one by one would search and move for each.
+    pub fn union_of_integers(sets: &[&Set], limits: SetLimits) -> Option<Set> {
+        let mut union: Vec<i64> = Vec::new();
+        for (index, set) in sets.iter().enumerate() {
+            let Form::Integers(integers) = &set.form else { return None };
+            union.extend(integers.iter());
+            if index + 1 == sets.len() || union.len() as u64 > 2 * limits.intset_max() {
+                // The stable sort merges runs that are sorted already.
+                union.sort();
+                union.dedup();
+                if union.len() as u64 > limits.intset_max() {
+                    return None;
+                }
+            }
+        }
+        Some(Set::from_intset(IntSet::from_integers(union)))
+    }
+
     /// See [`Set::from_intset`].
     pub fn from_listpack(listpack: Listpack) -> Set {
         Set { form: Form::Small(listpack) }
@@ -450,6 +469,16 @@ mod tests {
             [form("1", 6), form("1", 7), form("x", 4), form("x", 5)],
             ["intset", "hashtable", "listpack", "hashtable"]
         );
+    }
+
+    #[test]
+    fn only_integers_that_fit_their_form_are_merged() {
+        let (odd, small) = (of(&["-1", "3", "70000"]), of(&["1", "2", "3", "4"]));
+        let union = Set::union_of_integers(&[&odd, &small, &odd, &small, &odd], LIMITS).unwrap();
+        assert_eq!(texts(&union), texts(&of(&["-1", "1", "2", "3", "4", "70000"])));
+        assert!(Set::union_of_integers(&[&odd, &small, &of(&["5"])], LIMITS).is_none());
+        assert!(Set::union_of_integers(&[&odd, &of(&["a"])], LIMITS).is_none());
+        assert!(Set::union_of_integers(&[], LIMITS).unwrap().is_empty());
     }
 
     #[test]

@@ -179,6 +179,9 @@ fn intersection<'s>(sets: &'s [&'s Set]) -> impl Iterator<Item = Element<'s>> {
 
 /// All members of all sets.
 pub(super) fn union_of(sets: &[&Set], limits: SetLimits) -> Set {
+    if let Some(union) = Set::union_of_integers(sets, limits) {
+        return union;
+    }
     let largest = sets.iter().enumerate().max_by_key(|(_, set)| set.len());
     let (mut union, copied) = match largest {
         // Whatever the others have, it comes to the large form; and a copy costs less than its members one by one.

@@ -4,9 +4,6 @@
 //! A `Core` is plain data. It uses no sockets and does not know the other cores. The runtime sets its clock, runs
 //! requests through the gate and `execute`, and carries out the [`Effect`]s that handlers leave.
 
-mod effect;
-mod parts;
-
 use std::rc::Rc;
 
 use slab::Slab;
@@ -45,8 +42,8 @@ use crate::replication::state::ReplicationView;
 use crate::resp::{Args, LOOKAHEAD_MAX};
 use crate::tls::Credentials;
 
-pub use effect::{Effect, StateUpdate};
-pub use parts::{Caching, CoreMemory, DebugSwitches, MemoryFigures, Observations, RunningCommand};
+pub use crate::engine::core_parts::{Caching, CoreMemory, DebugSwitches, MemoryFigures, Observations, RunningCommand};
+pub use crate::engine::effect::{Effect, StateUpdate};
 
 /// Facts about the process that never change and are the same on every core.
 #[derive(Clone, Debug)]

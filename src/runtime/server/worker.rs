@@ -72,6 +72,15 @@ struct TurnSends {
     has_more: bool,
 }
 
+/// The timers that run in the backend, beside the tick.
+#[derive(Default)]
+struct RunningTimers {
+    /// Whether the nap timer is running.
+    is_napping: bool,
+    /// The earliest deadline for which a timer is running, in monotonic milliseconds.
+    deadline_ms: Option<u64>,
+}
+
 /// One core and its backend.
 pub struct Worker<B> {
     pub backend: B,
@@ -91,14 +100,11 @@ pub struct Worker<B> {
     /// Accepting clients has failed. The next tick tries again.
     accept_is_stuck: bool,
     sends: TurnSends,
-    /// Whether the nap timer is running.
-    is_napping: bool,
+    timers: RunningTimers,
     /// Whether other cores have been told that this core sleeps.
     is_waiting: bool,
     /// With the number of polls since the core last got on.
     phase: (Phase, u32),
-    /// The earliest deadline for which a timer is running, in monotonic milliseconds.
-    deadline_ms: Option<u64>,
 }
 
 impl<B: Backend> Worker<B> {
@@ -123,10 +129,9 @@ impl<B: Backend> Worker<B> {
             stream_share: StreamShare::default(),
             accept_is_stuck: false,
             sends: TurnSends::default(),
-            is_napping: false,
+            timers: RunningTimers::default(),
             is_waiting: false,
             phase: (Phase::Turn, 0),
-            deadline_ms: None,
         };
         worker.start_tick_timer();
         worker
@@ -216,7 +221,7 @@ impl<B: Backend> Worker<B> {
         }
         let is_nap = |event: &mut Completion| event.operation == Operation::Timer(Timer::Nap);
         let naps = self.completions.extract_if(.., is_nap).chain(self.later.extract_if(.., is_nap));
-        if naps.count() > 0 || !self.is_napping {
+        if naps.count() > 0 || !self.timers.is_napping {
             self.start_nap_timer(NAP);
         }
         self.is_waiting = self.server.mesh.begin_wait();
@@ -262,7 +267,7 @@ impl<B: Backend> Worker<B> {
     fn submit(&mut self, is_busy: bool) -> io::Result<()> {
         self.start_deadline_timer();
         let sends = std::mem::take(&mut self.sends);
-        if !self.is_napping
+        if !self.timers.is_napping
             && (sends.count > 0 || features::needs_short_timer(&self.server) || self.server.wants_loan())
         {
             self.start_nap_timer(NAP);
@@ -309,7 +314,7 @@ impl<B: Backend> Worker<B> {
             Operation::Send(index) => self.on_sent(index, completion.result),
             Operation::Accept => self.accept(),
             Operation::Timer(Timer::Standby) => self.server.check_first_core(&mut self.backend),
-            Operation::Timer(Timer::Nap) => self.is_napping = false,
+            Operation::Timer(Timer::Nap) => self.timers.is_napping = false,
             Operation::Timer(Timer::Tick) => {
                 self.start_tick_timer();
                 if std::mem::take(&mut self.accept_is_stuck) {
@@ -318,7 +323,7 @@ impl<B: Backend> Worker<B> {
                 self.server.tick();
             }
             Operation::Timer(Timer::Deadline) => {
-                self.deadline_ms = None;
+                self.timers.deadline_ms = None;
                 self.server.time_out();
             }
             Operation::Signal => self.handle_signals(),
@@ -358,9 +363,9 @@ impl<B: Backend> Worker<B> {
         let core = &self.server.core;
         let next = core.blocked.next_deadline_ms().into_iter().chain(features::deadline_ms(&self.server)).min();
         let Some(next_ms) = next else { return };
-        if self.deadline_ms.is_none_or(|started_ms| next_ms < started_ms) {
+        if self.timers.deadline_ms.is_none_or(|started_ms| next_ms < started_ms) {
             let delay_ms = next_ms.saturating_sub(self.server.now_ms());
-            self.deadline_ms = Some(next_ms);
+            self.timers.deadline_ms = Some(next_ms);
             self.backend.start_timer(Timer::Deadline, Duration::from_millis(delay_ms));
         }
     }
@@ -371,7 +376,7 @@ impl<B: Backend> Worker<B> {
     }
 
     fn start_nap_timer(&mut self, delay: Duration) {
-        self.is_napping = true;
+        self.timers.is_napping = true;
         self.backend.start_timer(Timer::Nap, delay);
     }
 
@@ -581,7 +586,7 @@ impl<B: Backend> Worker<B> {
     /// Sleeps if the append-only file still lacks writes. Otherwise goes on with the stop.
     fn await_files(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
         if features::delays_stop(&self.server) {
-            if !self.is_napping {
+            if !self.timers.is_napping {
                 self.start_nap_timer(STOP_NAP);
             }
             return self.backend.submit(1).map(|()| Step::Running);

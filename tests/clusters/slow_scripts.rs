@@ -203,11 +203,13 @@ fn a_forced_failover_leaves_no_half_on_the_new_primary() {
         follow(&replica, &primary);
         wait_until("the replica follows", || primary.info("slave0").contains("state=online"));
         let [mut runner, mut admin] = before_first_busy(&primary);
-        let reply = admin.ask(&format!("FAILOVER TO {} {PORT} TIMEOUT 10 FORCE", replica.host.ip()));
-        assert_eq!(reply, "+OK");
+        let failover = format!("FAILOVER TO {} {PORT} TIMEOUT 10 FORCE", replica.host.ip());
+        // As in Redis, the command does not run while the script does.
+        assert!(admin.ask(&failover).to_string().starts_with("-BUSY "));
         assert_eq!(runner.receive().unwrap(), ":1");
+        assert_eq!(admin.ask(&failover), "+OK");
         wait_until("the replica takes over", || replica.info("role") == "master");
-        assert!([WHOLE, ABSENT].contains(&&*replica.ask(READ).to_string()));
+        assert_eq!(replica.ask(READ), WHOLE);
     });
 }
 

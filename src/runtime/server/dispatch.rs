@@ -53,23 +53,28 @@ impl CoreServer {
             {
                 let restraint = Restraint { is_throttled: throttle::is_on(self), is_lone_read: false };
                 let (core, mesh, connection) = (&mut self.core, &mut self.mesh, self.connections.at(index));
-                let has_ties = core.are_slots_spread() && !mesh.tied_slots.is_empty();
+                let is_spread = core.are_slots_spread();
+                let has_ties = is_spread && !mesh.tied_slots.is_empty();
                 while let Some(key) = keys.get(place)
                     && let Some((call, owner)) = fast.admit(core, ahead.request(place, data), *key)
                 {
-                    let is_here = owner == core.id && !(connection.pending.has_running() && core.are_slots_spread());
-                    let is_tied = has_ties && call.slot.is_some_and(|slot| mesh.tied_slots.contains(slot));
-                    let may_go = !is_tied
-                        && (is_here
-                            || mesh.can_forward(owner)
-                                && (!core.are_slots_spread()
-                                    || enter_lane(
+                    let (is_here, may_go) = if is_spread {
+                        let is_here = owner == core.id && !connection.pending.has_running();
+                        let is_tied = has_ties && call.slot.is_some_and(|slot| mesh.tied_slots.contains(slot));
+                        let may_go = !is_tied
+                            && (is_here
+                                || mesh.can_forward(owner)
+                                    && enter_lane(
                                         core,
                                         &mut mesh.order,
                                         (run.client, connection),
                                         Some(owner),
                                         restraint,
-                                    )));
+                                    ));
+                        (is_here, may_go)
+                    } else {
+                        (owner == core.id, owner == core.id || mesh.can_forward(owner))
+                    };
                     if !may_go {
                         break;
                     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::requests;
 use crate::support::client::encode;
 use crate::support::random::Random;
-use crate::support::{Client, Saturation, Server};
+use crate::support::{Client, Kind, Saturation, Server};
 
 /// Connections that write.
 const WRITERS: u64 = 3;
@@ -41,6 +41,7 @@ pub struct Load {
     writers: Vec<JoinHandle<u64>>,
     /// Who writes when the writers have ended.
     last: (Client, Random),
+    kind: Kind,
     saturation: Option<Saturation>,
 }
 
@@ -48,17 +49,17 @@ impl Load {
     /// Starts writers, and one connection that waits for what they bring.
     pub fn start(server: &Server, seed: u64) -> Load {
         let ends = Arc::new(AtomicBool::new(false));
-        let mut random = Random::new(seed);
+        let (mut random, kind) = (Random::new(seed), server.kind);
         let writers = (0..=WRITERS)
             .map(|number| {
                 let (client, random, ends) = (server.connect(), Random::new(random.next()), ends.clone());
                 std::thread::spawn(move || match number {
                     0 => wait(client, random, &ends),
-                    _ => write(client, random, &ends),
+                    _ => write(client, kind, random, &ends),
                 })
             })
             .collect();
-        Load { ends, writers, last: (server.connect(), random), saturation: Saturation::start_if_wanted(server) }
+        Load { ends, writers, last: (server.connect(), random), kind, saturation: Saturation::start_if_wanted(server) }
     }
 
     /// Lets it go on for so long.
@@ -74,7 +75,7 @@ impl Load {
         self.saturation = None;
         let (client, random) = &mut self.last;
         let requests: Vec<_> = (0..LAST_REQUESTS).map(|_| requests::next_that_leaves_the_rest(random)).collect();
-        pass(client, &requests);
+        pass(client, self.kind, &requests);
         count
     }
 }
@@ -92,7 +93,7 @@ fn goes_on(ends: &AtomicBool, since: Instant) -> bool {
     !ends.load(Ordering::Relaxed) && since.elapsed() < LOAD_LIMIT
 }
 
-fn write(mut client: Client, mut random: Random, ends: &AtomicBool) -> u64 {
+fn write(mut client: Client, kind: Kind, mut random: Random, ends: &AtomicBool) -> u64 {
     let (since, mut count) = (Instant::now(), 0);
     while count < REQUESTS_MIN || goes_on(ends, since) {
         if random.below(40) == 0 {
@@ -107,7 +108,7 @@ fn write(mut client: Client, mut random: Random, ends: &AtomicBool) -> u64 {
         if random.chance(20) {
             batch.push(vec![b"RPUSH".to_vec(), b"wait:l".to_vec(), b"served".to_vec()]);
         }
-        pass(&mut client, &batch);
+        pass(&mut client, kind, &batch);
         count += batch.len() as u64;
         std::thread::sleep((since.elapsed() / 25).clamp(PAUSE_MIN, PAUSE_MAX));
     }
@@ -115,12 +116,19 @@ fn write(mut client: Client, mut random: Random, ends: &AtomicBool) -> u64 {
 }
 
 /// Sends the requests in one piece and looks at the replies.
-fn pass(client: &mut Client, requests: &[Vec<Vec<u8>>]) {
-    client.send(&requests.iter().map(|request| encode(request)).collect::<Vec<_>>().concat());
-    for request in requests {
-        let reply = client.read();
-        let is_expected = !reply.is_error() || !is_unexpected(&reply.to_string());
-        assert!(is_expected, "{}: {reply}", crate::support::aof::shown(request));
+///
+/// Valkey gets nothing behind a request that may block. If a large request arrives while its client is blocked, 9.1.0 keeps
+/// it in the query buffer and never runs it.
+fn pass(client: &mut Client, kind: Kind, requests: &[Vec<Vec<u8>>]) {
+    let may_block =
+        |request: &Vec<Vec<u8>>| [&b"BL"[..], b"BR", b"BZ", b"XREAD"].iter().any(|start| request[0].starts_with(start));
+    for piece in requests.split_inclusive(|request| kind == Kind::Valkey && may_block(request)) {
+        client.send(&piece.iter().map(|request| encode(request)).collect::<Vec<_>>().concat());
+        for request in piece {
+            let reply = client.read();
+            let is_expected = !reply.is_error() || !is_unexpected(&reply.to_string());
+            assert!(is_expected, "{}: {reply}", crate::support::aof::shown(request));
+        }
     }
 }
 

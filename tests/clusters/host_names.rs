@@ -22,7 +22,7 @@ fn is_linked(node: &Node, other: &Node, name: &str) -> bool {
 
 #[test]
 fn a_name_is_looked_up_again_when_its_node_has_moved() {
-    simulate(2, |_| {
+    simulate(12, |_| {
         let cluster = Cluster::create(3, 0, "");
         let (moving, other) = (cluster.node(0), cluster.node(1));
         let name = name_of(&moving);

@@ -295,9 +295,9 @@ impl Machine {
         if let Some(link) = contact.link
             && now.ms.saturating_sub(self.links[&link].created_ms) > timeout_ms
             && waited_ms.is_some_and(|waited_ms| waited_ms > timeout_ms / 2)
-            && silent_ms > timeout_ms / 2
+            && (silent_ms > timeout_ms / 2 || !self.links[&link].is_up)
         {
-            // It may be the connection, not the node.
+            // It may be the connection, not the node. One that never opens may lead to an address that the node has left.
             self.close(link);
         }
         let node = self.state.node(index);

@@ -160,6 +160,8 @@ fn a_random_policy_gives_large_and_small_keys_of_all_cores_the_same_chance() {
         if !is_limit_lowered {
             (0..450).for_each(|number| cache.set(0, number..number + 1, VALUE_BYTES, &[]));
         }
+        // The buffers of the requests that count would evict more keys.
+        cache.node.expect(cache.client, "CONFIG SET maxmemory 0", &["+OK"]);
         let left_percent = [cache.count(1, 0..600) / 6, cache.count(2, 0..300) / 3];
         assert!(left_percent.iter().all(|percent| (35..65).contains(percent)), "{left_percent:?}");
     }

@@ -40,6 +40,24 @@ jobs:
       - name: Format, lints and all tests
         run: .ci/run
 
+  # The other targets: the vector code for ARM, and a C library that is not glibc.
+  targets:
+    strategy:
+      matrix:
+        include:
+          - { runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-gnu }
+          - { runner: ubuntu-24.04, target: x86_64-unknown-linux-musl }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - name: Rust
+        run: |
+          rustup toolchain install --profile minimal --target ${{ matrix.target }} 1.95.0 && rustup default 1.95.0
+          sudo apt-get update -q && sudo apt-get install -q -y --no-install-recommends musl-tools redis-server
+      - name: Unit tests and simulations
+        run: cargo test --target ${{ matrix.target }} --lib --test simulator
+
   # As a user does it: one command, then a client.
   compose:
     runs-on: ubuntu-24.04

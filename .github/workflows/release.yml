@@ -1,5 +1,5 @@
-# For a tag such as v0.1.0: builds the Debian package and the tarball, tests them, and attaches them and the Helm
-# chart to a draft release.
+# For a tag such as v0.1.0: builds the Debian package and the tarball for x86-64 and ARM, tests them, and attaches them
+# and the Helm chart to a draft release.
 name: release
 
 on:
@@ -11,7 +11,10 @@ permissions:
 
 jobs:
   build:
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     # The packages run wherever glibc is at least as new as here.
     container: rust:1.95-bookworm
     timeout-minutes: 60
@@ -22,22 +25,26 @@ jobs:
       - name: Build
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          rustup component add llvm-tools
           tools/package
       - uses: actions/upload-artifact@v4
         with:
-          name: packages
+          name: packages-${{ matrix.runner }}
           path: target/package-dist
           if-no-files-found: error
 
   test:
     needs: build
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with:
-          name: packages
+          name: packages-${{ matrix.runner }}
           path: packages
       - name: Install, use, upgrade and remove
         run: sudo env "PATH=$PATH" tools/package-test packages
@@ -55,8 +62,12 @@ jobs:
         run: helm package conf/kubernetes --destination packages
       - uses: actions/download-artifact@v4
         with:
-          name: packages
+          pattern: packages-*
+          merge-multiple: true
           path: packages
+      - name: The checksums of both architectures
+        working-directory: packages
+        run: sha256sum -- *.deb *.tar.gz >SHA256SUMS
       - name: Draft the release
         env:
           GH_TOKEN: ${{ github.token }}

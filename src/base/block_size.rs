@@ -3,9 +3,10 @@
 /// The step between block sizes up to 64 bytes. It is 16 if the program is built without `.cargo/config.toml`.
 pub const SMALL_STEP_BYTES: usize = if cfg!(fine_blocks) { 8 } else { 16 };
 
-/// The kernel makes memory resident in pages of this size.
+/// Large blocks count in steps of this size, on every machine, so that `maxmemory` means the same on all. It is the smallest
+/// size of a page. With larger pages, the end of such a block adds up to one page to the resident size.
 const PAGE_BYTES: usize = 4096;
-/// Above this size, the steps between blocks are larger than a page.
+/// Above this size, the steps between blocks are larger than that.
 const CLASSED_BYTES_MAX: usize = 8 * PAGE_BYTES;
 
 /// The memory that a request for `bytes` takes: small steps up to 64, then four steps for each doubling. Up to 32 KiB,

@@ -1,7 +1,9 @@
 //! Brings the names of files to the disk: after a crash a folder has them as they were at its last sync.
 
+use std::ffi::CString;
 use std::fs::File;
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 /// Syncs the folder of this path.
@@ -18,6 +20,18 @@ pub fn sync(path: &Path) -> io::Result<()> {
 /// When its names may be lost in a crash.
 pub fn sync_open(folder: &File) -> io::Result<()> {
     folder.sync_all().or_else(pass_over_unable)
+}
+
+/// Exchanges the names of two files in one step.
+///
+/// # Errors
+/// One of them is missing, or the file system cannot do that.
+pub fn exchange(one: &Path, other: &Path) -> io::Result<()> {
+    let (one, other) = (CString::new(one.as_os_str().as_bytes())?, CString::new(other.as_os_str().as_bytes())?);
+    let (here, flags) = (libc::AT_FDCWD, libc::RENAME_EXCHANGE);
+    // SAFETY: both names end with a zero byte. musl has no function for this call before 1.2.6.
+    let result = unsafe { libc::syscall(libc::SYS_renameat2, here, one.as_ptr(), here, other.as_ptr(), flags) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Some file systems sync files and no folders, such as the shares of virtual machines. Nothing more can be done there.

@@ -1,4 +1,4 @@
-//! The choice of vector instructions at run time.
+//! The choice of vector instructions at run time, and hints for the CPU's cache.
 //!
 //! The program is built for the oldest CPUs of its architecture, whose vectors have 128 bits: SSE2 or NEON. A loop in
 //! [`Vectors::run`] is compiled a second time for AVX2.
@@ -41,5 +41,32 @@ impl Vectors {
             return unsafe { with_avx2(work) };
         }
         work()
+    }
+}
+
+/// A hint that the cache line at `pointer` will be needed; the address need not be valid.
+#[inline]
+pub fn prefetch(pointer: *const u8) {
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    // SAFETY: SSE is part of x86-64, and a prefetch never faults.
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(pointer.cast());
+    }
+    #[cfg(all(target_arch = "aarch64", not(miri)))]
+    // SAFETY: a prefetch never faults, and changes nothing.
+    unsafe {
+        std::arch::asm!("prfm pldl1keep, [{0}]", in(reg) pointer, options(nostack, readonly, preserves_flags));
+    }
+    #[cfg(any(miri, not(any(target_arch = "x86_64", target_arch = "aarch64"))))]
+    let _ = pointer;
+}
+
+/// A hint that the beginning of these items will be needed. The CPU follows a longer run by itself.
+#[inline]
+pub fn prefetch_beginning<T>(items: &[T]) {
+    const LINE_BYTES: usize = 64;
+    const BYTES_MAX: usize = 8 * LINE_BYTES;
+    for offset in (0..size_of_val(items).min(BYTES_MAX)).step_by(LINE_BYTES) {
+        prefetch(items.as_ptr().cast::<u8>().wrapping_add(offset));
     }
 }

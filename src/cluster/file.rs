@@ -11,8 +11,6 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
-
 use crate::base::folder;
 
 /// No file of a cluster, which has some thousand nodes at most, comes near this.
@@ -102,9 +100,7 @@ impl NodesFile {
         let other = with_suffix(&self.path, if self.has_synced_copy { TEMPORARY_SUFFIX } else { SYNCED_SUFFIX });
         // The exchange leaves the old file under the other name. It is also five times as fast as a rename, at which
         // ext4 begins to write the file.
-        let exchange =
-            |new: &Path, path: &Path| Ok(renameat2(AT_FDCWD, new, AT_FDCWD, path, RenameFlags::RENAME_EXCHANGE)?);
-        if self.put(&other, content, false, exchange).is_err() {
+        if self.put(&other, content, false, folder::exchange).is_err() {
             // Some file systems, such as NFS, cannot exchange. A file that is not synced must not be the only one.
             return self.save(content);
         }

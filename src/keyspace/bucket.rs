@@ -20,6 +20,7 @@ use super::entry::{EntryBox, EntryRef};
 use super::expiry::{NEVER, coarse};
 use super::object::Object;
 use crate::base::assertions::test_assert;
+use crate::base::vectors::prefetch;
 
 /// A bucket with this many entries splits before it takes another.
 pub(super) const BUCKET_MAX_ENTRIES: usize = 128;
@@ -91,25 +92,30 @@ fn agreeing_words(window: &[Word; WINDOW_WORDS], tag: u16) -> u64 {
         }
         agreeing & HIGHEST_OF_EACH
     }
-    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
+    #[cfg(all(target_arch = "aarch64", target_endian = "little", not(miri)))]
+    {
+        use std::arch::aarch64::{
+            vceqq_u16, vdupq_n_u16, vget_lane_u64, vld4q_u16, vreinterpret_u64_u8, vreinterpretq_u8_u16,
+            vreinterpretq_u16_u8, vshrn_n_u16, vuzp1q_u8,
+        };
+        const LOWEST_OF_EACH: u64 = 0x1111_1111_1111_1111;
+        let quarters = window.as_ptr().cast::<u16>();
+        // SAFETY: NEON is part of AArch64; each load reads eight of the window's words.
+        unsafe {
+            // The tag is the last of a word's four quarters.
+            let compare = |first| vreinterpretq_u8_u16(vceqq_u16(vld4q_u16(quarters.add(first)).3, vdupq_n_u16(tag)));
+            // A byte for each word, and then four bits.
+            let bytes = vreinterpretq_u16_u8(vuzp1q_u8(compare(0), compare(32)));
+            vget_lane_u64::<0>(vreinterpret_u64_u8(vshrn_n_u16::<4>(bytes))) & LOWEST_OF_EACH
+        }
+    }
+    #[cfg(any(miri, not(any(target_arch = "x86_64", all(target_arch = "aarch64", target_endian = "little")))))]
     {
         let bits = window.iter().enumerate();
         bits.fold(0, |agreeing, (index, word)| {
             agreeing | u64::from(word.tag() == tag) << (index as u32 * AGREEING_BITS)
         })
     }
-}
-
-/// A hint that the cache line at `pointer` will be needed; the address need not be valid.
-#[inline]
-pub(super) fn prefetch(pointer: *const u8) {
-    #[cfg(all(target_arch = "x86_64", not(miri)))]
-    // SAFETY: SSE is part of x86-64, and a prefetch never faults.
-    unsafe {
-        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(pointer.cast());
-    }
-    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
-    let _ = pointer;
 }
 
 /// An array of entries in order of their tags, owned. 16 bytes, so that a slot holds one inline.
@@ -508,6 +514,20 @@ mod tests {
     use super::super::entry::NewValue;
     use super::*;
     use crate::base::random::Random;
+
+    #[test]
+    fn the_vector_code_finds_the_words_that_have_a_tag() {
+        let mut random = Random::new(5);
+        for _ in 0..1000 {
+            // The lower quarters of a word also have the values of tags.
+            let mut word =
+                || (0..4).fold(0, |word, _| word << 16 | [0, 1, 0x100, 0x8000, 0xffff][random.below(5) as usize]);
+            let window: [Word; WINDOW_WORDS] = std::array::from_fn(|_| Word(ptr::without_provenance_mut(word())));
+            let agreeing = agreeing_words(&window, window[0].tag());
+            let found = (0..u64::BITS).filter(|bit| agreeing >> bit & 1 == 1).map(|bit| (bit / AGREEING_BITS) as usize);
+            assert!(found.eq((0..WINDOW_WORDS).filter(|index| window[*index].tag() == window[0].tag())));
+        }
+    }
 
     fn entry(number: usize) -> EntryBox {
         EntryBox::new(&number.to_le_bytes(), NewValue::Integer(number as i64), false, None, 0)

@@ -366,7 +366,7 @@ impl Keyspace {
             let holder = self.holder(key.slot);
             *hash = holder.hasher.hash(key.bytes);
             *table = holder.databases[db].table(key.slot.index());
-            table.inspect(|table| bucket::prefetch(std::ptr::from_ref(*table).cast()));
+            table.inspect(|table| crate::base::vectors::prefetch(std::ptr::from_ref(*table).cast()));
         }
         for (hash, table) in found.iter().take(keys.len()) {
             if let Some(table) = table {

@@ -20,7 +20,7 @@ impl Timestamp {
     }
 
     fn local(&self) -> libc::tm {
-        let seconds = self.since_epoch.as_secs() as libc::time_t;
+        let seconds = self.since_epoch.as_secs() as _;
         // SAFETY: all-zero is a valid tm, and localtime_r writes only to it.
         unsafe {
             let mut calendar: libc::tm = std::mem::zeroed();

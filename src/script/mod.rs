@@ -13,7 +13,8 @@
 //! library functions that are unsafe or would not stop. docs/scripts.md lists the known faults and what closes each.
 //!
 //! What every script does works on Lua's stack directly, because each step through mlua costs as much as a short script: `running` calls
-//! it, `calls` and `words` are `redis.call`. So does `stdlib`. Everything else uses mlua.
+//! it, `calls` and `words` are `redis.call`. So does `stdlib`, and the libraries for JSON and MessagePack use `stack`. Everything
+//! else uses mlua.
 
 mod api;
 mod bits;
@@ -31,6 +32,7 @@ mod native;
 mod packing;
 mod reply;
 mod running;
+mod stack;
 mod stdlib;
 mod strings;
 #[cfg(test)]

@@ -6,9 +6,13 @@
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use super::native::{Arguments, Failure, Progress, RESULT_BYTES_MAX, STACK_SLOTS, Visits, add, to_i64};
+use super::stack::{Item, Stack};
 
 /// How deep tables are written; what is deeper becomes nil, which ends cycles too.
 const NESTING_MAX: usize = 16;
+
+/// Most results need no more room.
+const FIRST_CAPACITY_BYTES: usize = 128;
 
 /// What is said of data with more values, or deeper ones, than a stack has slots for.
 const TOO_MANY: &str = "too many return values at once; use unpack_one or unpack_limit instead.";
@@ -43,74 +47,91 @@ fn pack(arguments: &Arguments<'_>) -> Result<LuaString, Failure> {
     if arguments.count() > STACK_SLOTS / 2 {
         return Err(Failure::argument(0, "Too many arguments for MessagePack pack."));
     }
-    let mut packer = Packer { packed: Vec::new(), visits: Visits::new(arguments.lua) };
+    let mut stack = Stack::new(arguments.lua);
+    // A table, a key and a value for each level, and the argument.
+    stack.reserve(3 * NESTING_MAX as i32 + 2).then_some(()).ok_or(mlua::Error::StackError)?;
+    let mut packer =
+        Packer { stack, packed: Vec::with_capacity(FIRST_CAPACITY_BYTES), visits: Visits::new(arguments.lua) };
     for position in 1..=arguments.count() {
-        packer.value(arguments.value(position).unwrap_or(&Value::Nil), NESTING_MAX)?;
+        packer.stack.push_value(arguments.value(position).unwrap_or(&Value::Nil))?;
+        packer.value(0, NESTING_MAX)?;
+        packer.stack.pop(1);
     }
     Ok(arguments.lua.create_string(&packer.packed)?)
 }
 
 /// What `pack` has written.
-struct Packer {
+struct Packer<'a> {
+    stack: Stack<'a>,
     packed: Vec<u8>,
     visits: Visits,
 }
 
-impl Packer {
-    /// Appends a value; tables in it may be nested `levels` deep, which bounds the recursion.
-    fn value(&mut self, value: &Value, levels: usize) -> Result<(), Failure> {
-        match value {
-            Value::String(string) => put_string(&string.as_bytes(), &mut self.packed)?,
-            Value::Boolean(value) => self.packed.push(if *value { 0xc3 } else { 0xc2 }),
-            Value::Integer(integer) => put_integer(*integer, &mut self.packed),
-            Value::Number(number) => put_number(*number, &mut self.packed),
-            Value::Table(table) if levels > 0 => self.table(table, levels - 1)?,
+impl Packer<'_> {
+    /// Appends the value at this depth of the stack; tables in it may be nested `levels` deep, which bounds the recursion.
+    fn value(&mut self, depth: i32, levels: usize) -> Result<(), Failure> {
+        match self.stack.get(depth) {
+            Item::String(bytes) => put_string(bytes, &mut self.packed)?,
+            Item::Boolean(value) => self.packed.push(if value { 0xc3 } else { 0xc2 }),
+            Item::Number(number) => put_number(number, &mut self.packed),
+            Item::Table if levels > 0 => {
+                self.stack.push_copy(depth);
+                self.table(levels - 1)?;
+                self.stack.pop(1);
+            }
             _ => self.packed.push(0xc0),
         }
         if self.packed.len() > RESULT_BYTES_MAX { Err(Failure::memory()) } else { Ok(()) }
     }
 
-    fn table(&mut self, table: &Table, levels: usize) -> Result<(), Failure> {
+    /// Appends the table on top.
+    fn table(&mut self, levels: usize) -> Result<(), Failure> {
         self.visits.table()?;
-        if let Some(len) = array_len(table, &self.visits.progress)? {
+        if let Some(len) = self.array_len()? {
             self.visits.elements(len)?;
             self.packed.extend_from_slice(Header::of(len, 0x90, 0xdc)?.as_bytes());
             for index in 1..=len {
                 self.visits.progress.step()?;
-                self.value(&table.raw_get(index)?, levels)?;
+                self.stack.push_element(index);
+                self.value(0, levels)?;
+                self.stack.pop(1);
             }
             return Ok(());
         }
         // How many pairs there are is known at their end, and with it the length of the header before them.
         let start = self.packed.len();
         let mut len = 0;
-        for pair in table.pairs::<Value, Value>() {
-            let (key, value) = pair?;
+        self.stack.push(Item::Nil);
+        while self.stack.next_pair() {
             self.visits.elements(1)?;
-            self.value(&key, levels)?;
-            self.value(&value, levels)?;
+            self.value(1, levels)?;
+            self.value(0, levels)?;
+            self.stack.pop(1);
             len += 1;
         }
         self.packed.splice(start..start, Header::of(len, 0x80, 0xde)?.as_bytes().iter().copied());
         Ok(())
     }
-}
 
-/// The length of a table whose keys are 1 to n without a gap, an empty one included; nothing for any other.
-fn array_len(table: &Table, progress: &Progress) -> Result<Option<usize>, Failure> {
-    let (mut count, mut largest) = (0_usize, 0_i32);
-    for pair in table.pairs::<Value, bool>() {
-        progress.step()?;
-        let Value::Integer(index) = pair?.0 else {
-            return Ok(None);
-        };
-        match i32::try_from(index) {
-            Ok(index) if index > 0 => largest = largest.max(index),
-            _ => return Ok(None),
+    /// The length of the table on top if its keys are 1 to n without a gap, an empty one included; nothing for any other.
+    fn array_len(&mut self) -> Result<Option<usize>, Failure> {
+        let (mut count, mut largest) = (0_usize, 0_i32);
+        self.stack.push(Item::Nil);
+        while self.stack.next_pair() {
+            self.visits.progress.step()?;
+            match self.stack.get(1) {
+                Item::Number(index) if index >= 1.0 && f64::from(index as i32) == index => {
+                    (count, largest) = (count + 1, largest.max(index as i32));
+                    self.stack.pop(1);
+                }
+                _ => {
+                    self.stack.pop(2);
+                    return Ok(None);
+                }
+            }
         }
-        count += 1;
+        Ok((largest as usize == count).then_some(count))
     }
-    Ok((largest as usize == count).then_some(count))
 }
 
 /// The bytes before the elements of something.
@@ -205,7 +226,8 @@ fn unpack(arguments: &Arguments<'_>, window: Option<Window>) -> Result<MultiValu
         None => (i64::from(i32::MAX), 0),
         Some(Window { limit, offset }) => (*limit, check_offset(*limit, *offset, data.len())?),
     };
-    let mut reader = Unpacker { lua: arguments.lua, progress: Progress::new(arguments.lua), rest: &data[offset..] };
+    let mut reader =
+        Unpacker { stack: Stack::new(arguments.lua), progress: Progress::new(arguments.lua), rest: &data[offset..] };
     let mut results = Vec::new();
     if window.is_some() {
         results.push(Value::Nil);
@@ -238,35 +260,35 @@ fn check_offset(limit: i64, offset: i64, len: usize) -> Result<usize, Failure> {
 
 /// Cuts values off the front of the data.
 struct Unpacker<'a> {
-    lua: &'a Lua,
+    stack: Stack<'a>,
     progress: Progress,
     rest: &'a [u8],
 }
 
-/// A collection that waits for the values that stand behind it.
-enum Open {
-    Array { table: Table, len: u32, next: u32 },
-    Map { table: Table, left: u32, key: Option<Value> },
+/// A collection that waits for the values that stand behind it. Its table is on the stack, and above a map a key that waits
+/// for its value.
+struct Open {
+    is_map: bool,
+    has_key: bool,
+    len: usize,
+    filled_count: usize,
 }
 
 impl Open {
     /// How many slots the original keeps for it while it reads the next value.
     fn slots(&self) -> usize {
-        match self {
-            Open::Array { .. } | Open::Map { key: Some(_), .. } => 2,
-            Open::Map { key: None, .. } => 1,
-        }
+        if self.is_map && !self.has_key { 1 } else { 2 }
     }
 }
 
 /// What stands at the front.
-enum Item {
-    Value(Value),
+enum Front<'a> {
+    Value(Item<'a>),
     Array(u32),
     Map(u32),
 }
 
-impl Unpacker<'_> {
+impl<'a> Unpacker<'a> {
     /// The next value with all that is in it. `used` slots are taken; collections take more of them as they nest.
     fn value(&mut self, mut used: usize) -> Result<Value, Failure> {
         let mut open: Vec<Open> = Vec::new();
@@ -275,93 +297,73 @@ impl Unpacker<'_> {
             if self.rest.is_empty() {
                 return Err(missing());
             }
-            if used >= STACK_SLOTS {
+            if used >= STACK_SLOTS || !self.stack.reserve(if open.is_empty() { 3 } else { 1 }) {
                 return Err(Failure::stack(TOO_MANY));
             }
-            let collection = match self.item()? {
-                Item::Value(value) => {
-                    if let Some(value) = self.close(&mut open, &mut used, value)? {
-                        return Ok(value);
-                    }
-                    continue;
-                }
-                Item::Array(_) if used + 1 >= STACK_SLOTS => {
+            let (item, is_map, len) = match self.front()? {
+                Front::Value(item) => (item, false, 0),
+                Front::Array(_) if used + 1 >= STACK_SLOTS => {
                     return Err(Failure::stack("in function mp_decode_to_lua_array"));
                 }
-                Item::Array(len) => Open::Array { table: self.lua.create_table()?, len, next: 1 },
-                Item::Map(len) => Open::Map { table: self.lua.create_table()?, left: len, key: None },
+                Front::Array(len) => (Item::Table, false, len),
+                Front::Map(len) => (Item::Table, true, len),
             };
-            match collection {
-                Open::Array { table, len: 0, .. } | Open::Map { table, left: 0, .. } => {
-                    if let Some(value) = self.close(&mut open, &mut used, Value::Table(table))? {
-                        return Ok(value);
-                    }
-                }
-                collection => {
-                    used += collection.slots();
-                    open.push(collection);
-                }
+            self.stack.push(item);
+            if len > 0 {
+                let collection = Open { is_map, has_key: false, len: len as usize, filled_count: 0 };
+                used += collection.slots();
+                open.push(collection);
+            } else if self.close(&mut open, &mut used)? {
+                return Ok(self.stack.pop_value()?);
             }
         }
     }
 
-    /// Puts a value where it belongs, and what is full thereby where that belongs; the value of all if none is left open.
-    fn close(&mut self, open: &mut Vec<Open>, used: &mut usize, value: Value) -> Result<Option<Value>, Failure> {
-        let mut value = value;
+    /// Puts the value on top where it belongs, and what is full thereby where that belongs. Returns true if nothing is left
+    /// open.
+    fn close(&mut self, open: &mut Vec<Open>, used: &mut usize) -> Result<bool, Failure> {
         while let Some(collection) = open.last_mut() {
             *used -= collection.slots();
-            let full = match collection {
-                Open::Array { table, len, next } => {
-                    table.raw_set(*next, value)?;
-                    *next = next.saturating_add(1);
-                    *next > *len
+            collection.has_key = collection.is_map && !collection.has_key;
+            if !collection.has_key {
+                collection.filled_count += 1;
+                match collection.is_map {
+                    true => self.stack.set_pair(collection.filled_count)?,
+                    false => self.stack.set_element(collection.filled_count)?,
                 }
-                Open::Map { table, left, key } => match key.take() {
-                    None => {
-                        *key = Some(value);
-                        false
-                    }
-                    Some(key) => {
-                        set(table, key, value)?;
-                        *left -= 1;
-                        *left == 0
-                    }
-                },
-            };
-            if !full {
-                *used += collection.slots();
-                return Ok(None);
             }
-            value = match open.pop() {
-                Some(Open::Array { table, .. } | Open::Map { table, .. }) => Value::Table(table),
-                None => Value::Nil,
-            };
+            if collection.filled_count < collection.len {
+                *used += collection.slots();
+                return Ok(false);
+            }
+            open.pop();
         }
-        Ok(Some(value))
+        Ok(true)
     }
 
     /// Takes what stands at the front, but of a collection only the header.
-    fn item(&mut self) -> Result<Item, Failure> {
+    fn front(&mut self) -> Result<Front<'a>, Failure> {
+        let integer = |integer: i64| Item::Number(integer as f64);
         let code = u8::from_be_bytes(self.take()?);
         let value = match code {
-            0x00..=0x7f => Value::Integer(i64::from(code)),
-            0xe0..=0xff => Value::Integer(i64::from(code.cast_signed())),
-            0x80..=0x8f => return Ok(Item::Map(u32::from(code & 0x0f))),
-            0x90..=0x9f => return Ok(Item::Array(u32::from(code & 0x0f))),
+            0x00..=0x7f => integer(i64::from(code)),
+            0xe0..=0xff => integer(i64::from(code.cast_signed())),
+            0x80..=0x8f => return Ok(Front::Map(u32::from(code & 0x0f))),
+            0x90..=0x9f => return Ok(Front::Array(u32::from(code & 0x0f))),
             0xa0..=0xbf => self.string(u32::from(code & 0x1f))?,
-            0xc0 => Value::Nil,
-            0xc2 => Value::Boolean(false),
-            0xc3 => Value::Boolean(true),
-            0xca => Value::Number(f64::from(f32::from_be_bytes(self.take()?))),
-            0xcb => Value::Number(f64::from_be_bytes(self.take()?)),
-            0xcc => Value::Integer(i64::from(u8::from_be_bytes(self.take()?))),
-            0xcd => Value::Integer(i64::from(u16::from_be_bytes(self.take()?))),
-            0xce => Value::Integer(i64::from(u32::from_be_bytes(self.take()?))),
+            0xc0 => Item::Nil,
+            0xc2 => Item::Boolean(false),
+            0xc3 => Item::Boolean(true),
+            0xca => Item::Number(f64::from(f32::from_be_bytes(self.take()?))),
+            0xcb => Item::Number(f64::from_be_bytes(self.take()?)),
+            0xcc => integer(i64::from(u8::from_be_bytes(self.take()?))),
+            0xcd => integer(i64::from(u16::from_be_bytes(self.take()?))),
+            0xce => integer(i64::from(u32::from_be_bytes(self.take()?))),
             // Read as signed, as the original does.
-            0xcf | 0xd3 => Value::Integer(i64::from_be_bytes(self.take()?)),
-            0xd0 => Value::Integer(i64::from(i8::from_be_bytes(self.take()?))),
-            0xd1 => Value::Integer(i64::from(i16::from_be_bytes(self.take()?))),
-            0xd2 => Value::Integer(i64::from(i32::from_be_bytes(self.take()?))),
+            0xcf | 0xd3 => integer(i64::from_be_bytes(self.take()?)),
+            0xd0 => integer(i64::from(i8::from_be_bytes(self.take()?))),
+            0xd1 => integer(i64::from(i16::from_be_bytes(self.take()?))),
+            0xd2 => integer(i64::from(i32::from_be_bytes(self.take()?))),
             0xd9 => {
                 let len = u8::from_be_bytes(self.take()?);
                 self.string(u32::from(len))?
@@ -374,19 +376,19 @@ impl Unpacker<'_> {
                 let len = u32::from_be_bytes(self.take()?);
                 self.string(len)?
             }
-            0xdc => return Ok(Item::Array(u32::from(u16::from_be_bytes(self.take()?)))),
-            0xdd => return Ok(Item::Array(u32::from_be_bytes(self.take()?))),
-            0xde => return Ok(Item::Map(u32::from(u16::from_be_bytes(self.take()?)))),
-            0xdf => return Ok(Item::Map(u32::from_be_bytes(self.take()?))),
+            0xdc => return Ok(Front::Array(u32::from(u16::from_be_bytes(self.take()?)))),
+            0xdd => return Ok(Front::Array(u32::from_be_bytes(self.take()?))),
+            0xde => return Ok(Front::Map(u32::from(u16::from_be_bytes(self.take()?)))),
+            0xdf => return Ok(Front::Map(u32::from_be_bytes(self.take()?))),
             0xc1 | 0xc4..=0xc9 | 0xd4..=0xd8 => return Err(Failure::message("Bad data format in input.")),
         };
-        Ok(Item::Value(value))
+        Ok(Front::Value(value))
     }
 
-    fn string(&mut self, len: u32) -> Result<Value, Failure> {
+    fn string(&mut self, len: u32) -> Result<Item<'a>, Failure> {
         let (string, rest) = self.rest.split_at_checked(len as usize).ok_or_else(missing)?;
         self.rest = rest;
-        Ok(Value::String(self.lua.create_string(string)?))
+        Ok(Item::String(string))
     }
 
     fn take<const N: usize>(&mut self) -> Result<[u8; N], Failure> {
@@ -398,17 +400,6 @@ impl Unpacker<'_> {
 
 fn missing() -> Failure {
     Failure::message("Missing bytes in input.")
-}
-
-/// `table[key] = value`, with Lua's errors for keys that no table has, which name no place.
-fn set(table: &Table, key: Value, value: Value) -> Result<(), Failure> {
-    match key {
-        Value::Nil => Err(mlua::Error::RuntimeError("table index is nil".to_owned()).into()),
-        Value::Number(number) if number.is_nan() => {
-            Err(mlua::Error::RuntimeError("table index is NaN".to_owned()).into())
-        }
-        key => Ok(table.raw_set(key, value)?),
-    }
 }
 
 #[cfg(test)]

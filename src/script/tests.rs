@@ -226,6 +226,8 @@ fn deep_and_wide_values_overflow_no_stack() {
         // CVE-2018-11218
         ("return cmsgpack.pack(unpack({}, 1, 7000))", "Too many arguments"),
         ("return cmsgpack.unpack(('\\145'):rep(1e5))", "stack overflow"),
+        ("return cmsgpack.unpack(('\\144'):rep(1e4))", "stack overflow"),
+        ("return cmsgpack.unpack(('\\161a'):rep(1e4))", "stack overflow"),
         // CVE-2021-32626
         ("local t = {} for i = 1, 1e4 do t = {t} end return t", "reached lua stack limit"),
         ("return cjson.decode(('['):rep(1e5))", "too many nested"),

@@ -46,6 +46,7 @@ const RUNTIME_ONLY: &[&str] = &[
 const UNSAFE_FILES: &[&str] = &[
     "main.rs",
     "admin/backup/follow.rs",
+    "base/folder.rs",
     "base/hyperloglog/dense_avx2.rs",
     "base/vectors.rs",
     "keyspace/bucket.rs",
@@ -76,6 +77,7 @@ const UNSAFE_FILES: &[&str] = &[
     "script/memory.rs",
     "script/reply.rs",
     "script/running.rs",
+    "script/stack.rs",
     "script/stdlib/base.rs",
     "script/stdlib/call.rs",
     "script/stdlib/coroutines.rs",

@@ -11,10 +11,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 
 use super::reach::{Profile, Reach};
 use super::run::prepare;
+use crate::base::hash::HashMap;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::script::{Digest, FunctionFlags, Job, Outcome, Shebang};

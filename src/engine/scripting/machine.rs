@@ -4,9 +4,8 @@
 //! sent a library) is given to a new machine. From then on the old one is of no use but to its script: it does not come back, and so
 //! nobody finds old functions in it.
 
-use hashbrown::HashSet;
-
 use super::Scripting;
+use crate::base::hash::HashSet;
 use crate::engine::error::CommandError;
 use crate::script::{Digest, Engine, Job, Supply};
 
@@ -19,6 +18,8 @@ pub(super) struct Interpreter {
     compiled: HashSet<Digest>,
     /// The generations of the libraries that it has loaded.
     loaded: HashSet<u64>,
+    /// Whether it has done anything since the last collection of all garbage.
+    has_run: bool,
 }
 
 impl Scripting {
@@ -36,13 +37,19 @@ impl Scripting {
         let engine = new()
             .map_err(|error| CommandError::formatted(format!("ERR no memory for the machine of scripts: {error}")))?;
         self.newest_machine += 1;
-        Ok(Interpreter { engine, number: self.newest_machine, compiled: HashSet::new(), loaded: HashSet::new() })
+        Ok(Interpreter {
+            engine,
+            number: self.newest_machine,
+            compiled: HashSet::default(),
+            loaded: HashSet::default(),
+            has_run: true,
+        })
     }
 
     /// Takes a machine back, unless there is a newer one.
     pub(super) fn put_back(&mut self, machine: Interpreter) {
         if machine.number == self.newest_machine {
-            self.machine = Some(machine);
+            self.machine = Some(Interpreter { has_run: true, ..machine });
             if self.is_machine_stale {
                 self.forget_gone();
             }
@@ -97,14 +104,18 @@ impl Scripting {
         };
         if remove(machine) {
             machine.engine.resume(Supply::Start(Box::new(job)));
+            machine.has_run = true;
         }
     }
 
     /// Frees the garbage of a small machine, so that its size shows what is in use. A large one would take too long.
     pub fn collect_if_small(&mut self) {
         const SMALL_BYTES: usize = 256 << 10;
-        if let Some(machine) = self.machine.as_mut().filter(|machine| machine.engine.memory_bytes() <= SMALL_BYTES) {
+        if let Some(machine) =
+            self.machine.as_mut().filter(|machine| machine.has_run && machine.engine.memory_bytes() <= SMALL_BYTES)
+        {
             machine.engine.resume(Supply::Start(Box::new(Job::Collect)));
+            machine.has_run = false;
         }
     }
 

@@ -1,20 +1,22 @@
-//! JSON to values: a tokenizer that takes what Lua CJSON's takes, and a parser that keeps what is open on the heap.
+//! JSON to values: a tokenizer that takes what Lua CJSON's takes, and a parser that keeps what is open on Lua's stack.
 //!
 //! Called by the table's `decode`. The text ends at its first NUL; the caller has cut it there. No recursion, and nothing
 //! is allocated that the text does not pay for.
 
-use mlua::{Lua, LuaString, Table, Value};
+use mlua::{Lua, Value};
 
 use super::{ARRAY_MARK, Settings, number};
 use crate::script::native::{Failure, Progress, STACK_SLOTS};
+use crate::script::stack::{Item, Stack};
 
 /// The value of a whole document.
 pub(super) fn decode(lua: &Lua, text: &[u8], settings: &Settings) -> Result<Value, Failure> {
     let reader =
         Tokenizer { text, at: 0, start: 0, invalid_numbers: settings.decode_invalid_numbers, string: Vec::new() };
     // Scripts can change a metatable, so no two documents share one.
-    let array_metatable = settings.marks_arrays.then(|| lua.create_table_from([(ARRAY_MARK, true)])).transpose()?;
-    Parser { lua, reader, open: Vec::new(), used: 1, depth_max: settings.decode_max_depth, array_metatable }.document()
+    let marks = settings.marks_arrays.then(|| lua.create_table_from([(ARRAY_MARK, true)])).transpose()?;
+    let (array_metatable, depth_max) = (marks.map(Value::Table), settings.decode_max_depth);
+    Parser { stack: Stack::new(lua), reader, open: Vec::new(), used: 1, depth_max, array_metatable }.document(lua)
 }
 
 /// A piece of the text.
@@ -205,124 +207,96 @@ impl Tokenizer<'_> {
     }
 }
 
-/// An array or object whose end has not come.
-enum Open {
-    Array { table: Table, next: usize },
-    Object { table: Table, key: Vec<u8> },
+/// An array or object whose end has not come. Its table is on the stack, and above an object the key whose value is read.
+struct Open {
+    is_object: bool,
+    values_count: usize,
 }
 
 impl Open {
-    /// How many slots of the stack the original keeps for it: the table, and the key whose value is read.
     fn slots(&self) -> usize {
-        match self {
-            Open::Array { .. } => 1,
-            Open::Object { .. } => 2,
-        }
+        1 + usize::from(self.is_object)
     }
 }
 
 struct Parser<'a> {
-    lua: &'a Lua,
+    stack: Stack<'a>,
     reader: Tokenizer<'a>,
     open: Vec<Open>,
     /// How many slots of the stack the original would have taken by now.
     used: usize,
     depth_max: i32,
-    array_metatable: Option<Table>,
+    array_metatable: Option<Value>,
 }
 
 impl Parser<'_> {
-    fn document(mut self) -> Result<Value, Failure> {
-        let progress = Progress::new(self.lua);
+    fn document(mut self, lua: &Lua) -> Result<Value, Failure> {
+        let progress = Progress::new(lua);
+        self.stack.reserve(3).then_some(()).ok_or(mlua::Error::StackError)?;
         let mut token = self.reader.next();
         loop {
             progress.step()?;
-            let Some(mut value) = self.begin(&mut token)? else {
+            if !self.begin(&mut token)? {
                 continue;
-            };
+            }
             // The value is whole; so may be what it ends.
-            loop {
-                if self.open.is_empty() {
-                    return match self.reader.next() {
-                        Token::End => Ok(value),
-                        other => Err(self.expected("the end", &other)),
-                    };
-                }
-                match self.put(value)? {
-                    Some(closed) => value = closed,
-                    None => break,
-                }
-            }
+            while self.put()? {}
             token = self.reader.next();
-            if let Some(Open::Object { .. }) = self.open.last() {
-                token = self.key(token)?;
+            match (self.open.last(), &token) {
+                (None, Token::End) => return Ok(self.stack.pop_value()?),
+                (None, other) => return Err(self.expected("the end", other)),
+                (Some(Open { is_object: true, .. }), _) => token = self.key(&token)?,
+                (Some(_), _) => {}
             }
         }
     }
 
-    /// The value that `token` begins; nothing when it opened something, of which `token` then begins the first value.
-    fn begin(&mut self, token: &mut Token) -> Result<Option<Value>, Failure> {
+    /// Pushes the value that `token` begins. Returns false if that has opened something, whose first value `token` then
+    /// begins.
+    fn begin(&mut self, token: &mut Token) -> Result<bool, Failure> {
         match token {
-            Token::String => Ok(Some(Value::String(self.lua.create_string(&self.reader.string)?))),
-            Token::Number(number) => Ok(Some(Value::Number(*number))),
-            Token::Boolean(value) => Ok(Some(Value::Boolean(*value))),
-            Token::Null => Ok(Some(Value::NULL)),
-            Token::ArrayBegin => {
-                let table = self.descend(2)?;
-                if self.array_metatable.is_some() {
-                    table.set_metatable(self.array_metatable.clone())?;
-                }
+            Token::String => self.stack.push(Item::String(&self.reader.string)),
+            Token::Number(number) => self.stack.push(Item::Number(*number)),
+            Token::Boolean(value) => self.stack.push(Item::Boolean(*value)),
+            Token::Null => self.stack.push(Item::Null),
+            Token::ArrayBegin | Token::ObjectBegin => {
+                let open = Open { is_object: matches!(token, Token::ObjectBegin), values_count: 0 };
+                self.descend(&open)?;
                 *token = self.reader.next();
-                if let Token::ArrayEnd = token {
-                    return Ok(Some(Value::Table(table)));
+                if !ends(token, &open) {
+                    if open.is_object {
+                        *token = self.key(token)?;
+                    }
+                    self.used += open.slots();
+                    self.open.push(open);
+                    return Ok(false);
                 }
-                self.open(Open::Array { table, next: 1 });
-                Ok(None)
             }
-            Token::ObjectBegin => {
-                let table = self.descend(3)?;
-                let first = self.reader.next();
-                if let Token::ObjectEnd = first {
-                    return Ok(Some(Value::Table(table)));
-                }
-                self.open(Open::Object { table, key: Vec::new() });
-                *token = self.key(first)?;
-                Ok(None)
-            }
-            other => Err(self.expected("value", other)),
+            other => return Err(self.expected("value", other)),
         }
+        Ok(true)
     }
 
-    fn open(&mut self, open: Open) {
-        self.used += open.slots();
-        self.open.push(open);
-    }
-
-    /// A table for what is nested once more, unless that is too deep: by the setting, or for the stack of the original,
-    /// of which it asks for `slots`.
-    fn descend(&mut self, slots: usize) -> Result<Table, Failure> {
+    /// Pushes a table for what is nested once more, unless that is too deep: by the setting, or for the stack.
+    fn descend(&mut self, open: &Open) -> Result<(), Failure> {
         let depth = self.open.len() + 1;
-        let too_deep = || {
+        if depth > self.depth_max as usize || self.used + open.slots() >= STACK_SLOTS || !self.stack.reserve(3) {
             let at = self.reader.at;
-            Failure::message(format!("Found too many nested data structures ({depth}) at character {at}"))
-        };
-        if depth > self.depth_max as usize || self.used + slots > STACK_SLOTS {
-            return Err(too_deep());
+            return Err(Failure::message(format!("Found too many nested data structures ({depth}) at character {at}")));
         }
-        self.lua.create_table().map_err(|error| match error {
-            mlua::Error::StackError => too_deep(),
-            other => other.into(),
-        })
+        self.stack.push(Item::Table);
+        if let Some(metatable) = self.array_metatable.as_ref().filter(|_| !open.is_object) {
+            self.stack.push_value(metatable)?;
+            self.stack.set_metatable();
+        }
+        Ok(())
     }
 
-    /// Keeps the key that `token` is; the token behind the colon, with which its value begins.
-    fn key(&mut self, token: Token) -> Result<Token, Failure> {
+    /// Pushes the key that `token` is. Returns the token behind the colon, with which its value begins.
+    fn key(&mut self, token: &Token) -> Result<Token, Failure> {
         match token {
-            Token::String => {}
-            other => return Err(self.expected("object key string", &other)),
-        }
-        if let Some(Open::Object { key, .. }) = self.open.last_mut() {
-            std::mem::swap(key, &mut self.reader.string);
+            Token::String => self.stack.push(Item::String(&self.reader.string)),
+            other => return Err(self.expected("object key string", other)),
         }
         match self.reader.next() {
             Token::Colon => Ok(self.reader.next()),
@@ -330,29 +304,25 @@ impl Parser<'_> {
         }
     }
 
-    /// Puts a value where it belongs. With a comma behind it nothing is whole yet; else the table that it completed.
-    fn put(&mut self, value: Value) -> Result<Option<Value>, Failure> {
-        let after = match self.open.last_mut() {
-            Some(Open::Array { table, next }) => {
-                table.raw_set(*next, value)?;
-                *next += 1;
-                "comma or array end"
+    /// Puts the value on top into the open table, if there is one. Returns true if that completes the table.
+    fn put(&mut self) -> Result<bool, Failure> {
+        let Some(open) = self.open.last_mut() else { return Ok(false) };
+        open.values_count += 1;
+        match open.is_object {
+            true => self.stack.set_pair(open.values_count)?,
+            false => self.stack.set_element(open.values_count)?,
+        }
+        match self.reader.next() {
+            Token::Comma => Ok(false),
+            token if ends(&token, open) => {
+                self.used -= open.slots();
+                self.open.pop();
+                Ok(true)
             }
-            Some(Open::Object { table, key }) => {
-                table.raw_set(LuaString::wrap(key.as_slice()), value)?;
-                "comma or object end"
+            token => {
+                let wanted = if open.is_object { "comma or object end" } else { "comma or array end" };
+                Err(self.expected(wanted, &token))
             }
-            None => return Ok(Some(value)),
-        };
-        let token = self.reader.next();
-        match (&token, self.open.last()) {
-            (Token::Comma, _) => Ok(None),
-            (Token::ArrayEnd, Some(Open::Array { .. })) | (Token::ObjectEnd, Some(Open::Object { .. })) => {
-                let closed = self.open.pop();
-                self.used -= closed.as_ref().map_or(0, Open::slots);
-                Ok(closed.map(|(Open::Array { table, .. } | Open::Object { table, .. })| Value::Table(table)))
-            }
-            _ => Err(self.expected(after, &token)),
         }
     }
 
@@ -360,4 +330,8 @@ impl Parser<'_> {
         let (name, at) = (found.name(), self.reader.start + 1);
         Failure::message(format!("Expected {what} but found {name} at character {at}"))
     }
+}
+
+fn ends(token: &Token, open: &Open) -> bool {
+    matches!((token, open.is_object), (Token::ArrayEnd, false) | (Token::ObjectEnd, true))
 }

@@ -12,6 +12,11 @@ pub fn write(number: f64, precision: usize, out: &mut Vec<u8>) {
         && (exact != 0 || number.is_sign_positive())
     {
         out.extend_from_slice(itoa::Buffer::new().format(exact).as_bytes());
+    } else if let Some((digits, decimals_count)) = short_decimal(number, precision) {
+        let mut buffer = itoa::Buffer::new();
+        let digits = buffer.format(digits).as_bytes();
+        out.extend((number < 0.0).then_some(b'-'));
+        place_point(digits, digits.len() as i32 - 1 - decimals_count, precision, out);
     } else if number.is_finite() {
         write_digits(number, precision, out);
     } else {
@@ -19,6 +24,16 @@ pub fn write(number: f64, precision: usize, out: &mut Vec<u8>) {
         out.extend_from_slice(sign);
         out.extend_from_slice(if number.is_nan() { b"nan" } else { b"inf" });
     }
+}
+
+/// The digits and the number of decimals, if the number is the double nearest to a fraction with few decimals and at most
+/// `precision` digits. Rounding it gives these digits again, because a double has more than 15.
+fn short_decimal(number: f64, precision: usize) -> Option<(u64, i32)> {
+    [10.0, 100.0, 1000.0].into_iter().zip(1..).find_map(|(scale, decimals_count)| {
+        let digits = (number.abs() * scale + 0.5) as u64;
+        let is_exact = digits as f64 / scale == number.abs() && !digits.is_multiple_of(10);
+        (is_exact && digits < 10_u64.pow(precision as u32)).then_some((digits, decimals_count))
+    })
 }
 
 /// Rust rounds to `precision` digits as C does; where the point goes and which zeros stay is `%g`'s.
@@ -252,6 +267,19 @@ mod tests {
             (f64::NEG_INFINITY, 14, "-inf"),
         ] {
             assert_eq!(written(number, precision), expected, "{number} {precision}");
+        }
+    }
+
+    #[test]
+    fn short_decimals_get_the_digits_that_rounding_gives() {
+        for thousandths in
+            (-3000..3000).chain((0..13).flat_map(|power| [1, 7].map(|last| 10_i64.pow(power) * 99 + last)))
+        {
+            for precision in [1, 3, 14].into_iter().filter(|_| thousandths != 0) {
+                let (number, mut rounded) = (thousandths as f64 / 1000.0, Vec::new());
+                write_digits(number, precision, &mut rounded);
+                assert_eq!(written(number, precision).as_bytes(), rounded, "{number} {precision}");
+            }
         }
     }
 

@@ -178,3 +178,15 @@ fn long_strings_coroutines_and_settings_are_as_in_lua() {
         assert_same(code);
     }
 }
+
+#[test]
+fn formats_give_what_lua_gives() {
+    let machines = Machines::new();
+    for format in ["", "%d", "%s", "a%%b%d%s", "%s:%d%", "%5d%s", "%d%q", "\\0%d\\0", "%s%s%s"] {
+        for arguments in ["", ", 1", ", -7.9, 'x'", ", '12', 3", ", 'a\\0b', 2", ", {}", ", 2^53, ('y'):rep(300), nil"]
+        {
+            machines.assert_same(&format!("return string.format('{format}'{arguments})"));
+        }
+    }
+    machines.assert_same("return string.format(12), pcall(string.format)");
+}

@@ -7,7 +7,7 @@ use mlua::ffi::{self, lua_State};
 
 use super::call::{Buffer, Call};
 use super::pattern::{Capture, Error, Matcher};
-use crate::script::native::until_nul;
+use crate::script::native::{to_i64, until_nul};
 use crate::script::values::push_text;
 use crate::script::watchdog::Killed;
 
@@ -29,14 +29,51 @@ pub unsafe extern "C-unwind" fn rep(state: *mut lua_State) -> c_int {
     }
 }
 
-/// string.format(format, value...). Refuses strings that are too long together, then calls Lua's own function, which
-/// is its upvalue.
+/// string.format(format, value...). Refuses strings that are too long together. Unless the format is plain, it then calls
+/// Lua's own function, which is its upvalue.
 pub unsafe extern "C-unwind" fn format(state: *mut lua_State) -> c_int {
     // SAFETY: Lua calls this with the upvalue that `install` has given it. Lua's own function uses no upvalues.
     unsafe {
-        let strings = (1..ffi::lua_gettop(state) + 1).filter(|slot| ffi::lua_type(state, *slot) == ffi::LUA_TSTRING);
+        let count = ffi::lua_gettop(state);
+        if format_plain(state, count).is_some() {
+            return 1;
+        }
+        ffi::lua_settop(state, count);
+        let strings = (1..count + 1).filter(|slot| ffi::lua_type(state, *slot) == ffi::LUA_TSTRING);
         Call::new(state).check_length(strings.map(|slot| ffi::lua_objlen(state, slot)).sum());
         ffi::lua_tocfunction(state, ffi::lua_upvalueindex(1)).expect("a C function")(state)
+    }
+}
+
+/// Pushes the result of a format that has only `%d` for numbers, `%s` for strings without a zero byte, and `%%`. That takes
+/// a fraction of the time of `sprintf`. Returns `None` for any other call.
+///
+/// # Safety
+/// As for [`Call::new`]. The stack has the `count` arguments.
+unsafe fn format_plain(state: *mut lua_State, count: c_int) -> Option<()> {
+    // SAFETY: as above.
+    unsafe {
+        let kind = |position: c_int| if position <= count { ffi::lua_type(state, position) } else { ffi::LUA_TNONE };
+        let call = Call::new(state);
+        let mut rest = (kind(1) == ffi::LUA_TSTRING).then(|| call.string(1))?;
+        let (mut result, mut position) = (Buffer::new(call), 2);
+        while let Some(at) = rest.iter().position(|byte| *byte == b'%') {
+            result.push(&rest[..at]);
+            match (rest.get(at + 1)?, kind(position)) {
+                (b'%', _) => result.push(b"%"),
+                // What C makes of a larger number depends on the CPU.
+                (b'd', ffi::LUA_TNUMBER) if ffi::lua_tonumber(state, position).abs() < i64::MAX as f64 => {
+                    result.push(itoa::Buffer::new().format(to_i64(ffi::lua_tonumber(state, position))).as_bytes());
+                }
+                (b's', ffi::LUA_TSTRING) => result.push(Some(call.string(position)).filter(|text| !text.contains(&0))?),
+                _ => return None,
+            }
+            position += c_int::from(rest[at + 1] != b'%');
+            rest = &rest[at + 2..];
+        }
+        result.push(rest);
+        result.finish();
+        Some(())
     }
 }
 

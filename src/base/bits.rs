@@ -160,12 +160,16 @@ impl Edges {
 /// the longest.
 pub fn combine(operation: Operation, sources: &[&[u8]]) -> Vec<u8> {
     let len = sources.iter().map(|source| source.len()).max().unwrap_or(0);
-    let mut result = vec![0; len];
+    let mut result = Vec::with_capacity(len);
     let Some((first, others)) = sources.split_first() else { return result };
-    for (index, block) in result.chunks_mut(BLOCK_BYTES).enumerate() {
-        let start = index * BLOCK_BYTES;
-        let end = start + block.len();
-        combine_block(operation, block, part(first, start, end), others.iter().map(|source| part(source, start, end)));
+    for start in (0..len).step_by(BLOCK_BYTES) {
+        let end = len.min(start + BLOCK_BYTES);
+        let first = part(first, start, end);
+        if !matches!(operation, Operation::Diff1 | Operation::AndOr) {
+            result.extend_from_slice(first);
+        }
+        result.resize(end, 0);
+        combine_block(operation, &mut result[start..], first, others.iter().map(|source| part(source, start, end)));
     }
     result
 }
@@ -176,19 +180,17 @@ fn part(bytes: &[u8], start: usize, end: usize) -> &[u8] {
     &bytes[start.min(end)..end]
 }
 
-/// Writes the result for one block, which is all zeros so far. The sources may be shorter than the block.
+/// Writes the result for one block, which has the first source so far, or zeros if the operation takes that last. The sources
+/// may be shorter than the block.
 fn combine_block<'a>(operation: Operation, block: &mut [u8], first: &[u8], others: impl Iterator<Item = &'a [u8]>) {
-    let or = |block: &mut [u8], source: &[u8]| each_word(&mut block[..source.len()], source, |a, b| a | b);
-    let xor = |block: &mut [u8], source: &[u8]| each_word(&mut block[..source.len()], source, |a, b| a ^ b);
-    let clear = |block: &mut [u8], source: &[u8]| each_word(&mut block[..source.len()], source, |a, b| a & !b);
+    let or = |block: &mut [u8], source: &[u8]| each_byte(&mut block[..source.len()], source, |a, b| a | b);
+    let xor = |block: &mut [u8], source: &[u8]| each_byte(&mut block[..source.len()], source, |a, b| a ^ b);
+    let clear = |block: &mut [u8], source: &[u8]| each_byte(&mut block[..source.len()], source, |a, b| a & !b);
     let and = |block: &mut [u8], source: &[u8]| {
         let (common, rest) = block.split_at_mut(source.len());
-        each_word(common, source, |a, b| a & b);
+        each_byte(common, source, |a, b| a & b);
         rest.fill(0);
     };
-    if !matches!(operation, Operation::Diff1 | Operation::AndOr) {
-        block[..first.len()].copy_from_slice(first);
-    }
     match operation {
         Operation::And => others.for_each(|source| and(block, source)),
         Operation::Or => others.for_each(|source| or(block, source)),
@@ -218,15 +220,15 @@ fn combine_block<'a>(operation: Operation, block: &mut [u8], first: &[u8], other
 
 /// Applies `function` to two strings of the same length.
 #[inline]
-fn each_word(target: &mut [u8], source: &[u8], function: impl Fn(u64, u64) -> u64) {
-    let (target_words, target_rest) = target.as_chunks_mut::<WORD_BYTES>();
-    let (source_words, source_rest) = source.as_chunks::<WORD_BYTES>();
-    for (target, source) in target_words.iter_mut().zip(source_words) {
-        *target = function(u64::from_ne_bytes(*target), u64::from_ne_bytes(*source)).to_ne_bytes();
-    }
-    for (target, source) in target_rest.iter_mut().zip(source_rest) {
-        *target = function(u64::from(*target), u64::from(*source)) as u8;
-    }
+fn each_byte(target: &mut [u8], source: &[u8], function: impl Fn(u8, u8) -> u8) {
+    Vectors::widest().run(
+        #[inline(always)]
+        || {
+            for (byte, other) in target.iter_mut().zip(source) {
+                *byte = function(*byte, *other);
+            }
+        },
+    );
 }
 
 /// The unsigned integer of `width` bits (1 to 64) at bit `at`; zeros follow the end of `bytes`.

@@ -221,17 +221,26 @@ fn generate(value: Float, lower: Float, upper: Float, scale: i32) -> Digits {
     let one = 1u64 << shift;
     let mut target = upper.fraction - value.fraction;
     let mut range = upper.fraction - lower.fraction;
-    let mut whole = upper.fraction >> shift;
+    let whole = upper.fraction >> shift;
     let mut part = upper.fraction & (one - 1);
-    for (place, ten) in TENS.into_iter().enumerate() {
-        let ten = u64::from(ten);
-        digits.push(whole / ten);
-        whole %= ten;
-        let rest = (whole << shift) + part;
-        if rest <= range {
-            digits.scale += (TENS.len() - 1 - place) as i32;
-            digits.round(range, rest, ten << shift, target);
-            return digits;
+    // Usually the digits go on behind the point. Then all those before it are needed.
+    if part > range {
+        let mut buffer = itoa::Buffer::new();
+        let text = if whole == 0 { &[] } else { buffer.format(whole).as_bytes() };
+        digits.digits[..text.len()].copy_from_slice(text);
+        digits.count = text.len();
+    } else {
+        let mut whole = whole;
+        for (place, ten) in TENS.into_iter().enumerate() {
+            let ten = u64::from(ten);
+            digits.push(whole / ten);
+            whole %= ten;
+            let rest = (whole << shift) + part;
+            if rest <= range {
+                digits.scale += (TENS.len() - 1 - place) as i32;
+                digits.round(range, rest, ten << shift, target);
+                return digits;
+            }
         }
     }
     // The range grows tenfold a turn and stays below `one` until the last: at most 19 turns.

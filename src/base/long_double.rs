@@ -324,8 +324,17 @@ impl Big {
         }
     }
 
-    /// `self / divisor` for a quotient below 2^127, and whether a remainder is left. Bit by bit: the quotient is short.
+    /// `self / divisor` for a quotient below 2^127, and whether a remainder is left.
     fn divide_small_quotient(&mut self, divisor: &Big) -> (u128, bool) {
+        if let [divisor] = divisor.words[..] {
+            let (quotient, remainder) =
+                self.words.iter().rev().fold((0, 0), |(quotient, remainder): (u128, u128), word| {
+                    let dividend = remainder << 64 | u128::from(*word);
+                    (quotient << 64 | (dividend / u128::from(divisor)), dividend % u128::from(divisor))
+                });
+            return (quotient, remainder != 0);
+        }
+        // Bit by bit: the quotient is short.
         let steps = (self.bits() - divisor.bits()).max(0).unsigned_abs();
         let mut divisor = Big { words: divisor.words.clone() };
         divisor.shift_left(steps);

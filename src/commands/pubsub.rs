@@ -1,6 +1,6 @@
 //! The commands of Pub/Sub.
 //!
-//! Subscribing runs on every core, because every core keeps the whole table. Publishing runs on the client's core.
+//! Subscribing runs on every core in use, because each keeps the whole table. Publishing runs on the client's core.
 
 use bytes::Bytes;
 

@@ -219,10 +219,34 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
 
 /// The row of a name in any letter case, and the name of the table that matched: the directive's or an alias.
 pub fn lookup(name: &[u8]) -> Option<(&'static Directive, &'static str)> {
-    DIRECTIVES.iter().find_map(|directive| {
-        let matched = directive.names().find(|one| one.as_bytes().eq_ignore_ascii_case(name))?;
-        Some((directive, matched))
+    position_of(name).map(|(position, matched)| (&DIRECTIVES[position], matched))
+}
+
+/// Like [`lookup`], with the index of the row.
+fn position_of(name: &[u8]) -> Option<(usize, &'static str)> {
+    let wanted = length_bit(name.len());
+    let mut rows = NAME_LENGTHS.iter().enumerate().filter(|(_, lengths)| **lengths & wanted != 0);
+    rows.find_map(|(row, _)| {
+        Some((row, DIRECTIVES[row].names().find(|one| one.as_bytes().eq_ignore_ascii_case(name))?))
     })
+}
+
+/// By row: a bit for the length of each name. A search through these touches few cache lines.
+static NAME_LENGTHS: [u64; DIRECTIVES.len()] = {
+    let (mut all, mut row) = ([0; DIRECTIVES.len()], 0);
+    while row < all.len() {
+        let mut aliases = DIRECTIVES[row].aliases;
+        all[row] = length_bit(DIRECTIVES[row].name.len());
+        while let [alias, rest @ ..] = aliases {
+            (all[row], aliases) = (all[row] | length_bit(alias.len()), rest);
+        }
+        row += 1;
+    }
+    all
+};
+
+const fn length_bit(length: usize) -> u64 {
+    1 << (length % 64)
 }
 
 impl Config {
@@ -249,7 +273,11 @@ impl Config {
     /// found only so. Nothing comes twice.
     pub fn get(&self, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut found = Vec::new();
-        for directive in DIRECTIVES {
+        let candidates = match patterns {
+            [name] if !is_pattern(name) => position_of(name).map_or(&[][..], |(row, _)| &DIRECTIVES[row..=row]),
+            _ => DIRECTIVES,
+        };
+        for directive in candidates {
             for name in directive.names() {
                 let matched = patterns.iter().find_map(|pattern| asked_as(pattern, directive, name));
                 if let Some(shown) = matched {
@@ -282,10 +310,13 @@ impl Config {
     }
 }
 
+fn is_pattern(text: &[u8]) -> bool {
+    text.iter().any(|byte| matches!(byte, b'[' | b'*' | b'?'))
+}
+
 /// The name to show if the pattern asks for this one.
 fn asked_as(pattern: &[u8], directive: &Directive, name: &'static str) -> Option<Vec<u8>> {
-    let is_pattern = pattern.iter().any(|byte| matches!(byte, b'[' | b'*' | b'?'));
-    if !is_pattern {
+    if !is_pattern(pattern) {
         return pattern.eq_ignore_ascii_case(name.as_bytes()).then(|| pattern.to_vec());
     }
     let shown = !directive.flags.has(Flags::HIDDEN) && glob::matches(pattern, name.as_bytes(), true);

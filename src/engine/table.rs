@@ -262,8 +262,8 @@ impl CommandTable {
         let name = container.spec().name;
         self.rows[container.index() + 1..]
             .iter()
-            .map_while(|(_, row)| row.sub_name().filter(|(parent, _)| *parent == name))
-            .position(|(_, own)| own.as_bytes().eq_ignore_ascii_case(sub))
+            .map_while(|(_, row)| row.name.strip_prefix(name)?.strip_prefix('|'))
+            .position(|own| own.as_bytes().eq_ignore_ascii_case(sub))
             .map(|offset| CommandId(&self.rows[container.index() + 1 + offset]))
     }
 

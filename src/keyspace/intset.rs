@@ -144,16 +144,17 @@ impl IntSet {
 
     /// Where an integer stands, or would.
     fn search(&self, integer: i64) -> Result<usize, usize> {
-        let (mut low, mut high) = (0, self.len());
-        while low < high {
-            let middle = low + (high - low) / 2;
-            match self.at(middle).cmp(&integer) {
-                std::cmp::Ordering::Less => low = middle + 1,
-                std::cmp::Ordering::Greater => high = middle,
-                std::cmp::Ordering::Equal => return Ok(middle),
-            }
+        let integers = self.bytes.get(HEADER_BYTES..).unwrap_or_default();
+        let outside = Err(if integer < 0 { 0 } else { self.len() });
+        match self.width() {
+            2 => integer
+                .try_into()
+                .map_or(outside, |wanted| search_in(integers.as_chunks().0, wanted, i16::from_le_bytes)),
+            4 => integer
+                .try_into()
+                .map_or(outside, |wanted| search_in(integers.as_chunks().0, wanted, i32::from_le_bytes)),
+            _ => search_in(integers.as_chunks().0, integer, i64::from_le_bytes),
         }
-        Err(low)
     }
 
     /// Bytes of one integer; 0 as long as nothing is allocated.
@@ -193,6 +194,28 @@ impl IntSet {
     pub(super) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
         mover.bytes(&mut self.bytes);
     }
+}
+
+/// Searches by halves down to a window, whose integers the compiler compares all at once. No branch depends on the integers.
+#[inline(always)]
+fn search_in<const WIDTH: usize, T: Ord + Copy>(
+    integers: &[[u8; WIDTH]],
+    wanted: T,
+    read: fn([u8; WIDTH]) -> T,
+) -> Result<usize, usize> {
+    const WINDOW_LEN: usize = 16;
+    let (mut first, mut len) = (0, integers.len());
+    while len > WINDOW_LEN {
+        let half = len / 2;
+        first = std::hint::select_unpredictable(read(integers[first + half]) <= wanted, first + half, first);
+        len -= half;
+    }
+    let first = first.min(integers.len().saturating_sub(WINDOW_LEN));
+    let count_below = |window: &[[u8; WIDTH]]| window.iter().map(|bytes| u16::from(read(*bytes) < wanted)).sum::<u16>();
+    let rest = &integers[first..];
+    let below = rest.first_chunk::<WINDOW_LEN>().map_or_else(|| count_below(rest), |window| count_below(window));
+    let index = first + usize::from(below);
+    if integers.get(index).is_some_and(|bytes| read(*bytes) == wanted) { Ok(index) } else { Err(index) }
 }
 
 /// The header without the count, with room for so many integers behind it.
@@ -277,6 +300,18 @@ mod tests {
             }
             let at_once = IntSet::from_integers(model.iter().rev().chain(&model).copied().collect());
             prop_assert!(at_once.iter().eq(model.iter().copied()));
+        }
+    }
+
+    #[test]
+    fn the_search_agrees_with_a_plain_one_in_every_width() {
+        for (len, step) in (0..70).flat_map(|len| [2, 100_000, 1 << 40].map(|step| (len, step))) {
+            let integers: Vec<i64> = (0..len).map(|number| (number - len / 2) * step).collect();
+            let set = IntSet::from_integers(integers.clone());
+            let near = integers.iter().flat_map(|integer| integer - 1..=integer + 1);
+            for wanted in near.chain([i64::MIN, -40_000, 0, 40_000, i64::MAX]) {
+                assert_eq!(set.search(wanted), integers.binary_search(&wanted), "{wanted} among {len} of {step}");
+            }
         }
     }
 }

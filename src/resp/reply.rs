@@ -192,9 +192,18 @@ impl<'a> Reply<'a> {
                 out.extend_from_slice(b"\r\n");
             });
         } else {
-            let mut text = Vec::with_capacity(24);
-            format_double(value, &mut text);
-            self.bulk(&text);
+            self.buffer.append(|out| {
+                // The text has fewer than 100 bytes, and is written behind a header with room for two digits.
+                let start = out.len();
+                out.extend_from_slice(b"$00\r\n");
+                format_double(value, out);
+                let length = (out.len() - start - 5) as u8;
+                out[start + 1..start + 3].copy_from_slice(&[b'0' + length / 10, b'0' + length % 10]);
+                if length < 10 {
+                    out.remove(start + 1);
+                }
+                out.extend_from_slice(b"\r\n");
+            });
         }
     }
 

@@ -140,15 +140,14 @@ fn raise(bytes: &mut Vec<u8>, index: usize, value: u8, sparse_max_bytes: u64) ->
     }
 }
 
-/// Raises every register to what `registers` say.
+/// Raises every register to what `registers` say. These may be raised too.
 ///
 /// # Errors
 /// `Damaged`; some registers may have been raised.
-pub fn raise_all(bytes: &mut Vec<u8>, registers: &Registers, sparse_max_bytes: u64) -> Result<(), Damaged> {
+pub fn raise_all(bytes: &mut Vec<u8>, registers: &mut Registers, sparse_max_bytes: u64) -> Result<(), Damaged> {
     if let (Encoding::Dense, packed) = split(bytes) {
-        let mut raised = *registers;
-        dense::merge_into(&mut raised, packed);
-        dense::set_all(&mut bytes[HEADER_BYTES..], &raised);
+        dense::merge_into(registers, packed);
+        dense::set_all(&mut bytes[HEADER_BYTES..], registers);
         return Ok(());
     }
     for (index, value) in registers.iter().enumerate().filter(|(_, value)| **value != 0) {
@@ -310,7 +309,7 @@ mod tests {
         let together = filled(0..5000, 3000);
         assert_eq!(count_merged(&registers), count(&together).unwrap());
         let mut raised = empty();
-        raise_all(&mut raised, &registers, 3000).unwrap();
+        raise_all(&mut raised, &mut registers, 3000).unwrap();
         assert_eq!(count(&raised), count(&together));
     }
 

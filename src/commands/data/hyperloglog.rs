@@ -82,7 +82,9 @@ fn pfcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         cx.keyspace.count_read(cx.db(), key, found);
         if found { count_one(cx.keyspace.write(cx.db(), key))? } else { 0 }
     } else {
-        hll::count_merged(&merge(cx, args)?.0)
+        let mut registers = [0; REGISTERS];
+        merge(cx, args, &mut registers)?;
+        hll::count_merged(&registers)
     };
     cx.reply.integer(count);
     Ok(())
@@ -107,24 +109,24 @@ fn count_one(mut entry: Entry<'_>) -> Result<i64, CommandError> {
     Ok(count)
 }
 
-/// The registers of all keys of the call together, and whether one of them was dense.
-fn merge(cx: &mut DataContext<'_>, args: &Args<'_>) -> Result<(hll::Registers, bool), CommandError> {
-    let mut registers = [0; REGISTERS];
+/// Raises `registers` to those of all keys of the call. Returns whether one of them was dense.
+fn merge(cx: &mut DataContext<'_>, args: &Args<'_>, registers: &mut hll::Registers) -> Result<bool, CommandError> {
     let mut any_dense = false;
     for name in args.iter().skip(1) {
         let key = cx.key(name);
         if let Some(value) = cx.keyspace.read(cx.db(), key) {
             any_dense |= encoding(value)? == Encoding::Dense;
-            hll::merge_into(&mut registers, string(value)?.as_bytes(&mut Digits::new()))?;
+            hll::merge_into(registers, string(value)?.as_bytes(&mut Digits::new()))?;
         }
     }
-    Ok((registers, any_dense))
+    Ok(any_dense)
 }
 
 /// PFMERGE destkey [sourcekey ...]: adds the sources to the destination, which is made if it is not there.
 fn pfmerge(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let sparse_max_bytes = cx.config.hll_sparse_max_bytes;
-    let (registers, any_dense) = merge(cx, args)?;
+    let mut registers = [0; REGISTERS];
+    let any_dense = merge(cx, args, &mut registers)?;
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
     let is_new = !entry.exists();
@@ -135,7 +137,7 @@ fn pfmerge(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         if any_dense {
             hll::make_dense(bytes)?;
         }
-        hll::raise_all(bytes, &registers, sparse_max_bytes)?;
+        hll::raise_all(bytes, &mut registers, sparse_max_bytes)?;
         hll::forget_count(bytes);
         Ok::<(), Damaged>(())
     })?;

@@ -113,7 +113,11 @@ impl<'a> Needle<'a> {
     /// Whether an element is what is searched for.
     #[inline]
     pub fn is(&self, element: Element<'_>) -> bool {
-        self.element == element
+        match (self.element, element) {
+            // Elements that are alike mostly differ at their end.
+            (Element::Bytes(wanted), Element::Bytes(bytes)) => wanted.last() == bytes.last() && wanted == bytes,
+            (wanted, element) => wanted == element,
+        }
     }
 
     /// As it would stand in a listpack.
@@ -279,9 +283,16 @@ impl Listpack {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, at: At) -> Element<'_> {
-        decode(&self.bytes[at.0..])
+        self.short_string(at).map_or_else(|| decode(&self.bytes[at.0..]), Element::Bytes)
+    }
+
+    /// The element if it is a short string, as most are. It takes two bytes more than its length.
+    #[inline(always)]
+    fn short_string(&self, at: At) -> Option<&[u8]> {
+        let (first, rest) = self.bytes.get(at.0..)?.split_first()?;
+        rest.get(..usize::from(first & !SHORT_STRING_MASK)).filter(|_| first & SHORT_STRING_MASK == SHORT_STRING)
     }
 
     /// Elements in order, from either end.
@@ -458,8 +469,16 @@ impl Listpack {
     }
 
     /// Bytes of the element at `at` with its backward length.
-    #[inline]
+    #[inline(always)]
     fn entry_bytes(&self, at: At) -> usize {
+        match self.bytes[at.0] {
+            0..SHORT_STRING => 2,
+            first if first & SHORT_STRING_MASK == SHORT_STRING => usize::from(first & !SHORT_STRING_MASK) + 2,
+            _ => self.other_entry_bytes(at),
+        }
+    }
+
+    fn other_entry_bytes(&self, at: At) -> usize {
         let size = checked_size(&self.bytes[at.0..]).expect("positions are of elements");
         size + backlen_size(size)
     }
@@ -573,7 +592,7 @@ pub struct Iter<'a> {
 impl<'a> Iterator for Iter<'a> {
     type Item = Element<'a>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Element<'a>> {
         if self.front >= self.back {
             return None;

@@ -4,10 +4,11 @@
 use std::ops::Range;
 
 use crate::keyspace::defragmentation::Mover;
-use crate::keyspace::packed_map::PackedMap;
+use crate::keyspace::listpack::{Digits, Element};
+use crate::keyspace::packed_map::{MapBuilder, PackedMap};
 use crate::keyspace::sharing::Share;
 
-use super::leaf::order;
+use super::leaf::{LEAF_MAX, Leaf, order};
 use super::range::LexRange;
 use super::tree::{OrderTree, Walk};
 
@@ -28,7 +29,36 @@ fn score_of(bytes: &[u8]) -> f64 {
     f64::from_bits(bytes.first_chunk().map_or_else(of_half, |all| u64::from_le_bytes(*all)))
 }
 
+/// Inserts a score into the index with `insert`, in the form that [`score_of`] reads.
+fn with_score_bytes<T>(score: f64, insert: impl FnOnce(&[u8]) -> T) -> T {
+    let bytes = score.to_le_bytes();
+    insert(bytes.strip_prefix(&[0; 4]).unwrap_or(&bytes))
+}
+
 impl Large {
+    /// The set of `count` members that come in order. `None` if they do not, or if one is there twice.
+    pub fn of_sorted<'a>(mut entries: impl Iterator<Item = (Element<'a>, f64)>, count: usize) -> Option<Large> {
+        let (mut index, mut leaves) = (MapBuilder::new(count), Vec::with_capacity(count.div_ceil(LEAF_MAX)));
+        let mut digits = [Digits::new(); LEAF_MAX];
+        loop {
+            let mut run = [(0.0, &[][..]); LEAF_MAX];
+            let mut len = 0;
+            for (digits, (member, score)) in digits.iter_mut().zip(entries.by_ref()) {
+                run[len] = (score, member.as_bytes(digits));
+                with_score_bytes(score, |bytes| index.add(run[len].1, bytes));
+                len += 1;
+            }
+            if len == 0 {
+                return Some(Large { index: index.finish()?, tree: OrderTree::of_leaves(leaves) });
+            }
+            let before = leaves.last().map(|leaf: &Leaf| leaf.get(leaf.len() - 1));
+            if !before.iter().chain(&run[..len]).is_sorted_by(|one, next| order(**one, **next).is_lt()) {
+                return None;
+            }
+            leaves.push(Leaf::of_sorted(run[..len].iter().copied()));
+        }
+    }
+
     #[inline]
     pub fn len(&self) -> usize {
         self.tree.len()
@@ -47,8 +77,7 @@ impl Large {
 
     /// Inserts a member that is not there. False when it was: then the set is of no use any more.
     pub fn insert(&mut self, score: f64, member: &[u8]) -> bool {
-        let bytes = score.to_le_bytes();
-        let is_new = self.index.insert(member, bytes.strip_prefix(&[0; 4]).unwrap_or(&bytes));
+        let is_new = with_score_bytes(score, |bytes| self.index.insert(member, bytes));
         self.tree.insert(score, member);
         is_new
     }

@@ -35,6 +35,26 @@ pub struct Leaf {
 }
 
 impl Leaf {
+    /// A leaf of at most [`LEAF_MAX`] entries that come in order. It has no spare room.
+    pub fn of_sorted<'a>(entries: impl Iterator<Item = (f64, &'a [u8])> + Clone) -> Leaf {
+        let inline = entries.clone().map(|(_, member)| member.len()).filter(|bytes| *bytes <= INLINE_BYTES_MAX);
+        let (count, bytes) = (entries.clone().count(), Vec::with_capacity(inline.sum()));
+        let mut leaf =
+            Leaf { scores: Vec::with_capacity(count), ends: Vec::with_capacity(count), bytes, ..Leaf::default() };
+        assert!(count <= LEAF_MAX, "a leaf holds no more");
+        for (index, (score, member)) in entries.enumerate() {
+            if member.len() > INLINE_BYTES_MAX {
+                leaf.is_long |= 1 << index;
+                leaf.long.push(member.into());
+            } else {
+                leaf.bytes.extend_from_slice(member);
+            }
+            leaf.scores.push(score);
+            leaf.ends.push(leaf.bytes.len() as u16);
+        }
+        leaf
+    }
+
     #[inline]
     pub fn len(&self) -> usize {
         self.scores.len()

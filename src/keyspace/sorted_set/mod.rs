@@ -109,9 +109,8 @@ impl SortedSet {
             packed.listpack().check_unique(2).ok()?;
             return Some(SortedSet { form: Form::Packed(packed) });
         }
-        let mut large = Large::default();
-        let unique = entries.iter().all(|(score, member)| large.insert(*score, member.as_ref()));
-        unique.then_some(SortedSet { form: Form::Large(Box::new(large)) })
+        let sorted = entries.iter().map(|(score, member)| (Element::Bytes(member.as_ref()), *score));
+        Large::of_sorted(sorted, entries.len()).map(|large| SortedSet { form: Form::Large(Box::new(large)) })
     }
 
     /// A set of members, each given once, that come in order; in the compact form if it fits.
@@ -127,9 +126,11 @@ impl SortedSet {
             entries.for_each(|(member, score)| packed.push_back(score, member.as_bytes(&mut digits)));
             return SortedSet { form: Form::Packed(packed) };
         }
-        let mut large = Large::default();
-        entries.for_each(|(member, score)| {
-            large.insert(score, member.as_bytes(&mut digits));
+        let large = Large::of_sorted(entries.clone(), count).unwrap_or_else(|| {
+            // A listpack from outside may be out of order.
+            let mut large = Large::default();
+            entries.for_each(|(member, score)| _ = large.insert(score, member.as_bytes(&mut digits)));
+            large
         });
         SortedSet { form: Form::Large(Box::new(large)) }
     }

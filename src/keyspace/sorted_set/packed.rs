@@ -78,16 +78,32 @@ impl Packed {
         Some((rank, self.score_behind(found)))
     }
 
+    /// The rank and the place of the first member that does not satisfy `is_before`, which holds for none behind that one.
+    /// Reading a score costs ten times as much as passing it, so this searches by halves in each run of members.
+    fn partition(&self, is_before: impl Fn(At) -> bool) -> (usize, Option<At>) {
+        const RUN_LEN: usize = 32;
+        let (mut rank, mut next) = (0, self.listpack.first());
+        while let Some(first) = next {
+            let (mut run, mut len) = ([first; RUN_LEN], 0);
+            while let Some(here) = next.filter(|_| len < RUN_LEN) {
+                (run[len], next) = (here, self.next(here));
+                len += 1;
+            }
+            if !is_before(run[len - 1]) {
+                let count = run[..len - 1].partition_point(|at| is_before(*at));
+                return (rank + count, Some(run[count]));
+            }
+            rank += len;
+        }
+        (rank, None)
+    }
+
     /// Inserts a member that is not there.
     pub fn insert(&mut self, score: f64, member: &[u8]) {
-        let mut at = self.listpack.first();
-        while let Some(here) = at {
+        let (_, at) = self.partition(|here| {
             let other = self.score_behind(here);
-            if other > score || (other == score && compare(self.listpack.get(here), member).is_gt()) {
-                break;
-            }
-            at = self.next(here);
-        }
+            other < score || other == score && compare(self.listpack.get(here), member).is_le()
+        });
         let mut text = Vec::with_capacity(24);
         score_text(score, &mut text);
         match at {
@@ -132,8 +148,7 @@ impl Packed {
 
     /// How many members from the first on have scores that satisfy `before`.
     pub fn count_while(&self, before: impl Fn(f64) -> bool) -> usize {
-        let scores = self.walk(0, usize::MAX, false).map(|(_, score)| score);
-        scores.take_while(|score| before(*score)).count()
+        self.partition(|member| before(self.score_behind(member))).0
     }
 
     /// The ranks of what a range by members gives when `offset` members of it are skipped. The scores should be the

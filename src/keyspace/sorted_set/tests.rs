@@ -202,3 +202,30 @@ fn large_parts_of_a_large_set_are_removed_at_once() {
         }
     }
 }
+
+#[test]
+fn a_set_that_is_built_at_once_is_like_one_that_has_grown() {
+    for count in [1, 63, 64, 65, 2048, 2049, 2200] {
+        let member =
+            |number: usize| if number.is_multiple_of(9) { format!("{number:0>70}") } else { number.to_string() };
+        let pairs: Vec<(f64, String)> =
+            (0..count).map(|number| ((number % 700) as f64 / 2.0, member(number))).collect();
+        let (mut built, mut grown) = (SortedSet::from_entries(pairs.clone(), NEVER), SortedSet::default());
+        pairs.iter().for_each(|(score, member)| _ = add(&mut grown, *score, member, NEVER));
+        for ranks in [0..0, count - 1..count, count / 3..count / 2] {
+            for set in [&mut built, &mut grown] {
+                set.remove_ranks(ranks.clone());
+                add(set, 1e9, &format!("new {ranks:?}"), NEVER);
+            }
+            let Form::Large(large) = &built.form else { panic!("no listpack is allowed") };
+            large.check();
+            assert_eq!(entries(&built), entries(&grown), "{count}");
+        }
+    }
+}
+
+#[test]
+fn members_out_of_order_still_make_a_valid_set() {
+    let set = SortedSet::from_sorted([(Element::Bytes(b"b"), 2.0), (Element::Integer(1), 1.0)].into_iter(), NEVER);
+    assert_eq!(entries(&set), [(1.0, b"1".to_vec()), (2.0, b"b".to_vec())]);
+}

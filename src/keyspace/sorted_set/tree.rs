@@ -341,6 +341,24 @@ impl Inner {
 }
 
 impl OrderTree {
+    /// The tree of these leaves, none of which is empty. Their entries must be in order.
+    pub fn of_leaves(leaves: Vec<Leaf>) -> OrderTree {
+        let between = |pair: &[Leaf]| Bound::between(pair[0].get(pair[0].len() - 1), pair[1].get(0));
+        let bounds: Vec<Bound> = [Bound::default()].into_iter().chain(leaves.windows(2).map(between)).collect();
+        let child = |(leaf, bound): (Leaf, Bound)| Child { count: leaf.len(), bound, node: Node::Leaf(Box::new(leaf)) };
+        let mut level: Vec<Child> = leaves.into_iter().zip(bounds).map(child).collect();
+        while level.len() > 1 {
+            let mut below = std::mem::take(&mut level).into_iter();
+            while below.len() > 0 {
+                let mut children: Vec<Child> = below.by_ref().take(INNER_MAX).collect();
+                let (count, bound) =
+                    (children.iter().map(|child| child.count).sum(), std::mem::take(&mut children[0].bound));
+                level.push(Child { count, bound, node: Node::Inner(Box::new(Inner { children: children.into() })) });
+            }
+        }
+        level.pop().map_or_else(OrderTree::default, |Child { count, node, .. }| OrderTree { root: node, len: count })
+    }
+
     #[inline]
     pub fn len(&self) -> usize {
         self.len

@@ -23,33 +23,35 @@ use crate::runtime::process;
 use crate::runtime::process::log;
 use crate::runtime::process::open_files;
 
-/// A container can be resized, but reading its limit takes several files.
-const CONTAINER_LIMIT_KEPT_US: u64 = 5_000_000;
+/// A container or a machine can be resized, but reading their sizes takes several files.
+const SIZES_KEPT_US: u64 = 5_000_000;
 
 /// This process.
 pub struct Process {
     census: Arc<Census>,
     acceptor: Rc<RefCell<dyn Acceptor>>,
-    /// The limit of the container, and when it is read again, in monotonic microseconds.
-    container_limit: Cell<(Option<u64>, u64)>,
+    /// The limit of the container, the memory of the machine, and when both are read again, in monotonic microseconds.
+    sizes: Cell<(Option<u64>, u64, u64)>,
 }
 
 impl Process {
     pub fn new(census: Arc<Census>, acceptor: Rc<RefCell<dyn Acceptor>>) -> Process {
-        Process { census, acceptor, container_limit: Cell::default() }
+        Process { census, acceptor, sizes: Cell::default() }
     }
 }
 
 impl Host for Process {
     fn memory(&self) -> ProcessMemory {
         let now_us = monotonic_us();
-        if now_us >= self.container_limit.get().1 {
-            self.container_limit.set((system_memory::container_limit_bytes(), now_us + CONTAINER_LIMIT_KEPT_US));
+        if now_us >= self.sizes.get().2 {
+            let machine_bytes = system_memory::machine_bytes().unwrap_or(0);
+            self.sizes.set((system_memory::container_limit_bytes(), machine_bytes, now_us + SIZES_KEPT_US));
         }
+        let (container_limit_bytes, system_bytes, _) = self.sizes.get();
         ProcessMemory {
-            container_limit_bytes: self.container_limit.get().0,
-            resident_bytes: kib_line("/proc/self/status", "VmRSS:").unwrap_or(0),
-            system_bytes: system_memory::machine_bytes().unwrap_or(0),
+            container_limit_bytes,
+            resident_bytes: system_memory::resident_bytes().unwrap_or(0),
+            system_bytes,
             peak_allocated_bytes: self.census.ledger.allocated_peak_bytes(),
         }
     }

@@ -67,6 +67,10 @@ fn number_or_zero(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
 
+/// A listpack gets an index when so many members have been looked for in it. One command indexes so many members at most.
+const INDEXED_LOOK_UPS_MIN: usize = 8;
+const INDEXED_MEMBERS_MAX: usize = 1 << 16;
+
 /// An input with what its scores are multiplied by.
 struct Input<'a> {
     source: Source<'a>,
@@ -179,12 +183,7 @@ fn combine(cx: &mut DataContext<'_>, args: &Args<'_>, form: Form) -> CommandResu
             entries
         }
     };
-    entries.sort_unstable_by(|one, other| {
-        let (mut digits, mut other_digits) = (Digits::new(), Digits::new());
-        let (member, other_member) = (one.0.as_element(), other.0.as_element());
-        let other = (other.1, other_member.as_bytes(&mut other_digits));
-        SortedSet::order((one.1, member.as_bytes(&mut digits)), other)
-    });
+    sort(&mut entries);
     let sorted = entries.iter().map(|(member, score)| (member.as_element(), *score));
     if result == ResultKind::Stored {
         let set = SortedSet::from_sorted(sorted, limits);
@@ -196,6 +195,20 @@ fn combine(cx: &mut DataContext<'_>, args: &Args<'_>, form: Form) -> CommandResu
         reply_entries(&mut cx.reply, sorted, entries.len(), options.with_scores);
     }
     Ok(())
+}
+
+/// Sorts by score, and then each run of equal scores by member. Comparing integers is several times faster than the whole order.
+fn sort(entries: &mut [Entry<'_>]) {
+    entries.sort_unstable_by_key(|(_, score)| {
+        // The sum has no negative zero.
+        let bits = (score + 0.0).to_bits().cast_signed();
+        bits ^ (bits >> 63 & i64::MAX)
+    });
+    for equal in entries.chunk_by_mut(|one, next| one.1 == next.1).filter(|equal| equal.len() > 1) {
+        equal.sort_unstable_by(|(one, _), (other, _)| {
+            one.as_element().as_bytes(&mut Digits::new()).cmp(other.as_element().as_bytes(&mut Digits::new()))
+        });
+    }
 }
 
 fn union<'a>(inputs: &[Input<'a>], aggregate: Aggregate) -> Vec<Entry<'a>> {
@@ -211,13 +224,40 @@ fn union<'a>(inputs: &[Input<'a>], aggregate: Aggregate) -> Vec<Entry<'a>> {
     scores.into_iter().collect()
 }
 
+/// Looks for members in one input. Searching a listpack for each of many members would take quadratic time.
+enum Finder<'a> {
+    /// With the number of searches so far.
+    Searching(usize),
+    Indexed(HashMap<Member<'a>, f64, ahash::RandomState>),
+}
+
+impl<'a> Finder<'a> {
+    /// `indexable_count` is how many more members the command may index.
+    fn score(&mut self, source: Source<'a>, member: Member<'a>, indexable_count: &mut usize) -> Option<f64> {
+        match self {
+            Finder::Indexed(index) => return index.get(&member).copied(),
+            Finder::Searching(INDEXED_LOOK_UPS_MIN) if source.is_listpack() && source.len() <= *indexable_count => {
+                *indexable_count -= source.len();
+                let mut index = HashMap::with_capacity_and_hasher(source.len(), ahash::RandomState::default());
+                index.extend(source.iter());
+                *self = Finder::Indexed(index);
+            }
+            Finder::Searching(count) => *count += 1,
+        }
+        source.score(member)
+    }
+}
+
 /// Visits what is in all inputs, the smallest of which comes first, until `visit` has had enough.
 fn intersection<'a>(inputs: &[Input<'a>], aggregate: Aggregate, visit: &mut dyn FnMut(Entry<'a>) -> bool) {
     let Some((first, others)) = inputs.split_first() else { return };
+    let mut finders: Vec<Finder<'a>> = others.iter().map(|_| Finder::Searching(0)).collect();
+    let mut indexable_count = INDEXED_MEMBERS_MAX;
     'members: for (member, score) in first.source.iter() {
         let mut sum = number_or_zero(aggregate.weighted(score, first.weight));
-        for Input { source, weight } in others {
-            let Some(score) = source.score(member) else { continue 'members };
+        for (Input { source, weight }, finder) in others.iter().zip(&mut finders) {
+            let found = finder.score(*source, member, &mut indexable_count);
+            let Some(score) = found else { continue 'members };
             sum = aggregate.of(sum, aggregate.weighted(score, *weight));
         }
         if !visit((member, sum)) {

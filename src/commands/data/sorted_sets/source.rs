@@ -2,7 +2,7 @@
 
 use crate::engine::error::CommandError;
 use crate::keyspace::listpack::{Digits, Element};
-use crate::keyspace::set::{Set, SetIter};
+use crate::keyspace::set::{Set, SetForm, SetIter};
 use crate::keyspace::sorted_set::{self, SortedSet};
 use crate::keyspace::{Key, Keyspace, Value};
 
@@ -44,6 +44,15 @@ impl<'a> Source<'a> {
             Source::Missing => 0,
             Source::Plain(set) => set.len(),
             Source::Sorted(set) => set.len(),
+        }
+    }
+
+    /// Whether each look-up walks the members.
+    pub fn is_listpack(self) -> bool {
+        match self {
+            Source::Missing => false,
+            Source::Plain(set) => matches!(set.form(), SetForm::Small(_)),
+            Source::Sorted(set) => set.listpack().is_some(),
         }
     }
 

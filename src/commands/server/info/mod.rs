@@ -16,6 +16,9 @@ use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::resp::Args;
 
+/// About the length of a section's text.
+const SECTION_BYTES: usize = 768;
+
 /// The rows of this family.
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "info",
@@ -74,24 +77,26 @@ fn info_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Comman
     if sections.contains(&Section::Cores) {
         figures.common.count_slots(cx.core);
     }
-    let texts: Vec<Vec<u8>> = sections.into_iter().map(|section| section_text(section, &figures)).collect();
-    cx.reply.verbatim("txt", &texts.join(&b"\r\n"[..]));
+    let mut text = Vec::with_capacity(sections.len() * SECTION_BYTES);
+    for section in sections {
+        let gap = if text.is_empty() { "" } else { "\r\n" };
+        [gap, "# ", section.title(), "\r\n"].iter().for_each(|part| text.extend_from_slice(part.as_bytes()));
+        let fields = FIELDS.iter().skip_while(|field| field.section != section);
+        fields.take_while(|field| field.section == section).for_each(|field| append(field, &figures, &mut text));
+    }
+    cx.reply.verbatim("txt", &text);
     Ok(())
 }
 
-fn section_text(section: Section, figures: &Figures<'_>) -> Vec<u8> {
-    let mut text = format!("# {}\r\n", section.title()).into_bytes();
-    for field in FIELDS.iter().filter(|field| field.section == section) {
-        append(field, figures, &mut text);
-    }
-    text
-}
-
 fn append(field: &Field, figures: &Figures<'_>, text: &mut Vec<u8>) {
-    let mut put = |parts: &[&[u8]]| parts.iter().for_each(|part| text.extend_from_slice(part));
     if let Some(value) = field.value(figures) {
-        put(&[field.name.as_bytes(), b":", value.as_bytes(), b"\r\n"]);
-    } else if let Show::Lines(lines) = field.show {
+        text.extend_from_slice(field.name.as_bytes());
+        text.push(b':');
+        text.extend_from_slice(value.as_bytes());
+        return text.extend_from_slice(b"\r\n");
+    }
+    let mut put = |parts: &[&[u8]]| parts.iter().for_each(|part| text.extend_from_slice(part));
+    if let Show::Lines(lines) = field.show {
         lines(figures).iter().for_each(|line| put(&[line.as_bytes(), b"\r\n"]));
     } else if let Show::ByteLines(lines) = field.show {
         lines(figures).iter().for_each(|line| put(&[line, b"\r\n"]));
@@ -102,6 +107,14 @@ fn append(field: &Field, figures: &Figures<'_>, text: &mut Vec<u8>) {
 mod tests {
     use super::*;
     use crate::resp::ArgsBuf;
+
+    #[test]
+    fn the_fields_of_a_section_stand_together() {
+        let mut runs: Vec<_> =
+            FIELDS.chunk_by(|a, b| a.section == b.section).map(|run| run[0].section.title()).collect();
+        runs.sort_unstable();
+        assert!(runs.windows(2).all(|pair| pair[0] != pair[1]), "{runs:?}");
+    }
 
     fn titles(arguments: &[&str]) -> Vec<&'static str> {
         let args: ArgsBuf = std::iter::once(&"info").chain(arguments).collect();

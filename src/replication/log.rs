@@ -42,7 +42,8 @@ impl Block {
         self.bytes
     }
 
-    fn slice(&self, range: Range<usize>) -> Block {
+    /// Some of the bytes, without a copy. They keep all memory of the block.
+    pub fn slice(&self, range: Range<usize>) -> Block {
         Block { bytes: self.bytes.slice(range), memory_bytes: self.memory_bytes }
     }
 

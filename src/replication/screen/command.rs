@@ -19,6 +19,8 @@ pub struct Reader<'a> {
 /// A command in the log.
 pub struct Command<'a> {
     log: &'a Log,
+    /// The reader's last piece, which has most commands as a whole, and the place at which it begins.
+    piece: (u64, &'a [u8]),
     words: &'a [Range<u64>],
     /// The place behind it.
     pub end: u64,
@@ -49,7 +51,7 @@ impl<'a> Reader<'a> {
             self.words.push(self.place..end);
             self.place = end.checked_add(2).filter(|place| *place <= self.log.end())?;
         }
-        Some(Command { log: self.log, words: &self.words, end: self.place })
+        Some(Command { log: self.log, piece: (self.piece.0, &self.piece.1), words: &self.words, end: self.place })
     }
 
     /// Reads a line. The inner value is its number, if it has one after `sign`.
@@ -104,6 +106,10 @@ impl Command<'_> {
     }
 
     fn copy(&self, place: u64, into: &mut [u8]) {
+        let rest = place.checked_sub(self.piece.0).and_then(|first| self.piece.1.get(first as usize..));
+        if let Some(bytes) = rest.and_then(|rest| rest.get(..into.len())) {
+            return into.copy_from_slice(bytes);
+        }
         let mut copied = 0;
         while copied < into.len()
             && let Some(piece) = self.log.piece_at(place + copied as u64, into.len() - copied)

@@ -7,6 +7,7 @@
 //! 8) how often `cuts` cuts a link, `SLOTCORE_SENTINEL_ROUNDS` (default 1) how often `sentinel` kills a primary, and
 //! `SLOTCORE_REPLICATION_SEED` repeats a run with the seed that it printed.
 
+mod bursts;
 pub mod compare;
 mod cores;
 mod cuts;

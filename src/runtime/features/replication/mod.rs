@@ -4,6 +4,7 @@
 //! - `replicas`: PSYNC, and the snapshots for replicas. `arrivals`: a replica's connection moves to core 0
 //! - `waits`: what the replicas have of the writes of clients
 //! - `primary`: the link to this node's primary. `stream`: what comes over it. `apply`: how a core runs that
+//! - `indexing`: other cores parse that stream for core 0. `lists`: its commands by core
 //! - `holds`: writes that stop for a failover or the end of the node. `throttle`: writes that a slow replica limits
 //! - `cluster`: what the cluster decides about this node's role
 
@@ -12,7 +13,9 @@ pub mod arrivals;
 pub mod cluster;
 pub mod feed;
 pub mod holds;
+mod indexing;
 mod link;
+mod lists;
 pub mod primary;
 pub mod replicas;
 pub mod stream;
@@ -55,6 +58,9 @@ pub enum ReplicationMessage {
     Arrival(Box<arrivals::Arrival>),
     /// Commands from the primary's stream. The receiver applies them and sends `Applied`.
     Apply(apply::ApplyBatch),
+    /// A block of that stream, which the receiver parses for core 0. It sends `Indexed`.
+    Index(Box<indexing::Job>),
+    Indexed(Box<indexing::Job>),
     /// It is the turn of the batch that core 0 has kept for itself.
     ApplyOwn,
     /// The sender has applied this batch. It comes back so that core 0 frees it, whose memory it is.
@@ -99,6 +105,7 @@ impl Feature for ReplicationDriver {
     fn counted_bytes(message: &ReplicationMessage) -> i64 {
         match message {
             ReplicationMessage::Receipts(receipts) => counted_list(receipts),
+            ReplicationMessage::Indexed(job) => job.counted_bytes(),
             _ => 0,
         }
     }
@@ -113,6 +120,8 @@ impl Feature for ReplicationDriver {
             ReplicationMessage::Receipts(receipts) => waits::on_receipts(host, receipts),
             ReplicationMessage::Arrival(arrival) => arrivals::arrive(host, *arrival),
             ReplicationMessage::Apply(batch) => apply::batch_or_put_off(host, batch),
+            ReplicationMessage::Index(job) => stream::index_block(host, job),
+            ReplicationMessage::Indexed(job) => stream::block_indexed(host, *job),
             ReplicationMessage::ApplyOwn => apply::run_next_own(host),
             ReplicationMessage::Applied(batch) => host.on_first(|host| stream::batch_applied(host, batch)),
             ReplicationMessage::Failed { origin, halt } => host.on_first(|host| stream::fail(host, origin, *halt)),
@@ -138,7 +147,7 @@ impl Feature for ReplicationDriver {
         // What the last turn has answered of moves has left by now.
         holds::tell_if_moves_have_ended(host);
         holds::tell_if_still(host);
-        host.first().as_mut().is_some_and(|host| replicas::poll(host) | primary::poll(host))
+        host.first().as_mut().is_some_and(|host| replicas::poll(host) | stream::poll(host) | primary::poll(host))
     }
 
     #[inline]
@@ -170,13 +179,14 @@ impl Feature for ReplicationDriver {
         let own = state(host);
         own.machines.waits.are_receipts_stale
             || own.arrivals.has_work()
+            || own.dealer.has_work()
             || holds::have_moves_ended(host)
             || holds::is_still(host)
     }
 
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
-        throttle::is_on(host)
+        throttle::is_on(host) || state(host).dealer.has_queued()
     }
 
     fn pauses_receiving(host: &impl Host, index: u32) -> bool {

@@ -2,7 +2,8 @@
 //!
 //! `engine::primary_stream` finds the units in it. The bytes then become a block, which the log refers to. Each core gets
 //! one batch that says where its commands begin in the block. All apply them at one place in the order, and send them back.
-//! Core 0 runs its commands at once if it has all keys, or if the cores stand at the barrier.
+//! Core 0 runs its commands at once if it has all keys, or if the cores stand at the barrier. Under load, other cores do most
+//! of the parsing (`indexing`).
 //!
 //! A unit with keys of several cores waits for the barrier. In a cluster each of its commands has one slot, and the cores
 //! apply their parts there. With append-only files the slots first move to core 0, so that one file gets the unit.
@@ -11,7 +12,9 @@
 //! Bytes that must wait outlast their link, because the primary may have failed. They are applied when their wait ends or
 //! before this node leads, unless a new link or a full synchronisation replaces them first.
 
-use super::apply::{self, ApplyBatch, Mark, Origin, Routed};
+use super::apply::{self, ApplyBatch, Origin};
+use super::indexing::{self, Index, Job, Queue};
+use super::lists::{List, Lists};
 use super::{ReplicationDriver, ReplicationMessage, cluster, primary, state, state_mut, step};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -21,7 +24,7 @@ use crate::engine::client::{Caller, CloseReason};
 use crate::engine::execute::Call;
 use crate::engine::primary_stream::{Action, Item, Stream};
 use crate::engine::replay::{Destination, Routes};
-use crate::engine::table::{CommandId, table};
+use crate::engine::table::table;
 use crate::engine::{flush, monitor};
 use crate::replication::log::{Block, Piece};
 use crate::replication::upstream::Halt;
@@ -37,12 +40,12 @@ const UNIT_BYTES_MAX: u64 = 2 << 30;
 const SLOTS_WAIT_MAX_MS: u64 = 2000;
 /// After a wait in vain, no unit waits for so long.
 const SLOTS_WAIT_PAUSE_MS: u64 = 30_000;
-/// The list of one core keeps room for so many commands from one block to the next.
-const KEPT_COMMANDS_MAX: usize = 1024;
 
 /// What has come of the stream, and has not gone to the cores.
 #[derive(Default)]
 pub(super) struct Dealer {
+    /// What follows the bytes of `stream`.
+    queue: Queue,
     stream: Stream,
     routes: Option<Routes>,
     /// The routes while core 0 has borrowed all keys. Only without cluster mode.
@@ -50,7 +53,9 @@ pub(super) struct Dealer {
     origin: Origin,
     /// The connection over which the stream has come. It may be gone.
     link: ClientRef,
-    gathered: Gathered,
+    /// The commands of the next block that cores get in batches, and the first core that gets one: 0 or 1.
+    lists: Lists,
+    first_core: usize,
     /// How many bytes of the stream were put aside. They wait for the rest of this turn's input, for the loading of this
     /// node's own files, for a slow script of core 0, for the end of CLIENT PAUSE, or for the barrier.
     aside_bytes: usize,
@@ -69,6 +74,26 @@ impl Dealer {
         if has_loan { &mut self.routes_with_loan } else { &mut self.routes }
     }
 
+    /// Whether queued bytes must be dealt without waiting for any event.
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        self.queue.has_work()
+    }
+
+    /// Whether queued bytes may be waiting for an index, which they do only for a short time.
+    #[inline]
+    pub fn has_queued(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    /// Puts all queued bytes aside, so that nothing waits for an index.
+    fn empty_queue(&mut self) {
+        while let Some((block, _)) = self.queue.pop(false) {
+            self.stream.receive(&block);
+            self.aside_bytes += block.len();
+        }
+    }
+
     #[inline]
     pub fn aside_bytes(&self) -> usize {
         self.aside_bytes
@@ -81,52 +106,6 @@ enum MayAwait {
     Nothing,
     Slots,
     SlotsAndBarrier,
-}
-
-/// The commands of the next block that other cores must apply.
-#[derive(Default)]
-struct Gathered {
-    /// By core.
-    lists: Vec<Vec<Routed>>,
-    /// The cores whose lists are not empty.
-    cores: Vec<CoreId>,
-    /// The first core that gets a batch: 0 or 1.
-    first_core: usize,
-}
-
-impl Gathered {
-    #[inline]
-    fn push(&mut self, core: CoreId, command: CommandId, item: &Item) {
-        let list = &mut self.lists[core.index()];
-        if list.is_empty() {
-            self.cores.push(core);
-        }
-        let mark = if item.in_transaction { Mark::Within } else { Mark::Alone };
-        list.push(Routed { start: item.start, command, slot: item.slot(), db: item.db, mark });
-    }
-
-    /// A transaction has ended, in which any core may have part.
-    fn end_transaction(&mut self) {
-        for core in &self.cores {
-            if let Some(Routed { mark: mark @ Mark::Within, .. }) = self.lists[core.index()].last_mut() {
-                *mark = Mark::Last;
-            }
-        }
-    }
-
-    fn memory_bytes(&self) -> usize {
-        self.cores.iter().map(|core| size_of::<ApplyBatch>() + size_of_val(&self.lists[core.index()][..])).sum()
-    }
-
-    /// Removes the commands of one core.
-    fn pop(&mut self) -> Option<(CoreId, Box<[Routed]>)> {
-        let core = self.cores.pop()?;
-        let list = &mut self.lists[core.index()];
-        let commands = list.as_slice().into();
-        list.clear();
-        list.shrink_to(KEPT_COMMANDS_MAX);
-        Some((core, commands))
-    }
 }
 
 fn dealer(host: &mut impl Host) -> &mut Dealer {
@@ -142,12 +121,12 @@ pub(super) fn begin(host: &mut impl FirstHost, link: ClientRef) {
     dealer.routes_with_loan = (!in_cluster).then(|| Routes { owners: SlotOwners::all_first(), in_cluster, databases });
     dealer.stream = Stream::new(core.node().replication.stream_db);
     dealer.origin.term = core.node().replication.term;
-    dealer.gathered.lists.resize_with(core.facts.cores_count, Vec::new);
     (dealer.link, dealer.takeover_offset) = (link, None);
 }
 
 /// The link has ended. What was put aside stays. Otherwise only an incomplete unit is left, which comes again.
 pub(super) fn cut_off(host: &mut impl FirstHost) {
+    dealer(host).empty_queue();
     if dealer(host).aside_bytes > 0 { note_offsets(host) } else { discard(host) }
 }
 
@@ -155,6 +134,7 @@ pub(super) fn cut_off(host: &mut impl FirstHost) {
 pub(super) fn discard(host: &mut impl FirstHost) {
     let (mut core, ReplicationDriver { dealer, .. }) = host.split_first();
     dealer.stream = Stream::new(dealer.stream.db());
+    while dealer.queue.pop(false).is_some() {}
     (dealer.aside_bytes, dealer.awaits_barrier, dealer.overrides_pause) = (0, false, false);
     core.node_mut().replication.upstream.iter_mut().for_each(|upstream| upstream.aside_bytes = 0);
 }
@@ -177,6 +157,7 @@ pub(super) fn take_over_if_ordered(host: &mut impl FirstHost) {
 pub fn owners_changed(host: &mut impl Host) {
     let (core, ReplicationDriver { dealer, .. }) = host.split();
     dealer.awaits_slots_until_ms = None;
+    dealer.queue.forget_indexes();
     if let Some(routes) = &mut dealer.routes {
         routes.owners = core.owners.clone();
         dealer.stream.rewind();
@@ -189,6 +170,93 @@ pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
     let Some(host) = &mut host.require_first() else { return };
     // Behind a full receive buffer more is likely to come in this turn, and fewer and larger batches cost less.
     let expects_more = chunk.len() >= RECEIVE_BUFFER_BYTES;
+    let cores_count = host.core().owners.cores_count();
+    if dealer(host).queue.is_empty() && !(expects_more && cores_count >= indexing::CORES_MIN && may_hand_on(host)) {
+        parse(host, client, chunk, expects_more);
+        return;
+    }
+    let (mut rest, db, now_ms) = (chunk, dealer(host).stream.db(), host.now_ms());
+    while !rest.is_empty() {
+        if let Some((core, job)) = dealer(host).queue.push(&mut rest, db, cores_count, now_ms) {
+            ReplicationDriver::send(host, core, ReplicationMessage::Index(Box::new(job)));
+        }
+    }
+    dealer(host).queue.expect_more(expects_more);
+    deal_queued(host);
+}
+
+/// Makes the index of a block for core 0.
+pub(super) fn index_block(host: &mut impl Host, mut job: Box<Job>) {
+    let core = host.core();
+    let (in_cluster, databases) = (core.config.cluster_enabled, u64::from(core.config.databases_count()));
+    job.run(&Routes { owners: core.owners.clone(), in_cluster, databases });
+    ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Indexed(job));
+}
+
+/// Takes the index of a block. [`poll`] uses it.
+pub(super) fn block_indexed(host: &mut impl Host, job: Job) {
+    dealer(host).queue.finish(job);
+}
+
+/// Deals what has waited for an index, or for more input in this turn or the one before. Returns true if anything is queued.
+#[inline]
+pub(super) fn poll(host: &mut impl FirstHost) -> bool {
+    let is_queued = !dealer(host).queue.is_empty();
+    if is_queued {
+        let now_ms = host.now_ms();
+        dealer(host).queue.give_up_overdue(now_ms);
+        deal_queued(host);
+        dealer(host).queue.expect_more(false);
+    }
+    is_queued
+}
+
+fn deal_queued(host: &mut impl FirstHost) {
+    let link = dealer(host).link;
+    loop {
+        let may_wait = may_hand_on(host);
+        let Some((block, index)) = dealer(host).queue.pop(may_wait) else { return note_offsets(host) };
+        let mut rest = &block[..];
+        if let Some(Index { range, db, lists }) = index.filter(|index| !index.range.is_empty()) {
+            if !parse(host, link, &block[..range.start], false) {
+                return;
+            }
+            let stream = &dealer(host).stream;
+            let is_right = stream.pending_bytes() == 0 && stream.db() == db && may_hand_on(host);
+            rest = &block[if is_right { range.end } else { range.start }..];
+            if is_right {
+                hand_on(host, link, block.slice(range).into(), lists);
+                pause_if_full(host);
+            }
+        }
+        if !parse(host, link, rest, false) {
+            return;
+        }
+    }
+}
+
+/// Whether writes can go to their cores in batches now, without a look at each.
+fn may_hand_on(host: &impl Host) -> bool {
+    let core = host.core();
+    may_apply(host)
+        && !state(host).dealer.awaits_barrier
+        && core.are_slots_spread()
+        && !(core.is_borrowing() || core.pause.is_at_barrier || needs_one_core(host) || core.disk.refusal.is_some())
+}
+
+/// Monitors must see the commands in their order, and clients that are blocked on several cores each change.
+fn needs_one_core(host: &impl Host) -> bool {
+    !host.core().monitors.is_empty() || host.has_pending(Pending::TiedSlots)
+}
+
+fn pause_if_full(host: &mut impl FirstHost) {
+    if primary::following(host).applying.is_full(0) || primary::has_full_buffer(host) {
+        primary::pause(host);
+    }
+}
+
+/// Parses and deals bytes of the stream, or puts them aside. Returns false if the stream has ended with an error.
+fn parse(host: &mut impl FirstHost, client: ClientRef, chunk: &[u8], expects_more: bool) -> bool {
     let mut rest = chunk;
     while !rest.is_empty() {
         let may_deal = may_apply(host) && !dealer(host).awaits_barrier;
@@ -206,9 +274,10 @@ pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
                 primary::pause(host);
             }
         } else if (fills_block || !expects_more) && !deal(host, client, MayAwait::SlotsAndBarrier) {
-            return;
+            return false;
         }
     }
+    true
 }
 
 /// A core has applied a batch.
@@ -276,6 +345,7 @@ pub fn apply_before_leading(host: &mut impl Host) {
         && let Some(host) = &mut host.first()
     {
         apply::run_own(host);
+        dealer(host).empty_queue();
         deal_put_aside(host, MayAwait::Nothing);
     }
 }
@@ -310,7 +380,7 @@ pub fn wants_loan(host: &impl Host) -> bool {
 pub fn outlasts_link(host: &impl Host, index: u32) -> bool {
     let (core, is_link) = (host.core(), primary::following(host).client().is_some_and(|link| link.index == index));
     is_link
-        && state(host).dealer.aside_bytes > 0
+        && (state(host).dealer.aside_bytes > 0 || !state(host).dealer.queue.is_empty())
         && !core.cluster.enabled
         && core.are_slots_spread()
         && !core.disk.loading
@@ -372,16 +442,14 @@ fn deal(host: &mut impl FirstHost, client: ClientRef, may_await: MayAwait) -> bo
     if !has_own_batch {
         apply::run_own(host);
     }
-    dealer(host).gathered.first_core = usize::from(!has_own_batch);
+    dealer(host).first_core = usize::from(!has_own_batch);
     let Some(routes) = dealer(host).routes_mut(has_loan).take() else { return false };
     let flush_waits = may_wait && !Condition::ShuttingDown.holds(host) && flush::needs_barrier(host.core());
     let begin = host.node().replication.place_of_all();
     let mut stream = std::mem::take(&mut dealer(host).stream);
     // A half received transaction has been read by the other routes.
     has_loan.then(|| stream.rewind());
-    // Monitors must see the commands in their order, and clients that are blocked on several cores each change.
-    let needs_one_core = !host.core().monitors.is_empty() || host.has_pending(Pending::TiedSlots);
-    let all_wait = may_wait && routes.is_spread_standalone() && needs_one_core;
+    let all_wait = may_wait && routes.is_spread_standalone() && needs_one_core(host);
     let unit_waits = flush_waits || routes.is_spread_standalone();
     dealer(host).aside_bytes = 0;
     let (mut halt, mut scratch) = (None, ReplyBuffer::new());
@@ -414,7 +482,9 @@ fn deal(host: &mut impl FirstHost, client: ClientRef, may_await: MayAwait) -> bo
         }
     }
     has_loan.then(|| stream.rewind());
-    hand_on(host, client, &mut stream, begin);
+    host.node_mut().replication.stream_db = stream.db();
+    let lists = dealer(host).lists.take();
+    stream.take_passed(!lists.is_empty(), |piece| hand_on(host, client, piece, lists));
     let limit = host.core().config.client_query_buffer_limit.max(UNIT_BYTES_MAX);
     let is_too_long = stream.pending_bytes() as u64 > limit;
     let dealer = dealer(host);
@@ -433,9 +503,7 @@ fn deal(host: &mut impl FirstHost, client: ClientRef, may_await: MayAwait) -> bo
     if let Some(halt) = halt {
         fail(host, origin, *halt);
     }
-    if primary::following(host).applying.is_full(0) || primary::has_full_buffer(host) {
-        primary::pause(host);
-    }
+    pause_if_full(host);
     note_offsets(host);
     host.carry_out_effects();
     goes_on
@@ -466,7 +534,7 @@ fn deal_group(
     scratch: &mut ReplyBuffer,
 ) -> Result<(), Box<Halt>> {
     let runs_here = |item: &&Item| matches!(item.action, Action::Data(Destination::Core { core: CoreId::FIRST, .. }));
-    let first_core = dealer(host).gathered.first_core;
+    let first_core = dealer(host).first_core;
     let mut here = stream.runnable_items().filter(|item| first_core > 0 && runs_here(item)).peekable();
     if let Some(db) = here.peek().map(|first| first.db) {
         let keys = here.filter_map(|item| apply::key_to_prefetch(&stream.args(item), item.slot()));
@@ -483,7 +551,7 @@ fn deal_group(
         }
         let outcome = match item.action {
             Action::Data(Destination::Core { command, core, .. }) if core.index() >= first_core => {
-                dealer(host).gathered.push(core, command, item);
+                dealer(host).lists.push(core, command, item);
                 Ok(())
             }
             _ => run_item(host, client, item, &stream.args(item), begin, scratch),
@@ -491,7 +559,7 @@ fn deal_group(
         if item.ends_transaction || is_open && outcome.is_err() {
             is_open = false; // a group has whole units
             apply::end_transaction(host);
-            dealer(host).gathered.end_transaction();
+            dealer(host).lists.end_transaction();
         }
         if !is_open && host.core().blocked.has_ready() {
             host.serve_blocked_clients();
@@ -522,12 +590,12 @@ fn run_item(
             apply::call(host, &call(*command), None, scratch)?
         }
         Action::Data(Destination::EveryCore(command)) => {
-            let first_core = dealer(host).gathered.first_core;
+            let first_core = dealer(host).first_core;
             if first_core > 0 {
                 apply::call(host, &call(*command), None, scratch)?;
             }
             for core in (first_core..host.core().facts.cores_count).map(CoreId::new) {
-                dealer(host).gathered.push(core, *command, item);
+                dealer(host).lists.push(core, *command, item);
             }
         }
         Action::Data(Destination::Select(_)) => {
@@ -556,28 +624,25 @@ fn run_item(
     Ok(())
 }
 
-/// Gives the bytes that were dealt to the log, and to the cores for which commands were gathered. They begin at the place
-/// `begin`.
-fn hand_on(host: &mut impl FirstHost, client: ClientRef, stream: &mut Stream, begin: u64) {
-    host.node_mut().replication.stream_db = stream.db();
-    let has_batches = !dealer(host).gathered.cores.is_empty();
-    stream.take_passed(has_batches, |piece| {
-        if has_batches && let Piece::Shared(block) = &piece {
-            send_batches(host, client, block, begin);
-        }
-        let books = &mut host.node_mut().replication;
-        books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), piece);
-    });
+/// Gives the next bytes of the stream to the log, and to the cores that have commands in them. With lists, they are a block.
+fn hand_on(host: &mut impl FirstHost, client: ClientRef, piece: Piece<'_>, lists: Vec<List>) {
+    if let (Piece::Shared(block), false) = (&piece, lists.is_empty()) {
+        let begin = host.node().replication.place_of_all();
+        send_batches(host, client, block, begin, lists);
+    }
+    let books = &mut host.node_mut().replication;
+    books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), piece);
 }
 
-fn send_batches(host: &mut impl Host, client: ClientRef, block: &Block, begin: u64) {
+fn send_batches(host: &mut impl Host, client: ClientRef, block: &Block, begin: u64, lists: Vec<List>) {
     let is_monitored = !host.core().monitors.is_empty();
     let peer = host.core_mut().own_client(client).filter(|_| is_monitored).map(|link| Box::new(link.peer.clone()));
-    let ReplicationDriver { dealer: Dealer { gathered, origin, .. }, machines, .. } = state_mut(host);
-    let memory_bytes = (block.memory_bytes() + gathered.memory_bytes()) as u64;
-    let (origin, ticket) = (*origin, machines.following.applying.sent(begin, memory_bytes, gathered.cores.len()));
-    let mut messages = Vec::new();
-    while let Some((core, commands)) = dealer(host).gathered.pop() {
+    let ReplicationDriver { dealer: Dealer { origin, .. }, machines, .. } = state_mut(host);
+    let lists_bytes: usize = lists.iter().map(|(_, list)| size_of::<ApplyBatch>() + size_of_val(&list[..])).sum();
+    let memory_bytes = (block.memory_bytes() + lists_bytes) as u64;
+    let (origin, ticket) = (*origin, machines.following.applying.sent(begin, memory_bytes, lists.len()));
+    let mut messages = Vec::with_capacity(lists.len());
+    for (core, commands) in lists {
         let batch = ApplyBatch { block: block.clone(), commands, client, peer: peer.clone(), origin, ticket };
         let message = if core == CoreId::FIRST {
             apply::keep_own(host, batch);
@@ -596,6 +661,7 @@ fn note_offsets(host: &mut impl FirstHost) {
     let books = &mut core.node_mut().replication;
     let place = own.machines.following.applying.place(books.place_of_all());
     if let Some(upstream) = &mut books.upstream {
-        (upstream.applied, upstream.aside_bytes) = (place, own.dealer.aside_bytes as u64);
+        (upstream.applied, upstream.aside_bytes) =
+            (place, (own.dealer.aside_bytes + own.dealer.queue.len_bytes()) as u64);
     }
 }

@@ -141,9 +141,8 @@ fn microseconds(clock: ClockId) -> i64 {
 }
 
 /// Processor time that the calling thread has used, in nanoseconds: its own and the kernel's for it, without what it slept.
-/// Always 0 in a simulation.
 pub fn thread_cpu_ns() -> u64 {
-    if simulated::is_active() { 0 } else { nanoseconds(ClockId::CLOCK_THREAD_CPUTIME_ID) }
+    simulated::scheduler().map_or_else(|| nanoseconds(ClockId::CLOCK_THREAD_CPUTIME_ID), |scheduler| scheduler.cpu_ns)
 }
 
 fn nanoseconds(clock: ClockId) -> u64 {

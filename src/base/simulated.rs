@@ -18,7 +18,21 @@ thread_local! {
     /// The monotonic time. 0 if the thread runs no simulation.
     static NOW_NS: Cell<u64> = const { Cell::new(0) };
     static READING_NS: Cell<u64> = const { Cell::new(0) };
+    /// The real time of the last reading, while virtual time passes as fast as real time.
+    static READ_AT: Cell<Option<quanta::Instant>> = const { Cell::new(None) };
+    static SCHEDULER: Cell<Scheduler> = const { Cell::new(Scheduler { cpu_ns: 0, queued_ns: 0, idle_cpus: None }) };
     static ENTROPY: RefCell<Option<Random>> = const { RefCell::new(None) };
+}
+
+/// What the kernel's scheduler would tell the simulated core that runs now.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Scheduler {
+    /// How long its thread has used a CPU.
+    pub cpu_ns: u64,
+    /// How long it has waited for one.
+    pub queued_ns: u64,
+    /// How many of the machine's CPUs have been idle lately.
+    pub idle_cpus: Option<f64>,
 }
 
 static IS_SYSTEM_SIMULATED: AtomicBool = AtomicBool::new(false);
@@ -60,11 +74,24 @@ impl Environment {
     pub fn advance_to(&self, time_ns: u64) {
         NOW_NS.set(NOW_NS.get().max(time_ns));
     }
+
+    /// Runs `work` for a core that has its own clock, from the monotonic time `begin_ns` on. That may be earlier than what
+    /// another core has seen. With `is_measured`, time passes as fast as real time meanwhile. Returns how long it took.
+    pub fn run_at(&self, begin_ns: u64, scheduler: Scheduler, is_measured: bool, work: impl FnOnce()) -> u64 {
+        NOW_NS.set(begin_ns);
+        SCHEDULER.set(scheduler);
+        READ_AT.set(is_measured.then(quanta::Instant::now));
+        work();
+        let end_ns = read_virtual_ns();
+        READ_AT.set(None);
+        end_ns - begin_ns
+    }
 }
 
 impl Drop for Environment {
     fn drop(&mut self) {
         NOW_NS.set(0);
+        SCHEDULER.take();
         ENTROPY.set(None);
     }
 }
@@ -78,7 +105,20 @@ pub(super) fn is_active() -> bool {
 /// Reads the virtual monotonic clock. No two readings are equal.
 #[inline]
 pub(super) fn read_ns() -> Option<u64> {
-    is_active().then(|| pass(READING_NS.get()))
+    is_active().then(read_virtual_ns)
+}
+
+#[inline(never)]
+fn read_virtual_ns() -> u64 {
+    let Some(before) = READ_AT.get() else { return pass(READING_NS.get()) };
+    let now = quanta::Instant::now();
+    READ_AT.set(Some(now));
+    pass((now.duration_since(before).as_nanos() as u64).max(1))
+}
+
+/// The figures of the simulated scheduler. `None` if the thread runs no simulation.
+pub fn scheduler() -> Option<Scheduler> {
+    is_active().then(|| SCHEDULER.get())
 }
 
 /// Lets virtual time pass, and returns the new time.

@@ -356,6 +356,11 @@ impl Core {
         Layout { active_cores: self.active_cores, slot_cores: self.owners.cores_count() }
     }
 
+    /// Whether all writes of the node pass core 0: for replicas, from a primary, or for a standalone node's file.
+    pub fn has_central_writes(&self) -> bool {
+        self.replication.feeds || self.replication.role.is_replica() || self.config.appendonly && !self.cluster.enabled
+    }
+
     /// Forgets that a client of any core tracks these key prefixes.
     pub fn untrack(&mut self, client: ClientRef, prefixes: &[Vec<u8>]) {
         prefixes.iter().for_each(|prefix| self.caching.prefixes.remove_prefix(prefix, client.id));

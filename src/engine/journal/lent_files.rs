@@ -64,7 +64,13 @@ impl LentFiles {
             reader.pass();
             unit = &unit[bytes..];
         }
-        assert!(unit.is_empty(), "a unit has whole commands");
+        if !unit.is_empty() {
+            // The reader refuses a command of more than 4 GiB. A node with one core would write it, too.
+            let share = &mut shares[self.borrower.index()];
+            write_select(&mut share.bytes, db as usize);
+            share.bytes.extend_from_slice(unit);
+            share.commands_count += 2;
+        }
         for (units, share) in self.units.iter_mut().zip(shares) {
             let (before, after) = if share.commands_count > 1 { (MULTI, EXEC) } else { Default::default() };
             [before, &share.bytes, after].iter().for_each(|bytes| units.extend_from_slice(bytes));

@@ -3,11 +3,13 @@
 //! The log and a standalone node's file then get what a single core would have written. The parts of a split request become
 //! one command or one transaction again.
 
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::binary_heap::PeekMut;
+use std::collections::{BinaryHeap, VecDeque};
 
 use super::records::{Entry, Kind, Records};
 use super::{EXEC, KEPT_BYTES_MAX, MULTI, write_select};
-use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::core_id::CoreId;
 use crate::base::number::parse_i64;
 use crate::base::timestamp::{PartOf, Timestamp};
 
@@ -113,8 +115,8 @@ impl Queue {
 pub(super) struct Merge {
     /// By core, as far as cores have sent any.
     queues: Vec<Queue>,
-    /// The cores whose queues are not empty.
-    senders: CoreSet,
+    /// The first timestamp of each queue that is not empty.
+    heads: BinaryHeap<Reverse<(Timestamp, CoreId)>>,
     queued_bytes: usize,
     /// The entries that have the number of one split request, and their indexes in the order of their steps.
     request: (Records, Vec<usize>),
@@ -125,7 +127,7 @@ pub(super) struct Merge {
 impl Merge {
     #[inline]
     pub fn has_waiting(&self) -> bool {
-        !self.senders.is_empty()
+        !self.heads.is_empty()
     }
 
     /// The memory of the records that wait.
@@ -143,14 +145,16 @@ impl Merge {
             self.queues.resize_with(from.index() + 1, Queue::default);
         }
         self.queued_bytes += records.memory_bytes();
-        self.queues[from.index()].segments.push_back(records);
-        self.senders.insert(from);
+        let segments = &mut self.queues[from.index()].segments;
+        let head = records.get(0).filter(|_| segments.is_empty());
+        self.heads.extend(head.map(|(entry, _)| Reverse((entry.timestamp, from))));
+        segments.push_back(records);
     }
 
     /// The timestamp and the core of the next record.
     #[inline]
     pub fn first(&self) -> Option<(Timestamp, CoreId)> {
-        self.senders.iter().filter_map(|core| Some((self.queues[core.index()].first()?.0.timestamp, core))).min()
+        self.heads.peek().map(|head| head.0)
     }
 
     /// Moves the records up to `watermark` to the outputs. Without `has_file`, those for the file are dropped.
@@ -167,29 +171,29 @@ impl Merge {
             if entry.is_for_file && has_file {
                 self.for_file.write_whole(entry, commands);
             }
-            self.pass(core);
+            self.pass();
         }
     }
 
+    /// Passes the next record.
     #[inline]
-    fn pass(&mut self, core: CoreId) {
-        let queue = &mut self.queues[core.index()];
+    fn pass(&mut self) {
+        let Some(mut head) = self.heads.peek_mut() else { return };
+        let queue = &mut self.queues[head.0.1.index()];
         self.queued_bytes -= queue.pass();
-        if queue.segments.is_empty() {
-            self.senders.remove(core);
+        match queue.first() {
+            Some((entry, _)) => head.0.0 = entry.timestamp,
+            None => _ = PeekMut::pop(head),
         }
     }
 
     /// Releases the parts of the split request with this number, and what the cores have recorded between them.
     fn release_request(&mut self, ns: u64, has_file: bool) {
         let (mut records, mut indexes) = std::mem::take(&mut self.request);
-        for core in self.senders {
-            while let Some((entry, commands)) =
-                self.queues[core.index()].first().filter(|(one, _)| one.timestamp.ns <= ns)
-            {
-                records.push(*entry, commands);
-                self.pass(core);
-            }
+        while let Some((_, core)) = self.first().filter(|(timestamp, _)| timestamp.ns <= ns) {
+            let (entry, commands) = self.queues[core.index()].first().expect("the core has a record");
+            records.push(*entry, commands);
+            self.pass();
         }
         indexes.extend((0..).take_while(|index| records.get(*index).is_some()));
         indexes.sort_by_key(|index| records.get(*index).map(|(entry, _)| entry.timestamp));

@@ -1,6 +1,6 @@
 //! Pub/Sub: channels, patterns and shard channels.
 //!
-//! Every core keeps the whole table (`subscriptions`), so any core can publish. Messages leave as `Effect::Deliver`.
+//! Every core in use keeps the whole table (`subscriptions`), so any of them can publish. Messages leave as `Effect::Deliver`.
 
 pub mod subscriptions;
 mod tally;

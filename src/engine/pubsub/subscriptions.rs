@@ -1,5 +1,5 @@
-//! Who listens to what. Every core keeps the whole table, so that a message is published where its sender is, to the right
-//! number of receivers, without asking anyone; subscribing tells every core.
+//! Who listens to what. Every core in use keeps the whole table, so that a message is published on its sender's core, to
+//! the right number of receivers, without asking another core.
 
 use bytes::Bytes;
 
@@ -16,6 +16,9 @@ pub enum Kind {
     Pattern,
     Shard,
 }
+
+/// About what the protocol adds to a message.
+const FRAME_BYTES: usize = 64;
 
 type Names = HashMap<Bytes, HashMap<u64, ClientRef>>;
 
@@ -83,6 +86,24 @@ impl Subscriptions {
                 names.get_mut(name).map(|clients| clients.insert(client.id, client));
             }
         }
+    }
+
+    /// Whether no client has any subscription.
+    pub fn is_empty(&self) -> bool {
+        self.by_client.is_empty()
+    }
+
+    /// There are no more subscriptions than this.
+    pub fn count_bound(&self) -> usize {
+        self.by_client.len().saturating_mul(self.names.iter().map(Names::len).sum())
+    }
+
+    /// Every subscription of every client.
+    pub fn all(&self) -> impl Iterator<Item = (Kind, Bytes, ClientRef)> {
+        [Kind::Channel, Kind::Pattern, Kind::Shard].into_iter().flat_map(|kind| {
+            let names = self.names[kind as usize].iter();
+            names.flat_map(move |(name, clients)| clients.values().map(move |client| (kind, name.clone(), *client)))
+        })
     }
 
     /// What a client has subscribed to.
@@ -202,6 +223,7 @@ impl Delivery {
     /// The bytes on the wire.
     pub fn encoded(&self, version: RespVersion) -> Bytes {
         let mut buffer = ReplyBuffer::new();
+        buffer.append(|out| out.reserve_exact(self.payload_bytes() + FRAME_BYTES));
         let mut reply = Reply::new(&mut buffer, version);
         match self {
             Delivery::Message { pattern: None, channel, payload } => bulks(&mut reply, &[b"message", channel, payload]),
@@ -221,7 +243,7 @@ impl Delivery {
                 reply.integer(*to as i64);
             }
         }
-        Bytes::from(buffer.to_vec())
+        Bytes::from(buffer.into_vec())
     }
 }
 

@@ -65,11 +65,17 @@ struct Costed {
 }
 
 /// Returns the clients that must move, with their new cores. `cores` is by core, and `layout` is that of the period.
-pub fn plan(cores: &[CoreLoad], layout: Layout, aim: Aim) -> Vec<(ClientRef, CoreId)> {
+/// `has_central_writes` is as for [`Layout::client_cores`].
+pub fn plan(cores: &[CoreLoad], layout: Layout, aim: Aim, has_central_writes: bool) -> Vec<(ClientRef, CoreId)> {
     let next = if let Aim::Change(next) = aim { next } else { layout };
     let (mut loads, clients) = estimate(cores, layout, next);
-    let mean = loads.iter().sum::<f64>() / next.active_cores as f64;
+    let client_cores = next.client_cores(has_central_writes);
+    let mean = loads[client_cores.start..].iter().sum::<f64>() / client_cores.len() as f64;
     loads.truncate(next.active_cores);
+    if aim != Aim::Collect {
+        // So it gives all its clients away, and gets none.
+        loads[..client_cores.start].fill(f64::INFINITY);
+    }
     let (mut staying, mut floating): (Vec<_>, Vec<_>) =
         clients.into_iter().partition(|one| one.load.client.core.index() < next.active_cores);
     let mut moves = Vec::new();
@@ -164,7 +170,7 @@ mod tests {
 
     fn counts_after(cores: &[CoreLoad], layout: Layout, aim: Aim) -> Vec<usize> {
         let mut counts: Vec<usize> = cores.iter().map(|core| core.clients.len()).collect();
-        for (client, to) in plan(cores, layout, aim) {
+        for (client, to) in plan(cores, layout, aim, false) {
             counts[client.core.index()] -= 1;
             counts[to.index()] += 1;
         }
@@ -187,7 +193,7 @@ mod tests {
     #[test]
     fn saturated_cores_exchange_clients_so_that_each_is_with_its_keys() {
         let keys = [Some(0), Some(1), Some(0), Some(1)];
-        let moves = plan(&cores(&[(1.0, 0.5, &keys), (1.0, 0.5, &keys)]), layout(2, 2), Aim::Improve);
+        let moves = plan(&cores(&[(1.0, 0.5, &keys), (1.0, 0.5, &keys)]), layout(2, 2), Aim::Improve, false);
         let moves: Vec<_> = moves.iter().map(|(client, to)| (client.id, to.index())).collect();
         assert_eq!(moves, [(1, 1), (3, 1), (1000, 0), (1002, 0)]);
     }
@@ -198,6 +204,15 @@ mod tests {
         assert_eq!(counts_after(&even, layout(2, 2), Aim::Improve), [4, 8]);
         let uneven = cores(&[(1.0, 0.2, &[Some(0); 8]), (0.4, 0.0, &[Some(0); 4])]);
         assert_eq!(counts_after(&uneven, layout(2, 2), Aim::Improve), [5, 7]);
+    }
+
+    #[test]
+    fn core_0_gives_its_clients_away_if_the_writes_of_many_cores_pass_it() {
+        for (count, moved_count) in [(4, 0), (8, 7)] {
+            let moves =
+                plan(&cores(&vec![(0.9, 0.3, &[None; 7][..]); count]), layout(count, count), Aim::Improve, true);
+            assert!(moves.len() == moved_count && moves.iter().all(|(client, _)| client.core == CoreId::FIRST));
+        }
     }
 
     #[test]

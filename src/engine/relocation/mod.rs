@@ -27,6 +27,8 @@ pub mod load;
 pub mod orders;
 pub mod scaling;
 
+use std::ops::Range;
+
 use super::blocking::MovedWaiters;
 use super::core::Core;
 use super::own_expiries::OwnExpiries;
@@ -52,6 +54,12 @@ impl Layout {
     /// So many cores are active, and all of them own slots.
     pub fn of(active_cores: usize) -> Layout {
         Layout { active_cores, slot_cores: active_cores }
+    }
+
+    /// The indexes of the cores that get clients. If all writes pass core 0, it is the limit of many cores, and gets none.
+    pub fn client_cores(self, has_central_writes: bool) -> Range<usize> {
+        const MANY_CORES: usize = 8;
+        usize::from(has_central_writes && self.slot_cores >= MANY_CORES)..self.active_cores
     }
 
     /// Whether the load may move slots between cores. In cluster mode that adds append-only files, so not while these are
@@ -105,6 +113,12 @@ pub struct Moved {
 }
 
 impl Relocation {
+    /// How many of the first cores it gives work to.
+    pub fn needed_cores_count(&self) -> usize {
+        let takers = self.clients.iter().map(|(_, core)| core.index() + 1);
+        takers.chain(self.layout.map(|layout| layout.active_cores)).max().unwrap_or(0)
+    }
+
     /// Whether slots may change their core. `core` is any core before the relocation.
     pub fn concerns_slots(&self, core: &Core) -> bool {
         !self.homes.is_empty() || self.layout.is_some_and(|layout| layout.slot_cores != core.owners.cores_count())

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use crate::base::client_ref::ClientRef;
 use crate::base::slot::Slot;
 use crate::base::timestamp::PartOf;
+use crate::base::vectors::prefetch_beginning;
 use crate::engine::client::Caller;
 use crate::engine::execute::Call;
 use crate::engine::keys::likely_key;
@@ -115,6 +116,14 @@ impl RequestBatch {
         self.heads.is_empty()
     }
 
+    /// Begins to load the first requests into the CPU's cache.
+    pub fn prefetch(&self) {
+        prefetch_beginning(&self.heads);
+        prefetch_beginning(&self.callers);
+        prefetch_beginning(&self.spans);
+        prefetch_beginning(&self.data);
+    }
+
     /// Removes all requests.
     pub fn clear(&mut self) {
         clear(&mut self.heads);
@@ -195,6 +204,12 @@ impl ReplyBatch {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.heads.is_empty()
+    }
+
+    /// Begins to load the first replies into the CPU's cache.
+    pub fn prefetch(&self) {
+        prefetch_beginning(&self.heads);
+        prefetch_beginning(self.buffer.as_slice().unwrap_or_default());
     }
 
     /// Removes all replies.

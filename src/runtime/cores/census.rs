@@ -1,7 +1,8 @@
 //! Who has how many clients: counted by all cores together, so that new ones go to where there are fewest.
 
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use super::ledger::NodeLedger;
 use super::stamps::NodeStamps;
@@ -14,6 +15,7 @@ pub struct Census {
     connected: Vec<AtomicU32>,
     next_client_id: AtomicU64,
     links_count: AtomicU32,
+    used_count: AtomicUsize,
     first_tick_ms: AtomicU64,
 }
 
@@ -25,6 +27,7 @@ impl Census {
             stamps: Arc::new(NodeStamps::new(cores_count)),
             next_client_id: AtomicU64::new(1),
             links_count: AtomicU32::new(0),
+            used_count: AtomicUsize::new(1 + CoreId::STANDBY.index()),
             first_tick_ms: AtomicU64::new(0),
         })
     }
@@ -52,23 +55,29 @@ impl Census {
         self.first_tick_ms.store(now_ms, Ordering::Relaxed);
     }
 
-    /// The core with the fewest clients, apart from core 0. The node must have several cores.
-    pub fn emptiest_after_first(&self) -> CoreId {
-        let emptiest = (1..self.connected.len()).min_by_key(|index| self.connected[*index].load(Ordering::Relaxed));
-        CoreId::new(emptiest.expect("the node has several cores"))
+    /// The core with the fewest clients among those with these indexes, or core 0 if there are none.
+    pub fn emptiest(&self, cores: Range<usize>) -> CoreId {
+        cores.min_by_key(|index| self.connected[*index].load(Ordering::Relaxed)).map_or(CoreId::FIRST, CoreId::new)
+    }
+
+    /// How many of the first cores are *in use*: the standby core, and those that are or have been active. The others have
+    /// neither clients nor keys.
+    pub fn used_cores_count(&self, active_cores: usize) -> usize {
+        active_cores.max(self.used_count.load(Ordering::Relaxed)).min(self.connected.len())
+    }
+
+    /// Notes that the first `count` cores are in use from now on. All cores must stand at the barrier.
+    pub fn note_used_cores(&self, count: usize) {
+        self.used_count.fetch_max(count, Ordering::Relaxed);
     }
 
     pub fn cores_count(&self) -> usize {
         self.connected.len()
     }
 
-    /// Counts a client in on this core, or on the active core that has the fewest. Returns the core.
-    pub fn place(&self, core: Option<CoreId>, active_cores: usize) -> CoreId {
-        let counts = self.connected.iter().take(active_cores).map(|count| count.load(Ordering::Relaxed));
-        let fewest = || counts.enumerate().min_by_key(|(_, count)| *count).map_or(0, |(index, _)| index);
-        let index = core.map_or_else(fewest, CoreId::index);
-        self.connected[index].fetch_add(1, Ordering::Relaxed);
-        CoreId::new(index)
+    /// Counts a client in on a core to which it is about to be sent.
+    pub fn place(&self, core: CoreId) {
+        self.connected[core.index()].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts a client in on a core that has it already; returns its number.

@@ -213,6 +213,12 @@ pub trait Clients {
 
     /// Whether a core has clients.
     fn has_clients(&self, core: CoreId) -> bool;
+
+    /// At the barrier: gives the first `count` cores what they must know of other cores' clients in order to be active.
+    fn prepare_cores(&mut self, count: usize);
+
+    /// Whether that has grown so much that all cores must get it now.
+    fn must_prepare_cores(&self) -> bool;
 }
 
 /// The requests that run or wait on this core.

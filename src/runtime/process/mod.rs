@@ -2,13 +2,13 @@
 
 pub mod allocator;
 pub mod forbidden;
-pub mod idle_cpus;
 pub mod log;
 pub mod open_files;
 pub mod pages;
 pub mod placement;
 pub mod priority;
 pub mod restart;
+pub mod scheduler;
 pub mod supervisor;
 pub mod threads;
 

@@ -62,8 +62,11 @@ impl CoreServer {
                 let Some(with_tls) = admission::refuse(accepted, refusal, has_room) else { continue };
                 accepted = with_tls;
             }
-            let wanted = accepted.port_of.or_else(|| (!is_first).then(|| self.census.emptiest_after_first()));
-            let core = self.census.place(wanted, self.core.active_cores);
+            let cores = self.core.layout().client_cores(self.core.has_central_writes());
+            let cores =
+                if is_first { cores } else { CoreId::STANDBY.index()..cores.end.max(1 + CoreId::STANDBY.index()) };
+            let core = accepted.port_of.unwrap_or_else(|| self.census.emptiest(cores));
+            self.census.place(core);
             self.assign(core, accepted);
         }
     }

@@ -45,15 +45,16 @@ impl CoreServer {
         let mut place = 0;
         while place < keys.len() && (place == 0 || self.may_run(index)) {
             let first = place;
-            // The fast path cannot make a reply wait for the disk, or a writer wait.
-            let holds_replies = writer::holds_replies(self);
-            let may_write = !(holds_replies || self.may_slow_writers());
-            if !(holds_replies && writer::holds_reads(self))
+            // The fast path cannot make a reply wait for the disk, or a writer wait. The owner sees to the first for a request
+            // that goes there.
+            let (holds_replies, is_spread) = (writer::holds_replies(self), self.core.are_slots_spread());
+            let holds_reads = holds_replies && writer::holds_reads(self);
+            let may_write = !(holds_replies && !is_spread || self.may_slow_writers());
+            if (is_spread || !holds_reads)
                 && let Some(fast) = &mut FastPath::of(&self.core, index, may_write)
             {
                 let restraint = Restraint { is_throttled: throttle::is_on(self), is_lone_read: false };
                 let (core, mesh, connection) = (&mut self.core, &mut self.mesh, self.connections.at(index));
-                let is_spread = core.are_slots_spread();
                 let has_ties = is_spread && !mesh.tied_slots.is_empty();
                 while let Some(key) = keys.get(place)
                     && let Some((call, owner)) = fast.admit(core, ahead.request(place, data), *key)
@@ -61,7 +62,9 @@ impl CoreServer {
                     let (is_here, may_go) = if is_spread {
                         let is_here = owner == core.id && !connection.pending.has_running();
                         let is_tied = has_ties && call.slot.is_some_and(|slot| mesh.tied_slots.contains(slot));
-                        let may_go = !is_tied
+                        let is_held =
+                            is_here && holds_replies && (holds_reads || call.command.spec().flags.has(Flags::WRITE));
+                        let may_go = !(is_tied || is_held)
                             && (is_here
                                 || mesh.can_forward(owner)
                                     && enter_lane(

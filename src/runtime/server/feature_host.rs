@@ -228,6 +228,14 @@ impl Clients for CoreServer {
     fn has_clients(&self, core: CoreId) -> bool {
         self.census.has_clients(core)
     }
+
+    fn prepare_cores(&mut self, count: usize) {
+        self.copy_listeners(count);
+    }
+
+    fn must_prepare_cores(&self) -> bool {
+        self.must_copy_listeners()
+    }
 }
 
 impl Requests for CoreServer {

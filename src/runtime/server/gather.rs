@@ -41,7 +41,11 @@ impl CoreServer {
         let is_order = spec.name == "debug" && debug::is_order(&call.args);
         // Only the first cores have keys.
         let reads_keys = spec.is_about_keyspace() && spec.flags.has(Flags::READONLY);
-        let cores_count = if reads_keys { self.core.owners.cores_count() } else { self.core.facts.cores_count };
+        let cores_count = match () {
+            () if reads_keys => self.core.owners.cores_count(),
+            () if spec.is_subscription() => self.used_cores_count(),
+            () => self.core.facts.cores_count,
+        };
         let is_alone = is_order || call.is_for_own_core() || cores_count == 1 && self.core.id == CoreId::FIRST;
         // A share that concerns keys or pushes must have the same place in the order on all cores.
         let is_ordered = (reads_keys || spec.group == Group::PubSub || self.listeners.contains(target.client))

@@ -4,8 +4,15 @@
 //! Its replies go through its core's merge, like its pushes (`ordering`). So it sees both as one thread would have sent
 //! them, and still pipelines its requests. A request that may change which pushes it gets first *catches up*: it takes a
 //! place in the order, and begins when the merge has released all that comes before.
+//!
+//! Only the cores in use know the listeners and their subscriptions, so that a core that was never active costs a
+//! subscriber nothing. A core gets a copy when it comes into use. All cores stand still for that, so all come into use
+//! before the copy would be large.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
 
 use super::CoreServer;
 use super::message::{Departure, Message};
@@ -19,9 +26,13 @@ use crate::engine::arguments::is_word;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::gate::order;
+use crate::engine::pubsub::Kind;
 use crate::resp::{Args, ReplyBuffer};
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::replication::throttle;
+
+/// With more subscriptions than this, all cores come into use.
+const COPIED_SUBSCRIPTIONS_MAX: usize = 1000;
 
 /// What one core knows about listeners.
 #[derive(Default)]
@@ -30,6 +41,12 @@ pub struct Listeners {
     ids: HashSet<u64>,
     /// The places of this core's clients that catch up, in order. The watermark must stay below the first.
     places_ns: VecDeque<u64>,
+}
+
+/// The listeners and the subscriptions of the node, for the cores that come into use.
+pub struct ListenersCopy {
+    ids: Vec<u64>,
+    subscriptions: Vec<(Kind, Bytes, ClientRef)>,
 }
 
 impl Listeners {
@@ -64,6 +81,43 @@ fn listens(client: &Client) -> bool {
 }
 
 impl CoreServer {
+    /// How many of the first cores can have clients or keys before more cores become active.
+    pub fn used_cores_count(&self) -> usize {
+        self.census.used_cores_count(self.core.active_cores)
+    }
+
+    /// Whether this core knows of any listener or subscription, or one may be on its way.
+    pub fn may_have_listeners(&self) -> bool {
+        !(self.listeners.ids.is_empty() && self.core.subscriptions.is_empty() && self.gathers.is_empty())
+    }
+
+    /// Whether the cores that are not in use must get their copy now, before it grows.
+    pub(super) fn must_copy_listeners(&self) -> bool {
+        self.core.subscriptions.count_bound() > COPIED_SUBSCRIPTIONS_MAX
+            && self.used_cores_count() < self.core.facts.cores_count
+    }
+
+    /// Brings the first `count` cores into use, or all if that is due. No message may be in flight.
+    pub(super) fn copy_listeners(&mut self, count: usize) {
+        let count = if self.must_copy_listeners() { self.core.facts.cores_count } else { count };
+        let unused = self.used_cores_count()..count;
+        self.census.note_used_cores(unused.start.max(count));
+        if !unused.is_empty() {
+            let (ids, subscriptions) = (self.listeners.ids.iter().copied(), self.core.subscriptions.all());
+            let copy = Arc::new(ListenersCopy { ids: ids.collect(), subscriptions: subscriptions.collect() });
+            self.mesh.multicast(unused.map(|core| (CoreId::new(core), Message::Listeners(copy.clone()))));
+        }
+    }
+
+    /// This core comes into use.
+    pub(super) fn take_listeners(&mut self, from: CoreId, copy: Arc<ListenersCopy>) {
+        self.listeners.ids = copy.ids.iter().copied().collect();
+        for (kind, name, client) in &copy.subscriptions {
+            self.core.subscriptions.add(*kind, name, *client);
+        }
+        self.mesh.drop_from(from, copy);
+    }
+
     /// Finds out whether a client of this core is a listener from this request on. Returns what the request must wait for
     /// then.
     #[inline]
@@ -83,7 +137,9 @@ impl CoreServer {
             }
             connection.pending.set_merged(is_wanted);
             self.core.clients[client.index as usize].has_footprint = true;
-            self.mesh.send_to_others(|| Message::Listener { client_id: client.id, is_listener: is_wanted });
+            let others = CoreSet::first(self.used_cores_count()).iter().filter(|core| *core != client.core);
+            let message = || Message::Listener { client_id: client.id, is_listener: is_wanted };
+            self.mesh.multicast(others.map(|core| (core, message())));
             self.listeners.set(client.id, is_wanted);
         }
         let is_throttled = throttle::is_on(self);

@@ -78,7 +78,7 @@ impl CoreServer {
         {
             worked = true;
             self.open(from, stamp, &mut envelope);
-            self.mesh.give_back(from, envelope);
+            self.mesh.recycle(envelope);
         }
         self.confirm_envelopes();
         self.enter_place(self.mesh.next_loan().map_or(self.mesh.order.reading(), |(stamp, _)| stamp), false);
@@ -150,6 +150,7 @@ impl CoreServer {
             Message::Records(records) => self.core.journal.ordering.add_records(from, records),
             Message::ToMerge(_) | Message::CatchUp(_) => unreachable!("these are sent with a place"),
             Message::Listener { client_id, is_listener } => self.listeners.set(client_id, is_listener),
+            Message::Listeners(copy) => self.take_listeners(from, copy),
             Message::CaughtUp(client) => self.on_caught_up(client),
             Message::LogCaughtUp(client) => self.on_log_caught_up(client),
             Message::Reply { target, reply } => self.answer_at_once(target, reply),

@@ -1,8 +1,11 @@
 //! Everything that one core can tell another.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::accepting::StandbyMessage;
+use super::listeners::ListenersCopy;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreSet;
@@ -67,6 +70,8 @@ pub enum Message {
         client_id: u64,
         is_listener: bool,
     },
+    /// The receiver is about to come into use.
+    Listeners(Arc<ListenersCopy>),
     /// This client of the receiver has its place in the order here (`listeners`).
     CatchUp(ClientRef),
     /// This client has got all pushes that come before its next request.

@@ -156,20 +156,30 @@ impl<B: Backend> Worker<B> {
     /// The backend has failed, so the core cannot serve anything any more.
     #[inline]
     pub fn step(&mut self) -> io::Result<Step> {
+        self.begin_step()?.map_or_else(|| self.end_step(), Ok)
+    }
+
+    /// Does the part of a pass that other cores and clients do not see yet. Returns `None` if [`Worker::end_step`] must
+    /// follow, and otherwise the result of a pass that has had no turn.
+    ///
+    /// # Errors
+    /// As [`Worker::step`].
+    #[inline]
+    pub fn begin_step(&mut self) -> io::Result<Option<Step>> {
         if std::mem::take(&mut self.is_waiting) {
             self.server.mesh.end_wait();
         }
         let phase = self.phase.0;
         self.backend.reap(if phase == Phase::Loan { &mut self.later } else { &mut self.completions });
         if let Some(options) = self.stopping {
-            return self.continue_stop(options);
+            return self.continue_stop(options).map(Some);
         }
         if phase == Phase::Turn {
             self.work_between_turns();
         }
         let has_met = phase == Phase::Barrier || self.server.is_barrier_due();
         if has_met && self.step_barrier()? {
-            return Ok(Step::Running);
+            return Ok(Some(Step::Running));
         }
         self.server.begin_pass();
         if !self.server.mesh.loans.is_waiting() {
@@ -179,10 +189,21 @@ impl<B: Backend> Worker<B> {
         let worked =
             if phase == Phase::Loan && !has_met { self.server.go_on_catching_up() } else { self.server.catch_up() };
         if self.server.mesh.loans.is_waiting() {
-            return self.stand_by(Phase::Loan, worked).map(|()| Step::Running);
+            return self.stand_by(Phase::Loan, worked).map(|()| Some(Step::Running));
         }
         self.phase.0 = Phase::Turn;
-        let is_busy = self.turn(has_met || worked);
+        self.turn(has_met || worked);
+        Ok(None)
+    }
+
+    /// Sends the envelopes and the replies of a turn.
+    ///
+    /// # Errors
+    /// As [`Worker::step`].
+    #[inline]
+    pub fn end_step(&mut self) -> io::Result<Step> {
+        self.server.end_pass();
+        let is_busy = !self.completions.is_empty() || self.starved.is_active() || self.server.has_more_to_do();
         if let Some(options) = self.server.stopped.take() {
             return self.begin_stop(options);
         }
@@ -228,9 +249,8 @@ impl<B: Backend> Worker<B> {
         self.backend.submit(usize::from(self.is_waiting))
     }
 
-    /// Does the rest of a turn that has caught up with the other cores. `worked` is true if that was any work. Returns true if
-    /// there is more to do at once.
-    fn turn(&mut self, mut worked: bool) -> bool {
+    /// Does the rest of a turn that has caught up with the other cores. `worked` is true if that was any work.
+    fn turn(&mut self, mut worked: bool) {
         worked |= self.handle_completions();
         if !self.later.is_empty() {
             self.completions.append(&mut self.later);
@@ -259,8 +279,6 @@ impl<B: Backend> Worker<B> {
         if worked {
             self.server.core.stats.turn_ends();
         }
-        self.server.end_pass();
-        !self.completions.is_empty() || self.starved.is_active() || self.server.has_more_to_do()
     }
 
     /// Submits all operations, and sleeps if the core has nothing else to do.
@@ -296,7 +314,7 @@ impl<B: Backend> Worker<B> {
                 return true;
             }
             self.handle(completion);
-            takes_input &= !self.server.turn_progress().ends_input(for_others);
+            takes_input &= !self.server.turn_progress().ends_input(for_others, self.server.core.owners.cores_count());
             false
         });
         completions.append(&mut self.deferred);

@@ -26,6 +26,12 @@ use crate::runtime::io::wake::WakeFd;
 #[derive(Clone, Default)]
 pub struct WakeFlag(Arc<AtomicBool>);
 
+impl WakeFlag {
+    pub fn is_set(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
 impl WakeFd for WakeFlag {
     fn descriptor(&self) -> RawFd {
         -1
@@ -44,10 +50,21 @@ struct PendingSend {
     mode: SendMode,
 }
 
+/// What the kernel has done with sockets since the beginning of the core's last pass.
+#[derive(Default)]
+pub struct SocketWork {
+    /// The bytes of each receive.
+    pub receives: Vec<usize>,
+    /// The socket and the bytes of each send.
+    pub sends: Vec<(RawFd, usize)>,
+}
+
 /// The kernel of one simulated core.
 #[derive(Default)]
 pub struct SimulatedBackend {
+    core: usize,
     pub wake_flag: WakeFlag,
+    pub work: SocketWork,
     completions: Vec<Completion>,
     /// The connections that receive, with their sockets.
     receives: Vec<(u32, RawFd, ReceiveTarget)>,
@@ -61,12 +78,17 @@ pub struct SimulatedBackend {
 }
 
 impl SimulatedBackend {
+    /// The backend of the core with this index.
+    pub fn of_core(core: usize) -> SimulatedBackend {
+        SimulatedBackend { core, ..SimulatedBackend::default() }
+    }
+
     /// Whether a real `submit` would have returned by this monotonic time.
     pub fn is_ready(&self, now_ns: u64) -> bool {
         let is_readable = |(_, socket, _): &&(u32, RawFd, _)| sockets::with(*socket, |socket| socket.is_readable());
         let is_writable = |send: &&PendingSend| sockets::with(send.socket, |socket| socket.is_writable());
         let ready_count = self.completions.len()
-            + usize::from(self.wake_flag.0.load(Ordering::Acquire))
+            + usize::from(self.wake_flag.is_set())
             + usize::from(self.awaits_clients && listener::do_clients_wait())
             + self.timers.partition_point(|(due_ns, _)| *due_ns <= now_ns)
             + self.receives.iter().filter(is_readable).count()
@@ -79,6 +101,11 @@ impl SimulatedBackend {
         self.timers.first().map(|(due_ns, _)| *due_ns)
     }
 
+    fn begin_receive(&mut self, connection: u32, socket: RawFd, target: ReceiveTarget) {
+        sockets::with(socket, |socket| socket.core = self.core);
+        self.receives.push((connection, socket, target));
+    }
+
     fn complete(&mut self, operation: Operation, result: i32) {
         self.completions.push(Completion { operation, result, buffer: None, more: false });
     }
@@ -86,6 +113,7 @@ impl SimulatedBackend {
     /// Completes what has arrived on a socket, as far as `target` takes it. Returns whether the receive goes on.
     fn receive_from(&mut self, connection: u32, socket: &mut MemorySocket, target: ReceiveTarget) -> bool {
         let operation = Operation::Receive(connection);
+        self.work.receives.extend(Some(socket.input.len()).filter(|bytes| *bytes > 0));
         while !socket.input.is_empty() {
             if let ReceiveTarget::Memory(into) = target {
                 let bytes = socket.receive(into.len());
@@ -115,15 +143,15 @@ impl SimulatedBackend {
 
 impl Backend for SimulatedBackend {
     fn receive(&mut self, connection: u32, socket: RawFd) {
-        self.receives.push((connection, socket, ReceiveTarget::Buffers));
+        self.begin_receive(connection, socket, ReceiveTarget::Buffers);
     }
 
     fn receive_once(&mut self, connection: u32, socket: RawFd) {
-        self.receives.push((connection, socket, ReceiveTarget::OneBuffer));
+        self.begin_receive(connection, socket, ReceiveTarget::OneBuffer);
     }
 
     unsafe fn receive_into(&mut self, connection: u32, socket: RawFd, into: &mut [MaybeUninit<u8>]) {
-        self.receives.push((connection, socket, ReceiveTarget::Memory(into)));
+        self.begin_receive(connection, socket, ReceiveTarget::Memory(into));
     }
 
     fn received(&self, buffer: u16, length: usize) -> &[u8] {
@@ -185,7 +213,10 @@ impl Backend for SimulatedBackend {
         for send in std::mem::take(&mut self.sends) {
             match sockets::with(send.socket, |socket| socket.send(&send.bytes)) {
                 result if result == -libc::EAGAIN && send.mode == SendMode::WaitForRoom => self.sends.push(send),
-                result => self.complete(Operation::Send(send.connection), result),
+                result => {
+                    self.work.sends.push((send.socket, result.max(0) as usize));
+                    self.complete(Operation::Send(send.connection), result);
+                }
             }
         }
         self.want = want;
@@ -195,6 +226,8 @@ impl Backend for SimulatedBackend {
     fn yield_cpu(&mut self) {}
 
     fn reap(&mut self, into: &mut Vec<Completion>) {
+        self.work.receives.clear();
+        self.work.sends.clear();
         if self.wake_flag.0.swap(false, Ordering::Acquire) {
             self.completions.push(Completion { operation: Operation::Wake, result: 0, buffer: None, more: true });
         }
@@ -207,11 +240,11 @@ impl Backend for SimulatedBackend {
             let (_, timer) = self.timers.remove(0);
             self.complete(Operation::Timer(timer), 0);
         }
-        for (connection, descriptor, target) in std::mem::take(&mut self.receives) {
-            if sockets::with(descriptor, |socket| self.receive_from(connection, socket, target)) {
-                self.receives.push((connection, descriptor, target));
-            }
-        }
+        let mut receives = std::mem::take(&mut self.receives);
+        receives.retain(|&(connection, descriptor, target)| {
+            sockets::with(descriptor, |socket| self.receive_from(connection, socket, target))
+        });
+        self.receives = receives;
         // So that no connection always comes first.
         if !self.receives.is_empty() {
             self.receives.rotate_left(1);

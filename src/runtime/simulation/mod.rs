@@ -5,10 +5,13 @@
 //! next step, so the same calls with the same seed give the same run.
 //!
 //! A step is a whole pass of the turn loop. Other nodes, and work on other threads such as snapshot files, are not
-//! simulated. A cluster node keeps its nodes.conf in a temporary folder.
+//! simulated. A node keeps its nodes.conf and its append-only files in a temporary folder.
+//!
+//! `projection` lets the cores of such a node run side by side in virtual time.
 
 mod backend;
 mod listener;
+pub mod projection;
 mod sockets;
 
 use std::os::fd::RawFd;
@@ -22,6 +25,7 @@ use sockets::MEMORY_SOCKETS;
 
 use super::assembly::{self, FirstCoreSetup, NodeSetup};
 use super::cores::mesh::Mesh;
+use super::features::aof;
 use super::features::bus::links::Bus;
 use super::features::relocation;
 use super::io::wake::Wakers;
@@ -101,8 +105,10 @@ impl Node {
         let Loaded { mut config, users, .. } =
             config::load(Sources { options: directives.as_bytes(), ..Sources::default() })
                 .map_err(|error| error.to_string())?;
-        let folder = config.cluster_enabled.then(|| Folder::with_nodes_conf(&mut config)).transpose();
+        let folder = (config.cluster_enabled || config.appendonly).then(|| Folder::for_files(&mut config)).transpose();
         let folder = folder.map_err(|error| format!("Can't write nodes.conf: {error}"))?;
+        let begin_files = || super::begin_append_only(aof::Folder::open(&config)?, &config, options.cores_count);
+        let append_only = config.appendonly.then(begin_files).transpose()?;
         let mut random = Random::from_entropy();
         let facts = assembly::node_facts(&mut random, options.cores_count, String::new(), &MEMORY_SOCKETS);
         let mut membership = Membership::open(&config, &Clock::read(), &mut random)?.map(Box::new);
@@ -110,10 +116,14 @@ impl Node {
         let bus =
             config.cluster_enabled.then(|| Bus::new(Vec::new())).transpose().map_err(|error| error.to_string())?;
         let setup = NodeSetup::new(config, users, None, facts, cluster, &mut random);
-        let backends: Vec<SimulatedBackend> = (0..options.cores_count).map(|_| SimulatedBackend::default()).collect();
+        let backends: Vec<SimulatedBackend> = (0..options.cores_count).map(SimulatedBackend::of_core).collect();
         let meshes = Mesh::with_wakers(Wakers::of(backends.iter().map(|backend| backend.wake_flag.clone())));
-        let mut first =
-            Some(FirstCoreSetup { membership, bus, ..FirstCoreSetup::new(MemoryListener { port: setup.config.port }) });
+        let mut first = Some(FirstCoreSetup {
+            membership,
+            bus,
+            append_only,
+            ..FirstCoreSetup::new(MemoryListener { port: setup.config.port })
+        });
         let assemble = |(index, (backend, mesh))| {
             let (id, mut allocated_bytes) = (CoreId::new(index), 0);
             let mut worker = counted_in(&mut allocated_bytes, || {
@@ -143,12 +153,18 @@ impl Node {
     }
 
     /// Connects a client to a core. It is served when core 0 and that core have taken a step.
-    pub fn connect(&mut self, core: usize) -> ClientId {
+    ///
+    /// A core that is not in use lacks the subscriptions. So if there may be any, the last core in use gets the client.
+    pub fn connect(&mut self, mut core: usize) -> ClientId {
+        if self.cores.iter().any(|core| core.worker.server.may_have_listeners()) {
+            core = core.min(self.cores[0].worker.server.used_cores_count() - 1);
+        }
+        self.cores[0].worker.server.census.note_used_cores(core + 1);
         let client = self.new_client();
         let SimulatedCore { worker, allocated_bytes, .. } = &mut self.cores[0];
         let accepted = MemoryListener { port: worker.server.core.config.port }.accepted(client, None);
-        let core = worker.server.census.place(Some(CoreId::new(core)), 1);
-        counted_in(allocated_bytes, || worker.server.assign(core, accepted));
+        worker.server.census.place(CoreId::new(core));
+        counted_in(allocated_bytes, || worker.server.assign(CoreId::new(core), accepted));
         worker.server.mesh.waker().wake();
         client
     }
@@ -276,6 +292,11 @@ impl Node {
         relocation::has_parked_clients(&self.cores[core].worker.server)
     }
 
+    /// How many subscriptions a core knows of.
+    pub fn subscriptions_count(&self, core: usize) -> usize {
+        self.cores[core].worker.server.core.subscriptions.all().count()
+    }
+
     /// How many changes of keys all cores have made.
     pub fn changes_count(&self) -> u64 {
         self.cores.iter().map(|core| core.worker.server.core.keyspace.stats.dirty).sum()
@@ -296,7 +317,7 @@ impl Node {
                 ("clients", !core.clients.is_empty()),
                 ("watches", !core.watches.is_empty()),
                 ("monitors", !core.monitors.is_empty()),
-                ("subscriptions", core.subscriptions.is_anyone_listening()),
+                ("subscriptions", !core.subscriptions.is_empty()),
                 ("tracked prefixes", core.caching.prefixes.has_prefixes()),
                 ("redirects", !core.caching.redirects.is_empty()),
                 ("a slow script", core.is_busy()),
@@ -326,9 +347,9 @@ fn counted_in<R>(balance: &mut i64, work: impl FnOnce() -> R) -> R {
 struct Folder(PathBuf);
 
 impl Folder {
-    /// Makes a folder with `NODES_CONF`, and names that file in `config`. It is in memory if possible, because the node
+    /// Makes a folder with `NODES_CONF`, and makes `config` name files in it. It is in memory if possible, because the node
     /// waits for each fsync.
-    fn with_nodes_conf(config: &mut Config) -> std::io::Result<Folder> {
+    fn for_files(config: &mut Config) -> std::io::Result<Folder> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let name = format!("slotcore-simulation-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let create_in =
@@ -337,6 +358,7 @@ impl Folder {
         let path = folder.0.join("nodes.conf");
         std::fs::write(&path, NODES_CONF)?;
         config.cluster_config_file = path.display().to_string();
+        config.appenddirname = folder.0.join("appendonlydir").display().to_string();
         Ok(folder)
     }
 }

@@ -32,6 +32,8 @@ pub struct MemorySocket {
     pub is_shut: bool,
     /// The node has closed its descriptor.
     pub is_closed: bool,
+    /// The core that has last begun to receive from it.
+    pub core: usize,
     /// Decides where receives and sends are cut short, if they are.
     cuts: Option<Random>,
 }
@@ -50,7 +52,10 @@ impl MemorySocket {
     /// Takes up to `bytes_max` bytes of input.
     pub fn receive(&mut self, bytes_max: usize) -> Vec<u8> {
         let count = self.cut(self.input.len().min(bytes_max));
-        self.input.drain(..count).collect()
+        let (front, back) = self.input.as_slices();
+        let bytes = [&front[..count.min(front.len())], &back[..count.saturating_sub(front.len())]].concat();
+        self.input.drain(..count);
+        bytes
     }
 
     /// Appends the beginning of `bytes` to the output. Returns their number, or a negated error number.

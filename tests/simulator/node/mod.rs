@@ -10,6 +10,7 @@ mod eviction;
 mod large_arguments;
 mod oracle;
 mod order;
+mod projected;
 mod pushes;
 mod queues;
 #[expect(dead_code, reason = "the black-box tests use the rest")]

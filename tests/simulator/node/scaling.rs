@@ -70,6 +70,45 @@ fn auto_leaves_the_slots_spread_in_both_modes() {
 }
 
 #[test]
+fn a_core_that_becomes_active_knows_what_has_been_subscribed_while_it_slept() {
+    for first_active in [1, 4] {
+        let mut node = TestNode::new(4, &format!("notify-keyspace-events K$\nactive-cores {first_active}"));
+        let (admin, subscriber, key) = (node.client(0), node.client(0), node.key(3, "key"));
+        let (before, after) = (format!("__keyspace@0__:{key}"), "__keyspace@0__:*");
+        node.call(subscriber, &format!("SUBSCRIBE {before}"));
+        set_active(&mut node, admin, 1);
+        node.call(subscriber, &format!("PSUBSCRIBE {after}"));
+        node.call(subscriber, "UNSUBSCRIBE");
+        set_active(&mut node, admin, 4);
+        let publisher = node.client(3);
+        node.expect(publisher, &format!("PUBLISH {before} hello\nSET {key} 1"), &[":1", "+OK"]);
+        node.settle();
+        let frames = node.frames(subscriber);
+        assert!(frames.len() == 2 && frames.iter().all(|frame| frame.contains("pmessage")), "{frames:?}");
+    }
+}
+
+#[test]
+fn many_subscriptions_reach_all_cores_early_and_end_on_all() {
+    let mut node = TestNode::new(4, "active-cores 1");
+    let (admin, subscriber) = (node.client(0), node.client(0));
+    let counts = |node: &TestNode| [0, 1, 2, 3].map(|core| node.subscriptions_count(core));
+    let send = |node: &mut TestNode, line: &str| {
+        node.send(subscriber, line);
+        node.advance(Duration::from_millis(300));
+        node.frames(subscriber);
+    };
+    send(&mut node, "SUBSCRIBE first");
+    assert_eq!(counts(&node), [1, 1, 0, 0]);
+    send(&mut node, &(0..1000).fold("SUBSCRIBE".to_owned(), |line, number| format!("{line} {number}")));
+    assert_eq!(counts(&node), [1001; 4]);
+    set_active(&mut node, admin, 4);
+    set_active(&mut node, admin, 1);
+    send(&mut node, "UNSUBSCRIBE");
+    assert_eq!(counts(&node), [0; 4]);
+}
+
+#[test]
 fn a_client_takes_its_state_along() {
     let mut node = TestNode::new(2, "");
     let (admin, key) = (node.client(0), node.key(1, "key"));

@@ -3,6 +3,9 @@
 //! A hop is cheap only between busy cores. So the node uses few cores, and takes more when one of them is saturated. Each
 //! step is a *trial*: the node compares its throughput before and after, and takes back a step that has gained nothing.
 //! It remembers the load at which that happened, and does not try again while the load stays like that.
+//!
+//! A step doubles the active cores. While steps gain much, it is a *leap* to four times as many, so that a large machine
+//! is in use within two seconds. If a leap fails or wastes CPU time, the node tries the number that it has left out.
 
 #[cfg(test)]
 mod tests;
@@ -17,15 +20,15 @@ const WINDOW_PERIODS: usize = 3;
 /// A trial whose gain is in doubt goes on for so many periods.
 const LONG_TRIAL_PERIODS: usize = 10;
 
-/// Shares of a core's time. Requests queue up at a saturated core. The load of calm cores may fit on fewer, which are then
-/// about as busy as `TARGET`. An idle node forgets its trials.
+/// Shares of a core's time in which it has work. Requests queue up at a saturated core. The load of calm cores may fit on
+/// fewer, which are then about as busy as `TARGET`. An idle node forgets its trials.
 const SATURATED: f64 = 0.85;
 const CALM: f64 = 0.75;
 const TARGET: f64 = 0.6;
 const IDLE: f64 = 0.2;
 /// One core has no hops, so it can do what keeps several busy for this much time in all.
 const FITS_ONE_CORE: f64 = 1.3;
-/// If commands take this part of the cores' time, slots spread as far as clients do.
+/// If commands take less than this part of the time, one core keeps all slots for the clients of two.
 const COMMANDS_DOMINATE: f64 = 0.35;
 /// A core that spends this share of its time in commands gains little by giving clients away.
 const FULL_OF_COMMANDS: f64 = 0.6;
@@ -33,6 +36,15 @@ const FULL_OF_COMMANDS: f64 = 0.6;
 /// Throughput after a step, to that before. More cores stay with a clear gain, or with a small one in a long trial.
 const CLEAR_GAIN: f64 = 1.15;
 const SMALL_GAIN: f64 = 1.05;
+/// The small gain does not count if the CPU time has grown by this factor.
+const MUCH_MORE_CPU: f64 = 1.5;
+const COSTLY_GAIN: f64 = 1.1;
+/// A leap follows a step whose gain was at least the factor of its cores to this power.
+const LEAP_EXPONENT: f64 = 0.6;
+/// Half of the cores of a leap cannot give this gain.
+const BEYOND_DOUBLING: f64 = 2.15;
+/// If a command takes this multiple of its CPU time on one core, fewer cores may do as much.
+const WASTEFUL: f64 = 1.8;
 /// Below this, a step has done harm.
 const LOSS: f64 = 0.93;
 /// Below this, the load itself has changed during the trial.
@@ -46,7 +58,7 @@ const CROWDED_AFTER_MS: u64 = 5000;
 /// a second than the minimum never matter.
 const ALL_KEYS_SHARE_MAX: f64 = 0.005;
 const ALL_KEYS_PER_S_MIN: f64 = 500.0;
-/// Cores gather when they have been calm for so long. The time doubles whenever they must spread again soon.
+/// Cores gather when they have been calm or wasteful for so long. The time doubles whenever they must spread again soon.
 const GATHER_AFTER_MS: u64 = 2000;
 const GATHER_DOUBLINGS_MAX: u32 = 5;
 const SOON_MS: u64 = 30_000;
@@ -59,8 +71,10 @@ const RETRY_SLOTS_AFTER_MS: u64 = 30_000;
 /// What one core has done in a period.
 #[derive(Clone, Debug, Default)]
 pub struct CoreLoad {
-    /// The share of the period in which its thread has used a CPU, 0 to 1.
+    /// The share of the period in which it had work, 0 to 1: its thread has used a CPU, or waited for one.
     pub busy: f64,
+    /// The part of `busy` in which it has used a CPU.
+    pub cpu: f64,
     /// The part of `busy` that commands have taken.
     pub in_commands: f64,
     pub commands_per_s: f64,
@@ -100,6 +114,7 @@ struct Load {
     /// Shares of one core's time: of the busiest core, and of all together.
     busiest: f64,
     busy: f64,
+    cpu: f64,
     most_in_commands: f64,
     in_commands: f64,
     commands_per_s: f64,
@@ -116,6 +131,7 @@ impl Load {
         Load {
             busiest: most(|core| core.busy),
             busy: sum(|core| core.busy),
+            cpu: sum(|core| core.cpu),
             most_in_commands: most(|core| core.in_commands),
             in_commands: sum(|core| core.in_commands),
             commands_per_s: sum(|core| core.commands_per_s),
@@ -130,6 +146,7 @@ impl Load {
         Load {
             busiest: mean(|load| load.busiest),
             busy: mean(|load| load.busy),
+            cpu: mean(|load| load.cpu),
             most_in_commands: mean(|load| load.most_in_commands),
             in_commands: mean(|load| load.in_commands),
             commands_per_s: mean(|load| load.commands_per_s),
@@ -137,6 +154,11 @@ impl Load {
             commands_per_turn: mean(|load| load.commands_per_turn),
             clients_count: mean(|load| load.clients_count),
         }
+    }
+
+    /// The CPU time of a command, in seconds.
+    fn cost_s(&self) -> f64 {
+        self.cpu / self.commands_per_s.max(1.0)
     }
 
     /// Whether more than this share of the commands needs all keys.
@@ -159,6 +181,8 @@ struct Trial {
     before: Layout,
     load_before: Load,
     is_spread: bool,
+    /// What was known about the layout before. It holds again if the step is taken back.
+    lessons: Lessons,
 }
 
 /// A trial has shown that a step in one direction does not pay at this load.
@@ -170,6 +194,15 @@ struct Lesson {
     confirmed_ms: u64,
 }
 
+/// What trials have shown about the present layout.
+#[derive(Clone, Copy, Default)]
+struct Lessons {
+    against_spreading: Option<Lesson>,
+    against_gathering: Option<Lesson>,
+    /// The last step to more cores has gained too little for a leap to follow.
+    is_near_limit: bool,
+}
+
 /// What the decision remembers from one period to the next.
 #[derive(Default)]
 pub struct Scaler {
@@ -178,13 +211,14 @@ pub struct Scaler {
     /// The layout of the last step, until the period in which it was carried out is over.
     ordered: Option<Layout>,
     trial: Option<Trial>,
-    against_spreading: Option<Lesson>,
-    against_gathering: Option<Lesson>,
+    lessons: Lessons,
+    /// The CPU time of a command when one core last was busy alone, in seconds.
+    cost_alone_s: Option<f64>,
     /// Steps that were taken back since the node was last idle.
     failures_count: u32,
     /// A step could not be carried out, so slots do not spread until this time, in monotonic milliseconds.
     slots_resume_ms: u64,
-    /// Monotonic milliseconds: since when the node is saturated or calm, when it last gathered, when it may act again.
+    /// Monotonic milliseconds: since when the node is saturated, or calm or wasteful, when it last gathered, when it may act again.
     saturated_ms: Option<u64>,
     calm_ms: Option<u64>,
     gathered_ms: Option<u64>,
@@ -197,7 +231,7 @@ pub struct Scaler {
 impl Scaler {
     /// Whether the next period must tell the idle CPUs.
     pub fn needs_idle_cpus(&self) -> bool {
-        self.saturated_ms.is_some() && self.against_spreading.is_none()
+        self.saturated_ms.is_some() && self.lessons.against_spreading.is_none()
     }
 
     /// Whether a step is being judged. Moving clients meanwhile would blur the result.
@@ -236,17 +270,30 @@ impl Scaler {
         let mean = Load::mean(&self.periods);
         let since = |began_ms: Option<u64>, holds: bool| holds.then(|| began_ms.unwrap_or(cx.now_ms));
         self.saturated_ms = since(self.saturated_ms, load.busiest.max(mean.busiest) >= SATURATED);
-        self.calm_ms = since(self.calm_ms, mean.busiest < CALM);
+        if cx.layout.active_cores == 1 && mean.busiest >= CALM {
+            self.cost_alone_s = Some(mean.cost_s());
+        }
+        let is_wasteful = self.cost_alone_s.is_some_and(|alone_s| mean.cost_s() >= WASTEFUL * alone_s);
+        self.calm_ms = since(self.calm_ms, mean.busiest < CALM || is_wasteful);
         self.idle_cpus = cx.idle_cpus.map(|idle| self.idle_cpus.map_or(idle, |before| before.midpoint(idle)));
         if mean.busy < IDLE {
-            (self.against_spreading, self.against_gathering, self.failures_count) = (None, None, 0);
+            (self.lessons, self.failures_count) = (Lessons::default(), 0);
         }
+        // A load that keeps a core busy, and that has not fallen, still needs its cores.
+        let is_needed =
+            |old: &&mut Lesson| mean.busiest >= CALM && mean.commands_per_s >= LOSS * old.load.commands_per_s;
+        for old in self.lessons.against_gathering.iter_mut().filter(is_needed) {
+            (old.learnt_ms, old.confirmed_ms) = (cx.now_ms, cx.now_ms);
+        }
+        let has_lesson = self.lessons.against_spreading.is_some();
         // The more steps have failed, the longer a load must be different before it counts as another one.
         let patience_ms = 100 << (2 * self.failures_count.min(5));
-        for lesson in [&mut self.against_spreading, &mut self.against_gathering] {
+        for lesson in [&mut self.lessons.against_spreading, &mut self.lessons.against_gathering] {
             lesson.iter_mut().filter(|old| !old.load.differs_from(&mean)).for_each(|old| old.confirmed_ms = cx.now_ms);
             lesson.take_if(|old| cx.now_ms > (old.confirmed_ms + patience_ms).min(old.learnt_ms + LESSON_MS));
         }
+        // A load that has fallen or changed has another limit.
+        self.lessons.is_near_limit &= mean.busiest >= CALM && has_lesson == self.lessons.against_spreading.is_some();
     }
 
     fn begin_trial(&mut self, cx: &Context<'_>) -> Option<Step> {
@@ -254,8 +301,8 @@ impl Scaler {
         if cx.may_move_slots && cx.layout.slot_cores > 1 && load.needs_all_keys(2.0 * ALL_KEYS_SHARE_MAX) {
             return Some(Step { layout: Layout { slot_cores: 1, ..cx.layout }, reason: "many requests need all keys" });
         }
-        let step = self.spread(cx, &load).or_else(|| self.gather(cx, &load))?;
-        let is_spread = load.busiest >= SATURATED;
+        let spread = self.spread(cx, &load);
+        let (step, is_spread) = (spread.or_else(|| self.gather(cx, &load))?, spread.is_some());
         if is_spread {
             let is_soon = self.gathered_ms.take().map(|gathered_ms| cx.now_ms < gathered_ms + SOON_MS);
             self.gather_doublings = match is_soon {
@@ -266,13 +313,13 @@ impl Scaler {
         } else {
             self.gathered_ms = Some(cx.now_ms);
         }
-        (self.against_spreading, self.against_gathering) = (None, None);
-        self.trial = Some(Trial { before: cx.layout, load_before: load, is_spread });
+        let lessons = std::mem::take(&mut self.lessons);
+        self.trial = Some(Trial { before: cx.layout, load_before: load, is_spread, lessons });
         Some(step)
     }
 
     fn spread(&self, cx: &Context<'_>, load: &Load) -> Option<Step> {
-        if load.busiest < SATURATED || load.commands_per_s == 0.0 || self.against_spreading.is_some() {
+        if load.busiest < SATURATED || load.commands_per_s == 0.0 || self.lessons.against_spreading.is_some() {
             return None;
         }
         let Layout { active_cores, slot_cores } = cx.layout;
@@ -280,7 +327,7 @@ impl Scaler {
             cx.may_move_slots && cx.now_ms >= self.slots_resume_ms && !load.needs_all_keys(ALL_KEYS_SHARE_MAX);
         let is_at_limit = active_cores >= cx.cores_max;
         if may_spread_slots && slot_cores < active_cores && (is_at_limit || load.most_in_commands >= FULL_OF_COMMANDS) {
-            let layout = Layout { active_cores, slot_cores: active_cores.min(2 * slot_cores) };
+            let layout = Layout { active_cores, slot_cores: active_cores };
             return Some(Step { layout, reason: "requests queue up for the slots" });
         }
         let is_crowded = self.idle_cpus.is_some_and(|idle| idle < IDLE_CPUS_MIN);
@@ -288,26 +335,35 @@ impl Scaler {
         if is_at_limit || is_crowded && !may_crowd {
             return None;
         }
-        let added = self.idle_cpus.map_or(active_cores, |idle| (idle.ceil() as usize).clamp(1, active_cores));
+        let may_leap = !self.lessons.is_near_limit && load.clients_count >= 4.0 * active_cores as f64;
+        let added_max = if may_leap { 3 * active_cores } else { active_cores };
+        let added = self.idle_cpus.map_or(added_max, |idle| (idle.ceil() as usize).clamp(1, added_max));
         let active_cores = cx.cores_max.min(active_cores + added);
-        let commands_share = load.in_commands / load.busy;
-        let wanted = (active_cores as f64 * commands_share / COMMANDS_DOMINATE) as usize;
-        let slot_cores = if may_spread_slots { wanted.clamp(slot_cores, active_cores) } else { slot_cores };
+        let needs_slots = active_cores > 2 || load.in_commands >= COMMANDS_DOMINATE * load.busy;
+        let slot_cores = if may_spread_slots && needs_slots { active_cores } else { slot_cores };
         let is_of_use = slot_cores > cx.layout.slot_cores || load.clients_count > 0.0;
         is_of_use.then_some(Step { layout: Layout { active_cores, slot_cores }, reason: "requests queue up" })
     }
 
     fn gather(&self, cx: &Context<'_>, load: &Load) -> Option<Step> {
         let is_due = cx.now_ms >= self.calm_ms? + (GATHER_AFTER_MS << self.gather_doublings);
-        let active_cores = if load.busy <= FITS_ONE_CORE { 1 } else { (load.busy / TARGET).ceil() as usize };
+        let half = cx.layout.active_cores.div_ceil(2);
+        let is_wasteful = self.cost_alone_s.is_some_and(|alone_s| load.cost_s() >= WASTEFUL * alone_s);
+        let (active_cores, reason) = match (load.busy / TARGET).ceil() as usize {
+            _ if load.busiest >= CALM => (half, "fewer cores may do as much"),
+            _ if load.busy <= FITS_ONE_CORE => (1, "the load has fallen"),
+            needed if is_wasteful && needed > half => (half, "fewer cores may do as much"),
+            needed => (needed, "the load has fallen"),
+        };
         let active_cores = if cx.may_move_slots { active_cores } else { active_cores.max(cx.layout.slot_cores) };
         let layout = Layout { active_cores, slot_cores: active_cores.min(cx.layout.slot_cores) };
-        (is_due && active_cores < cx.layout.active_cores && self.against_gathering.is_none())
-            .then_some(Step { layout, reason: "the load has fallen" })
+        (is_due && active_cores < cx.layout.active_cores && self.lessons.against_gathering.is_none())
+            .then_some(Step { layout, reason })
     }
 
     /// Ends the trial if its result is clear. Returns the step back, if the trial has failed.
-    fn judge(&mut self, cx: &Context<'_>, Trial { before, load_before, is_spread }: Trial) -> Option<Step> {
+    fn judge(&mut self, cx: &Context<'_>, trial: Trial) -> Option<Step> {
+        let Trial { before, load_before, is_spread, lessons } = trial;
         let (load, periods_count) = (Load::mean(&self.periods), self.periods.len());
         let gain = load.commands_per_s / load_before.commands_per_s.max(1.0);
         let is_saturated = load.busiest >= SATURATED;
@@ -319,16 +375,32 @@ impl Scaler {
             }
             () if periods_count < WINDOW_PERIODS => return None,
             () if !is_spread => !is_saturated || gain >= LOSS,
+            () if periods_count >= LONG_TRIAL_PERIODS && load.cpu >= MUCH_MORE_CPU * load_before.cpu => {
+                gain >= COSTLY_GAIN
+            }
             () if periods_count >= LONG_TRIAL_PERIODS => gain >= SMALL_GAIN,
             () if (LOSS..CLEAR_GAIN).contains(&gain) => return None,
             () => gain >= CLEAR_GAIN,
         };
+        let factor = cx.layout.active_cores as f64 / before.active_cores as f64;
+        let is_leap = factor > 2.0;
+        if is_leap && !pays {
+            let active_cores = 2 * before.active_cores;
+            let layout = Layout { active_cores, slot_cores: cx.layout.slot_cores.min(active_cores) };
+            return Some(Step { layout, reason: "more cores gained nothing" });
+        }
         self.trial = None;
         let lesson =
             Lesson { load: if pays { load } else { load_before }, learnt_ms: cx.now_ms, confirmed_ms: cx.now_ms };
+        if !pays {
+            self.lessons = lessons;
+        }
         match pays == is_spread {
-            true => self.against_gathering = Some(lesson),
-            false => self.against_spreading = (is_spread || is_saturated).then_some(lesson),
+            true => self.lessons.against_gathering = (!is_leap || gain >= BEYOND_DOUBLING).then_some(lesson),
+            false => self.lessons.against_spreading = (is_spread || is_saturated).then_some(lesson),
+        }
+        if is_spread {
+            self.lessons.is_near_limit = !pays || gain < factor.powf(LEAP_EXPONENT);
         }
         self.failures_count += u32::from(!pays);
         let reason = if is_spread { "more cores gained nothing" } else { "fewer cores were too slow" };

@@ -47,6 +47,7 @@ impl World {
             let busy = (demand / capacity).min(1.0);
             let core = CoreLoad {
                 busy,
+                cpu: busy,
                 in_commands: busy * self.commands_share,
                 commands_per_s: demand.min(capacity) * noise / count as f64,
                 turns_per_s: 1000.0,
@@ -89,8 +90,8 @@ fn cores_spread_within_a_second_up_to_the_cpus_and_gather_when_the_load_ends() {
     let mut world = World::new(12, scales);
     world.run(5, 0.0);
     let steps = world.run(120, 1e9);
-    assert_eq!(counts(&steps), [2, 4, 8, 12]);
-    assert!(steps[0].0 <= 500 && steps[3].0 <= 2000, "{steps:?}");
+    assert_eq!(counts(&steps), [4, 12]);
+    assert!(steps[0].0 <= 500 && steps[1].0 <= 1000, "{steps:?}");
     assert_eq!(world.layout.slot_cores, 12);
     let steps = world.run(60, 1e5);
     assert!(matches!(steps[..], [(2000..=3000, 1)]), "{steps:?}");
@@ -112,13 +113,13 @@ fn slots_are_on_one_core_while_many_requests_need_all_keys() {
 
 #[test]
 fn a_steady_load_gets_the_cores_that_it_needs_and_keeps_them() {
-    assert_eq!(counts(&World::new(16, scales).run(120, 2e6)), [2, 4]);
+    assert_eq!(counts(&World::new(16, scales).run(120, 2e6)), [4]);
 }
 
 #[test]
 fn a_step_without_gain_is_taken_back_and_not_tried_again() {
     for capacity in [|_| 1e6, |count| if count == 1 { 1e6 } else { 0.7e6 }] as [fn(usize) -> f64; 2] {
-        assert_eq!(counts(&World::new(16, capacity).run(120, 1e9)), [2, 1]);
+        assert_eq!(counts(&World::new(16, capacity).run(120, 1e9)), [4, 2, 1]);
     }
 }
 
@@ -137,10 +138,15 @@ fn without_idle_cpus_only_a_long_saturation_leads_to_a_trial() {
 }
 
 #[test]
-fn slots_stay_on_few_cores_while_the_kernel_has_most_of_the_work() {
-    let mut world = World { commands_share: 0.1, ..World::new(16, scales) };
-    let first_steps = world.run(1, 1e9);
-    assert_eq!((counts(&first_steps), world.layout.slot_cores), (vec![2, 4], 1));
+fn a_second_core_gets_no_slots_while_the_kernel_has_most_of_the_work() {
+    let mut world = World { commands_share: 0.1, ..World::new(2, scales) };
+    assert_eq!((counts(&world.run(5, 1.3e6)), world.layout.slot_cores), (vec![2], 1));
+}
+
+#[test]
+fn a_leap_that_has_gone_too_far_is_followed_by_the_number_between() {
+    let mut world = World::new(16, |count| if count == 1 { 1e6 } else { 1.6e6 });
+    assert_eq!(counts(&world.run(120, 1e9)).last(), Some(&2));
 }
 
 #[test]

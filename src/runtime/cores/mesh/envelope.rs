@@ -1,5 +1,5 @@
-//! What one core sends to another at once. An envelope goes back to its sender when it has been read, so that its
-//! buffers are used again.
+//! What one core sends to another at once. The receiver keeps an envelope that it has read, and sends it again. Its
+//! buffers are in that core's cache then.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ pub struct Envelope<M> {
     pub cut: Cut,
     /// The state version by which the gate has checked the first request. The others had this version or a later one.
     pub checked_version: u64,
-    /// That of its batch, from when it is sent until it is given back.
+    /// That of its batch, from when it is sent until it has been read.
     pub ticket: Option<Arc<Ticket>>,
     /// A loan that takes place here in the order. Such an envelope has nothing else.
     pub(super) handover: Option<Arc<Handover>>,
@@ -60,7 +60,7 @@ pub struct Envelope<M> {
     pub(super) queued_bytes: usize,
     /// The `queued_bytes` of envelopes in the other direction that the sender has opened.
     pub(super) confirmed_bytes: usize,
-    /// The memory that changes its core with the envelope, on its way out or back.
+    /// The memory that changes its core with the envelope.
     pub(super) counted_bytes: i64,
     /// For the clients of the receiver whose writes the sender has recorded.
     pub stamps: Vec<(ClientRef, Stamp)>,
@@ -103,7 +103,7 @@ impl<M: Mail> Envelope<M> {
     }
 
     /// Empties the envelope. It keeps its buffers unless they have grown large.
-    pub(super) fn clear(&mut self) {
+    fn clear(&mut self) {
         (self.confirmed_bytes, self.ticket, self.handover) = (0, None, None);
         self.stamps.clear();
         self.stamps.shrink_to(KEPT_STAMPS_COUNT);
@@ -119,5 +119,43 @@ impl<M: Mail> Envelope<M> {
         let batches_bytes = self.replies.counted_bytes() + self.requests.counted_bytes() + counted_list(&self.stamps);
         self.counted_bytes = counted(size_of::<Self>()) + batches_bytes + counted_list(&self.messages) + messages_bytes;
         self.counted_bytes
+    }
+}
+
+/// The empty envelopes of one core.
+pub(super) struct Spares<M> {
+    /// The one that was read last is on top.
+    #[expect(clippy::vec_box, reason = "they travel as boxes")]
+    stack: Vec<Box<Envelope<M>>>,
+    count_max: usize,
+    /// How many have not been taken since the last release.
+    unused_count: usize,
+}
+
+impl<M: Mail> Spares<M> {
+    /// For a node with so many cores. A turn may read several envelopes of each before it sends any.
+    pub fn new(cores_count: usize) -> Spares<M> {
+        Spares { stack: Vec::new(), count_max: 4 * cores_count, unused_count: 0 }
+    }
+
+    /// Returns an empty envelope.
+    pub fn take(&mut self) -> Box<Envelope<M>> {
+        let envelope = self.stack.pop().unwrap_or_default();
+        self.unused_count = self.unused_count.min(self.stack.len());
+        envelope
+    }
+
+    /// Empties an envelope, and keeps it unless there are enough.
+    pub fn put(&mut self, mut envelope: Box<Envelope<M>>) {
+        if self.stack.len() < self.count_max {
+            envelope.clear();
+            self.stack.push(envelope);
+        }
+    }
+
+    /// Frees those that were not needed since the last call.
+    pub fn release_unused(&mut self) {
+        self.stack.drain(..self.unused_count);
+        self.unused_count = self.stack.len();
     }
 }

@@ -22,11 +22,6 @@ pub fn new<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
 }
 
 impl<T> Sender<T> {
-    /// Whether the reader has taken everything.
-    pub fn is_empty(&self) -> bool {
-        self.items.slots() == self.items.buffer().capacity()
-    }
-
     pub fn push(&mut self, item: T) {
         if self.items.is_full() {
             let (sender, receiver) = new(self.items.buffer().capacity());

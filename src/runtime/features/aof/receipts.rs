@@ -9,7 +9,7 @@ use crate::engine::stamps::StampBoard;
 /// Where the batches end in the journal of the core that writes a file.
 #[derive(Default)]
 pub(super) struct FileReceipts {
-    /// For each core whose records go to this file: the own one, and those that relay.
+    /// For each core whose records go to this file: the own one, and those that relay. Sorted by core.
     sources: Vec<(CoreId, Checkpoints)>,
     /// The durable position for which the board is up to date.
     entered_position: Option<u64>,
@@ -18,9 +18,9 @@ pub(super) struct FileReceipts {
 impl FileReceipts {
     /// Notes that the batches of `source` with these numbers end at or before `position`.
     pub fn add(&mut self, source: CoreId, numbers: RangeInclusive<u64>, position: u64) {
-        let index = self.sources.iter().position(|(core, _)| *core == source).unwrap_or_else(|| {
-            self.sources.push((source, Checkpoints::default()));
-            self.sources.len() - 1
+        let index = self.sources.binary_search_by_key(&source, |(core, _)| *core).unwrap_or_else(|index| {
+            self.sources.insert(index, (source, Checkpoints::default()));
+            index
         });
         let checkpoints = &mut self.sources[index].1;
         self.entered_position.take_if(|entered| checkpoints.last_offset() <= *entered);

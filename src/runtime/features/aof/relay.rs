@@ -52,8 +52,11 @@ impl Feature for RelayDriver {
                     confirm(host, from, position);
                 } else if host.core().config.appendfsync != AppendFsync::Always {
                     let now_ms = host.now_ms();
-                    host.split::<Self>().1.held.entry(from).or_insert((position, now_ms)).0 = position;
-                    release_overdue_reads(host);
+                    let (last, since_ms) = host.split::<Self>().1.held.entry(from).or_insert((position, now_ms));
+                    *last = position;
+                    if now_ms - *since_ms >= READ_PATIENCE_MS {
+                        Self::send(host, from, RelayMessage::Delayed { position });
+                    }
                 }
                 batches.into_iter().for_each(|numbers| writer::add_batches(host, from, numbers));
             }

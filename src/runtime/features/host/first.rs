@@ -158,6 +158,8 @@ impl<H: Host> Clients for First<'_, H> {
         fn take_client(&mut self, index: u32, to: CoreId) -> Option<MovingClient>;
         fn put_client(&mut self, client: MovingClient) -> Option<ClientRef>;
         fn has_clients(&self, core: CoreId) -> bool;
+        fn prepare_cores(&mut self, count: usize);
+        fn must_prepare_cores(&self) -> bool;
     }
 }
 

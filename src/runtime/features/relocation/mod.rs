@@ -124,6 +124,12 @@ impl Feature for RelocationDriver {
                 | parking::poll(host)
     }
 
+    fn tick(host: &mut impl Host) {
+        if host.core().id == CoreId::FIRST && host.must_prepare_cores() && !has_orders(host) {
+            order(host, Relocation::default(), None);
+        }
+    }
+
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
         let own = state(host);
@@ -342,7 +348,11 @@ fn carry_out(host: &mut impl Host, action: Action<ReplyTarget>) {
             cores.iter().for_each(|core| RelocationDriver::send(host, core, RelocationMessage::Park))
         }
         Action::Check => RelocationDriver::send_to_all(host, || RelocationMessage::Check),
-        Action::Apply => RelocationDriver::send_to_all(host, || RelocationMessage::Apply),
+        Action::Apply => {
+            let relocation = state(host).attempt.as_ref().map(|attempt| &attempt.relocation);
+            host.prepare_cores(relocation.map_or(0, Relocation::needed_cores_count));
+            RelocationDriver::send_to_all(host, || RelocationMessage::Apply);
+        }
         Action::Cancel => RelocationDriver::send_to_all(host, || RelocationMessage::Cancel),
         Action::Answer(client, Ok(())) => host.answer(client, ok_reply()),
         Action::Answer(client, Err(why)) => {

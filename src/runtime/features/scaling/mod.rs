@@ -11,11 +11,13 @@ use crate::engine::relocation::clients::{self, Aim, ClientLoad};
 use crate::engine::relocation::load::{Rebalancing, SlotCosts};
 use crate::engine::relocation::scaling::{Context, CoreLoad, Scaler, Step};
 use crate::engine::relocation::{Layout, Relocation};
-use crate::runtime::process::idle_cpus::IdleCpus;
 use crate::runtime::process::pages;
+use crate::runtime::process::scheduler::{self, IdleCpus};
 
 /// The shortest period. The first tick after it ends it.
 const PERIOD_MS: u64 = 80;
+/// Below this share of a CPU, a core does not ask how long it has waited for one.
+const IDLE_SHARE: f64 = 0.02;
 /// How often the clients of the active cores are looked at for moves.
 const IMPROVE_EVERY_MS: u64 = 1000;
 const COLLECT_EVERY_MS: u64 = 1000;
@@ -35,6 +37,7 @@ pub enum ScalingMessage {
 struct Reading {
     at_ns: u64,
     cpu_ns: u64,
+    turns_ns: u64,
     commands_ns: u64,
     commands_count: u64,
     turns_count: u64,
@@ -45,6 +48,8 @@ struct Reading {
 #[derive(Default)]
 pub struct ScalingDriver {
     reading: Reading,
+    /// How long the thread had waited for a CPU at that reading, if that was asked.
+    queued_ns: Option<u64>,
     has_had_slots: bool,
     /// When the core last released empty pages, in monotonic milliseconds.
     collected_ms: u64,
@@ -142,6 +147,7 @@ fn measure(host: &mut impl Host) -> CoreLoad {
     let now = Reading {
         at_ns: core.nanos.now_ns(),
         cpu_ns: thread_cpu_ns(),
+        turns_ns: core.stats.turns_ns,
         commands_ns: core.stats.commands_ns,
         commands_count: core.stats.commands_processed,
         turns_count: core.stats.turns,
@@ -151,7 +157,15 @@ fn measure(host: &mut impl Host) -> CoreLoad {
     let elapsed_ns = now.at_ns.saturating_sub(before.at_ns).max(1) as f64;
     // CONFIG RESETSTAT may have lowered a counter.
     let per_ns = |counter: fn(&Reading) -> u64| counter(&now).saturating_sub(counter(&before)) as f64 / elapsed_ns;
-    let busy = per_ns(|reading| reading.cpu_ns).min(1.0);
+    let cpu = per_ns(|reading| reading.cpu_ns).min(1.0);
+    let queued_ns = (cpu >= IDLE_SHARE).then(scheduler::queued_ns).flatten();
+    let busy = match std::mem::replace(&mut own.queued_ns, queued_ns).zip(queued_ns) {
+        Some((before_ns, now_ns)) => cpu + now_ns.saturating_sub(before_ns) as f64 / elapsed_ns,
+        // A turn's time includes its waits for a CPU, but not the kernel's work on sockets.
+        None if cpu >= IDLE_SHARE => cpu.max(per_ns(|reading| reading.turns_ns)),
+        None => cpu,
+    };
+    let busy = busy.min(1.0);
     let (id, is_active) = (core.id, core.id.index() < core.active_cores);
     let mut clients = Vec::new();
     for (_, client) in &mut core.clients {
@@ -166,6 +180,7 @@ fn measure(host: &mut impl Host) -> CoreLoad {
     });
     CoreLoad {
         busy,
+        cpu,
         in_commands: per_ns(|reading| reading.commands_ns).min(busy),
         commands_per_s: per_ns(|reading| reading.commands_count) * 1e9,
         all_keys_requests_per_s: per_ns(|reading| reading.all_keys_count) * 1e9,
@@ -235,7 +250,7 @@ fn decide(host: &mut impl Host) {
     if aim != Aim::Collect {
         own.improved_ms = now_ms;
     }
-    let mut moves = clients::plan(&cores, layout, aim);
+    let mut moves = clients::plan(&cores, layout, aim, core.has_central_writes());
     let mut first =
         step.map(|Step { layout, reason }| Relocation { layout: Some(layout), reason, ..Default::default() });
     while first.is_some() || !moves.is_empty() {

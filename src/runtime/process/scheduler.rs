@@ -1,6 +1,16 @@
-//! How many of the CPUs that this process may use are idle, from `/proc/stat`.
+//! What the kernel's scheduler tells in `/proc`: how many CPUs are idle, and how long a thread has waited for one.
 
 use super::placement;
+use crate::base::simulated;
+
+/// How long the calling thread has been ready to run without a CPU, in nanoseconds. That includes the time in which a CPU
+/// quota has stopped it. `None` if the kernel does not tell.
+pub fn queued_ns() -> Option<u64> {
+    if let Some(scheduler) = simulated::scheduler() {
+        return Some(scheduler.queued_ns);
+    }
+    std::fs::read_to_string("/proc/thread-self/schedstat").ok()?.split(' ').nth(1)?.parse().ok()
+}
 
 /// The clock ticks of some CPUs since the machine started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,6 +30,9 @@ pub struct IdleCpus {
 impl IdleCpus {
     /// Returns the mean number of idle CPUs since the last call, if both calls were `is_wanted` and the system tells.
     pub fn measure(&mut self, is_wanted: bool) -> Option<f64> {
+        if let Some(scheduler) = simulated::scheduler() {
+            return scheduler.idle_cpus.filter(|_| is_wanted);
+        }
         let text = is_wanted.then(|| std::fs::read_to_string("/proc/stat").ok()).flatten();
         let now = text.map(|text| parse(&text, placement::may_use));
         let (before, now) = std::mem::replace(&mut self.last, now).zip(now)?;

@@ -1,0 +1,159 @@
+//! `active-cores auto` on a large machine, in the projection. Each load is compared with all fixed numbers of cores.
+//!
+//! The machine is much slower than a real one, so that seconds of it take few requests.
+//! `SLOTCORE_PROJECTED_CORES` is its number of cores (default 16).
+
+use std::time::Duration;
+
+use slotcore::runtime::simulation::projection::{Costs, Figures, Machine, Pipeline, Projection};
+use slotcore::runtime::simulation::{Node, Options};
+
+const PIPELINE: usize = 4;
+const CLIENTS_PER_CORE: usize = 6;
+const MEASURED: Duration = Duration::from_millis(200);
+
+fn cores_count() -> usize {
+    std::env::var("SLOTCORE_PROJECTED_CORES").map_or(16, |text| text.parse().unwrap())
+}
+
+/// The cost of a command. A larger machine has more clients, whose requests one core must still answer within a tick.
+fn command_ns() -> f64 {
+    480_000.0 / cores_count() as f64
+}
+
+fn costs() -> Costs {
+    let unit_ns = command_ns();
+    Costs {
+        receive_ns: unit_ns,
+        send_ns: 4.0 * unit_ns,
+        byte_ns: unit_ns / 10_000.0,
+        system_call_ns: unit_ns / 2.0,
+        wake_ns: unit_ns * 5.0 / 3.0,
+        line_ns: unit_ns / 25.0,
+        client_ns: 5.0 * unit_ns,
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Load {
+    keys_count: usize,
+    pipeline: usize,
+    senders_count: usize,
+    pause: Duration,
+}
+
+fn heavy() -> Load {
+    Load {
+        keys_count: 4000,
+        pipeline: PIPELINE,
+        senders_count: CLIENTS_PER_CORE * cores_count(),
+        pause: Duration::ZERO,
+    }
+}
+
+/// All clients together send as much as so many cores could run without hops.
+fn paced(cores: f64) -> Load {
+    let pipeline_s = (costs().receive_ns + costs().send_ns + PIPELINE as f64 * command_ns()) / 1e9;
+    Load { pause: Duration::from_secs_f64(pipeline_s * heavy().senders_count as f64 / cores), ..heavy() }
+}
+
+fn machine() -> Machine {
+    Machine { costs: costs(), is_measured: false, cpus: cores_count() as f64, noise: 0.0 }
+}
+
+fn start(machine: Machine, active_cores: &str) -> Projection {
+    start_with(cores_count(), machine, active_cores)
+}
+
+fn start_with(cores_count: usize, machine: Machine, active_cores: &str) -> Projection {
+    let directives = &format!("active-cores {active_cores}");
+    let options =
+        Options { seed: 1, cores_count, directives, has_short_io: false, clock_reading_ns: command_ns() as u64 };
+    Projection::new(Node::start(&options).unwrap(), machine, heavy().senders_count)
+}
+
+fn apply(projection: &mut Projection, load: Load) {
+    let request = |number: usize| format!("INCR key:{}\r\n", number % load.keys_count);
+    let pipeline = |first: usize| {
+        let requests: String = (first..first + load.pipeline).map(request).collect();
+        Pipeline { replies_count: load.pipeline, bytes: requests.into_bytes() }
+    };
+    let pipelines: Vec<Pipeline> = (0..4000).step_by(load.pipeline).map(pipeline).collect();
+    projection.set_load(&pipelines, load.senders_count, load.pause);
+}
+
+/// Requests a second, and the CPUs that they take.
+fn summary(figures: &Figures) -> (f64, f64) {
+    (figures.requests_per_s, figures.cpu_shares.iter().sum())
+}
+
+fn after(projection: &mut Projection, wait_ms: u64) -> (f64, f64) {
+    projection.run(Duration::from_millis(wait_ms)).unwrap();
+    summary(&projection.run(MEASURED).unwrap())
+}
+
+/// The figures of 1, 2, 4, ... active cores.
+fn fixed(machine: Machine, load: Load) -> Vec<(f64, f64)> {
+    let measure = move |power: u32| {
+        let mut projection = start(machine, &(1 << power).to_string());
+        apply(&mut projection, load);
+        after(&mut projection, 100)
+    };
+    // A thread has one simulation at a time.
+    std::thread::spawn(move || (0..=cores_count().ilog2()).map(measure).collect()).join().unwrap()
+}
+
+/// Applies a load, and checks the throughput after two seconds. `settles_ms` later it checks the CPU time too.
+#[track_caller]
+fn assert_adapts(projection: &mut Projection, load: Load, settles_ms: u64) {
+    let fixed = fixed(projection.machine, load);
+    let best = fixed.iter().map(|(rate, _)| *rate).fold(0.0, f64::max);
+    apply(projection, load);
+    let (rate, _) = after(projection, 2000);
+    println!("{rate:.0}/s on {:?}; fixed: {fixed:.1?}", projection.layout());
+    assert!(rate >= 0.9 * best, "{rate:.0} requests a second of {best:.0}");
+    let (rate, cpus) = after(projection, settles_ms);
+    println!("{rate:.0}/s with {cpus:.1} CPUs on {:?}", projection.layout());
+    let is_better = |(fixed_rate, fixed_cpus): &(f64, f64)| *fixed_rate >= 0.97 * rate && 2.0 * fixed_cpus <= cpus;
+    assert!(rate >= 0.9 * best && !fixed.iter().any(is_better), "{rate:.0} requests a second take {cpus:.1} CPUs");
+}
+
+#[test]
+fn a_step_to_full_load_takes_all_cores_despite_noise() {
+    let mut projection = start(Machine { noise: 0.5, ..machine() }, "auto");
+    projection.run(Duration::from_secs(1)).unwrap();
+    assert_adapts(&mut projection, heavy(), 0);
+}
+
+#[test]
+fn the_cores_follow_waves() {
+    let mut projection = start(machine(), "auto");
+    for (load, settles_ms) in [(paced(2.0), 5000), (heavy(), 0), (paced(0.5), 12_000)] {
+        assert_adapts(&mut projection, load, settles_ms);
+    }
+}
+
+#[test]
+fn one_hot_key_gets_no_more_cores_than_help() {
+    assert_adapts(&mut start(machine(), "auto"), Load { keys_count: 1, ..heavy() }, 6000);
+}
+
+#[test]
+fn clients_without_pipelines_spread_too() {
+    assert_adapts(&mut start(machine(), "auto"), Load { pipeline: 1, ..heavy() }, 0);
+}
+
+#[test]
+fn under_a_quota_more_cores_than_cpus_are_given_up() {
+    assert_adapts(&mut start(Machine { cpus: 3.0, ..machine() }, "auto"), heavy(), 10_000);
+}
+
+#[test]
+fn a_core_that_waits_for_its_cpu_counts_as_saturated() {
+    let mut projection = start_with(2, Machine { cpus: 0.4, ..machine() }, "auto");
+    apply(&mut projection, heavy());
+    let active_cores =
+        (0..100).map(|_| projection.run(Duration::from_millis(100)).map(|_| projection.layout().active_cores));
+    let counts: Vec<usize> = active_cores.collect::<Result<_, _>>().unwrap();
+    assert!(counts.contains(&2) && counts.ends_with(&[1]), "{counts:?}");
+}

@@ -56,6 +56,7 @@ services:
         BUILD_IMAGE: ${SLOTCORE_BUILD_IMAGE:-rust:1.95-slim-bookworm}
         BASE_IMAGE: ${SLOTCORE_BASE_IMAGE:-debian:bookworm-slim}
         PREBUILT: ${SLOTCORE_PREBUILT:-}
+        GUIDED: ${SLOTCORE_GUIDED:-no}
     environment: {<<: *environment, SLOTCORE_CLUSTER_ANNOUNCE_IP: "${SLOTCORE_NETWORK:-172.30.0}.11"}
     volumes: ["data-1:/data"]
     ports: ["127.0.0.1:${SLOTCORE_PORT_1:-7001}:6379"]

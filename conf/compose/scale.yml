@@ -17,6 +17,7 @@ services:
         BUILD_IMAGE: ${SLOTCORE_BUILD_IMAGE:-rust:1.95-slim-bookworm}
         BASE_IMAGE: ${SLOTCORE_BASE_IMAGE:-debian:bookworm-slim}
         PREBUILT: ${SLOTCORE_PREBUILT:-}
+        GUIDED: ${SLOTCORE_GUIDED:-no}
     scale: 6
     # A primary hands over to a replica within shutdown-timeout (10 s), and then the node saves.
     stop_grace_period: 30s

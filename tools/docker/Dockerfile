@@ -4,7 +4,8 @@
 #
 # BUILD_IMAGE has cargo and a C compiler, BASE_IMAGE the glibc that the program was linked with (or a newer one). PREBUILT
 # is a program below target/image that was built already, for machines whose containers reach no registry of crates; then
-# BUILD_IMAGE only needs a shell.
+# BUILD_IMAGE only needs a shell. GUIDED=no leaves out profile-guided optimisation (tools/guided-build), which doubles the
+# time of the build and installs Python and rustup's llvm-tools in BUILD_IMAGE.
 #
 # The container starts as root, gives /data to user 10001, and the node runs as that user without capabilities (tools/docker/entrypoint).
 # Started as 10001:10001 it needs no capability at all. It writes to /data alone, and ends in order on SIGTERM. It is configured with
@@ -15,13 +16,17 @@ ARG BASE_IMAGE=debian:bookworm-slim
 
 FROM ${BUILD_IMAGE} AS build
 ARG PREBUILT=
+ARG GUIDED=yes
 WORKDIR /source
 COPY . .
 # Names of functions stay for reports of crashes; where they stand in the source does not.
+ENV CARGO_PROFILE_RELEASE_STRIP=debuginfo
 RUN mkdir -p /out && \
-    if [ -n "$PREBUILT" ]; then cp "target/image/$PREBUILT" /out/slotcore; else \
-    cargo build --release --locked --config 'profile.release.strip="debuginfo"' && \
-    cp target/release/slotcore /out/slotcore; fi
+    if [ -n "$PREBUILT" ]; then program=target/image/$PREBUILT; \
+    elif [ "$GUIDED" = no ]; then cargo build --release --locked && program=target/release/slotcore; \
+    else apt-get update && apt-get install -y --no-install-recommends python3 && rustup component add llvm-tools && \
+    program=$(tools/guided-build); fi && \
+    cp "$program" /out/slotcore
 
 FROM ${BASE_IMAGE}
 # A base that has redis-cli already needs no packages.

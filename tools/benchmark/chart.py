@@ -1,4 +1,4 @@
-"""Draws the curve of throughput over CPUs as SVG. It has no background, and colours for light and dark pages."""
+"""Draws throughput as SVG: curves over CPUs, and bars. The colours suit light and dark pages."""
 
 import html
 import math
@@ -10,6 +10,8 @@ STYLES = (("#2f81f7", "none"), ("#d9622b", "6 3"), ("#2a9d6f", "2 3"))
 PANEL_WIDTH, PLOT_WIDTH, PLOT_LEFT = 260, 190, 50
 PLOT_TOP, PLOT_BOTTOM, HEIGHT = 56, 226, 290
 LEGEND_STEP = 130
+COLOURS = ("#2f81f7", "#d9622b", "#e3a008", "#2a9d6f", "#8957e5", "#db61a2", "#1b9aaa", "#9e6a03", "#6e7781", "#cf222e")
+WIDTH = 780
 
 
 def text(x: float, y: float, words: str, anchor: str = "middle") -> str:
@@ -19,6 +21,13 @@ def text(x: float, y: float, words: str, anchor: str = "middle") -> str:
 def line(points: list[tuple[float, float]], colour: str, dashes: str) -> str:
     path = " ".join(f"{x:.1f},{y:.1f}" for x, y in points)
     return f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="2" stroke-dasharray="{dashes}"/>'
+
+
+def opening(width: int, height: int, title: str) -> str:
+    return (
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}" '
+        f'font-family="sans-serif" font-size="12" fill="{GREY}" role="img"><title>{html.escape(title)}</title>'
+    )
 
 
 def ticks(highest: float) -> list[float]:
@@ -62,9 +71,7 @@ def draw(panels: dict[str, dict[str, list[float]]], counts: list[int], own_cpus_
     """
     width = PANEL_WIDTH * len(panels)
     parts = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{HEIGHT}" viewBox="0 0 {width} {HEIGHT}" '
-        f'font-family="sans-serif" font-size="12" fill="{GREY}" role="img">',
-        "<title>Requests a second over the number of CPUs</title>",
+        opening(width, HEIGHT, "Requests a second over the number of CPUs"),
         text(8, 18, "Requests a second", "start"),
         text(8, HEIGHT - 8, "Hollow points: the server shares its CPUs with the load generator.", "start"),
     ]
@@ -73,4 +80,44 @@ def draw(panels: dict[str, dict[str, list[float]]], counts: list[int], own_cpus_
         parts += [line([(x, 14), (x + 26, 14)], colour, dashes), text(x + 32, 18, name, "start")]
     for index, (title, series) in enumerate(panels.items()):
         parts += panel(PANEL_WIDTH * index + PLOT_LEFT, title, series, counts, own_cpus_max)
+    return "\n".join([*parts, "</svg>\n"])
+
+
+def draw_bars(title: str, groups: dict[str, dict[str, float]]) -> str:
+    """`groups` has requests a second by load and server. The longest bar of each load has the full width."""
+    left, step, names = 170, 13, list(next(iter(groups.values())))
+    group_height = step * (len(names) + 1)
+    parts = [opening(WIDTH, 50 + group_height * len(groups), title), text(8, 18, title, "start")]
+    for index, (name, colour) in enumerate(zip(names, COLOURS, strict=False)):
+        x = left + 110 * index
+        parts += [line([(x, 34), (x + 14, 34)], colour, "none"), text(x + 20, 38, name, "start")]
+    for number, (load, rates) in enumerate(groups.items()):
+        top = 52 + group_height * number
+        parts.append(text(left - 8, top + step * len(names) / 2 + 4, load, "end"))
+        for index, (rate, colour) in enumerate(zip(rates.values(), COLOURS, strict=False)):
+            y, width = top + step * index, (WIDTH - left - 60) * rate / max(rates.values())
+            parts.append(f'<rect x="{left}" y="{y}" width="{width:.0f}" height="{step - 2}" fill="{colour}"/>')
+            parts.append(text(left + width + 4, y + step - 3, short(float(f"{rate:.3g}")), "start"))
+    return "\n".join([*parts, "</svg>\n"])
+
+
+def draw_gains(title: str, series: dict[str, list[float]], counts: list[int]) -> str:
+    """`series` has a multiple of one core's throughput for each of `counts`. Both axes double with each step."""
+    left, right, top, bottom = 40, 470, 34, 330
+
+    def point(count: float, gain: float) -> tuple[float, float]:
+        x, y = (math.log2(max(value, 1)) / math.log2(counts[-1]) for value in (count, gain))
+        return left + (right - left) * x, bottom - (bottom - top) * y
+
+    parts = [opening(WIDTH, bottom + 40, title), text(8, 18, title, "start")]
+    for count in counts:
+        x, y = point(count, count)
+        parts.append(f'<path d="M{left} {y:.1f}H{right}" stroke="{GREY}" stroke-opacity="0.3"/>')
+        parts += [text(left - 6, y + 4, str(count), "end"), text(x, bottom + 16, str(count))]
+    parts += [text((left + right) / 2, bottom + 32, "Cores"), line([(left, bottom), (right, top)], GREY, "2 3")]
+    for index, (name, gains) in enumerate(series.items()):
+        colour, dashes = COLOURS[index % len(COLOURS)], "none" if index < len(COLOURS) else "6 3"
+        y = top + 18 * index
+        parts.append(line([point(*one) for one in zip(counts, gains, strict=True)], colour, dashes))
+        parts += [line([(right + 16, y), (right + 36, y)], colour, dashes), text(right + 42, y + 4, name, "start")]
     return "\n".join([*parts, "</svg>\n"])

@@ -1,4 +1,4 @@
-"""The loads of the measurements of several cores, and the process that generates them (load.rs)."""
+"""The process that generates a load (load.rs), and the loads of the measurements of several cores."""
 
 import argparse
 import contextlib
@@ -7,6 +7,7 @@ import functools
 import hashlib
 import os
 import pathlib
+import random
 import shutil
 import subprocess
 import time
@@ -15,6 +16,7 @@ from typing import NamedTuple, Self
 
 from benchmark.programs import CPUS, ROOT, TARGET
 from benchmark.server import VALUE, Failure, Server, request, wait_until
+from benchmark.workload import Command, Workload, load_file
 
 COUNT_TO_8000 = "local sum = 0 for i = 1, 8000 do sum = sum + 1 end"
 # Adds a job and takes one, as the scripts of a job queue do.
@@ -60,20 +62,31 @@ class Load:
             return COLLECTIONS_COUNT // nodes_count
         return max(1, min(self.keys, VALUES_BYTES_MAX // self.value_bytes) // nodes_count)
 
-    def words(self, nodes_count: int) -> list[str]:
-        """The request, as load.rs takes it."""
-        key = f"<random:{self.keys_count(nodes_count)}>"
-        return {
-            "GET": ["GET", f"key:{key}"],
-            "SET": ["SET", f"key:{key}", f"<bytes:{self.value_bytes}>"],
-            "script": ["EVAL", f"{COUNT_TO_8000} return sum", "1", f"key:{key}"],
-            "writing script": ["EVAL", f"{COUNT_TO_8000} return redis.call('SET', KEYS[1], sum)", "1", f"key:{key}"],
-            "MGET": ["MGET", *[f"key:{key}"] * 10],
-            "MSET": ["MSET", *[f"key:{key}", f"<bytes:{self.value_bytes}>"] * 10],
-            "queue script": ["EVAL", QUEUE_SCRIPT, "2", "queue:id", "queue:wait", "queue:job:"],
-            "ZADD": ["ZADD", f"zset:{key}", "<random:1000000>", f"<random:{ELEMENTS_COUNT}>"],
-            "LRANGE": ["LRANGE", f"list:{key}", "0", str(ELEMENTS_COUNT - 1)],
-        }[self.kind]
+    def command(self, keys_count: int, value: bytes) -> Command:
+        """One request with random keys."""
+
+        def key(prefix: str = "key:", count: int = keys_count) -> str:
+            return f"{prefix}{random.randrange(count):012d}"
+
+        match self.kind:
+            case "GET":
+                return ["GET", key()]
+            case "SET":
+                return ["SET", key(), value]
+            case "script":
+                return ["EVAL", f"{COUNT_TO_8000} return sum", 1, key()]
+            case "writing script":
+                return ["EVAL", f"{COUNT_TO_8000} return redis.call('SET', KEYS[1], sum)", 1, key()]
+            case "MGET":
+                return ["MGET", *(key() for _ in range(10))]
+            case "MSET":
+                return ["MSET", *(word for _ in range(10) for word in (key(), value))]
+            case "queue script":
+                return ["EVAL", QUEUE_SCRIPT, 2, "queue:id", "queue:wait", "queue:job:"]
+            case "ZADD":
+                return ["ZADD", key("zset:"), random.randrange(1_000_000), key("", ELEMENTS_COUNT)]
+            case _:
+                return ["LRANGE", key("list:"), 0, ELEMENTS_COUNT - 1]
 
     def fill(self, nodes: Sequence[Server]) -> None:
         """Makes all keys that the load uses, so that the data does not grow during a measurement."""
@@ -86,6 +99,19 @@ class Load:
 
 
 @functools.cache
+def workload_of(load: Load, nodes_count: int = 1) -> Workload:
+    """The requests of a load on so many separate nodes. `Load.fill` makes their keys."""
+    count, value = load.keys_count(nodes_count), b"v" * load.value_bytes
+    return Workload(
+        str(load),
+        lambda: [load.command(count, value)],
+        pipeline=load.pipeline,
+        connections=load.connections,
+        requests_count=load.keys,
+    )
+
+
+@functools.cache
 def collection_requests(kind: str) -> list[bytes]:
     if kind == "LRANGE":
         return [request("RPUSH", f"list:{key:012d}", *[VALUE] * ELEMENTS_COUNT) for key in range(COLLECTIONS_COUNT)]
@@ -94,7 +120,7 @@ def collection_requests(kind: str) -> list[bytes]:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    group = parser.add_argument_group("the load of --only scaling and steps")
+    group = parser.add_argument_group("the load of --only scaling, steps, commands and mixes")
     group.add_argument("--seconds", type=float, help="of one measurement, after its warm-up (default 2; --quick 0.5)")
     group.add_argument(
         "--load-threads",
@@ -134,7 +160,7 @@ class Generator:
     def __init__(
         self,
         nodes: Sequence[Server],
-        load: Load,
+        load: Workload,
         planned_s: float,
         threads: int = 1,
         pin: str | None = None,
@@ -142,11 +168,11 @@ class Generator:
     ) -> None:
         self.title, self.nodes = f"{load} on {nodes[0].name}", nodes
         command: list[object] = [] if pin is None else ["taskset", "-c", pin]
-        command += [generator_program(), "--connections", load.connections, "--pipeline", load.pipeline]
+        command += [generator_program(), "--connections", load.connections, *load.options]
         command += ["--threads", threads, "--limit-s", int(planned_s) + GRACE_S]
         command += [word for node in nodes for word in ("--port", node.port)]
         command += [] if pause_us is None else ["--pause-us", pause_us]
-        command += ["--", *load.words(len(nodes))]
+        command += ["--", load_file(load)]
         pipe = subprocess.PIPE
         self.process = subprocess.Popen(list(map(str, command)), stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0)
         self.read_line()
@@ -206,7 +232,7 @@ def measure(
             used[f"{role}'s core 0"] = sum(used_ns for name, used_ns in threads_ns if name == "core-0")
         return used
 
-    with Generator(nodes, load, warm_up_s + seconds, threads, pin) as generator:
+    with Generator(nodes, workload_of(load, len(nodes)), warm_up_s + seconds, threads, pin) as generator:
         time.sleep(warm_up_s)
         warm_replies = WARM_PIPELINES_COUNT * load.connections * load.pipeline
         wait_until(lambda: generator.sample().replies >= warm_replies, f"{generator.title}: no end of the warm-up")

@@ -2,16 +2,18 @@
 //! and runs it. It connects only to 127.0.0.1.
 //!
 //! ```text
-//! load --port N [--port N ...] [--connections N] [--pipeline N] [--threads N] [--pause-us N] [--limit-s N] -- WORD...
+//! load --port N [--port N ...] [--connections N] [--threads N] [--pause-us N] [--limit-s N] [--protocol 3]
+//!      [--subscribers N] [--pipelines-per-connection N] -- FILE
 //! ```
 //!
-//! The words are one request. In a word, `<random:N>` becomes a new number below N in each request, with 12 digits.
-//! `<bytes:N>` becomes N bytes. Each connection sends `--pipeline` requests, waits for all replies, and repeats that.
+//! The file has pipelines: each is the number of its replies and its length, as 32 bits with the lowest byte first, and then
+//! its bytes. Each connection sends the next pipeline of the file, waits for all replies, and repeats that. Subscribers
+//! listen to the channel `news`, and drop the messages.
 //!
 //! The program prints `ready` when all connections are open. It answers each line on its standard input with two
 //! numbers: all replies so far, and the longest time in microseconds that a pipeline took since the line before.
-//! It ends with status 0 when its input ends. It ends with status 1 after an error reply, a null reply or a closed
-//! connection, and after `--limit-s` seconds.
+//! It ends with status 0 when its input ends. It ends with status 1 after an error reply or a closed connection,
+//! and after `--limit-s` seconds.
 
 use std::error::Error;
 use std::io::{self, BufRead, ErrorKind, Read, Write};
@@ -23,31 +25,22 @@ use std::{process, thread};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
-const DIGITS_COUNT: usize = 12;
 const INPUT_BYTES: usize = 32 << 10;
 const EXPECTED_BYTES: usize = 2 << 10;
 const EVENTS_MAX: usize = 256;
 
-/// "0000" to "9999".
-static FOUR_DIGITS: [[u8; 4]; 10_000] = {
-    let mut table = [[0; 4]; 10_000];
-    let mut index = 0;
-    while index < 40_000 {
-        table[index / 4][index % 4] = b'0' + (index / 4 / [1000, 100, 10, 1][index % 4] % 10) as u8;
-        index += 1;
-    }
-    table
-};
-
 struct Options {
     ports: Vec<u16>,
     connections_count: usize,
-    pipeline: usize,
+    subscribers_count: usize,
+    /// A connection is replaced by a new one after so many.
+    pipelines_per_connection: u64,
+    is_resp3: bool,
     threads_count: usize,
     /// A thread sleeps this long after each pipeline. With one connection, this makes a probe for latency.
     pause: Duration,
     limit: Duration,
-    words: Vec<String>,
+    file: String,
 }
 
 impl Options {
@@ -55,11 +48,13 @@ impl Options {
         let mut options = Options {
             ports: Vec::new(),
             connections_count: 50,
-            pipeline: 1,
+            subscribers_count: 0,
+            pipelines_per_connection: u64::MAX,
+            is_resp3: false,
             threads_count: 1,
             pause: Duration::ZERO,
             limit: Duration::from_secs(60),
-            words: Vec::new(),
+            file: String::new(),
         };
         while let Some(name) = arguments.next().filter(|name| name != "--") {
             let value = arguments.next().and_then(|value| value.parse::<u32>().ok()).filter(|&value| value > 0);
@@ -67,81 +62,42 @@ impl Options {
             match name.as_str() {
                 "--port" => options.ports.push(value.try_into()?),
                 "--connections" => options.connections_count = value as usize,
-                "--pipeline" => options.pipeline = value as usize,
+                "--subscribers" => options.subscribers_count = value as usize,
+                "--pipelines-per-connection" => options.pipelines_per_connection = value.into(),
+                "--protocol" => options.is_resp3 = value == 3,
                 "--threads" => options.threads_count = value as usize,
                 "--pause-us" => options.pause = Duration::from_micros(value.into()),
                 "--limit-s" => options.limit = Duration::from_secs(value.into()),
                 _ => return Err(format!("unknown option {name}").into()),
             }
         }
-        options.words = arguments.collect();
-        if options.ports.is_empty() || options.words.is_empty() {
-            return Err("usage: load --port N [OPTION N]... -- WORD...".into());
-        }
+        let file = arguments.next().filter(|_| !options.ports.is_empty());
+        options.file = file.ok_or("usage: load --port N [OPTION N]... -- FILE")?;
         Ok(options)
     }
 }
 
-/// One encoded request. All requests have the same length, so only their digits are written again.
-struct Template {
-    bytes: Vec<u8>,
-    /// For each random number: the offset of its digits in `bytes`, and the number that it stays below.
-    numbers: Vec<(usize, u32)>,
+/// Requests that a connection sends at once.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Pipeline<'a> {
+    replies_count: usize,
+    bytes: &'a [u8],
 }
 
-impl Template {
-    fn new(words: &[String]) -> Result<Template> {
-        let mut template = Template { bytes: format!("*{}\r\n", words.len()).into_bytes(), numbers: Vec::new() };
-        for word in words {
-            let (mut text, mut numbers, mut rest) = (String::new(), Vec::new(), word.as_str());
-            while let Some(character) = rest.chars().next() {
-                if let Some((bound, after)) = placeholder(rest, "<random:")? {
-                    numbers.push((text.len(), bound));
-                    text += &"0".repeat(DIGITS_COUNT);
-                    rest = after;
-                } else if let Some((count, after)) = placeholder(rest, "<bytes:")? {
-                    text += &"v".repeat(count as usize);
-                    rest = after;
-                } else {
-                    text.push(character);
-                    rest = &rest[character.len_utf8()..];
-                }
-            }
-            write!(template.bytes, "${}\r\n", text.len())?;
-            let start = template.bytes.len();
-            template.numbers.extend(numbers.iter().map(|&(offset, bound)| (start + offset, bound)));
-            write!(template.bytes, "{text}\r\n")?;
-        }
-        Ok(template)
+fn split_pipelines(mut file: &[u8]) -> Result<Vec<Pipeline<'_>>> {
+    let mut pipelines = Vec::new();
+    while !file.is_empty() || pipelines.is_empty() {
+        let (&[a, b, c, d, e, f, g, h], rest) = file.split_first_chunk().ok_or("the file is cut off")?;
+        let (count, length) = (u32::from_le_bytes([a, b, c, d]), u32::from_le_bytes([e, f, g, h]));
+        let (bytes, rest) = rest.split_at_checked(length as usize).ok_or("the file is cut off")?;
+        pipelines.push(Pipeline { replies_count: count as usize, bytes });
+        file = rest;
     }
-
-    /// Writes new random numbers into `requests`, which consists of copies of the template.
-    fn randomize(&self, requests: &mut [u8], random: &mut u64) {
-        let mut state = *random;
-        for &(offset, bound) in &self.numbers {
-            for request in requests.chunks_exact_mut(self.bytes.len()) {
-                // Knuth's linear congruential generator. Its upper half is random enough to choose keys.
-                state = state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-                let number = (((state >> 32) * u64::from(bound)) >> 32) as u32;
-                let groups = [number / 100_000_000, number / 10_000 % 10_000, number % 10_000];
-                let digits = groups.map(|group| FOUR_DIGITS[group as usize]);
-                request[offset..offset + DIGITS_COUNT].copy_from_slice(digits.as_flattened());
-            }
-        }
-        *random = state;
-    }
+    Ok(pipelines)
 }
 
-/// If `text` begins with `opening`: the number before the next `>`, and the text after it.
-fn placeholder<'a>(text: &'a str, opening: &str) -> Result<Option<(u32, &'a str)>> {
-    let Some(rest) = text.strip_prefix(opening) else { return Ok(None) };
-    let parts = rest.split_once('>').and_then(|(number, after)| Some((number.parse().ok()?, after)));
-    let parts = parts.filter(|&(number, _)| number > 0);
-    Ok(Some(parts.ok_or_else(|| format!("{opening}N> needs a number above 0"))?))
-}
-
-/// The length of the RESP2 reply at the start of `input`, or `None` if it is incomplete. An error or a null is an
-/// error, also inside of an array: the load would not measure what it is meant to.
+/// The length of the reply at the start of `input`, or `None` if it is incomplete. An error reply is an error, also inside
+/// of an array: the load would not measure what it is meant to.
 fn reply_length(input: &[u8]) -> Result<Option<usize>> {
     let (mut position, mut missing_count) = (0, 1usize);
     while missing_count > 0 {
@@ -149,13 +105,15 @@ fn reply_length(input: &[u8]) -> Result<Option<usize>> {
         let Some(line_end) = rest.iter().position(|&byte| byte == b'\n') else { return Ok(None) };
         let line = rest[..line_end].trim_ascii_end();
         let unexpected = || format!("the server answered {:?}", String::from_utf8_lossy(line));
-        let count = |digits| str::from_utf8(digits).ok().and_then(|text| text.parse::<u32>().ok());
+        let add = |number: usize, digit: &u8| digit.is_ascii_digit().then(|| 10 * number + usize::from(digit - b'0'));
+        let count = |digits: &[u8]| digits.iter().take(10).try_fold(0, add).ok_or_else(unexpected);
         position += line_end + 1;
         missing_count -= 1;
         match line {
-            [b'+' | b':', ..] => {}
-            [b'$', digits @ ..] => position += count(digits).ok_or_else(unexpected)? as usize + 2,
-            [b'*', digits @ ..] => missing_count += count(digits).ok_or_else(unexpected)? as usize,
+            [b'+' | b':' | b',' | b'#' | b'_', ..] | [b'$' | b'*', b'-', b'1'] => {}
+            [b'$' | b'=', digits @ ..] => position += count(digits)? + 2,
+            [b'*' | b'~', digits @ ..] => missing_count += count(digits)?,
+            [b'%', digits @ ..] => missing_count += 2 * count(digits)?,
             _ => return Err(unexpected().into()),
         }
     }
@@ -182,7 +140,7 @@ impl ReplyCounter {
             (count, rest) = (count + ahead_count, &rest[length..]);
         }
         while let Some(length) = reply_length(rest)? {
-            if length != self.reply_bytes {
+            if self.reply_bytes == 0 || count == 0 && length != self.reply_bytes {
                 self.expected = rest[..length].repeat(EXPECTED_BYTES.div_ceil(length));
                 self.reply_bytes = length;
             }
@@ -241,10 +199,12 @@ mod epoll {
     }
 }
 
-struct Connection {
+struct Connection<'a> {
     socket: TcpStream,
-    output: Vec<u8>,
-    sent_bytes: usize,
+    port: u16,
+    /// What has not been sent of the pipeline under way.
+    output: &'a [u8],
+    pipelines_count: u64,
     waits_for_room: bool,
     input: Vec<u8>,
     input_bytes: usize,
@@ -252,30 +212,37 @@ struct Connection {
     sent_at: Instant,
 }
 
-impl Connection {
-    fn open(port: u16, output: Vec<u8>) -> Result<Connection> {
+impl Connection<'_> {
+    /// Connects, and waits for the reply to `greeting` unless that is empty.
+    fn open(port: u16, greeting: &[u8]) -> Result<Self> {
         let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
         socket.set_nodelay(true)?;
-        socket.set_nonblocking(true)?;
-        Ok(Connection {
+        let mut connection = Connection {
             socket,
-            output,
-            sent_bytes: 0,
+            port,
+            output: &[],
+            pipelines_count: 0,
             waits_for_room: false,
             input: vec![0; INPUT_BYTES],
             input_bytes: 0,
-            missing_replies_count: 0,
+            missing_replies_count: usize::from(!greeting.is_empty()),
             sent_at: Instant::now(),
-        })
+        };
+        connection.socket.write_all(greeting)?;
+        while connection.missing_replies_count > 0 {
+            connection.receive(&mut ReplyCounter::default())?;
+        }
+        connection.socket.set_nonblocking(true)?;
+        Ok(connection)
     }
 
     /// Sends as much of the output as the socket takes.
     fn send(&mut self, epoll: &epoll::Epoll, token: u64) -> Result<()> {
-        match self.socket.write(&self.output[self.sent_bytes..]) {
+        match self.socket.write(self.output) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-            result => self.sent_bytes += result?,
+            result => self.output = &self.output[result?..],
         }
-        let waits_for_room = self.sent_bytes < self.output.len();
+        let waits_for_room = !self.output.is_empty();
         if waits_for_room != self.waits_for_room {
             self.waits_for_room = waits_for_room;
             let flags = epoll::READABLE | if waits_for_room { epoll::WRITABLE } else { 0 };
@@ -314,25 +281,27 @@ struct Counters {
 }
 
 /// Keeps one pipeline in flight on each connection. Returns only with an error.
-fn generate(
-    mut connections: Vec<Connection>,
-    template: &Template,
+fn generate<'a>(
+    mut connections: Vec<Connection<'a>>,
+    mut pipelines: impl Iterator<Item = Pipeline<'a>>,
     options: &Options,
     counters: &Counters,
-    mut random: u64,
 ) -> Result<()> {
     let epoll = epoll::Epoll::new()?;
-    let mut send_pipeline = |connection: &mut Connection, token| {
-        template.randomize(&mut connection.output, &mut random);
-        connection.sent_bytes = 0;
-        connection.missing_replies_count = options.pipeline;
+    let mut send_pipeline = |connection: &mut Connection<'a>, token| {
+        if connection.pipelines_count == options.pipelines_per_connection {
+            *connection = Connection::open(connection.port, b"")?;
+        }
+        if connection.pipelines_count == 0 {
+            epoll.control(epoll::ADD, connection.socket.as_raw_fd(), epoll::Event { flags: epoll::READABLE, token })?;
+        }
+        let Pipeline { replies_count, bytes } = pipelines.next().ok_or("there are no pipelines")?;
+        (connection.output, connection.missing_replies_count) = (bytes, replies_count);
+        connection.pipelines_count += 1;
         connection.sent_at = Instant::now();
         connection.send(&epoll, token)
     };
-    for (token, connection) in (0..).zip(&mut connections) {
-        epoll.control(epoll::ADD, connection.socket.as_raw_fd(), epoll::Event { flags: epoll::READABLE, token })?;
-        send_pipeline(connection, token)?;
-    }
+    (0..).zip(&mut connections).try_for_each(|(token, connection)| send_pipeline(connection, token))?;
     let (mut events, mut replies) = ([epoll::Event::default(); EVENTS_MAX], ReplyCounter::default());
     loop {
         for &epoll::Event { flags, token } in epoll.wait(&mut events)? {
@@ -348,6 +317,22 @@ fn generate(
                 counters.longest_us.fetch_max(connection.sent_at.elapsed().as_micros() as u64, Relaxed);
                 thread::sleep(options.pause);
                 send_pipeline(connection, token)?;
+            }
+        }
+    }
+}
+
+/// Reads and drops what subscribers get. Returns only with an error.
+fn drain(mut subscribers: Vec<Connection<'_>>) -> Result<()> {
+    let (epoll, mut events) = (epoll::Epoll::new()?, [epoll::Event::default(); EVENTS_MAX]);
+    for (token, subscriber) in (0..).zip(&subscribers) {
+        epoll.control(epoll::ADD, subscriber.socket.as_raw_fd(), epoll::Event { flags: epoll::READABLE, token })?;
+    }
+    loop {
+        for &epoll::Event { token, .. } in epoll.wait(&mut events)? {
+            let Connection { socket, input, .. } = &mut subscribers[token as usize];
+            if socket.read(input)? == 0 {
+                return Err("the server closed a subscriber".into());
             }
         }
     }
@@ -374,18 +359,24 @@ fn report(counters: &[Counters]) -> Result<()> {
 
 fn run() -> Result<()> {
     let options = &Options::parse(std::env::args().skip(1))?;
-    let template = &Template::new(&options.words)?;
+    let file = std::fs::read(&options.file)?;
+    let pipelines = split_pipelines(&file)?;
+    let subscribe = |_| Connection::open(options.ports[0], b"SUBSCRIBE news\r\n");
+    let subscribers: Vec<Connection> = (0..options.subscribers_count).map(subscribe).collect::<Result<_>>()?;
+    let greeting: &[u8] = if options.is_resp3 { b"HELLO 3\r\n" } else { b"" };
     let mut by_thread: Vec<Vec<Connection>> = (0..options.threads_count).map(|_| Vec::new()).collect();
     for (index, &port) in options.ports.iter().cycle().take(options.connections_count).enumerate() {
         // Every thread gets connections to every port.
         let thread_index = index / options.ports.len() % options.threads_count;
-        by_thread[thread_index].push(Connection::open(port, template.bytes.repeat(options.pipeline))?);
+        by_thread[thread_index].push(Connection::open(port, greeting)?);
     }
     let counters: Vec<Counters> = by_thread.iter().map(|_| Counters::default()).collect();
     thread::scope(|scope| {
-        for ((seed, connections), counters) in (1..).zip(by_thread).zip(&counters) {
-            scope.spawn(move || exit(generate(connections, template, options, counters, seed)));
+        for ((index, connections), counters) in by_thread.into_iter().enumerate().zip(&counters) {
+            let own = pipelines.iter().copied().cycle().skip(index * pipelines.len() / options.threads_count);
+            scope.spawn(move || exit(generate(connections, own, options, counters)));
         }
+        scope.spawn(|| exit(drain(subscribers)));
         scope.spawn(|| {
             thread::sleep(options.limit);
             exit(Err("the time of --limit-s is over".into()))
@@ -404,8 +395,16 @@ mod tests {
 
     #[test]
     fn replies_are_counted_wherever_the_input_is_cut() {
-        let replies: [&[u8]; 6] =
-            [b"+OK\r\n", b"+OK\r\n", b":1\r\n", b"$4\r\n\r\n-x\r\n", b"*2\r\n$0\r\n\r\n*1\r\n:5\r\n", b"*0\r\n"];
+        let replies: [&[u8]; 8] = [
+            b"+OK\r\n",
+            b"+OK\r\n",
+            b":1\r\n",
+            b"$4\r\n\r\n-x\r\n",
+            b"*2\r\n$0\r\n\r\n*1\r\n:5\r\n",
+            b"*0\r\n",
+            b"$-1\r\n",
+            b"%1\r\n,1.5\r\n_\r\n",
+        ];
         let input = replies.concat();
         for cut in 0..=input.len() {
             let mut counter = ReplyCounter::default();
@@ -417,8 +416,8 @@ mod tests {
     }
 
     #[test]
-    fn errors_and_nulls_fail_the_load() {
-        for input in ["-ERR no\r\n", "+OK\r\n-MOVED 1\r\n", "*2\r\n:1\r\n-ERR no\r\n", "$-1\r\n", "*-1\r\n", "\n"] {
+    fn errors_fail_the_load() {
+        for input in ["-ERR no\r\n", "+OK\r\n-MOVED 1\r\n", "*2\r\n:1\r\n-ERR no\r\n", "$-2\r\n", "\n"] {
             assert!(ReplyCounter::default().count(input.as_bytes()).is_err(), "{input:?}");
         }
     }
@@ -434,16 +433,9 @@ mod tests {
     }
 
     #[test]
-    fn random_numbers_cover_their_range_and_stay_in_it() {
-        let template = Template::new(&["SET", "key:<random:11>", "<bytes:3>"].map(String::from)).unwrap();
-        let mut requests = template.bytes.repeat(1000);
-        let mut random = 1;
-        template.randomize(&mut requests, &mut random);
-        template.randomize(&mut requests, &mut random);
-        let mut found: Vec<&[u8]> = requests.chunks(template.bytes.len()).collect();
-        found.sort();
-        found.dedup();
-        let expected = (0..11).map(|number| format!("*3\r\n$3\r\nSET\r\n$16\r\nkey:{number:012}\r\n$3\r\nvvv\r\n"));
-        assert_eq!(found.concat(), expected.collect::<String>().as_bytes());
+    fn a_file_must_have_whole_pipelines() {
+        let file = b"\x02\0\0\0\x03\0\0\0abc".repeat(2);
+        assert_eq!(split_pipelines(&file).unwrap(), [Pipeline { replies_count: 2, bytes: b"abc" }; 2]);
+        assert!([0, 5, 10, 12].iter().all(|length| split_pipelines(&file[..*length]).is_err()));
     }
 }

@@ -12,7 +12,7 @@ import pathlib
 import time
 from collections.abc import Iterator
 
-from benchmark.load import Generator, Load
+from benchmark.load import Generator, Load, workload_of
 from benchmark.rounds import Report
 from benchmark.server import Failure, Server, replica_of
 
@@ -79,7 +79,7 @@ def cycle(
     time.sleep(IDLE_S)
     idle_ms, idle = probe.sample().longest_ms, Poll.of(node)
     load = Load("writing script", connections=options.clients, keys=options.keyspace)
-    with Generator([node], load, STEP_S + steady_s, options.load_threads) as generator:
+    with Generator([node], workload_of(load), STEP_S + steady_s, options.load_threads) as generator:
         step = list(polls(node, STEP_S))
         step_ms, first = probe.sample().longest_ms, generator.sample()
         steady = list(polls(node, steady_s))
@@ -120,7 +120,7 @@ def table(options: argparse.Namespace, slotcore: str) -> Report:
     with Server("slotcore", template, cluster=True) as node, replica_of(node, template) as replica:
         PROBE.fill([node])
         print(f"steps: append-only files at the start: {files_count(node)}, replica {files_count(replica)}", flush=True)
-        with Generator([node], PROBE, planned_s, pause_us=PROBE_PAUSE_US) as probe:
+        with Generator([node], workload_of(PROBE), planned_s, pause_us=PROBE_PAUSE_US) as probe:
             for number, steady_s in enumerate(lengths_s, 1):
                 cycles.append(cycle(node, replica, probe, float(steady_s), options))
                 print(f"steps: cycle {number} of {len(lengths_s)} measured", flush=True)

@@ -143,7 +143,8 @@ impl Subscriptions {
         !self.names[Kind::Channel as usize].is_empty() || !self.names[Kind::Pattern as usize].is_empty()
     }
 
-    /// The deliveries of a message to a channel: one for its subscribers, one for each pattern that fits.
+    /// The deliveries of a message to a channel: one for its subscribers, then one for each pattern that matches. The
+    /// patterns are sorted, because each core's table has its own order.
     pub fn deliveries(&self, channel: &[u8], payload: &[u8]) -> Vec<(Vec<ClientRef>, Delivery)> {
         let mut deliveries = Vec::new();
         let message = |pattern| Delivery::Message {
@@ -154,10 +155,11 @@ impl Subscriptions {
         if let Some(clients) = self.names[Kind::Channel as usize].get(channel) {
             deliveries.push((clients.values().copied().collect(), message(None)));
         }
-        for (pattern, clients) in &self.names[Kind::Pattern as usize] {
-            if glob::matches(pattern, channel, false) {
-                deliveries.push((clients.values().copied().collect(), message(Some(pattern.clone()))));
-            }
+        let patterns = self.names[Kind::Pattern as usize].iter();
+        let mut matching: Vec<_> = patterns.filter(|(pattern, _)| glob::matches(pattern, channel, false)).collect();
+        matching.sort_unstable_by_key(|(pattern, _)| *pattern);
+        for (pattern, clients) in matching {
+            deliveries.push((clients.values().copied().collect(), message(Some(pattern.clone()))));
         }
         deliveries
     }

@@ -112,3 +112,33 @@ fn a_published_message_goes_only_to_cores_that_have_a_subscriber() {
         assert!(node.reply(subscriber).to_string().contains("hello"));
     }
 }
+
+/// The oracle relies on this: it is no effect of several cores.
+#[test]
+fn one_core_sends_grouped_invalidations_when_a_script_of_a_transaction_becomes_slow() {
+    let mut node = TestNode::new(1, "busy-reply-threshold 1\nnotify-keyspace-events KA");
+    let (listener, writer, first, second) = (node.client(0), node.client(0), "{a}first", "{a}second");
+    node.call(listener, "HELLO 3");
+    node.call(listener, "CLIENT TRACKING ON BCAST");
+    node.call(listener, "PSUBSCRIBE __keyspace@*");
+    let script = "local function now() local t = redis.call('TIME') return t[1] * 1000 + t[2] / 1000 end \
+        local last = now() + 5 while now() < last do end return redis.call('INCR', KEYS[1])";
+    let transaction = format!("MULTI\nINCR {first}\nEVAL \"{script}\" 1 {second}\nEXEC");
+    node.expect(writer, &transaction, &["+OK", "+QUEUED", "+QUEUED", "[:1, :1]"]);
+    let event = |key| format!(">['pmessage', '__keyspace@*', '__keyspace@0__:{key}', 'incrby']");
+    let invalidation = |key| format!(">['invalidate', ['{key}']]");
+    node.expect(listener, "", &[&event(first), &invalidation(first), &event(second), &invalidation(second)]);
+}
+
+#[test]
+fn all_cores_deliver_to_patterns_in_one_order() {
+    let mut node = TestNode::new(3, "");
+    let (listener, patterns) = (node.client(0), ["*", "*s", "?ews", "n*", "ne*", "new?"]);
+    patterns.iter().rev().for_each(|pattern| _ = node.call(listener, &format!("PSUBSCRIBE {pattern}")));
+    let messages = patterns.map(|pattern| format!("['pmessage', '{pattern}', 'news', 'x']"));
+    for core in 0..3 {
+        let publisher = node.client(core);
+        node.expect(publisher, "PUBLISH news x", &[":6"]);
+        node.expect(listener, "", &messages.each_ref().map(String::as_str));
+    }
+}

@@ -198,11 +198,13 @@ impl Comparison<'_> {
     }
 
     /// Looks for the group that has `item`. It comes after all earlier outputs, and before the reply to any request of a
-    /// later turn.
+    /// later turn. A slow script ends a turn in the middle of its transaction, also with one core.
     fn match_grouped(&mut self, item: &Item, cause: usize, broadcasters: &[usize]) {
         let history = self.history;
         let change = &history.ops[cause];
-        let earlier = self.matches.iter().filter(|earlier| !self.may_interleave(earlier.cause, cause));
+        let takes_turns = history.queue_of(change).iter().any(|queued| queued.is_slow_script());
+        let may_follow = |other: usize| other == cause && takes_turns || self.may_interleave(other, cause);
+        let earlier = self.matches.iter().filter(|earlier| !may_follow(earlier.cause));
         let earliest = earlier.map(|earlier| earlier.time).fold(change.sent, Time::max);
         let is_later_request = |op: &&Op| op.step.client == self.client && op.sent > change.answered();
         let latest = history.ops.iter().filter(is_later_request).map(Op::answered).min().unwrap_or(Time::MAX);

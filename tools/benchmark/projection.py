@@ -34,11 +34,17 @@ class Variant:
     workload: Workload
     has_files: bool = False
     has_replica: bool = False
+    is_cluster: bool = False
     # The costs that are taken twice.
     doubled: tuple[str, ...] = ()
 
     def __str__(self) -> str:
-        notes = {"files": self.has_files, "a replica": self.has_replica, "costs doubled": bool(self.doubled)}
+        notes = {
+            "cluster mode": self.is_cluster,
+            "files": self.has_files,
+            "a replica": self.has_replica,
+            "costs doubled": bool(self.doubled),
+        }
         return ", ".join([self.workload.name, *(note for note, applies in notes.items() if applies)])
 
 
@@ -102,7 +108,7 @@ def run_for(
         "warm_up_us": 2 * time_us,
         "time_us": time_us,
         "replica": int(variant.has_replica),
-        "directives": "appendonly yes" if variant.has_files else "",
+        "directives": "appendonly yes\n" * variant.has_files + "cluster-enabled yes\n" * variant.is_cluster,
     }
     return call(options, *(f"{name}={value}" for name, value in settings.items()))
 
@@ -111,7 +117,8 @@ def variants(workloads: Sequence[Workload]) -> list[Variant]:
     plain = [Variant(workload) for workload in workloads]
     cache = [one for one in plain if one.workload.name in ("Cache", "Queues by transaction")]
     kept = [dataclasses.replace(one, has_files=True, has_replica=True) for one in cache]
-    return plain + kept + [dataclasses.replace(one, doubled=STATED_COSTS) for one in cache[:1]]
+    in_cluster = [dataclasses.replace(one, is_cluster=True) for one in kept[:1]]
+    return plain + kept + in_cluster + [dataclasses.replace(one, doubled=STATED_COSTS) for one in cache[:1]]
 
 
 def curves_table(options: argparse.Namespace, costs: dict[str, float]) -> Report:

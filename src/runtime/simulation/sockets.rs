@@ -14,6 +14,8 @@ use crate::runtime::io::socket::SocketCalls;
 const FIRST_DESCRIPTOR: RawFd = 1 << 30;
 /// A socket is full when its client has this many unread bytes.
 const OUTPUT_MAX_BYTES: usize = 256 * 1024;
+/// The same for a socket whose buffer has grown with its traffic. This is Linux's default limit (`tcp_wmem`).
+const GROWN_OUTPUT_MAX_BYTES: usize = 4 << 20;
 
 thread_local! {
     static SOCKETS: RefCell<Vec<MemorySocket>> = const { RefCell::new(Vec::new()) };
@@ -32,6 +34,8 @@ pub struct MemorySocket {
     pub is_shut: bool,
     /// The node has closed its descriptor.
     pub is_closed: bool,
+    /// The socket's buffer has grown to its limit.
+    pub has_grown: bool,
     /// The core that has last begun to receive from it.
     pub core: usize,
     /// Decides where receives and sends are cut short, if they are.
@@ -46,7 +50,11 @@ impl MemorySocket {
 
     /// Whether a send that waits for room would complete.
     pub fn is_writable(&self) -> bool {
-        self.output.len() < OUTPUT_MAX_BYTES || self.is_broken || self.is_shut
+        self.room_bytes() > 0 || self.is_broken || self.is_shut
+    }
+
+    fn room_bytes(&self) -> usize {
+        (if self.has_grown { GROWN_OUTPUT_MAX_BYTES } else { OUTPUT_MAX_BYTES }) - self.output.len()
     }
 
     /// Takes up to `bytes_max` bytes of input.
@@ -63,7 +71,7 @@ impl MemorySocket {
         if self.is_broken || self.is_shut {
             return -libc::EPIPE;
         }
-        let count = self.cut(bytes.len().min(OUTPUT_MAX_BYTES - self.output.len()));
+        let count = self.cut(bytes.len().min(self.room_bytes()));
         self.output.extend_from_slice(&bytes[..count]);
         if count == 0 { -libc::EAGAIN } else { count as i32 }
     }

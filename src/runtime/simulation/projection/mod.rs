@@ -128,6 +128,7 @@ impl Projection {
     /// Connects `clients_count` clients to a node. They send nothing before [`Projection::set_load`]. Whatever the node
     /// sends to its earlier clients is read and dropped, so one of them can stand for a replica.
     pub fn new(mut node: Node, machine: Machine, clients_count: usize) -> Projection {
+        node.clients.iter().for_each(|client| sockets::with(client.socket, |socket| socket.has_grown = true));
         let ids: Vec<ClientId> = (0..clients_count).map(|_| node.arrive(None)).collect();
         node.settle();
         node.cores.iter_mut().for_each(|core| core.worker.server.begun_requests = None);

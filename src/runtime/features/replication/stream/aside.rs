@@ -1,0 +1,140 @@
+//! The bytes of the primary's stream that must wait: for a slow script, a pause, the barrier or a loan.
+//!
+//! They outlast their link, because the primary may have failed. They are applied when their wait ends or before this node
+//! leads, unless a new link or a full synchronisation replaces them first.
+
+use super::dealing::deal;
+use super::{MayAwait, dealer};
+use crate::runtime::features::events::{NodeEvent, emit_on_first};
+use crate::runtime::features::replication::{apply, primary, state, step};
+use crate::runtime::features::{FirstHost, Host};
+
+/// A unit of several cores waits so long for its slots. Their move may itself wait for the stream, as during a migration.
+const SLOTS_WAIT_MAX_MS: u64 = 2000;
+/// After a wait in vain, no unit waits for so long.
+const SLOTS_WAIT_PAUSE_MS: u64 = 30_000;
+
+/// Applies what was put aside, if it need not wait any more. Returns true then. This must precede the requests of
+/// clients, so that a promotion keeps all that has been received.
+#[inline]
+pub fn apply_if_due(host: &mut impl Host) -> bool {
+    let dealer = dealer(host);
+    let is_due = dealer.aside_bytes > 0 && !dealer.awaits_barrier && may_apply(host);
+    if is_due {
+        host.on_first(|host| deal_put_aside(host, MayAwait::SlotsAndBarrier));
+    }
+    is_due
+}
+
+/// Applies what waits for the barrier. Either all cores stand at the barrier, or a slow script of this core has
+/// ended. The next script might begin before the barrier does, and the one after that too.
+pub fn apply_held_units(host: &mut impl Host) {
+    if dealer(host).aside_bytes > 0
+        && may_apply(host)
+        && let Some(host) = &mut host.require_first()
+    {
+        deal_put_aside(host, MayAwait::Slots);
+        primary::resume_if_caught_up(host);
+    }
+}
+
+/// Applies what was put aside although a script may stand still. Nothing more comes over this link, or this node is about
+/// to end. What needs a loan stays aside, so the end of a link and REPLICAOF wait for that.
+///
+/// During CLIENT PAUSE nothing is applied.
+pub fn apply_now(host: &mut impl Host) {
+    if !is_paused_by_client(host) {
+        apply_before_leading(host);
+    }
+}
+
+/// Like [`apply_now`], also during CLIENT PAUSE. This node is about to become a primary, so the writes would not come
+/// again.
+pub fn apply_before_leading(host: &mut impl Host) {
+    if !host.core().disk.loading
+        && let Some(host) = &mut host.first()
+    {
+        apply::run_own(host);
+        dealer(host).empty_queue();
+        deal_put_aside(host, MayAwait::Nothing);
+    }
+}
+
+/// Like [`apply_before_leading`], for a caller without a loan. Returns false if the rest waits for the keys of other
+/// cores, which have been asked for. Call it again then.
+pub fn try_apply_before_leading(host: &mut impl Host) -> bool {
+    apply_before_leading(host);
+    let lacks_keys = dealer(host).awaits_barrier && !host.core().is_busy() && !host.core().disk.loading;
+    dealer(host).overrides_pause = lacks_keys;
+    !lacks_keys
+}
+
+/// Whether a flush or a unit of several cores waits only for the barrier. In a cluster, a slow script of another core is no
+/// obstacle: that core serves nobody until the script has ended, and flushes first then.
+#[inline]
+pub fn wants_barrier(host: &impl Host) -> bool {
+    state(host).dealer.awaits_barrier
+        && may_apply(host)
+        && !awaits_slots(host)
+        && (host.core().cluster.enabled || !host.core().is_busy())
+}
+
+/// Whether the stream waits only for the keys of the other cores.
+#[inline]
+pub fn wants_loan(host: &impl Host) -> bool {
+    wants_barrier(host) && !host.core().cluster.enabled && !host.core().pause.is_at_barrier
+}
+
+/// Whether this is the connection to the primary, and what was put aside of it may need a loan. It must not be removed
+/// then: the primary may have failed, and have acknowledged these writes.
+pub fn outlasts_link(host: &impl Host, index: u32) -> bool {
+    let (core, is_link) = (host.core(), primary::following(host).client().is_some_and(|link| link.index == index));
+    is_link
+        && (state(host).dealer.aside_bytes > 0 || !state(host).dealer.queue.is_empty())
+        && !core.cluster.enabled
+        && core.are_slots_spread()
+        && !core.disk.loading
+        && !is_paused_by_client(host)
+}
+
+/// Asks core 0 to take all slots, so that one file gets a unit of several cores. Returns whether the unit waits for that.
+pub(super) fn request_slots(host: &mut impl FirstHost) -> bool {
+    let (now_ms, until_ms) = (host.now_ms(), &mut dealer(host).awaits_slots_until_ms);
+    if until_ms.is_none_or(|until_ms| now_ms > until_ms + SLOTS_WAIT_PAUSE_MS) {
+        *until_ms = Some(now_ms + SLOTS_WAIT_MAX_MS);
+    }
+    emit_on_first(host, NodeEvent::UnitSpansFiles);
+    awaits_slots(host)
+}
+
+fn awaits_slots(host: &impl Host) -> bool {
+    state(host).dealer.awaits_slots_until_ms.is_some_and(|until_ms| host.now_ms() < until_ms)
+}
+
+pub(super) fn may_apply(host: &impl Host) -> bool {
+    let core = host.core();
+    // In a cluster the cores apply their own parts, for which they need their keys.
+    let lacks_keys = core.is_borrowing() && core.cluster.enabled;
+    let is_paused = is_paused_by_client(host) && !state(host).dealer.overrides_pause;
+    !(core.disk.loading || core.is_under_script() || lacks_keys || is_paused)
+}
+
+/// Whether CLIENT PAUSE keeps the data of this replica as they are.
+#[inline]
+pub fn is_paused_by_client(host: &impl Host) -> bool {
+    host.core().pause.is_by_client(host.core().clock.unix())
+}
+
+fn deal_put_aside(host: &mut impl FirstHost, may_await: MayAwait) {
+    dealer(host).awaits_barrier = false;
+    dealer(host).overrides_pause = false;
+    if dealer(host).aside_bytes == 0 {
+        return;
+    }
+    let link = dealer(host).link;
+    let begin = host.node().replication.place_of_all();
+    deal(host, link, may_await);
+    if primary::following(host).client().is_none() && host.node().replication.place_of_all() != begin {
+        step(host, |machines, cx| machines.following.advanced_without_link(cx));
+    }
+}

@@ -1,0 +1,251 @@
+//! Runs the complete units of the primary's stream, or sends them to their cores.
+//!
+//! A unit with keys of several cores waits for the barrier. In a cluster each of its commands has one slot, and the cores
+//! apply their parts there. With append-only files the slots first move to core 0, so that one file gets the unit.
+//! Without cluster mode core 0 applies it, and all that has come behind it, with the keys on loan.
+
+use super::aside::request_slots;
+use super::{Dealer, MayAwait, dealer, discard, fail, needs_one_core, note_offsets, pause_if_full};
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::engine::client::{Caller, CloseReason};
+use crate::engine::execute::Call;
+use crate::engine::primary_stream::{Action, Item, Stream};
+use crate::engine::replay::Destination;
+use crate::engine::table::table;
+use crate::engine::{flush, monitor};
+use crate::replication::log::{Block, Piece};
+use crate::replication::upstream::Halt;
+use crate::resp::{Args, ReplyBuffer, write_request};
+use crate::runtime::features::events::Condition;
+use crate::runtime::features::replication::apply::{self, ApplyBatch};
+use crate::runtime::features::replication::lists::List;
+use crate::runtime::features::replication::{ReplicationDriver, ReplicationMessage, cluster, primary, state_mut, step};
+use crate::runtime::features::{Driver, FirstHost, Host, bus};
+
+/// A command or transaction of the primary may be so large, even if `client-query-buffer-limit` is lower.
+const UNIT_BYTES_MAX: u64 = 2 << 30;
+
+/// Runs the complete units that have come, or sends them to their cores. A unit that must wait is put aside, with
+/// everything behind it. Returns false if the stream has ended with an error.
+pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_await: MayAwait) -> bool {
+    let may_wait = may_await == MayAwait::SlotsAndBarrier;
+    let wants_one_file =
+        may_await != MayAwait::Nothing && !host.core().keeps_units_whole() && !Condition::ShuttingDown.holds(host);
+    let has_loan = has_loan(host);
+    let has_own_batch = may_wait && host.core().are_slots_spread() && !has_loan && !host.core().pause.is_at_barrier;
+    if !has_own_batch {
+        apply::run_own(host);
+    }
+    dealer(host).first_core = usize::from(!has_own_batch);
+    let Some(routes) = dealer(host).routes_mut(has_loan).take() else { return false };
+    let flush_waits = may_wait && !Condition::ShuttingDown.holds(host) && flush::needs_barrier(host.core());
+    let begin = host.node().replication.place_of_all();
+    let mut stream = std::mem::take(&mut dealer(host).stream);
+    // A half received transaction has been read by the other routes.
+    has_loan.then(|| stream.rewind());
+    let all_wait = may_wait && routes.is_spread_standalone() && needs_one_core(host);
+    let unit_waits = flush_waits || routes.is_spread_standalone();
+    dealer(host).aside_bytes = 0;
+    let (mut halt, mut scratch) = (None, ReplyBuffer::new());
+    let mut is_readable = true;
+    loop {
+        match stream.read(&routes) {
+            Ok(group)
+                if wants_one_file && stream.spans_cores(&routes) && request_slots(host)
+                    || all_wait
+                    || flush_waits && group.has_flush
+                    || unit_waits && stream.spans_cores(&routes) =>
+            {
+                stream.rewind();
+                let dealer = dealer(host);
+                (dealer.aside_bytes, dealer.awaits_barrier) = (stream.pending_bytes(), true);
+                break;
+            }
+            Ok(group) => {
+                halt = deal_group(host, client, &stream, begin, &mut scratch).err();
+                stream.pass();
+                if group.is_last || halt.is_some() {
+                    break;
+                }
+            }
+            Err(reason) => {
+                tracing::warn!("Protocol error from the master ({reason}): the link is given up");
+                is_readable = false;
+                break;
+            }
+        }
+    }
+    has_loan.then(|| stream.rewind());
+    host.node_mut().replication.stream_db = stream.db();
+    let lists = dealer(host).lists.take();
+    stream.take_passed(!lists.is_empty(), |piece| hand_on(host, client, piece, lists));
+    let limit = host.core().config.client_query_buffer_limit.max(UNIT_BYTES_MAX);
+    let is_too_long = stream.pending_bytes() as u64 > limit;
+    let dealer = dealer(host);
+    dealer.stream = stream;
+    *dealer.routes_mut(has_loan) = Some(routes);
+    let (origin, goes_on) = (dealer.origin, is_readable && !is_too_long && halt.is_none());
+    if !goes_on {
+        discard(host);
+    }
+    if !is_readable {
+        give_link_up(host, client, CloseReason::Killed);
+    } else if is_too_long {
+        tracing::warn!("The master sends more than {limit} bytes without an end: the link is given up");
+        give_link_up(host, client, CloseReason::QueryBufferLimit);
+    }
+    if let Some(halt) = halt {
+        fail(host, origin, *halt);
+    }
+    pause_if_full(host);
+    note_offsets(host);
+    host.carry_out_effects();
+    goes_on
+}
+
+/// Whether core 0 applies the commands for all cores now.
+pub fn has_loan(host: &impl Host) -> bool {
+    host.core().is_borrowing() && !host.core().cluster.enabled
+}
+
+/// The stream cannot be read. What this node has may be wrong as well, so it asks for all data again.
+fn give_link_up(host: &mut impl FirstHost, client: ClientRef, reason: CloseReason) {
+    host.node_mut().replication.upstream.iter_mut().for_each(|upstream| upstream.resumes = false);
+    match primary::following(host).client() == Some(client) {
+        true => host.close(client.index, reason),
+        // An attempt may be asking for the rest of this stream.
+        false => step(host, |machines, cx| machines.following.disconnect(cx)),
+    }
+}
+
+/// Runs the commands of the group that was just read, or gathers them for their cores. Stops at the first one that fails
+/// here. The stream's buffer begins at the place `begin`.
+fn deal_group(
+    host: &mut impl FirstHost,
+    client: ClientRef,
+    stream: &Stream,
+    begin: u64,
+    scratch: &mut ReplyBuffer,
+) -> Result<(), Box<Halt>> {
+    let runs_here = |item: &&Item| matches!(item.action, Action::Data(Destination::Core { core: CoreId::FIRST, .. }));
+    let first_core = dealer(host).first_core;
+    let mut here = stream.runnable_items().filter(|item| first_core > 0 && runs_here(item)).peekable();
+    if let Some(db) = here.peek().map(|first| first.db) {
+        let keys = here.filter_map(|item| apply::key_to_prefetch(&stream.args(item), item.slot()));
+        host.core().prefetch_keys(usize::from(db), keys);
+    }
+    let mut is_open = false;
+    for item in stream.runnable_items() {
+        if host.core().disk.refusal.is_some() {
+            apply::without_disk(host, &item.action);
+        }
+        if item.in_transaction && !is_open {
+            is_open = true;
+            host.core_mut().journal.begin_transaction();
+        }
+        let outcome = match item.action {
+            Action::Data(Destination::Core { command, core, .. }) if core.index() >= first_core => {
+                dealer(host).lists.push(core, command, item);
+                Ok(())
+            }
+            _ => run_item(host, client, item, &stream.args(item), begin, scratch),
+        };
+        if item.ends_transaction || is_open && outcome.is_err() {
+            is_open = false; // a group has whole units
+            apply::end_transaction(host);
+            dealer(host).lists.end_transaction();
+        }
+        if !is_open && host.core().blocked.has_ready() {
+            host.serve_blocked_clients();
+        }
+        outcome?;
+    }
+    Ok(())
+}
+
+/// Does what an item asks of core 0.
+fn run_item(
+    host: &mut impl FirstHost,
+    client: ClientRef,
+    item: &Item,
+    args: &Args<'_>,
+    begin: u64,
+    scratch: &mut ReplyBuffer,
+) -> Result<(), Box<Halt>> {
+    if let Some(client) = host.core_mut().own_client(client) {
+        client.db = item.db;
+    }
+    let call = |command| Call { command, caller: Caller::of_node(client, item.db), slot: item.slot(), args: *args };
+    match &item.action {
+        Action::Data(Destination::Core { command, .. }) | Action::Node(command) => {
+            apply::call(host, &call(*command), None, scratch)?;
+        }
+        Action::Data(Destination::EveryCore(command)) if has_loan(host) => {
+            apply::call(host, &call(*command), None, scratch)?
+        }
+        Action::Data(Destination::EveryCore(command)) => {
+            let first_core = dealer(host).first_core;
+            if first_core > 0 {
+                apply::call(host, &call(*command), None, scratch)?;
+            }
+            for core in (first_core..host.core().facts.cores_count).map(CoreId::new) {
+                dealer(host).lists.push(core, *command, item);
+            }
+        }
+        Action::Data(Destination::Select(_)) => {
+            // Monitors see it.
+            if let Some(command) = table().find_recorded(b"select", None).filter(|_| !host.core().monitors.is_empty()) {
+                monitor::feed(host.core_mut(), &call(command), None);
+            }
+        }
+        Action::SlotState => cluster::follow_set_slot(host, args),
+        Action::SlotChanges(changes) => bus::apply_slot_changes(host, changes),
+        // As in Redis, what is acknowledged ends where the question begins.
+        Action::Acknowledge => state_mut(host).machines.following.ack_is_wanted(begin + item.start as u64),
+        Action::TakeOver(id) => {
+            if host.node().cluster.as_deref().is_some_and(|cluster| cluster.state().myself().id == **id) {
+                let mut order = Vec::new();
+                write_request(&mut order, args.iter());
+                dealer(host).takeover_offset = Some(begin + (item.start + order.len()) as u64);
+            }
+        }
+        Action::Data(Destination::Nowhere) => {}
+        Action::Wrong(reason) => {
+            let error = format!("ERR {reason}");
+            return Err(apply::note_failure(host, args.get(0).unwrap_or_default(), error.as_bytes()));
+        }
+    }
+    Ok(())
+}
+
+/// Gives the next bytes of the stream to the log, and to the cores that have commands in them. With lists, they are a block.
+pub(super) fn hand_on(host: &mut impl FirstHost, client: ClientRef, piece: Piece<'_>, lists: Vec<List>) {
+    if let (Piece::Shared(block), false) = (&piece, lists.is_empty()) {
+        let begin = host.node().replication.place_of_all();
+        send_batches(host, client, block, begin, lists);
+    }
+    let books = &mut host.node_mut().replication;
+    books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), piece);
+}
+
+fn send_batches(host: &mut impl Host, client: ClientRef, block: &Block, begin: u64, lists: Vec<List>) {
+    let is_monitored = !host.core().monitors.is_empty();
+    let peer = host.core_mut().own_client(client).filter(|_| is_monitored).map(|link| Box::new(link.peer.clone()));
+    let ReplicationDriver { dealer: Dealer { origin, .. }, machines, .. } = state_mut(host);
+    let lists_bytes: usize = lists.iter().map(|(_, list)| size_of::<ApplyBatch>() + size_of_val(&list[..])).sum();
+    let memory_bytes = (block.memory_bytes() + lists_bytes) as u64;
+    let (origin, ticket) = (*origin, machines.following.applying.sent(begin, memory_bytes, lists.len()));
+    let mut messages = Vec::with_capacity(lists.len());
+    for (core, commands) in lists {
+        let batch = ApplyBatch { block: block.clone(), commands, client, peer: peer.clone(), origin, ticket };
+        let message = if core == CoreId::FIRST {
+            apply::keep_own(host, batch);
+            ReplicationMessage::ApplyOwn
+        } else {
+            ReplicationMessage::Apply(batch)
+        };
+        messages.push((core, ReplicationDriver::wrap(message)));
+    }
+    host.multicast(messages);
+}

@@ -1,0 +1,306 @@
+//! The primary's stream on its way to the cores (core 0).
+//!
+//! `engine::primary_stream` finds the units in it. The bytes then become a block, which the log refers to. Each core gets
+//! one batch that says where its commands begin in the block. All apply them at one place in the order, and send them back.
+//! Core 0 runs its commands at once if it has all keys, or if the cores stand at the barrier. Under load, other cores do most
+//! of the parsing (`indexing`).
+//!
+//! This file receives the bytes, `aside` keeps those that must wait, and `dealing` gives them to the cores.
+
+mod aside;
+mod dealing;
+
+use aside::may_apply;
+pub use aside::{
+    apply_before_leading, apply_held_units, apply_if_due, apply_now, outlasts_link, wants_barrier, wants_loan,
+};
+pub(super) use aside::{is_paused_by_client, try_apply_before_leading};
+pub(super) use dealing::has_loan;
+use dealing::{deal, hand_on};
+
+use super::apply::{ApplyBatch, Origin};
+use super::indexing::{self, Index, Job, Queue};
+use super::lists::Lists;
+use super::{ReplicationDriver, ReplicationMessage, primary, state, state_mut, step};
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::cluster::machine::FailoverKind;
+use crate::cluster::view::SlotOwners;
+use crate::engine::primary_stream::Stream;
+use crate::engine::replay::Routes;
+use crate::replication::upstream::Halt;
+use crate::runtime::features::host::Pending;
+use crate::runtime::features::{Driver, FirstHost, Host, bus};
+use crate::runtime::io::backend::RECEIVE_BUFFER_BYTES;
+
+/// What has come of the stream, and has not gone to the cores.
+#[derive(Default)]
+pub(super) struct Dealer {
+    /// What follows the bytes of `stream`.
+    queue: Queue,
+    stream: Stream,
+    routes: Option<Routes>,
+    /// The routes while core 0 has borrowed all keys. Only without cluster mode.
+    routes_with_loan: Option<Routes>,
+    origin: Origin,
+    /// The connection over which the stream has come. It may be gone.
+    link: ClientRef,
+    /// The commands of the next block that cores get in batches, and the first core that gets one: 0 or 1.
+    lists: Lists,
+    first_core: usize,
+    /// How many bytes of the stream were put aside. They wait for the rest of this turn's input, for the loading of this
+    /// node's own files, for a slow script of core 0, for the end of CLIENT PAUSE, or for the barrier.
+    aside_bytes: usize,
+    /// Those bytes begin with a flush or a unit for several cores, which waits for the barrier.
+    awaits_barrier: bool,
+    /// That unit does not wait for the end of CLIENT PAUSE, because this node has been asked to take over.
+    overrides_pause: bool,
+    /// Until this time in monotonic milliseconds, such a unit waits for all slots to move to core 0.
+    awaits_slots_until_ms: Option<u64>,
+    /// The offset after the primary's order that this node take over.
+    takeover_offset: Option<u64>,
+}
+
+impl Dealer {
+    fn routes_mut(&mut self, has_loan: bool) -> &mut Option<Routes> {
+        if has_loan { &mut self.routes_with_loan } else { &mut self.routes }
+    }
+
+    /// Whether queued bytes must be dealt without waiting for any event.
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        self.queue.has_work()
+    }
+
+    /// Whether queued bytes may be waiting for an index, which they do only for a short time.
+    #[inline]
+    pub fn has_queued(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    /// Puts all queued bytes aside, so that nothing waits for an index.
+    fn empty_queue(&mut self) {
+        while let Some((block, _)) = self.queue.pop(false) {
+            self.stream.receive(&block);
+            self.aside_bytes += block.len();
+        }
+    }
+
+    #[inline]
+    pub fn aside_bytes(&self) -> usize {
+        self.aside_bytes
+    }
+}
+
+/// What the units of the stream may wait for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MayAwait {
+    Nothing,
+    Slots,
+    SlotsAndBarrier,
+}
+
+fn dealer(host: &mut impl Host) -> &mut Dealer {
+    &mut state_mut(host).dealer
+}
+
+/// A stream begins, or goes on, over the connection `link`. It replaces what was put aside of an earlier link.
+pub(super) fn begin(host: &mut impl FirstHost, link: ClientRef) {
+    discard(host);
+    let (core, ReplicationDriver { dealer, .. }) = host.split_first();
+    let (in_cluster, databases) = (core.config.cluster_enabled, u64::from(core.config.databases_count()));
+    dealer.routes = Some(Routes { owners: core.owners.clone(), in_cluster, databases });
+    dealer.routes_with_loan = (!in_cluster).then(|| Routes { owners: SlotOwners::all_first(), in_cluster, databases });
+    dealer.stream = Stream::new(core.node().replication.stream_db);
+    dealer.origin.term = core.node().replication.term;
+    (dealer.link, dealer.takeover_offset) = (link, None);
+}
+
+/// The link has ended. What was put aside stays. Otherwise only an incomplete unit is left, which comes again.
+pub(super) fn cut_off(host: &mut impl FirstHost) {
+    dealer(host).empty_queue();
+    if dealer(host).aside_bytes > 0 { note_offsets(host) } else { discard(host) }
+}
+
+/// Drops everything that has come and has not gone to the cores.
+pub(super) fn discard(host: &mut impl FirstHost) {
+    let (mut core, ReplicationDriver { dealer, .. }) = host.split_first();
+    dealer.stream = Stream::new(dealer.stream.db());
+    while dealer.queue.pop(false).is_some() {}
+    (dealer.aside_bytes, dealer.awaits_barrier, dealer.overrides_pause) = (0, false, false);
+    core.node_mut().replication.upstream.iter_mut().for_each(|upstream| upstream.aside_bytes = 0);
+}
+
+/// The link to the primary is lost. Begins a forced failover if the stream has ended with the order for that. An order
+/// that has more after it comes from a backlog, or from a primary that went on, and would lose writes.
+pub(super) fn take_over_if_ordered(host: &mut impl FirstHost) {
+    let end = host.node().replication.place_of_all();
+    if dealer(host).takeover_offset.take() == Some(end) {
+        tracing::info!("The master has shut down, and has asked this replica to take over.");
+        if let Some(Err(refusal)) = bus::step(host, |machine, now| machine.fail_over(now, FailoverKind::Force)) {
+            tracing::warn!("This node cannot take over: {refusal:?}");
+        }
+    }
+}
+
+/// Slots have changed their core. Everything that has not gone to a core yet goes to the new owners.
+///
+/// Call this on core 0 at the barrier, when no batch is in flight, right after `Core::owners` has changed.
+pub fn owners_changed(host: &mut impl Host) {
+    let (core, ReplicationDriver { dealer, .. }) = host.split();
+    dealer.awaits_slots_until_ms = None;
+    dealer.queue.forget_indexes();
+    if let Some(routes) = &mut dealer.routes {
+        routes.owners = core.owners.clone();
+        dealer.stream.rewind();
+    }
+}
+
+/// Bytes have come over a connection to a primary.
+pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
+    let Some(client) = primary::following(host).client().filter(|client| client.index == index) else { return };
+    let Some(host) = &mut host.require_first() else { return };
+    // Behind a full receive buffer more is likely to come in this turn, and fewer and larger batches cost less.
+    let expects_more = chunk.len() >= RECEIVE_BUFFER_BYTES;
+    let cores_count = host.core().owners.cores_count();
+    if dealer(host).queue.is_empty() && !(expects_more && cores_count >= indexing::CORES_MIN && may_hand_on(host)) {
+        parse(host, client, chunk, expects_more);
+        return;
+    }
+    let (mut rest, db, now_ms) = (chunk, dealer(host).stream.db(), host.now_ms());
+    while !rest.is_empty() {
+        if let Some((core, job)) = dealer(host).queue.push(&mut rest, db, cores_count, now_ms) {
+            ReplicationDriver::send(host, core, ReplicationMessage::Index(Box::new(job)));
+        }
+    }
+    dealer(host).queue.expect_more(expects_more);
+    deal_queued(host);
+}
+
+/// Makes the index of a block for core 0.
+pub(super) fn index_block(host: &mut impl Host, mut job: Box<Job>) {
+    let core = host.core();
+    let (in_cluster, databases) = (core.config.cluster_enabled, u64::from(core.config.databases_count()));
+    job.run(&Routes { owners: core.owners.clone(), in_cluster, databases });
+    ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Indexed(job));
+}
+
+/// Takes the index of a block. [`poll`] uses it.
+pub(super) fn block_indexed(host: &mut impl Host, job: Job) {
+    dealer(host).queue.finish(job);
+}
+
+/// Deals what has waited for an index, or for more input in this turn or the one before. Returns true if anything is queued.
+#[inline]
+pub(super) fn poll(host: &mut impl FirstHost) -> bool {
+    let is_queued = !dealer(host).queue.is_empty();
+    if is_queued {
+        let now_ms = host.now_ms();
+        dealer(host).queue.give_up_overdue(now_ms);
+        deal_queued(host);
+        dealer(host).queue.expect_more(false);
+    }
+    is_queued
+}
+
+fn deal_queued(host: &mut impl FirstHost) {
+    let link = dealer(host).link;
+    loop {
+        let may_wait = may_hand_on(host);
+        let Some((block, index)) = dealer(host).queue.pop(may_wait) else { return note_offsets(host) };
+        let mut rest = &block[..];
+        if let Some(Index { range, db, lists }) = index.filter(|index| !index.range.is_empty()) {
+            if !parse(host, link, &block[..range.start], false) {
+                return;
+            }
+            let stream = &dealer(host).stream;
+            let is_right = stream.pending_bytes() == 0 && stream.db() == db && may_hand_on(host);
+            rest = &block[if is_right { range.end } else { range.start }..];
+            if is_right {
+                hand_on(host, link, block.slice(range).into(), lists);
+                pause_if_full(host);
+            }
+        }
+        if !parse(host, link, rest, false) {
+            return;
+        }
+    }
+}
+
+/// Whether writes can go to their cores in batches now, without a look at each.
+fn may_hand_on(host: &impl Host) -> bool {
+    let core = host.core();
+    may_apply(host)
+        && !state(host).dealer.awaits_barrier
+        && core.are_slots_spread()
+        && !(core.is_borrowing() || core.pause.is_at_barrier || needs_one_core(host) || core.disk.refusal.is_some())
+}
+
+/// Monitors must see the commands in their order, and clients that are blocked on several cores each change.
+fn needs_one_core(host: &impl Host) -> bool {
+    !host.core().monitors.is_empty() || host.has_pending(Pending::TiedSlots)
+}
+
+fn pause_if_full(host: &mut impl FirstHost) {
+    if primary::following(host).applying.is_full(0) || primary::has_full_buffer(host) {
+        primary::pause(host);
+    }
+}
+
+/// Parses and deals bytes of the stream, or puts them aside. Returns false if the stream has ended with an error.
+fn parse(host: &mut impl FirstHost, client: ClientRef, chunk: &[u8], expects_more: bool) -> bool {
+    let mut rest = chunk;
+    while !rest.is_empty() {
+        let may_deal = may_apply(host) && !dealer(host).awaits_barrier;
+        let room_bytes = dealer(host).stream.room_bytes();
+        let fills_block = may_deal && (1..=rest.len()).contains(&room_bytes);
+        let (now, later) = rest.split_at(if fills_block { room_bytes } else { rest.len() });
+        dealer(host).stream.receive(now);
+        dealer(host).aside_bytes += now.len();
+        rest = later;
+        if !may_deal {
+            // Receiving goes on, because what has been received is there if the primary fails.
+            let aside_bytes = dealer(host).aside_bytes;
+            note_offsets(host);
+            if host.core().disk.loading || primary::following(host).applying.is_full(aside_bytes) {
+                primary::pause(host);
+            }
+        } else if (fills_block || !expects_more) && !deal(host, client, MayAwait::SlotsAndBarrier) {
+            return false;
+        }
+    }
+    true
+}
+
+/// A core has applied a batch.
+pub(super) fn batch_applied(host: &mut impl FirstHost, batch: ApplyBatch) {
+    state_mut(host).machines.following.applying.applied(batch.ticket);
+    primary::resume_if_caught_up(host);
+    note_offsets(host);
+}
+
+/// A command of this stream has failed on some core. Only the first failure of a stream counts.
+#[cold]
+pub(super) fn fail(host: &mut impl FirstHost, origin: Origin, halt: Halt) {
+    let current = &mut dealer(host).origin;
+    if origin.failures_count != current.failures_count {
+        return;
+    }
+    current.failures_count += 1;
+    discard(host);
+    step(host, |machines, cx| machines.following.halt(cx, origin.term, halt));
+    if host.node().replication.upstream.is_some() {
+        bus::step(host, |machine, _| machine.note_diverged_data());
+    }
+}
+
+/// Brings the books up to date.
+fn note_offsets(host: &mut impl FirstHost) {
+    let (mut core, own) = host.split_first::<ReplicationDriver>();
+    let books = &mut core.node_mut().replication;
+    let place = own.machines.following.applying.place(books.place_of_all());
+    if let Some(upstream) = &mut books.upstream {
+        (upstream.applied, upstream.aside_bytes) =
+            (place, (own.dealer.aside_bytes + own.dealer.queue.len_bytes()) as u64);
+    }
+}

@@ -13,6 +13,9 @@ use crate::base::core_id::CoreId;
 use crate::base::number::parse_i64;
 use crate::base::timestamp::{PartOf, Timestamp};
 
+/// The log takes the merged commands in slices of this size, while they are still in the CPU's cache.
+const SLICE_BYTES: usize = 64 << 10;
+
 /// Merged commands that one reader has not taken yet.
 #[derive(Default)]
 pub(super) struct Output {
@@ -60,6 +63,9 @@ impl Output {
         if rest.next().is_none() {
             return self.write_whole(first, commands);
         }
+        if !matches!(first.kind, Kind::Part { of: PartOf::Command, .. }) {
+            return self.write_transaction(parts);
+        }
         // A part may instead have recorded the removal of an expired key.
         let name = split_command(commands).map(|(_, name, _)| name);
         let split = |(entry, commands): (&Entry, &'r [u8])| {
@@ -103,6 +109,7 @@ impl Queue {
     fn pass(&mut self) -> usize {
         self.next += 1;
         if self.first().is_some() {
+            self.segments[0].prefetch(self.next);
             return 0;
         }
         self.next = 0;
@@ -157,9 +164,12 @@ impl Merge {
         self.heads.peek().map(|head| head.0)
     }
 
-    /// Moves the records up to `watermark` to the outputs. Without `has_file`, those for the file are dropped.
+    /// Moves the records up to `watermark` to the outputs, or a slice of them. Without `has_file`, those for the file are
+    /// dropped.
     pub fn release(&mut self, watermark: u64, has_file: bool) {
-        while let Some((timestamp, core)) = self.first().filter(|(timestamp, _)| timestamp.ns <= watermark) {
+        while let Some((timestamp, core)) = self.first().filter(|(timestamp, _)| timestamp.ns <= watermark)
+            && self.for_log.bytes.len() < SLICE_BYTES
+        {
             let (entry, commands) = self.queues[core.index()].first().expect("the core has a record");
             if matches!(entry.kind, Kind::Part { .. }) {
                 self.release_request(timestamp.ns, has_file);

@@ -401,15 +401,13 @@ impl Journal {
         while let Some((place, for_file)) = self.stand_ins.pop() {
             self.bytes.splice(place, for_file);
         }
-        if into.is_empty() {
-            std::mem::swap(into, &mut self.bytes);
-        } else {
-            into.extend_from_slice(&self.bytes);
+        for bytes in [&mut self.bytes, &mut self.ordering.merge.for_file.bytes] {
+            match into.is_empty() && !bytes.is_empty() {
+                true => std::mem::swap(into, bytes),
+                false => into.extend_from_slice(bytes),
+            }
         }
-        if !self.ordering.merge.for_file.bytes.is_empty() {
-            into.extend_from_slice(&self.ordering.merge.for_file.bytes);
-            self.ordering.merge.for_file.clear();
-        }
+        self.ordering.merge.for_file.clear();
         self.bytes.clear();
         self.let_go();
     }

@@ -136,7 +136,8 @@ impl Journal {
         self.is_empty() && self.ordering.records.is_empty() && !self.ordering.is_merging()
     }
 
-    /// Gives the readers the records of all cores up to `watermark`. The caller must [`Journal::feed`] the log then.
+    /// Gives the readers the records of all cores up to `watermark`, or a slice of them. The caller must
+    /// [`Journal::feed`] the log then.
     pub fn merge_up_to(&mut self, watermark: u64) {
         let has_file = self.has_file();
         let merge = &mut self.ordering.merge;

@@ -2,6 +2,7 @@
 
 use super::KEPT_BYTES_MAX;
 use crate::base::timestamp::{PartOf, Timestamp};
+use crate::base::vectors;
 
 /// What the bytes of an entry are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +65,14 @@ impl Records {
         let (entry, end) = self.entries.get(index)?;
         let begin = self.entries.get(index.wrapping_sub(1)).map_or(0, |(_, end)| *end);
         Some((entry, &self.bytes[begin..*end]))
+    }
+
+    /// Starts to load the commands of the entry with this index, and the entries behind it. The merge reads the records
+    /// of more cores than the CPU can follow by itself.
+    #[inline]
+    pub(super) fn prefetch(&self, index: usize) {
+        self.get(index).inspect(|(_, commands)| vectors::prefetch_beginning(commands));
+        self.entries.get(index + 2).inspect(|later| vectors::prefetch(std::ptr::from_ref(*later).cast()));
     }
 
     /// Takes all entries. Small buffers stay for the next ones.

@@ -139,8 +139,9 @@ impl CoreServer {
 
     /// Releases the records, and then the messages, which may count on them. Returns true if there were any.
     fn release(&mut self, watermark: u64) -> bool {
-        let mut worked = self.core.journal.ordering.first_unmerged().is_some_and(|first| first.ns <= watermark);
-        if worked {
+        let mut worked = false;
+        while self.core.journal.ordering.first_unmerged().is_some_and(|first| first.ns <= watermark) {
+            worked = true;
             self.core.journal.merge_up_to(watermark);
             replication::feed::feed_log(self);
         }

@@ -27,8 +27,9 @@ use crate::runtime::process::allocator::{counted, counted_list};
 /// With fewer cores that have slots, parsing is not what limits a replica.
 pub(super) const CORES_MIN: usize = 4;
 const BLOCK_BYTES: usize = 128 << 10;
-/// Core 0 waits for no index while more blocks than this are queued.
-const BLOCKS_MAX: usize = 16;
+/// With so many queued blocks, core 0 stops receiving until half of them have left. To parse them itself would take the time
+/// in which it could hand on what the other cores have finished.
+const BLOCKS_MAX: usize = 32;
 /// Core 0 waits so long for an index. The core that has the job may be running a slow command.
 const PATIENCE_MS: u64 = 20;
 /// After an index that has saved little, so many blocks get none.
@@ -140,6 +141,16 @@ impl Queue {
         self.blocks.iter().map(|queued| queued.block.len()).sum::<usize>() + self.rest.len()
     }
 
+    /// Whether core 0 must stop receiving.
+    pub fn is_full(&self) -> bool {
+        self.blocks.len() >= BLOCKS_MAX
+    }
+
+    /// Whether core 0 may receive again.
+    pub fn has_room(&self) -> bool {
+        self.blocks.len() <= BLOCKS_MAX / 2
+    }
+
     /// Whether [`Queue::pop`] will have something, in this turn or the next, without any further event.
     #[inline]
     pub fn has_work(&self) -> bool {
@@ -203,7 +214,7 @@ impl Queue {
             let is_due = !(self.rest.is_empty() || may_wait && self.expects_more);
             return is_due.then(|| (std::mem::take(&mut self.rest).into(), None));
         };
-        if may_wait && first.awaited_until_ms.is_some() && self.blocks.len() <= BLOCKS_MAX {
+        if may_wait && first.awaited_until_ms.is_some() {
             return None;
         }
         self.first_number += 1;
@@ -264,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn the_queue_gives_all_bytes_in_order_and_waits_briefly_for_few_indexes() {
+    fn the_queue_gives_all_bytes_in_order_and_waits_briefly_for_indexes() {
         let bytes: Vec<u8> = (0..(BLOCKS_MAX + 2) * BLOCK_BYTES + 7).map(|at| (at % 251) as u8).collect();
         let (mut queue, mut rest, mut jobs) = (Queue::default(), &bytes[..], Vec::new());
         while !rest.is_empty() {
@@ -274,9 +285,9 @@ mod tests {
         let mut pop = |queue: &mut Queue, may_wait| {
             std::iter::from_fn(|| queue.pop(may_wait)).inspect(|(block, _)| popped.extend_from_slice(block)).count()
         };
-        assert_eq!(pop(&mut queue, true), 2);
+        assert_eq!((pop(&mut queue, true), queue.is_full()), (0, true));
         jobs.drain(..3).for_each(|(_, job)| queue.finish(job));
-        assert_eq!(pop(&mut queue, true), 1);
+        assert_eq!((pop(&mut queue, true), queue.is_full(), queue.has_room()), (3, false, false));
         queue.give_up_overdue(PATIENCE_MS - 1);
         assert_eq!(pop(&mut queue, true), 0);
         queue.give_up_overdue(PATIENCE_MS);

@@ -374,9 +374,9 @@ pub fn resume(host: &mut impl Host) {
 /// Like [`resume`], unless the cores or their append-only files are far behind, or a snapshot waits for the cores.
 #[inline]
 pub fn resume_if_caught_up(host: &mut impl FirstHost) {
-    let (applying, aside_bytes) = (&following(host).applying, state(host).dealer.aside_bytes());
+    let (applying, dealer) = (&following(host).applying, &state(host).dealer);
     let is_held = || host.core().disk.loading || snapshots::holds_stream(host) || has_full_buffer(host);
-    if applying.is_paused() && applying.has_room(aside_bytes) && !is_held() {
+    if applying.is_paused() && applying.has_room(dealer.aside_bytes()) && dealer.has_room() && !is_held() {
         resume(host);
     }
 }

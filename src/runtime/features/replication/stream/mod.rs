@@ -78,6 +78,11 @@ impl Dealer {
         !self.queue.is_empty()
     }
 
+    /// Whether few enough blocks wait for their indexes that more may be received.
+    pub fn has_room(&self) -> bool {
+        self.queue.has_room()
+    }
+
     /// Puts all queued bytes aside, so that nothing waits for an index.
     fn empty_queue(&mut self) {
         while let Some((block, _)) = self.queue.pop(false) {
@@ -175,6 +180,7 @@ pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
     }
     dealer(host).queue.expect_more(expects_more);
     deal_queued(host);
+    pause_if_full(host);
 }
 
 /// Makes the index of a block for core 0.
@@ -199,6 +205,7 @@ pub(super) fn poll(host: &mut impl FirstHost) -> bool {
         dealer(host).queue.give_up_overdue(now_ms);
         deal_queued(host);
         dealer(host).queue.expect_more(false);
+        primary::resume_if_caught_up(host);
     }
     is_queued
 }
@@ -242,7 +249,7 @@ fn needs_one_core(host: &impl Host) -> bool {
 }
 
 fn pause_if_full(host: &mut impl FirstHost) {
-    if primary::following(host).applying.is_full(0) || primary::has_full_buffer(host) {
+    if dealer(host).queue.is_full() || primary::following(host).applying.is_full(0) || primary::has_full_buffer(host) {
         primary::pause(host);
     }
 }

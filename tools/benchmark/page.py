@@ -1,6 +1,7 @@
 """Measures all figures of docs/performance.md in one run: `tools/bench --page docs/performance.md`.
 
 It replaces the table below each line `<!-- NAME -->` of the page, and draws the charts beside the page.
+With `--only projection`, it replaces only the tables and the chart of the projection.
 """
 
 import argparse
@@ -14,6 +15,7 @@ from benchmark.rounds import Report
 from benchmark.server import Failure
 
 TABLES = ("mixes", "commands", "memory", "costs", "projection", "error")
+PROJECTION_TABLES = TABLES[3:]
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -44,15 +46,16 @@ def rewrite(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -
         "memory": lambda: comparison.memory_table(options, slotcore, peers),
     }
     reports: dict[str, Report] = {}
-    for name, measure in measurements.items():
-        reports[name] = measure()
+    for name in PROJECTION_TABLES if options.only == ["projection"] else measurements:
+        reports[name] = measurements[name]()
         yield reports[name]
 
     def replaced(found: re.Match[str]) -> str:
         return f"<!-- {found[1]} -->\n\n{markdown(reports[found[1]][0])}"
 
-    page.write_text(re.sub(rf"<!-- ({'|'.join(TABLES)}) -->\n(?:\n(?:\|.*\n)+)?", replaced, page.read_text()))
-    bars = chart.draw_bars("Requests a second, measured", by_load(reports["mixes"], "requests_per_s"))
-    page.with_name("mixes.svg").write_text(bars)
+    page.write_text(re.sub(rf"<!-- ({'|'.join(reports)}) -->\n(?:\n(?:\|.*\n)+)?", replaced, page.read_text()))
+    if "mixes" in reports:
+        bars = chart.draw_bars("Requests a second, measured", by_load(reports["mixes"], "requests_per_s"))
+        page.with_name("mixes.svg").write_text(bars)
     title, gains = "Projected throughput, as a multiple of one core's", by_load(reports["projection"], "gains")
     page.with_name("projection.svg").write_text(chart.draw_gains(title, gains, list(projection.CORE_COUNTS)))

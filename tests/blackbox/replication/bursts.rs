@@ -29,7 +29,8 @@ fn burst(random: &mut Random) -> Vec<u8> {
 #[test]
 fn many_cores_apply_a_burst_as_one_core_does_also_while_slots_move() {
     let mut random = Random::new(seed("bursts"));
-    let bursts = [(); 3].map(|()| burst(&mut random));
+    // The first is longer than what a replica queues before it stops receiving.
+    let bursts = [12, 1, 1].map(|times| burst(&mut random).repeat(times));
     let digests = ["1", "6"].map(|cores| {
         let (replica, primary) =
             (node(Kind::Slotcore, &["--cores", cores, "--active-cores", "all"]), FakePrimary::start());

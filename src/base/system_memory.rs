@@ -37,13 +37,15 @@ pub fn machine_bytes() -> Option<u64> {
 }
 
 /// The lowest limit of this process's cgroup and of those above it, in bytes. `None` unless it is below the machine's memory.
+///
+/// `memory.high` counts like `memory.max`: above it the kernel slows a process down until it hardly answers.
 pub fn container_limit_bytes() -> Option<u64> {
     let read = |path: &Path| fs::read(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     // Some runtimes show the limit as the memory of the machine.
     lowest_limit(&read).filter(|bytes| *bytes <= machine_bytes().unwrap_or(1 << 60))
 }
 
-/// Whether the kernel may kill a node before `maxmemory` (0 for none) stops its growth.
+/// Whether the kernel may kill or throttle a node before `maxmemory` (0 for none) stops its growth.
 pub fn is_maxmemory_unsafe(maxmemory_bytes: u64, limit_bytes: u64) -> bool {
     maxmemory_bytes == 0
         || u128::from(maxmemory_bytes) * 100 > u128::from(limit_bytes) * u128::from(MAXMEMORY_MAX_PERCENT)
@@ -64,9 +66,9 @@ fn lowest_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
 fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
     let (place, kind) = mount.split_once(" - ")?;
     let has = |list: &str, name: &str| list.split(',').any(|item| item == name);
-    let (controller, file) = match kind.split(' ').collect::<Vec<_>>()[..] {
-        ["cgroup2", ..] => ("", "memory.max"),
-        ["cgroup", _, options] if has(options, "memory") => ("memory", "memory.limit_in_bytes"),
+    let (controller, files): (&str, &[&str]) = match kind.split(' ').collect::<Vec<_>>()[..] {
+        ["cgroup2", ..] => ("", &["memory.max", "memory.high"]),
+        ["cgroup", _, options] if has(options, "memory") => ("memory", &["memory.limit_in_bytes"]),
         _ => return None,
     };
     let mut paths =
@@ -74,9 +76,8 @@ fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
     let (root, mount_point) = (paths.next()?, paths.next()?);
     let mut memberships = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let (_, group) = memberships.find(|(controllers, _)| has(controllers, controller))?;
-    Some(
-        Path::new(group).strip_prefix(root).ok()?.ancestors().map(|level| mount_point.join(level).join(file)).collect(),
-    )
+    let folders = Path::new(group).strip_prefix(root).ok()?.ancestors().map(|level| mount_point.join(level));
+    Some(folders.flat_map(|folder| files.iter().map(move |file| folder.join(file))).collect())
 }
 
 #[cfg(test)]
@@ -97,6 +98,23 @@ mod tests {
         let files = [("/cg/a/b/c/memory.max", "max"), ("/cg/a/b/memory.max", "900"), ("/cg/a/memory.max", "700")];
         assert_eq!(limit("0::/a/b/c", V2, &files), Some(700));
         assert_eq!(limit("0::/other", V2, &files), None);
+    }
+
+    #[test]
+    fn memory_high_counts_like_memory_max() {
+        let names = ["/cg/a/b/memory.max", "/cg/a/b/memory.high", "/cg/a/memory.max", "/cg/a/memory.high"];
+        for (texts, expected) in [
+            (["max", "max", "max", "max"], None),
+            (["max", "500", "max", "max"], Some(500)),
+            (["900", "500", "max", "max"], Some(500)),
+            (["400", "500", "max", "max"], Some(400)),
+            (["900", "800", "700", "600"], Some(600)),
+            (["max", "800", "700", "max"], Some(700)),
+        ] {
+            let files: Vec<_> = names.into_iter().zip(texts).collect();
+            assert_eq!(limit("0::/a/b", V2, &files), expected, "{files:?}");
+        }
+        assert_eq!(limit("0::/", V2, &[("/cg/memory.high", "500")]), Some(500));
     }
 
     #[test]

@@ -531,8 +531,8 @@ pub fn warn_of_container(config: &Config, limit_bytes: Option<u64>) {
     if let Some(limit_bytes) = limit_bytes.filter(|limit_bytes| is_maxmemory_unsafe(bytes, *limit_bytes)) {
         let setting = if bytes == 0 { "not set".to_owned() } else { format!("{} MiB", bytes >> 20) };
         tracing::warn!(
-            "WARNING The container may use {} MiB, and maxmemory is {setting}. The kernel kills a node that exceeds \
-             the limit. Set 'maxmemory {MAXMEMORY_ADVISED_PERCENT}%' to leave room for buffers.",
+            "WARNING The container may use {} MiB, and maxmemory is {setting}. The kernel kills or throttles a \
+             node that exceeds the limit. Set 'maxmemory {MAXMEMORY_ADVISED_PERCENT}%' to leave room for buffers.",
             limit_bytes >> 20
         );
     }

@@ -4,7 +4,7 @@ use super::Failure;
 use super::agreement::{Expected, bring_together, expected_by};
 use super::arguments::{NewRole, Settings};
 use super::check::must_be_in_order;
-use super::client::HostPort;
+use super::client::{HostPort, Trouble};
 use super::members::{Cluster, Member};
 use super::output::{Output, count};
 use super::reply::Reply;
@@ -119,7 +119,7 @@ pub fn delete(entry: &HostPort, id: &str, settings: &Settings, output: &mut Outp
     // It goes first: a node with keys refuses, and nobody has forgotten it then. With another id it can be added again at once, while
     // others do not let the old one in.
     if let Some(member) = cluster.members.iter_mut().find(|member| member.id() == id) {
-        member.client.ask(&["CLUSTER", "RESET", "HARD"])?;
+        reset(member)?;
     }
     for member in cluster.members.iter_mut().filter(|member| member.id() != id) {
         match member.client.ask(&["CLUSTER", "FORGET", id.as_str()]) {
@@ -137,6 +137,15 @@ pub fn delete(entry: &HostPort, id: &str, settings: &Settings, output: &mut Outp
     }
     output.line(&format!("[OK] {name} ({id}) is no longer part of the cluster."));
     Ok(())
+}
+
+/// Resets a node so that it still redirects the clients that are connected to it.
+fn reset(member: &mut Member) -> Result<(), Trouble> {
+    match member.client.ask(&["CLUSTER", "RESET", "HARD", "REDIRECT"]) {
+        // Redis, Valkey and earlier releases lack the option, and word that differently. Any other refusal comes again.
+        Err(trouble) if trouble.reply().is_some() => member.client.ask(&["CLUSTER", "RESET", "HARD"]).map(drop),
+        other => other.map(drop),
+    }
 }
 
 fn must_serve_nothing(name: &str, slots: usize) -> Result<(), Failure> {

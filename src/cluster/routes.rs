@@ -30,8 +30,28 @@ impl ClusterState {
         core_ports.map_or(node.client_port(is_tls), |ports| ports.port(slot))
     }
 
+    /// The view for the time after this node has left: it serves nothing, and redirects to the present owners of the
+    /// slots. `None` if it knows of no such owner.
+    pub(super) fn view_after_leaving(&self) -> Option<Box<ClusterView>> {
+        if self.nodes.iter().skip(1).all(|node| node.slots_count() == 0) {
+            return self.former_view.clone();
+        }
+        let mut outside = self.clone();
+        outside.release_own_slots();
+        outside.myself_mut().primary = None;
+        outside.migrating_to.clear();
+        outside.importing_from.clear();
+        let mut view = Box::new(outside.view());
+        // This node hears no more of the cluster's health. The owner of the slot tells the client.
+        (view.ok, view.has_lost_data, view.is_replica) = (true, false, false);
+        Some(view)
+    }
+
     /// The snapshot by which every core routes.
     pub fn view(&self) -> ClusterView {
+        if let Some(view) = &self.former_view {
+            return ClusterView::clone(view);
+        }
         let address = |node: &ClusterNode, ports: [u16; 2]| {
             let port = |client: ClientKind| ports[usize::from(client.is_tls)];
             Address(ClientKind::ALL.map(|client| format!("{}:{}", self.preferred_endpoint(node, client), port(client))))

@@ -36,6 +36,7 @@ pub struct ClusterSettings {
     pub ban_ms: u64,
     /// Replicas that a primary keeps before one of them may migrate.
     pub migration_barrier: usize,
+    /// This node may change its shard by itself: for a primary without replicas, or after its shard's last slot.
     pub allow_replica_migration: bool,
     /// A replica whose primary was last heard longer ago than this many node timeouts does not take over; 0: however long.
     pub validity_factor: u64,
@@ -72,13 +73,10 @@ impl ClusterSettings {
             manual_failover_ms: u64::from(config.cluster_manual_failover_timeout),
             has_files: config.appendonly,
             ban_ms: config.cluster_blacklist_ttl.min(BAN_MAX_S) * 1000,
-            // Discovery places the replicas then. A replica that moved by itself would undo its plan.
-            migration_barrier: if config.cluster_discovery_resize {
-                usize::MAX
-            } else {
-                config.cluster_migration_barrier as usize
-            },
-            allow_replica_migration: config.cluster_allow_replica_migration,
+            migration_barrier: config.cluster_migration_barrier as usize,
+            // With resizing, discovery places the nodes. One that changed its shard by itself would undo the plan, or
+            // would copy a primary's data just before it is removed.
+            allow_replica_migration: config.cluster_allow_replica_migration && !config.cluster_discovery_resize,
             validity_factor: u64::from(config.cluster_replica_validity_factor),
             replica_ping_ms: u64::from(config.repl_ping_replica_period) * 1000,
             tls_cluster: config.tls_cluster,

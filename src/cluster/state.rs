@@ -12,6 +12,7 @@ pub use super::health::{Health, Outage};
 use super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use super::settings::ClusterSettings;
 use super::unclaimed::Unclaimed;
+use super::view::ClusterView;
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
 use crate::base::leadership::HistoryMark;
@@ -78,6 +79,8 @@ pub struct ClusterState {
     /// Whether the cluster is healthy, and how sure this node can be of it.
     pub(super) outlook: Outlook,
     pub(super) settings: ClusterSettings,
+    /// Of a node that has left its cluster: where it redirects clients, until it meets a node or gets a slot. Not saved.
+    pub(super) former_view: Option<Box<ClusterView>>,
 }
 
 impl ClusterState {
@@ -108,6 +111,7 @@ impl ClusterState {
             last_vote_epoch: Epoch(0),
             outlook: Outlook::default(),
             settings,
+            former_view: None,
         }
     }
 
@@ -150,6 +154,7 @@ impl ClusterState {
         let index = NodeIndex(self.nodes.len() as u16);
         self.by_id.insert(node.id, index);
         self.nodes.push(node);
+        self.former_view = None;
         Some(index)
     }
 
@@ -262,6 +267,7 @@ impl ClusterState {
         if before == number {
             return;
         }
+        self.former_view = None;
         self.unclaimed.remove(slot);
         _ = self.uncertain.remove(slot);
         if before != UNASSIGNED {
@@ -386,6 +392,7 @@ impl ClusterState {
         self.uncertain = SlotSet::new();
         self.unclaimed.clear();
         self.last_history = None;
+        self.former_view = None;
         self.outlook.end_doubt();
         self.nodes.truncate(1);
         let myself = self.myself_mut();

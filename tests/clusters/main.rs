@@ -14,6 +14,7 @@ mod handovers;
 mod host_names;
 mod interrupted_moves;
 mod large;
+mod leaving;
 mod linux;
 mod moves;
 mod one_order;

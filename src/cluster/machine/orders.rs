@@ -363,6 +363,13 @@ impl Machine {
         self.changed();
     }
 
+    /// CLUSTER RESET with REDIRECT: as [`reset`](Self::reset), but clients are still redirected to the owners of the slots.
+    pub fn leave(&mut self, now: Now, reset: Reset) {
+        let view = self.state.view_after_leaving();
+        self.reset(now, reset);
+        self.state.former_view = view;
+    }
+
     /// A client has published: the other nodes' subscribers are to hear it; of a sharded message, those of this shard.
     pub fn publish(&mut self, channel: Bytes, message: Bytes, is_sharded: bool) {
         if HEADER_BYTES + channel.len() + message.len() > PACKET_BYTES_MAX {

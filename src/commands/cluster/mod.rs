@@ -222,7 +222,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         flags: Flags::ADMIN.and(Flags::STALE).and(Flags::NOSCRIPT),
         summary: "Makes this node forget the cluster.",
         complexity: "O(N) where N is the number of nodes",
-        syntax: "[HARD | SOFT]",
+        syntax: "[HARD | SOFT] [REDIRECT]",
         run: Run::OnFirstCoreAfterAll {
             prepare: slots::close_all,
             call_off: slots::open_all,
@@ -383,16 +383,18 @@ fn save_config(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-/// CLUSTER RESET [HARD | SOFT]: forgets slots and nodes; HARD takes a new identity.
+/// CLUSTER RESET [HARD | SOFT] [REDIRECT]: forgets slots and nodes; HARD takes a new identity. With REDIRECT, clients
+/// still get MOVED for the slots of other nodes.
 fn reset(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<crate::engine::spec::Part>) -> CommandResult {
     let is_primary = membership(cx)?.state().myself().is_primary();
     slots::open_all(&mut cx.core, args);
-    let hard = match args.get(2) {
-        None => false,
-        Some(kind) if args.len() == 3 && kind.eq_ignore_ascii_case(b"hard") => true,
-        Some(kind) if args.len() == 3 && kind.eq_ignore_ascii_case(b"soft") => false,
-        Some(_) if args.len() == 3 => return Err(CommandError::Syntax),
-        Some(_) => return Err(unknown_or_wrong(args)),
+    let redirects = args[args.len() - 1].eq_ignore_ascii_case(b"redirect");
+    let hard = match args.len() - usize::from(redirects) {
+        2 => false,
+        3 if args[2].eq_ignore_ascii_case(b"hard") => true,
+        3 if args[2].eq_ignore_ascii_case(b"soft") => false,
+        3 => return Err(CommandError::Syntax),
+        _ => return Err(unknown_or_wrong(args)),
     };
     if is_primary && slots::total(parts) != 0 {
         return Err(CommandError::text_static("ERR CLUSTER RESET can't be called with master nodes containing keys"));
@@ -402,7 +404,7 @@ fn reset(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<crate::engine::s
         true => Reset::Hard { id: HexId::random(random), shard: HexId::random(random) },
         false => Reset::Soft { shard: HexId::random(random) },
     };
-    order(cx, |machine, now| machine.reset(now, kind))?;
+    order(cx, |machine, now| if redirects { machine.leave(now, kind) } else { machine.reset(now, kind) })?;
     cx.reply.ok();
     Ok(())
 }
@@ -466,8 +468,9 @@ fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
             "    <id> <ip:port@bus-port[,hostname]> <flags> <master> <pings> <pongs> <epoch> <link> <slot> ...",
             "REPLICATE (<node-id>|NO ONE)",
             "    Become the replica of a node, or an empty primary again.",
-            "RESET [HARD|SOFT]",
+            "RESET [HARD|SOFT] [REDIRECT]",
             "    Forget the cluster (default: soft); hard takes a new id too.",
+            "    With REDIRECT, clients are still sent to the owners of the slots.",
             "SET-CONFIG-EPOCH <epoch>",
             "    Set the config epoch of a new node.",
             "SETSLOT <slot> (IMPORTING <node-id>|MIGRATING <node-id>|STABLE|NODE <node-id>) [TIMEOUT <milliseconds>]",

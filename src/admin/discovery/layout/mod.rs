@@ -3,7 +3,7 @@
 //! The plan follows from the present state alone. So any node can continue what another has begun, and a change that
 //! fails is simply planned again. Each call returns the first of these steps that has something to do:
 //!
-//! 1. Shards that the remaining nodes cannot fill give away their slots.
+//! 1. Shards that the remaining nodes cannot fill give away their slots. Then their leaving replicas are removed.
 //! 2. Free nodes fill the vacancies in the shards, and form new shards.
 //! 3. Leaving primaries hand over to a synchronised replica.
 //! 4. Leaving nodes are removed, once their shard does not need them.
@@ -92,6 +92,12 @@ pub fn plan(nodes: &[Node], rules: Rules) -> Vec<Change> {
         return vec![Change::Share(remaining)];
     }
     let leaving: Vec<&Node> = nodes.iter().copied().filter(|node| node.is_leaving).collect();
+    // These go before their primary gets another role or is removed: either would give them a new primary to copy.
+    let has_empty_primary =
+        |node: &Node| nodes.iter().any(|other| node.primary == Some(other.id) && other.slots_count == 0);
+    if leaving.iter().any(|node| has_empty_primary(node)) {
+        return leaving.iter().filter(|node| has_empty_primary(node)).map(|node| Change::Remove(node.id)).collect();
+    }
     let is_quiet = leaving.is_empty() && nodes.iter().all(|node| node.primary.is_none() || node.is_synchronised);
     let mut seating = Seating::new(&nodes, rules.replicas);
     seating.add_shards();

@@ -43,6 +43,7 @@ fn find(nodes: &mut [Node], id: HexId) -> &mut Node {
 /// Lets `old` and its replicas follow `new`, as nodes do by themselves.
 fn follow(nodes: &mut [Node], old: HexId, new: HexId, keeps_data: bool) {
     for node in nodes.iter_mut().filter(|node| node.id != new && node.primary.unwrap_or(node.id) == old) {
+        assert!(keeps_data || !node.is_leaving, "a leaving node copies a primary: {node:?}");
         node.is_synchronised = keeps_data && (node.is_synchronised || node.id == old);
         node.primary = Some(new);
     }
@@ -83,9 +84,6 @@ fn apply(nodes: &mut Vec<Node>, change: &Change) {
                 }
                 find(nodes, from.id).slots_count -= 1;
                 find(nodes, to.id).slots_count += 1;
-                if from.slots_count == 1 {
-                    follow(nodes, from.id, to.id, false);
-                }
             }
         }
     }
@@ -183,7 +181,7 @@ fn a_shard_that_leaves_as_a_whole_only_gives_away_its_slots() {
     (nodes[1].is_leaving, nodes[5].is_leaving) = (true, true);
     let mut changes = settle(&mut nodes, RESIZE, None);
     changes.dedup();
-    assert_eq!(changes, [Change::Share([0, 2, 3].map(id).to_vec()), Change::Remove(id(1)), Change::Remove(id(5))]);
+    assert_eq!(changes, [Change::Share([0, 2, 3].map(id).to_vec()), Change::Remove(id(5)), Change::Remove(id(1))]);
 }
 
 #[test]

@@ -165,6 +165,25 @@ spec:
       annotations:
         checksum/config: 6e62d80f142e9a4eef963056fee4a13563000cf335ddd5471bd4145ccfce93e5
     spec:
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: node
+                  app.kubernetes.io/instance: slotcore
+                  app.kubernetes.io/name: slotcore
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: node
+                  app.kubernetes.io/instance: slotcore
+                  app.kubernetes.io/name: slotcore
+              topologyKey: topology.kubernetes.io/zone
+            weight: 100
       automountServiceAccountToken: true
       enableServiceLinks: false
       securityContext:
@@ -175,23 +194,6 @@ spec:
         runAsUser: 10001
         seccompProfile:
           type: RuntimeDefault
-      topologySpreadConstraints:
-      - labelSelector:
-          matchLabels:
-            app.kubernetes.io/component: node
-            app.kubernetes.io/instance: slotcore
-            app.kubernetes.io/name: slotcore
-        maxSkew: 1
-        topologyKey: kubernetes.io/hostname
-        whenUnsatisfiable: ScheduleAnyway
-      - labelSelector:
-          matchLabels:
-            app.kubernetes.io/component: node
-            app.kubernetes.io/instance: slotcore
-            app.kubernetes.io/name: slotcore
-        maxSkew: 1
-        topologyKey: topology.kubernetes.io/zone
-        whenUnsatisfiable: ScheduleAnyway
       serviceAccountName: slotcore
       terminationGracePeriodSeconds: 660
       containers:

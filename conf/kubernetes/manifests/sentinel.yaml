@@ -702,6 +702,25 @@ spec:
       annotations:
         checksum/config: e70a92e609bf58b7826ceacc76ab771eade747986b5a4e92bfc99c649fd6633c
     spec:
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: proxy
+                  app.kubernetes.io/instance: slotcore
+                  app.kubernetes.io/name: slotcore
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: proxy
+                  app.kubernetes.io/instance: slotcore
+                  app.kubernetes.io/name: slotcore
+              topologyKey: topology.kubernetes.io/zone
+            weight: 100
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
@@ -712,23 +731,6 @@ spec:
         runAsUser: 10001
         seccompProfile:
           type: RuntimeDefault
-      topologySpreadConstraints:
-      - labelSelector:
-          matchLabels:
-            app.kubernetes.io/component: proxy
-            app.kubernetes.io/instance: slotcore
-            app.kubernetes.io/name: slotcore
-        maxSkew: 1
-        topologyKey: kubernetes.io/hostname
-        whenUnsatisfiable: ScheduleAnyway
-      - labelSelector:
-          matchLabels:
-            app.kubernetes.io/component: proxy
-            app.kubernetes.io/instance: slotcore
-            app.kubernetes.io/name: slotcore
-        maxSkew: 1
-        topologyKey: topology.kubernetes.io/zone
-        whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: proxy
           image: "haproxy:2.8"
@@ -808,6 +810,25 @@ spec:
       annotations:
         checksum/config: a36c55dfe7a473ed772e08d12423b3b3827f4340c729803001e9f4bf0e430f90
     spec:
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: node
+                  app.kubernetes.io/instance: slotcore
+                  app.kubernetes.io/name: slotcore
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: node
+                  app.kubernetes.io/instance: slotcore
+                  app.kubernetes.io/name: slotcore
+              topologyKey: topology.kubernetes.io/zone
+            weight: 100
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
@@ -818,23 +839,6 @@ spec:
         runAsUser: 10001
         seccompProfile:
           type: RuntimeDefault
-      topologySpreadConstraints:
-      - labelSelector:
-          matchLabels:
-            app.kubernetes.io/component: node
-            app.kubernetes.io/instance: slotcore
-            app.kubernetes.io/name: slotcore
-        maxSkew: 1
-        topologyKey: kubernetes.io/hostname
-        whenUnsatisfiable: ScheduleAnyway
-      - labelSelector:
-          matchLabels:
-            app.kubernetes.io/component: node
-            app.kubernetes.io/instance: slotcore
-            app.kubernetes.io/name: slotcore
-        maxSkew: 1
-        topologyKey: topology.kubernetes.io/zone
-        whenUnsatisfiable: ScheduleAnyway
       terminationGracePeriodSeconds: 60
       containers:
         - name: node
@@ -932,6 +936,25 @@ spec:
       annotations:
         checksum/config: c15069fd79561b244956f53706d781f9fe4385c70056d801d47f060339d4965b
     spec:
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: sentinel
+                  app.kubernetes.io/instance: slotcore
+                  app.kubernetes.io/name: slotcore
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: sentinel
+                  app.kubernetes.io/instance: slotcore
+                  app.kubernetes.io/name: slotcore
+              topologyKey: topology.kubernetes.io/zone
+            weight: 100
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
@@ -942,23 +965,6 @@ spec:
         runAsUser: 10001
         seccompProfile:
           type: RuntimeDefault
-      topologySpreadConstraints:
-      - labelSelector:
-          matchLabels:
-            app.kubernetes.io/component: sentinel
-            app.kubernetes.io/instance: slotcore
-            app.kubernetes.io/name: slotcore
-        maxSkew: 1
-        topologyKey: kubernetes.io/hostname
-        whenUnsatisfiable: ScheduleAnyway
-      - labelSelector:
-          matchLabels:
-            app.kubernetes.io/component: sentinel
-            app.kubernetes.io/instance: slotcore
-            app.kubernetes.io/name: slotcore
-        maxSkew: 1
-        topologyKey: topology.kubernetes.io/zone
-        whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: sentinel
           image: "redis:7.2"

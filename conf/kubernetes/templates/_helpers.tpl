@@ -61,13 +61,39 @@ annotations:
 {{- range $values.image.pullSecrets -}}
 {{- $_ = set $spec "imagePullSecrets" (append ($spec.imagePullSecrets | default list) (dict "name" .)) -}}
 {{- end -}}
+{{- $extra := $values.extraPodSpec | default dict | deepCopy -}}
 {{- if has $component (list "node" "sentinel" "proxy") -}}
-{{- $rule := dict "maxSkew" 1 "labelSelector" (dict "matchLabels" (include "slotcore.selector" . | fromYaml)) -}}
-{{- $hosts := merge (dict "topologyKey" "kubernetes.io/hostname" "whenUnsatisfiable" $values.spread.hosts) $rule -}}
-{{- $zones := merge (dict "topologyKey" "topology.kubernetes.io/zone" "whenUnsatisfiable" $values.spread.zones) $rule -}}
-{{- $_ = set $spec "topologySpreadConstraints" (list $hosts $zones) -}}
+{{- $spread := include "slotcore.spread" . | fromYaml -}}
+{{- with $spread.required }}{{ $_ = set $spec "topologySpreadConstraints" . }}{{ end -}}
+{{- with $spread.preferred -}}
+{{- /* The merge replaces a list, so the user's terms are joined with these first. */ -}}
+{{- $key := "preferredDuringSchedulingIgnoredDuringExecution" -}}
+{{- $terms := concat . (get (($extra.affinity).podAntiAffinity | default dict) $key | default list) -}}
+{{- $extra = mergeOverwrite $extra (dict "affinity" (dict "podAntiAffinity" (dict $key $terms))) -}}
 {{- end -}}
-{{- mergeOverwrite $spec ($values.extraPodSpec | default dict) | toYaml -}}
+{{- end -}}
+{{- mergeOverwrite $spec $extra | toYaml -}}
+{{- end }}
+
+{{/*
+What keeps the pods of a component apart: `required` spread constraints, and `preferred` terms of anti-affinity.
+A preference is no spread constraint, because the scheduler ignores all of those for a host that lacks one of their labels.
+*/}}
+{{- define "slotcore.spread" -}}
+{{- $spread := (first .).Values.spread -}}
+{{- $pods := dict "matchLabels" (include "slotcore.selector" . | fromYaml) -}}
+{{- $required := list -}}
+{{- $preferred := list -}}
+{{- range $label, $rule := dict "kubernetes.io/hostname" $spread.hosts "topology.kubernetes.io/zone" $spread.zones -}}
+{{- $term := dict "topologyKey" $label "labelSelector" $pods -}}
+{{- if eq $rule "DoNotSchedule" -}}
+{{- /* Without Honor, a host that takes no pods, such as that of the control plane, would limit all others to one. */ -}}
+{{- $required = append $required (merge $term (dict "maxSkew" 1 "whenUnsatisfiable" $rule "nodeTaintsPolicy" "Honor")) -}}
+{{- else -}}
+{{- $preferred = append $preferred (dict "weight" 100 "podAffinityTerm" $term) -}}
+{{- end -}}
+{{- end -}}
+{{- dict "required" $required "preferred" $preferred | toYaml -}}
 {{- end }}
 
 {{/* The volumes of all pods. The component names their ConfigMap. */}}

@@ -1,4 +1,5 @@
-//! Reads text as people and their tools save it: configuration, ACL, password and PEM files, variables and options.
+//! Reads text as people and their tools save it: configuration, ACL, password and PEM files, manifests, nodes.conf,
+//! variables and options.
 //!
 //! Editors and shells add byte order marks, write UTF-16, end lines with CR or CRLF, and leave white space at the end.
 //! These functions give the clean form, so that no reader takes such bytes for a part of a name or a password. Bytes
@@ -34,6 +35,21 @@ pub fn read_bytes(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
 /// Those of [`to_utf8`], or the text has a NUL byte.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
     to_utf8(bytes).and_then(|text| if text.contains(&0) { Err(HAS_NUL) } else { Ok(text) })
+}
+
+/// The number of the line for which [`decode`] refuses these bytes, from 1. It is 0 if no single line is at fault.
+pub fn undecodable_line(bytes: &[u8]) -> u64 {
+    let Ok(text) = to_utf8(bytes) else { return 0 };
+    (1..).zip(lines(&text)).find(|(_, line)| line.contains(&0)).map_or(0, |(number, _)| number)
+}
+
+/// Like [`decode`], but also ends lines with LF and removes invisible characters from both ends of each. The lines keep
+/// their numbers.
+///
+/// # Errors
+/// Those of [`decode`].
+pub fn normalize(bytes: &[u8]) -> Result<Vec<u8>, &'static str> {
+    Ok(lines(&decode(bytes)?).map(trim).collect::<Vec<_>>().join(&b'\n'))
 }
 
 /// Converts UTF-16, with or without a byte order mark, to UTF-8. Other text stays as it is. [`lines`] removes the mark.
@@ -102,6 +118,29 @@ pub fn trim_line_ends(value: &[u8]) -> &[u8] {
 /// Whether a character is white space of Unicode, has no width, or is the end-of-file mark of DOS.
 pub fn is_invisible(character: char) -> bool {
     character.is_whitespace() || matches!(character, '\u{feff}' | '\u{200b}' | '\u{1a}')
+}
+
+/// The `reason` for refusing `line`, followed by what [`lookalike`] finds in it.
+pub fn with_lookalike(reason: &str, line: &[u8]) -> String {
+    lookalike(line).map_or_else(|| reason.to_owned(), |found| format!("{reason}. {found}"))
+}
+
+/// Names the first character of a line that cannot be seen or passes for one of ASCII, and what to do about it. Word
+/// processors, web pages and terminals put such characters into copied text.
+pub fn lookalike(line: &[u8]) -> Option<String> {
+    let describe = |character: char| {
+        let (kind, remedy) = match character {
+            '\t' | '\n' | '\r' | ' ' => return None,
+            '\u{2018}'..='\u{201f}' => ("typographic quote", "Replace it with a plain one"),
+            '\u{2010}'..='\u{2015}' | '\u{2212}' => ("typographic dash", "Replace it with a hyphen"),
+            '\u{ad}' | '\u{200c}'..='\u{200f}' | '\u{2060}' => ("invisible character", "Remove it"),
+            _ if is_invisible(character) => ("invisible character", "Replace it with a blank"),
+            _ if character.is_control() => ("control character", "Remove it"),
+            _ => return None,
+        };
+        Some(format!("The line has the {kind} U+{:04X}. {remedy}", u32::from(character)))
+    };
+    String::from_utf8_lossy(line).chars().find_map(describe)
 }
 
 fn trim_end(text: &[u8]) -> &[u8] {

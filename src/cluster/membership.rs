@@ -21,6 +21,7 @@ use crate::base::clock::Clock;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::base::slot::SlotSet;
+use crate::base::text;
 use crate::config::Config;
 
 /// The file is brought to the disk this often at most, but for what nobody may know before: the core waits for the disk meanwhile, and a
@@ -73,7 +74,9 @@ impl Membership {
         ClusterSettings::check_ports(config)?;
         let name = config.cluster_config_file.as_str();
         let settings = ClusterSettings::of(config);
-        let (mut file, mut content) = NodesFile::open(name)?;
+        let (mut file, stored) = NodesFile::open(name)?;
+        // An editor may have saved the file. One with the zeros of a power loss stays as it is.
+        let mut content = text::normalize(&stored).unwrap_or_else(|_| stored.clone());
         if !nodes_conf::is_complete(&content)
             && let Some(synced) = file.last_synced().map_err(|error| format!("Can't read {name}.synced: {error}"))?
             && nodes_conf::is_complete(&synced)
@@ -99,7 +102,7 @@ impl Membership {
         };
         // An older version's file, or one whose announced address is another one now, is brought up to date.
         let text = nodes_conf::format(&state);
-        let is_outdated = file.is_unsynced() || text.as_bytes() != content;
+        let is_outdated = file.is_unsynced() || text.as_bytes() != stored;
         let saved = if is_outdated { file.save(text.as_bytes()) } else { Ok(()) };
         let mut machine = Machine::new(state, Random::new(random.next_u64()), now(clock));
         // A node without data files loads nothing, so nothing else would tell the machine.

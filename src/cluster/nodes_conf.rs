@@ -16,6 +16,7 @@ use crate::base::hex::{HEX_ID_LEN, HexId};
 use crate::base::leadership::HistoryMark;
 use crate::base::random::Random;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
+use crate::base::text::with_lookalike;
 use crate::base::words::{is_bare, split_words};
 use crate::config::announced_ip;
 
@@ -112,7 +113,7 @@ fn parse_lines(
     let mut reader = NodesConfReader::new(now, settings.tls_cluster);
     let mut last = 0;
     for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
-        let damage = |reason: String| Damage { line: number + 1, reason };
+        let damage = |reason: String| Damage { line: number + 1, reason: with_lookalike(&reason, line) };
         let words = split_words(line).ok_or_else(|| damage("a quote is not closed".to_owned()))?;
         if words.is_empty() {
             continue;

@@ -14,7 +14,7 @@ use super::value::Origin;
 use super::words::system_reason;
 use super::{Config, Flags, lookup};
 use crate::acl::{DEFAULT_USER, Dialect, PasswordDigest, User, Users};
-use crate::base::text::{decode, lines, trim};
+use crate::base::text::{decode, lines, lookalike, trim, undecodable_line, with_lookalike};
 
 /// Redis's reason for a line that cannot be split.
 const UNBALANCED: &str = "Unbalanced quotes in configuration line";
@@ -144,7 +144,8 @@ pub fn load(sources: Sources<'_>) -> Result<Loaded, ConfigError> {
     let aclfile_rows = config.rows_of_aclfile()?;
     let users = config.users_with(&aclfile_rows, Dialect::TRUSTING.check_command)?;
     config.find_own_password(&passwords, &users[DEFAULT_USER]);
-    let warnings = finish(&mut config, &users)?;
+    let mut warnings = finish(&mut config, &users)?;
+    warnings.extend(config.warnings_about_users(&aclfile_rows, &users));
     Ok(Loaded { config, users, aclfile_rows, warnings })
 }
 
@@ -257,7 +258,8 @@ fn bad_directive(name: &[u8]) -> String {
     let name = String::from_utf8_lossy(name);
     match name.chars().find(|character| *character == '=' || !character.is_ascii_graphic()) {
         Some('=') => format!("{BAD_DIRECTIVE}: {EQUALS_SIGN}"),
-        Some(odd) if odd != ' ' => {
+        // The reader of the line names a character that looks like another.
+        Some(odd) if odd != ' ' && lookalike(name.as_bytes()).is_none() => {
             format!("{BAD_DIRECTIVE}: the name has the character U+{:04X}. Check the encoding", u32::from(odd))
         }
         _ => BAD_DIRECTIVE.to_owned(),
@@ -315,7 +317,8 @@ impl ConfigReader {
 
     /// Reads the contents of a file, in whichever encoding it was saved.
     fn file(&mut self, name: &str, contents: &[u8], depth: usize) -> Result<(), ConfigError> {
-        let text = decode(contents).map_err(|reason| ConfigError::of_file(name, reason))?;
+        let text = decode(contents)
+            .map_err(|reason| ConfigError { line: undecodable_line(contents), ..ConfigError::of_file(name, reason) })?;
         self.text(name, &text, depth)
     }
 
@@ -326,7 +329,14 @@ impl ConfigReader {
                 continue;
             }
             let shown = without_secrets(line);
-            self.line(line, LineOrigin { file: Some(name.to_owned()), line: number, text: shown }, depth)?;
+            let place = LineOrigin { file: Some(name.to_owned()), line: number, text: shown };
+            self.line(line, place, depth).map_err(|mut error| {
+                // The error of an included file is about another line.
+                if error.line == number && error.file.as_deref() == Some(name) {
+                    error.reason = with_lookalike(&error.reason, line);
+                }
+                error
+            })?;
         }
         Ok(())
     }

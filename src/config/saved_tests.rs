@@ -96,6 +96,10 @@ fn a_line_that_only_looks_right_is_refused_with_the_cause_and_without_its_passwo
         ("bind = 127.0.0.1", "equals sign"),
         ("requirepass:top.secret word", "Bad directive"),
         ("requirepass\u{a0}top.secret word", "U+00A0"),
+        ("maxmemory \u{a0}1gb", "U+00A0"),
+        ("requirepass “top secret”", "quote U+201C"),
+        ("\u{1b}[32mport 1", "control character U+001B"),
+        ("user default on >secret –@dangerous", "dash U+2013"),
         ("user default on\u{a0}>secret", "U+00A0"),
         ("user default on >secret\u{a0}~* +@all", "U+00A0"),
     ];

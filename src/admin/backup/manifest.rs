@@ -5,13 +5,14 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use miniserde::{Deserialize, Serialize, json};
+use miniserde::Serialize;
+use miniserde::json::Value;
 use sha2::{Digest, Sha256};
 
 use super::file_failure;
+use super::json::{self, field};
 use crate::admin::Failure;
 use crate::admin::monitor::text::printable;
 use crate::base::hex;
@@ -22,8 +23,11 @@ pub const MARKER_FILE: &str = "INCOMPLETE";
 pub const SHARD_PREFIX: &str = "shard-";
 /// Grows when an older release would restore a backup wrongly. New fields alone do not change it.
 pub const FORMAT: u64 = 1;
+/// What messages call the types of fields.
+const NUMBER: &str = "a whole number";
+const TEXT: &str = "a string";
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize)]
 pub struct Manifest {
     pub format: u64,
     /// When the backup began, in milliseconds since the unix epoch. It has every write that was acknowledged by then.
@@ -32,7 +36,7 @@ pub struct Manifest {
 }
 
 /// The snapshot of one shard.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize)]
 pub struct ShardFile {
     /// A name in the same folder.
     pub file: String,
@@ -47,21 +51,6 @@ pub struct ShardFile {
     pub sha256: String,
 }
 
-/// A node in the `nodes.json` that `redis-cli --cluster backup` writes.
-#[derive(Deserialize)]
-struct ListedNode {
-    /// The node's id, which is also part of the name of its file.
-    name: String,
-    /// The id of its primary, if it is a replica.
-    replicate: Option<String>,
-}
-
-/// The field that every format has.
-#[derive(Deserialize)]
-struct Header {
-    format: u64,
-}
-
 impl Manifest {
     /// Reads the manifest of `folder`. Returns `None` if it has none.
     ///
@@ -69,22 +58,21 @@ impl Manifest {
     /// The manifest is unreadable, damaged, or of a later format.
     pub fn read(folder: &Path) -> Result<Option<Manifest>, Failure> {
         let path = folder.join(MANIFEST_FILE);
-        match fs::read_to_string(&path) {
-            Ok(text) => {
-                Manifest::parse(&text).map(Some).map_err(|why| Failure::line(format!("{}: {why}", path.display())))
-            }
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(file_failure(&path, &error)),
-        }
+        let manifest = json::read(&path)?.as_ref().map(Manifest::parse).transpose();
+        manifest.map_err(|why| Failure::line(format!("{}: {why}", path.display())))
     }
 
-    fn parse(text: &str) -> Result<Manifest, String> {
-        let damaged = |_| "this is not the manifest of a backup, or it is damaged".to_owned();
-        let Header { format } = json::from_str(text).map_err(damaged)?;
+    fn parse(value: &Value) -> Result<Manifest, String> {
+        let format =
+            field(value, "format", NUMBER).map_err(|why| format!("this is not the manifest of a backup: {why}"))?;
         if format != FORMAT {
             return Err(format!("the backup has format {format}, and this release reads format {FORMAT}"));
         }
-        let manifest: Manifest = json::from_str(text).map_err(damaged)?;
+        let shards: Vec<Value> = field(value, "shards", "a list")?;
+        let shard =
+            |(number, shard): (usize, &Value)| ShardFile::parse(shard).map_err(|why| format!("shard {number}: {why}"));
+        let shards = (1..).zip(&shards).map(shard).collect::<Result<_, _>>()?;
+        let manifest = Manifest { format, time_ms: field(value, "time_ms", NUMBER)?, shards };
         if let Some(shard) =
             manifest.shards.iter().find(|shard| Path::new(&shard.file).file_name() != Some(OsStr::new(&shard.file)))
         {
@@ -99,11 +87,22 @@ impl Manifest {
     }
 
     pub fn to_json(&self) -> String {
-        json::to_string(self) + "\n"
+        miniserde::json::to_string(self) + "\n"
     }
 }
 
 impl ShardFile {
+    fn parse(value: &Value) -> Result<ShardFile, String> {
+        Ok(ShardFile {
+            file: field(value, "file", TEXT)?,
+            source: field(value, "source", TEXT)?,
+            slots: field(value, "slots", "a list of ranges such as [0, 16383]")?,
+            keys: field(value, "keys", NUMBER)?,
+            bytes: field(value, "bytes", NUMBER)?,
+            sha256: field(value, "sha256", TEXT)?,
+        })
+    }
+
     pub fn slot_set(&self) -> SlotSet {
         let mut slots = SlotSet::new();
         let numbers = self.slots.iter().flat_map(|(first, last)| *first..=*last);
@@ -133,18 +132,24 @@ pub fn is_shard_file(path: &Path) -> bool {
 /// The list of nodes is unreadable or damaged.
 pub fn missing_primary(folder: &Path, files: &[PathBuf]) -> Result<Option<String>, Failure> {
     let path = folder.join("nodes.json");
-    let text = match fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(file_failure(&path, &error)),
-    };
-    let nodes: Vec<ListedNode> = json::from_str(&text).map_err(|_| {
-        Failure::line(format!("{} is damaged; to load the RDB files anyway, name these files", path.display()))
-    })?;
+    let with_advice = |why: String| Failure::line(format!("{why}; to load the RDB files anyway, name these files"));
+    let Some(nodes) = json::read(&path).map_err(|failure| with_advice(failure.text()))? else { return Ok(None) };
+    let primaries = primary_ids(&nodes).map_err(|why| with_advice(format!("{} is damaged: {why}", path.display())))?;
     let names: Vec<_> = files.iter().filter_map(|file| file.file_name()).map(OsStr::to_string_lossy).collect();
-    let mut primaries =
-        nodes.into_iter().filter(|node| node.replicate.is_none()).map(|node| printable(node.name.as_bytes()));
-    Ok(primaries.find(|id| !names.iter().any(|name| name.contains(id.as_str()))))
+    Ok(primaries.into_iter().find(|id| !names.iter().any(|name| name.contains(id.as_str()))))
+}
+
+/// The primaries in the `nodes.json` that `redis-cli --cluster backup` writes. Each id is part of the name of a file.
+fn primary_ids(nodes: &Value) -> Result<Vec<String>, String> {
+    let Value::Array(nodes) = nodes else { return Err("it is not a list of nodes".to_owned()) };
+    let mut ids = Vec::new();
+    for node in nodes.iter() {
+        let id: String = field(node, "name", TEXT)?;
+        if field::<Option<String>>(node, "replicate", TEXT)?.is_none() {
+            ids.push(printable(id.as_bytes()));
+        }
+    }
+    Ok(ids)
 }
 
 /// Returns the files in `folder` whose names end in `.rdb`, sorted.

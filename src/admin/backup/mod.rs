@@ -18,7 +18,7 @@
 //! | `history` | whether the target has lost writes in a restart or a failover, or has evicted keys |
 //! | `values` | the two cases in which a value is decoded |
 //! | `fields` | hashes whose fields expire |
-//! | `manifest` | the files of a backup folder |
+//! | `manifest`, `json` | the files of a backup folder, and the reader of those in JSON |
 //! | `save`, `restore`, `import` | the three subcommands |
 //! | `follow`, `writes`, `expiries` | `import --follow`: its course and end, the source's writes, suspended expiries |
 //! | `probe`, `key_positions` | for `--follow`: the state of the source, and the keys of its commands |
@@ -29,6 +29,7 @@ mod fields;
 mod follow;
 mod history;
 mod import;
+mod json;
 mod key_positions;
 mod layout;
 mod libraries;

@@ -3,6 +3,8 @@
 //! The passwords of a line win over `requirepass`, as in Redis, but its `nopass` does not. Of two lines for one user in different files, the later one
 //! counts. No error shows a password.
 
+mod invisible;
+
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
@@ -13,9 +15,10 @@ use super::include;
 use super::words::system_reason;
 use super::{AclPubsubDefault, Config, Environment, password_file, process_variables};
 use crate::acl::{
-    self, CommandCheck, DEFAULT_USER, Dialect, KeyPattern, KeyUse, Notation, PasswordDigest, Selector, User, Users,
+    self, CommandCheck, DEFAULT_USER, Dialect, KeyPattern, KeyUse, Notation, PasswordDigest, RuleFault, Selector, User,
+    Users,
 };
-use crate::base::text::{decode, is_invisible, lines, trim};
+use crate::base::text::{decode, lines, trim, undecodable_line, with_lookalike};
 
 const BOTH_PLACES: &str = "Users are defined in the configuration and in an aclfile. Move this line to the aclfile";
 const OTHER_PASSWORD: &str = "the command line, the environment, the aclfile or an included file has another password, which would be back after a restart. Change it there first";
@@ -29,7 +32,7 @@ impl Config {
         Dialect { grants_channels: self.acl_pubsub_default == AclPubsubDefault::AllChannels, check_command }
     }
 
-    /// The users that the next start would have: for ACL LOAD.
+    /// The users that the next start would have: for ACL LOAD. Logs what the start would warn about.
     ///
     /// # Errors
     /// The first line that is wrong, or the `aclfile` cannot be read again.
@@ -37,7 +40,10 @@ impl Config {
         if self.aclfile_is_piped() {
             return Err(ConfigError::whole(&format!("'{}' is no file, and cannot be read again", self.aclfile)));
         }
-        self.users_with(&self.rows_of_aclfile()?, check_command)
+        let rows = self.rows_of_aclfile()?;
+        let users = self.users_with(&rows, check_command)?;
+        self.warnings_about_users(&rows, &users).iter().for_each(|warning| tracing::warn!("{warning}"));
+        Ok(users)
     }
 
     /// The users of the configuration and of these lines of the `aclfile`. The default user is always among them: without
@@ -73,6 +79,29 @@ impl Config {
         Ok(users)
     }
 
+    /// Lines for the log about `users` that are valid, but probably not meant. `in_file` are the lines of the `aclfile`.
+    pub(super) fn warnings_about_users(&self, in_file: &[FileRow], users: &Users) -> Vec<String> {
+        let about_invisible = |row: &FileRow| {
+            let code = u32::from(invisible::as_separator(&row.words)?);
+            let (file, line) = (row.place.file.as_deref()?, row.place.line);
+            Some(format!(
+                "Line {line} of {file} has the invisible character U+{code:04X}. It is part of a name or a pattern, and \
+                 separates no rules"
+            ))
+        };
+        let mut warnings: Vec<String> = self.user_rows().chain(in_file).filter_map(about_invisible).collect();
+        let has_default = in_file.iter().any(|row| row.words.get(1).is_some_and(|name| name == DEFAULT_USER));
+        if !self.aclfile.is_empty() && !has_default && users[DEFAULT_USER].is_open() {
+            let lack = if in_file.is_empty() { "is empty" } else { "has no line for the user default" };
+            warnings.push(format!(
+                "The aclfile '{}' {lack}, so this node is open: clients may run all commands without a password. Add \
+                 'user default off' and users with passwords, or set requirepass",
+                self.aclfile
+            ));
+        }
+        warnings
+    }
+
     /// Whether clients must log in, as far as the configuration tells.
     pub fn asks_password(&self) -> bool {
         !self.requirepass.is_empty() || self.default_user.as_ref().is_some_and(|user| !user.is_open())
@@ -102,7 +131,11 @@ impl Config {
             self.error_at("aclfile", &reason)
         })?;
         let text = decode(&text).map_err(|reason| {
-            self.error_at("aclfile", &format!("Error loading ACLs from '{}': {reason}", self.aclfile))
+            let place = match undecodable_line(&text) {
+                0 => String::new(),
+                number => format!(", line {number}"),
+            };
+            self.error_at("aclfile", &format!("Error loading ACLs from '{}'{place}: {reason}", self.aclfile))
         })?;
         let lines = (1..).zip(lines(&text).map(trim));
         let row = |(number, line)| FileRow {
@@ -198,20 +231,19 @@ impl Config {
 
 /// The name and the user that a line defines.
 ///
-/// A no-break space or the like looks like the end of a rule and is not. It is refused in a password, and is named as
-/// the cause if the line is wrong.
+/// An invisible character is refused in a password, and where it stands for a blank. A line that a node has saved is
+/// exempt, since it must open again.
 fn read_user(row: &FileRow, dialect: Dialect) -> Result<(&[u8], User), ConfigError> {
-    let user = parse_user(row, dialect);
-    let mut suspects =
-        row.words.iter().enumerate().filter(|(at, word)| user.is_err() || *at > 1 && word.starts_with(b">"));
-    let is_odd = |character: &char| !character.is_ascii() && is_invisible(*character);
-    match suspects.find_map(|(_, word)| String::from_utf8_lossy(word).chars().find(is_odd)) {
-        Some(odd) => Err(row.error(&format!(
+    let (name, user) = parse_user(row, dialect)
+        .map_err(|error| ConfigError { reason: with_lookalike(&error.reason, &row.words.join(&b' ')), ..error })?;
+    let as_separator = || invisible::as_separator(&row.words).filter(|_| !invisible::is_as_saved(&row.words, &user));
+    match invisible::in_password(&row.words).or_else(as_separator) {
+        Some(character) => Err(row.error(&format!(
             "The line has the invisible character U+{:04X}. Replace it with a blank. If it is part of a password, give \
              the password's SHA-256",
-            u32::from(odd)
+            u32::from(character)
         ))),
-        None => user,
+        None => Ok((name, user)),
     }
 }
 
@@ -228,7 +260,11 @@ fn parse_user(row: &FileRow, dialect: Dialect) -> Result<(&[u8], User), ConfigEr
             Some(rule) => format!("Error in applying operation '{rule}'"),
             None => "Error in user declaration".to_owned(),
         };
-        row.error(&format!("{place}: {}", error.fault.text()))
+        // The rule itself may be a password.
+        let position =
+            row.words.iter().skip(2).position(|word| *word == error.rule).filter(|_| error.fault == RuleFault::Syntax);
+        let position = position.map_or_else(String::new, |at| format!(" in word {}", at + 3));
+        row.error(&format!("{place}: {}{position}", error.fault.text()))
     })?;
     Ok((name, user))
 }

@@ -57,7 +57,7 @@ fn the_line_beside_an_aclfile_stays_whatever_has_become_of_the_default_user() {
 #[test]
 fn a_wrong_line_is_named_without_its_passwords() {
     for (text, line, reason) in [
-        ("port 1\nuser a on >hidden hidden", 2, "Error in user declaration: Syntax error"),
+        ("port 1\nuser a on >hidden hidden", 2, "Error in user declaration: Syntax error in word 5"),
         ("user a #hidden", 1, "Error in user declaration: The password hash must be"),
         ("user a >hidden (+get", 1, "Error in user declaration: Unmatched parenthesis"),
         ("user a >hidden\nuser a", 2, "Duplicate user 'a'"),
@@ -190,4 +190,40 @@ fn a_password_from_the_environment_replaces_only_the_passwords_of_the_default_us
         assert_eq!(["old", "new"].map(|word| accepts(&loaded, word)), accepted);
         assert_eq!((loaded.users.len(), &loaded.users[DEFAULT_USER].root), (2, &plain.users[DEFAULT_USER].root));
     }
+}
+
+#[test]
+fn an_invisible_character_in_the_place_of_a_blank_is_refused() {
+    for line in [
+        "user app on +@all ~* &app:*_-@dangerous",
+        "user app on +@all ~app:*_db=0",
+        "user app on +@all ~app:*_ -keys",
+        "user app on +@all ~app:*_>secret",
+        "user app on +select|0_-keys",
+        "user app on (+@all ~app:*_-keys)",
+        "user default_off",
+        "user default_ off",
+        "user _default off",
+    ] {
+        for (character, code) in [("\u{a0}", "U+00A0"), ("\u{202f}", "U+202F"), ("\u{200b}", "U+200B")] {
+            let error = read(format!("port 1\n{}", line.replace('_', character)).as_bytes(), b"").unwrap_err();
+            assert!(error.line == 2 && error.reason.contains(code), "{line}: {error}");
+        }
+    }
+}
+
+#[test]
+fn an_invisible_character_inside_a_name_or_a_pattern_stays() {
+    let loaded = read("user Jo\u{a0}Doe on ~New\u{a0}York:* &at\u{a0}-5".as_bytes(), b"").unwrap();
+    assert_eq!(loaded.users["Jo\u{a0}Doe".as_bytes()].root.key_rules(), ["~New\u{a0}York:*".as_bytes()]);
+    assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
+}
+
+#[test]
+fn a_saved_user_opens_whatever_its_patterns_have() {
+    let rules = ["on", "~a\u{a0}", "&b\u{a0}-@dangerous", "+@all", "(+get ~c\u{a0}on)"].map(Vec::from);
+    let user = User::new(Dialect::TRUSTING).with_rules(&rules, Dialect::TRUSTING).unwrap();
+    let loaded = read(&acl::write_line(b"app", &user, Notation::Configuration), b"").unwrap();
+    assert_eq!(loaded.users[&b"app"[..]], user);
+    assert!(loaded.warnings[0].contains("Line 1 of standard input has the invisible character U+00A0"));
 }

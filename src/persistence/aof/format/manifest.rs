@@ -12,9 +12,13 @@
 //! RDB files, over all bytes of the manifest but its own digits, so that no byte can change unnoticed. Redis skips the line, and leaves it
 //! out when it writes the manifest anew: a manifest without it is taken as it is. A comment that has one of the seal's words and is no
 //! seal is a seal that was damaged.
+//!
+//! What an editor adds when it saves the file does not count, nor for the checksum: another encoding, other line ends,
+//! blanks at the end of a line, and empty lines.
 
 use std::fmt;
 
+use crate::base::text::{lines, to_utf8, with_lookalike};
 use crate::base::words::{is_bare, quote_into, split_words};
 use crate::persistence::rdb::Checksum;
 
@@ -28,6 +32,8 @@ const SEAL_DIGITS: usize = 16;
 const SEAL_WORDS: [&[u8]; 2] = [b"slotcore", b"crc64"];
 const SEAL_BROKEN: &str = "The checksum of slotcore's own line does not match the manifest, which was damaged or edited. \
                            If its other lines are as they should be, remove this line, or run 'slotcore check-aof --fix' on it";
+const NO_LINE_END: &str =
+    "The last line has no line end, so the manifest may be cut off. If it is whole, add the line end";
 
 /// One file of the folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +71,7 @@ impl fmt::Display for ManifestError {
             return f.write_str(self.reason);
         }
         let line = String::from_utf8_lossy(&self.line);
-        write!(f, "line {} '{}': {}", self.line_number, line.escape_debug(), self.reason)
+        write!(f, "line {} '{}': {}", self.line_number, line.escape_debug(), with_lookalike(self.reason, &self.line))
     }
 }
 
@@ -75,11 +81,10 @@ impl Manifest {
     /// # Errors
     /// The first line that is not as Redis writes it, or the seal that does not match.
     pub fn parse(text: &[u8]) -> Result<Manifest, ManifestError> {
-        let mut seals = Vec::new();
-        let mut manifest = Manifest::default();
-        manifest.take_lines(text, |seal| seals.push(seal))?;
-        for seal in seals {
-            let writers = check_seal(text, &seal).ok_or_else(|| error_at(seal.number, seal.bytes, SEAL_BROKEN))?;
+        let lines = Line::all(text)?;
+        let mut manifest = Manifest::of_lines(&lines)?;
+        for (at, seal) in lines.iter().enumerate().filter(|(_, line)| line.is_seal()) {
+            let writers = check_seal(&lines, at).ok_or_else(|| seal.error(SEAL_BROKEN))?;
             manifest.writers = Some(if writers > manifest.increments.len() { 0 } else { writers });
         }
         Ok(manifest)
@@ -90,34 +95,20 @@ impl Manifest {
     /// # Errors
     /// The first line that is not as Redis writes it.
     pub fn parse_unsealed(text: &[u8]) -> Result<Manifest, ManifestError> {
-        let mut manifest = Manifest { writers: Some(0), ..Manifest::default() };
-        manifest.take_lines(text, |_| ())?;
-        Ok(manifest)
+        Ok(Manifest { writers: Some(0), ..Manifest::of_lines(&Line::all(text)?)? })
     }
 
-    /// Reads the lines; `sealed` gets those that are a seal, or what is left of one.
-    fn take_lines<'a>(&mut self, text: &'a [u8], mut sealed: impl FnMut(Line<'a>)) -> Result<(), ManifestError> {
-        if text.is_empty() {
-            return Err(error_at(0, b"", "Found an empty AOF manifest"));
+    fn of_lines(lines: &[Line]) -> Result<Manifest, ManifestError> {
+        let mut manifest = Manifest::default();
+        for line in lines.iter().filter(|line| !line.bytes.starts_with(b"#")) {
+            manifest.take_line(&line.bytes).map_err(|reason| line.error(reason))?;
         }
-        let mut end = 0;
-        for (bytes, number) in text.split_inclusive(|byte| *byte == b'\n').zip(1..) {
-            end += bytes.len();
-            match bytes.first() {
-                Some(b'#') if SEAL_WORDS.iter().any(|word| memchr::memmem::find(bytes, word).is_some()) => {
-                    sealed(Line { number, end, bytes });
-                }
-                Some(b'#') if bytes.ends_with(b"\n") => {}
-                _ => self.take_line(bytes).map_err(|reason| error_at(number, bytes, reason))?,
-            }
-        }
-        Ok(())
+        Ok(manifest)
     }
 
     fn take_line(&mut self, line: &[u8]) -> Result<(), &'static str> {
         const MALFORMED: &str = "Invalid AOF manifest file format";
-        // Redis takes a comment that ends with the file; here it is what is left of more.
-        if !line.ends_with(b"\n") || line.len() > LINE_BYTES_MAX {
+        if line.len() > LINE_BYTES_MAX {
             return Err("The AOF manifest file contains too long line");
         }
         let words = split_words(line).filter(|words| words.len() >= 6 && words.len() % 2 == 0).ok_or(MALFORMED)?;
@@ -206,27 +197,52 @@ impl Manifest {
     }
 }
 
-/// A line of a manifest.
-struct Line<'a> {
+/// A line of a manifest that is not empty.
+struct Line {
     /// From 1.
     number: usize,
-    /// Where in the manifest it ends.
-    end: usize,
-    /// With the line's end.
-    bytes: &'a [u8],
+    /// As a node writes it: in UTF-8, without blanks at the end, and with LF.
+    bytes: Vec<u8>,
 }
 
-/// What a seal says of writers, if it is whole and matches the manifest.
-fn check_seal(text: &[u8], seal: &Line<'_>) -> Option<usize> {
-    let line = seal.bytes.strip_prefix(SEAL)?.strip_suffix(b"\n")?;
-    let (count, digits) = line.split_at_checked(line.len().checked_sub(SEAL_DIGITS)?)?;
-    let count = match count.strip_suffix(SEAL_CHECKSUM)? {
+impl Line {
+    /// The lines of a manifest. There is at least one.
+    fn all(text: &[u8]) -> Result<Vec<Line>, ManifestError> {
+        let text = to_utf8(text).map_err(|reason| error_at(0, b"", reason))?;
+        let mut all = Vec::new();
+        let mut numbered = lines(&text).zip(1..).peekable();
+        while let Some((bytes, number)) = numbered.next() {
+            let Some(last) = bytes.iter().rposition(|byte| !matches!(byte, b' ' | b'\t')) else { continue };
+            if numbered.peek().is_none() {
+                return Err(error_at(number, bytes, NO_LINE_END));
+            }
+            all.push(Line { number, bytes: [&bytes[..=last], b"\n"].concat() });
+        }
+        if all.is_empty() { Err(error_at(0, b"", "Found an empty AOF manifest")) } else { Ok(all) }
+    }
+
+    /// Whether this is a seal, or what is left of one.
+    fn is_seal(&self) -> bool {
+        self.bytes.starts_with(b"#") && SEAL_WORDS.iter().any(|word| memchr::memmem::find(&self.bytes, word).is_some())
+    }
+
+    fn error(&self, reason: &'static str) -> ManifestError {
+        error_at(self.number, &self.bytes, reason)
+    }
+}
+
+/// What the seal in `lines[at]` says of writers, if it is whole and matches the manifest.
+fn check_seal(lines: &[Line], at: usize) -> Option<usize> {
+    let seal = lines[at].bytes.strip_suffix(b"\n")?;
+    let (start, digits) = seal.split_at_checked(seal.len().checked_sub(SEAL_DIGITS)?)?;
+    let count = match start.strip_prefix(SEAL)?.strip_suffix(SEAL_CHECKSUM)? {
         b"0" => 0,
         count => usize::try_from(parse_sequence(count)?).ok()?,
     };
-    let tail_at = seal.end - 1;
-    let (head, tail) = (text.get(..tail_at - SEAL_DIGITS)?, text.get(tail_at..)?);
-    (digits == seal_digits(head, tail).as_bytes()).then_some(count)
+    let joined = |lines: &[Line]| lines.iter().flat_map(|line| &line.bytes).copied().collect::<Vec<u8>>();
+    let head = [&joined(&lines[..at]), start].concat();
+    let tail = [&b"\n"[..], &joined(&lines[at + 1..])].concat();
+    (digits == seal_digits(&head, &tail).as_bytes()).then_some(count)
 }
 
 /// The digits that stand between these bytes.
@@ -300,10 +316,9 @@ mod tests {
     fn a_damaged_manifest_is_refused_with_its_line_and_redis_s_reason() {
         for (text, expected) in [
             ("", "Found an empty AOF manifest"),
-            ("\n", "line 1 '': Invalid AOF manifest file format"),
+            ("\n", "Found an empty AOF manifest"),
             ("file a seq 1\n", "line 1 'file a seq 1': Invalid AOF manifest file format"),
             ("file a seq 0 type i\n", "line 1 'file a seq 0 type i': Invalid AOF manifest file format"),
-            ("file a seq 1 type i", "line 1 'file a seq 1 type i': The AOF manifest file contains too long line"),
             ("file a/b seq 1 type i\n", "line 1 'file a/b seq 1 type i': File can't be a path, just a filename"),
             ("file .. seq 1 type i\n", "line 1 'file .. seq 1 type i': Invalid AOF manifest file format"),
             ("file a seq 1 type x\n", "line 1 'file a seq 1 type x': Unknown AOF file type"),
@@ -320,6 +335,8 @@ mod tests {
         ] {
             assert_eq!(reason(text), expected, "{text:?}");
         }
+        assert_eq!(reason("\nfile a seq 1 type i"), format!("line 2 'file a seq 1 type i': {NO_LINE_END}"));
+        assert!(reason("file\u{a0}a seq 1 type i\n").contains("invisible character U+00A0"));
         let long = format!("file {} seq 1 type i\n", "a".repeat(LINE_BYTES_MAX));
         assert!(reason(&long).ends_with("too long line"));
     }
@@ -377,12 +394,27 @@ mod tests {
             for flip in 1..=255 {
                 let mut damaged = text.clone();
                 damaged[at] ^= flip;
+                if (text[at], damaged[at]) == (b'\n', b'\r') {
+                    assert_eq!(Manifest::parse(&damaged), Manifest::parse(&text), "another line end at {at}");
+                    continue;
+                }
                 assert!(Manifest::parse(&damaged).is_err(), "byte {at} ^ {flip}: {}", damaged.escape_ascii());
             }
             let cut = Manifest::parse(&text[..at]);
             assert!(cut.is_err(), "cut at {at}");
         }
         assert!(Manifest::parse(&[&text[..], b"# a note\n"].concat()).is_err());
+    }
+
+    #[test]
+    fn a_manifest_that_an_editor_has_saved_keeps_its_seal() {
+        let text = String::from_utf8(of_two_cores()).unwrap();
+        for line_end in ["\r\n", "\r", " \t\n", "\n\n \n"] {
+            let saved = format!("\u{feff}{}", text.replace('\n', line_end));
+            for form in [saved.encode_utf16().flat_map(u16::to_le_bytes).collect(), saved.into_bytes()] {
+                assert_eq!(Manifest::parse(&form), Manifest::parse(text.as_bytes()), "{line_end:?}");
+            }
+        }
     }
 
     #[test]

@@ -154,6 +154,9 @@ fn run(
     let (config, cores_count) = (&setup.config, setup.facts.cores_count);
     let folder = if config.appendonly { Some(Folder::open(config)?) } else { None };
     let plan = folder.as_ref().map_or_else(|| Plan::snapshot(config), Plan::append_only)?;
+    if config.appendonly {
+        Plan::report_ignored_snapshot(config, plan.as_ref());
+    }
     match Marker::of(config) {
         Some(mut marker) if !config.appendonly => marker.set(Gap::LastWrites),
         Some(mut marker) if plan.is_none() => marker.set(Gap::Everything),

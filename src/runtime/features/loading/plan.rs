@@ -107,6 +107,23 @@ impl Plan {
         Ok(Some(Plan { source: Source::Snapshot, files: vec![file], total_bytes: bytes, afterwards: None }))
     }
 
+    /// Logs that a start with `appendonly yes` does not read `dbfilename`, if that file exists. `append_only` is what it
+    /// reads instead. Without that, the snapshot may be the only copy of the data.
+    pub fn report_ignored_snapshot(config: &Config, append_only: Option<&Plan>) {
+        let name = &config.dbfilename;
+        match (Path::new(name).is_file(), append_only) {
+            (false, _) => {}
+            (true, Some(_)) => {
+                tracing::info!("{name} is not loaded: with 'appendonly yes' the append-only files count")
+            }
+            (true, None) => tracing::warn!(
+                "{name} is ignored because of 'appendonly yes', and there are no append-only files: the node starts \
+                 empty. To keep its data, copy {name} away now, since the next snapshot replaces it. Then start from it \
+                 with 'appendonly no', and run CONFIG SET appendonly yes"
+            ),
+        }
+    }
+
     /// The append-only files that the manifest names. None when there are none, or nothing is in them.
     ///
     /// # Errors

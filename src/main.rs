@@ -26,16 +26,11 @@ Usage: slotcore [/path/to/redis.conf] [options] [-]
        slotcore - (read config from stdin)
        slotcore -v or --version
        slotcore -h or --help
-       slotcore check-aof [--fix | --truncate-to-timestamp <unix-seconds>] <manifest|file>
-       slotcore check-rdb <file>
-       slotcore cluster <subcommand> (form and administer a cluster; slotcore cluster help)
-       slotcore dashboard [--listen <ip:port>] [--allow-changes] <host:port> (serves a web page about a cluster)
-       slotcore top <host:port> (shows a cluster live in the terminal)
-       slotcore announce [--once] [--ip <address>] [--socket <path>] [--project <name>] (tells nodes in containers which ports lead to them)
-       slotcore health [--live] [--tls] [host:port] (is the node ready, or at least alive? exit code 0 if so)
-       slotcore leave [--timeout <seconds>] [--statefulset <name>] (takes the node out of its cluster for good)
        slotcore --completion bash (prints what lets the shell complete the words of these tools)
+";
 
+/// What `--help` prints after [`USAGE`] and the tools.
+const NOTES: &str = "\
 Every directive of redis.conf can be given as an option: --port 7000 --cores 2 --save \"\"
 and as an environment variable, which wins over the file: SLOTCORE_PORT=7000 SLOTCORE_CLUSTER_ENABLED=yes
 SLOTCORE_PASSWORD_FILE names a file with the password (requirepass and masterauth).
@@ -72,7 +67,7 @@ fn main() -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Some(b"-h" | b"--help") => {
-            print!("{USAGE}");
+            print!("{USAGE}{}\n{NOTES}", admin::usage_of_tools());
             return ExitCode::SUCCESS;
         }
         Some(b"--completion") => return ExitCode::from(admin::completion(&arguments[1..])),

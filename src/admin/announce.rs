@@ -21,8 +21,9 @@ use super::client::{Client, Credentials, HostPort, Trouble};
 use super::json_api::{self, array, at, object, text};
 use super::output::Output;
 use super::reply::Reply;
-use super::{EXIT_FAILED, EXIT_OK, EXIT_USAGE};
+use super::{EXIT_FAILED, EXIT_OK, EXIT_USAGE, Failure};
 use crate::config::process_variable;
+use crate::tls::ConnectorOptions;
 
 /// The address to announce, where the command line has none.
 const IP_VARIABLE: &str = "SLOTCORE_ANNOUNCE_IP";
@@ -41,6 +42,8 @@ struct Task {
     socket: PathBuf,
     /// The compose project whose nodes are told; `None`: that of the container that this runs in.
     project: Option<String>,
+    /// `None`: the variables decide about TLS.
+    tls: Option<ConnectorOptions>,
 }
 
 /// A node's container and what its node should announce.
@@ -61,10 +64,10 @@ pub fn run(words: &[Vec<u8>]) -> u8 {
             output.line(&text);
             return EXIT_OK;
         }
-        Ok(Words::Given(given)) => read(&given),
+        Ok(Words::Given(given)) => read(&given).and_then(|task| Ok((task, credentials(&given)?))),
         Err(line) => Err(line),
     };
-    let (task, mut credentials) = match task.and_then(|task| Ok((task, credentials()?))) {
+    let (task, mut credentials) = match task {
         Ok(read) => read,
         Err(line) => {
             output.error(&line);
@@ -85,17 +88,19 @@ pub fn run(words: &[Vec<u8>]) -> u8 {
         std::thread::sleep(INTERVAL);
         if !errors.is_empty() && credentials.tls.is_some() {
             // The certificates may have been renewed. Files that cannot be read now leave the old ones in use.
-            let renewed = access::configuration_of_variables().and_then(|config| access::connector(None, &config));
+            let renewed =
+                access::configuration_of_variables().and_then(|config| access::connector(task.tls.as_ref(), &config));
             credentials.tls = renewed.ok().flatten().or(credentials.tls);
         }
     }
 }
 
-fn credentials() -> Result<Credentials, String> {
+fn credentials(given: &ArgMatches) -> Result<Credentials, String> {
     let password = super::password_variable().map_err(|lines| lines.join("; "))?;
     let config = access::configuration_of_variables()?;
-    let (spare, tls) = (access::replication_account(&config), access::connector(None, &config)?);
-    Ok(Credentials { user: None, password, spare, tls })
+    let account = arguments::account(given, password).map_err(Failure::text)?;
+    let tls = access::connector(arguments::tls_options(given).as_ref(), &config)?;
+    Ok(Credentials { spare: access::replication_account(&config), tls, ..account })
 }
 
 fn read(given: &ArgMatches) -> Result<Task, String> {
@@ -106,7 +111,7 @@ fn read(given: &ArgMatches) -> Result<Task, String> {
         return Err(format!("'{ip}' is no IP address; nodes can announce nothing else"));
     }
     let socket = value("socket").unwrap_or_default().into();
-    Ok(Task { once: given.get_flag("once"), ip, socket, project: value("project") })
+    Ok(Task { once: given.get_flag("once"), ip, socket, project: value("project"), tls: arguments::tls_options(given) })
 }
 
 /// One round over all nodes; returns what went wrong.

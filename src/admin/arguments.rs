@@ -6,6 +6,7 @@
 pub mod copy;
 pub mod grammar;
 mod order;
+pub mod usage;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;

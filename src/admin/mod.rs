@@ -81,6 +81,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use crate::config::{password_file, password_in, process_variable};
+pub use arguments::usage::tools as usage_of_tools;
 use arguments::{Command, Environment, Invocation, Words, grammar};
 pub use discovery::Discoverer;
 pub use health::arguments_to_leave;

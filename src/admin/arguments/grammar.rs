@@ -181,11 +181,7 @@ pub fn top() -> Command {
 
 /// A tool that watches the nodes that one node leads to. `Target::read` reads these arguments.
 fn watcher(name: &'static str, about: &'static str) -> Command {
-    program(name, about)
-        .arg(nodes("node", 1).help("Any node: slotcore, Redis or Valkey"))
-        .arg(password())
-        .arg(user())
-        .args(tls())
+    program(name, about).arg(nodes("node", 1).help("Any node: slotcore, Redis or Valkey")).args(login())
 }
 
 /// `slotcore health`.
@@ -206,7 +202,7 @@ pub fn leave() -> Command {
     program("leave", "Take the node of this machine out of its cluster, once others have its slots")
         .arg(value("timeout", "seconds", "Give up after so long").default_value("600").value_parser(value_parser!(u64)))
         .arg(value("statefulset", "name", "In a pod: leave only if this StatefulSet is scaled down below the pod"))
-        .arg(user())
+        .args(login())
 }
 
 /// `slotcore announce`.
@@ -219,6 +215,7 @@ pub fn announce() -> Command {
         .arg(value("ip", "address", "To announce (default: SLOTCORE_ANNOUNCE_IP, or this machine's on their network)"))
         .arg(value("socket", "path", "Of the container engine").default_value("/var/run/docker.sock"))
         .arg(value("project", "name", "The compose project of the nodes (default: that of this container)"))
+        .args(login())
 }
 
 /// `slotcore check-aof`.
@@ -320,6 +317,12 @@ fn moving(subcommand: Command) -> Command {
         .arg(wait())
 }
 
+/// The options for logging in to a node. The errors of a connection advise them, so each tool that shows these errors
+/// must take them.
+pub fn login() -> Vec<Arg> {
+    [password(), user()].into_iter().chain(tls()).collect()
+}
+
 fn password() -> Arg {
     Arg::new("password")
         .short('a')
@@ -356,9 +359,7 @@ fn tls() -> [Arg; 7] {
 fn everywhere(subcommand: Command) -> Command {
     subcommand
         .arg(flag("cluster-yes", "Do not ask (or REDISCLI_CLUSTER_YES=1)"))
-        .arg(password())
-        .arg(user())
-        .args(tls())
+        .args(login())
         // The place of redis-cli's own connection: `order` makes it the node where none is named.
         .arg(Arg::new("host").short('h').value_name("host").help("With -p: the node, where none is named"))
         .arg(Arg::new("port").short('p').value_name("port").help("With -h: the node, where none is named"))

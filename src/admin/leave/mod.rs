@@ -15,7 +15,7 @@ use super::client::Credentials;
 use super::discovery::{Access, LEAVING_DIRECTIVE, Logins, Peers, Profile, layout, obstacle};
 use super::members::Member;
 use super::output::{Output, count};
-use super::{Failure, health, own_node};
+use super::{Failure, access, arguments, health, own_node};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// What to do if the node cannot leave.
@@ -55,13 +55,24 @@ pub fn run(given: &ArgMatches) -> Result<(), Failure> {
 
 /// Connects to the node of this machine, and returns how the other nodes are logged in to.
 fn connect(given: &ArgMatches) -> Result<(Member, Credentials), Failure> {
-    let config = health::own_configuration();
+    let mut config = health::own_configuration();
     let mut logins = Logins::new(&config);
     logins.refresh(None).map_err(Failure::line)?;
-    let account = health::accounts(given.get_one("user"), &config).map_err(Failure::line)?;
-    let own = Credentials { tls: logins.own_tls, ..account.clone() };
+    let account = match given.contains_id("password") {
+        true => arguments::account(given, None)?,
+        false => health::accounts(given.get_one("user"), &config).map_err(Failure::line)?,
+    };
+    let (mut own_tls, mut others_tls) = (logins.own_tls, logins.others.tls);
+    if let Some(options) = arguments::tls_options(given) {
+        others_tls = access::connector(Some(&options), &config).map_err(Failure::line)?;
+        own_tls.clone_from(&others_tls);
+        if config.tls_port != 0 {
+            config.port = config.tls_port;
+        }
+    }
+    let own = Credentials { tls: own_tls, ..account.clone() };
     let node = Member::over(own_node::connect(&own_node::places(&config, config.dir.as_ref()), &own)?)?;
-    Ok((node, Credentials { tls: logins.others.tls, ..account }))
+    Ok((node, Credentials { tls: others_tls, ..account }))
 }
 
 fn has_left(node: &Member) -> bool {

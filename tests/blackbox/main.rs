@@ -54,6 +54,7 @@ mod newer_commands;
 mod protocol;
 mod pubsub;
 mod readers;
+mod recipes;
 mod replica_of;
 mod replication;
 mod resident_memory;

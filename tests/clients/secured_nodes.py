@@ -17,9 +17,10 @@ import certificates
 
 HOST = "127.0.0.1"
 PATIENCE_S = 120
-USERS = ("application", "replica", "sentinel", "exporter", "administrator")
+USERS = ("application", "replica", "sentinel", "exporter", "administrator", "backup", "restore")
 # Redis 7.0 does not load a file that names a subcommand which it lacks.
 NOT_IN_REDIS_7_0 = ("+client|setinfo", "+cluster|syncslots")
+NOT_IN_EVERY_PEER = ("+cluster|getslotmigrations", "+commandlog", "+hotkeys")
 
 
 class Refused(Exception):
@@ -99,6 +100,7 @@ class Site(contextlib.ExitStack):
             if name != "default":
                 state = "on #" + hashlib.sha256(self.passwords[name].encode()).hexdigest()
             rules = [rule for rule in rules if not (self.is_redis_7_0 and rule in NOT_IN_REDIS_7_0)]
+            rules = [rule for rule in rules if self.is_slotcore or rule not in NOT_IN_EVERY_PEER]
             lines.append(f"user {name} {state} {' '.join(rules)}\n")
         return "".join(lines)
 

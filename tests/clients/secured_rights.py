@@ -29,6 +29,7 @@ NOT_ITS_JOB = {
     "sentinel": [READ, WRITE, SCRIPT, COPY, SECRET, *CHANGE],
     "exporter": [READ, WRITE, SCRIPT, COPY, DEMOTE, SECRET, *CHANGE, "slowlog|reset"],
     "administrator": [READ, WRITE, SCRIPT, COPY, "subscribe app:a"],
+    "backup": [READ, WRITE, SCRIPT, DEMOTE, SECRET, *CHANGE],
 }
 # Commands that the user may run, but not with this key or channel: (user, request, reason, object).
 NOT_ITS_OWN = [

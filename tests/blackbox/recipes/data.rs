@@ -1,0 +1,121 @@
+//! The procedures that save, copy and restore data.
+
+use std::fs::{self, File};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::manual::Section;
+use super::site::{PASSWORD, Site, copy_folder, wait_for};
+use crate::support::{Client, check};
+
+const TARGET: &str = "10.0.1.1:6379";
+
+fn fill(client: &mut Client) {
+    for line in
+        ["SET app:string 1 EX 1000", "HSET app:hash a 1", "HEXPIRE app:hash 1000 FIELDS 1 a", "RPUSH app:list a"]
+    {
+        client.must(line);
+    }
+}
+
+fn assert_filled(client: &mut Client) {
+    check(client, &[("STRLEN app:string", ":1"), ("HLEN app:hash", ":1"), ("LLEN app:list", ":1")]);
+}
+
+#[test]
+fn the_shipped_users_back_up_and_restore() {
+    let mut site = Site::secured("");
+    let source = "10.0.0.1:6379";
+    site.start(TARGET, "conf/slotcore.conf", "");
+    site.start_cluster_of_one(source, "");
+    fill(&mut site.connect(source, "application"));
+
+    let backup = Section::of("backups.md", "Back up").command("cluster backup");
+    site.run("backup", &backup);
+    let folder = site.path(backup.rsplit(' ').next().expect("a folder"));
+    for name in ["first.rdb", "second.rdb"] {
+        fs::copy(folder.join("shard-1-of-1.rdb"), site.path(name)).expect("a snapshot");
+    }
+    // As Notepad saves it.
+    let manifest = fs::read_to_string(folder.join("manifest.json")).expect("a manifest");
+    fs::write(folder.join("manifest.json"), format!("\u{feff}{}", manifest.replace('\n', "\r\n"))).expect("a manifest");
+
+    site.run("restore", &Section::of("backups.md", "Restore").commands().join("\n"));
+    assert_filled(&mut site.connect(TARGET, "application"));
+    site.assert_nothing_was_refused();
+}
+
+#[test]
+fn the_shipped_users_import_and_follow() {
+    let mut site = Site::secured("");
+    let source = "old-redis:6379";
+    site.start(source, "conf/slotcore.conf", "");
+    site.start_cluster_of_one(TARGET, "");
+    let mut application = site.connect(source, "application");
+    fill(&mut application);
+    let import = Section::of("backups.md", "Import").command("cluster import");
+    let import = format!("{import} --cluster-from-user backup --cluster-from-pass {PASSWORD}");
+    site.run("restore", &import);
+    assert_filled(&mut site.connect(TARGET, "application"));
+
+    let section = Section::of("backups.md", "Follow the source");
+    let log = site.path("import.log");
+    let mut follow = site.shell("restore", &format!("{import} {} 2>&1", section.quote("--follow")));
+    let mut child = follow.env("EXEC", "exec").stdout(File::create(&log).expect("a log")).spawn().expect("a shell");
+    let printed = || fs::read_to_string(&log).expect("the log");
+    let mut wait_for_line = |line: &str| {
+        wait_for(line, || printed().contains(line) || child.try_wait().expect("a status").is_some());
+    };
+    wait_for_line(section.quote("The copy is"));
+    application.must("XADD app:stream * a 1");
+    wait_for_line(section.quote("The lag is"));
+    assert!(child.try_wait().expect("a status").is_none(), "{}", printed());
+    kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM).expect("a signal");
+    assert!(child.wait().expect("a status").success(), "{}", printed());
+    check(&mut site.connect(TARGET, "application"), &[("XLEN app:stream", ":1")]);
+    site.assert_nothing_was_refused();
+}
+
+#[test]
+fn a_node_turns_on_append_only_files_and_its_own_files_are_restored() {
+    let mut site = Site::secured("");
+    let [first, second] = ["127.0.0.1:6379", "10.0.0.2:6379"];
+    let folder = site.start(first, "conf/slotcore.conf", "").dir.clone();
+    fill(&mut site.connect(first, "application"));
+    let mut administrator = site.connect(first, "administrator");
+
+    let turn_on = Section::of("persistence.md", "Turn on append-only files");
+    site.run("administrator", &turn_on.command("config set"));
+    let is_complete = |info: String| turn_on.block("aof_").lines().all(|line| info.contains(line));
+    wait_for("the first file is complete", || is_complete(administrator.must("INFO persistence").text()));
+
+    let copy = Section::of("backups.md", "Copy a node's own files");
+    site.run("administrator", &copy.command("save"));
+    fs::copy(folder.join("dump.rdb"), site.path("dump.rdb")).expect("a snapshot");
+    administrator.must(copy.quote("CONFIG SET"));
+    copy_folder(&folder.join("appendonlydir"), &site.path("appendonlydir"));
+    for command in Section::of("persistence.md", "Check and repair files").quotes("slotcore check-") {
+        site.run("", command);
+    }
+
+    let folder = site.start(second, "conf/slotcore.conf", "appendonly yes\n").dir.clone();
+    assert!(!site.node(second).log().contains("dump.rdb"));
+    let restore = |site: &mut Site, put_files: &dyn Fn(&Site)| {
+        site.node(second).stop();
+        fs::remove_dir_all(folder.join("appendonlydir")).expect("the old files");
+        put_files(site);
+        site.node(second).restart();
+        (site.connect(second, "application"), site.node(second).log())
+    };
+    // The mistake that the procedure warns of.
+    let (mut client, log) =
+        restore(&mut site, &|site| _ = fs::copy(site.path("dump.rdb"), folder.join("dump.rdb")).expect("a copy"));
+    check(&mut client, &[("EXISTS app:string", ":0")]);
+    assert!(log.contains("dump.rdb is ignored because of 'appendonly yes'"), "{log}");
+
+    let (mut client, log) =
+        restore(&mut site, &|site| copy_folder(&site.path("appendonlydir"), &folder.join("appendonlydir")));
+    assert_filled(&mut client);
+    assert!(!log.contains("is ignored"), "{log}");
+}

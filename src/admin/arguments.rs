@@ -19,7 +19,7 @@ use super::client::{Credentials, HostPort};
 use super::plan::PRIMARIES_MIN;
 use super::repair::Extent;
 use super::reshard::{Balance, Wish};
-use crate::base::text::trim_line_ends;
+use crate::base::text::{lookalike, trim_line_ends};
 use crate::tls::ConnectorOptions;
 use copy::Job;
 
@@ -339,6 +339,9 @@ fn create(given: &ArgMatches) -> Result<Command, Failure> {
 /// What is expected.
 pub fn host_port(word: &str) -> Result<HostPort, String> {
     let wrong = || "this is no host:port".to_owned();
+    if let Some(found) = lookalike(word.as_bytes()) {
+        return Err(format!("{}. {found}", wrong()));
+    }
     let address = word.split('@').next().unwrap_or_default();
     let (host, port) = address.rsplit_once(':').ok_or_else(wrong)?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use crate::admin::ended;
+use crate::admin::{cluster, ended};
 use crate::support::Server;
 
 const PAGE: &str = include_str!("../../../conf/package/slotcore.1");
@@ -102,6 +102,11 @@ fn a_subcommand_takes_the_options_that_its_errors_advise() {
         assert!(advised.is_subset(&options_of(&[name])), "{name}");
     }
     run(&["leave", "-a", "secret"], "").must(1, &["cluster support disabled"]);
+}
+
+#[test]
+fn an_address_with_an_invisible_character_is_refused_with_the_cause() {
+    cluster(&["check", "127.0.0.1:1\u{a0}"]).must(2, &["no host:port", "U+00A0"]);
 }
 
 #[test]

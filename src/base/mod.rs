@@ -33,5 +33,6 @@ pub mod text;
 pub mod timestamp;
 pub mod user_data;
 pub mod vectors;
+pub mod verdict;
 pub mod version;
 pub mod words;

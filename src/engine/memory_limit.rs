@@ -160,6 +160,11 @@ pub fn lacks_memory(core: &mut Core) -> bool {
     core.config.maxmemory.bytes != 0 && relieve(core) == Pressure::Full
 }
 
+/// Whether core 0 has found no room when it last looked, which it does in each turn. False on the other cores.
+pub fn was_full(core: &Core) -> bool {
+    core.config.maxmemory.bytes != 0 && core.stats.is_memory_full
+}
+
 /// Does what a turn's end must do for the limit. Returns true if this core has still to free memory. Call it only when
 /// there is a limit.
 pub fn end_turn(core: &mut Core) -> bool {
@@ -472,6 +477,7 @@ fn note_exceeded(core: &mut Core, pressure: Pressure) {
         return;
     }
     let (now_us, stats) = (core.clock.monotonic_us(), &mut core.stats);
+    stats.is_memory_full = pressure == Pressure::Full;
     if pressure == Pressure::None {
         if stats.eviction_exceeded_since_us != 0 {
             stats.eviction_exceeded_us += now_us.saturating_sub(stats.eviction_exceeded_since_us);

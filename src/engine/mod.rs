@@ -54,4 +54,5 @@ pub mod table;
 pub mod time;
 pub mod tracking;
 pub mod transactions;
+pub mod verdict;
 pub mod watch;

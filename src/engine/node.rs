@@ -80,6 +80,11 @@ pub struct LinkBuffers {
 }
 
 impl Node {
+    /// Whether the node has begun to shut down, or to hand over before that.
+    pub fn is_shutting_down(&self) -> bool {
+        self.persistence.saving.is_shutting_down() || self.replication.leaves_by.is_some()
+    }
+
     /// The cluster, up to date with the configuration.
     ///
     /// # Errors

@@ -1,6 +1,7 @@
 //! CLIENT PAUSE, and what the node holds by itself: until when which commands wait.
 
 use crate::base::clock::UnixMillis;
+use crate::base::verdict::Reason;
 
 /// The pause of one core; every core has the same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -75,6 +76,15 @@ impl Pause {
     #[inline]
     pub fn holds(&self, writes: bool, now: UnixMillis) -> bool {
         self.is_cut_off && writes || self.holds_late(writes, now)
+    }
+
+    /// Why [`Pause::holds`] is true, if it is.
+    pub fn reason(&self, writes: bool, now: UnixMillis) -> Option<Reason> {
+        self.holds(writes, now).then(|| match () {
+            () if self.is_by_client(now) => Reason::Paused,
+            () if self.holds_writes => Reason::Handover,
+            () => Reason::CutOff,
+        })
     }
 
     /// The same for what has passed the gate before: a core that is cut off ends what it has begun.

@@ -7,6 +7,7 @@ use std::fmt;
 
 use super::core::Core;
 use super::node::Node;
+use crate::base::verdict::{Question, Reason, Verdict};
 use crate::cluster::machine::Machine;
 use crate::cluster::node::ClusterNode;
 use crate::replication::upstream::Upstream;
@@ -95,16 +96,16 @@ pub fn observe(core: &mut Core) {
     node.readiness.primary_down_ms = is_down.then(|| node.readiness.primary_down_ms.unwrap_or(now_ms));
 }
 
-/// Judges the node on core 0. The caller must check that no other core is blocked.
+/// Judges the node on core 0, whose `verdict` this is. The caller must check that no other core is blocked.
 ///
 /// # Errors
 /// The first reason why the node is not ready.
-pub fn check(core: &Core, node: &Node) -> Result<(), ProbeFailure> {
+pub fn check(core: &Core, node: &Node, verdict: Verdict) -> Result<(), ProbeFailure> {
     let now_ms = core.clock.monotonic_us() / 1000;
-    if node.persistence.saving.is_shutting_down() || node.replication.leaves_by.is_some() {
+    if node.is_shutting_down() {
         return Err(ProbeFailure::ShuttingDown);
     }
-    if core.hides_data() {
+    if verdict.reason(Question::Reads) == Some(Reason::Loading) {
         return Err(ProbeFailure::Loading);
     }
     let machine = machine_of(node);

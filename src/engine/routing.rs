@@ -155,12 +155,17 @@ fn judge_health(core: &Core, standing: Standing<'_>) -> Result<(), CommandError>
     match standing.is_about_channels() {
         true if core.config.cluster_allow_pubsubshard_when_down => Ok(()),
         true => Err(CommandError::ClusterDown),
-        false if !core.config.cluster_allow_reads_when_down => Err(CommandError::ClusterDown),
-        false if standing.writes(core) => {
+        false if is_down_for(core, false) => Err(CommandError::ClusterDown),
+        false if is_down_for(core, standing.writes(core)) => {
             Err(CommandError::text_static("CLUSTERDOWN The cluster is down and only accepts read commands"))
         }
         false => Ok(()),
     }
+}
+
+/// Whether the state of the cluster refuses reads of keys, or with `writes` their changes.
+pub fn is_down_for(core: &Core, writes: bool) -> bool {
+    core.cluster.enabled && !core.cluster.ok && (writes || !core.config.cluster_allow_reads_when_down)
 }
 
 /// The owner of a slot serves it. Its replicas serve reads if the client allows that.

@@ -11,6 +11,6 @@ mod samples;
 mod scrape;
 mod snapshot;
 
-pub use probes::{liveness, readiness};
+pub use probes::{liveness, readiness, verdict};
 pub use scrape::Exporter;
 pub use snapshot::{Collector, NodeView, Snapshot};

@@ -1,8 +1,9 @@
-//! Liveness and readiness, for an orchestrator.
+//! Liveness and readiness for an orchestrator, and the verdict for a load balancer.
 //!
 //! A node is *alive* unless a restart is the only cure. It is *ready* if no core is blocked and `engine::readiness` agrees.
 
 use super::snapshot::NodeView;
+use crate::base::verdict::{Reason, Verdict};
 use crate::engine::readiness::ProbeFailure;
 
 /// A node is not ready while a core has published nothing for so long.
@@ -28,6 +29,16 @@ pub fn readiness(view: Option<&NodeView<'_>>) -> Result<(), ProbeFailure> {
     check_ages(view.ages_ms(), READY_AGE_MAX_MS)?;
     let busy = view.cores.iter().position(|core| core.has_busy_script).map(|core| ProbeFailure::BusyScript { core });
     view.node.readiness.and(busy.map_or(Ok(()), Err))
+}
+
+/// The verdict of all cores. Unlike INFO, this also finds a core that is blocked.
+pub fn verdict(view: &NodeView<'_>) -> Verdict {
+    let mut verdict = Verdict::default();
+    view.cores.iter().for_each(|core| verdict.merge(core.share.verdict));
+    if check_ages(view.ages_ms(), READY_AGE_MAX_MS).is_err() {
+        verdict.add_to_requests(Reason::Blocked);
+    }
+    verdict
 }
 
 /// A script blocks its core until `busy-reply-threshold`. With a threshold of 0 it may do so for ever.

@@ -2,6 +2,7 @@
 
 use super::lag::{OffsetHistory, ReplicaLag};
 use crate::base::clock::Clock;
+use crate::base::verdict::Verdict;
 use crate::cluster::figures::ClusterFigures;
 use crate::cluster::migration::{End, Totals};
 use crate::commands::server::info::{ClientFigures, CommonFigures, Share, Wanted};
@@ -56,6 +57,7 @@ impl Collector {
     pub fn snapshot(&self, core: &Core, clients: ClientFigures) -> Snapshot {
         let wanted = Wanted { commands: true, memory: true, ..Wanted::default() };
         let share = Share::with_clients(core, wanted, clients);
+        let verdict = share.verdict;
         let commands = core.stats.commands.iter().enumerate();
         let durations = commands.filter_map(|(index, stats)| Some((index, stats.latency.as_ref()?.buckets())));
         Snapshot {
@@ -63,11 +65,11 @@ impl Collector {
             share,
             durations: durations.collect(),
             has_busy_script: core.has_parked_script(),
-            node: core.node.as_ref().map(|node| Box::new(self.node_snapshot(core, node))),
+            node: core.node.as_ref().map(|node| Box::new(self.node_snapshot(core, node, verdict))),
         }
     }
 
-    fn node_snapshot(&self, core: &Core, node: &Node) -> NodeSnapshot {
+    fn node_snapshot(&self, core: &Core, node: &Node, verdict: Verdict) -> NodeSnapshot {
         let mut common = CommonFigures::of(core);
         common.count_slots(core);
         let (now_ms, offset) = (core.clock.monotonic_us() / 1000, node.replication.log.end());
@@ -86,7 +88,7 @@ impl Collector {
             moving_slots: [End::Export, End::Import].map(moving_slots),
             migrations: node.migrations.totals(),
             replicas: replicas.map(|replica| self.offsets.lag_of(replica, offset, now_ms)).collect(),
-            readiness: readiness::check(core, node),
+            readiness: readiness::check(core, node, verdict),
         }
     }
 }

@@ -7,6 +7,7 @@
 use super::Machine;
 use crate::base::leadership::{Condition, DataCopy, HistoryMark, HistoryPlace, Objection, Predecessor, Validity};
 use crate::base::slot::SlotSet;
+use crate::base::verdict::Reason;
 use crate::cluster::node::NodeIndex;
 use crate::cluster::standing::{Kin, Lifecycle, MENDING_REVISION, Standing};
 
@@ -228,6 +229,13 @@ impl Machine {
             primary_offset: self.place_in_step().map_or(0, |place| place.offset),
         };
         copy.may_replace(Predecessor::Down { accepts_old_data: self.state.settings.validity_factor == 0 })
+    }
+
+    /// Why this replica would not stand for election if its primary failed now.
+    pub fn reason_against_election(&self) -> Option<Reason> {
+        let of_data = self.may_be_elected().err().and_then(|_| Reason::of_condition(self.condition()));
+        let of_settings = self.state.settings.no_failover.then_some(Reason::NoFailover);
+        self.is_leaving().then_some(Reason::ShuttingDown).or(of_data).or(of_settings)
     }
 
     /// The state of this replica's data.

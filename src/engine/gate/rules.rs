@@ -3,14 +3,16 @@
 //! These rules stand here only. The gate applies all of them when a request arrives. `late` applies those again that
 //! protect the data, if the state may have changed since. `routing` has the rules for slots.
 
+use crate::base::verdict::Reason;
 use crate::engine::client::RoutingOptions;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{CommandSpec, Flags};
+use crate::engine::table::table;
 use crate::engine::transactions::Queued;
 use crate::persistence::state::WriteRefusal;
 use crate::replication::state::Role;
-use crate::resp::Args;
+use crate::resp::{Args, ArgsBuf};
 
 /// What a replica answers that must not serve its old data.
 pub const STALE: CommandError =
@@ -37,6 +39,18 @@ impl Asked<'_> {
     }
 }
 
+type Rule = fn(&Core, Asked<'_>) -> Option<CommandError>;
+
+/// The rules in Redis's order, before and after those about the client. Each has its reason for the node's verdict.
+const EARLY_RULES: [(Reason, Rule); 4] = [
+    (Reason::SaveFailed, snapshot_refusal),
+    (Reason::AofFailed, disk_refusal),
+    (Reason::TooFewReplicas, replicas_refusal),
+    (Reason::Replica, role_refusal),
+];
+const LATE_RULES: [(Reason, Rule); 3] =
+    [(Reason::LinkDown, stale_refusal), (Reason::Loading, loading_refusal), (Reason::BusyScript, busy_refusal)];
+
 /// Whether the rules below accept every data command of a single core, except writes to a read-only replica.
 #[inline]
 pub(super) fn accept_data_commands(core: &Core) -> bool {
@@ -54,13 +68,20 @@ pub(super) fn refusal(
     if accept_data_commands(core) && !is_read_only(core) {
         return of_client();
     }
-    disk_refusal(core, asked)
-        .or_else(|| (lacks_replicas(core) && asked.writes(core)).then_some(CommandError::NoReplicas))
-        .or_else(|| role_refusal(core, asked))
-        .or_else(of_client)
-        .or_else(|| (is_stale(core) && asked.any(core, |flags| !flags.has(Flags::STALE))).then_some(STALE))
-        .or_else(|| loading_refusal(core, asked))
-        .or_else(|| busy_refusal(core, asked))
+    let first = |rules: &[(Reason, Rule)]| rules.iter().find_map(|(_, rule)| rule(core, asked));
+    first(&EARLY_RULES).or_else(of_client).or_else(|| first(&LATE_RULES))
+}
+
+/// Why the rules would refuse GET, or with `writes` SET.
+pub fn reason(core: &Core, writes: bool) -> Option<Reason> {
+    if accept_data_commands(core) && !is_read_only(core) {
+        return None;
+    }
+    let words: ArgsBuf = if writes { &["set", "", ""][..] } else { &["get", ""] }.iter().copied().collect();
+    let args = words.as_args();
+    let asked = Asked { spec: table().find_recorded(&args[0], None)?.spec(), args: &args, queue: &[] };
+    let refusing = EARLY_RULES.iter().chain(&LATE_RULES).filter(|(_, rule)| rule(core, asked).is_some());
+    refusing.map(|(reason, _)| *reason).min()
 }
 
 /// Sends a client that has said CLIENT CAPA redirect from a replica to its primary: for writes, and for reads unless it
@@ -83,6 +104,22 @@ pub(super) fn data_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError
 #[inline]
 fn role_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     (is_read_only(core) && asked.writes(core)).then_some(CommandError::ReadOnly)
+}
+
+#[inline]
+fn replicas_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    (lacks_replicas(core) && asked.writes(core)).then_some(CommandError::NoReplicas)
+}
+
+#[inline]
+fn stale_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    (is_stale(core) && asked.any(core, |flags| !flags.has(Flags::STALE))).then_some(STALE)
+}
+
+/// [`disk_refusal`], if a snapshot is the cause.
+#[inline]
+fn snapshot_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    matches!(core.disk.refusal, Some(WriteRefusal::Snapshot)).then(|| disk_refusal(core, asked)).flatten()
 }
 
 /// Refuses writes that could not be saved. PING fails, too, because clients use it to check a node's health.

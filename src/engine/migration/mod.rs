@@ -185,7 +185,13 @@ impl MigrationView {
     /// Whether [`is_held`] can be true for any request.
     #[inline]
     pub fn may_hold_requests(&self) -> bool {
-        self.held.is_some() || self.unverified.is_some()
+        self.may_hold(true)
+    }
+
+    /// Whether [`is_held`] can be true for a read, or with `writes` for any request.
+    #[inline]
+    pub fn may_hold(&self, writes: bool) -> bool {
+        writes && self.held.is_some() || self.unverified.is_some()
     }
 }
 

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::Source::Computed;
 use super::{Family, computed, counter, gauge, histogram, info_text};
+use crate::base::verdict::Question::{self, Promotion, Reads, Writes};
 use crate::commands::server::info::{CoreFigures, DatabaseFigures};
 use crate::engine::stats::CommandStats;
 use crate::engine::table::table;
@@ -31,6 +32,22 @@ pub(super) const FAMILIES: &[Family] = &[
         computed(|s, out| out.add(&[], f64::from(probes::readiness(Some(s.view)).is_ok()))),
         "Whether the readiness probe succeeds.",
     ),
+    gauge(
+        Reads.fields()[0],
+        Computed(&Reads.fields(), |s, out| answer(s, out, Reads)),
+        "Whether the node serves reads.",
+    ),
+    gauge(
+        Writes.fields()[0],
+        Computed(&Writes.fields(), |s, out| answer(s, out, Writes)),
+        "Whether the node takes writes.",
+    ),
+    gauge(
+        Promotion.fields()[0],
+        Computed(&Promotion.fields(), |s, out| answer(s, out, Promotion)),
+        "Whether the node is a replica that may take over.",
+    ),
+    gauge("verdict_reason_info", computed(reasons), "Always 1. The labels say why the node does not do something."),
     gauge(
         "memory_policy_info",
         Computed(&["maxmemory_policy"], memory_policy),
@@ -157,6 +174,20 @@ pub(super) const FAMILIES: &[Family] = &[
         "Whether this replica has stopped at a command that it cannot apply.",
     ),
 ];
+
+fn answer(scrape: &Scrape<'_>, out: &mut Samples, question: Question) {
+    out.add(&[], f64::from(probes::verdict(scrape.view).allows(question)));
+}
+
+fn reasons(scrape: &Scrape<'_>, out: &mut Samples) {
+    let verdict = probes::verdict(scrape.view);
+    for question in Question::ALL {
+        if let Some(reason) = verdict.reason(question) {
+            let impact = reason.impact().name();
+            out.add(&[("impact", impact), ("question", question.name()), ("reason", reason.code())], 1.0);
+        }
+    }
+}
 
 fn node_info(scrape: &Scrape<'_>, out: &mut Samples) {
     let [version, mode, io_backend] =

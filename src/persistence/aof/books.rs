@@ -31,6 +31,8 @@ pub struct AppendFigures {
     pub syncs_delayed: u64,
     /// The last write, or the last fsync, failed.
     pub is_failing: bool,
+    /// A reply has waited for the disk for a second or more.
+    pub is_stalled: bool,
 }
 
 impl AppendFigures {

@@ -24,6 +24,9 @@ use crate::base::clock::Clock;
 use crate::base::slot::Slot;
 use crate::config::{AppendFsync, Config};
 
+/// The disk counts as stalled when a reply has waited for so long.
+const STALL_MS: u64 = 1000;
+
 /// What the caller must do. `R` is a reply.
 #[derive(Debug)]
 pub enum Action<R> {
@@ -90,6 +93,8 @@ pub struct Recorder<F, R> {
     is_full: bool,
     released_position: u64,
     durable_position: u64,
+    /// The position for which the oldest reply waits, when that was first seen, and when last. In monotonic milliseconds.
+    oldest_wait: Option<(u64, u64, u64)>,
 }
 
 impl<F, R> Default for Recorder<F, R> {
@@ -107,6 +112,7 @@ impl<F, R> Default for Recorder<F, R> {
             holds_turn: false,
             is_full: false,
             released_position: 0,
+            oldest_wait: None,
             durable_position: 0,
         }
     }
@@ -315,7 +321,19 @@ impl<F, R> Recorder<F, R> {
     }
 
     pub fn figures(&self) -> AppendFigures {
-        self.writer.figures()
+        let is_stalled = self.oldest_wait.is_some_and(|(position, first_ms, last_ms)| {
+            position > self.released_position && last_ms - first_ms >= STALL_MS
+        });
+        AppendFigures { is_stalled, ..self.writer.figures() }
+    }
+
+    /// Notes how long the oldest reply has waited. Call this with each tick. Returns true if any reply waits.
+    pub fn watch_replies(&mut self, now_ms: u64) -> bool {
+        self.oldest_wait = self.replies.front().map(|(position, _)| {
+            let earlier = self.oldest_wait.filter(|(earlier, ..)| earlier == position);
+            (*position, earlier.map_or(now_ms, |(_, first_ms, _)| first_ms), now_ms)
+        });
+        self.oldest_wait.is_some()
     }
 
     #[inline]

@@ -338,6 +338,7 @@ impl<F> Writer<F> {
             syncs_pending: u64::from(self.syncing.is_some()),
             syncs_delayed: self.syncs_delayed,
             is_failing: self.failure.is_some(),
+            is_stalled: false,
         }
     }
 

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use crate::base::verdict::Question::{Promotion, Reads, Writes};
 use crate::engine::accounts::log::Reason;
 use Coming::Persistence;
 use Section::{
@@ -213,6 +214,14 @@ pub const FIELDS: &[Field] = &[
     is(Server, "cores", |f| f.facts.cores_count.to_string()),
     is(Server, "io_backend", |f| f.facts.io_backend.to_owned()),
     is(Server, "readiness", |f| f.readiness.map_or_else(|failure| failure.to_string(), |()| "ready".to_owned())),
+    is(Server, Reads.fields()[0], |f| u8::from(f.verdict.allows(Reads)).to_string()),
+    is(Server, Reads.fields()[1], |f| f.verdict.reason(Reads).map_or("none", |reason| reason.code()).to_owned()),
+    is(Server, Writes.fields()[0], |f| u8::from(f.verdict.allows(Writes)).to_string()),
+    is(Server, Writes.fields()[1], |f| f.verdict.reason(Writes).map_or("none", |reason| reason.code()).to_owned()),
+    is(Server, Promotion.fields()[0], |f| u8::from(f.verdict.allows(Promotion)).to_string()),
+    is(Server, Promotion.fields()[1], |f| {
+        f.verdict.reason(Promotion).map_or("none", |reason| reason.code()).to_owned()
+    }),
     maybe(Server, "shutdown_in_milliseconds", |f| f.replication.leaves_in_ms.map(|ms| ms.to_string())),
     lines(Server, "listener", listeners),
     lines(Server, "certificates", certificates),

@@ -3,6 +3,7 @@
 use super::common::CommonFigures;
 use crate::base::clock::Clock;
 use crate::base::leadership::Condition;
+use crate::base::verdict::Verdict;
 use crate::config::Config;
 use crate::engine::blocking::WaitFigures;
 use crate::engine::client::{Client, MigrationEnd};
@@ -14,6 +15,7 @@ use crate::engine::scripting::ScriptFigures;
 use crate::engine::spec::Part;
 use crate::engine::stats::CoreStats;
 use crate::engine::table::table;
+use crate::engine::verdict;
 use crate::keyspace::{Keyspace, KeyspaceStats};
 use crate::persistence::aof::books::{AppendFigures, RewriteFigures};
 use crate::persistence::loading::Loading;
@@ -54,6 +56,7 @@ struct CoreMemory {
 
 /// One core's share.
 pub struct Share {
+    pub verdict: Verdict,
     stats: CoreStats,
     keyspace: KeyspaceStats,
     lazyfree_pending: u64,
@@ -179,6 +182,7 @@ pub struct Figures<'a> {
     /// The text of CLUSTER INFO, if it was asked for.
     pub cluster_info: Option<String>,
     pub readiness: Result<(), ProbeFailure>,
+    pub verdict: Verdict,
     /// By the core's number.
     pub cores: Vec<CoreFigures>,
     allocated_bytes: i64,
@@ -209,6 +213,7 @@ impl Share {
     pub fn with_clients(core: &Core, wanted: Wanted, clients: ClientFigures) -> Share {
         // Before anything is copied, so that INFO does not count its own memory.
         let allocated_bytes = (core.memory.figures)().allocated_bytes;
+        let verdict = verdict::of_core(core);
         let node = core.node.as_ref().map(|node| NodeShare {
             memory: if wanted.memory { node.host.memory() } else { ProcessMemory::default() },
             cpu: node.host.cpu_times(),
@@ -222,9 +227,10 @@ impl Share {
                 links_bytes: node.links_bytes(),
             },
             cluster_info: wanted.cluster.then(|| node.cluster_info()).flatten(),
-            readiness: readiness::check(core, node),
+            readiness: readiness::check(core, node, verdict),
         });
         Share {
+            verdict,
             stats: core.stats.copy(wanted.commands || wanted.latencies, wanted.latencies),
             keyspace: core.keyspace.stats,
             lazyfree_pending: core.keyspace.lazyfree_pending(),
@@ -399,6 +405,7 @@ impl<'a> Figures<'a> {
             bus: BusFigures::default(),
             cluster_info: None,
             readiness: Err(ProbeFailure::Starting),
+            verdict: Verdict::default(),
             cores: Vec::new(),
             allocated_bytes: 0,
             startup_bytes: 0,
@@ -438,6 +445,7 @@ impl<'a> Figures<'a> {
         }
         self.allocated_bytes += share.memory.allocated_bytes;
         self.startup_bytes += share.memory.startup_bytes;
+        self.verdict.merge(share.verdict);
         if let Some(node) = &share.node {
             self.memory = node.memory;
             self.cpu = node.cpu;

@@ -86,6 +86,10 @@ impl Feature for WriterDriver {
         // WAITAOF need not wait for a core whose disk holds up only the writes of other clients.
         blocking::recount_copies(host.core_mut());
         host.carry_out_effects();
+        let now_ms = host.now_ms();
+        if recorder(host).watch_replies(now_ms) {
+            host.core_mut().append_figures = recorder(host).figures();
+        }
         let figures = host.core().append_figures;
         let (size_bytes, base_bytes) = (figures.size_bytes, figures.base_bytes);
         let has_changed = figures.is_open && state_mut(host).told_bytes != (size_bytes, base_bytes);

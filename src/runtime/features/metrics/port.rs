@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use super::Snapshots;
 use crate::base::clock::monotonic_us;
+use crate::base::verdict::Question;
 use crate::engine::readiness::ProbeFailure;
 use crate::http::header::{ALLOW, HeaderValue};
 use crate::http::{self, Method, Request, Response, StatusCode};
 use crate::metrics::{self, Exporter, NodeView};
 use crate::runtime::process::threads;
 
-const PATHS: &str = "This port of slotcore serves /metrics, /livez and /readyz.";
+const PATHS: &str = "This port of slotcore serves /metrics, /livez, /readyz, /reads and /writes.";
 
 /// Starts the thread, which ends with the process. Returns where the cores must publish.
 ///
@@ -47,15 +48,23 @@ fn answer(request: &Request, snapshots: &Snapshots, exporter: &RefCell<Exporter>
         ("/metrics", Some(view)) => {
             http::response(StatusCode::OK, Exporter::CONTENT_TYPE, exporter.borrow_mut().text(view))
         }
-        ("/metrics", None) => verdict("ready", Err(ProbeFailure::Starting)),
-        ("/livez", view) => verdict("alive", metrics::liveness(view)),
-        ("/readyz", view) => verdict("ready", metrics::readiness(view)),
+        ("/reads", Some(view)) => answer_question(view, Question::Reads),
+        ("/writes", Some(view)) => answer_question(view, Question::Writes),
+        ("/metrics" | "/reads" | "/writes", None) => probe("ready", Err(ProbeFailure::Starting)),
+        ("/livez", view) => probe("alive", metrics::liveness(view)),
+        ("/readyz", view) => probe("ready", metrics::readiness(view)),
         ("/", _) => http::text(StatusCode::OK, PATHS),
         _ => http::text(StatusCode::NOT_FOUND, PATHS),
     }
 }
 
-fn verdict(state: &str, result: Result<(), ProbeFailure>) -> Response {
+fn answer_question(view: &NodeView<'_>, question: Question) -> Response {
+    let verdict = metrics::verdict(view);
+    let status = if verdict.allows(question) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    http::text(status, &verdict.describe(question))
+}
+
+fn probe(state: &str, result: Result<(), ProbeFailure>) -> Response {
     match result {
         Ok(()) => http::text(StatusCode::OK, state),
         Err(failure) => http::text(StatusCode::SERVICE_UNAVAILABLE, &format!("not {state}: {failure}")),

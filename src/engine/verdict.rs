@@ -1,0 +1,60 @@
+//! Finds the node's [`Verdict`], by asking the code that refuses or holds requests about a plain read and a plain write.
+//!
+//! Each core judges its own state, and the answers are merged. Core 0 adds what exists once per node.
+
+use super::core::Core;
+use super::gate::rules;
+use super::node::Node;
+use super::{memory_limit, routing};
+use crate::base::leadership::Condition;
+use crate::base::verdict::{Question, Reason, Verdict};
+use crate::replication::upstream::Upstream;
+
+/// One core's verdict. Changes nothing.
+pub fn of_core(core: &Core) -> Verdict {
+    let mut verdict = Verdict::default();
+    for (question, writes) in [(Question::Reads, false), (Question::Writes, true)] {
+        verdict.add(question, rules::reason(core, writes));
+        verdict.add(question, core.pause.reason(writes, core.clock.unix()));
+        verdict.add(question, routing::is_down_for(core, writes).then_some(Reason::ClusterDown));
+        verdict.add(question, core.migration.may_hold(writes).then_some(Reason::Migration));
+    }
+    verdict.add(Question::Writes, memory_limit::was_full(core).then_some(Reason::OutOfMemory));
+    verdict.add(Question::Writes, core.append_figures.is_stalled.then_some(Reason::SlowDisk));
+    if let Some(node) = &core.node {
+        add_node(core, node, &mut verdict);
+    }
+    verdict
+}
+
+fn add_node(core: &Core, node: &Node, verdict: &mut Verdict) {
+    let mut is_replica = node.replication.upstream.is_some();
+    if let Some(machine) = node.cluster.as_deref().map(|cluster| cluster.machine()) {
+        let (state, myself) = (machine.state(), machine.state().myself());
+        if myself.primary.map_or(myself, |primary| state.node(primary)).slots_count() == 0 {
+            verdict.add_to_requests(Reason::NoSlots);
+        }
+        is_replica = myself.is_replica();
+        // It redirects writes, whatever `replica-read-only` says.
+        verdict.add(Question::Writes, is_replica.then_some(Reason::Replica));
+        verdict.add(Question::Promotion, machine.reason_against_election());
+    } else if let Some(upstream) = &node.replication.upstream {
+        verdict.add(Question::Promotion, Reason::of_condition(condition_without_cluster(core, upstream)));
+        // Sentinel heeds this.
+        verdict.add(Question::Promotion, (core.config.replica_priority == 0).then_some(Reason::NoFailover));
+    }
+    verdict.add(Question::Promotion, (!is_replica).then_some(Reason::Primary));
+    verdict.add(Question::Promotion, node.is_shutting_down().then_some(Reason::ShuttingDown));
+    verdict.add(Question::Writes, node.replication.replicas.write_limit.rate.map(|_| Reason::SlowReplica));
+}
+
+/// Such a replica cannot know whether its primary has gone on without it, so it is never outdated.
+fn condition_without_cluster(core: &Core, upstream: &Upstream) -> Condition {
+    match () {
+        () if core.hides_data() => Condition::Loading,
+        () if upstream.halt.is_some() => Condition::Halted,
+        () if !upstream.resumes && !upstream.is_linked() => Condition::Missing,
+        () if !upstream.has_synced => Condition::Unsynchronised,
+        () => Condition::Current,
+    }
+}

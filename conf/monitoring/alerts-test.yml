@@ -65,7 +65,7 @@ tests:
           - exp_labels: {severity: critical, job: slotcore, cluster: main}
             exp_annotations:
               summary: "5471 slots of main have no working primary"
-              description: "Start the failed nodes, or run `slotcore cluster fix`."
+              description: "Start the failed nodes. `slotcore cluster fix` serves the slots without their keys."
 
   - name: a core is blocked
     interval: 1m
@@ -281,3 +281,48 @@ tests:
           - {labels: '{alertname="SlotcoreCertificateExpiring", instance="in-a-day"}', value: 1}
           - {labels: '{alertname="SlotcoreCertificateExpiringNow", instance="in-a-day"}', value: 1}
           - {labels: '{alertname="SlotcoreCertificateExpiring", instance="in-a-week"}', value: 1}
+
+  - name: the verdict alerts by role and impact, and each reason only once
+    interval: 1m
+    input_series:
+      - {series: 'slotcore_primary{job="slotcore", instance="paused"}', values: 1x40}
+      - {series: 'slotcore_primary{job="slotcore", instance="slowed"}', values: 1x40}
+      - {series: 'slotcore_primary{job="slotcore", instance="spare"}', values: 1x40}
+      - {series: 'slotcore_primary{job="slotcore", instance="halted"}', values: 0x40}
+      - {series: 'slotcore_verdict_reason_info{job="slotcore", instance="paused", question="reads", impact="outage", reason="paused"}', values: 1x40}
+      - {series: 'slotcore_verdict_reason_info{job="slotcore", instance="paused", question="writes", impact="outage", reason="paused"}', values: 1x40}
+      - {series: 'slotcore_verdict_reason_info{job="slotcore", instance="slowed", question="writes", impact="delay", reason="slow-replica"}', values: 1x40}
+      - {series: 'slotcore_verdict_reason_info{job="slotcore", instance="spare", question="writes", impact="intended", reason="no-slots"}', values: 1x40}
+      - {series: 'slotcore_verdict_reason_info{job="slotcore", instance="halted", question="writes", impact="intended", reason="replica"}', values: 1x40}
+      - {series: 'slotcore_verdict_reason_info{job="slotcore", instance="halted", question="promotion", impact="outage", reason="halted"}', values: 1x40}
+      - {series: 'up{job="slotcore", instance="paused"}', values: 1x40}
+    promql_expr_test:
+      - expr: count by (alertname, instance, reason) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="SlotcoreRequestsRefused", instance="paused", reason="paused"}', value: 1}
+          - {labels: '{alertname="SlotcoreRequestsDelayed", instance="slowed", reason="slow-replica"}', value: 1}
+          - {labels: '{alertname="SlotcoreReplicaUnfit", instance="halted", reason="halted"}', value: 1}
+
+  - name: releases whose pods have the same names are kept apart
+    interval: 1m
+    input_series:
+      - {series: 'up{job="slotcore", cluster="gone", instance="pod-0"}', values: 1 1 stale}
+      - {series: 'slotcore_primary{job="slotcore", cluster="gone", instance="pod-0"}', values: 1 1 stale}
+      - {series: 'up{job="slotcore", cluster="cache", instance="pod-0"}', values: 1x40}
+      - {series: 'slotcore_primary{job="slotcore", cluster="cache", instance="pod-0"}', values: 1x40}
+      - {series: 'slotcore_memory_policy_info{job="slotcore", cluster="cache", instance="pod-0", policy="allkeys-lru"}', values: 1x40}
+      - {series: 'slotcore_memory_resident_bytes{job="slotcore", cluster="cache", instance="pod-0"}', values: 98x40}
+      - {series: 'slotcore_memory_container_bytes{job="slotcore", cluster="cache", instance="pod-0"}', values: 100x40}
+      - {series: 'slotcore_memory_used_bytes{job="slotcore", cluster="store", instance="pod-0"}', values: 99x40}
+      - {series: 'slotcore_memory_not_counted_bytes{job="slotcore", cluster="store", instance="pod-0"}', values: 0x40}
+      - {series: 'slotcore_memory_max_bytes{job="slotcore", cluster="store", instance="pod-0"}', values: 100x40}
+      - {series: 'slotcore_memory_resident_bytes{job="slotcore", cluster="store", instance="pod-0"}', values: 120x40}
+      - {series: 'slotcore_memory_container_bytes{job="slotcore", cluster="store", instance="pod-0"}', values: 0x40}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="SlotcoreAllNodesGone", cluster="gone"}', value: 1}
+          - {labels: '{alertname="SlotcoreContainerMemoryNearLimit", cluster="cache"}', value: 1}
+          - {labels: '{alertname="SlotcoreMemoryNearLimit", cluster="store"}', value: 1}

@@ -4,7 +4,7 @@ groups:
     rules:
       # A node that does not answer has no metrics, so its role is the last one that it reported.
       - alert: SlotcorePrimaryDown
-        expr: up == 0 and on (job, instance) last_over_time(slotcore_primary[1d]) == 1
+        expr: up == 0 and on (job, cluster, instance) last_over_time(slotcore_primary[1d]) == 1
         for: 20s
         labels: {severity: critical}
         annotations:
@@ -12,7 +12,7 @@ groups:
           description: "Check that a replica has taken over, and start the node again."
 
       - alert: SlotcoreReplicaDown
-        expr: up == 0 and on (job, instance) last_over_time(slotcore_primary[1d]) == 0
+        expr: up == 0 and on (job, cluster, instance) last_over_time(slotcore_primary[1d]) == 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -21,12 +21,43 @@ groups:
 
       # The only rule that depends on the name of the job.
       - alert: SlotcoreNodeUnknown
-        expr: up{job="slotcore"} == 0 unless on (job, instance) last_over_time(slotcore_primary[1d])
+        expr: up{job="slotcore"} == 0 unless on (job, cluster, instance) last_over_time(slotcore_primary[1d])
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has not answered within the last day"
           description: "Check metrics-port and metrics-bind, or remove the target."
+
+      # A pod without an address is no target, so `up` ends and never becomes 0.
+      - alert: SlotcoreAllNodesGone
+        expr: |
+          count by (job, cluster) (last_over_time(up[1h]) and on (job, cluster, instance) last_over_time(slotcore_primary[1h]))
+            unless count by (job, cluster) (up)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.cluster }} is a target any more"
+          description: "Check why its pods do not start. If it was removed on purpose, this ends after an hour."
+
+      # The reasons that are left out have their own alerts.
+      - alert: SlotcoreRequestsRefused
+        expr: |
+          max without (question, impact) (slotcore_verdict_reason_info{
+            question=~"reads|writes", impact="outage", reason!~"cluster-down|blocked|busy-script|save-failed|aof-failed"
+          }) and on (job, cluster, instance) slotcore_primary == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "Primary {{ $labels.instance }} refuses or holds requests: {{ $labels.reason }}"
+          description: "`slotcore health --writes` explains the reason, and `slotcore top` gives advice."
+
+      - alert: SlotcoreRequestsDelayed
+        expr: max without (question, impact) (slotcore_verdict_reason_info{impact="delay"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} delays requests: {{ $labels.reason }}"
+          description: "Check its replicas, or the target of its migration."
 
       - alert: SlotcoreClusterDown
         expr: count by (job, cluster) (slotcore_cluster_ok == 0 and slotcore_cluster_size > 0)
@@ -46,7 +77,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} slots of {{ $labels.cluster }} have no working primary"
-          description: "Start the failed nodes, or run `slotcore cluster fix`."
+          description: "Start the failed nodes. `slotcore cluster fix` serves the slots without their keys."
 
       - alert: SlotcoreCoreBlocked
         expr: slotcore_core_snapshot_age_seconds > 10 or slotcore_core_busy_script == 1
@@ -58,6 +89,16 @@ groups:
 
   - name: slotcore-replication
     rules:
+      - alert: SlotcoreReplicaUnfit
+        expr: |
+          max without (question, impact) (slotcore_verdict_reason_info{impact="outage", reason!="cluster-down"})
+            and on (job, cluster, instance) slotcore_primary == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replica {{ $labels.instance }} cannot serve reads or take over: {{ $labels.reason }}"
+          description: "`slotcore top` explains the reason. A promotion by force can lose data."
+
       - alert: SlotcoreReplicationLag
         expr: slotcore_replica_lag_seconds > 10
         for: 1m
@@ -100,7 +141,7 @@ groups:
       - alert: SlotcoreMemoryNearLimit
         expr: |
           (slotcore_memory_used_bytes - slotcore_memory_not_counted_bytes) / (slotcore_memory_max_bytes > 0) > 0.9
-            unless on (job, instance) slotcore_memory_policy_info{policy=~"allkeys-.*"}
+            unless on (job, cluster, instance) slotcore_memory_policy_info{policy=~"allkeys-.*"}
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -113,7 +154,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the machine's memory"
-          description: "The kernel may kill the node. Set maxmemory, or add a shard."
+          description: "The kernel may kill the node. Add a shard, or set maxmemory, which can evict keys."
+
+      - alert: SlotcoreContainerMemoryNearLimit
+        expr: slotcore_memory_resident_bytes / (slotcore_memory_container_bytes > 0) > 0.9
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its container's memory"
+          description: "The kernel may kill the node. Raise the limit, or lower maxmemory, which can evict keys."
 
       - alert: SlotcoreCpuHigh
         expr: rate(slotcore_core_cpu_seconds_total[2m]) > 0.9

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use super::Failure;
@@ -13,6 +14,7 @@ use super::stream::Stream;
 use super::topology::View;
 use crate::base::sorting::CompactSort;
 use crate::base::text::trim_value;
+use crate::config::password_in;
 use crate::resp::write_request;
 use crate::tls::{Connector, Fault};
 
@@ -47,6 +49,10 @@ pub struct Credentials {
     pub spare: Option<(Vec<u8>, Vec<u8>)>,
     /// `None`: without TLS.
     pub tls: Option<Connector>,
+    /// The file from which `password` was read. It is read again for each connection, since the password may change.
+    pub password_file: Option<PathBuf>,
+    /// What CLIENT LIST shows as the name of the connection.
+    pub name: Option<&'static str>,
 }
 
 /// What went wrong between a node and us.
@@ -68,6 +74,8 @@ pub enum TroubleKind {
     Tls(io::Error),
     /// What came back is no reply.
     NotRedis,
+    /// The reply is longer than [`Client::limit_replies`] allows.
+    TooLong,
     /// What CLUSTER NODES says makes no sense.
     Unclear(String),
     /// An error reply, with the command that it answers.
@@ -130,6 +138,7 @@ impl fmt::Display for Trouble {
             TroubleKind::NotRedis => {
                 write!(out, "{node} does not speak RESP; is the port the one for clients, without TLS?")
             }
+            TroubleKind::TooLong => write!(out, "{node} sends a reply that is too long to show"),
             TroubleKind::Unclear(why) => write!(out, "{node} answers CLUSTER NODES with what is {why}"),
             TroubleKind::Refused { command, reply } => {
                 write!(out, "{node} refuses {command}: {reply}")?;
@@ -193,6 +202,7 @@ pub struct Client {
     credentials: Option<Credentials>,
     /// How long a reply may take.
     limit: Duration,
+    reply_bytes_max: u64,
     address: SocketAddr,
     stream: BufReader<Stream>,
     names: Names,
@@ -265,6 +275,7 @@ impl Client {
             name,
             credentials: None,
             limit,
+            reply_bytes_max: u64::MAX,
             address,
             stream,
             names,
@@ -272,7 +283,16 @@ impl Client {
             lacks_internal: false,
             db: 0,
         };
-        client.log_in(credentials)?;
+        let changed = credentials.password_file.as_deref().and_then(|file| password_in(file).ok().flatten());
+        let changed = changed.filter(|password| Some(password) != credentials.password.as_ref());
+        // The nodes may not have the new password yet.
+        if changed.is_none_or(|password| client.auth(credentials.user.as_deref(), &password).is_err()) {
+            client.log_in(credentials)?;
+        }
+        if let Some(name) = credentials.name {
+            // Unlike CLIENT SETNAME, this needs no right. A node that refuses it is still of use.
+            client.raw(&[b"HELLO", b"2", b"SETNAME", name.as_bytes()])?;
+        }
         Ok(client)
     }
 
@@ -318,7 +338,7 @@ impl Client {
         let stream = Stream::connect(&self.address, CONNECT_LIMIT).map_err(TroubleKind::Unreachable);
         let mut client = Client::over(stream, self.name.clone(), credentials, self.limit)?;
         client.select(self.db)?;
-        client.credentials = self.credentials.take();
+        (client.credentials, client.reply_bytes_max) = (self.credentials.take(), self.reply_bytes_max);
         *self = client;
         Ok(true)
     }
@@ -360,6 +380,11 @@ impl Client {
         self.limit = limit;
         // A socket that cannot be told keeps the limit that it has.
         let _ = self.stream.get_ref().limit(limit);
+    }
+
+    /// Lets each reply have at most so many bytes from now on. A longer one breaks the connection.
+    pub fn limit_replies(&mut self, bytes_max: u64) {
+        self.reply_bytes_max = bytes_max;
     }
 
     /// Whether a reply begins to come within this time, or never will.
@@ -529,9 +554,13 @@ impl Client {
     /// # Errors
     /// No reply came.
     pub fn receive(&mut self) -> Result<Reply, Trouble> {
-        let reply = read_reply(&mut self.stream);
+        let mut limited = self.stream.by_ref().take(self.reply_bytes_max);
+        let (reply, is_too_long) = (read_reply(&mut limited), limited.limit() == 0);
         self.is_broken |= reply.is_err();
-        reply.map_err(|error| self.broken(error))
+        reply.map_err(|error| match is_too_long {
+            true => Trouble { node: self.name.clone(), kind: TroubleKind::TooLong },
+            false => self.broken(error),
+        })
     }
 
     fn broken(&self, error: io::Error) -> Trouble {

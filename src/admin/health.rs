@@ -4,7 +4,8 @@
 //! joined one yet is ready to: whoever forms the cluster waits for that. *Alive* is a node that answers at all: one that loads,
 //! wants a password, refuses our certificate or has too many clients must not be restarted for that. Changes nothing.
 //!
-//! With `--ready` the node's own verdict counts instead, which is that of `/readyz` (`engine::readiness`).
+//! With `--ready` the rule of `/readyz` counts instead (`engine::readiness`), and with `--reads` or `--writes` the node's
+//! verdict (`base::verdict`).
 
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
@@ -19,9 +20,11 @@ use nix::unistd::{geteuid, seteuid};
 use super::access;
 use super::arguments::{self, Words, grammar};
 use super::client::{CONNECT_LIMIT, Client, Credentials, HostPort, Trouble, TroubleKind};
+use super::monitor::verdict;
 use super::own_node;
 use super::reply::Reply;
 use super::{EXIT_FAILED, EXIT_OK};
+use crate::base::verdict::{Impact, Question};
 use crate::config::{self, Arguments, Config, Environment, Sources};
 use crate::tls::ConnectorOptions;
 
@@ -103,8 +106,19 @@ fn examine(words: &[Vec<u8>]) -> Result<String, String> {
         return liveness(&mut client);
     }
     log_in(&mut client, &accounts(given.get_one("user"), &own)?)?;
+    let requests = [Question::Reads, Question::Writes];
+    if let Some(question) = requests.into_iter().find(|question| given.get_flag(question.name())) {
+        let verdict = verdict::ask(&mut client).map_err(|trouble| trouble.to_string())?;
+        let line = format!("{} {}", client.name(), verdict.describe(question));
+        return if verdict.allows(question) { Ok(line) } else { Err(line) };
+    }
     let state = if given.get_flag("ready") { own_readiness(&mut client)? } else { readiness(&mut client)? };
-    Ok(format!("{} is {state}", client.name()))
+    // A node that is ready may still refuse requests. The user of a health check need not have the right to INFO.
+    let verdict = verdict::ask(&mut client).unwrap_or_default();
+    let is_out =
+        |question: &Question| verdict.reason(*question).is_some_and(|reason| reason.impact() == Impact::Outage);
+    let remark = requests.into_iter().find(is_out).map(|question| format!("; it {}", verdict.describe(question)));
+    Ok(format!("{} is {state}{}", client.name(), remark.unwrap_or_default()))
 }
 
 /// Connects to `node`, or else to the node of this machine. It does not log in: a refusal is an answer, too. The outer
@@ -189,7 +203,7 @@ fn log_in(client: &mut Client, accounts: &Credentials) -> Result<(), String> {
     }
 }
 
-/// Reads the node's verdict. INFO needs every core, so a core that is blocked or runs a slow script fails this too.
+/// Reads the node's own readiness. INFO needs every core, so a core that is blocked or runs a slow script fails this too.
 fn own_readiness(client: &mut Client) -> Result<String, String> {
     let reply = client.raw(&[b"INFO", b"server"]).map_err(|trouble| trouble.to_string())?;
     match (&reply, field(reply.bytes(), "readiness")) {

@@ -10,7 +10,7 @@ use super::output::{Output, count, duration, table};
 use super::shares::{self, Move, Share, Weighted};
 use super::transfer::Ground;
 use crate::base::hex::HexId;
-use crate::base::slot::{SLOTS_COUNT, Slot};
+use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 use std::time::Instant;
 
 /// What `reshard` was told; what is missing is asked for.
@@ -99,7 +99,7 @@ pub fn rebalance(
     plan.run(moving, settings, output)
 }
 
-/// The moves that even out a cluster.
+/// Planned moves of slots, such as those that even out a cluster.
 pub struct Rebalancing {
     cluster: Cluster,
     moves: Vec<Move>,
@@ -141,6 +141,26 @@ impl Rebalancing {
         let left = moves.len().saturating_sub(moves_max);
         moves.truncate(moves_max);
         Ok((Rebalancing { cluster, moves }, left))
+    }
+
+    /// Plans the move of `slots` to the primary with the id `to`; `None` if it has them all. Changes nothing.
+    ///
+    /// # Errors
+    /// The cluster is not in order, or `to` is no primary.
+    pub fn plan_chosen(
+        entry: &HostPort,
+        slots: &SlotSet,
+        to: &str,
+        settings: &Settings,
+        output: &mut Output,
+    ) -> Result<Option<Rebalancing>, Failure> {
+        let cluster = Cluster::load(entry, settings, output)?;
+        must_be_in_order(&cluster)?;
+        let (to, mut moves) = (primary(&cluster, to)?, Vec::new());
+        for Share { id: from, slots: owned } in cluster.primaries().map(share).filter(|source| source.id != to) {
+            moves.extend(owned.into_iter().filter(|slot| slots.contains(*slot)).map(|slot| Move { slot, from, to }));
+        }
+        Ok((!moves.is_empty()).then_some(Rebalancing { cluster, moves }))
     }
 
     /// Returns which slots move between which nodes.

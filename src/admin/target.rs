@@ -3,8 +3,8 @@
 use clap::ArgMatches;
 
 use super::client::{Credentials, HostPort};
-use super::{Failure, access, arguments, password_variable};
-use crate::config::Config;
+use super::{Failure, PASSWORD_VARIABLE, access, arguments, password_variable};
+use crate::config::{Config, password_file, process_variable};
 use crate::tls::ConnectorOptions;
 
 /// A node, and what it and the other nodes of its cluster are logged in to with.
@@ -18,11 +18,14 @@ pub struct Target {
 
 impl Target {
     /// Reads the arguments of `grammar::watcher`, the variables that `slotcore cluster` reads too, and the files for TLS.
+    /// The connections will have this `name`.
     ///
     /// # Errors
     /// A user without a password, a wrong variable, or a file that cannot be used.
-    pub fn read(given: &ArgMatches) -> Result<Target, Failure> {
+    pub fn read(given: &ArgMatches, name: &'static str) -> Result<Target, Failure> {
         let mut credentials = arguments::account(given, password_variable().map_err(Failure::Failed)?)?;
+        let is_from_file = !given.contains_id("password") && process_variable(PASSWORD_VARIABLE).is_none();
+        (credentials.password_file, credentials.name) = (password_file().filter(|_| is_from_file), Some(name));
         let config = access::configuration_of_variables().map_err(Failure::line)?;
         let tls = arguments::tls_options(given);
         credentials.tls = access::connector(tls.as_ref(), &config).map_err(Failure::line)?;

@@ -27,11 +27,12 @@ pub const CONNECTIONS_MAX: usize = 128;
 /// A connection is closed if the head or the body of its next request takes longer.
 const REQUEST_LIMIT: Duration = Duration::from_secs(75);
 const HEAD_BYTES_MAX: usize = 32 << 10;
+/// The limit of [`serve`] for the body of a request.
 const BODY_BYTES_MAX: usize = 16 << 10;
 /// The pause after a failed accept, which usually means that the process is out of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A request with its whole body, of at most 16 KiB. Its extensions hold the `SocketAddr` of the peer.
+/// A request with its whole body. Its extensions hold the `SocketAddr` of the peer.
 pub type Request = hyper::Request<Bytes>;
 /// A response with its whole body.
 pub type Response = hyper::Response<Full<Bytes>>;
@@ -63,26 +64,28 @@ pub fn serve(
     listeners: Vec<TcpListener>,
     handler: impl AsyncFn(Request) -> Response + 'static,
 ) -> io::Result<Infallible> {
-    serve_beside(listeners, async {}, handler)
+    serve_beside(listeners, BODY_BYTES_MAX, async {}, handler)
 }
 
-/// Like [`serve`], and runs `background` on the same thread.
+/// Like [`serve`], with another limit for the body of a request. It also runs `background` on the same thread.
 ///
 /// # Errors
 /// Those of [`serve`].
 pub fn serve_beside(
     listeners: Vec<TcpListener>,
+    body_bytes_max: usize,
     background: impl Future<Output = ()> + 'static,
     handler: impl AsyncFn(Request) -> Response + 'static,
 ) -> io::Result<Infallible> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
     let tasks = LocalSet::new();
     tasks.spawn_local(background);
-    tasks.block_on(&runtime, accept_all(listeners, Rc::new(handler)))
+    tasks.block_on(&runtime, accept_all(listeners, body_bytes_max, Rc::new(handler)))
 }
 
 async fn accept_all(
     listeners: Vec<TcpListener>,
+    body_bytes_max: usize,
     handler: Rc<impl AsyncFn(Request) -> Response + 'static>,
 ) -> io::Result<Infallible> {
     let register = |listener: TcpListener| {
@@ -105,13 +108,18 @@ async fn accept_all(
         {
             oldest.abort();
         }
-        connections.push_back(spawn_local(serve_connection(stream, peer, Rc::clone(&handler))));
+        connections.push_back(spawn_local(serve_connection(stream, peer, body_bytes_max, Rc::clone(&handler))));
     }
 }
 
-async fn serve_connection(stream: TcpStream, peer: SocketAddr, handler: Rc<impl AsyncFn(Request) -> Response>) {
+async fn serve_connection(
+    stream: TcpStream,
+    peer: SocketAddr,
+    body_bytes_max: usize,
+    handler: Rc<impl AsyncFn(Request) -> Response>,
+) {
     let service = service_fn(|request| async {
-        Ok::<_, Infallible>(match read_body(request, peer).await {
+        Ok::<_, Infallible>(match read_body(request, peer, body_bytes_max).await {
             Ok(request) => handler(request).await,
             Err(status) => text(status, "The body of the request is too long or incomplete."),
         })
@@ -122,10 +130,14 @@ async fn serve_connection(stream: TcpStream, peer: SocketAddr, handler: Rc<impl 
     let _ = builder.serve_connection(TokioIo::new(stream), service).await;
 }
 
-async fn read_body(request: hyper::Request<Incoming>, peer: SocketAddr) -> Result<Request, StatusCode> {
+async fn read_body(
+    request: hyper::Request<Incoming>,
+    peer: SocketAddr,
+    bytes_max: usize,
+) -> Result<Request, StatusCode> {
     let (mut head, body) = request.into_parts();
     head.extensions.insert(peer);
-    match tokio::time::timeout(REQUEST_LIMIT, Limited::new(body, BODY_BYTES_MAX).collect()).await {
+    match tokio::time::timeout(REQUEST_LIMIT, Limited::new(body, bytes_max).collect()).await {
         Ok(Ok(body)) => Ok(Request::from_parts(head, body.to_bytes())),
         Ok(Err(_)) => Err(StatusCode::PAYLOAD_TOO_LARGE),
         Err(_) => Err(StatusCode::REQUEST_TIMEOUT),

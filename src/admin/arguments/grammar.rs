@@ -160,7 +160,9 @@ pub fn dashboard() -> Command {
                 .default_value("127.0.0.1:8379")
                 .value_parser(value_parser!(SocketAddr)),
         )
-        .arg(plain_flag("allow-changes", "Let the page fail over and rebalance"))
+        .arg(plain_flag("allow-data", "Offer the key browser and the console, to those who log in to the nodes"))
+        .arg(plain_flag("allow-changes", "Let the page fail over, move slots, add and remove nodes, and edit keys"))
+        .arg(plain_flag("wait", "Start although the node does not answer yet"))
         .arg(
             value("allow-host", "name", "A host name that leads to the page, besides localhost and IP addresses")
                 .action(ArgAction::Append)
@@ -190,6 +192,8 @@ pub fn health() -> Command {
         .arg(nodes("node", 1).required(false).help("Default: the node of this container, or port 6379 of this machine"))
         .arg(plain_flag("live", "A node that answers at all is good enough"))
         .arg(plain_flag("ready", "The rule of /readyz: a rolling restart may go on").conflicts_with("live"))
+        .arg(plain_flag("reads", "The node must serve reads").conflicts_with_all(["live", "ready"]))
+        .arg(plain_flag("writes", "The node must take writes").conflicts_with_all(["live", "ready", "reads"]))
         .arg(user())
         .args(tls())
 }

@@ -151,7 +151,7 @@ fn source_credentials(from: &SourceOptions, settings: &Settings, output: &mut Ou
         Some(answer.ok_or_else(|| Failure::line("no password was given for the source"))?.into_bytes())
     };
     let tls = settings.credentials.tls.clone().filter(|_| from.tls_side != TlsSide::Target);
-    Ok(Credentials { user: from.user.clone(), password, spare: None, tls })
+    Ok(Credentials { user: from.user.clone(), password, tls, ..Credentials::default() })
 }
 
 /// Checks that the source is not the target, and that the target has the source's databases.

@@ -13,16 +13,23 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
+    ("/account.js", SCRIPT, include_str!("page/account.js")),
+    ("/activity.js", SCRIPT, include_str!("page/activity.js")),
     ("/api.js", SCRIPT, include_str!("page/api.js")),
     ("/app.js", SCRIPT, include_str!("page/app.js")),
     ("/changes.js", SCRIPT, include_str!("page/changes.js")),
     ("/charts.js", SCRIPT, include_str!("page/charts.js")),
+    ("/console.js", SCRIPT, include_str!("page/console.js")),
+    ("/dialog.js", SCRIPT, include_str!("page/dialog.js")),
     ("/dom.js", SCRIPT, include_str!("page/dom.js")),
     ("/format.js", SCRIPT, include_str!("page/format.js")),
     ("/heat.js", SCRIPT, include_str!("page/heat.js")),
+    ("/keys.js", SCRIPT, include_str!("page/keys.js")),
+    ("/memory.js", SCRIPT, include_str!("page/memory.js")),
     ("/node.js", SCRIPT, include_str!("page/node.js")),
     ("/overview.js", SCRIPT, include_str!("page/overview.js")),
     ("/parts.js", SCRIPT, include_str!("page/parts.js")),
+    ("/value.js", SCRIPT, include_str!("page/value.js")),
 ];
 
 /// Returns the file at `path`, if there is one.

@@ -1,20 +1,23 @@
-//! The changes that the page can make with `--allow-changes`: failover and rebalancing. One runs at a time, on a thread
-//! of its own, and goes on if the page is closed.
+//! The changes that the page can make to the cluster with `--allow-changes`: failovers, moves of slots, and adding and
+//! removing nodes. One runs at a time, on a thread of its own, and goes on if the page is closed.
 
 use std::io;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
-use miniserde::Serialize;
+use miniserde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::admin::arguments::{Moving, Settings};
+use super::accounts::Account;
+use crate::admin::arguments::{Moving, NewRole, Settings, host_port};
 use crate::admin::members::Member;
 use crate::admin::monitor::Access;
+use crate::admin::monitor::text::is_host;
 use crate::admin::output::{Message, Output};
 use crate::admin::reshard::{Balance, Rebalancing};
-use crate::admin::{Failure, threads};
+use crate::admin::{Failure, membership, threads};
 use crate::base::hex;
+use crate::base::slot::{Slot, SlotSet};
 
 /// Nodes give up a manual failover after five seconds.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(10);
@@ -127,7 +130,59 @@ pub fn fail_over(replica: &Access, id: &str, output: &mut Output) -> Result<(), 
     Ok(())
 }
 
-/// What a rebalancing would move.
+/// A node that is to join.
+#[derive(Debug, Deserialize)]
+pub struct Newcomer {
+    pub address: String,
+    /// The id of its primary. `None` makes it a primary without slots.
+    primary: Option<String>,
+    /// The dashboard's own password is never sent to an address that a request names.
+    pub account: Account,
+}
+
+/// Does what `slotcore cluster add-node` does. `node` has the credentials of `new.account`.
+///
+/// # Errors
+/// The address is none, or those of that command.
+pub fn add_node(node: &Access, new: Newcomer, output: &mut Output) -> Result<(), Failure> {
+    let address = host_port(new.address.trim()).ok().filter(|address| is_host(&address.host));
+    let address = address.ok_or_else(|| Failure::line("the address must be host:port"))?;
+    let role = new.primary.map_or(NewRole::Primary, |id| NewRole::Replica(Some(id)));
+    membership::add(&address, &node.address, &role, &settings(node), output)
+}
+
+/// Does what `slotcore cluster del-node` does, which refuses a node with slots or with keys that no other has.
+///
+/// # Errors
+/// Those of that command.
+pub fn remove_node(node: &Access, id: &str, output: &mut Output) -> Result<(), Failure> {
+    membership::delete(&node.address, id, &settings(node), output)
+}
+
+/// Which slots are to move.
+#[derive(Debug, Deserialize)]
+pub struct Wish {
+    /// Numbers and ranges, such as `0-99, 200`. `None` asks for an even cluster.
+    slots: Option<String>,
+    /// The id of the primary that gets `slots`.
+    to: Option<String>,
+    /// In an even cluster, primaries without slots get some.
+    use_empty: Option<bool>,
+    /// The [`Preview::id`] that the user has confirmed.
+    plan: Option<String>,
+}
+
+fn parse_slots(text: &str) -> Option<SlotSet> {
+    let (mut slots, slot) = (SlotSet::new(), |word: &str| Slot::checked(word.trim().parse().ok()?));
+    for range in text.split(',') {
+        let (first, last) = range.split_once(['-', '–']).unwrap_or((range, range));
+        let (first, last) = slot(first).zip(slot(last)).filter(|(first, last)| first <= last)?;
+        (first.get()..=last.get()).for_each(|number| _ = slots.insert(Slot::new(number)));
+    }
+    Some(slots)
+}
+
+/// What would move.
 #[derive(Debug, Serialize)]
 pub struct Preview {
     table: String,
@@ -143,29 +198,40 @@ impl Preview {
     }
 }
 
-/// Returns the plan of `slotcore cluster rebalance` for the cluster of `node`; `None` if the cluster is even. With
-/// `use_empty`, primaries without slots get some.
+/// Returns the plan for the cluster of `node`; `None` if nothing has to move.
 ///
 /// # Errors
-/// One line: the cluster is not in order.
-pub fn preview(node: &Access, use_empty: bool) -> Result<Option<Preview>, String> {
-    let plan = plan(node, use_empty, &mut Output::to(mpsc::channel().0)).map_err(Failure::text)?;
+/// One line: the cluster is not in order, or the wish makes no sense.
+pub fn preview(node: &Access, wish: &Wish) -> Result<Option<Preview>, String> {
+    let plan = plan(node, wish, &mut Output::to(mpsc::channel().0)).map_err(Failure::text)?;
     Ok(plan.as_ref().map(Preview::of))
 }
 
-/// Carries out the plan that [`preview`] has returned with `plan_id`.
+/// Carries out the plan that [`preview`] has returned.
 ///
 /// # Errors
 /// The plan is another one by now, or those of `slotcore cluster rebalance`.
-pub fn rebalance(node: &Access, use_empty: bool, plan_id: &[u8], output: &mut Output) -> Result<(), Failure> {
-    let plan = plan(node, use_empty, output)?.filter(|plan| Preview::of(plan).id.as_bytes() == plan_id);
+pub fn move_slots(node: &Access, wish: &Wish, output: &mut Output) -> Result<(), Failure> {
+    let plan = plan(node, wish, output)?.filter(|plan| Some(Preview::of(plan).id) == wish.plan);
     let changed = || Failure::line("nothing was moved: the cluster has changed since the plan was shown");
     plan.ok_or_else(changed)?.run(&MOVING, &settings(node), output)
 }
 
-fn plan(node: &Access, use_empty: bool, output: &mut Output) -> Result<Option<Rebalancing>, Failure> {
-    let balance = Balance { weights: Vec::new(), use_empty, threshold_percent: THRESHOLD_PERCENT, simulate: false };
-    Rebalancing::plan(&node.address, &balance, &settings(node), output)
+fn plan(node: &Access, wish: &Wish, output: &mut Output) -> Result<Option<Rebalancing>, Failure> {
+    let Some((slots, to)) = wish.slots.as_deref().zip(wish.to.as_deref()) else {
+        let use_empty = wish.use_empty.unwrap_or(false);
+        let balance = Balance { weights: Vec::new(), use_empty, threshold_percent: THRESHOLD_PERCENT, simulate: false };
+        return Rebalancing::plan(&node.address, &balance, &settings(node), output);
+    };
+    let slots = parse_slots(slots).ok_or_else(|| Failure::line("name slots from 0 to 16383, as in 0-99, 200"))?;
+    Rebalancing::plan_chosen(&node.address, &slots, to, &settings(node), output)
+}
+
+impl Wish {
+    /// What the page calls the change.
+    pub fn title(&self) -> &'static str {
+        if self.slots.is_some() { "Moving slots" } else { "Rebalancing" }
+    }
 }
 
 fn settings(node: &Access) -> Settings {

@@ -32,7 +32,7 @@ pub struct Guard {
     hosts: Vec<String>,
     /// `None` if no login is needed.
     password_digest: Option<[u8; 32]>,
-    /// The same for all who have logged in, until the process ends.
+    /// The same for all who have logged in, until the password changes.
     token: String,
     /// For each address: the time of its first failure, and the failures since.
     failures: BTreeMap<IpAddr, (Instant, u32)>,
@@ -86,12 +86,37 @@ impl Guard {
         Ok(())
     }
 
+    /// Takes over the password of the page, which may have changed. Then all must log in again.
+    ///
+    /// # Errors
+    /// The system gives no random bytes.
+    pub fn follow_password(&mut self, password: &[u8]) -> io::Result<()> {
+        if self.password_digest != Some(digest(password)) {
+            (self.token, self.password_digest) = (secret()?, Some(digest(password)));
+        }
+        Ok(())
+    }
+
     /// Returns the token for the right password.
     ///
     /// # Errors
     /// The password is wrong, or `peer` has tried too many.
     pub fn log_in(&mut self, password: &[u8], peer: IpAddr, now: Instant) -> Result<&str, Refusal> {
-        self.failures.retain(|_, (first, _)| now.duration_since(*first) < FAILURE_WINDOW);
+        self.begin_attempt(peer, now)?;
+        if self.password_digest.is_some_and(|right| right != digest(password)) {
+            return Err((StatusCode::UNAUTHORIZED, "The password is wrong.".to_owned()));
+        }
+        self.accept_attempt(peer);
+        Ok(&self.token)
+    }
+
+    /// Counts an attempt to log in, to the page or to the nodes. It counts as wrong until [`Guard::accept_attempt`], so
+    /// that attempts which run at the same time are limited too.
+    ///
+    /// # Errors
+    /// `peer` has tried too many wrong passwords.
+    pub fn begin_attempt(&mut self, peer: IpAddr, now: Instant) -> Result<(), Refusal> {
+        self.failures.retain(|_, (first, count)| *count > 0 && now.duration_since(*first) < FAILURE_WINDOW);
         let is_barred = match self.failures.get(&peer) {
             Some((_, count)) => *count >= FAILURES_MAX,
             None => self.failures.len() >= FAILING_ADDRESSES_MAX,
@@ -99,11 +124,13 @@ impl Guard {
         if is_barred {
             return Err((StatusCode::TOO_MANY_REQUESTS, "Too many wrong passwords. Wait a minute.".to_owned()));
         }
-        if self.password_digest.is_some_and(|right| right != digest(password)) {
-            self.failures.entry(peer).or_insert((now, 0)).1 += 1;
-            return Err((StatusCode::UNAUTHORIZED, "The password is wrong.".to_owned()));
-        }
-        Ok(&self.token)
+        self.failures.entry(peer).or_insert((now, 0)).1 += 1;
+        Ok(())
+    }
+
+    /// The password of an attempt was right.
+    pub fn accept_attempt(&mut self, peer: IpAddr) {
+        self.failures.entry(peer).and_modify(|(_, count)| *count = count.saturating_sub(1));
     }
 }
 
@@ -118,11 +145,13 @@ pub fn secret() -> io::Result<String> {
     Ok(String::from_utf8_lossy(&digits).into_owned())
 }
 
-fn digest(secret: &[u8]) -> [u8; 32] {
+/// What is compared or looked up in place of a secret.
+pub fn digest(secret: &[u8]) -> [u8; 32] {
     Sha256::digest(secret).into()
 }
 
-fn text_of(request: &Request, name: HeaderName) -> &str {
+/// The value of a header. Empty if it is missing, or no text.
+pub fn text_of(request: &Request, name: HeaderName) -> &str {
     request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 

@@ -6,11 +6,14 @@
 //! |---|---|
 //! | `routes` | The paths, and their responses |
 //! | `guard` | Who may ask: the Host header, the origin of changes, the login |
-//! | `changes` | Failover and rebalancing, with their progress |
+//! | `accounts`, `data/` | The key browser and the console, with the logins to the nodes that they need |
+//! | `changes` | Changes to the cluster, with their progress |
 //! | `assets`, `page/` | The page: HTML, CSS and JavaScript modules, served as they are written |
 
+mod accounts;
 mod assets;
 mod changes;
+mod data;
 mod guard;
 mod routes;
 
@@ -28,24 +31,26 @@ use super::{EXIT_OK, Failure, arguments, threads};
 use crate::config::{PASSWORD_FILE_VARIABLE, password_in, process_variable};
 use crate::http;
 use guard::Guard;
-use routes::Dashboard;
+use routes::{Dashboard, Options};
 
 /// Has the password of the page. It does not begin with `SLOTCORE_`, which a node would take for a directive.
 const PASSWORD_VARIABLE: &str = "DASHBOARD_PASSWORD";
+/// The body of a request may have an edited value, with up to five characters for each byte.
+const BODY_BYTES_MAX: usize = 512 << 10;
 
 /// Serves the page until SIGTERM or SIGINT ends the process.
 ///
 /// # Errors
-/// The node does not answer, the address is taken, or a file cannot be used.
+/// The node does not answer and `--wait` is not given, the address is taken, or a file cannot be used.
 pub fn run(given: &ArgMatches) -> Result<(), Failure> {
     let failed = |what: &str, error: std::io::Error| Failure::line(format!("{what}: {error}"));
     exit_on_signal().map_err(|error| failed("cannot wait for signals", error))?;
     let listen: SocketAddr = arguments::one(given, "listen");
-    let (target, chosen_password) = (Target::read(given)?, chosen_password(given)?);
+    let (target, chosen_password) = (Target::read(given, "slotcore-dashboard")?, chosen_password(given)?);
     let listener = TcpListener::bind(listen).and_then(|listener| Ok((listener.local_addr()?, listener)));
     let (address, listener) = listener
         .map_err(|error| Failure::line(format!("cannot listen on {listen} ({error}); name another with --listen")))?;
-    let monitor = Monitor::start(target)?;
+    let monitor = if given.get_flag("wait") { Monitor::start_waiting(target) } else { Monitor::start(target)? };
 
     let mut output = Output::new();
     let mut password = chosen_password;
@@ -59,10 +64,16 @@ pub fn run(given: &ArgMatches) -> Result<(), Failure> {
     let guard = Guard::new(hosts, password.as_deref()).map_err(|error| failed("cannot make a token", error))?;
     output.line(&format!("The dashboard of {} is at http://{address}/", monitor.snapshot().entry));
 
-    let dashboard = Rc::new(Dashboard::new(monitor, guard, given.get_flag("allow-changes")));
+    let options = Options {
+        allows_data: given.get_flag("allow-data"),
+        allows_changes: given.get_flag("allow-changes"),
+        login_file: given.get_one("login-file").cloned(),
+    };
+    let dashboard = Rc::new(Dashboard::new(monitor, guard, options));
     let background = Rc::clone(&dashboard).keep_updated();
-    let Err(error) =
-        http::serve_beside(vec![listener], background, async move |request| dashboard.respond(request).await);
+    let Err(error) = http::serve_beside(vec![listener], BODY_BYTES_MAX, background, async move |request| {
+        dashboard.respond(request).await
+    });
     Err(failed("cannot serve HTTP", error))
 }
 

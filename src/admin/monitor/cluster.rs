@@ -34,17 +34,17 @@ struct Member<'a> {
 pub fn picture(entry: &HostPort, addresses: &Addresses) -> (Snapshot, Vec<HostPort>) {
     let members = members(entry, addresses);
     let answering = || members.values().filter_map(|member| member.watched?.current());
-    let mut verdicts: BTreeMap<HexId, Status> = BTreeMap::new();
+    let mut opinions: BTreeMap<HexId, Status> = BTreeMap::new();
     for line in answering().filter_map(|report| report.view.as_ref()).flat_map(View::settled) {
         if line.has_failed {
-            verdicts.insert(line.id, Status::Failed);
+            opinions.insert(line.id, Status::Failed);
         } else if line.may_have_failed {
-            verdicts.entry(line.id).or_insert(Status::Suspected);
+            opinions.entry(line.id).or_insert(Status::Suspected);
         }
     }
     let node = |member: &Member<'_>| {
         let node = member.node(primary_of(member, &members).and_then(|primary| primary.watched), addresses);
-        Node { status: verdicts.get(&member.line.id).copied().unwrap_or(node.status), ..node }
+        Node { status: opinions.get(&member.line.id).copied().unwrap_or(node.status), ..node }
     };
     let (slots, unassigned) = assign_slots(&members);
     let heads = members.values().filter(|member| primary_of(member, &members).is_none());
@@ -52,6 +52,7 @@ pub fn picture(entry: &HostPort, addresses: &Addresses) -> (Snapshot, Vec<HostPo
         primary: node(head),
         replicas: Vec::new(),
         slots: slots.get(&head.line.id).map(ranges_of).unwrap_or_default(),
+        ..Shard::default()
     };
     let mut shards: BTreeMap<HexId, Shard> = heads.map(|head| (head.line.id, shard(head))).collect();
     for member in members.values() {

@@ -1,15 +1,20 @@
 //! Reads the reply to INFO of slotcore, Redis and Valkey. A field that is missing or malformed counts as 0 or empty.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::model::{Core, Load, Stats};
+use super::model::{Core, Failures, Load, Stats};
 use super::text::{is_host, printable};
 use crate::admin::client::HostPort;
 use crate::base::sorting::CompactSort;
 
 /// Commands that monitors and nodes send all the time. They are not counted as requests.
-const NOT_REQUESTS: [&str; 9] =
-    ["info", "cluster", "replconf", "slowlog", "memory", "config", "client", "auth", "ping"];
+const NOT_REQUESTS: [&str; 10] =
+    ["info", "cluster", "replconf", "slowlog", "memory", "config", "client", "auth", "hello", "ping"];
+/// These error replies are normal in a cluster.
+const REDIRECTIONS: [&str; 3] = ["MOVED", "ASK", "REDIRECT"];
+/// So many codes of errors are kept of a node. Scripts can make up any number of them.
+const ERROR_CODES_MAX: usize = 32;
 
 /// The fields of one reply.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +30,8 @@ pub struct Counters {
     hits: u64,
     misses: u64,
     evictions: u64,
+    errors: u64,
+    network_bytes: u64,
     cpu_s: f64,
 }
 
@@ -109,6 +116,12 @@ impl Info {
         self.numbered("db").into_iter().fold(0, |sum, (_, line)| sum.saturating_add(hashes(line)))
     }
 
+    /// Returns the codes of the error replies that are no redirections, each with its count.
+    fn errors(&self) -> impl Iterator<Item = (&str, u64)> {
+        let all = self.starting_with("errorstat_").map(|(code, line)| (code, count(line, "count")));
+        all.filter(|(code, _)| !REDIRECTIONS.contains(code))
+    }
+
     /// Returns the counters. They include all PINGs but the `own_pings` that the monitor has sent.
     pub fn counters(&self, own_pings: u64) -> Counters {
         let number = |name| self.number(name).unwrap_or(0);
@@ -125,6 +138,8 @@ impl Info {
             hits: number("keyspace_hits"),
             misses: number("keyspace_misses"),
             evictions: number("evicted_keys"),
+            errors: self.errors().fold(0, |sum, (_, count)| sum.wrapping_add(count)),
+            network_bytes: number("total_net_input_bytes").wrapping_add(number("total_net_output_bytes")),
             cpu_s: real(self.text("used_cpu_sys")) + real(self.text("used_cpu_user")),
         }
     }
@@ -145,6 +160,9 @@ impl Info {
             .into_iter()
             .filter(|name| self.text(&format!("tls_{name}_cert_serial")) != "none")
             .filter_map(|name| self.number(&format!("tls_{name}_cert_expires_in_seconds")));
+        let mut errors: Vec<_> = self.errors().map(|(code, count)| (printable(code.as_bytes()), count)).collect();
+        errors.compact_sort_by_key(|(_, count)| Reverse(*count));
+        errors.truncate(ERROR_CODES_MAX);
         Stats {
             server: printable(format!("{program} {version}").as_bytes()),
             zone: printable(self.text("availability_zone").as_bytes()),
@@ -160,8 +178,11 @@ impl Info {
             load: Load { memory_bytes: Some(number("used_memory") as f64), ..Load::default() },
             cores: self.numbered("core").into_iter().map(core).collect(),
             certificate_left_s: certificates.min(),
-            has_save_failed: self.text("rdb_last_bgsave_status") == "err",
-            has_aof_write_failed: self.text("aof_last_write_status") == "err",
+            failures: Failures {
+                has_save_failed: self.text("rdb_last_bgsave_status") == "err",
+                has_aof_write_failed: self.text("aof_last_write_status") == "err",
+                errors,
+            },
         }
     }
 }
@@ -174,7 +195,9 @@ impl Counters {
         let (requests, requests_us) = (growth(|all| all.requests), growth(|all| all.requests_us));
         let (hits, misses) = (growth(|all| all.hits), growth(|all| all.misses));
         let (evictions, cpu_s) = (growth(|all| all.evictions), self.cpu_s - earlier.cpu_s);
-        if seconds <= 0.0 || [requests, requests_us, hits, misses, evictions, cpu_s].iter().any(|grown| *grown < 0.0) {
+        let (errors, network_bytes) = (growth(|all| all.errors), growth(|all| all.network_bytes));
+        let all = [requests, requests_us, hits, misses, evictions, errors, network_bytes, cpu_s];
+        if seconds <= 0.0 || all.iter().any(|grown| *grown < 0.0) {
             return;
         }
         stats.cpu_percent = Some(100.0 * cpu_s / seconds);
@@ -184,6 +207,8 @@ impl Counters {
             lookups_per_s: Some((hits + misses) / seconds),
             hit_ratio: (hits + misses > 0.0).then(|| hits / (hits + misses)),
             evictions_per_s: Some(evictions / seconds),
+            errors_per_s: Some(errors / seconds),
+            network_bytes_per_s: Some(network_bytes / seconds),
             ..stats.load
         };
     }
@@ -220,12 +245,14 @@ mod tests {
         let before = info("cmdstat_get:calls=10,usec=10 cmdstat_ping:calls=1,usec=0 used_cpu_user:1.0").counters(1);
         let after = info(
             "cmdstat_get:calls=210,usec=410 cmdstat_ping:calls=2,usec=9 cmdstat_cluster|nodes:calls=5,usec=900 \
-             cmdstat_info:calls=5,usec=900 keyspace_hits:150 keyspace_misses:50 evicted_keys:8 used_cpu_user:2.0",
+             cmdstat_info:calls=5,usec=900 keyspace_hits:150 keyspace_misses:50 evicted_keys:8 used_cpu_user:2.0 \
+             errorstat_OOM:count=6 errorstat_MOVED:count=100",
         );
         let mut stats = after.stats();
         after.counters(2).add_rates(&before, 2.0, &mut stats);
         let load = stats.load;
         assert_eq!((load.requests_per_s, load.command_us), (Some(100.0), Some(2.0)));
+        assert_eq!((load.errors_per_s, &stats.failures.errors[..]), (Some(3.0), &[("OOM".to_owned(), 6)][..]));
         assert_eq!((load.hit_ratio, load.evictions_per_s, stats.cpu_percent), (Some(0.75), Some(4.0), Some(50.0)));
     }
 

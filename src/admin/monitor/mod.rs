@@ -7,7 +7,7 @@
 //! | File | Contains |
 //! |---|---|
 //! | `model` | The values that are shown |
-//! | `poller`, `info`, `moves` | What a node is asked each second, and how its replies are read |
+//! | `poller`, `info`, `moves`, `verdict` | What a node is asked each second, and how its replies are read |
 //! | `tracker`, `watched` | The state: last reports, totals, history |
 //! | `cluster`, `standalone` | How reports become shards |
 //! | `findings` | What is wrong, and which command mends it |
@@ -26,6 +26,7 @@ mod standalone;
 mod tests;
 pub mod text;
 mod tracker;
+pub mod verdict;
 mod watched;
 
 pub use info::Info;
@@ -38,7 +39,7 @@ use super::Failure;
 use super::client::{Client, Credentials, HostPort, Trouble};
 use super::target::Target;
 use model::{Point, Snapshot};
-use poller::{Outcome, Poller, Source};
+use poller::{Outcome, Poller, Problem, Source};
 use tracker::Tracker;
 
 /// How far the history goes back.
@@ -63,14 +64,30 @@ impl Monitor {
     /// # Errors
     /// The target does not answer, or refuses. Later failures only show in the snapshot.
     pub fn start(target: Target) -> Result<Monitor, Failure> {
-        let (Target { address, credentials, tls_options }, started) = (target, Instant::now());
-        let report = Source::new(address.clone(), credentials.clone(), started).poll().map_err(Failure::line)?;
+        let started = Instant::now();
+        let outcome = Source::new(target.address.clone(), target.credentials.clone(), started).poll();
+        if let Err(Problem { text, verdict: None }) = outcome {
+            return Err(Failure::line(text));
+        }
+        Ok(Monitor::begin(target, started, Some(outcome)))
+    }
+
+    /// Like [`Monitor::start`], for a target that may answer only later.
+    pub fn start_waiting(target: Target) -> Monitor {
+        Monitor::begin(target, Instant::now(), None)
+    }
+
+    fn begin(
+        Target { address, credentials, tls_options }: Target,
+        started: Instant,
+        first: Option<Outcome>,
+    ) -> Monitor {
         let mut tracker = Tracker::new(address.clone(), tls_options);
-        tracker.record(&address, Ok(report));
+        first.into_iter().for_each(|outcome| tracker.record(&address, outcome));
         let (sender, outcomes) = mpsc::channel();
         let mut monitor = Monitor { credentials, started, tracker, pollers: BTreeMap::new(), sender, outcomes };
         monitor.refresh();
-        Ok(monitor)
+        monitor
     }
 
     /// Takes in the reports that have arrived. Returns whether the snapshot is a new one. Never blocks.
@@ -93,7 +110,7 @@ impl Monitor {
             let source = || Source::new(address.clone(), self.credentials.clone(), self.started);
             match running.remove(&address).map_or_else(|| Poller::start(source(), self.sender.clone()), Ok) {
                 Ok(poller) => drop(self.pollers.insert(address, poller)),
-                Err(error) => self.tracker.record(&address, Err(format!("No thread to ask {address}: {error}"))),
+                Err(error) => self.tracker.record(&address, Err(format!("No thread to ask {address}: {error}").into())),
             }
         }
     }
@@ -107,6 +124,11 @@ impl Monitor {
     /// [`HISTORY_S`] seconds, the oldest first.
     pub fn history(&self, node_id: Option<&str>) -> impl DoubleEndedIterator<Item = &Point> {
         self.tracker.history(node_id)
+    }
+
+    /// Returns what the monitor logs in to nodes with.
+    pub fn credentials(&self) -> &Credentials {
+        &self.credentials
     }
 
     /// Returns what another thread needs to connect to a node of the snapshot. `None` if it has no such node.

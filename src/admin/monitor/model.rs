@@ -3,10 +3,13 @@
 //! Text that comes from a node has passed `text::printable`, so it has no control characters. `page/types.d.ts` of the
 //! dashboard repeats these types for the page.
 
+use std::borrow::Cow;
+
 use miniserde::Serialize;
-use miniserde::ser::Fragment;
+use miniserde::ser::{Fragment, Map};
 
 use crate::base::leadership::{Condition, DataCopy};
+use crate::base::verdict::{Impact, Question, Reason, Verdict};
 
 /// A cluster, or a standalone node with its replicas, at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -48,6 +51,38 @@ pub struct Shard {
     pub replicas: Vec<Node>,
     /// Ascending. Empty without cluster mode.
     pub slots: Vec<Range>,
+    /// Follows from `primary`.
+    pub service: Service,
+}
+
+/// What clients get from a shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub enum Service {
+    #[default]
+    #[serde(rename = "full")]
+    Full,
+    #[serde(rename = "reads")]
+    ReadsOnly,
+    /// The primary does not answer the monitor, and no other node says that it is down.
+    #[serde(rename = "unknown")]
+    Unknown,
+    #[serde(rename = "none")]
+    Nothing,
+}
+
+impl Service {
+    /// The service of the shard whose primary this is.
+    pub fn of(primary: &Node) -> Service {
+        match primary.verdict.map(|judged| judged.verdict) {
+            // The other nodes send no client to it, or will soon stop.
+            _ if primary.status == Status::Failed => Service::Nothing,
+            None if primary.status == Status::Suspected => Service::Nothing,
+            None => Service::Unknown,
+            Some(verdict) if !verdict.allows(Question::Reads) => Service::Nothing,
+            Some(verdict) if !verdict.allows(Question::Writes) => Service::ReadsOnly,
+            Some(_) => Service::Full,
+        }
+    }
 }
 
 impl Shard {
@@ -87,6 +122,8 @@ pub struct Node {
     /// Why there are no `stats`, as a sentence.
     pub problem: Option<String>,
     /// `None` while the node does not answer.
+    pub verdict: Option<Judgement>,
+    /// `None` while the node does not answer, or is busy.
     pub stats: Option<Stats>,
     /// For a replica that answers.
     pub replication: Option<Replication>,
@@ -98,9 +135,61 @@ impl Node {
         Some(self.stats.as_ref()?.zone.as_str()).filter(|zone| !zone.is_empty())
     }
 
+    /// Returns why the node does not do something, if it has said so.
+    pub fn reason(&self, question: Question) -> Option<Reason> {
+        self.verdict?.verdict.reason(question)
+    }
+
+    /// Returns why the node refuses or holds requests against its role, if it does, and whether that concerns reads too.
+    pub fn outage(&self) -> Option<(Question, Reason)> {
+        let reasons = [Question::Reads, Question::Writes].into_iter().filter_map(|of| Some((of, self.reason(of)?)));
+        reasons.into_iter().find(|(_, reason)| reason.impact() == Impact::Outage)
+    }
+
     /// Returns `host:port`.
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
+    }
+}
+
+/// A node's verdict, and where it comes from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Judgement {
+    #[serde(rename = "answers")]
+    pub verdict: Verdict,
+    /// The node has not stated it.
+    pub is_inferred: bool,
+}
+
+/// One answer of a verdict, as the JSON has it.
+#[derive(Serialize)]
+struct Answer {
+    is_yes: bool,
+    reason: Option<&'static str>,
+    impact: Option<&'static str>,
+    text: String,
+}
+
+/// The answers by the names of their questions, and how many have been written.
+struct Answers([Answer; 3], usize);
+
+impl Map for Answers {
+    fn next(&mut self) -> Option<(Cow<'_, str>, &dyn Serialize)> {
+        let (question, answer) = Question::ALL.get(self.1).zip(self.0.get(self.1))?;
+        self.1 += 1;
+        Some((question.name().into(), answer))
+    }
+}
+
+impl Serialize for Verdict {
+    fn begin(&self) -> Fragment<'_> {
+        let answer = |question| Answer {
+            is_yes: self.allows(question),
+            reason: self.reason(question).map(Reason::code),
+            impact: self.reason(question).map(|reason| reason.impact().name()),
+            text: self.describe(question),
+        };
+        Fragment::Map(Box::new(Answers(Question::ALL.map(answer), 0)))
     }
 }
 
@@ -113,6 +202,9 @@ pub enum Status {
     /// It reads its data, and refuses most commands.
     #[serde(rename = "loading")]
     Loading,
+    /// It runs a slow script, and refuses nearly everything.
+    #[serde(rename = "busy")]
+    Busy,
     /// The monitor has just learned of it, and waits for the first reply.
     #[serde(rename = "connecting")]
     Connecting,
@@ -152,8 +244,16 @@ pub struct Stats {
     pub cores: Vec<Core>,
     /// The time until the first of its certificates expires. `None` without TLS, or if the node does not say.
     pub certificate_left_s: Option<u64>,
+    pub failures: Failures,
+}
+
+/// What has gone wrong on a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Failures {
     pub has_save_failed: bool,
     pub has_aof_write_failed: bool,
+    /// The codes of error replies, each with its count since the statistics were reset. Redirections are left out.
+    pub errors: Vec<(String, u64)>,
 }
 
 /// The values of the charts, over the last second. `None` means that there is nothing to measure.
@@ -171,6 +271,10 @@ pub struct Load {
     /// The share of the reads that found their key, from 0 to 1.
     pub hit_ratio: Option<f64>,
     pub evictions_per_s: Option<f64>,
+    /// Error replies, without redirections. The total includes the replicas.
+    pub errors_per_s: Option<f64>,
+    /// What the node has received and sent.
+    pub network_bytes_per_s: Option<f64>,
 }
 
 /// One core of a slotcore node.
@@ -243,6 +347,8 @@ pub struct Finding {
     pub advice: String,
     /// A shell command that mends it, or shows the cause. Words in capitals are for the operator to replace.
     pub command: String,
+    /// The command can lose data. `advice` then says which.
+    pub can_lose_data: bool,
 }
 
 /// Ordered from the most to the least severe.

@@ -7,9 +7,10 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use super::info::{Counters, Info};
-use super::model::Stats;
+use super::model::{Judgement, Stats};
 use super::moves::{MoveReader, NodeMoves};
 use super::text::printable;
+use super::verdict;
 use crate::admin::client::{Client, Credentials, HostPort, Trouble};
 use crate::admin::threads;
 use crate::admin::topology::View;
@@ -24,13 +25,38 @@ pub struct Report {
     pub second: u64,
     pub info: Info,
     pub stats: Stats,
+    pub verdict: Judgement,
     /// `None` without cluster mode, and from a node that refuses CLUSTER NODES while it loads.
     pub view: Option<View>,
     pub moves: NodeMoves,
 }
 
-/// The result of one poll: a report, or a sentence that says why there is none.
-pub type Outcome = Result<Report, String>;
+/// Why a poll has brought no report.
+#[derive(Clone, Debug)]
+pub struct Problem {
+    /// A sentence that is safe to show.
+    pub text: String,
+    /// What the node's refusal says about it, if anything.
+    pub verdict: Option<Judgement>,
+}
+
+impl From<String> for Problem {
+    fn from(text: String) -> Problem {
+        Problem { text, verdict: None }
+    }
+}
+
+impl From<Trouble> for Problem {
+    fn from(trouble: Trouble) -> Problem {
+        Problem {
+            text: printable(trouble.to_string().as_bytes()),
+            verdict: trouble.reply().and_then(verdict::of_refusal),
+        }
+    }
+}
+
+/// The result of one poll.
+pub type Outcome = Result<Report, Problem>;
 
 /// Polls until it is dropped.
 #[derive(Debug)]
@@ -67,6 +93,8 @@ struct Session {
     pings: u64,
     earlier: Option<(Instant, Counters)>,
     moves: MoveReader,
+    /// The node has not refused CLUSTER INFO.
+    may_ask_cluster: bool,
 }
 
 impl Source {
@@ -92,15 +120,11 @@ impl Source {
     /// # Errors
     /// The node does not answer, or refuses the password, INFO or CLUSTER NODES.
     pub fn poll(&mut self) -> Outcome {
-        self.try_poll().map_err(|trouble| printable(trouble.to_string().as_bytes()))
-    }
-
-    fn try_poll(&mut self) -> Result<Report, Trouble> {
         let mut session = match self.session.take() {
             Some(session) => session,
             None => {
                 let client = Client::connect_within(&self.address, &self.credentials, CONNECT_LIMIT, REPLY_LIMIT)?;
-                Session { client, pings: 0, earlier: None, moves: MoveReader::default() }
+                Session { client, pings: 0, earlier: None, moves: MoveReader::default(), may_ask_cluster: true }
             }
         };
         let report = session.poll(self.started.elapsed().as_secs())?;
@@ -113,7 +137,8 @@ impl Session {
     fn poll(&mut self, second: u64) -> Result<Report, Trouble> {
         let sent = Instant::now();
         // An error, such as LOADING or NOPERM, takes a round trip as well, but is not counted as a call.
-        self.pings += u64::from(self.client.raw(&[b"PING"])?.bytes() == b"PONG");
+        let pong = self.client.raw(&[b"PING"])?;
+        self.pings += u64::from(pong.bytes() == b"PONG");
         let asked = Instant::now();
         self.client.send_words(&[b"INFO", b"all"])?;
         let info = Info::parse(self.client.receive_reply("INFO")?.bytes());
@@ -128,7 +153,8 @@ impl Session {
             Some(view) if !info.is_replica() => self.moves.read(&mut self.client, &info, view.myself())?,
             _ => NodeMoves::default(),
         };
-        Ok(Report { second, info, stats, view, moves })
+        let verdict = verdict::judge(&mut self.client, &pong, &info, &mut self.may_ask_cluster)?;
+        Ok(Report { second, info, stats, verdict, view, moves })
     }
 
     fn read_view(&mut self) -> Result<Option<View>, Trouble> {

@@ -49,10 +49,12 @@ pub struct LargeKey {
 }
 
 /// The keys that most commands of a sample have named.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct HottestKeys {
     /// The commands of the sample that had a key.
     pub commands: u64,
+    /// How long the sample has taken.
+    pub seconds: f64,
     /// At most 20, the hottest first.
     pub keys: Vec<HotKey>,
 }
@@ -154,7 +156,8 @@ pub fn hottest_keys(client: &mut Client) -> Result<HottestKeys, Trouble> {
         }
     }
     let hot = |((database, key), commands): ((u64, Vec<u8>), u64)| HotKey { name: printable(&key), database, commands };
-    Ok(HottestKeys { commands: counts.values().sum(), keys: top(counts).map(hot).collect() })
+    let seconds = begun.elapsed().as_secs_f64();
+    Ok(HottestKeys { commands: counts.values().sum(), seconds, keys: top(counts).map(hot).collect() })
 }
 
 /// Returns the place of the first key among the words of each command that has a fixed one, from the reply to COMMAND.

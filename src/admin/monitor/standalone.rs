@@ -36,7 +36,7 @@ pub fn picture(entry: &HostPort, addresses: &Addresses) -> (Snapshot, Vec<HostPo
     let shard = |root: &HostPort| Shard {
         primary: node(root),
         replicas: shown().filter(|address| root_of(address) == Some(root)).map(node).collect(),
-        slots: Vec::new(),
+        ..Shard::default()
     };
     let shards = shown().filter(|address| root_of(address).is_none()).map(shard).collect();
     let answering = addresses.iter().filter(|(_, watched)| watched.current().is_some());

@@ -1,11 +1,11 @@
 //! Tests of the tracker with reports that are written by hand.
 
-use super::HISTORY_S;
 use super::info::Info;
-use super::model::{Range, Severity, Snapshot, Status};
+use super::model::{Judgement, Range, Service, Severity, Snapshot, Status};
 use super::moves::{NodeMoves, OpenSlot};
 use super::poller::Report;
 use super::tracker::Tracker;
+use super::{HISTORY_S, verdict};
 use crate::admin::client::HostPort;
 use crate::admin::topology::View;
 use crate::base::slot::Slot;
@@ -41,7 +41,9 @@ fn report(node: u8, second: u64, fields: &str, lines: &[&str]) -> Report {
     };
     let view = (!lines.is_empty()).then(|| View::parse(lines.iter().map(line).collect::<String>().as_bytes()).unwrap());
     let info = Info::parse(fields.replace(' ', "\n").as_bytes());
-    Report { second, stats: info.stats(), info, view, moves: NodeMoves::default() }
+    let verdict = verdict::stated(&info).unwrap_or_else(|| verdict::inferred(b"PONG", &info, &info));
+    let verdict = Judgement { verdict, is_inferred: false };
+    Report { second, stats: info.stats(), verdict, info, view, moves: NodeMoves::default() }
 }
 
 fn tell(tracker: &mut Tracker, node: u8, second: u64, fields: &str, lines: &[&str]) {
@@ -50,7 +52,7 @@ fn tell(tracker: &mut Tracker, node: u8, second: u64, fields: &str, lines: &[&st
 }
 
 fn silence(tracker: &mut Tracker, node: u8) {
-    tracker.record(&address(node), Err("refused".to_owned()));
+    tracker.record(&address(node), Err("refused".to_owned().into()));
     tracker.refresh(tracker.second());
 }
 
@@ -93,6 +95,18 @@ fn a_failover_shows_with_the_first_report_of_the_successor_though_the_entry_is_g
     tell(&mut tracker, 3, 3, "", &SIX);
     assert_eq!(shards(tracker.snapshot()), ["4:5461", "2,5:5462", "3,6:5461", "1:0"]);
     assert_eq!(titles(&tracker), ["10.0.0.1:6379 has failed", "10.0.0.4:6379 has no replica"]);
+}
+
+#[test]
+fn no_slot_counts_as_served_while_most_primaries_are_dead() {
+    let mut tracker = six_nodes();
+    let services = |tracker: &Tracker| tracker.snapshot().shards.iter().map(|shard| shard.service).collect::<Vec<_>>();
+    (2..=3).for_each(|node| silence(&mut tracker, node));
+    assert_eq!(services(&tracker), [Service::Full, Service::Unknown, Service::Unknown]);
+    let view = [&[SIX[0], "2 master,fail? - 2 5461-10922", "3 master,fail? - 3 10923-16383"], &SIX[3..]].concat();
+    tell(&mut tracker, 1, 1, "cluster_state:fail", &view);
+    assert_eq!(services(&tracker), [Service::Nothing; 3]);
+    assert!(titles(&tracker).contains(&"The cluster is down for 1 node"));
 }
 
 #[test]

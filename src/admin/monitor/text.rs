@@ -10,13 +10,18 @@ const CHARACTERS_MAX: usize = 256;
 /// Returns `bytes` as one line of text. Control characters, invisible characters and bytes that are not UTF-8 become
 /// `\xNN`, and a backslash is doubled, so that different keys look different.
 pub fn printable(bytes: &[u8]) -> String {
+    escaped(bytes, CHARACTERS_MAX)
+}
+
+/// Like [`printable`], cut after `characters_max` characters. [`unescaped`] reverses it, unless it was cut.
+pub fn escaped(bytes: &[u8], characters_max: usize) -> String {
     let units = bytes
         .utf8_chunks()
         .flat_map(|chunk| chunk.valid().chars().map(Ok).chain(chunk.invalid().iter().copied().map(Err)));
     let mut text = String::new();
     for (number, unit) in units.enumerate() {
         match unit {
-            _ if number == CHARACTERS_MAX => return text + "…",
+            _ if number == characters_max => return text + "…",
             Ok('\\') => text.push_str("\\\\"),
             Ok(character) if character == ' ' || !is_hidden(character) => text.push(character),
             Ok(character) => character.encode_utf8(&mut [0; 4]).bytes().for_each(|byte| escape(byte, &mut text)),
@@ -24,6 +29,36 @@ pub fn printable(bytes: &[u8]) -> String {
         }
     }
     text
+}
+
+/// Returns the bytes for which `text` stands. Each `\xNN` is one byte, and two backslashes become `backslash`. Other
+/// backslashes stay.
+pub fn unescaped(text: &str, backslash: &[u8]) -> Vec<u8> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    let (mut rest, mut bytes) = (text.as_bytes(), Vec::new());
+    while let Some((first, behind)) = rest.split_first() {
+        rest = match rest {
+            [b'\\', b'\\', behind @ ..] => {
+                bytes.extend_from_slice(backslash);
+                behind
+            }
+            [b'\\', b'x', high, low, behind @ ..] if digit(high).and(digit(low)).is_some() => {
+                bytes.extend(digit(high).zip(digit(low)).map(|(high, low)| (high * 16 + low) as u8));
+                behind
+            }
+            _ => {
+                bytes.push(*first);
+                behind
+            }
+        };
+    }
+    bytes
+}
+
+/// Returns `bytes` if they are text that can be shown and edited as it is. It may have line feeds and tabs.
+pub fn plain(bytes: &[u8]) -> Option<&str> {
+    let is_plain = |character| matches!(character, ' ' | '\n' | '\t') || !is_hidden(character);
+    std::str::from_utf8(bytes).ok().filter(|text| text.chars().all(is_plain))
 }
 
 /// Whether a character shows nothing, or changes how its neighbours are shown.
@@ -54,7 +89,7 @@ mod tests {
             (b"a\xffb\\xff", r"a\xffb\\xff"),
             ("\u{9b}\u{202e}".as_bytes(), r"\xc2\x9b\xe2\x80\xae"),
         ] {
-            assert_eq!(printable(bytes), text);
+            assert_eq!((printable(bytes).as_str(), unescaped(text, b"\\").as_slice()), (text, bytes));
         }
         assert_eq!(printable(&[b'k'; 256]), "k".repeat(256));
         assert_eq!(printable(&[b'k'; 257]), "k".repeat(256) + "…");

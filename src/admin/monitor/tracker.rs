@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::model::{Load, Move, Node, Point, Snapshot, Stats};
+use super::model::{Load, Move, Node, Point, Service, Snapshot, Stats};
 use super::poller::Outcome;
 use super::watched::{Addresses, Watched};
 use super::{HISTORY_S, cluster, findings, standalone};
@@ -78,6 +78,7 @@ impl Tracker {
             false => standalone::picture(&self.entry, &self.addresses),
         };
         snapshot.entry = self.entry.to_string();
+        snapshot.shards.iter_mut().for_each(|shard| shard.service = Service::of(&shard.primary));
         sort(&mut snapshot);
         add_totals(&mut snapshot);
         for step in &mut snapshot.moves {
@@ -142,6 +143,11 @@ fn add_totals(snapshot: &mut Snapshot) {
         lookups_per_s: sum(|load| load.lookups_per_s),
         hit_ratio: mean(|load| Some(load.hit_ratio? * load.lookups_per_s?), |load| load.lookups_per_s),
         evictions_per_s: sum(|load| load.evictions_per_s),
+        errors_per_s: snapshot
+            .nodes()
+            .filter_map(|node| node.stats.as_ref()?.load.errors_per_s)
+            .reduce(|sum, rate| sum + rate),
+        network_bytes_per_s: sum(|load| load.network_bytes_per_s),
     };
     let keys = primaries.iter().map(|stats| stats.keys).fold(0, u64::saturating_add);
     let clients = snapshot.nodes().filter_map(|node| Some(node.stats.as_ref()?.clients)).fold(0, u64::saturating_add);

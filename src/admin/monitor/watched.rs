@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::HISTORY_S;
 use super::model::{Node, Replication, Status};
-use super::poller::{Outcome, Report};
+use super::poller::{Outcome, Problem, Report};
 use crate::admin::client::HostPort;
 use crate::admin::successor::copy_of;
 use crate::admin::topology::View;
@@ -22,7 +22,7 @@ pub struct Watched {
     /// The last report, also if later polls have failed.
     pub last: Option<Report>,
     /// Why the last poll has failed.
-    pub problem: Option<String>,
+    pub problem: Option<Problem>,
     /// The last second in which the picture has needed this address.
     pub wanted_second: u64,
     /// The replication offset in recent seconds, the oldest first.
@@ -58,9 +58,12 @@ impl Watched {
     /// Returns the node at `address`, as far as it describes itself. `primary` is the one that it follows.
     pub fn node(&self, id: String, address: &HostPort, primary: Option<&Watched>) -> Node {
         let current = self.current();
+        let verdict =
+            current.map(|report| report.verdict).or(self.problem.as_ref().and_then(|problem| problem.verdict));
         let status = match current {
             Some(report) if report.info.is_set("loading") => Status::Loading,
             Some(_) => Status::Up,
+            None if verdict.is_some() => Status::Busy,
             None if self.problem.is_some() => Status::Unreachable,
             None => Status::Connecting,
         };
@@ -70,7 +73,8 @@ impl Watched {
             port: address.port,
             is_replica: self.last.as_ref().is_some_and(|report| report.info.is_replica()),
             status,
-            problem: self.problem.clone(),
+            problem: self.problem.as_ref().map(|problem| problem.text.clone()),
+            verdict,
             stats: current.map(|report| report.stats.clone()),
             replication: current.filter(|report| report.info.is_replica()).map(|report| replication(report, primary)),
         }

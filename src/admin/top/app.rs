@@ -213,6 +213,7 @@ pub fn status_name(status: Status) -> &'static str {
     match status {
         Status::Up => "up",
         Status::Loading => "loading",
+        Status::Busy => "busy",
         Status::Connecting => "connecting",
         Status::Unreachable => "unreachable",
         Status::Suspected => "suspected",

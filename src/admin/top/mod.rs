@@ -41,7 +41,7 @@ const START_INTERVAL: Duration = Duration::from_millis(20);
 /// # Errors
 /// There is no terminal, the first node does not answer, or the terminal fails.
 pub fn run(given: &ArgMatches) -> Result<(), Failure> {
-    let target = Target::read(given)?;
+    let target = Target::read(given, "slotcore-top")?;
     if !screen::is_available() {
         return Err(Failure::line(
             "slotcore top needs a terminal (ssh -t, docker exec -it); in a script, use 'slotcore cluster info --json'",

@@ -23,6 +23,8 @@ const LOAD: Load = Load {
     lookups_per_s: Some(100.0),
     hit_ratio: Some(0.95),
     evictions_per_s: Some(0.0),
+    errors_per_s: None,
+    network_bytes_per_s: None,
 };
 
 fn node(port: u16, is_replica: bool) -> Node {
@@ -58,6 +60,7 @@ fn cluster(shards: u16) -> Snapshot {
         primary: node(7000 + shard, false),
         replicas: vec![node(8000 + shard, true)],
         slots: vec![Range { first: first(shard), last: first(shard + 1) - 1 }],
+        service: Service::Full,
     };
     let shards = (0..shards).map(shard).collect();
     Snapshot { entry: "10.0.0.1:7000".to_owned(), is_cluster: true, shards, load: LOAD, ..Snapshot::default() }
@@ -69,6 +72,7 @@ fn troubled() -> Snapshot {
     let failed = &mut snapshot.shards[2].primary;
     (failed.status, failed.stats, failed.problem) = (Status::Failed, None, Some("Connection refused".to_owned()));
     snapshot.shards[1].primary.status = Status::Suspected;
+    (snapshot.shards[1].service, snapshot.shards[2].service) = (Service::Unknown, Service::Nothing);
     snapshot.moves.push(Move {
         from: "10.0.0.1:7000".to_owned(),
         to: "10.0.0.1:7001".to_owned(),
@@ -82,6 +86,7 @@ fn troubled() -> Snapshot {
         title: title.to_owned(),
         advice: "Mend it.".to_owned(),
         command,
+        can_lose_data: false,
     };
     snapshot.findings = vec![
         finding(Severity::Critical, "10.0.0.1:7002 has failed", "redis-cli cluster failover force".to_owned()),

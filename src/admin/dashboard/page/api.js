@@ -3,6 +3,8 @@
 import { redraw } from "./dom.js";
 
 const TOKEN_KEY = "slotcore-token";
+/** Names the token of the login to the nodes. */
+export const ACCOUNT_KEY = "slotcore-account";
 /** Longer than the server waits for a node. */
 const LIMIT_MS = 30_000;
 
@@ -23,17 +25,19 @@ export class Refusal extends Error {
  * @template T
  * @param {"GET" | "POST"} method
  * @param {string} path
- * @param {{ body?: string, limitMs?: number }} [options]
+ * @param {{ body?: string | object, limitMs?: number }} [options] A body that is no string is sent as JSON.
  * @returns {Promise<T>}
  */
 export async function request(method, path, { body, limitMs = LIMIT_MS } = {}) {
   const token = sessionStorage.getItem(TOKEN_KEY);
+  const account = sessionStorage.getItem(ACCOUNT_KEY);
   const response = await fetch(`api/${path}`, {
     method,
-    body,
-    headers: token ? { Authorization: `Bearer ${token}` } : {},
+    body: typeof body === "object" ? JSON.stringify(body) : body,
+    headers: { ...(token && { Authorization: `Bearer ${token}` }), ...(account && { "X-Account": account }) },
     signal: AbortSignal.timeout(limitMs),
   });
+  if (response.status === 401) sessionStorage.removeItem(ACCOUNT_KEY);
   if (!response.ok) throw new Refusal(response.status, await response.text());
   return response.json();
 }
@@ -78,7 +82,7 @@ export class Query {
 
   /**
    * Sends the request unless it is under way, and redraws the page with the answer.
-   * @param {string} [body]
+   * @param {object} [body]
    */
   async load(body) {
     if (this.isLoading) return;

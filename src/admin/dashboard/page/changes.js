@@ -1,101 +1,124 @@
-// Failover and rebalancing: the confirmation before, and the progress after.
+// Changes to the cluster: the confirmation before, and the progress after.
 
 import { Query } from "./api.js";
-import { h, redraw, render } from "./dom.js";
+import { confirm } from "./dialog.js";
+import { h, redraw } from "./dom.js";
 import { address } from "./format.js";
-import { bar, button, hint, panel, problem } from "./parts.js";
+import { bar, button, field, hint, options, panel, problem } from "./parts.js";
 
-const dialog = /** @type {HTMLDialogElement} */ (document.getElementById("dialog"));
-
-/** @type {() => Child} */
-let dialogContent = () => null;
 /** The number of the last change that the user has put away. */
 let dismissed = 0;
-
-/** Draws the confirmation, if one is open. */
-export function drawDialog() {
-  render(dialog, dialog.open && dialogContent());
-}
-
-/** @param {() => Child} content */
-function open(content) {
-  dialogContent = content;
-  dialog.replaceChildren();
-  render(dialog, content());
-  dialog.showModal();
-}
-
-/**
- * The title, the buttons, and the error of a confirmation. Cancel comes first, so that it has the focus.
- * @param {string} title
- * @param {Child} body
- * @param {string} label
- * @param {Query<null> | false} start Begins the change; `false` while there is nothing to confirm.
- * @param {string} [planId]
- */
-function confirmation(title, body, label, start, planId) {
-  const confirm = async () => {
-    if (!start) return;
-    await start.load(planId);
-    if (!start.error) dialog.close();
-  };
-  const props = { id: "confirm", class: "primary", "aria-disabled": String(!start || start.isLoading) };
-  const buttons = [
-    button("Cancel", () => dialog.close(), { autofocus: true }),
-    button(label, () => void confirm(), props),
-  ];
-  return [
-    h("h2", { id: "dialog-title" }, title),
-    body,
-    problem(start ? start.error : ""),
-    h("div.actions", { key: "actions" }, buttons),
-  ];
-}
 
 /**
  * @param {Server} replica
  * @param {Server} primary
  */
 export function confirmFailover(replica, primary) {
-  /** @type {Query<null>} */
   const start = new Query("POST", `failover/${replica.id}`);
   const text = `${address(primary)} pauses its clients until the replica has all writes. Then the two swap roles.`;
-  open(() => confirmation(`Make ${address(replica)} the primary?`, h("p", {}, text), "Fail over", start));
+  const title = `Make ${address(replica)} the primary?`;
+  confirm(() => ({ title, body: h("p", {}, text), label: "Fail over", start, request: () => undefined }));
+}
+
+/** @param {Server} node */
+export function confirmRemoval(node) {
+  const start = new Query("POST", `remove-node/${node.id}`);
+  const text = node.is_replica
+    ? "The replica is reset, which deletes its copy of the data. Its shard then has one copy less."
+    : "The node is reset, and its replicas go to other primaries.";
+  const title = `Remove ${address(node)} from the cluster?`;
+  confirm(() => ({ title, body: h("p", {}, text), label: "Remove", start, request: () => undefined }));
+}
+
+/**
+ * Returns the id and the address of each primary that is up.
+ * @param {Snapshot} snapshot
+ * @returns {[string, string][]}
+ */
+function primaries(snapshot) {
+  const working = snapshot.shards
+    .map((shard) => shard.primary)
+    .filter((node) => node.status === "up" && !node.is_replica);
+  return working.map((node) => [node.id, address(node)]);
+}
+
+/** @param {Snapshot} snapshot */
+export function confirmAddition(snapshot) {
+  const start = new Query("POST", "add-node");
+  /** @type {[string, string][]} */
+  const replicas = primaries(snapshot).map(([id, name]) => [id, `Replica of ${name}`]);
+  const body = [
+    h("p", {}, "The node must run in cluster mode, and be empty."),
+    field("Address", { name: "address", placeholder: "host:port", required: true }),
+    field("Role", { name: "primary" }, "select", options([["", "Primary without slots"], ...replicas])),
+    field("User", { name: "user", placeholder: "default" }),
+    field("Password", { name: "password", type: "password" }),
+    hint("The account must work on the cluster and on the new node. The dashboard's own password is not sent there."),
+  ];
+  const request = (/** @type {(name: string) => string} */ text) => ({
+    address: text("address"),
+    primary: text("primary") || null,
+    account: { user: text("user"), password: text("password") },
+  });
+  confirm(() => ({ title: "Add a node", body, label: "Add", start, request }));
+}
+
+/**
+ * Shows the plan for the fields of the form, and moves the slots if the user confirms that plan.
+ * @param {string} title
+ * @param {Child} fields
+ * @param {(form: FormData) => object | false} wishOf Returns `false` while the fields are not filled in.
+ */
+function confirmMove(title, fields, wishOf) {
+  const start = new Query("POST", "move-slots");
+  /** @type {Query<{ table: string, id: string } | null> | undefined} */
+  let plan;
+  /** @type {object | false} */
+  let wish = false;
+  const replan = (/** @type {FormData} */ form) => {
+    wish = wishOf(form);
+    plan = wish ? new Query("POST", "plan") : undefined;
+    if (wish) void plan?.load(wish);
+    else redraw();
+  };
+  const change = (/** @type {Event} */ event) =>
+    replan(new FormData(/** @type {HTMLInputElement} */ (event.target).form ?? undefined));
+  // A plan for other fields than those on the screen must not be confirmed.
+  const input = () => {
+    plan = undefined;
+    redraw();
+  };
+  confirm(() => {
+    const id = plan?.value?.id;
+    const outcome = plan?.value
+      ? h("pre", { id: "plan" }, plan.value.table)
+      : plan && (problem(plan.error) || hint(plan.value === null ? "No slot has to move." : "Planning…"));
+    const body = [h("div.fields", { key: "wish", on: { change, input } }, fields), outcome];
+    return { title, body, label: "Move slots", start, request: id !== undefined && (() => ({ ...wish, plan: id })) };
+  });
+  replan(new FormData());
 }
 
 /** @param {Snapshot} snapshot */
 export function confirmRebalance(snapshot) {
-  const hasEmpty = snapshot.shards.some((shard) => shard.slots.length === 0);
-  /** @param {"all" | "serving"} who */
-  const queries = (who) => ({
-    /** @type {Query<{ table: string, id: string } | null>} */
-    plan: new Query("POST", `plan/${who}`),
-    /** @type {Query<null>} */
-    start: new Query("POST", `rebalance/${who}`),
-  });
-  let chosen = queries("serving");
-  const change = (/** @type {Event} */ event) => {
-    chosen = queries(/** @type {HTMLInputElement} */ (event.target).checked ? "all" : "serving");
-    void chosen.plan.load();
-  };
-  open(() => {
-    const { plan, start } = chosen;
-    const body = [
-      h("p", {}, "Slots move with their keys until each primary has the same number. Clients keep working."),
-      hasEmpty &&
-        h(
-          "label",
-          { key: "empty" },
-          h("input", { type: "checkbox", on: { change } }),
-          " Include primaries without slots",
-        ),
-      plan.value
-        ? h("pre", { id: "plan" }, plan.value.table)
-        : problem(plan.error) || hint(plan.value === null ? "The slots are even already." : "Planning…"),
-    ];
-    return confirmation("Rebalance the cluster?", body, "Move slots", Boolean(plan.value) && start, plan.value?.id);
-  });
-  void chosen.plan.load();
+  const fields = [
+    h("p", {}, "Slots move with their keys until each primary has the same number. Clients keep working."),
+    snapshot.shards.some((shard) => shard.slots.length === 0) &&
+      h("label", {}, h("input", { type: "checkbox", name: "empty" }), " Include primaries without slots"),
+  ];
+  confirmMove("Rebalance the cluster?", fields, (form) => ({ use_empty: form.has("empty") }));
+}
+
+/** @param {Snapshot} snapshot */
+export function confirmSlots(snapshot) {
+  const fields = [
+    h("p", {}, "The slots move with their keys. Clients keep working."),
+    field("Slots", { name: "slots", placeholder: "0-99, 200" }),
+    field("To the primary", { name: "to" }, "select", options([["", "Choose one"], ...primaries(snapshot)])),
+  ];
+  const wishOf = (/** @type {FormData} */ form) =>
+    Boolean(form.get("slots") && form.get("to")) && { slots: form.get("slots"), to: form.get("to") };
+  confirmMove("Move slots", fields, wishOf);
 }
 
 /**

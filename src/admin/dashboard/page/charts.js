@@ -1,7 +1,7 @@
 // The live charts. The pointer or the arrow keys show the value of an earlier second.
 
 import { h, redraw } from "./dom.js";
-import { bytes, duration, microseconds, percent, rate } from "./format.js";
+import { byteRate, bytes, duration, microseconds, percent, rate } from "./format.js";
 
 /** How far the server's history goes back. */
 export const HISTORY_S = 300;
@@ -20,6 +20,8 @@ const CHARTS = [
   { field: "memory_bytes", title: "Memory", about: "used by data and clients", format: bytes },
   { field: "hit_ratio", title: "Hit ratio", about: "reads that found their key", format: percent },
   { field: "evictions_per_s", title: "Evictions", about: "keys removed for maxmemory", format: rate },
+  { field: "network_bytes_per_s", title: "Network", about: "received and sent", format: byteRate },
+  { field: "errors_per_s", title: "Errors", about: "error replies", format: rate },
 ];
 
 /**
@@ -48,7 +50,7 @@ export function charts(history, current) {
  */
 function chartView({ field, title, about, format }, number, history, current, { end, span }) {
   const highest = Math.max(...history.map((point) => point.load[field] ?? 0), 0);
-  const top = field === "hit_ratio" ? 1 : roundUp(highest, field === "memory_bytes" ? 1024 : 1000);
+  const top = field === "hit_ratio" ? 1 : roundUp(highest, field.includes("bytes") ? 1024 : 1000);
   const place = (/** @type {Point} */ point) =>
     `${point.second - end + span},${(HEIGHT * (1 - (point.load[field] ?? 0) / top)).toFixed(1)}`;
   const runs = unbrokenRuns(history, field);
@@ -67,7 +69,7 @@ function chartView({ field, title, about, format }, number, history, current, { 
   );
   return h(
     "figure.chart",
-    { id: field, style: { "--tint": `var(--series-${number})` } },
+    { id: field, style: { "--tint": field === "errors_per_s" ? "var(--bad)" : `var(--series-${number})` } },
     h("figcaption", {}, h("h2", {}, title), h("span", {}, cursorS === null ? about : `${cursorS} s ago`)),
     h("strong", {}, format(shown?.[field] ?? null)),
     h(

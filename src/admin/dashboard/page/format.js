@@ -25,6 +25,9 @@ export const rate = (value) => (value === null || value === undefined ? DASH : `
 /** @param {number | null | undefined} value */
 export const bytes = (value) => scaled(value, 1024, [" B", " KiB", " MiB", " GiB", " TiB"]);
 
+/** @param {number | null | undefined} value Bytes per second. */
+export const byteRate = (value) => (value === null || value === undefined ? DASH : `${bytes(Math.round(value))}/s`);
+
 /** @param {number | null | undefined} value */
 export const microseconds = (value) => scaled(value, 1000, [" µs", " ms", " s"]);
 
@@ -47,6 +50,12 @@ export function duration(seconds) {
   if (seconds < 7200) return `${Math.floor(seconds / 60)} min`;
   return seconds < 172800 ? `${Math.floor(seconds / 3600)} h` : `${Math.floor(seconds / 86400)} days`;
 }
+
+/** @param {number} seconds Unix time. */
+export const localTime = (seconds) => new Date(seconds * 1000).toLocaleString("sv");
+
+/** @param {string} text Returns a pattern of SCAN that matches only this part of a key's name. */
+export const literal = (text) => text.replace(/[*?[\]]/g, "\\$&");
 
 /** @param {SlotRange[]} slots */
 export const slotsCount = (slots) => slots.reduce((sum, range) => sum + range.last - range.first + 1, 0);

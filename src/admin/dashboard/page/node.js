@@ -1,11 +1,26 @@
 // The view of one node: its charts, cores, slots, slow log, clients, and on request its largest and hottest keys.
 
 import { Query } from "./api.js";
+import { confirmRemoval } from "./changes.js";
 import { charts } from "./charts.js";
 import { h } from "./dom.js";
-import { address, amount, bytes, count, duration, exact, microseconds, percent, ranges } from "./format.js";
+import { address, amount, bytes, count, duration, exact, localTime, microseconds, percent, ranges } from "./format.js";
 import { heatMap } from "./heat.js";
-import { bar, button, hint, lag, nodeLink, nodesOf, panel, problem, statusBadge, table } from "./parts.js";
+import {
+  bar,
+  button,
+  commandLine,
+  hint,
+  keyName,
+  lag,
+  loader,
+  nodeLink,
+  nodesOf,
+  panel,
+  problem,
+  statusBadge,
+  table,
+} from "./parts.js";
 
 const SLOTS_INTERVAL_S = 10;
 const SLOW_LOG_INTERVAL_S = 3;
@@ -39,32 +54,52 @@ export class NodePage {
   }
 
   /**
-   * @param {Snapshot} snapshot
+   * @param {State} state
    * @param {Point[]} history
    * @returns {Child}
    */
-  view(snapshot, history) {
+  view({ snapshot, allows_data, allows_changes }, history) {
     const back = h("a.back", { key: "back", href: "#" }, "← All nodes");
     const shard = snapshot.shards.find((shard) => nodesOf(shard).some((node) => node.id === this.id));
     const node = shard && nodesOf(shard).find((node) => node.id === this.id);
     if (!shard || !node) return [back, h("div.title", {}, h("h1", {}, "This node is not known"))];
     const { stats } = node;
     const role = hint(node.is_replica ? "replica" : "primary");
+    const canRemove = allows_changes && snapshot.is_cluster && (node.is_replica || shard.slots.length === 0);
+    const removal = canRemove && button("Remove…", () => confirmRemoval(node), { id: "remove-node" });
     return [
       back,
-      h("div.title", { key: "title" }, h("h1", {}, address(node)), role, statusBadge(node)),
+      h("div.title", { key: "title" }, h("h1", {}, address(node)), role, statusBadge(node), removal),
       problem(node.problem ?? ""),
+      node.verdict && verdict(node.verdict, node.is_replica),
       facts(node, shard, snapshot.is_cluster),
       charts(history, stats?.load),
       stats && [
         stats.cores.length > 0 && cores(stats.cores),
         snapshot.is_cluster && heatMap(this.slots),
-        h("div.pair", { key: "keys" }, largestKeys(this.largest), hottestKeys(this.hottest)),
+        h("div.pair", { key: "keys" }, largestKeys(this.largest, allows_data), hottestKeys(this.hottest, allows_data)),
         slowLog(this.slowLog),
         clients(this.clients),
       ],
     ];
   }
+}
+
+/**
+ * @param {Verdict} verdict
+ * @param {boolean} isReplica
+ */
+function verdict({ answers: { reads, writes, promotion }, is_inferred }, isReplica) {
+  const item = (/** @type {Answer} */ { impact, text }) => {
+    const state = { outage: "critical", delay: "warning", intended: "note", none: "up" }[impact ?? "none"];
+    return h("li.node-link", {}, h(`span.dot.${state}`, {}), `It ${text}`);
+  };
+  return h(
+    "ul.facts.panel",
+    { key: "verdict", id: "verdict", "aria-label": "Verdict" },
+    (isReplica ? [reads, writes, promotion] : [reads, writes]).map(item),
+    is_inferred && h("li", {}, hint("Inferred from INFO: this server does not say it.")),
+  );
 }
 
 /**
@@ -117,23 +152,12 @@ function cores(all) {
 }
 
 /**
- * A button that sends `query`.
- * @param {string} label
- * @param {Query<unknown>} query
+ * @param {Query<LargestKeys>} query
+ * @param {boolean} canOpen
  */
-function loader(label, query) {
-  return button(query.isLoading ? "Working…" : label, () => void query.load(), {
-    "aria-disabled": String(query.isLoading),
-  });
-}
-
-/** @param {{ name: string, database: number }} key */
-const keyName = ({ name, database }) => [h("code", {}, name), database > 0 && h("span.role", {}, ` db ${database}`)];
-
-/** @param {Query<LargestKeys>} query */
-function largestKeys(query) {
+function largestKeys(query, canOpen) {
   const { value } = query;
-  const rows = value?.keys.map((key) => [keyName(key), key.kind, bytes(key.memory_bytes)]) ?? [];
+  const rows = value?.keys.map((key) => [keyName(key, canOpen), key.kind, bytes(key.memory_bytes)]) ?? [];
   return panel(
     "largest",
     "Largest keys",
@@ -148,11 +172,15 @@ function largestKeys(query) {
   );
 }
 
-/** @param {Query<HottestKeys>} query */
-function hottestKeys(query) {
+/**
+ * @param {Query<HottestKeys>} query
+ * @param {boolean} canOpen
+ */
+function hottestKeys(query, canOpen) {
   const { value } = query;
   const rows =
-    value?.keys.map((key) => [keyName(key), exact(key.commands), percent(key.commands / value.commands)]) ?? [];
+    value?.keys.map((key) => [keyName(key, canOpen), exact(key.commands), percent(key.commands / value.commands)]) ??
+    [];
   return panel(
     "hottest",
     "Hottest keys",
@@ -170,9 +198,9 @@ function hottestKeys(query) {
 /** @param {Query<SlowEntry[]>} query */
 function slowLog({ value, error }) {
   const row = (/** @type {SlowEntry} */ entry) => [
-    new Date(entry.time_s * 1000).toLocaleString("sv"),
+    localTime(entry.time_s),
     microseconds(entry.duration_us),
-    h("code", {}, entry.words.map((word) => (word === "" || word.includes(" ") ? `"${word}"` : word)).join(" ")),
+    commandLine(entry.words),
     entry.client_name || entry.client_address,
   ];
   const content = value?.length

@@ -1,6 +1,6 @@
 // The view of the whole cluster: charts, findings, the map of slots, moves, and a card for each shard.
 
-import { confirmFailover, confirmRebalance } from "./changes.js";
+import { confirmAddition, confirmFailover, confirmRebalance, confirmSlots } from "./changes.js";
 import { charts } from "./charts.js";
 import { h, redraw } from "./dom.js";
 import { address, amount, bytes, count, exact, ranges, rate, SLOTS_COUNT, slotsCount } from "./format.js";
@@ -44,12 +44,18 @@ function findings(all) {
   };
   const more =
     all.length > FINDINGS_AT_FIRST && button(showsAllFindings ? "Show fewer" : `Show all ${all.length}`, toggle);
-  const item = (/** @type {Finding} */ { severity, title, advice, command }) =>
+  const item = (/** @type {Finding} */ { severity, title, advice, command, can_lose_data }) =>
     h(
       "li.finding",
       {},
       h(`span.badge.${severity}`, {}, severity),
-      h("div", {}, h("p", {}, h("strong", {}, `${title}. `), advice), h("code.command", {}, command)),
+      h(
+        "div",
+        {},
+        h("p", {}, h("strong", {}, `${title}. `), advice),
+        h("code.command", {}, command),
+        can_lose_data && h("span.badge.critical.risk", {}, "can lose data"),
+      ),
     );
   return panel(
     "findings",
@@ -70,7 +76,11 @@ function shards({ snapshot, allows_changes }) {
   const label = "Address, id, slot or status";
   const controls = [
     hasFilter && h("input", { type: "search", value: filter, placeholder: label, "aria-label": label, on: { input } }),
-    canChange && button("Rebalance…", () => confirmRebalance(snapshot), { id: "rebalance" }),
+    canChange && [
+      button("Add a node…", () => confirmAddition(snapshot), { id: "add-node" }),
+      button("Move slots…", () => confirmSlots(snapshot), { id: "move-slots" }),
+      button("Rebalance…", () => confirmRebalance(snapshot), { id: "rebalance" }),
+    ],
   ];
   const cards = snapshot.shards.flatMap((shard, number) =>
     !hasFilter || matches(shard, filter.trim().toLowerCase()) ? shardCard(shard, number, snapshot, canChange) : [],
@@ -96,8 +106,15 @@ function matches(shard, text) {
   return hasSlot || nodesOf(shard).some(fits);
 }
 
-/** @param {number} number The place of a shard. */
-const colour = (number) => `var(--series-${number % COLOURS})`;
+/**
+ * A shard has a colour of its own only while it is known to serve everything.
+ * @param {Shard} shard
+ * @param {number} number Its place.
+ */
+function colour({ service }, number) {
+  const own = `var(--series-${number % COLOURS})`;
+  return { full: own, reads: "var(--warn)", unknown: "var(--muted)", none: "var(--bad)" }[service];
+}
 
 /** @param {Snapshot} snapshot */
 function slotMap(snapshot) {
@@ -107,12 +124,18 @@ function slotMap(snapshot) {
   const owned = snapshot.shards.map((shard, number) =>
     h("path", {
       d: shape(shard.slots),
-      style: { fill: shard.primary.status === "failed" ? "var(--bad)" : colour(number) },
+      style: { fill: colour(shard, number) },
     }),
   );
   const moving = h("path.moving", { d: shape(snapshot.moves.flatMap((step) => step.slots)) });
-  const served = snapshot.shards.filter((shard) => shard.primary.status !== "failed").flatMap((shard) => shard.slots);
-  const summary = `${exact(slotsCount(served))} of ${exact(SLOTS_COUNT)} slots served`;
+  const [full = 0, reads = 0, unknown = 0] = ["full", "reads", "unknown"].map((service) =>
+    slotsCount(snapshot.shards.filter((shard) => shard.service === service).flatMap((shard) => shard.slots)),
+  );
+  const summary = [
+    `${exact(full)} of ${exact(SLOTS_COUNT)} slots served`,
+    reads > 0 && ` · ${exact(reads)} only for reads`,
+    unknown > 0 && ` · ${exact(unknown)} unknown`,
+  ];
   return h(
     "div.slot-map",
     { key: "map" },
@@ -166,12 +189,7 @@ function shardCard(shard, number, snapshot, canChange) {
         button("Promote…", () => confirmFailover(node, primary), { "aria-label": `Promote ${address(node)}` }),
     );
   };
-  const tint =
-    primary.status === "failed"
-      ? "var(--bad)"
-      : slots.length > 0 || !snapshot.is_cluster
-        ? colour(number)
-        : "var(--line)";
+  const tint = slots.length > 0 || !snapshot.is_cluster ? colour(shard, number) : "var(--line)";
   return h(
     "article.shard",
     { key: primary.id, style: { "--tint": tint } },

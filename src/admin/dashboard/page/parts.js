@@ -3,6 +3,9 @@
 import { h } from "./dom.js";
 import { address, bytes, duration } from "./format.js";
 
+/** The types whose values the page can show. */
+export const KINDS = ["string", "hash", "list", "set", "zset", "stream"];
+
 /**
  * A titled part of the page.
  * @param {string} id
@@ -55,6 +58,85 @@ export function table(label, heads, rows) {
   return h("div.scroller", { tabindex: 0, role: "group", "aria-label": label }, content);
 }
 
+/**
+ * A button that sends `query`.
+ * @param {string} label
+ * @param {import("./api.js").Query<unknown>} query
+ */
+export function loader(label, query) {
+  return button(query.isLoading ? "Working…" : label, () => void query.load(), {
+    "aria-disabled": String(query.isLoading),
+  });
+}
+
+/**
+ * A form whose handler gets the texts of its fields by their names.
+ * @param {string} selector
+ * @param {Props} props
+ * @param {(field: (name: string) => string) => void} handle
+ * @param {...Child} content
+ */
+export function form(selector, props, handle, ...content) {
+  const submit = (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    const fields = new FormData(/** @type {HTMLFormElement} */ (event.target));
+    handle((name) => String(fields.get(name) ?? ""));
+  };
+  return h(selector, { ...props, on: { ...props.on, submit } }, content);
+}
+
+/**
+ * A field of a form below its label. The browser does not correct what is typed.
+ * @param {string} label
+ * @param {Props} props
+ * @param {string} [tag]
+ * @param {...Child} content
+ */
+export function field(label, props, tag = "input", ...content) {
+  const literal = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
+  return h("label.field", {}, label, h(tag, { ...literal, ...props }, content));
+}
+
+/**
+ * The options of a select element.
+ * @param {[value: string, label: string][]} all
+ * @param {string} [chosen]
+ */
+export const options = (all, chosen) =>
+  all.map(([value, label]) => h("option", { key: value, value, selected: value === chosen }, label));
+
+/**
+ * The address of the key browser.
+ * @param {{ database: number, pattern?: string, kind?: string, key?: string }} place
+ */
+export function keysAddress({ database, pattern, kind, key }) {
+  const given = { ...(database > 0 && { db: `${database}` }), ...(pattern && { pattern }), ...(kind && { kind }) };
+  return `#keys?${new URLSearchParams(key === undefined ? given : { ...given, key })}`;
+}
+
+/**
+ * The name of a key in a sample. With `canOpen` it leads to the key browser, unless it was cut.
+ * @param {{ name: string, database: number }} key
+ * @param {boolean} canOpen
+ */
+export function keyName({ name, database }, canOpen) {
+  const text = h("code", {}, name);
+  const isLink = canOpen && !name.endsWith("…");
+  return [
+    isLink ? h("a", { href: keysAddress({ database, key: name }) }, text) : text,
+    database > 0 && h("span.role", {}, ` db ${database}`),
+  ];
+}
+
+/** @param {string} kind What TYPE says. */
+export const kindBadge = (kind) => h("span.badge.kind", { style: { "--state": kindColour(kind) } }, kind);
+
+/** @param {string} kind */
+export function kindColour(kind) {
+  const place = KINDS.indexOf(kind);
+  return `var(--series-${place < 0 ? 7 : place})`;
+}
+
 /** @param {string} text */
 export const hint = (text) => h("p.hint", {}, text);
 
@@ -66,15 +148,36 @@ export const problem = (text) => text && h("p.problem", { role: "alert" }, text)
  * @param {Server} node
  */
 export function nodeLink(node) {
-  return h("a.node-link", { href: `#node/${node.id}` }, h(`span.dot.${node.status}`, {}), address(node));
+  const state = node.status === "up" && outage(node) ? "critical" : node.status;
+  return h("a.node-link", { href: `#node/${node.id}` }, h(`span.dot.${state}`, {}), address(node));
 }
 
 /**
- * Names the status in words, unless the node is up.
+ * A link to the node with this id.
+ * @param {Snapshot} snapshot
+ * @param {string} id
+ */
+export function linkById(snapshot, id) {
+  const node = snapshot.shards.flatMap(nodesOf).find((node) => node.id === id);
+  return node ? nodeLink(node) : id.slice(0, 8);
+}
+
+/**
+ * Returns the answer that says why the node refuses or holds requests against its role, if it does.
+ * @param {Server} node
+ */
+function outage({ verdict }) {
+  return [verdict?.answers.reads, verdict?.answers.writes].find((answer) => answer?.impact === "outage");
+}
+
+/**
+ * Names the status in words. For a node that is up, names why it refuses requests, if it does.
  * @param {Server} node
  */
 export function statusBadge(node) {
-  return node.status !== "up" && h(`span.badge.${node.status}`, { title: node.problem }, node.status);
+  if (node.status !== "up") return h(`span.badge.${node.status}`, { title: node.problem }, node.status);
+  const answer = outage(node);
+  return answer && h("span.badge.critical", { title: `It ${answer.text}` }, answer.reason);
 }
 
 /** @param {Replication} replication */
@@ -84,6 +187,10 @@ export function lag({ is_syncing, is_link_up, lag_bytes, lag_s }) {
   if (lag_bytes === null) return "link up";
   return lag_bytes === 0 ? "in sync" : `lag ${bytes(lag_bytes)}${lag_s ? `, ${duration(lag_s)}` : ""}`;
 }
+
+/** @param {string[]} words A command with its arguments. */
+export const commandLine = (words) =>
+  h("code", {}, words.map((word) => (word === "" || word.includes(" ") ? `"${word}"` : word)).join(" "));
 
 /** @param {Shard} shard */
 export const nodesOf = (shard) => [shard.primary, ...shard.replicas];

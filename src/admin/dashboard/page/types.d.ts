@@ -1,9 +1,10 @@
-// The JSON of the API, for the type checker. `monitor/model.rs`, `inspect.rs` and `sample.rs` describe the fields.
+// The JSON of the API, for the type checker. `monitor/model.rs`, `inspect.rs`, `sample.rs` and `data/` describe the fields.
 
 interface State {
   snapshot: Snapshot;
   history: Point[];
   second: number;
+  allows_data: boolean;
   allows_changes: boolean;
   change: Progress | null;
 }
@@ -23,6 +24,7 @@ interface Snapshot {
 interface Shard {
   primary: Server;
   replicas: Server[];
+  service: "full" | "reads" | "unknown" | "none";
   slots: SlotRange[];
 }
 
@@ -37,10 +39,23 @@ interface Server {
   host: string;
   port: number;
   is_replica: boolean;
-  status: "up" | "loading" | "connecting" | "unreachable" | "suspected" | "failed";
+  status: "up" | "loading" | "busy" | "connecting" | "unreachable" | "suspected" | "failed";
   problem: string | null;
+  verdict: Verdict | null;
   stats: Stats | null;
   replication: Replication | null;
+}
+
+interface Verdict {
+  answers: Record<"reads" | "writes" | "promotion", Answer>;
+  is_inferred: boolean;
+}
+
+interface Answer {
+  is_yes: boolean;
+  reason: string | null;
+  impact: "intended" | "outage" | "delay" | null;
+  text: string;
 }
 
 interface Stats {
@@ -54,6 +69,7 @@ interface Stats {
   cpu_percent: number | null;
   load: Load;
   cores: Core[];
+  failures: { errors: [code: string, replies: number][] };
 }
 
 interface Load {
@@ -63,6 +79,8 @@ interface Load {
   memory_bytes: number | null;
   hit_ratio: number | null;
   evictions_per_s: number | null;
+  errors_per_s: number | null;
+  network_bytes_per_s: number | null;
 }
 
 interface Core {
@@ -95,6 +113,7 @@ interface Finding {
   title: string;
   advice: string;
   command: string;
+  can_lose_data: boolean;
 }
 
 interface Point {
@@ -146,7 +165,85 @@ interface LargestKeys {
 
 interface HottestKeys {
   commands: number;
+  seconds: number;
   keys: { name: string; database: number; commands: number }[];
+}
+
+interface NodePart<T> {
+  node: string;
+  answer: T | null;
+  problem: string | null;
+}
+
+interface KeyFacts {
+  name: string;
+  is_name_cut: boolean;
+  kind: string;
+  ttl_ms: number | null;
+  memory_bytes: number | null;
+  slot: number | null;
+  node: string;
+}
+
+interface FoundKeys {
+  keys: KeyFacts[];
+  cursor: object | null;
+  hidden: number;
+  problems: string[];
+}
+
+interface KeyValue {
+  key: KeyFacts;
+  length: number | null;
+  rows: ValueRow[];
+  next: string | null;
+  problem: string | null;
+}
+
+interface ValueRow {
+  name: ValueText;
+  values: ValueText[];
+}
+
+interface ValueText {
+  text: string;
+  is_escaped: boolean;
+  cut_from: number | null;
+}
+
+interface MemoryUsage {
+  groups: MemoryGroup[];
+  memory_bytes: number;
+  sampled: number;
+  total: number;
+  problems: string[];
+}
+
+interface MemoryGroup {
+  path: (string | null)[];
+  kind: string;
+  keys: number;
+  memory_bytes: number;
+}
+
+interface ConsoleOutcome {
+  kind: "reply" | "error" | "refused" | "confirm";
+  text: string;
+  node: string | null;
+}
+
+interface CommandHelp {
+  name: string;
+  syntax: string;
+  summary: string;
+  complexity: string;
+}
+
+/** One view of the page. */
+interface Page {
+  view(state: State, history: Point[]): Child;
+  /** Is called after each poll. */
+  refresh?(snapshot: Snapshot): void;
 }
 
 /** What `h` in dom.js returns: the description of an element. */

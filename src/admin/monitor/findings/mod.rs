@@ -1,12 +1,14 @@
 //! The rules that turn a picture of a cluster into findings, each with the command that mends it. Pure.
 
 mod outages;
+mod refusals;
 
 use super::model::{Finding, Node, Severity, Shard, Snapshot, Stats, Status, slots_count};
 use crate::admin::output::{count, duration};
 use crate::base::slot::SLOTS_COUNT;
 use crate::base::sorting::CompactSort;
 use crate::base::system_memory::{MAXMEMORY_ADVISED_PERCENT, is_maxmemory_unsafe};
+use crate::base::verdict::{Question, Reason};
 
 /// The share of `maxmemory` or `maxclients` from which a node is near its limit.
 const NEAR_LIMIT: f64 = 0.9;
@@ -32,6 +34,7 @@ pub fn find(snapshot: &Snapshot, tls: &str) -> Vec<Finding> {
     // Within one severity, findings keep this order. A node that is down comes first, as the cause of the others.
     findings.check_outages();
     findings.check_slots();
+    findings.check_verdicts();
     for shard in &snapshot.shards {
         findings.check_replicas(shard);
         for node in shard.nodes() {
@@ -50,7 +53,12 @@ pub fn find(snapshot: &Snapshot, tls: &str) -> Vec<Finding> {
 
 impl Findings<'_> {
     fn add(&mut self, severity: Severity, title: String, advice: &str, command: String) {
-        self.found.push(Finding { severity, title, advice: advice.to_owned(), command });
+        self.found.push(Finding { severity, title, advice: advice.to_owned(), command, can_lose_data: false });
+    }
+
+    /// Like `add`, for a command that can lose data. `advice` must say which.
+    fn add_risky(&mut self, severity: Severity, title: String, advice: &str, command: String) {
+        self.found.push(Finding { severity, title, advice: advice.to_owned(), command, can_lose_data: true });
     }
 
     fn cli(&self, node: &Node, words: &str) -> String {
@@ -74,8 +82,9 @@ impl Findings<'_> {
         }
         if unassigned > 0 {
             let title = format!("No node serves {}", count(unassigned, "slot"));
-            let advice = "Requests for these slots fail, and by default all others too. Give them to primaries.";
-            self.add(Severity::Critical, title, advice, self.tool("fix {}"));
+            let advice = "Requests for these slots fail, and by default all others too. If their last owner can come back, start it. \
+                          Otherwise give them to primaries, without the keys that it had.";
+            self.add_risky(Severity::Critical, title, advice, self.tool("fix {}"));
         }
         for open in snapshot.moves.iter().filter(|step| step.is_open && step.idle_s >= OPEN_SLOT_IDLE_S) {
             let slots = count(slots_count(&open.slots), "open slot");
@@ -124,9 +133,8 @@ impl Findings<'_> {
         let primary = &shard.primary;
         // Without cluster mode, nobody else says whether a replica that does not answer us is alive.
         let is_gone = |node: &Node| {
-            let has_no_data =
-                node.replication.is_some_and(|of| (of.offset.is_none() || of.is_halted()) && !of.is_syncing);
-            node.status == Status::Failed || has_no_data
+            let is_unfit = node.reason(Question::Promotion).is_some_and(|reason| reason != Reason::Primary);
+            node.status == Status::Failed || is_unfit && node.replication.is_some_and(|of| !of.is_syncing)
         };
         if self.serves(shard) && primary.status == Status::Up && shard.replicas.iter().all(is_gone) {
             let severity = if self.snapshot.is_cluster { Severity::Warning } else { Severity::Note };
@@ -187,16 +195,17 @@ impl Findings<'_> {
         } else if replication.is_halted() {
             let title = format!("{address} has halted at a command that it cannot apply");
             let advice = "It gets no writes, and a promotion would lose them. INFO names the command. Remove the cause, and \
-                          synchronise it again.";
+                          synchronise it again, which replaces its data with those of the primary.";
             let follow = match self.snapshot.is_cluster {
                 true => format!("cluster replicate {}", primary.id),
                 false => format!("replicaof {} {}", primary.host, primary.port),
             };
-            self.add(Severity::Warning, title, advice, self.cli(node, &follow));
-        } else if !replication.is_link_up {
+            self.add_risky(Severity::Warning, title, advice, self.cli(node, &follow));
+        } else if !replication.is_link_up && node.reason(Question::Reads) != Some(Reason::LinkDown) {
             let advice = "It gets no writes. Its log says why: often the primary is down, or masterauth is wrong.";
             self.add(Severity::Warning, format!("{address} has no link to its primary"), advice, command);
-        } else if let Some(lag_s) = replication.lag_s.filter(|lag_s| *lag_s >= LAG_WARNING_S) {
+        } else if let Some(lag_s) = replication.lag_s.filter(|lag_s| *lag_s >= LAG_WARNING_S && replication.is_link_up)
+        {
             let title = format!("{address} lags {} behind its primary", duration(lag_s as f64));
             let advice = "A failover now would lose these writes. Check its CPU, its slow log and the network.";
             self.add(Severity::Warning, title, advice, self.cli(node, "slowlog get"));
@@ -207,7 +216,10 @@ impl Findings<'_> {
         let address = node.address();
         let share = |used: f64, limit: u64| Some(used / limit as f64).filter(|share| limit > 0 && *share >= NEAR_LIMIT);
         // A replica ignores its limit, and its primary has the finding.
-        let memory = stats.load.memory_bytes.filter(|_| !node.is_replica);
+        let memory = stats
+            .load
+            .memory_bytes
+            .filter(|_| !node.is_replica && node.reason(Question::Writes) != Some(Reason::OutOfMemory));
         if let Some(share) = memory.and_then(|used| share(used, stats.memory_max_bytes)) {
             let (severity, advice) = match stats.memory_policy.as_str() {
                 "noeviction" => {
@@ -229,9 +241,10 @@ impl Findings<'_> {
         if stats.container_limit_bytes > 0 && is_maxmemory_unsafe(stats.memory_max_bytes, stats.container_limit_bytes) {
             let fault = if stats.memory_max_bytes == 0 { "no maxmemory" } else { "too high a maxmemory" };
             let title = format!("{address} has {fault} for its container of {} MiB", stats.container_limit_bytes >> 20);
-            let advice = "The kernel kills a node that exceeds the limit of its container. Leave room for buffers.";
+            let advice = "The kernel kills a node that exceeds the limit of its container. Leave room for buffers. \
+                          If the data are larger than the new limit, keys are evicted or writes fail.";
             let command = self.cli(node, &format!("config set maxmemory {MAXMEMORY_ADVISED_PERCENT}%"));
-            self.add(Severity::Warning, title, advice, command);
+            self.add_risky(Severity::Warning, title, advice, command);
         }
         if share(stats.clients as f64, stats.clients_max).is_some() {
             let title = format!("{address} has {} of at most {} clients", stats.clients, stats.clients_max);
@@ -255,13 +268,15 @@ impl Findings<'_> {
             let command = self.cli(node, "config set tls-cert-file CERTIFICATE tls-key-file KEY");
             self.add(severity, format!("A certificate of {address} {when}"), advice, command);
         }
-        if stats.has_aof_write_failed {
+        if stats.failures.has_aof_write_failed {
             let advice = "The node refuses writes. Free space in its folder: it then continues by itself.";
             let command = self.cli(node, "config get dir");
             self.add(Severity::Critical, format!("{address} cannot write its append-only file"), advice, command);
         }
-        if stats.has_save_failed {
-            let advice = "By default the node now refuses writes. Its log has the cause. Remove that, and save again.";
+        if stats.failures.has_save_failed {
+            let refuses = node.reason(Question::Writes) == Some(Reason::SaveFailed);
+            let effect = if refuses { "The node refuses writes." } else { "A restart would lose the newer writes." };
+            let advice = &format!("{effect} Its log has the cause. Remove that, and save again.");
             self.add(
                 Severity::Critical,
                 format!("The last snapshot of {address} has failed"),

@@ -5,11 +5,18 @@ use super::Findings;
 use crate::admin::monitor::model::{Node, Severity, Shard, Status};
 use crate::admin::successor;
 
+/// Advice, with its command.
+enum Remedy {
+    Safe(String, String),
+    /// The command can lose data.
+    Risky(String, String),
+}
+
 impl<'a> Findings<'a> {
     /// Adds a finding for each node that is down, and one if the cluster cannot fail over.
     pub(super) fn check_outages(&mut self) {
         let snapshot = self.snapshot;
-        if snapshot.nodes().count() > 1 && snapshot.nodes().all(|node| node.problem.is_some()) {
+        if snapshot.nodes().count() > 1 && snapshot.nodes().all(is_silent) {
             let advice = "The nodes are down, or this machine does not reach them. This is their last known state.";
             return self.add(Severity::Critical, "No node answers".to_owned(), advice, self.health(&snapshot.entry));
         }
@@ -35,7 +42,7 @@ impl<'a> Findings<'a> {
 
     fn check_node(&mut self, node: &Node, shard: &Shard, has_majority: bool) {
         let state = match node.status {
-            Status::Up | Status::Loading | Status::Connecting => return,
+            Status::Up | Status::Loading | Status::Busy | Status::Connecting => return,
             Status::Unreachable => "does not answer",
             Status::Suspected => "is suspected to have failed",
             Status::Failed => "has failed",
@@ -52,20 +59,24 @@ impl<'a> Findings<'a> {
         } else {
             let advice = "Start it again, and it rejoins. If it is gone for good, remove it from the cluster.";
             let is_gone = node.status == Status::Failed && is_lost(node);
-            (Severity::Warning, is_gone.then(|| (advice.to_owned(), self.tool(&format!("del-node {{}} {}", node.id)))))
+            let command = || self.tool(&format!("del-node {{}} {}", node.id));
+            (Severity::Warning, is_gone.then(|| Remedy::Safe(advice.to_owned(), command())))
         };
-        let (advice, command) = remedy.unwrap_or_else(|| (cause, self.health(&name)));
-        self.add(severity, format!("{name} {state}"), &advice, command);
+        let title = format!("{name} {state}");
+        match remedy.unwrap_or_else(|| Remedy::Safe(cause, self.health(&name))) {
+            Remedy::Safe(advice, command) => self.add(severity, title, &advice, command),
+            Remedy::Risky(advice, command) => self.add_risky(severity, title, &advice, command),
+        }
     }
 
     /// Returns the advice and the command for a shard whose primary is down. `None` if the primary may be alive.
-    fn replace_primary(&self, shard: &Shard, has_majority: bool) -> Option<(String, String)> {
+    fn replace_primary(&self, shard: &Shard, has_majority: bool) -> Option<Remedy> {
         let is_linked = |replica: &Node| replica.replication.is_some_and(|of| of.is_link_up);
-        if shard.primary.problem.is_none() || shard.replicas.iter().any(is_linked) {
+        if !is_silent(&shard.primary) || shard.replicas.iter().any(is_linked) {
             return None;
         }
         let working = || shard.replicas.iter().filter(|replica| replica.status == Status::Up);
-        let check_primary = |advice: String| (advice, self.health(&name_of(&shard.primary)));
+        let check_primary = |advice: String| Remedy::Safe(advice, self.health(&name_of(&shard.primary)));
         let has_keys = |node: &Node| node.stats.as_ref().is_some_and(|stats| stats.keys > 0);
         let promoted = self.serving_primaries().find(|node| node.status == Status::Up);
         if let Some(promoted) = promoted.filter(|_| !self.snapshot.is_cluster) {
@@ -73,9 +84,13 @@ impl<'a> Findings<'a> {
                 let advice = "Another node is a primary now, but it is empty: replicas that follow it lose their keys.";
                 return Some(check_primary(format!("{advice} Start this one again.")));
             }
-            let advice = "Another node is a primary now. If it has taken over, let all others follow it.";
+            let advice = "Another node is a primary now. If it has taken over, let all others follow it. They lose the writes \
+                          that it lacks.";
             let follow = format!("replicaof {} {}", promoted.host, promoted.port);
-            return Some((advice.to_owned(), self.cli(working().next().unwrap_or(&shard.primary), &follow)));
+            return Some(Remedy::Risky(
+                advice.to_owned(),
+                self.cli(working().next().unwrap_or(&shard.primary), &follow),
+            ));
         }
         let copies = shard.replicas.iter().filter(|replica| matches!(replica.status, Status::Up | Status::Loading));
         let successor = match successor::best(copies.filter_map(|replica| Some((replica, replica.replication?.data?))))
@@ -110,13 +125,18 @@ impl<'a> Findings<'a> {
                 "replicaof no one",
             ),
         };
-        Some((format!("{advice} Writes that it has not received are lost."), self.cli(successor, words)))
+        Some(Remedy::Risky(format!("{advice} Writes that it has not received are lost."), self.cli(successor, words)))
     }
 }
 
 /// Whether neither the monitor nor the cluster reaches the node.
 fn is_lost(node: &Node) -> bool {
-    matches!(node.status, Status::Suspected | Status::Failed) && node.problem.is_some()
+    matches!(node.status, Status::Suspected | Status::Failed) && is_silent(node)
+}
+
+/// Whether the monitor has asked the node in vain. One that answers BUSY is alive.
+fn is_silent(node: &Node) -> bool {
+    node.problem.is_some() && node.verdict.is_none()
 }
 
 fn name_of(node: &Node) -> String {

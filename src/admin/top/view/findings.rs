@@ -66,7 +66,8 @@ fn title(finding: &Finding) -> Line<'static> {
         Severity::Warning => ("▲ ", Style::new().yellow()),
         Severity::Note => ("• ", Style::new()),
     };
-    Line::from(Span::styled(format!("{mark}{}", finding.title), style.bold()))
+    let risk = finding.can_lose_data.then(|| " (the command can lose data)".red());
+    std::iter::once(Span::styled(format!("{mark}{}", finding.title), style.bold())).chain(risk).collect()
 }
 
 /// Breaks `text` at blanks into lines of at most `width` characters. A longer word gets a line of its own.

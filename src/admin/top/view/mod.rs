@@ -19,7 +19,7 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, BorderType, Clear, Padding, Paragraph, Widget, Wrap};
 
 use super::app::{App, Page, Panel, status_name};
-use crate::admin::monitor::model::{Point, Severity, Snapshot, Status};
+use crate::admin::monitor::model::{Node, Point, Severity, Snapshot, Status};
 use crate::admin::output::count;
 
 const WIDTH_MIN: u16 = 40;
@@ -194,12 +194,13 @@ fn shard_color(shard_index: usize) -> Color {
     COLORS[shard_index % COLORS.len()]
 }
 
-fn status(status: Status) -> Span<'static> {
-    let name = status_name(status);
-    match status {
-        Status::Up => name.green(),
+/// The status of a node. If that is up, why it refuses requests, if it does.
+fn status(node: &Node) -> Span<'static> {
+    let name = status_name(node.status);
+    match node.status {
+        Status::Up => node.outage().map_or(name.green(), |(_, reason)| reason.code().red().bold()),
         Status::Loading | Status::Connecting => name.yellow(),
-        Status::Unreachable | Status::Suspected => name.yellow().bold(),
+        Status::Busy | Status::Unreachable | Status::Suspected => name.yellow().bold(),
         Status::Failed => name.red().bold(),
     }
 }

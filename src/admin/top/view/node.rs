@@ -63,7 +63,7 @@ pub fn draw(page: &mut NodePage, scene: &Scene<'_>, area: Rect, buffer: &mut Buf
 /// Draws who the node is, and below that its figures, or why it has none.
 fn draw_head(shard: &Shard, node: &Node, area: Rect, buffer: &mut Buffer) {
     let fact = |label: &'static str, value: Span<'static>| vec![label.dim(), " ".into(), value];
-    let mut first = vec![vec![name(node).cyan().bold()], vec![status(node.status)]];
+    let mut first = vec![vec![name(node).cyan().bold()], vec![status(node)]];
     if node.id == shard.primary.id {
         first.push(vec![role_name(node).into()]);
         first.extend((!shard.slots.is_empty()).then(|| fact("slots", shard.slots_count().to_string().into())));

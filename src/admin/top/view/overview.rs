@@ -97,7 +97,7 @@ fn columns<'a>(snapshot: &Snapshot, is_tree: bool) -> Vec<Column<'static, NodeRo
             if is_primary(row) { name.bold() } else { name }
         }),
         Column::text("Role", 7, |row: &NodeRow<'_>| role_name(row.node)),
-        Column::text("Status", 1, |row: &NodeRow<'_>| status(row.node.status)),
+        Column::text("Status", 1, |row: &NodeRow<'_>| status(row.node)),
         stat("Keys", 5, 5, |stats| Some(format::number(stats.keys as f64))),
         stat("Req/s", 2, 6, |stats| stats.load.requests_per_s.map(format::number)),
         stat("Latency", 10, 7, |stats| stats.load.command_us.map(format::microseconds)),

@@ -12,7 +12,7 @@ use ratatui::widgets::{Block, Padding, Paragraph, Widget};
 use super::table::shortened;
 use super::{bar, draw_notice, fitting, format, panel, shard_color, with_remark};
 use crate::admin::monitor::inspect::SlotHeat;
-use crate::admin::monitor::model::{Move, Range, Snapshot, Status, slots_count};
+use crate::admin::monitor::model::{Move, Range, Service, Snapshot, slots_count};
 use crate::admin::output::count;
 use crate::base::slot::SLOTS_COUNT;
 use crate::base::sorting::CompactSort;
@@ -31,7 +31,7 @@ const HOTTEST_SLOTS_SHOWN: usize = 8;
 enum Cell {
     /// With the index of the shard.
     Served(usize),
-    /// Their primary does not answer, but has not been declared failed.
+    /// Their primary takes no writes, or it does not answer and nobody says that it is down.
     InDoubt,
     Moving,
     Down,
@@ -51,11 +51,10 @@ pub fn draw_map(snapshot: &Snapshot, selected: Option<usize>, area: Rect, buffer
     }
     let owners = owners(snapshot, width);
     let mut cells: Vec<Cell> = owners.iter().map(|owner| owner.map_or(Cell::Down, Cell::Served)).collect();
-    let failed = snapshot.shards.iter().filter(|shard| shard.primary.status == Status::Failed);
+    let failed = snapshot.shards.iter().filter(|shard| shard.service == Service::Nothing);
     let down: Vec<Range> = failed.flat_map(|shard| &shard.slots).chain(&snapshot.unassigned).copied().collect();
     let moving = snapshot.moves.iter().flat_map(|step| &step.slots).map(|range| (range, Cell::Moving));
-    let silent =
-        snapshot.shards.iter().filter(|shard| matches!(shard.primary.status, Status::Unreachable | Status::Suspected));
+    let silent = snapshot.shards.iter().filter(|shard| matches!(shard.service, Service::Unknown | Service::ReadsOnly));
     let in_doubt = silent.flat_map(|shard| &shard.slots).map(|range| (range, Cell::InDoubt));
     for (range, cell) in in_doubt.chain(moving).chain(down.iter().map(|range| (range, Cell::Down))) {
         cells[cells_of(*range, width)].fill(cell);

@@ -1,0 +1,245 @@
+//! The console: runs one line on the node of its keys, and gives the page the help for all commands.
+
+use std::fmt::Write;
+
+use miniserde::{Deserialize, Serialize};
+
+use super::limits::{self, Permission, Sizes, Spec};
+use super::{Error, Nodes, accepted};
+use crate::admin::client::{Client, Trouble};
+use crate::admin::monitor::text::{escaped, plain, printable};
+use crate::admin::reply::Reply;
+use crate::base::slot::key_slot;
+use crate::base::words::split_words;
+
+/// A reply is cut after so many bytes of text.
+const OUTPUT_BYTES_MAX: usize = 128 << 10;
+/// A line with more keys is taken to use large ones.
+const MEASURED_KEYS_MAX: usize = 200;
+
+/// What the page asks for.
+#[derive(Debug, Deserialize)]
+pub struct Line {
+    /// With quotes as for redis-cli.
+    text: String,
+    /// The id of the node for a command without keys. `None` for the first primary.
+    node: Option<String>,
+    /// The user has confirmed a warning for this line.
+    is_confirmed: bool,
+}
+
+/// What has become of a line.
+#[derive(Debug, Serialize)]
+pub struct Outcome {
+    /// `reply`, `error`, `refused`, or `confirm` for a line that has not run yet.
+    kind: &'static str,
+    text: String,
+    /// The id of the node that has answered.
+    node: Option<String>,
+}
+
+/// Runs a line, unless `limits` forbid that.
+///
+/// # Errors
+/// The node does not answer, or does not say what the command does.
+pub fn run(nodes: &mut Nodes, line: Line, allows_changes: bool) -> Result<Outcome, Error> {
+    let not_run = |kind, text| Ok(Outcome { kind, text, node: None });
+    let words =
+        split_words(line.text.as_bytes()).filter(|words| !words.is_empty()).ok_or("The quotes are not balanced.")?;
+    let request: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    let mut member = match &line.node {
+        Some(id) => nodes.find(id)?,
+        None => nodes.first_answering()?,
+    };
+    let client = nodes.client(member)?;
+    let Some(spec) = spec_of(client, &words)? else {
+        return not_run("error", format!("ERR unknown command '{}'", printable(&words[0])));
+    };
+    let keys = client.raw(&[&[&b"COMMAND"[..], b"GETKEYS"], &request[..]].concat())?;
+    if keys.bytes().starts_with(b"NOPERM ") {
+        return Err(lacks_command());
+    }
+    let mut sizes = Sizes::default();
+    if spec.name == "keys" {
+        sizes.keys_count = client.raw(&[b"DBSIZE"])?.count().unwrap_or(u64::MAX);
+    }
+    if let Some(key) = keys.items().first() {
+        member = nodes.owner(key_slot(key.bytes()))?;
+        sizes.keys_bytes = memory_of(nodes, keys.items())?;
+    }
+    match limits::judge(&spec, &words, sizes, allows_changes) {
+        Permission::Refuse(reason) => return not_run("refused", reason),
+        Permission::Confirm(warning) if !line.is_confirmed => return not_run("confirm", warning),
+        Permission::Run | Permission::Confirm(_) => {}
+    }
+    let (member, reply) = nodes.send(member, &request)?;
+    let mut text = String::new();
+    show(&reply, 0, &mut text);
+    if text.len() > OUTPUT_BYTES_MAX {
+        text.truncate(text.floor_char_boundary(OUTPUT_BYTES_MAX));
+        text.push_str("\n… The rest is not shown.");
+    }
+    let kind = if matches!(reply, Reply::Error(_)) { "error" } else { "reply" };
+    Ok(Outcome { kind, text, node: Some(nodes.members[member].id.clone()) })
+}
+
+fn lacks_command() -> Error {
+    "The console must ask the node what a command does. Give the user the right +command.".into()
+}
+
+/// What COMMAND INFO says of the line's subcommand, or else of its command.
+fn spec_of(client: &mut Client, words: &[Vec<u8>]) -> Result<Option<Spec>, Error> {
+    let subcommand = words[..words.len().min(2)].join(&b'|');
+    match client.raw(&[b"COMMAND", b"INFO", &subcommand, &words[0]])? {
+        Reply::Error(text) if text.starts_with(b"NOPERM ") => Err(lacks_command()),
+        reply => Ok(accepted(reply)?.items().iter().find_map(Spec::parse)),
+    }
+}
+
+/// The memory of keys together, as far as it matters to `limits`.
+fn memory_of(nodes: &mut Nodes, keys: &[Reply]) -> Result<u64, Error> {
+    let mut sum_bytes = if keys.len() > MEASURED_KEYS_MAX { u64::MAX } else { 0 };
+    for key in keys.iter().map(Reply::bytes) {
+        if sum_bytes > limits::LARGE_BYTES {
+            break;
+        }
+        sum_bytes = match nodes.send(nodes.owner(key_slot(key))?, &[b"MEMORY", b"USAGE", key])?.1 {
+            // The node refuses the command too, and says why.
+            Reply::Error(text) if text.starts_with(b"NOPERM ") && !text.ends_with(b"command") => 0,
+            Reply::Error(_) => u64::MAX,
+            reply => sum_bytes.saturating_add(reply.count().unwrap_or(0)),
+        };
+    }
+    Ok(sum_bytes)
+}
+
+/// Appends a reply as redis-cli shows it. The lines after the first are indented by `indent` blanks.
+fn show(reply: &Reply, indent: usize, out: &mut String) {
+    let quoted = |bytes: &[u8]| escaped(bytes, OUTPUT_BYTES_MAX).replace('"', "\\\"");
+    let _ = match reply {
+        Reply::Simple(text) => write!(out, "{}", escaped(text, OUTPUT_BYTES_MAX)),
+        Reply::Error(text) => write!(out, "(error) {}", escaped(text, OUTPUT_BYTES_MAX)),
+        Reply::Integer(number) => write!(out, "(integer) {number}"),
+        Reply::Nil => write!(out, "(nil)"),
+        // Reports such as INFO end with a line end.
+        Reply::Bulk(bytes) if indent == 0 && bytes.ends_with(b"\n") => {
+            let lines = String::from_utf8_lossy(bytes).replace("\r\n", "\n");
+            match plain(lines.as_bytes()).filter(|_| std::str::from_utf8(bytes).is_ok()) {
+                Some(text) => write!(out, "{}", text.trim_end()),
+                None => write!(out, "\"{}\"", quoted(bytes)),
+            }
+        }
+        Reply::Bulk(bytes) => write!(out, "\"{}\"", quoted(bytes)),
+        Reply::Array(items) if items.is_empty() => write!(out, "(empty array)"),
+        Reply::Array(items) => {
+            let width = items.len().to_string().len();
+            for (item, number) in items.iter().zip(1..) {
+                if out.len() > OUTPUT_BYTES_MAX {
+                    break;
+                }
+                let _ = if number == 1 {
+                    write!(out, "{number:>width$}) ")
+                } else {
+                    write!(out, "\n{:indent$}{number:>width$}) ", "")
+                };
+                show(item, indent + width + 2, out);
+            }
+            Ok(())
+        }
+    };
+}
+
+/// The help for one command or subcommand.
+#[derive(Debug, Serialize)]
+pub struct Help {
+    /// In capitals, such as `CONFIG GET`.
+    name: String,
+    /// The arguments. Empty if the node does not describe them.
+    syntax: String,
+    summary: String,
+    complexity: String,
+}
+
+/// Returns the help from COMMAND DOCS, sorted by name.
+///
+/// # Errors
+/// The node does not answer, or refuses.
+pub fn help(nodes: &mut Nodes) -> Result<Vec<Help>, Error> {
+    let (member, mut all) = (nodes.first_answering()?, Vec::new());
+    add_help(&accepted(nodes.client(member)?.raw(&[b"COMMAND", b"DOCS"])?)?, &mut all);
+    all.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(all)
+}
+
+fn add_help(commands: &Reply, all: &mut Vec<Help>) {
+    for [name, docs] in commands.items().as_chunks().0 {
+        let text = |field| docs.field(field).map(|text| printable(text.bytes())).unwrap_or_default();
+        match docs.field("subcommands") {
+            Some(subcommands) => add_help(subcommands, all),
+            None => all.push(Help {
+                name: printable(name.bytes()).to_ascii_uppercase().replace('|', " "),
+                syntax: syntax(docs, " "),
+                summary: text("summary"),
+                complexity: text("complexity"),
+            }),
+        }
+    }
+}
+
+/// The arguments of a command or of a group of arguments, as in `key [NX | XX] field [field ...]`.
+fn syntax(parent: &Reply, separator: &str) -> String {
+    let one = |argument: &Reply| {
+        let text = |field| argument.field(field).map(|text| printable(text.bytes()));
+        let has = |flag: &str| {
+            argument.field("flags").is_some_and(|flags| flags.items().iter().any(|own| own.bytes() == flag.as_bytes()))
+        };
+        let value = match text("type").as_deref() {
+            Some("pure-token") => None,
+            Some("oneof") if has("optional") && text("token").is_none() => Some(syntax(argument, " | ")),
+            Some("oneof") => Some(format!("<{}>", syntax(argument, " | "))),
+            Some("block") => Some(syntax(argument, " ")),
+            _ => text("display_text").or_else(|| text("name")),
+        };
+        let once = text("token").into_iter().chain(value.clone()).collect::<Vec<_>>().join(" ");
+        let again = if has("multiple_token") { once.clone() } else { value.unwrap_or_default() };
+        let all = if has("multiple") { format!("{once} [{again} ...]") } else { once };
+        if has("optional") { format!("[{all}]") } else { all }
+    };
+    parent.field("arguments").map_or(&[][..], Reply::items).iter().map(one).collect::<Vec<_>>().join(separator)
+}
+
+impl Nodes {
+    /// The first primary with keys that takes the connection, or else any node.
+    fn first_answering(&mut self) -> Result<usize, Error> {
+        let mut last: Option<Trouble> = None;
+        for member in self.primaries().into_iter().chain(0..self.members.len()) {
+            match self.client(member) {
+                Ok(_) => return Ok(member),
+                Err(trouble) if trouble.reply().is_some() => return Err(trouble.into()),
+                Err(trouble) => last = Some(trouble),
+            }
+        }
+        Err(last.map_or_else(|| "No node is known.".into(), Error::from))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replies_look_as_in_redis_cli_and_have_no_control_characters() {
+        let bulk = |bytes: &[u8]| Reply::Bulk(bytes.to_vec());
+        let nested =
+            Reply::Array(vec![bulk(b"0"), Reply::Array(vec![bulk(b"\"\x1b\n"), Reply::Integer(2), Reply::Nil])]);
+        for (reply, expected) in [
+            (nested, "1) \"0\"\n2) 1) \"\\\"\\x1b\\x0a\"\n   2) (integer) 2\n   3) (nil)"),
+            (bulk(b"# Server\r\nos:Linux\r\n"), "# Server\nos:Linux"),
+            (bulk(b"\xff\n"), "\"\\xff\\x0a\""),
+        ] {
+            let mut text = String::new();
+            show(&reply, 0, &mut text);
+            assert_eq!(text, expected);
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Changes to one key, which need `--allow-changes` too.
+
+use miniserde::Deserialize;
+
+use super::values::Text;
+use super::{Error, Nodes, accepted};
+use crate::admin::dashboard::guard::secret;
+use crate::admin::monitor::text::unescaped;
+use crate::admin::reply::Reply;
+use crate::base::slot::key_slot;
+
+/// LREM goes through the list, so an element is removed only this near one of its ends.
+const REMOVAL_DISTANCE_MAX: u64 = 10_000;
+const CHANGED: &str = "The key has changed since it was shown. Nothing was done.";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+enum Action {
+    #[serde(rename = "delete")]
+    DeleteKey,
+    /// `value` has the seconds, or is empty for no expiry.
+    #[serde(rename = "expire")]
+    Expire,
+    /// Sets a string or an element, or adds an element. A list gets it at its end if `old` is missing.
+    #[serde(rename = "put")]
+    Put,
+    #[serde(rename = "remove")]
+    Remove,
+}
+
+/// What the page asks for. `name` and `value` are those of a row of the value.
+#[derive(Debug, Deserialize)]
+pub struct Edit {
+    key: String,
+    /// The type that the page shows.
+    kind: String,
+    action: Action,
+    name: Option<Text>,
+    value: Option<Text>,
+    /// The element of a list that the page shows at the index `name`.
+    old: Option<Text>,
+}
+
+/// Carries out a change.
+///
+/// # Errors
+/// The key is not what the page has shown, or its node refuses.
+pub fn apply(nodes: &mut Nodes, edit: Edit) -> Result<(), Error> {
+    let key = &unescaped(&edit.key, br"\")[..];
+    let bytes = |text: &Option<Text>| text.as_ref().map_or(Ok(Vec::new()), Text::bytes);
+    let (name, value) = (&bytes(&edit.name)?[..], &bytes(&edit.value)?[..]);
+    // Adding an element would bring an expired key back, without its expiry.
+    if nodes.ask(key, &[b"TYPE", key])?.status() != edit.kind.as_bytes() {
+        return Err(CHANGED.into());
+    }
+    let words: &[&[u8]] = match (edit.action, edit.kind.as_str()) {
+        (Action::DeleteKey, _) => &[b"UNLINK", key],
+        (Action::Expire, _) if value.is_empty() => &[b"PERSIST", key],
+        (Action::Expire, _) if value.iter().all(|byte| *byte == b'0') || value.starts_with(b"-") => {
+            return Err("An expiry must be at least one second. To remove the key, delete it.".into());
+        }
+        (Action::Expire, _) => &[b"EXPIRE", key, value],
+        (action, "list") if edit.old.is_some() => {
+            return change_list(nodes, key, name, &bytes(&edit.old)?, (action == Action::Put).then_some(value));
+        }
+        (Action::Put, "string") => &[b"SET", key, value, b"XX", b"KEEPTTL"],
+        (Action::Put, "hash") => &[b"HSET", key, name, value],
+        (Action::Put, "list") => &[b"RPUSHX", key, value],
+        (Action::Put, "set") => &[b"SADD", key, name],
+        (Action::Put, "zset") => &[b"ZADD", key, value, name],
+        (Action::Put, "stream") => &[b"XADD", key, b"NOMKSTREAM", b"*", name, value],
+        (Action::Remove, "hash") => &[b"HDEL", key, name],
+        (Action::Remove, "set") => &[b"SREM", key, name],
+        (Action::Remove, "zset") => &[b"ZREM", key, name],
+        (Action::Remove, "stream") => &[b"XDEL", key, name],
+        _ => return Err("This type cannot be changed in that way.".into()),
+    };
+    if nodes.ask(key, words)? == Reply::Nil { Err(CHANGED.into()) } else { Ok(()) }
+}
+
+/// Replaces the element at `index`, or without `new` removes it, if it still is `old`. Other clients shift the indexes.
+fn change_list(nodes: &mut Nodes, key: &[u8], index: &[u8], old: &[u8], new: Option<&[u8]>) -> Result<(), Error> {
+    let place: u64 = std::str::from_utf8(index).ok().and_then(|text| text.parse().ok()).ok_or("That is no index.")?;
+    let client = nodes.client(nodes.owner(key_slot(key))?)?;
+    accepted(client.raw(&[b"WATCH", key])?)?;
+    let length = accepted(client.raw(&[b"LLEN", key])?)?.count().unwrap_or(0);
+    if accepted(client.raw(&[b"LINDEX", key, index])?)? != Reply::Bulk(old.to_vec()) {
+        return Err(CHANGED.into());
+    }
+    // No command removes by index, so the element is first given a value that no other one has.
+    let mark = secret().map_err(|error| Error(error.to_string()))?;
+    let mut requests: Vec<Vec<&[u8]>> = vec![vec![b"LSET", key, index, new.unwrap_or(mark.as_bytes())]];
+    if new.is_none() {
+        let from_end = length.saturating_sub(place);
+        if place.min(from_end) > REMOVAL_DISTANCE_MAX {
+            return Err("The element is too far from both ends of the list. Removing it would block the node.".into());
+        }
+        requests.push(vec![b"LREM", key, if place < from_end { b"1" } else { b"-1" }, mark.as_bytes()]);
+    }
+    // If MULTI is refused, the commands must not run one by one.
+    accepted(client.raw(&[b"MULTI"])?)?;
+    for request in requests {
+        accepted(client.raw(&request)?)?;
+    }
+    match accepted(client.raw(&[b"EXEC"])?)? {
+        Reply::Array(replies) => replies.into_iter().try_for_each(|reply| accepted(reply).map(drop)),
+        _ => Err(CHANGED.into()),
+    }
+}

@@ -1,0 +1,164 @@
+//! The search for keys: SCAN on one primary after the other.
+
+use std::time::{Duration, Instant};
+
+use miniserde::{Deserialize, Serialize};
+
+use super::{Error, Nodes, accepted};
+use crate::admin::monitor::text::{escaped, unescaped};
+use crate::admin::reply::Reply;
+use crate::base::slot::{key_slot, slot_of_pattern};
+
+/// The keys that one SCAN looks at. Other clients wait for that.
+const SCAN_COUNT: &str = "500";
+/// A request ends when it has found so many keys, or has taken so long.
+const KEYS_PER_PAGE: usize = 200;
+const PAGE_LIMIT: Duration = Duration::from_millis(500);
+/// A key with a longer name is listed, but cannot be opened.
+const NAME_BYTES_MAX: usize = 4096;
+
+/// What the page asks for.
+#[derive(Debug, Deserialize)]
+pub struct Search {
+    /// A glob, in which `\xNN` is a byte.
+    pattern: String,
+    /// What TYPE must say. Empty for all types.
+    kind: String,
+    cursor: Option<Cursor>,
+}
+
+/// Where a search goes on.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Cursor {
+    node: String,
+    /// The cursor of SCAN.
+    at: String,
+}
+
+/// The next keys of a search.
+#[derive(Debug, Default, Serialize)]
+pub struct Found {
+    keys: Vec<KeyFacts>,
+    /// `None` at the end.
+    cursor: Option<Cursor>,
+    /// The keys that match, and that the user may not read.
+    hidden: usize,
+    /// Why primaries were left out.
+    problems: Vec<String>,
+}
+
+/// What is known of a key without its value.
+#[derive(Debug, Serialize)]
+pub struct KeyFacts {
+    /// As `text::escaped` returns it.
+    pub name: String,
+    pub is_name_cut: bool,
+    /// What TYPE says: `none` if there is no such key.
+    pub kind: String,
+    /// `None` without an expiry, or without the right to see it.
+    pub ttl_ms: Option<u64>,
+    /// What MEMORY USAGE estimates. `None` without the right to it.
+    pub memory_bytes: Option<u64>,
+    /// `None` without cluster mode.
+    pub slot: Option<u16>,
+    /// The id of the node.
+    pub node: String,
+}
+
+/// The requests whose replies [`KeyFacts::new`] takes. None counts as a use of the key for eviction.
+pub(super) fn questions(key: &[u8]) -> [Vec<&[u8]>; 3] {
+    [vec![b"TYPE", key], vec![b"PTTL", key], vec![b"MEMORY", b"USAGE", key]]
+}
+
+impl KeyFacts {
+    fn new(nodes: &Nodes, member: usize, key: &[u8], [kind, ttl, memory]: &[Reply; 3]) -> KeyFacts {
+        KeyFacts {
+            name: escaped(&key[..key.len().min(NAME_BYTES_MAX)], usize::MAX),
+            is_name_cut: key.len() > NAME_BYTES_MAX,
+            kind: escaped(kind.status(), NAME_BYTES_MAX),
+            ttl_ms: ttl.count(),
+            memory_bytes: memory.count(),
+            slot: nodes.slot(key),
+            node: nodes.members[member].id.clone(),
+        }
+    }
+
+    /// Asks the node of one key.
+    pub(super) fn of(nodes: &mut Nodes, key: &[u8]) -> Result<KeyFacts, Error> {
+        let [kind, ttl, memory] = questions(key);
+        let (member, kind) = nodes.send(nodes.owner(key_slot(key))?, &kind)?;
+        let owner = nodes.owner(key_slot(key))?;
+        let replies = [accepted(kind)?, nodes.send(owner, &ttl)?.1, nodes.send(owner, &memory)?.1];
+        Ok(KeyFacts::new(nodes, member, key, &replies))
+    }
+}
+
+/// Returns the next keys. As with SCAN, a key can come twice, and one that moves meanwhile can be missed.
+///
+/// # Errors
+/// The node of the cursor has left.
+pub fn search(nodes: &mut Nodes, search: Search) -> Result<Found, Error> {
+    let pattern = unescaped(if search.pattern.is_empty() { "*" } else { &search.pattern }, br"\\");
+    let mut found = Found::default();
+    if !pattern.iter().any(|byte| br"*?[\".contains(byte)) {
+        let is_wanted = |key: &KeyFacts| key.kind != "none" && (search.kind.is_empty() || search.kind == key.kind);
+        found.keys.extend(Some(KeyFacts::of(nodes, &pattern)?).filter(is_wanted));
+        return Ok(found);
+    }
+    let mut primaries = match slot_of_pattern(&pattern) {
+        Some(slot) => vec![nodes.owner(slot)?],
+        None => nodes.primaries(),
+    };
+    // The order of their slots can change between two requests.
+    primaries.sort_by_key(|member| nodes.members[*member].id.clone());
+    let mut at = "0".to_owned();
+    if let Some(cursor) = search.cursor {
+        let place = primaries.iter().position(|member| nodes.members[*member].id == cursor.node);
+        primaries.drain(..place.ok_or("A primary has changed since the search began. Search again.")?);
+        at = cursor.at;
+    }
+    let begun = Instant::now();
+    for member in primaries {
+        loop {
+            if found.keys.len() >= KEYS_PER_PAGE || begun.elapsed() >= PAGE_LIMIT {
+                found.cursor = Some(Cursor { node: nodes.members[member].id.clone(), at });
+                return Ok(found);
+            }
+            at = scan(nodes, member, [&at, &search.kind], &pattern, &mut found).unwrap_or_else(|Error(reason)| {
+                found.problems.push(format!("{} was not searched to its end: {reason}", nodes.members[member].address));
+                "0".to_owned()
+            });
+            if at == "0" {
+                break;
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Sends one SCAN, adds its keys to `found`, and returns the next cursor.
+fn scan(
+    nodes: &mut Nodes,
+    member: usize,
+    [at, kind]: [&str; 2],
+    pattern: &[u8],
+    found: &mut Found,
+) -> Result<String, Error> {
+    let mut words: Vec<&[u8]> = vec![b"SCAN", at.as_bytes(), b"MATCH", pattern, b"COUNT", SCAN_COUNT.as_bytes()];
+    if !kind.is_empty() {
+        words.extend([b"TYPE", kind.as_bytes()]);
+    }
+    let client = nodes.client(member)?;
+    let reply = accepted(client.raw(&words)?)?;
+    let [next, Reply::Array(keys)] = reply.items() else { return Err("The reply to SCAN is not understood.".into()) };
+    // Each refusal is an entry in the node's ACL LOG, so a key that the user may not read costs only one.
+    let kinds = client.pipeline(&keys.iter().map(|key| questions(key.bytes())[0].clone()).collect::<Vec<_>>())?;
+    found.hidden += kinds.iter().filter(|kind| kind.bytes().starts_with(b"NOPERM ")).count();
+    let readable: Vec<_> = keys.iter().zip(kinds).filter(|(_, kind)| !matches!(kind.status(), b"" | b"none")).collect();
+    let requests = readable.iter().flat_map(|(key, _)| questions(key.bytes()).into_iter().skip(1));
+    let replies = client.pipeline(&requests.collect::<Vec<_>>())?;
+    for ((key, kind), [ttl, memory]) in readable.into_iter().zip(replies.as_chunks().0) {
+        found.keys.push(KeyFacts::new(nodes, member, key.bytes(), &[kind, ttl.clone(), memory.clone()]));
+    }
+    Ok(next.text())
+}

@@ -1,0 +1,209 @@
+//! Which commands the console runs. Pure: it judges by what COMMAND INFO says, and by the sizes of the keys.
+//!
+//! The node's ACL decides what a user may do at all. These rules add that the dashboard only reads without
+//! `--allow-changes`, and that one line does not block a node by accident.
+
+use crate::admin::reply::Reply;
+
+/// A key with more memory than this is large.
+pub const LARGE_BYTES: u64 = 1 << 20;
+/// The most elements that a command may ask for.
+const ELEMENTS_MAX: i64 = 10_000;
+
+/// These need a connection that lasts, and each line of the console has its own.
+const NEED_A_CONNECTION: &str = "multi exec discard watch unwatch select auth hello reset quit readonly readwrite asking \
+    monitor sync psync replconf subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe wait waitaof \
+    client|reply client|tracking client|caching client|setname client|setinfo client|no-evict client|no-touch";
+/// These change nothing, although they lack the flag `readonly`.
+const ONLY_REPORT: &str = "ping echo time info role lastsave command command|count command|docs command|info command|list \
+    command|getkeys config|get slowlog|get slowlog|len commandlog|get commandlog|len latency|latest latency|history \
+    latency|histogram latency|doctor memory|stats memory|doctor client|list client|info client|id cluster|info \
+    cluster|nodes cluster|slots cluster|shards cluster|links cluster|myid cluster|myshardid cluster|keyslot \
+    cluster|countkeysinslot cluster|replicas cluster|slot-stats cluster|getslotmigrations pubsub|channels pubsub|numsub \
+    pubsub|numpat pubsub|shardchannels pubsub|shardnumsub acl|whoami acl|cat function|list function|stats script|exists \
+    module|list";
+/// These can take any time, whatever the size of their keys.
+const UNBOUNDED: &str = "eval evalsha eval_ro evalsha_ro fcall fcall_ro lcs sort sort_ro";
+/// These have the flag `fast`, and return whole values.
+const FAST_BUT_WHOLE: &str = "get getex getdel getset mget";
+/// These lack that flag, and still do little with a large key.
+const SLOW_BUT_BOUNDED: &str = "hscan sscan zscan lindex lset setrange setbit bitfield object|encoding object|freq \
+    object|idletime object|refcount xinfo|groups hrandfield srandmember zrandmember rename";
+/// These take the first and the last index behind their key.
+const BY_INDEX: &str = "lrange zrange zrevrange getrange substr";
+/// These stop at their COUNT or LIMIT.
+const WITH_LIMIT: &str =
+    "xrange xrevrange xread xreadgroup zrange zrangebyscore zrevrangebyscore zrangebylex zrevrangebylex";
+/// These take a number of elements behind their key.
+const WITH_COUNT: &str = "hrandfield srandmember zrandmember spop lpop rpop zpopmin zpopmax";
+
+/// What the console does with a line.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Permission {
+    Run,
+    /// It runs if the user confirms this warning.
+    Confirm(String),
+    Refuse(String),
+}
+
+/// A command as COMMAND INFO describes it.
+#[derive(Debug, Default)]
+pub struct Spec {
+    /// In lower case. A subcommand follows a `|`.
+    pub name: String,
+    /// The flags, and the ACL categories with their `@`.
+    pub flags: Vec<String>,
+}
+
+impl Spec {
+    /// Reads one entry of the reply.
+    pub fn parse(entry: &Reply) -> Option<Spec> {
+        let [name, _arity, flags, _, _, _, categories, ..] = entry.items() else { return None };
+        let flags = flags.items().iter().chain(categories.items()).map(Reply::text).collect();
+        Some(Spec { name: name.text().to_ascii_lowercase(), flags })
+    }
+
+    fn has(&self, flag: &str) -> bool {
+        self.flags.iter().any(|own| own == flag)
+    }
+
+    fn is_in(&self, names: &str) -> bool {
+        names.split(' ').any(|name| name == self.name)
+    }
+}
+
+/// What the console knows of the data that a line concerns.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sizes {
+    /// The memory of its keys together. `u64::MAX` if the user may not measure them.
+    pub keys_bytes: u64,
+    /// The keys of the node's database.
+    pub keys_count: u64,
+}
+
+/// Judges a line.
+pub fn judge(spec: &Spec, words: &[Vec<u8>], sizes: Sizes, allows_changes: bool) -> Permission {
+    let name = spec.name.to_ascii_uppercase().replace('|', " ");
+    let is_word = |word: &Vec<u8>, wanted: &str| word.eq_ignore_ascii_case(wanted.as_bytes());
+    let waits =
+        spec.has("blocking") && (!spec.name.starts_with("xread") || words.iter().any(|word| is_word(word, "BLOCK")));
+    if spec.is_in(NEED_A_CONNECTION) || waits {
+        return Permission::Refuse(format!("{name} needs a connection that lasts. Use redis-cli for it."));
+    }
+    let only_reads =
+        spec.has("readonly") && !spec.has("write") || spec.is_in(ONLY_REPORT) || spec.name.ends_with("|help");
+    if !only_reads && !allows_changes {
+        return Permission::Refuse(format!("The dashboard only reads. For {name}, start it with --allow-changes."));
+    }
+    let costly = if spec.is_in(UNBOUNDED) {
+        Some(format!("{name} can block the node for any time."))
+    } else if spec.name == "keys" && sizes.keys_count > ELEMENTS_MAX.unsigned_abs() {
+        Some("KEYS would block the node. Use SCAN, or the key browser.".to_owned())
+    } else if counts(spec, words).any(|count| count > ELEMENTS_MAX.unsigned_abs()) {
+        Some(format!("So many elements would block the node. Ask for at most {ELEMENTS_MAX}."))
+    } else if sizes.keys_bytes > LARGE_BYTES && !is_bounded(spec, words) {
+        let advice = if only_reads {
+            "Ask for a part of it, or use the key browser."
+        } else {
+            "UNLINK removes a key without that."
+        };
+        Some(format!("{name} may go through a whole large value, which blocks the node. {advice}"))
+    } else {
+        None
+    };
+    match costly {
+        Some(reason) if only_reads && !(allows_changes && spec.is_in(UNBOUNDED)) => Permission::Refuse(reason),
+        Some(reason) => Permission::Confirm(reason),
+        None if !only_reads && (spec.has("@dangerous") || spec.has("admin")) => {
+            Permission::Confirm(format!("{name} can lose data, or change how the node works."))
+        }
+        None => Permission::Run,
+    }
+}
+
+fn integer(word: &[u8]) -> Option<i64> {
+    std::str::from_utf8(word).ok()?.parse().ok()
+}
+
+/// The numbers of elements that the line asks for.
+fn counts(spec: &Spec, words: &[Vec<u8>]) -> impl Iterator<Item = u64> {
+    let has_options = spec.is_in(WITH_LIMIT) || spec.name.ends_with("scan");
+    let of_options =
+        (1..words.len()).filter(move |_| has_options).filter_map(|at| match &words[at].to_ascii_uppercase()[..] {
+            b"COUNT" => integer(words.get(at + 1)?),
+            // A negative count means all.
+            b"LIMIT" => integer(words.get(at + 2)?).filter(|count| *count > 0),
+            _ => None,
+        });
+    let behind_key = words.get(2).filter(|_| spec.is_in(WITH_COUNT)).and_then(|word| integer(word));
+    of_options.chain(behind_key).map(i64::unsigned_abs).filter(|count| *count > 0)
+}
+
+/// Whether the line uses only a small part of a large value.
+fn is_bounded(spec: &Spec, words: &[Vec<u8>]) -> bool {
+    let has = |wanted: &str| words.iter().skip(2).any(|word| word.eq_ignore_ascii_case(wanted.as_bytes()));
+    let index = |at: usize| integer(words.get(at)?);
+    let span_max = if spec.is_in("getrange substr") { LARGE_BYTES.cast_signed() } else { ELEMENTS_MAX };
+    let is_short_range = index(2)
+        .zip(index(3))
+        .is_some_and(|(first, last)| (first < 0) == (last < 0) && last.saturating_sub(first) < span_max);
+    spec.has("fast") && !spec.is_in(FAST_BUT_WHOLE)
+        || spec.is_in(SLOW_BUT_BOUNDED)
+        || spec.is_in(BY_INDEX) && is_short_range && !has("BYSCORE") && !has("BYLEX")
+        || spec.is_in(WITH_LIMIT) && counts(spec, words).next().is_some()
+        || spec.name == "memory|usage" && !has("SAMPLES")
+        || spec.name == "xinfo|stream" && !has("FULL")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first letter of the permission without and with `--allow-changes`, for small and for large data.
+    fn judged(line: &str, name: &str, flags: &str) -> String {
+        let spec = Spec { name: name.to_owned(), flags: flags.split(' ').map(str::to_owned).collect() };
+        let words: Vec<Vec<u8>> = line.split(' ').map(|word| word.into()).collect();
+        let large =
+            Sizes { keys_bytes: if words.len() > 1 && words[1] == b"k" { 1 << 30 } else { 0 }, keys_count: 1 << 20 };
+        let letter = |(sizes, allows_changes)| match judge(&spec, &words, sizes, allows_changes) {
+            Permission::Run => 'y',
+            Permission::Confirm(_) => '?',
+            Permission::Refuse(_) => 'n',
+        };
+        [(Sizes::default(), false), (Sizes::default(), true), (large, false), (large, true)]
+            .map(letter)
+            .iter()
+            .collect()
+    }
+
+    #[test]
+    fn only_bounded_reads_run_without_a_question() {
+        for (line, name, flags, expected) in [
+            ("HGET k f", "hget", "readonly fast", "yyyy"),
+            ("GET k", "get", "readonly fast", "yynn"),
+            ("HGETALL k", "hgetall", "readonly", "yynn"),
+            ("HSCAN k 0 COUNT 100", "hscan", "readonly", "yyyy"),
+            ("SCAN 0 count 999999999", "scan", "readonly", "nnnn"),
+            ("LRANGE k -10 -1", "lrange", "readonly", "yyyy"),
+            ("LRANGE k 0 -1", "lrange", "readonly", "yynn"),
+            ("ZRANGE k 0 9 BYSCORE", "zrange", "readonly", "yynn"),
+            ("ZRANGE k 0 9 BYSCORE LIMIT 0 5", "zrange", "readonly", "yyyy"),
+            ("ZRANGEBYSCORE k 0 9 LIMIT 0 -1", "zrangebyscore", "readonly", "yynn"),
+            ("XRANGE k - + COUNT 5", "xrange", "readonly", "yyyy"),
+            ("SRANDMEMBER k -999999999", "srandmember", "readonly", "nnnn"),
+            ("KEYS *", "keys", "readonly @dangerous", "yynn"),
+            ("EVAL_RO s 0", "eval_ro", "readonly", "n?n?"),
+            ("CONFIG GET save", "config|get", "admin @dangerous", "yyyy"),
+            ("CONFIG SET save 1", "config|set", "admin @dangerous", "n?n?"),
+            ("PUBLISH c m", "publish", "pubsub fast", "nyny"),
+            ("HSET k f v", "hset", "write fast", "nyny"),
+            ("DEL k", "del", "write", "nyn?"),
+            ("FLUSHALL", "flushall", "write @dangerous", "n?n?"),
+            ("BLPOP k 0", "blpop", "write blocking", "nnnn"),
+            ("XREAD BLOCK 0 STREAMS s $", "xread", "readonly blocking", "nnnn"),
+            ("MONITOR", "monitor", "admin", "nnnn"),
+        ] {
+            assert_eq!(judged(line, name, flags), expected, "{line}");
+        }
+    }
+}

@@ -1,0 +1,60 @@
+// The one dialog of the page, for confirmations and small forms.
+
+import { h, render } from "./dom.js";
+import { button, form, problem } from "./parts.js";
+
+const dialog = /** @type {HTMLDialogElement} */ (document.getElementById("dialog"));
+
+/** @type {() => Child} */
+let content = () => null;
+
+/** Draws the dialog, if it is open. */
+export function drawDialog() {
+  render(dialog, dialog.open && content());
+}
+
+/**
+ * @typedef {object} Confirmation
+ * @property {string} title
+ * @property {Child} body
+ * @property {string} label Of the button.
+ * @property {import("./api.js").Query<unknown>} start Carries the change out.
+ * @property {((field: (name: string) => string) => object | undefined) | false} request Makes the body of `start` from the
+ *   fields of the form; `false` while there is nothing to confirm.
+ * @property {() => void} [done] Is called after a success.
+ */
+
+/**
+ * Opens the dialog. `describe` is called for each drawing.
+ * @param {() => Confirmation} describe
+ */
+export function confirm(describe) {
+  content = () => view(describe());
+  dialog.replaceChildren();
+  render(dialog, content());
+  dialog.showModal();
+}
+
+/**
+ * The first field has the focus, or else Cancel.
+ * @param {Confirmation} confirmation
+ */
+function view({ title, body, label, start, request, done }) {
+  const submit = async (/** @type {(name: string) => string} */ field) => {
+    if (!request || start.isLoading) return;
+    await start.load(request(field));
+    if (start.error) return;
+    dialog.close();
+    done?.();
+  };
+  const props = { id: "confirm", "aria-disabled": String(!request || start.isLoading) };
+  return form(
+    "form",
+    {},
+    submit,
+    h("h2", { id: "dialog-title" }, title),
+    h("div.fields", {}, body),
+    problem(start.error),
+    h("div.actions", { key: "actions" }, [button("Cancel", () => dialog.close()), h("button.primary", props, label)]),
+  );
+}

@@ -1,0 +1,233 @@
+// One key with a page of its value, and the dialogs that change it.
+
+import { dataQuery } from "./account.js";
+import { confirm } from "./dialog.js";
+import { h, redraw } from "./dom.js";
+import { bytes, count, duration, exact } from "./format.js";
+import { button, field, hint, kindBadge, linkById, panel, problem, table } from "./parts.js";
+
+/**
+ * By type: what an element is called, and what its name and its value are.
+ * @type {Record<string, { noun: string, name: string, value?: string } | undefined>}
+ */
+const ELEMENTS = {
+  hash: { noun: "field", name: "Field", value: "Value" },
+  list: { noun: "element", name: "Index", value: "Value" },
+  set: { noun: "member", name: "Member" },
+  zset: { noun: "member", name: "Member", value: "Score" },
+  stream: { noun: "record", name: "Id", value: "Fields" },
+};
+
+/** @param {ValueText} value */
+function shown({ text, is_escaped, cut_from }) {
+  const title = is_escaped && "Not plain text: \\xNN is a byte, and a backslash is doubled.";
+  const rest = cut_from !== null && h("span.role", {}, `${text ? "… of " : "Too large to show: "}${bytes(cut_from)}`);
+  return [h(is_escaped ? "code.escaped" : "code", { title }, text), rest];
+}
+
+/**
+ * @param {string} text
+ * @param {ValueText} [old] The text that was edited.
+ * @returns {ValueText}
+ */
+const typed = (text, old) => ({ text, is_escaped: old?.is_escaped ?? false, cut_from: null });
+
+export class ValueView {
+  /** The cursors of the pages up to the one that is shown. */
+  #cursors = [""];
+  #database;
+  #key;
+  #onFacts;
+  /** @type {import("./api.js").Query<KeyValue>} */
+  #query;
+
+  /**
+   * @param {number} database
+   * @param {string} key
+   * @param {(facts: KeyFacts) => void} onFacts Is told what is known of the key, after each request.
+   */
+  constructor(database, key, onFacts) {
+    this.#database = database;
+    this.#key = key;
+    this.#onFacts = onFacts;
+    this.#query = dataQuery(database, "value");
+    queueMicrotask(() => void this.#load(this.#cursors));
+  }
+
+  /** @param {string[]} cursors */
+  async #load(cursors) {
+    if (this.#query.isLoading) return;
+    await this.#query.load({ key: this.#key, cursor: cursors.at(-1) });
+    if (this.#query.error || !this.#query.value) return;
+    this.#cursors = cursors;
+    this.#onFacts(this.#query.value.key);
+    redraw();
+  }
+
+  /** @param {State} state */
+  view({ snapshot, allows_changes }) {
+    const { value, error } = this.#query;
+    const name = h("code.key-name", {}, this.#key);
+    const refresh = button("Refresh", () => void this.#load(this.#cursors));
+    if (!value || value.key.kind === "none") {
+      return panel("value", "Key", refresh, name, problem(error) || hint(value ? "There is no such key." : "Loading…"));
+    }
+    const { kind, ttl_ms, memory_bytes, slot, node } = value.key;
+    const element = ELEMENTS[kind];
+    /** @type {[string, Child][]} */
+    const facts = [
+      ["Type", kindBadge(kind)],
+      ["Length", value.length !== null && count(value.length, element?.noun ?? "byte")],
+      ["Memory", bytes(memory_bytes)],
+      ["Expires", ttl_ms === null ? "never" : `in ${duration(Math.ceil(ttl_ms / 1000))}`],
+      ["Slot", slot !== null && `${slot}`],
+      ["Node", linkById(snapshot, node)],
+    ];
+    const changes = allows_changes && [
+      element && button("Add…", () => this.#put(kind), { id: "add" }),
+      button("Expiry…", () => this.#expire(kind, ttl_ms), { id: "expire" }),
+      button("Delete…", () => this.#delete(kind), { id: "delete" }),
+    ];
+    return panel(
+      "value",
+      "Key",
+      [refresh, changes],
+      name,
+      h(
+        "dl.facts",
+        {},
+        facts.map(([title, fact]) => fact && h("div", { key: title }, h("dt", {}, title), h("dd", {}, fact))),
+      ),
+      problem(error || (value.problem ?? "")),
+      value.length === null && hint("The page cannot show values of this type. Use the console."),
+      element ? this.#elements(value, allows_changes) : this.#string(value, allows_changes),
+      this.#pages(value),
+    );
+  }
+
+  /**
+   * @param {KeyValue} value
+   * @param {boolean} canChange
+   */
+  #string({ rows: [row] }, canChange) {
+    const text = row?.values[0];
+    if (!row || !text) return null;
+    const isWhole = text.cut_from === null;
+    return [
+      h("pre.string", { key: row.name.text, tabindex: 0 }, shown({ ...text, cut_from: null })),
+      !isWhole && hint(`A part of the value, from byte ${exact(Number(row.name.text))} on.`),
+      canChange &&
+        isWhole &&
+        h(
+          "div.aside",
+          {},
+          button("Edit…", () => this.#put("string", row), { id: "edit" }),
+        ),
+    ];
+  }
+
+  /**
+   * @param {KeyValue} value
+   * @param {boolean} canChange
+   */
+  #elements({ key: { kind }, rows }, canChange) {
+    const { name = "", value } = ELEMENTS[kind] ?? {};
+    const cells = (/** @type {ValueRow} */ row) => {
+      const isWhole = (/** @type {ValueText} */ text) => text.cut_from === null;
+      const values = row.values.map((text, at) => [shown(text), kind === "stream" && (at % 2 ? h("br", {}) : " = ")]);
+      const canEdit = value && kind !== "stream" && [row.name, ...row.values].every(isWhole);
+      const canRemove = (kind === "list" ? row.values : [row.name]).every(isWhole);
+      const actions = h("span.row-actions", {}, [
+        canEdit && button("Edit…", () => this.#put(kind, row), { class: "edit" }),
+        canRemove && button("Remove…", () => this.#remove(kind, row), { class: "remove" }),
+      ]);
+      return [shown(row.name), ...(value ? [values] : []), ...(canChange ? [actions] : [])];
+    };
+    const heads = [name, ...(value ? [value] : []), ...(canChange ? [">"] : [])];
+    return rows.length > 0 && table("Elements", heads, rows.map(cells));
+  }
+
+  /** @param {KeyValue} value */
+  #pages({ next }) {
+    const cursors = this.#cursors;
+    if (next === null && cursors.length === 1) return null;
+    const turn = (/** @type {string} */ label, /** @type {string} */ id, /** @type {string[] | false} */ to) =>
+      button(label, () => to && void this.#load(to), { id, "aria-disabled": String(!to) });
+    return h(
+      "div.aside",
+      { key: "pages" },
+      turn("← Previous", "previous", cursors.length > 1 && cursors.slice(0, -1)),
+      hint(`Page ${cursors.length}`),
+      turn("Next →", "next", next !== null && [...cursors, next]),
+    );
+  }
+
+  /**
+   * Asks for a confirmation, carries a change out, and shows the key again.
+   * @param {string} title
+   * @param {Child} body
+   * @param {string} label
+   * @param {(field: (name: string) => string) => object} edit
+   */
+  #change(title, body, label, edit) {
+    const start = dataQuery(this.#database, "edit");
+    const request = (/** @type {(name: string) => string} */ text) => ({ key: this.#key, ...edit(text) });
+    confirm(() => ({ title, body, label, start, request, done: () => void this.#load(this.#cursors) }));
+  }
+
+  /**
+   * @param {string} kind
+   * @param {ValueRow} [row] Without it, an element is added.
+   */
+  #put(kind, row) {
+    const {
+      noun = "value",
+      name,
+      value,
+    } = kind === "stream" ? { ...ELEMENTS.hash, noun: "record" } : (ELEMENTS[kind] ?? { value: "Value" });
+    const old = row?.values[0];
+    const body = [
+      row ? name && h("p", {}, `${name} `, shown(row.name)) : kind !== "list" && field(name ?? "", { name: "name" }),
+      value && field(value, { name: "value", rows: kind === "zset" ? 1 : 8 }, "textarea", old?.text),
+      old?.is_escaped && hint("The value is not plain text: \\xNN is a byte, and a backslash is doubled."),
+    ];
+    this.#change(`${row ? "Edit the" : "Add a new"} ${noun}`, body, "Save", (text) => ({
+      kind,
+      action: "put",
+      name: row?.name ?? typed(text("name")),
+      value: typed(text("value"), old),
+      old: kind === "list" ? old : undefined,
+    }));
+  }
+
+  /**
+   * @param {string} kind
+   * @param {ValueRow} row
+   */
+  #remove(kind, row) {
+    const old = kind === "list" ? row.values[0] : undefined;
+    const body = h("p", {}, shown(old ?? row.name));
+    this.#change(`Remove this ${ELEMENTS[kind]?.noun}?`, body, "Remove", () => ({
+      kind,
+      action: "remove",
+      name: row.name,
+      old,
+    }));
+  }
+
+  /**
+   * @param {string} kind
+   * @param {number | null} ttlMs
+   */
+  #expire(kind, ttlMs) {
+    const value = ttlMs === null ? "" : `${Math.ceil(ttlMs / 1000)}`;
+    const body = field("Seconds from now. Empty for no expiry", { name: "seconds", type: "number", min: 1, value });
+    this.#change("Set the expiry", body, "Save", (text) => ({ kind, action: "expire", value: typed(text("seconds")) }));
+  }
+
+  /** @param {string} kind */
+  #delete(kind) {
+    const body = [h("p", {}, h("code.key-name", {}, this.#key)), h("p", {}, "This cannot be undone.")];
+    this.#change("Delete this key?", body, "Delete", () => ({ kind, action: "delete" }));
+  }
+}

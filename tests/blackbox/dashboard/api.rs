@@ -9,6 +9,7 @@ use nix::unistd::Pid;
 use super::http::{Json, request};
 use super::{Dashboard, LIMIT, form_cluster, id_of};
 use crate::admin::{cluster, ended};
+use crate::support::ports::free_port;
 use crate::support::{Kind, Server, StopAtEnd, holds_within};
 
 fn statuses(state: &Json) -> Vec<String> {
@@ -42,6 +43,9 @@ fn nodes_of_slotcore_redis_and_valkey_show_with_their_details() {
         assert!(log.iter().any(|entry| entry.at("words.1").text() == shown), "{log:?}");
         let clients = dashboard.get(&format!("/api/clients/{id}")).json().at("largest").items();
         assert!(clients.iter().any(|client| client.at("name").text() == "application"), "{clients:?}");
+        assert!(clients.iter().any(|client| client.at("name").text() == "slotcore-dashboard"), "{clients:?}");
+        let verdict = state.at(&format!("snapshot.shards.{number}.primary.verdict"));
+        assert_eq!(verdict.at("is_inferred").text(), (server.kind != Kind::Slotcore).to_string());
         let largest = dashboard.post(&format!("/api/largest-keys/{id}"), "").json();
         assert_eq!(["sampled", "keys.0.name", "keys.1.kind"].map(|at| largest.at(at).text()), ["2", &shown, "hash"]);
 
@@ -60,6 +64,8 @@ fn nodes_of_slotcore_redis_and_valkey_show_with_their_details() {
             dashboard.wait_for("requests", |state| state.at(&requests).number() > Some(0.0));
         });
     }
+    let logs = dashboard.get("/api/slow-log").json().items();
+    assert!(logs.len() == 3 && logs.iter().all(|part| !part.at("answer").items().is_empty()), "{logs:?}");
     dashboard
         .wait_for("no requests but its own", |state| state.at("snapshot.load.requests_per_s").number() == Some(0.0));
 }
@@ -96,10 +102,15 @@ fn it_only_reads_and_refuses_foreign_hosts_origins_and_nodes() {
     assert_eq!(status("POST /api/login", &[("Origin", "http://other.example")]), 403);
     assert_eq!(status("POST /api/login", &[]), 403);
     assert!(dashboard.get("/").head.contains("content-security-policy: default-src 'none'"));
-    for path in ["plan/all".to_owned(), "rebalance/all".to_owned(), format!("failover/{}", server.address())] {
+    for path in ["plan", "move-slots", "add-node", "failover/NODE", "remove-node/NODE"] {
+        let path = path.replace("NODE", &server.address());
         let refused = dashboard.post(&format!("/api/{path}"), "");
         assert!(refused.status == 403 && refused.body.contains("--allow-changes"), "{path}: {}", refused.body);
         assert_eq!(dashboard.get(&format!("/api/{path}")).status, 404);
+    }
+    for path in ["login", "0/keys", "0/value", "0/console"] {
+        let refused = dashboard.post(&format!("/api/data/{path}"), "");
+        assert!(refused.status == 403 && refused.body.contains("--allow-data"), "{path}: {}", refused.body);
     }
     assert_eq!(dashboard.get(&format!("/api/clients/{}", other.address())).status, 404);
     assert_eq!(dashboard.get("/../Cargo.toml").status, 404);
@@ -123,9 +134,9 @@ fn a_stale_plan_and_a_replica_without_a_link_change_nothing() {
     };
     let reshard = || cluster(&["reshard", &entry, "--from", &ids[0], "--to", &ids[1], "--slots", "300", "--yes"]);
     reshard().must(0, &[]);
-    let plan = dashboard.post("/api/plan/serving", "").json().at("id").text();
+    let plan = dashboard.post("/api/plan", "{}").json().at("id").text();
     reshard().must(0, &[]);
-    assert!(error_of("/api/rebalance/serving", &plan).contains("the cluster has changed"));
+    assert!(error_of("/api/move-slots", &format!(r#"{{"plan":"{plan}"}}"#)).contains("the cluster has changed"));
 
     let mut replica = servers[3].connect();
     assert!(holds_within(LIMIT, || replica.info("master_link_status").unwrap() == "up"));
@@ -146,6 +157,69 @@ fn beyond_loopback_it_asks_for_a_password_that_it_prints() {
     let password = dashboard.greeting.split("password ").nth(1).unwrap().split(',').next().unwrap();
     let token = format!("Bearer {}", dashboard.post("/api/login", password).json().text());
     assert_eq!(request(&dashboard.address, "GET /api/state/0", &[("Authorization", &token)], "").status, 200);
+}
+
+#[test]
+fn it_waits_for_its_node_and_follows_a_changed_password() {
+    let mut server = Server::slotcore(&["--requirepass", "old"]);
+    let file = server.dir.join("password");
+    std::fs::write(&file, "old").unwrap();
+    server.signal(Signal::SIGKILL);
+    server.wait_for_exit();
+    let mut command = Dashboard::command(&server.address(), &["--wait", "--login-file", file.to_str().unwrap()]);
+    let dashboard = Dashboard::spawn(command.env("SLOTCORE_PASSWORD_FILE", &file));
+    let log_in = |password| format!("Bearer {}", dashboard.post("/api/login", password).json().text());
+    let state = |token: &str| request(&dashboard.address, "GET /api/state/0", &[("Authorization", token)], "");
+    let old_token = log_in("old");
+    assert!(holds_within(LIMIT, || statuses(&state(&old_token).json()) == ["unreachable"]));
+    server.restart();
+    assert!(holds_within(LIMIT, || statuses(&state(&old_token).json()) == ["up"]));
+
+    std::fs::write(&file, "new").unwrap();
+    assert_eq!(dashboard.post("/api/login", "old").status, 401);
+    let token = log_in("new");
+    assert_eq!(state(&old_token).status, 401);
+    let ask = || {
+        request(
+            &dashboard.address,
+            &format!("GET /api/slow-log/{}", server.address()),
+            &[("Authorization", &token)],
+            "",
+        )
+    };
+    assert_eq!(ask().status, 200, "the node still has the old password");
+    server.connect().pipeline(&["AUTH old", "CONFIG SET requirepass new"]);
+    assert_eq!(ask().status, 200);
+}
+
+#[test]
+fn a_node_joins_gets_chosen_slots_and_leaves() {
+    let servers = form_cluster(&[Kind::Slotcore; 3], "0");
+    let new = Server::slotcore(&["--cluster-enabled", "yes", "--cluster-port", &free_port().to_string()]);
+    let dashboard = Dashboard::start(&servers[0], &["--allow-changes"]);
+    let error_of = |path: &str, body: &str| {
+        dashboard.post(path, body).json();
+        dashboard.wait_for("the end", |state| state.at("change.is_running").text() == "false").at("change.error").text()
+    };
+    let add = |user| format!(r#"{{"address":"{}","account":{{"user":"{user}","password":""}}}}"#, new.address());
+    assert!(dashboard.post("/api/add-node", &add("nobody")).body.contains("WRONGPASS"));
+    assert_eq!(new.connect().info_number("connected_clients"), 1, "nothing connects for a wrong account");
+    assert_eq!(error_of("/api/add-node", &add("")), "null");
+
+    servers[0].connect().must("SET b 1");
+    let move_to = |id: &str| {
+        let wish = format!(r#""slots":"3300, 7000-7001","to":"{id}""#);
+        let plan = dashboard.post("/api/plan", &format!("{{{wish}}}")).json().at("id").text();
+        assert_eq!(error_of("/api/move-slots", &format!(r#"{{{wish},"plan":"{plan}"}}"#)), "null");
+    };
+    let id = dashboard.id_of(&new);
+    move_to(&id);
+    assert_eq!(new.connect().must("GET b").text(), "1");
+    assert!(dashboard.post("/api/plan", &format!(r#"{{"slots":"9-1","to":"{id}"}}"#)).body.contains("0 to 16383"));
+    assert!(error_of(&format!("/api/remove-node/{id}"), "").contains("serves 3 slots"));
+    move_to(&id_of(&servers[1]));
+    assert_eq!(error_of(&format!("/api/remove-node/{id}"), ""), "null");
+    dashboard.wait_for("three nodes", |state| statuses(state).len() == 3);
 }
 
 #[test]

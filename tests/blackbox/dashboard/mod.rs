@@ -1,8 +1,10 @@
-//! `slotcore dashboard`: its API beside slotcore, Redis and Valkey (`api`), and its page in headless Chromium (`page`).
+//! `slotcore dashboard`: its API beside slotcore, Redis and Valkey (`api`, `data`), and its page in headless Chromium
+//! (`page`).
 
 mod api;
-mod browser;
-mod http;
+pub mod browser;
+mod data;
+pub mod http;
 mod page;
 
 use std::io::{BufRead, BufReader};
@@ -21,10 +23,10 @@ const LIMIT: Duration = Duration::from_secs(60);
 const MARKUP: &str = "<img/src=x/onerror=window.ran=1>&amp;'\"";
 
 /// A running dashboard, which is killed when it is dropped.
-struct Dashboard {
+pub struct Dashboard {
     child: Child,
     /// `host:port` on loopback.
-    address: String,
+    pub address: String,
     /// What it has printed before its address.
     greeting: String,
     _output: BufReader<ChildStdout>,
@@ -40,7 +42,7 @@ impl Dashboard {
         command
     }
 
-    fn start(node: &Server, options: &[&str]) -> Dashboard {
+    pub fn start(node: &Server, options: &[&str]) -> Dashboard {
         Dashboard::spawn(&mut Dashboard::command(&node.address(), options))
     }
 
@@ -60,6 +62,19 @@ impl Dashboard {
 
     fn post(&self, path: &str, body: &str) -> Response {
         http::request(&self.address, &format!("POST {path}"), &[("Origin", &format!("http://{}", self.address))], body)
+    }
+
+    /// The id under which the page shows a node, once it has asked it.
+    pub fn id_of(&self, node: &Server) -> String {
+        let find = |state: &Json| {
+            let shards = state.at("snapshot.shards").items();
+            let mut nodes =
+                shards.iter().flat_map(|shard| [vec![shard.at("primary")], shard.at("replicas").items()].concat());
+            nodes.find(|shown| {
+                shown.at("port").number() == Some(node.port.into()) && shown.at("status").text() != "connecting"
+            })
+        };
+        find(&self.wait_for("the node", |state| find(state).is_some())).unwrap().at("id").text()
     }
 
     /// Waits until the state fulfils `condition`, and returns it.

@@ -132,3 +132,56 @@ fn a_user_logs_in_with_the_keyboard_and_markup_from_clients_stays_text() {
     browser.wait_for_text("#health", "Not connected");
     assert_eq!(browser.errors(), [""; 0]);
 }
+
+#[test]
+fn a_user_browses_edits_and_runs_commands_and_markup_in_data_stays_text() {
+    let server = Server::slotcore(&[]);
+    let (mut client, key) = (server.connect(), format!("app:{MARKUP}"));
+    client.cmd(&["HSET", &key, &format!("field{MARKUP}"), &format!("value{MARKUP}")]);
+    client.pipeline(&["MSET app:user:1 a app:user:2 b secret:1 c", "ACL SETUSER app on >word ~app:* +@all"]);
+    let dashboard = Dashboard::start(&server, &["--allow-data", "--allow-changes"]);
+    let browser = Browser::start();
+    browser.open(&format!("http://{}/#activity", dashboard.address));
+    browser.click("#largest button");
+    browser.click("#largest td a");
+    browser.wait_for("document.activeElement.name === 'user'");
+    browser.press(&format!("app{TAB}word{ENTER}"));
+    browser.wait_for_text("#value td", &format!("value{MARKUP}"));
+    browser.wait_for_text("#key-list", "may not read 1 more key");
+    browser.wait_for_text("#key-list a[aria-current]", MARKUP);
+    assert_fits_a_phone(&browser);
+
+    browser.click("#value .edit");
+    browser.wait_for("document.activeElement.name === 'value'");
+    browser.press("new");
+    browser.click("#confirm");
+    browser.wait_for_text("#value td", "new");
+    let edited = client.cmd(&["HGET", &key, &format!("field{MARKUP}")]).value.text();
+    assert_eq!(edited.replace("new", ""), format!("value{MARKUP}"));
+    browser.click(".folder[aria-expanded=false]");
+    browser.click("a.key[href$='user%3A2']");
+    browser.wait_for_text("#value .string", "b");
+    browser.click("#delete");
+    browser.click("#confirm");
+    browser.wait_for_text("#key-list-title", "2 keys");
+
+    browser.click("nav a[href='#memory']");
+    browser.click("#sample button");
+    browser.wait_for_text(".tiles", &key);
+    assert_fits_a_phone(&browser);
+
+    browser.click("nav a[href='#console']");
+    browser.wait_for("document.activeElement.id === 'line'");
+    browser.press("hgeta");
+    browser.wait_for_text(".completions", "HGETALL");
+    browser.press(TAB);
+    browser.wait_for_text("#assistance", "HGETALL key");
+    browser.press(&format!("\"{}\"{ENTER}", key.replace('"', "\\\"")));
+    browser.wait_for_text("[data-kind=reply]", "field<img/src=x");
+    browser.press(&format!("flushall{ENTER}"));
+    browser.wait_for_text("[data-kind=confirm]", "can lose data");
+    assert_eq!(client.line("DBSIZE").raw, b":3\r\n");
+    assert_eq!(browser.evaluate("[all('main img').length, window.ran]").text(), "[0,null]");
+    assert_fits_a_phone(&browser);
+    assert_eq!(browser.errors(), [""; 0]);
+}

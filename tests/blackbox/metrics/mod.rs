@@ -4,6 +4,7 @@ mod node;
 mod probes;
 mod prometheus;
 mod settings;
+mod verdict;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};

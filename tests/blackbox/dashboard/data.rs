@@ -1,0 +1,248 @@
+//! The key browser and the console, without a browser.
+
+use std::collections::BTreeSet;
+
+use miniserde::json::to_string as quoted;
+
+use super::http::{Json, Response, request};
+use super::{Dashboard, form_cluster};
+use crate::support::{Kind, Server};
+
+/// A user who has logged in to the nodes.
+struct User<'a> {
+    dashboard: &'a Dashboard,
+    token: String,
+}
+
+impl Dashboard {
+    fn log_in(&self, user: &str, password: &str) -> User<'_> {
+        let token =
+            self.post("/api/data/login", &format!(r#"{{"user":"{user}","password":"{password}"}}"#)).json().text();
+        User { dashboard: self, token }
+    }
+}
+
+/// The JSON of a value that is typed as plain text.
+fn text(text: &str) -> String {
+    format!(r#"{{"text":{},"is_escaped":false}}"#, quoted(text))
+}
+
+impl User<'_> {
+    fn post(&self, what: &str, body: &str) -> Response {
+        let origin = format!("http://{}", self.dashboard.address);
+        let headers = [("Origin", origin.as_str()), ("X-Account", &self.token)];
+        request(&self.dashboard.address, &format!("POST /api/data/{what}"), &headers, body)
+    }
+
+    /// The names that a whole search finds, and how many are hidden.
+    fn search(&self, pattern: &str, kind: &str) -> (BTreeSet<String>, f64) {
+        let (mut names, mut hidden, mut cursor) = (BTreeSet::new(), 0.0, Json::default());
+        loop {
+            let body = format!(r#"{{"pattern":{},"kind":"{kind}","cursor":{cursor}}}"#, quoted(pattern));
+            let found = self.post("0/keys", &body).json();
+            assert_eq!(found.at("problems").text(), "[]");
+            names.extend(found.at("keys").items().iter().map(|key| key.at("name").text()));
+            (hidden, cursor) = (hidden + found.at("hidden").number().unwrap(), found.at("cursor"));
+            if cursor.text() == "null" {
+                return (names, hidden);
+            }
+        }
+    }
+
+    fn page(&self, key: &str, cursor: &str) -> Response {
+        self.post("0/value", &format!(r#"{{"key":{},"cursor":"{cursor}"}}"#, quoted(key)))
+    }
+
+    /// The rows of all pages of a value, and the number of the pages.
+    fn rows(&self, key: &str) -> (Vec<Json>, usize) {
+        let (mut rows, mut cursor) = (Vec::new(), String::new());
+        for pages_count in 1.. {
+            let page = self.page(key, &cursor).json();
+            rows.extend(page.at("rows").items());
+            cursor = page.at("next").text();
+            if cursor == "null" {
+                return (rows, pages_count);
+            }
+        }
+        unreachable!()
+    }
+
+    fn edit(&self, key: &str, kind: &str, action: &str, rest: &str) -> Response {
+        self.post("0/edit", &format!(r#"{{"key":{},"kind":"{kind}","action":"{action}"{rest}}}"#, quoted(key)))
+    }
+
+    /// The kind and the text of the outcome.
+    fn run(&self, line: &str, is_confirmed: bool) -> String {
+        let outcome =
+            self.post("0/console", &format!(r#"{{"text":{},"is_confirmed":{is_confirmed}}}"#, quoted(line))).json();
+        format!("{}: {}", outcome.at("kind").text(), outcome.at("text").text())
+    }
+}
+
+fn start(node: &Server, options: &[&str], nodes_count: usize) -> Dashboard {
+    let dashboard = Dashboard::start(node, &[&["--allow-data"], options].concat());
+    let is_up = |shard: &Json| shard.at("service").text() == "full";
+    dashboard.wait_for("all shards", |state| {
+        state.at("snapshot.shards").items().iter().filter(|shard| is_up(shard)).count() == nodes_count
+    });
+    dashboard
+}
+
+#[test]
+fn all_keys_and_whole_values_come_in_pages_from_slotcore_redis_and_valkey() {
+    let third = if Kind::Valkey.is_there("the key browser beside Valkey") { Kind::Valkey } else { Kind::Redis };
+    let servers = form_cluster(&[Kind::Slotcore, Kind::Redis, third], "0");
+    // These hash tags belong to the first, second and third shard.
+    let tags = ["{b}", "{c}", "{a}"];
+    for (server, tag) in servers.iter().zip(tags) {
+        let line = |number| {
+            [
+                "SET K:N v",
+                "HSET K:hash fN v",
+                "RPUSH K:list N",
+                "SADD K:set mN",
+                "ZADD K:zset N mN",
+                "XADD K:stream * f N",
+            ]
+            .map(|line| line.replace('K', tag).replace('N', &format!("{number}")))
+        };
+        let mut client = server.connect();
+        client.pipeline(&(0..600).flat_map(line).collect::<Vec<_>>());
+        client.cmd(&["SET", &format!("{tag}:string"), &"键".repeat(50_000)]);
+        client.cmd(&[b"SET".as_slice(), &[tag.as_bytes(), b"*\xff\\"].concat(), b"\x00\\"]);
+    }
+    let dashboard = start(&servers[0], &[], 3);
+    let user = dashboard.log_in("", "");
+    assert_eq!(user.search("", "").0.len(), 3 * 607);
+    assert_eq!(user.search("*", "zset").0, tags.map(|tag| format!("{tag}:zset")).into());
+    assert_eq!(user.search(r"*\*\xff\\", "").0, tags.map(|tag| format!(r"{tag}*\xff\\")).into());
+    assert_eq!((user.search("{c}:59?", "").0.len(), user.search("{a}:7", "").0.len()), (10, 1));
+    for tag in tags {
+        for kind in ["hash", "list", "set", "zset", "stream"] {
+            let (rows, pages_count) = user.rows(&format!("{tag}:{kind}"));
+            let names: BTreeSet<String> = rows.iter().map(|row| row.at("name.text").text()).collect();
+            assert!(names.len() == 600 && pages_count >= 4, "{tag} {kind}: {} in {pages_count} pages", names.len());
+        }
+        let (parts, pages_count) = user.rows(&format!("{tag}:string"));
+        let whole: String = parts.iter().map(|part| part.at("values.0.text").text()).collect();
+        assert!(whole == "键".repeat(50_000) && pages_count == 3);
+        assert_eq!(user.rows(&format!(r"{tag}*\xff\\")).0[0].at("values.0.text").text(), r"\x00\\");
+        assert_eq!(user.run(&format!("hget {tag}:hash f1"), false), "reply: \"v\"");
+    }
+    let usage = user.post("0/memory", "").json();
+    let group = |group: &Json| {
+        format!("{} {} {}", group.at("path"), group.at("kind").text(), group.at("keys").number().unwrap())
+    };
+    assert!(usage.at("groups").items().iter().any(|one| group(one) == r#"["{c}",null] string 600"#), "{usage}");
+    let help = user.post("0/help", "").json().items();
+    let hset = help.iter().find(|help| help.at("name").text() == "HSET").unwrap();
+    assert_eq!(hset.at("syntax").text(), "key field value [field value ...]");
+}
+
+#[test]
+fn a_user_gets_only_what_the_nodes_allow_and_nothing_changes_without_the_option() {
+    let server = Server::slotcore(&["--requirepass", "all"]);
+    let mut client = server.connect();
+    client.pipeline(&[
+        "AUTH all",
+        "MSET app:1 mine secret:1 hidden",
+        "ACL SETUSER reader on >word ~app:* +@read +@connection",
+    ]);
+    let dashboard = start(&server, &["-a", "all"], 1);
+    let stranger = User { dashboard: &dashboard, token: "guess".to_owned() };
+    assert_eq!(stranger.page("app:1", "").status, 401);
+    // The dashboard's own password stands in for no other.
+    assert!(dashboard.post("/api/data/login", r#"{"user":"","password":""}"#).body.contains("WRONGPASS"));
+
+    let reader = dashboard.log_in("reader", "word");
+    assert_eq!(reader.search("*", ""), (["app:1".to_owned()].into(), 1.0));
+    assert!(reader.page("secret:1", "").body.contains("NOPERM"));
+    assert_eq!(reader.run("GET app:1", false), "reply: \"mine\"");
+    assert!(reader.run("GET secret:1", false).contains("NOPERM"));
+    assert!(!reader.post("0/memory", "").json().text().contains("secret"));
+    reader.post("logout", "").json();
+    assert_eq!(reader.page("app:1", "").status, 401);
+
+    let admin = dashboard.log_in("default", "all");
+    assert_eq!(admin.edit("app:1", "string", "delete", "").status, 403);
+    for line in [
+        "DEL app:1",
+        "FLUSHALL",
+        "GETEX app:1 PX 1",
+        "EVAL \"return 1\" 0",
+        "CONFIG SET maxmemory 1",
+        "SHUTDOWN",
+        "PUBLISH a b",
+    ] {
+        assert!(admin.run(line, true).starts_with("refused: The dashboard only reads"), "{line}");
+    }
+    assert_eq!(client.must("GET app:1").text(), "mine");
+    let wrong = || dashboard.post("/api/data/login", r#"{"user":"reader","password":"no"}"#).status;
+    assert!((0..10).any(|_| wrong() == 429));
+}
+
+#[test]
+fn no_request_fetches_a_whole_large_value() {
+    let server = Server::slotcore(&[]);
+    let (mut client, large) = (server.connect(), "v".repeat(6 << 20));
+    for words in [&["SET", "string"][..], &["HSET", "hash", "small", "v", "large"], &["RPUSH", "list"]] {
+        client.cmd(&[words, &[&large]].concat());
+    }
+    let dashboard = start(&server, &["--allow-changes"], 1);
+    let (user, before) = (dashboard.log_in("", ""), client.info_number("total_net_output_bytes"));
+    assert_eq!(user.page("string", "").json().at("next").text(), "65536");
+    let (fields, _) = user.rows("hash");
+    assert_eq!(fields.iter().filter_map(|row| row.at("values.0.cut_from").number()).collect::<Vec<_>>(), [6291456.0]);
+    assert!(user.page("list", "").json().at("problem").text().contains("too large"));
+    for line in ["GET string", "HGETALL hash", "LRANGE list 0 -1", "DUMP hash", "MGET a string"] {
+        assert!(user.run(line, true).starts_with("refused: "), "{line}");
+    }
+    assert_eq!(user.run("GETRANGE string 0 1", false), "reply: \"vv\"");
+    assert!(client.info_number("total_net_output_bytes") - before < 3 << 20);
+}
+
+#[test]
+fn edits_change_what_was_shown_and_nothing_else() {
+    let server = Server::slotcore(&[]);
+    let mut client = server.connect();
+    client.pipeline(&[
+        "SET string old EX 1000",
+        "HSET hash f v",
+        "RPUSH list a b a",
+        "SADD set m",
+        "ZADD zset 1 m",
+        "XADD stream 1-1 f v",
+    ]);
+    let dashboard = start(&server, &["--allow-changes"], 1);
+    let user = dashboard.log_in("", "");
+    let with = |name: &str, value: &str| format!(r#","name":{},"value":{}"#, text(name), text(value));
+    let at = |index, old| with(index, "new") + &format!(r#","old":{}"#, text(old));
+    for (key, action, rest, line, expected) in [
+        ("string", "put", with("", r"a\x41"), "GET string", r#""a\\x41""#),
+        ("string", "put", r#","value":{"text":"\\xff","is_escaped":true}"#.to_owned(), "GET string", r#""\xff""#),
+        ("string", "expire", with("", ""), "TTL string", "(integer) -1"),
+        ("hash", "put", with("g", "w"), "HGET hash g", r#""w""#),
+        ("hash", "remove", with("f", ""), "HKEYS hash", r#"1) "g""#),
+        ("list", "put", at("1", "b"), "LINDEX list 1", r#""new""#),
+        ("list", "remove", at("2", "a"), "LRANGE list 0 -1", "1) \"a\"\n2) \"new\""),
+        ("set", "put", with("n", ""), "SCARD set", "(integer) 2"),
+        ("zset", "put", with("m", "2.5"), "ZSCORE zset m", r#""2.5""#),
+        ("stream", "remove", with("1-1", ""), "XLEN stream", "(integer) 0"),
+        ("set", "delete", String::new(), "EXISTS set", "(integer) 0"),
+    ] {
+        assert!(key != "string" || client.line("TTL string").raw != b":-1\r\n");
+        user.edit(key, key, action, &rest).json();
+        assert_eq!(user.run(line, false), format!("reply: {expected}"));
+    }
+    for (key, action, rest, refusal) in [
+        ("list", "remove", at("0", "shifted"), "has changed"),
+        ("set", "put", with("n", ""), "has changed"),
+        ("hash", "expire", with("", "0"), "at least one second"),
+        ("string", "put", r#","value":{"text":"part","is_escaped":false,"cut_from":99}"#.to_owned(), "Only a part"),
+    ] {
+        assert!(user.edit(key, key, action, &rest).body.contains(refusal), "{key}");
+    }
+    assert!(user.run("FLUSHALL", false).starts_with("confirm: "));
+    assert_eq!(user.run("DBSIZE", false), "reply: (integer) 5");
+    assert_eq!(user.run("FLUSHALL", true), "reply: OK");
+}

@@ -44,11 +44,11 @@ local function known(problem)
 end
 
 -- Scripts of before Redis 7 expect a text where an error is caught.
-local function settle_caught(ok, caught, ...)
+local function settle_caught(ok, ...)
     if ok then
-        return ok, caught, ...
+        return ok, ...
     end
-    caught = known(caught)
+    local caught = known((...))
     if type(caught) == "table" then
         local text = caught.err
         if type(text) == "string" or type(text) == "number" then
@@ -58,11 +58,11 @@ local function settle_caught(ok, caught, ...)
     return false, caught
 end
 
-local function settle_resumed(ok, caught, ...)
+local function settle_resumed(ok, ...)
     if ok then
-        return ok, caught, ...
+        return ok, ...
     end
-    return false, known(caught)
+    return false, known((...))
 end
 
 local function add_builtins(real, shown)

@@ -165,6 +165,19 @@ fn a_reply_stops_at_the_output_limit() {
 }
 
 #[test]
+fn protected_calls_return_no_more_values_than_their_function() {
+    let mut bench = Bench::new();
+    for (body, count) in [("", 1), ("return nil", 2), ("return 1, nil, nil", 4), ("error()", 2)] {
+        for call in ["pcall(f)", "xpcall(f, tostring)", "coroutine.resume(coroutine.create(f))"] {
+            let code = format!("local function f() {body} end return select('#', {call})");
+            assert_eq!(bench.eval(&code), format!(":{count}"), "{code}");
+        }
+    }
+    let code = "return select('#', coroutine.resume(coroutine.create(function() coroutine.yield() end)))";
+    assert_eq!(bench.eval(code), ":1");
+}
+
+#[test]
 fn extreme_numbers_give_an_error_or_the_right_value() {
     Bench::new().check(&[
         // CVE-2025-46817

@@ -3,7 +3,7 @@
 //! The check of TLS runs `openssl` once, to make a certificate.
 
 use std::process::Command;
-use std::sync::{LazyLock, Once};
+use std::sync::LazyLock;
 
 use slotcore::acl::{Dialect, Notation, User, is_valid_name, read_line, write_line};
 use slotcore::commands::FAMILIES;
@@ -15,8 +15,7 @@ use slotcore::resp::ArgsBuf;
 use slotcore::tls::{Credentials, Peer, Session};
 
 fn dialect() -> Dialect {
-    static TABLE: Once = Once::new();
-    TABLE.call_once(|| table::build(FAMILIES, &Config::default()).expect("nothing is renamed"));
+    table::build_once(FAMILIES);
     Config::default().dialect(check_rule)
 }
 

@@ -5,6 +5,8 @@
 
 #[path = "access.rs"]
 pub mod access;
+#[path = "scripts.rs"]
+pub mod scripts;
 
 use slotcore::base::clock::UnixMillis;
 use slotcore::base::long_double::LongDouble;
@@ -38,6 +40,11 @@ pub const CHECKS: &[Check] = &[
     ("acl_rules", access::acl_rules),
     ("aclfile", access::aclfile),
     ("tls_records", access::tls_records),
+    ("lua_json", scripts::lua_json),
+    ("lua_msgpack", scripts::lua_msgpack),
+    ("lua_struct", scripts::lua_struct),
+    ("lua_patterns", scripts::lua_patterns),
+    ("lua_source", scripts::lua_source),
 ];
 
 // ---- request ---------------------------------------------------------------------------------------------------

@@ -1,0 +1,4 @@
+//! libFuzzer's entry to the check `lua_msgpack`.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| slotcore_fuzz::scripts::lua_msgpack(data));

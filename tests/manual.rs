@@ -1,4 +1,5 @@
-//! Checks README.md, ARCHITECTURE.md and the pages in `docs/`: links, lengths, and the tables that repeat what the program knows.
+//! Checks README.md, ARCHITECTURE.md and the pages in `docs/` and `.github/`: links, lengths, and the tables that repeat what
+//! the program knows.
 //!
 //! No server is started. The examples of the pages are run by `blackbox/manual.rs`.
 
@@ -36,8 +37,8 @@ fn root() -> &'static Path {
 }
 
 fn pages() -> Vec<Page> {
-    let folder = fs::read_dir(root().join("docs")).expect("the folder of the manual");
-    let mut paths: Vec<PathBuf> = folder.map(|entry| entry.expect("an entry").path()).collect();
+    let entries = ["docs", ".github"].into_iter().flat_map(|name| fs::read_dir(root().join(name)).expect("a folder"));
+    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
     paths.extend([root().join("README.md"), root().join("ARCHITECTURE.md")]);
     paths.retain(|path| path.extension().is_some_and(|end| end == "md"));
     paths.sort();

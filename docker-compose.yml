@@ -128,7 +128,7 @@ services:
   dashboard:
     <<: *image
     restart: unless-stopped
-    command: [dashboard, "${SLOTCORE_NETWORK:-172.30.0}.11:6379", --listen, "0.0.0.0:8379"]
+    command: [dashboard, "${SLOTCORE_NETWORK:-172.30.0}.11:6379", --listen, "0.0.0.0:8379", --wait]
     environment: {REDISCLI_AUTH: "${SLOTCORE_PASSWORD:-}", DASHBOARD_PASSWORD: "${SLOTCORE_PASSWORD:-}"}
     depends_on:
       node-1: {condition: service_healthy}

@@ -112,8 +112,11 @@ serviceMonitor:
 # slotcore dashboard. Its password is that of the nodes.
 dashboard:
   enabled: false
+  # Lets it change the cluster, and with allowData also keys.
   allowChanges: false
-  # Host names under which it is opened, besides localhost.
+  # Turns on the key browser and the console. Their users log in with an account of the nodes.
+  allowData: false
+  # Host names under which it is opened, such as that of an Ingress. localhost and the names of its Service always work.
   hosts: []
   resources:
     requests: { cpu: 20m, memory: 64Mi }

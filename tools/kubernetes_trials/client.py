@@ -4,10 +4,12 @@
 
 It follows MOVED and ASK, but never repeats a write that has failed. Each line on standard input is a request, and gets
 one line of JSON: `start` starts the writers, `stop` stops them, and `verify` reads all acknowledged keys back.
+`password NEW` changes the password that it uses, and `dashboard NAME` opens the dashboard under that host name.
 """
 
 import binascii
 import collections
+import http.client
 import json
 import os
 import select
@@ -26,6 +28,7 @@ REDIRECTIONS_MAX = 16
 CONNECT_LIMIT_S = 1
 REPLY_LIMIT_S = 3
 BATCH_KEYS = 500
+DASHBOARD_PORT = 8379
 
 
 class ErrorReply(Exception):
@@ -201,21 +204,47 @@ def stop(writers: list[Writer], keys: list[str]) -> dict[str, Any]:
     }
 
 
+def open_dashboard(name: str) -> dict[str, Any]:
+    """Logs in. Returns the HTTP status, or 0 without a response, and the number of nodes that are shown as up."""
+    host = f"{name}:{DASHBOARD_PORT}"
+    # The short name resolves whatever the domain of the Kubernetes cluster is.
+    connection = http.client.HTTPConnection(name.partition(".")[0], DASHBOARD_PORT, timeout=REPLY_LIMIT_S)
+    headers = {"Host": host, "Origin": f"http://{host}"}
+    try:
+        connection.request("POST", "/api/login", os.environ["PASSWORD"].encode(), headers)
+        response = connection.getresponse()
+        if response.status == http.HTTPStatus.OK:
+            headers["Authorization"] = f"Bearer {json.load(response)}"
+            connection.request("GET", "/api/state/0", headers=headers)
+            response = connection.getresponse()
+        shards = json.load(response)["snapshot"]["shards"] if response.status == http.HTTPStatus.OK else []
+    except (OSError, http.client.HTTPException):
+        return {"status": 0, "up": 0}
+    finally:
+        connection.close()
+    nodes = [node for shard in shards for node in (shard["primary"], *shard["replicas"])]
+    return {"status": response.status, "up": sum(node["status"] == "up" for node in nodes)}
+
+
 def main() -> None:
     keys: list[str] = []
     writers: list[Writer] = []
     for line in sys.stdin:
         reply: dict[str, Any] = {}
-        match line.strip():
-            case "start":
+        match line.split():
+            case ["start"]:
                 stopped = threading.Event()
                 writers = [Writer(stopped) for _ in range(WRITERS_COUNT)]
                 for writer in writers:
                     writer.start()
-            case "stop":
+            case ["stop"]:
                 reply = stop(writers, keys)
-            case "verify":
+            case ["verify"]:
                 reply = verify(keys)
+            case ["password", password]:
+                os.environ["PASSWORD"] = password
+            case ["dashboard", name]:
+                reply = open_dashboard(name)
             case other:
                 sys.exit(f"unknown request: {other}")
         print(json.dumps(reply), flush=True)

@@ -2,11 +2,15 @@
 
 import dataclasses
 import random
+import secrets
 import time
 from collections.abc import Callable
+from http import HTTPStatus
 from typing import Any
 
 from .release import NAME, Failure, Release, wait_until
+
+DASHBOARD = f"{NAME}-dashboard"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -166,11 +170,63 @@ def announce_node_ports(release: Release) -> None:
     expect(release.call(pod, "config", "get", "availability-zone").split()[1:], "the node knows its zone")
 
 
+def ask_dashboard(release: Release, host: str = DASHBOARD) -> Any:
+    return release.ask_client(f"dashboard {host}")
+
+
+def wait_for_nodes_in_dashboard(release: Release) -> None:
+    expected = {"status": HTTPStatus.OK, "up": len(release.pods())}
+    wait_until("the dashboard shows all nodes", lambda: ask_dashboard(release) == expected)
+
+
+def dashboard_restarts(release: Release) -> dict[str, int]:
+    """The number of restarts of each pod of the dashboard."""
+    pods = release.pods("dashboard").items()
+    return {name: pod["status"]["containerStatuses"][0]["restartCount"] for name, pod in pods}
+
+
 def open_dashboard(release: Release) -> None:
+    release.upgrade(dashboard={"enabled": True, "allowData": True})
+    release.settle()
+    wait_for_nodes_in_dashboard(release)
+    for domain in ("", ".svc", ".svc.cluster.local"):
+        host = f"{DASHBOARD}.{release.namespace}{domain}"
+        expect(ask_dashboard(release, host)["status"] == HTTPStatus.OK, f"the dashboard answers as {host}")
+    status = ask_dashboard(release, f"{DASHBOARD}.example")["status"]
+    expect(status == HTTPStatus.MISDIRECTED_REQUEST, "the dashboard refuses other names")
+
+
+def start_dashboard_first(release: Release) -> None:
     release.upgrade(dashboard={"enabled": True})
     release.settle()
-    connect = f"import socket; socket.create_connection(('{NAME}-dashboard', 8379), 2)"
-    wait_until("the dashboard listens", lambda: release.kubectl("exec", "client", "--", "python3", "-c", connect) == "")
+    count = len(release.pods())
+    release.kubectl("scale", f"statefulset/{NAME}", "--replicas", "0")
+    wait_until("all nodes are gone", lambda: not release.pods())
+    release.kubectl("delete", "pods", "-l", "app.kubernetes.io/component=dashboard")
+    wait_until("the dashboard answers", lambda: ask_dashboard(release) == {"status": HTTPStatus.OK, "up": 0})
+    release.kubectl("scale", f"statefulset/{NAME}", "--replicas", str(count))
+    release.settle()
+    wait_for_nodes_in_dashboard(release)
+    expect(list(dashboard_restarts(release).values()) == [0], "the dashboard has waited for the nodes")
+
+
+def change_password(release: Release) -> None:
+    """Follows docs/kubernetes.md. The dashboard takes the new password without a restart, for logins and for nodes."""
+    release.upgrade(dashboard={"enabled": True})
+    release.settle()
+    wait_for_nodes_in_dashboard(release)
+    before, password = dashboard_restarts(release), secrets.token_hex(8)
+    for words in (["acl", "setuser", "default", f">{password}"], ["config", "set", "masterauth", password]):
+        release.kubectl("exec", f"{NAME}-0", "--", "slotcore", "cluster", "call", "127.0.0.1:6379", *words)
+    release.upgrade(auth={"password": password})
+    # A change of the pod makes the kubelet update the Secret's file now, and not within the next minute.
+    release.kubectl("annotate", "pods", *before, "slotcore-test/password=changed")
+    wait_until("the old password is refused", lambda: ask_dashboard(release)["status"] == HTTPStatus.UNAUTHORIZED)
+    release.ask_client(f"password {password}")
+    restart(release)
+    release.settle()
+    wait_for_nodes_in_dashboard(release)
+    expect(dashboard_restarts(release) == before, "the dashboard has not restarted")
 
 
 KILLED = Trial("a primary is killed, and restarts at once", crash_primary, may_lose_last_writes=True)
@@ -201,7 +257,9 @@ SUITES = {
         values={"auth": AWKWARD_PASSWORD, "leaveTimeoutSeconds": 15},
         trials=[
             Trial("change of configuration", change_configuration, is_seamless=True),
-            Trial("dashboard", open_dashboard, is_seamless=True),
+            Trial("the dashboard and its names", open_dashboard, is_seamless=True),
+            Trial("the dashboard starts before the nodes", start_dashboard_first, has_writers=False),
+            Trial("the dashboard follows a new password", change_password, is_seamless=True),
             Trial("node ports and zones", announce_node_ports, is_seamless=True),
             BACKUP,
             Trial("a scale-down fails, and is undone", shrink_in_vain),
@@ -227,6 +285,7 @@ SUITES = {
         values={"auth": AWKWARD_PASSWORD},
         trials=[
             Trial("change of configuration", change_configuration),
+            Trial("the dashboard and its names", open_dashboard),
             Trial("scale from 2 to 3", resize(replicasPerShard=2)),
             Trial("the primary's pod is scaled away", remove_primary),
             KILLED,

@@ -23,11 +23,18 @@ spec:
             - dashboard
             - {{ include "slotcore.name" . }}{{ if eq .Values.mode "sentinel" }}-0.$(POD_NAMESPACE).svc{{ end }}:6379
             - --listen=0.0.0.0:8379
+            - --wait
             {{- if .Values.auth.enabled }}
             - --login-file=/auth/password
             {{- end }}
             {{- if .Values.dashboard.allowChanges }}
             - --allow-changes
+            {{- end }}
+            {{- if .Values.dashboard.allowData }}
+            - --allow-data
+            {{- end }}
+            {{- range list "" ".$(POD_NAMESPACE)" ".$(POD_NAMESPACE).svc" ".$(POD_NAMESPACE).svc.cluster.local" }}
+            - --allow-host={{ include "slotcore.name" $ }}-dashboard{{ . }}
             {{- end }}
             {{- range .Values.dashboard.hosts }}
             - {{ printf "--allow-host=%s" . | quote }}

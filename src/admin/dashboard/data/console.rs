@@ -115,7 +115,10 @@ fn memory_of(nodes: &mut Nodes, keys: &[Reply]) -> Result<u64, Error> {
 
 /// Appends a reply as redis-cli shows it. The lines after the first are indented by `indent` blanks.
 fn show(reply: &Reply, indent: usize, out: &mut String) {
-    let quoted = |bytes: &[u8]| escaped(bytes, OUTPUT_BYTES_MAX).replace('"', "\\\"");
+    let quoted = |bytes: &[u8]| {
+        let lines = bytes.split(|byte| *byte == b'\n').map(|line| escaped(line, OUTPUT_BYTES_MAX));
+        lines.collect::<Vec<_>>().join(r"\n").replace('"', "\\\"")
+    };
     let _ = match reply {
         Reply::Simple(text) => write!(out, "{}", escaped(text, OUTPUT_BYTES_MAX)),
         Reply::Error(text) => write!(out, "(error) {}", escaped(text, OUTPUT_BYTES_MAX)),
@@ -233,9 +236,9 @@ mod tests {
         let nested =
             Reply::Array(vec![bulk(b"0"), Reply::Array(vec![bulk(b"\"\x1b\n"), Reply::Integer(2), Reply::Nil])]);
         for (reply, expected) in [
-            (nested, "1) \"0\"\n2) 1) \"\\\"\\x1b\\x0a\"\n   2) (integer) 2\n   3) (nil)"),
+            (nested, "1) \"0\"\n2) 1) \"\\\"\\x1b\\n\"\n   2) (integer) 2\n   3) (nil)"),
             (bulk(b"# Server\r\nos:Linux\r\n"), "# Server\nos:Linux"),
-            (bulk(b"\xff\n"), "\"\\xff\\x0a\""),
+            (bulk(b"\xff\n"), "\"\\xff\\n\""),
         ] {
             let mut text = String::new();
             show(&reply, 0, &mut text);

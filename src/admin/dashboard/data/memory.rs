@@ -54,6 +54,7 @@ struct Sample {
     parts: Vec<Option<Vec<u8>>>,
     kind: String,
     keys: f64,
+    /// Of this key alone.
     memory_bytes: f64,
 }
 
@@ -95,7 +96,7 @@ fn sample_node(nodes: &mut Nodes, member: usize, keys_max: u64, limit: Duration)
     let (begun, mut samples, mut drawn, mut cursor) = (Instant::now(), Vec::new(), 0, Some(b"0".to_vec()));
     while let Some(at) = cursor.take() {
         let keys = if keys_count > keys_max {
-            cursor = (((drawn + BATCH_KEYS) as u64) < keys_max).then_some(at);
+            cursor = ((drawn + 2 * BATCH_KEYS) as u64 <= keys_max).then_some(at);
             client
                 .pipeline(&vec![vec!["RANDOMKEY"]; BATCH_KEYS])?
                 .into_iter()
@@ -120,13 +121,15 @@ fn sample_node(nodes: &mut Nodes, member: usize, keys_max: u64, limit: Duration)
         cursor.take_if(|_| begun.elapsed() >= limit);
     }
     let weight = keys_count as f64 / drawn.max(1) as f64;
-    samples.iter_mut().for_each(|sample| (sample.keys, sample.memory_bytes) = (weight, sample.memory_bytes * weight));
+    samples.iter_mut().for_each(|sample| sample.keys = weight);
     Ok((keys_count, samples))
 }
 
 /// The keys and the bytes for which samples stand.
 fn sums(samples: &[Sample]) -> (f64, f64) {
-    samples.iter().fold((0.0, 0.0), |(keys, bytes), sample| (keys + sample.keys, bytes + sample.memory_bytes))
+    samples
+        .iter()
+        .fold((0.0, 0.0), |(keys, bytes), sample| (keys + sample.keys, bytes + sample.keys * sample.memory_bytes))
 }
 
 /// Adds the groups of the samples whose names begin with `path`.
@@ -141,7 +144,9 @@ fn add_groups(samples: Vec<Sample>, path: &mut Vec<Option<String>>, groups: &mut
         }
     }
     for (kind, samples) in by_kind {
-        let (keys, memory_bytes) = sums(&samples);
+        // A path without a wildcard is the name of one key, however many that stood for in the sample.
+        let is_one_key = path.iter().all(Option::is_some);
+        let (keys, memory_bytes) = if is_one_key { (1.0, samples[0].memory_bytes) } else { sums(&samples) };
         groups.push(Group { path: path.clone(), kind, keys, memory_bytes });
     }
     if by_part.len() > FEW_PARTS {
@@ -170,7 +175,8 @@ mod tests {
     fn ids_are_folded_and_a_large_key_keeps_its_name() {
         let profiles = (0..100).map(|id| Sample::new(format!("user:{id}:profile").as_bytes(), b"hash", 10));
         let carts = (0..100).map(|id| Sample::new(format!("user:{id}:cart").as_bytes(), b"list", 20));
-        let others = [Sample::new(b"user:all", b"set", 5000), Sample::new(b"lock", b"string", 1)];
+        let others =
+            [Sample { keys: 50.0, ..Sample::new(b"user:all", b"set", 5000) }, Sample::new(b"lock", b"string", 1)];
         let mut groups = Vec::new();
         add_groups(profiles.chain(carts).chain(others).collect(), &mut Vec::new(), &mut groups);
         let shown = |Group { path, kind, keys, memory_bytes }: Group| {

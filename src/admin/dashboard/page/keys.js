@@ -172,7 +172,7 @@ export class KeysPage {
     const { keys, hidden, isRunning, isComplete } = search;
     const more = isRunning
       ? button("Stop", () => this.close())
-      : !isComplete && keys.size < KEYS_MAX && button("Search on", () => void search.run(), { id: "more" });
+      : !isComplete && keys.size < KEYS_MAX && button("Find more", () => void search.run(), { id: "more" });
     const notes = [
       isRunning && "Searching…",
       !isRunning && !isComplete && `The nodes have ${count(state.snapshot.keys, "key")}. A pattern narrows the search.`,

@@ -175,7 +175,8 @@ function shardCard(shard, number, snapshot, canChange) {
     : [h("h3", {}, primary.stats?.server ?? "Primary"), hint(keys ?? "")];
   const row = (/** @type {Server} */ node) => {
     const { stats, replication } = node;
-    const canPromote = canChange && replication?.is_link_up && node.status === "up" && primary.status === "up";
+    const hasVoters = primary.status === "up" && primary.verdict?.answers.writes.reason !== "cluster-down";
+    const canPromote = canChange && replication?.is_link_up && node.status === "up" && hasVoters;
     const figures = replication
       ? lag(replication)
       : stats && `${rate(stats.load.requests_per_s)} · ${bytes(stats.load.memory_bytes)}`;

@@ -92,6 +92,7 @@ pub fn import(
         let text = failure.text().replace("with -a or in REDISCLI_AUTH", "with --cluster-from-pass");
         let text =
             text.replace("(-a, REDISCLI_AUTH)", "(--cluster-from-pass)").replace("--user", "--cluster-from-user");
+        let text = text.replace("leave -a and REDISCLI_AUTH away", "leave --cluster-from-pass away");
         Failure::line(format!("the source: {text}"))
     })?;
     let mut loader = Loader::new(Pipeline::open(entry, &target_credentials, settings.wait)?, options, follows)?;

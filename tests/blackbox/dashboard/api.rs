@@ -9,6 +9,7 @@ use nix::unistd::Pid;
 use super::http::{Json, request};
 use super::{Dashboard, LIMIT, form_cluster, id_of};
 use crate::admin::{cluster, ended};
+use crate::recipes::manual::Section;
 use crate::support::ports::free_port;
 use crate::support::{Kind, Server, StopAtEnd, holds_within};
 
@@ -220,6 +221,25 @@ fn a_node_joins_gets_chosen_slots_and_leaves() {
     move_to(&id_of(&servers[1]));
     assert_eq!(error_of(&format!("/api/remove-node/{id}"), ""), "null");
     dashboard.wait_for("three nodes", |state| statuses(state).len() == 3);
+}
+
+#[test]
+fn the_rights_that_the_manual_names_are_enough() {
+    let servers = form_cluster(&[Kind::Slotcore; 3], "0");
+    let section = Section::of("monitoring.md", "Access");
+    let rules = format!("{} {}", section.block("+ping").replace('\n', " "), section.quote("+cluster|slot-stats"));
+    servers.iter().for_each(|server| _ = server.connect().must(&format!("ACL SETUSER watcher on >word {rules}")));
+    servers[0].connect().must("SET b 1");
+    let dashboard = Dashboard::start(&servers[0], &["--user", "watcher", "-a", "word"]);
+    dashboard.wait_for("three nodes up", |state| statuses(state) == ["up"; 3]);
+    let id = id_of(&servers[0]);
+    ["slots", "slow-log", "clients"]
+        .into_iter()
+        .for_each(|what| _ = dashboard.get(&format!("/api/{what}/{id}")).json());
+    ["largest-keys", "hottest-keys"]
+        .into_iter()
+        .for_each(|what| _ = dashboard.post(&format!("/api/{what}/{id}"), "").json());
+    assert!(servers[0].connect().must("ACL LOG").items().is_empty());
 }
 
 #[test]

@@ -5,6 +5,6 @@
 
 mod clusters;
 mod data;
-mod manual;
+pub mod manual;
 mod site;
 mod users;

@@ -1,4 +1,5 @@
-# Every night: whole clusters in the simulation, with seeds that no earlier night has had (docs/simulation.md).
+# Every night: whole clusters in the simulation, with seeds that no earlier night has had (docs/simulation.md), all fuzz
+# targets, the address sanitizer, and the advisories for the dependencies (docs/testing.md).
 name: nightly
 
 on:
@@ -31,3 +32,52 @@ jobs:
         run: |
           export SLOTCORE_SIM_FIRST=$((GITHUB_RUN_NUMBER * SLOTCORE_SIM_SEEDS))
           cargo test --test clusters seeds::random_topology -- --exact --nocapture
+
+  fuzz:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+      # Each night goes on with the inputs of the last one that passed. A cache cannot be changed, so each has a new key.
+      - uses: actions/cache@v4
+        with:
+          path: target/fuzz/corpus
+          key: fuzz-corpus-${{ github.run_id }}
+          restore-keys: fuzz-corpus-
+      - name: Rust
+        run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+      - name: Five minutes for each target
+        run: tools/fuzz all 300
+      - name: Inputs that failed
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: fuzz-crashes
+          path: |
+            target/fuzz/crashes
+            target/fuzz/*.log
+          if-no-files-found: ignore
+
+  sanitizer:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - name: Rust
+        run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+      - name: Unit tests under the address sanitizer
+        run: tools/sanitize
+
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+      - name: Rust
+        run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+      - uses: mamba-org/setup-micromamba@v2
+      # This installs cargo-deny in the version that the lints use.
+      - name: Linters
+        run: tools/check --install
+      - name: Known vulnerabilities and yanked crates
+        run: target/native-lints/bin/cargo-deny --locked check advisories

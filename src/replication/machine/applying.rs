@@ -5,8 +5,11 @@
 
 use std::collections::VecDeque;
 
-/// No more is received while batches keep more memory than this. Below half of it, receiving goes on.
+/// No more is received while batches keep more memory than this.
 const UNAPPLIED_BYTES_MAX: u64 = 16 << 20;
+/// Receiving goes on below this. It is near the limit, because it also ends the short pauses that have other causes, and
+/// what a replica has not received is lost if its primary fails.
+const RESUME_BYTES: u64 = UNAPPLIED_BYTES_MAX - (1 << 20);
 
 /// Names a block of which batches were sent. Places cannot, because a new stream may repeat them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,7 +80,7 @@ impl Applying {
 
     /// Whether receiving may go on after a pause.
     pub fn has_room(&self, aside_bytes: usize) -> bool {
-        self.unapplied_bytes.max(aside_bytes as u64) < UNAPPLIED_BYTES_MAX / 2
+        self.unapplied_bytes.max(aside_bytes as u64) < RESUME_BYTES
     }
 
     #[inline]
@@ -116,5 +119,12 @@ mod tests {
         assert!(applying.is_full(0));
         applying.applied(ticket);
         assert!(applying.has_room(0));
+    }
+
+    #[test]
+    fn a_pause_for_another_cause_ends_although_a_slow_core_is_far_behind() {
+        let mut applying = Applying::default();
+        applying.sent(0, 14 << 20, 1);
+        assert!(applying.has_room(0) && !applying.has_room(16 << 20));
     }
 }

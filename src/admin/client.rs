@@ -98,6 +98,11 @@ impl Trouble {
         matches!(&self.kind, TroubleKind::Tls(error) if is_tls_fault(error))
     }
 
+    /// Whether the reply was given up because of [`Client::limit_replies`].
+    pub fn is_too_long(&self) -> bool {
+        matches!(&self.kind, TroubleKind::TooLong)
+    }
+
     /// The error reply, when it is one.
     pub fn reply(&self) -> Option<&str> {
         match &self.kind {

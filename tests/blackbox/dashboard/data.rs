@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use miniserde::json::to_string as quoted;
 
 use super::http::{Json, Response, request};
-use super::{Dashboard, form_cluster};
-use crate::support::{Kind, Server};
+use super::{Dashboard, LIMIT, form_cluster};
+use crate::cluster::nodes::CLUSTER;
+use crate::support::{Kind, Server, holds_within};
 
 /// A user who has logged in to the nodes.
 struct User<'a> {
@@ -188,17 +189,53 @@ fn no_request_fetches_a_whole_large_value() {
     for words in [&["SET", "string"][..], &["HSET", "hash", "small", "v", "large"], &["RPUSH", "list"]] {
         client.cmd(&[words, &[&large]].concat());
     }
+    client.cmd(&["RPUSH", "mixed", "first", &large]);
+    client.pipeline(&vec!["RPUSH mixed small"; 5000]);
     let dashboard = start(&server, &["--allow-changes"], 1);
     let (user, before) = (dashboard.log_in("", ""), client.info_number("total_net_output_bytes"));
     assert_eq!(user.page("string", "").json().at("next").text(), "65536");
     let (fields, _) = user.rows("hash");
     assert_eq!(fields.iter().filter_map(|row| row.at("values.0.cut_from").number()).collect::<Vec<_>>(), [6291456.0]);
     assert!(user.page("list", "").json().at("problem").text().contains("too large"));
-    for line in ["GET string", "HGETALL hash", "LRANGE list 0 -1", "DUMP hash", "MGET a string"] {
+    for line in ["GET string", "HGETALL hash", "LRANGE list 0 -1", "DUMP hash", "HGET hash large", "MGET a string"] {
         assert!(user.run(line, true).starts_with("refused: "), "{line}");
     }
     assert_eq!(user.run("GETRANGE string 0 1", false), "reply: \"vv\"");
+    assert_eq!(user.run("HMGET hash small", false), "reply: 1) \"v\"");
     assert!(client.info_number("total_net_output_bytes") - before < 3 << 20);
+    // Nothing tells the length of one element, so it is asked for. The rest of its list can still be reached.
+    assert_eq!(user.rows("mixed").0.len(), 5001);
+}
+
+#[test]
+fn the_console_shows_no_password_to_the_slow_log_and_ends_a_slow_script() {
+    let server = Server::slotcore(&["--slowlog-log-slower-than", "0", "--busy-reply-threshold", "1"]);
+    let dashboard = start(&server, &["--allow-changes"], 1);
+    let (user, mut client) = (dashboard.log_in("", ""), server.connect());
+    for line in ["AUTH hush", "ACL SETUSER bob >hush", "CONFIG SET masterauth hush", "MIGRATE h 1 k 0 9 AUTH2 u hush"] {
+        user.run(line, true);
+        assert!(!String::from_utf8_lossy(&client.line("SLOWLOG GET 128").raw).contains("hush"), "{line}");
+    }
+    client.send(b"EVAL \"while true do end\" 0\r\n");
+    assert!(holds_within(LIMIT, || user.run("script kill", true) == "reply: OK"));
+}
+
+#[test]
+fn a_cluster_that_is_down_is_not_taken_for_an_empty_one() {
+    let server = Server::slotcore(CLUSTER);
+    let mut client = server.connect();
+    client.must("CLUSTER ADDSLOTSRANGE 0 16383");
+    let dashboard = start(&server, &[], 1);
+    let user = dashboard.log_in("", "");
+    client.pipeline(&["SET k v", "CLUSTER DELSLOTS 0"]);
+    assert!(holds_within(LIMIT, || client.line("GET k").raw.starts_with(b"-CLUSTERDOWN")));
+    for (what, body) in [
+        ("0/keys", r#"{"pattern":"*","kind":""}"#),
+        ("0/memory", ""),
+        ("0/console", r#"{"text":"GET k","is_confirmed":false}"#),
+    ] {
+        assert!(user.post(what, body).body.contains("CLUSTERDOWN"), "{what}");
+    }
 }
 
 #[test]
@@ -208,6 +245,7 @@ fn edits_change_what_was_shown_and_nothing_else() {
     client.pipeline(&[
         "SET string old EX 1000",
         "HSET hash f v",
+        "HEXPIRE hash 1000 FIELDS 1 f",
         "RPUSH list a b a",
         "SADD set m",
         "ZADD zset 1 m",
@@ -222,11 +260,13 @@ fn edits_change_what_was_shown_and_nothing_else() {
         ("string", "put", r#","value":{"text":"\\xff","is_escaped":true}"#.to_owned(), "GET string", r#""\xff""#),
         ("string", "expire", with("", ""), "TTL string", "(integer) -1"),
         ("hash", "put", with("g", "w"), "HGET hash g", r#""w""#),
+        ("hash", "put", at("f", "v"), "HGET hash f", r#""new""#),
+        ("hash", "put", at("g", "w"), "HPERSIST hash FIELDS 1 f", "1) (integer) 1"),
         ("hash", "remove", with("f", ""), "HKEYS hash", r#"1) "g""#),
         ("list", "put", at("1", "b"), "LINDEX list 1", r#""new""#),
         ("list", "remove", at("2", "a"), "LRANGE list 0 -1", "1) \"a\"\n2) \"new\""),
         ("set", "put", with("n", ""), "SCARD set", "(integer) 2"),
-        ("zset", "put", with("m", "2.5"), "ZSCORE zset m", r#""2.5""#),
+        ("zset", "put", with("m", "2.5") + &format!(r#","old":{}"#, text("1")), "ZSCORE zset m", r#""2.5""#),
         ("stream", "remove", with("1-1", ""), "XLEN stream", "(integer) 0"),
         ("set", "delete", String::new(), "EXISTS set", "(integer) 0"),
     ] {
@@ -237,6 +277,9 @@ fn edits_change_what_was_shown_and_nothing_else() {
     for (key, action, rest, refusal) in [
         ("list", "remove", at("0", "shifted"), "has changed"),
         ("set", "put", with("n", ""), "has changed"),
+        ("hash", "put", at("f", "new"), "has changed"),
+        ("string", "put", at("", ""), "has changed"),
+        ("hash", "put", with("g", "again"), "already"),
         ("hash", "expire", with("", "0"), "at least one second"),
         ("string", "put", r#","value":{"text":"part","is_escaped":false,"cut_from":99}"#.to_owned(), "Only a part"),
     ] {

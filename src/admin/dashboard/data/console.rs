@@ -34,7 +34,7 @@ pub struct Outcome {
     /// `reply`, `error`, `refused`, or `confirm` for a line that has not run yet.
     kind: &'static str,
     text: String,
-    /// The id of the node that has answered.
+    /// The id of the node that has answered, or that the line is meant for.
     node: Option<String>,
 }
 
@@ -43,7 +43,6 @@ pub struct Outcome {
 /// # Errors
 /// The node does not answer, or does not say what the command does.
 pub fn run(nodes: &mut Nodes, line: Line, allows_changes: bool) -> Result<Outcome, Error> {
-    let not_run = |kind, text| Ok(Outcome { kind, text, node: None });
     let words =
         split_words(line.text.as_bytes()).filter(|words| !words.is_empty()).ok_or("The quotes are not balanced.")?;
     let request: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
@@ -53,20 +52,31 @@ pub fn run(nodes: &mut Nodes, line: Line, allows_changes: bool) -> Result<Outcom
     };
     let client = nodes.client(member)?;
     let Some(spec) = spec_of(client, &words)? else {
-        return not_run("error", format!("ERR unknown command '{}'", printable(&words[0])));
+        return Ok(Outcome {
+            kind: "error",
+            text: format!("ERR unknown command '{}'", printable(&words[0])),
+            node: None,
+        });
     };
-    let keys = client.raw(&[&[&b"COMMAND"[..], b"GETKEYS"], &request[..]].concat())?;
-    if keys.bytes().starts_with(b"NOPERM ") {
-        return Err(lacks_command());
-    }
+    let keys = if spec.has_keys { keys_of(client, &spec, &request)? } else { Reply::Nil };
     let mut sizes = Sizes::default();
     if spec.name == "keys" {
         sizes.keys_count = client.raw(&[b"DBSIZE"])?.count().unwrap_or(u64::MAX);
     }
     if let Some(key) = keys.items().first() {
         member = nodes.owner(key_slot(key.bytes()))?;
-        sizes.keys_bytes = memory_of(nodes, keys.items())?;
+        sizes.keys_bytes = match spec.name.as_str() {
+            "hget" | "hmget" => size_of(
+                nodes,
+                request[2..].iter().map(|field| (key.bytes(), vec![&b"HSTRLEN"[..], key.bytes(), field])),
+            )?,
+            _ => size_of(
+                nodes,
+                keys.items().iter().map(Reply::bytes).map(|key| (key, vec![&b"MEMORY"[..], b"USAGE", key])),
+            )?,
+        };
     }
+    let not_run = |kind, text| Ok(Outcome { kind, text, node: Some(nodes.members[member].id.clone()) });
     match limits::judge(&spec, &words, sizes, allows_changes) {
         Permission::Refuse(reason) => return not_run("refused", reason),
         Permission::Confirm(warning) if !line.is_confirmed => return not_run("confirm", warning),
@@ -88,26 +98,49 @@ fn lacks_command() -> Error {
 }
 
 /// What COMMAND INFO says of the line's subcommand, or else of its command.
+///
+/// Only the first word is sent. A node hides passwords from MONITOR and its slow log only in the commands that take them.
 fn spec_of(client: &mut Client, words: &[Vec<u8>]) -> Result<Option<Spec>, Error> {
-    let subcommand = words[..words.len().min(2)].join(&b'|');
-    match client.raw(&[b"COMMAND", b"INFO", &subcommand, &words[0]])? {
+    let name = words.join(&b'|').to_ascii_lowercase();
+    // A node with a slow script refuses COMMAND INFO.
+    if let Some(name) = ["script|kill", "function|kill"].into_iter().find(|kill| kill.as_bytes() == name) {
+        return Ok(Some(Spec { name: name.to_owned(), ..Spec::default() }));
+    }
+    match client.raw(&[b"COMMAND", b"INFO", &words[0]])? {
         Reply::Error(text) if text.starts_with(b"NOPERM ") => Err(lacks_command()),
-        reply => Ok(accepted(reply)?.items().iter().find_map(Spec::parse)),
+        reply => {
+            Ok(accepted(reply)?.items().first().and_then(|entry| Spec::parse(entry, words.get(1).map(Vec::as_slice))))
+        }
     }
 }
 
-/// The memory of keys together, as far as it matters to `limits`.
-fn memory_of(nodes: &mut Nodes, keys: &[Reply]) -> Result<u64, Error> {
-    let mut sum_bytes = if keys.len() > MEASURED_KEYS_MAX { u64::MAX } else { 0 };
-    for key in keys.iter().map(Reply::bytes) {
+/// The reply to COMMAND GETKEYS, which has no items for a line without keys or with wrong arguments.
+fn keys_of(client: &mut Client, spec: &Spec, request: &[&[u8]]) -> Result<Reply, Error> {
+    let mut words = [&[&b"COMMAND"[..], b"GETKEYS"], request].concat();
+    // See `spec_of`.
+    for at in (2..words.len()).filter(|_| spec.name == "migrate") {
+        let secrets_count = [&b"AUTH"[..], b"AUTH2"].iter().position(|name| words[at].eq_ignore_ascii_case(name));
+        words.iter_mut().skip(at + 1).take(secrets_count.map_or(0, |place| place + 1)).for_each(|word| *word = b"-");
+    }
+    let keys = client.raw(&words)?;
+    if keys.bytes().starts_with(b"NOPERM ") { Err(lacks_command()) } else { Ok(keys) }
+}
+
+/// The sum of the sizes that these requests about keys return, as far as it matters to `limits`.
+fn size_of<'a>(
+    nodes: &mut Nodes,
+    requests: impl ExactSizeIterator<Item = (&'a [u8], Vec<&'a [u8]>)>,
+) -> Result<u64, Error> {
+    let mut sum_bytes = if requests.len() > MEASURED_KEYS_MAX { u64::MAX } else { 0 };
+    for (key, request) in requests {
         if sum_bytes > limits::LARGE_BYTES {
             break;
         }
-        sum_bytes = match nodes.send(nodes.owner(key_slot(key))?, &[b"MEMORY", b"USAGE", key])?.1 {
-            // The node refuses the command too, and says why.
-            Reply::Error(text) if text.starts_with(b"NOPERM ") && !text.ends_with(b"command") => 0,
-            Reply::Error(_) => u64::MAX,
-            reply => sum_bytes.saturating_add(reply.count().unwrap_or(0)),
+        sum_bytes = match nodes.send(nodes.owner(key_slot(key))?, &request)?.1 {
+            Reply::Error(text) if text.starts_with(b"NOPERM ") && text.ends_with(b"command") => u64::MAX,
+            // The node refuses the line too, and says why.
+            Reply::Error(text) if text.starts_with(b"NOPERM ") || text.starts_with(b"WRONGTYPE ") => 0,
+            reply => sum_bytes.saturating_add(accepted(reply)?.count().unwrap_or(0)),
         };
     }
     Ok(sum_bytes)

@@ -20,7 +20,7 @@ enum Action {
     /// `value` has the seconds, or is empty for no expiry.
     #[serde(rename = "expire")]
     Expire,
-    /// Sets a string or an element, or adds an element. A list gets it at its end if `old` is missing.
+    /// Sets a string, or with `old` an element. Otherwise adds an element; a list gets it at its end.
     #[serde(rename = "put")]
     Put,
     #[serde(rename = "remove")]
@@ -36,7 +36,7 @@ pub struct Edit {
     action: Action,
     name: Option<Text>,
     value: Option<Text>,
-    /// The element of a list that the page shows at the index `name`.
+    /// The value or the score that the page shows.
     old: Option<Text>,
 }
 
@@ -62,11 +62,16 @@ pub fn apply(nodes: &mut Nodes, edit: Edit) -> Result<(), Error> {
         (action, "list") if edit.old.is_some() => {
             return change_list(nodes, key, name, &bytes(&edit.old)?, (action == Action::Put).then_some(value));
         }
+        (Action::Put, kind) if edit.old.is_some() && !still_has(nodes, key, kind, name, &bytes(&edit.old)?)? => {
+            return Err(CHANGED.into());
+        }
+        (Action::Put, "hash") if edit.old.is_some() => return change_field(nodes, key, name, value),
+        (Action::Put, "zset") if edit.old.is_some() => &[b"ZADD", key, b"XX", value, name],
         (Action::Put, "string") => &[b"SET", key, value, b"XX", b"KEEPTTL"],
-        (Action::Put, "hash") => &[b"HSET", key, name, value],
+        (Action::Put, "hash") => &[b"HSETNX", key, name, value],
         (Action::Put, "list") => &[b"RPUSHX", key, value],
         (Action::Put, "set") => &[b"SADD", key, name],
-        (Action::Put, "zset") => &[b"ZADD", key, value, name],
+        (Action::Put, "zset") => &[b"ZADD", key, b"NX", value, name],
         (Action::Put, "stream") => &[b"XADD", key, b"NOMKSTREAM", b"*", name, value],
         (Action::Remove, "hash") => &[b"HDEL", key, name],
         (Action::Remove, "set") => &[b"SREM", key, name],
@@ -74,7 +79,38 @@ pub fn apply(nodes: &mut Nodes, edit: Edit) -> Result<(), Error> {
         (Action::Remove, "stream") => &[b"XDEL", key, name],
         _ => return Err("This type cannot be changed in that way.".into()),
     };
-    if nodes.ask(key, words)? == Reply::Nil { Err(CHANGED.into()) } else { Ok(()) }
+    match nodes.ask(key, words)? {
+        Reply::Nil => Err(CHANGED.into()),
+        Reply::Integer(0) if edit.action == Action::Put && edit.old.is_none() => {
+            Err("The key has such an element already. Nothing was done.".into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether the string, the field or the score still is `old`. It does not use WATCH, which any write to another element
+/// would trip.
+fn still_has(nodes: &mut Nodes, key: &[u8], kind: &str, name: &[u8], old: &[u8]) -> Result<bool, Error> {
+    let length = old.len().to_string();
+    let present = match kind {
+        "string" => nodes.ask(key, &[b"GETRANGE", key, b"0", length.as_bytes()])?,
+        "hash" if nodes.ask(key, &[b"HSTRLEN", key, name])?.count() != Some(old.len() as u64) => Reply::Nil,
+        "hash" => nodes.ask(key, &[b"HGET", key, name])?,
+        _ => nodes.ask(key, &[b"ZSCORE", key, name])?,
+    };
+    Ok(present == Reply::Bulk(old.to_vec()))
+}
+
+/// Sets a field that exists, and keeps its expiry.
+fn change_field(nodes: &mut Nodes, key: &[u8], name: &[u8], value: &[u8]) -> Result<(), Error> {
+    match nodes.ask(key, &[b"HSETEX", key, b"FXX", b"KEEPTTL", b"FIELDS", b"1", name, value]) {
+        // Before Redis 8 and Valkey 9.
+        Err(Error(text)) if text.starts_with("ERR unknown command") => {
+            nodes.ask(key, &[b"HSET", key, name, value]).map(drop)
+        }
+        Ok(Reply::Integer(0)) => Err(CHANGED.into()),
+        reply => reply.map(drop),
+    }
 }
 
 /// Replaces the element at `index`, or without `new` removes it, if it still is `old`. Other clients shift the indexes.

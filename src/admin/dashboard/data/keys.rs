@@ -136,6 +136,12 @@ pub fn search(nodes: &mut Nodes, search: Search) -> Result<Found, Error> {
     Ok(found)
 }
 
+/// Returns the first error among replies to TYPE that is not about a single key, such as CLUSTERDOWN.
+pub(super) fn check_types<'a>(kinds: impl IntoIterator<Item = &'a Reply>) -> Result<(), Error> {
+    let is_of_key = |kind: &&Reply| ["NOPERM ", "MOVED ", "ASK "].iter().any(|start| kind.text().starts_with(start));
+    kinds.into_iter().filter(|kind| !is_of_key(kind)).try_for_each(|kind| accepted(kind.clone()).map(drop))
+}
+
 /// Sends one SCAN, adds its keys to `found`, and returns the next cursor.
 fn scan(
     nodes: &mut Nodes,
@@ -154,6 +160,7 @@ fn scan(
     // Each refusal is an entry in the node's ACL LOG, so a key that the user may not read costs only one.
     let kinds = client.pipeline(&keys.iter().map(|key| questions(key.bytes())[0].clone()).collect::<Vec<_>>())?;
     found.hidden += kinds.iter().filter(|kind| kind.bytes().starts_with(b"NOPERM ")).count();
+    check_types(&kinds)?;
     let readable: Vec<_> = keys.iter().zip(kinds).filter(|(_, kind)| !matches!(kind.status(), b"" | b"none")).collect();
     let requests = readable.iter().flat_map(|(key, _)| questions(key.bytes()).into_iter().skip(1));
     let replies = client.pipeline(&requests.collect::<Vec<_>>())?;

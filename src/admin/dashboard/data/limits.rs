@@ -9,6 +9,8 @@ use crate::admin::reply::Reply;
 pub const LARGE_BYTES: u64 = 1 << 20;
 /// The most elements that a command may ask for.
 const ELEMENTS_MAX: i64 = 10_000;
+/// The most that a reply may take, in bytes, if it repeats elements.
+const REPEATED_BYTES_MAX: u64 = 16 << 20;
 
 /// These need a connection that lasts, and each line of the console has its own.
 const NEED_A_CONNECTION: &str = "multi exec discard watch unwatch select auth hello reset quit readonly readwrite asking \
@@ -25,7 +27,7 @@ const ONLY_REPORT: &str = "ping echo time info role lastsave command command|cou
 /// These can take any time, whatever the size of their keys.
 const UNBOUNDED: &str = "eval evalsha eval_ro evalsha_ro fcall fcall_ro lcs sort sort_ro";
 /// These have the flag `fast`, and return whole values.
-const FAST_BUT_WHOLE: &str = "get getex getdel getset mget";
+const FAST_BUT_WHOLE: &str = "get getex getdel getset mget hget hmget digest";
 /// These lack that flag, and still do little with a large key.
 const SLOW_BUT_BOUNDED: &str = "hscan sscan zscan lindex lset setrange setbit bitfield object|encoding object|freq \
     object|idletime object|refcount xinfo|groups hrandfield srandmember zrandmember rename";
@@ -35,7 +37,7 @@ const BY_INDEX: &str = "lrange zrange zrevrange getrange substr";
 const WITH_LIMIT: &str =
     "xrange xrevrange xread xreadgroup zrange zrangebyscore zrevrangebyscore zrangebylex zrevrangebylex";
 /// These take a number of elements behind their key.
-const WITH_COUNT: &str = "hrandfield srandmember zrandmember spop lpop rpop zpopmin zpopmax";
+const WITH_COUNT: &str = "hrandfield srandmember zrandmember vrandmember spop lpop rpop zpopmin zpopmax";
 
 /// What the console does with a line.
 #[derive(Debug, PartialEq, Eq)]
@@ -53,14 +55,22 @@ pub struct Spec {
     pub name: String,
     /// The flags, and the ACL categories with their `@`.
     pub flags: Vec<String>,
+    pub has_keys: bool,
 }
 
 impl Spec {
-    /// Reads one entry of the reply.
-    pub fn parse(entry: &Reply) -> Option<Spec> {
-        let [name, _arity, flags, _, _, _, categories, ..] = entry.items() else { return None };
-        let flags = flags.items().iter().chain(categories.items()).map(Reply::text).collect();
-        Some(Spec { name: name.text().to_ascii_lowercase(), flags })
+    /// Reads one entry of the reply, or that of its subcommand `word` if it has one.
+    pub fn parse(entry: &Reply, word: Option<&[u8]>) -> Option<Spec> {
+        let [name, _arity, flags, first_key, _, _, categories, rest @ ..] = entry.items() else { return None };
+        let name = name.text().to_ascii_lowercase();
+        let wanted = word.map(|word| format!("{name}|{}", String::from_utf8_lossy(word).to_ascii_lowercase()));
+        let mut subcommands = rest.get(2).map_or(&[][..], Reply::items).iter().filter_map(|one| Spec::parse(one, None));
+        if let Some(subcommand) = subcommands.find(|spec| Some(&spec.name) == wanted.as_ref()) {
+            return Some(subcommand);
+        }
+        let flags: Vec<String> = flags.items().iter().chain(categories.items()).map(Reply::text).collect();
+        let has_keys = first_key.count().is_some_and(|at| at > 0) || flags.iter().any(|flag| flag == "movablekeys");
+        Some(Spec { name, flags, has_keys })
     }
 
     fn has(&self, flag: &str) -> bool {
@@ -75,7 +85,7 @@ impl Spec {
 /// What the console knows of the data that a line concerns.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sizes {
-    /// The memory of its keys together. `u64::MAX` if the user may not measure them.
+    /// The memory of its keys together, or the length of the fields that it reads. `u64::MAX` if the user may not measure them.
     pub keys_bytes: u64,
     /// The keys of the node's database.
     pub keys_count: u64,
@@ -101,6 +111,8 @@ pub fn judge(spec: &Spec, words: &[Vec<u8>], sizes: Sizes, allows_changes: bool)
         Some("KEYS would block the node. Use SCAN, or the key browser.".to_owned())
     } else if counts(spec, words).any(|count| count > ELEMENTS_MAX.unsigned_abs()) {
         Some(format!("So many elements would block the node. Ask for at most {ELEMENTS_MAX}."))
+    } else if repetitions(spec, words).saturating_mul(sizes.keys_bytes) > REPEATED_BYTES_MAX {
+        Some("A negative count can repeat a large element, which blocks the node. Use a positive one.".to_owned())
     } else if sizes.keys_bytes > LARGE_BYTES && !is_bounded(spec, words) {
         let advice = if only_reads {
             "Ask for a part of it, or use the key browser."
@@ -125,6 +137,12 @@ fn integer(word: &[u8]) -> Option<i64> {
     std::str::from_utf8(word).ok()?.parse().ok()
 }
 
+/// How often a negative count can repeat one element. 0 for other lines.
+fn repetitions(spec: &Spec, words: &[Vec<u8>]) -> u64 {
+    let count = words.get(2).filter(|_| spec.is_in(WITH_COUNT)).and_then(|word| integer(word));
+    count.unwrap_or(0).min(0).unsigned_abs()
+}
+
 /// The numbers of elements that the line asks for.
 fn counts(spec: &Spec, words: &[Vec<u8>]) -> impl Iterator<Item = u64> {
     let has_options = spec.is_in(WITH_LIMIT) || spec.name.ends_with("scan");
@@ -147,10 +165,13 @@ fn is_bounded(spec: &Spec, words: &[Vec<u8>]) -> bool {
     let is_short_range = index(2)
         .zip(index(3))
         .is_some_and(|(first, last)| (first < 0) == (last < 0) && last.saturating_sub(first) < span_max);
+    // Of several limits, the last one counts.
+    let limits_count =
+        words.iter().filter(|word| matches!(&word.to_ascii_uppercase()[..], b"COUNT" | b"LIMIT")).count();
     spec.has("fast") && !spec.is_in(FAST_BUT_WHOLE)
         || spec.is_in(SLOW_BUT_BOUNDED)
         || spec.is_in(BY_INDEX) && is_short_range && !has("BYSCORE") && !has("BYLEX")
-        || spec.is_in(WITH_LIMIT) && counts(spec, words).next().is_some()
+        || spec.is_in(WITH_LIMIT) && limits_count > 0 && counts(spec, words).count() == limits_count
         || spec.name == "memory|usage" && !has("SAMPLES")
         || spec.name == "xinfo|stream" && !has("FULL")
 }
@@ -161,7 +182,7 @@ mod tests {
 
     /// The first letter of the permission without and with `--allow-changes`, for small and for large data.
     fn judged(line: &str, name: &str, flags: &str) -> String {
-        let spec = Spec { name: name.to_owned(), flags: flags.split(' ').map(str::to_owned).collect() };
+        let spec = Spec { name: name.to_owned(), flags: flags.split(' ').map(str::to_owned).collect(), has_keys: true };
         let words: Vec<Vec<u8>> = line.split(' ').map(|word| word.into()).collect();
         let large =
             Sizes { keys_bytes: if words.len() > 1 && words[1] == b"k" { 1 << 30 } else { 0 }, keys_count: 1 << 20 };
@@ -179,7 +200,11 @@ mod tests {
     #[test]
     fn only_bounded_reads_run_without_a_question() {
         for (line, name, flags, expected) in [
-            ("HGET k f", "hget", "readonly fast", "yyyy"),
+            ("HLEN k", "hlen", "readonly fast", "yyyy"),
+            ("HGET k f", "hget", "readonly fast", "yynn"),
+            ("SRANDMEMBER k 100", "srandmember", "readonly", "yyyy"),
+            ("SRANDMEMBER k -100", "srandmember", "readonly", "yynn"),
+            ("ZRANGEBYSCORE k 0 9 LIMIT 0 1 LIMIT 0 -1", "zrangebyscore", "readonly", "yynn"),
             ("GET k", "get", "readonly fast", "yynn"),
             ("HGETALL k", "hgetall", "readonly", "yynn"),
             ("HSCAN k 0 COUNT 100", "hscan", "readonly", "yyyy"),

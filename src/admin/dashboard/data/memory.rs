@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use miniserde::Serialize;
 
-use super::keys::questions;
+use super::keys::{check_types, questions};
 use super::{Error, Nodes, accepted};
 use crate::admin::monitor::text::{escaped, printable};
 use crate::admin::reply::Reply;
@@ -111,6 +111,7 @@ fn sample_node(nodes: &mut Nodes, member: usize, keys_max: u64, limit: Duration)
         drawn += keys.len();
         let requests = keys.iter().map(|key| questions(key.bytes())).flat_map(|[kind, _, memory]| [kind, memory]);
         let replies = client.pipeline(&requests.collect::<Vec<_>>())?;
+        check_types(replies.iter().step_by(2))?;
         for (key, [kind, memory]) in keys.iter().zip(replies.as_chunks().0) {
             if !kind.status().is_empty() {
                 samples.extend(

@@ -28,6 +28,7 @@ use crate::base::slot::{Slot, key_slot};
 
 /// A longer reply is given up.
 const REPLY_BYTES_MAX: u64 = 4 << 20;
+const TOO_LONG: &str = "The reply is too long to show.";
 const REDIRECTIONS_MAX: usize = 4;
 
 /// A node of the snapshot.
@@ -57,6 +58,9 @@ pub struct Error(pub String);
 
 impl From<Trouble> for Error {
     fn from(trouble: Trouble) -> Error {
+        if trouble.is_too_long() {
+            return TOO_LONG.into();
+        }
         // The advice of the command line does not apply here.
         let text = trouble.reply().map_or_else(|| trouble.to_string(), str::to_owned);
         Error(printable(text.as_bytes()))

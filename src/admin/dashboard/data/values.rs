@@ -3,7 +3,7 @@
 use miniserde::{Deserialize, Serialize};
 
 use super::keys::KeyFacts;
-use super::{Error, Nodes, REPLY_BYTES_MAX};
+use super::{Error, Nodes, REPLY_BYTES_MAX, TOO_LONG};
 use crate::admin::monitor::text::{escaped, plain, unescaped};
 use crate::admin::reply::Reply;
 
@@ -131,15 +131,34 @@ pub fn read(nodes: &mut Nodes, wanted: Wanted) -> Result<Value, Error> {
     let element_bytes = value.key.memory_bytes.unwrap_or(0) / length.max(1);
     let count = (PAGE_BYTES / element_bytes.max(1)).clamp(1, ELEMENTS_MAX);
     value.length = Some(length);
+    let window = Window { key, cursor: &wanted.cursor, count, length };
     let page = match element_bytes > REPLY_BYTES_MAX && !matches!(*kind, "string" | "hash") {
         true => Err("The elements are too large to show.".into()),
-        false => reader(nodes, Window { key, cursor: &wanted.cursor, count, length }),
+        false => reader(nodes, window),
     };
     match page {
         Ok(page) => (value.rows, value.next) = page,
+        Err(Error(problem)) if problem == TOO_LONG && matches!(*kind, "list" | "zset") => {
+            read_singly(nodes, *reader, window, &mut value)?;
+        }
         Err(Error(problem)) => value.problem = Some(problem),
     }
     Ok(value)
+}
+
+/// Reads a page by index, element by element, up to one that is too large. The next page begins behind that one.
+fn read_singly(nodes: &mut Nodes, reader: Reader, window: Window<'_>, value: &mut Value) -> Result<(), Error> {
+    for index in window.first()..window.length.min(window.first() + window.count) {
+        value.next = (index + 1 < window.length).then(|| (index + 1).to_string());
+        match reader(nodes, Window { cursor: &index.to_string(), count: 1, ..window }) {
+            Err(Error(problem)) if problem == TOO_LONG => {
+                value.problem = Some(format!("The element at index {index} is too large to show."));
+                break;
+            }
+            page => value.rows.extend(page?.0),
+        }
+    }
+    Ok(())
 }
 
 impl Window<'_> {

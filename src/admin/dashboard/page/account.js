@@ -41,6 +41,7 @@ export function withAccount(state, title, content) {
 
 function loginForm() {
   const submit = async (/** @type {(name: string) => string} */ text) => {
+    if (login.isLoading) return;
     await login.load({ user: text("user"), password: text("password") });
     if (login.error || !login.value) return;
     sessionStorage.setItem(ACCOUNT_KEY, login.value);

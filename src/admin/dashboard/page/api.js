@@ -67,6 +67,8 @@ export class Query {
   value;
   error = "";
   isLoading = false;
+  /** Resolves when no request is under way. */
+  ended = Promise.resolve();
   #askedMs = -Infinity;
   #method;
   #path;
@@ -86,6 +88,12 @@ export class Query {
    */
   async load(body) {
     if (this.isLoading) return;
+    this.ended = this.#send(body);
+    await this.ended;
+  }
+
+  /** @param {object} [body] */
+  async #send(body) {
     this.isLoading = true;
     redraw();
     try {

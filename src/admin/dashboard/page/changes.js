@@ -88,12 +88,14 @@ function confirmMove(title, fields, wishOf) {
     plan = undefined;
     redraw();
   };
+  // Text that was typed and deleted again causes no event `change`.
+  const focusout = (/** @type {Event} */ event) => plan ?? change(event);
   confirm(() => {
     const id = plan?.value?.id;
     const outcome = plan?.value
       ? h("pre", { id: "plan" }, plan.value.table)
       : plan && (problem(plan.error) || hint(plan.value === null ? "No slot has to move." : "Planning…"));
-    const body = [h("div.fields", { key: "wish", on: { change, input } }, fields), outcome];
+    const body = [h("div.fields", { key: "wish", on: { change, input, focusout } }, fields), outcome];
     return { title, body, label: "Move slots", start, request: id !== undefined && (() => ({ ...wish, plan: id })) };
   });
   replan(new FormData());

@@ -35,8 +35,8 @@ export class ConsolePage {
   view(state) {
     if (this.#token !== accountToken()) {
       [this.#token, this.#entries, this.#help] = [accountToken(), [], dataQuery(0, "help")];
-      if (this.#token) queueMicrotask(() => void this.#help.load());
     }
+    if (this.#token && !this.#help.value) queueMicrotask(() => this.#help.loadEvery(5));
     const { snapshot, allows_changes } = state;
     const after = (/** @type {Element} */ log) => {
       if (this.#mustScroll) log.scrollTop = log.scrollHeight;

@@ -42,12 +42,15 @@ export function confirm(describe) {
 function view({ title, body, label, start, request, done }) {
   const submit = async (/** @type {(name: string) => string} */ field) => {
     if (!request || start.isLoading) return;
+    const submitted = content;
     await start.load(request(field));
     if (start.error) return;
-    dialog.close();
+    if (content === submitted) dialog.close();
     done?.();
   };
   const props = { id: "confirm", "aria-disabled": String(!request || start.isLoading) };
+  // A request that was sent cannot be taken back.
+  const cancel = button(start.isLoading ? "Close" : "Cancel", () => dialog.close());
   return form(
     "form",
     {},
@@ -55,6 +58,6 @@ function view({ title, body, label, start, request, done }) {
     h("h2", { id: "dialog-title" }, title),
     h("div.fields", {}, body),
     problem(start.error),
-    h("div.actions", { key: "actions" }, [button("Cancel", () => dialog.close()), h("button.primary", props, label)]),
+    h("div.actions", { key: "actions" }, [cancel, h("button.primary", props, label)]),
   );
 }

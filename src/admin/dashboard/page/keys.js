@@ -44,7 +44,9 @@ class Search {
   async run() {
     const enough = Math.min(this.keys.size + KEYS_AT_ONCE, KEYS_MAX);
     this.isRunning = true;
-    while (this.isRunning && !this.isComplete && !this.query.isLoading && this.keys.size < enough) {
+    // The loop of a search that was stopped during its request goes on instead.
+    if (this.query.isLoading) return redraw();
+    while (this.isRunning && !this.isComplete && this.keys.size < enough) {
       await this.query.load({ ...this.filter, cursor: this.query.value?.cursor });
       const found = this.query.value;
       if (this.query.error || !found) break;

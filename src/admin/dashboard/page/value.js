@@ -56,7 +56,7 @@ export class ValueView {
 
   /** @param {string[]} cursors */
   async #load(cursors) {
-    if (this.#query.isLoading) return;
+    await this.#query.ended;
     await this.#query.load({ key: this.#key, cursor: cursors.at(-1) });
     if (this.#query.error || !this.#query.value) return;
     this.#cursors = cursors;
@@ -196,7 +196,7 @@ export class ValueView {
       action: "put",
       name: row?.name ?? typed(text("name")),
       value: typed(text("value"), old),
-      old: kind === "list" ? old : undefined,
+      old,
     }));
   }
 

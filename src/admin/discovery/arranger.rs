@@ -173,14 +173,23 @@ pub fn finish_leaving(me: &mut Member) -> Result<(), Trouble> {
     if me.view.settled().count() > 1 || !Profile::ask(&mut me.client)?.is_leaving {
         return Ok(());
     }
-    // Even without save points, a full synchronisation has left a snapshot. Its keys would keep the node from joining again.
+    replace_snapshot(me)?;
+    me.client.ask(&["CONFIG", "SET", LEAVING_DIRECTIVE, "no"]).map(drop)
+}
+
+/// Saves this node, which has become empty. Even without save points, a full synchronisation has left a snapshot. After a
+/// restart, its old keys would keep the node from being placed again.
+///
+/// # Errors
+/// The node is gone.
+pub fn replace_snapshot(me: &mut Member) -> Result<(), Trouble> {
     if let Reply::Error(error) = me.client.raw(&[b"SAVE"])? {
         tracing::warn!(
-            "Discovery: delete this node's snapshot before it joins again: {}",
+            "Discovery: delete this node's snapshot before it starts again: {}",
             String::from_utf8_lossy(&error)
         );
     }
-    me.client.ask(&["CONFIG", "SET", LEAVING_DIRECTIVE, "no"]).map(drop)
+    Ok(())
 }
 
 /// The node whose role a change sets.

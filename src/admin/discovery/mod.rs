@@ -35,7 +35,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 pub use arranger::obstacle;
-use arranger::{Arranger, finish_leaving};
+use arranger::{Arranger, finish_leaving, replace_snapshot};
 use decide::{Claim, Situation, Step, Told, decide, departed, is_irreplaceable, is_settled, is_well, serves_nothing};
 pub use logins::Logins;
 use resolve::Addresses;
@@ -89,6 +89,8 @@ pub struct Discoverer {
     ids: BTreeMap<SocketAddr, HexId>,
     /// This node has known others since it was started.
     was_member: bool,
+    /// At the last look, this node had slots or keys, or was a replica.
+    had_data: bool,
     /// The other nodes that were well at the last look.
     well: Vec<HexId>,
     /// Nodes that were well when somebody took them out of the cluster, and since when.
@@ -121,6 +123,7 @@ impl Discoverer {
             member: None,
             ids: BTreeMap::new(),
             was_member: false,
+            had_data: false,
             well: Vec::new(),
             removed: BTreeMap::new(),
             gone: BTreeMap::new(),
@@ -165,6 +168,10 @@ impl Discoverer {
         let mut others = self.ask(&member);
         let told: Vec<Told> = others.iter().map(|other| other.told.clone()).collect();
         let has_keys = member.keys_count()? > 0;
+        let has_data = has_keys || member.myself().primary.is_some() || !member.myself().slots.is_empty();
+        if std::mem::replace(&mut self.had_data, has_data) && !has_data {
+            replace_snapshot(&mut member)?;
+        }
         self.was_member |= member.view.settled().count() > 1;
         self.note_removed(&member.view);
         let situation = Situation {

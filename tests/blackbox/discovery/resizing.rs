@@ -173,6 +173,28 @@ fn a_cluster_grows_and_shrinks_under_writes_without_an_error() {
 }
 
 #[test]
+fn a_primary_that_has_become_empty_loads_no_old_keys_at_its_next_start() {
+    if !Kind::Slotcore.is_slotcore() {
+        return;
+    }
+    let port = free_port();
+    let node = Node::start_with(port, &hosts(&[port]), &[]);
+    assert!(holds_within(FORM_LIMIT, || node.ask("CLUSTER ADDSLOTSRANGE 0 16383").is_some()));
+    assert!(holds_within(FORM_LIMIT, || node.ask("SET key:old v").is_some()));
+    node.ask("SAVE").expect("a snapshot");
+    // Discovery must have seen the node with its slots.
+    for _ in 0..2 {
+        node.ask("CONFIG RESETSTAT").expect("an answer");
+        assert!(holds_within(FORM_LIMIT, || node.ask("INFO commandstats").unwrap().contains("cmdstat_cluster|nodes")));
+    }
+    for line in ["FLUSHDB", "CLUSTER DELSLOTSRANGE 0 16383"] {
+        node.ask(line).expect(line);
+    }
+    let has_old_keys = || fs::read(node.dir.join("dump.rdb")).unwrap().windows(4).any(|bytes| bytes == b"key:");
+    assert!(holds_within(FORM_LIMIT, || !has_old_keys()));
+}
+
+#[test]
 fn a_node_that_cannot_leave_keeps_its_slots_and_says_what_to_do() {
     if !Kind::Slotcore.is_slotcore() {
         return;

@@ -75,8 +75,9 @@ impl Membership {
         let name = config.cluster_config_file.as_str();
         let settings = ClusterSettings::of(config);
         let (mut file, stored) = NodesFile::open(name)?;
-        // An editor may have saved the file. One with the zeros of a power loss stays as it is.
-        let mut content = text::normalize(&stored).unwrap_or_else(|_| stored.clone());
+        // An editor may have saved the file. One with the zeros of a power loss, or with only blanks, stays as it is.
+        let mut content =
+            text::normalize(&stored).ok().filter(|text| !text.is_empty()).unwrap_or_else(|| stored.clone());
         if !nodes_conf::is_complete(&content)
             && let Some(synced) = file.last_synced().map_err(|error| format!("Can't read {name}.synced: {error}"))?
             && nodes_conf::is_complete(&synced)

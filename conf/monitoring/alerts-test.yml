@@ -137,6 +137,9 @@ tests:
       - {series: 'slotcore_primary{job="slotcore", instance="demoted"}', values: 1 0x9}
       - {series: 'slotcore_connected_replicas{job="slotcore", instance="promoted"}', values: 0x40}
       - {series: 'slotcore_primary{job="slotcore", instance="promoted"}', values: 0 1x9}
+      - {series: 'slotcore_connected_replicas{job="slotcore", instance="removed"}', values: 0x40}
+      - {series: 'slotcore_primary{job="slotcore", instance="removed"}', values: 0 1x9}
+      - {series: 'slotcore_verdict_reason_info{job="slotcore", instance="removed", reason="no-slots"}', values: _ 1x9}
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 5m

@@ -49,7 +49,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Primary {{ $labels.instance }} refuses or holds requests: {{ $labels.reason }}"
-          description: "`slotcore health --writes` explains the reason, and `slotcore top` gives advice."
+          description: "`/writes` on its metrics port explains the reason, and `slotcore top` gives advice."
 
       - alert: SlotcoreRequestsDelayed
         expr: max without (question, impact) (slotcore_verdict_reason_info{impact="delay"})
@@ -129,6 +129,7 @@ groups:
         expr: |
           slotcore_connected_replicas == 0 and slotcore_primary == 1
             and (max_over_time(slotcore_connected_replicas[1h]) > 0 or min_over_time(slotcore_primary[1h]) == 0)
+            unless on (job, cluster, instance) slotcore_verdict_reason_info{reason="no-slots"}
         for: 2m
         labels: {severity: critical}
         annotations:

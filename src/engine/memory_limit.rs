@@ -160,9 +160,12 @@ pub fn lacks_memory(core: &mut Core) -> bool {
     core.config.maxmemory.bytes != 0 && relieve(core) == Pressure::Full
 }
 
-/// Whether core 0 has found no room when it last looked, which it does in each turn. False on the other cores.
+/// Whether this core has lately found no room. The present state would not do: a refused value is freed at once, so a node
+/// that refuses each large value is below its limit between them.
 pub fn was_full(core: &Core) -> bool {
-    core.config.maxmemory.bytes != 0 && core.stats.is_memory_full
+    const LATELY_US: u64 = 2_000_000;
+    let full_at_us = core.stats.memory_full_at_us;
+    full_at_us != 0 && core.clock.monotonic_us().saturating_sub(full_at_us) < LATELY_US
 }
 
 /// Does what a turn's end must do for the limit. Returns true if this core has still to free memory. Call it only when
@@ -203,6 +206,9 @@ fn relieve_slowly(core: &mut Core) -> Pressure {
     let begun_ns = core.nanos.now_ns();
     let pressure = ease(core, begun_ns);
     note_exceeded(core, pressure);
+    if pressure == Pressure::Full {
+        core.stats.memory_full_at_us = core.clock.monotonic_us().max(1);
+    }
     // What this took is no part of the command that follows.
     let ended_ns = core.nanos.now_ns();
     core.stats.last_instant_ns = core.stats.last_instant_ns.max(ended_ns);
@@ -477,7 +483,6 @@ fn note_exceeded(core: &mut Core, pressure: Pressure) {
         return;
     }
     let (now_us, stats) = (core.clock.monotonic_us(), &mut core.stats);
-    stats.is_memory_full = pressure == Pressure::Full;
     if pressure == Pressure::None {
         if stats.eviction_exceeded_since_us != 0 {
             stats.eviction_exceeded_us += now_us.saturating_sub(stats.eviction_exceeded_since_us);
@@ -515,6 +520,7 @@ fn offer_own(core: &mut Core) {
 
 /// The settings have changed.
 pub fn settings_changed(core: &mut Core) {
+    core.stats.memory_full_at_us = 0;
     offer(core);
     if core.config.maxmemory.bytes == 0 {
         note_exceeded(core, Pressure::None);

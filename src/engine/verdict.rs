@@ -8,6 +8,7 @@ use super::node::Node;
 use super::{memory_limit, routing};
 use crate::base::leadership::Condition;
 use crate::base::verdict::{Question, Reason, Verdict};
+use crate::config::AppendFsync;
 use crate::replication::upstream::Upstream;
 
 /// One core's verdict. Changes nothing.
@@ -21,6 +22,9 @@ pub fn of_core(core: &Core) -> Verdict {
     }
     verdict.add(Question::Writes, memory_limit::was_full(core).then_some(Reason::OutOfMemory));
     verdict.add(Question::Writes, core.append_figures.is_stalled.then_some(Reason::SlowDisk));
+    // With `always`, a read of a changed key waits for the fsync too.
+    let holds_reads = core.append_figures.is_stalled && core.config.appendfsync == AppendFsync::Always;
+    verdict.add(Question::Reads, holds_reads.then_some(Reason::SlowDisk));
     if let Some(node) = &core.node {
         add_node(core, node, &mut verdict);
     }

@@ -93,8 +93,7 @@ struct Session {
     pings: u64,
     earlier: Option<(Instant, Counters)>,
     moves: MoveReader,
-    /// The node has not refused CLUSTER INFO.
-    may_ask_cluster: bool,
+    judge: verdict::Judge,
 }
 
 impl Source {
@@ -124,7 +123,13 @@ impl Source {
             Some(session) => session,
             None => {
                 let client = Client::connect_within(&self.address, &self.credentials, CONNECT_LIMIT, REPLY_LIMIT)?;
-                Session { client, pings: 0, earlier: None, moves: MoveReader::default(), may_ask_cluster: true }
+                Session {
+                    client,
+                    pings: 0,
+                    earlier: None,
+                    moves: MoveReader::default(),
+                    judge: verdict::Judge::default(),
+                }
             }
         };
         let report = session.poll(self.started.elapsed().as_secs())?;
@@ -153,7 +158,7 @@ impl Session {
             Some(view) if !info.is_replica() => self.moves.read(&mut self.client, &info, view.myself())?,
             _ => NodeMoves::default(),
         };
-        let verdict = verdict::judge(&mut self.client, &pong, &info, &mut self.may_ask_cluster)?;
+        let verdict = self.judge.judge(&mut self.client, &pong, &info, view.as_ref())?;
         Ok(Report { second, info, stats, verdict, view, moves })
     }
 

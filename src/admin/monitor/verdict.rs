@@ -6,6 +6,7 @@ use super::model::Judgement;
 use crate::admin::client::{Client, Trouble};
 use crate::admin::reply::Reply;
 use crate::admin::successor::copy_of;
+use crate::admin::topology::View;
 use crate::base::verdict::{Question, Reason, Verdict};
 
 /// Asks a node for its verdict.
@@ -13,11 +14,17 @@ use crate::base::verdict::{Question, Reason, Verdict};
 /// # Errors
 /// The node does not answer, or refuses INFO for another reason than a slow script.
 pub fn ask(client: &mut Client) -> Result<Verdict, Trouble> {
-    let pong = client.raw(&[b"PING"])?;
-    match client.ask(&["INFO"]) {
-        Ok(info) => Ok(judge(client, &pong, &Info::parse(info.bytes()), &mut true)?.verdict),
-        Err(trouble) => trouble.reply().and_then(of_refusal).map(|busy| busy.verdict).ok_or(trouble),
+    let info = match client.ask(&["INFO"]) {
+        Ok(info) => Info::parse(info.bytes()),
+        Err(trouble) => return trouble.reply().and_then(of_refusal).map(|busy| busy.verdict).ok_or(trouble),
+    };
+    // Each further command needs a right that the user of a health check may lack.
+    if let Some(verdict) = stated(&info) {
+        return Ok(verdict);
     }
+    let pong = client.raw(&[b"PING"])?;
+    let view = info.is_set("cluster_enabled").then(|| client.view_at_once().ok()).flatten();
+    Ok(Judge::default().judge(client, &pong, &info, view.as_ref())?.verdict)
 }
 
 /// The verdict of a node that has refused INFO with this error. `None` unless a slow script is the cause.
@@ -27,23 +34,64 @@ pub fn of_refusal(error: &str) -> Option<Judgement> {
     error.starts_with("BUSY ").then_some(Judgement { verdict, is_inferred: false })
 }
 
-/// The verdict of a node with these replies to PING and INFO. If that takes CLUSTER INFO, it is sent while `may_ask` is
-/// true, which a refusal ends.
-///
-/// # Errors
-/// The node does not answer.
-pub fn judge(client: &mut Client, pong: &Reply, info: &Info, may_ask: &mut bool) -> Result<Judgement, Trouble> {
-    if let Some(verdict) = stated(info) {
-        return Ok(Judgement { verdict, is_inferred: false });
-    }
-    let mut cluster = Info::default();
-    if *may_ask && info.is_set("cluster_enabled") && !info.is_set("loading") {
-        match client.raw(&[b"CLUSTER", b"INFO"])? {
-            Reply::Error(_) => *may_ask = false,
-            reply => cluster = Info::parse(reply.bytes()),
+/// Finds the verdicts of one node. It remembers which commands the node has refused, since each refusal is an entry in its
+/// ACL LOG.
+#[derive(Debug, Default)]
+pub struct Judge {
+    lacks_cluster_info: bool,
+    lacks_config_get: bool,
+}
+
+/// What the inference needs beside PING and INFO. The default stands for what is not known.
+#[derive(Debug, Default)]
+pub(super) struct Facts {
+    has_no_slots: bool,
+    is_cluster_down: bool,
+    allows_reads_when_down: bool,
+    /// `min-replicas-to-write`.
+    replicas_min: u64,
+}
+
+impl Judge {
+    /// The verdict of a node with these replies to PING, INFO and CLUSTER NODES.
+    ///
+    /// # Errors
+    /// The node does not answer.
+    pub fn judge(
+        &mut self,
+        client: &mut Client,
+        pong: &Reply,
+        info: &Info,
+        view: Option<&View>,
+    ) -> Result<Judgement, Trouble> {
+        if let Some(verdict) = stated(info) {
+            return Ok(Judgement { verdict, is_inferred: false });
         }
+        let has_no_slots = !info.is_replica() && view.is_some_and(|view| view.myself().slots.is_empty());
+        let mut facts = Facts { has_no_slots, ..Facts::default() };
+        if view.is_some() && !self.lacks_cluster_info {
+            let reply = client.raw(&[b"CLUSTER", b"INFO"])?;
+            self.lacks_cluster_info = matches!(reply, Reply::Error(_));
+            facts.is_cluster_down = Info::parse(reply.bytes()).text("cluster_state") == "fail";
+        }
+        if facts.is_cluster_down {
+            facts.allows_reads_when_down = self.setting(client, "cluster-allow-reads-when-down")? == "yes";
+        }
+        if info.number("min_slaves_good_slaves").is_some() {
+            facts.replicas_min = self.setting(client, "min-replicas-to-write")?.parse().unwrap_or(0);
+        }
+        Ok(Judgement { verdict: inferred(pong.bytes(), info, &facts), is_inferred: true })
     }
-    Ok(Judgement { verdict: inferred(pong.bytes(), info, &cluster), is_inferred: true })
+
+    /// The value of a directive. Empty if the node does not tell it.
+    fn setting(&mut self, client: &mut Client, name: &str) -> Result<String, Trouble> {
+        if self.lacks_config_get {
+            return Ok(String::new());
+        }
+        let reply = client.raw(&[b"CONFIG", b"GET", name.as_bytes()])?;
+        self.lacks_config_get = matches!(reply, Reply::Error(_));
+        Ok(reply.field(name).map(Reply::text).unwrap_or_default())
+    }
 }
 
 /// `None` if the node states no verdict, or names a reason that only a later release knows.
@@ -58,13 +106,13 @@ pub(super) fn stated(info: &Info) -> Option<Verdict> {
     Some(verdict)
 }
 
-/// `pong` is the reply to PING, and `cluster` that to CLUSTER INFO.
-pub(super) fn inferred(pong: &[u8], info: &Info, cluster: &Info) -> Verdict {
+/// `pong` is the reply to PING.
+pub(super) fn inferred(pong: &[u8], info: &Info, facts: &Facts) -> Verdict {
     let mut verdict = Verdict::default();
     let of_requests = [
         (info.is_set("loading"), Reason::Loading),
-        (cluster.text("cluster_slots_assigned") == "0", Reason::NoSlots),
-        (cluster.text("cluster_state") == "fail", Reason::ClusterDown),
+        (facts.has_no_slots, Reason::NoSlots),
+        (facts.is_cluster_down && !facts.allows_reads_when_down, Reason::ClusterDown),
         (pong.starts_with(b"MASTERDOWN "), Reason::LinkDown),
     ];
     of_requests.into_iter().filter(|(applies, _)| *applies).for_each(|(_, reason)| verdict.add_to_requests(reason));
@@ -72,15 +120,21 @@ pub(super) fn inferred(pong: &[u8], info: &Info, cluster: &Info) -> Verdict {
     let counted =
         info.number("used_memory").unwrap_or(0).saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
     let is_full = info.number("maxmemory").is_some_and(|limit| (1..counted).contains(&limit));
+    let policy = info.text("maxmemory_policy");
+    let can_evict = policy.starts_with("allkeys") || policy.starts_with("volatile") && info.keys_with_expiry() > 0;
+    // The field exists only with min-replicas-to-write.
+    let lacks_replicas = info.number("min_slaves_good_slaves").is_some_and(|good| good < facts.replicas_min.max(1));
+    let is_paused = info.text("paused_actions") == "write";
+    let is_client_pause = matches!(info.text("paused_reason"), "" | "client_pause");
     let of_writes = [
+        (facts.is_cluster_down, Reason::ClusterDown),
         (info.is_replica() && is_read_only, Reason::Replica),
         (pong.starts_with(b"MISCONF ") && info.text("rdb_last_bgsave_status") == "err", Reason::SaveFailed),
         (pong.starts_with(b"MISCONF "), Reason::AofFailed),
-        // The field exists only with min-replicas-to-write.
-        (!info.is_replica() && info.text("min_slaves_good_slaves") == "0", Reason::TooFewReplicas),
-        (info.text("paused_actions") == "write", Reason::Paused),
-        (info.text("master_failover_state").starts_with(['w', 'f']), Reason::Handover),
-        (is_full && info.text("maxmemory_policy") == "noeviction", Reason::OutOfMemory),
+        (!info.is_replica() && lacks_replicas, Reason::TooFewReplicas),
+        (is_paused && is_client_pause, Reason::Paused),
+        (is_paused || info.text("master_failover_state").starts_with(['w', 'f']), Reason::Handover),
+        (is_full && !can_evict, Reason::OutOfMemory),
     ];
     verdict.add(Question::Writes, of_writes.into_iter().filter_map(|(applies, reason)| applies.then_some(reason)));
     let of_data = if info.is_replica() { Reason::of_condition(copy_of(info).condition) } else { Some(Reason::Primary) };
@@ -106,12 +160,24 @@ mod tests {
             ("PONG", "role:master cluster_state:fail", ["cluster-down", "cluster-down", "primary"]),
             ("PONG", "used_memory:9 maxmemory:8 maxmemory_policy:noeviction", ["none", "out-of-memory", "primary"]),
             ("PONG", "used_memory:9 maxmemory:8 maxmemory_policy:allkeys-lru", ["none", "none", "primary"]),
+            ("PONG", "cluster_state:fail allows_reads:1", ["none", "cluster-down", "primary"]),
+            ("PONG", "used_memory:9 maxmemory:8 maxmemory_policy:volatile-lru", ["none", "out-of-memory", "primary"]),
+            ("PONG", "paused_actions:write paused_reason:client_pause", ["none", "paused", "primary"]),
+            ("PONG", "paused_actions:write paused_reason:failover_in_progress", ["none", "handover", "primary"]),
+            ("PONG", "min_slaves_good_slaves:1 replicas_min:2", ["none", "too-few-replicas", "primary"]),
             ("PONG", "min_slaves_good_slaves:0", ["none", "too-few-replicas", "primary"]),
             ("MISCONF x", "rdb_last_bgsave_status:err", ["none", "save-failed", "primary"]),
             ("PONG", linked, ["none", "replica", "none"]),
             ("MASTERDOWN x", "role:slave master_link_down_since_seconds:-1", ["link-down", "replica", "no-data"]),
         ] {
-            let verdict = inferred(pong.as_bytes(), &info(fields), &info(fields));
+            let info = info(fields);
+            let facts = Facts {
+                has_no_slots: false,
+                is_cluster_down: info.text("cluster_state") == "fail",
+                allows_reads_when_down: info.is_set("allows_reads"),
+                replicas_min: info.number("replicas_min").unwrap_or(0),
+            };
+            let verdict = inferred(pong.as_bytes(), &info, &facts);
             assert_eq!(Question::ALL.map(|question| verdict.reason(question).map_or("none", Reason::code)), expected);
         }
     }

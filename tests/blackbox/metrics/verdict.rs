@@ -231,6 +231,22 @@ fn each_state_shows_in_the_verdict_on_the_page_and_in_an_alert() {
 }
 
 #[test]
+fn a_node_that_refuses_each_large_value_takes_no_writes_until_it_has_room() {
+    let node = Server::slotcore(&[]);
+    let (mut client, value) = (node.connect(), "v".repeat(8 << 20));
+    let limit_bytes = client.info_number("used_memory") + (4 << 20);
+    client.must(&format!("CONFIG SET maxmemory {limit_bytes}"));
+    assert!(eventually(|| {
+        let mut client = node.connect();
+        client.must("DEL k");
+        client.cmd(&["SET", "k", &value]).raw.starts_with(b"-OOM")
+            && client.info("takes_writes_reason").unwrap() == "out-of-memory"
+    }));
+    client.must("CONFIG SET maxmemory 1gb");
+    assert!(eventually(|| node.connect().info("takes_writes").unwrap() == "1"));
+}
+
+#[test]
 fn a_healthy_pair_says_yes_to_all_that_its_roles_allow() {
     let (primary, replica) = with_replica(&[]);
     let answers = |node: &Server| {

@@ -11,6 +11,7 @@ enum Remedy {
     /// The command can lose data.
     Risky(String, String),
 }
+use crate::base::verdict::{Question, Reason};
 
 impl<'a> Findings<'a> {
     /// Adds a finding for each node that is down, and one if the cluster cannot fail over.
@@ -78,8 +79,13 @@ impl<'a> Findings<'a> {
         let working = || shard.replicas.iter().filter(|replica| replica.status == Status::Up);
         let check_primary = |advice: String| Remedy::Safe(advice, self.health(&name_of(&shard.primary)));
         let has_keys = |node: &Node| node.stats.as_ref().is_some_and(|stats| stats.keys > 0);
-        let promoted = self.serving_primaries().find(|node| node.status == Status::Up);
+        let promoted =
+            self.serving_primaries().filter(|node| !is_silent(node)).min_by_key(|node| node.status != Status::Up);
         if let Some(promoted) = promoted.filter(|_| !self.snapshot.is_cluster) {
+            if promoted.status != Status::Up {
+                let advice = format!("Another node, {}, is a primary now. Wait until it serves.", promoted.address());
+                return Some(check_primary(advice));
+            }
             if !has_keys(promoted) && working().any(has_keys) {
                 let advice = "Another node is a primary now, but it is empty: replicas that follow it lose their keys.";
                 return Some(check_primary(format!("{advice} Start this one again.")));
@@ -92,9 +98,14 @@ impl<'a> Findings<'a> {
                 self.cli(working().next().unwrap_or(&shard.primary), &follow),
             ));
         }
-        let copies = shard.replicas.iter().filter(|replica| matches!(replica.status, Status::Up | Status::Loading));
-        let successor = match successor::best(copies.filter_map(|replica| Some((replica, replica.replication?.data?))))
-        {
+        let mut copies: Vec<&Node> =
+            shard.replicas.iter().filter(|replica| matches!(replica.status, Status::Up | Status::Loading)).collect();
+        // Of equal copies, the last one is chosen.
+        let is_excluded = |replica: &Node| replica.reason(Question::Promotion) == Some(Reason::NoFailover);
+        copies.sort_by_key(|replica| !is_excluded(replica));
+        let successor = match successor::best(
+            copies.into_iter().filter_map(|replica| Some((replica, replica.replication?.data?))),
+        ) {
             Some((successor, Ok(()))) => successor,
             Some((replica, Err(objection))) => {
                 return Some(check_primary(format!(
@@ -125,7 +136,11 @@ impl<'a> Findings<'a> {
                 "replicaof no one",
             ),
         };
-        Some(Remedy::Risky(format!("{advice} Writes that it has not received are lost."), self.cli(successor, words)))
+        let remark = if is_excluded(successor) { " Its settings forbid an automatic failover." } else { "" };
+        Some(Remedy::Risky(
+            format!("{advice}{remark} Writes that it has not received are lost."),
+            self.cli(successor, words),
+        ))
     }
 }
 

@@ -11,7 +11,6 @@ const METHODS_MAX: usize = 60;
 /// Structs that are larger: the top folder, the name, and why.
 const LARGE: &[(&str, &str, &str)] = &[
     ("admin", "KnownNode", "a line of CLUSTER NODES"),
-    ("admin", "Stats", "what the dashboard shows of INFO"),
     ("cluster", "ClusterNode", "a line of nodes.conf"),
     ("cluster", "ClusterSettings", "the directives of the cluster"),
     ("cluster", "Contact", "the times and facts that the protocol keeps of one node"),

@@ -1,7 +1,7 @@
 """How many cores a replica can fill before its core 0 is the limit: `tools/bench --only stream`.
 
-This script is the primary. It sends prepared SETs as fast as the replica takes them, which a real primary on the same few
-CPUs could not. The figure is all CPU time of the replica, divided by that of its core 0.
+This script is the primary. It sends prepared SETs as fast as the replica takes them, which a real primary on the same
+few CPUs could not. The figure is all CPU time of the replica, divided by that of its core 0.
 """
 
 import argparse

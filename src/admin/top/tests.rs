@@ -162,7 +162,7 @@ impl Session {
         let keys = vec![LargeKey { name: text(), database: 3, kind: "hash".to_owned(), memory_bytes: 1 << 30 }];
         page.largest_keys.answer = Some(Ok(LargestKeys { sampled: 5, total: 9, keys }));
         let keys = vec![HotKey { name: text(), database: 0, commands: 30 }];
-        page.hottest_keys.answer = Some(Ok(HottestKeys { commands: 40, keys }));
+        page.hottest_keys.answer = Some(Ok(HottestKeys { commands: 40, seconds: 1.0, keys }));
         self
     }
 }

@@ -241,7 +241,7 @@ impl Findings<'_> {
         if stats.container_limit_bytes > 0 && is_maxmemory_unsafe(stats.memory_max_bytes, stats.container_limit_bytes) {
             let fault = if stats.memory_max_bytes == 0 { "no maxmemory" } else { "too high a maxmemory" };
             let title = format!("{address} has {fault} for its container of {} MiB", stats.container_limit_bytes >> 20);
-            let advice = "The kernel kills a node that exceeds the limit of its container. Leave room for buffers. \
+            let advice = "The kernel kills or throttles a node above its container's limit. Leave room for buffers. \
                           If the data are larger than the new limit, keys are evicted or writes fail.";
             let command = self.cli(node, &format!("config set maxmemory {MAXMEMORY_ADVISED_PERCENT}%"));
             self.add_risky(Severity::Warning, title, advice, command);

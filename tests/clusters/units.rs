@@ -238,3 +238,23 @@ fn the_files_of_a_cluster_replica_have_a_script_of_several_slots_in_one_piece() 
         assert_eq!(replica.ask("DBSIZE").integer() % 4, 0);
     });
 }
+
+#[test]
+fn with_always_no_read_shows_a_transaction_in_pieces_before_its_fsync() {
+    simulate(4, |_| {
+        let node = Node::new(0, &format!("{OPTIONS} --appendfsync always --cores 4"));
+        node.start();
+        node.wait_until_up();
+        wait_until("the slots spread", || node.field("INFO cores", "slot_cores").is_some_and(|count| count == "4"));
+        wait_for_files(&node);
+        node.must("DEBUG DISK-FAULT FSYNC HOLD");
+        let mut writer = node.client();
+        writer.send(&["MULTI", "MSET a 1 b 1 c 1 d 1", "INFO keyspace", "EXEC"]).unwrap();
+        sleep(Duration::from_millis(100));
+        for key in KEYS {
+            let mut reader = Client::connect(node.address(), Duration::from_millis(100)).unwrap();
+            reader.send(&[format!("GET {key}")]).unwrap();
+            assert!(reader.receive().is_err(), "{key} is shown");
+        }
+    });
+}

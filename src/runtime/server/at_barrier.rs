@@ -39,6 +39,8 @@ pub struct AtBarrier {
     suspended_time: Option<UnixMillis>,
     /// During a transaction in pieces that writes: its messages, which replicas must get after its writes.
     pub after_unit: Option<Vec<u8>>,
+    /// Another core has used this one's keys for the present request.
+    pub has_lent: bool,
     /// When this core stopped serving its clients. `None` while it serves them.
     stopped_at: Option<Clock>,
 }
@@ -150,6 +152,9 @@ impl CoreServer {
     fn end_moment(&mut self) {
         if self.core.is_transaction_suspended() {
             self.at_barrier.suspended_time.get_or_insert(self.core.keyspace.now());
+        } else if std::mem::take(&mut self.at_barrier.has_lent) {
+            // The borrower's unit was still open when the keys came back, so their changes are recorded only now.
+            writer::on_keys_arrived(self);
         }
         self.core.pause.is_at_barrier = false;
         self.core.reset_time_of_keys();

@@ -148,6 +148,7 @@ impl CoreServer {
                 self.enter(Timestamp::after(stamp + 1), None);
                 if let Some(borrower) = borrower {
                     writer::on_keys_arrived(self);
+                    self.at_barrier.has_lent |= self.core.pause.is_at_barrier;
                     self.on_script_news(borrower, parcel.script);
                 }
                 self.carry_out_effects();

@@ -41,8 +41,8 @@ fn report(node: u8, second: u64, fields: &str, lines: &[&str]) -> Report {
     };
     let view = (!lines.is_empty()).then(|| View::parse(lines.iter().map(line).collect::<String>().as_bytes()).unwrap());
     let info = Info::parse(fields.replace(' ', "\n").as_bytes());
-    let verdict =
-        verdict::stated(&info).unwrap_or_else(|| verdict::inferred(b"PONG", &info, &verdict::Facts::default()));
+    let facts = verdict::Facts { is_cluster_down: info.text("cluster_state") == "fail", ..Default::default() };
+    let verdict = verdict::stated(&info).unwrap_or_else(|| verdict::inferred(b"PONG", &info, &facts));
     let verdict = Judgement { verdict, is_inferred: false };
     Report { second, stats: info.stats(), verdict, info, view, moves: NodeMoves::default() }
 }

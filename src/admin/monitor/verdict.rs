@@ -45,11 +45,11 @@ pub struct Judge {
 /// What the inference needs beside PING and INFO. The default stands for what is not known.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
-    has_no_slots: bool,
-    is_cluster_down: bool,
-    allows_reads_when_down: bool,
+    pub(super) has_no_slots: bool,
+    pub(super) is_cluster_down: bool,
+    pub(super) allows_reads_when_down: bool,
     /// `min-replicas-to-write`.
-    replicas_min: u64,
+    pub(super) replicas_min: u64,
 }
 
 impl Judge {

@@ -11,9 +11,9 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use slotcore::base::verdict::{Impact, Question, Reason};
 
-use super::{Scrape, Watched, eventually, get, promtool};
+use super::{Scrape, Watched, eventually, get};
 use crate::admin::{ended, program};
-use crate::cluster::nodes::{CLUSTER, PATIENT, id_of, join, wait_until_linked};
+use crate::cluster::nodes::{CLUSTER, PATIENT, id_of, join, meet, wait_until_all_agree, wait_until_linked};
 use crate::dashboard::Dashboard;
 use crate::dashboard::browser::Browser;
 use crate::replication::fake::FakePrimary;
@@ -63,19 +63,34 @@ fn replica_after(stream: &[u8], options: &[&str]) -> (Watched, impl Any) {
     (node, (primary, link))
 }
 
-/// `None` for the reasons that are no fault, and for those that only the cluster's elections know, which
-/// `tests/clusters` covers.
+/// A cluster of a primary and a node that has been told to be its replica. `options[0]` are for the watched node.
+fn cluster_pair(is_primary_watched: bool, options: [&[&str]; 2]) -> (Watched, Server) {
+    let node = Watched::start(&[CLUSTER, options[0]].concat());
+    let other = Server::slotcore(&[CLUSTER, options[1]].concat());
+    let (primary, empty) = if is_primary_watched { (&node.server, &other) } else { (&other, &node.server) };
+    primary.connect().must("CLUSTER ADDSLOTSRANGE 0 16383");
+    meet(primary, &[empty]);
+    wait_until_all_agree(&[primary, empty]);
+    primary.connect().must("SET k v");
+    empty.connect().must(&format!("CLUSTER REPLICATE {}", id_of(primary)));
+    (node, other)
+}
+
+/// `None` for the reasons that are no fault, and for that of a replica which is about to end. A primary that waits at its
+/// shutdown says `handover`.
 fn enter(reason: Reason) -> Option<State> {
     use Question::{Promotion, Reads, Writes};
     let after = |options: &[&str], lines: &str, question, refusal| {
         let node = Watched::start(&[options, &DEBUG].concat());
+        // There are no metrics until each core has run.
+        node.scrape_until(|_| true);
         let client = send(&node, lines);
         state(node, question, refusal, client)
     };
     let files = ["--appendonly", "yes", "--appendfsync"];
     Some(match reason {
         Reason::Primary | Reason::Replica | Reason::NoSlots | Reason::NoFailover => return None,
-        Reason::Outdated | Reason::ShuttingDown => return None,
+        Reason::ShuttingDown => return None,
         Reason::Blocked => after(&[], "DEBUG SLEEP 600", Reads, None),
         Reason::BusyScript => {
             after(&["--busy-reply-threshold", "10"], "EVAL \"while true do end\" 0", Reads, Some("BUSY"))
@@ -85,15 +100,20 @@ fn enter(reason: Reason) -> Option<State> {
             after(&slow, "DEBUG POPULATE 20000\r\nDEBUG RELOAD", Reads, Some("LOADING"))
         }
         Reason::ClusterDown => after(CLUSTER, "CLUSTER ADDSLOTSRANGE 0 16382", Reads, Some("CLUSTERDOWN")),
-        Reason::LinkDown | Reason::NoData => {
+        Reason::LinkDown => {
             let silent = FakePrimary::start();
-            let options = ["--replica-serve-stale-data", if reason == Reason::LinkDown { "no" } else { "yes" }];
-            let node =
-                Watched::start(&[&options[..], &["--replicaof", "127.0.0.1", &silent.port.to_string()]].concat());
-            match reason {
-                Reason::LinkDown => state(node, Reads, Some("MASTERDOWN"), silent),
-                _ => state(node, Promotion, None, silent),
-            }
+            let options = ["--replica-serve-stale-data", "no", "--replicaof", "127.0.0.1", &silent.port.to_string()];
+            state(Watched::start(&options), Reads, Some("MASTERDOWN"), silent)
+        }
+        Reason::NoData => {
+            let (node, primary) = cluster_pair(false, [PATIENT, &["--repl-diskless-sync-delay", "600"]]);
+            state(node, Promotion, None, primary)
+        }
+        Reason::Outdated => {
+            let (node, primary) = cluster_pair(false, [&["--cluster-replica-validity-factor", "1"], &[]]);
+            wait_until_linked(&node.server);
+            primary.signal(Signal::SIGKILL);
+            state(node, Promotion, None, primary)
         }
         Reason::Unsynchronised => {
             let silent = FakePrimary::start();
@@ -129,18 +149,27 @@ fn enter(reason: Reason) -> Option<State> {
             state(node, Writes, None, (replica, client))
         }
         Reason::CutOff => {
-            let (node, replica) = with_replica(&[&DEBUG[..], &["--cores", "2", "--active-cores", "all"]].concat());
+            let (node, replica) = cluster_pair(true, [&["--cores", "2", "--active-cores", "1"], &[]]);
+            // Without a replica, nobody could take over.
+            node.expect(&[("connected_replicas", 1.0)]);
             let client = send(&node, "DEBUG SLEEP 600");
             state(node, Writes, None, (replica, client))
         }
         Reason::Migration => {
-            let options = [CLUSTER, PATIENT, &DEBUG, &files, &["always"]].concat();
+            let options = [CLUSTER, PATIENT].concat();
             let (node, target) = (Watched::start(&options), Server::slotcore(&options));
             join(&[&node.server, &target]);
             node.server.connect().must("SET b 1");
-            target.connect().must("DEBUG DISK-FAULT FSYNC HOLD");
-            let client = send(&node, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {}", id_of(&target)));
-            state(node, Writes, None, (target, client))
+            target.connect().must("DEBUG SLOTMIGRATION PREVENT-FAILOVER 1");
+            let request = encode(&["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", "3300", "3300", "NODE", &id_of(&target)]);
+            let mut client = node.server.connect();
+            // A job holds writes only for seconds, so the next one follows. The thread ends with the node.
+            std::thread::spawn(move || {
+                while client.try_send(&request).and_then(|()| client.try_read()).is_ok() {
+                    std::thread::sleep(Duration::from_millis(50));
+                }
+            });
+            state(node, Writes, None, target)
         }
         Reason::SlowReplica => {
             let node = Watched::start(&["--repl-diskless-sync-delay", "0", "--repl-diskless-sync", "no"]);
@@ -159,8 +188,8 @@ fn enter(reason: Reason) -> Option<State> {
     })
 }
 
-/// Some alert must fire within ten minutes of this scrape.
-fn assert_alerts(scrape: &Scrape) {
+/// Whether some alert fires within ten minutes of this scrape.
+fn fires_alert(scrape: &Scrape) -> bool {
     let series =
         |(name, value): (&String, &f64)| format!("      - {{series: 'slotcore_{name}', values: '{value}x10'}}\n");
     // Without `up`, the node would count as gone. Memory and CPU say nothing about the state.
@@ -175,8 +204,9 @@ fn assert_alerts(scrape: &Scrape) {
     );
     let dir = fresh_dir();
     fs::write(dir.join("test.yml"), test).unwrap();
-    promtool(&["test", "rules", dir.join("test.yml").to_str().unwrap()], "");
+    let output = super::program("promtool").args(["test", "rules"]).arg(dir.join("test.yml")).output().unwrap();
     fs::remove_dir_all(dir).unwrap();
+    output.status.success()
 }
 
 fn check(reason: Reason, browser: &Mutex<Browser>) {
@@ -184,7 +214,8 @@ fn check(reason: Reason, browser: &Mutex<Browser>) {
     let (is_yes, [answer_field, reason_field]) = (reason.impact() == Impact::Delay, question.fields());
     let labels =
         format!(r#"impact="{}",question="{}",reason="{}""#, reason.impact().name(), question.name(), reason.code());
-    let scrape = node.expect(&[(answer_field, f64::from(is_yes)), (&format!("verdict_reason_info{{{labels}}}"), 1.0)]);
+    let samples = [(answer_field, f64::from(is_yes)), (&format!("verdict_reason_info{{{labels}}}"), 1.0)];
+    let scrape = node.expect(&samples);
     // A core that does not run cannot answer INFO or a request. The page says that the node does not answer.
     let is_silent = matches!(reason, Reason::Blocked | Reason::CutOff);
     let shown = if is_silent { "does not answer" } else { reason.text() };
@@ -213,14 +244,15 @@ fn check(reason: Reason, browser: &Mutex<Browser>) {
     browser.open(&format!("http://{}/#node/{id}", dashboard.address));
     browser.wait_for_text(if is_silent { ".problem" } else { "#verdict" }, shown);
     drop(browser);
-    assert_alerts(&scrape);
+    // The figures of one core can name the reason before those of another one show what an alert needs.
+    assert!(fires_alert(&scrape) || eventually(|| fires_alert(&node.expect(&samples))), "no alert fires");
 }
 
 #[test]
 fn each_state_shows_in_the_verdict_on_the_page_and_in_an_alert() {
     let browser = Mutex::new(Browser::start());
-    // Most states only wait. A slow script takes a CPU, and two states last only so long: these come alone.
-    let is_alone = |reason: &&Reason| matches!(reason, Reason::BusyScript | Reason::Migration | Reason::SlowReplica);
+    // Most states only wait. These two take a CPU, so they come alone.
+    let is_alone = |reason: &&Reason| matches!(reason, Reason::BusyScript | Reason::SlowReplica);
     std::thread::scope(|scope| {
         for reason in Reason::ALL.iter().filter(|reason| !is_alone(reason)) {
             let thread = std::thread::Builder::new().name(reason.code().to_owned());

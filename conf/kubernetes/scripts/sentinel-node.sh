@@ -73,6 +73,26 @@ allow_promotion() {
     done
 }
 
+# Whether two Sentinels name this node, and have had its answer to their last PING.
+is_seen_by_sentinels() {
+    seen_count=$(for sentinel in $(sentinels); do
+        call "$sentinel" 26379 sentinel master "$PRIMARY_NAME" | paste -s -d ' ' - &
+    done | grep -F " ip $own_address " | grep -F ' flags master ' | grep -cF ' last-ping-sent 0 ')
+    [ "$seen_count" -ge 2 ]
+}
+
+# A primary starts with writes refused. The Sentinels may have waited for it so long that they replace it before they
+# notice its start, and what it had taken until then would be lost. This function restores the configured setting.
+allow_writes() {
+    configured=$(grep -iE '^\s*min-(replicas|slaves)-to-write\s' "$1" | tail -n 1 | tr -cd 0-9)
+    while sleep 0.2; do
+        role=$(call 127.0.0.1 6379 info replication | field role)
+        if [ "$role" = slave ] || { [ "$role" = master ] && is_seen_by_sentinels && ! is_failing_over; }; then
+            if [ "$(call 127.0.0.1 6379 config set min-replicas-to-write "${configured:-0}")" = OK ]; then return; fi
+        fi
+    done
+}
+
 set -- /etc/slotcore/slotcore.conf --replica-announce-ip "$own_address"
 trap 'exit 0' TERM
 logged=""
@@ -82,7 +102,10 @@ while :; do
         "") reason="no two Sentinels name the same primary" ;;
         "$own_address")
             reason=$(objection)
-            if [ -z "$reason" ] && [ "$(agreed_primary)" = "$own_address" ]; then exec slotcore "$@"; fi
+            if [ -z "$reason" ] && [ "$(agreed_primary)" = "$own_address" ]; then
+                allow_writes "$1" &
+                exec slotcore "$@" --min-replicas-to-write 1000
+            fi
             ;;
         *)
             deadline=$(($(date +%s) + patience_s))

@@ -90,7 +90,11 @@ def project(
 ) -> dict[str, float]:
     """Runs the projection, and again for a longer time if few round trips have fitted into it."""
     time_us = max(TIME_MIN_US, CORE_TIME_US // cores)
-    point = run_for(options, costs, variant, cores, clients, time_us)
+    try:
+        point = run_for(options, costs, variant, cores, clients, time_us)
+    except Failure:
+        # Not even one may have fitted. Any other failure comes again.
+        return run_for(options, costs, variant, cores, clients, TIME_MAX_US)
     needed_us = min(TIME_MAX_US, int(ROUND_TRIPS_MIN * point["p99_ns"] / 1000))
     return point if needed_us <= time_us else run_for(options, costs, variant, cores, clients, needed_us)
 

@@ -68,7 +68,7 @@ pub fn run(nodes: &mut Nodes, line: Line, allows_changes: bool) -> Result<Outcom
         sizes.keys_bytes = match spec.name.as_str() {
             "hget" | "hmget" => size_of(
                 nodes,
-                request[2..].iter().map(|field| (key.bytes(), vec![&b"HSTRLEN"[..], key.bytes(), field])),
+                request.iter().skip(2).map(|field| (key.bytes(), vec![&b"HSTRLEN"[..], key.bytes(), field])),
             )?,
             _ => size_of(
                 nodes,

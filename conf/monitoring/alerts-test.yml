@@ -147,6 +147,30 @@ tests:
           - {labels: '{alertname="SlotcoreNoReplicaLeft", instance="lost"}', value: 1}
           - {labels: '{alertname="SlotcoreNoReplicaLeft", instance="promoted"}', value: 1}
 
+  - name: a shard with replication-mode sync has no set, a set of one, or a slow one
+    interval: 1m
+    input_series:
+      - {series: 'slotcore_primary{job="slotcore", instance="pending"}', values: 1x9}
+      - {series: 'slotcore_primary{job="slotcore", instance="empty"}', values: 1x9}
+      - {series: 'slotcore_primary{job="slotcore", instance="alone"}', values: 1x9}
+      - {series: 'slotcore_sync_on{job="slotcore", instance="pending"}', values: 0x9}
+      - {series: 'slotcore_sync_on{job="slotcore", instance="empty"}', values: 0x9}
+      - {series: 'slotcore_verdict_reason_info{job="slotcore", instance="empty", reason="no-slots"}', values: 1x9}
+      - {series: 'slotcore_sync_set_size{job="slotcore", instance="alone"}', values: 1x9}
+      - {series: 'slotcore_connected_replicas{job="slotcore", instance="alone"}', values: 1x9}
+      - {series: 'slotcore_sync_wait_duration_seconds_bucket{job="slotcore", instance="slow", le="0.1"}', values: 0x9}
+      - {series: 'slotcore_sync_wait_duration_seconds_bucket{job="slotcore", instance="slow", le="1"}', values: 0+60x9}
+      - {series: 'slotcore_sync_wait_duration_seconds_bucket{job="slotcore", instance="slow", le="+Inf"}', values: 0+60x9}
+      - {series: 'slotcore_sync_wait_duration_seconds_bucket{job="slotcore", instance="fast", le="0.1"}', values: 0+60x9}
+      - {series: 'slotcore_sync_wait_duration_seconds_bucket{job="slotcore", instance="fast", le="+Inf"}', values: 0+60x9}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="SlotcoreSyncNotOn", instance="pending"}', value: 1}
+          - {labels: '{alertname="SlotcoreSyncSetAlone", instance="alone"}', value: 1}
+          - {labels: '{alertname="SlotcoreSyncWaitsLong", instance="slow"}', value: 1}
+
   - name: a replica that loads its files needs no link
     interval: 1m
     input_series:

@@ -136,6 +136,33 @@ groups:
           summary: "Primary {{ $labels.instance }} has lost all of its replicas"
           description: "No node could take over from it."
 
+      - alert: SlotcoreSyncNotOn
+        expr: |
+          slotcore_sync_on == 0 and slotcore_primary == 1
+            unless on (job, cluster, instance) slotcore_verdict_reason_info{reason=~"no-slots|not-in-sync"}
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Primary {{ $labels.instance }} does not replicate synchronously"
+          description: "A failover can lose acknowledged writes. `sync_reason` in INFO replication says why."
+
+      # Without any replica, SlotcoreNoReplicaLeft fires.
+      - alert: SlotcoreSyncSetAlone
+        expr: slotcore_sync_set_size == 1 and slotcore_primary == 1 and slotcore_connected_replicas > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Primary {{ $labels.instance }} is the only member of its in-sync set"
+          description: "If it fails, the shard stays down. Find out why its replicas do not catch up."
+
+      - alert: SlotcoreSyncWaitsLong
+        expr: histogram_quantile(0.99, rate(slotcore_sync_wait_duration_seconds_bucket[2m])) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replies of {{ $labels.instance }} wait {{ $value | humanizeDuration }} for its in-sync set"
+          description: "Check the network, and the CPU and the disks of its replicas."
+
   - name: slotcore-resources
     rules:
       # With an allkeys policy, a full node is the normal state of a cache.

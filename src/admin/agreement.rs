@@ -141,6 +141,34 @@ pub fn lack_of_service(member: &Member) -> Option<String> {
     (!member.info.is_ok).then(|| "says cluster_state:fail".to_owned())
 }
 
+/// With `replication-mode sync`: waits until every member is in the in-sync set of its shard, for at most `limit`.
+///
+/// # Errors
+/// A node is gone, or the time is over: one line for each node that is not, with its reason.
+pub fn wait_for_sets(members: &mut [Member], limit: Duration) -> Result<(), Failure> {
+    let begun = Instant::now();
+    loop {
+        let mut lacks = Vec::new();
+        for member in members.iter_mut() {
+            let info = member.replication()?;
+            let lack = match info.text("sync_state") {
+                "" | "idle" => continue,
+                "on" if info.is_set("sync_member") => continue,
+                "on" => "it has not caught up with its primary",
+                _ => info.text("sync_reason"),
+            };
+            lacks.push(format!("{} is in no in-sync set: {lack}", member.name()));
+        }
+        if lacks.is_empty() {
+            return Ok(());
+        }
+        if begun.elapsed() >= limit {
+            return Err(Failure::Failed(lacks));
+        }
+        std::thread::sleep(LOOK_INTERVAL);
+    }
+}
+
 /// Lets members that are expected meet those that they do not know.
 fn meet_again(members: &mut [Member], expected: &[Expected]) -> Result<(), Failure> {
     let mut members: Vec<&mut Member> =

@@ -49,6 +49,7 @@ pub fn check(entry: &HostPort, search_owners: bool, settings: &Settings, output:
     let mut cluster = Cluster::load(entry, settings, output)?;
     output.line(&nodes_table(&cluster.members));
     let mut findings = findings(&cluster.members);
+    findings.extend(sync_sets(&mut cluster.members));
     if search_owners {
         findings.extend(owners(&mut cluster)?);
     }
@@ -153,6 +154,25 @@ fn findings(members: &[Member]) -> Vec<Finding> {
     let has_heir = members.iter().filter_map(|member| member.myself().primary).any(|primary| !is_there(primary));
     findings.extend(verdicts("coverage", uncovered(&served, has_heir), &format!("All {SLOTS_COUNT} slots covered.")));
     findings
+}
+
+/// With `replication-mode sync`: whether each primary with slots leads an in-sync set. No verdict without that mode.
+fn sync_sets(members: &mut [Member]) -> Vec<Finding> {
+    let (mut problems, mut is_used) = (Vec::new(), false);
+    for member in members.iter_mut().filter(|member| member.myself().slots_count() > 0) {
+        let info = member.replication().unwrap_or_default();
+        let (name, reason) = (member.name(), info.text("sync_reason"));
+        is_used |= !info.text("sync_state").is_empty();
+        problems.extend(match info.text("sync_state") {
+            "pending" => Some(format!("{name} does not replicate synchronously yet: {reason}")),
+            "no-member" => Some(format!(
+                "the shard of {name} is down: {reason}; start one, or send the node with the most data \
+                 CLUSTER FAILOVER FORCE ACCEPT-DATA-LOSS"
+            )),
+            _ => None,
+        });
+    }
+    if is_used { verdicts("in_sync_sets", problems, "All shards replicate synchronously.") } else { Vec::new() }
 }
 
 /// One line for each member whose map of the slots is not the first's.

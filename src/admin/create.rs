@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use super::Failure;
-use super::agreement::{Expected, bring_together, expected_by, lack, lack_of_service, wait_for_all};
+use super::agreement::{Expected, bring_together, expected_by, lack, lack_of_service, wait_for_all, wait_for_sets};
 use super::arguments::Settings;
 use super::client::{HostPort, Trouble};
 use super::members::{Member, nodes_table};
@@ -30,6 +30,7 @@ pub fn create(nodes: &[HostPort], replicas: usize, settings: &Settings, output: 
     must_be_distinct(&members)?;
     if already_stands(&members) {
         must_be_whole(&mut members, replicas, settings, output)?;
+        wait_for_sets(&mut members, settings.wait)?;
         output
             .line(&format!("The cluster of these {} already stands; nothing was changed.", count(nodes.len(), "node")));
         output.line(&nodes_table(&members));
@@ -184,7 +185,8 @@ fn form(members: &mut [Member], plan: &Plan, settings: &Settings, output: &mut O
     let replicas: Vec<(HexId, HexId)> =
         plan.replicas.iter().map(|replica| (ids[replica.node], ids[replica.primary])).collect();
     output.begin(&format!("Waiting until all {} agree and serve", count(members.len(), "node")));
-    bring_together(members, |_| expected.clone(), &replicas, settings.wait, output)
+    bring_together(members, |_| expected.clone(), &replicas, settings.wait, output)?;
+    wait_for_sets(members, settings.wait)
 }
 
 /// Gives a node slots that nobody has.

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::client::{Client, Credentials, HostPort, Trouble, takes_connections};
+use super::monitor::Info;
 use super::output::{Output, count, table};
 use super::place::Place;
 use super::reply::Reply;
@@ -141,6 +142,14 @@ impl Member {
             _ => return ours,
         };
         names.into_iter().find_map(|name| value(name)?.parse().ok().filter(|port| *port != 0)).unwrap_or(ours)
+    }
+
+    /// `INFO replication`, without fields if the node refuses it.
+    ///
+    /// # Errors
+    /// The node is gone.
+    pub fn replication(&mut self) -> Result<Info, Trouble> {
+        Ok(Info::parse(self.client.raw(&[b"INFO", b"replication"])?.bytes()))
     }
 
     /// How many keys the node has, in all databases.

@@ -115,6 +115,7 @@ pub fn delete(entry: &HostPort, id: &str, settings: &Settings, output: &mut Outp
     let slots = views.map(|node| node.slots_count()).max().unwrap_or(0);
     must_serve_nothing(&name, slots)?;
     must_hold_nothing(&mut cluster, id, &name)?;
+    must_not_be_last_member(&mut cluster, id, &name)?;
     move_replicas(&mut cluster, id, output)?;
     // It goes first: a node with keys refuses, and nobody has forgotten it then. With another id it can be added again at once, while
     // others do not let the old one in.
@@ -146,6 +147,23 @@ fn reset(member: &mut Member) -> Result<(), Trouble> {
         Err(trouble) if trouble.reply().is_some() => member.client.ask(&["CLUSTER", "RESET", "HARD"]).map(drop),
         other => other.map(drop),
     }
+}
+
+/// Fails for a member of an in-sync set whose primary is down or has lost its data.
+fn must_not_be_last_member(cluster: &mut Cluster, id: HexId, name: &str) -> Result<(), Failure> {
+    let Some(replica) = cluster.members.iter_mut().find(|member| member.id() == id) else { return Ok(()) };
+    let Some(primary_id) = replica.myself().primary else { return Ok(()) };
+    if !replica.replication()?.is_set("sync_member") {
+        return Ok(());
+    }
+    if let Some(primary) = cluster.members.iter_mut().find(|member| member.id() == primary_id)
+        && primary.replication()?.is_set("sync_member")
+    {
+        return Ok(());
+    }
+    Err(Failure::line(format!(
+        "{name} may have the last copy of its shard, because its primary is down; wait for the failover"
+    )))
 }
 
 fn must_serve_nothing(name: &str, slots: usize) -> Result<(), Failure> {

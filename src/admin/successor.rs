@@ -2,7 +2,7 @@
 //! the advice of `check`, `fix`, the dashboard and `top`.
 
 use super::client::Client;
-use super::members::Cluster;
+use super::members::{Cluster, Member};
 use super::monitor::Info;
 use crate::base::hex::HexId;
 use crate::base::leadership::{Condition, DataCopy, HistoryMark, HistoryPlace, Objection, Predecessor, Validity};
@@ -54,7 +54,16 @@ pub fn advice(cluster: &mut Cluster) -> Vec<String> {
     let Cluster { members, missing, .. } = cluster;
     let lost = missing.iter().filter(|missing| !missing.node.slots.is_empty());
     lost.filter_map(|primary| {
-        let replicas = members.iter_mut().filter(|member| member.myself().primary == Some(primary.node.id));
+        let is_its_replica = |member: &&mut Member| member.myself().primary == Some(primary.node.id);
+        let has_set = |info: Info| info.number("sync_set_version").is_some_and(|version| version > 0);
+        if members.iter_mut().filter(is_its_replica).any(|replica| replica.replication().is_ok_and(has_set)) {
+            return Some(format!(
+                "{} does not answer: wait until a member of its in-sync set takes over, or start it again; only if all \
+                 members are gone for good, send a replica CLUSTER FAILOVER FORCE ACCEPT-DATA-LOSS",
+                primary.name()
+            ));
+        }
+        let replicas = members.iter_mut().filter(is_its_replica);
         let (replica, verdict) = best(replicas.map(|replica| {
             let copy = ask_for_copy(&mut replica.client);
             ((replica.name().to_owned(), copy.is_some()), copy.unwrap_or_else(|| copy_of(&Info::default())))

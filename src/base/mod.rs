@@ -19,6 +19,7 @@ pub mod hex;
 pub mod hyperloglog;
 pub mod leadership;
 pub mod long_double;
+pub mod member;
 pub mod number;
 pub mod random;
 pub mod repeats;

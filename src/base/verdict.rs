@@ -108,6 +108,7 @@ reasons! {
     Loading, "loading", Outage, "it is loading its data";
     ShuttingDown, "shutting-down", Outage, "it is shutting down";
     NoSlots, "no-slots", Intended, "its shard has no slots";
+    NotInSync, "not-in-sync", Outage, "it is no member of the in-sync set of its shard";
     ClusterDown, "cluster-down", Outage, "its cluster is down";
     LinkDown, "link-down", Outage, "it has no link to its primary, and replica-serve-stale-data is off";
     SaveFailed, "save-failed", Outage, "its last snapshot has failed";
@@ -118,6 +119,7 @@ reasons! {
     CutOff, "cut-off", Outage, "its core 0 is silent, so a replica may take over";
     OutOfMemory, "out-of-memory", Outage, "it has reached maxmemory, and can evict nothing";
     SlowDisk, "slow-disk", Outage, "its disk does not finish a write or an fsync";
+    AwaitsSet, "awaits-set", Outage, "its replies wait for the in-sync set";
     Halted, "halted", Outage, "it has halted at a command that it cannot apply";
     NoData, "no-data", Outage, "it has no data of its shard";
     Unsynchronised, "unsynchronised", Outage, "it has not synchronised with its primary";

@@ -25,6 +25,10 @@ pub enum Health {
 pub enum Outage {
     /// This primary has restarted, and a replica may have newer data.
     LostData,
+    /// This primary has restarted without all its data, so it is no member of its in-sync set.
+    NotInSync,
+    /// This primary has restarted, and the voters have not confirmed its in-sync set yet.
+    Unconfirmed,
     Minority,
     UncoveredSlot,
 }
@@ -34,6 +38,10 @@ impl Outage {
     pub fn explanation(self) -> &'static str {
         match self {
             Outage::LostData => "This master has restarted, and a replica may have newer data",
+            Outage::NotInSync => {
+                "This master has restarted without all its data. Only a replica of the in-sync set may take over"
+            }
+            Outage::Unconfirmed => "This master has restarted, and a majority has not confirmed its in-sync set yet",
             Outage::Minority => "This node is in a minority partition: it has not heard a majority of the masters",
             Outage::UncoveredSlot => "At least one hash slot is not served by any available node",
         }
@@ -64,6 +72,8 @@ pub(super) struct Outlook {
     doubted_ms: Option<u64>,
     /// This primary has started from files that may lack writes, and serves nothing while a replica may take over.
     pub(super) has_lost_data: bool,
+    /// This primary has an in-sync set, and has not changed the shard map since its start.
+    pub(super) is_unconfirmed: bool,
 }
 
 impl Outlook {
@@ -186,7 +196,11 @@ impl ClusterState {
         } else {
             self.outlook.doubted_ms = None;
         }
-        if self.outlook.has_lost_data { Some(Outage::LostData) } else { outage }
+        match (self.outlook.has_lost_data, self.own_set().is_some()) {
+            (true, true) => Some(Outage::NotInSync),
+            (true, false) => Some(Outage::LostData),
+            (false, has_set) => outage.or((has_set && self.outlook.is_unconfirmed).then_some(Outage::Unconfirmed)),
+        }
     }
 }
 

@@ -22,13 +22,17 @@ use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::base::slot::SlotSet;
 use crate::base::text;
-use crate::config::Config;
+use crate::config::{Config, ReplicationMode};
 
 /// The file is brought to the disk this often at most, but for what nobody may know before: the core waits for the disk meanwhile, and a
 /// large cluster brings much news at once. A process that is killed leaves all of it behind all the same.
 pub const SAVE_INTERVAL_MS: u64 = 100;
 /// What moves slots key by key is on the disk so much later at most, as the keys are that come with them (`appendfsync everysec`).
 const SYNC_INTERVAL_MS: u64 = 1_000;
+
+/// Why a standalone node refuses `replication-mode sync`.
+pub const SYNC_NEEDS_CLUSTER: &str =
+    "replication-mode sync needs cluster-enabled yes: voters must store the in-sync set";
 
 /// The state machine and the file of its state.
 pub struct Membership {
@@ -68,6 +72,9 @@ impl Membership {
     /// # Errors
     /// One line for the operator: the file is in use or damaged; a new one cannot be written; the port leaves no room for the bus.
     pub fn open(config: &Config, clock: &Clock, random: &mut Random) -> Result<Option<Membership>, String> {
+        if !config.cluster_enabled && config.replication_mode == ReplicationMode::Sync {
+            return Err(SYNC_NEEDS_CLUSTER.to_owned());
+        }
         if !config.cluster_enabled {
             return Ok(None);
         }
@@ -291,9 +298,11 @@ impl Membership {
         Ok(())
     }
 
-    /// The node ends: brings the file to the disk, so that no synced copy stays beside it.
-    pub fn end(&mut self) {
-        if self.is_noted || self.file.is_unsynced() {
+    /// The node ends: brings the file to the disk, so that no synced copy stays beside it. See
+    /// [`Machine::note_stop`] for `data_end`.
+    pub fn end(&mut self, data_end: Option<u64>) {
+        self.machine.note_stop(data_end);
+        if self.is_noted || self.state().sync.stopped_at.is_some() || self.file.is_unsynced() {
             let saved = self.write();
             self.note_outcome(&saved);
         }
@@ -440,7 +449,7 @@ mod tests {
         }
         let mut membership = open(&config).unwrap().unwrap();
         assign_soon(&mut membership, 1).unwrap();
-        membership.end();
+        membership.end(None);
         assert!(!membership.file.is_unsynced());
         std::fs::remove_file(path).unwrap();
     }

@@ -25,5 +25,6 @@ pub mod settings;
 pub mod slot_changes;
 pub mod standing;
 pub mod state;
+pub mod sync;
 mod unclaimed;
 pub mod view;

@@ -8,7 +8,8 @@ use super::announced::{Announced, ClientKind};
 use super::core_ports::CorePorts;
 use super::machine::{LinkId, Now};
 use super::message::Header;
-use super::standing::{Lifecycle, MENDING_REVISION, Standing};
+use super::standing::{Lifecycle, MENDING_REVISION, SYNC_REVISION, Standing};
+use super::sync::map::Version;
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
@@ -255,10 +256,23 @@ pub struct Contact {
     pub is_kin: bool,
     /// Whether it is a slotcore node with at least [`MENDING_REVISION`]. `None` before its first packet since the start.
     pub has_mending_rules: Option<bool>,
+    /// What it has said about `replication-mode sync`. `None` if it does not know that mode, or has not spoken yet.
+    pub sync: Option<SyncContact>,
     /// It is Valkey 8 or later.
     pub is_valkey: bool,
     /// It understands extensions of pings.
     pub takes_extensions: bool,
+}
+
+/// What another node has said about `replication-mode sync`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SyncContact {
+    /// The version of its shard map.
+    pub version: Version,
+    /// It has the setting.
+    pub is_wanted: bool,
+    /// The version that this node last told it of, and when, in monotonic milliseconds.
+    pub told: (Version, u64),
 }
 
 impl Contact {
@@ -282,6 +296,9 @@ impl Contact {
     pub(super) fn note_server(&mut self, header: &Header) {
         (self.is_kin, self.is_valkey) = (header.kin.is_some(), header.flags.has(NodeFlags::VALKEY));
         self.has_mending_rules = Some(header.kin.is_some_and(|kin| kin.revision >= MENDING_REVISION));
+        let told = self.sync.unwrap_or_default().told;
+        let kin = header.kin.filter(|kin| kin.revision >= SYNC_REVISION);
+        self.sync = kin.map(|kin| SyncContact { version: kin.map_version, is_wanted: kin.wants_sync, told });
         self.takes_extensions |= self.has_valkey_extensions();
     }
 

@@ -9,6 +9,7 @@ use super::describe::{self, Form};
 use super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use super::settings::{BUS_PORT_OFFSET, ClusterSettings};
 use super::state::{ClusterState, NODES_MAX};
+use super::sync::StoredSync;
 use super::unclaimed::Unclaimed;
 use crate::base::clock::UnixMillis;
 use crate::base::hash::HashMap;
@@ -49,6 +50,7 @@ pub fn format(state: &ClusterState) -> String {
     if let Some(HistoryMark(mark)) = state.last_history {
         text.push_str(&format!(" {LAST_HISTORY} {mark:016x}"));
     }
+    text.push_str(&state.sync.variables());
     text.push('\n');
     text
 }
@@ -150,6 +152,7 @@ struct NodesConfReader {
     epochs: Option<(Epoch, Epoch)>,
     unclaimed: Unclaimed,
     last_history: Option<HistoryMark>,
+    sync: StoredSync,
 }
 
 impl NodesConfReader {
@@ -166,6 +169,7 @@ impl NodesConfReader {
             epochs: None,
             unclaimed: Unclaimed::default(),
             last_history: None,
+            sync: StoredSync::default(),
         }
     }
 
@@ -205,6 +209,8 @@ impl NodesConfReader {
             } else if name.eq_ignore_ascii_case(LAST_HISTORY.as_bytes()) {
                 let mark = std::str::from_utf8(value).ok().and_then(|text| u64::from_str_radix(text, 16).ok());
                 self.last_history = Some(HistoryMark(mark.ok_or_else(|| format!("'{}' is no history", shown(value)))?));
+            } else if self.sync.read_variable(name, value).is_none() {
+                return Err(format!("'{}' is no value of {}", shown(value), shown(name)));
             }
         }
         self.epochs = Some(epochs);
@@ -351,6 +357,7 @@ impl NodesConfReader {
         state.importing_from = self.importing_from.into_iter().map(|(slot, node)| (slot, place(node))).collect();
         let own = state.myself().slots().cloned().unwrap_or_default();
         state.last_history = self.last_history;
+        state.sync = self.sync;
         state.unclaimed = self.unclaimed.clone();
         let unowned: SlotSet = self.unclaimed.slots().iter().filter(|slot| state.owner(*slot).is_none()).collect();
         unowned.iter().for_each(|slot| state.unclaimed.remove(slot));

@@ -4,7 +4,7 @@ use super::announced::ClientKind;
 use super::core_ports::CorePorts;
 use super::node::{ClusterNode, NodeIndex};
 use super::state::{ClusterState, Health};
-use super::view::{Address, ClusterView, ViewNode};
+use super::view::{Address, ClusterView, SyncRole, ViewNode};
 use crate::base::hash::HashMap;
 use crate::base::slot::{Slot, SlotSet};
 use crate::config::EndpointType;
@@ -44,6 +44,7 @@ impl ClusterState {
         let mut view = Box::new(outside.view());
         // This node hears no more of the cluster's health. The owner of the slot tells the client.
         (view.ok, view.has_lost_data, view.is_replica) = (true, false, false);
+        view.sync = SyncRole::Other;
         Some(view)
     }
 
@@ -60,6 +61,11 @@ impl ClusterState {
         let mut view = ClusterView::unassigned(address(self.myself(), own_ports));
         view.ok = self.health() == Health::Ok;
         view.has_lost_data = self.outlook.has_lost_data;
+        view.sync = match self.own_set() {
+            Some(_) => SyncRole::Primary,
+            None if self.map().is_on() => SyncRole::Other,
+            None => SyncRole::Off,
+        };
         let mut known: HashMap<(NodeIndex, [u16; 2]), ViewNode> = HashMap::default();
         let primary = self.myself().primary;
         // A node is as many entries as it has ports.

@@ -1,7 +1,7 @@
 //! The part of the configuration that the cluster state follows.
 
 use super::announced::Announced;
-use crate::config::{Config, EndpointType};
+use crate::config::{AppendFsync, Config, EndpointType, ReplicationMode};
 
 /// The bus listens this much above the port unless cluster-port says otherwise.
 pub const BUS_PORT_OFFSET: u16 = 10_000;
@@ -30,8 +30,12 @@ pub struct ClusterSettings {
     pub gossip_percent: usize,
     /// A manual failover is over after so long, done or not.
     pub manual_failover_ms: u64,
+    /// `replication-mode sync`.
+    pub wants_sync: bool,
     /// `appendonly`.
     pub has_files: bool,
+    /// `appendfsync always`, also during rewrites.
+    pub fsyncs_always: bool,
     /// Gossip does not bring back a forgotten node for so long.
     pub ban_ms: u64,
     /// Replicas that a primary keeps before one of them may migrate.
@@ -71,7 +75,9 @@ impl ClusterSettings {
             ping_interval_ms: config.cluster_ping_interval,
             gossip_percent: config.cluster_message_gossip_perc as usize,
             manual_failover_ms: u64::from(config.cluster_manual_failover_timeout),
+            wants_sync: config.replication_mode == ReplicationMode::Sync,
             has_files: config.appendonly,
+            fsyncs_always: config.appendfsync == AppendFsync::Always && !config.no_appendfsync_on_rewrite,
             ban_ms: config.cluster_blacklist_ttl.min(BAN_MAX_S) * 1000,
             migration_barrier: config.cluster_migration_barrier as usize,
             // With resizing, discovery places the nodes. One that changed its shard by itself would undo the plan, or

@@ -4,6 +4,7 @@
 //! never stands alone here: it comes with the mark of its history, or it is one that its node has in common with its primary.
 
 use super::message::Header;
+use super::sync::map::Version;
 use crate::base::leadership::{Condition, DataCopy, HistoryPlace};
 
 /// What a slotcore node tells its like in the header of each packet, besides what Redis's nodes tell.
@@ -18,10 +19,16 @@ pub struct Kin {
     pub lifecycle: Lifecycle,
     /// Which rules the node follows. Releases before the first revision send 0.
     pub revision: u8,
+    /// The version of the shard map that it knows.
+    pub map_version: Version,
+    /// It has the setting `replication-mode sync`.
+    pub wants_sync: bool,
 }
 
 /// From this revision on, a node pings a new member twice, and follows the successor of a primary without slots.
 pub const MENDING_REVISION: u8 = 1;
+/// From this revision on, a node knows `replication-mode sync`.
+pub const SYNC_REVISION: u8 = 2;
 
 /// Where a slotcore node is between its start and its end. Earlier releases and other servers set none of these.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -11,6 +11,8 @@ use super::health::Outlook;
 pub use super::health::{Health, Outage};
 use super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use super::settings::ClusterSettings;
+use super::sync::StoredSync;
+use super::sync::map::{Shard, ShardMap};
 use super::unclaimed::Unclaimed;
 use super::view::ClusterView;
 use crate::base::hash::HashMap;
@@ -76,6 +78,7 @@ pub struct ClusterState {
     pub(super) uncertain: SlotSet,
     pub(super) current_epoch: Epoch,
     pub(super) last_vote_epoch: Epoch,
+    pub(super) sync: StoredSync,
     /// Whether the cluster is healthy, and how sure this node can be of it.
     pub(super) outlook: Outlook,
     pub(super) settings: ClusterSettings,
@@ -109,6 +112,7 @@ impl ClusterState {
             uncertain: SlotSet::new(),
             current_epoch: Epoch(0),
             last_vote_epoch: Epoch(0),
+            sync: StoredSync::default(),
             outlook: Outlook::default(),
             settings,
             former_view: None,
@@ -221,6 +225,21 @@ impl ClusterState {
     /// The epoch of this node's last vote.
     pub fn last_vote_epoch(&self) -> Epoch {
         self.last_vote_epoch
+    }
+
+    /// The latest shard map of `replication-mode sync` that this node knows.
+    pub fn map(&self) -> &ShardMap {
+        &self.sync.map
+    }
+
+    /// This node's shard in the map, if the shard has an in-sync set.
+    pub fn shard_set(&self) -> Option<&Shard> {
+        self.sync.map.shard(&self.myself().shard)
+    }
+
+    /// Like [`ClusterState::shard_set`], only on the primary of that set.
+    pub fn own_set(&self) -> Option<&Shard> {
+        self.shard_set().filter(|shard| self.myself().is_primary() && shard.primary().node == self.myself().id)
     }
 
     pub fn endpoint_type(&self) -> EndpointType {
@@ -393,6 +412,7 @@ impl ClusterState {
         self.unclaimed.clear();
         self.last_history = None;
         self.former_view = None;
+        self.sync = StoredSync::default();
         self.outlook.end_doubt();
         self.nodes.truncate(1);
         let myself = self.myself_mut();

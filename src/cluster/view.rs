@@ -131,6 +131,18 @@ struct OpenSlot {
     is_importing: bool,
 }
 
+/// A node's part in `replication-mode sync`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SyncRole {
+    /// The cluster replicates asynchronously.
+    #[default]
+    Off,
+    /// The node is the primary of an in-sync set, so its replies wait.
+    Primary,
+    /// The node is a replica, or a primary without a set.
+    Other,
+}
+
 /// The routing part of the cluster state, replaced whole by core 0.
 #[derive(Clone)]
 pub struct ClusterView {
@@ -141,6 +153,7 @@ pub struct ClusterView {
     pub ok: bool,
     /// This primary has started from files that may lack writes, and waits for a replica that has them.
     pub has_lost_data: bool,
+    pub sync: SyncRole,
     /// The open slots are those of this node's primary.
     pub(super) is_replica: bool,
     /// The owner of each slot; `OPEN` for the few that are on their way, so that one look tells whether all is plain.
@@ -168,6 +181,7 @@ impl ClusterView {
             is_closed: false,
             ok: false,
             has_lost_data: false,
+            sync: SyncRole::Off,
             is_replica: false,
             nodes: Box::new([ViewNode::NOBODY; SLOTS_COUNT]),
             open: BTreeMap::new(),

@@ -39,6 +39,12 @@ choices! {
         AllkeysLrm = "allkeys-lrm",
         NoEviction = "noeviction",
     }
+    /// `replication-mode`: whether a write is answered before the replicas have it.
+    ReplicationMode {
+        Async = "async",
+        Sync = "sync",
+    }
+
     /// `syslog-facility`.
     SyslogFacility {
         User = "user",

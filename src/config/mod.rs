@@ -34,7 +34,8 @@ pub use args::Arguments;
 pub use choice::{
     AclPubsubDefault, ActiveCores, AppendFsync, Cores, DisklessLoad, EndpointType, IoBackend, LogFormat, LogLevel,
     LogTimestampFormat, MaxmemoryPolicy, OomScoreAdj, PropagationErrorBehavior, ProtectedAction, RdbDialect,
-    RdbVersionCheck, SanitizeDumpPayload, ShutdownOptions, Supervised, SyslogFacility, TlsAuthClients, TlsClientUser,
+    RdbVersionCheck, ReplicationMode, SanitizeDumpPayload, ShutdownOptions, Supervised, SyslogFacility, TlsAuthClients,
+    TlsClientUser,
 };
 pub use discovery::Discovery;
 pub use environment::{Environment, Variable, password_file, process_variable, process_variables};
@@ -213,6 +214,7 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("bgsave-cpulist", "of Redis 8.8 and Valkey 9.1"),
     ("max-new-connections-per-cycle", "of Redis 8.8 and Valkey 9.1"),
     ("repl-throttle-writes", "ours: whether a slow replica slows the writers down"),
+    ("replication-mode", "ours: whether a write is answered only when the in-sync replicas have it"),
     ("slots-rebalance", "ours: whether slots change their core by themselves"),
     ("server-cpulist", "a second name for server_cpulist, spelled like all others"),
 ];

@@ -338,6 +338,7 @@ directives! {
     /// Seconds.
     repl_backlog_ttl: u64 = 3600; "repl-backlog-ttl", integer(0, LONG), [], Now;
     repl_disable_tcp_nodelay: bool = false; "repl-disable-tcp-nodelay", YesNo, [], Now;
+    replication_mode: ReplicationMode = ReplicationMode::Async; "replication-mode", choice(), [], Now;
     repl_throttle_writes: bool = true; "repl-throttle-writes", YesNo, [], Now;
     repl_diskless_sync: bool = true; "repl-diskless-sync", YesNo, [DEBUG], Now;
     /// Seconds.

@@ -19,6 +19,7 @@ use crate::config::Config;
 use crate::engine::accounts::Accounts;
 use crate::engine::blocking::Blocked;
 use crate::engine::client::Client;
+use crate::engine::commits::Commits;
 use crate::engine::journal::{Journal, JournalReader, Route};
 use crate::engine::key_moves::KeyMoves;
 use crate::engine::keys::likely_key;
@@ -101,6 +102,7 @@ pub struct Core {
     pub journal: Journal,
     /// Which clients have written to the journal, and how far replicas and files have their writes.
     pub stamps: Stamps,
+    pub commits: Commits,
     /// The time of the running request (see `time`), and where it comes from.
     pub clock: Clock,
     pub core_clock: CoreClock,
@@ -203,6 +205,7 @@ impl Core {
     fn follow_role(&mut self, view: ReplicationView) {
         let becomes_replica = view.role.is_replica() && !self.replication.role.is_replica();
         self.replication = view;
+        self.follow_call_notes();
         if self.pause.hold_writes(view.holds_writes) {
             self.effects.push(Effect::PauseChanged);
         }

@@ -203,7 +203,7 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> Share {
     }
     // A flush of several cores is in no journal.
     if core.journal.has_open_unit() || call.command.spec().flags.has(Flags::WRITE) {
-        core.note_writer(call.caller.client);
+        core.note_write(call.caller.client, None);
     }
     core.settle();
     core.journal.close_unit();
@@ -341,9 +341,13 @@ fn timed_with(
     if call.caller.tracks {
         tracking::remember(core, call);
     }
-    if core.replication.role.is_replica() && call.command.spec().flags.has(Flags::WRITE) && !core.obeys() {
-        own_expiries::written(core, call);
-        core.note_local_write(call.caller.client);
+    if core.stamps.notes_calls {
+        if core.commits.is_on {
+            core.note_dependency(call);
+        } else if call.command.spec().flags.has(Flags::WRITE) && !core.obeys() {
+            own_expiries::written(core, call);
+            core.note_local_write(call.caller.client);
+        }
     }
     let ended_ns = core.nanos.now_ns();
     let duration_ns = ended_ns.saturating_sub(begun_ns) + spent_ns;

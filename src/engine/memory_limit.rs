@@ -22,6 +22,7 @@ use super::flush;
 use super::loans;
 use super::spec::Flags;
 use crate::base::core_id::CoreId;
+use crate::base::slot::key_slot;
 use crate::base::system_memory::{MAXMEMORY_ADVISED_PERCENT, is_maxmemory_unsafe};
 use crate::config::{BytesOrPercent, Config, NotifyFlags};
 use crate::keyspace::{Disposal, EvictionRule, KeySample, NoVictim};
@@ -463,6 +464,9 @@ fn evict_one(core: &mut Core, rule: EvictionRule, threshold: u64) -> Result<(), 
     if core.journal.is_on() {
         core.journal.record_removal(db, &evicted.key, core.config.lazyfree_lazy_eviction);
         core.journal.close_unit();
+        if core.commits.is_on {
+            core.note_change(Some(key_slot(&evicted.key)));
+        }
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ mod attention;
 pub mod blocking;
 pub mod client;
 pub mod command_log;
+pub mod commits;
 pub mod context;
 pub mod core;
 mod core_parts;

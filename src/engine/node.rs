@@ -122,8 +122,13 @@ impl Node {
     /// What every core must know of replication.
     pub fn replication_view(&self, now: MonotonicMillis) -> ReplicationView {
         let is_replica = self.replication.role().is_replica();
-        let good_replicas = if is_replica { 0 } else { self.replication.replicas.good_count(&self.config, now) };
-        self.replication.view(good_replicas)
+        self.replication.view(if is_replica { 0 } else { self.good_replicas_count(now) })
+    }
+
+    /// The replicas that count for `min-replicas-to-write`: the members of the in-sync set, or else those that keep up.
+    pub fn good_replicas_count(&self, now: MonotonicMillis) -> usize {
+        let members_count = self.cluster.as_deref().and_then(|cluster| cluster.machine().in_sync_replicas_count());
+        members_count.unwrap_or_else(|| self.replication.replicas.good_count(&self.config, now))
     }
 
     /// Forgets old migrations of slots beyond what is to be kept.

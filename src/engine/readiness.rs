@@ -29,6 +29,7 @@ pub enum ProbeFailure {
     UnknownToCluster,
     NotLinked,
     CatchingUp,
+    NotInSync,
 }
 
 impl fmt::Display for ProbeFailure {
@@ -44,6 +45,7 @@ impl fmt::Display for ProbeFailure {
             Self::UnknownToCluster => write!(out, "a primary has not reached the node yet or takes it for failed"),
             Self::NotLinked => write!(out, "the replica is not synchronised with its primary"),
             Self::CatchingUp => write!(out, "the replica is catching up with its primary"),
+            Self::NotInSync => write!(out, "the replica has not joined the in-sync set yet"),
         }
     }
 }
@@ -129,6 +131,9 @@ pub fn check(core: &Core, node: &Node, verdict: Verdict) -> Result<(), ProbeFail
         Err(ProbeFailure::Rejoining)
     } else if !machine.is_known_to_cluster() {
         Err(ProbeFailure::UnknownToCluster)
+    } else if machine.is_in_sync() == Some(false) && node.readiness.has_caught_up && core.cluster.ok {
+        // Without a link or a majority it cannot join, and must not keep other nodes from starting.
+        Err(ProbeFailure::NotInSync)
     } else {
         Ok(())
     }

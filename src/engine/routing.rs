@@ -272,6 +272,7 @@ pub fn follow(core: &mut Core, view: ClusterView) {
     let is_closed = view.is_closed;
     let old = std::mem::replace(&mut core.cluster, view);
     core.keep_view_for_script(old);
+    core.follow_sync_role();
     if is_closed {
         return;
     }

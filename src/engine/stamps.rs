@@ -18,9 +18,9 @@ use super::core::Core;
 use super::journal::JournalReader;
 use super::spec::Flags;
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::stamp::Stamp;
-use crate::replication::machine::Receipt;
+use crate::replication::machine::{CommitPoint, Receipt};
 
 /// What the cores share about stamps. Each core has its own handle.
 pub trait StampBoard {
@@ -38,7 +38,25 @@ pub trait StampBoard {
 
     /// Whether the files lead to the data, and the batches of all cores up to this number are fsynced.
     fn is_synced(&self, number: u64) -> bool;
+
+    /// The last number that any core has drawn for the log.
+    fn last_for_log(&self) -> u64;
+
+    /// How far the in-sync set has come.
+    fn commit_point(&self) -> CommitPoint;
+
+    /// Enters that (core 0). Returns the cores that have asked to be woken for it.
+    fn enter_commit_point(&self, point: CommitPoint) -> CoreSet;
+
+    /// Shortens the lease to this monotonic time in milliseconds, if it is longer (core 0).
+    fn limit_lease(&self, until_ms: u64);
+
+    /// Asks to be woken at the next commit point. The caller must read the point again afterwards.
+    fn await_commit_point(&self);
 }
+
+/// Stands for the writer of a batch that no client has begun.
+const NO_CLIENT: u64 = u64::MAX;
 
 /// How many copies hold some writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,6 +69,15 @@ pub struct Copies {
     pub is_synced_here: bool,
 }
 
+/// A stamp on its way to the core of its client.
+#[derive(Clone, Copy, Debug)]
+pub struct ClientStamp {
+    pub client: ClientRef,
+    pub stamp: Stamp,
+    /// It is for a write command on the primary of an in-sync set.
+    pub is_write: bool,
+}
+
 /// One core's part.
 pub struct Stamps {
     pub board: Box<dyn StampBoard>,
@@ -61,11 +88,13 @@ pub struct Stamps {
     /// The id of the client that was noted last in the open batch.
     last_writer: Option<u64>,
     /// The stamps that clients of other cores have not been sent yet.
-    pub unsent: Vec<(ClientRef, Stamp)>,
+    pub unsent: Vec<ClientStamp>,
     /// The first and last number of the batches that have ended, and that the file's writer has not taken yet.
     pub for_file: Option<RangeInclusive<u64>>,
     /// What each online replica has, as core 0 has last told it.
     pub receipts: Vec<Receipt>,
+    /// Whether every call gets a stamp, and not only one that has recorded something.
+    pub notes_calls: bool,
 }
 
 impl Stamps {
@@ -78,6 +107,7 @@ impl Stamps {
             unsent: Vec::new(),
             for_file: None,
             receipts: Vec::new(),
+            notes_calls: false,
         }
     }
 
@@ -105,6 +135,12 @@ pub struct Writes {
     sent: Flags,
     /// [`Stamp::UNKNOWN`] from a loss until the next stamp.
     stamp: Stamp,
+    /// A stamp has come for a reply that has not been checked against the commit point.
+    pub is_unchecked: bool,
+    /// The highest number under which output of the connection has left.
+    pub committed: u64,
+    /// The number of its last write command under an in-sync set.
+    last_write: u64,
 }
 
 impl Writes {
@@ -121,6 +157,11 @@ impl Writes {
             self.sent = Flags::MAY_REPLICATE;
         }
         self.stamp = if self.stamp == Stamp::UNKNOWN { stamp } else { self.stamp.and(stamp) };
+    }
+
+    /// Whether the connection has run a write command under an in-sync set, and no reply to that has left.
+    pub fn has_unanswered_write(&self) -> bool {
+        self.last_write > self.committed
     }
 
     /// The stamp that covers all requests of the connection that have run.
@@ -151,7 +192,7 @@ impl Core {
             return;
         }
         let Stamps { board, open, .. } = &mut self.stamps;
-        if open.log == 0 && self.journal.is_for(JournalReader::Log) {
+        if open.log == 0 && (self.journal.is_for(JournalReader::Log) || self.commits.is_on) {
             open.log = board.draw_for_log();
         }
         if open.file == 0 && self.journal.is_for(JournalReader::File) {
@@ -173,18 +214,41 @@ impl Core {
         }
     }
 
-    fn give_stamp(&mut self, client: ClientRef, stamp: Stamp) {
-        match client.core == self.stamps.home {
-            true => self.add_stamp(client, stamp),
-            false => self.stamps.unsent.push((client, stamp)),
+    /// Returns the number for the log of the open batch. Opens one if there is none.
+    pub(super) fn open_batch(&mut self) -> u64 {
+        let Stamps { board, open, last_writer, .. } = &mut self.stamps;
+        last_writer.get_or_insert(NO_CLIENT);
+        if open.log == 0 {
+            open.log = board.draw_for_log();
+        }
+        open.log
+    }
+
+    pub(super) fn give_stamp(&mut self, client: ClientRef, stamp: Stamp) {
+        self.give(ClientStamp { client, stamp, is_write: false });
+    }
+
+    #[inline]
+    pub(super) fn give(&mut self, new: ClientStamp) {
+        match self.stamps.unsent.last_mut() {
+            _ if new.client.core == self.stamps.home => self.add_stamp(new),
+            Some(last) if last.client == new.client && last.stamp != Stamp::UNKNOWN => {
+                last.stamp = last.stamp.and(new.stamp);
+                last.is_write |= new.is_write;
+            }
+            _ => self.stamps.unsent.push(new),
         }
     }
 
     /// Gives a client of this core the stamp of its writes, unless it has gone.
     #[inline]
-    pub fn add_stamp(&mut self, client: ClientRef, stamp: Stamp) {
+    pub fn add_stamp(&mut self, ClientStamp { client, stamp, is_write }: ClientStamp) {
         if let Some(own) = self.clients.get_mut(client.index as usize).filter(|own| own.id == client.id) {
             own.writes.add(stamp);
+            own.writes.is_unchecked = true;
+            if is_write {
+                own.writes.last_write = own.writes.last_write.max(stamp.log);
+            }
         }
     }
 

@@ -121,6 +121,9 @@ pub struct CoreStats {
     pub clients_peak: u64,
     /// How long the successful fsyncs of the append-only file have taken.
     pub fsyncs: Buckets,
+    /// How long output has waited for the in-sync set, and the clients that were closed because it never could leave.
+    pub commit_waits: Buckets,
+    pub uncommitted_disconnections: u64,
     /// How often CONFIG RESETSTAT has reset these counters.
     pub resets_count: u64,
     /// `AppendFigures::syncs_delayed` at the last of them.
@@ -348,6 +351,8 @@ impl CoreStats {
         self.evicted_clients += other.evicted_clients;
         self.evicted_scripts = self.evicted_scripts.max(other.evicted_scripts);
         self.fsyncs.add(&other.fsyncs);
+        self.commit_waits.add(&other.commit_waits);
+        self.uncommitted_disconnections += other.uncommitted_disconnections;
         self.eviction_exceeded_us += other.eviction_exceeded_us;
         self.eviction_exceeded_since_us = self.eviction_exceeded_since_us.max(other.eviction_exceeded_since_us);
         for (ours, theirs) in self.rates.samples.iter_mut().flatten().zip(other.rates.samples.iter().flatten()) {

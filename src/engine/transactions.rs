@@ -342,6 +342,7 @@ pub fn end_watches(core: &mut Core, owner: CoreId, client_id: u64) -> bool {
 /// Writes the reply to EXEC when a watched key has changed.
 pub fn write_aborted(core: &mut Core, exec: &Exec, output: &mut ReplyBuffer) {
     Reply::new(output, exec.caller.resp).null_array();
+    core.note_read(exec.caller.client, None);
     feed_exec(core, exec);
 }
 

@@ -25,6 +25,7 @@ pub fn of_core(core: &Core) -> Verdict {
     // With `always`, a read of a changed key waits for the fsync too.
     let holds_reads = core.append_figures.is_stalled && core.config.appendfsync == AppendFsync::Always;
     verdict.add(Question::Reads, holds_reads.then_some(Reason::SlowDisk));
+    verdict.add(Question::Writes, core.commits.is_stalled.then_some(Reason::AwaitsSet));
     if let Some(node) = &core.node {
         add_node(core, node, &mut verdict);
     }
@@ -39,6 +40,9 @@ fn add_node(core: &Core, node: &Node, verdict: &mut Verdict) {
             verdict.add_to_requests(Reason::NoSlots);
         }
         is_replica = myself.is_replica();
+        if !is_replica && machine.is_in_sync() == Some(false) {
+            verdict.add_to_requests(Reason::NotInSync);
+        }
         // It redirects writes, whatever `replica-read-only` says.
         verdict.add(Question::Writes, is_replica.then_some(Reason::Replica));
         verdict.add(Question::Promotion, machine.reason_against_election());

@@ -9,6 +9,7 @@ use super::throttle::{DrainMeter, WriteLimit};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
+use crate::base::member::CopyId;
 use crate::config::Config;
 use crate::persistence::rdb::Dialect;
 use crate::resp::Reply;
@@ -109,6 +110,8 @@ pub struct Replica {
     /// may not have arrived, even if that stands at place 0.
     pub acked: Option<u64>,
     pub acked_durable: Option<u64>,
+    /// In `replication-mode sync`: the name of its data, and up to where they are as safe as its `appendfsync` asks.
+    pub safe: Option<(CopyId, u64)>,
     /// When it last said so.
     pub heard: MonotonicMillis,
     pub drain: DrainMeter,
@@ -133,6 +136,7 @@ impl Replica {
             has_left_out: false,
             acked: None,
             acked_durable: None,
+            safe: None,
             heard: now,
             drain: DrainMeter::default(),
         }
@@ -205,6 +209,8 @@ pub struct Replicas {
     pub list: Vec<Replica>,
     /// The last batch of writes that a client waits for, until a question stands behind it in the log.
     pub awaited_batch: Option<u64>,
+    /// A client has begun to wait since the last tick.
+    pub has_new_waiter: bool,
     /// They must be asked what they have, at the end of the turn or as soon as the log may grow.
     pub must_be_asked: bool,
     /// A migration to this node waits for their acknowledgements.
@@ -275,6 +281,11 @@ impl Replicas {
         replica.state == ReplicaState::HasSnapshot
     }
 
+    /// A replica says which data it has, and up to where they are safe.
+    pub fn note_safe(&mut self, client_id: u64, copy: CopyId, offset: u64) {
+        self.get_mut(client_id).into_iter().for_each(|replica| replica.safe = Some((copy, offset)));
+    }
+
     /// Whether there are replicas, and all of them understand CLUSTER SETSLOT in the stream. Redis's would complain of it.
     pub fn know_slot_states(&self) -> bool {
         !self.list.is_empty() && self.list.iter().all(|replica| replica.facts.slot_states)
@@ -298,6 +309,7 @@ impl Replicas {
 
     /// A client waits for the batches of writes up to this number, so the replicas must be asked what they have.
     pub fn await_batch(&mut self, number: u64) {
+        self.has_new_waiter = true;
         (self.awaited_batch, self.must_be_asked) = (self.awaited_batch.max(Some(number)), true);
     }
 

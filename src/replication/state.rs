@@ -7,6 +7,7 @@ use super::log::Log;
 use super::replicas::{Replicas, SyncCounts};
 use super::upstream::Upstream;
 use crate::base::clock::MonotonicMillis;
+use crate::base::hex::HexId;
 use crate::base::random::Random;
 
 /// The node's part in replication; core 0's.
@@ -121,6 +122,17 @@ impl Replication {
     /// Whether what this node's cores record goes into the log.
     pub fn feeds_log(&self) -> bool {
         self.upstream.is_none() && self.log.is_kept()
+    }
+
+    /// Begins to keep the log, unless it is kept already.
+    pub fn keep_log(&mut self, random: &mut Random) {
+        if !self.log.is_kept() && self.upstream.is_none() {
+            // Nobody has read what came before, so it needs no name.
+            self.history.replace(random);
+            let (id, second) = (self.history.id, HexId::ZEROS);
+            tracing::info!("Replication backlog created, my new replication IDs are '{id}' and '{second}'");
+        }
+        self.log.keep();
     }
 
     /// Appends a command of ours, which changes nothing (core 0). A replica has nothing to say: its log is a copy of its primary's.

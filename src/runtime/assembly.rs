@@ -252,6 +252,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         disk: DiskView { loading: setup.loads, ..DiskView::default() },
         append_figures: Default::default(),
         journal: Default::default(),
+        commits: Default::default(),
         stamps: Stamps::new(id, Box::new(CoreStamps { node: setup.census.stamps.clone(), id })),
         clock: Clock::read(),
         core_clock: CoreClock::read(),
@@ -279,5 +280,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
     };
     core.settings_changed();
     core.follow_owners();
+    core.follow_sync_role();
+    core.follow_call_notes();
     core
 }

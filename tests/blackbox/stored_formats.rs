@@ -98,6 +98,27 @@ fn the_append_only_files_of_format_6_open_whole() {
     }
 }
 
+/// Format 7 adds the variables of `replication-mode sync` to nodes.conf. This node has accepted a set without its replica.
+#[test]
+fn the_nodes_conf_of_format_7_opens_whole() {
+    for kind in [Kind::Slotcore, Kind::Redis] {
+        let dir = dir_with("format-6");
+        fs::write(dir.join("nodes.conf"), include_str!("../fixtures/sync-map/nodes.conf")).expect("a copy");
+        let mode: &[&str] = if kind == Kind::Slotcore { &["--replication-mode", "sync"] } else { &[] };
+        let server =
+            node(kind, &[&["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"], mode].concat());
+        wait_until_loaded(&server);
+        let (mut client, id) = (server.connect(), "a".repeat(40));
+        check(&mut client, &[("CLUSTER MYID", &format!("'{id}'")), ("DBSIZE", ":3")]);
+        if kind == Kind::Slotcore {
+            let fields = ["sync_state", "sync_set", "sync_since"].map(|name| client.info(name).expect("a field"));
+            assert_eq!(fields, ["on", &id, "1798600000"]);
+        }
+        drop(server);
+        fs::remove_dir_all(&dir).expect("the folder can be removed");
+    }
+}
+
 /// Each folder has the stream of `streams::newer::STATE`. In `stream-state`, which slotcore wrote, the snapshot has the
 /// auxiliary field `slotcore-stream-state`. Redis 8.8 wrote the others, with a snapshot and with commands as the base.
 #[test]

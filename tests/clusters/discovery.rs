@@ -10,6 +10,13 @@ use crate::run::simulate;
 fn wait_until_in_order(cluster: &Cluster) {
     eventually(Duration::from_secs(60), || {
         cluster.settled()?;
+        if let Some(node) = cluster
+            .nodes()
+            .iter()
+            .find(|node| node.info("sync_state") == "pending" || node.info("may_be_promoted_reason") == "not-in-sync")
+        {
+            return Err(format!("{node} is in no in-sync set"));
+        }
         let view = cluster.nodes()[0].view().unwrap();
         let is_followed = |id| view.iter().any(|member| member.primary_id.as_ref() == Some(id));
         let shards_count = view.iter().filter(|member| member.slots_count() > 0 && is_followed(&member.id)).count();
@@ -19,9 +26,13 @@ fn wait_until_in_order(cluster: &Cluster) {
 
 #[test]
 fn nodes_form_a_cluster_take_a_newcomer_in_and_forget_who_is_gone() {
-    simulate(3, |seed| {
+    simulate(5, |seed| {
+        let mode = if seed < 3 { "async" } else { "sync" };
         let hosts: Vec<String> = (1..=6).map(|number| format!("10.0.1.{number}:{PORT}")).collect();
-        let options = format!("--cluster-node-timeout 3000 --cluster-discovery hosts:{}", hosts.join(","));
+        let options = format!(
+            "--replication-mode {mode} --cluster-node-timeout 3000 --cluster-discovery hosts:{}",
+            hosts.join(",")
+        );
         let cluster = Cluster::unjoined(6, &with_cores(seed, &options));
         wait_until_in_order(&cluster);
         // The six do not look for it: it comes by itself.

@@ -33,5 +33,6 @@ mod seeds;
 mod slow_replicas;
 mod slow_scripts;
 mod standalone;
+mod sync_mode;
 mod units;
 mod waits;

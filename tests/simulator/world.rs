@@ -518,6 +518,7 @@ impl World {
                 self.push(delay_ms, Event::Held { node: index, boot });
             }
             Action::SyncFiles => unreachable!("these nodes have no append-only files"),
+            Action::MapChanged => unreachable!("these nodes replicate asynchronously"),
             Action::ReleaseWrites => self.nodes[index].holds_writes = false,
             Action::DropKeys(slots) if self.state(index).myself().is_primary() => self.dropped.push((index, *slots)),
             Action::ReportSlots(changes) => self.reported.push((index, changes)),

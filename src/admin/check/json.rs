@@ -66,6 +66,7 @@ impl Node {
 pub fn check(entry: &HostPort, search_owners: bool, settings: &Settings, output: &mut Output) -> Result<(), Failure> {
     let document = print(entry, settings, output, |cluster, document| {
         document.checks = findings(&cluster.members);
+        document.checks.extend(super::sync_sets(&mut cluster.members));
         if search_owners {
             document.checks.extend(owners(cluster)?);
         }

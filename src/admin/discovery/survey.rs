@@ -7,6 +7,7 @@ use super::decide::{is_lost, is_well};
 use super::layout::Node;
 use crate::admin::client::{Client, Credentials, HostPort, Trouble};
 use crate::admin::members::Member;
+use crate::admin::monitor::Info;
 use crate::admin::place::Place;
 use crate::admin::reply::Reply;
 use crate::admin::topology::{KnownNode, View};
@@ -160,10 +161,15 @@ fn describe(member: &mut Member) -> Result<(Node, Profile), Trouble> {
     Ok((node, profile))
 }
 
-/// Whether a replica's link is up. Only resizing depends on the answer, so only then the user needs the right to ask.
+/// Whether a replica's link is up, and it is in the in-sync set if there is one. Only resizing depends on the answer, so
+/// only then the user needs the right to ask.
 fn is_linked(client: &mut Client, must_answer: bool) -> Result<bool, Trouble> {
     match client.ask(&["INFO", "replication"]) {
-        Ok(info) => Ok(info.text().lines().any(|line| line == "master_link_status:up")),
+        Ok(info) => {
+            let info = Info::parse(info.bytes());
+            let has_set = info.number("sync_set_version").is_some_and(|version| version > 0);
+            Ok(info.text("master_link_status") == "up" && (!has_set || info.is_set("sync_member")))
+        }
         Err(trouble) if trouble.reply().is_some() && !must_answer => Ok(false),
         Err(trouble) => Err(trouble),
     }

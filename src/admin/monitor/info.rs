@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::model::{Core, Failures, Load, Stats};
+use super::model::{Core, Failures, Load, Stats, SyncSet};
 use super::text::{is_host, printable};
 use crate::admin::client::HostPort;
 use crate::base::sorting::CompactSort;
@@ -33,6 +33,8 @@ pub struct Counters {
     errors: u64,
     network_bytes: u64,
     cpu_s: f64,
+    sync_waits: u64,
+    sync_waits_us: u64,
 }
 
 impl Info {
@@ -141,6 +143,8 @@ impl Info {
             errors: self.errors().fold(0, |sum, (_, count)| sum.wrapping_add(count)),
             network_bytes: number("total_net_input_bytes").wrapping_add(number("total_net_output_bytes")),
             cpu_s: real(self.text("used_cpu_sys")) + real(self.text("used_cpu_user")),
+            sync_waits: number("sync_waits"),
+            sync_waits_us: number("sync_waits_usec"),
         }
     }
 
@@ -185,6 +189,19 @@ impl Info {
             },
         }
     }
+
+    /// Returns the in-sync set of the node's shard. `None` without `replication-mode sync`.
+    pub fn sync_set(&self) -> Option<SyncSet> {
+        let state = self.fields.get("sync_state")?;
+        let reason = if state == "pending" { self.text("sync_reason") } else { "" };
+        Some(SyncSet {
+            pending_reason: printable(reason.as_bytes()),
+            version: self.number("sync_set_version").unwrap_or(0),
+            members: self.text("sync_set").split_whitespace().map(|id| printable(id.as_bytes())).collect(),
+            is_member: self.is_set("sync_member"),
+            since_s: self.number("sync_since").unwrap_or(0),
+        })
+    }
 }
 
 impl Counters {
@@ -201,6 +218,7 @@ impl Counters {
             return;
         }
         stats.cpu_percent = Some(100.0 * cpu_s / seconds);
+        let (waits, waits_us) = (growth(|all| all.sync_waits), growth(|all| all.sync_waits_us));
         stats.load = Load {
             requests_per_s: Some(requests / seconds),
             command_us: (requests_us > 0.0 && requests > 0.0).then(|| requests_us / requests),
@@ -209,6 +227,7 @@ impl Counters {
             evictions_per_s: Some(evictions / seconds),
             errors_per_s: Some(errors / seconds),
             network_bytes_per_s: Some(network_bytes / seconds),
+            sync_wait_us: (waits > 0.0 && waits_us >= 0.0).then(|| waits_us / waits),
             ..stats.load
         };
     }

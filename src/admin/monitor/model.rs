@@ -127,12 +127,19 @@ pub struct Node {
     pub stats: Option<Stats>,
     /// For a replica that answers.
     pub replication: Option<Replication>,
+    /// For a node that answers, with `replication-mode sync`.
+    pub sync: Option<SyncSet>,
 }
 
 impl Node {
     /// Returns the node's zone, if it answers and has one.
     pub fn zone(&self) -> Option<&str> {
         Some(self.stats.as_ref()?.zone.as_str()).filter(|zone| !zone.is_empty())
+    }
+
+    /// Returns the in-sync set of the node's shard, if the node answers and the shard has one.
+    pub fn sync_set(&self) -> Option<&SyncSet> {
+        self.sync.as_ref().filter(|set| set.version > 0)
     }
 
     /// Returns why the node does not do something, if it has said so.
@@ -247,6 +254,20 @@ pub struct Stats {
     pub failures: Failures,
 }
 
+/// The in-sync set of a node's shard, as that node knows it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct SyncSet {
+    /// Why the shard may still lose acknowledged writes. Empty if it cannot, or has no slots.
+    pub pending_reason: String,
+    /// 0 without a set.
+    pub version: u64,
+    /// The ids of the nodes, with the primary first.
+    pub members: Vec<String>,
+    pub is_member: bool,
+    /// From when on no acknowledged write is lost, in Unix seconds. 0 before.
+    pub since_s: u64,
+}
+
 /// What has gone wrong on a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Failures {
@@ -275,6 +296,8 @@ pub struct Load {
     pub errors_per_s: Option<f64>,
     /// What the node has received and sent.
     pub network_bytes_per_s: Option<f64>,
+    /// The mean time that replies have waited for the in-sync set. For several nodes, the longest.
+    pub sync_wait_us: Option<f64>,
 }
 
 /// One core of a slotcore node.

@@ -165,6 +165,33 @@ fn only_the_replica_with_the_most_data_is_advised_to_take_over() {
 }
 
 #[test]
+fn with_an_in_sync_set_only_a_member_is_advised_to_take_over() {
+    let mut tracker = six_nodes();
+    let view = ["1 master,fail - 1 0-5460", SIX[1], SIX[2], SIX[3], "5 slave 1 1", SIX[5]];
+    let replica =
+        |offset, member| format!("{} sync_state:on sync_set_version:4 sync_member:{member}", cut_off(3, offset));
+    silence(&mut tracker, 1);
+    tell(&mut tracker, 4, 1, &replica(900, 0), &view);
+    assert_eq!(commands(&tracker), ["slotcore health 10.0.0.1:6379"]);
+    tell(&mut tracker, 5, 1, &replica(200, 1), &view);
+    assert_eq!(commands(&tracker), ["redis-cli -h 10.0.0.5 -p 6379 cluster failover force"]);
+}
+
+#[test]
+fn a_primary_shows_why_it_has_no_in_sync_set_and_then_how_long_replies_wait() {
+    let mut tracker = six_nodes();
+    tell(&mut tracker, 1, 1, "sync_state:pending sync_reason:because sync_set_version:0", &SIX);
+    assert_eq!(titles(&tracker), ["10.0.0.1:6379 does not replicate synchronously yet"]);
+    assert!(tracker.snapshot().findings[0].advice.ends_with(": because."));
+
+    let [before, after] = ["sync_waits:10\nsync_waits_usec:900", "sync_waits:14\nsync_waits_usec:1700"]
+        .map(|fields| Info::parse(fields.as_bytes()));
+    let mut stats = after.stats();
+    after.counters(0).add_rates(&before.counters(0), 1.0, &mut stats);
+    assert_eq!(stats.load.sync_wait_us, Some(200.0));
+}
+
+#[test]
 fn no_promotion_is_advised_for_a_replica_that_has_halted_or_is_outdated() {
     let view = [&["1 master,fail - 1 0-5460"], &SIX[1..]].concat();
     for (fields, reason) in [

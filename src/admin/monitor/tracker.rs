@@ -136,6 +136,7 @@ fn add_totals(snapshot: &mut Snapshot) {
     let sum = |value| values(value).reduce(|sum, value| sum + value);
     let mean = |weighted, weight| sum(weighted).zip(sum(weight)).map(|(weighted, weight)| weighted / weight);
     let load = Load {
+        sync_wait_us: values(|load| load.sync_wait_us).reduce(f64::max),
         requests_per_s: sum(|load| load.requests_per_s),
         command_us: mean(|load| Some(load.command_us? * load.requests_per_s?), |load| load.requests_per_s),
         ping_us: values(|load| load.ping_us).reduce(f64::max),

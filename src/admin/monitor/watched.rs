@@ -77,6 +77,7 @@ impl Watched {
             verdict,
             stats: current.map(|report| report.stats.clone()),
             replication: current.filter(|report| report.info.is_replica()).map(|report| replication(report, primary)),
+            sync: current.and_then(|report| report.info.sync_set()),
         }
     }
 

@@ -16,6 +16,7 @@ use crate::base::slot::SLOTS_COUNT;
 const NARROW: (u16, u16) = (80, 24);
 const WIDE: (u16, u16) = (200, 50);
 const LOAD: Load = Load {
+    sync_wait_us: None,
     requests_per_s: Some(12_345.0),
     command_us: Some(1.5),
     ping_us: Some(80.0),

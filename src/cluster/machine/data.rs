@@ -5,11 +5,13 @@
 //! are told the true place as well: when a new primary dies before anybody has synchronised with it, that decides.
 
 use super::Machine;
-use crate::base::leadership::{Condition, DataCopy, HistoryMark, HistoryPlace, Objection, Predecessor, Validity};
+use crate::base::leadership::{
+    Condition, DataCopy, Files, HistoryMark, HistoryPlace, Objection, Predecessor, Validity,
+};
 use crate::base::slot::SlotSet;
 use crate::base::verdict::Reason;
 use crate::cluster::node::NodeIndex;
-use crate::cluster::standing::{Kin, Lifecycle, MENDING_REVISION, Standing};
+use crate::cluster::standing::{Kin, Lifecycle, SYNC_REVISION, Standing};
 
 /// What this node's data are like, as replication has it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,8 +49,8 @@ pub(super) struct OwnData {
     is_halted: bool,
     /// This node has synchronised with a primary since its start.
     has_synchronised: bool,
-    /// The files from which this node has started were judged, so `last_history` may change.
-    pub(super) are_files_judged: bool,
+    /// The files that this node has started from. `None` until it has judged them, and so may announce a history.
+    pub(super) files: Option<Files>,
 }
 
 impl OwnData {
@@ -94,7 +96,7 @@ impl Machine {
     /// Keeps the history that this primary writes in nodes.conf. After a crash, that shows which files of its replicas are
     /// newer than its own snapshot.
     pub(super) fn note_last_history(&mut self) {
-        if !self.data.are_files_judged || self.has_lost_data() {
+        if self.data.files.is_none() || self.has_lost_data() {
             return;
         }
         let history = self.own_place().filter(|_| self.state.leads_data()).map(|place| place.history);
@@ -115,12 +117,15 @@ impl Machine {
     /// This replica could not apply a command of its primary. It is not elected before it has synchronised again.
     pub fn note_diverged_data(&mut self) {
         (self.data.is_unfit, self.data.is_halted, self.data.facts.place) = (true, true, None);
+        self.renew_copy();
     }
 
     /// Says whether this replica is without data for now, as while its primary's are loaded in place of its own: it does not take over
     /// then, whoever orders it.
     pub fn note_lack_of_data(&mut self, is_lacking: bool) {
-        self.data.is_lacking = is_lacking;
+        if !std::mem::replace(&mut self.data.is_lacking, is_lacking) && is_lacking {
+            self.renew_copy();
+        }
     }
 
     /// Whether this is the address of the primary that the runtime was last told to follow.
@@ -135,13 +140,18 @@ impl Machine {
     pub fn holds_acknowledgements(&self) -> bool {
         let myself = self.state.myself();
         let primary = myself.primary.filter(|_| myself.is_replica());
-        primary.is_some_and(|primary| self.state.node(primary).has_failed()) && !self.rivals().is_empty()
+        let has_failed = primary.is_some_and(|primary| self.state.node(primary).has_failed());
+        // With an in-sync set, every sibling that can take over has all that is confirmed.
+        has_failed && !self.rivals().is_empty() && self.state.shard_set().is_none()
     }
 
     /// This node is given a primary: what it knew of the one before says nothing of this one.
     pub(super) fn note_new_primary(&mut self, primary: NodeIndex) {
         let is_of_another_shard = !self.is_one_shard(NodeIndex::MYSELF, primary);
         self.data.is_new_here |= is_of_another_shard;
+        if is_of_another_shard {
+            self.renew_copy();
+        }
         self.data.primary_history = None;
         if let Some(upstream) = &mut self.data.facts.upstream {
             (upstream.is_linked, upstream.has_synced) = (false, false);
@@ -200,7 +210,9 @@ impl Machine {
     /// The same for the header of a packet.
     pub(super) fn own_kin(&self, standing: &Standing) -> Kin {
         let Standing { place, is_last_word, stands_back, .. } = *standing;
-        Kin { place, is_last_word, stands_back, lifecycle: self.lifecycle(), revision: MENDING_REVISION }
+        let (map_version, wants_sync) = (self.state.map().version, self.state.settings.wants_sync);
+        let (lifecycle, revision) = (self.lifecycle(), SYNC_REVISION);
+        Kin { place, is_last_word, stands_back, lifecycle, revision, map_version, wants_sync }
     }
 
     pub(super) fn lifecycle(&self) -> Lifecycle {
@@ -223,6 +235,9 @@ impl Machine {
     /// # Errors
     /// The reason why they do not.
     pub(super) fn may_be_elected(&self) -> Result<(), Objection> {
+        if let Some(is_in_sync) = self.is_in_sync() {
+            return if is_in_sync { Ok(()) } else { Err(Objection::NotInSync) };
+        }
         let copy = DataCopy {
             condition: self.condition(),
             place: self.own_place(),
@@ -233,7 +248,8 @@ impl Machine {
 
     /// Why this replica would not stand for election if its primary failed now.
     pub fn reason_against_election(&self) -> Option<Reason> {
-        let of_data = self.may_be_elected().err().and_then(|_| Reason::of_condition(self.condition()));
+        let of_set = self.is_in_sync().map(|_| Reason::NotInSync);
+        let of_data = self.may_be_elected().err().and_then(|_| Reason::of_condition(self.condition()).or(of_set));
         let of_settings = self.state.settings.no_failover.then_some(Reason::NoFailover);
         self.is_leaving().then_some(Reason::ShuttingDown).or(of_data).or(of_settings)
     }

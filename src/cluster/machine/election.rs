@@ -82,6 +82,7 @@ enum Obstacle {
     Delay,
     Expired,
     Votes,
+    Map,
 }
 
 impl Machine {
@@ -91,6 +92,7 @@ impl Machine {
 
     /// Goes on with this node's candidacy, if there is reason for one.
     pub(super) fn tend_election(&mut self, now: Now) {
+        self.sync.is_elected = false;
         let myself = self.state.myself();
         let is_ordered = self.may_start_manual();
         let Some(primary) = myself.primary.filter(|_| myself.is_replica()) else { return };
@@ -98,13 +100,14 @@ impl Machine {
         self.give_last_word();
         let leader = self.state.node(primary);
         let down_since_ms = if leader.has_failed() { Some(leader.contact.failed_ms) } else { self.displaced_ms(now) };
+        let down_since_ms = down_since_ms.or(self.is_out_of_set(primary).then_some(0));
         if down_since_ms.is_none() && !is_ordered || no_failover || !self.is_failover_followed(primary) {
             self.election.said = None;
             return;
         }
-        // An order overrules every objection, but half loaded data cannot be served.
+        // An order overrules every objection, but half loaded data cannot be served, and the in-sync set decides alone.
         if let Err(objection) = self.may_be_elected()
-            && (!is_ordered || self.condition() == Condition::Loading)
+            && (!is_ordered || self.condition() == Condition::Loading || objection == Objection::NotInSync)
         {
             return self.say(now, Obstacle::Data(objection));
         }
@@ -134,8 +137,10 @@ impl Machine {
         if self.election.asked_ms.is_none() {
             return self.ask_for_votes(now, is_ordered);
         }
-        if self.election.votes.len() >= self.state.quorum() {
-            return self.win(now);
+        if self.won_epoch().is_some() {
+            // The shard map has the last word. This node takes over when a version names it.
+            self.sync.is_elected = self.state.shard_set().is_some() || self.is_map_awaited();
+            return if self.sync.is_elected { self.say(now, Obstacle::Map) } else { self.win(now) };
         }
         let is_quiet = self.election.asked_ms.is_some_and(|asked_ms| now.ms - asked_ms >= ASK_AGAIN_MS);
         // A vote is for the epoch that the voter has: an election of an older one is over. Who was ordered has the primary's writes held back
@@ -148,6 +153,23 @@ impl Machine {
             self.send_request(now, is_ordered);
         }
         self.say(now, Obstacle::Votes);
+    }
+
+    /// The epoch of the election for which this node has enough votes.
+    pub(super) fn won_epoch(&self) -> Option<Epoch> {
+        (self.election.votes.len() >= self.state.quorum()).then_some(self.election.epoch)
+    }
+
+    /// Whether this node's shard has slots, and is about to get an in-sync set.
+    fn is_map_awaited(&self) -> bool {
+        self.state.map().is_on() && self.leader_slots_count() > 0
+    }
+
+    /// Whether the primary of an in-sync set has restarted without its data. It answers, but only a replica can lead.
+    fn is_out_of_set(&self, primary: NodeIndex) -> bool {
+        let node = self.state.node(primary);
+        let has_lost_data = if node.is_myself() { self.has_lost_data() } else { node.contact.lifecycle.has_lost_data };
+        has_lost_data && self.state.map().led_by(&node.id).is_some()
     }
 
     /// Whether the nodes that a failover concerns would follow it. Redis and earlier releases see only slots change their
@@ -197,7 +219,7 @@ impl Machine {
             let standing = &node.contact.standing;
             !node.is_unreachable() && standing.offset > 0 && !standing.stands_back
         };
-        self.place_in_step().is_none() && self.rivals().into_iter().any(has_data)
+        self.is_in_sync().is_none() && self.place_in_step().is_none() && self.rivals().into_iter().any(has_data)
     }
 
     /// Siblings that could take over as well.
@@ -252,10 +274,8 @@ impl Machine {
 
     /// Whether every sibling that answers has given its last word.
     fn has_all_last_words(&self) -> bool {
-        self.rivals()
-            .into_iter()
-            .map(|rival| self.state.node(rival))
-            .all(|node| node.is_unreachable() || node.contact.standing.is_last_word)
+        let mut rivals = self.rivals().into_iter().map(|rival| self.state.node(rival));
+        self.is_in_sync().is_some() || rivals.all(|node| node.is_unreachable() || node.contact.standing.is_last_word)
     }
 
     /// What this node waits from its decision to stand on, and its rank.
@@ -335,6 +355,8 @@ impl Machine {
     fn win(&mut self, now: Now) {
         tracing::info!("Failover election won: I'm the new master.");
         self.keep_copy();
+        // A set that its primary was about to enter must not count on data that this node changes from now on.
+        self.renew_copy();
         let epoch = self.election.epoch;
         let myself = self.state.myself_mut();
         if myself.config_epoch < epoch {
@@ -416,6 +438,10 @@ impl Machine {
         if node.is_primary() {
             return Err("it is a master node".to_owned());
         }
+        let map = self.state.map();
+        if map.is_on() && node.contact.sync.is_none_or(|sync| sync.version < map.version) {
+            return Err("it does not know the latest shard map".to_owned());
+        }
         match node.primary {
             Some(primary) => self.may_replace(primary, header)?,
             // This node has joined after that primary had lost its address, so nobody has introduced the two.
@@ -425,6 +451,9 @@ impl Machine {
         let left_ms = self.siblings_backed_ms(now, sender);
         if left_ms > 0 {
             return Err(format!("can't vote about this master before {left_ms} milliseconds"));
+        }
+        if self.governs_any(&header.slots) {
+            return Ok(());
         }
         let newer = header.slots.iter().find_map(|slot| {
             let owner = self.state.node(self.state.owner(slot)?);
@@ -444,7 +473,7 @@ impl Machine {
 
     /// Whether the sender of this request for votes may take the place of its primary. The error says why not.
     fn may_replace(&self, primary: NodeIndex, header: &Header) -> Result<(), String> {
-        if !self.state.node(primary).has_failed() && !header.is_ordered {
+        if !self.state.node(primary).has_failed() && !header.is_ordered && !self.is_out_of_set(primary) {
             return Err("its master is up".to_owned());
         }
         let is_claimed = |slots: &SlotSet| !slots.without(&self.state.unclaimed.slots()).is_empty();
@@ -483,6 +512,7 @@ impl Machine {
             Obstacle::Delay => "Waiting the delay before I can start a new failover.",
             Obstacle::Expired => "Failover attempt expired.",
             Obstacle::Votes => "Waiting for votes, but majority still not reached.",
+            Obstacle::Map => "Waiting for a majority to store this node as the master in the shard map.",
         };
         tracing::info!("Currently unable to failover: {line}");
         if matches!(obstacle, Obstacle::Votes | Obstacle::Expired) {

@@ -33,6 +33,13 @@ impl Machine {
     pub fn note_grants(&mut self, grants: Vec<Grant>) {
         let (before, granted) = (slots_of(&self.grants), slots_of(&grants));
         self.grants = grants;
+        if self.grants.is_empty() {
+            self.forget_revoked_grants();
+        }
+        if self.state.own_set().is_some() {
+            // The shard map decides who has the slots.
+            return;
+        }
         let own = self.state.myself().slots().cloned().unwrap_or_default();
         // Nobody has taken these: they are claimed again.
         let back = before.without(&granted).common(&own).without(&self.state.uncertain);

@@ -29,7 +29,12 @@ mod faults;
 mod gossip;
 mod grants;
 mod handover;
+mod in_sync;
+mod leases;
 mod manual_failover;
+mod map_changes;
+mod map_moves;
+mod map_roles;
 mod meetings;
 mod open_slots;
 mod orders;
@@ -42,6 +47,7 @@ mod roles;
 mod settle;
 mod shards;
 mod slots;
+mod sync_status;
 mod taken;
 
 pub use claims::ClaimRefusal;
@@ -49,10 +55,13 @@ pub use data::{DataFacts, UpstreamFacts};
 pub use faults::{BusFaults, PacketFilter};
 pub use grants::Grant;
 pub use handover::Heir;
+pub use in_sync::ReplicaFacts;
 pub use manual_failover::FailoverKind;
+pub use map_changes::SyncObstacle;
 pub use meetings::MeetRefusal;
-pub use orders::{FailoverRefusal, ForgetRefusal, ReplicateRefusal, SetSlot, SetSlotRefusal};
+pub use orders::{FailoverRefusal, ForgetRefusal, LeaveRefusal, ReplicateRefusal, SetSlot, SetSlotRefusal};
 pub use peers::standstill_ms;
+pub use sync_status::{SyncProgress, SyncStatus};
 
 #[cfg(test)]
 mod data_tests;
@@ -67,14 +76,17 @@ use super::message::{KINDS_COUNT, Kind};
 use super::node::NodeIndex;
 use super::slot_changes::SlotChanges;
 use super::state::ClusterState;
+use super::sync::StoredSync;
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
+use crate::base::member::CopyId;
 use crate::base::random::Random;
 use crate::base::slot::{Slot, SlotSet};
 use abandoned::Abandoned;
 use data::OwnData;
 use election::Election;
 use handover::Handover;
+use in_sync::SyncState;
 use manual_failover::ManualFailover;
 use open_slots::Reported;
 use presence::Presence;
@@ -167,6 +179,8 @@ pub enum Action {
     SyncFiles,
     /// Delete the keys of these slots, which belong to another node now.
     DropKeys(Box<SlotSet>),
+    /// The shard map has a new version, which may decide on slots that are moving.
+    MapChanged,
     /// Write these changes of open slots to the replication stream.
     ReportSlots(SlotChanges),
     /// Send a message to the subscribers on this node. A client of another node has published it.
@@ -225,6 +239,7 @@ pub struct Machine {
     recovery: Option<Recovery>,
     presence: Presence,
     data: OwnData,
+    sync: SyncState,
     random: Random,
     ticks: u64,
     ticked_ms: u64,
@@ -278,6 +293,7 @@ struct Copy {
     following: Option<Following>,
     reported: Reported,
     manual: Option<ManualFailover>,
+    sync: in_sync::Undo,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -295,8 +311,17 @@ impl Machine {
         }
         state.begin(now.ms);
         let first_ping = random.next_u64() >> 32;
+        if state.sync.copy == CopyId::NONE {
+            state.sync.copy = CopyId::random(&mut random);
+        }
+        let mut sync = SyncState::default();
+        // The last process may have proposed the next version.
+        sync.proposer.proposed = state.map().version + 1;
+        state.outlook.is_unconfirmed = state.own_set().is_some();
+        sync.fence = state.own_set().map(|_| sync.proposer.proposed);
         Machine {
             state,
+            sync,
             links: BTreeMap::new(),
             last_link: 0,
             banned: BTreeMap::new(),
@@ -385,10 +410,11 @@ impl Machine {
         self.copy = None;
     }
 
-    /// Whether an order must be on the disk at once, because it has changed an epoch.
+    /// Whether an order must be on the disk at once, because it has changed an epoch or a vote on the shard map.
     pub fn must_sync(&self) -> bool {
         let epochs = |state: &ClusterState| (state.current_epoch(), state.myself().config_epoch);
-        self.copy.as_deref().is_none_or(|copy| epochs(&copy.state) != epochs(&self.state))
+        let differs = |copy: &Copy| epochs(&copy.state) != epochs(&self.state) || copy.state.sync != self.state.sync;
+        self.copy.as_deref().is_none_or(differs)
     }
 
     /// Notes that nodes.conf will contain the state before other nodes hear of it. It may not be on the disk by then.
@@ -406,7 +432,12 @@ impl Machine {
     /// hear of them. The other changes are saved later. Returns true if the step's actions were dropped.
     pub fn not_saved(&mut self) -> bool {
         let Some(copy) = self.copy.take() else { return false };
+        // Data that were lost stay lost.
+        let StoredSync { copy: own_copy, stopped_at, delays_fsync, .. } = self.state.sync;
         (self.state, self.following, self.reported) = (copy.state, copy.following, copy.reported);
+        (self.state.sync.copy, self.state.sync.stopped_at) = (own_copy, stopped_at);
+        self.state.sync.delays_fsync = delays_fsync;
+        self.sync.restore(copy.sync);
         // A CLUSTER FAILOVER that is answered with an error must not go on: the primary has not been asked.
         if self.state.myself().is_replica() {
             self.manual = copy.manual;
@@ -431,7 +462,8 @@ impl Machine {
     fn keep_copy(&mut self) {
         if self.copy.is_none() {
             let (state, following, reported) = (self.state.clone(), self.following.clone(), self.reported.clone());
-            self.copy = Some(Box::new(Copy { state, following, reported, manual: self.manual.clone() }));
+            let (manual, sync) = (self.manual.clone(), self.sync.undo());
+            self.copy = Some(Box::new(Copy { state, following, reported, manual, sync }));
         }
         self.is_unsaved = true;
     }

@@ -10,6 +10,7 @@ use super::super::state::{EpochRefusal, Reset, SlotOrder};
 use super::manual_failover::FailoverKind;
 use super::{Action, Ban, BusStats, LinkId, Machine, Now};
 use crate::base::hex::HexId;
+use crate::base::leadership::Condition;
 use crate::base::slot::{Slot, SlotSet};
 
 /// Why CLUSTER FORGET is refused.
@@ -20,6 +21,8 @@ pub enum ForgetRefusal {
     MyPrimary,
     /// It may be about to claim slots that this node has granted to it.
     GrantedTarget,
+    /// The shard map gives it slots. Only a node that knows it can take them over.
+    LeadsSet,
 }
 
 /// Why CLUSTER REPLICATE is refused.
@@ -30,6 +33,18 @@ pub enum ReplicateRefusal {
     Replica,
     /// This node is a primary with slots or keys.
     NotEmpty,
+    Needed(LeaveRefusal),
+}
+
+/// Why a node may not leave its shard in `replication-mode sync`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaveRefusal {
+    /// It may have the last copy of its in-sync set's data.
+    LastMember,
+    /// It has proposed to take slots, and that may still be chosen.
+    TakesSlots,
+    /// It is the primary of a set and has lost its data. With the same id and no map, the members would copy it.
+    LostData,
 }
 
 /// Why CLUSTER FAILOVER is refused.
@@ -38,6 +53,11 @@ pub enum FailoverRefusal {
     Primary,
     PrimaryUnknown,
     PrimaryDown,
+    /// The order could lose acknowledged writes of an in-sync set, and does not accept that.
+    NotInSync,
+    NeedsVoters,
+    /// The node loads its primary's data, and has only a part of them.
+    Loading,
 }
 
 /// CLUSTER SETSLOT's forms, with the other node.
@@ -63,6 +83,8 @@ pub enum SetSlotRefusal {
     HandingOver,
     /// This node was cut off and may have been replaced.
     CutOff,
+    /// The shard map decides on the slot, or on this node's slots.
+    InSyncMode,
 }
 
 impl Machine {
@@ -79,9 +101,11 @@ impl Machine {
     /// Takes over changed settings.
     pub fn follow_settings(&mut self, settings: &ClusterSettings) {
         self.has_news |= self.state.settings.announced != settings.announced;
+        self.has_news |= self.state.settings.wants_sync != settings.wants_sync;
         if self.state.follow(settings) {
             self.changed();
         }
+        self.note_fsync_policy();
     }
 
     /// Takes note of where this node's cores are reached, and which slots they have.
@@ -110,6 +134,9 @@ impl Machine {
         if self.awaits_claim_of(index) {
             return Err(ForgetRefusal::GrantedTarget);
         }
+        if self.state.map().led_by(id).is_some_and(|shard| !shard.slots.is_empty()) {
+            return Err(ForgetRefusal::LeadsSet);
+        }
         let until_ms = now.ms + self.state.settings.ban_ms;
         self.banned.insert(*id, Ban { until_ms, told_up_to: Some(LinkId(self.last_link)) });
         self.remove_node(index);
@@ -132,8 +159,36 @@ impl Machine {
         if myself.is_primary() && (myself.slots_count() > 0 || has_keys) {
             return Err(ReplicateRefusal::NotEmpty);
         }
+        if self.state.node(index).shard != myself.shard {
+            self.may_leave_shard().map_err(ReplicateRefusal::Needed)?;
+        }
         self.become_replica_of(now, index);
         Ok(())
+    }
+
+    /// Whether this node may give up its data to follow another shard, or none.
+    ///
+    /// # Errors
+    /// Acknowledged writes could be lost by that.
+    pub fn may_leave_shard(&self) -> Result<(), LeaveRefusal> {
+        match () {
+            () if self.may_be_last_member() => Err(LeaveRefusal::LastMember),
+            () if self.has_proposed_move() => Err(LeaveRefusal::TakesSlots),
+            () => Ok(()),
+        }
+    }
+
+    /// Whether CLUSTER RESET may run. A last member may be reset, or no cluster could be taken apart.
+    ///
+    /// # Errors
+    /// Other nodes would lose acknowledged writes.
+    pub fn may_reset(&self, is_hard: bool) -> Result<(), LeaveRefusal> {
+        let has_members = self.in_sync_replicas_count().is_some_and(|count| count > 0);
+        match () {
+            () if self.has_proposed_move() => Err(LeaveRefusal::TakesSlots),
+            () if !is_hard && has_members && self.has_lost_data() => Err(LeaveRefusal::LostData),
+            () => Ok(()),
+        }
     }
 
     /// CLUSTER REPLICATE NO ONE: a replica deletes its keys, and becomes a primary without slots in a new shard. A
@@ -148,6 +203,7 @@ impl Machine {
         self.close_all_slots();
         self.set_as_primary(NodeIndex::MYSELF);
         self.state.myself_mut().shard = HexId::random(&mut self.random);
+        self.renew_copy();
         self.actions.push(Action::DropKeys(Box::new(SlotSet::full())));
         self.has_news = true;
     }
@@ -168,8 +224,40 @@ impl Machine {
         if kind == FailoverKind::Ordered && (leader.has_failed() || !is_reachable) {
             return Err(FailoverRefusal::PrimaryDown);
         }
+        if kind == FailoverKind::Takeover && self.state.map().is_on() {
+            return Err(FailoverRefusal::NeedsVoters);
+        }
+        // After an ordered failover the replica has everything. It joins the set while it catches up.
+        if kind == FailoverKind::Force && self.is_in_sync() == Some(false) {
+            return Err(FailoverRefusal::NotInSync);
+        }
         self.begin_manual_failover(now, kind);
         Ok(())
+    }
+
+    /// CLUSTER FAILOVER FORCE or TAKEOVER with ACCEPT-DATA-LOSS: this node leads its shard with the data that it has.
+    ///
+    /// # Errors
+    /// This node leads already, or cannot take over.
+    pub fn fail_over_with_loss(&mut self, now: Now, kind: FailoverKind) -> Result<(), FailoverRefusal> {
+        let is_replica = self.state.myself().is_replica();
+        if !self.state.map().is_on() || kind == FailoverKind::Force && is_replica && self.is_in_sync() != Some(false) {
+            return self.fail_over(now, kind);
+        }
+        if !is_replica && self.is_in_sync() != Some(false) {
+            return Err(FailoverRefusal::Primary);
+        }
+        if self.condition() == Condition::Loading {
+            return Err(FailoverRefusal::Loading);
+        }
+        self.shard_of_own(0).ok_or(FailoverRefusal::PrimaryUnknown)?;
+        self.override_set(now, kind == FailoverKind::Force);
+        Ok(())
+    }
+
+    /// Whether ADDSLOTS, DELSLOTS and FLUSHSLOTS may change these slots: the shard map must not be concerned.
+    pub fn may_order_slots(&self, slots: &SlotSet) -> bool {
+        self.state.own_set().is_none() && !self.governs_any(slots)
     }
 
     /// CLUSTER ADDSLOTS and DELSLOTS: carries out what `ClusterState::pick` let pass.
@@ -198,7 +286,14 @@ impl Machine {
             return Err(SetSlotRefusal::CutOff);
         }
         let is_mine = self.state.owner(slot) == Some(NodeIndex::MYSELF);
+        let is_governed = self.governs_any(&std::iter::once(slot).collect());
+        let is_fixed = is_governed || self.state.own_set().is_some();
         match form {
+            SetSlot::Node(id) if is_governed && self.state.owner(slot) == self.state.find(&id) => return Ok(()),
+            SetSlot::Node(id) if is_governed || is_fixed && id == self.state.myself().id => {
+                return Err(SetSlotRefusal::InSyncMode);
+            }
+            SetSlot::Migrating(_) | SetSlot::Importing(_) if is_fixed => return Err(SetSlotRefusal::InSyncMode),
             SetSlot::Migrating(_) if !is_mine => return Err(SetSlotRefusal::NotOwner),
             SetSlot::Importing(_) if is_mine => return Err(SetSlotRefusal::AlreadyOwner),
             SetSlot::Migrating(id) | SetSlot::Importing(id) => {
@@ -357,6 +452,8 @@ impl Machine {
         self.abandoned = Default::default();
         self.close_all_slots();
         self.state.reset(reset);
+        self.sync = Default::default();
+        self.renew_copy();
         if was_replica {
             self.actions.push(Action::DropKeys(Box::new(SlotSet::full())));
         }

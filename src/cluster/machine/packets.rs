@@ -65,7 +65,12 @@ impl Machine {
                 self.handle_takeover_request(now, sender);
             }
             (Body::ManualFailoverStart, Some(sender)) => self.begin_handing_over(now, sender),
+            (Body::Sync(message), Some(sender)) => self.handle_sync_message(now, (link, sender), &header, *message),
             (Body::Module | Body::Unknown(_), _) => {}
+        }
+        if let Some(sender) = sender.and_then(|_| self.state.find(&header.sender)) {
+            self.tell_version(now, link, sender);
+            self.end_promise_to(sender);
         }
     }
 
@@ -145,7 +150,7 @@ impl Machine {
             }
         }
         let Some(sender) = sender.filter(|sender| *sender != NodeIndex::MYSELF) else { return };
-        let is_late = self.is_late(now, sender, header);
+        let is_late = self.is_late(now, sender, header) || self.is_of_other_map(header);
         if !is_late {
             self.note_failover_of_primary(now, sender, header);
             self.note_config_epoch(sender, header);

@@ -34,6 +34,7 @@ impl Machine {
         self.forget_taken(now);
         self.tick_meetings(now);
         self.find_partners(now);
+        self.reapply_map(now);
         self.state.indexes().skip(1).for_each(|node| self.connect_if_needed(now, node));
         if self.ticks.is_multiple_of(TICKS_PER_SECOND) && !self.faults.is_random_ping_disabled {
             self.ping_a_quiet_one(now);
@@ -84,6 +85,7 @@ impl Machine {
         if self.state.doubt(now.ms) {
             self.is_unpublished = true;
         }
+        self.excuse_followers(now);
         // Its votes may be too old: others may have won since.
         self.forget_election();
     }

@@ -32,8 +32,17 @@ impl Machine {
     /// This node has started from `files`, and `note_start` has told its keys. If it is a primary and the files may
     /// lack writes, it first finds out whether a replica has them.
     pub fn begin_recovery(&mut self, now: Now, files: Files) {
-        self.data.are_files_judged = true;
-        if files != Files::Complete && self.state.leads_data() && self.own_replicas().next().is_some() {
+        self.data.files = Some(files);
+        self.judge_copy(files);
+        self.assume_promise(now);
+        if files != Files::Complete && self.state.own_set().is_none() {
+            self.look_for_newer_data(now, files);
+        }
+    }
+
+    /// Serves nothing until it is known whether a replica has more than the `files` that this node has started from.
+    pub(super) fn look_for_newer_data(&mut self, now: Now, files: Files) {
+        if self.state.leads_data() && self.own_replicas().next().is_some() {
             let has_keys = !self.has_started_empty();
             let own_data = Predecessor::Restarted { files, has_keys, last_history: self.state.last_history };
             self.recovery = Some(Recovery { own_data, begun_ms: now.ms, asked: None });
@@ -43,7 +52,7 @@ impl Machine {
 
     /// Whether this primary waits for a replica that may have newer data. No replica may copy it meanwhile.
     pub fn has_lost_data(&self) -> bool {
-        self.recovery.is_some()
+        self.recovery.is_some() || self.state.own_set().is_some_and(|shard| shard.primary() != self.own_member())
     }
 
     /// Whether this node serves its data as a primary, or follows the node that does.
@@ -119,7 +128,7 @@ impl Machine {
         if self.recovery.take().is_some() {
             (self.is_unjudged, self.is_unpublished) = (true, true);
         }
-        self.state.outlook.has_lost_data = false;
+        self.state.outlook.has_lost_data = self.has_lost_data();
         self.note_last_history();
     }
 }

@@ -14,7 +14,7 @@ impl Machine {
     pub(super) fn consider_migration(&mut self, now: Now) {
         let myself = self.state.myself();
         let Some(own) = myself.primary.filter(|_| myself.is_replica()) else { return };
-        if !self.state.settings.allow_replica_migration {
+        if !self.state.settings.allow_replica_migration || self.is_needed_in_set() {
             return;
         }
         let mut most = 0;
@@ -27,6 +27,7 @@ impl Machine {
             let is_orphaned = is_working_primary
                 && replicas == 0
                 && node.slots_count() > 0
+                && !node.contact.lifecycle.has_lost_data
                 && node.flags.has(NodeFlags::MIGRATE_TO)
                 && index != NodeIndex::MYSELF;
             let orphaned_ms = &mut self.state.node_mut(index).contact.orphaned_ms;

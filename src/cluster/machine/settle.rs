@@ -9,8 +9,10 @@ impl Machine {
     pub fn settle(&mut self, now: Now) {
         self.tend_manual_failover(now);
         self.tend_election(now);
+        self.tend_sync(now);
         self.drop_lost_slots();
         self.follow_primary();
+        self.report_new_map();
         if self.is_unpublished {
             self.report_open_slots();
         }

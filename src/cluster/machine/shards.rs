@@ -135,7 +135,8 @@ impl Machine {
             self.state.replace_partner(replaced, successor);
             self.changed();
         }
-        if self.state.leader_of(NodeIndex::MYSELF).is_some_and(|leader| self.has_replaced(successor, leader)) {
+        let leader = self.state.leader_of(NodeIndex::MYSELF).filter(|_| self.state.shard_set().is_none());
+        if leader.is_some_and(|leader| self.has_replaced(successor, leader)) {
             self.follow_new_primary(now, successor);
         }
     }
@@ -152,7 +153,7 @@ impl Machine {
         new.shard == old.shard && new.is_primary() && old.is_primary() && is_ahead && is_certain
     }
 
-    fn follow_new_primary(&mut self, now: Now, primary: NodeIndex) {
+    pub(super) fn follow_new_primary(&mut self, now: Now, primary: NodeIndex) {
         let node = self.state.node(primary);
         tracing::info!(
             "Configuration change detected. Reconfiguring myself as a replica of {} ({})",
@@ -170,7 +171,7 @@ impl Machine {
             let keeps_id = node.config_epoch > myself.config_epoch || !node.contact.is_kin;
             node.shard == myself.shard && node.slots_count() > 0 && is_up(node) && keeps_id
         };
-        let is_settled = !self.may_have_lost_slots() && !self.may_lack_keys(now);
+        let is_settled = !self.may_have_lost_slots() && !self.may_lack_keys(now) && self.state.own_set().is_none();
         if !self.votes() || !is_settled || !self.state.nodes().iter().skip(1).any(is_rival) {
             self.shares_shard_since_ms = None;
             return;

@@ -85,7 +85,13 @@ impl Machine {
             self.abandoned.forget(claimed);
             claimed.common(&own).iter().for_each(|slot| self.state.unclaimed.remove(slot));
         }
-        for slot in claimed.without(&own).iter() {
+        let governed = self.state.map().governed_slots();
+        // A server that does not know the map yields only to a higher epoch.
+        let is_rival = self.state.own_set().is_some_and(|shard| shard.slots.overlaps(claimed));
+        if is_rival && self.state.node(owner).contact.sync.is_none() && epoch >= self.state.myself().config_epoch {
+            self.claim_beyond(epoch);
+        }
+        for slot in claimed.without(&own).without(&governed).iter() {
             let before = self.state.owner(slot);
             if before.is_some_and(|before| !self.yields(now, slot, before, owner, epoch)) {
                 continue;
@@ -114,7 +120,7 @@ impl Machine {
         }
         // They stay its own here until another claims them: clients are better redirected than refused.
         if let Some(slots) = self.state.node(owner).slots().filter(|_| is_latest) {
-            let left_out = slots.without(claimed);
+            let left_out = slots.without(claimed).without(&governed);
             self.state.unclaimed.leave_out(&left_out, Epoch(0));
         }
         if let Some(before) = replaced {
@@ -220,7 +226,7 @@ impl Machine {
     pub(super) fn hear_update(&mut self, now: Now, id: HexId, epoch: Epoch, slots: &SlotSet) {
         let Some(index) = self.state.find(&id).filter(|index| *index != NodeIndex::MYSELF) else { return };
         let node = self.state.node(index);
-        if node.config_epoch >= epoch {
+        if node.config_epoch >= epoch || self.governs_any(slots) {
             return;
         }
         self.note_new_leader(now, index);

@@ -85,6 +85,8 @@ impl Rogue {
             kin: (self.below(2) == 0).then(|| Kin {
                 lifecycle: Default::default(),
                 revision: self.below(2) as u8,
+                map_version: 0,
+                wants_sync: false,
                 place: self.place(),
                 is_last_word: self.below(2) == 0,
                 stands_back: self.below(4) == 0,

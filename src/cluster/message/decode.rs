@@ -13,8 +13,8 @@ use super::layout::{
     EXTENSION_ALIGNMENT, EXTENSION_BYTES_MAX, EXTENSION_CLIENT_IPV4, EXTENSION_CLIENT_IPV6, EXTENSION_CLIENT_PORT,
     EXTENSION_CLIENT_TLS_PORT, EXTENSION_CORE_PORTS, EXTENSION_FORGOTTEN, EXTENSION_HEADER_BYTES, EXTENSION_HOSTNAME,
     EXTENSION_HUMAN_NAME, EXTENSION_ORDERED, EXTENSION_SHARD, EXTENSION_ZONE, HAS_EXTENSIONS, HAS_PLACE, KIN_MARK,
-    LAST_WORD, LEAVING, LOADING, LOST_DATA, ORDERED, ORDERED_BYTES, PACKET_BYTES_MAX, PAUSED, PREFIX_BYTES,
-    RESERVED_BYTES, SEEN_ALL_PRIMARIES, SIGNATURE, STANDS_BACK, STATE_OK, SYNCHRONISED, TOTAL_AT, VERSION,
+    KIND_SYNC, LAST_WORD, LEAVING, LOADING, LOST_DATA, ORDERED, ORDERED_BYTES, PACKET_BYTES_MAX, PAUSED, PREFIX_BYTES,
+    RESERVED_BYTES, SEEN_ALL_PRIMARIES, SIGNATURE, STANDS_BACK, STATE_OK, SYNCHRONISED, TOTAL_AT, VERSION, WANTS_SYNC,
 };
 use super::{
     Body, Extensions, GOSSIP_BYTES, Gossip, GossipNode, HEADER_BYTES, Header, IP_BYTES, Kind, Message, OrderedSlots,
@@ -26,6 +26,7 @@ use crate::base::words::is_bare;
 use crate::cluster::core_ports::{CorePorts, MOVED_TOLD_MAX};
 use crate::cluster::node::{Epoch, NodeFlags};
 use crate::cluster::standing::{Kin, Lifecycle};
+use crate::cluster::sync::message::SyncMessage;
 
 /// Why bytes are no packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +95,10 @@ pub fn decode(packet: &[u8]) -> Result<Message, Damage> {
     let mut fields = Fields(packet);
     let (header, frame) = header(&mut fields)?;
     let body = match Kind::ALL.get(usize::from(frame.kind)) {
+        None if frame.kind == KIND_SYNC => {
+            let message = SyncMessage::parse(fields.0).map(Box::new);
+            return Ok(Message { header, body: message.map_or(Body::Unknown(KIND_SYNC), Body::Sync) });
+        }
         // What it has behind the header, only later versions know.
         None => return Ok(Message { header, body: Body::Unknown(frame.kind) }),
         Some(kind) => body(*kind, &frame, &mut fields)?,
@@ -167,7 +172,9 @@ fn kin(mut reserved: Fields<'_>) -> Result<Option<Kin>, Damage> {
     };
     let [revision] = *reserved.array()?;
     let (is_last_word, stands_back) = (flags & LAST_WORD != 0, flags & STANDS_BACK != 0);
-    Ok(Some(Kin { place, is_last_word, stands_back, lifecycle, revision }))
+    let sync = reserved.u32()?;
+    let (map_version, wants_sync) = (sync & !WANTS_SYNC, sync & WANTS_SYNC != 0);
+    Ok(Some(Kin { place, is_last_word, stands_back, lifecycle, revision, map_version, wants_sync }))
 }
 
 fn primary(bytes: &[u8]) -> Result<Option<HexId>, Damage> {

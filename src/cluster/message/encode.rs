@@ -5,9 +5,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::layout::{
     EXTENSION_ALIGNMENT, EXTENSION_BYTES_MAX, EXTENSION_CLIENT_IPV4, EXTENSION_CLIENT_IPV6, EXTENSION_CLIENT_PORT,
     EXTENSION_CLIENT_TLS_PORT, EXTENSION_CORE_PORTS, EXTENSION_FORGOTTEN, EXTENSION_HEADER_BYTES, EXTENSION_HOSTNAME,
-    EXTENSION_HUMAN_NAME, EXTENSION_ORDERED, EXTENSION_SHARD, EXTENSION_ZONE, HAS_EXTENSIONS, HAS_PLACE, KIN_BYTES,
-    KIN_MARK, LAST_WORD, LEAVING, LOADING, LOST_DATA, MODULE_BYTES, ORDERED, ORDERED_BYTES, PAUSED, PREFIX_BYTES,
+    EXTENSION_HUMAN_NAME, EXTENSION_ORDERED, EXTENSION_SHARD, EXTENSION_ZONE, HAS_EXTENSIONS, HAS_PLACE, KIN_MARK,
+    KIND_SYNC, LAST_WORD, LEAVING, LOADING, LOST_DATA, MODULE_BYTES, ORDERED, ORDERED_BYTES, PAUSED, PREFIX_BYTES,
     RESERVED_BYTES, SEEN_ALL_PRIMARIES, SIGNATURE, STANDS_BACK, STATE_FAIL, STATE_OK, SYNCHRONISED, TOTAL_AT, VERSION,
+    WANTS_SYNC,
 };
 use super::{
     Body, Extensions, GOSSIP_BYTES, Gossip, GossipNode, HEADER_BYTES, Header, IP_BYTES, Kind, Message, OrderedSlots,
@@ -51,7 +52,8 @@ impl Frame {
                 assert!(usize::from(*number) >= Kind::ALL.len(), "kind {number} is known");
                 *number
             }
-            known => known.kind().map(|kind| kind as u16).expect("only the kind above is unknown"),
+            Body::Sync(_) => KIND_SYNC,
+            known => known.kind().map(|kind| kind as u16).expect("only the kinds above have no `Kind`"),
         };
         let gossip = match body {
             Body::Ping(gossip) | Body::Pong(gossip) | Body::Meet(gossip) => Some(gossip),
@@ -83,6 +85,7 @@ fn body_bytes(body: &Body) -> usize {
         }
         Body::Update { .. } => 8 + HEX_ID_LEN + SLOT_BITMAP_BYTES,
         Body::Module => MODULE_BYTES,
+        Body::Sync(message) => message.to_string().len(),
         Body::VoteRequest | Body::Vote | Body::ManualFailoverStart | Body::Unknown(_) => 0,
     }
 }
@@ -180,7 +183,7 @@ fn write_kin(kin: &Kin, out: &mut BytesMut) {
     out.put_u64(place.history.0);
     out.put_u64(place.offset);
     out.put_u8(kin.revision);
-    out.put_bytes(0, RESERVED_BYTES - KIN_BYTES);
+    out.put_u32(kin.map_version | if kin.wants_sync { WANTS_SYNC } else { 0 });
 }
 
 fn write_body(body: &Body, frame: &Frame, out: &mut BytesMut) {
@@ -201,6 +204,7 @@ fn write_body(body: &Body, frame: &Frame, out: &mut BytesMut) {
         }
         // From no module, of no type, without data.
         Body::Module => out.put_bytes(0, MODULE_BYTES),
+        Body::Sync(message) => out.put_slice(message.to_string().as_bytes()),
         Body::VoteRequest | Body::Vote | Body::ManualFailoverStart | Body::Unknown(_) => {}
     }
 }

@@ -21,7 +21,8 @@
 //!             8 "slotcore", 1 flags: 1 the place follows, 2 the last word on a primary that has failed, 4 will not ask for votes,
 //!               8 is shutting down, 16 may lack writes after a start, 32 has seen all primaries since its start,
 //!               64 has synchronised since its start, 128 loads a full synchronisation;
-//!             8 mark of the history that its data are of, 8 offset in it, 5 zero bytes
+//!             8 mark of the history that its data are of, 8 offset in it, 1 revision,
+//!             4 version of its shard map, with the highest bit for `replication-mode sync`
 //! 2246     2  the other port for clients
 //! 2248     2  port of the bus
 //! 2250     2  flags of the sender
@@ -53,6 +54,7 @@
 //! publish, publishshard   4 bytes of the channel, 4 bytes of the message, channel, message
 //! update                  8 config epoch, 40 id, 2048 slots
 //! module                  8 id of the module, 4 bytes of the data, 1 type, data
+//! 0x5343                  a text: see `sync::message`
 //! all others              nothing
 //! ```
 
@@ -81,8 +83,12 @@ pub(super) const LOST_DATA: u8 = 16;
 pub(super) const SEEN_ALL_PRIMARIES: u8 = 32;
 pub(super) const SYNCHRONISED: u8 = 64;
 pub(super) const LOADING: u8 = 128;
-/// Bytes of all that it has there: the mark, the flags, the history, the offset and the revision.
-pub(super) const KIN_BYTES: usize = KIN_MARK.len() + 1 + 2 * 8 + 1;
+/// Bytes of all that it has there: the mark, the flags, the history, the offset, the revision and the map's version.
+pub(super) const KIN_BYTES: usize = KIN_MARK.len() + 1 + 2 * 8 + 1 + 4;
+pub(super) const WANTS_SYNC: u32 = 1 << 31;
+
+/// The kind of packets about `replication-mode sync`; far from the numbers that Redis and Valkey give out.
+pub(super) const KIND_SYNC: u16 = 0x5343;
 
 pub(super) const STATE_OK: u8 = 0;
 pub(super) const STATE_FAIL: u8 = 1;
@@ -121,6 +127,6 @@ const _: () = {
     let behind_slots = HEX_ID_LEN + IP_BYTES + 2 + RESERVED_BYTES + 3 * 2 + 1 + 3;
     assert!(before_slots == 80 && before_slots + SLOT_BITMAP_BYTES + behind_slots == HEADER_BYTES);
     assert!(GOSSIP_BYTES == HEX_ID_LEN + 2 * 4 + IP_BYTES + 5 * 2);
-    assert!(TOTAL_AT + 4 == PREFIX_BYTES && KIN_BYTES <= RESERVED_BYTES);
+    assert!(TOTAL_AT + 4 == PREFIX_BYTES && KIN_BYTES == RESERVED_BYTES);
     assert!(HEADER_BYTES.is_multiple_of(EXTENSION_ALIGNMENT) && GOSSIP_BYTES.is_multiple_of(EXTENSION_ALIGNMENT));
 };

@@ -18,6 +18,7 @@ use super::announced::Announced;
 use super::core_ports::CorePorts;
 use super::node::{Epoch, NodeFlags};
 use super::standing::Kin;
+use super::sync::message::SyncMessage;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
 
@@ -145,6 +146,8 @@ pub enum Body {
     ManualFailoverStart,
     /// Of Redis's modules; nothing here has a use for it.
     Module,
+    /// About `replication-mode sync`. Only sent to nodes that have shown that they know it.
+    Sync(Box<SyncMessage>),
     /// A kind of a later version, passed over.
     Unknown(u16),
 }
@@ -164,7 +167,7 @@ impl Body {
             Body::Update { .. } => Kind::Update,
             Body::ManualFailoverStart => Kind::ManualFailoverStart,
             Body::Module => Kind::Module,
-            Body::Unknown(_) => return None,
+            Body::Sync(_) | Body::Unknown(_) => return None,
         })
     }
 }

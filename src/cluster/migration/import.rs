@@ -23,6 +23,10 @@ impl Job {
             (Event::Demoted, State::CleaningUp) => self.leave_to_primary(now, acts),
             (_, State::CleaningUp) => {}
             (event, State::OccurringOnPrimary) => self.known_event(now, event, acts),
+            // The slots may be this node's already, so nothing else may end the job.
+            (event, _) if self.is_claiming && !matches!(event, Event::Claimed(_) | Event::Demoted) => {
+                self.is_linked &= event != Event::Lost;
+            }
             (Event::Heard(word), _) => self.source_says(now, word, stalls, acts),
             (Event::Data, _) => self.heard_ms = now.ms,
             (Event::Securing, _) => self.is_source_patient = true,
@@ -89,6 +93,7 @@ impl Job {
         if now.ms.saturating_sub(self.asked_ms) > CLAIM_WITHIN_MS {
             self.fail_import(now, "The grant came too late", acts);
         } else {
+            self.is_claiming = true;
             acts.push(Act::Claim);
         }
     }
@@ -99,6 +104,10 @@ impl Job {
             Event::Finished { succeeded, message } => {
                 self.message = message;
                 self.end_as(now, if succeeded { State::Success } else { State::Failed });
+            }
+            Event::Claimed(Ok(())) => {
+                acts.push(Act::TellEnd);
+                self.end_as(now, State::Success);
             }
             Event::Promoted => self.fail_import(now, "A failover occurred during slot import", acts),
             Event::Broken(why) => self.fail_import(now, &why, acts),

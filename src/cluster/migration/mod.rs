@@ -44,6 +44,9 @@
 //! after the grant comes back, and does not serve the slots before it knows what has become of them (`machine::grants`); nor does its replica,
 //! which is not voted for by those who have heard of the claim.
 //!
+//! In `replication-mode sync`, a change of the shard map takes the place of the claim and of the reclaim
+//! (`machine::map_moves`).
+//!
 //! A target's job is known to its replicas and files by the same words (ESTABLISH, FINISH), as `occurring-on-primary`: a replica hides the
 //! slots too, and when it is promoted, or a node starts and its files have no FINISH, the keys are dropped.
 
@@ -320,8 +323,9 @@ pub struct Job {
     /// Of a source: writes are held, until then if nothing comes of it; and when the grant is over.
     holds: bool,
     holds_until_ms: u64,
-    /// Of a target: when it has asked for the grant.
+    /// Of a target: when it has asked for the grant, and whether it waits to hear what has become of its claim.
     asked_ms: u64,
+    is_claiming: bool,
     /// Of a target: the source has said that it waits while the keys are made safe.
     pub is_source_patient: bool,
     /// The connection is there, as far as the job knows.
@@ -354,6 +358,7 @@ impl Job {
             holds: false,
             holds_until_ms: 0,
             asked_ms: 0,
+            is_claiming: false,
             is_source_patient: false,
             is_linked: false,
             is_cancelled: false,

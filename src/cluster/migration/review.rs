@@ -8,8 +8,16 @@ impl Jobs {
     /// Returns the events that follow from the state of the cluster, each with the name of its job.
     pub fn review(&self, state: &ClusterState) -> Vec<(HexId, Event)> {
         let is_replica = state.myself().is_replica();
+        let has_come = |job: &Job| state.own_set().is_some_and(|shard| shard.slots.overlaps(&job.slots));
         let event = |job: &Job| match (job.is_only_known(), is_replica) {
             (true, true) => None,
+            // Its predecessor may have proposed the move. The shard map says whether the slots have come.
+            (true, false)
+                if state.outlook.is_unconfirmed || state.outlook.has_lost_data && state.own_set().is_some() =>
+            {
+                None
+            }
+            (true, false) if has_come(job) => Some(Event::Claimed(Ok(()))),
             (true, false) => Some(Event::Promoted),
             // A source that has given all its slots away may be its target's replica by now.
             (false, true) if job.end == End::Export && owner(state, job) == Owner::Target => {

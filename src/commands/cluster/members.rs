@@ -5,7 +5,9 @@ use super::{migration, slots};
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::cluster::describe;
-use crate::cluster::machine::{FailoverKind, FailoverRefusal, ForgetRefusal, MeetRefusal, ReplicateRefusal};
+use crate::cluster::machine::{
+    FailoverKind, FailoverRefusal, ForgetRefusal, LeaveRefusal, Machine, MeetRefusal, ReplicateRefusal,
+};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::settings::BUS_PORT_OFFSET;
 use crate::commands::replication::upstream;
@@ -33,7 +35,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         arity: Arity::AtLeast(2),
         flags: ADMIN,
         summary: "Lets this replica take over from its primary.",
-        syntax: "[FORCE | TAKEOVER]",
+        syntax: "[<FORCE | TAKEOVER> [ACCEPT-DATA-LOSS]]",
         run: Run::OnFirstCore(fail_over),
         ..ROW
     },
@@ -147,15 +149,32 @@ fn forget(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         ForgetRefusal::Myself => refused("ERR I tried hard but I can't forget myself..."),
         ForgetRefusal::MyPrimary => refused("ERR Can't forget my master!"),
         ForgetRefusal::GrantedTarget => migration::EXPORT_IN_PROGRESS,
+        ForgetRefusal::LeadsSet => refused(
+            "ERR This master has slots and an in-sync set. If its shard is lost, let an empty node replicate it, and send \
+             that node CLUSTER FAILOVER FORCE ACCEPT-DATA-LOSS",
+        ),
     })?;
     cx.reply.ok();
     Ok(())
+}
+
+pub(super) fn leave_refusal(refusal: LeaveRefusal) -> CommandError {
+    refused(match refusal {
+        LeaveRefusal::LastMember => {
+            "ERR The master of this replica is down, so this may be the last copy of its in-sync set. Wait for the failover"
+        }
+        LeaveRefusal::TakesSlots => "ERR This node is about to take over imported slots. Please try again",
+        LeaveRefusal::LostData => {
+            "ERR This master has lost its data, and its replicas would copy it. Wait for the failover, or use CLUSTER RESET HARD"
+        }
+    })
 }
 
 /// CLUSTER REPLICATE (node-id | NO ONE).
 fn replicate(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     membership(cx)?;
     if args.len() == 4 && is_word(&args[2], "NO") && is_word(&args[3], "ONE") {
+        membership(cx)?.machine().may_leave_shard().map_err(leave_refusal)?;
         order(cx, |machine, _| machine.stop_replicating())?;
         cx.reply.ok();
         return Ok(());
@@ -169,6 +188,7 @@ fn replicate(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>) -> Co
         ReplicateRefusal::Myself => refused("ERR Can't replicate myself"),
         ReplicateRefusal::Replica => refused("ERR I can only replicate a master, not a replica."),
         ReplicateRefusal::NotEmpty => refused("ERR To set a master the node must be empty and without assigned slots."),
+        ReplicateRefusal::Needed(refusal) => leave_refusal(refusal),
     })?;
     // The cluster gives no order if the primary is the same, and a halted replica needs one.
     let halted = cx.core.node().replication.upstream.as_ref().filter(|upstream| upstream.needs_order());
@@ -195,11 +215,12 @@ fn replicas(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-/// CLUSTER FAILOVER [FORCE | TAKEOVER].
+/// CLUSTER FAILOVER [<FORCE | TAKEOVER> [ACCEPT-DATA-LOSS]].
 fn fail_over(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     membership(cx)?;
+    let accepts_loss = args.len() == 4 && is_word(&args[3], "ACCEPT-DATA-LOSS");
     let kind = match args.get(2) {
-        Some(_) if args.len() > 3 => return Err(unknown_or_wrong(args)),
+        Some(_) if args.len() > 3 && !accepts_loss => return Err(unknown_or_wrong(args)),
         None => FailoverKind::Ordered,
         Some(word) if is_word(word, "FORCE") => FailoverKind::Force,
         Some(word) if is_word(word, "TAKEOVER") => FailoverKind::Takeover,
@@ -211,11 +232,21 @@ fn fail_over(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
             "ERR This replica could not apply the command '{command}' of its master, so a failover would lose writes"
         )));
     }
-    order(cx, |machine, now| machine.fail_over(now, kind))?.map_err(|refusal| {
+    let fail_over = if accepts_loss { Machine::fail_over_with_loss } else { Machine::fail_over };
+    order(cx, |machine, now| fail_over(machine, now, kind))?.map_err(|refusal| {
         refused(match refusal {
             FailoverRefusal::Primary => "ERR You should send CLUSTER FAILOVER to a replica",
             FailoverRefusal::PrimaryUnknown => "ERR I'm a replica but my master is unknown to me",
             FailoverRefusal::PrimaryDown => "ERR Master is down or failed, please use CLUSTER FAILOVER FORCE",
+            FailoverRefusal::NotInSync => {
+                "ERR This replica is no member of the in-sync set, so it may lack acknowledged writes. To lose them, use \
+                 CLUSTER FAILOVER FORCE ACCEPT-DATA-LOSS"
+            }
+            FailoverRefusal::NeedsVoters => {
+                "ERR With replication-mode sync, a takeover without a majority may lose acknowledged writes. Use CLUSTER \
+                 FAILOVER FORCE, or CLUSTER FAILOVER TAKEOVER ACCEPT-DATA-LOSS"
+            }
+            FailoverRefusal::Loading => "LOADING Redis is loading the dataset in memory",
         })
     })?;
     cx.reply.ok();

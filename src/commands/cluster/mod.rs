@@ -399,6 +399,7 @@ fn reset(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<crate::engine::s
     if is_primary && slots::total(parts) != 0 {
         return Err(CommandError::text_static("ERR CLUSTER RESET can't be called with master nodes containing keys"));
     }
+    membership(cx)?.machine().may_reset(hard).map_err(members::leave_refusal)?;
     let random = &mut cx.core.random;
     let kind = match hard {
         true => Reset::Hard { id: HexId::random(random), shard: HexId::random(random) },
@@ -437,8 +438,9 @@ fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
             "    Forget who has the slots.",
             "DELSLOTSRANGE <start slot> <end slot> [<start slot> <end slot> ...]",
             "    Forget who has the slots of the ranges.",
-            "FAILOVER [FORCE|TAKEOVER]",
+            "FAILOVER [FORCE|TAKEOVER [ACCEPT-DATA-LOSS]]",
             "    Take over from this node's primary: with its help, without (force), or without anybody's (takeover).",
+            "    With replication-mode sync, a takeover that may lose acknowledged writes needs ACCEPT-DATA-LOSS.",
             "FORGET <node-id>",
             "    Remove a node from the known ones.",
             "GETKEYSINSLOT <slot> <count>",

@@ -19,6 +19,11 @@ use crate::engine::spec::{CommandResult, Part};
 use crate::keyspace::Key;
 use crate::resp::{Args, write_request};
 
+const IN_SYNC_MODE: CommandError = CommandError::text_static(
+    "ERR With replication-mode sync, slots move only as a whole, because a failover could lose keys otherwise. Use \
+     CLUSTER MIGRATESLOTS or slotcore cluster reshard",
+);
+
 /// CLUSTER ADDSLOTS slot [slot ...].
 pub fn add_slots(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     one_by_one(cx, args, SlotOrder::Assign)
@@ -71,6 +76,7 @@ fn by_ranges(cx: &mut FirstContext<'_>, args: &Args<'_>, order: SlotOrder) -> Co
 
 fn carry_out(cx: &mut FirstContext<'_>, order: SlotOrder, picked: &SlotSet) -> CommandResult {
     refuse_beside(cx.core.node().migrations.moving_any_of(picked))?;
+    membership(cx)?.machine().may_order_slots(picked).then_some(()).ok_or(IN_SYNC_MODE)?;
     super::order(cx, |machine, _| machine.order_slots(order, picked))?;
     cx.reply.ok();
     Ok(())
@@ -129,6 +135,7 @@ pub fn flush_slots(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>)
     }
     let own = membership(cx)?.state().myself().slots().cloned().unwrap_or_default();
     refuse_beside(cx.core.node().migrations.moving_any_of(&own))?;
+    membership(cx)?.machine().may_order_slots(&own).then_some(()).ok_or(IN_SYNC_MODE)?;
     super::order(cx, |machine, _| machine.release_own_slots())?;
     cx.reply.ok();
     Ok(())
@@ -283,6 +290,7 @@ fn set_slot_refusal(refusal: SetSlotRefusal, args: &Args<'_>) -> CommandError {
         SetSlotRefusal::CutOff => CommandError::text_static(
             "ERR This node was cut off from the majority and may have been replaced. Please try again when the cluster is up.",
         ),
+        SetSlotRefusal::InSyncMode => IN_SYNC_MODE,
         SetSlotRefusal::TargetIsReplica => CommandError::text_static("ERR Target node is not a master"),
         SetSlotRefusal::TargetIsMyself => CommandError::text_static("ERR Target node is myself"),
         SetSlotRefusal::HasKeys => CommandError::formatted(format!(

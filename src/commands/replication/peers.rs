@@ -1,6 +1,7 @@
 //! What replicas say: REPLCONF, PSYNC and SYNC.
 
 use crate::base::hex::HexId;
+use crate::base::member::CopyId;
 use crate::base::number::parse_i64;
 use crate::base::version::REDIS_VERSION;
 use crate::base::words::split_words;
@@ -197,7 +198,8 @@ fn is_valkey_9(version: &[u8]) -> bool {
     version.split(|byte| *byte == b'.').next().and_then(parse_i64).is_some_and(|major| major >= 9)
 }
 
-/// REPLCONF ACK place [FACK place]: what a replica has applied, and what of it is on its disk.
+/// REPLCONF ACK place [FACK place] [COPY id SAFE place]: what a replica has applied, what of it is on its disk, and what
+/// counts for the in-sync set.
 fn acked(cx: &mut Context<'_>, args: &Args<'_>) {
     let place = |at: usize| args.get(at).and_then(parse_i64).and_then(|place| u64::try_from(place).ok());
     let has_durable = args.get(3).is_some_and(|word| is_word(word, "FACK"));
@@ -207,7 +209,12 @@ fn acked(cx: &mut Context<'_>, args: &Args<'_>) {
     }
     let (id, now) = (cx.caller.client.id, cx.core.clock.monotonic());
     if let Some(mut core) = cx.core.require_first() {
-        let has_snapshot = core.node_mut().replication.replicas.acked(id, applied, durable, now);
+        let replicas = &mut core.node_mut().replication.replicas;
+        let has_snapshot = replicas.acked(id, applied, durable, now);
+        let at = if has_durable { 5 } else { 3 };
+        let copy = args.get(at + 1).filter(|_| is_word(&args[at], "COPY"));
+        let copy = copy.and_then(|copy| CopyId::parse(std::str::from_utf8(copy).ok()?));
+        copy.zip(place(at + 3)).into_iter().for_each(|(copy, safe)| replicas.note_safe(id, copy, safe));
         core.effects.push(Effect::ReplicaAcked { client: cx.caller.client, has_snapshot });
     }
 }

@@ -4,6 +4,9 @@
 //! data (ports, folder, limits, log), and publishes the new snapshot, which every core has before the reply leaves.
 
 use crate::acl::DEFAULT_USER;
+use crate::cluster::machine::SyncObstacle;
+use crate::cluster::membership::SYNC_NEEDS_CLUSTER;
+use crate::config::ReplicationMode;
 use crate::config::{Change, Config, Requester, SetError, announced_ip};
 use crate::engine::accounts;
 use crate::engine::context::{Context, FirstContext};
@@ -11,6 +14,7 @@ use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::host::Host;
 use crate::engine::node::FirstCore;
+use crate::engine::node::Node;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::resp::Args;
 use crate::tls::{self, Credentials};
@@ -120,6 +124,9 @@ fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let requester = Requester { local: cx.caller.local, loading: cx.core.disk.loading };
     let node = cx.core.node_mut();
     let Change { config, changed } = node.config.set(&pairs, requester).map_err(refusal)?;
+    if changed.contains(&"replication-mode") && config.replication_mode == ReplicationMode::Sync {
+        check_sync_mode(node).map_err(|reason| refusal(SetError::failed("replication-mode", &reason)))?;
+    }
     let opens_folder = config.appendonly && !requester.loading && !node.persistence.append_only.has_folder;
     let credentials = load_credentials(&config, &changed).map_err(refusal)?;
     apply(&*node.host, &node.config, &config, &changed, opens_folder).map_err(refusal)?;
@@ -135,6 +142,14 @@ fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     cx.reply.ok();
     Ok(())
+}
+
+/// Whether the cluster could keep the promise of `replication-mode sync` once all its primaries have the setting.
+fn check_sync_mode(node: &Node) -> Result<(), String> {
+    match node.cluster.as_deref().ok_or(SYNC_NEEDS_CLUSTER)?.machine().sync_obstacle() {
+        Some(obstacle @ SyncObstacle::OtherServer(_)) => Err(obstacle.to_string()),
+        _ => Ok(()),
+    }
 }
 
 fn refusal(error: SetError) -> CommandError {

@@ -253,7 +253,10 @@ fn nothing_came(core: &mut Core, index: usize) {
         counts => counts,
     };
     nothing.write(&mut Reply::new(&mut reply, waiter.caller.resp));
-    let command = waiter.command;
+    let (command, client) = (waiter.command, waiter.caller.client);
+    if !waiter.wait.keys.is_empty() {
+        core.note_read(client, None);
+    }
     core.stats.called(command, 0, false, false);
     answer(core, At::own(core, index), reply, false);
 }

@@ -194,7 +194,12 @@ fn is_held_by_pause(core: &Core, client: &Client, spec: &CommandSpec, args: &Arg
     };
     let mut queue = queue_of_exec(client, spec).iter();
     let executes_writes = queue.any(|queued| writes(queued.command.spec(), &queued.args.as_args()));
-    core.pause.holds(writes(spec, args) || executes_writes, core.clock.unix()) && !client.monitor && !client.is_replica
+    // The primary of an in-sync set could not answer a read that runs while its successor is elected.
+    let reads = || spec.flags.has(Flags::READONLY) || spec.runs_script() || !queue_of_exec(client, spec).is_empty();
+    let is_too_late = core.commits.is_on && core.pause.holds_all_writes() && reads();
+    core.pause.holds(writes(spec, args) || executes_writes || is_too_late, core.clock.unix())
+        && !client.monitor
+        && !client.is_replica
 }
 
 /// The commands that this request is to run, if it is EXEC.
@@ -483,6 +488,10 @@ pub(super) fn place(
         _ if roams => Place::AllKeys,
         Some(slot) if spec.run.is_for_owner() => Place::Core(core.owners.owner(slot)),
         None if spec.is_publish() => publisher(),
+        // The reply could never leave, because this node is no member of its own in-sync set.
+        None if core.cluster.has_lost_data && core.commits.is_on && spec.flags.has(Flags::READONLY) => {
+            return Err(CommandError::ClusterDown);
+        }
         _ => place,
     };
     Ok(Placed { place, slot, is_slot_open })

@@ -217,7 +217,10 @@ pub fn is_held(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>
         |slot| unverified.as_ref().is_some_and(|slots| slots.contains(slot)) && core.cluster.open(slot).is_some();
     let is_one = |spec: &CommandSpec, args: &Args<'_>, slot: Option<Slot>| {
         let writes = spec.group != Group::PubSub && core.scripting.flags_of(spec, args).has_any(Flags::REPLICATES);
-        writes && held.as_ref().is_some_and(|held| slot.is_none_or(|slot| held.contains(slot)))
+        // With in-sync sets, reads must not show old values of a slot that its target already serves.
+        let shows_keys = slot.is_some() || spec.flags.has(Flags::READONLY) || spec.runs_script();
+        let reads = core.commits.is_on && shows_keys && spec.group != Group::PubSub;
+        (writes || reads) && held.as_ref().is_some_and(|held| slot.is_none_or(|slot| held.contains(slot)))
             || slot.is_some_and(is_unverified)
     };
     match spec.name {

@@ -264,6 +264,9 @@ impl Run {
         if spec.flags.has(Flags::WRITE) && slot.is_some_and(is_held) {
             return refused("-TRYAGAIN the script writes to a slot that is on its way to another node".to_owned());
         }
+        if core.commits.is_on && spec.group != Group::PubSub && slot.is_some_and(is_held) {
+            return refused("-TRYAGAIN the script reads a slot that is on its way to another node".to_owned());
+        }
         // Only now: a script whose writes were all refused can still be killed.
         self.has_written |= spec.flags.has(Flags::WRITE);
         Ok((command, slot))

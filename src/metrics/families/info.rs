@@ -219,6 +219,17 @@ pub(super) const FAMILIES: &[Family] = &[
         field("repl_write_limit_bytes_per_sec"),
         "Bytes a second that a slow replica lets this node write. 0 without a limit.",
     ),
+    gauge("sync_wanted", is("replication_mode", "sync"), "1 with the setting replication-mode sync."),
+    gauge("sync_on", is("sync_state", "on"), "Whether this node's shard loses no acknowledged write."),
+    gauge("sync_since_timestamp_seconds", field("sync_since"), "Unix time from which on that holds. 0 before."),
+    gauge("sync_set_version", field("sync_set_version"), "The version of the shard's in-sync set."),
+    gauge("sync_set_size", field("sync_set_size"), "Members of the shard's in-sync set, with its primary."),
+    gauge("sync_member", field("sync_member"), "Whether this node is in the in-sync set."),
+    counter(
+        "sync_closed_clients_total",
+        field("sync_closed_clients"),
+        "Clients closed because the outcome of their requests is unknown.",
+    ),
     counter("replication_syncs_total", SYNCS, "Synchronisations that replicas have asked for."),
     counter(
         "replication_errors_total",
@@ -263,6 +274,7 @@ pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
          mem_total_replication_buffers aof_buffer_length multiplexing_api expired_subkeys expired_subkeys_active",
     ),
     ("it is text, for which the probe and the orchestrator have their own labels", "readiness availability_zone"),
+    ("it is text, and the other metrics of the in-sync set have its figures", "sync_reason sync_set"),
     ("it is text, and sums up the metrics of the link, of loading and of a halt", "replica_condition"),
     (
         "it follows from other metrics",

@@ -59,6 +59,11 @@ pub(super) const FAMILIES: &[Family] = &[
         "Unix time at which a certificate in use expires.",
     ),
     histogram("aof_fsync_duration_seconds", computed(fsyncs), "Durations of the fsyncs of append-only files."),
+    histogram(
+        "sync_wait_duration_seconds",
+        Computed(&["sync_waits", "sync_waits_usec"], sync_waits),
+        "How long replies have waited for the in-sync set.",
+    ),
     // Cores.
     gauge(
         "core_snapshot_age_seconds",
@@ -208,6 +213,12 @@ fn certificates(scrape: &Scrape<'_>, out: &mut Samples) {
 fn fsyncs(scrape: &Scrape<'_>, out: &mut Samples) {
     if scrape.figures.config.appendonly {
         out.add_histogram(&[], &scrape.figures.stats.fsyncs, FSYNC_BOUNDS_NS);
+    }
+}
+
+fn sync_waits(scrape: &Scrape<'_>, out: &mut Samples) {
+    if scrape.figures.sync.version > 0 {
+        out.add_histogram(&[], &scrape.figures.stats.commit_waits, FSYNC_BOUNDS_NS);
     }
 }
 

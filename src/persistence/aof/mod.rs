@@ -11,7 +11,7 @@
 
 mod backlog;
 pub mod books;
-mod changed_slots;
+pub mod changed_slots;
 pub mod fault;
 pub mod files;
 pub mod format;

@@ -67,6 +67,8 @@ pub enum RecorderMessage {
         /// It begins an fsync for that at once, whatever `appendfsync` says.
         is_urgent: bool,
     },
+    /// The receiver sends `Durable` when everything that it has recorded so far is as safe as a reply needs it.
+    AwaitSafe(Asker),
     Durable {
         ticket: u32,
         has_files: bool,

@@ -95,6 +95,9 @@ pub struct Recorder<F, R> {
     durable_position: u64,
     /// The position for which the oldest reply waits, when that was first seen, and when last. In monotonic milliseconds.
     oldest_wait: Option<(u64, u64, u64)>,
+    /// The node may be a member of an in-sync set. A start takes its files for whole, so nothing is released that a failing
+    /// disk has refused.
+    pub is_member: bool,
 }
 
 impl<F, R> Default for Recorder<F, R> {
@@ -113,6 +116,7 @@ impl<F, R> Default for Recorder<F, R> {
             is_full: false,
             released_position: 0,
             oldest_wait: None,
+            is_member: false,
             durable_position: 0,
         }
     }
@@ -407,7 +411,9 @@ impl<F, R> Recorder<F, R> {
             self.is_full = !self.is_full;
             self.report(FileReport::IsFull(self.is_full));
         }
-        self.release(self.writer.durable_position(), self.writer.safe_position(), self.writer.released_position());
+        let is_refused = self.is_member && self.failure().is_some();
+        let released_position = if is_refused { self.released_position } else { self.writer.released_position() };
+        self.release(self.writer.durable_position(), self.writer.safe_position(), released_position);
         if self.writer.has_closed() {
             // Everything has been done that could be, so nobody waits for the disk any more.
             self.is_full = false;

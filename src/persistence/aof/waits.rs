@@ -12,6 +12,8 @@ pub enum Waiter {
     Client(u64),
     /// This node's primary.
     Primary,
+    /// This node's primary, for its in-sync set.
+    Set,
     /// The migration of this name, before this node takes its slots.
     Import(HexId),
     /// A manual failover, before this replica asks for votes.

@@ -65,6 +65,9 @@ struct Acks {
     /// Up to where the append-only files have the stream on the disk, and up to where the cores were asked about that.
     durable: Option<u64>,
     asked: Option<u64>,
+    /// In `replication-mode sync`: the same for what is as safe as `appendfsync` asks.
+    safe: Option<u64>,
+    asked_safe: Option<u64>,
 }
 
 /// The state of the machine, beside `Upstream` in the books.
@@ -417,6 +420,32 @@ impl Following {
         }
     }
 
+    /// Whether more of the stream is applied than [`Following::acknowledge_safely`] has covered. The log ends at `end`.
+    #[inline]
+    pub fn owes_safe_ack(&self, end: u64) -> bool {
+        self.client().is_some() && self.acks.asked_safe.is_none() && self.acks.safe < Some(self.applying.place(end))
+    }
+
+    /// Acknowledges everything that is applied, as soon as it is as safe as `appendfsync` asks.
+    pub fn acknowledge_safely(&mut self, cx: &mut Context<'_>) {
+        self.acks.asked_safe = Some(self.applying.place(cx.books.place_of_all()));
+        match cx.has_files {
+            true => cx.actions.push(Action::AwaitSafe),
+            false => self.is_safe(cx),
+        }
+    }
+
+    /// What the cores were asked about is as safe as `appendfsync` asks.
+    pub fn is_safe(&mut self, cx: &mut Context<'_>) {
+        if let Some(asked) = self.acks.asked_safe.take() {
+            self.acks.safe = Some(asked);
+            // The periodic acknowledgement also asks what is on the disk, so this one must not put it off.
+            let told_ms = self.acks.told_ms;
+            self.send_ack(cx, u64::MAX);
+            self.acks.told_ms = told_ms;
+        }
+    }
+
     /// Tells the primary what this node has up to a place, and asks the cores what is on the disk.
     fn acknowledge(&mut self, cx: &mut Context<'_>, up_to: u64) {
         self.send_ack(cx, up_to);
@@ -434,6 +463,8 @@ impl Following {
         let (durable, place) = (self.acks.durable.map(|durable| durable.min(place).to_string()), place.to_string());
         let mut words: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", place.as_bytes()];
         words.extend(durable.iter().flat_map(|durable| [&b"FACK"[..], durable.as_bytes()]));
+        let safe = cx.copy.zip(self.acks.safe).map(|(copy, safe)| (copy.to_string(), safe.to_string()));
+        words.extend(safe.iter().flat_map(|(copy, safe)| [&b"COPY"[..], copy.as_bytes(), b"SAFE", safe.as_bytes()]));
         let mut bytes = Vec::new();
         write_request(&mut bytes, words.into_iter());
         cx.actions.push(Action::Send(client, bytes));
@@ -465,8 +496,17 @@ mod tests {
         let books = &mut Replication::new(random, 1);
         books.follow(&Primary { host: "other".to_owned(), port: 1 }, clock.monotonic());
         let actions = Vec::new();
-        let cx =
-            &mut Context { books, config, clock, random, cores_count: 1, has_files: false, holds_acks: false, actions };
+        let cx = &mut Context {
+            books,
+            config,
+            clock,
+            random,
+            cores_count: 1,
+            has_files: false,
+            holds_acks: false,
+            copy: None,
+            actions,
+        };
         test(&mut Following::default(), cx);
     }
 

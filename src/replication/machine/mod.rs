@@ -1,13 +1,14 @@
 //! Replication as state machines of core 0: events in, actions out.
 //!
 //! - `serving`: this node's replicas, from PSYNC to the log. `feeding`: the log to their connections
-//! - `waits`: which writes of clients they have
+//! - `waits`: which writes of clients they have. `commit`: which ones the in-sync set has
 //! - `following`: the link to this node's primary. `applying`: how far the cores have applied its stream
 //! - `holds`: how writes come to a stop on all cores. `hand_over`: FAILOVER
 //!
 //! They share the books (`state::Replication`), which commands read too.
 
 mod applying;
+mod commit;
 mod feeding;
 mod following;
 pub mod hand_over;
@@ -16,6 +17,7 @@ mod serving;
 mod waits;
 
 pub use applying::{Applying, Ticket};
+pub use commit::{Commit, CommitPoint, CommitStage, CommitTerm, common_offset};
 pub use feeding::{Outputs, feed, output_limit};
 pub use following::{Following, FullSync};
 pub use holds::{CoreHolds, HoldMessage, Holds};
@@ -26,6 +28,7 @@ use super::state::{Hold, Replication};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::Clock;
 use crate::base::hex::HexId;
+use crate::base::member::CopyId;
 use crate::base::random::Random;
 use crate::config::{Config, Primary};
 
@@ -73,6 +76,8 @@ pub enum Action {
     CutStreamOff,
     /// Call [`Following::is_durable`] when everything that the cores have applied is on the disk.
     AwaitDurable,
+    /// Call [`Following::is_safe`] when everything that the cores have applied is as safe as `appendfsync` asks.
+    AwaitSafe,
 
     /// Tell all cores, this one last.
     TellCores(HoldMessage),
@@ -100,6 +105,8 @@ pub struct Context<'a> {
     /// This replica must acknowledge nothing for now. Its primary has failed, and a sibling may take over without what
     /// still comes.
     pub holds_acks: bool,
+    /// In `replication-mode sync`: the name of this node's data.
+    pub copy: Option<CopyId>,
     pub actions: Vec<Action>,
 }
 

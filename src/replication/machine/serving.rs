@@ -121,7 +121,10 @@ impl Serving {
             // Only from here on, because some tools send acknowledgements all the time.
             self.confirmed.insert(client_id);
         }
-        cx.tell_counts();
+        // Members of an in-sync set acknowledge every batch. Receipts would wake all cores as often, so they get the tick.
+        if cx.copy.is_none() || has_snapshot || cx.books.replicas.has_new_waiter {
+            cx.tell_counts();
+        }
     }
 
     /// The connection of a replica is gone.
@@ -166,13 +169,7 @@ impl Serving {
     pub fn begin_snapshot(&mut self, cx: &mut Context<'_>, delivery: Delivery) {
         let target = if delivery == Delivery::Stream { "replicas sockets" } else { "disk" };
         tracing::info!("Starting BGSAVE for SYNC with target: {target}");
-        if !cx.books.log.is_kept() && cx.books.upstream.is_none() {
-            // Nobody has read what came before, so it needs no name.
-            cx.books.history.replace(cx.random);
-            let (id, second) = (cx.books.history.id, HexId::ZEROS);
-            tracing::info!("Replication backlog created, my new replication IDs are '{id}' and '{second}'");
-        }
-        cx.books.log.keep();
+        cx.books.keep_log(cx.random);
         let waiting = cx.books.replicas.in_state(ReplicaState::WaitsForSnapshot);
         self.in_time = waiting.map(|replica| replica.client.id).collect();
     }
@@ -279,8 +276,12 @@ impl Serving {
         }
         if cx.books.upstream.is_none() {
             self.ping_if_due(cx);
-            give_unwanted_log_up(cx);
+            match cx.copy {
+                None => give_unwanted_log_up(cx),
+                Some(_) => cx.tell_counts(),
+            }
         }
+        cx.books.replicas.has_new_waiter &= cx.books.replicas.awaited_batch.is_some();
         // Without an empty line each second, a replica that waits would take the silence for a broken link.
         if std::mem::replace(&mut self.comforted_s, now.seconds()) != now.seconds() && !self.is_file_ready {
             let replicas = &cx.books.replicas;

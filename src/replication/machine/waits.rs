@@ -88,12 +88,20 @@ impl Waits {
         }
     }
 
+    /// The number up to which a replica at this offset has all batches.
+    pub fn number_at(&self, offset: u64) -> u64 {
+        self.checkpoints.number_at(offset)
+    }
+
     /// Returns the receipts of the online replicas, if they have changed. All cores must be told.
     pub fn new_receipts(&mut self, books: &Replication) -> Option<Vec<Receipt>> {
         self.are_receipts_stale = false;
         let online = || books.replicas.list.iter().filter(|replica| replica.state.is_online());
         let receipts: Vec<Receipt> = online().map(|replica| self.receipt_of(replica)).collect();
-        let least = online().filter_map(|replica| replica.acked_durable.or(replica.acked)).min();
+        let least_of = |replica: &Replica| {
+            replica.acked_durable.or(replica.acked).into_iter().chain(replica.safe.map(|(_, offset)| offset)).min()
+        };
+        let least = online().filter_map(least_of).min();
         self.checkpoints.forget_before(least.unwrap_or(0));
         (receipts != self.receipts).then(|| {
             self.receipts.clone_from(&receipts);

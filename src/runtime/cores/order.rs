@@ -56,7 +56,7 @@ impl Ticket {
 
 /// A set of cores that all cores may change.
 #[derive(Default)]
-struct SharedSet([AtomicU64; 2]);
+pub(super) struct SharedSet([AtomicU64; 2]);
 
 impl SharedSet {
     fn set(&self, core: CoreId, is_member: bool) {
@@ -65,7 +65,7 @@ impl SharedSet {
     }
 
     /// Like `set`, without a write if nothing changes. Only `core` itself may call this.
-    fn update(&self, core: CoreId, is_member: bool) {
+    pub(super) fn update(&self, core: CoreId, is_member: bool) {
         if self.get().contains(core) != is_member {
             self.set(core, is_member);
         }
@@ -76,7 +76,7 @@ impl SharedSet {
         CoreSet::from_bits(u128::from(self.0[0].load(SeqCst)) | u128::from(self.0[1].load(SeqCst)) << 64)
     }
 
-    fn take(&self) -> CoreSet {
+    pub(super) fn take(&self) -> CoreSet {
         let take = |word: &AtomicU64| if word.load(SeqCst) == 0 { 0 } else { word.swap(0, SeqCst) };
         CoreSet::from_bits(u128::from(take(&self.0[0])) | u128::from(take(&self.0[1])) << 64)
     }

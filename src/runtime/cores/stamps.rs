@@ -3,15 +3,29 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::base::core_id::CoreId;
+use super::order::SharedSet;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::stamp::Stamp;
 use crate::engine::stamps::StampBoard;
+use crate::replication::machine::CommitPoint;
 
 /// The node's counters.
 pub struct NodeStamps {
     drawn: Drawn,
     has_files: AtomicBool,
     cores: Vec<CoreLine>,
+    commit: CommitLine,
+    /// The cores that sleep until the commit point changes.
+    waiting: SharedSet,
+}
+
+/// The commit point, on cache lines of its own.
+#[derive(Default)]
+#[repr(align(128))]
+struct CommitLine {
+    number: AtomicU64,
+    lease_until_ms: AtomicU64,
+    lacks_copies: AtomicBool,
 }
 
 /// How many numbers have been drawn, on cache lines of their own.
@@ -35,7 +49,8 @@ struct CoreLine {
 impl NodeStamps {
     pub fn new(cores_count: usize) -> NodeStamps {
         let cores = (0..cores_count).map(|_| CoreLine::default()).collect();
-        NodeStamps { drawn: Drawn::default(), has_files: AtomicBool::new(false), cores }
+        let (drawn, has_files, commit, waiting) = Default::default();
+        NodeStamps { drawn, has_files, cores, commit, waiting }
     }
 }
 
@@ -73,6 +88,34 @@ impl StampBoard for CoreStamps {
         if self.node.has_files.load(Ordering::Relaxed) != has_files {
             self.node.has_files.store(has_files, Ordering::Release);
         }
+    }
+
+    fn last_for_log(&self) -> u64 {
+        Stamp::UNRECORDED + self.node.drawn.for_log.load(Ordering::Relaxed)
+    }
+
+    fn commit_point(&self) -> CommitPoint {
+        // The number comes first, so that the other two are at least as new.
+        let line = &self.node.commit;
+        let number = line.number.load(Ordering::SeqCst);
+        let lacks_copies = line.lacks_copies.load(Ordering::SeqCst);
+        CommitPoint { number, lacks_copies, lease_until_ms: line.lease_until_ms.load(Ordering::SeqCst) }
+    }
+
+    fn enter_commit_point(&self, point: CommitPoint) -> CoreSet {
+        let line = &self.node.commit;
+        line.lacks_copies.store(point.lacks_copies, Ordering::SeqCst);
+        line.lease_until_ms.store(point.lease_until_ms, Ordering::SeqCst);
+        line.number.store(point.number, Ordering::SeqCst);
+        self.node.waiting.take()
+    }
+
+    fn limit_lease(&self, until_ms: u64) {
+        self.node.commit.lease_until_ms.fetch_min(until_ms, Ordering::SeqCst);
+    }
+
+    fn await_commit_point(&self) {
+        self.node.waiting.update(self.id, true);
     }
 
     fn is_synced(&self, number: u64) -> bool {

@@ -42,6 +42,10 @@ pub enum Event {
     RelayedRecordsSafe { from: CoreId, position: u64 },
     /// All cores have fsynced what they had applied of the primary's stream, or there are no files.
     StreamFsynced { has_files: bool },
+    /// What all cores had applied of the primary's stream is as safe as `appendfsync` asks.
+    StreamSafe,
+    /// The batch of writes with this number is as safe in this core's file as `appendfsync` asks.
+    BatchWritten(u64),
     /// All cores have fsynced what this import had brought when its driver asked.
     ImportFsynced(HexId),
 
@@ -65,6 +69,8 @@ pub enum NodeEvent<'a> {
     FailoverEnded,
     /// This replica has all data of its primary, and takes over when they are on its disk.
     FailoverCaughtUp,
+    /// The shard map has a new version.
+    MapChanged,
     /// Slots have become, or are no longer, MIGRATING or IMPORTING.
     OpenSlotsChanged(&'a SlotChanges),
 
@@ -136,6 +142,8 @@ pub fn emit(host: &mut impl Host, event: Event) {
         Event::StreamFsynced { has_files } => {
             host.on_first(|host| replication::primary::on_stream_fsynced(host, has_files))
         }
+        Event::StreamSafe => host.on_first(|host| replication::primary::on_stream_safe(host)),
+        Event::BatchWritten(number) => replication::commit::on_batch_written(host, number),
         Event::ImportFsynced(job) => host.on_first(|host| migration::safeguard::on_fsynced(host, job)),
 
         Event::LoadingAsPrimary => replication::feed::keep_from_start(host),
@@ -145,7 +153,14 @@ pub fn emit(host: &mut impl Host, event: Event) {
 /// Delivers an event of core 0 to the driver that handles it.
 pub fn emit_on_first(host: &mut impl FirstHost, event: NodeEvent<'_>) {
     match event {
-        NodeEvent::ClusterTick => replication::holds::release_if_late(host),
+        NodeEvent::ClusterTick => {
+            replication::holds::release_if_late(host);
+            replication::commit::report_replicas(host);
+        }
+        NodeEvent::MapChanged => {
+            replication::publish_role(host);
+            migration::follow_map(host);
+        }
         NodeEvent::PrimaryAssigned { ip, port, is_heir } => replication::cluster::follow(host, ip, port, is_heir),
         NodeEvent::Promoted => replication::cluster::lead(host),
         NodeEvent::FailoverStarted { for_ms } => replication::holds::begin_for_cluster(host, for_ms),

@@ -235,7 +235,10 @@ impl CoreServer {
     /// What a request must wait for because earlier requests of its client are under way.
     #[inline]
     fn earlier_requests(&mut self, index: u32, args: &Args<'_>) -> Option<Until> {
-        let pending = &self.connections.at(index).pending;
+        let Connection { pending, held, .. } = self.connections.at(index);
+        if held.as_ref().is_some_and(|held| held.is_full()) {
+            return Some(Until::OutputIsCommitted);
+        }
         if pending.is_empty() {
             return None;
         }

@@ -212,7 +212,7 @@ impl CoreServer {
         self.core.journal.end_transaction();
         if !for_replicas.is_empty() {
             replication::feed::append(self, for_replicas);
-            self.core.note_writer(target.client);
+            self.core.note_write(target.client, None);
         }
         self.finish(ReplyScope { start_position: 0, keys: KeyScope::Write(None) }, target, reply);
     }

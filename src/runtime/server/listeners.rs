@@ -76,7 +76,7 @@ pub fn merges_pushes(core: &Core, to: CoreId) -> bool {
 
 /// Whether a client gets pushes.
 #[inline]
-fn listens(client: &Client) -> bool {
+pub(super) fn listens(client: &Client) -> bool {
     client.is_listening() || client.tracking.is_some() || client.is_receiver || client.monitor
 }
 

@@ -100,7 +100,7 @@ impl CoreServer {
         let source = Source { from, stamp, ticket, checked_version: *checked_version };
         self.enter_time(stamp, ticket.has_pinned());
         self.backlog.place_ns = stamp;
-        stamps.iter().for_each(|(client, stamp)| self.core.add_stamp(*client, *stamp));
+        stamps.iter().for_each(|stamp| self.core.add_stamp(*stamp));
         replies.drain(|heads, buffer| self.on_replies(heads, buffer));
         let mut begin = 0;
         for Letter { requests_before, due, message } in messages.drain(..) {

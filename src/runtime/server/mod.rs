@@ -13,7 +13,7 @@
 //! - `gather`, `state_updates`, `exec`, `at_barrier`, `lending`: requests that concern several cores
 //! - `waits`, `waiting`, `busy_script`: requests that cannot go on at once
 //! - `effects`, `pushes`, `listeners`: what handlers leave to the runtime
-//! - `replies`, `output`: what clients are sent, and how much may wait for them
+//! - `replies`, `held_output`, `output`: what clients are sent, and how much may wait for them
 //!
 //! `limits`, `maintenance` and `tick` work beside the requests. The drivers of features see the server in
 //! `feature_host`.
@@ -29,6 +29,7 @@ mod effects;
 mod exec;
 mod feature_host;
 mod gather;
+mod held_output;
 pub mod host;
 mod input;
 mod lending;
@@ -62,6 +63,7 @@ use backlog::Backlog;
 use busy_script::BusyScript;
 use connections::Connections;
 use gather::Gather;
+use held_output::Awaiting;
 use lending::Lending;
 use limits::Limits;
 use listeners::Listeners;
@@ -100,6 +102,7 @@ pub struct CoreServer {
     /// An empty buffer, so that a reply which cannot be written in place needs no allocation.
     spare_reply: Option<Box<ReplyBuffer>>,
     waits: Waits,
+    awaiting: Awaiting,
     backlog: Backlog,
     precautions: Precautions,
     /// The messages that wait for the watermark.
@@ -133,6 +136,7 @@ impl CoreServer {
         core.memory.startup_bytes = (core.memory.figures)().allocated_bytes;
         CoreServer {
             waits: Waits::new(core.id),
+            awaiting: Awaiting::default(),
             backlog: Backlog::default(),
             precautions: Precautions::default(),
             listeners: Listeners::default(),

@@ -97,7 +97,7 @@ impl CoreServer {
     #[inline]
     pub(super) fn send_envelopes(&mut self) {
         if !self.core.stamps.unsent.is_empty() {
-            self.core.stamps.unsent.drain(..).for_each(|(client, stamp)| self.mesh.send_stamp(client, stamp));
+            self.core.stamps.unsent.drain(..).for_each(|stamp| self.mesh.send_stamp(stamp));
         }
         self.send_records();
         let next_ns = if self.core.active_cores > 1 { self.show_progress() } else { self.listeners.first_place_ns() };

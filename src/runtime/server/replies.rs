@@ -41,7 +41,10 @@ impl CoreServer {
     ) {
         if self.core.journal.recorded_bytes() != scope.start_position {
             // Its unit may have ended later than its handlers, in another batch.
-            self.core.note_writer(target.client);
+            match scope.keys {
+                KeyScope::Write(slot) => self.core.note_write(target.client, slot),
+                _ => self.core.note_writer(target.client),
+            }
         }
         match writer::end_request(self, scope) {
             Some(position) => {

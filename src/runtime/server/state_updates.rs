@@ -97,7 +97,11 @@ impl CoreServer {
             replication::feed::flush_journal(self);
         }
         let was_failing_over = self.core.replication.is_failing_over;
+        let led_set = self.core.commits.is_on;
         self.core.apply(update);
+        if led_set && !self.core.commits.is_on {
+            self.on_set_left();
+        }
         if was_failing_over && self.core.replication.role.is_replica() {
             blocking::on_demotion(&mut self.core);
         }

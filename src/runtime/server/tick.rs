@@ -155,5 +155,6 @@ fn may_time_out(client: &Client, connection: &Connection) -> bool {
         && !client.is_listening()
         && !connection.is_waiting
         && connection.pending.is_empty()
+        && !connection.awaits_commit()
         && client.closing.is_none()
 }

@@ -40,6 +40,8 @@ pub enum Until {
     QueueHasRoom(CoreId),
     /// The core may write again under the limit that a slow replica has set, and it is this client's turn.
     WritesAreAllowed,
+    /// The in-sync set has confirmed so much that little of the client's output waits for it.
+    OutputIsCommitted,
     /// The next turn. The output limits are applied before it.
     NextTurn,
     NextTick,
@@ -48,7 +50,7 @@ pub enum Until {
 impl Until {
     /// Whether the wait only slows the client down, so that any other wait may replace it.
     pub fn is_backpressure(self) -> bool {
-        matches!(self, Until::QueueHasRoom(_) | Until::WritesAreAllowed | Until::NextTurn)
+        matches!(self, Until::QueueHasRoom(_) | Until::WritesAreAllowed | Until::OutputIsCommitted | Until::NextTurn)
     }
 
     /// Whether the client's own requests end the wait. Otherwise it ends with all others of its kind.

@@ -215,7 +215,14 @@ impl Work {
             Work::Call { call, .. } | Work::Share { call, .. } => writes(call.command.spec(), &call.args),
             Work::Exec { exec, .. } => exec.queue.iter().any(|queued| writes(queued.command.spec(), &queued.args)),
         };
-        core.pause.holds_late(writes, core.clock.unix()) || writes && core.migration.held.is_some()
+        let reads = |spec: &CommandSpec| spec.flags.has(Flags::READONLY) || spec.runs_script();
+        // With an in-sync set, a read must not show old values of slots that their target already serves.
+        let may_be_stale = core.commits.is_on
+            && match self {
+                Work::Call { call, .. } | Work::Share { call, .. } => reads(call.command.spec()),
+                Work::Exec { exec, .. } => exec.queue.iter().any(|queued| reads(queued.command.spec())),
+            };
+        core.pause.holds_late(writes, core.clock.unix()) || (writes || may_be_stale) && core.migration.held.is_some()
     }
 
     /// Whether MIGRATE or RESTORE has locked keys that the work needs.

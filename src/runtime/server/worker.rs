@@ -458,6 +458,7 @@ impl<B: Backend> Worker<B> {
 
     fn on_send_failed(&mut self, index: u32) {
         self.server.connections.get_mut(index).into_iter().for_each(Connection::send_failed);
+        self.server.end_wait_for_commit(index);
         self.server.connection_broke(index);
     }
 
@@ -510,6 +511,7 @@ impl<B: Backend> Worker<B> {
     /// Sends the output that connections have collected in this turn. If a connection's requests wait for the next
     /// turn or run on other cores, its short replies wait for theirs, because each send wakes the client.
     fn flush_connections(&mut self) {
+        self.server.apply_commit_point();
         if self.server.connections.is_output_held {
             // The output grows meanwhile, so its limits still apply.
             for place in 0..self.server.connections.dirty.len() {

@@ -154,6 +154,15 @@ fn scrape_cluster([first, second, replica]: &[Watched; 3]) -> [Scrape; 3] {
     ]
 }
 
+/// The metrics of a primary that is the only member of its in-sync set.
+fn scrape_sync_mode() -> Scrape {
+    let node = Watched::start(&[CLUSTER, &["--replication-mode", "sync"]].concat());
+    node.server.connect().must("CLUSTER ADDSLOTSRANGE 0 16383");
+    let scrape = node.expect(&[("sync_wanted", 1.0), ("sync_on", 1.0), ("sync_set_size", 1.0), ("sync_member", 1.0)]);
+    scrape.lint();
+    scrape
+}
+
 #[test]
 fn prometheus_finds_all_metrics_of_a_cluster_and_alerts_when_a_node_is_killed() {
     let authority = Authority::new();
@@ -165,7 +174,8 @@ fn prometheus_finds_all_metrics_of_a_cluster_and_alerts_when_a_node_is_killed() 
     assert_eq!(scrapes[0].sum("core_slots"), 8182.0);
     assert!(scrapes[0].sum("aof_fsync_duration_seconds_count") > 0.0);
     let mut named = &words_after("slotcore_", RULES) | &words_after("slotcore_", BOARD);
-    named.retain(|name| scrapes.iter().all(|scrape| scrape.values(name).is_empty()));
+    let of_sync_mode = scrape_sync_mode();
+    named.retain(|name| scrapes.iter().chain([&of_sync_mode]).all(|scrape| scrape.values(name).is_empty()));
     assert!(named.is_empty(), "the rules or the board name metrics that do not exist: {named:?}");
 
     prometheus.expect_result("sum(up) == 3");

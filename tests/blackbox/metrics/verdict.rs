@@ -22,6 +22,7 @@ use crate::support::server::fresh_dir;
 use crate::support::{Server, holds_within};
 
 const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
+const SYNC: &[&str] = &["--replication-mode", "sync"];
 const FOR_EVER_MS: u32 = 600_000;
 
 /// A node in some state.
@@ -153,6 +154,22 @@ fn enter(reason: Reason) -> Option<State> {
             // Without a replica, nobody could take over.
             node.expect(&[("connected_replicas", 1.0)]);
             let client = send(&node, "DEBUG SLEEP 600");
+            state(node, Writes, None, (replica, client))
+        }
+        Reason::NotInSync => {
+            // Its only set names data that it has started without.
+            let dir = fresh_dir();
+            let stored = include_str!("../../fixtures/sync-map/nodes.conf");
+            fs::write(dir.join("nodes.conf"), stored).unwrap();
+            let options = [CLUSTER, SYNC, &["--dir", dir.to_str().unwrap()]].concat();
+            state(Watched::start(&options), Reads, Some("CLUSTERDOWN"), ())
+        }
+        Reason::AwaitsSet => {
+            let options = [SYNC, &["--cluster-node-timeout", "600000", "--cluster-ping-interval", "250"]].concat();
+            let (node, replica) = cluster_pair(true, [&options, &options]);
+            node.expect(&[("sync_set_size", 2.0), ("sync_on", 1.0)]);
+            replica.signal(Signal::SIGSTOP);
+            let client = send(&node, "SET k v");
             state(node, Writes, None, (replica, client))
         }
         Reason::Migration => {

@@ -208,7 +208,9 @@ fn wait_for_migrations(stage: &Stage) {
         |job: &Value| ["success", "failed", "cancelled"].contains(&job.field("state").unwrap().text().as_str());
     let is_idle = |node: &Node| {
         let jobs = node.try_ask("CLUSTER GETSLOTMIGRATIONS").ok().filter(|reply| !reply.is_error());
-        !node.is_running() || jobs.is_some_and(|jobs| jobs.items().iter().all(is_over))
+        // Such a shard decides nothing until the operator has accepted its loss.
+        let is_down = || node.field("INFO replication", "sync_state").as_deref() == Some("no-member");
+        !node.is_running() || jobs.is_some_and(|jobs| jobs.items().iter().all(is_over)) || is_down()
     };
     sleep(20 * MILLISECOND);
     crate::cluster::wait_until("all migrations end", || stage.cluster.nodes().iter().all(is_idle));
@@ -350,7 +352,8 @@ pub fn settle_members(stage: &Stage) -> Result<(), String> {
             // The manual: `del-node` has reset a replica without keys that was just elected.
             let is_followed = view.iter().any(|own| own.has_flag("myself") && shard_of(own) == member.id);
             if is_followed && member.slots_count() > 0 {
-                order(node, "CLUSTER FAILOVER TAKEOVER");
+                let is_sync = node.field("INFO replication", "sync_state").is_some();
+                order(node, if is_sync { "CLUSTER FAILOVER FORCE" } else { "CLUSTER FAILOVER TAKEOVER" });
             }
             order(node, &format!("CLUSTER FORGET {}", member.id));
         }

@@ -1,5 +1,5 @@
 //! Random lives of a cluster: faults and operations, and then the checks. See docs/simulation.md. The test `random` has
-//! the data lives, and `random_topology` the [`topology`] lives.
+//! the data lives, `random_sync` the [`sync`] lives, and `random_topology` the [`topology`] lives.
 //!
 //! ```text
 //! cargo test --test clusters seeds::random -- --exact                     the fixed seeds
@@ -18,6 +18,7 @@ mod plan;
 mod roles;
 mod shrink;
 mod stage;
+mod sync;
 mod topology;
 
 use std::ops::Range;
@@ -29,11 +30,12 @@ use plan::{Life, Plan};
 use stage::{Phase, Stage};
 
 use crate::cluster::Cluster;
-use crate::linux::{self, Disk};
+use crate::linux::{self, Disk, Process};
 use crate::run::{Outcome, Simulation};
 
 /// `tools/test` runs the seeds from 0 below these.
 const DATA_SEEDS_COUNT: u64 = 60;
+const SYNC_SEEDS_COUNT: u64 = 30;
 const TOPOLOGY_SEEDS_COUNT: u64 = 100;
 /// How long the clients go on after the last event.
 const AFTERMATH: Duration = Duration::from_millis(300);
@@ -44,6 +46,7 @@ fn live(life: Life, seed: u64, dropped: &str) {
     linux::note(format_args!("the plan: {}", plan.part_names().join(" ")));
     match life {
         Life::Data => live_with_clients(plan),
+        Life::Sync => sync::live(plan),
         Life::Topology => topology::live(plan),
     }
 }
@@ -51,19 +54,24 @@ fn live(life: Life, seed: u64, dropped: &str) {
 fn live_with_clients(plan: Plan) {
     let stage = Arc::new(Stage::new(Cluster::create(3, 1, &plan.options()), plan));
     let baseline = checks::Baseline::measure(&stage);
-    let clients: Vec<_> = stage.plan.clients.iter().map(|name| clients::start(&stage, name)).collect();
+    let clients = clients::start_all(&stage);
     let watched = Arc::clone(&stage);
     thread::spawn(move || administrator::watch_takeovers(&watched));
+    play_and_recover(&stage, clients, checks::recover);
+    checks::check_outcome(&stage, &baseline);
+}
+
+/// Runs the events, and then `recover`. Returns when the clients have ended.
+fn play_and_recover(stage: &Stage, clients: Vec<Process>, recover: impl FnOnce(&Stage)) {
     stage.play_events();
     thread::sleep(AFTERMATH);
     stage.cluster.nodes().iter().for_each(|node| node.host.set_disk(Disk::default()));
     stage.enter(Phase::Recovery);
-    checks::recover(&stage);
+    recover(stage);
     stage.enter(Phase::Recovered);
     for client in clients {
         client.wait(Duration::MAX);
     }
-    checks::check_outcome(&stage, &baseline);
 }
 
 fn number_from_env(name: &str) -> Option<u64> {
@@ -132,6 +140,11 @@ fn run_lives(life: Life, fixed_count: u64) {
 #[test]
 fn random() {
     run_lives(Life::Data, DATA_SEEDS_COUNT);
+}
+
+#[test]
+fn random_sync() {
+    run_lives(Life::Sync, SYNC_SEEDS_COUNT);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::clients::{SLOTS, family_names};
 use super::events::{self, Event, Repertoire};
 use super::history::Ending;
-use super::topology;
+use super::{sync, topology};
 use crate::linux::{Disk, Link};
 use crate::random::Random;
 
@@ -72,6 +72,8 @@ const COMMON_OPTIONS: &str = "--repl-timeout 4 --repl-ping-replica-period 1 --sh
 pub enum Life {
     /// Clients write during faults and correct operations. The checks account for every write.
     Data,
+    /// The same with `replication-mode sync`. See [`sync`].
+    Sync,
     /// See [`topology`].
     Topology,
 }
@@ -118,10 +120,16 @@ impl Plan {
             let mut random = stream(seed, row[0].0);
             random.chance(*percent).then(|| row[random.index(row.len())])
         };
-        let rows = if life == Life::Data { SETTINGS } else { topology::SETTINGS };
-        let settings: Vec<_> = rows.iter().filter_map(draw_setting).collect();
+        let rows = match life {
+            Life::Data => SETTINGS.iter().collect(),
+            // A replica that never takes over needs an operator.
+            Life::Sync => SETTINGS.iter().filter(|(_, row)| row[0].0 != "no-failover").chain(sync::SETTINGS).collect(),
+            Life::Topology => topology::SETTINGS.iter().collect::<Vec<_>>(),
+        };
+        let settings: Vec<_> = rows.into_iter().filter_map(draw_setting).collect();
         let (repertoire, clients_count) = match life {
             Life::Data => (Repertoire::of_data_lives(), 2 + stream(seed, "clients").below(4)),
+            Life::Sync => (sync::repertoire(), 2 + stream(seed, "clients").below(4)),
             Life::Topology => (topology::repertoire(settings.iter().any(|(name, _)| *name == "lasting-cut")), 0),
         };
         let families = family_names().filter(|_| clients_count > 0);
@@ -180,7 +188,11 @@ impl Plan {
 
     /// The command line of each node.
     pub fn options(&self) -> String {
-        let own = if self.life == Life::Topology { topology::OPTIONS } else { "" };
+        let own = match self.life {
+            Life::Data => "",
+            Life::Sync => sync::OPTIONS,
+            Life::Topology => topology::OPTIONS,
+        };
         self.settings.iter().fold(format!("{COMMON_OPTIONS} {own}"), |all, (_, options)| format!("{all} {options}"))
     }
 

@@ -118,6 +118,11 @@ impl Stage {
         self.state.lock().unwrap()
     }
 
+    /// When the clients have started.
+    pub fn began(&self) -> Duration {
+        self.began
+    }
+
     /// How long it is until `time` has passed since the start of the clients.
     pub fn time_until(&self, time: Duration) -> Duration {
         (self.began + time).saturating_sub(linux::now())

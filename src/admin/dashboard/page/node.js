@@ -110,6 +110,11 @@ function verdict({ answers: { reads, writes, promotion }, is_inferred }, isRepli
 function facts(node, shard, isCluster) {
   const { stats, replication } = node;
   const others = node === shard.primary ? shard.replicas : [shard.primary];
+  const set = node.sync?.version ? node.sync : null;
+  const member = (/** @type {string} */ id) => {
+    const known = nodesOf(shard).find((other) => other.id === id);
+    return known ? nodeLink(known) : h("code", { title: id }, id.slice(0, 12));
+  };
   /** @type {[string, Child][]} */
   const rows = [
     ["Server", stats?.server],
@@ -125,6 +130,9 @@ function facts(node, shard, isCluster) {
     ],
     [node === shard.primary ? "Replicas" : "Primary", others.length > 0 && others.map(nodeLink)],
     ["Replication", replication && lag(replication)],
+    ["In-sync set", set && [set.members.map(member), hint(`version ${set.version}`)]],
+    ["Loses no write since", set && set.since_s > 0 && localTime(set.since_s)],
+    ["Replies wait", set && microseconds(stats?.load.sync_wait_us ?? null)],
   ];
   const items = rows.map(([name, value]) => value && h("div", { key: name }, h("dt", {}, name), h("dd", {}, value)));
   return h("dl.facts.panel", { key: "facts" }, items);

@@ -3,7 +3,7 @@
 import { confirmAddition, confirmFailover, confirmRebalance, confirmSlots } from "./changes.js";
 import { charts } from "./charts.js";
 import { h, redraw } from "./dom.js";
-import { address, amount, bytes, count, exact, ranges, rate, SLOTS_COUNT, slotsCount } from "./format.js";
+import { address, amount, bytes, count, exact, microseconds, ranges, rate, SLOTS_COUNT, slotsCount } from "./format.js";
 import { bar, button, hint, lag, nodeLink, nodesOf, panel, statusBadge } from "./parts.js";
 
 const FINDINGS_AT_FIRST = 3;
@@ -170,7 +170,9 @@ function shardCard(shard, number, snapshot, canChange) {
   const head = snapshot.is_cluster
     ? [
         h("h3", {}, ranges(slots) || "No slots"),
-        hint([slots.length > 0 && count(slotsCount(slots), "slot"), keys].filter(Boolean).join(" · ")),
+        hint(
+          [slots.length > 0 && count(slotsCount(slots), "slot"), keys, syncSet(primary)].filter(Boolean).join(" · "),
+        ),
       ]
     : [h("h3", {}, primary.stats?.server ?? "Primary"), hint(keys ?? "")];
   const row = (/** @type {Server} */ node) => {
@@ -178,7 +180,7 @@ function shardCard(shard, number, snapshot, canChange) {
     const hasVoters = primary.status === "up" && primary.verdict?.answers.writes.reason !== "cluster-down";
     const canPromote = canChange && replication?.is_link_up && node.status === "up" && hasVoters;
     const figures = replication
-      ? lag(replication)
+      ? [lag(replication), membership(node.sync)].filter(Boolean).join(" · ")
       : stats && `${rate(stats.load.requests_per_s)} · ${bytes(stats.load.memory_bytes)}`;
     return h(
       "li.node",
@@ -197,4 +199,20 @@ function shardCard(shard, number, snapshot, canChange) {
     h("div.shard-head", {}, head),
     h("ul", {}, nodesOf(shard).map(row)),
   );
+}
+
+/**
+ * The size of a primary's in-sync set, and how long its replies wait. Empty without a set.
+ * @param {Server} primary
+ */
+function syncSet({ stats, sync }) {
+  if (!sync?.version) return "";
+  const waitUs = stats?.load.sync_wait_us;
+  return `in-sync set of ${sync.members.length}${waitUs ? `, replies wait ${microseconds(waitUs)}` : ""}`;
+}
+
+/** @param {SyncSet | null} set */
+function membership(set) {
+  if (!set?.version) return "";
+  return set.is_member ? "member" : "no member";
 }

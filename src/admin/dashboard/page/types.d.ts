@@ -44,6 +44,7 @@ interface Server {
   verdict: Verdict | null;
   stats: Stats | null;
   replication: Replication | null;
+  sync: SyncSet | null;
 }
 
 interface Verdict {
@@ -72,6 +73,14 @@ interface Stats {
   failures: { errors: [code: string, replies: number][] };
 }
 
+interface SyncSet {
+  pending_reason: string;
+  version: number;
+  members: string[];
+  is_member: boolean;
+  since_s: number;
+}
+
 interface Load {
   requests_per_s: number | null;
   command_us: number | null;
@@ -81,6 +90,7 @@ interface Load {
   evictions_per_s: number | null;
   errors_per_s: number | null;
   network_bytes_per_s: number | null;
+  sync_wait_us: number | null;
 }
 
 interface Core {

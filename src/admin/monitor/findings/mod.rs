@@ -37,6 +37,7 @@ pub fn find(snapshot: &Snapshot, tls: &str) -> Vec<Finding> {
     findings.check_verdicts();
     for shard in &snapshot.shards {
         findings.check_replicas(shard);
+        findings.check_sync_mode(shard);
         for node in shard.nodes() {
             findings.check_replication(node, &shard.primary);
             if let Some(stats) = &node.stats {
@@ -146,6 +147,16 @@ impl Findings<'_> {
             let advice =
                 "If this primary fails, no node can take over. Start an empty node on another host, and add it.";
             self.add(severity, title, advice, self.add_replica(primary));
+        }
+    }
+
+    /// Warns of a primary that has `replication-mode sync`, but no in-sync set.
+    fn check_sync_mode(&mut self, shard: &Shard) {
+        let primary = &shard.primary;
+        if let Some(set) = primary.sync.as_ref().filter(|set| !set.pending_reason.is_empty() && self.serves(shard)) {
+            let title = format!("{} does not replicate synchronously yet", primary.address());
+            let advice = format!("A failover can still lose acknowledged writes: {}.", set.pending_reason);
+            self.add(Severity::Warning, title, &advice, self.cli(primary, "info replication"));
         }
     }
 

@@ -100,6 +100,9 @@ impl<'a> Findings<'a> {
         }
         let mut copies: Vec<&Node> =
             shard.replicas.iter().filter(|replica| matches!(replica.status, Status::Up | Status::Loading)).collect();
+        if copies.iter().any(|replica| replica.sync_set().is_some()) {
+            return Some(self.replace_primary_of_set(shard, &copies, has_majority));
+        }
         // Of equal copies, the last one is chosen.
         let is_excluded = |replica: &Node| replica.reason(Question::Promotion) == Some(Reason::NoFailover);
         copies.sort_by_key(|replica| !is_excluded(replica));
@@ -141,6 +144,28 @@ impl<'a> Findings<'a> {
             format!("{advice}{remark} Writes that it has not received are lost."),
             self.cli(successor, words),
         ))
+    }
+
+    /// The same for a shard with an in-sync set. Only a member among the `replicas` is sure to have all writes.
+    fn replace_primary_of_set(&self, shard: &Shard, replicas: &[&Node], has_majority: bool) -> Remedy {
+        let member = replicas.iter().find(|replica| replica.sync_set().is_some_and(|set| set.is_member));
+        match (member, has_majority) {
+            (Some(member), true) => {
+                let advice = "Its slots are not served. A member of its in-sync set should take over within seconds. If \
+                              none does, promote this one.";
+                Remedy::Safe(advice.to_owned(), self.cli(member, "cluster failover force"))
+            }
+            (Some(member), false) => {
+                let advice = "Start it again. Only if it is gone for good, and not just cut off, promote this replica \
+                              without a vote. If it has left the in-sync set without knowing that, writes are lost.";
+                Remedy::Risky(advice.to_owned(), self.cli(member, "cluster failover takeover accept-data-loss"))
+            }
+            (None, _) => {
+                let advice = "Its keys are not served, and no member of its in-sync set answers. Start one. Only if their \
+                              data are gone for good, send a replica CLUSTER FAILOVER FORCE ACCEPT-DATA-LOSS.";
+                Remedy::Safe(advice.to_owned(), self.health(&name_of(&shard.primary)))
+            }
+        }
     }
 }
 

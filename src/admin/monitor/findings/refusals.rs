@@ -53,6 +53,15 @@ fn remedy(reason: Reason) -> Option<(&'static str, &'static str)> {
         Reason::Blocked | Reason::CutOff => ("Look for the slow command that keeps the core busy.", "slowlog get"),
         Reason::OutOfMemory => ("Delete keys, add a shard, or raise maxmemory if the host has room.", "info memory"),
         Reason::SlowDisk => ("Replies to writes wait for it. Check what else uses the disk.", "info persistence"),
+        Reason::NotInSync => (
+            "A replica joins by itself while its primary is up. Otherwise start a node of the set. If none has its data, \
+             CLUSTER FAILOVER FORCE ACCEPT-DATA-LOSS lets this node lead.",
+            "info replication",
+        ),
+        Reason::AwaitsSet => (
+            "A replica is slow or down. It leaves the set within the node timeout, if a majority of the primaries is up.",
+            "info replication",
+        ),
         Reason::SlowReplica => ("Check the network, and the CPU and the slow log of its replicas.", "info replication"),
         Reason::ClusterDown | Reason::SaveFailed | Reason::AofFailed => return None,
         Reason::Halted | Reason::NoData | Reason::Unsynchronised | Reason::Outdated | Reason::ShuttingDown => {

@@ -71,6 +71,12 @@ fn draw_head(shard: &Shard, node: &Node, area: Rect, buffer: &mut Buffer) {
         first.push(vec![format!("replica of {}", name(&shard.primary)).into()]);
     }
     first.extend(node.replication.map(|_| fact("lag", lag(node))));
+    if let Some(set) = node.sync_set() {
+        let size = count(set.members.len(), "member");
+        first.push(fact("in-sync set", if set.is_member { size.into() } else { "no member".yellow() }));
+        let wait_us = node.stats.as_ref().and_then(|stats| stats.load.sync_wait_us);
+        first.extend(wait_us.map(|wait_us| fact("replies wait", format::microseconds(wait_us).into())));
+    }
     let id = if area.width < WHOLE_ID_WIDTH { short_id(node) } else { node.id.clone() };
     first.extend((node.id != node.address()).then(|| fact("id", id.into())));
     let [top, below] = Layout::vertical([Length(1), Fill(1)]).areas(area);

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use crate::base::verdict::Question::{Promotion, Reads, Writes};
+use crate::cluster::machine::SyncProgress;
 use crate::engine::accounts::log::Reason;
 use Coming::Persistence;
 use Section::{
@@ -513,6 +514,19 @@ pub const FIELDS: &[Field] = &[
     is(Replicas, "repl_backlog_histlen", |f| f.replication.log.kept_bytes.to_string()),
     is(Replicas, "repl_write_limit_bytes_per_sec", |f| f.replication.write_limit.rate.unwrap_or(0).to_string()),
     is(Replicas, "repl_writes_throttled_ms", |f| f.replication.write_limit.limited_ms.to_string()),
+    maybe(Replicas, "replication_mode", |f| in_sync_mode(f, f.config.replication_mode.as_str())),
+    maybe(Replicas, "sync_state", |f| in_sync_mode(f, f.sync.state.name())),
+    maybe(Replicas, "sync_reason", |f| f.sync.state.reason()),
+    maybe(Replicas, "sync_since", |f| in_sync_mode(f, f.sync.since_s)),
+    maybe(Replicas, "sync_set_version", |f| in_sync_mode(f, f.sync.version)),
+    maybe(Replicas, "sync_set_size", |f| in_sync_mode(f, f.sync.members.len())),
+    maybe(Replicas, "sync_set", |f| {
+        in_sync_mode(f, f.sync.members.iter().map(|id| id.as_str()).collect::<Vec<_>>().join(" "))
+    }),
+    maybe(Replicas, "sync_member", |f| in_sync_mode(f, u8::from(f.sync.is_member))),
+    maybe(Replicas, "sync_waits", |f| in_sync_mode(f, f.stats.commit_waits.counts.iter().sum::<u64>())),
+    maybe(Replicas, "sync_waits_usec", |f| in_sync_mode(f, f.stats.commit_waits.sum_ns / 1000)),
+    maybe(Replicas, "sync_closed_clients", |f| in_sync_mode(f, f.stats.uncommitted_disconnections)),
     //
     is(Cpu, "used_cpu_sys", |f| seconds(f.cpu.process, |time| time.system_us)),
     is(Cpu, "used_cpu_user", |f| seconds(f.cpu.process, |time| time.user_us)),
@@ -697,6 +711,11 @@ fn databases(f: &Figures<'_>) -> Vec<String> {
         format!("db{db}:keys={keys},expires={volatile_keys},avg_ttl={average_ttl_ms},subexpiry={expiring_hashes}")
     })
     .collect()
+}
+
+/// The value of a field that INFO has only with `replication-mode sync`, on this node or in its cluster.
+fn in_sync_mode(figures: &Figures, value: impl ToString) -> Option<String> {
+    (figures.sync.state != SyncProgress::Off).then(|| value.to_string())
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use super::common::CommonFigures;
 use crate::base::clock::Clock;
 use crate::base::leadership::Condition;
 use crate::base::verdict::Verdict;
+use crate::cluster::machine::SyncStatus;
 use crate::config::Config;
 use crate::engine::blocking::WaitFigures;
 use crate::engine::client::{Client, MigrationEnd};
@@ -79,6 +80,7 @@ struct NodeShare {
     cpu: CpuTimes,
     replication: ReplicationFigures,
     replica_condition: Option<Condition>,
+    sync: SyncStatus,
     loading: Loading,
     rewrite: RewriteFigures,
     saving: SavingFigures,
@@ -176,6 +178,7 @@ pub struct Figures<'a> {
     pub replication: ReplicationFigures,
     /// How elections judge this node's data, if it is a replica. `None` without cluster mode.
     pub replica_condition: Option<Condition>,
+    pub sync: SyncStatus,
     pub loading: Loading,
     pub saving: SavingFigures,
     pub bus: BusFigures,
@@ -217,7 +220,11 @@ impl Share {
         let node = core.node.as_ref().map(|node| NodeShare {
             memory: if wanted.memory { node.host.memory() } else { ProcessMemory::default() },
             cpu: node.host.cpu_times(),
-            replication: ReplicationFigures::of(&node.replication, &node.config, core.clock.monotonic()),
+            replication: ReplicationFigures {
+                good_replicas: node.good_replicas_count(core.clock.monotonic()),
+                ..ReplicationFigures::of(&node.replication, &node.config, core.clock.monotonic())
+            },
+            sync: node.cluster.as_deref().map(|cluster| cluster.machine().sync_status()).unwrap_or_default(),
             replica_condition: node.cluster.as_deref().map(|cluster| cluster.machine().condition()),
             loading: node.persistence.loading,
             rewrite: node.persistence.append_only.figures(&core.clock),
@@ -400,6 +407,7 @@ impl<'a> Figures<'a> {
             cpu: CpuTimes::default(),
             replication: ReplicationFigures::default(),
             replica_condition: None,
+            sync: SyncStatus::default(),
             loading: Loading::default(),
             saving: SavingFigures::default(),
             bus: BusFigures::default(),
@@ -451,6 +459,7 @@ impl<'a> Figures<'a> {
             self.cpu = node.cpu;
             self.replication = node.replication.clone();
             self.replica_condition = node.replica_condition;
+            self.sync = node.sync.clone();
             self.loading = node.loading;
             self.rewrite = node.rewrite;
             self.saving = node.saving;

@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::base::client_ref::ClientRef;
-use crate::base::stamp::Stamp;
 use crate::base::timestamp::Timestamp;
+use crate::engine::stamps::ClientStamp;
 use crate::persistence::snapshots::cut::Cut;
 use crate::runtime::cores::batch::{ReplyBatch, RequestBatch};
 use crate::runtime::cores::loans::Handover;
@@ -63,7 +62,7 @@ pub struct Envelope<M> {
     /// The memory that changes its core with the envelope.
     pub(super) counted_bytes: i64,
     /// For the clients of the receiver whose writes the sender has recorded.
-    pub stamps: Vec<(ClientRef, Stamp)>,
+    pub stamps: Vec<ClientStamp>,
     pub replies: ReplyBatch,
     pub requests: RequestBatch,
     pub messages: Vec<Letter<M>>,

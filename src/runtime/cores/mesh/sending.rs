@@ -3,11 +3,10 @@
 use std::ops::Range;
 
 use super::{Due, ENVELOPE_BYTES, Envelope, Letter, Mail, Mesh, QUEUE_MAX_BYTES};
-use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::base::stamp::Stamp;
 use crate::base::timestamp::Timestamp;
 use crate::engine::execute::Call;
+use crate::engine::stamps::ClientStamp;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::{Origin, Position, ReplyTarget, RequestBatch};
 
@@ -80,8 +79,8 @@ impl<M: Mail> Mesh<M> {
 
     /// Tells a client of another core the stamp of its writes.
     #[inline]
-    pub fn send_stamp(&mut self, client: ClientRef, stamp: Stamp) {
-        self.envelope(client.core).stamps.push((client, stamp));
+    pub fn send_stamp(&mut self, stamp: ClientStamp) {
+        self.envelope(stamp.client.core).stamps.push(stamp);
     }
 
     /// Whether messages for `core` have been collected in this turn.

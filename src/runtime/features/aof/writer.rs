@@ -9,8 +9,10 @@ use std::ops::RangeInclusive;
 use super::receipts::FileReceipts;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::Slot;
-use crate::config::AppendFsync;
+use crate::cluster::view::SyncRole;
+use crate::config::{AppendFsync, ReplicationMode};
 use crate::engine::blocking;
+use crate::engine::core::Core;
 use crate::engine::execute::Share;
 use crate::engine::journal::{JournalReader, Route};
 use crate::persistence::aof::fault::DiskFault;
@@ -39,6 +41,10 @@ pub enum Unreleased {
     Share { to: CoreId, gather: u32, share: Share },
     /// The confirmation of what the core `from` has relayed, up to this position of its journal.
     Relayed { from: CoreId, position: u64 },
+    /// The batch of writes with this number, on a primary with an in-sync set.
+    Batch(u64),
+    /// A replica's acknowledgement for that set.
+    Question(Asker),
 }
 
 /// This core's part in the append-only files.
@@ -77,6 +83,7 @@ impl Feature for WriterDriver {
             }
             RecorderMessage::Order { begun_at, order } => recorder(host).take_order(begun_at, order),
             RecorderMessage::AwaitDurable { asker, is_urgent } => tell_when_durable(host, asker, is_urgent),
+            RecorderMessage::AwaitSafe(asker) => tell_when_safe(host, asker),
             RecorderMessage::Durable { ticket, has_files } => on_core_fsynced(host, ticket, has_files),
         }
     }
@@ -191,8 +198,26 @@ pub fn holds_replies(host: &impl Host) -> bool {
     core.journal.is_for(JournalReader::File)
         && match relays(host) {
             true => core.id.index() < core.owners.cores_count(),
-            false => state(host).recorder.holds_replies(core.config.appendfsync),
+            false => state(host).recorder.holds_replies(core.config.appendfsync) && !holds_batches(core),
         }
+}
+
+/// Whether the file holds whole batches in place of replies. These then wait for the commit point, as for the replicas.
+#[inline]
+fn holds_batches(core: &Core) -> bool {
+    core.commits.is_on && core.config.replication_mode == ReplicationMode::Sync
+}
+
+/// Holds a batch of writes that has just ended, until the file has it. Returns false if it need not wait.
+pub fn hold_batch(host: &mut impl Host, number: u64) -> bool {
+    hold_until_safe(host, Unreleased::Batch(number))
+}
+
+/// Holds something until all that this core has recorded is as safe as a reply needs it. Returns false if it is.
+fn hold_until_safe(host: &mut impl Host, unreleased: Unreleased) -> bool {
+    let (core, WriterDriver { recorder, .. }) = host.split();
+    let awaited = recorder.awaited_position(core.config.appendfsync, KeyScope::Write(None), core.journal.position());
+    awaited.filter(|_| core.journal.has_file()).map(|awaited| recorder.hold(awaited, unreleased)).is_some()
 }
 
 /// Whether the settings make a read wait until the changes of its keys are on disk. Not on a replica that is to go on
@@ -294,12 +319,15 @@ fn release(host: &mut impl Host, unreleased: Unreleased) {
         Unreleased::Reply { target, reply, others } => host.answer_after(others, target, reply),
         Unreleased::Share { to, gather, share } => host.send_share(to, gather, share),
         Unreleased::Relayed { from, position } => emit(host, Event::RelayedRecordsSafe { from, position }),
+        Unreleased::Batch(number) => emit(host, Event::BatchWritten(number)),
+        Unreleased::Question(asker) => tell_durable(host, asker, true),
     }
 }
 
 /// This core has got keys from another one, with a loan or with their slots. Replies must now wait for
 /// what the other has changed.
 pub fn on_keys_arrived(host: &mut impl Host) {
+    host.core_mut().note_new_keys();
     if host.core().journal.has_file() {
         host.core_mut().journal.skip_record();
         note_change(host, None);
@@ -390,6 +418,7 @@ fn record_turn(host: &mut impl Host) {
     let spares_disk = host.core().config.no_appendfsync_on_rewrite && snapshots::is_walk_under_way(host);
     let (core, WriterDriver { recorder, .. }) = host.split();
     let node = Conditions { spares_disk, writers_count: core.writers_count() };
+    recorder.is_member = core.cluster.sync != SyncRole::Off;
     recorder.turn_ends(&mut core.journal, &core.clock, &core.config, node);
     if let Some(numbers) = core.stamps.for_file.take() {
         let source = core.id;
@@ -487,10 +516,27 @@ pub fn fsync_now(host: &mut impl Host, waiter: Waiter) {
     ask_all_cores(host, waiter, true);
 }
 
-fn ask_all_cores(host: &mut impl Host, waiter: Waiter, is_urgent: bool) {
+/// As [`await_durable`], but only until it is as safe as `appendfsync` makes it before a reply.
+pub fn await_safe(host: &mut impl Host, waiter: Waiter) {
+    let asker = new_asker(host, waiter);
+    WriterDriver::send_to_all(host, || RecorderMessage::AwaitSafe(asker));
+}
+
+fn tell_when_safe(host: &mut impl Host, asker: Asker) {
+    if host.core().id == CoreId::FIRST && host.core().awaits_base() {
+        tell_when_durable(host, asker, true);
+    } else if !hold_until_safe(host, Unreleased::Question(asker)) {
+        tell_durable(host, asker, true);
+    }
+}
+
+fn new_asker(host: &mut impl Host, waiter: Waiter) -> Asker {
     let cores_count = host.core().facts.cores_count;
-    let ticket = state_mut(host).waits.begin(waiter, cores_count);
-    let asker = Asker { core: host.core().id, ticket };
+    Asker { core: host.core().id, ticket: state_mut(host).waits.begin(waiter, cores_count) }
+}
+
+fn ask_all_cores(host: &mut impl Host, waiter: Waiter, is_urgent: bool) {
+    let asker = new_asker(host, waiter);
     WriterDriver::send_to_all(host, || RecorderMessage::AwaitDurable { asker, is_urgent });
 }
 
@@ -537,6 +583,7 @@ fn on_core_fsynced(host: &mut impl Host, ticket: u32, has_files: bool) {
     match state_mut(host).waits.answered(ticket, has_files) {
         Some(Waiter::Client(id)) => blocking::is_safe(host.core_mut(), id, has_files),
         Some(Waiter::Primary) => emit(host, Event::StreamFsynced { has_files }),
+        Some(Waiter::Set) => emit(host, Event::StreamSafe),
         Some(Waiter::Failover) => _ = bus::step(host, |machine, _| machine.files_are_synced()),
         Some(Waiter::Import(job)) => emit(host, Event::ImportFsynced(job)),
         None => {}

@@ -33,6 +33,7 @@ use crate::cluster::message::{Damage, Message};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::cluster::state::SlotOrder;
+use crate::cluster::view::SyncRole;
 use crate::engine::core::StateUpdate;
 use crate::engine::flush;
 use crate::engine::node::Lifeline;
@@ -510,6 +511,11 @@ fn flush(host: &mut impl FirstHost) {
 /// Carries out what the state machine has decided.
 pub fn act(host: &mut impl Host, actions: Vec<Action>) {
     let Some(host) = &mut host.require_first() else { return };
+    if host.core().cluster.sync != SyncRole::Off {
+        // Before any packet tells that this node has lost its lease.
+        let lease = host.node().cluster.as_deref().map(|cluster| cluster.machine().lease_until_ms(host.now_ms()));
+        host.core().stamps.board.limit_lease(lease.unwrap_or(0));
+    }
     let mut dropped = None;
     for action in actions {
         match action {
@@ -527,6 +533,7 @@ pub fn act(host: &mut impl Host, actions: Vec<Action>) {
             Action::HoldWrites { for_ms } => emit_on_first(host, NodeEvent::FailoverStarted { for_ms }),
             Action::ReleaseWrites => emit_on_first(host, NodeEvent::FailoverEnded),
             Action::SyncFiles => emit_on_first(host, NodeEvent::FailoverCaughtUp),
+            Action::MapChanged => emit_on_first(host, NodeEvent::MapChanged),
             Action::DropKeys(slots) => dropped = Some(slots),
             Action::ReportSlots(changes) => emit_on_first(host, NodeEvent::OpenSlotsChanged(&changes)),
             Action::Publish { channel, message, is_sharded: false } => {
@@ -570,7 +577,8 @@ pub fn claim_slots(host: &mut impl FirstHost, with_keys: &SlotSet) -> Option<Sta
         return None;
     }
     let (mut claimed, mut imported) = (SlotSet::new(), Vec::new());
-    for slot in with_keys.iter().filter(|slot| !coming.contains(*slot)) {
+    // The shard map gives a slot to another shard only with its keys (`migration::ownership`).
+    for slot in with_keys.without(&coming).without(&state.map().governed_slots()).iter() {
         match state.owner(slot) {
             None => {
                 tracing::info!("I have keys for unassigned slot {slot}. Taking responsibility for it.");

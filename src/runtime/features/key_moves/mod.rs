@@ -143,6 +143,7 @@ fn answer_ended(host: &mut impl Host) -> bool {
     while let Some((number, moved, outcome)) = state_mut(host).mover.next_ended() {
         let scope = ReplyScope::new(host.core(), KeyScope::None);
         let answer = key_moves::end(host.core_mut(), number, &moved, outcome);
+        host.core_mut().note_change(None);
         host.finish_request(scope, ReplyTarget { client: answer.client, sequence: answer.sequence }, answer.reply);
         has_ended = true;
     }

@@ -274,7 +274,10 @@ fn grant_to_informed(host: &mut impl FirstHost) -> bool {
             continue;
         }
         let target = job_named(host, job).filter(|job| job.state == State::FailoverPaused).and_then(|job| job.target);
-        if target.is_some_and(|target| !is_informed(host, target)) {
+        let may_grant = target.and_then(|target| bus::step(host, |machine, now| machine.may_grant(now, &target)));
+        if let Some(Err(why)) = may_grant {
+            step(host, job, Event::Broken(why.to_owned()));
+        } else if target.is_some_and(|target| !is_informed(host, target, may_grant == Some(Ok(true)))) {
             exporting(host).asking.push(job);
         } else {
             step(host, job, Event::Heard(Word::RequestFailover));
@@ -284,11 +287,11 @@ fn grant_to_informed(host: &mut impl FirstHost) -> bool {
     has_granted
 }
 
-/// Whether a node knows this node's epoch. If it does not, it is pinged.
-fn is_informed(host: &mut impl Host, target: HexId) -> bool {
+/// Whether a node knows this node's epoch, and `knows_map`. If it does not, it is pinged.
+fn is_informed(host: &mut impl Host, target: HexId, knows_map: bool) -> bool {
     let since_ms = host.now_ms().saturating_sub(TICK_MS);
     let is_informed = bus::step(host, |machine, now| {
-        let is_informed = machine.knows_own_epoch(&target);
+        let is_informed = machine.knows_own_epoch(&target) && knows_map;
         if !is_informed {
             machine.ask(now, &target, since_ms);
         }
@@ -301,12 +304,24 @@ fn is_informed(host: &mut impl Host, target: HexId) -> bool {
 pub(super) fn ask_granted_target(host: &mut impl FirstHost, job: HexId, job_state: State, target: Option<HexId>) {
     let Some(target) = target.filter(|_| job_state == State::FailoverGranted) else { return };
     let since_ms = host.now_ms().saturating_sub(TICK_MS);
+    if host.core().commits.is_on {
+        // No answer of the target proves anything, because its proposal may still be chosen.
+        return step(host, job, Event::Target(TargetFacts { answered_ms: 0, has_failed: true }));
+    }
     let facts = bus::step(host, |machine, now| {
         machine.ask(now, &target, since_ms);
         let (answered_ms, has_failed) = machine.last_answer(now, &target);
         TargetFacts { answered_ms, has_failed }
     });
     facts.into_iter().for_each(|facts| step(host, job, Event::Target(facts)));
+}
+
+/// Takes a grant back by a change of the shard map. The job ends once that is chosen, unless the slots have gone before.
+pub(super) fn revoke_grant(host: &mut impl FirstHost, job: HexId) {
+    if bus::step(host, |machine, _| machine.revoke_grant(job)) == Some(true) {
+        super::review(host);
+        step(host, job, Event::Claimed(Ok(())));
+    }
 }
 
 /// Tells the cluster which targets may be about to take slots. Meanwhile it helps no replica of this node to take over.

@@ -51,6 +51,10 @@ pub(super) fn claim(host: &mut impl FirstHost, job: HexId) {
         // RESET or FLUSHSLOTS has found no keys, because these were hidden. It would give the slots up with their keys.
         return step(host, job, Event::Claimed(Err("The target is giving up its slots".to_owned())));
     }
+    if ownership::cluster(host).is_some_and(|cluster| cluster.state().map().is_on()) {
+        bus::step(host, |machine, _| machine.propose_move(job, source, slots));
+        return end_proposed_moves(host);
+    }
     let claimed = match bus::order(host, |machine, now| machine.claim_slots(now, &slots, &source)) {
         Ok(Ok(())) => Ok(()),
         Ok(Err(ClaimRefusal::Replica)) => Err("A failover occurred during slot import".to_owned()),
@@ -62,6 +66,15 @@ pub(super) fn claim(host: &mut impl FirstHost, job: HexId) {
         ownership::note_received(host, &slots, source);
     }
     step(host, job, Event::Claimed(claimed));
+}
+
+/// Tells the jobs whose slots were proposed for the shard map what has become of that, as far as it is known.
+pub(super) fn end_proposed_moves(host: &mut impl FirstHost) {
+    for (job, has_come) in bus::step(host, |machine, _| machine.take_move_outcomes()).unwrap_or_default() {
+        let outcome =
+            has_come.then_some(()).ok_or_else(|| "The source has taken its grant back, or was replaced".to_owned());
+        step(host, job, Event::Claimed(outcome));
+    }
 }
 
 /// Has all cores drop the keys that have come, except those of slots that this node owns by now.
@@ -107,11 +120,13 @@ pub fn on_loaded(host: &mut impl FirstHost, imports: &[String], are_primarys: bo
     publish(host);
 }
 
-/// Ends the imports that were under way before the start, and drops their keys. A replica leaves that to its primary.
+/// Ends the imports that were under way before the start, and drops their keys. A replica leaves that to its primary,
+/// and a primary with an in-sync set to the shard map.
 pub fn on_started(host: &mut impl FirstHost) {
     let node = host.node();
-    let is_replica = node.cluster.as_deref().is_none_or(|cluster| cluster.state().myself().is_replica());
-    let jobs: Vec<HexId> = node.migrations.open(End::Import).map(|job| job.name).filter(|_| !is_replica).collect();
+    let state = node.cluster.as_deref().map(Membership::state);
+    let decides = state.is_some_and(|state| state.myself().is_primary() && state.own_set().is_none());
+    let jobs: Vec<HexId> = node.migrations.open(End::Import).map(|job| job.name).filter(|_| decides).collect();
     jobs.into_iter().for_each(|job| step(host, job, Event::Broken("Process restarted".to_owned())));
 }
 

@@ -30,7 +30,7 @@ use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
 use crate::base::user_data;
 use crate::cluster::migration::traffic::Traffic;
-use crate::cluster::migration::{Act, Event, Job, Moment, Word};
+use crate::cluster::migration::{Act, End, Event, Job, Moment, Word};
 use crate::commands::cluster::migration as words;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Effect, StateUpdate};
@@ -68,6 +68,8 @@ pub struct MigrationDriver {
     ticked_ms: u64,
     /// The view of the cluster by which the jobs were last reviewed.
     generation: u64,
+    /// What the cluster was last told: whether any import is open.
+    is_importing: bool,
 }
 
 impl Feature for MigrationDriver {
@@ -233,13 +235,8 @@ fn poll_jobs(host: &mut impl FirstHost) -> bool {
     let worked = export::poll(host) | request::poll(host);
     let now_ms = host.now_ms();
     let is_due = now_ms.saturating_sub(state_mut(host).ticked_ms) >= TICK_MS;
-    let (core, own) = host.split_first::<MigrationDriver>();
-    let node = core.node();
-    if let Some(cluster) = node.cluster.as_deref()
-        && (std::mem::replace(&mut own.generation, cluster.generation()) != cluster.generation() || is_due)
-    {
-        let events = node.migrations.review(cluster.state());
-        events.into_iter().for_each(|(job, event)| step(host, job, event));
+    if is_due || ownership::cluster(host).is_some_and(|cluster| cluster.generation() != state(host).generation) {
+        review(host);
     }
     if is_due && !host.core().debug.paused_tick {
         state_mut(host).ticked_ms = now_ms;
@@ -253,6 +250,30 @@ fn poll_jobs(host: &mut impl FirstHost) -> bool {
         }
     }
     worked
+}
+
+/// Gives the jobs what follows from the state of the cluster.
+fn review(host: &mut impl FirstHost) {
+    let Some(cluster) = ownership::cluster(host) else { return };
+    let (generation, events) = (cluster.generation(), host.node().migrations.review(cluster.state()));
+    state_mut(host).generation = generation;
+    events.into_iter().for_each(|(job, event)| step(host, job, event));
+}
+
+/// The shard map has changed. Slots that have come with it must be shown before any request for them runs.
+pub fn follow_map(host: &mut impl FirstHost) {
+    if host.node().migrations.under_way().next().is_some() && !host.core().disk.loading {
+        import::end_proposed_moves(host);
+        review(host);
+    }
+}
+
+/// Tells the cluster whether slots are coming, if that has changed.
+fn note_imports(host: &mut impl FirstHost) {
+    let is_importing = host.node().migrations.open(End::Import).next().is_some();
+    if std::mem::replace(&mut state_mut(host).is_importing, is_importing) != is_importing {
+        bus::step(host, |machine, _| machine.note_importing(is_importing));
+    }
 }
 
 /// A client has sent CLUSTER SYNCSLOTS.
@@ -332,6 +353,7 @@ fn act(host: &mut impl FirstHost, job: HexId, acts: Vec<Act>) {
             }
             Act::Close => close(host, job),
             Act::Claim => import::claim(host, job),
+            Act::Reclaim if host.core().commits.is_on => export::revoke_grant(host, job),
             Act::Reclaim => {
                 // If that cannot be written down, it is tried again.
                 let claimed = bus::order(host, |machine, _| machine.reclaim_slots());
@@ -347,8 +369,10 @@ fn act(host: &mut impl FirstHost, job: HexId, acts: Vec<Act>) {
 }
 
 fn say(host: &mut impl FirstHost, job: HexId, word: Word) {
-    if word == Word::FailoverGranted {
-        export::note_grants(host);
+    match word {
+        Word::FailoverGranted => export::note_grants(host),
+        Word::RequestFailover => _ = bus::step(host, |machine, _| machine.note_grant_request(job)),
+        _ => {}
     }
     say_words(host, job, &[word.text().as_bytes()]);
 }
@@ -393,6 +417,7 @@ fn publish(host: &mut impl FirstHost) {
     };
     if view != host.core().migration {
         host.publish(vec![StateUpdate::Migration(view)], None);
+        note_imports(host);
     }
 }
 

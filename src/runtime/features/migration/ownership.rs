@@ -192,9 +192,14 @@ fn begin_term(host: &mut impl FirstHost, foreign_at_start: Option<SlotSet>) {
     let (id, config) = (HexId::random(&mut host.core_mut().random), &host.core().config);
     let is_restore = foreign_at_start.is_some() && !config.appendonly && config.save.is_empty();
     let missing_cores_count = host.core().facts.cores_count;
+    let governed = cluster(host).map(|cluster| cluster.state().map().governed_slots()).unwrap_or_default();
     let own = custody(host);
-    let departed = Box::new(own.ownership.take_departed());
-    let foreign = foreign_at_start.unwrap_or_else(|| own.ownership.roles().foreign.without(&departed));
+    let mut departed = Box::new(own.ownership.take_departed());
+    if !is_restore {
+        // The shard map gives a slot to another shard only with its keys.
+        departed.extend(own.ownership.roles().foreign.common(&governed).iter());
+    }
+    let foreign = foreign_at_start.unwrap_or_else(|| own.ownership.roles().foreign.clone()).without(&departed);
     let survey = Survey { foreign, with_keys: SlotSet::new(), missing_cores_count, is_restore };
     own.term = Some(Term { id, survey: Some(survey), checks: Vec::new() });
     publish(host);

@@ -17,6 +17,7 @@ use super::{MigrationDriver, Said, discards, job_named, ownership, say_words, se
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
+use crate::base::member::Member;
 use crate::base::number::parse_i64;
 use crate::base::slot::SlotSet;
 use crate::cluster::migration::ownership::may_be_slotcore;
@@ -28,6 +29,7 @@ use crate::engine::gate::rules::lacks_replicas;
 use crate::engine::node::{FirstCore, Node};
 use crate::persistence::aof::waits::Waiter;
 use crate::persistence::snapshots::saving::relies_on_snapshots;
+use crate::replication::machine::common_offset;
 use crate::replication::replicas::{Having, Replica};
 use crate::resp::Args;
 use crate::runtime::features::aof::writer;
@@ -276,7 +278,8 @@ impl Safeguard {
         if self.awaits_fsync && node.persistence.append_only.failure().is_some() {
             return Some(Err(Danger::Disk));
         }
-        let missing = missing_replica(node, |link| self.is_confirmed_by(link));
+        let missing =
+            missing_member(node, self.offset).or_else(|| missing_replica(node, |link| self.is_confirmed_by(link)));
         if let Some(danger) = missing.map(Danger::Replica).or(lacks_replicas.then_some(Danger::FewReplicas)) {
             self.progress.at_ms = now_ms;
             return is_late.then_some(Err(danger));
@@ -323,9 +326,18 @@ impl Progress {
     }
 }
 
+/// A replica that this primary's in-sync set has or may get, and that lacks the stream up to `offset`.
+fn missing_member(node: &Node, offset: u64) -> Option<HexId> {
+    let lacks_keys = |member: &Member| common_offset(&node.replication.replicas, [*member].into_iter()) < Some(offset);
+    node.cluster.as_deref()?.machine().awaited_members().find(lacks_keys).map(|member| member.node)
+}
+
 /// A replica that could be elected, and has no link that `confirms` the keys.
 fn missing_replica(node: &Node, confirms: impl Fn(&Replica) -> bool) -> Option<HexId> {
     let state = node.cluster.as_deref()?.state();
+    if state.own_set().is_some() {
+        return None;
+    }
     let links = &node.replication.replicas.list;
     let confirming = || links.iter().filter(|link| confirms(link)).map(|link| link.facts.node_id);
     // The cluster may not know yet that a node has become a replica. One that has lost its power leaves a dead link behind.

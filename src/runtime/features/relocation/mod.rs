@@ -270,6 +270,7 @@ fn move_slots(host: &mut impl Host, number: u64, transfers: Transfers) {
     }
     if is_taker && has_file {
         writer::switch_file(host, SwitchKind::HandOver(number));
+        host.core_mut().note_new_keys();
     } else if is_taker || id == CoreId::FIRST {
         writer::on_keys_arrived(host);
     }

@@ -1,13 +1,12 @@
 //! Writes that stop on all cores (`replication::machine::holds`), and what follows when they have.
 
-use super::{ReplicationDriver, ReplicationMessage, feed, state, state_mut, step};
+use super::{ReplicationDriver, ReplicationMessage, commit, feed, state, state_mut, step};
 use crate::base::core_id::CoreId;
-use crate::cluster::machine::Machine;
 use crate::replication::machine::{HoldMessage, hand_over};
 use crate::replication::state::Hold;
 use crate::runtime::features::events::{NodeEvent, emit_on_first};
 use crate::runtime::features::host::Pending;
-use crate::runtime::features::{Driver, FirstHost, Host, bus, key_moves};
+use crate::runtime::features::{Driver, FirstHost, Host, key_moves};
 
 // ---- every core ------------------------------------------------------------------------------------------------------
 
@@ -130,7 +129,7 @@ pub fn cancel_failover(host: &mut impl Host) {
 pub(super) fn writes_have_stopped(host: &mut impl FirstHost, hold: Hold) {
     match hold {
         Hold::HandOver => step(host, |_, cx| hand_over::writes_have_stopped(cx)),
-        Hold::Cluster => _ = bus::step(host, Machine::writes_are_held),
+        Hold::Cluster => commit::hand_over_when_committed(host),
         Hold::Leaving => emit_on_first(host, NodeEvent::WritesStopped),
     }
 }

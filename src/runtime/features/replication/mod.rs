@@ -2,7 +2,7 @@
 //!
 //! - `feed`: from the journals of the cores to the log, and from the log to the connections of replicas
 //! - `replicas`: PSYNC, and the snapshots for replicas. `arrivals`: a replica's connection moves to core 0
-//! - `waits`: what the replicas have of the writes of clients
+//! - `waits`: what the replicas have of the writes of clients. `commit`: what the in-sync set has
 //! - `primary`: the link to this node's primary. `stream`: what comes over it. `apply`: how a core runs that
 //! - `indexing`: other cores parse that stream for core 0. `lists`: its commands by core
 //! - `holds`: writes that stop for a failover or the end of the node. `throttle`: writes that a slow replica limits
@@ -11,6 +11,7 @@
 pub mod apply;
 pub mod arrivals;
 pub mod cluster;
+pub mod commit;
 pub mod feed;
 pub mod holds;
 mod indexing;
@@ -25,6 +26,7 @@ pub mod waits;
 use bytes::Bytes;
 
 use super::aof::writer;
+use super::host::First;
 use super::{Driver, Feature, FirstHost, Host, bus};
 use crate::base::core_id::CoreId;
 use crate::commands::replication::upstream;
@@ -33,11 +35,12 @@ use crate::engine::core::StateUpdate;
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::history::HistoryFacts;
 use crate::replication::machine::{
-    Action, Closing, Context, CoreHolds, Following, HoldMessage, Holds, Receipt, Serving, Waits,
+    Action, Closing, Commit, CommitTerm, Context, CoreHolds, Following, HoldMessage, Holds, Receipt, Serving, Waits,
 };
 use crate::replication::upstream::Halt;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::io::backend::Backend;
 use crate::runtime::process::allocator::counted_list;
 
 /// What the cores tell each other about replication.
@@ -48,8 +51,21 @@ pub enum ReplicationMessage {
         db: Option<u16>,
         term: u64,
     },
-    /// The sender has sent all of the batch of writes with this number.
-    BatchFed(u64),
+    /// The sender has sent all of the batch of writes with this number. With `is_unwritten`, `BatchWritten` follows.
+    BatchFed {
+        number: u64,
+        is_unwritten: bool,
+    },
+    /// The sender's append-only file has that batch.
+    BatchWritten(u64),
+    /// The node begins to lead an in-sync set. The receiver opens a batch, and sends its number in `TermBegun`.
+    BeginTerm(CommitTerm),
+    TermBegun {
+        term: CommitTerm,
+        number: u64,
+    },
+    /// The commit point has changed. This only wakes the receiver.
+    Committed,
     /// A client of the sender waits until replicas have the batches up to this number.
     BatchAwaited(u64),
     /// What the online replicas have now.
@@ -80,6 +96,7 @@ pub enum ReplicationMessage {
 struct Machines {
     serving: Serving,
     waits: Waits,
+    commit: Commit,
     following: Following,
     holds: Holds,
 }
@@ -97,6 +114,8 @@ pub struct ReplicationDriver {
     transfers: replicas::Transfers,
     link: primary::Link,
     dealer: stream::Dealer,
+    /// The first commit point of a term has been entered, and the cluster has not been told.
+    is_term_new: bool,
 }
 
 impl Feature for ReplicationDriver {
@@ -115,7 +134,17 @@ impl Feature for ReplicationDriver {
             ReplicationMessage::FlushPassed { term, db } => {
                 host.on_first(|host| feed::flush_passed(host, from, term, db))
             }
-            ReplicationMessage::BatchFed(number) => state_mut(host).machines.waits.batch_arrived(number),
+            ReplicationMessage::BatchFed { number, is_unwritten } => {
+                let machines = &mut state_mut(host).machines;
+                machines.waits.batch_arrived(number);
+                if is_unwritten {
+                    machines.commit.set_unwritten(number, true);
+                }
+            }
+            ReplicationMessage::BatchWritten(number) => state_mut(host).machines.commit.set_unwritten(number, false),
+            ReplicationMessage::BeginTerm(term) => commit::begin_term(host, term),
+            ReplicationMessage::TermBegun { term, number } => state_mut(host).machines.commit.core_began(term, number),
+            ReplicationMessage::Committed => {}
             ReplicationMessage::BatchAwaited(number) => host.on_first(|host| waits::on_awaited(host, number)),
             ReplicationMessage::Receipts(receipts) => waits::on_receipts(host, receipts),
             ReplicationMessage::Arrival(arrival) => arrivals::arrive(host, *arrival),
@@ -147,13 +176,17 @@ impl Feature for ReplicationDriver {
         // What the last turn has answered of moves has left by now.
         holds::tell_if_moves_have_ended(host);
         holds::tell_if_still(host);
-        host.first().as_mut().is_some_and(|host| replicas::poll(host) | stream::poll(host) | primary::poll(host))
+        let poll = |host: &mut First<'_, _>| {
+            replicas::poll(host) | stream::poll(host) | primary::poll(host) | commit::poll(host)
+        };
+        host.first().as_mut().is_some_and(poll)
     }
 
     #[inline]
     fn after_poll(host: &mut impl Host) {
         arrivals::after_poll(host);
         waits::after_poll(host);
+        commit::after_poll(host);
     }
 
     #[inline]
@@ -162,6 +195,13 @@ impl Feature for ReplicationDriver {
         if let Some(host) = &mut host.first() {
             waits::end_turn(host);
             feed::send_to_replicas(host);
+        }
+    }
+
+    #[inline]
+    fn write_journal(host: &mut impl Host, _: &mut dyn Backend) {
+        if commit::is_active(host) {
+            host.on_first(|host| commit::advance(host));
         }
     }
 
@@ -182,6 +222,7 @@ impl Feature for ReplicationDriver {
             || own.dealer.has_work()
             || holds::have_moves_ended(host)
             || holds::is_still(host)
+            || commit::has_news(host)
     }
 
     #[inline]
@@ -226,8 +267,10 @@ fn step<T>(host: &mut impl FirstHost, event: impl FnOnce(&mut Machines, &mut Con
     let (node, config, random) = core.split();
     let holds_acks = node.cluster.as_deref().is_some_and(|cluster| cluster.machine().holds_acknowledgements());
     node.replication.replicas.are_refused = node.cluster.as_deref().is_some_and(|own| own.machine().has_lost_data());
+    let copy = node.cluster.as_deref().and_then(|cluster| cluster.machine().copy_to_acknowledge());
     let books = &mut node.replication;
-    let mut cx = Context { books, config, clock, random, cores_count, has_files, holds_acks, actions: Vec::new() };
+    let mut cx =
+        Context { books, config, clock, random, cores_count, has_files, holds_acks, copy, actions: Vec::new() };
     let outcome = event(&mut own.machines, &mut cx);
     cx.actions.into_iter().for_each(|action| carry_out(host, action));
     outcome
@@ -255,6 +298,7 @@ fn carry_out(host: &mut impl FirstHost, action: Action) {
         Action::DiscardData => primary::discard_data(host),
         Action::CutStreamOff => stream::cut_off(host),
         Action::AwaitDurable => writer::await_durable(host, Waiter::Primary),
+        Action::AwaitSafe => writer::await_safe(host, Waiter::Set),
         Action::TellCores(message) => ReplicationDriver::send_to_all(host, || ReplicationMessage::Hold(message)),
         Action::MovesEnded(hold) => holds::stop_writes(host, hold),
         Action::WritesStopped(hold) => holds::writes_have_stopped(host, hold),
@@ -276,7 +320,7 @@ fn lead(host: &mut impl FirstHost) {
 }
 
 /// Gives every core the view of replication, if it has changed.
-fn publish_role(host: &mut impl FirstHost) {
+pub fn publish_role(host: &mut impl FirstHost) {
     let now = host.core().clock.monotonic();
     let view = host.node().replication_view(now);
     if view != host.core().replication {

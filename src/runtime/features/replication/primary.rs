@@ -8,6 +8,7 @@ use super::{state, state_mut, step, stream};
 use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
 use crate::base::user_data;
+use crate::cluster::view::SyncRole;
 use crate::config::DisklessLoad;
 use crate::engine::scripting::libraries;
 use crate::persistence::rdb::LoadLimits;
@@ -109,6 +110,11 @@ fn poll_now(host: &mut impl FirstHost) -> bool {
     if following(host).owes_ack() {
         step(host, |machines, cx| machines.following.acknowledge_if_applied(cx));
     }
+    if host.core().cluster.sync != SyncRole::Off
+        && following(host).owes_safe_ack(host.node().replication.place_of_all())
+    {
+        step(host, |machines, cx| machines.following.acknowledge_safely(cx));
+    }
     worked
 }
 
@@ -137,6 +143,11 @@ pub(super) fn tick(host: &mut impl FirstHost) {
 /// Tells the machine that all cores have fsynced what they had applied, or that there are no files.
 pub fn on_stream_fsynced(host: &mut impl FirstHost, has_files: bool) {
     step(host, |machines, cx| machines.following.is_durable(cx, has_files));
+}
+
+/// Tells the machine that what all cores had applied is as safe as `appendfsync` asks.
+pub fn on_stream_safe(host: &mut impl FirstHost) {
+    step(host, |machines, cx| machines.following.is_safe(cx));
 }
 
 // ---- attempts --------------------------------------------------------------------------------------------------------

@@ -6,6 +6,7 @@ use crate::base::core_id::CoreId;
 use crate::base::stamp::Stamp;
 use crate::engine::blocking;
 use crate::replication::machine::Receipt;
+use crate::runtime::features::aof::writer;
 use crate::runtime::features::{Driver, FirstHost, Host};
 
 // ---- every core ------------------------------------------------------------------------------------------------------
@@ -13,7 +14,8 @@ use crate::runtime::features::{Driver, FirstHost, Host};
 /// Ends this core's batch of writes. The log must have been sent its records.
 pub(super) fn end_batch(host: &mut impl Host) {
     if let Some(number) = host.core_mut().stamps.end_batch() {
-        ReplicationDriver::send_in_order(host, CoreId::FIRST, ReplicationMessage::BatchFed(number));
+        let is_unwritten = host.core().commits.is_on && writer::hold_batch(host, number);
+        ReplicationDriver::send_in_order(host, CoreId::FIRST, ReplicationMessage::BatchFed { number, is_unwritten });
     }
 }
 

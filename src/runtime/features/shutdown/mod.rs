@@ -500,8 +500,10 @@ fn stop_if_files_are_done(host: &mut impl FirstHost) {
     host.node_mut().persistence.saving.set_shutting_down(false);
     manager::release_node(host);
     snapshots::remove_unfinished_file(host);
+    let books = &host.node().replication;
+    let data_end = books.upstream.is_none().then(|| books.place_of_data());
     if let Ok(cluster) = host.node_mut().cluster() {
-        cluster.end();
+        cluster.end(data_end);
     }
     host.stop_node(options);
 }

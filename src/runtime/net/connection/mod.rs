@@ -1,6 +1,7 @@
 //! The socket side of a client: its input, its output, and the state of its operations in the backend.
 
 mod encryption;
+pub mod held;
 mod input;
 pub mod lane;
 mod pending;
@@ -10,6 +11,7 @@ mod send_budget;
 use std::os::fd::{OwnedFd, RawFd};
 
 pub use encryption::Encryption;
+use held::HeldOutput;
 use input::Input;
 use lane::Lane;
 use pending::PendingReplies;
@@ -50,8 +52,9 @@ pub struct Connection {
     pub has_caught_up: bool,
     /// Bytes received since no reply was pending.
     unanswered_bytes: usize,
-    /// What may be sent.
+    /// What may be sent, behind `held`.
     pub output: ReplyBuffer,
+    pub held: Option<Box<HeldOutput>>,
     /// Output that is being sent, or that must be sent before `output`.
     sending: ReplyBuffer,
     /// Length of the send under way.
@@ -85,6 +88,7 @@ pub struct ConnectionParts {
     encryption: Option<Box<Encryption>>,
     input: Input,
     output: ReplyBuffer,
+    held: Option<Box<HeldOutput>>,
     sending: ReplyBuffer,
     may_have_gone: bool,
 }
@@ -92,8 +96,9 @@ pub struct ConnectionParts {
 impl ConnectionParts {
     /// Makes a connection of the parts on the new core.
     pub fn assemble(self) -> Connection {
-        let ConnectionParts { socket, encryption, input, output, sending, may_have_gone } = self;
-        Connection { encryption, input, output, sending, may_have_gone, ..Connection::new(socket) }
+        let ConnectionParts { socket, encryption, input, output, mut held, sending, may_have_gone } = self;
+        held.iter_mut().for_each(|held| held.is_listed = false);
+        Connection { encryption, input, output, held, sending, may_have_gone, ..Connection::new(socket) }
     }
 }
 
@@ -109,6 +114,7 @@ impl Connection {
             has_caught_up: false,
             unanswered_bytes: 0,
             output: ReplyBuffer::new(),
+            held: None,
             sending: ReplyBuffer::new(),
             send_bytes: 0,
             send_budget: SendBudget::default(),
@@ -138,13 +144,29 @@ impl Connection {
     /// pending, except that to the request which moves the connection.
     pub fn take_apart(self) -> ConnectionParts {
         test_assert!(!self.receiving && !self.is_sending && self.pending.len() <= 1);
-        let Connection { socket, encryption, input, output, sending, may_have_gone, .. } = self;
-        ConnectionParts { socket, encryption, input, output, sending, may_have_gone }
+        let Connection { socket, encryption, input, output, held, sending, may_have_gone, .. } = self;
+        ConnectionParts { socket, encryption, input, output, held, sending, may_have_gone }
     }
 
     /// Whether no operation is under way, no request waits, and all replies are in the output.
     pub fn is_idle(&self) -> bool {
-        !self.receiving && !self.is_sending && !self.is_waiting && !self.is_shut && self.pending.is_empty()
+        let has_replies = self.pending.is_empty() && !self.awaits_commit();
+        !self.receiving && !self.is_sending && !self.is_waiting && !self.is_shut && has_replies
+    }
+
+    /// Keeps all of `output` back until the batch of writes with this number is committed.
+    pub fn hold_output(&mut self, number: u64, now_us: u64) {
+        self.held.get_or_insert_default().hold(&mut self.output, number, now_us);
+    }
+
+    /// Whether some output waits for the commit point.
+    pub fn awaits_commit(&self) -> bool {
+        self.held.as_ref().is_some_and(|held| held.oldest().is_some())
+    }
+
+    #[inline]
+    fn held_bytes(&self) -> usize {
+        self.held.as_ref().map_or(0, |held| held.len_bytes())
     }
 
     /// Sets TCP_NODELAY. Without effect on Unix sockets.
@@ -232,6 +254,7 @@ impl Connection {
         !self.output.is_empty()
             || !self.sending.is_empty()
             || self.encryption.as_ref().is_some_and(|own| own.has_records())
+            || self.held_bytes() > 0
     }
 
     /// Whether the output should wait for replies that other cores are making, so that one send takes them all.
@@ -253,21 +276,22 @@ impl Connection {
         if self.encryption.is_none() {
             return Ok(self.prepare_plain_send());
         }
-        let max_bytes = self.send_budget.next(self.output.len_bytes(), SEALED_MAX_BYTES, self.is_stalled);
-        let encryption = self.encryption.as_mut();
-        let records = encryption.map_or(Ok(&[][..]), |own| own.next_flight(&mut self.output, max_bytes))?;
+        let output = next_output(&mut self.held, &mut self.output);
+        let max_bytes = self.send_budget.next(output.len_bytes(), SEALED_MAX_BYTES, self.is_stalled);
+        let records = self.encryption.as_mut().map_or(Ok(&[][..]), |own| own.next_flight(output, max_bytes))?;
         (self.is_sending, self.send_bytes) = (!records.is_empty(), records.len());
         Ok(self.is_sending.then_some(Outgoing::One(records)))
     }
 
     fn prepare_plain_send(&mut self) -> Option<Outgoing<'_>> {
-        let waiting_bytes = self.sending.len_bytes() + self.output.len_bytes();
+        let output = next_output(&mut self.held, &mut self.output);
+        let waiting_bytes = Some(self.sending.len_bytes() + output.len_bytes()).filter(|bytes| *bytes > 0)?;
         let max_bytes = self.send_budget.next(waiting_bytes, SEND_MAX_BYTES, self.is_stalled);
         if self.sending.is_empty() {
-            std::mem::swap(&mut self.output, &mut self.sending);
+            std::mem::swap(output, &mut self.sending);
         } else if max_bytes > SEND_MAX_BYTES {
             // A short rest of earlier output must not take the whole turn.
-            self.sending.take_all_of(&mut self.output);
+            self.sending.take_all_of(output);
         }
         self.is_sending = true;
         self.send_bytes = self.sending.len_bytes().min(max_bytes);
@@ -296,9 +320,10 @@ impl Connection {
 
     /// Whether there is output that the send under way does not contain.
     pub fn has_more_than_is_sent(&self) -> bool {
+        let output = self.held.as_ref().filter(|held| held.len_bytes() > 0).map_or(&self.output, |held| &held.released);
         match &self.encryption {
-            None => self.send_bytes < self.sending.len_bytes() || !self.output.is_empty(),
-            Some(encryption) => encryption.has_more(&self.output),
+            None => self.send_bytes < self.sending.len_bytes() || !output.is_empty(),
+            Some(encryption) => encryption.has_more(output),
         }
     }
 
@@ -323,6 +348,7 @@ impl Connection {
     /// Drops the output, because the peer is gone.
     pub fn send_failed(&mut self) {
         self.output.clear();
+        self.held = None;
         self.is_sending = false;
         self.sending.clear();
         self.encryption.iter_mut().for_each(|encryption| encryption.send_failed());
@@ -340,13 +366,14 @@ impl Connection {
     /// Bytes of output that have not been sent completely.
     pub fn output_bytes(&self) -> usize {
         let record_bytes = self.encryption.as_ref().map_or(0, |encryption| encryption.record_bytes());
-        self.unsent_bytes() + self.sending.len_bytes() + record_bytes
+        self.unsent_bytes() + self.held_bytes() + self.sending.len_bytes() + record_bytes
     }
 
     /// The memory that this output takes.
     pub fn output_memory_bytes(&self) -> usize {
         let of_tls = self.encryption.as_ref().map_or(0, |encryption| encryption.output_memory_bytes());
-        self.output.memory_bytes() + self.sending.memory_bytes() + self.pending.memory_bytes() + of_tls
+        let held = self.held.as_ref().map_or(0, |held| held.memory_bytes());
+        self.output.memory_bytes() + self.sending.memory_bytes() + self.pending.memory_bytes() + of_tls + held
     }
 
     /// The memory that requests take which have not run.
@@ -360,11 +387,21 @@ impl Connection {
         self.pending.release();
         if self.is_drained() && self.sending.is_empty() {
             self.output.release();
+            self.held = None;
             self.sending.release();
             self.pieces = Vec::new();
             self.message = None;
             self.encryption.iter_mut().for_each(|encryption| encryption.shrink());
         }
+    }
+}
+
+/// The buffer that the next send takes its bytes from. While any output is held, `output` is behind that.
+#[inline]
+fn next_output<'c>(held: &'c mut Option<Box<HeldOutput>>, output: &'c mut ReplyBuffer) -> &'c mut ReplyBuffer {
+    match held {
+        Some(held) if held.len_bytes() > 0 => &mut held.released,
+        _ => output,
     }
 }
 

@@ -60,6 +60,31 @@ pub fn check_outcome(stage: &Stage, baseline: &Baseline) {
     }
 }
 
+/// Checks a recovered cluster with `replication-mode sync`, which has no excuses. Only the `forfeited` slots are left out.
+pub fn check_sync_outcome(stage: &Stage, forfeited: &[u16]) {
+    contents::expire_everything(stage);
+    contents::check_replicas(stage);
+    let (roles, history) = (stage.roles(), std::mem::take(&mut *stage.history()));
+    let (mut reference, primaries) = (contents::Reference::start(), stage.cluster.roles());
+    for slot in SLOTS.into_iter().filter(|slot| !forfeited.contains(slot)) {
+        let (primary, _) = primaries.iter().find(|(_, myself)| myself.has_slot(slot)).expect("a slot has an owner");
+        let mut client = primary.client();
+        let last_read = read_ledgers(&mut client, slot, Some(primary.index));
+        let mut exchanges: Vec<&Exchange> = history.exchanges.iter().filter(|one| one.request.slot == slot).collect();
+        exchanges.push(&last_read);
+        exchanges.sort_by_key(|exchange| exchange.ended);
+        let (last, incidents) = (reads(&last_read).collect(), &history.incidents);
+        let story = Story { slot, exchanges, last, incidents, roles: &roles, plan: &stage.plan };
+        order::check_strictly(&story);
+        let mut takes = BTreeMap::new();
+        for (element, second) in story.exchanges.iter().filter_map(|exchange| Some((taken(exchange)?, exchange))) {
+            let first = takes.insert(element, second);
+            assert!(first.is_none(), "an element is taken twice: {element}\n{}\n{second}", first.unwrap_or(second));
+        }
+        reference.check_modelled_keys(&story, &mut client);
+    }
+}
+
 /// Everything that is known of one slot.
 struct Story<'s> {
     slot: u16,

@@ -15,21 +15,30 @@ pub fn check(story: &Story<'_>, is_torn: bool) {
     let parts: Vec<&[Ledger]> = if is_torn { Ledger::ALL.chunks(1).collect() } else { vec![&Ledger::ALL] };
     // An empty queue is deleted, so in a torn slot it can come back.
     for ledgers in parts.into_iter().filter(|ledgers| *ledgers != [Ledger::Queue]) {
-        let history: Vec<Transaction> =
-            story.exchanges.iter().filter_map(|one| transaction(story, one, ledgers)).collect();
-        let last =
-            Ledger::ALL.map(|ledger| if ledgers.contains(&ledger) { story.last[&ledger].clone() } else { Vec::new() });
-        if let Err(why) = checker::check(&history, &last) {
-            panic!("no order explains the history: slot {}, with the lists {:?}\n{why}", story.slot, Ledger::ALL);
-        }
+        let kept = story.exchanges.iter().filter(|one| !is_taken_out(story, one, ledgers));
+        check_exchanges(story, kept.copied(), ledgers);
     }
 }
 
-/// What `exchange` has done with `ledgers`. `None` if it is taken out of the history.
-fn transaction(story: &Story<'_>, exchange: &Exchange, ledgers: &[Ledger]) -> Option<Transaction> {
+/// Like [`check`], with nothing taken out: no write is lost, and no read is stale.
+pub fn check_strictly(story: &Story<'_>) {
+    check_exchanges(story, story.exchanges.iter().copied(), &Ledger::ALL);
+}
+
+fn check_exchanges<'e>(story: &Story<'_>, exchanges: impl Iterator<Item = &'e Exchange>, ledgers: &[Ledger]) {
+    let history: Vec<Transaction> = exchanges.map(|exchange| transaction(exchange, ledgers)).collect();
+    let last =
+        Ledger::ALL.map(|ledger| if ledgers.contains(&ledger) { story.last[&ledger].clone() } else { Vec::new() });
+    if let Err(why) = checker::check(&history, &last) {
+        panic!("no order explains the history: slot {}, with the lists {:?}\n{why}", story.slot, Ledger::ALL);
+    }
+}
+
+/// Whether `exchange` has done nothing with `ledgers`, or only what the manual excuses.
+fn is_taken_out(story: &Story<'_>, exchange: &Exchange, ledgers: &[Ledger]) -> bool {
     let appended: Vec<_> = appends(exchange).filter(|(ledger, ..)| ledgers.contains(ledger)).collect();
     let read: Vec<_> = reads(exchange).filter(|(ledger, _)| ledgers.contains(ledger)).collect();
-    let is_taken_out = if appended.is_empty() {
+    if appended.is_empty() {
         let saw_lost =
             |(ledger, elements): &(Ledger, Vec<u64>)| elements.iter().any(|one| !story.is_kept(*ledger, *one));
         let is_stale = |(ledger, elements): &(Ledger, Vec<u64>)| {
@@ -47,12 +56,17 @@ fn transaction(story: &Story<'_>, exchange: &Exchange, ledgers: &[Ledger]) -> Op
         read.is_empty() || read.iter().any(saw_lost) || read.iter().any(is_stale)
     } else {
         appended.iter().all(|(ledger, element, _)| !story.is_kept(*ledger, *element))
-    };
-    let appended =
-        appended.into_iter().map(|(ledger, element, length)| Step::Appended { list: ledger as usize, element, length });
-    let read = read.into_iter().map(|(ledger, elements)| Step::Read { list: ledger as usize, elements });
+    }
+}
+
+/// What `exchange` has done with `ledgers`.
+fn transaction(exchange: &Exchange, ledgers: &[Ledger]) -> Transaction {
+    let appended = appends(exchange).filter(|(ledger, ..)| ledgers.contains(ledger));
+    let appended = appended.map(|(ledger, element, length)| Step::Appended { list: ledger as usize, element, length });
+    let read = reads(exchange).filter(|(ledger, _)| ledgers.contains(ledger));
+    let read = read.map(|(ledger, elements)| Step::Read { list: ledger as usize, elements });
     let nanoseconds = |time: std::time::Duration| u64::try_from(time.as_nanos()).expect("a short run");
-    (!is_taken_out).then(|| Transaction {
+    Transaction {
         node: exchange.node.unwrap_or(usize::MAX),
         began_ns: nanoseconds(exchange.began),
         ended_ns: nanoseconds(exchange.ended),
@@ -62,7 +76,7 @@ fn transaction(story: &Story<'_>, exchange: &Exchange, ledgers: &[Ledger]) -> Op
             Answer::Unknown => Outcome::Unknown,
         },
         steps: appended.chain(read).collect(),
-    })
+    }
 }
 
 /// Whether `read` may miss `write`, because its node had lost the slot to another one and had not heard of that.

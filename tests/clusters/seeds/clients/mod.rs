@@ -40,8 +40,12 @@ pub fn family_names() -> impl Iterator<Item = &'static str> {
     commands::FAMILIES.iter().map(|family| family.name).chain(MANNERS)
 }
 
-/// Starts the client `name`. It ends after the cluster has recovered, when all its requests are answered.
-pub fn start(stage: &Arc<Stage>, name: &str) -> Process {
+/// Starts the clients of the plan. Each ends after the cluster has recovered, when all its requests are answered.
+pub fn start_all(stage: &Arc<Stage>) -> Vec<Process> {
+    stage.plan.clients.iter().map(|name| start(stage, name)).collect()
+}
+
+fn start(stage: &Arc<Stage>, name: &str) -> Process {
     let (shared, own_name) = (Arc::clone(stage), name.to_owned());
     stage.clients_host.spawn(name, move || {
         run(&shared, &own_name);

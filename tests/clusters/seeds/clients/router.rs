@@ -18,7 +18,8 @@ const REPLY_LIMIT: Duration = Duration::from_millis(600);
 const ATTEMPTS_MAX: usize = 5;
 
 /// The errors that say that a request has not run.
-const REFUSALS: &[&str] = &["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "MISCONF", "UNBLOCKED", "EXECABORT"];
+const REFUSALS: &[&str] =
+    &["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "MISCONF", "UNBLOCKED", "EXECABORT", "NOREPLICAS"];
 /// What random commands may also be answered.
 const COMMAND_ERRORS: &[&str] = &["ERR", "NOGROUP", "BUSYGROUP"];
 
@@ -203,9 +204,10 @@ fn answer(request: &Request, replies: &[(Duration, Value)]) -> Answer {
         .iter()
         .zip(&results)
         .filter(|(call, _)| !matches!(call.meaning, Meaning::Read(_)) && call.command != "DBSIZE");
-    let is_refused = |result: &Value| matches!(result, Value::Error(error) if is_one_of(&["MISCONF"], error));
+    let is_refused =
+        |result: &Value| matches!(result, Value::Error(error) if is_one_of(&["MISCONF", "NOREPLICAS"], error));
     if results.iter().any(is_refused) && writes.all(|(_, result)| is_refused(result)) {
-        return Answer::Refused("MISCONF in each script".to_owned());
+        return Answer::Refused("a refusal in each script".to_owned());
     }
     for (call, result) in request.calls.iter().zip(&results) {
         if let Value::Error(error) = result {

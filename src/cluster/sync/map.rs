@@ -1,0 +1,158 @@
+//! The shard map: the primary, the in-sync set and the slots of every shard.
+//!
+//! Each version is whole, and is chosen by the voters of the version before it. So a voter knows all sets before it
+//! votes. The same text stands in nodes.conf and travels on the bus:
+//!
+//! ```text
+//! map      version.origin;shard;shard...
+//! shard    id,version,since,member+member...,first-last+first-last...
+//! member   node:copy
+//! ```
+
+use std::fmt;
+
+use crate::base::hex::HexId;
+use crate::base::member::{CopyId, Member};
+use crate::base::slot::{Slot, SlotSet};
+
+/// Counts the changes of the map. 0 before the first one.
+pub type Version = u32;
+/// A packet's header has 31 bits for the version.
+pub const VERSION_MAX: Version = (1 << 31) - 1;
+
+/// One shard in the map.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shard {
+    pub id: HexId,
+    /// The version of the map in which the primary or the set has last changed.
+    pub version: Version,
+    /// From when on no acknowledged write is lost, in Unix seconds. 0 until then.
+    pub since_s: i64,
+    /// The in-sync set, with the primary first. Never empty.
+    pub members: Vec<Member>,
+    pub slots: Box<SlotSet>,
+}
+
+impl Shard {
+    pub fn primary(&self) -> Member {
+        self.members[0]
+    }
+
+    /// False until the shard's primary has entered its set. Until then the entry only names a voter, and gossip
+    /// decides on its slots.
+    pub fn has_set(&self) -> bool {
+        self.primary().copy != CopyId::NONE
+    }
+
+    fn parse(text: &str) -> Option<Shard> {
+        let [id, version, since_s, members, ranges] = text.split(',').collect::<Vec<_>>()[..] else { return None };
+        let member = |text: &str| {
+            let (node, copy) = text.split_once(':')?;
+            Some(Member { node: HexId::parse(node.as_bytes())?, copy: CopyId::parse(copy)? })
+        };
+        let mut slots = Box::new(SlotSet::new());
+        for range in ranges.split_terminator('+') {
+            let (first, last) = range.split_once('-')?;
+            let (first, last) = (Slot::checked(first.parse().ok()?)?, Slot::checked(last.parse().ok()?)?);
+            (first.get()..=last.get()).all(|number| slots.insert(Slot::new(number))).then_some(())?;
+        }
+        Some(Shard {
+            id: HexId::parse(id.as_bytes())?,
+            version: version.parse().ok()?,
+            since_s: since_s.parse().ok()?,
+            members: members.split('+').map(member).collect::<Option<_>>()?,
+            slots,
+        })
+    }
+}
+
+/// One version of the map. It has no shards while the mode is off.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShardMap {
+    pub version: Version,
+    /// The copy id of the node that has proposed the first version. Versions of different origins are unrelated.
+    pub origin: CopyId,
+    pub shards: Vec<Shard>,
+}
+
+impl ShardMap {
+    /// A cluster has no more shards than slots.
+    const SHARDS_MAX: usize = crate::base::slot::SLOTS_COUNT;
+
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        !self.shards.is_empty()
+    }
+
+    /// The nodes that choose the next version: the primaries with slots.
+    pub fn voters(&self) -> impl Iterator<Item = HexId> {
+        self.shards.iter().filter(|shard| !shard.slots.is_empty()).map(|shard| shard.primary().node)
+    }
+
+    /// The shards that have an in-sync set. The map alone decides on their primaries and slots.
+    pub fn with_sets(&self) -> impl Iterator<Item = &Shard> {
+        self.shards.iter().filter(|shard| shard.has_set())
+    }
+
+    /// The shard with this id, if it has a set.
+    pub fn shard(&self, id: &HexId) -> Option<&Shard> {
+        self.with_sets().find(|shard| shard.id == *id)
+    }
+
+    /// The shard with a set whose primary is this node.
+    pub fn led_by(&self, node: &HexId) -> Option<&Shard> {
+        self.with_sets().find(|shard| shard.primary().node == *node)
+    }
+
+    /// The members of all sets, and the voters without one.
+    pub fn members(&self) -> impl Iterator<Item = &Member> {
+        self.shards.iter().flat_map(|shard| &shard.members)
+    }
+
+    /// The slots of the shards that have a set.
+    pub fn governed_slots(&self) -> SlotSet {
+        let free = self.with_sets().fold(SlotSet::full(), |free, shard| free.without(&shard.slots));
+        SlotSet::full().without(&free)
+    }
+
+    /// The same shards under the next version. `None` when the versions are used up.
+    pub fn next(&self) -> Option<ShardMap> {
+        (self.version < VERSION_MAX).then(|| ShardMap { version: self.version + 1, ..self.clone() })
+    }
+
+    /// Enters a shard in place of the one with its id or its primary. Its slots leave all other shards.
+    pub fn put(&mut self, shard: Shard) {
+        self.shards.retain_mut(|other| {
+            *other.slots = other.slots.without(&shard.slots);
+            let is_replaced = other.id == shard.id || other.primary().node == shard.primary().node;
+            !is_replaced && (other.has_set() || !other.slots.is_empty())
+        });
+        self.shards.push(shard);
+    }
+
+    /// Reads what `Display` writes. `None` if the text is damaged, or two shards have the same slot.
+    pub fn parse(text: &str) -> Option<ShardMap> {
+        let mut parts = text.split(';');
+        let (version, origin) = parts.next()?.split_once('.')?;
+        let version = version.parse().ok().filter(|version| *version <= VERSION_MAX)?;
+        let (mut shards, mut free) = (Vec::new(), SlotSet::full());
+        for part in parts {
+            let shard = Shard::parse(part).filter(|shard| shard.slots.without(&free).is_empty())?;
+            free = free.without(&shard.slots);
+            (shards.len() < Self::SHARDS_MAX).then(|| shards.push(shard))?;
+        }
+        Some(ShardMap { version, origin: CopyId::parse(origin)?, shards })
+    }
+}
+
+impl fmt::Display for ShardMap {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}.{}", self.version, self.origin)?;
+        for Shard { id, version, since_s, members, slots } in &self.shards {
+            let members: Vec<String> = members.iter().map(|Member { node, copy }| format!("{node}:{copy}")).collect();
+            let ranges: Vec<String> = slots.ranges().map(|(first, last)| format!("{first}-{last}")).collect();
+            write!(out, ";{id},{version},{since_s},{},{}", members.join("+"), ranges.join("+"))?;
+        }
+        Ok(())
+    }
+}

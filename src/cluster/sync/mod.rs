@@ -1,0 +1,72 @@
+//! The data of `replication-mode sync`: the shard map, and how the voters agree on it. docs/sync-protocol.md has the
+//! protocol and its invariants. `machine::{in_sync, map_changes, map_roles}` run it.
+
+pub mod consensus;
+pub mod map;
+pub mod message;
+#[cfg(test)]
+mod tests;
+
+use consensus::Acceptor;
+use map::ShardMap;
+
+use crate::base::leadership::{HistoryMark, HistoryPlace};
+use crate::base::member::CopyId;
+
+/// The names of the variables in nodes.conf.
+const MAP: &str = "sync-map";
+const ACCEPTOR: &str = "sync-acceptor";
+const COPY: &str = "sync-copy";
+const FSYNC: &str = "sync-fsync";
+const STOPPED_AT: &str = "sync-stopped-at";
+
+/// What a node keeps in nodes.conf for this mode.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredSync {
+    /// The latest map that is known to be chosen.
+    pub map: ShardMap,
+    /// This node's votes on the next version.
+    pub acceptor: Acceptor,
+    /// Names this node's data. It changes whenever they may lack something that the node has acknowledged.
+    pub copy: CopyId,
+    /// `appendfsync` is not `always`, so the files may lack acknowledged writes after a loss of power.
+    pub delays_fsync: bool,
+    /// Where the data were when the node was shut down. A snapshot from there has all of them.
+    pub stopped_at: Option<HistoryPlace>,
+}
+
+impl StoredSync {
+    /// The variables for nodes.conf, each with a blank before it. Empty in a cluster that has never used the mode.
+    pub fn variables(&self) -> String {
+        let mut text = String::new();
+        if self.map.version > 0 {
+            let fsync = if self.delays_fsync { "delayed" } else { "always" };
+            text += &format!(" {MAP} {} {COPY} {} {FSYNC} {fsync}", self.map, self.copy);
+        }
+        if self.acceptor != Acceptor::default() {
+            text += &format!(" {ACCEPTOR} {}", self.acceptor);
+        }
+        if let Some(HistoryPlace { history, offset }) = self.stopped_at {
+            text += &format!(" {STOPPED_AT} {:016x}:{offset}", history.0);
+        }
+        text
+    }
+
+    /// Reads one variable of nodes.conf, and passes over those of other names. Returns `None` for an invalid value.
+    pub fn read_variable(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
+        let text = || std::str::from_utf8(value).ok();
+        match std::str::from_utf8(name).unwrap_or_default() {
+            MAP => self.map = ShardMap::parse(text()?)?,
+            ACCEPTOR => self.acceptor = Acceptor::parse(text()?)?,
+            COPY => self.copy = CopyId::parse(text()?)?,
+            FSYNC => self.delays_fsync = value != b"always",
+            STOPPED_AT => {
+                let (history, offset) = text()?.split_once(':')?;
+                let history = HistoryMark(u64::from_str_radix(history, 16).ok()?);
+                self.stopped_at = Some(HistoryPlace { history, offset: offset.parse().ok()? });
+            }
+            _ => {}
+        }
+        Some(())
+    }
+}

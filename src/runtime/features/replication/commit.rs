@@ -1,0 +1,145 @@
+//! Finds the commit point of `replication-mode sync` (`replication::machine::commit`), and enters it on the board.
+
+use super::{ReplicationDriver, ReplicationMessage, publish_role, state, state_mut, step};
+use crate::base::core_id::CoreId;
+use crate::cluster::machine::{Machine, ReplicaFacts};
+use crate::cluster::view::SyncRole;
+use crate::replication::machine::{CommitPoint, CommitStage, CommitTerm, common_offset};
+use crate::replication::replicas::{Replica, ReplicaState};
+use crate::replication::state::Hold;
+use crate::runtime::features::{Driver, FirstHost, Host, bus};
+
+// ---- every core ------------------------------------------------------------------------------------------------------
+
+/// A term begins. Everything that this core has must reach all members before it is shown.
+pub(super) fn begin_term(host: &mut impl Host, term: CommitTerm) {
+    let number = host.core_mut().depend_on_all_keys();
+    ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::TermBegun { term, number });
+}
+
+/// This core's append-only file has the batch with this number.
+pub fn on_batch_written(host: &mut impl Host, number: u64) {
+    ReplicationDriver::send_in_order(host, CoreId::FIRST, ReplicationMessage::BatchWritten(number));
+}
+
+// ---- core 0 ----------------------------------------------------------------------------------------------------------
+
+/// Whether the commit point must be kept up to date. Always false on the other cores.
+#[inline]
+pub(super) fn is_active(host: &impl Host) -> bool {
+    state(host).machines.commit.stage != CommitStage::Idle
+}
+
+/// Follows the node's role, and begins a term when all cores have that role. Returns true if it has.
+#[inline]
+pub(super) fn poll(host: &mut impl FirstHost) -> bool {
+    (host.core().commits.is_on || is_active(host)) && follow_role(host)
+}
+
+fn follow_role(host: &mut impl FirstHost) -> bool {
+    let core = host.core();
+    let (role, term, last) =
+        (core.cluster.sync, (core.commits.term, core.replication.term), core.stamps.board.last_for_log());
+    let is_settled = !host.is_publishing() && !core.disk.loading && !core.replication.role.is_replica();
+    let cores_count = core.facts.cores_count;
+    let commit = &mut state_mut(host).machines.commit;
+    match (role, commit.stage) {
+        (SyncRole::Primary, _) => commit.lead(term),
+        // Each core first judges its output by the lease that it had.
+        (SyncRole::Off, CommitStage::Serving) if is_settled => commit.stage = CommitStage::Draining(last),
+        (SyncRole::Off, CommitStage::Serving | CommitStage::Draining(_)) => {}
+        _ => commit.stage = CommitStage::Idle,
+    }
+    if commit.stage != CommitStage::Due || !is_settled {
+        return false;
+    }
+    commit.stage = CommitStage::Beginning { missing_count: cores_count, first: 0 };
+    step(host, |_, cx| cx.books.keep_log(cx.random));
+    publish_role(host);
+    ReplicationDriver::send_to_all(host, || ReplicationMessage::BeginTerm(term));
+    true
+}
+
+/// Enters the commit point. The append-only file has had this turn, and no output of it has left.
+pub(super) fn advance(host: &mut impl FirstHost) {
+    let now_ms = host.now_ms();
+    let (mut core, own) = host.split_first::<ReplicationDriver>();
+    let (machines, is_on) = (&mut own.machines, core.commits.is_on);
+    let is_draining = matches!(machines.commit.stage, CommitStage::Draining(_));
+    let is_current = machines.commit.is_in_term((core.commits.term, core.replication.term));
+    let node = core.node_mut();
+    let Some(machine) = node.cluster.as_deref().map(|cluster| cluster.machine()) else { return };
+    if !(is_draining || is_on && is_current) {
+        return;
+    }
+    let was_serving = machines.commit.stage == CommitStage::Serving;
+    let offset = common_offset(&node.replication.replicas, machine.awaited_members());
+    let Some(number) = machines.commit.advance(offset.map_or(0, |offset| machines.waits.number_at(offset))) else {
+        return;
+    };
+    let (needed, has_lag) = (node.config.min_replicas_to_write as usize, node.config.min_replicas_max_lag > 0);
+    let lacks_copies = has_lag && machine.in_sync_replicas_count().is_some_and(|count| count < needed);
+    let point = CommitPoint { number, lease_until_ms: machine.lease_until_ms(now_ms), lacks_copies };
+    let board = &host.core().stamps.board;
+    if point != board.commit_point() {
+        let waiting = board.enter_commit_point(point);
+        waiting.iter().for_each(|core| ReplicationDriver::send(host, core, ReplicationMessage::Committed));
+    }
+    if !was_serving && !is_draining {
+        state_mut(host).is_term_new = true;
+    }
+}
+
+/// Tells the cluster what the last commit point has brought about.
+#[inline]
+pub(super) fn after_poll(host: &mut impl Host) {
+    if has_news(host) {
+        host.on_first(|host| tell_cluster(host));
+    }
+}
+
+#[inline]
+pub(super) fn has_news(host: &impl Host) -> bool {
+    is_active(host)
+        && (state(host).is_term_new || state(host).machines.commit.delays_handover && is_all_committed(host))
+}
+
+fn is_all_committed(host: &impl Host) -> bool {
+    let board = &host.core().stamps.board;
+    board.commit_point().number >= board.last_for_log()
+}
+
+fn tell_cluster(host: &mut impl FirstHost) {
+    if std::mem::take(&mut state_mut(host).is_term_new) {
+        bus::step(host, |machine, _| machine.note_serving());
+    }
+    if is_all_committed(host) && std::mem::take(&mut state_mut(host).machines.commit.delays_handover) {
+        let is_held = host.node().replication.are_writes_held_for(Hold::Cluster);
+        if is_held && !state(host).machines.holds.is_awaited(Hold::Cluster) {
+            bus::step(host, Machine::writes_are_held);
+        }
+    }
+}
+
+/// Writes have stopped for a replica that takes over. It is told when no reply waits any more, so that no client is closed.
+pub(super) fn hand_over_when_committed(host: &mut impl FirstHost) {
+    match host.core().commits.is_on {
+        true => state_mut(host).machines.commit.delays_handover = true,
+        false => _ = bus::step(host, Machine::writes_are_held),
+    }
+}
+
+/// Tells the cluster's machine what the links of the replicas show. Its next step draws the conclusions.
+pub fn report_replicas(host: &mut impl FirstHost) {
+    let node = host.node();
+    if !node.cluster.as_deref().is_some_and(|cluster| cluster.state().map().is_on()) {
+        return;
+    }
+    let facts = |replica: &Replica| {
+        let needs_snapshot = !matches!(replica.state, ReplicaState::Online);
+        Some(ReplicaFacts { node: replica.facts.node_id?, safe: replica.safe, needs_snapshot })
+    };
+    let links: Vec<ReplicaFacts> = node.replication.replicas.list.iter().filter_map(facts).collect();
+    let end = node.replication.place_of_all();
+    bus::step(host, |machine, now| machine.note_replicas(now, end, &links));
+}

@@ -34,6 +34,7 @@ x-node: &node
 x-environment: &environment
   SLOTCORE_CLUSTER_ENABLED: "yes"
   SLOTCORE_CLUSTER_NODE_TIMEOUT: ${SLOTCORE_CLUSTER_NODE_TIMEOUT:-5000}
+  SLOTCORE_REPLICATION_MODE: ${SLOTCORE_REPLICATION_MODE:-async}
   # A new replica gets its data at once: until it has them it cannot take over.
   SLOTCORE_REPL_DISKLESS_SYNC_DELAY: "0"
   SLOTCORE_APPENDONLY: "yes"

@@ -9,6 +9,8 @@ mode: cluster
 shards: 3
 # Replicas of each primary. Sentinel mode has one primary, and needs at least one replica.
 replicasPerShard: 1
+# sync: a failover loses no acknowledged write, and each write takes one more round trip. Cluster mode only.
+replicationMode: async
 
 # Build it with tools/docker/Dockerfile, and push it to your registry.
 image:

@@ -580,6 +580,12 @@ fn starts_kills_restarts_and_removes(server: String) {
     });
     assert!(pids.iter().all(|pid| kill(*pid, None::<Signal>).is_err() || is_zombie(*pid)));
     tool.run(&["start"]).must(0, &["6 nodes started", "already stands"]);
+    if tool.server == "redis-server" {
+        tool.run(&["start", "--sync"]).must(1, &["--sync needs slotcore nodes"]);
+    } else if Kind::Slotcore.is_slotcore() {
+        tool.run(&["start", "--sync"]).must(0, &["already stands"]);
+        tool.run(&["status"]).must(0, &["[OK] All shards replicate synchronously."]);
+    }
     tool.run(&["clean"]).must(0, &["are gone"]);
     assert!(!tool.dir.join("nodes").exists());
     tool.run(&["dance"]).must(2, &["tools/cluster start"]);

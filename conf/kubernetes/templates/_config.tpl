@@ -35,6 +35,9 @@ cluster-discovery dns:{{ include "slotcore.name" . }}-nodes
 cluster-discovery-replicas {{ int .Values.replicasPerShard }}
 cluster-discovery-resize yes
 shutdown-on-sigterm failover
+{{- if eq (toString .Values.replicationMode) "sync" }}
+replication-mode sync
+{{- end }}
 {{- if .Values.tls.existingSecret }}
 tls-cluster yes
 {{- end }}

@@ -3,6 +3,9 @@
 {{- if and (not $isCluster) (lt (int .Values.replicasPerShard) 1) }}
 {{- fail "mode sentinel needs replicasPerShard of at least 1" }}
 {{- end }}
+{{- if and (not $isCluster) (eq (toString .Values.replicationMode) "sync") }}
+{{- fail "replicationMode sync needs mode cluster" }}
+{{- end }}
 {{- if and .Values.auth.password .Values.auth.existingSecret }}
 {{- fail "set auth.password or auth.existingSecret, not both" }}
 {{- end }}

@@ -33,6 +33,23 @@ jobs:
           export SLOTCORE_SIM_FIRST=$((GITHUB_RUN_NUMBER * SLOTCORE_SIM_SEEDS))
           cargo test --test clusters seeds::random_topology -- --exact --nocapture
 
+  sync:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+      - name: Rust
+        run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+      - name: New seeds of sync lives
+        env:
+          SLOTCORE_SIM_SEEDS: 10000
+        run: |
+          export SLOTCORE_SIM_FIRST=$((GITHUB_RUN_NUMBER * SLOTCORE_SIM_SEEDS))
+          cargo test --test clusters seeds::random_sync -- --exact --nocapture
+      - name: The model of the protocol
+        if: ${{ !cancelled() }}
+        run: sudo apt-get update -q && sudo apt-get install -q -y spin && tools/model
+
   fuzz:
     runs-on: ubuntu-24.04
     timeout-minutes: 180

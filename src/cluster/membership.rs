@@ -34,6 +34,12 @@ const SYNC_INTERVAL_MS: u64 = 1_000;
 pub const SYNC_NEEDS_CLUSTER: &str =
     "replication-mode sync needs cluster-enabled yes: voters must store the in-sync set";
 
+/// The id that the kernel has given to this boot of the machine.
+fn boot_id() -> Option<u128> {
+    let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    u128::from_str_radix(&text.trim().replace('-', ""), 16).ok()
+}
+
 /// The state machine and the file of its state.
 pub struct Membership {
     machine: Machine,
@@ -115,6 +121,9 @@ impl Membership {
         let mut machine = Machine::new(state, Random::new(random.next_u64()), now(clock));
         // A node without data files loads nothing, so nothing else would tell the machine.
         machine.note_start(&SlotSet::new());
+        if config.replication_mode == ReplicationMode::Sync || machine.state().map().is_on() {
+            machine.note_boot(boot_id());
+        }
         match &saved {
             // A new node would have another id after each start.
             Err(error) if content.is_empty() => {

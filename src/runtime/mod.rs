@@ -217,8 +217,9 @@ fn run_cores(
     core_threads: CoreThreads,
 ) -> Result<(), String> {
     let cores_count = setup.facts.cores_count;
+    let has_rebooted = first.membership.as_deref().and_then(|membership| membership.machine().has_rebooted());
     let mut load = load.map(|(plan, folder)| {
-        Prepared::new(plan, folder, &setup.config, setup.slot_owners(), wakers.clone(), cores_count)
+        Prepared::new(plan, folder, &setup.config, setup.slot_owners(), wakers.clone(), cores_count, has_rebooted)
     });
     first.reading = load.as_ref().map(Prepared::reading);
     let mut parts = load.as_mut().map(Prepared::take_parts).into_iter().flatten();

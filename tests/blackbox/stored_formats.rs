@@ -104,7 +104,9 @@ fn the_nodes_conf_of_format_7_opens_whole() {
     for kind in [Kind::Slotcore, Kind::Redis] {
         let dir = dir_with("format-6");
         fs::write(dir.join("nodes.conf"), include_str!("../fixtures/sync-map/nodes.conf")).expect("a copy");
-        let mode: &[&str] = if kind == Kind::Slotcore { &["--replication-mode", "sync"] } else { &[] };
+        // The files are from another boot, so they count as whole only with `always`.
+        let sync = ["--replication-mode", "sync", "--appendfsync", "always"];
+        let mode: &[&str] = if kind == Kind::Slotcore { &sync } else { &[] };
         let server =
             node(kind, &[&["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"], mode].concat());
         wait_until_loaded(&server);

@@ -542,3 +542,21 @@ fn an_old_primary_that_has_forgotten_its_successor_keeps_its_keys() {
         wait_until("it serves", || primary.try_ask("GET b").is_ok_and(|reply| reply == "'1'"));
     });
 }
+
+#[test]
+fn the_time_of_day_does_not_decide_whether_files_are_whole() {
+    on_six_nodes("--appendonly yes --appendfsync no --cluster-node-timeout 10000", |cluster, primary, replica| {
+        primary.must("SET b 1");
+        // The files seem older than the boot.
+        replica.kill();
+        replica.host.shift_clock(3_600_000);
+        primary.lose_power();
+        replica.restart();
+        // These seem newer.
+        primary.host.shift_clock(-3_600_000);
+        primary.host.power_on();
+        primary.restart();
+        assert_eq!(Router::new(cluster).ask("GET b"), "'1'");
+        assert!(replica.is_primary());
+    });
+}

@@ -37,6 +37,8 @@ pub(super) struct SyncState {
     /// Until when this node tries to lead at an operator's order, whatever is lost. In monotonic milliseconds.
     pub override_until_ms: u64,
     pub is_importing: bool,
+    /// The kernel's id of this boot. It is stored once the files have been judged.
+    pub boot_id: Option<u128>,
     /// A map has been learned in this step.
     pub is_map_new: bool,
     /// All members have everything that this primary had when it began to lead the set.
@@ -160,6 +162,17 @@ impl Machine {
         self.state.sync.copy = CopyId::random(&mut self.random);
     }
 
+    /// Notes the kernel's id of this boot.
+    pub fn note_boot(&mut self, boot_id: Option<u128>) {
+        self.sync.boot_id = boot_id;
+    }
+
+    /// Before the files are judged: whether this node has last run in another boot, or on another machine. `None` if
+    /// that is not known.
+    pub fn has_rebooted(&self) -> Option<bool> {
+        self.state.sync.boot_id.zip(self.sync.boot_id).map(|(last, own)| last != own)
+    }
+
     /// This node has started from `files`. It stays a member only if they have all its data.
     pub(super) fn judge_copy(&mut self, files: Files) {
         let stopped_at = self.state.sync.stopped_at.take();
@@ -171,9 +184,10 @@ impl Machine {
             Files::Snapshot(Some(saved)) => stopped_at.is_some_and(|stopped_at| saved.covers(&stopped_at)),
             _ => false,
         };
-        if stopped_at.is_some() {
+        if stopped_at.is_some() || self.state.map().is_on() && self.has_rebooted() != Some(false) {
             self.keep_copy();
         }
+        self.state.sync.boot_id = self.sync.boot_id;
         self.note_fsync_policy();
         if !is_whole {
             self.renew_copy();

@@ -433,10 +433,10 @@ impl Machine {
     pub fn not_saved(&mut self) -> bool {
         let Some(copy) = self.copy.take() else { return false };
         // Data that were lost stay lost.
-        let StoredSync { copy: own_copy, stopped_at, delays_fsync, .. } = self.state.sync;
+        let StoredSync { copy: own_copy, stopped_at, delays_fsync, boot_id, .. } = self.state.sync;
         (self.state, self.following, self.reported) = (copy.state, copy.following, copy.reported);
         (self.state.sync.copy, self.state.sync.stopped_at) = (own_copy, stopped_at);
-        self.state.sync.delays_fsync = delays_fsync;
+        (self.state.sync.delays_fsync, self.state.sync.boot_id) = (delays_fsync, boot_id);
         self.sync.restore(copy.sync);
         // A CLUSTER FAILOVER that is answered with an error must not go on: the primary has not been asked.
         if self.state.myself().is_replica() {

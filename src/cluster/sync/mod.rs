@@ -18,6 +18,7 @@ const MAP: &str = "sync-map";
 const ACCEPTOR: &str = "sync-acceptor";
 const COPY: &str = "sync-copy";
 const FSYNC: &str = "sync-fsync";
+const BOOT: &str = "sync-boot";
 const STOPPED_AT: &str = "sync-stopped-at";
 
 /// What a node keeps in nodes.conf for this mode.
@@ -31,6 +32,8 @@ pub struct StoredSync {
     pub copy: CopyId,
     /// `appendfsync` is not `always`, so the files may lack acknowledged writes after a loss of power.
     pub delays_fsync: bool,
+    /// The kernel's id of the boot in which the node has last run.
+    pub boot_id: Option<u128>,
     /// Where the data were when the node was shut down. A snapshot from there has all of them.
     pub stopped_at: Option<HistoryPlace>,
 }
@@ -42,6 +45,7 @@ impl StoredSync {
         if self.map.version > 0 {
             let fsync = if self.delays_fsync { "delayed" } else { "always" };
             text += &format!(" {MAP} {} {COPY} {} {FSYNC} {fsync}", self.map, self.copy);
+            text.extend(self.boot_id.map(|id| format!(" {BOOT} {id:032x}")));
         }
         if self.acceptor != Acceptor::default() {
             text += &format!(" {ACCEPTOR} {}", self.acceptor);
@@ -60,6 +64,7 @@ impl StoredSync {
             ACCEPTOR => self.acceptor = Acceptor::parse(text()?)?,
             COPY => self.copy = CopyId::parse(text()?)?,
             FSYNC => self.delays_fsync = value != b"always",
+            BOOT => self.boot_id = Some(u128::from_str_radix(text()?, 16).ok()?),
             STOPPED_AT => {
                 let (history, offset) = text()?.split_once(':')?;
                 let history = HistoryMark(u64::from_str_radix(history, 16).ok()?);

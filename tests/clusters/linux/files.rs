@@ -3,10 +3,11 @@
 use std::os::fd::RawFd;
 
 use nix::errno::Errno;
+use slotcore::base::random::Random;
 
 use super::descriptors::Object;
 use super::disk::{FileSystem, ROOT};
-use super::kernel::{Kernel, Result};
+use super::kernel::{Dice, Kernel, Result};
 
 /// An open file or folder.
 #[derive(Clone, Copy)]
@@ -57,6 +58,12 @@ impl Kernel {
     pub fn open_path(&mut self, base: RawFd, path: &[u8], flags: i32) -> Result<RawFd> {
         if path == b"/dev/urandom" {
             return Ok(self.open(Object::Entropy, false));
+        }
+        if path == b"/proc/sys/kernel/random/boot_id" {
+            let text = format!("{:032x}\n", self.host().booted_ns);
+            let inode = self.files().create_file_in_memory();
+            self.files().write(inode, 0, text.as_bytes(), &mut Dice(Random::new(0)))?;
+            return Ok(self.open(Object::File(OpenFile { inode, offset: 0, flags }), false));
         }
         let has = |flag: i32| flags & flag == flag;
         let inode = match self.resolve(base, path) {

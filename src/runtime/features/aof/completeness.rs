@@ -32,12 +32,18 @@ pub struct Inspection {
 
 impl Inspection {
     /// Reads the sizes and times of the files. Each has its sequence number if it is an incremental one.
-    pub fn new<'a>(files: impl Iterator<Item = (&'a Path, Option<u64>)>, config: &Config) -> Inspection {
+    /// Where `has_rebooted` is not known, the times of the files decide, which a wrong clock or another machine misleads.
+    pub fn new<'a>(
+        files: impl Iterator<Item = (&'a Path, Option<u64>)>,
+        config: &Config,
+        has_rebooted: Option<bool>,
+    ) -> Inspection {
         let files: Vec<_> = files.filter_map(|(path, sequence)| Some((fs::metadata(path).ok()?, sequence))).collect();
         let modified = files.iter().filter_map(|(file, _)| file.modified().ok()).max();
+        let is_older = || modified.zip(boot_time()).is_some_and(|(modified, boot)| modified < boot);
         Inspection {
             increments: files.iter().filter_map(|(file, sequence)| Some(((*sequence)?, file.len()))).collect(),
-            is_from_earlier_boot: modified.zip(boot_time()).is_some_and(|(modified, boot)| modified < boot),
+            is_from_earlier_boot: has_rebooted.unwrap_or_else(is_older),
             is_synced: config.appendfsync == AppendFsync::Always && !config.no_appendfsync_on_rewrite,
             marker: Marker::of(config),
         }

@@ -418,7 +418,8 @@ fn prepare(
 ) -> Result<Started, String> {
     let (core, wakers) = (host.core(), host.wakers());
     let folder = folder.map(|folder| (folder, core.writers_count()));
-    let mut prepared = Prepared::new(plan, folder, &core.config, core.owners.clone(), wakers, core.facts.cores_count);
+    let mut prepared =
+        Prepared::new(plan, folder, &core.config, core.owners.clone(), wakers, core.facts.cores_count, None);
     prepared.rules.replaces = replaces;
     if old_data == OldData::Swapped {
         prepared.defer_libraries();

@@ -535,10 +535,28 @@ fn an_old_primary_that_has_forgotten_its_successor_keeps_its_keys() {
         isolate(cluster, primary, true);
         primary.must(&format!("CLUSTER FORGET {}", replica.id()));
         wait_until("the replica leads", || replica.is_primary());
+        wait_for(replica, "sync_set_size", "1");
         replica.retire();
         isolate(cluster, primary, false);
         wait_for(primary, "sync_state", "no-member");
         primary.must("CLUSTER FAILOVER FORCE ACCEPT-DATA-LOSS");
+        wait_until("it serves", || primary.try_ask("GET b").is_ok_and(|reply| reply == "'1'"));
+    });
+}
+
+#[test]
+fn a_member_takes_over_from_a_primary_that_it_has_forgotten() {
+    on_six_nodes("", |cluster, primary, replica| {
+        primary.must("SET b 1");
+        isolate(cluster, primary, true);
+        primary.must(&format!("CLUSTER FORGET {}", replica.id()));
+        replica.must("CLUSTER FAILOVER FORCE");
+        wait_until("the replica leads", || replica.is_primary());
+        // It may not change the set before its promise has ended.
+        assert_eq!(replica.info("sync_set_size"), "2");
+        replica.retire();
+        isolate(cluster, primary, false);
+        wait_for(primary, "sync_set", &primary.id());
         wait_until("it serves", || primary.try_ask("GET b").is_ok_and(|reply| reply == "'1'"));
     });
 }

@@ -142,18 +142,22 @@ impl Machine {
             && map.members().all(agrees)
     }
 
-    /// This node's shard with this node as its primary, if it has been elected or an operator has ordered that.
+    /// This node's shard with this node as its primary: if it has been elected, if an operator has ordered that, or if the
+    /// map names a primary that this node has forgotten. A proposal can be chosen after its author was removed.
     fn wanted_takeover(&self, now: Now, version: Version) -> Option<Shard> {
-        let (myself, own) = (self.state.myself(), self.own_member());
         if self.sync.override_until_ms > now.ms {
             return self.shard_of_own(version);
         }
-        let primary = self.state.node(myself.primary.filter(|_| self.sync.is_elected)?);
-        let Some(shard) = self.state.shard_set() else { return self.shard_of_own(version) };
-        let others = shard.members.iter().copied().filter(|member| *member != own);
-        let members = std::iter::once(own).chain(others).collect();
-        let may_lead = shard.primary().node == primary.id && shard.members.contains(&own);
-        may_lead.then(|| Shard { version, members, ..shard.clone() })
+        let replaced = self.primary_id().filter(|_| self.sync.is_elected);
+        let Some(shard) = self.state.shard_set() else { return replaced.and_then(|_| self.shard_of_own(version)) };
+        let stands_back = self.is_leaving() || self.state.myself().is_replica() && self.state.settings.no_failover;
+        let is_orphaned = !shard.slots.is_empty() && self.state.find(&shard.primary().node).is_none();
+        let is_due = replaced == Some(shard.primary().node) || is_orphaned && !stands_back;
+        (is_due && self.may_be_elected().is_ok()).then(|| {
+            let own = self.own_member();
+            let others = shard.members.iter().copied().filter(|member| *member != own);
+            Shard { version, members: std::iter::once(own).chain(others).collect(), ..shard.clone() }
+        })
     }
 
     /// This node's shard with a new set, whose only member is this node. `None` if its slots are another set's.

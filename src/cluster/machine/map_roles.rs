@@ -123,12 +123,9 @@ impl Machine {
         let new = shard.slots.without(&known);
         let is_of_leader = |slot: &Slot| leader.is_some() && self.state.owner(*slot) == leader;
         let lost: SlotSet = new.iter().filter(is_of_leader).collect();
-        if leader == Some(NodeIndex::MYSELF) && !lost.is_empty() {
-            match shard.id == self.state.myself().shard {
-                // Its successor was forgotten, or has not been met. The keys may be the last ones, but can lack writes.
-                true => self.renew_copy(),
-                false => self.lost_slots.get_or_insert_default().extend(lost.iter()),
-            }
+        // Within this shard, the keys stay: the successor was forgotten or has not been met, so they may be the last ones.
+        if leader == Some(NodeIndex::MYSELF) && !lost.is_empty() && shard.id != self.state.myself().shard {
+            self.lost_slots.get_or_insert_default().extend(lost.iter());
         }
         match primary {
             Some(primary) => new.iter().for_each(|slot| self.give_to(slot, primary)),

@@ -123,9 +123,12 @@ impl Machine {
     /// Says whether this replica is without data for now, as while its primary's are loaded in place of its own: it does not take over
     /// then, whoever orders it.
     pub fn note_lack_of_data(&mut self, is_lacking: bool) {
-        if !std::mem::replace(&mut self.data.is_lacking, is_lacking) && is_lacking {
-            self.renew_copy();
-        }
+        self.data.is_lacking = is_lacking;
+    }
+
+    /// This node's data, or its files, are about to lack what it has acknowledged. So it leaves its in-sync set.
+    pub fn leave_set(&mut self) {
+        self.renew_copy();
     }
 
     /// Whether this is the address of the primary that the runtime was last told to follow.
@@ -235,8 +238,11 @@ impl Machine {
     /// # Errors
     /// The reason why they do not.
     pub(super) fn may_be_elected(&self) -> Result<(), Objection> {
-        if let Some(is_in_sync) = self.is_in_sync() {
-            return if is_in_sync { Ok(()) } else { Err(Objection::NotInSync) };
+        match self.is_in_sync() {
+            Some(true) if self.data.is_lacking => return Err(Objection::Unfit(Condition::Loading)),
+            Some(true) => return Ok(()),
+            Some(false) => return Err(Objection::NotInSync),
+            None => {}
         }
         let copy = DataCopy {
             condition: self.condition(),

@@ -364,6 +364,8 @@ fn end_vain_loading(host: &mut impl FirstHost) {
     if is_under_way(host) || is_preparing(host) || Condition::FullSyncReceived.holds(host) {
         return;
     }
+    // The files are closed, and miss what changes until they have been rewritten.
+    bus::step(host, |machine, _| machine.leave_set());
     // The data stay, and so does what the files must have.
     let replaces_files = host.node().replication.upstream.is_some() && Condition::LackedData.holds(host);
     host.publish_disk(host.core().disk.after_loading(replaces_files));

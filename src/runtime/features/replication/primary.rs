@@ -22,7 +22,7 @@ use crate::replication::upstream::{FollowOrder, Transfer};
 use crate::runtime::features::aof::manager;
 use crate::runtime::features::events::Condition;
 use crate::runtime::features::loading::Plan;
-use crate::runtime::features::{FirstHost, Host, loading, retired, snapshots};
+use crate::runtime::features::{FirstHost, Host, bus, loading, retired, snapshots};
 
 /// What there is of the link before it is a connection.
 #[derive(Default)]
@@ -296,6 +296,7 @@ fn load_received(host: &mut impl FirstHost) {
     let Some(received) = state(host).link.received.as_ref().filter(|_| is_ready) else { return };
     let plan = Plan::received(received.location.clone(), received.bytes, &host.core().config);
     let keeps_old_data = loading::keeps_old_data(&host.core().config);
+    bus::step(host, |machine, _| machine.leave_set());
     step(host, |machines, cx| machines.following.begin_loading(cx, keeps_old_data));
     match loading::load_primarys(host, plan) {
         Ok(()) => tracing::info!("MASTER <-> REPLICA sync: Loading DB in memory"),

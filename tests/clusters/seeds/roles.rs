@@ -51,6 +51,8 @@ pub struct Roles {
     upstreams: Vec<(Duration, usize, Option<usize>)>,
     /// When a node has begun to replace its data by those of its primary.
     full_syncs: Vec<(Duration, usize)>,
+    /// The nodes that have started from an append-only file which ends within a command.
+    pub with_cut_files: BTreeSet<usize>,
     /// When a primary has let a node go on with the data that it had.
     partial_syncs: Vec<(Duration, usize)>,
     /// When a primary has gone on after a manual failover, without an answer from its replica.
@@ -84,6 +86,8 @@ impl Roles {
             self.imports.push(import);
         } else if says(&["Loading DB in memory"]) {
             self.full_syncs.push((at, node));
+        } else if says(&["short read while loading the AOF"]) {
+            self.with_cut_files.insert(node);
         } else if says(&["Successful partial resynchronization"]) {
             self.partial_syncs.push((at, node));
         } else if says(&["does not answer, and has claimed no slots"]) {

@@ -49,16 +49,26 @@ pub fn live(plan: Plan) {
         sleep(Duration::from_millis(stage.plan.stream("turned-on").below(100)));
         set_mode(&stage.cluster, "sync", "on");
     }
-    let mut forfeited = Vec::new();
+    let mut losses = Losses::default();
     play_and_recover(&stage, clients, |stage| {
-        forfeited = accept_losses(stage);
+        losses = accept_losses(stage);
         if stage.plan.has("two-copies") {
             // A shard may have given its only replica away.
             stage.cluster.nodes().iter().for_each(|node| _ = order(node, "CONFIG SET min-replicas-to-write 0"));
         }
         checks::recover(stage);
     });
-    checks::check_sync_outcome(&stage, &forfeited);
+    checks::check_sync_outcome(&stage, &losses.slots);
+    assert!(losses.needless.is_empty(), "a member with its data does not lead: {:?}", losses.needless);
+}
+
+/// The shards that needed the operator.
+#[derive(Default)]
+struct Losses {
+    /// Their slots that the clients use.
+    slots: Vec<u16>,
+    /// Their members that had kept their data. The slots of such a shard are checked all the same.
+    needless: Vec<String>,
 }
 
 /// Sets `replication-mode` on all nodes, and waits until each has this `sync_state`.
@@ -74,9 +84,9 @@ fn sync_field(node: &Node, name: &str) -> Option<String> {
     node.field("INFO replication", name)
 }
 
-/// Waits until every shard has a primary with its data. Returns the slots in use of those that needed the operator.
-fn accept_losses(stage: &Stage) -> Vec<u16> {
-    let (mut forfeited, mut calm_since) = (Vec::new(), linux::now());
+/// Waits until every shard has a primary with its data.
+fn accept_losses(stage: &Stage) -> Losses {
+    let (mut losses, mut calm_since) = (Losses::default(), linux::now());
     eventually(checks::recovery_bound(stage) * 2, || {
         checks::assert_running(stage);
         settle_members(stage)?;
@@ -100,32 +110,27 @@ fn accept_losses(stage: &Stage) -> Vec<u16> {
         if sync_field(node, "sync_state").as_deref() != Some("no-member") {
             calm_since = linux::now();
         } else if linux::now() > calm_since + stage.plan.node_timeout() * PATIENCE_IN_NODE_TIMEOUTS {
-            check_no_member_has_data(stage, node);
             let view = node.view().unwrap_or_default();
             let leader = view.iter().find(|line| line.id == *myself.primary_id.as_ref().unwrap_or(&myself.id));
             let is_of_shard = |slot: &u16| {
                 leader.is_some_and(|leader| leader.has_slot(*slot)) || view.iter().all(|line| !line.has_slot(*slot))
             };
-            forfeited.extend(SLOTS.into_iter().filter(is_of_shard));
+            match member_with_data(stage, node) {
+                Some(member) => losses.needless.push(format!("{member}, in the set of {node}")),
+                None => losses.slots.extend(SLOTS.into_iter().filter(is_of_shard)),
+            }
             order(node, "CLUSTER FAILOVER FORCE ACCEPT-DATA-LOSS");
             calm_since = linux::now();
         }
         Err(format!("a shard has no primary with its data: that of {node}"))
     });
-    forfeited
+    losses
 }
 
-/// A shard may give up only if something has happened to each member of its set that takes its data.
-fn check_no_member_has_data(stage: &Stage, node: &Node) {
-    let (set, roles, incidents) = (sync_field(node, "sync_set"), stage.roles(), stage.history().incidents.clone());
-    let primary_id = set.as_ref().and_then(|set| set.split(' ').next());
-    if node.view().is_some_and(|view| view.iter().all(|line| Some(line.id.as_str()) != primary_id)) {
-        // The old primary cannot follow a successor that it was told to forget.
-        return;
-    }
-    for member in
-        stage.cluster.nodes().iter().filter(|member| set.as_ref().is_some_and(|set| set.contains(&member.id())))
-    {
+/// A member of the set of this node to which nothing has happened that takes its data. With one, the shard must serve.
+fn member_with_data(stage: &Stage, node: &Node) -> Option<Node> {
+    let (set, roles, incidents) = (sync_field(node, "sync_set")?, stage.roles(), stage.history().incidents.clone());
+    stage.cluster.nodes().into_iter().filter(|member| set.contains(&member.id())).find(|member| {
         let takes_data = |incident: &Incident| match incident.kind {
             IncidentKind::Restart(index, ending) => {
                 // The stream may go on during a node's last snapshot. The node cannot tell that only pings have come.
@@ -137,10 +142,9 @@ fn check_no_member_has_data(stage: &Stage, node: &Node) {
         };
         // A full synchronisation replaces the data, and the files that lead to them.
         let has_resynchronised = roles.has_synchronised(member.index, stage.began(), linux::now());
+        // The node cannot tell a short write before a kill from a file that something else has shortened.
+        let has_cut_file = roles.with_cut_files.contains(&member.index);
         let is_leaving = stage.state().half_members.contains(member);
-        assert!(
-            incidents.iter().any(takes_data) || has_resynchronised || is_leaving,
-            "a member with its data does not lead: {member}, in the set {set:?} of {node}"
-        );
-    }
+        !(incidents.iter().any(takes_data) || has_resynchronised || has_cut_file || is_leaving)
+    })
 }

@@ -10,9 +10,17 @@ use crate::run::simulate;
 const SNAPSHOTS: &str = "--save \"3600 1\"";
 const NEVER_SYNCED: &str = "--appendonly yes --appendfsync no";
 
-/// `test` gets a primary with all slots, and its first replica.
-fn on_shard(replicas_count: usize, options: &'static str, test: fn(&Cluster, &Node, &Node)) {
-    simulate(3, move |seed| {
+/// Gets a primary with all slots, and its first replica.
+type Test = fn(&Cluster, &Node, &Node);
+
+fn on_shard(replicas_count: usize, options: &'static str, test: Test) {
+    on_shards(replicas_count, [(options, test)]);
+}
+
+/// Runs each test with its options, in one simulation.
+fn on_shards<const N: usize>(replicas_count: usize, cases: [(&'static str, Test); N]) {
+    simulate(3 * N as u64, move |seed| {
+        let (options, test) = cases[seed as usize / 3 % N];
         let cluster = Cluster::joined(1, &vec![0; replicas_count], &with_cores(seed, &format!("{PATIENT} {options}")));
         test(&cluster, &cluster.node(0), &cluster.node(1));
     });
@@ -198,8 +206,13 @@ fn a_primary_with_complete_append_only_files_keeps_writes_that_its_replica_lacks
         primary.restart();
         expect(cluster, primary, 2);
     }
-    on_shard(1, NEVER_SYNCED, |cluster, primary, replica| crash(cluster, primary, replica, Node::kill));
-    on_shard(1, DURABLE, |cluster, primary, replica| crash(cluster, primary, replica, Node::lose_power));
+    on_shards(
+        1,
+        [
+            (NEVER_SYNCED, |cluster, primary, replica| crash(cluster, primary, replica, Node::kill)),
+            (DURABLE, |cluster, primary, replica| crash(cluster, primary, replica, Node::lose_power)),
+        ],
+    );
 }
 
 #[test]
@@ -260,8 +273,7 @@ fn flushed_keys_do_not_come_back_from_a_replica_that_has_missed_the_flush() {
         assert_eq!([primary.ask("DBSIZE"), replica.ask("DBSIZE")], [":0", ":0"]);
     }
     // Without a backlog, the snapshot names no offset.
-    on_shard(1, "--save \"3600 1\" --repl-backlog-ttl 1", flush);
-    on_shard(1, "--save \"3600 1\"", flush);
+    on_shards(1, [("--save \"3600 1\" --repl-backlog-ttl 1", flush), ("--save \"3600 1\"", flush)]);
 }
 
 fn is_marked(node: &Node) -> bool {
@@ -283,8 +295,13 @@ fn append_only_files_that_lack_writes_are_no_better_at_the_second_start() {
         expect(cluster, replica, 3);
         wait_until("the files are complete again", || !is_marked(primary));
     }
-    on_shard(1, DURABLE, |cluster, primary, replica| start_twice(cluster, primary, replica, move_files_away));
-    on_shard(1, DURABLE, |cluster, primary, replica| start_twice(cluster, primary, replica, shorten_files));
+    on_shards(
+        1,
+        [
+            (DURABLE, |cluster, primary, replica| start_twice(cluster, primary, replica, move_files_away)),
+            (DURABLE, |cluster, primary, replica| start_twice(cluster, primary, replica, shorten_files)),
+        ],
+    );
 }
 
 #[test]
@@ -298,9 +315,14 @@ fn a_replica_replaces_a_primary_that_had_stopped_appending() {
         primary.restart();
         expect(cluster, replica, 3);
     }
-    on_shard(1, DURABLE, |cluster, primary, replica| crash(cluster, primary, replica, "CONFIG SET appendonly no"));
-    // The crash comes within the first rewrite.
-    on_shard(1, DURABLE, |cluster, primary, replica| crash(cluster, primary, replica, "CONFIG SET appendonly yes"));
+    on_shards(
+        1,
+        [
+            (DURABLE, |cluster, primary, replica| crash(cluster, primary, replica, "CONFIG SET appendonly no")),
+            // The crash comes within the first rewrite.
+            (DURABLE, |cluster, primary, replica| crash(cluster, primary, replica, "CONFIG SET appendonly yes")),
+        ],
+    );
 }
 
 #[test]
@@ -397,18 +419,23 @@ fn a_replicas_file_of_the_primarys_last_history_replaces_an_earlier_snapshot() {
         cluster.nodes().iter().for_each(Node::start);
         expect(cluster, replica, 2);
     }
-    on_shard(1, SNAPSHOTS, |cluster, primary, replica| {
-        count(primary, 1);
-        primary.shut_down();
-        primary.restart();
-        crash_both(cluster, primary, replica);
-    });
-    on_shard(1, SNAPSHOTS, |cluster, old, new| {
-        count(old, 1);
-        new.must("SAVE");
-        new.take_over();
-        crash_both(cluster, new, old);
-    });
+    on_shards(
+        1,
+        [
+            (SNAPSHOTS, |cluster, primary, replica| {
+                count(primary, 1);
+                primary.shut_down();
+                primary.restart();
+                crash_both(cluster, primary, replica);
+            }),
+            (SNAPSHOTS, |cluster, old, new| {
+                count(old, 1);
+                new.must("SAVE");
+                new.take_over();
+                crash_both(cluster, new, old);
+            }),
+        ],
+    );
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //!
 //! A killed node leaves its threads and its memory behind, and a panic ends the whole process. So every seed needs its own.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
@@ -25,6 +26,9 @@ const SHOWN_LINES_COUNT: usize = 60;
 /// The CPU of each child that runs.
 static BUSY_CPUS: Mutex<Vec<usize>> = Mutex::new(Vec::new());
 
+/// The tests that have made their simulation.
+static TESTS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
 /// The simulation of the current test.
 pub struct Simulation {
     /// The full name of the test.
@@ -44,7 +48,9 @@ impl Simulation {
     /// A child enters the test again, runs the simulation here and does not return. So a test makes one, before all else.
     pub fn new(simulation: impl FnOnce(u64, &str) + Send + 'static) -> Simulation {
         let Ok(orders) = std::env::var(CHILD_VARIABLE) else {
-            return Simulation { test: std::thread::current().name().expect("the thread of a test").to_owned() };
+            let test = std::thread::current().name().expect("the thread of a test").to_owned();
+            assert!(TESTS.lock().unwrap().insert(test.clone()), "a second simulation of one test would never run");
+            return Simulation { test };
         };
         let [seed, cpu, input] = orders.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!("{orders}") };
         let (seed, input) = (seed.parse().unwrap(), input.to_owned());

@@ -16,7 +16,14 @@ const TAGS: [&str; 3] = ["{b}", "{c}", "{a}"];
 
 /// `test` gets 3+3 nodes, and the primary and the replica of the key `b`.
 fn on_six_nodes(options: &'static str, test: fn(&Cluster, &Node, &Node)) {
-    simulate(3, move |seed| {
+    on_six_nodes_with_each(&[options], test);
+}
+
+/// The same, with three seeds for each of the `choices` of options.
+fn on_six_nodes_with_each(choices: &[&'static str], test: fn(&Cluster, &Node, &Node)) {
+    let choices = choices.to_vec();
+    simulate(3 * choices.len() as u64, move |seed| {
+        let options = choices[seed as usize / 3 % choices.len()];
         let cluster = Cluster::create(3, 1, &with_cores(seed, &format!("{SYNC} {options}")));
         let primary = cluster.primary_of(slot_of("b"));
         assert_eq!((primary.info("sync_state").as_str(), primary.info("sync_set_size").as_str()), ("on", "2"));
@@ -100,8 +107,9 @@ fn replies_that_tell_of_a_write_in_other_ways_wait_too() {
 
 #[test]
 fn a_read_waits_although_its_slot_has_moved_to_another_core() {
-    for options in ["--cores 2 --active-cores 1", "--cores 2 --active-cores 1 --appendonly yes"] {
-        on_six_nodes(options, |_, primary, replica| {
+    on_six_nodes_with_each(
+        &["--cores 2 --active-cores 1", "--cores 2 --active-cores 1 --appendonly yes"],
+        |_, primary, replica| {
             primary.must("CONFIG SET cluster-node-timeout 10000");
             let keys = (0..40).map(|number| format!("key{number}")).filter(|key| slot_of(key) <= 5460);
             let keys: Vec<String> = keys.take(6).collect();
@@ -113,8 +121,8 @@ fn a_read_waits_although_its_slot_has_moved_to_another_core() {
             primary.must("CONFIG SET active-cores all");
             wait_until("the slots are spread", || primary.field("INFO cores", "slot_cores").unwrap() == "2");
             keys.iter().for_each(|key| _ = send_unanswered(primary, &format!("GET {key}")));
-        });
-    }
+        },
+    );
 }
 
 #[test]
@@ -262,17 +270,15 @@ fn a_primary_that_restarts_empty_is_replaced_by_its_member() {
 
 #[test]
 fn a_whole_cluster_restarts_from_complete_files() {
-    for options in [DURABLE, "--appendonly yes", "--save \"3600 1\""] {
-        on_six_nodes(options, |cluster, primary, _| {
-            primary.must("SET b 1");
-            let since = primary.info("sync_since");
-            cluster.nodes().iter().for_each(|node| node.process().terminate());
-            cluster.nodes().iter().for_each(Node::wait_until_stopped);
-            cluster.nodes().iter().for_each(Node::start);
-            assert_eq!(Router::new(cluster).ask("GET b"), "'1'");
-            assert_eq!(primary.info("sync_since"), since);
-        });
-    }
+    on_six_nodes_with_each(&[DURABLE, "--appendonly yes", "--save \"3600 1\""], |cluster, primary, _| {
+        primary.must("SET b 1");
+        let since = primary.info("sync_since");
+        cluster.nodes().iter().for_each(|node| node.process().terminate());
+        cluster.nodes().iter().for_each(Node::wait_until_stopped);
+        cluster.nodes().iter().for_each(Node::start);
+        assert_eq!(Router::new(cluster).ask("GET b"), "'1'");
+        assert_eq!(primary.info("sync_since"), since);
+    });
 }
 
 #[test]
@@ -443,38 +449,37 @@ fn a_shard_that_is_lost_with_all_its_nodes_is_replaced_by_an_empty_one() {
 
 #[test]
 fn a_node_with_the_map_of_another_cluster_changes_nothing() {
-    for mode in ["async", "sync"] {
-        simulate(2, move |_| {
-            let cluster = Cluster::unjoined(4, &format!("--replication-mode {mode}"));
-            let [owner, other, foreign, stranger] = cluster.first();
-            for (node, member) in [(&foreign, &stranger), (&owner, &other)] {
-                node.must("CLUSTER ADDSLOTSRANGE 0 16383");
-                node.must(&format!("CLUSTER MEET {} {PORT}", member.host.ip()));
-            }
-            // Its map gets the higher version.
-            for mode in ["sync", "async", "sync", "async", "sync", "async"] {
-                foreign.must(&format!("CONFIG SET replication-mode {mode}"));
-                sleep_ms(300);
-            }
-            foreign.must("CONFIG SET replication-mode sync");
-            wait_for(&foreign, "sync_state", "on");
-            let id = foreign.id();
-            foreign.retire();
-            wait_until("the owner serves", || owner.ask("SET b 1") == "+OK");
-            // An earlier process of the stranger has known the other cluster.
-            stranger.kill();
-            stranger.host.run(move || {
-                let text = std::fs::read_to_string("/data/nodes.conf").unwrap();
-                let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with(&id)).collect();
-                std::fs::write("/data/nodes.conf", lines.join("\n") + "\n").unwrap();
-            });
-            stranger.restart();
-            owner.must(&format!("CLUSTER MEET {} {PORT}", stranger.host.ip()));
-            sleep_ms(3000);
-            assert_eq!(owner.ask("GET b"), "'1'");
-            assert!(stranger.refuses("GET b", "MOVED"));
+    simulate(4, |seed| {
+        let mode = ["async", "sync"][seed as usize % 2];
+        let cluster = Cluster::unjoined(4, &format!("--replication-mode {mode}"));
+        let [owner, other, foreign, stranger] = cluster.first();
+        for (node, member) in [(&foreign, &stranger), (&owner, &other)] {
+            node.must("CLUSTER ADDSLOTSRANGE 0 16383");
+            node.must(&format!("CLUSTER MEET {} {PORT}", member.host.ip()));
+        }
+        // Its map gets the higher version.
+        for mode in ["sync", "async", "sync", "async", "sync", "async"] {
+            foreign.must(&format!("CONFIG SET replication-mode {mode}"));
+            sleep_ms(300);
+        }
+        foreign.must("CONFIG SET replication-mode sync");
+        wait_for(&foreign, "sync_state", "on");
+        let id = foreign.id();
+        foreign.retire();
+        wait_until("the owner serves", || owner.ask("SET b 1") == "+OK");
+        // An earlier process of the stranger has known the other cluster.
+        stranger.kill();
+        stranger.host.run(move || {
+            let text = std::fs::read_to_string("/data/nodes.conf").unwrap();
+            let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with(&id)).collect();
+            std::fs::write("/data/nodes.conf", lines.join("\n") + "\n").unwrap();
         });
-    }
+        stranger.restart();
+        owner.must(&format!("CLUSTER MEET {} {PORT}", stranger.host.ip()));
+        sleep_ms(3000);
+        assert_eq!(owner.ask("GET b"), "'1'");
+        assert!(stranger.refuses("GET b", "MOVED"));
+    });
 }
 
 #[test]

@@ -67,7 +67,7 @@ pub fn live(plan: Plan) {
 struct Losses {
     /// Their slots that the clients use.
     slots: Vec<u16>,
-    /// Their members that had kept their data. The slots of such a shard are checked all the same.
+    /// Their members that had kept their data.
     needless: Vec<String>,
 }
 
@@ -86,7 +86,7 @@ fn sync_field(node: &Node, name: &str) -> Option<String> {
 
 /// Waits until every shard has a primary with its data.
 fn accept_losses(stage: &Stage) -> Losses {
-    let (mut losses, mut calm_since) = (Losses::default(), linux::now());
+    let (mut losses, mut calm_since, mut forced) = (Losses::default(), linux::now(), Vec::new());
     eventually(checks::recovery_bound(stage) * 2, || {
         checks::assert_running(stage);
         settle_members(stage)?;
@@ -104,7 +104,10 @@ fn accept_losses(stage: &Stage) -> Losses {
             // A primary that still loads its files does not know yet whether they are whole.
             let is_up =
                 |(node, _): &(Node, Member)| node.field("CLUSTER INFO", "cluster_state").as_deref() == Some("ok");
-            let is_done = roles.len() == stage.cluster.nodes().len() && owners().all(is_up);
+            // The roles are read one after the other, so a change of roles can hide both primaries.
+            let leads = |id: &String| roles.iter().any(|(_, other)| other.id == *id && other.is_primary());
+            let has_leaders = roles.iter().all(|(_, myself)| myself.primary_id.as_ref().is_none_or(leads));
+            let is_done = roles.len() == stage.cluster.nodes().len() && has_leaders && owners().all(is_up);
             return is_done.then_some(()).ok_or("a node is silent, or a primary is down".to_owned());
         };
         if sync_field(node, "sync_state").as_deref() != Some("no-member") {
@@ -119,16 +122,21 @@ fn accept_losses(stage: &Stage) -> Losses {
                 Some(member) => losses.needless.push(format!("{member}, in the set of {node}")),
                 None => losses.slots.extend(SLOTS.into_iter().filter(is_of_shard)),
             }
+            forced.push(node.clone());
             order(node, "CLUSTER FAILOVER FORCE ACCEPT-DATA-LOSS");
             calm_since = linux::now();
         }
         Err(format!("a shard has no primary with its data: that of {node}"))
     });
+    // The voters may have given a shard a slot just before its members lost their data, and their notes of that.
+    for myself in forced.iter().filter_map(Node::myself) {
+        losses.slots.extend(SLOTS.into_iter().filter(|slot| myself.has_slot(*slot)));
+    }
     losses
 }
 
 /// A member of the set of this node to which nothing has happened that takes its data. With one, the shard must serve.
-fn member_with_data(stage: &Stage, node: &Node) -> Option<Node> {
+pub fn member_with_data(stage: &Stage, node: &Node) -> Option<Node> {
     let (set, roles, incidents) = (sync_field(node, "sync_set")?, stage.roles(), stage.history().incidents.clone());
     stage.cluster.nodes().into_iter().filter(|member| set.contains(&member.id())).find(|member| {
         let takes_data = |incident: &Incident| match incident.kind {

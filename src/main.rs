@@ -44,7 +44,8 @@ Examples:
 
 /// Redis programs whose names slotcore accepts, either as its own name or as its first argument.
 const REDIS_PROGRAMS: [&[u8]; 4] = [b"redis-server", b"redis-sentinel", b"redis-check-aof", b"redis-check-rdb"];
-const NO_SENTINEL: &str = "slotcore has no Sentinel mode. Use redis-sentinel of Redis: it can monitor slotcore nodes.";
+const NO_SENTINEL: &str = "slotcore has no Sentinel mode. The members of a failover group (group-name) answer Sentinel's \
+                           clients themselves. redis-sentinel of Redis can monitor slotcore nodes too.";
 
 /// Rust's runtime allocates before it calls `main`.
 // SAFETY: the loader calls each function of this section once. This one needs nothing of the runtime.

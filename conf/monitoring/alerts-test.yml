@@ -353,3 +353,26 @@ tests:
           - {labels: '{alertname="SlotcoreAllNodesGone", cluster="gone"}', value: 1}
           - {labels: '{alertname="SlotcoreContainerMemoryNearLimit", cluster="cache"}', value: 1}
           - {labels: '{alertname="SlotcoreMemoryNearLimit", cluster="store"}', value: 1}
+
+  - name: a group alerts as a whole
+    interval: 1m
+    input_series:
+      - {series: 'slotcore_group_ok{cluster="down", instance="a"}', values: 0x40}
+      - {series: 'slotcore_group_candidates{cluster="down", instance="a"}', values: 0x40}
+      - {series: 'slotcore_group_ok{cluster="copying", instance="a"}', values: 0x40}
+      - {series: 'slotcore_group_voters{cluster="copying", instance="a"}', values: 0x40}
+      - {series: 'slotcore_primary_link_up{cluster="copying", instance="a"}', values: 1x40}
+      - {series: 'slotcore_group_ok{cluster="split", instance="a"}', values: 0x40}
+      - {series: 'slotcore_group_ok{cluster="split", instance="b"}', values: 1x40}
+      - {series: 'slotcore_group_voters{cluster="split", instance="b"}', values: 3x40}
+      - {series: 'slotcore_group_voters_up{cluster="split", instance="b"}', values: 2x40}
+      - {series: 'slotcore_group_candidates{cluster="split", instance="b"}', values: 1x40}
+      - {series: 'slotcore_group_ok{cluster="alone", instance="a"}', values: 1x40}
+      - {series: 'slotcore_group_candidates{cluster="alone", instance="a"}', values: 0x40}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="SlotcoreGroupDown", cluster="down"}', value: 1}
+          - {labels: '{alertname="SlotcoreGroupVoterDown", cluster="split"}', value: 1}
+          - {labels: '{alertname="SlotcoreGroupCannotFailOver", cluster="alone"}', value: 1}

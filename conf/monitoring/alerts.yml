@@ -79,6 +79,34 @@ groups:
           summary: "{{ $value }} slots of {{ $labels.cluster }} have no working primary"
           description: "Start the failed nodes. `slotcore cluster fix` serves the slots without their keys."
 
+      # A member that is cut off from the others does not count.
+      - alert: SlotcoreGroupDown
+        # Not while the members replicate another server, before their group forms.
+        expr: >-
+          max by (job, cluster) (slotcore_group_ok) == 0
+          unless on (job, cluster) (slotcore_group_voters == 0 and slotcore_primary_link_up == 1)
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The group {{ $labels.cluster }} has no primary"
+          description: "`group_reason` in INFO says why, and `slotcore top` gives advice."
+
+      - alert: SlotcoreGroupVoterDown
+        expr: max by (job, cluster) (slotcore_group_voters - slotcore_group_voters_up) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Members of the group {{ $labels.cluster }} do not reach each other"
+          description: "It survives fewer failures. INFO group names the members that do not answer."
+
+      - alert: SlotcoreGroupCannotFailOver
+        expr: max by (job, cluster) (slotcore_group_candidates and slotcore_group_ok == 1) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "No replica of the group {{ $labels.cluster }} could take over"
+          description: "Start its replicas, or find out why they do not synchronise."
+
       - alert: SlotcoreCoreBlocked
         expr: slotcore_core_snapshot_age_seconds > 10 or slotcore_core_busy_script == 1
         for: 20s

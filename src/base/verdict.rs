@@ -101,6 +101,7 @@ macro_rules! reasons {
 }
 
 reasons! {
+    Witness, "witness", Intended, "it is a witness, which has no data";
     Primary, "primary", Intended, "it is a primary";
     Replica, "replica", Intended, "it is a replica";
     Blocked, "blocked", Outage, "one of its cores is blocked";
@@ -109,6 +110,7 @@ reasons! {
     ShuttingDown, "shutting-down", Outage, "it is shutting down";
     NoSlots, "no-slots", Intended, "its shard has no slots";
     NotInSync, "not-in-sync", Outage, "it is no member of the in-sync set of its shard";
+    Unconfirmed, "unconfirmed", Outage, "no majority of its group has confirmed it";
     ClusterDown, "cluster-down", Outage, "its cluster is down";
     LinkDown, "link-down", Outage, "it has no link to its primary, and replica-serve-stale-data is off";
     SaveFailed, "save-failed", Outage, "its last snapshot has failed";

@@ -3,8 +3,10 @@
 
 use std::ops::RangeInclusive;
 
+use super::group::StartingRole;
 use super::node::ClusterNode;
 use super::state::ClusterState;
+use super::view::GroupRole;
 use crate::base::slot::SLOTS_COUNT;
 
 /// A primary that comes back to its cluster serves nothing for so long, so that the others can tell it what it missed.
@@ -62,7 +64,7 @@ pub(super) struct Outlook {
     health: Health,
     /// `None` also while `health` is `Fail` only because this node waits after its start or after a partition.
     outage: Option<Outage>,
-    /// Primaries that serve at least one slot, as of the last evaluation.
+    /// The voters that this node knows, as of the last evaluation.
     size: usize,
     /// Whether this process has served slots before, in a cluster with others.
     returned: Option<Return>,
@@ -74,6 +76,8 @@ pub(super) struct Outlook {
     pub(super) has_lost_data: bool,
     /// This primary has an in-sync set, and has not changed the shard map since its start.
     pub(super) is_unconfirmed: bool,
+    /// What this node brings to a failover group that has not formed yet.
+    pub(super) starting_role: StartingRole,
 }
 
 impl Outlook {
@@ -81,12 +85,56 @@ impl Outlook {
     pub(super) fn end_doubt(&mut self) {
         self.doubted_ms = None;
     }
+
+    /// Others can reach this node, and it them.
+    pub(super) fn note_return(&mut self, now_ms: u64) {
+        if let Some(returned @ Return::Coming) = &mut self.returned {
+            *returned = Return::At(now_ms);
+        }
+    }
+}
+
+/// When a node that may have missed something serves again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Doubt {
+    /// As soon as a majority has answered.
+    UntilAnswered,
+    /// When it has been in touch with a majority for a while.
+    UntilRejoined,
+}
+
+/// Whether a member of a group knows of a later primary than `myself`, which may never have met that one.
+fn knows_successor(member: &ClusterNode, myself: &ClusterNode) -> bool {
+    let primary = member.contact.group.as_ref().and_then(|group| group.primary);
+    myself.slots_count > 0 && primary.is_some_and(|(id, epoch)| id != myself.id && epoch > myself.config_epoch)
 }
 
 impl ClusterState {
-    /// Votes that make a majority of the primaries with slots.
+    /// Whether this node is set up as a member of a failover group.
+    pub fn is_in_group(&self) -> bool {
+        self.settings.group.is_some()
+    }
+
+    /// Whether a node is one of those whose majority decides: a member of the group, or else a primary with slots.
+    pub fn is_voter(&self, node: &ClusterNode) -> bool {
+        if self.is_in_group() { self.map().group.contains(&node.id) } else { node.is_primary() && node.slots_count > 0 }
+    }
+
+    /// Votes that make a majority of the voters.
     pub fn quorum(&self) -> usize {
-        self.outlook.size / 2 + 1
+        (if self.is_in_group() { self.map().group.len() } else { self.outlook.size }) / 2 + 1
+    }
+
+    /// What this node may do for clients as a member of a failover group.
+    pub fn group_role(&self) -> GroupRole {
+        let is_confirmed = self.health() == Health::Ok && !self.outlook.has_lost_data;
+        match (self.map().is_group(), self.outlook.starting_role) {
+            _ if !self.is_in_group() => GroupRole::Outside,
+            (true, _) if self.myself().is_replica() => GroupRole::Replica,
+            (true, _) if self.myself().slots_count > 0 && is_confirmed => GroupRole::Serving,
+            (_, StartingRole::Following) => GroupRole::Replica,
+            _ => GroupRole::Fenced,
+        }
     }
 
     pub fn health(&self) -> Health {
@@ -145,32 +193,27 @@ impl ClusterState {
         }
         // Whoever has never answered this node was no member together with it.
         let has_met = |node: &ClusterNode| !node.is_myself() && node.slots_count > 0 && node.pong_received.0 != 0;
-        if self.leads_data() && self.nodes.iter().any(has_met) {
+        if self.leads_data() && (self.is_in_group() || self.nodes.iter().any(has_met)) {
             self.outlook.doubted_ms = Some(now_ms);
         }
     }
 
-    /// Others can reach this node, and it them.
-    pub(super) fn note_return(&mut self, now_ms: u64) {
-        if let Some(returned @ Return::Coming) = &mut self.outlook.returned {
-            *returned = Return::At(now_ms);
-        }
-    }
-
-    /// This node may have missed what the others agreed on: until it has been in touch with a majority for a while, nothing is well.
-    /// True when `health` has changed.
-    pub(super) fn doubt(&mut self, now_ms: u64) -> bool {
+    /// This node may have missed what the others agreed on, so nothing is well for now. True when `health` has changed.
+    pub(super) fn doubt(&mut self, now_ms: u64, doubt: Doubt) -> bool {
         if !self.has_peers() {
             return false;
         }
         let (outlook, at_ms) = (&mut self.outlook, Some(now_ms));
-        (outlook.cut_off_ms, outlook.doubted_ms) = (at_ms, at_ms);
+        outlook.doubted_ms = at_ms;
+        if doubt == Doubt::UntilRejoined {
+            outlook.cut_off_ms = at_ms;
+        }
         std::mem::replace(&mut outlook.health, Health::Fail) == Health::Ok
     }
 
-    /// Whether several primaries serve slots: then they decide together.
+    /// Whether there are several voters: then they decide together.
     fn has_peers(&self) -> bool {
-        self.nodes.iter().filter(|node| node.is_primary() && node.slots_count > 0).nth(1).is_some()
+        self.map().group.len() > 1 || self.nodes.iter().filter(|node| self.is_voter(node)).nth(1).is_some()
     }
 
     /// The gravest reason for which the cluster is down; counts the primaries and notes a minority.
@@ -180,17 +223,21 @@ impl ClusterState {
         if self.settings.require_full_coverage && covered < SLOTS_COUNT {
             outage = Some(Outage::UncoveredSlot);
         }
-        let (mut size, mut reachable) = (0, 0);
-        for node in self.nodes.iter().filter(|node| node.is_primary() && node.slots_count > 0) {
+        let (mut size, mut reachable, mut awaited) = (0, 0, 0);
+        for node in self.nodes.iter().filter(|node| self.is_voter(node)) {
             size += 1;
             let is_heard =
                 node.is_myself() || self.outlook.doubted_ms.is_none_or(|at_ms| node.contact.answered_ms >= at_ms);
-            reachable += usize::from(!node.is_unreachable() && is_heard);
+            let may_confirm = !node.is_unreachable() && !knows_successor(node, self.myself());
+            reachable += usize::from(may_confirm && is_heard);
+            awaited += usize::from(may_confirm && !is_heard);
         }
         self.outlook.size = size;
-        if reachable < size / 2 + 1 {
+        if reachable < self.quorum() {
             outage = Some(if size == 0 { Outage::UncoveredSlot } else { Outage::Minority });
-            if self.leads_data() && !self.has_just_returned(now_ms) {
+            // The answers of a group's members name their primary, so a wait for them needs no further delay.
+            let is_cut_off = !self.is_in_group() || reachable + awaited < self.quorum();
+            if is_cut_off && self.leads_data() && !self.has_just_returned(now_ms) {
                 self.outlook.cut_off_ms = Some(now_ms);
             }
         } else {
@@ -251,7 +298,7 @@ mod tests {
         state.add(ClusterNode::new(id, id, NodeFlags::PRIMARY)).unwrap();
         state.begin(1_000);
         assert!(!state.evaluate(1_000) && !state.evaluate(9_000), "it is still loading");
-        state.note_return(10_000);
+        state.outlook.note_return(10_000);
         assert!(!state.evaluate(11_999) && state.may_be_replaced(11_999) && state.quorum() == 1);
         assert!(state.evaluate(12_000) && state.health() == Health::Ok && !state.may_be_replaced(12_000));
     }
@@ -268,7 +315,7 @@ mod tests {
             state.node_mut(index).pong_received = UnixMillis(1);
         }
         state.begin(1_000);
-        state.note_return(1_000);
+        state.outlook.note_return(1_000);
         assert!(!state.evaluate(1_000) && state.may_be_replaced(1_000));
         for now_ms in [3_000, 60_000] {
             assert!(!state.evaluate(now_ms) && state.may_be_replaced(now_ms));

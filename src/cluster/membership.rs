@@ -10,13 +10,15 @@ use bytes::Bytes;
 use super::announced::ClientKind;
 use super::core_ports::CorePorts;
 use super::file::NodesFile;
+use super::group::GroupProgress;
 use super::machine::LinkId;
 use super::machine::{Action, DataFacts, Machine, Now};
+use super::node::Epoch;
 use super::nodes_conf;
 use super::replies::{Replies, Shown};
 use super::settings::ClusterSettings;
 use super::state::{ClusterState, Health, Outage};
-use super::view::ClusterView;
+use super::view::{ClusterView, GroupRole};
 use crate::base::clock::Clock;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
@@ -32,7 +34,21 @@ const SYNC_INTERVAL_MS: u64 = 1_000;
 
 /// Why a standalone node refuses `replication-mode sync`.
 pub const SYNC_NEEDS_CLUSTER: &str =
-    "replication-mode sync needs cluster-enabled yes: voters must store the in-sync set";
+    "replication-mode sync needs cluster-enabled yes or group-name: voters must store the in-sync set";
+
+/// Why nodes.conf cannot be used with these settings: it was written for a group and not a cluster, or the other way round.
+fn mismatch(state: &ClusterState) -> Option<&'static str> {
+    let has_slots = state.nodes().iter().any(|node| node.slots_count() > 0);
+    let has_data = state.myself().is_replica() || state.myself().slots_count() > 0;
+    match &state.settings.group {
+        None if state.map().is_group() => Some("is that of a failover group, but cluster-enabled is set"),
+        Some(_) if !state.map().is_group() && (has_slots || state.map().version > 0) => {
+            Some("is that of a cluster, but group-name is set")
+        }
+        Some(group) if group.is_witness && has_data => Some("is that of a member with data, but group-witness is set"),
+        _ => None,
+    }
+}
 
 /// The id that the kernel has given to this boot of the machine.
 fn boot_id() -> Option<u128> {
@@ -56,6 +72,7 @@ pub struct Membership {
     has_failed: bool,
     reported: Option<Health>,
     reported_outage: Option<Outage>,
+    reported_group: Option<(GroupProgress, Option<Epoch>)>,
     /// Counts the changes of what is published.
     generation: u64,
     /// It is being decided whether this node gives up its slots.
@@ -73,15 +90,15 @@ pub struct Step {
 }
 
 impl Membership {
-    /// Takes nodes.conf up, or begins one. `None` when `cluster-enabled` is off.
+    /// Takes nodes.conf up, or begins one. `None` for a node that is in no cluster and no group.
     ///
     /// # Errors
     /// One line for the operator: the file is in use or damaged; a new one cannot be written; the port leaves no room for the bus.
     pub fn open(config: &Config, clock: &Clock, random: &mut Random) -> Result<Option<Membership>, String> {
-        if !config.cluster_enabled && config.replication_mode == ReplicationMode::Sync {
+        if !config.has_bus() && config.replication_mode == ReplicationMode::Sync {
             return Err(SYNC_NEEDS_CLUSTER.to_owned());
         }
-        if !config.cluster_enabled {
+        if !config.has_bus() {
             return Ok(None);
         }
         ClusterSettings::check_ports(config)?;
@@ -111,6 +128,9 @@ impl Membership {
                     damage.line, damage.reason
                 )
             })?;
+            if let Some(mismatch) = mismatch(&state) {
+                return Err(format!("The file {name} {mismatch}. Delete it to start as a new node"));
+            }
             tracing::info!("Node configuration loaded, I'm {}", state.myself().id);
             state
         };
@@ -121,7 +141,7 @@ impl Membership {
         let mut machine = Machine::new(state, Random::new(random.next_u64()), now(clock));
         // A node without data files loads nothing, so nothing else would tell the machine.
         machine.note_start(&SlotSet::new());
-        if config.replication_mode == ReplicationMode::Sync || machine.state().map().is_on() {
+        if config.replication_mode == ReplicationMode::Sync || machine.state().map().is_on() || config.is_in_group() {
             machine.note_boot(boot_id());
         }
         match &saved {
@@ -142,6 +162,7 @@ impl Membership {
             has_failed: false,
             reported: None,
             reported_outage: None,
+            reported_group: None,
             generation: 0,
             is_closed: false,
             replies: Replies::default(),
@@ -208,6 +229,11 @@ impl Membership {
         self.machine.note_core_ports(ports);
     }
 
+    /// As [`Machine::note_listed_addresses`]. What follows comes with the next tick.
+    pub fn note_listed_addresses(&mut self, addresses: Vec<(String, u16)>, are_names_resolved: bool) {
+        self.machine.note_listed_addresses(addresses, are_names_resolved);
+    }
+
     /// Says what the data are like, and whether there are any. True when a manual failover has waited for them: a step goes on
     /// with it.
     pub fn note_data(&mut self, data: DataFacts, lacks_data: bool) -> bool {
@@ -237,7 +263,7 @@ impl Membership {
     /// As [`Machine::signs_of_life`]. What these packets tell is in the file by then.
     pub fn signs_of_life(&mut self, clock: &Clock) -> Vec<(LinkId, Bytes)> {
         self.write_noted(clock);
-        self.machine.signs_of_life()
+        self.machine.signs_of_life(now(clock))
     }
 
     /// Lets the machine carry out an order of the operator.
@@ -362,6 +388,34 @@ impl Membership {
     }
 
     fn end_step(&mut self) -> Step {
+        if self.state().is_in_group() {
+            self.log_group();
+        } else {
+            self.log_health();
+        }
+        let view = self.machine.is_unpublished().then(|| self.publish());
+        Step { actions: self.machine.take_actions(), view }
+    }
+
+    /// Logs each change of the group's state. The reason why a group does not form may change without a new view.
+    fn log_group(&mut self) {
+        if !self.machine.is_unpublished() && self.state().map().is_group() {
+            return;
+        }
+        let own_epoch = (self.state().group_role() == GroupRole::Serving).then_some(self.state().myself().config_epoch);
+        let progress = self.machine.group_status().map(|status| (status.progress, own_epoch));
+        match &progress {
+            _ if progress == self.reported_group => {}
+            Some((GroupProgress::Forming(reason), _)) => tracing::info!("The group has not formed yet: {reason}."),
+            Some((_, Some(epoch))) => tracing::info!("Group state changed: ok. Serving as the master of epoch {epoch}"),
+            Some((GroupProgress::Ok, _)) => tracing::info!("Group state changed: ok"),
+            Some((other, _)) => tracing::warn!("Group state changed: {}", other.name()),
+            None => {}
+        }
+        self.reported_group = progress;
+    }
+
+    fn log_health(&mut self) {
         let health = self.state().health();
         if self.reported != Some(health) {
             match health {
@@ -376,8 +430,6 @@ impl Membership {
             tracing::warn!("Cluster is currently down: {}.", outage.explanation());
         }
         self.reported_outage = outage;
-        let view = self.machine.is_unpublished().then(|| self.publish());
-        Step { actions: self.machine.take_actions(), view }
     }
 }
 

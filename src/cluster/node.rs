@@ -6,6 +6,7 @@ use std::fmt;
 
 use super::announced::{Announced, ClientKind};
 use super::core_ports::CorePorts;
+use super::group::GroupContact;
 use super::machine::{LinkId, Now};
 use super::message::Header;
 use super::standing::{Lifecycle, MENDING_REVISION, SYNC_REVISION, Standing};
@@ -258,6 +259,8 @@ pub struct Contact {
     pub has_mending_rules: Option<bool>,
     /// What it has said about `replication-mode sync`. `None` if it does not know that mode, or has not spoken yet.
     pub sync: Option<SyncContact>,
+    /// What it has said as a member of this node's failover group. `None` before its first ping or pong.
+    pub group: Option<GroupContact>,
     /// It is Valkey 8 or later.
     pub is_valkey: bool,
     /// It understands extensions of pings.

@@ -4,7 +4,7 @@ use super::announced::ClientKind;
 use super::core_ports::CorePorts;
 use super::node::{ClusterNode, NodeIndex};
 use super::state::{ClusterState, Health};
-use super::view::{Address, ClusterView, SyncRole, ViewNode};
+use super::view::{Address, ClusterView, GroupRole, SyncRole, ViewNode};
 use crate::base::hash::HashMap;
 use crate::base::slot::{Slot, SlotSet};
 use crate::config::EndpointType;
@@ -53,6 +53,16 @@ impl ClusterState {
         if let Some(view) = &self.former_view {
             return ClusterView::clone(view);
         }
+        let sync = match self.own_set() {
+            Some(_) => SyncRole::Primary,
+            None if self.map().is_on() => SyncRole::Other,
+            None => SyncRole::Off,
+        };
+        if self.is_in_group() {
+            let (mut view, group) = (ClusterView::disabled(), self.group_role());
+            (view.ok, view.sync, view.group) = (group != GroupRole::Fenced, sync, group);
+            return view;
+        }
         let address = |node: &ClusterNode, ports: [u16; 2]| {
             let port = |client: ClientKind| ports[usize::from(client.is_tls)];
             Address(ClientKind::ALL.map(|client| format!("{}:{}", self.preferred_endpoint(node, client), port(client))))
@@ -60,12 +70,7 @@ impl ClusterState {
         let own_ports = [false, true].map(|is_tls| self.myself().client_port(is_tls));
         let mut view = ClusterView::unassigned(address(self.myself(), own_ports));
         view.ok = self.health() == Health::Ok;
-        view.has_lost_data = self.outlook.has_lost_data;
-        view.sync = match self.own_set() {
-            Some(_) => SyncRole::Primary,
-            None if self.map().is_on() => SyncRole::Other,
-            None => SyncRole::Off,
-        };
+        (view.has_lost_data, view.sync) = (self.outlook.has_lost_data, sync);
         let mut known: HashMap<(NodeIndex, [u16; 2]), ViewNode> = HashMap::default();
         let primary = self.myself().primary;
         // A node is as many entries as it has ports.

@@ -1,6 +1,7 @@
 //! The part of the configuration that the cluster state follows.
 
 use super::announced::Announced;
+use super::group::GroupSettings;
 use crate::config::{AppendFsync, Config, EndpointType, ReplicationMode};
 
 /// The bus listens this much above the port unless cluster-port says otherwise.
@@ -9,6 +10,8 @@ pub const BUS_PORT_OFFSET: u16 = 10_000;
 const NODE_TIMEOUT_MAX_MS: u64 = u32::MAX as u64;
 /// More than a century. The same for `cluster-blacklist-ttl`.
 const BAN_MAX_S: u64 = u32::MAX as u64;
+/// Less than a tick. A group has few members, so each can be pinged with every tick, and silence is noticed at once.
+const GROUP_PING_INTERVAL_MS: u64 = 50;
 
 /// What this node announces of itself and how it judges the cluster; compared whole to see whether anything moved.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +54,8 @@ pub struct ClusterSettings {
     /// A replica connects to the TLS port of its primary.
     pub tls_replication: bool,
     pub endpoint_type: EndpointType,
+    /// `None` in a cluster.
+    pub group: Option<GroupSettings>,
 }
 
 impl ClusterSettings {
@@ -69,10 +74,13 @@ impl ClusterSettings {
             hostname: config.cluster_announce_hostname.clone(),
             human_name: config.cluster_announce_human_nodename.clone(),
             announced: Announced::of(config),
-            no_failover: config.cluster_replica_no_failover,
+            no_failover: config.cluster_replica_no_failover || config.is_in_group() && config.replica_priority == 0,
             require_full_coverage: config.cluster_require_full_coverage,
             node_timeout_ms: config.cluster_node_timeout.min(NODE_TIMEOUT_MAX_MS),
-            ping_interval_ms: config.cluster_ping_interval,
+            ping_interval_ms: match config.cluster_ping_interval {
+                0 if config.is_in_group() => GROUP_PING_INTERVAL_MS,
+                interval_ms => interval_ms,
+            },
             gossip_percent: config.cluster_message_gossip_perc as usize,
             manual_failover_ms: u64::from(config.cluster_manual_failover_timeout),
             wants_sync: config.replication_mode == ReplicationMode::Sync,
@@ -88,6 +96,7 @@ impl ClusterSettings {
             tls_cluster: config.tls_cluster,
             tls_replication: config.tls_replication,
             endpoint_type: config.cluster_preferred_endpoint_type,
+            group: GroupSettings::of(config),
         }
     }
 

@@ -143,17 +143,31 @@ pub enum SyncRole {
     Other,
 }
 
+/// What a node may do for clients as a member of a failover group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum GroupRole {
+    /// The node is in no group.
+    #[default]
+    Outside,
+    /// It is the confirmed primary.
+    Serving,
+    Replica,
+    /// It must serve no data: it is a primary that no majority has confirmed, a new member, or a witness.
+    Fenced,
+}
+
 /// The routing part of the cluster state, replaced whole by core 0.
 #[derive(Clone)]
 pub struct ClusterView {
     pub enabled: bool,
     /// It is being decided whether this node gives up its slots. Who waits or listens here stays.
     pub is_closed: bool,
-    /// `cluster_state:ok`: slots are covered as cluster-require-full-coverage asks.
+    /// `cluster_state:ok`: slots are covered as cluster-require-full-coverage asks. In a group: the node is not fenced.
     pub ok: bool,
     /// This primary has started from files that may lack writes, and waits for a replica that has them.
     pub has_lost_data: bool,
     pub sync: SyncRole,
+    pub group: GroupRole,
     /// The open slots are those of this node's primary.
     pub(super) is_replica: bool,
     /// The owner of each slot; `OPEN` for the few that are on their way, so that one look tells whether all is plain.
@@ -182,6 +196,7 @@ impl ClusterView {
             ok: false,
             has_lost_data: false,
             sync: SyncRole::Off,
+            group: GroupRole::Outside,
             is_replica: false,
             nodes: Box::new([ViewNode::NOBODY; SLOTS_COUNT]),
             open: BTreeMap::new(),
@@ -259,6 +274,12 @@ impl ClusterView {
     /// No other node serves slots, as far as this one knows.
     pub fn is_alone(&self) -> bool {
         self.addresses.len() <= 1
+    }
+
+    /// Whether the node is in a cluster or a failover group, so that another node may be elected in its place.
+    #[inline]
+    pub fn has_bus(&self) -> bool {
+        self.enabled || self.group != GroupRole::Outside
     }
 
     /// Whose the slot is, on its way or not.

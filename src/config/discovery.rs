@@ -1,4 +1,5 @@
-//! `cluster-discovery`: where a node looks for the others. Text here, read into names and ports; resolving them is `admin`'s.
+//! `cluster-discovery` and `group-members`: where a node looks for the others. This file reads the text into names and
+//! ports, and resolves nothing.
 
 /// The reason for a value that is none of the forms.
 const WRONG: &str = "argument must be dns:NAME, dns:NAME:PORT, or hosts:HOST:PORT with more after commas";

@@ -208,6 +208,7 @@ fn finish(config: &mut Config, users: &Users) -> Result<Vec<String>, ConfigError
     if !config.cluster_discovery.is_empty() && !config.cluster_enabled {
         return Err(ConfigError::whole("cluster-discovery needs cluster-enabled yes"));
     }
+    check_group(config).map_err(ConfigError::whole)?;
     if config.cluster_enabled && config.cluster_databases == 1 && config.databases > 1 {
         // Configuration files have the default as a rule, and nobody means anything by it.
         if config.databases != Config::default().databases {
@@ -226,6 +227,22 @@ fn finish(config: &mut Config, users: &Users) -> Result<Vec<String>, ConfigError
     warnings.extend(super::announced_ip::length_warning(&config.cluster_announce_ip));
     config.keep_hz_in_range();
     Ok(warnings)
+}
+
+/// Whether the directives of a failover group fit together.
+fn check_group(config: &Config) -> Result<(), &'static str> {
+    let has_others = !config.group_members.is_empty()
+        || config.group_witness
+        || config.group_port != 0
+        || config.group_sentinel_port != 0;
+    match config.is_in_group() {
+        false if has_others => Err("group-members, group-witness, group-port and group-sentinel-port need group-name"),
+        true if config.cluster_enabled => Err("group-name needs cluster-enabled no: a group has standalone nodes"),
+        true if config.group_members.is_empty() => Err("group-name needs group-members"),
+        true if config.main_port() == 0 => Err("group-name needs port or tls-port, at which replicas reach the node"),
+        true if config.group_witness && config.replicaof.is_some() => Err("replicaof is not allowed on a witness"),
+        _ => Ok(()),
+    }
 }
 
 /// What an error may show of a line. Its directive may be mistyped.

@@ -141,6 +141,13 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("cluster-discovery-resize", "ours: whether a cluster that forms itself follows the number of its nodes"),
     ("cluster-discovery-host", "ours: the machine that the node runs on"),
     ("cluster-discovery-leaving", "ours: whether the node is about to leave for good"),
+    ("group-name", "ours: the failover group that the node is a member of"),
+    ("group-members", "ours: where the members of that group are"),
+    ("group-size", "ours: how many members it is meant to have"),
+    ("group-witness", "ours: whether the node only votes"),
+    ("group-port", "ours: the port that leads to the group's primary"),
+    ("group-sentinel-port", "ours: the port for Sentinel's protocol"),
+    ("group-sentinel-password", "ours: the password of that port"),
     ("rdb-dialect", "ours: whose form files have for data that do not fit RDB version 10"),
     ("stream-idmp-duration", "Redis 8.6 has it"),
     ("stream-idmp-maxsize", "Redis 8.6 has it"),
@@ -256,6 +263,18 @@ impl Config {
     #[inline]
     pub fn databases_count(&self) -> u32 {
         if self.cluster_enabled { self.cluster_databases } else { self.databases }
+    }
+
+    /// Whether the node is a member of a failover group.
+    #[inline]
+    pub fn is_in_group(&self) -> bool {
+        !self.group_name.is_empty()
+    }
+
+    /// Whether the node talks to others over the cluster bus, and keeps nodes.conf: in a cluster, or in a group.
+    #[inline]
+    pub fn has_bus(&self) -> bool {
+        self.cluster_enabled || self.is_in_group()
     }
 
     /// Whether this is a cluster node with more than database 0.

@@ -30,9 +30,9 @@ impl Config {
         let default = Config::default();
         let mut text = Text::read(&decode(old)?);
         for directive in DIRECTIVES {
-            let in_cluster = directive.name == "replicaof" && self.cluster_enabled;
+            let is_elected = directive.name == "replicaof" && self.cluster_enabled;
             let rewrite =
-                if in_cluster { Rewrite::Absent } else { (directive.rewrite)(self, directive.name, &default) };
+                if is_elected { Rewrite::Absent } else { (directive.rewrite)(self, directive.name, &default) };
             text.replace(directive.name.as_bytes(), rewrite);
         }
         let lines = self.user_lines(users, text.has_include).into_iter();

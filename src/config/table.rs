@@ -448,6 +448,19 @@ directives! {
     cluster_discovery_host: String = String::new(); "cluster-discovery-host", text_or_unset(), [], Now;
     /// The node is about to leave for good.
     cluster_discovery_leaving: bool = false; "cluster-discovery-leaving", YesNo, [], Now;
+    /// The name of the node's failover group; empty for none.
+    group_name: String = String::new(); "group-name", text_or_empty().checked(group_name), [IMMUTABLE], Now;
+    /// As `cluster-discovery`.
+    group_members: String = String::new(); "group-members", text_or_empty().checked(discovery::check), [], Now;
+    /// How many members the group is meant to have, unless `group-members` lists more hosts.
+    group_size: u32 = 3; "group-size", integer(3, 9), [], Now;
+    /// The node votes, and has no data.
+    group_witness: bool = false; "group-witness", YesNo, [IMMUTABLE], Now;
+    /// The port that leads to the primary; 0 is none.
+    group_port: u16 = 0; "group-port", integer(0, 65535), [IMMUTABLE], Now;
+    /// The port for Sentinel's protocol; 0 is none.
+    group_sentinel_port: u16 = 0; "group-sentinel-port", integer(0, 65535), [IMMUTABLE], Now;
+    group_sentinel_password: Vec<u8> = Vec::new(); "group-sentinel-password", Secret, [SENSITIVE], Now;
     /// 0 is none.
     metrics_port: u16 = 0; "metrics-port", integer(0, 65535), [IMMUTABLE], Now;
     /// Loopback by default, because the port has no login.
@@ -486,6 +499,15 @@ fn host_name(name: &str) -> Result<(), &'static str> {
     }
     if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.')) {
         return Err("Hostnames may only contain alphanumeric characters, hyphens or dots");
+    }
+    Ok(())
+}
+
+/// The name stands in pings, in INFO and in Sentinel's events, between blanks and commas.
+fn group_name(name: &str) -> Result<(), &'static str> {
+    let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b':' | b'/');
+    if name.len() > 128 || !name.bytes().all(fits) {
+        return Err("A group's name has at most 128 letters, digits, hyphens, dots, underscores, colons or slashes");
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::base::slot::Slot;
-use crate::cluster::view::{ClusterView, SlotOwners};
+use crate::cluster::view::{ClusterView, GroupRole, SlotOwners};
 use crate::config::Config;
 use crate::engine::accounts::Accounts;
 use crate::engine::blocking::Blocked;
@@ -198,6 +198,10 @@ impl Core {
             StateUpdate::Libraries(change) => self.scripting.change_libraries(change),
             StateUpdate::Tls(credentials) => self.tls = Some(credentials),
             StateUpdate::Users(changes, caller) => super::accounts::apply(self, changes, caller),
+        }
+        if self.cluster.group == GroupRole::Replica {
+            // The group's decision comes in one update, and the role in another. No write may run between them.
+            self.cluster.ok = self.replication.role.is_replica();
         }
     }
 

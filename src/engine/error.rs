@@ -134,6 +134,16 @@ impl CommandError {
     }
 }
 
+/// The error for an order that could not be written to nodes.conf.
+pub fn not_saved(error: &std::io::Error) -> CommandError {
+    // The system's own words, as everywhere in Redis.
+    let reason = error.raw_os_error().map(|number| nix::errno::Errno::from_raw(number).desc().to_owned());
+    CommandError::formatted(format!(
+        "ERR error saving the cluster node config: {}",
+        reason.unwrap_or_else(|| error.to_string())
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -21,6 +21,7 @@ use crate::base::hash::HashMap;
 use crate::base::random::Random;
 use crate::base::slot::Slot;
 use crate::cluster::describe;
+use crate::cluster::group::PortFigures;
 use crate::cluster::machine::LinkId;
 use crate::cluster::membership::{Membership, Step};
 use crate::cluster::migration::{Jobs, Limits};
@@ -35,7 +36,7 @@ pub struct Node {
     pub host: Box<dyn Host>,
     /// ACL LOG.
     pub refusals: RefusalLog,
-    /// With `cluster-enabled yes`.
+    /// With `cluster-enabled yes`, or in a failover group.
     pub cluster: Option<Box<Membership>>,
     /// Slots whose keys are being counted, because they are to be another node's.
     pub closing_slots: BTreeSet<Slot>,
@@ -47,6 +48,8 @@ pub struct Node {
     /// The way to the other nodes while a script runs. `None` without cluster mode.
     pub lifeline: Option<Lifeline>,
     pub readiness: Readiness,
+    /// The connections of `group-port` and `group-sentinel-port`. The runtime keeps this up to date.
+    pub group_ports: PortFigures,
 }
 
 /// Keeps the cluster from replacing this node while a script keeps core 0 from its turns.
@@ -85,18 +88,34 @@ impl Node {
         self.persistence.saving.is_shutting_down() || self.replication.leaves_by.is_some()
     }
 
+    /// The cluster or failover group, up to date with the configuration.
+    pub fn membership(&mut self) -> Option<&mut Membership> {
+        let membership = self.cluster.as_deref_mut()?;
+        membership.follow(&self.config);
+        Some(membership)
+    }
+
     /// The cluster, up to date with the configuration.
     ///
     /// # Errors
-    /// `ClusterDisabled` in standalone mode.
+    /// `ClusterDisabled` in standalone mode, which includes the members of a failover group.
     pub fn cluster(&mut self) -> Result<&mut Membership, CommandError> {
-        let cluster = self.cluster.as_deref_mut().ok_or(CommandError::ClusterDisabled)?;
-        cluster.follow(&self.config);
-        Ok(cluster)
+        let is_enabled = self.config.cluster_enabled;
+        self.membership().filter(|_| is_enabled).ok_or(CommandError::ClusterDisabled)
+    }
+
+    /// The cluster. `None` in standalone mode.
+    pub fn in_cluster(&self) -> Option<&Membership> {
+        self.cluster.as_deref().filter(|_| self.config.cluster_enabled)
+    }
+
+    /// Whether a failover group decides this node's role, so that REPLICAOF must not.
+    pub fn has_elected_role(&self) -> bool {
+        self.config.is_in_group() && self.cluster.as_deref().is_some_and(|group| !group.machine().takes_replicaof())
     }
 
     /// Tells the other nodes that this one is alive, five times per node timeout. Core 0 calls this while a script runs,
-    /// and at the barrier. `turn` is the time at which it last had its turn. After `repl-timeout` it gives up, so that a replica takes over from a
+    /// at the barrier, and while its keys are lent. `turn` is the time at which it last had its turn. After `repl-timeout` it gives up, so that a replica takes over from a
     /// node whose script never ends.
     pub fn show_life(&mut self, turn: &Clock) {
         let (Some(lifeline), Some(cluster)) = (&mut self.lifeline, &mut self.cluster) else { return };
@@ -139,14 +158,12 @@ impl Node {
 
     /// What follows for the cluster from changed settings.
     pub fn follow_settings(&mut self, clock: &Clock) -> Option<Step> {
-        let cluster = self.cluster.as_deref_mut()?;
-        cluster.follow(&self.config);
-        Some(cluster.step(clock, |_, _| ()).1)
+        Some(self.membership()?.step(clock, |_, _| ()).1)
     }
 
     /// The lines of CLUSTER INFO, which INFO also shows. `None` outside of a cluster.
     pub fn cluster_info(&self) -> Option<String> {
-        let membership = self.cluster.as_deref()?;
+        let membership = self.in_cluster()?;
         let text = describe::info_text(membership.state(), membership.machine().stats());
         let tasks = self.migrations.requests().chain(self.migrations.iter());
         let active_count = tasks.filter(|job| !job.state.is_over() && !job.is_only_known()).count();

@@ -10,6 +10,7 @@ use super::node::Node;
 use crate::base::verdict::{Question, Reason, Verdict};
 use crate::cluster::machine::Machine;
 use crate::cluster::node::ClusterNode;
+use crate::cluster::view::GroupRole;
 use crate::replication::upstream::Upstream;
 
 /// In a running cluster, a replica whose primary is down is ready after so long if it has not been elected. An
@@ -25,6 +26,8 @@ pub enum ProbeFailure {
     Stalled { core: usize, seconds: u64 },
     BusyScript { core: usize },
     NoCluster,
+    NoGroup,
+    NoMajority,
     Rejoining,
     UnknownToCluster,
     NotLinked,
@@ -41,6 +44,8 @@ impl fmt::Display for ProbeFailure {
             Self::Stalled { core, seconds } => write!(out, "core {core} has been blocked for {seconds} seconds"),
             Self::BusyScript { core } => write!(out, "core {core} is busy with a slow script"),
             Self::NoCluster => write!(out, "the node is not part of a cluster that has slots"),
+            Self::NoGroup => write!(out, "the node is no voter of its group yet"),
+            Self::NoMajority => write!(out, "no majority of the group answers"),
             Self::Rejoining => write!(out, "the node is rejoining its cluster"),
             Self::UnknownToCluster => write!(out, "a primary has not reached the node yet or takes it for failed"),
             Self::NotLinked => write!(out, "the replica is not synchronised with its primary"),
@@ -120,11 +125,19 @@ pub fn check(core: &Core, node: &Node, verdict: Verdict) -> Result<(), ProbeFail
         });
         node.readiness.check_link(upstream, outage)?;
     }
-    let Some(machine) = machine else { return Ok(()) };
+    // Until its group forms, a member may be the replica of a server outside of it.
+    let is_following = |machine: &&Machine| machine.takes_replicaof() && node.replication.upstream.is_some();
+    let Some(machine) = machine.filter(|machine| !is_following(machine)) else { return Ok(()) };
     let state = machine.state();
     if state.myself().is_replica() && node.replication.upstream.is_none() {
         // It does not know the address of its primary.
         Err(ProbeFailure::NotLinked)
+    } else if state.is_in_group() && !state.is_voter(state.myself()) {
+        Err(ProbeFailure::NoGroup)
+    } else if state.is_in_group() && !machine.reaches_majority() {
+        Err(ProbeFailure::NoMajority)
+    } else if state.group_role() == GroupRole::Fenced && !core.config.group_witness {
+        Err(ProbeFailure::Rejoining)
     } else if state.nodes().iter().all(|node| node.slots_count() == 0) {
         Err(ProbeFailure::NoCluster)
     } else if state.myself().is_primary() && machine.is_rejoining(now_ms) {

@@ -79,7 +79,7 @@ impl Collector {
             let own_jobs = node.migrations.open(end).filter(|job| !job.is_only_known());
             own_jobs.map(|job| job.slots.count()).sum()
         };
-        let cluster = node.cluster.as_deref();
+        let cluster = node.in_cluster();
         NodeSnapshot {
             config: node.config.clone(),
             facts: NodeFacts::clone(&core.facts),

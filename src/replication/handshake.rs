@@ -128,6 +128,9 @@ impl Handshake {
             Asked::Version => not_understood("version", line),
             Asked::NodeId => not_understood("set-cluster-node-id", line),
             Asked::Identity if line == b"$40" => self.asked.push_front(Asked::Id),
+            Asked::Identity if line.ends_with(b"cluster support disabled") => {
+                return self.another_is_there(b"a standalone node");
+            }
             // Who may not tell, or does not know yet, is taken for the one.
             Asked::Identity if line.first() == Some(&b'-') => {
                 tracing::info!("(Non critical) Master does not say who it is: {}", shown(line));
@@ -359,6 +362,7 @@ mod tests {
     fn a_replica_of_a_cluster_asks_no_other_than_its_primary_for_data() {
         assert_eq!(sent(identified(&[b"$40", ID])), "PSYNC ? -1");
         assert_eq!(sent(identified(&[b"-NOPERM no"])), "PSYNC ? -1");
+        assert!(matches!(identified(&[b"-ERR This instance has cluster support disabled"]), Next::Refused(_)));
         let other = b"f".repeat(40);
         assert!(matches!(identified(&[b"$40", &other]), Next::Refused(_)));
         assert!(matches!(identified(&[b"$40", b"no id"]), Next::Refused(_)));

@@ -215,8 +215,8 @@ pub struct Replicas {
     pub must_be_asked: bool,
     /// A migration to this node waits for their acknowledgements.
     pub is_awaited_by_import: bool,
-    /// This primary has started from files that may lack writes, which a replica would lose if it synchronised.
-    pub are_refused: bool,
+    /// Why no replica may synchronise now, as a clause. It would lose data that this node lacks.
+    pub refusal: Option<&'static str>,
     /// At most one for each kind of replica.
     gaps: Vec<Gap>,
     /// Since when there has been none.

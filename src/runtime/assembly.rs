@@ -14,10 +14,11 @@ use super::cores::mesh::Mesh;
 use super::cores::stamps::CoreStamps;
 use super::features::aof::{Folder, manager};
 use super::features::bus::links::Bus;
+use super::features::group::GroupPorts;
 use super::features::host::Host;
 use super::features::loading::{Inbox, KeyRules, Reading};
 use super::features::metrics::Snapshots;
-use super::features::{bus, loading, metrics};
+use super::features::{bus, group, loading, metrics};
 use super::io::backend::Backend;
 use super::io::socket::{KERNEL_SOCKETS, SocketCalls};
 use super::net::acceptor::Acceptor;
@@ -113,10 +114,12 @@ impl NodeSetup {
 /// What only core 0 starts with.
 pub struct FirstCoreSetup<A> {
     pub acceptor: A,
-    /// The node's place in the cluster, in cluster mode.
+    /// The node's place in its cluster or failover group.
     pub membership: Option<Box<Membership>>,
-    /// The sockets of the cluster bus, in cluster mode.
+    /// The sockets of the cluster bus, in a cluster or a failover group.
     pub bus: Option<Bus>,
+    /// The thread of `group-port` and `group-sentinel-port`, if the node has one of them.
+    pub group_ports: Option<GroupPorts>,
     /// The folder of append-only files and each core's file. Set only with `appendonly yes` and if there is nothing to
     /// load.
     pub append_only: Option<(Folder, Vec<AppendFile>)>,
@@ -127,7 +130,7 @@ pub struct FirstCoreSetup<A> {
 impl<A> FirstCoreSetup<A> {
     /// Core 0 of a standalone node without files.
     pub fn new(acceptor: A) -> FirstCoreSetup<A> {
-        FirstCoreSetup { acceptor, membership: None, bus: None, append_only: None, reading: None }
+        FirstCoreSetup { acceptor, membership: None, bus: None, group_ports: None, append_only: None, reading: None }
     }
 }
 
@@ -138,10 +141,11 @@ pub fn assemble_core<B: Backend>(
     backend: B,
     setup: &NodeSetup,
     mesh: Mesh<Message>,
-    first: Option<FirstCoreSetup<impl Acceptor + 'static>>,
+    mut first: Option<FirstCoreSetup<impl Acceptor + 'static>>,
     load: Option<(Inbox, KeyRules)>,
     mut random: Random,
 ) -> Worker<B> {
+    let group_ports = first.as_mut().and_then(|first| first.group_ports.take());
     let (acceptor, membership, bus, append_only, reading) = first.map_or((None, None, None, None, None), |first| {
         let acceptor: Rc<RefCell<dyn Acceptor>> = Rc::new(RefCell::new(first.acceptor));
         (Some(acceptor), first.membership, first.bus, first.append_only, first.reading)
@@ -155,6 +159,9 @@ pub fn assemble_core<B: Backend>(
         }
         if let Some(bus) = bus {
             bus::join(host, bus);
+        }
+        if let Some(ports) = group_ports {
+            group::start(host, ports);
         }
     }
     if let Some((inbox, rules)) = load {
@@ -228,6 +235,7 @@ fn new_node(
         links: HashMap::default(),
         lifeline: None,
         readiness: Default::default(),
+        group_ports: Default::default(),
     })
 }
 

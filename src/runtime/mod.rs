@@ -35,6 +35,7 @@ use cores::mesh::Mesh;
 use features::aof::marker::{Gap, Marker};
 use features::aof::{Folder, Loaded};
 use features::bus::links::Bus;
+use features::group::{GroupListeners, GroupPorts};
 use features::loading::{Inbox, KeyRules, Plan, Prepared};
 use io::backend::Backend;
 use io::preflight;
@@ -115,13 +116,14 @@ pub fn start(
     tracing::info!("Running mode={mode}, port={}.", config.main_port());
     let mut membership = Membership::open(&config, &Clock::read(), &mut random)?.map(Box::new);
     let cluster = membership.as_mut().map_or_else(ClusterView::disabled, |membership| membership.publish());
-    config.replicaof = config.replicaof.or_else(|| start_primary(membership.as_deref()));
+    config.replicaof = start_primary(membership.as_deref(), config.replicaof);
     process::log::set_role(config.replicaof.is_some());
     let listeners = listen::listen(&config, cores_count)?;
     let bus_listeners = listen::listen_for_bus(&config)?;
+    let group_listeners = GroupListeners::open(&config)?;
     let metrics_listeners = listen::listen_for_metrics(&config)?;
     let cannot_watch = |error| format!("Can't watch the listening sockets: {error}");
-    let bus = config.cluster_enabled.then(|| Bus::new(bus_listeners)).transpose().map_err(cannot_watch)?;
+    let bus = config.has_bus().then(|| Bus::new(bus_listeners)).transpose().map_err(cannot_watch)?;
     let unix_paths: Vec<String> = listeners.iter().filter_map(|listener| listener.unix_path.clone()).collect();
     let mut setup = NodeSetup::new(config, users, tls, facts, cluster, &mut random);
     if !metrics_listeners.is_empty() {
@@ -135,7 +137,8 @@ pub fn start(
         threads::spawn("companion", companion).map_err(|error| format!("Can't start a thread: {error}"))?;
     }
     let acceptor = KernelAcceptor::new(listeners, signals).map_err(cannot_watch)?;
-    let first = FirstCoreSetup { membership, bus, ..FirstCoreSetup::new(acceptor) };
+    let group_ports = group_listeners.map(|ports| GroupPorts::start(ports, wakers.waker(CoreId::FIRST))).transpose()?;
+    let first = FirstCoreSetup { membership, bus, group_ports, ..FirstCoreSetup::new(acceptor) };
     let result = run(setup, first, wakers, core_threads, prepared);
     for path in unix_paths {
         let _ = std::fs::remove_file(path);
@@ -265,8 +268,10 @@ fn run_core(
     Ok(())
 }
 
-/// The address of this node's primary according to nodes.conf.
-fn start_primary(membership: Option<&Membership>) -> Option<Primary> {
-    let (host, port) = membership?.primary_address()?;
-    Some(Primary { host, port })
+/// The address of this node's primary. nodes.conf decides, and `replicaof` only until a failover group has formed.
+fn start_primary(membership: Option<&Membership>, replicaof: Option<Primary>) -> Option<Primary> {
+    match membership.filter(|membership| !membership.machine().takes_replicaof()) {
+        Some(membership) => membership.primary_address().map(|(host, port)| Primary { host, port }),
+        None => replicaof,
+    }
 }

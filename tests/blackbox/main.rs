@@ -34,6 +34,7 @@ mod expiry;
 mod file_size_limit;
 mod full_disk;
 mod geo;
+mod groups;
 mod guards;
 mod hashes;
 mod history;

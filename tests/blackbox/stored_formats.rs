@@ -8,7 +8,7 @@ use crate::admin::cluster;
 use crate::cluster::nodes::{node, wait_until_loaded};
 use crate::streams::newer::check_state;
 use crate::support::server::fresh_dir;
-use crate::support::{Kind, Server, check};
+use crate::support::{Kind, Server, check, holds_within};
 
 /// Returns a new folder for a node, with the append-only files of a fixture.
 fn dir_with(fixture: &str) -> PathBuf {
@@ -111,6 +111,8 @@ fn the_nodes_conf_of_format_7_opens_whole() {
             node(kind, &[&["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"], mode].concat());
         wait_until_loaded(&server);
         let (mut client, id) = (server.connect(), "a".repeat(40));
+        // Until the absent replica has left the set, a reply about data would wait, and its client be closed.
+        assert!(holds_within(Duration::from_secs(20), || client.must("CLUSTER INFO").text().contains("state:ok")));
         check(&mut client, &[("CLUSTER MYID", &format!("'{id}'")), ("DBSIZE", ":3")]);
         if kind == Kind::Slotcore {
             let fields = ["sync_state", "sync_set", "sync_since"].map(|name| client.info(name).expect("a field"));
@@ -119,6 +121,23 @@ fn the_nodes_conf_of_format_7_opens_whole() {
         drop(server);
         fs::remove_dir_all(&dir).expect("the folder can be removed");
     }
+}
+
+/// Format 8 adds the voters of a failover group to the shard map in nodes.conf.
+#[test]
+fn the_nodes_conf_of_format_8_opens_whole() {
+    let dir = dir_with("format-6");
+    fs::write(dir.join("nodes.conf"), include_str!("../fixtures/group/nodes.conf")).expect("a copy");
+    let group = ["--group-name", "jobs", "--group-members", "dns:127.0.0.1", "--appendonly", "yes"];
+    let server = Server::slotcore(&[&group[..], &["--dir", dir.to_str().expect("a path of text")]].concat());
+    wait_until_loaded(&server);
+    let mut client = server.connect();
+    assert_eq!(["group_voters", "group_epoch"].map(|name| client.info(name).expect("a field")), ["3", "1025"]);
+    assert!(client.info("member0").is_some_and(|own| own.contains(&"a".repeat(40)) && own.contains("role=primary")));
+    check(&mut client, &[("FAILOVER TAKEOVER ACCEPT-DATA-LOSS", "+OK")]);
+    assert!(holds_within(Duration::from_secs(20), || client.line("DBSIZE").to_string() == ":3"));
+    drop(server);
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
 }
 
 /// Each folder has the stream of `streams::newer::STATE`. In `stream-state`, which slotcore wrote, the snapshot has the

@@ -10,6 +10,7 @@ mod discovery;
 mod failovers;
 mod files;
 mod full_syncs;
+mod groups;
 mod handovers;
 mod host_names;
 mod interrupted_moves;

@@ -12,7 +12,7 @@ const OPTIONS: &str = "--busy-reply-threshold 5 --appendonly yes --appendfsync a
 const STANDALONE: &str = "--dir /data --bind 0.0.0.0 --protected-mode no --enable-debug-command yes \
     --repl-diskless-sync-delay 0";
 /// `os.clock` lets other threads run.
-const SPIN: &str = "local function now() local t = redis.call('TIME') return t[1] * 1000 + t[2] / 1000 end \
+pub const SPIN: &str = "local function now() local t = redis.call('TIME') return t[1] * 1000 + t[2] / 1000 end \
     redis.log(redis.LOG_WARNING, 'busy') local last = now() + ARGV[1] while now() < last do os.clock() end";
 const WHOLE: &str = "['1', '1']";
 const ABSENT: &str = "[nil, nil]";

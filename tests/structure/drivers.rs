@@ -16,6 +16,7 @@ const ORDER: &[&str] = &[
     "busy_script",
     "key_moves",
     "bus",
+    "group",
     "snapshots",
     "aof",
     "aof/manager",

@@ -109,8 +109,13 @@ impl History {
             // It has had writes only if it has got slots since.
             return now.iter().all(|now| now.node != then.node || now.slots.is_empty());
         }
-        let former = pipeline.ask(&then.node, &INFO).ok().map(|reply| Info::parse(reply.bytes()));
-        let former = former.filter(|info| then.is_process_of(info));
+        // The address may be a `group-port`, which leads to the successor by now.
+        let layout = pipeline.layout().clone();
+        let mut addresses = std::iter::once(&then.node).chain(layout.nodes().filter(|_| layout.is_group));
+        let former = addresses.find_map(|address| {
+            let info = Info::parse(pipeline.ask(address, &INFO).ok()?.bytes());
+            then.is_process_of(&info).then_some(info)
+        });
         let mut heirs = now.iter().filter(|now| now.slots.overlaps(&then.slots));
         // It has given its slots to other shards, and has become a replica for that reason.
         let is_other_shard = |heir: &Primary| {
@@ -123,7 +128,8 @@ impl History {
         // After further writes, only the former primary itself knows the offset of the last one.
         let witness = if pipeline.changes() == self.changes { Some(&then.info) } else { former.as_ref() };
         let needed = witness.and_then(|info| end_of_stream(info, id));
-        let successors = now.iter().filter(|other| other.node != then.node);
+        let successors =
+            now.iter().filter(|other| other.node != then.node || layout.is_group && !then.is_process_of(&other.info));
         needed.is_some() && successors.filter_map(|other| end_of_stream(&other.info, id)).max() >= needed
     }
 }
@@ -141,7 +147,7 @@ fn read_primaries(pipeline: &mut Pipeline) -> Result<Vec<Primary>, Failure> {
             _ => Ok(Primary { node, slots: shard.slots.clone(), info: Info::parse(reply.bytes()) }),
         };
         let primaries: Vec<Primary> = replies.into_iter().zip(&layout.shards).map(primary).collect::<Result<_, _>>()?;
-        let is_outdated = layout.is_cluster && primaries.iter().any(|primary| primary.info.is_replica());
+        let is_outdated = layout.is_elected() && primaries.iter().any(|primary| primary.info.is_replica());
         if !is_outdated || attempts.next().is_none() {
             return Ok(primaries);
         }

@@ -1,9 +1,10 @@
-//! The shards behind an address. A standalone server counts as one shard with all slots.
+//! The shards behind an address. A standalone server or a failover group counts as one shard with all slots.
 
 use crate::admin::Failure;
 use crate::admin::client::{Client, Credentials, HostPort, Trouble};
 use crate::admin::members::Member;
 use crate::admin::monitor::Info;
+use crate::admin::monitor::model::{Group, GroupMember};
 use crate::admin::topology::{KnownNode, show_ranges};
 use crate::base::slot::{Slot, SlotSet};
 
@@ -23,6 +24,7 @@ pub struct Shard {
 #[derive(Clone)]
 pub struct Layout {
     pub is_cluster: bool,
+    pub is_group: bool,
     /// In the order of their first slots. Never empty.
     pub shards: Vec<Shard>,
 }
@@ -31,13 +33,18 @@ impl Layout {
     /// Returns the shards as `entry` knows them. Primaries without slots are among them, unless they are unreachable.
     ///
     /// # Errors
-    /// The node does not answer, or no node serves a slot.
+    /// The node does not answer, no node serves a slot, or its group has no primary.
     pub fn read(entry: &HostPort, credentials: &Credentials) -> Result<Layout, Failure> {
         let mut client = Client::connect(entry, credentials)?;
         let info = read_info(&mut client)?;
         if !info.is_set("cluster_enabled") {
-            let shard = Shard { primary: entry.clone(), replicas: info.replicas(), slots: SlotSet::full(), epoch: 0 };
-            return Ok(Layout { is_cluster: false, shards: vec![shard] });
+            let group = info.group(credentials.tls.is_some()).filter(|group| group.has_formed || !info.is_replica());
+            let (primary, replicas) = match &group {
+                Some(group) => members_of(group, entry, &info)?,
+                None => (entry.clone(), info.replicas()),
+            };
+            let shard = Shard { primary, replicas, slots: SlotSet::full(), epoch: 0 };
+            return Ok(Layout { is_cluster: false, is_group: group.is_some(), shards: vec![shard] });
         }
         let view = Member::over(client)?.view;
         // The entry may be a name for several nodes, so the node's own address is better where others confirm it.
@@ -57,7 +64,7 @@ impl Layout {
             return Err(Failure::line(format!("no node serves a slot in the cluster of {entry}; create it first")));
         }
         shards.sort_by_key(|shard| shard.slots.first_from(0));
-        Ok(Layout { is_cluster: true, shards })
+        Ok(Layout { is_cluster: true, is_group: false, shards })
     }
 
     /// Returns the shards that have slots, each as its primary describes itself. Every key is then on exactly one.
@@ -124,11 +131,28 @@ impl Layout {
         ))
     }
 
+    /// Whether the nodes elect their primaries, so that the layout can change.
+    pub fn is_elected(&self) -> bool {
+        self.is_cluster || self.is_group
+    }
+
     /// All nodes, primaries first.
     pub fn nodes(&self) -> impl Iterator<Item = &HostPort> {
         let primaries = self.shards.iter().map(|shard| &shard.primary);
         primaries.chain(self.shards.iter().flat_map(|shard| &shard.replicas))
     }
+}
+
+/// Returns the primary and the replicas of the failover group that the node at `entry` describes in `info`.
+fn members_of(group: &Group, entry: &HostPort, info: &Info) -> Result<(HostPort, Vec<HostPort>), Failure> {
+    let primary = group.members.iter().find(|member| member.is_primary).filter(|_| group.outage.is_empty());
+    let advice = "SAVE on a member writes its own data to its folder";
+    let primary = primary
+        .ok_or_else(|| Failure::line(format!("the group of {entry} has no primary: {}; {advice}", group.outage)))?;
+    let replicas = group.members.iter().filter(|member| member.is_up && !member.is_primary && !member.is_witness);
+    // The entry may be `group-port`, and the only address that can be reached from here.
+    let primary = if info.text("role") == "master" { entry.clone() } else { primary.address() };
+    Ok((primary, replicas.map(GroupMember::address).collect()))
 }
 
 /// Returns the node to which `node` sends requests for `slot`: the one that imports the slot from it, or else the

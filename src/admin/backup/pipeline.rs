@@ -277,11 +277,11 @@ impl Pipeline {
 
     /// Returns the reply, and how long it took.
     fn ask_once(&mut self, address: &HostPort, words: &[&[u8]]) -> Result<(Reply, Duration), Trouble> {
-        let node = self.node_at(address, self.db);
+        let (node, is_group) = (self.node_at(address, self.db), self.layout.is_group);
         let client = self.connect(node)?;
         let sent = Instant::now();
         let reply = client.raw(words)?;
-        let reply = if is_temporary(&reply) { client.accepted("a request", reply)? } else { reply };
+        let reply = if is_temporary(&reply, is_group) { client.accepted("a request", reply)? } else { reply };
         Ok((reply, sent.elapsed()))
     }
 
@@ -310,7 +310,7 @@ impl Pipeline {
         let batch = std::mem::take(&mut self.nodes[node].in_flight);
         for request in batch.requests() {
             match self.nodes[node].client.as_mut().map(Client::receive) {
-                Some(Ok(reply)) if !is_temporary(&reply) => {
+                Some(Ok(reply)) if !is_temporary(&reply, self.layout.is_group) => {
                     self.check_order(request)?;
                     self.finish(node, request, reply);
                 }
@@ -385,12 +385,12 @@ impl Pipeline {
     fn deliver(&mut self, request: Request<'_>) -> Result<bool, Failure> {
         let (begun, mut importer, mut redirects, mut is_first) = (Instant::now(), None, 0, true);
         loop {
-            let is_asking = importer.is_some();
+            let (is_asking, is_group) = (importer.is_some(), self.layout.is_group);
             let node = importer.take().unwrap_or_else(|| self.owner(request.label));
             let outcome = match self.connect(node) {
                 Err(trouble) => Err(trouble),
                 Ok(client) => match exchange(client, request.bytes, is_asking) {
-                    Ok(reply) if !is_temporary(&reply) => Ok(reply),
+                    Ok(reply) if !is_temporary(&reply, is_group) => Ok(reply),
                     Ok(reply) => client.accepted(&format!("a request for slot {}", request.label.slot), reply),
                     Err(trouble) => {
                         self.nodes[node].client = None;
@@ -437,7 +437,7 @@ impl Pipeline {
 
     /// Waits before the next attempt at a request that was first sent at `begun`, and reads the layout again.
     fn pause(&mut self, trouble: Trouble, begun: Instant) -> Result<(), Failure> {
-        let is_final = trouble.reply().is_some_and(|error| !is_temporary_text(error.as_bytes()));
+        let is_final = trouble.reply().is_some_and(|error| !is_temporary_text(error.as_bytes(), self.layout.is_group));
         if is_final || trouble.is_tls_refusal() || begun.elapsed() >= self.wait {
             return Err(trouble.into());
         }
@@ -448,8 +448,8 @@ impl Pipeline {
 
     /// Takes the layout from the first node that answers. Keeps the old one if none does. No request may be queued.
     fn refresh(&mut self) {
-        let read = |node| Layout::read(node, &self.credentials).ok().filter(|layout| layout.is_cluster);
-        let layout = if self.layout.is_cluster { self.layout.nodes().find_map(read) } else { None };
+        let read = |node| Layout::read(node, &self.credentials).ok().filter(Layout::is_elected);
+        let layout = if self.layout.is_elected() { self.layout.nodes().find_map(read) } else { None };
         if let Some(layout) = layout {
             self.layout = layout;
             self.assign_owners();
@@ -510,10 +510,11 @@ fn check_repeatable(request: Request<'_>, cause: &str) -> Result<(), Failure> {
     }
 }
 
-fn is_temporary(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(text) if is_temporary_text(text))
+fn is_temporary(reply: &Reply, is_group: bool) -> bool {
+    matches!(reply, Reply::Error(text) if is_temporary_text(text, is_group))
 }
 
-fn is_temporary_text(error: &[u8]) -> bool {
-    TEMPORARY_ERRORS.iter().any(|start| error.starts_with(start.as_bytes()))
+/// The former primary of a failover group says READONLY, where that of a cluster says MOVED.
+fn is_temporary_text(error: &[u8], is_group: bool) -> bool {
+    TEMPORARY_ERRORS.iter().chain(is_group.then_some(&"READONLY ")).any(|start| error.starts_with(start.as_bytes()))
 }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::model::{Core, Failures, Load, Stats, SyncSet};
+use super::model::{Core, Failures, Group, GroupMember, Load, Stats, SyncSet};
 use super::text::{is_host, printable};
 use crate::admin::client::HostPort;
 use crate::base::sorting::CompactSort;
@@ -188,6 +188,26 @@ impl Info {
                 errors,
             },
         }
+    }
+
+    /// Returns the node's failover group, with the members' ports for TLS or without. `None` outside of a group.
+    pub fn group(&self, uses_tls: bool) -> Option<Group> {
+        let number = |name| self.number(name).unwrap_or(0);
+        let member = |(_, line): (u64, &str)| {
+            let HostPort { host, port } =
+                address(item(line, "ip"), item(line, if uses_tls { "tls_port" } else { "port" }))?;
+            let (role, is_up) = (item(line, "role"), item(line, "health") == "up");
+            Some(GroupMember { host, port, is_primary: role == "primary", is_witness: role == "witness", is_up })
+        };
+        Some(Group {
+            name: printable(self.fields.get("group_name")?.as_bytes()),
+            outage: printable(self.text("group_reason").as_bytes()),
+            has_formed: self.text("group_state") != "forming",
+            epoch: number("group_epoch"),
+            voters: number("group_voters"),
+            voters_up: number("group_voters_up"),
+            members: self.numbered("member").into_iter().filter_map(member).collect(),
+        })
     }
 
     /// Returns the in-sync set of the node's shard. `None` without `replication-mode sync`.

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use miniserde::Serialize;
 use miniserde::ser::{Fragment, Map};
 
+use crate::admin::client::HostPort;
 use crate::base::leadership::{Condition, DataCopy};
 use crate::base::verdict::{Impact, Question, Reason, Verdict};
 
@@ -17,6 +18,8 @@ pub struct Snapshot {
     /// The address that the user has named.
     pub entry: String,
     pub is_cluster: bool,
+    /// `None` unless the nodes are a failover group.
+    pub group: Option<Group>,
     /// In the order of their first slots. Primaries without slots come last.
     pub shards: Vec<Shard>,
     /// Slots that no node claims. Empty without cluster mode.
@@ -41,6 +44,45 @@ impl Snapshot {
     /// Returns the node with this [`Node::id`].
     pub fn node(&self, id: &str) -> Option<&Node> {
         self.nodes().find(|node| node.id == id)
+    }
+}
+
+/// A failover group, as the member with the latest knowledge sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Group {
+    pub name: String,
+    /// Why no primary takes writes, as a clause. Empty if one does.
+    pub outage: String,
+    pub has_formed: bool,
+    pub epoch: u64,
+    /// How many members vote, and how many of those answer.
+    pub voters: u64,
+    pub voters_up: u64,
+    /// Witnesses have no data, so no shard has them.
+    pub members: Vec<GroupMember>,
+}
+
+impl Group {
+    /// Whether enough voters answer to elect a primary.
+    pub fn has_majority(&self) -> bool {
+        self.voters_up > self.voters / 2
+    }
+}
+
+/// One member of a failover group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct GroupMember {
+    pub host: String,
+    pub port: u16,
+    pub is_primary: bool,
+    pub is_witness: bool,
+    /// It answers on the cluster bus.
+    pub is_up: bool,
+}
+
+impl GroupMember {
+    pub fn address(&self) -> HostPort {
+        HostPort { host: self.host.clone(), port: self.port }
     }
 }
 

@@ -72,6 +72,42 @@ fn shards(snapshot: &Snapshot) -> Vec<String> {
     snapshot.shards.iter().map(shard).collect()
 }
 
+#[test]
+fn a_group_is_one_shard_without_its_witness_and_gets_advice_with_its_own_commands() {
+    let fields = |own: &str, state: &str, up: u8, [primary, witness]: [&str; 2]| {
+        format!(
+            "{own} group_name:jobs {state} group_epoch:1 group_voters:3 group_voters_up:{up} \
+             member0:ip=10.0.0.1,port=6379,role=primary,health={primary} member1:ip=10.0.0.2,port=6379,role=replica,health=up \
+             member2:ip=10.0.0.3,port=6379,role=witness,health={witness}"
+        )
+    };
+    let replica = |link: &str| {
+        format!(
+            "role:slave master_host:10.0.0.1 master_port:6379 master_link_status:{link} replica_condition:current \
+             master_link_down_since_seconds:1 slave_repl_offset:5"
+        )
+    };
+    let mut tracker = Tracker::new(address(3), String::new());
+    for (node, own) in [(3, "role:witness"), (1, "role:master"), (2, &replica("up"))] {
+        tell(&mut tracker, node, 0, &fields(own, "group_state:ok", 3, ["up", "up"]), &[]);
+    }
+    assert_eq!((shards(tracker.snapshot()), titles(&tracker)), (vec!["1,2:0".to_owned()], vec![]));
+
+    silence(&mut tracker, 1);
+    silence(&mut tracker, 3);
+    let state = "group_state:no-majority group_reason:none";
+    tell(&mut tracker, 2, 1, &fields(&replica("down"), state, 1, ["suspected", "suspected"]), &[]);
+    let expected = [
+        "10.0.0.1:6379 does not answer",
+        "The group jobs takes no writes",
+        "The witness 10.0.0.3:6379 does not answer",
+    ];
+    assert_eq!(titles(&tracker)[..3], expected);
+    let remedy = &tracker.snapshot().findings[0];
+    assert_eq!(remedy.command, "redis-cli -h 10.0.0.2 -p 6379 failover takeover accept-data-loss");
+    assert!(remedy.can_lose_data);
+}
+
 fn titles(tracker: &Tracker) -> Vec<&str> {
     tracker.snapshot().findings.iter().map(|finding| finding.title.as_str()).collect()
 }

@@ -75,7 +75,7 @@ impl Tracker {
         let is_cluster = self.addresses.values().any(|watched| watched.view().is_some());
         let (mut snapshot, wanted) = match is_cluster {
             true => cluster::picture(&self.entry, &self.addresses),
-            false => standalone::picture(&self.entry, &self.addresses),
+            false => standalone::picture(&self.entry, &self.addresses, !self.tls_options.is_empty()),
         };
         snapshot.entry = self.entry.to_string();
         snapshot.shards.iter_mut().for_each(|shard| shard.service = Service::of(&shard.primary));

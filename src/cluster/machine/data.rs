@@ -35,7 +35,7 @@ pub struct UpstreamFacts {
 
 #[derive(Debug, Default)]
 pub(super) struct OwnData {
-    facts: DataFacts,
+    pub(super) facts: DataFacts,
     /// They are being replaced, or were lost on the way.
     is_lacking: bool,
     /// The history of this node's primary, as the link or the bus has told it last.
@@ -109,6 +109,7 @@ impl Machine {
     /// This node has started, and has keys of these slots. If none of them belongs to its shard,
     /// it is not elected before it has synchronised. This holds for a primary too: it may have been replaced.
     pub fn note_start(&mut self, with_keys: &SlotSet) {
+        self.group.has_data = !with_keys.is_empty();
         let shard_slots = self.state.leader_of(NodeIndex::MYSELF).and_then(|leader| self.state.node(leader).slots());
         let has_imported_keys = self.state.importing_from.keys().any(|slot| with_keys.contains(*slot));
         self.data.is_unfit = !shard_slots.is_some_and(|slots| slots.overlaps(with_keys)) && !has_imported_keys;

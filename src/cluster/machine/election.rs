@@ -15,6 +15,9 @@
 //! A voter has one vote per epoch, for all shards. Where several primaries have failed together, their replicas ask one shard after the
 //! other; whoever still finds that the votes of its epoch are gone asks under another.
 //!
+//! In a failover group the candidates are voters too. A candidate gives itself only the last vote that it needs. Until
+//! then it can still vote for a better rival, so two candidates that need each other do not both fail.
+//!
 //! Other servers and earlier releases never find a primary failing whose address another node has taken. Its replicas stand
 //! all the same, by the same rule and in the same order, and mark their requests as ordered so that they get votes.
 
@@ -69,6 +72,8 @@ pub(super) struct Election {
     rounds: u32,
     rank: usize,
     votes: Vec<HexId>,
+    /// This node has voted for itself. That counts only while nodes.conf has the vote.
+    has_own_vote: bool,
     said: Option<(Obstacle, u64)>,
     /// Siblings have been given this node's last word.
     has_told: bool,
@@ -79,6 +84,7 @@ pub(super) struct Election {
 enum Obstacle {
     Data(Objection),
     Sibling,
+    OwnVote,
     Delay,
     Expired,
     Votes,
@@ -117,6 +123,9 @@ impl Machine {
         if !is_ordered && down_ms < lasts_ms && self.must_leave_it_to_sibling() {
             return self.say(now, Obstacle::Sibling);
         }
+        if self.siblings_backed_ms(now, NodeIndex::MYSELF) > 0 && self.state.is_in_group() {
+            return self.say(now, Obstacle::OwnVote);
+        }
         let age_ms = self.election.begins_ms.map(|begins_ms| now.ms.saturating_sub(begins_ms));
         if age_ms.is_none_or(|age_ms| age_ms > lasts_ms * 2) {
             self.schedule(now, is_ordered);
@@ -137,6 +146,7 @@ impl Machine {
         if self.election.asked_ms.is_none() {
             return self.ask_for_votes(now, is_ordered);
         }
+        self.vote_for_myself();
         if self.won_epoch().is_some() {
             // The shard map has the last word. This node takes over when a version names it.
             self.sync.is_elected = self.state.shard_set().is_some() || self.is_map_awaited();
@@ -157,7 +167,19 @@ impl Machine {
 
     /// The epoch of the election for which this node has enough votes.
     pub(super) fn won_epoch(&self) -> Option<Epoch> {
-        (self.election.votes.len() >= self.state.quorum()).then_some(self.election.epoch)
+        let Election { votes, has_own_vote, epoch, .. } = &self.election;
+        let has_own_vote = *has_own_vote && self.state.last_vote_epoch >= *epoch;
+        (votes.len() + usize::from(has_own_vote) >= self.state.quorum()).then_some(*epoch)
+    }
+
+    /// Casts this candidate's own vote, if it is a voter and lacks only that one.
+    fn vote_for_myself(&mut self) {
+        let epoch = self.election.epoch;
+        let is_free = self.state.last_vote_epoch < epoch && self.state.current_epoch == epoch;
+        if self.votes() && is_free && self.election.votes.len() + 1 == self.state.quorum() {
+            self.keep_copy();
+            (self.state.last_vote_epoch, self.election.has_own_vote) = (epoch, true);
+        }
     }
 
     /// Whether this node's shard has slots, and is about to get an in-sync set.
@@ -268,8 +290,8 @@ impl Machine {
 
     /// Whether all who vote do so again for the same candidate. Other servers vote once for a shard, whatever the epoch.
     fn has_kin_voters(&self) -> bool {
-        let mut voters = self.state.nodes().iter().filter(|node| node.is_primary() && node.slots_count() > 0);
-        voters.all(|node| node.is_unreachable() || node.contact.is_kin)
+        let mut voters = self.state.nodes().iter().filter(|node| self.state.is_voter(node));
+        voters.all(|node| node.is_myself() || node.is_unreachable() || node.contact.is_kin)
     }
 
     /// Whether every sibling that answers has given its last word.
@@ -324,7 +346,7 @@ impl Machine {
         self.keep_copy();
         self.state.current_epoch = self.state.current_epoch.of_election();
         self.election.epoch = self.state.current_epoch;
-        self.election.votes.clear();
+        (self.election.votes, self.election.has_own_vote) = (Vec::new(), false);
         let wait_ms = RENEW_MS << self.election.rounds.min(10);
         self.election.renews_ms = now.ms + wait_ms + self.random.below(wait_ms);
         self.election.rounds += 1;
@@ -342,8 +364,7 @@ impl Machine {
     pub(super) fn count_vote(&mut self, sender: NodeIndex, header: &Header) {
         let node = self.state.node(sender);
         // Voted in the epoch of this election, by one of those who decide, for the first time.
-        let counts = node.is_primary()
-            && node.slots_count() > 0
+        let counts = self.state.is_voter(node)
             && self.election.asked_ms.is_some()
             && header.current_epoch == self.election.epoch
             && !self.election.votes.contains(&node.id);
@@ -400,6 +421,9 @@ impl Machine {
         self.keep_copy();
         self.state.last_vote_epoch = self.state.current_epoch;
         self.back(now, sender, header.is_ordered);
+        if self.election.asked_ms.is_some() && self.state.myself().is_replica() {
+            self.forget_election();
+        }
         let node = self.state.node(sender);
         let epoch = self.state.current_epoch;
         tracing::info!("Failover auth granted to {} ({}) for epoch {epoch}", node.id, node.log_name());
@@ -439,7 +463,7 @@ impl Machine {
             return Err("it is a master node".to_owned());
         }
         let map = self.state.map();
-        if map.is_on() && node.contact.sync.is_none_or(|sync| sync.version < map.version) {
+        if (map.is_on() || map.is_group()) && node.contact.sync.is_none_or(|sync| sync.version < map.version) {
             return Err("it does not know the latest shard map".to_owned());
         }
         match node.primary {
@@ -447,6 +471,9 @@ impl Machine {
             // This node has joined after that primary had lost its address, so nobody has introduced the two.
             None if self.are_unserved(&header.slots) => {}
             None => return Err("I don't know its master".to_owned()),
+        }
+        if !header.is_ordered && self.is_better_candidate(now, node) {
+            return Err("I stand for election myself, and rank higher".to_owned());
         }
         let left_ms = self.siblings_backed_ms(now, sender);
         if left_ms > 0 {
@@ -464,6 +491,14 @@ impl Machine {
             Some((slot, epoch)) => Err(format!("slot {slot} epoch ({epoch}) > reqEpoch ({})", header.config_epoch)),
             None => Ok(()),
         }
+    }
+
+    /// Whether this voter asks for votes too, and has more data than its rival, or as much and the smaller id.
+    fn is_better_candidate(&self, now: Now, rival: &ClusterNode) -> bool {
+        let (own, other) =
+            (self.standing().copy(self.lifecycle()), rival.contact.standing.copy(rival.contact.lifecycle));
+        let is_asking = self.election.asked_ms.is_some_and(|asked_ms| now.ms < asked_ms + RENEW_MS);
+        is_asking && own.compare(&other).then(rival.id.cmp(&self.state.myself().id)).is_gt()
     }
 
     /// Whether these are slots, and none of them has an owner.
@@ -509,6 +544,7 @@ impl Machine {
             }
             Obstacle::Data(objection) => &format!("This replica {objection}. Start the master again."),
             Obstacle::Sibling => "Another replica has data of the master that this one never had.",
+            Obstacle::OwnVote => "This node has voted for another replica.",
             Obstacle::Delay => "Waiting the delay before I can start a new failover.",
             Obstacle::Expired => "Failover attempt expired.",
             Obstacle::Votes => "Waiting for votes, but majority still not reached.",

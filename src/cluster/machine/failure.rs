@@ -75,8 +75,7 @@ impl Machine {
 
     /// Whether this node is one of those whose majority decides.
     pub(super) fn votes(&self) -> bool {
-        let myself = self.state.myself();
-        myself.is_primary() && myself.slots_count() > 0
+        self.state.is_voter(self.state.myself())
     }
 
     /// Declares a node failing that this one and a majority do not reach.
@@ -112,7 +111,7 @@ impl Machine {
         let counts = |(id, at_ms): &&(crate::base::hex::HexId, u64)| {
             let is_fresh = now.ms.saturating_sub(*at_ms) <= validity_ms;
             let reporter = self.state.find(id).map(|index| self.state.node(index));
-            is_fresh && reporter.is_some_and(|node| node.is_primary() && node.slots_count() > 0)
+            is_fresh && reporter.is_some_and(|node| self.state.is_voter(node))
         };
         self.state.node(index).contact.reports.iter().filter(counts).count()
     }

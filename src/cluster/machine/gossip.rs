@@ -35,8 +35,9 @@ impl Machine {
     }
 
     /// What Redis 7.0 knows. Valkey sends no extensions before it hears that they are known, so that is always said.
-    fn oldest_extensions(&self) -> Extensions {
-        Extensions { are_known: true, hostname: self.state.myself().hostname.clone(), ..Extensions::default() }
+    pub(super) fn oldest_extensions(&self) -> Extensions {
+        let (hostname, group) = (self.state.myself().hostname.clone(), self.own_group_contact());
+        Extensions { are_known: true, hostname, group, ..Extensions::default() }
     }
 
     /// Some nodes at random, and every one that does not answer this node.
@@ -112,6 +113,7 @@ impl Machine {
             announced: if contact.has_valkey_extensions() { myself.announced.clone() } else { Announced::default() },
             core_ports: myself.core_ports.clone().filter(|_| contact.is_kin),
             ordered: if contact.is_kin { self.ordered_slots() } else { Vec::new() },
+            group: self.own_group_contact(),
         }
     }
 
@@ -136,7 +138,8 @@ impl Machine {
             return;
         }
         let is_bad = told.flags.has_any(NodeFlags::FAIL.and(NodeFlags::PFAIL));
-        if let Some(sender) = sender.filter(|sender| self.state.node(*sender).is_primary()) {
+        if let Some(sender) = sender.filter(|sender| self.state.node(*sender).is_primary() || self.state.is_in_group())
+        {
             self.note_report(now, index, sender, is_bad);
         }
         let validity_ms = self.report_validity_ms();
@@ -172,6 +175,9 @@ impl Machine {
         if !is_usable || self.banned.contains_key(&told.id) {
             return;
         }
+        if self.state.is_in_group() {
+            return self.meet_told_member(now, self.address_told(told), told.flags);
+        }
         let role = NodeFlags(told.flags.0 & NodeFlags::PRIMARY.and(NodeFlags::REPLICA).0);
         // What else it is this node finds out by itself. Its shard it will say itself, if it knows shards.
         let mut node = ClusterNode::new(told.id, HexId::random(&mut self.random), role);
@@ -205,6 +211,10 @@ impl Machine {
     pub(super) fn hear_extensions(&mut self, sender: NodeIndex, extensions: &Extensions) {
         let node = self.state.node_mut(sender);
         node.contact.takes_extensions = node.contact.has_valkey_extensions() || extensions.shard.is_some();
+        if node.contact.group != extensions.group {
+            node.contact.group.clone_from(&extensions.group);
+            (self.is_unjudged, self.is_unpublished) = (true, true);
+        }
         let is_new = node.hostname != extensions.hostname || node.human_name != extensions.human_name;
         if is_new {
             node.hostname.clone_from(&extensions.hostname);

@@ -60,9 +60,9 @@ impl Machine {
         Some(if replica.contact.is_kin { Heir::Slotcore } else { Heir::OtherServer })
     }
 
-    /// Whether a majority of the primaries with slots is connected, so that an election can be won.
+    /// Whether a majority of the voters is connected, so that an election can be won.
     pub fn reaches_majority(&self) -> bool {
-        let voters = self.state.nodes().iter().filter(|node| node.is_primary() && node.slots_count() > 0);
+        let voters = self.state.nodes().iter().filter(|node| self.state.is_voter(node));
         voters.filter(|node| node.is_myself() || is_up(node)).count() >= self.state.quorum()
     }
 

@@ -390,7 +390,8 @@ impl Machine {
 
     /// Draws the conclusions of a step for this mode.
     pub(super) fn tend_sync(&mut self, now: Now) {
-        if self.state.map().version == 0 && !self.state.settings.wants_sync || self.data.files.is_none() {
+        let has_use = self.state.map().version > 0 || self.state.settings.wants_sync || self.state.is_in_group();
+        if !has_use || self.data.files.is_none() {
             return;
         }
         let is_ready = self.may_have_followers() && !self.has_unsettled_slots() && !self.may_lack_keys(now);

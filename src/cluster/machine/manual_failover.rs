@@ -10,6 +10,7 @@
 //! If the time runs out, the replica may have won without the primary hearing of it. So the primary holds its writes until
 //! the replica or a majority has answered new pings, and so would have told it of the new owner.
 
+use super::super::health::Doubt;
 use super::super::message::Body;
 use super::super::node::NodeIndex;
 use super::super::standing::Standing;
@@ -276,7 +277,7 @@ impl Machine {
             self.reclaim_slots();
         } else if now.ms >= ends_ms {
             tracing::warn!("Manual failover timed out. Replica {replica} may have taken over: waiting for a majority.");
-            self.is_unpublished |= self.state.doubt(now.ms);
+            self.is_unpublished |= self.state.doubt(now.ms, Doubt::UntilRejoined);
         } else {
             return;
         }
@@ -288,7 +289,7 @@ impl Machine {
         let (mut voters_count, mut has_replica_answered) = (usize::from(self.votes()), false);
         for index in self.state.indexes().skip(1) {
             let node = self.state.node(index);
-            let is_voter = node.is_primary() && node.slots_count() > 0;
+            let is_voter = self.state.is_voter(node);
             if node.contact.answered_ms >= since_ms {
                 voters_count += usize::from(is_voter);
                 has_replica_answered |= node.id == replica;

@@ -66,6 +66,15 @@ impl Machine {
 
     /// The next version as this node wants it, or `None` if it wants no change.
     fn wanted_map(&self, now: Now) -> Option<ShardMap> {
+        match self.state.is_in_group() {
+            true if !self.state.map().is_group() => self.founding_map(),
+            true => self.wanted_shards(now).or_else(|| self.wanted_voters(now)),
+            false => self.wanted_shards(now),
+        }
+    }
+
+    /// The next version with the change that this node wants for `replication-mode sync`.
+    fn wanted_shards(&self, now: Now) -> Option<ShardMap> {
         let map = self.state.map();
         if !map.is_on() {
             return self.first_map();
@@ -128,7 +137,7 @@ impl Machine {
             .or_else(|| is_shared().then_some(SyncObstacle::SharedShard))
     }
 
-    /// Whether this node turns the mode off: it is the first voter, and every member of every set has `async`.
+    /// Whether this node turns the mode off: it is the first voter or a group's primary, and every member of every set has `async`.
     /// Nodes that were forgotten do not count.
     fn is_unwanted(&self) -> bool {
         let (map, myself) = (self.state.map(), self.state.myself());
@@ -137,8 +146,9 @@ impl Machine {
                 |node: &ClusterNode| node.is_myself() || node.contact.sync.is_some_and(|own| !own.is_wanted);
             self.state.find(&member.node).is_none_or(|index| has_async(self.state.node(index)))
         };
+        let mut proposers = map.shards.iter().filter(|shard| !shard.slots.is_empty()).map(|shard| shard.primary().node);
         !self.state.settings.wants_sync
-            && map.voters().find(|voter| self.state.find(voter).is_some()) == Some(myself.id)
+            && proposers.find(|id| self.state.find(id).is_some()) == Some(myself.id)
             && map.members().all(agrees)
     }
 
@@ -185,10 +195,15 @@ impl Machine {
 
     /// Makes a map with this shard the latest one, without asking the voters. Writes may be lost by that.
     pub(super) fn force_shard(&mut self, now: Now, shard: impl FnOnce(Version) -> Shard) {
+        self.force_map(now, |map| map.put(shard(map.version)));
+    }
+
+    /// Changes the map and makes it the latest one, without asking the voters.
+    pub(super) fn force_map(&mut self, now: Now, change: impl FnOnce(&mut ShardMap)) {
         let stride = FORCED_STRIDE + self.random.below(FORCED_STRIDE.into()) as Version;
         let mut map = self.state.map().clone();
         map.version = map.version.saturating_add(stride).min(VERSION_MAX);
-        map.put(shard(map.version));
+        change(&mut map);
         self.announce_map(now, map);
     }
 
@@ -202,7 +217,7 @@ impl Machine {
         self.sync.proposer.give_up_round();
         let Some(wanted) = self.wanted_map(now) else { return };
         // No earlier version names the voters of the first. Two proposers may see other ones, so all must agree.
-        let is_first = !self.state.map().is_on();
+        let is_first = self.state.map().voters().next().is_none();
         let voters: Vec<HexId> = if is_first { &wanted } else { self.state.map() }.voters().collect();
         let quorum = if is_first { voters.len() } else { voters.len() / 2 + 1 };
         let (timeout_ms, proposer) = (self.timeout_ms(), &mut self.sync.proposer);
@@ -335,7 +350,8 @@ impl Machine {
             SyncMessage::GrantLease { asked_ms, for_ms, copy } => {
                 self.take_lease(Member { node: header.sender, copy }, asked_ms.min(now.ms), for_ms);
             }
-            SyncMessage::Map(_) | SyncMessage::Version => {}
+            SyncMessage::TakeOver if self.state.is_in_group() => _ = self.take_over_by_order(now),
+            SyncMessage::Map(_) | SyncMessage::Version | SyncMessage::TakeOver => {}
             _ if !is_same_version => {}
             SyncMessage::Prepare(_) | SyncMessage::Accept(_) => {
                 if let Some(answer) = self.vote_on_map(now, sender, message) {
@@ -352,7 +368,9 @@ impl Machine {
     fn is_later_map(&self, map: &ShardMap) -> bool {
         let own = self.state.map();
         match (own.origin == map.origin, map.is_on()) {
+            _ if map.is_group() != self.state.is_in_group() => false,
             (true, _) => map.version > own.version,
+            _ if map.is_group() => !own.is_group(),
             (false, true) => self.knows_members_of(map) && !self.knows_members_of(own),
             (false, false) => !self.knows_members_of(own) && map.version > own.version,
         }

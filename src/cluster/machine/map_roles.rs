@@ -41,13 +41,14 @@ impl Machine {
             return self.force_shard(now, |_| led);
         }
         self.apply_map(now, &before);
+        self.note_new_voters(&before);
         self.note_new_set(&before);
         self.changed();
     }
 
     /// Periodic work: applies the map again if it names a primary that this node has met only since.
     pub(super) fn reapply_map(&mut self, now: Now) {
-        if self.state.map().is_on() && !self.knows_members_of(self.state.map()) {
+        if self.state.map().is_on() && !self.state.is_in_group() && !self.knows_members_of(self.state.map()) {
             tracing::warn!("Dropping the shard map, because this node knows none of its nodes any more.");
             return self.learn_map(now, ShardMap::default());
         }

@@ -98,7 +98,12 @@ impl Machine {
         }
     }
 
-    fn begin_handshake(&mut self, now: Now, address: NodeAddress, flags: NodeFlags) -> Result<(), MeetRefusal> {
+    pub(super) fn begin_handshake(
+        &mut self,
+        now: Now,
+        address: NodeAddress,
+        flags: NodeFlags,
+    ) -> Result<(), MeetRefusal> {
         if self.state.nodes().iter().any(|node| node.is_in_handshake() && node.address == address) {
             return Ok(());
         }
@@ -143,8 +148,10 @@ impl Machine {
             let node = self.state.node(index);
             let is_over = |since_ms: u64| now.ms.saturating_sub(since_ms) > limit_ms;
             if node.is_in_handshake() && is_over(node.contact.created_ms) {
-                let address = &node.address;
-                tracing::warn!("The handshake with {}:{} has timed out", address.ip, address.bus_port);
+                // A group tries again for as long as an address is listed.
+                if !self.state.is_in_group() {
+                    tracing::warn!("The handshake with {}:{} has timed out", node.address.ip, node.address.bus_port);
+                }
                 self.remove_node(index);
             } else if let Acquaintance::Met(meeting) = node.contact.acquaintance
                 && is_over(meeting.since_ms)

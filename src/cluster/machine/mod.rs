@@ -28,6 +28,9 @@ mod failure;
 mod faults;
 mod gossip;
 mod grants;
+mod group_meetings;
+mod group_status;
+mod group_voters;
 mod handover;
 mod in_sync;
 mod leases;
@@ -54,6 +57,7 @@ pub use claims::ClaimRefusal;
 pub use data::{DataFacts, UpstreamFacts};
 pub use faults::{BusFaults, PacketFilter};
 pub use grants::Grant;
+pub use group_status::GroupFailoverRefusal;
 pub use handover::Heir;
 pub use in_sync::ReplicaFacts;
 pub use manual_failover::FailoverKind;
@@ -85,6 +89,7 @@ use crate::base::slot::{Slot, SlotSet};
 use abandoned::Abandoned;
 use data::OwnData;
 use election::Election;
+use group_meetings::GroupState;
 use handover::Handover;
 use in_sync::SyncState;
 use manual_failover::ManualFailover;
@@ -240,6 +245,7 @@ pub struct Machine {
     presence: Presence,
     data: OwnData,
     sync: SyncState,
+    group: GroupState,
     random: Random,
     ticks: u64,
     ticked_ms: u64,
@@ -331,6 +337,7 @@ impl Machine {
             recovery: None,
             presence: Presence::default(),
             data: OwnData::default(),
+            group: GroupState::default(),
             random,
             ticks: 0,
             ticked_ms: now.ms,

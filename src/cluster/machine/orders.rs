@@ -56,6 +56,8 @@ pub enum FailoverRefusal {
     /// The order could lose acknowledged writes of an in-sync set, and does not accept that.
     NotInSync,
     NeedsVoters,
+    /// The node is a witness of a failover group, or its group has not formed.
+    NoDataMember,
     /// The node loads its primary's data, and has only a part of them.
     Loading,
 }
@@ -224,7 +226,7 @@ impl Machine {
         if kind == FailoverKind::Ordered && (leader.has_failed() || !is_reachable) {
             return Err(FailoverRefusal::PrimaryDown);
         }
-        if kind == FailoverKind::Takeover && self.state.map().is_on() {
+        if kind == FailoverKind::Takeover && (self.state.map().is_on() || self.state.is_in_group()) {
             return Err(FailoverRefusal::NeedsVoters);
         }
         // After an ordered failover the replica has everything. It joins the set while it catches up.
@@ -240,6 +242,9 @@ impl Machine {
     /// # Errors
     /// This node leads already, or cannot take over.
     pub fn fail_over_with_loss(&mut self, now: Now, kind: FailoverKind) -> Result<(), FailoverRefusal> {
+        if kind == FailoverKind::Takeover && self.state.is_in_group() {
+            return self.take_over_group(now);
+        }
         let is_replica = self.state.myself().is_replica();
         if !self.state.map().is_on() || kind == FailoverKind::Force && is_replica && self.is_in_sync() != Some(false) {
             return self.fail_over(now, kind);

@@ -120,10 +120,18 @@ impl Machine {
     }
 
     fn hear_ping(&mut self, now: Now, link: LinkId, kind: Contact, header: &Header, gossip: &Gossip) {
+        if !self.is_of_own_group(gossip.extensions.group.as_ref()) {
+            return self.turn_away(now, link, kind != Contact::Pong);
+        }
         let mut sender = self.state.find(&header.sender);
         if kind != Contact::Pong {
             self.learn_own_address(link, kind);
-            if sender.is_none() && kind == Contact::Meet {
+            if sender.is_none() && self.state.is_in_group() {
+                // A new member meets only those that it has asked. It may have the old address of another group's member.
+                if self.state.map().is_group() {
+                    self.handle_meet(now, link, header);
+                }
+            } else if sender.is_none() && kind == Contact::Meet {
                 self.handle_meet(now, link, header);
                 self.hear_gossip(now, None, &gossip.nodes);
             } else if sender.is_none() {
@@ -237,6 +245,7 @@ impl Machine {
         let index = self.links[&link].node?;
         let known = self.state.find(&header.sender);
         if self.state.node(index).is_in_handshake() {
+            self.note_listed_member(index, header.sender);
             if let Some(known) = known {
                 // It is a member already, or this node itself.
                 if known != NodeIndex::MYSELF {
@@ -246,6 +255,12 @@ impl Machine {
                 return None;
             }
             self.complete_handshake(now, index, header);
+            if self.state.is_in_group() {
+                // Only its bus port was known. It meets this node by itself, when it is pinged.
+                let address = self.address_of(header, &self.links[&link].ends.peer_ip);
+                let node = self.state.node_mut(index);
+                (node.address, node.contact.acquaintance) = (address, Acquaintance::Mutual);
+            }
             self.hear_header(now, link, index, header);
             return Some(index);
         }
@@ -259,14 +274,18 @@ impl Machine {
         {
             self.update_address(link, known, header);
         }
-        // Another node has that address now. Where the one that was meant is, others may know.
+        self.lose_address(link, index);
+        None
+    }
+
+    /// Another node has answered at a node's address. Where the one that was meant is, others may know.
+    pub(super) fn lose_address(&mut self, link: LinkId, index: NodeIndex) {
         let node = self.state.node_mut(index);
         tracing::info!("PONG contains mismatching sender ID. About node {}, having flags {}", node.id, node.flags);
         node.flags = node.flags.and(NodeFlags::NO_ADDRESS);
         node.address = Default::default();
         self.close(link);
         self.changed();
-        None
     }
 
     /// Whether a replica may take over is its own to say, at any time.

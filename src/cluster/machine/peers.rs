@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::super::health::Doubt;
 use super::super::message::{Body, Header, Message};
 use super::super::node::{NodeFlags, NodeIndex};
 use super::super::state::Health;
@@ -25,7 +26,7 @@ pub const fn standstill_ms(node_timeout_ms: u64) -> u64 {
 impl Machine {
     /// What is due ten times a second.
     pub fn tick(&mut self, now: Now) {
-        self.state.note_return(now.ms);
+        self.state.outlook.note_return(now.ms);
         self.notice_standstill(now);
         self.ticked_ms = now.ms;
         self.ticks += 1;
@@ -33,6 +34,7 @@ impl Machine {
         self.resolve_doubts(now);
         self.forget_taken(now);
         self.tick_meetings(now);
+        self.tick_group_meetings(now);
         self.find_partners(now);
         self.reapply_map(now);
         self.state.indexes().skip(1).for_each(|node| self.connect_if_needed(now, node));
@@ -62,29 +64,39 @@ impl Machine {
     pub fn notice_standstill(&mut self, now: Now) {
         let slept_ms = now.ms.saturating_sub(self.ticked_ms);
         if self.ticks > 0 && slept_ms > standstill_ms(self.timeout_ms()) {
+            let has_shown_life = self.state.is_in_group() && self.has_shown_life(now);
             self.ticked_ms = now.ms;
-            self.wake_up(now, slept_ms);
+            // Nobody has taken it for failed, unless it is cut off. The node timeout is early enough to find that out.
+            if !has_shown_life || slept_ms > self.timeout_ms() {
+                self.wake_up(now, slept_ms, if has_shown_life { Doubt::UntilAnswered } else { Doubt::UntilRejoined });
+            }
         }
+    }
+
+    /// Whether this node has sent signs of life since its last tick, with no gap that counts as a standstill.
+    fn has_shown_life(&self, now: Now) -> bool {
+        now.ms.saturating_sub(self.ticked_ms.max(self.group.shown_life_ms)) <= standstill_ms(self.timeout_ms())
     }
 
     /// Returns a PONG for every node, with its link. A node that cannot read the bus for a while sends these, so that the
     /// others do not take it for failed.
-    pub fn signs_of_life(&mut self) -> Vec<(LinkId, Bytes)> {
+    pub fn signs_of_life(&mut self, now: Now) -> Vec<(LinkId, Bytes)> {
+        if self.has_shown_life(now) {
+            self.group.shown_life_ms = now.ms;
+        }
         let earlier = self.actions.len();
         self.broadcast_pong(|_, _| true);
         let packet = |action| if let Action::Send { link, packet } = action { Some((link, packet)) } else { None };
         self.actions.drain(earlier..).filter_map(packet).collect()
     }
 
-    fn wake_up(&mut self, now: Now, slept_ms: u64) {
+    fn wake_up(&mut self, now: Now, slept_ms: u64, doubt: Doubt) {
         tracing::warn!("The node stood still for {slept_ms} ms, longer than the node timeout");
         for index in self.state.indexes().skip(1) {
             self.state.node_mut(index).contact.hear_anew(now.ms);
             self.ping_anew(now, index);
         }
-        if self.state.doubt(now.ms) {
-            self.is_unpublished = true;
-        }
+        self.is_unpublished |= self.state.doubt(now.ms, doubt);
         self.excuse_followers(now);
         // Its votes may be too old: others may have won since.
         self.forget_election();

@@ -65,15 +65,15 @@ impl Machine {
         if self.ticks.is_multiple_of(TICKS_PER_INQUIRY) {
             for index in self.state.indexes().skip(1) {
                 let node = self.state.node(index);
-                if node.contact.sees_me_failed && node.slots_count() > 0 && node.contact.ping_sent_ms.is_none() {
+                if node.contact.sees_me_failed && self.state.is_voter(node) && node.contact.ping_sent_ms.is_none() {
                     self.ping(now, index);
                 }
             }
         }
     }
 
-    /// The primaries with slots, without this node.
+    /// The voters, without this node.
     fn other_voters(&self) -> impl Iterator<Item = &ClusterNode> {
-        self.state.nodes().iter().skip(1).filter(|node| node.is_primary() && node.slots_count() > 0)
+        self.state.nodes().iter().skip(1).filter(|node| self.state.is_voter(node))
     }
 }

@@ -15,6 +15,7 @@ use crate::base::leadership::{Files, Predecessor};
 use crate::cluster::health::RETURN_DELAY_MS;
 use crate::cluster::message::Body;
 use crate::cluster::node::{ClusterNode, NodeIndex};
+use crate::cluster::view::GroupRole;
 
 /// How long a primary waits for a replica that loads a snapshot which it has sent before its restart.
 const LOADING_WAIT_MS: u64 = 60_000;
@@ -53,6 +54,14 @@ impl Machine {
     /// Whether this primary waits for a replica that may have newer data. No replica may copy it meanwhile.
     pub fn has_lost_data(&self) -> bool {
         self.recovery.is_some() || self.state.own_set().is_some_and(|shard| shard.primary() != self.own_member())
+    }
+
+    /// Why no replica may copy this node's data, as a clause of the node.
+    pub fn reason_against_replicas(&self) -> Option<&'static str> {
+        let has_data = self.state.myself().slots_count() > 0 || self.group.is_promoted;
+        let is_outsider = self.state.group_role() == GroupRole::Fenced && !has_data;
+        let lost = self.has_lost_data().then_some("a replica may have the data that I lost");
+        lost.or(is_outsider.then_some("I do not have the data of my group"))
     }
 
     /// Whether this node serves its data as a primary, or follows the node that does.

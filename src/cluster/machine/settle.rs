@@ -7,9 +7,11 @@ use crate::cluster::node::NodeIndex;
 impl Machine {
     /// Draws the conclusions of a step. To be called after every event, before the actions are taken.
     pub fn settle(&mut self, now: Now) {
+        self.note_starting_role();
         self.tend_manual_failover(now);
         self.tend_election(now);
         self.tend_sync(now);
+        self.follow_primary_of_group(now);
         self.drop_lost_slots();
         self.follow_primary();
         self.report_new_map();
@@ -18,6 +20,8 @@ impl Machine {
         }
         if std::mem::take(&mut self.is_unjudged) && self.state.evaluate(now.ms) {
             self.is_unpublished = true;
+            // The other members of a group send clients here, or stop doing so.
+            self.has_news |= self.state.is_in_group();
         }
         if std::mem::take(&mut self.has_news) {
             self.broadcast_pong(|_, _| true);

@@ -172,7 +172,7 @@ impl Machine {
             node.shard == myself.shard && node.slots_count() > 0 && is_up(node) && keeps_id
         };
         let is_settled = !self.may_have_lost_slots() && !self.may_lack_keys(now) && self.state.own_set().is_none();
-        if !self.votes() || !is_settled || !self.state.nodes().iter().skip(1).any(is_rival) {
+        if myself.slots_count() == 0 || !is_settled || !self.state.nodes().iter().skip(1).any(is_rival) {
             self.shares_shard_since_ms = None;
             return;
         }

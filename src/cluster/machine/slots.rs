@@ -240,7 +240,9 @@ impl Machine {
     fn resolve_collision(&mut self, now: Now, sender: NodeIndex, epoch: Epoch) {
         let (myself, other) = (self.state.myself(), self.state.node(sender));
         let collides = myself.is_primary() && other.is_primary() && epoch == myself.config_epoch;
-        if !collides || other.id <= myself.id || self.state.may_be_replaced(now.ms) {
+        // The members of a group claim slots only with the epoch of an election.
+        let is_harmless = self.state.is_in_group() && myself.slots_count() == 0;
+        if !collides || is_harmless || other.id <= myself.id || self.state.may_be_replaced(now.ms) {
             return;
         }
         tracing::debug!("configEpoch collision with node {} ({})", other.id, other.log_name());

@@ -11,10 +11,11 @@ use bytes::Bytes;
 
 use super::layout::{
     EXTENSION_ALIGNMENT, EXTENSION_BYTES_MAX, EXTENSION_CLIENT_IPV4, EXTENSION_CLIENT_IPV6, EXTENSION_CLIENT_PORT,
-    EXTENSION_CLIENT_TLS_PORT, EXTENSION_CORE_PORTS, EXTENSION_FORGOTTEN, EXTENSION_HEADER_BYTES, EXTENSION_HOSTNAME,
-    EXTENSION_HUMAN_NAME, EXTENSION_ORDERED, EXTENSION_SHARD, EXTENSION_ZONE, HAS_EXTENSIONS, HAS_PLACE, KIN_MARK,
-    KIND_SYNC, LAST_WORD, LEAVING, LOADING, LOST_DATA, ORDERED, ORDERED_BYTES, PACKET_BYTES_MAX, PAUSED, PREFIX_BYTES,
-    RESERVED_BYTES, SEEN_ALL_PRIMARIES, SIGNATURE, STANDS_BACK, STATE_OK, SYNCHRONISED, TOTAL_AT, VERSION, WANTS_SYNC,
+    EXTENSION_CLIENT_TLS_PORT, EXTENSION_CORE_PORTS, EXTENSION_FORGOTTEN, EXTENSION_GROUP, EXTENSION_HEADER_BYTES,
+    EXTENSION_HOSTNAME, EXTENSION_HUMAN_NAME, EXTENSION_ORDERED, EXTENSION_SHARD, EXTENSION_ZONE, HAS_EXTENSIONS,
+    HAS_PLACE, KIN_MARK, KIND_SYNC, LAST_WORD, LEAVING, LOADING, LOST_DATA, ORDERED, ORDERED_BYTES, PACKET_BYTES_MAX,
+    PAUSED, PREFIX_BYTES, RESERVED_BYTES, SEEN_ALL_PRIMARIES, SIGNATURE, STANDS_BACK, STATE_OK, SYNCHRONISED, TOTAL_AT,
+    VERSION, WANTS_SYNC,
 };
 use super::{
     Body, Extensions, GOSSIP_BYTES, Gossip, GossipNode, HEADER_BYTES, Header, IP_BYTES, Kind, Message, OrderedSlots,
@@ -24,6 +25,7 @@ use crate::base::leadership::{HistoryMark, HistoryPlace};
 use crate::base::slot::{SLOT_BITMAP_BYTES, Slot, SlotSet};
 use crate::base::words::is_bare;
 use crate::cluster::core_ports::{CorePorts, MOVED_TOLD_MAX};
+use crate::cluster::group::GroupContact;
 use crate::cluster::node::{Epoch, NodeFlags};
 use crate::cluster::standing::{Kin, Lifecycle};
 use crate::cluster::sync::message::SyncMessage;
@@ -266,6 +268,10 @@ fn extensions(frame: &Frame, fields: &mut Fields<'_>) -> Result<Extensions, Dama
             EXTENSION_CLIENT_TLS_PORT => found.announced.tls_port = body.u16().unwrap_or(0),
             EXTENSION_ZONE => found.announced.zone = name(body.0).unwrap_or_default(),
             EXTENSION_CORE_PORTS => found.core_ports = Some(core_ports(&mut body)?),
+            EXTENSION_GROUP => {
+                let text = text(body.0).and_then(|text| std::str::from_utf8(text).ok());
+                found.group = Some(text.and_then(GroupContact::parse).ok_or(Damage::Extension)?);
+            }
             EXTENSION_ORDERED => {
                 for _ in 0..body_bytes / ORDERED_BYTES {
                     found.ordered.push(ordered_slots(&mut body)?);

@@ -48,6 +48,7 @@
 //!             8 zone: a text. Redis 8 sends a secret of 40 bytes as 4, so it must not be sent these
 //!             0x5343 core ports, between slotcore nodes alone: 2 port of the first core, 2 how many cores, 2 how many slots
 //!             are not where the default table of cores has them, for each of them 2 slot, 2 core
+//!             0x5345 a member of a failover group: a text, see `group::GroupContact`
 //!             and zero bytes up to the end; a text has at least one
 //!
 //! fail                    40 id
@@ -110,6 +111,7 @@ pub(super) const EXTENSION_ZONE: u16 = 8;
 /// Only between slotcore nodes; far from the numbers that Redis and Valkey give out one after the other.
 pub(super) const EXTENSION_CORE_PORTS: u16 = 0x5343;
 pub(super) const EXTENSION_ORDERED: u16 = 0x5344;
+pub(super) const EXTENSION_GROUP: u16 = 0x5345;
 
 /// An epoch, the first slot and the last, and a rest.
 pub(super) const ORDERED_BYTES: usize = 16;

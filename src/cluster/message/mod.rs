@@ -16,6 +16,7 @@ use bytes::Bytes;
 
 use super::announced::Announced;
 use super::core_ports::CorePorts;
+use super::group::GroupContact;
 use super::node::{Epoch, NodeFlags};
 use super::standing::Kin;
 use super::sync::message::SyncMessage;
@@ -213,6 +214,8 @@ pub struct Extensions {
     pub core_ports: Option<CorePorts>,
     /// Slots that have come to the sender by order a short while ago: from one slotcore node to another.
     pub ordered: Vec<OrderedSlots>,
+    /// The sender is a member of a failover group, and of no cluster.
+    pub group: Option<GroupContact>,
 }
 
 /// Slots, from the first to the last, that were given to a node by hand.

@@ -54,6 +54,7 @@ fn gossip() -> Gossip {
         flags: NodeFlags::REPLICA.and(NodeFlags::PFAIL),
     };
     let extensions = Extensions {
+        group: None,
         are_known: true,
         hostname: "host.b".to_owned(),
         human_name: "größe".to_owned(),
@@ -531,6 +532,7 @@ fn any_extensions() -> impl Strategy<Value = Extensions> {
         .prop_map(|(zone, ipv4, ipv6, port, tls_port)| Announced { zone, ipv4, ipv6, port, tls_port });
     let known = (any_name(), any_name(), forgotten, proptest::option::of(any_id()), of_slots, announced).prop_map(
         |(hostname, human_name, forgotten, shard, (core_ports, ordered), announced)| Extensions {
+            group: None,
             announced,
             are_known: true,
             hostname,

@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! map      version.origin;shard;shard...
+//!          version.origin.node+node...;shard      in a failover group, with its voters
 //! shard    id,version,since,member+member...,first-last+first-last...
 //! member   node:copy
 //! ```
@@ -72,6 +73,8 @@ pub struct ShardMap {
     pub version: Version,
     /// The copy id of the node that has proposed the first version. Versions of different origins are unrelated.
     pub origin: CopyId,
+    /// The voters of a failover group, in both modes of replication. Empty in a cluster.
+    pub group: Vec<HexId>,
     pub shards: Vec<Shard>,
 }
 
@@ -84,9 +87,15 @@ impl ShardMap {
         !self.shards.is_empty()
     }
 
-    /// The nodes that choose the next version: the primaries with slots.
+    /// Whether this is the map of a failover group that has formed.
+    pub fn is_group(&self) -> bool {
+        !self.group.is_empty()
+    }
+
+    /// The nodes that choose the next version: the members of a group, or else the primaries with slots.
     pub fn voters(&self) -> impl Iterator<Item = HexId> {
-        self.shards.iter().filter(|shard| !shard.slots.is_empty()).map(|shard| shard.primary().node)
+        let owners = self.shards.iter().filter(|shard| !self.is_group() && !shard.slots.is_empty());
+        self.group.iter().copied().chain(owners.map(|shard| shard.primary().node))
     }
 
     /// The shards that have an in-sync set. The map alone decides on their primaries and slots.
@@ -133,7 +142,10 @@ impl ShardMap {
     /// Reads what `Display` writes. `None` if the text is damaged, or two shards have the same slot.
     pub fn parse(text: &str) -> Option<ShardMap> {
         let mut parts = text.split(';');
-        let (version, origin) = parts.next()?.split_once('.')?;
+        let mut head = parts.next()?.splitn(3, '.');
+        let (version, origin) = (head.next()?, head.next()?);
+        let voters = head.flat_map(|voters| voters.split('+'));
+        let group = voters.map(|id| HexId::parse(id.as_bytes())).collect::<Option<_>>()?;
         let version = version.parse().ok().filter(|version| *version <= VERSION_MAX)?;
         let (mut shards, mut free) = (Vec::new(), SlotSet::full());
         for part in parts {
@@ -141,13 +153,16 @@ impl ShardMap {
             free = free.without(&shard.slots);
             (shards.len() < Self::SHARDS_MAX).then(|| shards.push(shard))?;
         }
-        Some(ShardMap { version, origin: CopyId::parse(origin)?, shards })
+        Some(ShardMap { version, origin: CopyId::parse(origin)?, group, shards })
     }
 }
 
 impl fmt::Display for ShardMap {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}.{}", self.version, self.origin)?;
+        for (place, id) in self.group.iter().enumerate() {
+            write!(out, "{}{id}", if place == 0 { '.' } else { '+' })?;
+        }
         for Shard { id, version, since_s, members, slots } in &self.shards {
             let members: Vec<String> = members.iter().map(|Member { node, copy }| format!("{node}:{copy}")).collect();
             let ranges: Vec<String> = slots.ranges().map(|(first, last)| format!("{first}-{last}")).collect();

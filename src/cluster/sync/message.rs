@@ -31,6 +31,8 @@ pub enum SyncMessage {
         for_ms: u64,
         copy: CopyId,
     },
+    /// In a failover group, in both modes: an operator has ordered a failover, and the receiver is to take over.
+    TakeOver,
 }
 
 impl SyncMessage {
@@ -40,6 +42,7 @@ impl SyncMessage {
         let number = |word: &str| word.parse::<u64>().ok();
         Some(match words[..] {
             ["map", map] => SyncMessage::Map(ShardMap::parse(map)?),
+            ["take-over"] => SyncMessage::TakeOver,
             ["version"] => SyncMessage::Version,
             ["prepare", ballot] => SyncMessage::Prepare(number(ballot)?),
             ["promise", acceptor] => SyncMessage::Promise(Acceptor::parse(acceptor)?),
@@ -63,6 +66,7 @@ impl fmt::Display for SyncMessage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             SyncMessage::Map(map) => write!(out, "map {map}"),
+            SyncMessage::TakeOver => write!(out, "take-over"),
             SyncMessage::Version => write!(out, "version"),
             SyncMessage::Prepare(ballot) => write!(out, "prepare {ballot}"),
             SyncMessage::Promise(acceptor) => write!(out, "promise {acceptor}"),

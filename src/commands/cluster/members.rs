@@ -235,7 +235,7 @@ fn fail_over(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let fail_over = if accepts_loss { Machine::fail_over_with_loss } else { Machine::fail_over };
     order(cx, |machine, now| fail_over(machine, now, kind))?.map_err(|refusal| {
         refused(match refusal {
-            FailoverRefusal::Primary => "ERR You should send CLUSTER FAILOVER to a replica",
+            FailoverRefusal::Primary | FailoverRefusal::NoDataMember => "ERR You should send CLUSTER FAILOVER to a replica",
             FailoverRefusal::PrimaryUnknown => "ERR I'm a replica but my master is unknown to me",
             FailoverRefusal::PrimaryDown => "ERR Master is down or failed, please use CLUSTER FAILOVER FORCE",
             FailoverRefusal::NotInSync => {

@@ -167,7 +167,7 @@ impl Ranges {
 fn migrate(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     check_node(membership(cx)?.state())?;
     let node = cx.core.node();
-    let Some(state) = node.cluster.as_deref().map(|cluster| cluster.state()) else { return Ok(()) };
+    let Some(state) = node.in_cluster().map(|cluster| cluster.state()) else { return Ok(()) };
     let source = state.myself().id;
     let mut wanted: Vec<(Ranges, HexId, Option<HexId>)> = Vec::new();
     let mut at = 2;
@@ -424,7 +424,8 @@ impl Finish {
 pub fn establish(core: &mut FirstCore<'_>, args: &Args<'_>) -> Result<(HexId, Box<SlotSet>), CommandError> {
     let now = moment(core);
     let node = core.node_mut();
-    let state = node.cluster.as_deref().ok_or(CommandError::ClusterDisabled)?.state();
+    let state =
+        node.cluster.as_deref().filter(|_| node.config.cluster_enabled).ok_or(CommandError::ClusterDisabled)?.state();
     check_node(state)?;
     let fields = Establish::parse(Some(state), args)?;
     let (Some(source), Some(name), Some(ranges)) = (fields.source, fields.name, fields.ranges) else {

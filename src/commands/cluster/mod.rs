@@ -23,7 +23,7 @@ use crate::cluster::node::Epoch;
 use crate::cluster::state::{EpochRefusal, Reset};
 use crate::config::AppendFsync;
 use crate::engine::context::{Context, FirstContext};
-use crate::engine::error::CommandError;
+use crate::engine::error::{CommandError, not_saved};
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::resp::Args;
 
@@ -321,18 +321,9 @@ fn order_soon<T>(cx: &mut FirstContext<'_>, order: impl FnOnce(&mut Machine, Now
     Ok(outcome)
 }
 
-fn not_saved(error: &std::io::Error) -> CommandError {
-    // The system's own words, as everywhere in Redis.
-    let reason = error.raw_os_error().map(|number| nix::errno::Errno::from_raw(number).desc().to_owned());
-    CommandError::formatted(format!(
-        "ERR error saving the cluster node config: {}",
-        reason.unwrap_or_else(|| error.to_string())
-    ))
-}
-
-/// CLUSTER MYID.
+/// CLUSTER MYID. The members of a failover group answer it too: a replica asks before it takes its primary's data.
 fn my_id(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
-    let id = membership(cx)?.state().myself().id;
+    let id = cx.core.node_mut().membership().ok_or(CommandError::ClusterDisabled)?.state().myself().id;
     cx.reply.bulk(id.as_bytes());
     Ok(())
 }

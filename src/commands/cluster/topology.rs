@@ -53,7 +53,7 @@ pub fn info(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
 /// CLUSTER LINKS: of each node, the connection to it and the one from it.
 pub fn links(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     let node = cx.core.node();
-    let machine = node.cluster.as_deref().ok_or(CommandError::ClusterDisabled)?.machine();
+    let machine = node.in_cluster().ok_or(CommandError::ClusterDisabled)?.machine();
     let known: HashMap<LinkId, &Link> = machine.links().collect();
     let nodes = machine.state().nodes().iter();
     let ids = nodes.flat_map(|node| [node.contact.link, node.contact.inbound].map(|id| id.map(|id| (node.id, id))));

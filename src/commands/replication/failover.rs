@@ -60,6 +60,9 @@ fn failover(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
         ));
     }
+    if cx.core.config.is_in_group() {
+        return super::group_failover::failover(cx, args);
+    }
     let now_ms = cx.core.clock.monotonic_us() / 1000;
     let replication = &mut cx.core.node_mut().replication;
     if args.len() == 2 && is_word(&args[1], "ABORT") {

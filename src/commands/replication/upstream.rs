@@ -2,6 +2,7 @@
 
 use crate::base::number::parse_i64;
 use crate::base::user_data;
+use crate::cluster::view::GroupRole;
 use crate::config::Primary;
 use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
@@ -11,6 +12,9 @@ use crate::engine::node::FirstCore;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::replication::upstream::FollowOrder;
 use crate::resp::Args;
+
+const ELECTED: CommandError =
+    CommandError::text_static("ERR REPLICAOF not allowed in a failover group. Use FAILOVER command instead.");
 
 /// Makes this node a replica of another one: core 0. What every core must know is published before the reply leaves.
 pub fn follow(core: &mut FirstCore<'_>, primary: &Primary) {
@@ -31,6 +35,7 @@ pub fn lead(core: &mut FirstCore<'_>) {
 
 /// The settings and all cores follow what the books say now.
 fn role_changed(core: &mut FirstCore<'_>, primary: Option<Primary>) {
+    note_role(core, primary.is_none());
     let node = core.node_mut();
     node.config.replicaof = primary;
     let config = Box::new(node.config.clone());
@@ -39,9 +44,19 @@ fn role_changed(core: &mut FirstCore<'_>, primary: Option<Primary>) {
     core.effects.push(Effect::Publish(StateUpdate::Replication(view)));
 }
 
+/// Tells a failover group that has not formed yet whether this member was promoted, and so must found it.
+fn note_role(core: &mut FirstCore<'_>, is_promoted: bool) {
+    let clock = core.clock;
+    if let Some(group) = core.node_mut().cluster.as_deref_mut().filter(|group| group.machine().takes_replicaof()) {
+        let ((), step) = group.step(&clock, |machine, _| machine.note_replicaof(is_promoted));
+        core.take_step(step);
+    }
+}
+
 /// Whether this request is a REPLICAOF NO ONE that will not be refused.
 pub fn is_promotion(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    matches!(spec.name, "replicaof" | "slaveof") && names_no_one(args) && !core.config.cluster_enabled
+    let is_refused = core.config.cluster_enabled || core.node.as_ref().is_some_and(|node| node.has_elected_role());
+    matches!(spec.name, "replicaof" | "slaveof") && !is_refused && names_no_one(args)
 }
 
 fn names_no_one(args: &Args<'_>) -> bool {
@@ -53,11 +68,16 @@ fn replicaof(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if cx.core.config.cluster_enabled {
         return Err(CommandError::text_static("ERR REPLICAOF not allowed in cluster mode."));
     }
-    let asked_by = asked_by(cx);
+    let (asked_by, is_elected) = (asked_by(cx), cx.core.node().has_elected_role());
     if names_no_one(args) {
+        if is_elected && cx.core.cluster.group != GroupRole::Serving {
+            return Err(ELECTED);
+        }
         if cx.core.node().replication.upstream.is_some() {
             lead(&mut cx.core);
             tracing::warn!("MASTER MODE enabled (user request from '{asked_by}')");
+        } else {
+            note_role(&mut cx.core, true);
         }
         cx.reply.ok();
         return Ok(());
@@ -73,6 +93,9 @@ fn replicaof(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         );
         cx.reply.simple("OK Already connected to specified master");
         return Ok(());
+    }
+    if is_elected && !upstream.is_some_and(|upstream| upstream.is(&host, port)) {
+        return Err(ELECTED);
     }
     follow(&mut cx.core, &Primary { host: host.clone(), port });
     tracing::warn!("REPLICAOF {host}:{port} enabled (user request from '{asked_by}')");
@@ -101,6 +124,10 @@ fn role(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
             cx.reply.integer(i64::from(upstream.port));
             cx.reply.bulk(upstream.link.word().as_bytes());
             cx.reply.integer(place);
+        }
+        None if cx.core.config.group_witness => {
+            cx.reply.array(1);
+            cx.reply.bulk(b"witness");
         }
         None => {
             cx.reply.array(3);

@@ -127,6 +127,9 @@ fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if changed.contains(&"replication-mode") && config.replication_mode == ReplicationMode::Sync {
         check_sync_mode(node).map_err(|reason| refusal(SetError::failed("replication-mode", &reason)))?;
     }
+    if changed.contains(&"bind") && (config.group_port, config.group_sentinel_port) != (0, 0) {
+        return Err(refusal(SetError::failed("bind", "the ports of the group keep their addresses until a restart")));
+    }
     let opens_folder = config.appendonly && !requester.loading && !node.persistence.append_only.has_folder;
     let credentials = load_credentials(&config, &changed).map_err(refusal)?;
     apply(&*node.host, &node.config, &config, &changed, opens_folder).map_err(refusal)?;
@@ -252,7 +255,10 @@ pub fn rewrite_file(core: &FirstCore<'_>) -> Result<(), CommandError> {
     let users = core.accounts.users();
     let node = core.node();
     let old = node.host.read_file(&path);
-    let new = old.and_then(|old| node.config.rewrite(&old, &users).map_err(std::io::Error::other));
+    // Once a failover group has formed, nodes.conf says whom a member follows.
+    let replicaof = node.config.replicaof.clone().filter(|_| !node.has_elected_role());
+    let config = Config { replicaof, ..node.config.clone() };
+    let new = old.and_then(|old| config.rewrite(&old, &users).map_err(std::io::Error::other));
     let result = new.and_then(|new| node.host.replace_file(&path, &new));
     result.map_err(|error| {
         let reason = reason(&error);

@@ -65,6 +65,12 @@ pub fn by_signal(options: config::ShutdownOptions) -> ShutdownOptions {
     ShutdownOptions { now, force, safe, failover, save, restart_after: None }
 }
 
+/// Adds FAILOVER for a member of a failover group, which hands over unless it must not wait.
+pub fn with_default_handover(options: ShutdownOptions, config: &config::Config) -> ShutdownOptions {
+    let hands_over = config.is_in_group() && !options.now && config.shutdown_timeout > 0;
+    ShutdownOptions { failover: options.failover || hands_over, ..options }
+}
+
 /// Whether the data would be in a file: with `appendonly yes` they are in none before the first rewrite has ended, nor would a start
 /// look into a snapshot; and what was loaded in part is not saved, whoever asks for it. Said on core 0, before the node begins to end.
 pub fn may_end(core: &FirstCore<'_>, options: ShutdownOptions) -> bool {
@@ -110,6 +116,7 @@ fn shutdown(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         return Err(cx.core.busy_error());
     }
     tracing::info!("User requested shutdown...");
+    let options = with_default_handover(options, &cx.core.config);
     if !may_end(&cx.core, options) {
         return Err(CANNOT_END);
     }

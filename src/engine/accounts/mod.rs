@@ -123,6 +123,11 @@ impl Accounts {
         self.ids.values().map(|id| &**self.get(*id))
     }
 
+    /// Grows with each change of users.
+    pub fn changes_count(&self) -> u64 {
+        self.changes_count
+    }
+
     /// A copy of all users, for files.
     pub fn users(&self) -> Users {
         self.all().map(|account| (account.name.clone(), account.user.clone())).collect()

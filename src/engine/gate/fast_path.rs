@@ -52,7 +52,6 @@ impl<'a> FastPath<'a> {
             && !client.is_in_series
             && !client.is_listening();
         let is_node_ordinary = rules::accept_data_commands(core)
-            && core.cluster.ok
             && core.pause.until(core.clock.unix()).is_none()
             && core.migration.held.is_none()
             && core.monitors.is_empty()

@@ -20,7 +20,7 @@ use crate::resp::Args;
 /// Whether this core may refuse what another core accepts although both have applied the same state updates.
 #[inline]
 pub fn has_own_objections(core: &Core) -> bool {
-    core.is_busy() || core.cluster.enabled && !core.cluster.ok
+    core.is_busy() || !core.cluster.ok
 }
 
 /// Judges a single request.

@@ -1,4 +1,4 @@
-//! What the state of the node refuses: a failed disk, too few replicas, the role, loading, a slow script.
+//! What the state of the node refuses: a failed disk, too few replicas, the role, a group's fence, loading, a slow script.
 //!
 //! These rules stand here only. The gate applies all of them when a request arrives. `late` applies those again that
 //! protect the data, if the state may have changed since. `routing` has the rules for slots.
@@ -17,6 +17,12 @@ use crate::resp::{Args, ArgsBuf};
 /// What a replica answers that must not serve its old data.
 pub const STALE: CommandError =
     CommandError::text_static("MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.");
+
+/// What a fenced member of a failover group answers. Clients look for the primary again after these codes.
+const FENCED_WRITE: CommandError =
+    CommandError::text_static("READONLY You can't write against a node that its group has not confirmed as master.");
+const FENCED_READ: CommandError =
+    CommandError::text_static("MASTERDOWN This node is neither the confirmed master of its group nor a replica.");
 
 /// A request, as far as the rules concern it.
 #[derive(Clone, Copy)]
@@ -42,7 +48,8 @@ impl Asked<'_> {
 type Rule = fn(&Core, Asked<'_>) -> Option<CommandError>;
 
 /// The rules in Redis's order, before and after those about the client. Each has its reason for the node's verdict.
-const EARLY_RULES: [(Reason, Rule); 4] = [
+const EARLY_RULES: [(Reason, Rule); 5] = [
+    (Reason::Unconfirmed, fence_refusal),
     (Reason::SaveFailed, snapshot_refusal),
     (Reason::AofFailed, disk_refusal),
     (Reason::TooFewReplicas, replicas_refusal),
@@ -54,7 +61,12 @@ const LATE_RULES: [(Reason, Rule); 3] =
 /// Whether the rules below accept every data command of a single core, except writes to a read-only replica.
 #[inline]
 pub(super) fn accept_data_commands(core: &Core) -> bool {
-    core.disk.refusal.is_none() && !lacks_replicas(core) && !is_stale(core) && !core.disk.loading && !core.is_busy()
+    core.cluster.ok
+        && core.disk.refusal.is_none()
+        && !lacks_replicas(core)
+        && !is_stale(core)
+        && !core.disk.loading
+        && !core.is_busy()
 }
 
 /// Returns the first reason to refuse a request that has just arrived, in Redis's order. `of_client` gives the reason
@@ -98,7 +110,32 @@ pub(in crate::engine) fn redirection(core: &Core, asked: Asked<'_>, client: Rout
 /// Returns the first reason why an accepted request must not touch the data any more. The other rules only decide
 /// whether the node takes new work: Redis would have run the request before their state changed.
 pub(super) fn data_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
-    role_refusal(core, asked).or_else(|| loading_refusal(core, asked))
+    fence_refusal(core, asked).or_else(|| role_refusal(core, asked)).or_else(|| loading_refusal(core, asked))
+}
+
+/// Whether this is a member of a failover group that is neither its confirmed primary nor a replica.
+#[inline]
+fn is_fenced(core: &Core) -> bool {
+    !core.cluster.ok && !core.cluster.enabled
+}
+
+/// Keeps clients from data that may be outdated, or absent. Loading has an error of its own.
+#[inline]
+fn fence_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    if !is_fenced(core) || core.hides_data() {
+        return None;
+    }
+    let may_read = core.config.cluster_allow_reads_when_down && !core.config.group_witness;
+    let runs_script = asked.spec.runs_script() || asked.queue.iter().any(|queued| queued.command.spec().runs_script());
+    match () {
+        // Nobody would get the message, and a witness never gets one.
+        () if asked.writes(core) || asked.spec.is_publish() => Some(FENCED_WRITE),
+        () if core.config.group_witness && matches!(asked.spec.name, "subscribe" | "psubscribe" | "ssubscribe") => {
+            Some(FENCED_READ)
+        }
+        () if !may_read && (runs_script || asked.any(core, |flags| flags.has(Flags::READONLY))) => Some(FENCED_READ),
+        () => None,
+    }
 }
 
 #[inline]
@@ -151,7 +188,7 @@ pub(super) fn busy_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError
 
 /// Why a script must not begin to write. Redis checks the role first here.
 pub fn script_write_refusal(core: &Core) -> Option<CommandError> {
-    let of_role = is_read_only(core).then_some(CommandError::ReadOnly);
+    let of_role = is_read_only(core).then_some(CommandError::ReadOnly).or(is_fenced(core).then_some(FENCED_WRITE));
     of_role.or_else(|| core.disk.refusal.as_ref().map(disk_error))
 }
 

@@ -256,6 +256,20 @@ pub(super) const FAMILIES: &[Family] = &[
     // Cluster.
     gauge("cluster_enabled", field("cluster_enabled"), "Whether the node is in cluster mode."),
     gauge("cluster_links", field("cluster_connections"), "Connections of the cluster bus."),
+    // Failover groups.
+    gauge("group_ok", is("group_state", "ok"), "Whether the group has a primary that takes writes."),
+    gauge("group_epoch", field("group_epoch"), "The epoch of the group's primary. It grows with each failover."),
+    gauge("group_voters", field("group_voters"), "Members of the group that vote."),
+    gauge("group_voters_up", field("group_voters_up"), "Voters that answer this node."),
+    gauge("group_quorum", field("group_quorum"), "Votes that elect a primary."),
+    gauge("group_candidates", field("group_candidates"), "Replicas of the group that could take over."),
+    gauge(
+        "group_forwarded_clients",
+        field("group_forwarded_clients"),
+        "Clients of group-port that go to another member.",
+    ),
+    gauge("group_waiting_clients", field("group_waiting_clients"), "Clients of group-port that go nowhere yet."),
+    gauge("group_sentinel_clients", field("group_sentinel_clients"), "Clients of group-sentinel-port."),
 ];
 
 /// The fields of INFO that can change and have no metric: the reason, and their names.
@@ -275,6 +289,7 @@ pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
     ),
     ("it is text, for which the probe and the orchestrator have their own labels", "readiness availability_zone"),
     ("it is text, and the other metrics of the in-sync set have its figures", "sync_reason sync_set"),
+    ("it is text, and the other metrics of the group have its figures", "group_name group_reason member"),
     ("it is text, and sums up the metrics of the link, of loading and of a halt", "replica_condition"),
     (
         "it follows from other metrics",

@@ -57,10 +57,8 @@ impl Serving {
         if cx.books.failover.is_some() {
             return cx.actions.push(answer("-NOMASTERLINK Can't SYNC while failing over\r\n"));
         }
-        if cx.books.replicas.are_refused {
-            return cx
-                .actions
-                .push(answer("-NOMASTERLINK Can't SYNC while a replica may have the data that I lost\r\n"));
+        if let Some(reason) = cx.books.replicas.refusal {
+            return cx.actions.push(answer(&format!("-NOMASTERLINK Can't SYNC while {reason}\r\n")));
         }
         if cx.books.role() == (Role::Replica { is_linked: false }) {
             return cx.actions.push(answer("-NOMASTERLINK Can't SYNC while not connected with my master\r\n"));

@@ -6,7 +6,7 @@
 
 use super::aof::{manager, relay, writer};
 use super::snapshots::DueSnapshot;
-use super::{FirstHost, Host, bus, loading, migration, relocation, replication, shutdown};
+use super::{FirstHost, Host, bus, group, loading, migration, relocation, replication, shutdown};
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::cluster::slot_changes::SlotChanges;
@@ -156,6 +156,7 @@ pub fn emit_on_first(host: &mut impl FirstHost, event: NodeEvent<'_>) {
         NodeEvent::ClusterTick => {
             replication::holds::release_if_late(host);
             replication::commit::report_replicas(host);
+            group::publish_facts(host);
         }
         NodeEvent::MapChanged => {
             replication::publish_role(host);

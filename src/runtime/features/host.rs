@@ -22,6 +22,7 @@ use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::io::wake::{Waker, Wakers};
 use crate::runtime::net::connection::{Connection, ConnectionParts};
+use crate::runtime::net::listen::Accepted;
 use crate::runtime::net::transport::Transport;
 
 pub use first::{First, FirstHost};
@@ -197,6 +198,8 @@ pub trait Clients {
         prepare: impl FnOnce(&mut Client),
     ) -> io::Result<ClientRef>;
 
+    /// Refuses a new client or gives it to a core, as if it had come to the node's own port. It gets its id here.
+    fn admit(&mut self, client: Accepted);
     /// Removes a client that awaits one reply from this core, to move it to core 0. Returns `None` while its connection
     /// still receives, sends or awaits other replies.
     fn detach(&mut self, client: ClientRef) -> Option<MovingClient>;

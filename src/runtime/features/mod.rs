@@ -18,6 +18,7 @@ pub mod bus;
 mod busy_script;
 mod defragmentation;
 mod events;
+pub mod group;
 pub mod host;
 pub mod key_moves;
 pub mod loading;
@@ -357,6 +358,7 @@ features! {
     replication: replication::ReplicationDriver,
     shutdown: shutdown::ShutdownDriver,
     bus: bus::BusDriver,
+    group: group::GroupDriver,
     migration: migration::MigrationDriver,
     key_moves: key_moves::KeyMovesDriver,
     scaling: scaling::ScalingDriver,

@@ -93,15 +93,24 @@ fn open_all_tcp(config: &Config, cores_count: usize, patience: Duration) -> Resu
     Ok(listeners)
 }
 
-/// Opens the sockets of the cluster bus, at the addresses of `bind`; none outside of cluster mode.
+/// Opens the sockets of the cluster bus, at the addresses of `bind`; none without a cluster or a failover group.
 ///
 /// # Errors
 /// As [`listen`].
 pub fn listen_for_bus(config: &Config) -> Result<Vec<Listener>, String> {
-    if !config.cluster_enabled {
+    if !config.has_bus() {
         return Ok(Vec::new());
     }
     open_tcp(config, ClusterSettings::bus_port(config), "cluster", START_PATIENCE)
+}
+
+/// Opens the sockets of `group-port` or `group-sentinel-port`, at the addresses of `bind`; none for the port 0.
+///
+/// # Errors
+/// As [`listen`].
+pub fn listen_for_group(config: &Config, port: u16) -> Result<Vec<TcpListener>, String> {
+    let listeners = open_tcp(config, port, "group", START_PATIENCE)?;
+    Ok(listeners.into_iter().map(|listener| listener.descriptor.into()).collect())
 }
 
 /// Opens the sockets of `metrics-port` at the addresses of `metrics-bind`; none without that port.
@@ -244,7 +253,7 @@ fn group_id(name: &str) -> io::Result<Option<u32>> {
 }
 
 /// The kernel cuts the backlog to net.core.somaxconn by itself.
-fn backlog_of(backlog: u32) -> i32 {
+pub fn backlog_of(backlog: u32) -> i32 {
     i32::try_from(backlog.max(1)).unwrap_or(i32::MAX)
 }
 

@@ -20,7 +20,12 @@ fn reserve(config: &Config, cores_count: usize) -> u64 {
     // CONFIG SET port opens the new sockets before it closes the old ones. The bus has one for each address, too.
     let listeners = config.bind.len() as u64 * (2 * ports + 1);
     let metrics = if config.metrics_port == 0 { 0 } else { OF_METRICS + config.metrics_bind.len() as u64 };
-    OF_NODE + OF_CORE * cores_count + listeners + metrics
+    let group = if has_group_ports(config) { 2 + 2 * config.bind.len() as u64 } else { 0 };
+    OF_NODE + OF_CORE * cores_count + listeners + metrics + group
+}
+
+fn has_group_ports(config: &Config) -> bool {
+    config.group_port != 0 || config.group_sentinel_port != 0
 }
 
 /// Raises the limit of open files as far as the system lets it, and tells how many clients fit, `maxclients` at most.
@@ -29,7 +34,9 @@ fn reserve(config: &Config, cores_count: usize) -> u64 {
 /// When not even one client would fit.
 pub fn fit(config: &Config, cores_count: usize) -> Result<u32, String> {
     let (maxclients, reserve) = (config.maxclients, reserve(config, cores_count));
-    let wanted = u64::from(maxclients) + reserve;
+    // The ports of a group have as many clients again, and each of those may have a connection to the primary.
+    let per_client = if has_group_ports(config) { 3 } else { 1 };
+    let wanted = u64::from(maxclients) * per_client + reserve;
     let read = || getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| format!("getrlimit: {error}"));
     let (soft, hard) = read()?;
     for limit in [hard.max(wanted), hard] {
@@ -41,12 +48,12 @@ pub fn fit(config: &Config, cores_count: usize) -> Result<u32, String> {
     if soft >= wanted {
         return Ok(maxclients);
     }
-    if soft <= reserve {
+    if soft < reserve + per_client {
         return Err(format!(
             "Your current 'ulimit -n' of {soft} is not enough for the server to start. Please increase your open file limit to at least {wanted}. Exiting."
         ));
     }
-    let fitting = (soft - reserve) as u32;
+    let fitting = ((soft - reserve) / per_client) as u32;
     tracing::warn!(
         "maxclients has been reduced to {fitting}: the limit of open files is {soft}. Raise 'ulimit -n' to {wanted} for {maxclients} clients."
     );

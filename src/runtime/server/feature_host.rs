@@ -28,6 +28,7 @@ use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{FeatureMessage, Features};
 use crate::runtime::io::wake::{Waker, Wakers};
 use crate::runtime::net::connection::Connection;
+use crate::runtime::net::listen::Accepted;
 use crate::runtime::net::transport::Transport;
 
 impl Host for CoreServer {
@@ -182,6 +183,10 @@ impl Clients for CoreServer {
         prepare: impl FnOnce(&mut Client),
     ) -> io::Result<ClientRef> {
         CoreServer::add_link(self, link, rest, prepare)
+    }
+
+    fn admit(&mut self, client: Accepted) {
+        self.admit_clients(vec![Accepted { id: self.census.next_id(), ..client }]);
     }
 
     fn detach(&mut self, leaving: ClientRef) -> Option<MovingClient> {

@@ -17,6 +17,7 @@ use super::message::Departure;
 use super::waits::Until;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
+use crate::base::clock::Clock;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::hash::HashSet;
 use crate::base::timestamp::Timestamp;
@@ -43,6 +44,8 @@ pub struct Lending {
     pub is_slice_due: bool,
     /// When this core last asked, its primary's stream waited for a loan. So all that came before has its place.
     is_for_stream: bool,
+    /// When this core came to the last hand-over.
+    pub arrived_at: Option<Clock>,
 }
 
 impl Lending {
@@ -132,6 +135,7 @@ impl CoreServer {
         let (stamp, handover) = self.mesh.next_loan().map(|(stamp, own)| (stamp, own.clone())).expect("a loan is next");
         let (now_us, is_new) = (self.core.clock.monotonic_us(), !self.mesh.loans.is_waiting());
         if is_new {
+            self.lending.arrived_at = Some(self.core.clock);
             self.enter_place(stamp, false);
             // What this core has done so far must reach the others before anything that the borrower does.
             self.send_all();

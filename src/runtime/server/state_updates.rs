@@ -3,8 +3,11 @@
 use super::CoreServer;
 use super::message::Message;
 use crate::base::core_id::CoreId;
+use crate::cluster::view::GroupRole;
 use crate::engine::blocking;
+use crate::engine::client::{Client, CloseReason, Endpoint};
 use crate::engine::core::{Effect, StateUpdate};
+use crate::engine::spec::Flags;
 use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -98,14 +101,34 @@ impl CoreServer {
         }
         let was_failing_over = self.core.replication.is_failing_over;
         let led_set = self.core.commits.is_on;
+        let group_role = self.core.cluster.group;
         self.core.apply(update);
         if led_set && !self.core.commits.is_on {
             self.on_set_left();
+        }
+        if group_role != GroupRole::Replica && ![group_role, GroupRole::Serving].contains(&self.core.cluster.group) {
+            self.close_clients_of_primary();
         }
         if was_failing_over && self.core.replication.role.is_replica() {
             blocking::on_demotion(&mut self.core);
         }
         self.mesh.advance_state_version();
+    }
+
+    /// This node is no longer the primary of its group, nor about to be. Its clients are closed so that they look for the
+    /// new one, as Sentinel would have it. An operator's connection to this node's own port stays.
+    fn close_clients_of_primary(&mut self) {
+        let must_leave = |client: &Client| {
+            let is_operator = client.monitor || client.last_command.is_some_and(|spec| spec.flags.has(Flags::ADMIN));
+            let wants_primary = matches!(client.local, Endpoint::Tcp(own) if own.port() == self.core.config.group_port);
+            !client.is_node() && (wants_primary || !is_operator)
+        };
+        let reason =
+            |client: &Client| if client.may_be_blocked() { CloseReason::Killed } else { CloseReason::AfterReply };
+        let clients = self.core.clients.iter().map(|(_, client)| client).filter(|client| must_leave(client));
+        for (index, reason) in clients.map(|client| (client.index, reason(client))).collect::<Vec<_>>() {
+            self.close(index, reason);
+        }
     }
 
     /// Another core has applied a state update.

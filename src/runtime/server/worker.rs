@@ -240,6 +240,10 @@ impl<B: Backend> Worker<B> {
             self.backend.yield_cpu();
             return self.backend.submit(0);
         }
+        if let Some(arrived_at) = self.server.lending.arrived_at.filter(|_| phase == Phase::Loan) {
+            // The borrower may run a slow script.
+            self.server.core.show_life(arrived_at);
+        }
         let is_nap = |event: &mut Completion| event.operation == Operation::Timer(Timer::Nap);
         let naps = self.completions.extract_if(.., is_nap).chain(self.later.extract_if(.., is_nap));
         if naps.count() > 0 || !self.timers.is_napping {

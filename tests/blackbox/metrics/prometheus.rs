@@ -163,6 +163,14 @@ fn scrape_sync_mode() -> Scrape {
     scrape
 }
 
+/// The metrics of a member whose group has not formed.
+fn scrape_group() -> Scrape {
+    let node = Watched::start(&["--group-name", "jobs", "--group-members", "dns:127.0.0.1"]);
+    let scrape = node.expect(&[("group_ok", 0.0), ("group_voters", 0.0)]);
+    scrape.lint();
+    scrape
+}
+
 #[test]
 fn prometheus_finds_all_metrics_of_a_cluster_and_alerts_when_a_node_is_killed() {
     let authority = Authority::new();
@@ -174,8 +182,8 @@ fn prometheus_finds_all_metrics_of_a_cluster_and_alerts_when_a_node_is_killed() 
     assert_eq!(scrapes[0].sum("core_slots"), 8182.0);
     assert!(scrapes[0].sum("aof_fsync_duration_seconds_count") > 0.0);
     let mut named = &words_after("slotcore_", RULES) | &words_after("slotcore_", BOARD);
-    let of_sync_mode = scrape_sync_mode();
-    named.retain(|name| scrapes.iter().chain([&of_sync_mode]).all(|scrape| scrape.values(name).is_empty()));
+    let of_other_modes = [scrape_sync_mode(), scrape_group()];
+    named.retain(|name| scrapes.iter().chain(&of_other_modes).all(|scrape| scrape.values(name).is_empty()));
     assert!(named.is_empty(), "the rules or the board name metrics that do not exist: {named:?}");
 
     prometheus.expect_result("sum(up) == 3");

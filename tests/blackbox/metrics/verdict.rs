@@ -91,7 +91,11 @@ fn enter(reason: Reason) -> Option<State> {
     let files = ["--appendonly", "yes", "--appendfsync"];
     Some(match reason {
         Reason::Primary | Reason::Replica | Reason::NoSlots | Reason::NoFailover => return None,
-        Reason::ShuttingDown => return None,
+        Reason::ShuttingDown | Reason::Witness => return None,
+        Reason::Unconfirmed => {
+            let options = ["--group-name", "alone", "--group-members", "dns:127.0.0.1"];
+            state(Watched::start(&options), Writes, Some("READONLY"), ())
+        }
         Reason::Blocked => after(&[], "DEBUG SLEEP 600", Reads, None),
         Reason::BusyScript => {
             after(&["--busy-reply-threshold", "10"], "EVAL \"while true do end\" 0", Reads, Some("BUSY"))

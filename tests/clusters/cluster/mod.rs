@@ -12,6 +12,7 @@
 //! All times are virtual. Everything here may be called from several threads.
 
 mod client;
+pub mod group;
 pub mod load;
 mod node;
 #[path = "../../blackbox/support/reply.rs"]

@@ -11,7 +11,7 @@ use super::faults::FAULTS;
 use super::history::IncidentKind;
 use super::plan::spread;
 use super::stage::{BURST_MARGIN, Stage};
-use super::topology;
+use super::{group, topology};
 use crate::cluster::Node;
 use crate::linux::{self, OutputLine};
 use crate::random::Random;
@@ -98,7 +98,7 @@ impl Repertoire {
 /// # Panics
 /// No action has this name.
 pub fn named(name: &str) -> &'static Action {
-    let mut all = FAULTS.iter().chain(OPERATIONS).chain(topology::ACTIONS);
+    let mut all = FAULTS.iter().chain(OPERATIONS).chain(topology::ACTIONS).chain(group::ACTIONS);
     all.find(|action| action.name == name).unwrap_or_else(|| panic!("{name} is no action"))
 }
 

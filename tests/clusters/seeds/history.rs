@@ -76,7 +76,7 @@ pub enum IncidentKind {
     Restart(usize, Ending),
     /// The replica was given to the primary of another shard.
     Reassigned(usize),
-    /// The node has gone for good, or was reset or forgotten. Only topology lives have this.
+    /// The node has gone for good, or was reset or forgotten. Only topology lives and group lives have this.
     Departure(usize),
     /// An operator has given an order that may lose the keys or the owner of this slot, or of any. Only topology lives
     /// have this.

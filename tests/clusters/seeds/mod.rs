@@ -1,5 +1,6 @@
 //! Random lives of a cluster: faults and operations, and then the checks. See docs/simulation.md. The test `random` has
-//! the data lives, `random_sync` the [`sync`] lives, and `random_topology` the [`topology`] lives.
+//! the data lives, `random_sync` the [`sync`] lives, `random_group` the [`group`] lives, and `random_topology` the
+//! [`topology`] lives.
 //!
 //! ```text
 //! cargo test --test clusters seeds::random -- --exact                     the fixed seeds
@@ -13,6 +14,7 @@ mod checks;
 pub mod clients;
 mod events;
 mod faults;
+mod group;
 mod history;
 mod plan;
 mod roles;
@@ -36,6 +38,7 @@ use crate::run::{Outcome, Simulation};
 /// `tools/test` runs the seeds from 0 below these.
 const DATA_SEEDS_COUNT: u64 = 60;
 const SYNC_SEEDS_COUNT: u64 = 30;
+const GROUP_SEEDS_COUNT: u64 = 40;
 const TOPOLOGY_SEEDS_COUNT: u64 = 100;
 /// How long the clients go on after the last event.
 const AFTERMATH: Duration = Duration::from_millis(300);
@@ -47,6 +50,7 @@ fn live(life: Life, seed: u64, dropped: &str) {
     match life {
         Life::Data => live_with_clients(plan),
         Life::Sync => sync::live(plan),
+        Life::Group => group::live(plan),
         Life::Topology => topology::live(plan),
     }
 }
@@ -145,6 +149,11 @@ fn random() {
 #[test]
 fn random_sync() {
     run_lives(Life::Sync, SYNC_SEEDS_COUNT);
+}
+
+#[test]
+fn random_group() {
+    run_lives(Life::Group, GROUP_SEEDS_COUNT);
 }
 
 #[test]

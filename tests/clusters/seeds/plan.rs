@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::clients::{SLOTS, family_names};
 use super::events::{self, Event, Repertoire};
 use super::history::Ending;
-use super::{sync, topology};
+use super::{group, sync, topology};
 use crate::linux::{Disk, Link};
 use crate::random::Random;
 
@@ -74,6 +74,8 @@ pub enum Life {
     Data,
     /// The same with `replication-mode sync`. See [`sync`].
     Sync,
+    /// A failover group in place of a cluster. See [`group`].
+    Group,
     /// See [`topology`].
     Topology,
 }
@@ -103,7 +105,7 @@ impl Persistence {
 }
 
 pub struct Plan {
-    life: Life,
+    pub life: Life,
     seed: u64,
     /// Names and options.
     settings: Vec<(&'static str, &'static str)>,
@@ -124,12 +126,16 @@ impl Plan {
             Life::Data => SETTINGS.iter().collect(),
             // A replica that never takes over needs an operator.
             Life::Sync => SETTINGS.iter().filter(|(_, row)| row[0].0 != "no-failover").chain(sync::SETTINGS).collect(),
+            Life::Group => {
+                SETTINGS.iter().filter(|(_, row)| row[0].0 != "no-failover").chain(group::SETTINGS).collect()
+            }
             Life::Topology => topology::SETTINGS.iter().collect::<Vec<_>>(),
         };
         let settings: Vec<_> = rows.into_iter().filter_map(draw_setting).collect();
         let (repertoire, clients_count) = match life {
             Life::Data => (Repertoire::of_data_lives(), 2 + stream(seed, "clients").below(4)),
             Life::Sync => (sync::repertoire(), 2 + stream(seed, "clients").below(4)),
+            Life::Group => (group::repertoire(), 2 + stream(seed, "clients").below(4)),
             Life::Topology => (topology::repertoire(settings.iter().any(|(name, _)| *name == "lasting-cut")), 0),
         };
         let families = family_names().filter(|_| clients_count > 0);
@@ -189,7 +195,7 @@ impl Plan {
     /// The command line of each node.
     pub fn options(&self) -> String {
         let own = match self.life {
-            Life::Data => "",
+            Life::Data | Life::Group => "",
             Life::Sync => sync::OPTIONS,
             Life::Topology => topology::OPTIONS,
         };

@@ -23,13 +23,15 @@ export function overview(state, history) {
   const { snapshot } = state;
   const nodes = snapshot.shards.flatMap(nodesOf);
   const facts = [count(nodes.length, "node"), count(snapshot.keys, "key"), count(snapshot.clients, "client")];
+  const { group } = snapshot;
+  if (group) {
+    const witnesses = group.members.filter((member) => member.is_witness).map(({ host, port }) => `${host}:${port}`);
+    facts.push(`${group.voters_up} of ${count(group.voters, "voter")} up`, `epoch ${group.epoch}`);
+    facts.push(...witnesses.map((witness) => `witness ${witness}`));
+  }
+  const title = group ? `Group ${group.name}` : snapshot.is_cluster ? "Cluster" : "Standalone";
   return [
-    h(
-      "div.title",
-      { key: "overview" },
-      h("h1", {}, snapshot.is_cluster ? "Cluster" : "Standalone"),
-      hint(facts.join(" · ")),
-    ),
+    h("div.title", { key: "overview" }, h("h1", {}, title), hint(facts.join(" · "))),
     charts(history, snapshot.load),
     snapshot.findings.length > 0 && findings(snapshot.findings),
     shards(state),

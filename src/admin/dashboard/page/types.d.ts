@@ -12,6 +12,7 @@ interface State {
 interface Snapshot {
   entry: string;
   is_cluster: boolean;
+  group: Group | null;
   shards: Shard[];
   unassigned: SlotRange[];
   moves: Move[];
@@ -19,6 +20,16 @@ interface Snapshot {
   load: Load;
   keys: number;
   clients: number;
+}
+
+interface Group {
+  name: string;
+  outage: string;
+  has_formed: boolean;
+  epoch: number;
+  voters: number;
+  voters_up: number;
+  members: { host: string; port: number; is_primary: boolean; is_witness: boolean; is_up: boolean }[];
 }
 
 interface Shard {

@@ -1,5 +1,6 @@
 //! The rules that turn a picture of a cluster into findings, each with the command that mends it. Pure.
 
+mod group;
 mod outages;
 mod refusals;
 
@@ -33,6 +34,7 @@ pub fn find(snapshot: &Snapshot, tls: &str) -> Vec<Finding> {
     let mut findings = Findings { snapshot, tls, found: Vec::new() };
     // Within one severity, findings keep this order. A node that is down comes first, as the cause of the others.
     findings.check_outages();
+    findings.check_group();
     findings.check_slots();
     findings.check_verdicts();
     for shard in &snapshot.shards {
@@ -126,6 +128,7 @@ impl Findings<'_> {
             true => {
                 self.tool(&format!("add-node NEW_HOST:PORT {{}} --cluster-replica --cluster-master-id {}", primary.id))
             }
+            false if self.snapshot.group.is_some() => "slotcore CONFIGURATION_OF_THE_MEMBERS".to_owned(),
             false => format!("redis-cli{} -h NEW_HOST -p PORT replicaof {} {}", self.tls, primary.host, primary.port),
         }
     }

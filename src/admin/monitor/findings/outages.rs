@@ -2,7 +2,7 @@
 //! for a replica that may lead (`admin::successor`), and only if its primary is gone for the replicas too.
 
 use super::Findings;
-use crate::admin::monitor::model::{Node, Severity, Shard, Status};
+use crate::admin::monitor::model::{Group, Node, Severity, Shard, Status};
 use crate::admin::successor;
 
 /// Advice, with its command.
@@ -28,6 +28,7 @@ impl<'a> Findings<'a> {
             let advice = "The cluster refuses requests, and cannot fail over by itself. Start them again.";
             self.add(Severity::Critical, title, advice, self.health(&name_of(first)));
         }
+        let has_majority = snapshot.group.as_ref().map_or(has_majority, Group::has_majority);
         for shard in &snapshot.shards {
             shard.nodes().for_each(|node| self.check_node(node, shard, has_majority));
         }
@@ -37,7 +38,7 @@ impl<'a> Findings<'a> {
         self.snapshot.shards.iter().filter(|shard| self.serves(shard)).map(|shard| &shard.primary)
     }
 
-    fn health(&self, address: &str) -> String {
+    pub(super) fn health(&self, address: &str) -> String {
         format!("slotcore health{} {address}", self.tls)
     }
 
@@ -65,8 +66,12 @@ impl<'a> Findings<'a> {
         };
         let title = format!("{name} {state}");
         match remedy.unwrap_or_else(|| Remedy::Safe(cause, self.health(&name))) {
-            Remedy::Safe(advice, command) => self.add(severity, title, &advice, command),
-            Remedy::Risky(advice, command) => self.add_risky(severity, title, &advice, command),
+            Remedy::Safe(advice, command) => {
+                self.add(severity, title, &self.with_own_commands(&advice), self.with_own_commands(&command));
+            }
+            Remedy::Risky(advice, command) => {
+                self.add_risky(severity, title, &advice, self.with_own_commands(&command))
+            }
         }
     }
 
@@ -81,7 +86,7 @@ impl<'a> Findings<'a> {
         let has_keys = |node: &Node| node.stats.as_ref().is_some_and(|stats| stats.keys > 0);
         let promoted =
             self.serving_primaries().filter(|node| !is_silent(node)).min_by_key(|node| node.status != Status::Up);
-        if let Some(promoted) = promoted.filter(|_| !self.snapshot.is_cluster) {
+        if let Some(promoted) = promoted.filter(|_| !self.snapshot.is_cluster && self.snapshot.group.is_none()) {
             if promoted.status != Status::Up {
                 let advice = format!("Another node, {}, is a primary now. Wait until it serves.", promoted.address());
                 return Some(check_primary(advice));
@@ -125,14 +130,18 @@ impl<'a> Findings<'a> {
                 return is_confirmed.then(|| check_primary(advice.to_owned()));
             }
         };
-        let (advice, words) = match (self.snapshot.is_cluster, has_majority) {
+        let (advice, words) = match (self.snapshot.is_cluster || self.snapshot.group.is_some(), has_majority) {
             (true, true) => (
-                "Its slots are not served. A replica should take over within seconds. If none does, promote this one.",
+                "Its keys are not served. A replica should take over within seconds. If none does, promote this one.",
                 "cluster failover force",
             ),
             (true, false) => (
                 "Start it again. Only if it is gone for good, and not just cut off, promote this replica without a vote.",
-                "cluster failover takeover",
+                if self.snapshot.is_cluster {
+                    "cluster failover takeover"
+                } else {
+                    "failover takeover accept-data-loss"
+                },
             ),
             (false, _) => (
                 "Start it again. If it is gone for good and no Sentinel acts, promote this replica.",
@@ -151,7 +160,7 @@ impl<'a> Findings<'a> {
         let member = replicas.iter().find(|replica| replica.sync_set().is_some_and(|set| set.is_member));
         match (member, has_majority) {
             (Some(member), true) => {
-                let advice = "Its slots are not served. A member of its in-sync set should take over within seconds. If \
+                let advice = "Its keys are not served. A member of its in-sync set should take over within seconds. If \
                               none does, promote this one.";
                 Remedy::Safe(advice.to_owned(), self.cli(member, "cluster failover force"))
             }

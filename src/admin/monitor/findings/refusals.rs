@@ -27,6 +27,7 @@ impl Findings<'_> {
                 let is_critical = !node.is_replica && reason.impact() == Impact::Outage;
                 let severity = if is_critical { Severity::Critical } else { Severity::Warning };
                 let title = format!("{} {}", node.address(), judged.verdict.describe(question));
+                let advice = &self.with_own_commands(advice);
                 self.add(severity, title, advice, self.cli(node, words));
             }
         }
@@ -59,10 +60,11 @@ fn remedy(reason: Reason) -> Option<(&'static str, &'static str)> {
             "info replication",
         ),
         Reason::AwaitsSet => (
-            "A replica is slow or down. It leaves the set within the node timeout, if a majority of the primaries is up.",
+            "A replica is slow or down. It leaves the set within the node timeout, if a majority of the voters is up.",
             "info replication",
         ),
         Reason::SlowReplica => ("Check the network, and the CPU and the slow log of its replicas.", "info replication"),
+        Reason::Witness | Reason::Unconfirmed => return None,
         Reason::ClusterDown | Reason::SaveFailed | Reason::AofFailed => return None,
         Reason::Halted | Reason::NoData | Reason::Unsynchronised | Reason::Outdated | Reason::ShuttingDown => {
             return None;

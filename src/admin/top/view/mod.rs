@@ -91,9 +91,12 @@ fn summary(snapshot: &Snapshot, width: u16) -> Line<'static> {
         total(snapshot.keys, "key"),
         total(snapshot.clients, "client"),
         vec![snapshot.entry.clone().cyan()],
-        match snapshot.is_cluster {
-            true => total(snapshot.shards.len() as u64, "shard"),
-            false => vec!["standalone".dim()],
+        match &snapshot.group {
+            Some(group) => {
+                vec![format!("{}/{}", group.voters_up, group.voters).bold(), format!(" voters of {}", group.name).dim()]
+            }
+            None if snapshot.is_cluster => total(snapshot.shards.len() as u64, "shard"),
+            None => vec!["standalone".dim()],
         },
     ];
     fitting(parts, width)

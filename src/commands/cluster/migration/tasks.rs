@@ -59,7 +59,8 @@ fn import(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     let (now, name) = (moment(&cx.core), HexId::random(&mut cx.core.random));
     let node = cx.core.node_mut();
-    let state = node.cluster.as_deref().ok_or(CommandError::ClusterDisabled)?.state();
+    let state =
+        node.cluster.as_deref().filter(|_| node.config.cluster_enabled).ok_or(CommandError::ClusterDisabled)?.state();
     check_node(state)?;
     if args.iter().skip(3).any(|word| parse_i64(word).is_none()) {
         return Err(CommandError::InvalidSlot);

@@ -10,8 +10,8 @@ use crate::cluster::machine::SyncProgress;
 use crate::engine::accounts::log::Reason;
 use Coming::Persistence;
 use Section::{
-    Clients, Cluster, ClusterInfo, Commandstats, Cores, Cpu, Debug as Debugging, Errorstats, Keyspace, Latencystats,
-    Memory, Modules, Persistence as Saved, Replication as Replicas, Server, Stats,
+    Clients, Cluster, ClusterInfo, Commandstats, Cores, Cpu, Debug as Debugging, Errorstats, Group, Keyspace,
+    Latencystats, Memory, Modules, Persistence as Saved, Replication as Replicas, Server, Stats,
 };
 
 use super::figures::{DatabaseFigures, Figures, human, ratio};
@@ -38,6 +38,7 @@ pub enum Section {
     Latencystats,
     Cluster,
     ClusterInfo,
+    Group,
     Keyspace,
     Cores,
     Debug,
@@ -45,7 +46,7 @@ pub enum Section {
 
 impl Section {
     /// In the order of the reply.
-    pub const ALL: [Section; 16] = [
+    pub const ALL: [Section; 17] = [
         Section::Server,
         Section::Clients,
         Section::Memory,
@@ -59,6 +60,7 @@ impl Section {
         Section::Latencystats,
         Section::Cluster,
         Section::ClusterInfo,
+        Section::Group,
         Section::Keyspace,
         Section::Cores,
         Section::Debug,
@@ -79,13 +81,14 @@ impl Section {
             Section::Latencystats => "Latencystats",
             Section::Cluster => "Cluster",
             Section::ClusterInfo => "Cluster Info",
+            Section::Group => "Group",
             Section::Keyspace => "Keyspace",
             Section::Cores => "Cores",
             Section::Debug => "Debug",
         }
     }
 
-    /// Shown by INFO without arguments: what Redis shows then, and nothing else.
+    /// Shown by INFO without arguments: what Redis shows then, and `Group` on a member of a failover group.
     pub const fn is_default(self) -> bool {
         !matches!(
             self,
@@ -450,7 +453,7 @@ pub const FIELDS: &[Field] = &[
     // Requests that came in on one core and ran on another.
     is(Stats, "requests_forwarded", |f| f.stats.requests_forwarded.to_string()),
     //
-    is(Replicas, "role", |f| if f.replication.upstream.is_some() { "slave" } else { "master" }.to_owned()),
+    is(Replicas, "role", role),
     of_primary("master_host", |_, primary| Some(primary.host.clone())),
     of_primary("master_port", |_, primary| Some(primary.port.to_string())),
     of_primary("master_link_status", |_, primary| Some(primary.link_status().to_owned())),
@@ -547,6 +550,24 @@ pub const FIELDS: &[Field] = &[
         f.cluster_info.iter().flat_map(|text| text.lines()).map(str::to_owned).collect()
     }),
     //
+    maybe(Group, "group_name", |f| Some(f.group.as_ref()?.name.clone())),
+    maybe(Group, "group_state", |f| Some(f.group.as_ref()?.progress.name().to_owned())),
+    maybe(Group, "group_reason", |f| f.group.as_ref()?.progress.reason().map(str::to_owned)),
+    maybe(Group, "group_epoch", |f| Some(f.group.as_ref()?.epoch.to_string())),
+    maybe(Group, "group_voters", |f| Some(f.group.as_ref()?.voters_count.to_string())),
+    maybe(Group, "group_voters_up", |f| Some(f.group.as_ref()?.reachable_count.to_string())),
+    maybe(Group, "group_quorum", |f| Some(f.group.as_ref()?.quorum().to_string())),
+    maybe(Group, "group_candidates", |f| {
+        Some(f.group.as_ref()?.members.iter().filter(|member| member.is_electable).count().to_string())
+    }),
+    maybe(Group, "group_forwarded_clients", |f| f.group.as_ref().map(|_| f.bus.ports.forwarded_count.to_string())),
+    maybe(Group, "group_waiting_clients", |f| f.group.as_ref().map(|_| f.bus.ports.waiting_count.to_string())),
+    maybe(Group, "group_sentinel_clients", |f| f.group.as_ref().map(|_| f.bus.ports.sentinel_count.to_string())),
+    lines(Group, "member", |f| {
+        let members = f.group.iter().flat_map(|group| &group.members).enumerate();
+        members.map(|(number, member)| format!("member{number}:{member}")).collect()
+    }),
+    //
     lines(Keyspace, "db", databases),
     //
     lines(Cores, "core", cores),
@@ -569,6 +590,16 @@ pub const FIELDS: &[Field] = &[
 
 fn mode(f: &Figures<'_>) -> String {
     if f.config.cluster_enabled { "cluster" } else { "standalone" }.to_owned()
+}
+
+/// A witness is no `master`, because proxies send writes to the node that says so.
+fn role(f: &Figures<'_>) -> String {
+    match f.replication.upstream {
+        Some(_) => "slave",
+        None if f.config.group_witness => "witness",
+        None => "master",
+    }
+    .to_owned()
 }
 
 fn paused_reason(f: &Figures<'_>) -> &'static str {

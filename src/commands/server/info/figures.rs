@@ -4,6 +4,7 @@ use super::common::CommonFigures;
 use crate::base::clock::Clock;
 use crate::base::leadership::Condition;
 use crate::base::verdict::Verdict;
+use crate::cluster::group::{GroupStatus, PortFigures};
 use crate::cluster::machine::SyncStatus;
 use crate::config::Config;
 use crate::engine::blocking::WaitFigures;
@@ -81,6 +82,7 @@ struct NodeShare {
     replication: ReplicationFigures,
     replica_condition: Option<Condition>,
     sync: SyncStatus,
+    group: Option<GroupStatus>,
     loading: Loading,
     rewrite: RewriteFigures,
     saving: SavingFigures,
@@ -89,11 +91,12 @@ struct NodeShare {
     readiness: Result<(), ProbeFailure>,
 }
 
-/// The connections of the cluster bus.
+/// The connections of the cluster bus, and of a failover group's ports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BusFigures {
     pub links_count: usize,
     pub links_bytes: u64,
+    pub ports: PortFigures,
 }
 
 /// One core beside the others.
@@ -179,6 +182,8 @@ pub struct Figures<'a> {
     /// How elections judge this node's data, if it is a replica. `None` without cluster mode.
     pub replica_condition: Option<Condition>,
     pub sync: SyncStatus,
+    /// `None` outside of a failover group.
+    pub group: Option<GroupStatus>,
     pub loading: Loading,
     pub saving: SavingFigures,
     pub bus: BusFigures,
@@ -226,12 +231,14 @@ impl Share {
             },
             sync: node.cluster.as_deref().map(|cluster| cluster.machine().sync_status()).unwrap_or_default(),
             replica_condition: node.cluster.as_deref().map(|cluster| cluster.machine().condition()),
+            group: node.cluster.as_deref().and_then(|cluster| cluster.machine().group_status()),
             loading: node.persistence.loading,
             rewrite: node.persistence.append_only.figures(&core.clock),
             saving: node.persistence.saving.figures(),
             bus: BusFigures {
                 links_count: node.cluster.as_ref().map_or(0, |cluster| cluster.machine().links().count()),
                 links_bytes: node.links_bytes(),
+                ports: node.group_ports,
             },
             cluster_info: wanted.cluster.then(|| node.cluster_info()).flatten(),
             readiness: readiness::check(core, node, verdict),
@@ -408,6 +415,7 @@ impl<'a> Figures<'a> {
             replication: ReplicationFigures::default(),
             replica_condition: None,
             sync: SyncStatus::default(),
+            group: None,
             loading: Loading::default(),
             saving: SavingFigures::default(),
             bus: BusFigures::default(),
@@ -460,6 +468,7 @@ impl<'a> Figures<'a> {
             self.replication = node.replication.clone();
             self.replica_condition = node.replica_condition;
             self.sync = node.sync.clone();
+            self.group.clone_from(&node.group);
             self.loading = node.loading;
             self.rewrite = node.rewrite;
             self.saving = node.saving;

@@ -78,7 +78,7 @@ fn info_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Comman
         figures.common.count_slots(cx.core);
     }
     let mut text = Vec::with_capacity(sections.len() * SECTION_BYTES);
-    for section in sections {
+    for section in sections.into_iter().filter(|section| *section != Section::Group || figures.group.is_some()) {
         let gap = if text.is_empty() { "" } else { "\r\n" };
         [gap, "# ", section.title(), "\r\n"].iter().for_each(|part| text.extend_from_slice(part.as_bytes()));
         let fields = FIELDS.iter().skip_while(|field| field.section != section);
@@ -125,12 +125,12 @@ mod tests {
     fn arguments_choose_sections_once_and_in_order() {
         assert_eq!(titles(&["keyspace", "CPU", "cpu", "nonsense"]), ["CPU", "Keyspace"]);
         assert_eq!(titles(&[]), titles(&["default"]));
-        assert_eq!(titles(&[]).len(), 11);
+        assert_eq!(titles(&[]).len(), 12);
         assert_eq!(titles(&["all"]), titles(&["everything"]));
-        assert_eq!(titles(&["all", "cpu"]).len(), 15);
-        assert_eq!(titles(&["all", "debug"]).len(), 16);
+        assert_eq!(titles(&["all", "cpu"]).len(), 16);
+        assert_eq!(titles(&["all", "debug"]).len(), 17);
         assert_eq!(titles(&["CORES"]), ["Cores"]);
-        assert_eq!(titles(&["default", "commandstats"]).len(), 12);
+        assert_eq!(titles(&["default", "commandstats"]).len(), 13);
         assert_eq!(titles(&["sentinel"]), Vec::<&str>::new());
     }
 }

@@ -89,7 +89,7 @@ impl Feature for ManagerDriver {
 
     /// Notes the clean stop. Keeps the lock on the folder until the process has ended, because other cores may still write.
     fn after_stop(host: &mut impl Host) {
-        let is_needed = host.core().config.cluster_enabled && files(host).are_on() && !are_pending(host);
+        let is_needed = host.core().config.has_bus() && files(host).are_on() && !are_pending(host);
         if let Some(Err(error)) = open_folder(host).filter(|_| is_needed).map(clean_stop::write) {
             tracing::warn!("Can't note that the append-only files are synced: {error}");
         }

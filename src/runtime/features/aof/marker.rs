@@ -36,9 +36,9 @@ pub struct Marker {
 }
 
 impl Marker {
-    /// Reads the marker. `None` without cluster mode, where no replica can take over at a restart.
+    /// Reads the marker. `None` without a cluster or a failover group, where no replica can take over at a restart.
     pub fn of(config: &Config) -> Option<Marker> {
-        let folder = std::path::absolute(&config.appenddirname).ok().filter(|_| config.cluster_enabled)?;
+        let folder = std::path::absolute(&config.appenddirname).ok().filter(|_| config.has_bus())?;
         let name = name_of(&config.appendfilename);
         let gap = match fs::read(folder.join(&name)) {
             Ok(text) if text == BLANK.as_bytes() => Some(Gap::Everything),

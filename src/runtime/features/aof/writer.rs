@@ -198,8 +198,9 @@ pub fn holds_replies(host: &impl Host) -> bool {
     core.journal.is_for(JournalReader::File)
         && match relays(host) {
             true => core.id.index() < core.owners.cores_count(),
-            false => state(host).recorder.holds_replies(core.config.appendfsync) && !holds_batches(core),
+            false => state(host).recorder.holds_replies(core.config.appendfsync),
         }
+        && !holds_batches(core)
 }
 
 /// Whether the file holds whole batches in place of replies. These then wait for the commit point, as for the replicas.
@@ -210,7 +211,14 @@ fn holds_batches(core: &Core) -> bool {
 
 /// Holds a batch of writes that has just ended, until the file has it. Returns false if it need not wait.
 pub fn hold_batch(host: &mut impl Host, number: u64) -> bool {
-    hold_until_safe(host, Unreleased::Batch(number))
+    if !relays(host) {
+        return hold_until_safe(host, Unreleased::Batch(number));
+    }
+    let (core, WriterDriver { relayed, .. }) = host.split();
+    let awaited =
+        relayed.awaited_position(core.config.appendfsync, KeyScope::Write(None), core.journal.recorded_bytes());
+    let awaited = awaited.filter(|_| core.journal.has_file());
+    awaited.map(|awaited| relayed.hold(Stage::Safe, awaited, Unreleased::Batch(number))).is_some()
 }
 
 /// Holds something until all that this core has recorded is as safe as a reply needs it. Returns false if it is.
@@ -525,6 +533,9 @@ pub fn await_safe(host: &mut impl Host, waiter: Waiter) {
 fn tell_when_safe(host: &mut impl Host, asker: Asker) {
     if host.core().id == CoreId::FIRST && host.core().awaits_base() {
         tell_when_durable(host, asker, true);
+    } else if host.core().relays_records() && host.core().journal.has_file() {
+        emit(host, Event::JournalBoundary);
+        WriterDriver::send_in_order(host, CoreId::FIRST, RecorderMessage::AwaitSafe(asker));
     } else if !hold_until_safe(host, Unreleased::Question(asker)) {
         tell_durable(host, asker, true);
     }

@@ -33,7 +33,7 @@ use crate::cluster::message::{Damage, Message};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::cluster::state::SlotOrder;
-use crate::cluster::view::SyncRole;
+use crate::cluster::view::{GroupRole, SyncRole};
 use crate::engine::core::StateUpdate;
 use crate::engine::flush;
 use crate::engine::node::Lifeline;
@@ -230,7 +230,7 @@ fn take_step(host: &mut impl FirstHost, step: Step) {
 #[inline]
 fn look_for_standstill(host: &mut impl Host) {
     let core = host.core();
-    if !core.cluster.enabled || state(host).ticked_ms == 0 {
+    if !core.cluster.has_bus() || state(host).ticked_ms == 0 {
         return;
     }
     let between_ms = 1000 / u64::from(core.config.hz.clamp(1, 500));
@@ -265,7 +265,7 @@ fn stood_still(host: &mut impl Host) {
     } else if host.is_heartbeat_fresh() {
         // Only this core was busy: what core 0 has said meanwhile holds.
         host.receive_messages();
-    } else if !host.core().cluster.is_alone() {
+    } else if !host.core().cluster.is_alone() || host.core().cluster.group == GroupRole::Serving {
         // Core 0 has judged by now, or will when it wakes, and says what holds.
         host.core_mut().cluster.ok = false;
         BusDriver::send(host, CoreId::FIRST, BusMessage::StoodStill);
@@ -354,6 +354,7 @@ fn tick(host: &mut impl FirstHost) {
     on_bus.lost.extend(unreachable);
     on_bus.lost.append(&mut on_bus.lost_at_once);
     close_overrun_links(host);
+    list_members(host);
     emit_on_first(host, NodeEvent::ClusterTick);
     progress::report(&mut host.first_core());
     let clock = host.core().clock;
@@ -362,6 +363,17 @@ fn tick(host: &mut impl FirstHost) {
         take_step(host, step);
     }
     host.carry_out_effects();
+}
+
+/// Tells a member of a failover group which addresses `group-members` stands for now.
+fn list_members(host: &mut impl FirstHost) {
+    let (mut core, BusDriver { on_bus: Some(on_bus), .. }) = host.split_first() else { return };
+    let now_ms = core.clock.monotonic_us() / 1000;
+    let node = core.node_mut();
+    let Some(listed) = on_bus.sockets().listed_members(&node.config, now_ms) else { return };
+    if let Some(group) = &mut node.cluster {
+        group.note_listed_addresses(listed.addresses, listed.is_complete);
+    }
 }
 
 /// cluster-link-sendbuf-limit.
@@ -573,7 +585,7 @@ pub fn claim_slots(host: &mut impl FirstHost, with_keys: &SlotSet) -> Option<Sta
     let coming = host.node().migrations.hidden_slots();
     let cluster = host.node_mut().cluster.as_deref_mut()?;
     let state = cluster.state();
-    if state.myself().is_replica() {
+    if state.myself().is_replica() || state.is_in_group() {
         return None;
     }
     let (mut claimed, mut imported) = (SlotSet::new(), Vec::new());

@@ -25,6 +25,7 @@ use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{Driver, FeatureMessage, Features};
 use crate::runtime::io::wake::{Waker, Wakers};
 use crate::runtime::net::connection::Connection;
+use crate::runtime::net::listen::Accepted;
 use crate::runtime::net::transport::Transport;
 
 /// The context of a driver on core 0: all that a [`Host`] has, the node's state, and [`Announcements`].
@@ -153,6 +154,7 @@ impl<H: Host> Clients for First<'_, H> {
         fn add_link(
             &mut self, link: Transport, rest: &mut Vec<u8>, prepare: impl FnOnce(&mut Client)
         ) -> io::Result<ClientRef>;
+        fn admit(&mut self, client: Accepted);
         fn detach(&mut self, client: ClientRef) -> Option<MovingClient>;
         fn attach(&mut self, client: MovingClient) -> ReplyTarget;
         fn take_client(&mut self, index: u32, to: CoreId) -> Option<MovingClient>;

@@ -247,7 +247,7 @@ fn load_slice(host: &mut impl Host, mut part: Box<Part>) -> bool {
     }
     if came_to == Slice::Ended {
         host.core_mut().suspend_journal(false);
-        let slots = host.core().cluster.enabled.then(|| Box::new(slots_with_keys(host.core())));
+        let slots = host.core().config.has_bus().then(|| Box::new(slots_with_keys(host.core())));
         LoadingDriver::send(host, CoreId::FIRST, LoadingMessage::Loaded(slots));
     } else {
         state_mut(host).part = Some(part);
@@ -554,7 +554,13 @@ fn finish_start(host: &mut impl FirstHost, reading: &Reading, slots: &SlotSet, v
     }
     let updates = [StateUpdate::Disk(view)].into_iter().chain(bus::claim_slots(host, slots));
     host.publish(updates.collect(), None);
-    bus::step(host, |machine, _| machine.note_start(slots));
+    let has_libraries = host.core().scripting.libraries().iter().len() > 0;
+    bus::step(host, |machine, _| {
+        machine.note_start(slots);
+        if has_libraries {
+            machine.note_loaded_libraries();
+        }
+    });
     emit_on_first(host, NodeEvent::Started);
     process::log_readiness(&host.core().config);
     supervisor::ready();

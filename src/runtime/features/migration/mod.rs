@@ -138,7 +138,7 @@ impl Feature for MigrationDriver {
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        let Some(host) = &mut host.first().filter(|host| host.node().cluster.is_some()) else { return false };
+        let Some(host) = &mut host.first().filter(|host| host.core().cluster.enabled) else { return false };
         let jobs = &host.node().migrations;
         let has_jobs = !jobs.is_empty() || jobs.requests().next().is_some();
         let has_answers = ownership::poll(host);

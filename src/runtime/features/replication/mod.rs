@@ -266,7 +266,7 @@ fn step<T>(host: &mut impl FirstHost, event: impl FnOnce(&mut Machines, &mut Con
     let (mut core, own) = host.split_first::<ReplicationDriver>();
     let (node, config, random) = core.split();
     let holds_acks = node.cluster.as_deref().is_some_and(|cluster| cluster.machine().holds_acknowledgements());
-    node.replication.replicas.are_refused = node.cluster.as_deref().is_some_and(|own| own.machine().has_lost_data());
+    node.replication.replicas.refusal = node.cluster.as_deref().and_then(|own| own.machine().reason_against_replicas());
     let copy = node.cluster.as_deref().and_then(|cluster| cluster.machine().copy_to_acknowledge());
     let books = &mut node.replication;
     let mut cx =

@@ -69,7 +69,10 @@ pub(super) fn asks(host: &mut impl FirstHost, target: ReplyTarget, request: &Syn
         return host.answer(target, error_reply(&error));
     }
     if let SyncRequest::Psync { id, id_text, takes_over: true, .. } = request {
-        let verdict = hand_over::may_take_over(&host.node().replication, *id);
+        let verdict = match host.node().has_elected_role() {
+            true => Err("ERR PSYNC FAILOVER not allowed in a failover group"),
+            false => hand_over::may_take_over(&host.node().replication, *id),
+        };
         if verdict.is_ok() && !super::stream::try_apply_before_leading(host) {
             return super::arrivals::asks(host, target, request.clone());
         }

@@ -89,7 +89,7 @@ impl Handover {
                 return Progress::Pending;
             }
             Stage::Choosing { .. } if candidates(node, machine).next().is_none() => "no replica can take over",
-            _ if !machine.reaches_majority() => "too few primaries are up to elect a replica",
+            _ if !machine.reaches_majority() => "too few voters are up to elect a replica",
             Stage::Choosing { offset, asked, until_ms } => {
                 let is_in_step =
                     |replica: &Replica| replica.heard >= asked && replica.has(Having::Applied, Some(offset));

@@ -166,7 +166,8 @@ fn handle_signal(host: &mut impl FirstHost, is_interrupt: bool) {
         false => ("SIGTERM", config.shutdown_on_sigterm),
     };
     tracing::warn!("Received {name} scheduling shutdown...");
-    end_by_signal(host, name, shutdown::by_signal(options));
+    let options = shutdown::with_default_handover(shutdown::by_signal(options), config);
+    end_by_signal(host, name, options);
 }
 
 /// Handles a signal that has waited for a job on the folder of append-only files.
@@ -502,7 +503,7 @@ fn stop_if_files_are_done(host: &mut impl FirstHost) {
     snapshots::remove_unfinished_file(host);
     let books = &host.node().replication;
     let data_end = books.upstream.is_none().then(|| books.place_of_data());
-    if let Ok(cluster) = host.node_mut().cluster() {
+    if let Some(cluster) = host.node_mut().membership() {
         cluster.end(data_end);
     }
     host.stop_node(options);

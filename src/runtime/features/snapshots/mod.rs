@@ -116,7 +116,8 @@ impl Feature for SnapshotsDriver {
         let core = host.core();
         let (now_s, changes, is_whole) = (core.clock.unix().seconds(), core.ledger.changes(), core.has_whole_data());
         let node = host.node_mut();
-        if let Some(myself) = node.cluster.as_deref().map(|cluster| cluster.state().myself()) {
+        let cluster = node.cluster.as_deref().filter(|_| node.config.cluster_enabled);
+        if let Some(myself) = cluster.map(|cluster| cluster.state().myself()) {
             let none = SlotSet::new();
             let slots = myself.is_primary().then(|| myself.slots().unwrap_or(&none));
             node.persistence.saving.note_own_slots(&node.config, slots, now_s);

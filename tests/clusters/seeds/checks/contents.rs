@@ -84,6 +84,20 @@ pub fn check_replicas(stage: &Stage) {
     }
 }
 
+/// The replicas of a failover group equal their primary, and witnesses have no keys.
+pub fn check_members(stage: &Stage, primary: &Node) {
+    for member in stage.cluster.nodes().iter().filter(|member| *member != primary) {
+        if member.info("role") == "witness" {
+            assert_eq!(member.info("db0"), "", "a witness has keys: {member}");
+            continue;
+        }
+        eventually(CATCH_UP_LIMIT, || {
+            compare(&whole_portrait(primary, &SLOTS), &whole_portrait(member, &SLOTS))
+                .map_err(|why| format!("a replica differs from its primary: {primary} and {member} on {why}"))
+        });
+    }
+}
+
 /// Ends all nodes in the hardest way that their files must survive, and starts them again.
 pub fn check_restart(stage: &Stage) {
     let portraits = || {

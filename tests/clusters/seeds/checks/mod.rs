@@ -14,11 +14,11 @@ pub use memory::Baseline;
 pub use recovery::{assert_running, recover, recovery_bound};
 
 use super::clients::{Call, Ledger, Meaning, Request, SLOTS, element};
-use super::history::{Answer, Exchange, Incident, IncidentKind};
+use super::history::{Answer, Exchange, History, Incident, IncidentKind};
 use super::plan::{Persistence, Plan};
 use super::roles::Roles;
 use super::stage::Stage;
-use crate::cluster::{Client, Value};
+use crate::cluster::{Client, Node, Value};
 use crate::linux;
 
 /// Checks a cluster that has recovered, and whose clients have ended.
@@ -68,21 +68,59 @@ pub fn check_sync_outcome(stage: &Stage, forfeited: &[u16]) {
     let (mut reference, primaries) = (contents::Reference::start(), stage.cluster.roles());
     for slot in SLOTS.into_iter().filter(|slot| !forfeited.contains(slot)) {
         let (primary, _) = primaries.iter().find(|(_, myself)| myself.has_slot(slot)).expect("a slot has an owner");
-        let mut client = primary.client();
-        let last_read = read_ledgers(&mut client, slot, Some(primary.index));
-        let mut exchanges: Vec<&Exchange> = history.exchanges.iter().filter(|one| one.request.slot == slot).collect();
-        exchanges.push(&last_read);
-        exchanges.sort_by_key(|exchange| exchange.ended);
-        let (last, incidents) = (reads(&last_read).collect(), &history.incidents);
-        let story = Story { slot, exchanges, last, incidents, roles: &roles, plan: &stage.plan };
-        order::check_strictly(&story);
-        let mut takes = BTreeMap::new();
-        for (element, second) in story.exchanges.iter().filter_map(|exchange| Some((taken(exchange)?, exchange))) {
-            let first = takes.insert(element, second);
-            assert!(first.is_none(), "an element is taken twice: {element}\n{}\n{second}", first.unwrap_or(second));
-        }
-        reference.check_modelled_keys(&story, &mut client);
+        with_story(stage, &history, &roles, primary, slot, |story| check_strictly(story, primary, &mut reference));
     }
+}
+
+/// Checks a failover group that has recovered. With `is_strict` as [`check_sync_outcome`] does. Otherwise only that no
+/// write is lost in a life without a failover by force, and without a crash that takes data.
+pub fn check_group_outcome(stage: &Stage, primary: &Node, is_strict: bool) {
+    contents::expire_everything(stage);
+    contents::check_members(stage, primary);
+    let (roles, history) = (stage.roles(), std::mem::take(&mut *stage.history()));
+    let mut reference = contents::Reference::start();
+    let takes_files = |one: &Incident| matches!(one.kind, IncidentKind::FailingDisk(_) | IncidentKind::Departure(_));
+    let has_lost_files = history.incidents.iter().any(takes_files);
+    for slot in SLOTS {
+        with_story(stage, &history, &roles, primary, slot, |story| match is_strict {
+            true => check_strictly(story, primary, &mut reference),
+            false if story.has_crashes() || has_lost_files => {}
+            false => {
+                for exchange in story.exchanges.iter().filter(|exchange| is_answered(exchange)) {
+                    let is_kept = appends(exchange).all(|(ledger, element, _)| story.is_kept(ledger, element));
+                    assert!(is_kept, "a write is lost without a cause: {exchange}");
+                }
+            }
+        });
+    }
+}
+
+/// Reads what `primary` has of a slot in the end, and gives `check` all that is known of it.
+fn with_story(
+    stage: &Stage,
+    history: &History,
+    roles: &Roles,
+    primary: &Node,
+    slot: u16,
+    check: impl FnOnce(&Story<'_>),
+) {
+    let last_read = read_ledgers(&mut primary.client(), slot, Some(primary.index));
+    let mut exchanges: Vec<&Exchange> = history.exchanges.iter().filter(|one| one.request.slot == slot).collect();
+    exchanges.push(&last_read);
+    exchanges.sort_by_key(|exchange| exchange.ended);
+    let (last, incidents) = (reads(&last_read).collect(), &history.incidents);
+    check(&Story { slot, exchanges, last, incidents, roles, plan: &stage.plan });
+}
+
+/// No write is lost, no read is stale, and no element is taken twice.
+fn check_strictly(story: &Story<'_>, primary: &Node, reference: &mut contents::Reference) {
+    order::check_strictly(story);
+    let mut takes = BTreeMap::new();
+    for (element, second) in story.exchanges.iter().filter_map(|exchange| Some((taken(exchange)?, exchange))) {
+        let first = takes.insert(element, second);
+        assert!(first.is_none(), "an element is taken twice: {element}\n{}\n{second}", first.unwrap_or(second));
+    }
+    reference.check_modelled_keys(story, &mut primary.client());
 }
 
 /// Everything that is known of one slot.

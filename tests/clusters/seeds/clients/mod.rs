@@ -13,7 +13,7 @@ use std::time::Duration;
 pub use commands::KEYS;
 pub use ledger::{Ledger, element};
 use request::Generator;
-pub use request::{Call, Meaning, Request, SLOTS, free_prefix, modelled_prefix, tag};
+pub use request::{Call, Meaning, Request, SLOTS, free_prefix, modelled_prefix, tag, use_plain_keys};
 pub use router::Router;
 use router::Unanswered;
 

@@ -4,7 +4,7 @@
 //! - modelled keys, changed only by transactions that also append to the list. So the list tells what they must hold;
 //! - free keys, changed by any command. They only have to be the same on replicas and after a restart.
 
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 
 use slotcore::base::slot::{Slot, tag_of_slot};
 
@@ -16,11 +16,19 @@ use crate::random::Random;
 /// The slots in use: three of each primary at first, on different cores. `reshard` takes the lowest ones.
 pub const SLOTS: [u16; 9] = [0, 65, 130, 5461, 5462, 5570, 10923, 10990, 11050];
 
+/// What the keys of each of [`SLOTS`] begin with. Each run has a process of its own.
+static TAGS: OnceLock<[String; SLOTS.len()]> = OnceLock::new();
+
+/// Gives all keys names without a hash tag, so that those of one request are on any cores. To be called first.
+pub fn use_plain_keys() {
+    TAGS.set(SLOTS.map(|slot| format!("s{slot}:"))).expect("no key has been named yet");
+}
+
 /// The hash tag of one of [`SLOTS`], with its braces.
 pub fn tag(slot: u16) -> String {
-    static TAGS: LazyLock<[String; SLOTS.len()]> =
-        LazyLock::new(|| SLOTS.map(|slot| format!("{{{}}}", String::from_utf8_lossy(&tag_of_slot(Slot::new(slot))))));
-    TAGS[SLOTS.iter().position(|own| *own == slot).expect("a slot in use")].clone()
+    let tags = TAGS
+        .get_or_init(|| SLOTS.map(|slot| format!("{{{}}}", String::from_utf8_lossy(&tag_of_slot(Slot::new(slot))))));
+    tags[SLOTS.iter().position(|own| *own == slot).expect("a slot in use")].clone()
 }
 
 pub fn modelled_prefix(slot: u16) -> String {

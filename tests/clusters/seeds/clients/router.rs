@@ -7,7 +7,9 @@ use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::Duration;
 
+use super::super::group;
 use super::super::history::{Answer, Exchange};
+use super::super::plan::Life;
 use super::super::stage::Stage;
 use super::request::{Meaning, Request};
 use crate::cluster::{Client, Node, Value};
@@ -20,6 +22,8 @@ const ATTEMPTS_MAX: usize = 5;
 /// The errors that say that a request has not run.
 const REFUSALS: &[&str] =
     &["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "MISCONF", "UNBLOCKED", "EXECABORT", "NOREPLICAS"];
+/// The same, of the members of a failover group.
+const FENCES: &[&str] = &["READONLY", "MASTERDOWN"];
 /// What random commands may also be answered.
 const COMMAND_ERRORS: &[&str] = &["ERR", "NOGROUP", "BUSYGROUP"];
 
@@ -126,7 +130,9 @@ impl<'s> Router<'s> {
             let own = replies.as_ref().map(|replies| replies.get(first..first + lines.len()));
             first += lines.len();
             let (ended, answer) = match own {
-                Ok(Some(own)) => (own[own.len() - 1].0, answer(request, &own[usize::from(is_asking)..])),
+                Ok(Some(own)) => {
+                    (own[own.len() - 1].0, answer(self.stage.plan.life, request, &own[usize::from(is_asking)..]))
+                }
                 Ok(None) => (linux::now(), Answer::Unknown),
                 Err(error) => (linux::now(), Answer::Refused(format!("no connection: {error}"))),
             };
@@ -152,7 +158,11 @@ impl<'s> Router<'s> {
             Entry::Vacant(entry) => {
                 // Taken first: should the node restart meanwhile, nobody waits for a process that never got the request.
                 let process = self.stage.cluster.node(Node::index_at(address)).process();
-                entry.insert(Connection { client: Client::connect(address, REPLY_LIMIT)?, process })
+                let client = match self.stage.plan.life {
+                    Life::Group => group::connect(address, REPLY_LIMIT, self.random.chance(50))?,
+                    _ => Client::connect(address, REPLY_LIMIT)?,
+                };
+                entry.insert(Connection { client, process })
             }
         };
         if connection.client.send(pipeline).is_err() {
@@ -186,10 +196,10 @@ fn commands(request: &Request, is_asking: bool) -> Vec<&str> {
 ///
 /// # Panics
 /// They have an error that the request must not get.
-fn answer(request: &Request, replies: &[(Duration, Value)]) -> Answer {
+fn answer(life: Life, request: &Request, replies: &[(Duration, Value)]) -> Answer {
     let is_one_of = |codes: &[&str], error: &str| codes.contains(&error.split(' ').next().unwrap_or_default());
     let results = match &replies[replies.len() - 1].1 {
-        Value::Error(error) if is_one_of(REFUSALS, error) => {
+        Value::Error(error) if is_one_of(REFUSALS, error) || life == Life::Group && is_one_of(FENCES, error) => {
             // In a transaction, the first error is the reason.
             let first = replies.iter().find(|(_, reply)| reply.is_error()).expect("the last one is an error");
             return Answer::Refused(first.1.to_string()[1..].to_owned());

@@ -29,7 +29,7 @@ pub enum Next {
 #[derive(Default)]
 pub struct Dialer {
     attempts: HashMap<LinkId, Attempt>,
-    names: Names,
+    pub names: Names,
     /// For names with several addresses, by name and port: how many attempts have failed. Each takes the next address.
     failures_counts: HashMap<(String, u16), usize>,
     repeats: Repeats,

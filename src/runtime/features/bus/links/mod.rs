@@ -14,6 +14,7 @@
 
 mod dialer;
 mod link;
+mod members;
 mod names;
 
 use std::io::{self, ErrorKind};
@@ -24,6 +25,7 @@ use bytes::Bytes;
 
 use dialer::{Dialer, Next};
 use link::{BusSocket, Taken};
+use members::ListedMembers;
 
 use crate::base::hash::{HashMap, HashSet};
 use crate::cluster::machine::{BusBytes, Ends, LinkId};
@@ -163,6 +165,11 @@ impl Bus {
     /// Goes on with the links that wait for the address of a name. Returns those that have failed.
     pub fn dial_waiting(&mut self, core: &Core) -> Vec<LinkId> {
         self.dialer.tick().filter(|id| self.dial(*id, core) == Flow::Ended).collect()
+    }
+
+    /// The addresses that `group-members` stands for. `None` outside of a failover group. Never waits.
+    pub fn listed_members(&mut self, config: &Config, now_ms: u64) -> Option<ListedMembers> {
+        ListedMembers::resolve(config, &mut self.dialer.names, now_ms)
     }
 
     fn dial(&mut self, id: LinkId, core: &Core) -> Flow {

@@ -1,0 +1,116 @@
+//! A client of `group-port` and its connection to the primary. Bytes pass in both directions as they are, TLS too.
+//!
+//! One side is not read while the other has not taken its last bytes. So a pipe keeps one read per direction at most.
+
+use std::io;
+use std::net::{Shutdown, SocketAddr};
+
+use nix::sys::epoll::{Epoll, EpollFlags};
+
+use super::arrival::Origin;
+use super::facts::Facts;
+use super::watched::Watched;
+use crate::base::hex::HexId;
+use crate::runtime::net::tcp;
+
+/// The two sockets of a pipe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    Client,
+    Primary,
+}
+
+/// One forwarded client.
+pub struct Pipe {
+    /// By [`Side`].
+    sockets: [Watched; 2],
+    has_input_ended: [bool; 2],
+    /// The member at the other end.
+    pub primary: HexId,
+    /// When the pipe is closed because that member is no longer the primary, in monotonic milliseconds.
+    pub closes_ms: Option<u64>,
+    /// `None` once the primary has taken the connection.
+    pub opening: Option<Opening>,
+}
+
+/// A connection to the primary that is being made.
+#[derive(Clone, Copy)]
+pub struct Opening {
+    pub address: SocketAddr,
+    pub origin: Origin,
+    /// When it is given up, in monotonic milliseconds.
+    pub until_ms: u64,
+}
+
+impl Opening {
+    /// Begins to connect to the `group-port` of the primary, which has this id.
+    ///
+    /// # Errors
+    /// That has failed at once.
+    pub fn connect(self, primary: HexId, facts: &Facts) -> io::Result<Watched> {
+        let mut socket = Watched::new(tcp::begin_connect(self.address, &facts.source_ip)?);
+        tcp::set_options(&socket.stream, facts.keepalive_s)?;
+        socket.queue(&self.origin.preamble(primary));
+        Ok(socket)
+    }
+}
+
+impl Pipe {
+    /// `sockets` are the client, and what [`Opening::connect`] has returned.
+    pub fn new(sockets: [Watched; 2], primary: HexId, opening: Opening) -> Pipe {
+        Pipe { sockets, has_input_ended: [false; 2], primary, closes_ms: None, opening: Some(opening) }
+    }
+
+    /// Closes the connection to the primary.
+    pub fn into_client(self) -> Watched {
+        let [client, _] = self.sockets;
+        client
+    }
+
+    /// Handles what the epoll has reported for one side. Returns false when the pipe has ended.
+    ///
+    /// # Errors
+    /// One of the connections is broken.
+    pub fn pump(&mut self, side: Side, ready: EpollFlags, buffer: &mut [u8]) -> io::Result<bool> {
+        let may_read = self.may_read(side);
+        let (own, other) = match (side, &mut self.sockets) {
+            (Side::Client, [own, other]) | (Side::Primary, [other, own]) => (own, other),
+        };
+        if ready != EpollFlags::EPOLLOUT && may_read {
+            match own.receive(buffer)? {
+                // The client may still wait for replies.
+                Some(0) => {
+                    self.has_input_ended[side as usize] = true;
+                    _ = other.stream.shutdown(Shutdown::Write);
+                }
+                // The primary may have answered and closed. Its answer must still reach the client.
+                Some(count) if side == Side::Client => self.has_input_ended[0] = other.send(&buffer[..count]).is_err(),
+                Some(count) => other.send(&buffer[..count])?,
+                None => {}
+            }
+        }
+        if ready != EpollFlags::EPOLLIN {
+            own.flush()?;
+        }
+        self.opening.take_if(|_| side == Side::Primary && !own.has_output());
+        Ok(!self.has_input_ended[Side::Primary as usize])
+    }
+
+    /// Tells the epoll what each side waits for. `token` gives what it reports for a side.
+    ///
+    /// # Errors
+    /// The kernel has no memory for that.
+    pub fn watch(&mut self, epoll: &Epoll, token: impl Fn(Side) -> u64) -> io::Result<()> {
+        for side in [Side::Client, Side::Primary] {
+            let wants_input = self.may_read(side);
+            self.sockets[side as usize].watch(epoll, token(side), wants_input)?;
+        }
+        Ok(())
+    }
+
+    /// A former primary gets no more requests.
+    fn may_read(&self, side: Side) -> bool {
+        let is_wanted = side == Side::Primary || self.closes_ms.is_none();
+        is_wanted && !self.has_input_ended[side as usize] && !self.sockets[1 - side as usize].has_output()
+    }
+}

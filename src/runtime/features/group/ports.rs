@@ -1,0 +1,372 @@
+//! The thread of a group's ports: one loop over one epoll.
+//!
+//! ```text
+//! group-port   Arriving -> Waiting, while there is no primary -> Forwarded, or given to core 0
+//! ```
+
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{Receiver, Sender};
+
+use nix::sys::epoll::{Epoll, EpollEvent, EpollFlags, EpollTimeout};
+use slab::Slab;
+
+use super::arrival::{Arrival, Origin};
+use super::facts::Facts;
+use super::listeners::{self, GroupListeners};
+use super::pipe::{Opening, Pipe, Side};
+use super::sentinel::SentinelClient;
+use super::watched::Watched;
+use super::{Notice, Request, Shared};
+use crate::base::clock::monotonic_us;
+use crate::base::repeats::Repeats;
+use crate::cluster::group::{GroupProgress, Route};
+use crate::cluster::sentinel::Watcher;
+use crate::engine::client::Endpoint;
+use crate::runtime::io::wake::Waker;
+use crate::runtime::net::listen::Accepted;
+use crate::runtime::net::{admission, tcp};
+use crate::runtime::process::allocator;
+
+/// Bytes of one read.
+const READ_BYTES: usize = 64 << 10;
+const EVENTS_MAX: usize = 256;
+/// Connections that are accepted from one listener before others have their turn.
+const ACCEPTS_MAX: usize = 64;
+/// The last replies of a former primary may still pass for so long.
+const DRAIN_MS: u64 = 50;
+/// A client waits for a primary for the node timeout, and so much longer. Then it may try another member.
+const WAIT_MARGIN_MS: u64 = 1000;
+const NO_PRIMARY: &str = "-MASTERDOWN This member knows no confirmed master of its group.\r\n";
+const UNREACHABLE: &str = "-MASTERDOWN This member cannot connect to the master of its group.\r\n";
+
+/// Tokens of the epoll. That of a connection is twice its key, plus its [`Side`].
+const WAKE_TOKEN: u64 = u64::MAX;
+
+/// The thread's end of its link with core 0.
+pub struct FirstCoreLink {
+    pub notices: Receiver<Notice>,
+    pub requests: Sender<Request>,
+    pub waker: Waker,
+    pub shared: Arc<Shared>,
+}
+
+impl FirstCoreLink {
+    fn ask(&self, request: Request) {
+        // This fails only when the node stops.
+        _ = self.requests.send(request);
+        self.waker.wake();
+    }
+}
+
+enum Connection {
+    Arriving(Arrival),
+    /// Until this time at most, in monotonic milliseconds.
+    Waiting(Watched, Origin, u64),
+    Forwarded(Pipe),
+    Sentinel(Box<SentinelClient>),
+}
+
+/// The thread's state.
+pub struct Ports {
+    epoll: Epoll,
+    listeners: GroupListeners,
+    first: FirstCoreLink,
+    facts: Box<Facts>,
+    watcher: Watcher,
+    connections: Slab<Connection>,
+    buffer: Box<[u8]>,
+    last_id: u64,
+    /// When the next pipes to a former primary are closed, in monotonic milliseconds.
+    drained_ms: Option<u64>,
+    repeats: Repeats,
+}
+
+impl Ports {
+    /// Serves the ports until the process ends.
+    pub fn run(epoll: Epoll, listeners: GroupListeners, first: FirstCoreLink) {
+        let Ok(Notice::Facts(facts)) = first.notices.recv() else { return };
+        let mut ports = Ports {
+            epoll,
+            listeners,
+            first,
+            watcher: Watcher::new(&facts.status),
+            facts,
+            connections: Slab::new(),
+            buffer: vec![0; READ_BYTES].into_boxed_slice(),
+            last_id: 0,
+            drained_ms: None,
+            repeats: Repeats::default(),
+        };
+        ports.review();
+        let Err(error) = ports.serve();
+        panic!("the ports of the group cannot be served: {error}");
+    }
+
+    fn serve(&mut self) -> io::Result<std::convert::Infallible> {
+        self.epoll.add(&self.first.shared.wake_fd, EpollEvent::new(EpollFlags::EPOLLIN, WAKE_TOKEN))?;
+        let mut events = [EpollEvent::empty(); EVENTS_MAX];
+        loop {
+            let timeout = self.run_timer();
+            let count = match self.epoll.wait(&mut events, timeout) {
+                Err(nix::errno::Errno::EINTR) => 0,
+                count => count?,
+            };
+            for event in &events[..count] {
+                match event.data() {
+                    WAKE_TOKEN => self.take_notices(),
+                    token if token >= listeners::FIRST_TOKEN => self.accept(token),
+                    token => {
+                        let side = if token % 2 == 0 { Side::Client } else { Side::Primary };
+                        self.work_on((token / 2) as usize, |ports, key| ports.handle(key, side, event.events()));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Does what is due. Returns how long the thread may sleep.
+    fn run_timer(&mut self) -> EpollTimeout {
+        if self.drained_ms.is_some_and(|at_ms| at_ms <= now_ms()) {
+            self.review();
+        }
+        self.drained_ms.map(|at_ms| u16::try_from(at_ms.saturating_sub(now_ms())).unwrap_or(u16::MAX)).into()
+    }
+
+    /// Runs `work` for a connection, if it still exists. It is closed if that fails, or returns false.
+    fn work_on(&mut self, key: usize, work: impl FnOnce(&mut Ports, usize) -> io::Result<bool>) {
+        if self.connections.contains(key) && !work(self, key).unwrap_or(false) {
+            self.connections.try_remove(key);
+        }
+    }
+
+    fn work_on_all(&mut self, mut work: impl FnMut(&mut Ports, usize) -> io::Result<bool>) {
+        for key in self.connections.iter().map(|(key, _)| key).collect::<Vec<_>>() {
+            self.work_on(key, &mut work);
+        }
+    }
+
+    // ---- core 0 ------------------------------------------------------------------------------------------------------
+
+    fn take_notices(&mut self) {
+        _ = self.first.shared.wake_fd.read();
+        while let Ok(notice) = self.first.notices.try_recv() {
+            match notice {
+                Notice::Facts(facts) => self.take_facts(facts),
+                Notice::FailoverOrdered(id, outcome) => {
+                    self.work_on_all(|ports, key| match &mut ports.connections[key] {
+                        Connection::Sentinel(client) if client.session.id == id => {
+                            client.answer_failover(outcome)?;
+                            ports.handle(key, Side::Client, EpollFlags::EPOLLIN)
+                        }
+                        _ => Ok(true),
+                    })
+                }
+            }
+        }
+        let mut counts = [0; 3];
+        self.connections.iter().for_each(|(_, connection)| match connection {
+            Connection::Forwarded(_) => counts[0] += 1,
+            Connection::Arriving(_) | Connection::Waiting(..) => counts[1] += 1,
+            Connection::Sentinel(_) => counts[2] += 1,
+        });
+        let shared = &self.first.shared;
+        let figures = [&shared.forwarded_count, &shared.waiting_count, &shared.sentinel_count];
+        figures.into_iter().zip(counts).for_each(|(figure, count)| figure.store(count, Relaxed));
+        shared.allocated_bytes.store(allocator::figures().allocated_bytes, Relaxed);
+    }
+
+    fn take_facts(&mut self, facts: Box<Facts>) {
+        let events = self.watcher.events(&self.facts.status, &facts.status);
+        self.facts = facts;
+        self.review();
+        if !events.is_empty() {
+            self.work_on_all(|ports, key| {
+                let Connection::Sentinel(client) = &mut ports.connections[key] else { return Ok(true) };
+                client.publish(&events)?;
+                client.socket.watch(&ports.epoll, token(key, Side::Client), client.wants_input()).map(|()| true)
+            });
+        }
+    }
+
+    /// Makes the listeners and all clients follow the facts and their deadlines. Facts come with each tick.
+    fn review(&mut self) {
+        let now_ms = now_ms();
+        if let Err(error) = self.listeners.update(&self.epoll, &self.facts) {
+            self.repeats.warn(now_ms, &format!("Can't go on listening: {error}"));
+        }
+        self.drained_ms = None;
+        self.work_on_all(|ports, key| match &mut ports.connections[key] {
+            Connection::Arriving(arrival) => Ok(!ports.facts.is_idle(arrival.since_ms, now_ms)),
+            // A client that has given up may have sent its commands again on another connection.
+            Connection::Waiting(socket, ..) => Ok(!socket.has_peer_closed() && ports.dispatch(key, now_ms)?),
+            Connection::Forwarded(pipe) if pipe.opening.is_some_and(|opening| opening.until_ms <= now_ms) => {
+                ports.end_pipe(key, ErrorKind::TimedOut.into())
+            }
+            Connection::Forwarded(pipe) => {
+                if matches!(ports.facts.route, Route::Member(id, _) if id == pipe.primary) && pipe.closes_ms.is_none() {
+                    return Ok(true);
+                }
+                let closes_ms = *pipe.closes_ms.get_or_insert(now_ms + DRAIN_MS);
+                if closes_ms <= now_ms {
+                    return Ok(false);
+                }
+                ports.drained_ms = ports.drained_ms.into_iter().chain([closes_ms]).min();
+                pipe.watch(&ports.epoll, |side| token(key, side)).map(|()| true)
+            }
+            Connection::Sentinel(client) => {
+                Ok(client.session.subscriptions_count() > 0 || !ports.facts.is_idle(client.active_ms, now_ms))
+            }
+        });
+    }
+
+    // ---- connections -------------------------------------------------------------------------------------------------
+
+    fn accept(&mut self, token: u64) {
+        for _ in 0..ACCEPTS_MAX {
+            match self.listeners.accept(&self.epoll, token) {
+                // A client that cannot be set up has gone already.
+                Ok(Some((stream, peer, is_sentinel))) => _ = self.add(stream, peer, is_sentinel),
+                Ok(None) => return,
+                Err(error) => {
+                    self.repeats.warn(now_ms(), &format!("Accepting client connection: {error}"));
+                    return;
+                }
+            }
+        }
+    }
+
+    fn add(&mut self, stream: TcpStream, peer: SocketAddr, is_sentinel: bool) -> io::Result<()> {
+        stream.set_nonblocking(true)?;
+        tcp::set_options(&stream, self.facts.keepalive_s)?;
+        let mut socket = Watched::new(stream);
+        if self.connections.len() + self.first.shared.admitting_count.load(Relaxed) >= self.facts.clients_max {
+            self.first.shared.rejected_count.fetch_add(1, Relaxed);
+            return socket.send(admission::TOO_MANY.as_bytes());
+        }
+        socket.watch(&self.epoll, token(self.connections.vacant_key(), Side::Client), true)?;
+        self.last_id += 1;
+        self.connections.insert(match is_sentinel {
+            true => Connection::Sentinel(Box::new(SentinelClient::new(socket, self.last_id, peer, now_ms()))),
+            false => Connection::Arriving(Arrival::new(socket, peer, now_ms())),
+        });
+        Ok(())
+    }
+
+    /// Handles what the epoll has reported. That may be about an earlier connection with this key, which does no harm.
+    /// Returns false if the connection must be closed.
+    fn handle(&mut self, key: usize, side: Side, ready: EpollFlags) -> io::Result<bool> {
+        match &mut self.connections[key] {
+            Connection::Forwarded(pipe) => match pipe.pump(side, ready, &mut self.buffer) {
+                Ok(goes_on) => pipe.watch(&self.epoll, |side| token(key, side)).map(|()| goes_on),
+                Err(error) => self.end_pipe(key, error),
+            },
+            Connection::Sentinel(client) => {
+                client.active_ms = now_ms();
+                if client.serve(&self.facts, &mut self.buffer)? {
+                    self.first.ask(Request::FailOver(client.session.id));
+                }
+                if std::mem::take(&mut client.session.has_failed_login) {
+                    let line = format!("A login from {} on group-sentinel-port has failed", client.peer.ip());
+                    self.repeats.warn(client.active_ms, &line);
+                }
+                client
+                    .socket
+                    .watch(&self.epoll, token(key, Side::Client), client.wants_input())
+                    .map(|()| !client.has_ended())
+            }
+            Connection::Arriving(arrival) => {
+                let Some(origin) = arrival.identify(&self.facts)? else { return Ok(true) };
+                arrival.socket.watch(&self.epoll, 0, false)?;
+                let now_ms = now_ms();
+                let until_ms = self.deadline_ms(now_ms);
+                let socket = self.take_socket(key);
+                let key = self.connections.insert(Connection::Waiting(socket, origin, until_ms));
+                Ok(self.facts.takes(origin.is_tls) && self.dispatch(key, now_ms)?)
+            }
+            Connection::Waiting(..) => Ok(true),
+        }
+    }
+
+    /// Sends a waiting client where the route leads. Returns false if it must be closed.
+    fn dispatch(&mut self, key: usize, now_ms: u64) -> io::Result<bool> {
+        let Connection::Waiting(_, origin, until_ms) = self.connections[key] else { return Ok(true) };
+        let route = self.facts.route;
+        match route {
+            Route::Here => {
+                let stream = self.take_socket(key).stream;
+                let local = stream.local_addr()?;
+                self.first.shared.admitting_count.fetch_add(1, Relaxed);
+                self.first.ask(Request::Admit(Accepted {
+                    descriptor: OwnedFd::from(stream).into(),
+                    peer: Endpoint::Tcp(SocketAddr::new(origin.address.ip(), origin.address.port())),
+                    local: Endpoint::Tcp(SocketAddr::new(local.ip(), local.port())),
+                    id: 0,
+                    port_of: None,
+                    is_tls: origin.is_tls,
+                    refusal: None,
+                }));
+                Ok(true)
+            }
+            Route::Member(..) if origin.is_forwarded => Ok(false),
+            Route::Member(id, Some(address)) => {
+                let mut client = self.take_socket(key);
+                let opening = Opening { address, origin, until_ms: self.deadline_ms(now_ms) };
+                let mut pipe = match opening.connect(id, &self.facts) {
+                    Ok(primary) => Pipe::new([client, primary], id, opening),
+                    Err(error) => return Ok(self.give_up(&mut client, opening, &error)),
+                };
+                let entry = self.connections.vacant_entry();
+                pipe.watch(&self.epoll, |side| token(entry.key(), side))?;
+                entry.insert(Connection::Forwarded(pipe));
+                Ok(true)
+            }
+            _ if now_ms < until_ms && self.facts.status.progress != GroupProgress::NoMajority => Ok(true),
+            Route::Member(_, None) | Route::Nowhere => {
+                self.take_socket(key).refuse(origin.is_tls, NO_PRIMARY, &mut self.buffer);
+                Ok(false)
+            }
+        }
+    }
+
+    /// Until when a client waits for a primary, or for the connection to it.
+    fn deadline_ms(&self, now_ms: u64) -> u64 {
+        now_ms + self.facts.status.node_timeout_ms + WAIT_MARGIN_MS
+    }
+
+    /// Closes a pipe that is broken. Its client is told if the primary was never reached.
+    fn end_pipe(&mut self, key: usize, error: io::Error) -> io::Result<bool> {
+        match self.connections.remove(key) {
+            Connection::Forwarded(pipe @ Pipe { opening: Some(opening), .. }) => {
+                Ok(self.give_up(&mut pipe.into_client(), opening, &error))
+            }
+            _ => Err(error),
+        }
+    }
+
+    /// Tells the log and the client that the primary cannot be reached. Returns false, since the client must be closed.
+    fn give_up(&mut self, client: &mut Watched, opening: Opening, error: &io::Error) -> bool {
+        self.repeats.warn(now_ms(), &format!("Can't pass a client on to the master at {}: {error}", opening.address));
+        client.refuse(opening.origin.is_tls, UNREACHABLE, &mut self.buffer);
+        false
+    }
+
+    /// Removes a client of `group-port` that goes nowhere yet. The next connection that is added gets its key.
+    fn take_socket(&mut self, key: usize) -> Watched {
+        match self.connections.remove(key) {
+            Connection::Arriving(Arrival { socket, .. }) | Connection::Waiting(socket, ..) => socket,
+            Connection::Forwarded(_) | Connection::Sentinel(_) => unreachable!("the callers have seen its state"),
+        }
+    }
+}
+
+fn token(key: usize, side: Side) -> u64 {
+    2 * key as u64 + side as u64
+}
+
+fn now_ms() -> u64 {
+    monotonic_us() / 1000
+}

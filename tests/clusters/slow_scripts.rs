@@ -72,6 +72,27 @@ fn follow(replica: &Node, primary: &Node) {
 }
 
 #[test]
+fn a_transaction_that_has_written_goes_on_when_its_replica_is_gone() {
+    simulate(3, |seed| {
+        let [primary, replica] = pair(seed);
+        follow(&replica, &primary);
+        replica.wait_for_data_of(&primary);
+        primary.must("CONFIG SET min-replicas-to-write 1");
+        wait_until("the replica counts", || primary.ask("SET {b2}0 0") == "+OK");
+        linux::preempt_busy_threads();
+        linux::set_reading_time(Duration::from_micros(5));
+        let (mut runner, script) = (primary.client(), format!("{SPIN} return redis.call('INCR', KEYS[1])"));
+        let script = format!("EVAL \"{script}\" 1 {{b2}}2 300");
+        runner.check(&[("MULTI", "+OK"), ("INCR {b2}1", "+QUEUED"), (&script, "+QUEUED")]);
+        runner.send(&["EXEC"]).unwrap();
+        wait_until_busy(&primary);
+        replica.kill();
+        assert_eq!(runner.receive().unwrap(), "[:1, :1]");
+        assert!(primary.refuses("SET {b2}0 1", "NOREPLICAS"));
+    });
+}
+
+#[test]
 fn only_shutdown_nosave_ends_it_and_keeps_none_of_it() {
     simulate(12, |seed| {
         let [primary, replica] = pair(seed);

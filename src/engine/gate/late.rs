@@ -81,7 +81,10 @@ pub fn judge_transaction(core: &Core, exec: &Exec, has_begun: bool) -> Result<bo
     if !has_begun && let Some(redirection) = redirection(core, asked, &exec.caller) {
         return Err(redirection);
     }
-    let refusal = if has_begun { rules::data_refusal(core, asked) } else { refusal(core, asked, &exec.caller) };
+    let refusal = match has_begun {
+        true => rules::data_refusal(core, asked),
+        false => refusal(core, asked, &exec.caller).or_else(|| rules::scripted_transaction_refusal(core, asked)),
+    };
     refusal.map_or(Ok(is_slot_open), |error| Err(transactions::discarded(&error)))
 }
 

@@ -113,6 +113,13 @@ pub(super) fn data_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError
     fence_refusal(core, asked).or_else(|| role_refusal(core, asked)).or_else(|| loading_refusal(core, asked))
 }
 
+/// Returns why an accepted transaction with a script must not begin. The script asks these rules again when it writes,
+/// so it would fail while the other writes of the transaction succeed.
+pub(super) fn scripted_transaction_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    let has_script = asked.queue.iter().any(|queued| queued.command.spec().runs_script());
+    has_script.then(|| disk_refusal(core, asked).or_else(|| replicas_refusal(core, asked))).flatten()
+}
+
 /// Whether this is a member of a failover group that is neither its confirmed primary nor a replica.
 #[inline]
 fn is_fenced(core: &Core) -> bool {
@@ -186,10 +193,13 @@ pub(super) fn busy_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError
         .then(|| core.busy_error())
 }
 
-/// Why a script must not begin to write. Redis checks the role first here.
-pub fn script_write_refusal(core: &Core) -> Option<CommandError> {
+/// Why a script must not begin to write. Redis checks the role first here. A script that `follows_writes` of its
+/// transaction is not refused for the disk or the replicas: that would leave half of the transaction.
+pub fn script_write_refusal(core: &Core, follows_writes: bool) -> Option<CommandError> {
     let of_role = is_read_only(core).then_some(CommandError::ReadOnly).or(is_fenced(core).then_some(FENCED_WRITE));
-    of_role.or_else(|| core.disk.refusal.as_ref().map(disk_error))
+    let of_disk = || core.disk.refusal.as_ref().map(disk_error);
+    let of_copies = || of_disk().or_else(|| lacks_replicas(core).then_some(CommandError::NoReplicas));
+    of_role.or_else(|| if follows_writes { None } else { of_copies() })
 }
 
 /// Whether fewer replicas are up to date than `min-replicas-to-write` requires.

@@ -283,8 +283,7 @@ impl Run {
         if !spec.flags.has(Flags::WRITE) || self.has_written || core.obeys() {
             return Ok(());
         }
-        let lacks_replicas = || rules::lacks_replicas(core).then_some(CommandError::NoReplicas);
-        let refusal = rules::script_write_refusal(core).or_else(lacks_replicas);
+        let refusal = rules::script_write_refusal(core, self.follows_writes);
         refusal.map_or(Ok(()), |error| Err(format!("-{}", error.text())))
     }
 
@@ -367,14 +366,13 @@ fn judge(core: &Core, order: &Order<'_>, lacks_memory: bool) -> Result<(), Comma
         return Err(rules::STALE);
     }
     if !flags.has(FunctionFlags::NO_WRITES) {
-        if let Some(error) = rules::script_write_refusal(core).filter(|_| !core.obeys()) {
-            return Err(error);
-        }
-        if order.reads_only {
+        let refusal = rules::script_write_refusal(core, core.scripting.follows_writes).filter(|_| !core.obeys());
+        // Redis names the misuse of a read-only command before missing replicas, and after all other reasons.
+        if order.reads_only && matches!(refusal, None | Some(CommandError::NoReplicas)) {
             return text("ERR Can not execute a script with write flag using *_ro command.");
         }
-        if rules::lacks_replicas(core) {
-            return Err(CommandError::NoReplicas);
+        if let Some(error) = refusal {
+            return Err(error);
         }
         if lacks_memory && !flags.has(FunctionFlags::ALLOW_OOM) {
             return Err(CommandError::OutOfMemory);

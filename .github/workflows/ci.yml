@@ -36,7 +36,7 @@ jobs:
         run: pipx install actionlint-py
       - name: The compose files make sense
         run: |
-          for file in docker-compose.yml conf/compose/scale.yml conf/compose/nat.yml; do docker compose -f "$file" config --quiet; done
+          for file in docker-compose.yml conf/compose/{group,scale,nat}.yml; do docker compose -f "$file" config --quiet; done
       - name: Format, lints and all tests
         run: .ci/run
 

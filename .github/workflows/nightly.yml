@@ -46,6 +46,13 @@ jobs:
         run: |
           export SLOTCORE_SIM_FIRST=$((GITHUB_RUN_NUMBER * SLOTCORE_SIM_SEEDS))
           cargo test --test clusters seeds::random_sync -- --exact --nocapture
+      - name: New seeds of group lives
+        if: ${{ !cancelled() }}
+        env:
+          SLOTCORE_SIM_SEEDS: 5000
+        run: |
+          export SLOTCORE_SIM_FIRST=$((GITHUB_RUN_NUMBER * SLOTCORE_SIM_SEEDS))
+          cargo test --test clusters seeds::random_group -- --exact --nocapture
       - name: The model of the protocol
         if: ${{ !cancelled() }}
         run: sudo apt-get update -q && sudo apt-get install -q -y spin && tools/model

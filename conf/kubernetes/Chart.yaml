@@ -1,6 +1,6 @@
 apiVersion: v2
 name: slotcore
-description: A slotcore cluster, or a primary with replicas behind Redis Sentinel and HAProxy
+description: A slotcore cluster, a failover group, or a primary with replicas behind Redis Sentinel and HAProxy
 type: application
 # Both are the version of Cargo.toml. tools/kubernetes-manifests checks that.
 version: 0.1.0

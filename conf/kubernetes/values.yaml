@@ -1,15 +1,16 @@
 # docs/kubernetes.md describes the chart. values.schema.json checks these values.
 
 # cluster: Redis Cluster, for cluster clients.
+# group: one primary with replicas that fail over by themselves, behind one address for any client.
 # sentinel: one primary with replicas, three Sentinels, and HAProxy as the one address for any client.
 # A release cannot change its mode.
 mode: cluster
 
 # The number of primaries, at least 3. Cluster mode only.
 shards: 3
-# Replicas of each primary. Sentinel mode has one primary, and needs at least one replica.
+# Replicas of each primary. The other modes have one primary. A group has at least two replicas, and Sentinel mode one.
 replicasPerShard: 1
-# sync: a failover loses no acknowledged write, and each write takes one more round trip. Cluster mode only.
+# sync: a failover loses no acknowledged write, and each write takes one more round trip. Not in Sentinel mode.
 replicationMode: async
 
 # Build it with tools/docker/Dockerfile, and push it to your registry.
@@ -141,6 +142,12 @@ backup:
   resources:
     requests: { cpu: 100m, memory: 128Mi }
     limits: { memory: 1Gi }
+
+# Group mode only.
+group:
+  # The name by which Sentinel's clients ask for the primary. Empty: NAMESPACE.RELEASE, such as default.slotcore.
+  # Releases that share a network should have different names. It cannot change later.
+  name: ""
 
 # Sentinel mode only.
 sentinel:

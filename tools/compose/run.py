@@ -14,9 +14,11 @@ import sys
 import tempfile
 import time
 import traceback
+import types
 
 import clients
 import fixed
+import group
 import image
 import scaled
 from engine import Failed, docker
@@ -95,6 +97,13 @@ def test_nat(prefix, plan):
         say(line)
 
 
+def test_group(prefix, _plan):
+    ports = free_ports(3)
+    compose = group.project_of(os.environ["ROOT"], f"{prefix}-group", variables(), ports)
+    for line in scaled.kept(types.SimpleNamespace(compose=compose), group.check(compose, ports), say):
+        say(line)
+
+
 class Plan:
     """How much of each part is to be done."""
 
@@ -102,7 +111,7 @@ class Plan:
         self.rounds, self.drills, self.is_short = rounds, drills, is_short
 
 
-PARTS = {"image": test_image, "fixed": test_fixed, "scale": test_scale, "nat": test_nat}
+PARTS = {"image": test_image, "fixed": test_fixed, "scale": test_scale, "nat": test_nat, "group": test_group}
 
 
 def main():

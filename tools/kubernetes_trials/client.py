@@ -9,6 +9,7 @@ one line of JSON: `start` starts the writers, `stop` stops them, and `verify` re
 
 import binascii
 import collections
+import functools
 import http.client
 import json
 import os
@@ -79,12 +80,18 @@ def slot_of(key: str) -> int:
     return binascii.crc_hqx(key[1 : key.index("}")].encode(), 0) % SLOTS_COUNT
 
 
+@functools.cache
+def address_of(service: str) -> str:
+    """A Service keeps its address, so the client needs DNS only once."""
+    return str(socket.getaddrinfo(service, None)[0][4][0])
+
+
 class Client:
     """Knows one address. In cluster mode it asks there for the slots, at first and after each error."""
 
     def __init__(self) -> None:
         host, port, mode, *folder = sys.argv[1:]
-        self.entry: Address = (host, int(port))
+        self.entry: Address = (address_of(host), int(port))
         self.is_cluster = mode == "cluster"
         self.tls = None
         if folder:

@@ -117,6 +117,9 @@ class Release:
         replicas_count: int = self.values.get("replicasPerShard", 1)
         if self.mode == "sentinel":
             return self.call(f"{NAME}-0", "-h", NAME, "info", "replication").count("state=online") == replicas_count
+        if self.mode == "group":
+            info, count = self.call(f"{NAME}-0", "-h", NAME, "info", "group").split(), len(self.pods())
+            return {f"group_voters:{count}", f"group_voters_up:{count}", f"group_candidates:{count - 1}"} <= set(info)
         check = self.kubectl("exec", f"{NAME}-0", "--", "slotcore", "cluster", "check", "127.0.0.1:6379", "--json")
         nodes, shards = json.loads(check)["nodes"], self.values.get("shards", 3)
         shape = [(node["slots_count"], node["replicas_count"]) for node in nodes if node["role"] == "primary"]

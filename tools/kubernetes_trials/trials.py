@@ -8,9 +8,10 @@ from collections.abc import Callable
 from http import HTTPStatus
 from typing import Any
 
-from .release import NAME, Failure, Release, wait_until
+from .release import NAME, Failure, Release, run, wait_until
 
 DASHBOARD = f"{NAME}-dashboard"
+DNS_OUTAGE_S = 60
 
 
 @dataclasses.dataclass(frozen=True)
@@ -24,6 +25,8 @@ class Trial:
     # Replication is asynchronous, so a primary that is killed may take each writer's last write with it.
     may_lose_last_writes: bool = False
     has_writers: bool = True
+    # It concerns the whole Kubernetes cluster, and runs only with --stop-dns.
+    stops_dns: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -101,7 +104,7 @@ def lose_primary(release: Release) -> None:
 
 
 def return_stale_primary(release: Release) -> None:
-    """The old primary goes on in its old role until the Sentinels correct it. Writes to it would be lost."""
+    """The old primary goes on in its old role until it is corrected. Writes to it would be lost."""
     pod, pid = freeze_primary(release)
     time.sleep(3)
     release.shell(pod, f"kill -CONT {pid}")
@@ -119,6 +122,22 @@ def stop_all(release: Release) -> None:
     release.kubectl("delete", "pods", "-l", f"app.kubernetes.io/instance={NAME}")
     release.settle()
     expect({pod["status"]["podIP"] for pod in release.pods().values()} != before, "the pods have new addresses")
+
+
+def stop_dns(release: Release) -> None:
+    """DNS is silent for a minute, and meanwhile the primary is lost."""
+    stop, start = release.options.stop_dns
+    began = time.monotonic()
+    run("sh", "-c", stop)
+    try:
+        lookup = f"timeout 2 getent hosts {NAME}-nodes || echo silent"
+        wait_until("DNS is silent", lambda: "silent" in release.shell(f"{NAME}-0", lookup))
+        time.sleep(DNS_OUTAGE_S / 3)
+        lose_primary(release)
+        time.sleep(max(0, began + DNS_OUTAGE_S - time.monotonic()))
+        expect("silent" in release.shell(f"{NAME}-0", lookup), "DNS has stayed silent")
+    finally:
+        run("sh", "-c", start)
 
 
 def shrink_in_vain(release: Release) -> None:
@@ -263,6 +282,34 @@ SUITES = {
             Trial("node ports and zones", announce_node_ports, is_seamless=True),
             BACKUP,
             Trial("a scale-down fails, and is undone", shrink_in_vain),
+        ],
+    ),
+    "group": Suite(
+        "group",
+        has_tls=False,
+        values={"replicationMode": "sync"},
+        trials=[
+            Trial("rolling restart", restart),
+            Trial("a primary's pod is deleted", delete_primary),
+            Trial("a primary is killed, and restarts at once", crash_primary),
+            Trial("a primary is killed, and stays away", lose_primary),
+            Trial("a replaced primary returns", return_stale_primary),
+            Trial("a primary restarts without its files", empty_primary),
+            Trial("DNS stops, and a primary is lost", stop_dns, stops_dns=True),
+            ALL_STOPPED,
+            Trial("scale from 3 to 5", resize(replicasPerShard=4), is_seamless=True),
+            Trial("scale from 5 to 3", resize(replicasPerShard=2)),
+        ],
+    ),
+    "group-tls": Suite(
+        "group",
+        has_tls=True,
+        values={"auth": AWKWARD_PASSWORD},
+        trials=[
+            Trial("change of configuration", change_configuration),
+            Trial("the dashboard and its names", open_dashboard, is_seamless=True),
+            KILLED,
+            BACKUP,
         ],
     ),
     "sentinel": Suite(

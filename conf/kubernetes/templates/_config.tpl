@@ -28,13 +28,22 @@ maxmemory {{ div (mul (include "slotcore.bytes" $limit) .Values.maxmemoryPercent
 tls-replication yes
 tls-auto-reload-interval 60
 {{- end }}
+{{- if ne .Values.mode "sentinel" }}
 {{- if eq .Values.mode "cluster" }}
 cluster-enabled yes
+{{- end }}
 cluster-node-timeout {{ int .Values.failureTimeoutMilliseconds }}
+{{- if eq .Values.mode "group" }}
+group-name {{ include "slotcore.groupName" . }}
+group-members dns:{{ include "slotcore.name" . }}-nodes
+group-port 6380
+group-sentinel-port 26379
+{{- else }}
 cluster-discovery dns:{{ include "slotcore.name" . }}-nodes
 cluster-discovery-replicas {{ int .Values.replicasPerShard }}
 cluster-discovery-resize yes
 shutdown-on-sigterm failover
+{{- end }}
 {{- if eq (toString .Values.replicationMode) "sync" }}
 replication-mode sync
 {{- end }}

@@ -8,7 +8,12 @@
 {{- end }}
 
 {{- define "slotcore.nodesCount" -}}
-{{- mul (ternary .Values.shards 1 (eq .Values.mode "cluster")) (add1 .Values.replicasPerShard) -}}
+{{- $count := mul (ternary .Values.shards 1 (eq .Values.mode "cluster")) (add1 .Values.replicasPerShard) -}}
+{{- max $count (ternary 3 1 (eq .Values.mode "group")) -}}
+{{- end }}
+
+{{- define "slotcore.groupName" -}}
+{{- (.Values.group).name | default (printf "%s.%s" .Release.Namespace (include "slotcore.name" .)) -}}
 {{- end }}
 
 {{- define "slotcore.image" -}}

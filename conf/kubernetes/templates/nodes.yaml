@@ -1,9 +1,11 @@
 {{- $name := include "slotcore.name" . }}
 {{- $node := list . "node" }}
 {{- $isCluster := eq .Values.mode "cluster" }}
+{{- $isGroup := eq .Values.mode "group" }}
+{{- $isSentinel := eq .Values.mode "sentinel" }}
 {{- $config := include "slotcore.config" . | trim }}
 {{- $files := ternary (list . "cluster-node.sh") (list . "common.sh" "sentinel-node.sh" "sentinel-hand-over.sh") $isCluster }}
-{{- $scripts := include "slotcore.scripts" $files | trim -}}
+{{- $scripts := include "slotcore.scripts" (ternary (list .) $files $isGroup) | trim -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -12,7 +14,7 @@ data:
   {{- dict "slotcore.conf" (printf "%s\n" $config) | toYaml | nindent 2 }}
   {{- if $isCluster }}
   zones: "{{ range $host, $zone := .Values.zones.ofHosts }}{{ $host }} {{ $zone }}\n{{ end }}"
-  {{- else }}
+  {{- else if $isSentinel }}
   nodes-count: {{ include "slotcore.nodesCount" . | quote }}
   {{- end }}
   {{- $scripts | nindent 2 }}
@@ -24,6 +26,9 @@ metadata:
   annotations:
     slotcore/mode: {{ .Values.mode }}
     slotcore/replicas-per-shard: {{ int .Values.replicasPerShard | quote }}
+    {{- if $isGroup }}
+    slotcore/group-name: {{ include "slotcore.groupName" . | quote }}
+    {{- end }}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ include "slotcore.nodesCount" . }}
@@ -46,7 +51,11 @@ spec:
         - name: node
           image: {{ include "slotcore.image" . | quote }}
           {{- include "slotcore.containerFields" . | nindent 10 }}
+          {{- if $isGroup }}
+          command: [slotcore, /etc/slotcore/slotcore.conf]
+          {{- else }}
           command: [sh, /etc/slotcore/{{ .Values.mode }}-node.sh]
+          {{- end }}
           env:
             {{- include "slotcore.env" . | nindent 12 }}
             {{- if .Values.auth.enabled }}
@@ -60,7 +69,7 @@ spec:
             {{- if $isCluster }}
             - { name: HOST_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
             - { name: ZONE, valueFrom: { fieldRef: { fieldPath: "metadata.labels['{{ .Values.zones.podLabel }}']" } } }
-            {{- else }}
+            {{- else if $isSentinel }}
             {{- include "slotcore.sentinelEnv" . | nindent 12 }}
             {{- end }}
             {{- if .Values.external.enabled }}
@@ -73,11 +82,15 @@ spec:
             {{- end }}
           ports:
             - { name: client, containerPort: 6379 }
-            {{- if $isCluster }}
+            {{- if not $isSentinel }}
             - { name: bus, containerPort: 16379 }
             {{- end }}
+            {{- if $isGroup }}
+            - { name: primary, containerPort: 6380 }
+            - { name: sentinel, containerPort: 26379 }
+            {{- end }}
             - { name: metrics, containerPort: 9121 }
-          {{- if not $isCluster }}
+          {{- if $isSentinel }}
           # The start script may wait for the Sentinels or for a failover. A restart would not help.
           startupProbe:
             httpGet: { path: /livez, port: metrics }
@@ -100,6 +113,9 @@ spec:
                 {{- if $isCluster }}
                 # Gives the node's slots away if the StatefulSet shrinks. Otherwise SIGTERM makes a primary hand over.
                 command: [slotcore, leave, --statefulset, {{ $name }}, --timeout, {{ int .Values.leaveTimeoutSeconds | quote }}]
+                {{- else if $isGroup }}
+                # The Service stops sending new clients here meanwhile. Then SIGTERM makes a primary hand over.
+                command: [sleep, "2"]
                 {{- else }}
                 command: [sh, /etc/slotcore/sentinel-hand-over.sh]
                 {{- end }}

@@ -1,4 +1,3 @@
-{{- $isCluster := eq .Values.mode "cluster" -}}
 # The address for clients.
 apiVersion: v1
 kind: Service
@@ -11,9 +10,14 @@ metadata:
 spec:
   type: {{ .Values.service.type }}
   selector:
-    {{- include "slotcore.selector" (list . (ternary "node" "proxy" $isCluster)) | nindent 4 }}
+    {{- include "slotcore.selector" (list . (ternary "proxy" "node" (eq .Values.mode "sentinel"))) | nindent 4 }}
   ports:
+    {{- if eq .Values.mode "group" }}
+    - { name: client, port: 6379, targetPort: primary }
+    - { name: sentinel, port: 26379, targetPort: sentinel }
+    {{- else }}
     - { name: client, port: 6379, targetPort: client }
+    {{- end }}
 ---
 # The addresses of all nodes, ready or not: for discovery, and for Prometheus.
 apiVersion: v1

@@ -135,7 +135,7 @@ fn the_nodes_conf_of_format_8_opens_whole() {
     assert_eq!(["group_voters", "group_epoch"].map(|name| client.info(name).expect("a field")), ["3", "1025"]);
     assert!(client.info("member0").is_some_and(|own| own.contains(&"a".repeat(40)) && own.contains("role=primary")));
     check(&mut client, &[("FAILOVER TAKEOVER ACCEPT-DATA-LOSS", "+OK")]);
-    assert!(holds_within(Duration::from_secs(20), || client.line("DBSIZE").to_string() == ":3"));
+    assert!(holds_within(Duration::from_secs(20), || server.connect().line("DBSIZE").to_string() == ":3"));
     drop(server);
     fs::remove_dir_all(&dir).expect("the folder can be removed");
 }

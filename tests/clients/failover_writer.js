@@ -20,7 +20,7 @@ const ignore = () => {};
 
 function writer() {
   if (library === "ioredis") {
-    const redis = new Redis({ ...connection, failoverDetector: true }).on("error", ignore);
+    const redis = new Redis(connection).on("error", ignore);
     return (number) => redis.sadd("ioredis", number);
   }
   const stalls = { lockDuration: 1000, stalledInterval: 500, maxStalledCount: 100, runRetryDelay: PAUSE_MS };

@@ -139,7 +139,9 @@ fn a_primary_without_a_majority_closes_its_clients_and_serves_nothing() {
             }
             assert!(primary.refuses("SET a 2", "READONLY") && primary.refuses("FLUSHALL", "READONLY"));
             assert!(primary.refuses("GET a", "MASTERDOWN") && primary.refuses("EVAL \"return 1\" 0", "MASTERDOWN"));
-            assert!(primary.refuses("PUBLISH channel a", "READONLY"));
+            let mut client = primary.client();
+            assert!(client.ask("PUBLISH channel a").to_string().starts_with("-READONLY"));
+            assert_closed(client);
             wait_until("group-port refuses connections", || primary.client_at(GROUP_PORT, LIMIT).is_err());
             assert_eq!(sentinel(primary).ask(&format!("SENTINEL GET-MASTER-ADDR-BY-NAME {NAME}")), Value::NullArray);
             assert!(

@@ -261,6 +261,9 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         };
     }
     if let Some(error) = rules::refusal(core, asked, || listening_refusal(client, spec)) {
+        if rules::ends_connection(core, &error) {
+            core.effects.push(Effect::Close { index, reason: CloseReason::AfterReply });
+        }
         return Verdict::Refused { error, command: Some(command) };
     }
     if core.pause.until(core.clock.unix()).is_some() && is_held_by_pause(core, client, spec, args) {

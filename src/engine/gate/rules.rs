@@ -4,6 +4,7 @@
 //! protect the data, if the state may have changed since. `routing` has the rules for slots.
 
 use crate::base::verdict::Reason;
+use crate::cluster::view::GroupRole;
 use crate::engine::client::RoutingOptions;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
@@ -124,6 +125,12 @@ pub(super) fn scripted_transaction_refusal(core: &Core, asked: Asked<'_>) -> Opt
 #[inline]
 fn is_fenced(core: &Core) -> bool {
     !core.cluster.ok && !core.cluster.enabled
+}
+
+/// Whether a client is closed after this refusal. Some libraries look for a group's primary only when they reconnect.
+#[cold]
+pub(super) fn ends_connection(core: &Core, refusal: &CommandError) -> bool {
+    core.cluster.group == GroupRole::Fenced && [FENCED_WRITE, FENCED_READ].contains(refusal)
 }
 
 /// Keeps clients from data that may be outdated, or absent. Loading has an error of its own.

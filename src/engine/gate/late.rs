@@ -38,7 +38,9 @@ pub fn judge_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
     let is_slot_open = route(core, slot_of_keys(spec, call.slot), Standing::of_call(&call.caller, spec, &call.args))?;
     // The keys of a transaction in pieces have been judged together.
     let is_piece = call.caller.must_not_wait && core.pause.is_at_barrier;
-    let refusal = redirection(core, asked, &call.caller).or_else(|| refusal(core, asked, &call.caller));
+    let of_fence = || rules::fence_refusal(core, asked).filter(|_| !is_piece);
+    let refusal =
+        redirection(core, asked, &call.caller).or_else(of_fence).or_else(|| refusal(core, asked, &call.caller));
     refusal.map_or(Ok(is_slot_open && !is_piece), Err)
 }
 
@@ -83,7 +85,9 @@ pub fn judge_transaction(core: &Core, exec: &Exec, has_begun: bool) -> Result<bo
     }
     let refusal = match has_begun {
         true => rules::data_refusal(core, asked),
-        false => refusal(core, asked, &exec.caller).or_else(|| rules::scripted_transaction_refusal(core, asked)),
+        false => rules::fence_refusal(core, asked)
+            .or_else(|| refusal(core, asked, &exec.caller))
+            .or_else(|| rules::scripted_transaction_refusal(core, asked)),
     };
     refusal.map_or(Ok(is_slot_open), |error| Err(transactions::discarded(&error)))
 }

@@ -111,7 +111,7 @@ pub(in crate::engine) fn redirection(core: &Core, asked: Asked<'_>, client: Rout
 /// Returns the first reason why an accepted request must not touch the data any more. The other rules only decide
 /// whether the node takes new work: Redis would have run the request before their state changed.
 pub(super) fn data_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
-    fence_refusal(core, asked).or_else(|| role_refusal(core, asked)).or_else(|| loading_refusal(core, asked))
+    role_refusal(core, asked).or_else(|| loading_refusal(core, asked))
 }
 
 /// Returns why an accepted transaction with a script must not begin. The script asks these rules again when it writes,
@@ -134,8 +134,10 @@ pub(super) fn ends_connection(core: &Core, refusal: &CommandError) -> bool {
 }
 
 /// Keeps clients from data that may be outdated, or absent. Loading has an error of its own.
+///
+/// It must not stop a request of which a part has run. The node may be confirmed again, and keep that part.
 #[inline]
-fn fence_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+pub(super) fn fence_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     if !is_fenced(core) || core.hides_data() {
         return None;
     }
@@ -201,12 +203,14 @@ pub(super) fn busy_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError
 }
 
 /// Why a script must not begin to write. Redis checks the role first here. A script that `follows_writes` of its
-/// transaction is not refused for the disk or the replicas: that would leave half of the transaction.
+/// transaction is refused only for the role: any other refusal would leave half of the transaction.
 pub fn script_write_refusal(core: &Core, follows_writes: bool) -> Option<CommandError> {
-    let of_role = is_read_only(core).then_some(CommandError::ReadOnly).or(is_fenced(core).then_some(FENCED_WRITE));
-    let of_disk = || core.disk.refusal.as_ref().map(disk_error);
-    let of_copies = || of_disk().or_else(|| lacks_replicas(core).then_some(CommandError::NoReplicas));
-    of_role.or_else(|| if follows_writes { None } else { of_copies() })
+    match () {
+        () if is_read_only(core) => Some(CommandError::ReadOnly),
+        () if follows_writes => None,
+        () if is_fenced(core) => Some(FENCED_WRITE),
+        () => core.disk.refusal.as_ref().map(disk_error).or(lacks_replicas(core).then_some(CommandError::NoReplicas)),
+    }
 }
 
 /// Whether fewer replicas are up to date than `min-replicas-to-write` requires.

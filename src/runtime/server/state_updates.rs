@@ -123,8 +123,14 @@ impl CoreServer {
             let wants_primary = matches!(client.local, Endpoint::Tcp(own) if own.port() == self.core.config.group_port);
             !client.is_node() && (wants_primary || !is_operator)
         };
-        let reason =
-            |client: &Client| if client.may_be_blocked() { CloseReason::Killed } else { CloseReason::AfterReply };
+        // What still runs on a node that was replaced without a handover is lost, and may be refused on some cores only.
+        let is_replaced = self.core.cluster.group == GroupRole::Replica && !self.core.pause.holds_all_writes();
+        let is_running =
+            |client: &Client| self.connections.get(client.index).is_some_and(|own| own.pending.has_running());
+        let reason = |client: &Client| match client.may_be_blocked() || is_replaced && is_running(client) {
+            true => CloseReason::Killed,
+            false => CloseReason::AfterReply,
+        };
         let clients = self.core.clients.iter().map(|(_, client)| client).filter(|client| must_leave(client));
         for (index, reason) in clients.map(|client| (client.index, reason(client))).collect::<Vec<_>>() {
             self.close(index, reason);

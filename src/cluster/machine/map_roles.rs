@@ -95,7 +95,10 @@ impl Machine {
         match self.state.find(&shard.primary().node) {
             Some(NodeIndex::MYSELF) if self.state.myself().is_replica() => {
                 tracing::info!("Failover election won: I'm the new master.");
-                let epoch = self.won_epoch().unwrap_or(self.state.current_epoch.of_election());
+                // The old primary may have restarted and taken a later epoch while this node waited for the map.
+                let before = self.state.myself().primary.map(|primary| self.state.node(primary).config_epoch);
+                let won = self.won_epoch().filter(|won| before.is_none_or(|before| *won > before));
+                let epoch = won.unwrap_or(self.state.current_epoch.max(before.unwrap_or_default()).of_election());
                 self.state.current_epoch = self.state.current_epoch.max(epoch);
                 self.state.myself_mut().config_epoch = epoch;
                 self.replace_primary(now);

@@ -217,7 +217,9 @@ fn recover(stage: &Stage) -> bool {
         if settled.is_ok() || nodes.iter().any(|node| node.info("group_state") != "no-primary") {
             calm_since = linux::now();
         } else if linux::now() > calm_since + stage.plan.node_timeout() * PATIENCE_IN_NODE_TIMEOUTS {
-            let node = nodes.iter().find(|node| node.info("role") != "witness").expect("a member has data");
+            // A replacement that has never followed a primary has no data, and refuses the order.
+            let with_role = |role| nodes.iter().find(|node| node.info("role") == role);
+            let node = with_role("slave").or_else(|| with_role("master")).expect("a member has data");
             match stage.plan.has("sync") {
                 true => assert!(sync::member_with_data(stage, node).is_none(), "a member with its data does not lead"),
                 false => assert!(has_member_gone(stage), "no primary is elected although all members are there"),

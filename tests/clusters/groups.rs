@@ -165,9 +165,9 @@ fn the_commands_of_a_client_that_has_given_up_waiting_do_not_run() {
     on_three_members("", |group, primary, [replica, _]| {
         primary.kill();
         assert!(to_primary(&replica).ask("PING").to_string().starts_with("-MASTERDOWN This member cannot connect"));
-        // A primary that has restarted without its data answers, and does not serve.
         primary.start();
         group.wait_for_group();
+        // A new member that has not met its group knows no primary, so its clients wait.
         let fresh = group.start_node_with("");
         isolate(group, &fresh, true);
         to_primary(&fresh).send(&["INCR a"]).unwrap();
@@ -175,9 +175,7 @@ fn the_commands_of_a_client_that_has_given_up_waiting_do_not_run() {
         patient.send(&["INCR a"]).unwrap();
         sleep_ms(200);
         isolate(group, &fresh, false);
-        if !patient.receive().is_ok_and(|reply| reply == ":1") {
-            assert_eq!(group.wait_for_group().ask("INCR a"), ":1");
-        }
+        assert_eq!(patient.receive().unwrap(), ":1");
         assert_eq!(group.wait_for_group().ask("GET a"), "'1'");
     });
 }

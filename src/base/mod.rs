@@ -20,6 +20,7 @@ pub mod hyperloglog;
 pub mod leadership;
 pub mod long_double;
 pub mod member;
+pub mod murmur;
 pub mod number;
 pub mod random;
 pub mod repeats;

@@ -23,6 +23,8 @@ pub use self_test::self_test;
 
 use super::vectors::Vectors;
 
+use super::murmur::murmur64a;
+
 /// Bits of a hash that choose the register.
 const INDEX_BITS: u32 = 14;
 /// How many registers there are.
@@ -233,30 +235,10 @@ pub fn describe_runs(bytes: &[u8]) -> String {
 
 /// The register that an element's hash chooses, and its run: how many zeros come before the first one, and that one.
 fn place(element: &[u8]) -> (usize, u8) {
-    let hash = murmur(element, HASH_SEED);
+    let hash = murmur64a(element, HASH_SEED);
     // A one behind the last bit ends the longest run.
     let rest = hash >> INDEX_BITS | 1 << RUN_BITS;
     ((hash & (REGISTERS as u64 - 1)) as usize, rest.trailing_zeros() as u8 + 1)
-}
-
-/// MurmurHash64A by Austin Appleby, reading words as little endian.
-fn murmur(bytes: &[u8], seed: u64) -> u64 {
-    const MULTIPLIER: u64 = 0xc6a4_a793_5bd1_e995;
-    const SHIFT: u32 = 47;
-    let mut hash = seed ^ (bytes.len() as u64).wrapping_mul(MULTIPLIER);
-    let (words, rest) = bytes.as_chunks::<8>();
-    for word in words {
-        let mut word = u64::from_le_bytes(*word).wrapping_mul(MULTIPLIER);
-        word = (word ^ word >> SHIFT).wrapping_mul(MULTIPLIER);
-        hash = (hash ^ word).wrapping_mul(MULTIPLIER);
-    }
-    if !rest.is_empty() {
-        let mut last = [0; 8];
-        last[..rest.len()].copy_from_slice(rest);
-        hash = (hash ^ u64::from_le_bytes(last)).wrapping_mul(MULTIPLIER);
-    }
-    hash = (hash ^ hash >> SHIFT).wrapping_mul(MULTIPLIER);
-    hash ^ hash >> SHIFT
 }
 
 #[cfg(test)]

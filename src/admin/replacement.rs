@@ -1,7 +1,7 @@
 //! `check --for-replacement`: whether slotcore can take over from a running Redis or Valkey. Changes nothing.
 //!
 //! It looks at each node's version and modules, at the commands in its statistics, and at the type of every key of the
-//! primaries. The statistics do not tell which options a command had.
+//! primaries. Of each module type it reads one value, whose stored form may be newer than this release. The statistics do not tell which options a command had.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,14 @@ use super::monitor::Info;
 use super::monitor::text::printable;
 use super::output::{Output, count};
 use super::reply::Reply;
+use crate::config::{Config, RdbVersionCheck};
+use crate::keyspace::ValueKind;
+use crate::keyspace::modules::{ModuleKind, module_names};
+use crate::persistence::rdb::unsupported::{self, MODULE_RECORDS};
+use crate::persistence::rdb::{LoadLimits, payload};
 
 /// The newest releases whose files and replication stream are known, as major and minor version.
 const NEWEST_KNOWN: [(&str, (u64, u64)); 2] = [("Redis", (8, 8)), ("Valkey", (9, 1))];
-/// What TYPE answers for the values that a node can hold.
-const SUPPORTED_TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
 /// Modules that are part of their server.
 const BUILT_IN_MODULES: [&str; 2] = ["vectorset", "lua"];
 const SCAN_COUNT: &str = "1000";
@@ -78,12 +81,7 @@ fn check_node(client: &mut Client, commands: &[&str], report: &mut Report<'_>) -
     let remark = if is_known { "." } else { ", whose formats this release of slotcore does not know" };
     report.verdict(is_known, &format!("{name} runs {program} {}{remark}", printable(version.as_bytes())));
 
-    // A server that refuses MODULE shows its modules through their commands and types.
-    let modules = client.raw(&[b"MODULE", b"LIST"])?;
-    let modules = modules.items().iter().filter_map(|module| module.field("name")).map(|name| printable(name.bytes()));
-    for module in modules.filter(|module| !BUILT_IN_MODULES.contains(&module.as_str())) {
-        report.output.warning(&format!("{name} has loaded the module {module}; slotcore loads no modules"));
-    }
+    check_modules(client, report)?;
 
     let lacking = facts.called_commands().filter(|(command, _)| !commands.contains(command));
     let lacking: Vec<String> = lacking
@@ -104,6 +102,41 @@ fn check_node(client: &mut Client, commands: &[&str], report: &mut Report<'_>) -
         check_types(client, &facts, report)?;
     }
     Ok(())
+}
+
+/// Looks for data that modules keep beside the keys. A server that refuses MODULE shows its modules only through their
+/// commands and types.
+fn check_modules(client: &mut Client, report: &mut Report<'_>) -> Result<(), Trouble> {
+    let (name, modules) = (client.name().to_owned(), client.raw(&[b"MODULE", b"LIST"])?);
+    let modules = modules.items().iter().filter_map(|module| module.field("name")).map(|name| printable(name.bytes()));
+    let is_covered = |module: &str| BUILT_IN_MODULES.contains(&module) || module_names().contains(&module);
+    for module in modules.filter(|module| !is_covered(module)) {
+        let Some(record) = MODULE_RECORDS.iter().find(|record| record.module == module) else {
+            report.output.warning(&format!(
+                "{name} has loaded the module {module}; slotcore loads no modules, and refuses a snapshot in which one \
+                 has data beside its keys"
+            ));
+            continue;
+        };
+        let (noun, found_count) = (record.noun, client.ask(record.listing)?.items().len());
+        match found_count {
+            0 => report.verdict(true, &format!("{name} has loaded the module {module}, and has no {noun}.")),
+            _ => report.verdict(false, &format!("{name} has {noun} ({found_count}), which slotcore does not support")),
+        }
+    }
+    Ok(())
+}
+
+/// Why the value of a key cannot be loaded, if it cannot.
+fn fault_of_value(client: &mut Client, key: &[u8]) -> Result<Option<String>, Trouble> {
+    let reply = client.raw(&[b"DUMP", key])?;
+    let reply = client.accepted("DUMP", reply)?;
+    // The key may have gone.
+    let Some((&kind, value)) = reply.bytes().split_first() else { return Ok(None) };
+    let sealed = payload::open_with(reply.bytes(), false, RdbVersionCheck::Relaxed);
+    let is_loaded = sealed.is_ok_and(|sealed| sealed.value(&LoadLimits::of(&Config::default())).is_ok());
+    let what = || unsupported::describe(kind, value).unwrap_or_else(|| "stored in an unknown form".to_owned());
+    Ok((!is_loaded).then(|| format!("the key '{}' is {}, which is not supported", printable(key), what())))
 }
 
 fn is_known(program: &str, version: &str) -> bool {
@@ -127,7 +160,15 @@ fn check_types(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> Re
             let questions: Vec<Vec<&[u8]>> = keys.iter().map(|key| vec![&b"TYPE"[..], key.bytes()]).collect();
             for (key, kind) in keys.iter().zip(client.pipeline(&questions)?) {
                 let kind = client.accepted("TYPE", kind)?;
-                types.entry(printable(kind.bytes())).or_insert_with(|| (0, printable(key.bytes()))).0 += 1;
+                let (keys_count, _) =
+                    types.entry(printable(kind.bytes())).or_insert_with(|| (0, printable(key.bytes())));
+                *keys_count += 1;
+                if *keys_count == 1
+                    && ModuleKind::named(kind.bytes()).is_some()
+                    && let Some(fault) = fault_of_value(client, key.bytes())?
+                {
+                    report.verdict(false, &format!("On {}, {fault}", client.name()));
+                }
             }
             cursor = reply.items().first().map_or_else(|| "0".to_owned(), Reply::text);
             if cursor == "0" {
@@ -139,7 +180,7 @@ fn check_types(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> Re
     types.remove("none");
     let (name, mut supported) = (client.name(), Vec::new());
     for (kind, (keys_count, example)) in types {
-        if SUPPORTED_TYPES.contains(&kind.as_str()) {
+        if ValueKind::all().any(|known| known.type_name() == kind) {
             supported.push(format!("{kind} ({keys_count})"));
         } else {
             let keys = count(keys_count, "key");

@@ -45,6 +45,11 @@ pub fn container_limit_bytes() -> Option<u64> {
     lowest_limit(&read).filter(|bytes| *bytes <= machine_bytes().unwrap_or(1 << 60))
 }
 
+/// The most memory that this process can have, in bytes: its container's limit, or else the machine's memory.
+pub fn usable_bytes() -> Option<u64> {
+    container_limit_bytes().or_else(machine_bytes)
+}
+
 /// Whether the kernel may kill or throttle a node before `maxmemory` (0 for none) stops its growth.
 pub fn is_maxmemory_unsafe(maxmemory_bytes: u64, limit_bytes: u64) -> bool {
     maxmemory_bytes == 0

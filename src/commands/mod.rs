@@ -117,4 +117,8 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     data::streams::references::COMMANDS,
     data::streams::release::COMMANDS,
     data::streams::idempotent::COMMANDS,
+    data::json::COMMANDS,
+    data::filters::bloom::COMMANDS,
+    data::filters::cuckoo::COMMANDS,
+    data::filters::count_min::COMMANDS,
 ];

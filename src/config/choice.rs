@@ -147,6 +147,14 @@ choices! {
         Redis = "redis",
         Valkey = "valkey",
     }
+    /// `replica-modules`: the modules of replicas that are Redis or Valkey.
+    ReplicaModules {
+        /// Each replica is asked.
+        Auto = "auto",
+        None = "none",
+        Json = "json",
+        All = "all",
+    }
     /// `sanitize-dump-payload`: whose payloads are checked deeply.
     SanitizeDumpPayload {
         No = "no",

@@ -34,8 +34,8 @@ pub use args::Arguments;
 pub use choice::{
     AclPubsubDefault, ActiveCores, AppendFsync, Cores, DisklessLoad, EndpointType, IoBackend, LogFormat, LogLevel,
     LogTimestampFormat, MaxmemoryPolicy, OomScoreAdj, PropagationErrorBehavior, ProtectedAction, RdbDialect,
-    RdbVersionCheck, ReplicationMode, SanitizeDumpPayload, ShutdownOptions, Supervised, SyslogFacility, TlsAuthClients,
-    TlsClientUser,
+    RdbVersionCheck, ReplicaModules, ReplicationMode, SanitizeDumpPayload, ShutdownOptions, Supervised, SyslogFacility,
+    TlsAuthClients, TlsClientUser,
 };
 pub use discovery::Discovery;
 pub use environment::{Environment, Variable, password_file, process_variable, process_variables};
@@ -222,6 +222,15 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("max-new-connections-per-cycle", "of Redis 8.8 and Valkey 9.1"),
     ("repl-throttle-writes", "ours: whether a slow replica slows the writers down"),
     ("replication-mode", "ours: whether a write is answered only when the in-sync replicas have it"),
+    ("replica-modules", "ours: which module types the replicas of Redis and Valkey can hold"),
+    ("bf-error-rate", "of the filter module of Redis 8"),
+    ("bf-initial-size", "of the filter module of Redis 8"),
+    ("bf-expansion-factor", "of the filter module of Redis 8"),
+    ("cf-bucket-size", "of the filter module of Redis 8"),
+    ("cf-initial-size", "of the filter module of Redis 8"),
+    ("cf-max-iterations", "of the filter module of Redis 8"),
+    ("cf-expansion-factor", "of the filter module of Redis 8"),
+    ("cf-max-expansions", "of the filter module of Redis 8"),
     ("slots-rebalance", "ours: whether slots change their core by themselves"),
     ("server-cpulist", "a second name for server_cpulist, spelled like all others"),
 ];
@@ -320,8 +329,11 @@ impl Config {
         let idle = |directive: &&Directive| directive.applies != Applies::Now && (directive.differs)(self, &default);
         let mut list: Vec<_> = DIRECTIVES.iter().filter(idle).map(|one| (one.name, one.applies)).collect();
         for (name, applies) in [
-            ("loadmodule", Applies::Never("there are no modules")),
-            ("settings of modules", Applies::Never("there are no modules")),
+            ("loadmodule", Applies::Never("JSON and the filters are built in, and other modules cannot be loaded")),
+            (
+                "settings of modules",
+                Applies::Never("JSON and the filters are built in, and other modules cannot be loaded"),
+            ),
         ] {
             if self.file_rows.iter().any(|row| row.kind() == name) {
                 list.push((name, applies));

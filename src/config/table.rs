@@ -203,7 +203,7 @@ directives! {
     acllog_max_len: u64 = 128; "acllog-max-len", integer(0, LONG), [], Now;
     enable_protected_configs: ProtectedAction = ProtectedAction::No; "enable-protected-configs", choice(), [IMMUTABLE], Now;
     enable_debug_command: ProtectedAction = ProtectedAction::No; "enable-debug-command", choice(), [IMMUTABLE], Now;
-    enable_module_command: ProtectedAction = ProtectedAction::No; "enable-module-command", choice(), [IMMUTABLE], Never("there are no modules");
+    enable_module_command: ProtectedAction = ProtectedAction::No; "enable-module-command", choice(), [IMMUTABLE], Never("modules cannot be loaded");
     sanitize_dump_payload: SanitizeDumpPayload = SanitizeDumpPayload::No; "sanitize-dump-payload", choice(), [DEBUG], Never("everything read is checked in full");
 
     // Memory.
@@ -252,6 +252,14 @@ directives! {
     stream_idmp_duration: u64 = 100; "stream-idmp-duration", integer(1, 86_400), [], Now;
     stream_idmp_maxsize: u64 = 100; "stream-idmp-maxsize", integer(1, 10_000), [], Now;
     stream_node_max_entries: u64 = 100; "stream-node-max-entries", integer(0, LONG), [], Now;
+    bf_error_rate: f64 = 0.01; "bf-error-rate", Fraction, [], Now;
+    bf_initial_size: u64 = 100; "bf-initial-size", integer(1, 1 << 30), [], Now;
+    bf_expansion_factor: u32 = 2; "bf-expansion-factor", integer(0, 32768), [], Now;
+    cf_bucket_size: u8 = 2; "cf-bucket-size", integer(1, 255), [], Now;
+    cf_initial_size: u64 = 1024; "cf-initial-size", integer(1, 1 << 30), [], Now;
+    cf_max_iterations: u16 = 20; "cf-max-iterations", integer(1, 65535), [], Now;
+    cf_expansion_factor: u16 = 1; "cf-expansion-factor", integer(0, 32768), [], Now;
+    cf_max_expansions: u32 = 32; "cf-max-expansions", integer(1, 65536), [], Now;
     array_slice_size: u32 = 4096; "array-slice-size", integer(256, 65536), [], ARRAYS;
     array_sparse_kmax: u32 = 10; "array-sparse-kmax", integer(0, 256), [], ARRAYS;
     array_sparse_kmin: u32 = 5; "array-sparse-kmin", integer(0, 256), [], ARRAYS;
@@ -339,6 +347,7 @@ directives! {
     repl_backlog_ttl: u64 = 3600; "repl-backlog-ttl", integer(0, LONG), [], Now;
     repl_disable_tcp_nodelay: bool = false; "repl-disable-tcp-nodelay", YesNo, [], Now;
     replication_mode: ReplicationMode = ReplicationMode::Async; "replication-mode", choice(), [], Now;
+    replica_modules: ReplicaModules = ReplicaModules::Auto; "replica-modules", choice(), [], Now;
     repl_throttle_writes: bool = true; "repl-throttle-writes", YesNo, [], Now;
     repl_diskless_sync: bool = true; "repl-diskless-sync", YesNo, [DEBUG], Now;
     /// Seconds.

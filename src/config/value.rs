@@ -7,7 +7,7 @@
 
 use super::line::quoted;
 use super::number::{bytes_of, strtoll, with_unit};
-use crate::base::number::parse_i64;
+use crate::base::number::{parse_f64, parse_i64};
 use crate::base::system_memory;
 use std::marker::PhantomData;
 
@@ -197,6 +197,22 @@ pub enum BytesOrPercent {
     Percent(u8),
 }
 
+/// A number above 0 and below 1.
+pub struct Fraction;
+
+impl Kind for Fraction {
+    type Value = f64;
+
+    fn parse(&self, words: &[Vec<u8>], _old: &f64, _origin: Origin) -> Result<f64, String> {
+        let number = parse_f64(single(words)?).filter(|number| *number > 0.0 && *number < 1.0);
+        number.ok_or_else(|| "argument must be a number between 0 and 1 exclusive".to_owned())
+    }
+
+    fn format(&self, value: &f64) -> Vec<u8> {
+        value.to_string().into_bytes()
+    }
+}
+
 /// A size in bytes up to `i64::MAX`, or `N%` with N up to 100.
 pub struct MemoryOrPercent;
 
@@ -260,7 +276,7 @@ impl Kind for MemoryLimitKind {
         let BytesOrPercent::Percent(percent) = MemoryOrPercent.parse(words, &BytesOrPercent::Bytes(0), origin)? else {
             return Ok(MemoryLimit::default());
         };
-        let all_bytes = system_memory::container_limit_bytes().or_else(system_memory::machine_bytes);
+        let all_bytes = system_memory::usable_bytes();
         let all_bytes = all_bytes.ok_or("a percentage needs /proc, to find out how much memory there is")?;
         Ok(MemoryLimit { bytes: all_bytes.saturating_mul(percent.into()) / 100, percent: Some(percent) })
     }

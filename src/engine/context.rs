@@ -12,8 +12,10 @@ use super::attention;
 use super::blocking::Wait;
 use super::client::{Caller, Client};
 use super::core::Core;
+use super::core_parts::{CoreMemory, RunningCommand};
 use super::error::CommandError;
 use super::journal::{Journal, removal};
+use super::memory_limit::{Ledger, Room};
 use super::node::FirstCore;
 use super::spec::CommandResult;
 use super::table::table;
@@ -51,8 +53,9 @@ pub struct DataContext<'a> {
     slot: Option<Slot>,
     journal: &'a mut Journal,
     is_recorded: &'a mut bool,
-    wait: &'a mut Option<Wait>,
-    is_in_script: &'a bool,
+    running: &'a mut RunningCommand,
+    memory: &'a CoreMemory,
+    ledger: &'a mut Box<dyn Ledger>,
     /// This node decides which keys have expired: it is a primary, and does not load.
     decides_expiry: bool,
 }
@@ -104,8 +107,9 @@ impl<C: DerefMut<Target = Core>> Context<'_, C> {
             slot: self.slot,
             journal: &mut core.journal,
             is_recorded: &mut self.is_recorded,
-            wait: &mut core.running.wait,
-            is_in_script: &core.running.in_script,
+            running: &mut core.running,
+            memory: &core.memory,
+            ledger: &mut core.ledger,
             decides_expiry: !core.replication.role.is_replica() && !core.disk.loading,
         }
     }
@@ -182,7 +186,7 @@ impl DataContext<'_> {
 
     /// Whether a script has called the command.
     pub fn is_in_script(&self) -> bool {
-        *self.is_in_script
+        self.running.in_script
     }
 
     /// Whether the command has run before, on this or another node (see `Core::obeys`).
@@ -198,6 +202,13 @@ impl DataContext<'_> {
         const REPLAYED_BYTES_MAX: u64 = 4 << 30;
         let limit = self.config.proto_max_bulk_len;
         if self.obeys() { limit.max(REPLAYED_BYTES_MAX) } else { limit }
+    }
+
+    /// The keyspace, and what decides whether a command may make a large allocation in it.
+    pub fn keyspace_with_room(&mut self) -> (&mut Keyspace, Room<'_>) {
+        let config = Some(self.config).filter(|_| !self.obeys());
+        let room = Room::new(config, self.keyspace, self.memory, &mut **self.ledger);
+        (self.keyspace, room)
     }
 
     /// Whether this DEL or UNLINK has the spelling by which nodes tell each other that the keys have only moved.
@@ -218,7 +229,7 @@ impl DataContext<'_> {
     pub fn wait(&mut self, wait: Wait) -> CommandResult {
         match self.caller.must_not_wait {
             true => wait.nothing.write(&mut self.reply),
-            false => *self.wait = Some(wait),
+            false => self.running.wait = Some(wait),
         }
         Ok(())
     }

@@ -313,7 +313,7 @@ impl Core {
     /// Bytes that this core has allocated, as the memory limits count them.
     #[inline]
     pub fn allocated_bytes(&self) -> i64 {
-        (self.memory.figures)().allocated_bytes - self.memory.departing_bytes
+        self.memory.allocated_bytes()
     }
 
     /// Handles what background work has done to keys.

@@ -48,6 +48,8 @@ pub struct CoreMemory {
     pub relocated_bytes: i64,
     /// Memory of the output that the targets of migrations have not read yet, as reported by the runtime (core 0 only).
     pub unread_bytes: u64,
+    /// The memory of the machine or of its container when the node started, in bytes.
+    pub system_bytes: u64,
 }
 
 /// What is known about the command that runs now, beside its `Call`.
@@ -101,7 +103,7 @@ impl Default for DebugSwitches {
 
 impl CoreMemory {
     /// Nothing is counted beside the allocator's figures yet.
-    pub fn new(figures: fn() -> MemoryFigures, counter: Counter) -> CoreMemory {
+    pub fn new(figures: fn() -> MemoryFigures, counter: Counter, system_bytes: u64) -> CoreMemory {
         CoreMemory {
             figures,
             counter,
@@ -110,6 +112,13 @@ impl CoreMemory {
             gained_bytes: 0,
             relocated_bytes: 0,
             unread_bytes: 0,
+            system_bytes,
         }
+    }
+
+    /// Bytes that this core has allocated, as the memory limits count them.
+    #[inline]
+    pub fn allocated_bytes(&self) -> i64 {
+        (self.figures)().allocated_bytes - self.departing_bytes
     }
 }

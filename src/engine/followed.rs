@@ -5,14 +5,21 @@
 //! put to an end of it or taken from there is noted in order, since what was sent is the beginning of the list. Any other change *breaks* it
 //! (a range that is removed, another value in its place): the value has to be sent anew. What is recorded of streams is about more
 //! than their ends: these are not followed.
+//!
+//! A module's value is sent as it was at the beginning, from a copy. The commands that change it meanwhile are kept, and follow it.
 
 use std::collections::BTreeMap;
 
 use super::arguments::is_word;
+use super::spec::{Group, Keys};
 use super::table::table;
 use crate::base::hash::{HashMap, HashSet};
 use crate::keyspace::list::span;
 use crate::keyspace::{Object, Value};
+use crate::resp::write_request;
+
+/// With more bytes of commands for a module's value, it is sent anew.
+const COMMANDS_BYTES_MAX: usize = 64 << 20;
 
 /// The keys that are followed, by database.
 #[derive(Default)]
@@ -66,6 +73,8 @@ struct Changed {
     /// Of a list.
     ends: Vec<ListEnd>,
     length: usize,
+    /// Of a module's value, as requests.
+    commands: Vec<u8>,
     expiry: bool,
     is_broken: bool,
 }
@@ -100,7 +109,12 @@ impl Changes {
 impl Followed {
     /// Whether values of this type can be followed.
     pub fn is_possible(value: Value<'_>) -> bool {
-        matches!(value, Value::Object(Object::Hash(_) | Object::Set(_) | Object::SortedSet(_) | Object::List(_)))
+        match value {
+            Value::Object(
+                Object::Hash(_) | Object::Set(_) | Object::SortedSet(_) | Object::List(_) | Object::Module(_),
+            ) => true,
+            Value::Object(Object::Stream(_)) | Value::String(_) => false,
+        }
     }
 
     /// Follows a key from now on, whose value is to be sent from the beginning.
@@ -140,6 +154,11 @@ impl Followed {
         })
     }
 
+    /// The commands that have changed a module's value since they were last asked for.
+    pub fn take_commands(&mut self, key: &[u8]) -> Vec<u8> {
+        self.0.get_mut(key).map(|changed| std::mem::take(&mut changed.commands)).unwrap_or_default()
+    }
+
     /// These elements of a key have changed.
     fn add_elements(&mut self, key: &[u8], elements: &[Box<[u8]>]) {
         if let Some(changed) = self.0.get_mut(key) {
@@ -150,7 +169,15 @@ impl Followed {
     /// Takes in a command that is recorded.
     pub fn note(&mut self, words: &[&[u8]]) {
         let Some((name, key)) = words.first().zip(words.get(1)) else { return };
-        let name = table().find_recorded(name, None).map_or("", |command| command.spec().name);
+        let spec = table().find_recorded(name, None).map(|command| command.spec());
+        if spec.is_some_and(|spec| spec.group == Group::Module && matches!(spec.keys, Keys::At(1, _))) {
+            if let Some(changed) = self.0.get_mut(*key).filter(|changed| !changed.is_broken) {
+                write_request(&mut changed.commands, words.iter().copied());
+                changed.is_broken = changed.commands.len() > COMMANDS_BYTES_MAX;
+            }
+            return;
+        }
+        let name = spec.map_or("", |spec| spec.name);
         match name {
             "lpush" | "lpushx" | "rpush" | "rpushx" | "lpop" | "rpop" | "ltrim" => {
                 if let Some(changed) = self.0.get_mut(*key) {

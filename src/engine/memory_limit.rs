@@ -12,8 +12,10 @@
 //! `execute` asks [`refuses`] before a command, the runtime calls [`end_turn`]. The cores' counters are
 //! behind [`Ledger`], which the runtime implements. While there is no limit only [`enter_spared`] is.
 
+mod room;
 mod shares;
 
+pub use room::Room;
 pub use shares::ExcessTrend;
 use shares::{Contender, Shares, tolerance_bytes};
 
@@ -25,6 +27,7 @@ use crate::base::core_id::CoreId;
 use crate::base::slot::key_slot;
 use crate::base::system_memory::{MAXMEMORY_ADVISED_PERCENT, is_maxmemory_unsafe};
 use crate::config::{BytesOrPercent, Config, NotifyFlags};
+use crate::keyspace::modules::ModuleKinds;
 use crate::keyspace::{Disposal, EvictionRule, KeySample, NoVictim};
 
 /// A core that is asked for this much is woken; for less it waits until it does something anyway.
@@ -120,6 +123,12 @@ pub trait Ledger {
 
     /// Whether any core has such keys, as of its last tick.
     fn uses_other_databases(&self) -> bool;
+
+    /// Enters the module types of which this core has values.
+    fn offer_module_kinds(&self, kinds: ModuleKinds);
+
+    /// The module types of which any core has values, as of its last tick or cut.
+    fn module_kinds(&self) -> ModuleKinds;
 
     /// Enters what this core's clients take, and returns what those of all cores take.
     fn settle_clients(&mut self, own_bytes: i64) -> i64;

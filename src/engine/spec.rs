@@ -11,6 +11,7 @@ use super::error::CommandError;
 use super::node::FirstCore;
 use crate::acl::KeyUse;
 use crate::base::sorting::CompactSort;
+use crate::keyspace::modules::ModuleKind;
 use crate::resp::Args;
 
 /// `Ok` if the handler has written its reply. Otherwise the error is the reply.
@@ -416,6 +417,8 @@ pub enum Group {
     Hash,
     HyperLogLog,
     List,
+    /// The commands of a module type. The beginning of their names tells the type.
+    Module,
     PubSub,
     Scripting,
     Sentinel,
@@ -438,6 +441,7 @@ impl Group {
             Group::Hash => "hash",
             Group::HyperLogLog => "hyperloglog",
             Group::List => "list",
+            Group::Module => "module",
             Group::PubSub => "pubsub",
             Group::Scripting => "scripting",
             Group::Sentinel => "sentinel",
@@ -468,13 +472,13 @@ impl Group {
             Group::Transactions => Some("@transaction"),
             // `Flags::PUBSUB` decides, because some commands of the group are not in @pubsub (PUBSUB HELP).
             Group::PubSub => None,
-            Group::Cluster | Group::Sentinel | Group::Server => None,
+            Group::Cluster | Group::Module | Group::Sentinel | Group::Server => None,
         }
     }
 }
 
-/// All ACL categories, in the order in which Redis lists them.
-pub const CATEGORIES: &[&str] = &[
+/// The ACL categories without those of modules, in the order in which Redis lists them.
+const CATEGORIES: &[&str] = &[
     "@keyspace",
     "@read",
     "@write",
@@ -498,9 +502,14 @@ pub const CATEGORIES: &[&str] = &[
     "@scripting",
 ];
 
+/// All ACL categories, in the order in which Redis lists them.
+pub fn categories() -> impl Iterator<Item = &'static str> {
+    CATEGORIES.iter().copied().chain(ModuleKind::ALL.iter().map(|kind| kind.info().category))
+}
+
 /// The category of this name, which has no `@` and may be in any case.
 pub fn category(name: &[u8]) -> Option<&'static str> {
-    CATEGORIES.iter().copied().find(|known| known.as_bytes()[1..].eq_ignore_ascii_case(name))
+    categories().find(|known| known.as_bytes()[1..].eq_ignore_ascii_case(name))
 }
 
 impl CommandSpec {
@@ -539,7 +548,13 @@ impl CommandSpec {
             categories.push("@blocking");
         }
         categories.compact_sort_by_key(|category| CATEGORIES.iter().position(|known| known == category));
+        categories.extend(self.module_kind().filter(|_| !self.run.is_container()).map(|kind| kind.info().category));
         categories
+    }
+
+    /// The module type that the command belongs to.
+    pub fn module_kind(&self) -> Option<ModuleKind> {
+        (self.group == Group::Module).then(|| ModuleKind::of_command(self.name.as_bytes()))?
     }
 
     /// Whether this is a command like WAIT: in the generic group, but about the connection's writes instead of keys.

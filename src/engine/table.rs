@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::OnceLock;
 
-use super::spec::{CATEGORIES, CommandSpec};
+use super::spec::{CommandSpec, categories};
 use crate::config::{Config, ConfigError};
 use crate::resp::Args;
 
@@ -189,7 +189,7 @@ impl CommandTable {
     fn new(families: Families) -> CommandTable {
         let rows = &*Vec::from_iter(families.iter().copied().flatten().enumerate()).leak();
         let names = Names::new(&names_of(rows));
-        let mut categories: Vec<_> = CATEGORIES.iter().map(|name| (*name, Vec::new())).collect();
+        let mut categories: Vec<_> = categories().map(|name| (name, Vec::new())).collect();
         for id in rows.iter().map(CommandId) {
             let own = id.spec().categories();
             let lists = categories.iter_mut().filter(|(name, _)| own.contains(name));
@@ -291,7 +291,7 @@ impl CommandTable {
         }
     }
 
-    /// The rows in one of the `CATEGORIES`.
+    /// The rows in one of the ACL categories.
     pub fn in_category(&self, category: &str) -> impl Iterator<Item = CommandId> {
         self.categories.iter().filter(move |(name, _)| *name == category).flat_map(|(_, rows)| rows).copied()
     }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::modules::ModuleKinds;
+use super::rare::{Class, DatabaseCounts, TableCounts};
 use super::table::{EntryPlace, SlotTable};
 use crate::base::slot::{SLOTS_COUNT, SlotSet};
 
@@ -34,9 +36,9 @@ pub(super) struct Database {
     hidden: Vec<u64>,
     hidden_occupied: Vec<u64>,
     hidden_len: u64,
-    /// Hashes that have fields with an expiry, also in hidden slots. The slots with such hashes that are not hidden, one
-    /// bit each.
-    expiring_hashes: u64,
+    /// Also those in hidden slots.
+    rare: DatabaseCounts,
+    /// The slots that have hashes with expiring fields, and are not hidden, one bit each.
     with_expiring_hashes: Vec<u64>,
     /// The number that it had when the last snapshot began: SWAPDB exchanges whole databases.
     pub cut_number: usize,
@@ -63,7 +65,16 @@ impl Database {
 
     #[inline]
     pub fn expiring_hashes(&self) -> u64 {
-        self.expiring_hashes
+        self.rare.of(Class::EXPIRING_HASH)
+    }
+
+    #[inline]
+    pub fn has_rare_values(&self) -> bool {
+        !self.rare.is_empty()
+    }
+
+    pub fn module_kinds(&self) -> ModuleKinds {
+        self.rare.module_kinds()
     }
 
     #[inline]
@@ -91,11 +102,11 @@ impl Database {
             Some(table) => table,
             None => self.few.entry(slot).or_default(),
         };
-        let (len, volatile, hashes) = (table.len(), table.volatile_len(), table.expiring_hashes());
+        let (len, volatile, rare) = (table.len(), table.volatile_len(), table.rare_counts().copied());
         let result = change(table);
-        let (new_len, new_volatile, new_hashes) = (table.len(), table.volatile_len(), table.expiring_hashes());
-        if new_hashes != hashes {
-            self.count_expiring_hashes(slot, hashes, new_hashes);
+        let (new_len, new_volatile) = (table.len(), table.volatile_len());
+        if rare.is_some() || table.rare_counts().is_some() {
+            self.follow_rare_counts(slot, rare.unwrap_or_default());
         }
         let (group, bit) = (slot / GROUP_SLOTS, 1 << (slot % GROUP_SLOTS));
         if self.hidden.get(group).is_some_and(|word| word & bit != 0) {
@@ -119,27 +130,33 @@ impl Database {
         result
     }
 
-    /// [`SlotTable::count_fields`], out of the way of strings.
+    /// [`SlotTable::count_rare`], out of the way of strings.
     #[inline(never)]
-    pub fn count_fields(&mut self, slot: usize, place: EntryPlace) {
-        self.edit(slot, |table| table.count_fields(place));
+    pub fn count_rare(&mut self, slot: usize, place: EntryPlace) {
+        self.edit(slot, |table| table.count_rare(place));
     }
 
-    /// [`SlotTable::uncount_fields`], out of the way of strings.
+    /// [`SlotTable::uncount_rare`], out of the way of strings.
     #[inline(never)]
-    pub fn uncount_fields(&mut self, slot: usize, place: EntryPlace) {
-        if self.table(slot).is_some_and(|table| table.expiring_hashes() > 0) {
-            self.edit(slot, |table| table.uncount_fields(place));
+    pub fn uncount_rare(&mut self, slot: usize, place: EntryPlace) {
+        if self.table(slot).is_some_and(|table| table.rare_counts().is_some()) {
+            self.edit(slot, |table| table.uncount_rare(place));
         }
     }
 
     #[cold]
-    fn count_expiring_hashes(&mut self, slot: usize, before: u64, now: u64) {
-        let (group, bit) = (slot / GROUP_SLOTS, 1 << (slot % GROUP_SLOTS));
-        let is_hidden = self.hidden.get(group).is_some_and(|word| word & bit != 0);
-        self.expiring_hashes = self.expiring_hashes - before + now;
-        self.with_expiring_hashes.resize(GROUPS_COUNT, 0);
-        set_bit(&mut self.with_expiring_hashes[group], bit, now > 0 && !is_hidden);
+    fn follow_rare_counts(&mut self, slot: usize, before: TableCounts) {
+        let now = self.table(slot).and_then(SlotTable::rare_counts).copied().unwrap_or_default();
+        if now == before {
+            return;
+        }
+        self.rare.update(before, now);
+        if now.of(Class::EXPIRING_HASH) != before.of(Class::EXPIRING_HASH) {
+            let (group, bit) = (slot / GROUP_SLOTS, 1 << (slot % GROUP_SLOTS));
+            let is_hidden = self.hidden.get(group).is_some_and(|word| word & bit != 0);
+            self.with_expiring_hashes.resize(GROUPS_COUNT, 0);
+            set_bit(&mut self.with_expiring_hashes[group], bit, now.of(Class::EXPIRING_HASH) > 0 && !is_hidden);
+        }
     }
 
     /// Makes room for one more table.

@@ -13,7 +13,7 @@ use hashbrown::HashSet;
 
 use super::scan::scan_table;
 use super::table::KeyHash;
-use super::{Key, Keyspace, SnapshotEntry};
+use super::{Key, Keyspace, Object, SnapshotEntry};
 use crate::base::clock::UnixMillis;
 use crate::base::slot::{Slot, SlotSet};
 
@@ -90,6 +90,14 @@ impl Keyspace {
             });
         });
         next.map(SlotPlace)
+    }
+
+    /// A copy of a module's value that shares its parts. Neither counts nor dates anything.
+    pub fn share_module_value(&mut self, db: usize, key: Key<'_>) -> Option<Object> {
+        let (hash, holder) = (self.hasher.hash(key.bytes), self.holder_mut(key.slot));
+        let table = holder.databases[db].table_mut(key.slot.index())?;
+        let Object::Module(value) = table.object_mut(table.find(hash, key.bytes)?)? else { return None };
+        Some(Object::Module(value.shared_copy()))
     }
 
     /// An entry as it is, expired or not. Neither counts nor dates anything.

@@ -19,8 +19,9 @@
 //! index of a database: an invalid one causes a panic.
 //!
 //! In memory, `table` and `bucket` find entries, and `entry` defines their layout. Strings are part of their entry.
-//! Each collection is an `Object`: `list`, `hash`, `set`, `sorted_set` or `stream`. Most of them use a `listpack` while
-//! they are small. `garbage` decides whether a value is freed in the background. `dropped` has the keys of slots that
+//! Each collection is an `Object`: `list`, `hash`, `set`, `sorted_set`, `stream`, or one of the `modules`. Most of them
+//! use a `listpack` while they are small.
+//! `garbage` decides whether a value is freed in the background. `dropped` has the keys of slots that
 //! have left this node. `attention` and `readers` know who must hear of changes. `borrowed` leads to the keys of other cores.
 //! `staging` takes a snapshot in beside the keys that are served.
 
@@ -45,8 +46,10 @@ pub mod list;
 pub mod listpack;
 mod load;
 mod maintenance;
+pub mod modules;
 mod object;
 pub mod packed_map;
+mod rare;
 mod readers;
 mod relocation;
 mod scan;
@@ -281,6 +284,12 @@ impl Keyspace {
     /// Whether a database other than 0 has keys on this core.
     pub fn uses_other_databases(&self) -> bool {
         self.databases.iter().skip(1).any(Database::is_used)
+    }
+
+    /// The module types of which this core has values, hidden ones included.
+    pub fn module_kinds(&self) -> modules::ModuleKinds {
+        let used = self.databases.iter().filter(|database| database.has_rare_values());
+        used.flat_map(|database| database.module_kinds().iter()).collect()
     }
 
     /// Those of `slots` that have keys, each with the database that has them. A slot comes once for each database.

@@ -3,6 +3,7 @@
 use super::defragmentation::Mover;
 use super::hash::Hash;
 use super::list::List;
+use super::modules::ModuleValue;
 use super::set::Set;
 use super::sharing::Share;
 use super::sorted_set::SortedSet;
@@ -17,6 +18,7 @@ pub enum Object {
     SortedSet(SortedSet),
     Hash(Hash),
     Stream(Stream),
+    Module(ModuleValue),
 }
 
 /// Tables with their collections move between cores.
@@ -30,7 +32,7 @@ const _: fn() = || {
 pub struct WrongKind;
 
 /// One kind of collection, as [`super::Keyspace::read_as`] and the write door give it out.
-pub trait Collection: Default {
+pub trait Collection: Sized {
     fn of(object: &Object) -> Option<&Self>;
     fn of_mut(object: &mut Object) -> Option<&mut Self>;
     fn into_object(self) -> Object;
@@ -82,6 +84,7 @@ impl Object {
             Object::SortedSet(_) => ValueKind::SortedSet,
             Object::Hash(_) => ValueKind::Hash,
             Object::Stream(_) => ValueKind::Stream,
+            Object::Module(value) => ValueKind::Module(value.kind()),
         }
     }
 
@@ -93,17 +96,18 @@ impl Object {
             Object::SortedSet(set) => set.encoding_name(),
             Object::Hash(hash) => hash.encoding_name(),
             Object::Stream(_) => "stream",
+            Object::Module(_) => "raw",
         }
     }
 
-    /// Whether a key with this value is to go: no collection stays empty, but for streams.
+    /// Whether a key with this value is to go: no collection stays empty, but for streams and the types of modules.
     pub(super) fn is_spent(&self) -> bool {
         match self {
             Object::List(list) => list.is_empty(),
             Object::Set(set) => set.is_empty(),
             Object::SortedSet(set) => set.is_empty(),
             Object::Hash(hash) => hash.is_empty(),
-            Object::Stream(_) => false,
+            Object::Stream(_) | Object::Module(_) => false,
         }
     }
 
@@ -116,6 +120,7 @@ impl Object {
             Object::SortedSet(set) => set.memory_bytes(samples),
             Object::Hash(hash) => hash.memory_bytes(samples),
             Object::Stream(stream) => stream.memory_bytes(samples),
+            Object::Module(value) => value.memory_bytes(),
         }
     }
 
@@ -127,6 +132,7 @@ impl Object {
             Object::SortedSet(set) => set.free_effort(),
             Object::Hash(hash) => hash.free_effort(),
             Object::Stream(stream) => stream.free_effort(),
+            Object::Module(value) => value.free_effort(),
         }
     }
 
@@ -139,6 +145,7 @@ impl Object {
             Object::SortedSet(set) => set.dismantle(budget),
             Object::Hash(hash) => hash.dismantle(budget),
             Object::Stream(stream) => stream.dismantle(budget),
+            Object::Module(value) => value.dismantle(budget),
         }
     }
 
@@ -151,6 +158,7 @@ impl Object {
             Object::SortedSet(set) => set.move_part(part, mover),
             Object::Hash(hash) => hash.move_part(part, mover),
             Object::Stream(stream) => stream.move_part(part, mover),
+            Object::Module(value) => value.move_part(part, mover),
         }
     }
 }
@@ -163,6 +171,7 @@ impl Share for Object {
             Object::SortedSet(set) => Object::SortedSet(set.share()),
             Object::Hash(hash) => Object::Hash(hash.share()),
             Object::Stream(stream) => Object::Stream(stream.share()),
+            Object::Module(value) => Object::Module(value.shared_copy()),
         }
     }
 }

@@ -15,6 +15,7 @@ use super::entry::{EntryBox, EntryRef};
 use super::expiry::NEVER;
 use super::hash::Hash;
 use super::object::{Collection, Object};
+use super::rare::{Class, TableCounts};
 use super::value::Value;
 use crate::base::random::Random;
 
@@ -56,10 +57,11 @@ pub(super) enum Visited {
 /// All keys of one slot of one database.
 pub struct SlotTable {
     root: Root,
-    len: u64,
     /// 32 bits each keep the table at 32 bytes. They are enough for a quarter of a terabyte in one slot.
+    len: u32,
     volatile: u32,
-    expiring_hashes: u32,
+    /// From its first rare value on, until the table is empty.
+    rare: Option<Box<TableCounts>>,
 }
 
 enum Root {
@@ -91,12 +93,12 @@ impl Default for SlotTable {
 impl SlotTable {
     /// An empty table, without an allocation.
     pub const fn new() -> Self {
-        SlotTable { root: Root::One(Bucket::new(0)), len: 0, volatile: 0, expiring_hashes: 0 }
+        SlotTable { root: Root::One(Bucket::new(0)), len: 0, volatile: 0, rare: None }
     }
 
     /// Keys, expired ones that nobody met yet included.
     pub fn len(&self) -> u64 {
-        self.len
+        self.len.into()
     }
 
     /// Whether there is no key.
@@ -112,13 +114,19 @@ impl SlotTable {
     /// Hashes that have fields with an expiry.
     #[inline]
     pub fn expiring_hashes(&self) -> u64 {
-        u64::from(self.expiring_hashes)
+        self.rare.as_ref().map_or(0, |counts| counts.of(Class::EXPIRING_HASH))
+    }
+
+    /// `None` if the table has had no rare value since it was empty.
+    #[inline]
+    pub(super) fn rare_counts(&self) -> Option<&TableCounts> {
+        self.rare.as_deref()
     }
 
     /// Bytes of arrays and directory, without the table itself and its entries.
     pub(super) fn overhead_bytes(&self) -> usize {
         let buckets = self.buckets().iter();
-        let arrays: usize = buckets.map(Bucket::allocated_bytes).sum();
+        let arrays = buckets.map(Bucket::allocated_bytes).sum::<usize>() + self.rare_counts().map_or(0, size_of_val);
         match &self.root {
             Root::One(_) => arrays,
             Root::Many(directory) => {
@@ -226,7 +234,7 @@ impl SlotTable {
         if self.volatile == 0 {
             return None;
         }
-        let (has_expiring_fields, buckets) = (self.expiring_hashes > 0, self.buckets_mut());
+        let (has_expiring_fields, buckets) = (self.expiring_hashes() > 0, self.buckets_mut());
         let first = random.below(buckets.len() as u64) as usize;
         (first..buckets.len()).chain(0..first).find_map(|bucket| {
             let entries = &mut buckets[bucket];
@@ -259,24 +267,28 @@ impl SlotTable {
 
     /// Changes the hash at a place in any way, also the expiries of its fields. `None` if the value is no hash.
     pub(super) fn edit_hash<R>(&mut self, place: EntryPlace, change: impl FnOnce(&mut Hash) -> R) -> Option<R> {
-        self.uncount_fields(place);
+        self.uncount_rare(place);
         let result = self.object_mut(place).and_then(Hash::of_mut).map(change);
-        self.count_fields(place);
+        self.count_rare(place);
         result
     }
 
-    /// The value at a place is new or has changed: counts it if it is a hash with expiring fields.
+    /// The value at a place is new or has changed: counts it if it is rare.
     #[inline]
-    pub(super) fn count_fields(&mut self, place: EntryPlace) {
-        if let Some(expiry) = self.entry(place).field_expiry() {
-            self.expiring_hashes += 1;
+    pub(super) fn count_rare(&mut self, place: EntryPlace) {
+        let entry = self.entry(place);
+        let Some(class) = Class::of(entry) else { return };
+        if let Some(expiry) = entry.field_expiry() {
             self.bucket_mut(place.bucket).note_expiry(expiry);
         }
+        self.rare.get_or_insert_default().add(class);
     }
 
-    /// Undoes [`SlotTable::count_fields`] for a value that is about to be changed or replaced.
-    pub(super) fn uncount_fields(&mut self, place: EntryPlace) {
-        self.expiring_hashes -= u32::from(self.entry(place).field_expiry().is_some());
+    /// Undoes [`SlotTable::count_rare`] for a value that is about to be changed or replaced.
+    pub(super) fn uncount_rare(&mut self, place: EntryPlace) {
+        if let Some((class, counts)) = Class::of(self.entry(place)).zip(self.rare.as_mut()) {
+            counts.remove(class);
+        }
     }
 
     /// Inserts an entry whose key has `hash` and is not in the table.
@@ -293,7 +305,7 @@ impl SlotTable {
         let place = EntryPlace { bucket, index: self.bucket(bucket).lower_bound(tag) };
         self.bucket_mut(bucket).insert(place.index, tag, entry);
         if is_collection {
-            self.count_fields(place);
+            self.count_rare(place);
         }
         place
     }
@@ -308,8 +320,9 @@ impl SlotTable {
     fn count_removed(&mut self, entry: &EntryBox) {
         self.len -= 1;
         self.volatile -= u32::from(entry.borrow().expiry().is_some());
-        if self.expiring_hashes > 0 && entry.borrow().field_expiry().is_some() {
-            self.expiring_hashes -= 1;
+        if let Some(counts) = &mut self.rare {
+            Class::of(entry.borrow()).into_iter().for_each(|class| counts.remove(class));
+            self.rare.take_if(|_| self.len == 0);
         }
     }
 
@@ -555,7 +568,7 @@ impl SlotTable {
                 }
             }
         }
-        assert_eq!((len, volatile), (self.len, self.volatile));
+        assert_eq!((len, volatile), (self.len(), self.volatile));
         let entries = self.buckets().iter().flat_map(Bucket::entries);
         assert_eq!(entries.filter_map(EntryRef::field_expiry).count() as u64, self.expiring_hashes());
         if let Root::Many(directory) = &self.root {

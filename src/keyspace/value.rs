@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::entry::size_class;
+use super::modules::ModuleKind;
 use super::object::{Collection, Object, WrongKind};
 use crate::base::number::parse_i64;
 
@@ -18,9 +19,16 @@ pub enum ValueKind {
     SortedSet,
     Hash,
     Stream,
+    Module(ModuleKind),
 }
 
 impl ValueKind {
+    /// All types that a node can hold.
+    pub fn all() -> impl Iterator<Item = ValueKind> {
+        use ValueKind::{Hash, List, Module, Set, SortedSet, Stream, String};
+        [String, List, Set, SortedSet, Hash, Stream].into_iter().chain(ModuleKind::ALL.iter().copied().map(Module))
+    }
+
     /// What TYPE answers.
     pub fn type_name(self) -> &'static str {
         match self {
@@ -30,6 +38,7 @@ impl ValueKind {
             ValueKind::SortedSet => "zset",
             ValueKind::Hash => "hash",
             ValueKind::Stream => "stream",
+            ValueKind::Module(kind) => kind.info().name,
         }
     }
 }

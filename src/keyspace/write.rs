@@ -211,7 +211,7 @@ impl<'a> Entry<'a> {
     ///
     /// # Errors
     /// [`WrongKind`]: the value is of another kind.
-    pub fn collection_or_new<T: Collection>(&mut self) -> Result<&mut T, WrongKind> {
+    pub fn collection_or_new<T: Collection + Default>(&mut self) -> Result<&mut T, WrongKind> {
         if self.place.is_none() {
             let entry = EntryBox::new(
                 self.key.bytes,
@@ -360,8 +360,8 @@ impl<'a> Entry<'a> {
         match self.place {
             Some(place) => {
                 let (access, is_collection) = (keyspace.access, matches!(value, NewValue::Object(_)));
-                if keyspace.databases[self.db].expiring_hashes() > 0 {
-                    keyspace.databases[self.db].uncount_fields(slot, place);
+                if keyspace.databases[self.db].has_rare_values() {
+                    keyspace.databases[self.db].uncount_rare(slot, place);
                 }
                 if let Some(table) = keyspace.databases[self.db].table_mut(slot) {
                     if keyspace.lazy_free.replaced == Disposal::Background
@@ -377,7 +377,7 @@ impl<'a> Entry<'a> {
                     });
                 }
                 if is_collection {
-                    keyspace.databases[self.db].count_fields(slot, place);
+                    keyspace.databases[self.db].count_rare(slot, place);
                 }
             }
             None => {

@@ -5,7 +5,7 @@
 //! AUTH [user] password                        +OK, when there is a password
 //! REPLCONF listening-port <port>              +OK
 //! REPLCONF ip-address <address>               +OK, when one is announced
-//! REPLCONF capa eof capa psync2 capa slot-states capa field-expiry   +OK
+//! REPLCONF capa eof capa psync2 capa slot-states capa field-expiry capa <module type> ...   +OK
 //! REPLCONF version 9.0.0                      +OK
 //! REPLCONF set-cluster-node-id <id>           +OK, in a cluster
 //! CLUSTER MYID                                $40 <id>, in a cluster
@@ -173,7 +173,8 @@ impl Handshake {
         if !address.is_empty() {
             lines.push((Asked::Address, &address_line));
         }
-        lines.push((Asked::Abilities, ABILITIES));
+        let abilities: Vec<&[u8]> = ABILITIES.iter().copied().chain(super::modules::capabilities()).collect();
+        lines.push((Asked::Abilities, &abilities));
         lines.push((Asked::Version, &[b"REPLCONF", b"version", VALKEY_VERSION]));
         let id_line = node_id.as_ref().map(|id| [&b"REPLCONF"[..], b"set-cluster-node-id", id.as_bytes()]);
         if let Some(id_line) = &id_line {
@@ -301,7 +302,8 @@ mod tests {
         let mut handshake = Handshake::new(introduction);
         assert_eq!(lines(&handshake.begin()), "PING");
         let introduced = "AUTH u p w; REPLCONF listening-port 7001; REPLCONF ip-address 10.0.0.1; \
-                          REPLCONF capa eof capa psync2 capa slot-states capa field-expiry; REPLCONF version 9.0.0";
+                          REPLCONF capa eof capa psync2 capa slot-states capa field-expiry \
+                          capa ReJSON-RL capa MBbloom-- capa MBbloomCF capa CMSk-TYPE; REPLCONF version 9.0.0";
         assert_eq!(sent(handshake.answer(b"-NOAUTH Authentication required.")), introduced);
         assert_eq!(handshake.answer(b"+OK"), Next::Wait);
         assert_eq!(handshake.answer(b"-ERR what?"), Next::Wait);
@@ -318,8 +320,8 @@ mod tests {
         handshake.begin();
         assert_eq!(
             sent(handshake.answer(b"+PONG")),
-            "REPLCONF listening-port 1; REPLCONF capa eof capa psync2 capa slot-states capa field-expiry; \
-             REPLCONF version 9.0.0"
+            "REPLCONF listening-port 1; REPLCONF capa eof capa psync2 capa slot-states capa field-expiry \
+             capa ReJSON-RL capa MBbloom-- capa MBbloomCF capa CMSk-TYPE; REPLCONF version 9.0.0"
         );
         assert_eq!(handshake.answer(b"+OK"), Next::Wait);
         assert_eq!(handshake.answer(b"+OK"), Next::Wait);

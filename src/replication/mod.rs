@@ -18,6 +18,7 @@ pub mod history;
 pub mod intake;
 pub mod log;
 pub mod machine;
+pub mod modules;
 pub mod payload;
 pub mod replicas;
 mod role;

@@ -4,6 +4,7 @@
 //! has it, and reads the log from then on; or it reads the log at once where that still has what it misses. What it has is a place in
 //! the history, which it tells each second.
 
+use super::modules::PeerModules;
 use super::screen::ReplicaKind;
 use super::throttle::{DrainMeter, WriteLimit};
 use crate::base::client_ref::ClientRef;
@@ -39,6 +40,7 @@ pub struct PeerFacts {
     pub kind: ReplicaKind,
     /// This cluster node has several databases, and a node of the replica's kind has only database 0.
     pub lacks_databases: bool,
+    pub modules: PeerModules,
 }
 
 impl PeerFacts {

@@ -32,6 +32,7 @@ use crate::base::core_id::CoreId;
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
+use crate::base::system_memory;
 use crate::cluster::membership::Membership;
 use crate::cluster::view::{ClusterView, SlotOwners};
 use crate::config::Config;
@@ -277,7 +278,11 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         monitors: Vec::new(),
         pause: Pause::default(),
         debug: Default::default(),
-        memory: CoreMemory::new(allocator::figures, allocator::count),
+        memory: CoreMemory::new(
+            allocator::figures,
+            allocator::count,
+            system_memory::usable_bytes().unwrap_or(u64::MAX),
+        ),
         running: Default::default(),
         observed: Default::default(),
         caching: Default::default(),

@@ -154,7 +154,8 @@ fn the_manual_lists_all_commands() {
         (true, true) => (0, "Both"),
         (true, false) => (1, "Redis 8.8"),
         (false, true) => (2, "Valkey 9.1"),
-        (false, false) => (3, "Neither"),
+        (false, false) if name.contains('.') => (3, "Redis 8.8 with its modules"),
+        (false, false) => (4, "Neither"),
     };
     // A container is shown by its sub-commands.
     let is_shown = |name: &&String| {

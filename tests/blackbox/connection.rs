@@ -76,7 +76,10 @@ fn hello_switches_the_protocol_and_says_who_answers() {
             assert_eq!(hello.field("mode").expect("mode").text(), "standalone");
             assert_eq!(hello.field("role").expect("role").text(), "master");
             assert!(hello.field("id").expect("id").integer() > 0);
-            assert!(hello.field("modules").expect("modules").items().is_empty());
+            assert_eq!(
+                hello.field("modules").expect("modules").items().len(),
+                client.must("MODULE LIST").items().len()
+            );
             let reported = format!("redis_version:{}\r\n", hello.field("version").expect("version").text());
             assert!(client.must("INFO server").text().contains(&reported), "INFO lacks {reported}");
         }

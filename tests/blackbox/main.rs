@@ -51,6 +51,7 @@ mod loading;
 mod manual;
 mod metrics;
 mod migrate;
+mod modules;
 mod newer_commands;
 mod protocol;
 mod pubsub;

@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use crate::admin::cluster;
 use crate::cluster::nodes::{node, wait_until_loaded};
+use crate::modules;
 use crate::streams::newer::check_state;
 use crate::support::server::fresh_dir;
 use crate::support::{Kind, Server, check, holds_within};
@@ -138,6 +139,23 @@ fn the_nodes_conf_of_format_8_opens_whole() {
     assert!(holds_within(Duration::from_secs(20), || server.connect().line("DBSIZE").to_string() == ":3"));
     drop(server);
     fs::remove_dir_all(&dir).expect("the folder can be removed");
+}
+
+/// Format 9 adds the values and commands of JSON and the filters. Redis 8.8 wrote the second folder, with its modules for
+/// JSON, filters and search. So equal digests also show that the hashes of the filters are Redis's.
+#[test]
+fn documents_and_filters_open_whole_from_slotcore_and_from_redis() {
+    let expected = Server::slotcore(&["--enable-debug-command", "yes"]);
+    modules::write_all(&expected);
+    for fixture in ["format-9", "redis-8.8-modules"] {
+        let dir = dir_with(fixture);
+        let options = ["--enable-debug-command", "yes", "--appendonly", "yes", "--dir"];
+        let server = Server::slotcore(&[&options[..], &[dir.to_str().expect("a path of text")]].concat());
+        wait_until_loaded(&server);
+        assert_eq!(modules::digests(&server), modules::digests(&expected), "{fixture}");
+        drop(server);
+        fs::remove_dir_all(&dir).expect("the folder can be removed");
+    }
 }
 
 /// Each folder has the stream of `streams::newer::STATE`. In `stream-state`, which slotcore wrote, the snapshot has the

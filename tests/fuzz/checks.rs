@@ -514,7 +514,7 @@ fn content(value: Value<'_>) -> Vec<Vec<u8>> {
                 [[b"n", &name.to_vec()[..]].concat(), [&name.to_vec()[..], b"=", &value.to_vec()].concat()]
             })
             .collect(),
-        Value::Object(Object::Stream(_)) => {
+        Value::Object(Object::Stream(_) | Object::Module(_)) => {
             let mut bytes = Vec::new();
             Encoder::new(false).value(value, &mut bytes);
             vec![bytes]

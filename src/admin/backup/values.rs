@@ -32,7 +32,7 @@ impl Decoder {
 }
 
 /// The command that adds elements to a value of this type. Streams have none that would keep their groups, and
-/// hashes none that would keep the expiries of their fields.
+/// hashes none that would keep the expiries of their fields. A module's value goes whole too.
 pub fn append_command(value: &LoadedValue<'_>) -> Option<&'static str> {
     let LoadedValue::Object(object) = value else { return Some("APPEND") };
     match *object {
@@ -40,12 +40,12 @@ pub fn append_command(value: &LoadedValue<'_>) -> Option<&'static str> {
         Object::Set(_) => Some("SADD"),
         Object::SortedSet(_) => Some("ZADD"),
         Object::Hash(ref hash) => (!hash.has_expiries()).then_some("HSET"),
-        Object::Stream(_) => None,
+        Object::Stream(_) | Object::Module(_) => None,
     }
 }
 
 /// Calls `each` with the arguments that `append_command` takes for each element. A string's elements are its pieces
-/// of `CHUNK_BYTES`. A stream is one element, in the form that slotcore serializes. The expiry of a field is an element
+/// of `CHUNK_BYTES`. A stream or a module's value is one element, in the form that slotcore serializes. The expiry of a field is an element
 /// of its own.
 ///
 /// # Errors
@@ -73,7 +73,7 @@ pub fn for_each_element(
                 .try_for_each(|(field, value)| each(&[field.as_bytes(&mut first), value.as_bytes(&mut second)]))?;
             hash.expiries().try_for_each(|(field, expiry)| each(&[field, &expiry.get().to_le_bytes(), b"expiry"]))
         }
-        Object::Stream(_) => {
+        Object::Stream(_) | Object::Module(_) => {
             Encoder::new(false).value(Value::Object(object), &mut bytes);
             each(&[&bytes])
         }

@@ -9,7 +9,7 @@ use crate::engine::accounts::rights::Request;
 use crate::engine::arguments::integer;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CATEGORIES, CommandResult, CommandSpec, Flags, Group, Keys, Run, category};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run, category};
 use crate::engine::table::table;
 use crate::resp::{Args, ArgsBuf};
 
@@ -159,7 +159,7 @@ fn optional_argument<'a>(args: &Args<'a>) -> Result<Option<&'a [u8]>, CommandErr
 /// ACL CAT [category].
 fn categories(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let names: Vec<&str> = match optional_argument(args)? {
-        None => CATEGORIES.iter().map(|name| &name[1..]).collect(),
+        None => crate::engine::spec::categories().map(|name| &name[1..]).collect(),
         Some(name) => {
             let unknown = || CommandError::quoting("ERR Unknown category '", &name[..name.len().min(128)], "'");
             table().in_category(category(name).ok_or_else(unknown)?).map(|command| command.spec().name).collect()

@@ -13,13 +13,12 @@ use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
-use crate::keyspace::ScanCursor;
+use crate::keyspace::{ScanCursor, ValueKind};
 use crate::resp::{Args, Reply};
 
 const COUNT_DEFAULT: usize = 10;
 /// The fingerprint is the beginning of the process's run id.
 const FINGERPRINT_BYTES: usize = 8;
-const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
 
 struct Options<'a> {
     count: usize,
@@ -40,7 +39,7 @@ impl<'a> Options<'a> {
             } else if is_word(option, "MATCH") {
                 options.pattern = (argument != b"*").then_some(argument);
             } else if is_word(option, "TYPE") {
-                let known = TYPES.into_iter().find(|name| is_word(argument, name));
+                let known = ValueKind::all().map(ValueKind::type_name).find(|name| is_word(argument, name));
                 options.type_name =
                     Some(known.ok_or_else(|| CommandError::quoting("ERR unknown type name '", argument, "'"))?);
             } else if !is_word(option, "SLOT") {

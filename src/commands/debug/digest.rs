@@ -5,6 +5,7 @@ use sha1::{Digest as _, Sha1};
 
 use crate::base::clock::UnixMillis;
 use crate::base::number::format_double_by_digits;
+use crate::keyspace::modules::{BlobPlace, Field, ModuleValue};
 use crate::keyspace::stream::{Log, StreamId};
 use crate::keyspace::{Digits, Object, Value};
 
@@ -92,7 +93,32 @@ impl Digest {
                 self.mix_number(6);
                 self.mix_log(&stream.log);
             }
+            Object::Module(value) => {
+                self.mix_number(5);
+                self.mix_stored_form(value);
+            }
         }
+    }
+
+    /// Mixes in all of a module's value. Redis leaves its content out, so the digests of such values differ from Redis's.
+    fn mix_stored_form(&mut self, value: &ModuleValue) {
+        const PIECE_BYTES: usize = 64 << 10;
+        let (mut hash, mut blobs_count, mut piece) = (Sha1::new_with_prefix(value.kind().info().name), 0, Vec::new());
+        for field in value.fields() {
+            hash.update(match field {
+                Field::Unsigned(number) => number.to_le_bytes(),
+                Field::Double(number) => number.to_le_bytes(),
+                Field::Blob(length) => (length as u64).to_le_bytes(),
+            });
+            let (mut place, mut is_complete) = (BlobPlace::new(), !matches!(field, Field::Blob(_)));
+            while !is_complete {
+                piece.clear();
+                is_complete = value.write_blob(blobs_count, &mut place, PIECE_BYTES, &mut piece);
+                blobs_count += usize::from(is_complete);
+                hash.update(&piece);
+            }
+        }
+        self.mix(&hash.finalize());
     }
 
     /// Mixes in each entry of a stream: its id with a point between the numbers, names and values. Groups do not count.

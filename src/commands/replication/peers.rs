@@ -155,7 +155,7 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
                 (facts.dialect, facts.kind) = (Some(Dialect::Redis8), ReplicaKind::Complete);
             }
             // Capabilities that we do not know are no concern of ours.
-            b"capa" => {}
+            b"capa" => facts.modules.note_capability(value),
             b"set-cluster-node-id" => match HexId::parse(value) {
                 Some(id) => facts.node_id = Some(id),
                 None => break Err(CommandError::quoting("ERR Unknown node ", value, "")),

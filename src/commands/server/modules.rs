@@ -1,9 +1,10 @@
-//! MODULE. The node has no modules and cannot load any; clients and tools still ask for the list.
+//! MODULE. The node lists the modules of Redis whose types it has built in, because clients look for them. It loads none.
 
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::resp::Args;
+use crate::keyspace::modules::{MODULE_VERSION, module_names};
+use crate::resp::{Args, Reply};
 
 const ROW: CommandSpec = CommandSpec {
     name: "",
@@ -12,7 +13,7 @@ const ROW: CommandSpec = CommandSpec {
     keys: Keys::None,
     group: Group::Server,
     since: "4.0.0",
-    summary: "Is refused, because modules are not supported.",
+    summary: "Is refused, because modules cannot be loaded.",
     complexity: "O(1)",
     syntax: "",
     run: Run::OnConnection(refuse),
@@ -33,7 +34,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "module|list",
         arity: Arity::Exactly(2),
         flags: Flags::ADMIN.and(Flags::NOSCRIPT),
-        summary: "Lists the loaded modules, which are none.",
+        summary: "Lists the modules whose types are built in.",
         run: Run::OnConnection(list),
         ..ROW
     },
@@ -56,8 +57,27 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
+/// Writes the list of MODULE LIST and HELLO.
+pub fn write_list(reply: &mut Reply<'_>) {
+    let names = module_names();
+    reply.array(names.len());
+    for name in names {
+        reply.map(4);
+        [&b"name"[..], name.as_bytes(), b"ver"].into_iter().for_each(|word| reply.bulk(word));
+        reply.integer(MODULE_VERSION);
+        [&b"path"[..], b"", b"args"].into_iter().for_each(|word| reply.bulk(word));
+        reply.array(0);
+    }
+}
+
+/// The lines of INFO modules.
+pub fn info_lines() -> Vec<String> {
+    let line = |name| format!("module:name={name},ver={MODULE_VERSION},api=1,filters=0,usedby=[],using=[],options=[]");
+    module_names().into_iter().map(line).collect()
+}
+
 fn list(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    cx.reply.array(0);
+    write_list(&mut cx.reply);
     Ok(())
 }
 
@@ -70,7 +90,7 @@ fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
         "MODULE",
         &[
             "LIST",
-            "    List the loaded modules. The list is always empty.",
+            "    List the modules whose types are built in.",
             "LOAD, LOADEX, UNLOAD",
             "    Refused: slotcore does not support modules.",
         ],

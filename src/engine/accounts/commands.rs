@@ -12,7 +12,7 @@ const OPTIONAL: &str = "cluster|flushslot clusterscan delifeq delex digest incre
     hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl xackdel xcfgset xdelex \
     xidmprecord xnack";
 /// The same for the categories of arrays and of the modules that come with Redis 8, and the prefixes of their commands.
-const ABSENT_CATEGORIES: &str = "@array @search @json @timeseries @bloom @cuckoo @cms @topk @tdigest";
+const ABSENT_CATEGORIES: &str = "@array @search @timeseries @topk @tdigest";
 const MODULE_PREFIXES: &str = "ft. _ft. search. json. ts. timeseries. bf. cf. cms. topk. tdigest.";
 
 /// The commands that a selector allows.
@@ -43,11 +43,9 @@ pub fn check_rule(rule: &CommandRule) -> Result<(), RuleFault> {
 fn subject(rule: &CommandRule) -> Result<Subject<'_>, RuleFault> {
     let name = rule.name.as_slice();
     let is_among = |names: &str| names.split(' ').any(|known| known.as_bytes() == name);
-    if is_among(ABSENT_CATEGORIES) {
-        return Ok(Subject::Absent);
-    }
     if let Some(name) = name.strip_prefix(b"@") {
-        return category(name).map(Subject::Category).ok_or(RuleFault::UnknownCommand);
+        let absent = is_among(ABSENT_CATEGORIES).then_some(Subject::Absent);
+        return category(name).map(Subject::Category).or(absent).ok_or(RuleFault::UnknownCommand);
     }
     if let Some(command) = table().find_by_own_name(name) {
         return Ok(Subject::Command(command));

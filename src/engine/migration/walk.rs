@@ -131,13 +131,14 @@ impl SlotWalk {
             None if means.keyspace.is_touched(self.db, &key) => return,
             None => {}
         }
-        let piece = ValueWriter::begin(&key, means.out.in_database(self.db));
+        let mut piece = ValueWriter::begin(&key, means.out.in_database(self.db));
+        piece.set_copy(means.keyspace.share_module_value(self.db, self.key(&key)));
         self.going = Some((key, piece));
     }
 
-    /// Sends what has changed of a value that is followed, and perhaps its expiry. False when that does not do: it is not followed any more,
-    /// and sent in a later round.
-    fn send_changes(&self, db: usize, key: &[u8], piece: &mut Piece, with_expiry: bool, means: &mut Means<'_>) -> bool {
+    /// Sends what has changed of a value that is followed. If its last piece `is_sent`, that includes its expiry and the commands of
+    /// a module. False when that does not do: it is not followed any more, and sent in a later round.
+    fn send_changes(&self, db: usize, key: &[u8], piece: &mut Piece, is_sent: bool, means: &mut Means<'_>) -> bool {
         let entry = means.keyspace.entry_as_it_is(db, self.key(key));
         let changes = means.followed.of(db).take(key, entry.as_ref().map(|entry| entry.value));
         let (Some(entry), Some(changes)) = (entry, changes) else {
@@ -146,10 +147,13 @@ impl SlotWalk {
             return false;
         };
         let out = means.out.in_database(db);
+        if is_sent {
+            out.append(&mut means.followed.of(db).take_commands(key));
+        }
         means.writer.elements(&entry, &changes.elements, out);
         changes.ends.iter().for_each(|end| send_end(key, end, piece, out));
         // Whatever has changed: a value that was emptied and filled again has lost its expiry without a word about it.
-        if with_expiry && !changes.is_empty() {
+        if is_sent && !changes.is_empty() {
             ValueWriter::expiry(&entry, out);
         }
         true

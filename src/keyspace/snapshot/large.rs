@@ -116,7 +116,7 @@ fn is_worth_sharing(value: Value<'_>) -> bool {
             let pending_count: usize = stream.groups.iter().map(|(_, group)| group.pending().len()).sum();
             (pending_count * ENTRIES_PER_PENDING) as u64 <= stream.log.len()
         }
-        Value::Object(Object::List(_)) | Value::String(_) => true,
+        Value::Object(Object::List(_) | Object::Module(_)) | Value::String(_) => true,
     }
 }
 

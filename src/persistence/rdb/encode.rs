@@ -160,6 +160,7 @@ impl Encoder {
             Value::Object(Object::SortedSet(set)) => self.sorted_set(set, out),
             Value::Object(Object::Hash(hash)) => self.hash(hash, out),
             Value::Object(Object::Stream(stream)) => self.stream(stream, form, out),
+            Value::Object(Object::Module(value)) => self.module_value(value, out),
         }
     }
 
@@ -396,6 +397,7 @@ fn type_in_version_10(value: Value<'_>) -> u8 {
         Value::Object(Object::Hash(hash)) if hash.listpack().is_some() => HASH_LISTPACK,
         Value::Object(Object::Hash(_)) => HASH,
         Value::Object(Object::Stream(_)) => STREAM_2,
+        Value::Object(Object::Module(_)) => MODULE,
     }
 }
 

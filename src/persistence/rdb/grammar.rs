@@ -3,9 +3,10 @@
 //! The scan looks at lengths only and makes nothing. It stops where bytes are missing and goes on there once they have come,
 //! so that a value of any size is passed over once.
 
-use Part::{Bytes, Length, Repeat, Score, String};
+use Part::{Bytes, Fields, Length, Repeat, Score, String};
 
 use super::cursor::{Stop, length, string_end};
+use super::module::field_end;
 use super::types::*;
 
 /// One piece.
@@ -18,6 +19,8 @@ pub(super) enum Part {
     Score,
     /// A length, and that many times these parts.
     Repeat(&'static [Part]),
+    /// The fields of a module, up to their end.
+    Fields,
 }
 
 /// Bytes of a time in milliseconds, a double, and the id of an entry of a stream.
@@ -38,13 +41,14 @@ const CONSUMERS_3: Part = Repeat(&[String, TIME, TIME, OWN_PENDING]);
 /// Name; idempotent ids, each with the id of its entry.
 const PRODUCERS: Part = Repeat(&[String, Repeat(&[String, Length, Length])]);
 
-/// What a value of a type consists of; `None` for types that there are none of, or only with modules.
+/// What a value of a type consists of; `None` for types that there are none of.
 pub(super) fn value_parts(kind: u8) -> Option<&'static [Part]> {
     Some(match kind {
         STRING | HASH_ZIPMAP | LIST_ZIPLIST | SET_INTSET | SORTED_SET_ZIPLIST | HASH_ZIPLIST | HASH_LISTPACK
         | SORTED_SET_LISTPACK | SET_LISTPACK => &[String],
         LIST | SET | LIST_QUICKLIST => STRINGS,
         HASH => PAIRS,
+        MODULE => &[Length, Fields],
         SORTED_SET => &[Repeat(&[String, Score])],
         SORTED_SET_2 => &[Repeat(&[String, DOUBLE])],
         LIST_QUICKLIST_2 => &[Repeat(&[Length, String])],
@@ -115,7 +119,7 @@ pub(super) fn value_parts(kind: u8) -> Option<&'static [Part]> {
     })
 }
 
-/// What follows an opcode, of that of modules the part that names the module; `None` for no opcodes.
+/// What follows an opcode; `None` for no opcodes.
 pub(super) fn opcode_parts(opcode: u8) -> Option<&'static [Part]> {
     Some(match opcode {
         OP_SLOT_IMPORT => &[String, Repeat(&[Length, Length])],
@@ -127,7 +131,7 @@ pub(super) fn opcode_parts(opcode: u8) -> Option<&'static [Part]> {
         OP_RESIZE_DB => &[Length, Length],
         OP_EXPIRY_MS => &[TIME],
         OP_EXPIRY_S => &[Bytes(4)],
-        OP_MODULE_AUX => &[Length],
+        OP_MODULE_AUX => &[Length, Fields],
         OP_EOF => &[],
         _ => return None,
     })
@@ -189,6 +193,12 @@ impl Scan {
                     let count = if *first < SCORE_NAN { u64::from(*first) } else { 0 };
                     reach(*at as u64 + 1 + count)?
                 }
+                Fields => {
+                    let (end, is_last) = field_end(bytes, *at)?;
+                    *at = reach(end)?;
+                    frame.next += usize::from(is_last);
+                    continue;
+                }
                 Repeat(parts) => {
                     let (count, end) = length(bytes, *at)?;
                     if count > bytes_max.saturating_sub(end as u64) {
@@ -245,9 +255,9 @@ mod tests {
     }
 
     #[test]
-    fn every_type_has_its_parts_but_for_modules() {
+    fn every_supported_type_has_its_parts() {
         for kind in 0..=255u8 {
-            assert_eq!(value_parts(kind).is_some(), matches!(kind, 0..=5 | 9..=22 | 24..=27), "{kind}");
+            assert_eq!(value_parts(kind).is_some(), matches!(kind, 0..=5 | 7 | 9..=22 | 24..=27), "{kind}");
             assert!(value_parts(kind).is_none() || opcode_parts(kind).is_none());
         }
     }

@@ -4,6 +4,7 @@
 //! between, which is the caller's to see to. The bytes are those of a value of the same elements, in some order of a file.
 
 use super::encode::{Encoder, GroupsPlace, StreamForm, put_length, put_stream_counters};
+use super::module::ModuleParts;
 use crate::base::clock::UnixMillis;
 use crate::keyspace::listpack::Digits;
 use crate::keyspace::set::SetForm;
@@ -18,8 +19,15 @@ const NODES_MIN: usize = 16;
 const STEP_ELEMENTS: usize = 32;
 
 /// Where a value stands that is encoded in parts.
+#[derive(Clone, Debug)]
+pub enum Parts {
+    Elements(ElementParts),
+    Module(ModuleParts),
+}
+
+/// The same for a collection.
 #[derive(Clone, Copy, Debug)]
-pub struct Parts {
+pub struct ElementParts {
     /// Elements or nodes of the whole.
     total: u64,
     /// A cursor, or how many elements or nodes are behind it.
@@ -44,7 +52,7 @@ fn pending_count(stream: &Stream) -> usize {
     stream.groups.iter().map(|(_, group)| group.pending().len()).sum()
 }
 
-/// The elements, or nodes, of a value that is worth being encoded in parts.
+/// The elements, or nodes, of a collection that is worth being encoded in parts.
 fn parts_count(value: Value<'_>) -> Option<u64> {
     let (count, min) = match value {
         Value::Object(Object::Hash(hash)) if hash.listpack().is_none() => (hash.len(), ELEMENTS_MIN),
@@ -53,26 +61,27 @@ fn parts_count(value: Value<'_>) -> Option<u64> {
         Value::Object(Object::List(list)) => (list.parts_len(), NODES_MIN),
         Value::Object(Object::Stream(stream)) if pending_count(stream) >= ELEMENTS_MIN => (stream.log.nodes().len(), 0),
         Value::Object(Object::Stream(stream)) => (stream.log.nodes().len(), NODES_MIN),
-        _ => return None,
+        Value::Object(Object::Hash(_) | Object::Set(_) | Object::SortedSet(_) | Object::Module(_))
+        | Value::String(_) => return None,
     };
     (count >= min).then_some(count as u64)
 }
 
 impl Parts {
-    fn of(total: u64, form: StreamForm) -> Parts {
-        Parts { total, place: 0, left: total, last_node: None, tail: Tail::All, form }
-    }
-
     /// Whether this can be the value that was begun with, as far as its size tells.
     pub fn fits(&self, value: Value<'_>) -> bool {
-        parts_count(value) == Some(self.total)
+        match (self, value) {
+            (Parts::Elements(parts), value) => parts_count(value) == Some(parts.total),
+            (Parts::Module(parts), Value::Object(Object::Module(value))) => parts.fits(value),
+            (Parts::Module(_), _) => false,
+        }
     }
 }
 
 impl Encoder {
     /// Whether a value is encoded in parts where there is a choice.
     pub fn is_large(value: Value<'_>) -> bool {
-        parts_count(value).is_some()
+        if let Value::Object(Object::Module(value)) = value { value.is_large() } else { parts_count(value).is_some() }
     }
 
     /// What a file has before the elements of a large value, as [`Encoder::entry`] writes it. `None`, and nothing written, when
@@ -85,24 +94,28 @@ impl Encoder {
         access: StoredAccess,
         out: &mut Vec<u8>,
     ) -> Option<Parts> {
-        let left = parts_count(value)?;
-        self.entry_head(key, value, expiry, access, out);
-        Some(self.elements_head(value, left, StreamForm::Version10, out))
+        Encoder::is_large(value).then(|| {
+            self.entry_head(key, value, expiry, access, out);
+            self.begin_content(value, StreamForm::Version10, out)
+        })
     }
 
     /// As [`Encoder::begin`], with the type of the value alone before its elements: how a payload begins.
     pub fn begin_value(&mut self, value: Value<'_>, out: &mut Vec<u8>) -> Option<Parts> {
-        let left = parts_count(value)?;
-        out.push(self.type_of(value));
-        Some(self.elements_head(value, left, self.payload_form(value), out))
+        Encoder::is_large(value).then(|| {
+            out.push(self.type_of(value));
+            self.begin_content(value, self.payload_form(value), out)
+        })
     }
 
-    fn elements_head(&self, value: Value<'_>, count: u64, form: StreamForm, out: &mut Vec<u8>) -> Parts {
+    fn begin_content(&self, value: Value<'_>, form: StreamForm, out: &mut Vec<u8>) -> Parts {
+        let total = parts_count(value).unwrap_or(0);
         match value {
+            Value::Object(Object::Module(value)) => return Parts::Module(ModuleParts::begin(value, out)),
             Value::Object(Object::Hash(hash)) => self.hash_head(hash, out),
-            _ => put_length(count, out),
+            _ => put_length(total, out),
         }
-        Parts::of(count, form)
+        Parts::Elements(ElementParts { total, place: 0, left: total, last_node: None, tail: Tail::All, form })
     }
 
     /// Writes elements of about `budget` bytes more; whether there are others to come.
@@ -111,6 +124,11 @@ impl Encoder {
     /// When the value has changed since the beginning, and has other elements now.
     pub fn go_on(&mut self, value: Value<'_>, parts: &mut Parts, budget: usize, out: &mut Vec<u8>) -> bool {
         let end = out.len().saturating_add(budget.max(1));
+        let parts = match (parts, value) {
+            (Parts::Elements(parts), _) => parts,
+            (Parts::Module(parts), Value::Object(Object::Module(value))) => return parts.go_on(value, end, out),
+            (Parts::Module(_), _) => panic!("a value does not change while it is encoded"),
+        };
         while parts.left > 0 && out.len() < end {
             self.step(value, parts, out);
         }
@@ -129,7 +147,7 @@ impl Encoder {
         !matches!(parts.tail, Tail::Nothing)
     }
 
-    fn step(&mut self, value: Value<'_>, parts: &mut Parts, out: &mut Vec<u8>) {
+    fn step(&mut self, value: Value<'_>, parts: &mut ElementParts, out: &mut Vec<u8>) {
         let (mut digits, mut count) = (Digits::new(), 0);
         let left = parts.left as usize;
         match value {
@@ -170,7 +188,7 @@ impl Encoder {
                 }
                 parts.place += 1;
             }
-            Value::String(_) => {}
+            Value::Object(Object::Module(_)) | Value::String(_) => {}
         }
         parts.left = parts.left.checked_sub(count).expect("no more elements than at the beginning");
         // Buckets of a table may be empty; the end of it is the end of the elements.
@@ -241,7 +259,7 @@ mod tests {
                 set.iter().map(|(member, score)| [member.to_vec(), score.to_string().into_bytes()].concat()).collect()
             }
             Object::List(list) => return list.iter().map(|item| item.to_vec()).collect(),
-            Object::Stream(_) => {
+            Object::Stream(_) | Object::Module(_) => {
                 let mut bytes = Vec::new();
                 Encoder::new(true).value(Value::Object(object), &mut bytes);
                 return vec![bytes];

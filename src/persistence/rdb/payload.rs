@@ -7,11 +7,14 @@ use super::cursor::Cursor;
 use super::decode::{LoadLimits, Sliced, decode_value};
 use super::dialect::written_version;
 use super::encode::{Encoder, string_head};
+use super::module::TypeId;
 use super::parts::Parts;
 use super::types::{
-    Format, HASH_LISTPACK_EX, HASH_WITH_EXPIRIES, OP_FUNCTION, OP_FUNCTION_PRE_GA, STREAM_2, WRITTEN_VERSION, form_name,
+    Format, HASH_LISTPACK_EX, HASH_WITH_EXPIRIES, MODULE, OP_FUNCTION, OP_FUNCTION_PRE_GA, STREAM_2, WRITTEN_VERSION,
+    form_name,
 };
 use crate::config::RdbVersionCheck;
+use crate::keyspace::modules::ModuleKind;
 use crate::keyspace::{LoadedValue, StringValue, Value};
 
 /// Version and checksum.
@@ -84,6 +87,14 @@ pub fn describe_unsupported(payload: &[u8]) -> Option<String> {
         .filter(|sealed| sealed.format.version() > COMMON_VERSION_MAX)?;
     let (&kind, value) = sealed.body.split_first()?;
     super::unsupported::describe(kind, value)
+}
+
+/// How many bytes of a payload [`module_kind`] needs.
+pub const HEAD_BYTES: usize = 10;
+
+/// The module type of the payload that begins with these bytes, if it has one that a node can hold.
+pub fn module_kind(head: &[u8]) -> Option<ModuleKind> {
+    TypeId(Cursor::new(head.strip_prefix(&[MODULE])?).length().ok()?).kind()
 }
 
 /// Whether a payload has a type that version 10 lacks.

@@ -12,9 +12,10 @@ use super::checksum::Checksum;
 use super::cursor::{Cursor, Stop, length, string_end};
 use super::error::RdbError;
 use super::grammar::{Part, Scan, opcode_parts, value_parts};
+use super::module::{self, TypeId};
 use super::stream_state;
 use super::types::*;
-use super::unsupported::{self, module_name};
+use super::unsupported;
 use crate::base::clock::UnixMillis;
 use crate::config::RdbVersionCheck;
 use crate::keyspace::StoredAccess;
@@ -306,6 +307,9 @@ impl<'w> Batch<'_, 'w> {
         let at = self.reader.at;
         let code = *self.window.get(at).ok_or(Stop::More(at as u64 + 1))?;
         let parts = match (value_parts(code), opcode_parts(code)) {
+            _ if code == MODULE && self.module_type(at)?.kind().is_none() => {
+                return Err(self.unsupported_value(code, at));
+            }
             (Some(_), _) if format.has_type(code) => KEY,
             _ if code < OPCODES_MIN => return Err(self.unsupported_value(code, at)),
             _ if code == OP_SLOT_IMPORT && matches!(format, Format::Redis(13..)) => {
@@ -321,18 +325,24 @@ impl<'w> Batch<'_, 'w> {
         Ok(item)
     }
 
-    /// The error for a value of the type `kind` at `at`, once its key and the name of its module are in the window.
+    /// Where the key of the value at `at` ends, once it is in the window.
+    fn key_end(&self, at: usize) -> Result<usize, Stop> {
+        let end = string_end(self.window, at + 1)?;
+        usize::try_from(end).ok().filter(|end| *end <= self.window.len()).ok_or(Stop::More(end))
+    }
+
+    /// The type of the module's value at `at`.
+    #[cold]
+    fn module_type(&self, at: usize) -> Result<TypeId, Stop> {
+        Ok(TypeId(length(self.window, self.key_end(at)?)?.0))
+    }
+
+    /// The error for a value of the type `kind` at `at`, once its key is in the window.
     fn unsupported_value(&self, kind: u8, at: usize) -> Halt {
-        let key_end = match string_end(self.window, at + 1) {
-            Ok(end) if end > self.window.len() as u64 => return Stop::More(end).into(),
-            Ok(end) => end as usize,
+        let key_end = match self.key_end(at) {
+            Ok(end) => end,
             Err(stop) => return stop.into(),
         };
-        if kind == MODULE
-            && let Err(stop) = length(self.window, key_end)
-        {
-            return stop.into();
-        }
         let key = Cursor::new(&self.window[at + 1..]).string().unwrap_or_default();
         let what = unsupported::describe(kind, &self.window[key_end..]);
         let what = what.unwrap_or_else(|| format!("a value of the unknown type {kind}"));
@@ -390,10 +400,7 @@ impl<'w> Batch<'_, 'w> {
                 let (slot, keys, volatile) = (cursor.length()?, cursor.length()?, cursor.length()?);
                 return Ok(Some(Record::SlotInfo { slot, keys, volatile }));
             }
-            OP_MODULE_AUX => {
-                let name = module_name(cursor.length()?);
-                return Err(RdbError::new(0, format!("data of the module {name}: modules are not supported")));
-            }
+            OP_MODULE_AUX => module::skip_empty_record(cursor)?,
             OP_SLOT_IMPORT => return Err(RdbError::new(0, IMPORT_REASON)),
             OP_EOF => return self.verdict(cursor, format).map(|verdict| Some(Record::End(verdict))),
             _ => {}
@@ -546,7 +553,7 @@ mod tests {
             error(module),
             "offset 9: the key 'key' is a value of the module type ABCDEFGHI, which is not supported"
         );
-        let aux = b"REDIS0009\xf7\x81\x00\x10\x83\x10\x51\x87\x20\x92\x0a";
+        let aux = b"REDIS0009\xf7\x81\x00\x10\x83\x10\x51\x87\x20\x92\x02\x02\x02\x01\x00";
         assert_eq!(error(aux), "offset 10: data of the module ABCDEFGHI: modules are not supported");
         for file in [&module[..], aux] {
             // However little of it is there at a time, and a file that ends there is cut off.

@@ -63,7 +63,7 @@ fn content(value: Value<'_>) -> Vec<Vec<u8>> {
         Value::Object(Object::Hash(hash)) => {
             hash.iter().map(|(field, value)| [field.to_vec(), b"\0".to_vec(), value.to_vec()].concat()).collect()
         }
-        Value::Object(Object::Stream(_)) => {
+        Value::Object(Object::Stream(_) | Object::Module(_)) => {
             let mut bytes = Vec::new();
             Encoder::new(false).value(value, &mut bytes);
             vec![bytes]

@@ -183,6 +183,7 @@ pub fn form_name(kind: u8) -> &'static str {
         LIST_QUICKLIST_2 => "Quicklist listpack",
         STREAM | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => "Stream listpack",
         SET_LISTPACK => "Set listpack",
+        MODULE => "Module value",
         _ => "Value of unknown type",
     }
 }

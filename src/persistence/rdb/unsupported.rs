@@ -1,23 +1,52 @@
 //! Names the values of other servers that a node cannot hold, for the messages that refuse them.
 
 use super::cursor::Cursor;
+use super::module::TypeId;
 use super::types::{ARRAY, MODULE, MODULE_PRE_GA};
 use crate::base::user_data;
+use crate::keyspace::modules::ModuleKind;
 
 /// The module type of the vector sets that are built into Redis 8.
 const VECTOR_SET: &str = "vectorset";
 const SHOWN_KEY_BYTES: usize = 256;
+
+/// Data that a module keeps beside the keys, and that a node cannot hold.
+pub struct ModuleRecord {
+    /// As MODULE LIST names it.
+    pub module: &'static str,
+    /// The name of its auxiliary record in a snapshot.
+    record: &'static str,
+    /// What the data are, in the plural.
+    pub noun: &'static str,
+    /// The command whose reply is empty if the module has none.
+    pub listing: &'static [&'static str],
+}
+
+/// The modules of Redis and Redis Stack that have such data.
+pub const MODULE_RECORDS: &[ModuleRecord] = &[
+    ModuleRecord { module: "search", record: "ft_index0", noun: "search indexes", listing: &["FT._LIST"] },
+    ModuleRecord {
+        module: "redisgears_2",
+        record: "GearsType",
+        noun: "libraries of triggers",
+        listing: &["TFUNCTION", "LIST"],
+    },
+];
 
 /// Describes a value of the type `kind` that begins with `bytes`, such as "an array". Returns `None` for a type that is
 /// supported or unknown.
 pub fn describe(kind: u8, bytes: &[u8]) -> Option<String> {
     match kind {
         ARRAY => Some("an array".to_owned()),
-        MODULE => Some(match Cursor::new(bytes).length().map(module_name) {
-            Ok(name) if name == VECTOR_SET => "a vector set".to_owned(),
-            Ok(name) => format!("a value of the module type {name}"),
-            Err(_) => "a value of a module".to_owned(),
-        }),
+        MODULE => match Cursor::new(bytes).length().map(TypeId) {
+            Ok(id) if id.kind().is_some() => None,
+            Ok(id) if id.name() == VECTOR_SET => Some("a vector set".to_owned()),
+            Ok(id) if ModuleKind::named(id.name().as_bytes()).is_some() => {
+                Some(format!("a value of the module type {} in version {}", id.name(), id.version()))
+            }
+            Ok(id) => Some(format!("a value of the module type {}", id.name())),
+            Err(_) => Some("a value of a module".to_owned()),
+        },
         MODULE_PRE_GA => Some("a value of a module".to_owned()),
         _ => None,
     }
@@ -38,8 +67,8 @@ pub fn refusal(key: &[u8], what: &str) -> String {
     format!("the key '{key}' is {what}, which is not supported")
 }
 
-/// The name of a module's type: nine letters of six bits above ten bits of a version.
-pub(super) fn module_name(id: u64) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    (0..9).map(|index| char::from(LETTERS[(id >> (58 - 6 * index)) as usize & 0x3f])).collect()
+/// The sentence that refuses an auxiliary record with this name.
+pub(super) fn refusal_of_record(name: &str) -> String {
+    let known = MODULE_RECORDS.iter().find(|known| known.record == name);
+    format!("data of the module {name}: {} are not supported", known.map_or("modules", |known| known.noun))
 }

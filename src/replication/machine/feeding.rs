@@ -10,6 +10,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::config::{Config, OutputLimit};
 use crate::replication::log::{Log, Piece};
+use crate::replication::modules::PeerModules;
 use crate::replication::replicas::{Gap, Replica, ReplicaState};
 use crate::replication::screen::{Obstacle, screen};
 use crate::replication::state::Replication;
@@ -77,7 +78,10 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
                 write_rate = write_rate.into_iter().chain(rate).min();
             }
             let is_relayed = upstream.is_some() || history.is_inherited(begin);
-            if !kind.needs_screening(is_relayed) && !replica.facts.lacks_databases {
+            if !kind.needs_screening(is_relayed)
+                && !replica.facts.lacks_databases
+                && replica.facts.modules == PeerModules::ALL
+            {
                 replica.screened = log.end();
                 send(log, replica, until, outputs);
             } else if let Some((command, end)) = send_screened(log, replica, until, outputs) {
@@ -109,8 +113,7 @@ fn send_screened(
     outputs: &mut impl Outputs,
 ) -> Option<(&'static str, u64)> {
     while replica.place < until {
-        let (place, obstacle) =
-            screen(log, replica.facts.kind, replica.facts.lacks_databases, replica.screened.max(replica.place), until);
+        let (place, obstacle) = screen(log, &replica.facts, replica.screened.max(replica.place), until);
         replica.screened = place;
         send(log, replica, place.min(until), outputs);
         match obstacle? {
@@ -121,6 +124,12 @@ fn send_screened(
                 }
                 replica.place += stand_in.len() as u64;
                 outputs.push(replica.client, Piece::Borrowed(&stand_in));
+            }
+            Obstacle::ModulesUnknown => {
+                if replica.facts.modules == PeerModules::Unknown {
+                    replica.facts.modules = PeerModules::Wanted;
+                }
+                return None;
             }
             Obstacle::NeedsSnapshot { name, end } => {
                 let client = replica.name();
@@ -171,7 +180,7 @@ mod tests {
         let (turn, mut sent) = (vec![0; 2 << 20], Sent::default());
         books.log.keep();
         (0..5).for_each(|_| books.log.append(&turn));
-        let facts = PeerFacts { kind: ReplicaKind::Complete, ..PeerFacts::default() };
+        let facts = PeerFacts { kind: ReplicaKind::Complete, modules: PeerModules::ALL, ..PeerFacts::default() };
         let replica = Replica::waiting(facts, String::new(), ClientRef::default(), now);
         books.replicas.add(Replica { state: ReplicaState::Online, ..replica });
         for number in 0..8 {

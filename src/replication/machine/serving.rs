@@ -101,7 +101,7 @@ impl Serving {
         if !accepts_older_snapshot(replica) {
             return String::new();
         }
-        let needs = |one: &Replica| (one.facts.kind, one.facts.dialect, one.facts.lacks_databases);
+        let needs = |one: &Replica| (one.facts.kind, one.facts.dialect, one.facts.lacks_databases, one.facts.modules);
         let other = books.replicas.in_state(ReplicaState::WaitsForFile).find(|other| needs(other) == needs(replica));
         let Some(other) = other.filter(|_| self.file_history == Some(books.history.id)) else { return String::new() };
         tracing::info!("Waiting for end of BGSAVE for SYNC");

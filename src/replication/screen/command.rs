@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use crate::keyspace::modules::ModuleKind;
+use crate::persistence::rdb::payload;
 use crate::replication::log::{Log, Piece};
 
 /// No name, option or count has more bytes.
@@ -103,6 +105,13 @@ impl Command<'_> {
             self.copy(range.end - 10, &mut version);
         }
         u16::from_le_bytes(version)
+    }
+
+    /// The module type of the DUMP payload at this index.
+    pub fn payload_module(&self, index: usize) -> Option<ModuleKind> {
+        let mut head = [0; payload::HEAD_BYTES];
+        self.copy(self.words.get(index).filter(|range| range.end - range.start >= head.len() as u64)?.start, &mut head);
+        payload::module_kind(&head)
     }
 
     fn copy(&self, place: u64, into: &mut [u8]) {

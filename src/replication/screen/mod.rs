@@ -11,6 +11,8 @@ mod command;
 mod rules;
 
 use super::log::Log;
+use super::modules::PeerModules;
+use super::replicas::PeerFacts;
 use crate::resp::write_request;
 use command::Reader;
 use rules::Remedy;
@@ -23,17 +25,25 @@ pub enum Obstacle {
     LeftOut { name: &'static str, stand_in: Vec<u8> },
     /// The replica would miss data. It needs a snapshot from behind the place `end`.
     NeedsSnapshot { name: &'static str, end: u64 },
+    /// The command needs a module, and it is not known yet whether the replica has it.
+    ModulesUnknown,
 }
 
 /// Screens the commands that begin in `from..until`. A command must begin at `from`. Returns the place up to which a
-/// replica of this kind may get the log, and the obstacle at that place, if there is one. With
-/// `lacks_databases`, the replica has only database 0.
-pub fn screen(log: &Log, kind: ReplicaKind, lacks_databases: bool, from: u64, until: u64) -> (u64, Option<Obstacle>) {
+/// replica may get the log, and the obstacle at that place, if there is one.
+pub fn screen(log: &Log, replica: &PeerFacts, from: u64, until: u64) -> (u64, Option<Obstacle>) {
     let (mut reader, mut place) = (Reader::new(log, from), from);
     while place < until
         && let Some(command) = reader.next_command()
     {
-        if let Some((name, remedy)) = rules::find(kind, lacks_databases, &command) {
+        match (rules::needed_module(&command), replica.modules) {
+            (Some(needed), PeerModules::Known(kinds)) if !kinds.contains(needed) => {
+                return (place, Some(Obstacle::NeedsSnapshot { name: needed.info().name, end: command.end }));
+            }
+            (None, _) | (_, PeerModules::Known(_)) => {}
+            (Some(_), _) => return (place, Some(Obstacle::ModulesUnknown)),
+        }
+        if let Some((name, remedy)) = rules::find(replica.kind, replica.lacks_databases, &command) {
             let stand_in = (remedy == Remedy::LeaveOut).then(|| ping_of_length((command.end - place) as usize));
             let obstacle = match stand_in.flatten() {
                 Some(stand_in) => Obstacle::LeftOut { name, stand_in },
@@ -104,15 +114,33 @@ mod tests {
             let mut log = Log::default();
             log.keep();
             log.append(&request(line));
-            let found =
-                [Redis7, Redis74, Valkey9, Redis8, Complete].map(|kind| match screen(&log, kind, false, 0, 1) {
+            let found = [Redis7, Redis74, Valkey9, Redis8, Complete].map(|kind| {
+                match screen(&log, &facts(kind, false), 0, 1) {
                     (place, None) if place == log.end() => '+',
                     (0, Some(Obstacle::LeftOut { .. })) => '-',
                     (0, Some(Obstacle::NeedsSnapshot { .. })) => '!',
                     other => panic!("{line}: {other:?}"),
-                });
+                }
+            });
             assert_eq!(String::from_iter(found), expected, "{line}");
         }
+    }
+
+    fn facts(kind: ReplicaKind, lacks_databases: bool) -> PeerFacts {
+        PeerFacts { kind, lacks_databases, modules: PeerModules::ALL, ..PeerFacts::default() }
+    }
+
+    #[test]
+    fn the_command_of_a_module_passes_only_to_a_replica_that_is_known_to_have_it() {
+        let mut log = Log::default();
+        log.keep();
+        log.append(&[request("json.set k $ 1"), request("BF.ADD f x")].concat());
+        let second = request("json.set k $ 1").len() as u64;
+        let found = |modules| screen(&log, &PeerFacts { modules, ..facts(Redis8, false) }, 0, u64::MAX);
+        assert_eq!(found(PeerModules::Unknown), (0, Some(Obstacle::ModulesUnknown)));
+        let only_json = PeerModules::configured(crate::config::ReplicaModules::Json);
+        assert_eq!(found(only_json), (second, Some(Obstacle::NeedsSnapshot { name: "MBbloom--", end: log.end() })));
+        assert_eq!(found(PeerModules::ALL), (log.end(), None));
     }
 
     #[test]
@@ -128,8 +156,8 @@ mod tests {
             let mut log = Log::default();
             log.keep();
             log.append(&request(line));
-            assert_eq!(screen(&log, Redis8, true, 0, 1).1.is_none(), is_sent, "{line}");
-            assert_eq!(screen(&log, Redis8, false, 0, 1).1, None, "{line}");
+            assert_eq!(screen(&log, &facts(Redis8, true), 0, 1).1.is_none(), is_sent, "{line}");
+            assert_eq!(screen(&log, &facts(Redis8, false), 0, 1).1, None, "{line}");
         }
     }
 
@@ -142,7 +170,7 @@ mod tests {
             let mut log = Log::default();
             log.keep();
             [&before[..], &unknown].concat().chunks(100).for_each(|bytes| log.append(bytes));
-            let (place, obstacle) = screen(&log, Redis7, false, 0, u64::MAX);
+            let (place, obstacle) = screen(&log, &facts(Redis7, false), 0, u64::MAX);
             assert_eq!(place, before.len() as u64);
             assert!(matches!(obstacle, Some(Obstacle::LeftOut { name: "XNACK", .. })));
         }

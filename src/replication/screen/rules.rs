@@ -2,7 +2,8 @@
 
 use super::command::Command;
 use crate::base::number::parse_i64;
-use ReplicaKind::{Redis8, Redis74, Valkey9};
+use crate::keyspace::modules::ModuleKind;
+use ReplicaKind::{Redis7, Redis8, Redis74, Valkey9};
 
 /// What a replica can apply, as far as its REPLCONF shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -14,7 +15,7 @@ pub enum ReplicaKind {
     Redis74,
     Valkey9,
     Redis8,
-    /// The current slotcore, and tools that only read the stream.
+    /// slotcore, and tools that only read the stream.
     Complete,
 }
 
@@ -83,6 +84,8 @@ const RULES: &[Rule] = &[
     options(&["ZUNIONSTORE", "ZINTERSTORE"], &[Redis8], aggregates_by_count),
     options(&["GEOSEARCHSTORE"], &[Valkey9], |command| has_option(command, 3, &["BYPOLYGON"])),
     options(&["CLUSTER"], &[Valkey9], |command| command.word(1).is_one_of(&["FLUSHSLOT"])),
+    // Valkey's JSON module lacks these.
+    commands(&["JSON.MERGE", "JSON.NUMPOWBY"], &[Redis7, Redis74, Redis8]),
 ];
 
 /// For a replica that has only database 0. After a SELECT that has failed, it would apply the next writes there.
@@ -96,6 +99,12 @@ const DATABASE_RULES: &[Rule] = &[
 pub fn find(kind: ReplicaKind, lacks_databases: bool, command: &Command<'_>) -> Option<(&'static str, Remedy)> {
     let of_databases = || lacks_databases.then(|| find_in(DATABASE_RULES, kind, command))?;
     find_in(RULES, kind, command).or_else(of_databases)
+}
+
+/// The module type that a replica needs for a command.
+pub fn needed_module(command: &Command<'_>) -> Option<ModuleKind> {
+    let name = command.word(0);
+    if name.is_one_of(RESTORE) { command.payload_module(3) } else { ModuleKind::of_command(name.bytes()) }
 }
 
 #[inline]

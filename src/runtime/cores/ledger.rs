@@ -4,10 +4,11 @@
 //! enters its own changes in steps, so that the sum's cache line is not fought over.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, Ordering};
 
 use crate::base::core_id::CoreId;
 use crate::engine::memory_limit::{ExcessTrend, Ledger};
+use crate::keyspace::modules::ModuleKinds;
 use crate::keyspace::{EvictionRule, KeySample, SAMPLED_KEYS};
 
 /// Changes smaller than this are not told to the others at once.
@@ -44,6 +45,7 @@ struct CoreLine {
     tracked_keys: AtomicU64,
     has_expiring_fields: AtomicBool,
     uses_other_databases: AtomicBool,
+    module_kinds: AtomicU16,
 }
 
 /// A [`KeySample`]. It changes rarely, so it shares no cache line with the counters.
@@ -237,6 +239,14 @@ impl Ledger for CoreLedger {
 
     fn uses_other_databases(&self) -> bool {
         self.node.cores.iter().any(|line| line.uses_other_databases.load(Ordering::Relaxed))
+    }
+
+    fn offer_module_kinds(&self, kinds: ModuleKinds) {
+        self.line(self.id).module_kinds.store(kinds.0, Ordering::Relaxed);
+    }
+
+    fn module_kinds(&self) -> ModuleKinds {
+        ModuleKinds(self.node.cores.iter().fold(0, |bits, line| bits | line.module_kinds.load(Ordering::Relaxed)))
     }
 
     fn settle_clients(&mut self, own_bytes: i64) -> i64 {

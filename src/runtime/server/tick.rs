@@ -35,6 +35,7 @@ impl CoreServer {
         self.core.ledger.note_peak(own_bytes);
         self.core.ledger.offer_changes(self.core.keyspace.stats.dirty);
         self.core.ledger.offer_expiring_fields(self.core.keyspace.all_expiring_hashes() > 0);
+        self.core.ledger.offer_module_kinds(self.core.keyspace.module_kinds());
         if self.core.config.has_cluster_databases() {
             self.core.ledger.offer_other_databases(self.core.keyspace.uses_other_databases());
         }

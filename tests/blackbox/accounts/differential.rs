@@ -227,7 +227,10 @@ fn compare_with(kind: Kind) {
         common.retain(|row| row.name != "move" && row.name != "copy");
     }
     assert!(common.len() > 330, "only {} commands are compared", common.len());
-    let categories = ours.admin.must("ACL CAT").items().iter().map(Value::text).collect();
+    // The peers lack the categories of modules.
+    let [mut categories, their_categories] =
+        [&mut ours, &mut theirs].map(|side| Vec::from_iter(side.admin.must("ACL CAT").items().iter().map(Value::text)));
+    categories.retain(|name| their_categories.contains(name));
     let mut generator =
         Generator { random: Random::new(seed), rows: common, categories, has_databases: kind == Kind::Valkey };
     let (mut count, mut refused_count, mut differences) = (0, 0, Vec::new());

@@ -17,7 +17,7 @@ mod handover;
 mod imports;
 mod known;
 mod leaving;
-mod load;
+pub mod load;
 mod meanwhile;
 mod migrate;
 pub mod migrate_slots;

@@ -96,11 +96,10 @@ fn hot_keys_of_all_cores_are_found() {
 }
 
 #[test]
-fn modules_are_listed_as_none_and_cannot_be_loaded() {
+fn modules_cannot_be_loaded() {
     let server = Server::slotcore(&["--enable-module-command", "yes"]);
     let refused = "-ERR slotcore does not support modules";
-    let rows =
-        [("MODULE LIST", "[]"), ("MODULE LOAD a.so", refused), ("MODULE UNLOAD a", refused), ("MODULE HELP", "?")];
+    let rows = [("MODULE LOAD a.so", refused), ("MODULE UNLOAD a", refused), ("MODULE HELP", "?")];
     check(&mut server.connect(), &rows);
 }
 

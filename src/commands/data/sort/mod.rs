@@ -143,7 +143,7 @@ fn gather(
             let wanted = options.range(texts.len());
             return Ok((texts, wanted));
         }
-        Object::Hash(_) | Object::Stream(_) => return Err(CommandError::WrongType),
+        Object::Hash(_) | Object::Stream(_) | Object::Module(_) => return Err(CommandError::WrongType),
     }
     if is_sorted_set {
         enlarge(cx, name);

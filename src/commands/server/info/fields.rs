@@ -181,7 +181,6 @@ const fn lines(section: Section, name: &'static str, value: fn(&Figures<'_>) -> 
 const NO_FORK: &str = "no process is forked";
 const NO_IO_THREADS: &str = "cores are not I/O threads";
 const ONE_CHANNEL: &str = "the primary keeps the stream during a full synchronisation";
-const NO_MODULES: &str = "there are no modules";
 const NO_SHARED_BUFFER: &str = "reply buffers have no fixed part that could shrink or expand";
 
 /// All fields.
@@ -340,8 +339,8 @@ pub const FIELDS: &[Field] = &[
     is(Saved, "aof_rewrites_consecutive_failures", |f| f.rewrite.failures_in_a_row.to_string()),
     is(Saved, "aof_last_write_status", |f| status(!f.append.is_failing)),
     always(Saved, "aof_last_cow_size", "0", NO_FORK),
-    always(Saved, "module_fork_in_progress", "0", NO_MODULES),
-    always(Saved, "module_fork_last_cow_size", "0", NO_MODULES),
+    always(Saved, "module_fork_in_progress", "0", NO_FORK),
+    always(Saved, "module_fork_last_cow_size", "0", NO_FORK),
     always(Saved, "slot_migration_fork_in_progress", "0", NO_FORK),
     maybe(Saved, "aof_current_size", |f| appended(f, f.append.size_bytes)),
     maybe(Saved, "aof_base_size", |f| appended(f, f.append.base_bytes)),
@@ -538,7 +537,7 @@ pub const FIELDS: &[Field] = &[
     is(Cpu, "used_cpu_sys_main_thread", |f| seconds(f.cpu.first_core, |time| time.system_us)),
     is(Cpu, "used_cpu_user_main_thread", |f| seconds(f.cpu.first_core, |time| time.user_us)),
     //
-    lines(Modules, "module", |_| Vec::new()),
+    lines(Modules, "module", |_| crate::commands::server::modules::info_lines()),
     //
     lines(Commandstats, "cmdstat", command_stats),
     Field { section: Errorstats, name: "errorstat", show: Show::ByteLines(error_stats) },

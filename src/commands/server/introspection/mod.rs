@@ -376,8 +376,7 @@ fn indexes_behind(spec: &CommandSpec, request: &Args<'_>) -> Option<Vec<usize>> 
 /// Which names COMMAND LIST wants.
 enum Filter<'a> {
     All,
-    /// There are no modules.
-    Module,
+    Module(&'a [u8]),
     Category(&'a [u8]),
     Pattern(&'a [u8]),
 }
@@ -391,7 +390,7 @@ impl<'a> Filter<'a> {
             return Err(CommandError::Syntax);
         }
         match kind.to_ascii_lowercase().as_slice() {
-            b"module" => Ok(Filter::Module),
+            b"module" => Ok(Filter::Module(value)),
             b"aclcat" => Ok(Filter::Category(value)),
             b"pattern" => Ok(Filter::Pattern(value)),
             _ => Err(CommandError::Syntax),
@@ -401,7 +400,9 @@ impl<'a> Filter<'a> {
     fn wants(&self, spec: &CommandSpec) -> bool {
         match self {
             Filter::All => true,
-            Filter::Module => false,
+            Filter::Module(name) => {
+                spec.module_kind().is_some_and(|kind| kind.info().module.as_bytes().eq_ignore_ascii_case(name))
+            }
             Filter::Category(name) => category(name).is_some_and(|category| spec.categories().contains(&category)),
             Filter::Pattern(pattern) => glob::matches(pattern, spec.name.as_bytes(), true),
         }

@@ -3,7 +3,7 @@
 //! A string is a SET, a small collection a RESTORE of its packed form, a large one the commands that add its elements, some at a time, so
 //! that neither side is long at it. The commands are those of Redis 7 and Valkey; the expiries of fields
 //! follow their hash as HPEXPIREAT, which Redis 8 and Valkey 9 both know. A stream goes as one RESTORE, since no commands make what
-//! waits in its groups for entries that are gone; a large one's payload is made in parts.
+//! waits in its groups for entries that are gone; a large one's payload is made in parts. So is that of a module's value.
 //!
 //! Called by the runtime's part of `cluster::migration`; no I/O.
 
@@ -58,11 +58,18 @@ pub struct Piece {
     place: u64,
     /// The last member of a sorted set that was sent.
     last: Option<(f64, Box<[u8]>)>,
-    /// Of a stream.
+    /// Of a stream or a module's value.
     payload: Option<Partial>,
+    /// A module's value as it was at the beginning, until its payload is complete.
+    copy: Option<Object>,
 }
 
 impl Piece {
+    /// Sends this copy of a module's value, however the value itself changes meanwhile.
+    pub fn set_copy(&mut self, copy: Option<Object>) {
+        self.copy = copy;
+    }
+
     /// Elements of a list that have been sent, from its beginning on.
     pub fn sent(&self) -> usize {
         usize::try_from(self.place).unwrap_or(usize::MAX)
@@ -138,7 +145,7 @@ impl ValueWriter {
     /// Begins with a large value. [`ValueWriter::go_on`] follows until there is no more.
     pub fn begin(key: &[u8], out: &mut Vec<u8>) -> Piece {
         write_request(out, [UNLINK_MOVED, key].into_iter());
-        Piece { place: 0, last: None, payload: None }
+        Piece { place: 0, last: None, payload: None, copy: None }
     }
 
     /// Some more of a large value; whether there is still more. With the last of it goes the expiry. A stream has not changed since the
@@ -188,7 +195,13 @@ impl ValueWriter {
                 }
                 (&b"RPUSH"[..], piece.place < list.len() as u64)
             }
-            Value::Object(Object::Stream(_)) => return self.go_on_with_payload(entry, piece, out),
+            Value::Object(Object::Stream(_) | Object::Module(_)) => {
+                let copy = piece.copy.take();
+                let entry = SnapshotEntry { value: copy.as_ref().map_or(entry.value, Value::Object), ..*entry };
+                let more = self.go_on_with_payload(&entry, piece, out);
+                piece.copy = copy.filter(|_| more);
+                return more;
+            }
             Value::String(_) => {
                 self.whole(entry, out);
                 return false;
@@ -209,7 +222,7 @@ impl ValueWriter {
             Object::Hash(_) => (&b"HSET"[..], &b"HDEL"[..]),
             Object::Set(_) => (&b"SADD"[..], &b"SREM"[..]),
             Object::SortedSet(_) => (&b"ZADD"[..], &b"ZREM"[..]),
-            Object::List(_) | Object::Stream(_) => return,
+            Object::List(_) | Object::Stream(_) | Object::Module(_) => return,
         };
         let mut digits = Digits::new();
         for some in elements.chunks(ELEMENTS_MAX) {

@@ -1,7 +1,10 @@
 //! A large collection out of a payload, some elements at a time: RESTORE of a million elements would stop its core for a quarter of
 //! a second otherwise.
 //!
-//! Only what is stored element by element, or node by node, is worth it. The elements are checked as they come, as everywhere.
+//! Only what is stored element by element, node by node, or as the blobs of a module, is worth it.
+//! The elements are checked as they come, as everywhere.
+
+use std::borrow::Cow;
 
 use bytes::Bytes;
 
@@ -10,25 +13,88 @@ use super::stream;
 use super::{LoadLimits, MEMBER_TWICE, listpack};
 use crate::keyspace::hash::Hash;
 use crate::keyspace::list::{Incoming, List};
+use crate::keyspace::modules::Loader;
 use crate::keyspace::packed_map::MapBuilder;
 use crate::keyspace::set::Set;
 use crate::keyspace::sorted_set::{AddRules, Added, SortedSet};
 use crate::keyspace::stream::Stream;
-use crate::keyspace::{Collection, LoadedValue};
+use crate::keyspace::{Collection, LoadedValue, Object};
 use crate::persistence::rdb::cursor::Cursor;
 use crate::persistence::rdb::error::RdbError;
+use crate::persistence::rdb::module::{self, Opened};
 use crate::persistence::rdb::types::{
-    HASH, HASH_METADATA, HASH_WITH_EXPIRIES, LIST_QUICKLIST_2, NODE_PACKED, NODE_PLAIN, SET, SORTED_SET_2, STREAM,
-    STREAM_2, STREAM_3, STREAM_4, STREAM_5,
+    HASH, HASH_METADATA, HASH_WITH_EXPIRIES, LIST_QUICKLIST_2, MODULE, NODE_PACKED, NODE_PLAIN, SET, SORTED_SET_2,
+    STREAM, STREAM_2, STREAM_3, STREAM_4, STREAM_5,
 };
 
 /// With fewer elements, or nodes of a list, a value is decoded at once.
 const ELEMENTS_MIN: usize = 2048;
 const NODES_MIN: usize = 16;
 
+/// So many bytes of a module's value take about as long as one element.
+const BYTES_PER_ELEMENT: usize = 256;
+
+/// A value in the making.
+#[derive(Debug)]
+pub enum Sliced {
+    Elements(Box<SlicedElements>),
+    Module { loader: Box<dyn Loader>, blobs: Vec<Bytes> },
+    Complete(Object),
+}
+
+impl Sliced {
+    /// Begins with the value of this type that `bytes` are. `None` where it is not worth it, or not sound at its beginning.
+    pub fn begin(kind: u8, bytes: Bytes, limits: &LoadLimits) -> Option<Sliced> {
+        if kind != MODULE {
+            return SlicedElements::begin(kind, bytes, limits).map(Box::new).map(Sliced::Elements);
+        }
+        let mut cursor = Cursor::new(&bytes);
+        let Opened { loader, blobs } = module::open(&mut cursor).ok().filter(|_| cursor.finish().is_ok())?;
+        let shared = |blob| match blob {
+            Cow::Borrowed(blob) => bytes.slice_ref(blob),
+            Cow::Owned(blob) => Bytes::from(blob),
+        };
+        Some(Sliced::Module { loader, blobs: blobs.into_iter().map(shared).collect() })
+    }
+
+    /// Takes so many elements more, or nodes. Returns true if more must be done.
+    ///
+    /// # Errors
+    /// The bytes are no such value.
+    pub fn go_on(&mut self, count: usize) -> Result<bool, RdbError> {
+        match self {
+            Sliced::Elements(elements) => return elements.go_on(count),
+            Sliced::Module { loader, blobs } => {
+                let blobs: Vec<&[u8]> = blobs.iter().map(|blob| &blob[..]).collect();
+                match loader
+                    .go_on(&blobs, count.saturating_mul(BYTES_PER_ELEMENT))
+                    .map_err(|reason| RdbError::new(0, reason))?
+                {
+                    Some(object) => *self = Sliced::Complete(object),
+                    None => return Ok(true),
+                }
+            }
+            Sliced::Complete(_) => {}
+        }
+        Ok(false)
+    }
+
+    /// The value, once nothing more must be done.
+    ///
+    /// # Errors
+    /// There are bytes behind it, it has an element twice, or it is an empty list.
+    pub fn finish(self) -> Result<LoadedValue<'static>, RdbError> {
+        match self {
+            Sliced::Elements(elements) => elements.finish(),
+            Sliced::Module { .. } => Err(RdbError::new(0, "the value is not complete")),
+            Sliced::Complete(object) => Ok(LoadedValue::Object(object)),
+        }
+    }
+}
+
 /// A collection in the making.
 #[derive(Debug)]
-pub struct Sliced {
+pub struct SlicedElements {
     bytes: Bytes,
     at: usize,
     left: usize,
@@ -47,9 +113,8 @@ enum Made {
     Stream(u8, Stream),
 }
 
-impl Sliced {
-    /// Begins with the value of this type that `bytes` are. `None` where it is not worth it, or not sound at its beginning.
-    pub fn begin(kind: u8, bytes: Bytes, limits: &LoadLimits) -> Option<Sliced> {
+impl SlicedElements {
+    fn begin(kind: u8, bytes: Bytes, limits: &LoadLimits) -> Option<SlicedElements> {
         let mut cursor = Cursor::new(&bytes);
         let (least, bytes_min) = match kind {
             HASH | HASH_WITH_EXPIRIES | HASH_METADATA | SORTED_SET_2 => (ELEMENTS_MIN, 2),
@@ -82,14 +147,10 @@ impl Sliced {
             STREAM | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => Made::Stream(kind, Stream::default()),
             _ => return None,
         };
-        Some(Sliced { bytes, at, left, limits: *limits, made })
+        Some(SlicedElements { bytes, at, left, limits: *limits, made })
     }
 
-    /// Takes so many elements more, or nodes. Returns true if more must be done.
-    ///
-    /// # Errors
-    /// The bytes are no such value.
-    pub fn go_on(&mut self, count: usize) -> Result<bool, RdbError> {
+    fn go_on(&mut self, count: usize) -> Result<bool, RdbError> {
         let rest = self.bytes.slice(self.at..);
         let mut cursor = Cursor::new(&rest);
         let count = count.min(self.left);
@@ -104,11 +165,7 @@ impl Sliced {
         })
     }
 
-    /// The value, once there are no others to come.
-    ///
-    /// # Errors
-    /// There are bytes behind it, it has an element twice, or it is an empty list.
-    pub fn finish(self) -> Result<LoadedValue<'static>, RdbError> {
+    fn finish(self) -> Result<LoadedValue<'static>, RdbError> {
         let mut cursor = Cursor::new(self.bytes.get(self.at..).unwrap_or_default());
         let mut made = self.made;
         if let Made::Stream(kind, stream) = &mut made {

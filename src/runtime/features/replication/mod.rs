@@ -2,6 +2,7 @@
 //!
 //! - `feed`: from the journals of the cores to the log, and from the log to the connections of replicas
 //! - `replicas`: PSYNC, and the snapshots for replicas. `arrivals`: a replica's connection moves to core 0
+//! - `probes`: asks replicas for their modules
 //! - `waits`: what the replicas have of the writes of clients. `commit`: what the in-sync set has
 //! - `primary`: the link to this node's primary. `stream`: what comes over it. `apply`: how a core runs that
 //! - `indexing`: other cores parse that stream for core 0. `lists`: its commands by core
@@ -18,6 +19,7 @@ mod indexing;
 mod link;
 mod lists;
 pub mod primary;
+mod probes;
 pub mod replicas;
 pub mod stream;
 pub mod throttle;

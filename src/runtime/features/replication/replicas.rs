@@ -6,16 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::{feed, lead, state_mut, step};
+use super::{feed, lead, probes, state_mut, step};
 use crate::base::client_ref::ClientRef;
 use crate::config::RdbDialect;
 use crate::engine::client::{CloseReason, ReplyMode};
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
+use crate::keyspace::modules::ModuleKind;
 use crate::persistence::rdb::Dialect;
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::replication::machine::{Delivery, Serving, hand_over};
+use crate::replication::modules::PeerModules;
 use crate::replication::replicas::{Replica, ReplicaState, SyncRequest};
 use crate::replication::screen::ReplicaKind;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -34,6 +36,14 @@ const NEEDS_DATABASES: &str = "databases other than 0 have keys here, so a repli
 const NEEDS_FIELD_EXPIRY: &str = "hash fields have expiries here, so a replica must be Redis 8, Valkey 9 or a \
                                       current slotcore. For Redis 7.4, set rdb-dialect to redis on the primary";
 
+fn needs_module(kind: ModuleKind) -> String {
+    let (name, module) = (kind.info().name, kind.info().module);
+    format!(
+        "keys have the type {name} here, so a replica must be a current slotcore, or have Redis's module {module}. If \
+         it has, set replica-modules on the primary"
+    )
+}
+
 /// What is under way for replicas on core 0.
 #[derive(Default)]
 pub(super) struct Transfers {
@@ -42,12 +52,23 @@ pub(super) struct Transfers {
     files: Vec<FileStream>,
     /// What threads have sent to replicas, and the statistics do not have yet.
     sent_bytes: Arc<AtomicU64>,
+    pub probes: Vec<probes::Probe>,
 }
 
 // ---- replicas come ---------------------------------------------------------------------------------------------------
 
 /// A client of core 0 asks to be a replica.
 pub(super) fn asks(host: &mut impl FirstHost, target: ReplyTarget, request: &SyncRequest) {
+    asks_with(host, target, request, None);
+}
+
+/// The same, with the answer if the client has been asked for its `modules`.
+pub(super) fn asks_with(
+    host: &mut impl FirstHost,
+    target: ReplyTarget,
+    request: &SyncRequest,
+    modules: Option<PeerModules>,
+) {
     let now = host.core().clock.monotonic();
     let Some(client) = host.core_mut().own_client(target.client) else { return };
     let facts = client.replica_facts.as_deref().cloned().unwrap_or_default();
@@ -60,9 +81,20 @@ pub(super) fn asks(host: &mut impl FirstHost, target: ReplyTarget, request: &Syn
         replica.facts.kind = if is_tool { ReplicaKind::Complete } else { ReplicaKind::Redis74 };
     }
     replica.facts.lacks_databases = core.config.has_cluster_databases() && !replica.facts.kind.has_cluster_databases();
+    replica.facts.modules = match modules.unwrap_or(replica.facts.modules) {
+        // Every server names its port, so this is a tool that reads the stream.
+        _ if is_tool || replica.facts.port == 0 => PeerModules::ALL,
+        PeerModules::Unknown => PeerModules::configured(core.config.replica_modules),
+        known => known,
+    };
+    let lacked_module = replica.facts.modules.lacks(core.ledger.module_kinds());
+    if lacked_module.is_some() && replica.facts.modules == PeerModules::Unknown {
+        return probes::begin(host, &replica, Some((target, request.clone())));
+    }
     let lacks_fields = replica.facts.dialect.is_none() && core.ledger.has_expiring_fields();
     let lacks_keys = replica.facts.lacks_databases && core.ledger.uses_other_databases();
-    if let Some(need) = lacks_fields.then_some(NEEDS_FIELD_EXPIRY).or(lacks_keys.then_some(NEEDS_DATABASES)) {
+    let need = lacks_fields.then_some(NEEDS_FIELD_EXPIRY).or(lacks_keys.then_some(NEEDS_DATABASES));
+    if let Some(need) = need.map(str::to_owned).or(lacked_module.map(needs_module)) {
         tracing::warn!("Refusing replica {}: {need}", replica.name());
         // After any other code than this one, Redis would try again with SYNC.
         let error = CommandError::formatted(format!("NOMASTERLINK Can't SYNC: {need}"));
@@ -117,6 +149,7 @@ pub(super) fn tick(host: &mut impl FirstHost) {
     let bytes = state_mut(host).transfers.sent_bytes.swap(0, Ordering::Relaxed);
     host.core_mut().stats.sent_bytes += bytes;
     host.core_mut().stats.replication_sent_bytes += bytes;
+    probes::tick(host);
     if host.core().disk.loading {
         return;
     }
@@ -198,6 +231,14 @@ pub fn on_cut(host: &mut impl FirstHost, delivery: Delivery, offset: u64) {
     // Redis exits if a snapshot has a database that it lacks. The first such key may have come since the replica asked.
     if host.core().ledger.uses_other_databases() {
         step(host, |machines, cx| machines.serving.close_unfit(cx, NEEDS_DATABASES, |one| one.facts.lacks_databases));
+    }
+    // The same holds for the types of modules. A replica that has not been asked yet is asked when it comes again.
+    for kind in host.core().ledger.module_kinds().iter() {
+        let is_unfit = |one: &Replica| {
+            matches!(one.state, ReplicaState::WaitsForSnapshot | ReplicaState::Receives)
+                && !one.facts.modules.kinds().contains(kind)
+        };
+        step(host, |machines, cx| machines.serving.close_unfit(cx, &needs_module(kind), is_unfit));
     }
     if let Some(preface) = step(host, |machines, cx| machines.serving.cut(cx, delivery, offset)) {
         snapshots::send_preface(host, preface);

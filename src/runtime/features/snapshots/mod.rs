@@ -212,6 +212,7 @@ pub fn begin_cut(host: &mut impl Host, cut: Cut) {
         core.journal.restart();
         // Core 0 decides by this which replicas can load the snapshot.
         core.ledger.offer_other_databases(core.keyspace.uses_other_databases());
+        core.ledger.offer_module_kinds(core.keyspace.module_kinds());
     }
     let at_cut = own.walk.begin(core, cut);
     host.hold_output(true);

@@ -144,7 +144,7 @@ impl Output {
 impl Recorder {
     pub fn new(plan: &CutPlan) -> Recorder {
         let encoder = Encoder::new(plan.compress).with_dialect(plan.dialect);
-        Recorder { output: Output::default(), encoder, access: plan.access, parts: [None; 2] }
+        Recorder { output: Output::default(), encoder, access: plan.access, parts: [None, None] }
     }
 
     fn access(&self, entry: &SnapshotEntry<'_>) -> StoredAccess {

@@ -1,0 +1,47 @@
+//! Whether a command may allocate much more than its request has, as BF.RESERVE does. It must ask before.
+
+use super::Ledger;
+use crate::config::Config;
+use crate::engine::core_parts::CoreMemory;
+use crate::keyspace::{EvictionRule, Keyspace};
+
+/// Smaller allocations are like those of any write, which are refused once the node is above its limit.
+const CHECKED_BYTES_MIN: usize = 64 << 10;
+
+/// What is free for one command.
+pub struct Room<'a> {
+    /// `maxmemory`. `None` without one, and for a command that has run before.
+    limit_bytes: Option<u64>,
+    can_evict: bool,
+    memory: &'a CoreMemory,
+    ledger: &'a mut dyn Ledger,
+}
+
+impl<'a> Room<'a> {
+    /// Without `config`, only the memory of the system counts.
+    #[inline]
+    pub fn new(
+        config: Option<&Config>,
+        keyspace: &Keyspace,
+        memory: &'a CoreMemory,
+        ledger: &'a mut dyn Ledger,
+    ) -> Room<'a> {
+        let config = config.filter(|config| config.maxmemory.bytes != 0);
+        let rule = config.and_then(|config| EvictionRule::of(config.maxmemory_policy));
+        let can_evict = rule.is_some_and(|rule| !rule.volatile_only || keyspace.evictable_len(rule) > 0);
+        Room { limit_bytes: config.map(|config| config.maxmemory.bytes), can_evict, memory, ledger }
+    }
+
+    /// Whether so many bytes fit into the system's memory, and below `maxmemory`. Up to half of that limit may come from
+    /// evicted keys.
+    pub fn has(&mut self, bytes: usize) -> bool {
+        if bytes < CHECKED_BYTES_MIN {
+            return true;
+        }
+        let all_bytes = self.ledger.settle(self.memory.allocated_bytes());
+        let fits = |used_bytes: i64, limit: u64| used_bytes.max(0).unsigned_abs().saturating_add(bytes as u64) <= limit;
+        let fits_limit =
+            |limit: u64| fits(all_bytes - self.ledger.spared_bytes(), limit) || self.can_evict && fits(0, limit / 2);
+        fits(all_bytes, self.memory.system_bytes) && self.limit_bytes.is_none_or(fits_limit)
+    }
+}

@@ -1,0 +1,91 @@
+//! The place of a value in a document, as bytes that do not borrow from it.
+//!
+//! ```text
+//! step   0, index (4 bytes)  |  1, length (4 bytes), escaped name
+//! ```
+//!
+//! Numbers are big-endian. So in the order of their bytes, a value comes right before those within it, and elements come
+//! in the order of their indexes.
+
+use super::Text;
+
+/// From an array or an object to one of its entries.
+#[derive(Clone, Copy, Debug)]
+pub enum Step<'a> {
+    Index(usize),
+    Name(Text<'a>),
+}
+
+impl Step<'_> {
+    /// Appends the step to the bytes of a location.
+    pub fn push_to(self, out: &mut Vec<u8>) {
+        let (tag, number, name): (u8, usize, &[u8]) = match self {
+            Step::Index(index) => (0, index, &[]),
+            Step::Name(name) => (1, name.0.len(), name.0),
+        };
+        let [a, b, c, d] = u32::try_from(number).expect("a document has less than 4 GiB").to_be_bytes();
+        out.extend_from_slice(&[tag, a, b, c, d]);
+        out.extend_from_slice(name);
+    }
+}
+
+/// The steps from the root to a value. The root itself has none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Location<'a>(pub &'a [u8]);
+
+impl<'a> Location<'a> {
+    /// Takes the first step off.
+    pub(super) fn next(&mut self) -> Option<Step<'a>> {
+        let (&[tag, a, b, c, d], rest) = self.0.split_first_chunk()?;
+        let number = u32::from_be_bytes([a, b, c, d]) as usize;
+        let (name, rest) = rest.split_at(if tag == 0 { 0 } else { number });
+        self.0 = rest;
+        Some(if tag == 0 { Step::Index(number) } else { Step::Name(Text(name)) })
+    }
+
+    fn steps(mut self) -> impl Iterator<Item = Step<'a>> {
+        std::iter::from_fn(move || self.next())
+    }
+
+    /// How many arrays and objects enclose the value.
+    pub fn depth(self) -> usize {
+        self.steps().count()
+    }
+
+    /// Whether `other` is this location, or within its value.
+    pub fn contains(self, other: Location<'_>) -> bool {
+        other.0.starts_with(self.0)
+    }
+
+    /// The location of the parent, and the step from there. `None` for the root.
+    pub fn split_last(self) -> Option<(Location<'a>, Step<'a>)> {
+        let mut rest = self;
+        loop {
+            let parent = Location(&self.0[..self.0.len() - rest.0.len()]);
+            let step = rest.next()?;
+            if rest.0.is_empty() {
+                return Some((parent, step));
+            }
+        }
+    }
+
+    /// A path that selects only this value, in a form that Redis accepts too.
+    pub fn to_path(self) -> Vec<u8> {
+        let mut path = vec![b'$'];
+        for step in self.steps() {
+            path.push(b'[');
+            match step {
+                Step::Index(index) => path.extend_from_slice(itoa::Buffer::new().format(index).as_bytes()),
+                Step::Name(name) => {
+                    path.push(b'"');
+                    for byte in name.unescaped().iter() {
+                        path.extend(matches!(byte, b'"' | b'\\').then_some(b'\\').into_iter().chain([*byte]));
+                    }
+                    path.push(b'"');
+                }
+            }
+            path.push(b']');
+        }
+        path
+    }
+}

@@ -1,0 +1,223 @@
+//! The value types that Redis has in modules, and their table.
+//!
+//! A new type is a file or folder here that implements `ModuleType`, a row in `module_types!`, and a family of commands.
+//! Everything else reads the table: TYPE and SCAN, files and payloads, digests, slot moves, the screening of replicas,
+//! ACL categories, MODULE LIST, and `check --for-replacement`.
+
+pub mod bloom;
+pub mod count_min;
+pub mod cuckoo;
+pub mod json;
+mod pages;
+mod stored;
+
+#[cfg(test)]
+mod tests;
+
+use super::defragmentation::Mover;
+use super::object::{Collection, Object};
+use bloom::BloomFilter;
+use count_min::CountMinSketch;
+use cuckoo::CuckooFilter;
+use json::Document;
+pub use pages::{ChunkError, Dumped, FilterError, HasRoom};
+pub use stored::{BlobPlace, Damage, Field, Loader};
+
+/// The version that MODULE LIST gives for every module: 8.8.0, as in the Redis that this node reports.
+pub const MODULE_VERSION: i64 = 80800;
+
+/// A value with so many stored bytes is encoded, decoded and moved in parts.
+pub const LARGE_BYTES_MIN: usize = 64 << 10;
+
+/// The names of a type.
+#[derive(Debug)]
+pub struct TypeInfo {
+    /// What TYPE answers, and files store: nine characters.
+    pub name: &'static str,
+    /// The version of the stored form, 0 to 1023.
+    pub version: u16,
+    /// The module of Redis that has the type.
+    pub module: &'static str,
+    /// How the names of its commands begin, in lower case.
+    pub prefix: &'static str,
+    /// A command that a server has only if it can hold the type.
+    pub own_command: &'static str,
+    /// The ACL category of its commands.
+    pub category: &'static str,
+}
+
+/// What the node needs of a type.
+trait ModuleType: Clone + Send {
+    const INFO: TypeInfo;
+
+    /// Allocated bytes. Must not visit all parts of a large value.
+    fn memory_bytes(&self) -> usize;
+
+    /// See [`Object::free_effort`].
+    fn free_effort(&self) -> usize;
+
+    /// See [`Object::dismantle`].
+    fn dismantle(&mut self, budget: &mut usize) -> bool;
+
+    /// See [`Object::move_part`].
+    fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool;
+
+    /// See [`ModuleValue::shared_copy`].
+    fn share(&mut self) -> Self;
+
+    /// The size of the stored form in bytes, about. Must not visit all parts of a large value.
+    fn stored_bytes(&self) -> usize;
+
+    /// The stored form, from which the digest follows too.
+    fn fields(&self) -> Vec<Field>;
+
+    /// Appends more of the blob with this number, until `out` has about `end` bytes. Returns true at the blob's end.
+    fn write_blob(&self, number: usize, place: &mut BlobPlace, end: usize, out: &mut Vec<u8>) -> bool;
+
+    /// Checks the fields of a stored value, and returns the loader that takes its blobs.
+    fn loader(fields: &[Field]) -> Result<Box<dyn Loader>, Damage>;
+}
+
+/// Declares the types. A row is `Variant(what the entry holds) for what handlers get`.
+macro_rules! module_types {
+    ($($variant:ident($held:ty) for $type:ty,)+) => {
+        /// A value of one of the types. It must fit into 24 bytes.
+        #[derive(Clone, Debug)]
+        pub enum ModuleValue { $($variant($held),)+ }
+
+        /// One of the types.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum ModuleKind { $($variant,)+ }
+
+        impl ModuleKind {
+            pub const ALL: &[ModuleKind] = &[$(ModuleKind::$variant,)+];
+
+            pub const fn info(self) -> &'static TypeInfo {
+                match self { $(ModuleKind::$variant => &<$held>::INFO,)+ }
+            }
+
+            /// Returns the loader for a stored value with these fields.
+            ///
+            /// # Errors
+            /// The fields are not those of a sound value.
+            pub fn loader(self, fields: &[Field]) -> Result<Box<dyn Loader>, Damage> {
+                match self { $(ModuleKind::$variant => <$held>::loader(fields),)+ }
+            }
+        }
+
+        impl ModuleValue {
+            pub fn kind(&self) -> ModuleKind {
+                match self { $(ModuleValue::$variant(_) => ModuleKind::$variant,)+ }
+            }
+
+            /// The stored form. [`ModuleValue::write_blob`] gives the content of its blobs.
+            pub fn fields(&self) -> Vec<Field> {
+                match self { $(ModuleValue::$variant(value) => ModuleType::fields(value),)+ }
+            }
+
+            /// Appends more of the blob with this number, until `out` has about `end` bytes. Returns true at the
+            /// blob's end. The value must not change before that.
+            pub fn write_blob(&self, number: usize, place: &mut BlobPlace, end: usize, out: &mut Vec<u8>) -> bool {
+                match self { $(ModuleValue::$variant(value) => value.write_blob(number, place, end, out),)+ }
+            }
+
+            /// The size of the stored form in bytes, about.
+            pub fn stored_bytes(&self) -> usize {
+                match self { $(ModuleValue::$variant(value) => value.stored_bytes(),)+ }
+            }
+
+            /// Returns a copy that shares the parts of this value until one of the two changes them.
+            pub fn shared_copy(&mut self) -> ModuleValue {
+                match self { $(ModuleValue::$variant(value) => ModuleValue::$variant(ModuleType::share(value)),)+ }
+            }
+
+            pub(super) fn memory_bytes(&self) -> usize {
+                match self { $(ModuleValue::$variant(value) => ModuleType::memory_bytes(value),)+ }
+            }
+
+            pub(super) fn free_effort(&self) -> usize {
+                match self { $(ModuleValue::$variant(value) => value.free_effort(),)+ }
+            }
+
+            pub(super) fn dismantle(&mut self, budget: &mut usize) -> bool {
+                match self { $(ModuleValue::$variant(value) => value.dismantle(budget),)+ }
+            }
+
+            pub(super) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+                match self { $(ModuleValue::$variant(value) => value.move_part(part, mover),)+ }
+            }
+        }
+
+        $(impl Collection for $type {
+            #[inline]
+            fn of(object: &Object) -> Option<&Self> {
+                if let Object::Module(ModuleValue::$variant(value)) = object { Some(value) } else { None }
+            }
+            #[inline]
+            fn of_mut(object: &mut Object) -> Option<&mut Self> {
+                if let Object::Module(ModuleValue::$variant(value)) = object { Some(value) } else { None }
+            }
+            fn into_object(self) -> Object {
+                Object::Module(ModuleValue::$variant(self.into()))
+            }
+        })+
+    };
+}
+
+module_types! {
+    Json(Document) for Document,
+    Bloom(Box<BloomFilter>) for BloomFilter,
+    Cuckoo(Box<CuckooFilter>) for CuckooFilter,
+    CountMin(Box<CountMinSketch>) for CountMinSketch,
+}
+
+impl ModuleKind {
+    /// The type that a command belongs to, by the command's name in any case.
+    pub fn of_command(name: &[u8]) -> Option<ModuleKind> {
+        let begins_with =
+            |prefix: &str| name.get(..prefix.len()).is_some_and(|own| own.eq_ignore_ascii_case(prefix.as_bytes()));
+        ModuleKind::ALL.iter().copied().find(|kind| begins_with(kind.info().prefix))
+    }
+
+    /// The type that TYPE calls by this name.
+    pub fn named(name: &[u8]) -> Option<ModuleKind> {
+        ModuleKind::ALL.iter().copied().find(|kind| kind.info().name.as_bytes() == name)
+    }
+}
+
+impl ModuleValue {
+    /// Whether the value is encoded and moved in parts.
+    pub fn is_large(&self) -> bool {
+        self.stored_bytes() >= LARGE_BYTES_MIN
+    }
+}
+
+/// The names of the modules, each once.
+pub fn module_names() -> Vec<&'static str> {
+    let mut names: Vec<_> = ModuleKind::ALL.iter().map(|kind| kind.info().module).collect();
+    names.dedup();
+    names
+}
+
+/// Some of the types: one bit for each.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ModuleKinds(pub u16);
+
+impl ModuleKinds {
+    pub const NONE: ModuleKinds = ModuleKinds(0);
+    pub const ALL: ModuleKinds = ModuleKinds(u16::MAX >> (u16::BITS as usize - ModuleKind::ALL.len()));
+
+    pub fn contains(self, kind: ModuleKind) -> bool {
+        self.0 >> kind as u16 & 1 == 1
+    }
+
+    pub fn iter(self) -> impl Iterator<Item = ModuleKind> {
+        ModuleKind::ALL.iter().copied().filter(move |kind| self.contains(*kind))
+    }
+}
+
+impl FromIterator<ModuleKind> for ModuleKinds {
+    fn from_iter<I: IntoIterator<Item = ModuleKind>>(kinds: I) -> ModuleKinds {
+        ModuleKinds(kinds.into_iter().fold(0, |bits, kind| bits | 1 << kind as u16))
+    }
+}

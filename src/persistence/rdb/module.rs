@@ -1,0 +1,204 @@
+//! Values and auxiliary records of modules. `keyspace::modules` has the table of the types that a node can hold.
+//!
+//! ```text
+//! value    id, field ..., 0
+//! record   id, field (before or behind the keys), field ..., 0
+//! id       a length: nine characters of six bits for the name, then ten bits for the version
+//! field    1 or 2, length  |  3, float (4 bytes)  |  4, double (8 bytes)  |  5, string
+//! ```
+
+use std::borrow::Cow;
+
+use super::cursor::{Cursor, Stop, length, string_end};
+use super::encode::{Encoder, put_length};
+use super::error::RdbError;
+use crate::keyspace::Object;
+use crate::keyspace::modules::{BlobPlace, Field, Loader, ModuleKind, ModuleValue};
+
+const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+const VERSION_BITS: u32 = 10;
+
+const END: u8 = 0;
+const SIGNED: u8 = 1;
+const UNSIGNED: u8 = 2;
+const FLOAT: u8 = 3;
+const DOUBLE: u8 = 4;
+const STRING: u8 = 5;
+
+const UNKNOWN_FIELD: &str = "a field of a module has an unknown form";
+
+/// The name and the version of a module's type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct TypeId(pub u64);
+
+impl TypeId {
+    fn of(kind: ModuleKind) -> TypeId {
+        let digit = |letter| LETTERS.iter().position(|own| *own == letter).expect("names have these letters") as u64;
+        let name = kind.info().name.bytes().fold(0, |name, letter| name << 6 | digit(letter));
+        TypeId(name << VERSION_BITS | u64::from(kind.info().version))
+    }
+
+    fn letters(self) -> [u8; 9] {
+        std::array::from_fn(|index| LETTERS[(self.0 >> (58 - 6 * index)) as usize & 0x3f])
+    }
+
+    pub fn name(self) -> String {
+        self.letters().into_iter().map(char::from).collect()
+    }
+
+    pub fn version(self) -> u16 {
+        (self.0 % (1 << VERSION_BITS)) as u16
+    }
+
+    /// The type, if a node can read this version of it.
+    pub fn kind(self) -> Option<ModuleKind> {
+        ModuleKind::named(&self.letters()).filter(|kind| kind.info().version == self.version())
+    }
+}
+
+/// Where the field at `at` ends, whether its bytes are there yet or not, and whether it is the 0 behind the last one.
+pub(super) fn field_end(bytes: &[u8], at: usize) -> Result<(u64, bool), Stop> {
+    let next = at + 1;
+    let tag = *bytes.get(at).ok_or(Stop::More(next as u64))?;
+    let end = match tag {
+        END => next as u64,
+        SIGNED | UNSIGNED => length(bytes, next)?.1 as u64,
+        FLOAT => next as u64 + 4,
+        DOUBLE => next as u64 + 8,
+        STRING => string_end(bytes, next)?,
+        _ => return Err(Stop::Damage(UNKNOWN_FIELD)),
+    };
+    Ok((end, tag == END))
+}
+
+/// Reads fields up to their end. Returns them, and the contents of the blobs among them.
+fn read_fields<'a>(cursor: &mut Cursor<'a>) -> Result<(Vec<Field>, Vec<Cow<'a, [u8]>>), RdbError> {
+    let (mut fields, mut blobs) = (Vec::new(), Vec::new());
+    loop {
+        fields.push(match cursor.byte()? {
+            END => return Ok((fields, blobs)),
+            SIGNED | UNSIGNED => Field::Unsigned(cursor.length()?),
+            FLOAT => Field::Double(f32::from_le_bytes(cursor.array()?).into()),
+            DOUBLE => Field::Double(f64::from_le_bytes(cursor.array()?)),
+            STRING => Field::Blob(blobs.push_mut(cursor.string()?).len()),
+            _ => return Err(cursor.error(UNKNOWN_FIELD)),
+        });
+    }
+}
+
+/// Reads an auxiliary record. A module without data writes only zeros, such as its number of search indexes.
+///
+/// # Errors
+/// The record is damaged, or has data.
+pub(super) fn skip_empty_record(cursor: &mut Cursor<'_>) -> Result<(), RdbError> {
+    let id = TypeId(cursor.length()?);
+    let (fields, _) = read_fields(cursor)?;
+    match fields.iter().skip(1).all(|field| matches!(field, Field::Unsigned(0) | Field::Blob(0))) {
+        true => Ok(()),
+        false => Err(RdbError::new(0, super::unsupported::refusal_of_record(&id.name()))),
+    }
+}
+
+/// A value whose fields have been read and checked.
+pub(super) struct Opened<'a> {
+    pub loader: Box<dyn Loader>,
+    pub blobs: Vec<Cow<'a, [u8]>>,
+}
+
+pub(super) fn open<'a>(cursor: &mut Cursor<'a>) -> Result<Opened<'a>, RdbError> {
+    let start = cursor.clone();
+    let kind = TypeId(cursor.length()?).kind().ok_or_else(|| start.error("the type of a module is not supported"))?;
+    let (fields, blobs) = read_fields(cursor)?;
+    Ok(Opened { loader: kind.loader(&fields).map_err(|reason| start.error(reason))?, blobs })
+}
+
+/// Reads a value at once.
+pub(super) fn decode(cursor: &mut Cursor<'_>) -> Result<Object, RdbError> {
+    let start = cursor.clone();
+    let Opened { mut loader, blobs } = open(cursor)?;
+    let blobs: Vec<&[u8]> = blobs.iter().map(|blob| &**blob).collect();
+    let object = loader.go_on(&blobs, usize::MAX).map_err(|reason| start.error(reason))?;
+    Ok(object.expect("a loader without a limit completes its value"))
+}
+
+/// Appends a field, of a blob without its length and content.
+fn put_field(field: Field, out: &mut Vec<u8>) {
+    match field {
+        Field::Unsigned(number) => {
+            out.push(UNSIGNED);
+            put_length(number, out);
+        }
+        Field::Double(number) => {
+            out.push(DOUBLE);
+            out.extend_from_slice(&number.to_le_bytes());
+        }
+        Field::Blob(_) => out.push(STRING),
+    }
+}
+
+impl Encoder {
+    /// Writes a value at once. Its blobs are compressed like other strings.
+    pub(super) fn module_value(&mut self, value: &ModuleValue, out: &mut Vec<u8>) {
+        put_length(TypeId::of(value.kind()).0, out);
+        let mut blobs_count = 0;
+        for field in value.fields() {
+            put_field(field, out);
+            if let Field::Blob(length) = field {
+                let mut blob = Vec::with_capacity(length);
+                value.write_blob(blobs_count, &mut BlobPlace::new(), usize::MAX, &mut blob);
+                self.string(&blob, out);
+                blobs_count += 1;
+            }
+        }
+        out.push(END);
+    }
+}
+
+/// A large value that is being written in parts. Its blobs are not compressed, because the length comes first.
+#[derive(Clone, Debug)]
+pub struct ModuleParts {
+    fields: std::vec::IntoIter<Field>,
+    blobs_count: usize,
+    /// Within the last blob, unless that is complete.
+    place: Option<BlobPlace>,
+    stored_bytes: usize,
+}
+
+impl ModuleParts {
+    pub(super) fn begin(value: &ModuleValue, out: &mut Vec<u8>) -> ModuleParts {
+        put_length(TypeId::of(value.kind()).0, out);
+        ModuleParts {
+            fields: value.fields().into_iter(),
+            blobs_count: 0,
+            place: None,
+            stored_bytes: value.stored_bytes(),
+        }
+    }
+
+    /// Whether this can be the value that was begun with, as far as its size tells.
+    pub(super) fn fits(&self, value: &ModuleValue) -> bool {
+        value.stored_bytes() == self.stored_bytes
+    }
+
+    /// Writes until `out` has about `end` bytes. Returns true if there is more.
+    pub(super) fn go_on(&mut self, value: &ModuleValue, end: usize, out: &mut Vec<u8>) -> bool {
+        while out.len() < end {
+            if let Some(place) = &mut self.place {
+                if value.write_blob(self.blobs_count - 1, place, end, out) {
+                    self.place = None;
+                }
+                continue;
+            }
+            let Some(field) = self.fields.next() else {
+                out.push(END);
+                return false;
+            };
+            put_field(field, out);
+            if let Field::Blob(length) = field {
+                put_length(length as u64, out);
+                (self.blobs_count, self.place) = (self.blobs_count + 1, Some(BlobPlace::new()));
+            }
+        }
+        true
+    }
+}

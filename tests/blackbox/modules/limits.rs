@@ -1,0 +1,57 @@
+//! Sizes, depth and memory.
+
+use crate::support::{Server, check};
+
+#[test]
+fn a_filter_that_does_not_fit_is_refused_before_it_is_allocated() {
+    let server = Server::slotcore(&["--maxmemory", "200mb"]);
+    let mut client = server.connect();
+    for line in [
+        "BF.RESERVE k 0.001 1000000000",
+        "BF.INSERT k CAPACITY 1000000000 ITEMS a",
+        "CF.RESERVE k 1000000000",
+        "CMS.INITBYDIM k 100000000 5",
+        "CMS.INITBYPROB k 0.00000001 0.01",
+        "CMS.INITBYDIM k 9223372036854775807 9223372036854775807",
+    ] {
+        assert!(client.line(line).is_error(), "{line}");
+    }
+    assert_eq!(client.must("DBSIZE").integer(), 0);
+    client.must("BF.RESERVE k 0.000001 32768 EXPANSION 32768");
+    let items: String = (0..32769).map(|number| format!(" {number}")).collect();
+    let replies = client.must(&format!("BF.MADD k{items}"));
+    assert!(replies.items()[32768].is_error() && client.must("BF.CARD k").integer() == 32768);
+    assert!(client.info_number("used_memory_peak") < 200 << 20);
+}
+
+#[test]
+fn documents_are_counted_and_evicted() {
+    let server = Server::slotcore(&["--maxmemory-policy", "allkeys-lru"]);
+    let mut client = server.connect();
+    let limit_bytes = client.info_number("used_memory") + (4 << 20);
+    client.must(&format!("CONFIG SET maxmemory {limit_bytes}"));
+    let text = format!("[{}0]", "123456789,".repeat(10_000));
+    (0..150).for_each(|number| assert!(!client.cmd(&["JSON.SET", &number.to_string(), "$", &text]).is_error()));
+    assert!(client.info_number("evicted_keys") > 50);
+    client.must("CONFIG SET maxmemory 0");
+    client.cmd(&["JSON.SET", "kept", "$", &text]);
+    assert!((100_000..120_000).contains(&client.must("MEMORY USAGE kept").integer()));
+}
+
+#[test]
+fn depth_size_and_work_have_limits() {
+    let server = Server::slotcore(&["--proto-max-bulk-len", "1mb"]);
+    let nested = |depth| "[".repeat(depth) + &"]".repeat(depth);
+    let long = format!(r#"'"{}"'"#, "v".repeat(400_000));
+    let table = [
+        (format!("JSON.SET k $ {}", nested(128)), "-recursion limit exceeded..."),
+        (format!("JSON.SET k $ {}", nested(100)), "+OK"),
+        (format!("JSON.ARRAPPEND k ${} {}", "[0]".repeat(99), nested(28)), "-ERR recursion limit exceeded..."),
+        (format!("JSON.DEL k ${}", "..*".repeat(9)), "-ERR the path takes too much work for this document"),
+        (format!("JSON.ARRAPPEND k $..* {long}"), "-ERR the document would exceed proto-max-bulk-len"),
+        ("JSON.GET k".to_owned(), &format!("'{}'", nested(100))),
+        (format!("JSON.SET k $[0] {long}"), "+OK"),
+        ("JSON.GET k $[0,0,0,0]".to_owned(), "-ERR the reply would exceed proto-max-bulk-len"),
+    ];
+    check(&mut server.connect(), &table.each_ref().map(|(line, reply)| (line.as_str(), *reply)));
+}

@@ -141,6 +141,31 @@ fn all_keys_and_whole_values_come_in_pages_from_slotcore_redis_and_valkey() {
 }
 
 #[test]
+fn documents_and_filters_are_shown_and_a_small_document_is_edited() {
+    let server = Server::slotcore(&[]);
+    let members: Vec<String> = (0..150).map(|number| format!(r#""a\"{number}":"{}""#, "v".repeat(500))).collect();
+    let mut client = server.connect();
+    client.cmd(&["JSON.SET", "large", "$", &format!(r#"{{"huge":"{}",{}}}"#, "v".repeat(9000), members.join(","))]);
+    client.pipeline(&["JSON.SET small $ [1]", "EXPIRE small 1000", "BF.MADD bloom a b", "CMS.INITBYDIM sketch 9 2"]);
+    let dashboard = start(&server, &["--allow-changes"], 1);
+    let user = dashboard.log_in("", "");
+    assert_eq!(user.search("*", "ReJSON-RL").0.len(), 2);
+    let shown = |key| {
+        let row = |row: &Json| format!("{}={}", row.at("name.text").text(), row.at("values.0.text").text());
+        Vec::from_iter(user.rows(key).0.iter().map(row))
+    };
+    let large = shown("large");
+    assert_eq!((large.len(), &*large[0], &large[150][..10]), (151, "huge=", r#"a"149="vvv"#));
+    assert_eq!(shown("small"), ["0=[\n  1\n]"]);
+    assert!(shown("bloom").contains(&"Number of items inserted=2".to_owned()));
+    assert_eq!(shown("sketch"), ["width=9", "depth=2", "count=0"]);
+    let edit = format!(r#","value":{},"old":{}"#, text("[2]"), text("[\n  1\n]"));
+    user.edit("small", "ReJSON-RL", "put", &edit).json();
+    assert!(user.edit("small", "ReJSON-RL", "put", &edit).body.contains("has changed"));
+    assert!(client.must("JSON.GET small").text() == "[2]" && client.must("TTL small").integer() > 0);
+}
+
+#[test]
 fn a_user_gets_only_what_the_nodes_allow_and_nothing_changes_without_the_option() {
     let server = Server::slotcore(&["--requirepass", "all"]);
     let mut client = server.connect();

@@ -3,14 +3,16 @@
 use miniserde::Deserialize;
 
 use super::values::Text;
-use super::{Error, Nodes, accepted};
+use super::{Error, Nodes, accepted, modules};
 use crate::admin::dashboard::guard::secret;
 use crate::admin::monitor::text::unescaped;
 use crate::admin::reply::Reply;
 use crate::base::slot::key_slot;
+use crate::keyspace::modules::ModuleKind;
 
 /// LREM goes through the list, so an element is removed only this near one of its ends.
 const REMOVAL_DISTANCE_MAX: u64 = 10_000;
+const JSON: &str = ModuleKind::Json.info().name;
 const CHANGED: &str = "The key has changed since it was shown. Nothing was done.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -20,7 +22,7 @@ enum Action {
     /// `value` has the seconds, or is empty for no expiry.
     #[serde(rename = "expire")]
     Expire,
-    /// Sets a string, or with `old` an element. Otherwise adds an element; a list gets it at its end.
+    /// Sets a string or a document, or with `old` an element. Otherwise adds an element; a list gets it at its end.
     #[serde(rename = "put")]
     Put,
     #[serde(rename = "remove")]
@@ -68,6 +70,7 @@ pub fn apply(nodes: &mut Nodes, edit: Edit) -> Result<(), Error> {
         (Action::Put, "hash") if edit.old.is_some() => return change_field(nodes, key, name, value),
         (Action::Put, "zset") if edit.old.is_some() => &[b"ZADD", key, b"XX", value, name],
         (Action::Put, "string") => &[b"SET", key, value, b"XX", b"KEEPTTL"],
+        (Action::Put, JSON) if edit.old.is_some() => &[b"JSON.SET", key, b"$", value, b"XX"],
         (Action::Put, "hash") => &[b"HSETNX", key, name, value],
         (Action::Put, "list") => &[b"RPUSHX", key, value],
         (Action::Put, "set") => &[b"SADD", key, name],
@@ -88,14 +91,15 @@ pub fn apply(nodes: &mut Nodes, edit: Edit) -> Result<(), Error> {
     }
 }
 
-/// Whether the string, the field or the score still is `old`. It does not use WATCH, which any write to another element
-/// would trip.
+/// Whether the string, the document, the field or the score still is `old`. It does not use WATCH, which any write to
+/// another element would trip.
 fn still_has(nodes: &mut Nodes, key: &[u8], kind: &str, name: &[u8], old: &[u8]) -> Result<bool, Error> {
     let length = old.len().to_string();
     let present = match kind {
         "string" => nodes.ask(key, &[b"GETRANGE", key, b"0", length.as_bytes()])?,
         "hash" if nodes.ask(key, &[b"HSTRLEN", key, name])?.count() != Some(old.len() as u64) => Reply::Nil,
         "hash" => nodes.ask(key, &[b"HGET", key, name])?,
+        JSON => modules::small_document(nodes, key)?.unwrap_or(Reply::Nil),
         _ => nodes.ask(key, &[b"ZSCORE", key, name])?,
     };
     Ok(present == Reply::Bulk(old.to_vec()))

@@ -16,6 +16,7 @@ pub mod edits;
 pub mod keys;
 mod limits;
 pub mod memory;
+mod modules;
 pub mod values;
 
 use std::collections::BTreeMap;

@@ -3,15 +3,16 @@
 use miniserde::{Deserialize, Serialize};
 
 use super::keys::KeyFacts;
-use super::{Error, Nodes, REPLY_BYTES_MAX, TOO_LONG};
+use super::{Error, Nodes, REPLY_BYTES_MAX, TOO_LONG, modules};
 use crate::admin::monitor::text::{escaped, plain, unescaped};
 use crate::admin::reply::Reply;
+use crate::keyspace::modules::ModuleKind;
 
 /// The most that is shown of a string at once, and of one element.
-const STRING_BYTES: usize = 64 << 10;
-const ELEMENT_BYTES: usize = 8 << 10;
+pub(super) const STRING_BYTES: usize = 64 << 10;
+pub(super) const ELEMENT_BYTES: usize = 8 << 10;
 /// A page has so many elements, or as many of the mean size as fit into so many bytes.
-const ELEMENTS_MAX: u64 = 100;
+pub(super) const ELEMENTS_MAX: u64 = 100;
 const PAGE_BYTES: u64 = 256 << 10;
 
 /// Bytes of a value, as the page shows them and sends them back.
@@ -25,14 +26,19 @@ pub struct Text {
 }
 
 impl Text {
-    fn whole(bytes: &[u8]) -> Text {
+    pub(super) fn whole(bytes: &[u8]) -> Text {
         match plain(bytes) {
             Some(text) => Text { text: text.to_owned(), is_escaped: false, cut_from: None },
             None => Text { text: escaped(bytes, usize::MAX), is_escaped: true, cut_from: None },
         }
     }
 
-    fn of(element: &Reply) -> Text {
+    /// Stands for a value of so many bytes that has not been fetched.
+    pub(super) fn omitted(length: u64) -> Text {
+        Text { cut_from: Some(length), ..Text::whole(b"") }
+    }
+
+    pub(super) fn of(element: &Reply) -> Text {
         match element.bytes() {
             bytes if bytes.len() <= ELEMENT_BYTES => Text::whole(bytes),
             bytes => {
@@ -76,21 +82,23 @@ pub struct Wanted {
 pub struct Value {
     key: KeyFacts,
     /// The bytes of a string, or the number of elements. `None` for a type that cannot be shown.
-    length: Option<u64>,
-    rows: Vec<Row>,
+    pub(super) length: Option<u64>,
+    /// The value is shown as one text, which is the only row of its page.
+    pub(super) is_text: bool,
+    pub(super) rows: Vec<Row>,
     /// The cursor of the next page, if there is one.
-    next: Option<String>,
+    pub(super) next: Option<String>,
     /// Why the rows are missing.
     problem: Option<String>,
 }
 
 /// One element. A string has one row for each page.
 #[derive(Debug, Serialize)]
-struct Row {
+pub(super) struct Row {
     /// The field, the member, the index in a list, the id of an entry, or the offset in a string.
-    name: Text,
+    pub name: Text,
     /// The value or the score. None for a set. Fields and values in turn for a stream.
-    values: Vec<Text>,
+    pub values: Vec<Text>,
 }
 
 /// Rows, and the cursor of the next ones.
@@ -107,7 +115,7 @@ struct Window<'a> {
 
 type Reader = fn(&mut Nodes, Window<'_>) -> Result<Page, Error>;
 
-/// The types that can be shown, each with its command for the length.
+/// The types that are no module's, each with its command for the length.
 const TYPES: [(&str, &str, Reader); 6] = [
     ("string", "STRLEN", string),
     ("hash", "HLEN", hash),
@@ -123,7 +131,13 @@ const TYPES: [(&str, &str, Reader); 6] = [
 /// Its node does not answer, or the user may not read it.
 pub fn read(nodes: &mut Nodes, wanted: Wanted) -> Result<Value, Error> {
     let key = &unescaped(&wanted.key, br"\");
-    let mut value = Value { key: KeyFacts::of(nodes, key)?, length: None, rows: Vec::new(), next: None, problem: None };
+    let facts = KeyFacts::of(nodes, key)?;
+    let (is_text, module_kind) = (facts.kind == "string", ModuleKind::named(facts.kind.as_bytes()));
+    let mut value = Value { key: facts, length: None, is_text, rows: Vec::new(), next: None, problem: None };
+    if let Some(kind) = module_kind {
+        value.problem = modules::read(nodes, kind, key, &wanted.cursor, &mut value).err().map(|Error(problem)| problem);
+        return Ok(value);
+    }
     let Some((kind, length_command, reader)) = TYPES.iter().find(|(kind, ..)| *kind == value.key.kind) else {
         return Ok(value);
     };
@@ -237,7 +251,7 @@ fn hash(nodes: &mut Nodes, window: Window<'_>) -> Result<Page, Error> {
                 .filter(|value| *value != Reply::Nil)
                 .as_ref()
                 .map(Text::of),
-            false => Some(Text { cut_from: Some(length), ..Text::whole(b"") }),
+            false => Some(Text::omitted(length)),
         };
         rows.extend(value.map(|value| Row { name: Text::of(field), values: vec![value] }));
     }

@@ -4,7 +4,10 @@ import { h } from "./dom.js";
 import { address, bytes, duration } from "./format.js";
 
 /** The types whose values the page can show. */
-export const KINDS = ["string", "hash", "list", "set", "zset", "stream"];
+export const KINDS = [
+  ...["string", "hash", "list", "set", "zset", "stream"],
+  ...["ReJSON-RL", "MBbloom--", "MBbloomCF", "CMSk-TYPE"],
+];
 
 /**
  * A titled part of the page.
@@ -134,7 +137,7 @@ export const kindBadge = (kind) => h("span.badge.kind", { style: { "--state": ki
 /** @param {string} kind */
 export function kindColour(kind) {
   const place = KINDS.indexOf(kind);
-  return `var(--series-${place < 0 ? 7 : place})`;
+  return `var(--series-${place < 0 ? 7 : Math.min(place, 7)})`;
 }
 
 /** @param {string} text */

@@ -216,6 +216,7 @@ interface FoundKeys {
 interface KeyValue {
   key: KeyFacts;
   length: number | null;
+  is_text: boolean;
   rows: ValueRow[];
   next: string | null;
   problem: string | null;

@@ -6,9 +6,12 @@ import { h, redraw } from "./dom.js";
 import { bytes, count, duration, exact } from "./format.js";
 import { button, field, hint, kindBadge, linkById, panel, problem, table } from "./parts.js";
 
+/** A filter cannot list its items, so it shows its properties. */
+const FILTER = { noun: "item", name: "Property", value: "Value", isReadOnly: true };
+
 /**
  * By type: what an element is called, and what its name and its value are.
- * @type {Record<string, { noun: string, name: string, value?: string } | undefined>}
+ * @type {Record<string, { noun: string, name: string, value?: string, isReadOnly?: boolean } | undefined>}
  */
 const ELEMENTS = {
   hash: { noun: "field", name: "Field", value: "Value" },
@@ -16,6 +19,10 @@ const ELEMENTS = {
   set: { noun: "member", name: "Member" },
   zset: { noun: "member", name: "Member", value: "Score" },
   stream: { noun: "record", name: "Id", value: "Fields" },
+  "ReJSON-RL": { noun: "value", name: "Name or index", value: "Value", isReadOnly: true },
+  "MBbloom--": FILTER,
+  MBbloomCF: FILTER,
+  "CMSk-TYPE": FILTER,
 };
 
 /** @param {ValueText} value */
@@ -73,7 +80,8 @@ export class ValueView {
       return panel("value", "Key", refresh, name, problem(error) || hint(value ? "There is no such key." : "Loading…"));
     }
     const { kind, ttl_ms, memory_bytes, slot, node } = value.key;
-    const element = ELEMENTS[kind];
+    const element = value.is_text ? undefined : ELEMENTS[kind];
+    const canChangeElements = allows_changes && element !== undefined && !element.isReadOnly;
     /** @type {[string, Child][]} */
     const facts = [
       ["Type", kindBadge(kind)],
@@ -84,7 +92,7 @@ export class ValueView {
       ["Node", linkById(snapshot, node)],
     ];
     const changes = allows_changes && [
-      element && button("Add…", () => this.#put(kind), { id: "add" }),
+      canChangeElements && button("Add…", () => this.#put(kind), { id: "add" }),
       button("Expiry…", () => this.#expire(kind, ttl_ms), { id: "expire" }),
       button("Delete…", () => this.#delete(kind), { id: "delete" }),
     ];
@@ -100,7 +108,7 @@ export class ValueView {
       ),
       problem(error || (value.problem ?? "")),
       value.length === null && hint("The page cannot show values of this type. Use the console."),
-      element ? this.#elements(value, allows_changes) : this.#string(value, allows_changes),
+      element ? this.#elements(value, canChangeElements) : this.#string(value, allows_changes),
       this.#pages(value),
     );
   }
@@ -109,7 +117,7 @@ export class ValueView {
    * @param {KeyValue} value
    * @param {boolean} canChange
    */
-  #string({ rows: [row] }, canChange) {
+  #string({ key: { kind }, rows: [row] }, canChange) {
     const text = row?.values[0];
     if (!row || !text) return null;
     const isWhole = text.cut_from === null;
@@ -121,7 +129,7 @@ export class ValueView {
         h(
           "div.aside",
           {},
-          button("Edit…", () => this.#put("string", row), { id: "edit" }),
+          button("Edit…", () => this.#put(kind, row), { id: "edit" }),
         ),
     ];
   }
@@ -180,11 +188,12 @@ export class ValueView {
    * @param {ValueRow} [row] Without it, an element is added.
    */
   #put(kind, row) {
+    const element = this.#query.value?.is_text ? undefined : ELEMENTS[kind];
     const {
       noun = "value",
       name,
       value,
-    } = kind === "stream" ? { ...ELEMENTS.hash, noun: "record" } : (ELEMENTS[kind] ?? { value: "Value" });
+    } = kind === "stream" ? { ...ELEMENTS.hash, noun: "record" } : (element ?? { value: "Value" });
     const old = row?.values[0];
     const body = [
       row ? name && h("p", {}, `${name} `, shown(row.name)) : kind !== "list" && field(name ?? "", { name: "name" }),

@@ -5,6 +5,8 @@
 
 #[path = "access.rs"]
 pub mod access;
+#[path = "modules.rs"]
+pub mod modules;
 #[path = "scripts.rs"]
 pub mod scripts;
 
@@ -45,6 +47,9 @@ pub const CHECKS: &[Check] = &[
     ("lua_struct", scripts::lua_struct),
     ("lua_patterns", scripts::lua_patterns),
     ("lua_source", scripts::lua_source),
+    ("json_document", modules::json_document),
+    ("json_path", modules::json_path),
+    ("module_value", modules::module_value),
 ];
 
 // ---- request ---------------------------------------------------------------------------------------------------

@@ -1,0 +1,4 @@
+//! libFuzzer's entry to the check `json_path`.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| slotcore_fuzz::modules::json_path(data));

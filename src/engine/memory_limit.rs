@@ -41,6 +41,14 @@ const TOLD_AT_ONCE: usize = 32;
 /// The least that `maxmemory-clients` limits to: with less there would be no talking to the node.
 const CLIENTS_BYTES_MIN: u64 = 128 << 10;
 
+/// What a snapshot has that some replicas cannot load.
+#[derive(Clone, Copy, Debug)]
+pub struct CutContents {
+    /// It has keys outside database 0.
+    pub uses_other_databases: bool,
+    pub module_kinds: ModuleKinds,
+}
+
 /// What the cores of a node know of one another's memory. Each core has a handle of its own.
 pub trait Ledger {
     /// Enters what this core has allocated, and returns what all cores together have, small recent changes of the others not
@@ -129,6 +137,12 @@ pub trait Ledger {
 
     /// The module types of which any core has values, as of its last tick or cut.
     fn module_kinds(&self) -> ModuleKinds;
+
+    /// Enters what this core has at the cut of a snapshot for replicas. Later ticks do not change that.
+    fn offer_cut_contents(&self, contents: CutContents);
+
+    /// What all cores together had at that cut.
+    fn cut_contents(&self) -> CutContents;
 
     /// Enters what this core's clients take, and returns what those of all cores take.
     fn settle_clients(&mut self, own_bytes: i64) -> i64;

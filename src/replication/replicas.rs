@@ -20,6 +20,10 @@ use crate::resp::Reply;
 pub struct PeerFacts {
     /// The port that it serves clients on; 0 when it has not said.
     pub port: u16,
+    /// It has named its port, as every server does, also one without TCP. Tools that read the stream do not.
+    pub is_server: bool,
+    /// It has logged in as `masteruser`, so it knows a password of that user.
+    pub is_master_user: bool,
     /// Where it can be reached, if not where it comes from.
     pub address: Vec<u8>,
     /// It finds the end of a snapshot by a mark.

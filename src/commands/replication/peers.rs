@@ -130,12 +130,14 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::Syntax);
     }
     let mut facts = cx.client().replica_facts.take().unwrap_or_default();
+    let master_user: &[u8] = if cx.core.config.masteruser.is_empty() { b"default" } else { &cx.core.config.masteruser };
+    facts.is_master_user = *cx.core.accounts.get(cx.caller.user).name == *master_user;
     let mut at = 1;
     let outcome = loop {
         let (Some(option), Some(value)) = (args.get(at), args.get(at + 1)) else { break Ok(true) };
         match option.to_ascii_lowercase().as_slice() {
             b"listening-port" => match parse_i64(value).map(u16::try_from) {
-                Some(Ok(port)) => facts.port = port,
+                Some(Ok(port)) => (facts.port, facts.is_server) = (port, true),
                 _ => break Err(CommandError::NotAnInteger),
             },
             b"ip-address" if value.len() < ADDRESS_BYTES_MAX => facts.address = value.to_vec(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, Ordering};
 
 use crate::base::core_id::CoreId;
-use crate::engine::memory_limit::{ExcessTrend, Ledger};
+use crate::engine::memory_limit::{CutContents, ExcessTrend, Ledger};
 use crate::keyspace::modules::ModuleKinds;
 use crate::keyspace::{EvictionRule, KeySample, SAMPLED_KEYS};
 
@@ -46,6 +46,8 @@ struct CoreLine {
     has_expiring_fields: AtomicBool,
     uses_other_databases: AtomicBool,
     module_kinds: AtomicU16,
+    cut_uses_other_databases: AtomicBool,
+    cut_module_kinds: AtomicU16,
 }
 
 /// A [`KeySample`]. It changes rarely, so it shares no cache line with the counters.
@@ -247,6 +249,24 @@ impl Ledger for CoreLedger {
 
     fn module_kinds(&self) -> ModuleKinds {
         ModuleKinds(self.node.cores.iter().fold(0, |bits, line| bits | line.module_kinds.load(Ordering::Relaxed)))
+    }
+
+    fn offer_cut_contents(&self, contents: CutContents) {
+        self.line(self.id).cut_uses_other_databases.store(contents.uses_other_databases, Ordering::Relaxed);
+        self.line(self.id).cut_module_kinds.store(contents.module_kinds.0, Ordering::Relaxed);
+        // A replica that comes right after the cut is judged by these.
+        self.offer_other_databases(contents.uses_other_databases);
+        self.offer_module_kinds(contents.module_kinds);
+    }
+
+    fn cut_contents(&self) -> CutContents {
+        let lines = || self.node.cores.iter();
+        CutContents {
+            uses_other_databases: lines().any(|line| line.cut_uses_other_databases.load(Ordering::Relaxed)),
+            module_kinds: ModuleKinds(
+                lines().fold(0, |bits, line| bits | line.cut_module_kinds.load(Ordering::Relaxed)),
+            ),
+        }
     }
 
     fn settle_clients(&mut self, own_bytes: i64) -> i64 {

@@ -36,3 +36,24 @@ fn a_replica_without_the_module_keeps_its_data_and_follows_again_when_the_keys_a
         assert!(!primary.log().contains("Unable to ask"), "{}", primary.log());
     }
 }
+
+#[test]
+fn a_server_without_a_port_is_refused_and_another_user_does_not_learn_the_password() {
+    let primary = node(Kind::Slotcore, &["--masterauth", "secret", "--repl-diskless-sync", "no"]);
+    write(&primary, &["JSON.SET doc $ 1", "ACL SETUSER other on nopass +@all"]);
+    let refused = [("PSYNC ? -1", "-NOMASTERLINK Can't SYNC: keys have the type ReJSON-RL here...")];
+    // A snapshot for replicas makes the node note its types at once.
+    let replica = node(Kind::Slotcore, &[]);
+    follow(&replica, primary.port);
+    settle(&primary, &replica);
+    let mut client = primary.connect();
+    client.must("REPLCONF listening-port 0");
+    check(&mut client, &refused);
+
+    replica.connect().must("CONFIG SET requirepass secret");
+    let introduction = format!("REPLCONF listening-port {}", replica.port);
+    client.pipeline(&["AUTH other any", &introduction]);
+    check(&mut client, &refused);
+    client.pipeline(&["AUTH default any", &introduction]);
+    check(&mut client, &[("PSYNC ? -1", "+FULLRESYNC...")]);
+}

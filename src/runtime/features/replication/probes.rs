@@ -85,7 +85,8 @@ pub(super) fn begin(host: &mut impl FirstHost, replica: &Replica, request: Optio
         source: config.bind_source_addr.clone(),
         tls: config.tls_replication.then(|| host.core().credentials().clone()),
         user: config.masteruser.clone(),
-        password: config.masterauth.clone(),
+        // Any user with PSYNC can name a port, and must not learn the password of another user there.
+        password: if replica.facts.is_master_user { config.masterauth.clone() } else { Vec::new() },
     };
     let (name, (sender, answer)) = (replica.name(), channel());
     let thread = threads::spawn_with_stack("probe", STACK_BYTES, move || {

@@ -82,8 +82,7 @@ pub(super) fn asks_with(
     }
     replica.facts.lacks_databases = core.config.has_cluster_databases() && !replica.facts.kind.has_cluster_databases();
     replica.facts.modules = match modules.unwrap_or(replica.facts.modules) {
-        // Every server names its port, so this is a tool that reads the stream.
-        _ if is_tool || replica.facts.port == 0 => PeerModules::ALL,
+        _ if is_tool || !replica.facts.is_server => PeerModules::ALL,
         PeerModules::Unknown => PeerModules::configured(core.config.replica_modules),
         known => known,
     };
@@ -229,11 +228,12 @@ fn open_stream(host: &mut impl FirstHost) -> Result<SnapshotStream, String> {
 /// Tells the replicas of a snapshot at which replication offset its cut is.
 pub fn on_cut(host: &mut impl FirstHost, delivery: Delivery, offset: u64) {
     // Redis exits if a snapshot has a database that it lacks. The first such key may have come since the replica asked.
-    if host.core().ledger.uses_other_databases() {
+    let contents = host.core().ledger.cut_contents();
+    if contents.uses_other_databases {
         step(host, |machines, cx| machines.serving.close_unfit(cx, NEEDS_DATABASES, |one| one.facts.lacks_databases));
     }
     // The same holds for the types of modules. A replica that has not been asked yet is asked when it comes again.
-    for kind in host.core().ledger.module_kinds().iter() {
+    for kind in contents.module_kinds.iter() {
         let is_unfit = |one: &Replica| {
             matches!(one.state, ReplicaState::WaitsForSnapshot | ReplicaState::Receives)
                 && !one.facts.modules.kinds().contains(kind)

@@ -30,6 +30,7 @@ use crate::base::slot::SlotSet;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::journal::JournalReader;
+use crate::engine::memory_limit::CutContents;
 use crate::persistence::rdb::Dialect;
 use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut, CutPlan, SnapshotMessage};
 use crate::persistence::snapshots::machine::{Action, Context, Facts, Outcome, Snapshots, is_held_up_by_script};
@@ -211,8 +212,10 @@ pub fn begin_cut(host: &mut impl Host, cut: Cut) {
         // A replica that begins with this snapshot has selected no database.
         core.journal.restart();
         // Core 0 decides by this which replicas can load the snapshot.
-        core.ledger.offer_other_databases(core.keyspace.uses_other_databases());
-        core.ledger.offer_module_kinds(core.keyspace.module_kinds());
+        core.ledger.offer_cut_contents(CutContents {
+            uses_other_databases: core.keyspace.uses_other_databases(),
+            module_kinds: core.keyspace.module_kinds(),
+        });
     }
     let at_cut = own.walk.begin(core, cut);
     host.hold_output(true);

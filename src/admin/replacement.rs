@@ -83,7 +83,10 @@ fn check_node(client: &mut Client, commands: &[&str], report: &mut Report<'_>) -
 
     check_modules(client, report)?;
 
-    let lacking = facts.called_commands().filter(|(command, _)| !commands.contains(command));
+    // An earlier run of this check has called these.
+    let is_listing =
+        |command: &str| MODULE_RECORDS.iter().any(|record| record.listing[0].eq_ignore_ascii_case(command));
+    let lacking = facts.called_commands().filter(|(command, _)| !commands.contains(command) && !is_listing(command));
     let lacking: Vec<String> = lacking
         .map(|(command, calls)| format!("{} ({calls})", printable(command.to_uppercase().replace('|', " ").as_bytes())))
         .collect();
@@ -123,8 +126,17 @@ fn check_modules(client: &mut Client, report: &mut Report<'_>) -> Result<(), Tro
             0 => report.verdict(true, &format!("{name} has loaded the module {module}, and has no {noun}.")),
             _ => report.verdict(false, &format!("{name} has {noun} ({found_count}), which slotcore does not support")),
         }
+        if let Some((_, noun)) = record.unlisted {
+            report.output.warning(&format!("{name} cannot list its {noun}; slotcore refuses a snapshot that has one"));
+        }
     }
     Ok(())
+}
+
+/// Whether a DUMP of the key is too short to hold its server up.
+fn is_small(client: &mut Client, key: &[u8]) -> Result<bool, Trouble> {
+    const SMALL_BYTES_MAX: u64 = 4 << 20;
+    Ok(client.raw(&[b"MEMORY", b"USAGE", key])?.count().is_some_and(|bytes| bytes <= SMALL_BYTES_MAX))
 }
 
 /// Why the value of a key cannot be loaded, if it cannot.
@@ -151,6 +163,7 @@ fn is_known(program: &str, version: &str) -> bool {
 fn check_types(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> Result<(), Trouble> {
     // For each type: the number of keys, and the first of them.
     let mut types: BTreeMap<String, (usize, String)> = BTreeMap::new();
+    let mut sampled = Vec::new();
     for (db, _) in facts.databases() {
         client.select(db)?;
         let mut cursor = "0".to_owned();
@@ -163,11 +176,13 @@ fn check_types(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> Re
                 let (keys_count, _) =
                     types.entry(printable(kind.bytes())).or_insert_with(|| (0, printable(key.bytes())));
                 *keys_count += 1;
-                if *keys_count == 1
-                    && ModuleKind::named(kind.bytes()).is_some()
-                    && let Some(fault) = fault_of_value(client, key.bytes())?
+                if let Some(kind) = ModuleKind::named(kind.bytes()).filter(|kind| !sampled.contains(kind))
+                    && is_small(client, key.bytes())?
                 {
-                    report.verdict(false, &format!("On {}, {fault}", client.name()));
+                    sampled.push(kind);
+                    if let Some(fault) = fault_of_value(client, key.bytes())? {
+                        report.verdict(false, &format!("On {}, {fault}", client.name()));
+                    }
                 }
             }
             cursor = reply.items().first().map_or_else(|| "0".to_owned(), Reply::text);

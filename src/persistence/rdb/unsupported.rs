@@ -20,16 +20,25 @@ pub struct ModuleRecord {
     pub noun: &'static str,
     /// The command whose reply is empty if the module has none.
     pub listing: &'static [&'static str],
+    /// The record and the noun of further data, which no command lists.
+    pub unlisted: Option<(&'static str, &'static str)>,
 }
 
 /// The modules of Redis and Redis Stack that have such data.
 pub const MODULE_RECORDS: &[ModuleRecord] = &[
-    ModuleRecord { module: "search", record: "ft_index0", noun: "search indexes", listing: &["FT._LIST"] },
+    ModuleRecord {
+        module: "search",
+        record: "ft_index0",
+        noun: "search indexes",
+        listing: &["FT._LIST"],
+        unlisted: Some(("scdtype00", "spelling dictionaries")),
+    },
     ModuleRecord {
         module: "redisgears_2",
         record: "GearsType",
         noun: "libraries of triggers",
         listing: &["TFUNCTION", "LIST"],
+        unlisted: None,
     },
 ];
 
@@ -69,6 +78,8 @@ pub fn refusal(key: &[u8], what: &str) -> String {
 
 /// The sentence that refuses an auxiliary record with this name.
 pub(super) fn refusal_of_record(name: &str) -> String {
-    let known = MODULE_RECORDS.iter().find(|known| known.record == name);
-    format!("data of the module {name}: {} are not supported", known.map_or("modules", |known| known.noun))
+    let mut nouns =
+        MODULE_RECORDS.iter().flat_map(|known| known.unlisted.into_iter().chain([(known.record, known.noun)]));
+    let noun = nouns.find(|(record, _)| *record == name).map_or("modules", |(_, noun)| noun);
+    format!("data of the module {name}: {noun} are not supported")
 }

@@ -15,6 +15,7 @@ use super::spec::{Group, Keys};
 use super::table::table;
 use crate::base::hash::{HashMap, HashSet};
 use crate::keyspace::list::span;
+use crate::keyspace::modules::ModuleKind;
 use crate::keyspace::{Object, Value};
 use crate::resp::write_request;
 
@@ -173,7 +174,10 @@ impl Followed {
         if spec.is_some_and(|spec| spec.group == Group::Module && matches!(spec.keys, Keys::At(1, _))) {
             if let Some(changed) = self.0.get_mut(*key).filter(|changed| !changed.is_broken) {
                 write_request(&mut changed.commands, words.iter().copied());
-                changed.is_broken = changed.commands.len() > COMMANDS_BYTES_MAX;
+                // A removal of the key takes its expiry along. Another type than the followed one comes only after that.
+                let is_removal = is_word(name, "JSON.DEL") && words.len() == 2;
+                let is_of_type = ModuleKind::of_command(name).is_some_and(|kind| kind.info().name == changed.type_name);
+                changed.is_broken = is_removal || !is_of_type || changed.commands.len() > COMMANDS_BYTES_MAX;
             }
             return;
         }
@@ -290,7 +294,8 @@ fn changed_elements<'a>(name: &str, words: &[&'a [u8]]) -> Option<Vec<&'a [u8]>>
 mod tests {
     use super::*;
     use crate::keyspace::list::{End, Incoming, List};
-    use crate::keyspace::{AccessPolicy, Key, Keyspace, KeyspaceOptions};
+    use crate::keyspace::modules::json::Document;
+    use crate::keyspace::{AccessPolicy, Collection, Key, Keyspace, KeyspaceOptions};
 
     /// Runs `test` with a hash under this key.
     fn with_hash(test: impl FnOnce(&mut Followed, Value<'_>, Value<'_>)) {
@@ -314,6 +319,17 @@ mod tests {
             changes.elements.iter().map(|name| String::from_utf8_lossy(name).into_owned()).collect();
         names.sort();
         Some((names, changes.expiry))
+    }
+
+    #[test]
+    fn a_document_is_followed_by_its_commands_until_its_key_is_removed() {
+        let document = Document::default().into_object();
+        for (line, is_followed) in [("JSON.DEL key $.a", true), ("JSON.DEL key", false), ("BF.ADD key a", false)] {
+            let mut followed = Followed::default();
+            followed.begin(b"key", Value::Object(&document));
+            note(&mut followed, line);
+            assert_eq!(followed.take(b"key", Some(Value::Object(&document))).is_some(), is_followed, "{line}");
+        }
     }
 
     #[test]

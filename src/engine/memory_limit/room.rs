@@ -5,7 +5,7 @@ use crate::config::Config;
 use crate::engine::core_parts::CoreMemory;
 use crate::keyspace::{EvictionRule, Keyspace};
 
-/// Smaller allocations are like those of any write, which are refused once the node is above its limit.
+/// Fewer bytes in one command are like those of any write, which are refused once the node is above its limit.
 const CHECKED_BYTES_MIN: usize = 64 << 10;
 
 /// What is free for one command.
@@ -13,6 +13,8 @@ pub struct Room<'a> {
     /// `maxmemory`. `None` without one, and for a command that has run before.
     limit_bytes: Option<u64>,
     can_evict: bool,
+    /// What the command has got so far.
+    granted_bytes: usize,
     memory: &'a CoreMemory,
     ledger: &'a mut dyn Ledger,
 }
@@ -29,19 +31,25 @@ impl<'a> Room<'a> {
         let config = config.filter(|config| config.maxmemory.bytes != 0);
         let rule = config.and_then(|config| EvictionRule::of(config.maxmemory_policy));
         let can_evict = rule.is_some_and(|rule| !rule.volatile_only || keyspace.evictable_len(rule) > 0);
-        Room { limit_bytes: config.map(|config| config.maxmemory.bytes), can_evict, memory, ledger }
+        Room { limit_bytes: config.map(|config| config.maxmemory.bytes), can_evict, granted_bytes: 0, memory, ledger }
     }
 
     /// Whether so many bytes fit into the system's memory, and below `maxmemory`. Up to half of that limit may come from
-    /// evicted keys.
+    /// evicted keys, for all allocations of the command together.
     pub fn has(&mut self, bytes: usize) -> bool {
-        if bytes < CHECKED_BYTES_MIN {
-            return true;
+        let command_bytes = self.granted_bytes.saturating_add(bytes);
+        let fits = command_bytes < CHECKED_BYTES_MIN || {
+            let all_bytes = self.ledger.settle(self.memory.allocated_bytes());
+            let with_these = |used_bytes: i64| used_bytes.max(0).unsigned_abs().saturating_add(bytes as u64);
+            let fits_limit = |limit: u64| {
+                with_these(all_bytes - self.ledger.spared_bytes()) <= limit
+                    || self.can_evict && command_bytes as u64 <= limit / 2
+            };
+            with_these(all_bytes) <= self.memory.system_bytes && self.limit_bytes.is_none_or(fits_limit)
+        };
+        if fits {
+            self.granted_bytes = command_bytes;
         }
-        let all_bytes = self.ledger.settle(self.memory.allocated_bytes());
-        let fits = |used_bytes: i64, limit: u64| used_bytes.max(0).unsigned_abs().saturating_add(bytes as u64) <= limit;
-        let fits_limit =
-            |limit: u64| fits(all_bytes - self.ledger.spared_bytes(), limit) || self.can_evict && fits(0, limit / 2);
-        fits(all_bytes, self.memory.system_bytes) && self.limit_bytes.is_none_or(fits_limit)
+        fits
     }
 }

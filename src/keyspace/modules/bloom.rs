@@ -237,6 +237,29 @@ impl Paged for BloomFilter {
         head.into_iter().map(Unsigned).chain(layers).collect()
     }
 
+    fn header(&self) -> Option<Vec<u8>> {
+        let mut out = Vec::new();
+        let layers_count = self.layers.len() as u64;
+        write_header(
+            &[(self.items_count, 8), (layers_count, 4), (self.options.into(), 4), (self.expansion.into(), 4)],
+            &mut out,
+        );
+        for layer in &self.layers {
+            let numbers = [
+                (layer.bitmap.len() as u64, 8),
+                (layer.bits_count, 8),
+                (layer.items_count, 8),
+                (layer.error_rate.to_bits(), 8),
+                (layer.bits_per_item.to_bits(), 8),
+                (layer.hashes_count.into(), 4),
+                (layer.capacity, 8),
+                (layer.exponent.into(), 1),
+            ];
+            write_header(&numbers, &mut out);
+        }
+        Some(out)
+    }
+
     fn from_fields(fields: &mut Fields<'_>) -> Result<BloomFilter, Damage> {
         let items_count = fields.unsigned()?;
         let layers_count: u32 = fields.unsigned()?;
@@ -260,35 +283,12 @@ impl Paged for BloomFilter {
 }
 
 impl Dumped for BloomFilter {
-    fn header(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        let layers_count = self.layers.len() as u64;
-        write_header(
-            &[(self.items_count, 8), (layers_count, 4), (self.options.into(), 4), (self.expansion.into(), 4)],
-            &mut out,
-        );
-        for layer in &self.layers {
-            let numbers = [
-                (layer.bitmap.len() as u64, 8),
-                (layer.bits_count, 8),
-                (layer.items_count, 8),
-                (layer.error_rate.to_bits(), 8),
-                (layer.bits_per_item.to_bits(), 8),
-                (layer.hashes_count.into(), 4),
-                (layer.capacity, 8),
-                (layer.exponent.into(), 1),
-            ];
-            write_header(&numbers, &mut out);
-        }
-        out
-    }
-
     fn from_header(header: &[u8], has_room: HasRoom<'_>) -> Result<BloomFilter, FilterError> {
         allocate_declared(BloomFilter::read_header(Header(header)).ok_or(FilterError::Invalid)?, has_room)
     }
 
-    fn chunk(&self, offset: usize) -> Option<Vec<u8>> {
-        self.read_chunk(offset)
+    fn chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)> {
+        self.read_chunk(iterator)
     }
 
     fn set_chunk(&mut self, offset: usize, chunk: &[u8]) -> Result<(), ChunkError> {

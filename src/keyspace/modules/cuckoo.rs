@@ -299,6 +299,21 @@ impl Paged for CuckooFilter {
         head.into_iter().map(Field::Unsigned).chain(tables).collect()
     }
 
+    fn header(&self) -> Option<Vec<u8>> {
+        let numbers = [
+            (self.items_count, 8),
+            (self.buckets_count(), 8),
+            (self.deletions_count, 8),
+            (self.tables.len() as u64, 8),
+            (self.bucket_size().into(), 2),
+            (self.iterations_max.into(), 2),
+            (self.expansion.into(), 2),
+        ];
+        let mut out = Vec::new();
+        write_header(&numbers, &mut out);
+        Some(out)
+    }
+
     fn from_fields(fields: &mut Fields<'_>) -> Result<CuckooFilter, Damage> {
         let tables_count: u16 = fields.unsigned()?;
         let buckets_count: u64 = fields.unsigned()?;
@@ -315,27 +330,12 @@ impl Paged for CuckooFilter {
 }
 
 impl Dumped for CuckooFilter {
-    fn header(&self) -> Vec<u8> {
-        let numbers = [
-            (self.items_count, 8),
-            (self.buckets_count(), 8),
-            (self.deletions_count, 8),
-            (self.tables.len() as u64, 8),
-            (self.bucket_size().into(), 2),
-            (self.iterations_max.into(), 2),
-            (self.expansion.into(), 2),
-        ];
-        let mut out = Vec::new();
-        write_header(&numbers, &mut out);
-        out
-    }
-
     fn from_header(header: &[u8], has_room: HasRoom<'_>) -> Result<CuckooFilter, FilterError> {
         allocate_declared(CuckooFilter::read_header(Header(header)).ok_or(FilterError::Invalid)?, has_room)
     }
 
-    fn chunk(&self, offset: usize) -> Option<Vec<u8>> {
-        self.read_chunk(offset)
+    fn chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)> {
+        self.read_chunk(iterator)
     }
 
     fn set_chunk(&mut self, offset: usize, chunk: &[u8]) -> Result<(), ChunkError> {

@@ -74,6 +74,9 @@ trait ModuleType: Clone + Send {
     /// Appends more of the blob with this number, until `out` has about `end` bytes. Returns true at the blob's end.
     fn write_blob(&self, number: usize, place: &mut BlobPlace, end: usize, out: &mut Vec<u8>) -> bool;
 
+    /// See [`ModuleValue::next_chunk`].
+    fn next_chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)>;
+
     /// Checks the fields of a stored value, and returns the loader that takes its blobs.
     fn loader(fields: &[Field]) -> Result<Box<dyn Loader>, Damage>;
 }
@@ -119,6 +122,12 @@ macro_rules! module_types {
             /// blob's end. The value must not change before that.
             pub fn write_blob(&self, number: usize, place: &mut BlobPlace, end: usize, out: &mut Vec<u8>) -> bool {
                 match self { $(ModuleValue::$variant(value) => value.write_blob(number, place, end, out),)+ }
+            }
+
+            /// The next iterator and bytes for the type's LOADCHUNK, beginning with the iterator 0 and the header.
+            /// `None` at the end, and for a type without that command.
+            pub fn next_chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)> {
+                match self { $(ModuleValue::$variant(value) => value.next_chunk(iterator),)+ }
             }
 
             /// The size of the stored form in bytes, about.

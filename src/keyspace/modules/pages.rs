@@ -14,8 +14,8 @@ use crate::keyspace::{Collection, Object};
 const PAGE_BYTES: usize = if cfg!(test) { 64 } else { 256 << 10 };
 /// Freeing a page takes as long as freeing so many small blocks.
 const EFFORT_PER_PAGE: usize = 8;
-/// The most bytes of one reply of SCANDUMP.
-const CHUNK_BYTES_MAX: usize = 1 << 20;
+/// The most bytes of one reply of SCANDUMP. A request with so many is within the lowest limits of a server.
+const CHUNK_BYTES_MAX: usize = 512 << 10;
 
 type Page = CopyOnWrite<Box<[u8]>>;
 
@@ -111,6 +111,9 @@ pub(super) trait Paged: Collection + Clone + Send + std::fmt::Debug + 'static {
 
     fn fields(&self) -> Vec<Field>;
 
+    /// The header of SCANDUMP, if the type has that command.
+    fn header(&self) -> Option<Vec<u8>>;
+
     /// Reads and checks the stored fields. The arrays are only declared.
     fn from_fields(fields: &mut Fields<'_>) -> Result<Self, Damage>;
 
@@ -141,12 +144,14 @@ pub(super) trait Paged: Collection + Clone + Send + std::fmt::Debug + 'static {
         None
     }
 
-    /// The bytes from an offset on, for SCANDUMP. They are of one array. `None` behind the last one.
-    fn read_chunk(&self, offset: usize) -> Option<Vec<u8>> {
+    /// The next iterator and the bytes for SCANDUMP, which are of one array. The iterator 0 gives the header. Any other is
+    /// one more than the offset of the next chunk.
+    fn read_chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)> {
+        let Some(offset) = iterator.checked_sub(1) else { return Some((1, self.header()?)) };
         let (number, offset) = self.locate(offset)?;
         let mut chunk = Vec::new();
         self.array(number).read(offset, CHUNK_BYTES_MAX, &mut chunk);
-        Some(chunk)
+        Some((iterator + chunk.len(), chunk))
     }
 
     fn write_chunk(&mut self, offset: usize, chunk: &[u8]) -> Result<(), ChunkError> {
@@ -219,6 +224,10 @@ impl<T: Paged> ModuleType for Box<T> {
         offset == array.len
     }
 
+    fn next_chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)> {
+        self.read_chunk(iterator)
+    }
+
     fn loader(fields: &[Field]) -> Result<Box<dyn Loader>, Damage> {
         let mut fields = Fields(fields.iter());
         let value = Some(T::from_fields(&mut fields)?);
@@ -256,8 +265,6 @@ impl<T: Paged> Loader for PagesLoader<T> {
 
 /// A filter as SCANDUMP gives it out and LOADCHUNK takes it in: a header, then the bytes of its arrays.
 pub trait Dumped: Collection {
-    fn header(&self) -> Vec<u8>;
-
     /// Returns an empty filter of the shape that a header describes. `has_room` is asked for its bytes before they are
     /// allocated.
     ///
@@ -265,8 +272,8 @@ pub trait Dumped: Collection {
     /// The header is not sound, or there is no room.
     fn from_header(header: &[u8], has_room: HasRoom<'_>) -> Result<Self, FilterError>;
 
-    /// Up to 1 MiB from an offset among the bytes of all arrays. `None` behind their end.
-    fn chunk(&self, offset: usize) -> Option<Vec<u8>>;
+    /// The next iterator and its bytes, beginning with the iterator 0 and the header. `None` at the end.
+    fn chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)>;
 
     /// Overwrites the bytes from an offset on.
     ///

@@ -4,6 +4,7 @@ use super::{KEYS, WRITES, digests, write, write_all};
 use crate::admin::cluster;
 use crate::cluster::nodes::wait_until_loaded;
 use crate::replication::nodes::{SYNC_LIMIT, node};
+use crate::support::client::{encode, split_line};
 use crate::support::events::{ALL_EVENTS, check_published};
 use crate::support::server::fresh_dir;
 use crate::support::{Kind, Server, aof, check, holds_within};
@@ -97,11 +98,26 @@ fn a_write_that_redis_would_read_otherwise_is_recorded_with_plain_paths() {
     let server = Server::slotcore(&["--appendonly", "yes", "--cores", "1"]);
     write(
         &server,
-        &[r#"JSON.SET k $ '{"a":[1,2,3],"b":4}'"#, "JSON.DEL k $.a[::-2]", "JSON.SET k $[?(@==4)] 5 XX", "SET end 1"],
+        &[r#"JSON.SET k $ '{"a":[1,2,3],"b":4}'"#, "JSON.DEL k $.a[0,2]", "JSON.SET k $[?(@==4)] 5 XX", "SET end 1"],
     );
     let commands = aof::commands_up_to(&server, &["SET", "end", "1"]);
     let paths = commands.iter().filter(|words| words[0].starts_with(b"JSON.")).map(|words| words[2].clone());
     assert_eq!(Vec::from_iter(paths), ["$", r#"$["a"][2]"#, r#"$["a"][0]"#, r#"$["b"]"#].map(str::as_bytes));
+}
+
+#[test]
+fn the_document_is_recorded_if_that_is_shorter_or_a_name_needs_an_escape() {
+    let server = Server::slotcore(&["--appendonly", "yes", "--cores", "1"]);
+    let many = format!("JSON.SET many $ [{}0]", "1,".repeat(100));
+    let names = r#"JSON.SET k $ {"a\"":1,"b\\":2}"#;
+    write(
+        &server,
+        &[&many, "JSON.DEL many $[1:]", names, r#"JSON.SET k $["a\""] 3"#, r#"JSON.SET k $["b\\"] 4"#, "SET end 1"],
+    );
+    let commands = aof::commands_up_to(&server, &["SET", "end", "1"]);
+    let recorded = commands.iter().filter(|words| words[0] == b"JSON.SET").map(|words| words[2..].join(&b' '));
+    let expected = ["$ [1]", r#"$ {"a\"":1,"b\\":2}"#, r#"$['a"'] 3"#, r#"$ {"a\"":3,"b\\":4}"#];
+    assert_eq!(Vec::from_iter(recorded.skip(1)), expected.map(str::as_bytes));
 }
 
 #[test]
@@ -132,4 +148,22 @@ fn values_arrive_whole_by_migrate_by_backup_and_in_chunks() {
         }
     }
     assert_eq!(digests(&target), digests(&source));
+}
+
+#[test]
+fn commands_that_redis_has_recorded_without_effect_do_not_stop_a_load() {
+    let dir = fresh_dir();
+    let lines = [
+        "BF.RESERVE b 0.01 1 NONSCALING",
+        "BF.ADD b first",
+        "BF.ADD b refused",
+        r#"JSON.SET k $ {"n":10,"r":[1]}"#,
+        "JSON.NUMPOWBY k $.n 400",
+        "JSON.MSET k $.r 2 k $.r[0] 3",
+    ];
+    let file = lines.map(|line| encode(&split_line(line))).concat();
+    std::fs::write(dir.join("appendonly.aof"), file).expect("a file");
+    let server = Server::slotcore(&["--appendonly", "yes", "--dir", dir.to_str().expect("a path of text")]);
+    wait_until_loaded(&server);
+    check(&mut server.connect(), &[("BF.CARD b", ":1"), ("JSON.GET k", r#"'{"n":0,"r":2}'"#)]);
 }

@@ -25,6 +25,20 @@ fn a_filter_that_does_not_fit_is_refused_before_it_is_allocated() {
 }
 
 #[test]
+fn one_command_cannot_grow_a_filter_far_beyond_the_limit() {
+    for (policy, capacity) in [("noeviction", 32768), ("allkeys-lru", 8_000_000)] {
+        let server = Server::slotcore(&["--maxmemory-policy", policy]);
+        let mut client = server.connect();
+        let limit_bytes = client.info_number("used_memory") + (20 << 20);
+        client.must(&format!("CONFIG SET maxmemory {limit_bytes}"));
+        client.must(&format!("CF.RESERVE k {capacity} BUCKETSIZE 1 MAXITERATIONS 1"));
+        let replies =
+            client.pipeline(&["MULTI", &format!("CF.INSERT k ITEMS{}", " x".repeat(2000)), "MEMORY USAGE k", "EXEC"]);
+        assert!(replies[3].items()[1].integer() < limit_bytes, "{policy}");
+    }
+}
+
+#[test]
 fn documents_are_counted_and_evicted() {
     let server = Server::slotcore(&["--maxmemory-policy", "allkeys-lru"]);
     let mut client = server.connect();
@@ -51,6 +65,9 @@ fn depth_size_and_work_have_limits() {
         (format!("JSON.ARRAPPEND k $..* {long}"), "-ERR the document would exceed proto-max-bulk-len"),
         ("JSON.GET k".to_owned(), &format!("'{}'", nested(100))),
         (format!("JSON.SET k $[0] {long}"), "+OK"),
+        (format!(r#"JSON.STRAPPEND k $[{}0] '""'"#, "0,".repeat(1000)), "-ERR the path takes too much work..."),
+        (format!("JSON.SET many $ [{}0]", "0,".repeat(120)), "+OK"),
+        (format!("JSON.SET many $[*] [{}0]", "false,".repeat(4000)), "-ERR the document would exceed..."),
         ("JSON.GET k $[0,0,0,0]".to_owned(), "-ERR the reply would exceed proto-max-bulk-len"),
     ];
     check(&mut server.connect(), &table.each_ref().map(|(line, reply)| (line.as_str(), *reply)));

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{KEYS, WRITES, digests, write};
+use super::{WRITES, digests, write};
 use crate::admin::cluster;
 use crate::cluster::load::Routed;
 use crate::cluster::migrate_slots::{begin_move, is_over, last_job};
@@ -15,12 +15,28 @@ const SLOT: u16 = 15891;
 
 #[test]
 fn large_values_that_change_during_a_move_arrive_with_every_change() {
-    let nodes = [(); 2].map(|()| patient_node(&["--enable-debug-command", "yes"]));
+    let nodes = [(); 2].map(|()| patient_node(&["--enable-debug-command", "yes", "--proto-max-bulk-len", "5mb"]));
     join(&[&nodes[0], &nodes[1]]);
     let ([target, source], model) = (&nodes, node(Kind::Slotcore, &[]));
+    // The filter is larger than any request.
     let grow = r#"EVAL "for i = 1, 40 do redis.call('JSON.ARRAPPEND', KEYS[1], '$', '[' .. string.rep('1,', 50000) .. '0]') end" 1 {t}large"#;
     for server in [source, &model] {
-        write(server, &[WRITES[0], WRITES[1], &[grow, "DEL {t}fixed", "BF.RESERVE {t}fixed 0.01 5000000"]].concat());
+        write(
+            server,
+            &[
+                WRITES[0],
+                WRITES[1],
+                &[
+                    grow,
+                    "DEL {t}fixed",
+                    "BF.RESERVE {t}fixed 0.01 5000000",
+                    "PEXPIREAT {t}fixed 4102444800000",
+                    "DEL {t}cuckoo",
+                    "CF.INSERT {t}cuckoo CAPACITY 2000000 ITEMS a b",
+                ],
+            ]
+            .concat(),
+        );
     }
     cluster(&["check", &source.address(), "--for-replacement"]).must(0, &["ReJSON-RL", "MBbloom--"]);
     let (stop, mut client, mut same) =
@@ -45,5 +61,6 @@ fn large_values_that_change_during_a_move_arrive_with_every_change() {
         drop(running);
     });
     assert_eq!(last_job(source, "state"), "success", "{}", last_job(source, "message"));
-    assert_eq!(digests(target), digests(&model), "{KEYS}");
+    assert_eq!(digests(target), digests(&model));
+    assert_eq!(target.connect().must("PEXPIRETIME {t}fixed").integer(), 4_102_444_800_000);
 }

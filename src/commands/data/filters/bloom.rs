@@ -1,8 +1,9 @@
 //! The `BF.` commands.
 
 use super::{
-    EXISTS, NO_MEMORY, NOT_FOUND, READS, SLOW_WRITE, WRITES, chunk_offset, create, edit, error, existing, if_any,
-    integer_at, is_taken, journal, next_chunk, position, reply_contained, reply_count, reply_facts, wrong_arity,
+    EXISTS, NO_MEMORY, NOT_FOUND, READS, SLOW_WRITE, WRITES, check_replayed, chunk_offset, create, edit, error,
+    existing, if_any, integer_at, is_taken, journal, next_chunk, position, reply_contained, reply_count, reply_facts,
+    wrong_arity,
 };
 use crate::base::number::{parse_f64, parse_i64};
 use crate::config::{Config, NotifyFlags};
@@ -88,7 +89,11 @@ fn add(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         result = add_item(cx)?;
         journal(cx, b"BF.ADD", &args[1], [&args[2]]);
     }
-    cx.reply.boolean(result.ok_or(NOT_FOUND)?.map_err(refusal)?);
+    match result.ok_or(NOT_FOUND)? {
+        // Redis passes the command on although it has refused the item too.
+        Err(FilterError::Full) if cx.obeys() => cx.reply.boolean(false),
+        result => cx.reply.boolean(result.map_err(refusal)?),
+    }
     Ok(())
 }
 
@@ -107,7 +112,9 @@ fn add_all(cx: &mut DataContext<'_>, args: &Args<'_>, first: usize, shape: Optio
     if added.contains(&true) {
         journal(cx, b"BF.MADD", &args[1], args.iter().skip(first).take(added.len()));
     }
-    let refused = outcome.and_then(Result::err).map(refusal);
+    let refused = outcome.and_then(Result::err);
+    check_replayed(cx, refused)?;
+    let refused = refused.map(refusal);
     cx.reply.array(added.len() + usize::from(refused.is_some()));
     added.into_iter().for_each(|is_new| cx.reply.boolean(is_new));
     refused.into_iter().for_each(|error| cx.reply.error(error.line()));

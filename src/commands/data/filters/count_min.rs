@@ -102,8 +102,9 @@ fn weighted_keys<'a>(args: &Args<'a>) -> Result<Vec<(&'a [u8], i64)>, CommandErr
 
 /// CMS.MERGE destination numkeys source [source ...] [WEIGHTS weight [weight ...]]. The destination must exist.
 fn merge(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let (db, (width, depth)) = (cx.db(), existing::<CountMinSketch>(cx, args, MISSING)?.0.dimensions());
+    // The syntax comes first: a request with a wrong count has no keys, so it may run on another core than theirs.
     let keys: Vec<_> = weighted_keys(args)?.into_iter().map(|(key, weight)| (cx.key(key), weight)).collect();
+    let (db, (width, depth)) = (cx.db(), existing::<CountMinSketch>(cx, args, MISSING)?.0.dimensions());
     for (key, _) in &keys {
         if cx.keyspace.read_as::<CountMinSketch>(db, *key)?.ok_or(MISSING)?.dimensions() != (width, depth) {
             return Err(error("CMS: width/depth is not equal"));

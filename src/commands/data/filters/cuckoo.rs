@@ -3,8 +3,8 @@
 use std::ops::RangeInclusive;
 
 use super::{
-    EXISTS, NO_MEMORY, NOT_FOUND, READS, SLOW_WRITE, WRITES, chunk_offset, create, edit, error, existing, if_any,
-    integer_at, is_taken, journal, next_chunk, position, reply_contained, reply_facts, wrong_arity,
+    EXISTS, NO_MEMORY, NOT_FOUND, READS, SLOW_WRITE, WRITES, check_replayed, chunk_offset, create, edit, error,
+    existing, if_any, integer_at, is_taken, journal, next_chunk, position, reply_contained, reply_facts, wrong_arity,
 };
 use crate::base::number::parse_i64;
 use crate::config::{Config, NotifyFlags};
@@ -105,6 +105,7 @@ fn add_all(
         let added = args.iter().skip(first).zip(&results).filter(|(_, result)| **result == Ok(true));
         journal(cx, b"CF.INSERT", &args[1], [&b"ITEMS"[..]].into_iter().chain(added.map(|(item, _)| item)));
     }
+    results.iter().try_for_each(|result| check_replayed(cx, result.err()))?;
     Ok(results)
 }
 

@@ -153,14 +153,14 @@ fn reply_count(reply: &mut Reply<'_>, count: Option<u64>) {
     }
 }
 
-/// The next iterator and the bytes for SCANDUMP, or `None` at the end. The iterator 0 gives the header. Any other is one
-/// more than the offset of the next chunk.
+/// The next iterator and the bytes for SCANDUMP, or `None` at the end.
 fn next_chunk(filter: &impl Dumped, iterator: i64) -> Option<(i64, Vec<u8>)> {
-    if iterator == 0 {
-        return Some((1, filter.header()));
-    }
-    let chunk = filter.chunk(usize::try_from(iterator).ok()? - 1)?;
-    Some((iterator + chunk.len() as i64, chunk))
+    filter.chunk(usize::try_from(iterator).ok()?).map(|(next, chunk)| (next as i64, chunk))
+}
+
+/// On a replica or in a file, an item that finds no memory must fail the whole command. Otherwise it would be lost unseen.
+fn check_replayed(cx: &DataContext<'_>, error: Option<FilterError>) -> CommandResult {
+    if error == Some(FilterError::NoMemory) && cx.obeys() { Err(CommandError::OutOfMemory) } else { Ok(()) }
 }
 
 /// The offset of a chunk that SCANDUMP has returned with this iterator.

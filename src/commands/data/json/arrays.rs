@@ -34,7 +34,7 @@ fn insert_at(
     for text in args.iter().skip(first) {
         let value = parse_value(cx, text, "")?;
         growth = Growth {
-            bytes: growth.bytes + value.document.view().size_bytes() + 1,
+            bytes: growth.bytes + value.document.view().text_bytes() + 1,
             depth: growth.depth.max(value.depth + 1),
         };
         values.push(value.document);

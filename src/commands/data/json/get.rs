@@ -1,6 +1,6 @@
 //! JSON.GET, JSON.MGET and JSON.RESP: values of a document as text, or as nested replies.
 
-use super::{PathText, REPLY_TOO_LARGE, bytes_max, check_reply_size, read, select, wrong_arity};
+use super::{PathText, REPLY_TOO_LARGE, bytes_max, check_reply_size, read, select, select_within, wrong_arity};
 use crate::base::hash::HashSet;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
@@ -81,12 +81,13 @@ fn text_of(
     root: Json<'_>,
     layout: &Layout<'_>,
     bytes_max: usize,
+    budget: &mut Budget,
 ) -> Result<Option<Vec<u8>>, CommandError> {
     let selected;
     let values = if path.is_root() {
         &[root]
     } else {
-        selected = select(path, root)?;
+        selected = select_within(budget, path, root)?;
         &selected[..]
     };
     if path.is_legacy && values.is_empty() {
@@ -118,7 +119,7 @@ pub fn get(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let paths = if options.paths.is_empty() { &[PathText(b".")] } else { &options.paths[..] };
     match (paths, options.format) {
         ([path], Format::Text) => {
-            let text = text_of(&path.parse()?, root, &options.layout, bytes_max)?;
+            let text = text_of(&path.parse()?, root, &options.layout, bytes_max, &mut { Budget::BASE })?;
             reply_text(reply, text.ok_or_else(|| path.missing(""))?);
         }
         (_, Format::Text) => reply_text(reply, text_of_several(paths, root, &options.layout, bytes_max)?),
@@ -175,12 +176,12 @@ fn text_of_several(
 
 /// JSON.MGET key [key ...] path. A key without a document or without the value gives a null.
 pub fn get_several(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let (keys_count, limit) = (args.len() - 2, bytes_max(cx));
+    let (keys_count, limit, mut budget) = (args.len() - 2, bytes_max(cx), Budget::BASE);
     let path = PathText::at(args, args.len() - 1).parse()?;
     cx.reply.array(keys_count);
     for key in args.iter().skip(1).take(keys_count) {
         let root = read(cx, key).ok().and_then(|(root, _)| root);
-        let text = root.map(|root| text_of(&path, root, &Layout::default(), reply_bytes_max(limit, root)));
+        let text = root.map(|root| text_of(&path, root, &Layout::default(), reply_bytes_max(limit, root), &mut budget));
         match text.transpose()?.flatten() {
             Some(text) => reply_text(&mut cx.reply, text),
             None => cx.reply.null(),

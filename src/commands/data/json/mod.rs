@@ -125,8 +125,13 @@ fn read<'c, 'r>(
 /// The values that a path selects for a command that reads one document.
 fn select<'d>(path: &Path<'_>, root: Json<'d>) -> Result<Vec<Json<'d>>, CommandError> {
     let mut budget = Budget::BASE;
+    select_within(&mut budget, path, root)
+}
+
+/// The same for one of several documents, which share a budget.
+fn select_within<'d>(budget: &mut Budget, path: &Path<'_>, root: Json<'d>) -> Result<Vec<Json<'d>>, CommandError> {
     budget.allow_for(root);
-    Ok(path.values(root, &mut budget)?)
+    Ok(path.values(root, budget)?)
 }
 
 /// Checks that a reply with these values is not much larger than `bytes_max`. A path can select a value many times.

@@ -27,8 +27,8 @@ impl Operation {
     }
 
     /// The result, which is an integer if both numbers are and it has 64 bits. Also whether Redis gets the same: it lets
-    /// integers wrap around.
-    fn apply(self, left: Number, right: Number) -> Result<(Number, bool), CommandError> {
+    /// integers wrap around. So from a primary or a file, which `is_replayed` says, no power of integers is an error.
+    fn apply(self, left: Number, right: Number, is_replayed: bool) -> Result<(Number, bool), CommandError> {
         let integers = left.to_i64().zip(right.to_i64());
         let exact = integers.and_then(|(left, right)| match self {
             Operation::Add => left.checked_add(right),
@@ -41,17 +41,17 @@ impl Operation {
             (Operation::Multiply, None) => left.to_f64() * right.to_f64(),
             (Operation::Raise, None) => left.to_f64().powf(right.to_f64()),
         };
-        if float.is_finite() {
-            Ok((Number::Float(float), integers.is_none()))
-        } else {
-            Err(CommandError::text_static("ERR result is not a number"))
+        match integers {
+            _ if float.is_finite() => Ok((Number::Float(float), integers.is_none())),
+            Some((base, power)) if is_replayed => Ok((Number::Integer(base.wrapping_pow(power as u32).into()), true)),
+            _ => Err(CommandError::text_static("ERR result is not a number")),
         }
     }
 }
 
 /// JSON.NUMINCRBY key path value, and its like. In RESP2 the reply is the text of the results.
 pub fn calculate(cx: &mut DataContext<'_>, args: &Args<'_>, operation: Operation) -> CommandResult {
-    let text = PathText::at(args, 2);
+    let (text, is_replayed) = (PathText::at(args, 2), cx.obeys());
     // As in Redis, a wrong operand is an error only if there is a number to change.
     let operand = parse_value(cx, &args[3], "ERR ")
         .and_then(|parsed| parsed.document.view().number().ok_or(CommandError::text_static("bad input number")));
@@ -63,7 +63,8 @@ pub fn calculate(cx: &mut DataContext<'_>, args: &Args<'_>, operation: Operation
             results.push(None);
             return Ok(false);
         };
-        let (result, is_same) = operation.apply(latest.get(location.0).copied().unwrap_or(number), operand.clone()?)?;
+        let (result, is_same) =
+            operation.apply(latest.get(location.0).copied().unwrap_or(number), operand.clone()?, is_replayed)?;
         is_like_redis &= is_same;
         latest.insert(location.0.to_vec(), result);
         results.push(Some(result));
@@ -73,13 +74,11 @@ pub fn calculate(cx: &mut DataContext<'_>, args: &Args<'_>, operation: Operation
     update.apply_to_document(cx, operation.event(), |document, location, number| {
         results[number].and_then(|result| document.edit(location, |target| *target = result.into()));
     });
-    for (location, _) in update.targets.iter().take(if is_portable || !cx.journals() { 0 } else { usize::MAX }) {
-        cx.journal_as(&[
-            b"JSON.SET",
-            &args[1],
-            &location.to_path(),
-            &latest[location.0].with_view(|view| view.to_text()),
-        ]);
+    if !is_portable {
+        const NUMBER_BYTES: usize = 24;
+        update.targets.journal_each_by(cx, &args[1], args[1].len() + NUMBER_BYTES, |cx, location, path| {
+            cx.journal_as(&[b"JSON.SET", &args[1], path, &latest[location.0].with_view(|view| view.to_text())]);
+        });
     }
     if cx.reply.version() == RespVersion::V3 {
         update.is_legacy = false;

@@ -35,6 +35,8 @@ struct Placement {
     is_new: bool,
     /// The size of the document without the values that are replaced.
     kept_bytes: usize,
+    /// The path has only single names and indexes.
+    is_singular: bool,
 }
 
 impl Placement {
@@ -70,7 +72,7 @@ impl Placement {
                 // The sizes of targets within others have been counted twice.
                 let kept_bytes =
                     root.size_bytes().saturating_sub(if targets.len() == count { replaced_bytes } else { 0 });
-                Ok(Some(Placement { targets, is_new: false, kept_bytes }))
+                Ok(Some(Placement { targets, is_new: false, kept_bytes, is_singular: path.is_singular() }))
             }
         }
     }
@@ -79,7 +81,7 @@ impl Placement {
         let mut targets = Targets::default();
         targets.push(Some(location));
         targets.is_portable = is_portable;
-        Placement { targets, is_new: true, kept_bytes }
+        Placement { targets, is_new: true, kept_bytes, is_singular: true }
     }
 
     /// For a path that selects nothing. `None` unless it names a member of an object that exists.
@@ -88,6 +90,9 @@ impl Placement {
             return Err(CommandError::text_static("Err wrong static path"));
         }
         let name = path.last_name().ok_or(CommandError::text_static("ERR array index out of range"))?;
+        if str::from_utf8(&name.unescaped()).is_err() {
+            return Err(CommandError::text_static("ERR the name of a member must be UTF-8"));
+        }
         let mut location = None;
         path.locate_parents(root, budget, &mut |parent, own| {
             location = matches!(parent, Json::Object(_)).then(|| own.0.to_vec());
@@ -104,12 +109,14 @@ impl Placement {
         }))
     }
 
+    /// The text that the value adds for each target. One copy is no longer than its request, so it is only estimated.
+    fn growth(&self, value: &Parsed) -> Growth {
+        let view = value.document.view();
+        Growth { bytes: if self.targets.len() > 1 { view.text_bytes() } else { view.size_bytes() }, depth: value.depth }
+    }
+
     fn check(&self, cx: &mut DataContext<'_>, value: &Parsed) -> CommandResult {
-        self.targets.check(
-            cx,
-            self.kept_bytes,
-            Growth { bytes: value.document.view().size_bytes(), depth: value.depth },
-        )
+        self.targets.check(cx, self.kept_bytes, self.growth(value))
     }
 
     fn creates_key(&self) -> bool {
@@ -167,6 +174,11 @@ fn put(
         return Ok(());
     };
     placement.check(cx, &value)?;
+    if mode == Mode::Merge {
+        // Each member of the patch is an edit of its own, for each target.
+        const PATCH_BYTES_PER_STEP: usize = 4;
+        budget.spend((placement.targets.len() - 1) * placement.growth(&value).bytes / PATCH_BYTES_PER_STEP)?;
+    }
     placement.store(cx, &args[1], value.document, mode, if mode == Mode::Merge { "json.merge" } else { "json.set" });
     let words = [&args[0], &args[1], text.0, converted.unwrap_or(&args[3])];
     if !placement.targets.is_portable {
@@ -206,44 +218,84 @@ pub fn merge(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     put(cx, args, parse_value(cx, &args[3], "")?, Condition::Always, Mode::Merge, None)
 }
 
+/// One value of JSON.MSET.
+struct Assignment {
+    /// The index of its key among the arguments.
+    at: usize,
+    placement: Placement,
+    value: Document,
+}
+
 /// JSON.MSET key path value [key path value ...]. It is recorded as one JSON.SET for each.
 ///
-/// The values for a key that comes several times go into a draft first, so that each path sees those before it.
+/// Each path sees the values before it. If that can matter, the values go into drafts of their documents first.
 pub fn set_several(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if args.len() % 3 != 1 {
         return Err(wrong_arity(args));
     }
-    let (starts, mut budget) = ((1..args.len()).step_by(3), budget(cx));
     let mut uses: HashMap<&[u8], usize> = HashMap::default();
-    starts.clone().for_each(|at| *uses.entry(&args[at]).or_default() += 1);
-    let (mut drafts, mut steps) = (HashMap::<&[u8], Option<Document>>::default(), Vec::new());
-    for at in starts {
-        let (key, text, value) = (&args[at], PathText::at(args, at + 1), parse_value(cx, &args[at + 2], "")?);
-        let mut find =
-            |root: Option<Json<'_>>| Placement::find(root, text, Condition::Always, Mode::Replace, &mut budget);
-        if uses[key] > 1 && !drafts.contains_key(key) {
-            drafts.insert(key, draft_of(cx, key)?);
+    (1..args.len()).step_by(3).for_each(|at| *uses.entry(&args[at]).or_default() += 1);
+    uses.retain(|_, count| *count > 1);
+    let assignments = match plan_several(cx, args, HashMap::default()) {
+        outcome if uses.is_empty() => outcome?,
+        Ok(assignments) if are_independent(args, &assignments) => assignments,
+        _ => {
+            let drafts = uses.into_keys().map(|key| Ok((key, draft_of(cx, key)?)));
+            let drafts = drafts.collect::<Result<_, CommandError>>()?;
+            plan_several(cx, args, drafts)?
         }
-        let draft = drafts.get_mut(key);
-        let placement = match &draft {
-            Some(draft) => find(draft.as_ref().map(Document::view))?,
-            None => before_write(cx, key, find)?,
-        };
-        let Some(placement) = placement else { continue };
-        placement.check(cx, &value)?;
-        if let Some(draft) = draft {
-            placement.apply(draft.get_or_insert_default(), value.document.clone(), Mode::Replace);
-        }
-        steps.push((at, placement, value.document));
-    }
-    drop(drafts);
-    for (at, placement, value) in steps {
+    };
+    for Assignment { at, placement, value } in assignments {
         placement.store(cx, &args[at], value, Mode::Replace, "json.mset");
         let words = [b"JSON.SET", &args[at], &args[at + 1], &args[at + 2]];
         if placement.targets.is_portable { cx.journal_as(&words) } else { placement.targets.journal_each(cx, &words) }
     }
     cx.reply.ok();
     Ok(())
+}
+
+/// Finds and checks the targets of JSON.MSET. The paths for a key in `drafts` see the values before them.
+fn plan_several(
+    cx: &mut DataContext<'_>,
+    args: &Args<'_>,
+    mut drafts: HashMap<&[u8], Option<Document>>,
+) -> Result<Vec<Assignment>, CommandError> {
+    let (mut budget, mut assignments, mut copied_bytes) = (budget(cx), Vec::new(), 0_usize);
+    for at in (1..args.len()).step_by(3) {
+        let (key, text, value) = (&args[at], PathText::at(args, at + 1), parse_value(cx, &args[at + 2], "")?);
+        let mut find =
+            |root: Option<Json<'_>>| Placement::find(root, text, Condition::Always, Mode::Replace, &mut budget);
+        let draft = drafts.get_mut(key);
+        let placement = match &draft {
+            // Redis finds all paths before the first change, and skips one that an earlier value has made invalid.
+            Some(draft) if cx.obeys() => find(draft.as_ref().map(Document::view)).unwrap_or(None),
+            Some(draft) => find(draft.as_ref().map(Document::view))?,
+            None => before_write(cx, key, find)?,
+        };
+        let Some(placement) = placement else { continue };
+        placement.check(cx, &value)?;
+        copied_bytes = copied_bytes.saturating_add((placement.targets.len() - 1) * placement.growth(&value).bytes);
+        if !cx.keyspace_with_room().1.has(copied_bytes) {
+            return Err(CommandError::OutOfMemory);
+        }
+        if let Some(draft) = draft {
+            placement.apply(draft.get_or_insert_default(), value.document.clone(), Mode::Replace);
+        }
+        assignments.push(Assignment { at, placement, value: value.document });
+    }
+    Ok(assignments)
+}
+
+/// Whether each path of JSON.MSET has one place, which no other value can change.
+fn are_independent(args: &Args<'_>, assignments: &[Assignment]) -> bool {
+    if assignments.len() < args.len() / 3 || !assignments.iter().all(|one| one.placement.is_singular) {
+        return false;
+    }
+    let places_of =
+        assignments.iter().flat_map(|one| one.placement.targets.iter().map(|(place, _)| (&args[one.at], place)));
+    let mut places = Vec::from_iter(places_of);
+    places.sort_unstable();
+    !places.array_windows().any(|[(key, outer), (next_key, inner)]| key == next_key && outer.contains(*inner))
 }
 
 /// A copy of the document at a key that shares its large parts.
@@ -264,6 +316,8 @@ pub fn delete(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut update =
         Update::plan(cx, args, text, Growth::default(), |_, location| Ok(is_root || !location.0.is_empty()))?;
     update.targets.keep_outermost();
+    // Of `$[1,10]` or `$['a','ab']`, Redis removes only the first.
+    update.targets.is_portable &= update.targets.selected_count <= 1;
     if is_root {
         let (db, key) = (cx.db(), cx.key(&args[1]));
         cx.keyspace.write(db, key).remove();

@@ -2,8 +2,8 @@
 //! changes nothing.
 //!
 //! Later and inner targets are edited first, which keeps the locations of the others valid. Redis would get another
-//! result where targets overlap and for some filters, and refuses some paths. Such a write is recorded once for each target,
-//! with a plain path.
+//! result where targets overlap and for some paths, and refuses others. Such a write is recorded once for each target
+//! with a plain path, or as the whole new document.
 
 use std::ops::Range;
 
@@ -15,6 +15,12 @@ use crate::engine::spec::CommandResult;
 use crate::keyspace::modules::json::path::{Budget, Path};
 use crate::keyspace::modules::json::{Document, Json, Location};
 use crate::resp::{Args, Reply};
+
+/// The work of edits, in the steps of a [`Budget`]. An edit may go through its value, and copies each level above it.
+const EDITED_BYTES_PER_STEP: usize = 32;
+const STEPS_PER_LEVEL: usize = 32;
+/// The search has paid for so many levels.
+const FREE_LEVELS: usize = 8;
 
 /// The values that a write changes.
 #[derive(Default)]
@@ -46,13 +52,18 @@ impl Targets {
         mut accepts: impl FnMut(Json<'d>, Location<'_>) -> Result<bool, CommandError>,
     ) -> Result<Targets, CommandError> {
         let (mut targets, mut outcome) = (Targets { is_portable: path.is_portable(), ..Targets::default() }, Ok(()));
+        let mut selected_bytes = 0_usize;
         budget.allow_for(root);
         path.locate(root, budget, &mut |value, location| {
+            selected_bytes = selected_bytes.saturating_add(value.size_bytes());
             outcome = accepts(value, location).map(|is_target| targets.push(is_target.then_some(location)));
             outcome.is_ok()
         })?;
         outcome?;
         if targets.list.len() > 1 {
+            let levels_count: usize =
+                targets.iter().map(|(location, _)| location.depth().saturating_sub(FREE_LEVELS)).sum();
+            budget.spend(selected_bytes / EDITED_BYTES_PER_STEP + levels_count * STEPS_PER_LEVEL)?;
             let Targets { locations, list, is_portable, .. } = &mut targets;
             let location = |target: &(Range<usize>, usize)| Location(&locations[target.0.clone()]);
             list.sort_by(|one, other| location(other).cmp(&location(one)));
@@ -113,10 +124,36 @@ impl Targets {
         }
     }
 
-    /// Records `words` once for each target, with its path in place of the third word.
+    /// Records `words` once for each target, with its path in place of the third word. The write must be complete.
     pub fn journal_each(&self, cx: &mut DataContext<'_>, words: &[&[u8]]) {
-        for (location, _) in self.iter().take(if cx.journals() { usize::MAX } else { 0 }) {
-            cx.journal_as(&[&words[..2], &[&location.to_path()], &words[3..]].concat());
+        self.journal_each_by(cx, words[1], words.iter().map(|word| word.len()).sum(), |cx, _, path| {
+            cx.journal_as(&[&words[..2], &[path], &words[3..]].concat());
+        });
+    }
+
+    /// Lets `record` record about `record_bytes` for each target, with its location and its path. Records the whole
+    /// document instead if that is shorter, or if a path needs escapes, which Redis gets wrong in writes.
+    pub fn journal_each_by(
+        &self,
+        cx: &mut DataContext<'_>,
+        key: &[u8],
+        record_bytes: usize,
+        mut record: impl FnMut(&mut DataContext<'_>, Location<'_>, &[u8]),
+    ) {
+        const FRAMING_BYTES: usize = 32;
+        /// So few bytes of records are never worth the text of the document.
+        const SHORT_BYTES_MAX: usize = 1024;
+        if !cx.journals() {
+            return;
+        }
+        let records_bytes = self.len().saturating_mul(record_bytes + FRAMING_BYTES) + self.locations.len();
+        let is_better = |root: &Json<'_>| {
+            self.len() > 1 && records_bytes > root.size_bytes().max(SHORT_BYTES_MAX)
+                || self.iter().any(|(location, _)| location.to_path().contains(&b'\\'))
+        };
+        match before_write(cx, key, |root| Ok(root.filter(is_better).map(Json::to_text))) {
+            Ok(Some(text)) => cx.journal_as(&[b"JSON.SET", key, b"$", &text]),
+            _ => self.iter().for_each(|(location, _)| record(cx, location, &location.to_path())),
         }
     }
 }

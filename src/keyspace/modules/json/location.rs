@@ -69,7 +69,7 @@ impl<'a> Location<'a> {
         }
     }
 
-    /// A path that selects only this value, in a form that Redis accepts too.
+    /// A path that selects only this value. It has escapes only where no choice of quotes avoids them.
     pub fn to_path(self) -> Vec<u8> {
         let mut path = vec![b'$'];
         for step in self.steps() {
@@ -77,11 +77,13 @@ impl<'a> Location<'a> {
             match step {
                 Step::Index(index) => path.extend_from_slice(itoa::Buffer::new().format(index).as_bytes()),
                 Step::Name(name) => {
-                    path.push(b'"');
-                    for byte in name.unescaped().iter() {
-                        path.extend(matches!(byte, b'"' | b'\\').then_some(b'\\').into_iter().chain([*byte]));
+                    let name = name.unescaped();
+                    let quote = if name.contains(&b'"') { b'\'' } else { b'"' };
+                    path.push(quote);
+                    for &byte in name.iter() {
+                        path.extend((byte == quote || byte == b'\\').then_some(b'\\').into_iter().chain([byte]));
                     }
-                    path.push(b'"');
+                    path.push(quote);
                 }
             }
             path.push(b']');

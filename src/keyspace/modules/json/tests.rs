@@ -192,6 +192,9 @@ fn paths_mean_what_they_mean_in_redis_or_else_in_the_rfc() {
         assert_eq!(selected(path, &document).unwrap(), expected, "{path}");
         assert_eq!(Path::parse(path.as_bytes()).unwrap().is_portable(), is_portable, "{path}");
     }
+    let numbers = parsed(&format!("{:?}", Vec::from_iter(0..1000)));
+    assert_eq!(selected("$[990:5:-300]", &numbers).unwrap(), "990 690 390 90");
+    assert_eq!(selected(r"$[?(@=~'^[\\w.]{1,64}@[\\w.]{1,64}$')]", &parsed(r#"["a@b","c"]"#)).unwrap(), "\"a@b\"");
     for path in ["$[", "$.l[1", "$.o[?(@.v==)]", "$[?length(@)]"] {
         assert!(Path::parse(path.as_bytes()).is_err(), "{path}");
     }
@@ -201,6 +204,11 @@ fn paths_mean_what_they_mean_in_redis_or_else_in_the_rfc() {
 fn a_path_ends_at_its_limits() {
     let document = parsed(&("[".repeat(100) + &"]".repeat(100)));
     assert_eq!(selected(&format!("${}.missing", "..*".repeat(8)), &document), Err(Exhausted));
+    let deep = parse(format!("{}1{}", r#"{"x":"#.repeat(250), "}".repeat(250)).as_bytes(), Strictness::Stored).unwrap();
+    let nested = format!("{}@{}", "$..[?@==1][?".repeat(31), "]".repeat(31));
+    let outcome = std::thread::Builder::new().stack_size(8 << 20).spawn(move || selected(&nested, &deep.document));
+    assert_eq!(outcome.unwrap().join().unwrap(), Err(Exhausted));
+    assert_eq!(selected(&format!("$[?(@=~'(?i){}')]", "[a]".repeat(50)), &parsed(r#"["a"]"#)), Err(Exhausted));
     for path in [format!("${}", ".a".repeat(513)), format!("$[?{}@{}]", "(".repeat(1000), ")".repeat(1000))] {
         assert!(Path::parse(path.as_bytes()).is_err());
     }

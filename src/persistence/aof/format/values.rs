@@ -3,7 +3,8 @@
 //! A string is a SET, a small collection a RESTORE of its packed form, a large one the commands that add its elements, some at a time, so
 //! that neither side is long at it. The commands are those of Redis 7 and Valkey; the expiries of fields
 //! follow their hash as HPEXPIREAT, which Redis 8 and Valkey 9 both know. A stream goes as one RESTORE, since no commands make what
-//! waits in its groups for entries that are gone; a large one's payload is made in parts. So is that of a module's value.
+//! waits in its groups for entries that are gone; a large one's payload is made in parts. So is that of a module's value,
+//! unless its type has LOADCHUNK: a filter can be larger than any request.
 //!
 //! Called by the runtime's part of `cluster::migration`; no I/O.
 
@@ -198,7 +199,8 @@ impl ValueWriter {
             Value::Object(Object::Stream(_) | Object::Module(_)) => {
                 let copy = piece.copy.take();
                 let entry = SnapshotEntry { value: copy.as_ref().map_or(entry.value, Value::Object), ..*entry };
-                let more = self.go_on_with_payload(&entry, piece, out);
+                let more =
+                    go_on_in_chunks(&entry, piece, out).unwrap_or_else(|| self.go_on_with_payload(&entry, piece, out));
                 piece.copy = copy.filter(|_| more);
                 return more;
             }
@@ -333,4 +335,23 @@ impl ValueWriter {
         self.words.extend_from_slice(bytes);
         self.ends.push(self.words.len());
     }
+}
+
+/// Sends the next chunk of a filter, and returns whether there is more. `None` for a value that has no chunks.
+fn go_on_in_chunks(entry: &SnapshotEntry<'_>, piece: &mut Piece, out: &mut Vec<u8>) -> Option<bool> {
+    let Value::Object(Object::Module(value)) = entry.value else { return None };
+    let is_header = piece.place == 0;
+    let Some((iterator, chunk)) = value.next_chunk(piece.sent()) else {
+        if !is_header && entry.expiry.is_some() {
+            ValueWriter::expiry(entry, out);
+        }
+        return (!is_header).then_some(false);
+    };
+    piece.place = iterator as u64;
+    // The header makes a filter of zeros.
+    if is_header || chunk.iter().any(|byte| *byte != 0) {
+        let (name, iterator) = (format!("{}loadchunk", value.kind().info().prefix), iterator.to_string());
+        write_request(out, [name.as_bytes(), entry.key, iterator.as_bytes(), &chunk].into_iter());
+    }
+    Some(true)
 }

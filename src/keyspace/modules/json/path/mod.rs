@@ -27,6 +27,8 @@ enum Dialect {
 pub struct Path<'t> {
     segments: Vec<Segment<'t>>,
     dialect: Dialect,
+    /// A string in it has a backslash.
+    has_escape: bool,
     /// It has the syntax without `$`. Commands then reply with one value instead of an array.
     pub is_legacy: bool,
 }
@@ -114,11 +116,11 @@ impl Path<'_> {
         is_singular(&self.segments)
     }
 
-    /// Whether a write through the path changes the same values on Redis. There, a filter finds the members of an
-    /// object only for reading.
+    /// Whether a write through the path changes the same values on Redis. There, escapes work only for reading,
+    /// and so does a filter on the members of an object.
     pub fn is_portable(&self) -> bool {
         let has_filter = self.segments.iter().any(|segment| matches!(segment.selector, Selector::Filter(_)));
-        self.dialect == Dialect::Redis && !has_filter
+        self.dialect == Dialect::Redis && !has_filter && !self.has_escape
     }
 
     /// The name with which the path ends, if it ends with one.

@@ -69,6 +69,9 @@ pub(super) type Visitor<'v, 'd> = &'v mut dyn FnMut(Json<'d>, Location<'_>) -> b
 /// What a command keeps of a selected value costs as much as so many steps.
 const STEPS_PER_MATCH: usize = 8;
 
+/// The most visits within each other, so that the stack holds them.
+const DEPTH_MAX: usize = 1500;
+
 /// One evaluation of a path.
 pub(super) struct Walk<'b, 'd> {
     pub root: Json<'d>,
@@ -77,6 +80,8 @@ pub(super) struct Walk<'b, 'd> {
     pub patterns: Patterns,
     /// The location of the current value, if the visitor wants locations.
     pub location: Option<Vec<u8>>,
+    /// How many values are being visited within each other. Each filter can go down the whole document again.
+    depth: usize,
 }
 
 impl Path<'_> {
@@ -135,7 +140,7 @@ impl Path<'_> {
         location: Option<Vec<u8>>,
         visit: Visitor<'_, 'd>,
     ) -> Result<(), Exhausted> {
-        Walk { root, dialect: self.dialect, budget, patterns: Patterns::default(), location }.run(
+        Walk { root, dialect: self.dialect, budget, patterns: Patterns::default(), location, depth: 0 }.run(
             segments,
             root,
             STEPS_PER_MATCH,
@@ -172,11 +177,16 @@ impl<'d> Walk<'_, 'd> {
             self.budget.spend(rest.match_steps + location.len() / 16)?;
             return if (rest.visit)(value, Location(location)) { Ok(()) } else { Err(Stop::Enough) };
         };
-        self.select(&segment.selector, value, next + 1, rest)?;
-        if segment.descends {
-            value.children().try_for_each(|(step, child)| self.child(step, child, next, rest))?;
+        if self.depth == DEPTH_MAX {
+            return Err(Stop::Exhausted);
         }
-        Ok(())
+        self.depth += 1;
+        let mut outcome = self.select(&segment.selector, value, next + 1, rest);
+        if segment.descends && outcome.is_ok() {
+            outcome = value.children().try_for_each(|(step, child)| self.child(step, child, next, rest));
+        }
+        self.depth -= 1;
+        outcome
     }
 
     #[inline]
@@ -250,16 +260,19 @@ impl<'d> Walk<'_, 'd> {
             _ => slice.end.map_or(0, |end| bound(end, 1))..bound(slice.start.unwrap_or(len), 1),
         };
         let stride = usize::try_from(slice.step.unsigned_abs()).unwrap_or(usize::MAX);
-        // Backwards, the last element of the range is among the selected ones.
-        let first = range.start + if slice.step < 0 { range.len().saturating_sub(1) % stride } else { 0 };
-        self.budget.child(Json::Array(array), Step::Index(first))?;
+        self.budget.child(Json::Array(array), Step::Index(range.start))?;
         self.budget.spend(range.len() / 2)?;
-        let mut selected = (first..range.end).zip(array.elements(first)).step_by(stride);
-        let visit = |(index, child)| self.child(Step::Index(index), child, next, rest);
+        let mut visit = |(index, child)| self.child(Step::Index(index), child, next, rest);
         if slice.step > 0 {
-            selected.try_for_each(visit)
-        } else {
-            Vec::from_iter(selected).into_iter().rev().try_for_each(visit)
+            return range.clone().zip(array.elements(range.start)).step_by(stride).try_for_each(visit);
         }
+        // Elements can only be read forwards, so they are collected, a block at a time.
+        const BLOCK_LEN: usize = 256;
+        for start in range.clone().step_by(BLOCK_LEN).rev() {
+            let block = (start..range.end.min(start + BLOCK_LEN)).zip(array.elements(start));
+            let selected = Vec::from_iter(block.filter(|(index, _)| (range.end - 1 - index) % stride == 0));
+            selected.into_iter().rev().try_for_each(&mut visit)?;
+        }
+        Ok(())
     }
 }

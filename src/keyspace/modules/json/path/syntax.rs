@@ -55,7 +55,12 @@ impl<'t> Path<'t> {
     #[inline]
     pub fn parse(text: &'t [u8]) -> Result<Path<'t>, PathError> {
         if matches!(text, b"$" | b".") {
-            return Ok(Path { segments: Vec::new(), dialect: Dialect::Redis, is_legacy: text == b"." });
+            return Ok(Path {
+                segments: Vec::new(),
+                dialect: Dialect::Redis,
+                has_escape: false,
+                is_legacy: text == b".",
+            });
         }
         Reader::read(text, Dialect::Redis, is_legacy(text)).or_else(|first| {
             Reader::read(text, Dialect::Rfc, !text.starts_with(b"$"))
@@ -68,6 +73,7 @@ struct Reader<'t> {
     text: &'t [u8],
     at: usize,
     is_rfc: bool,
+    has_escape: bool,
     nesting: usize,
     segments_count: usize,
     terms_count: usize,
@@ -78,7 +84,7 @@ type Read<T> = Result<T, PathError>;
 impl<'t> Reader<'t> {
     fn read(text: &'t [u8], dialect: Dialect, is_legacy: bool) -> Read<Path<'t>> {
         let (at, is_rfc) = (usize::from(!is_legacy), dialect == Dialect::Rfc);
-        let mut reader = Reader { text, at, is_rfc, nesting: 0, segments_count: 0, terms_count: 0 };
+        let mut reader = Reader { text, at, is_rfc, has_escape: false, nesting: 0, segments_count: 0, terms_count: 0 };
         let mut segments = Vec::new();
         if is_legacy && !text.starts_with(b".") {
             segments.push(Segment { descends: false, selector: reader.behind_dot(true)? });
@@ -90,7 +96,7 @@ impl<'t> Reader<'t> {
         if reader.at < text.len() {
             reader.fail("'.', '..', '[' or the end")
         } else {
-            Ok(Path { segments, dialect, is_legacy })
+            Ok(Path { segments, dialect, has_escape: reader.has_escape, is_legacy })
         }
     }
 
@@ -296,6 +302,7 @@ impl<'t> Reader<'t> {
 
     /// The character that an escape stands for. Its backslash has been read.
     fn escape(&mut self, quote: u8) -> Read<char> {
+        self.has_escape = true;
         let wrong = PathError { offset: self.at, expected: "a valid escape" };
         let letter = self.peek().ok_or(wrong)?;
         self.at += 1;

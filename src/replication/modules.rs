@@ -83,7 +83,9 @@ pub enum Answer {
 
 /// Reads all replies to a [`question`].
 pub fn answer(replies: &[u8]) -> Answer {
-    let has_line = |line: &str| memmem::find(replies, format!("\r\n{line}\r\n").as_bytes()).is_some();
+    // valkey-json names its commands in upper case.
+    let lower = replies.to_ascii_lowercase();
+    let has_line = |line: &str| memmem::find(&lower, format!("\r\n{line}\r\n").as_bytes()).is_some();
     let has_error = |code: &str| replies.split(|byte| *byte == b'\n').any(|line| line.starts_with(code.as_bytes()));
     if has_error("-NOAUTH") || has_error("-NOPERM") || has_error("-WRONGPASS") {
         Answer::NeedsLogin
@@ -101,7 +103,7 @@ mod tests {
 
     #[test]
     fn only_a_replica_that_knows_a_command_has_its_type() {
-        let commands = "*4\r\n*10\r\n$8\r\njson.set\r\n:-1\r\n$-1\r\n$-1\r\n$-1\r\n";
+        let commands = "*4\r\n*10\r\n$8\r\nJSON.SET\r\n:-1\r\n$-1\r\n$-1\r\n$-1\r\n";
         let replies = |role: &str| format!("{commands}$40\r\n# Replication\r\nrole:{role}\r\n\r\n+OK\r\n");
         assert_eq!(answer(replies("slave").as_bytes()), Answer::Has([ModuleKind::Json].into_iter().collect()));
         assert!(matches!(answer(replies("master").as_bytes()), Answer::Unusable(_)));

@@ -72,7 +72,7 @@ pub(super) fn field_end(bytes: &[u8], at: usize) -> Result<(u64, bool), Stop> {
 }
 
 /// Reads fields up to their end. Returns them, and the contents of the blobs among them.
-fn read_fields<'a>(cursor: &mut Cursor<'a>) -> Result<(Vec<Field>, Vec<Cow<'a, [u8]>>), RdbError> {
+fn read_fields<'a>(cursor: &mut Cursor<'a>) -> Result<(Vec<Field>, Blobs<'a>), RdbError> {
     let (mut fields, mut blobs) = (Vec::new(), Vec::new());
     loop {
         fields.push(match cursor.byte()? {
@@ -99,10 +99,13 @@ pub(super) fn skip_empty_record(cursor: &mut Cursor<'_>) -> Result<(), RdbError>
     }
 }
 
+/// The strings among the fields of a value, which are owned if they were compressed.
+type Blobs<'a> = Vec<Cow<'a, [u8]>>;
+
 /// A value whose fields have been read and checked.
 pub(super) struct Opened<'a> {
     pub loader: Box<dyn Loader>,
-    pub blobs: Vec<Cow<'a, [u8]>>,
+    pub blobs: Blobs<'a>,
 }
 
 pub(super) fn open<'a>(cursor: &mut Cursor<'a>) -> Result<Opened<'a>, RdbError> {

@@ -118,9 +118,9 @@ pub fn append(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     // As in Redis, a wrong value is an error only if there is a string to append to.
     let more = parsed.as_ref().map_err(Clone::clone).and_then(|parsed| match parsed.document.view() {
         Json::String(more) => Ok(more),
-        other => Err(CommandError::quoting(
+        _ => Err(CommandError::quoting(
             "WRONGTYPE wrong type of path value - expected string but found ",
-            shown(&other.to_text()),
+            shown(value),
             "",
         )),
     });

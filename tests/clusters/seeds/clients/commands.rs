@@ -15,7 +15,8 @@ pub struct Family {
 
 /// The names of all keys in the patterns.
 pub const KEYS: &[&str] = &[
-    "text", "text2", "count", "bits", "hll", "hash", "hash2", "list", "list2", "set", "set2", "zset", "zset2", "stream",
+    "text", "text2", "count", "bits", "hll", "hash", "hash2", "list", "list2", "set", "set2", "zset", "zset2",
+    "stream", "doc", "doc2", "bloom", "cuckoo", "sketch", "sketch2",
 ];
 
 pub const FAMILIES: &[Family] = &[
@@ -80,6 +81,39 @@ pub const FAMILIES: &[Family] = &[
             "XDEL @stream 1-%n",
         ],
         others: &["XADD @stream * f %v", "XAUTOCLAIM @stream group c%n 100 0", "XTRIM @stream MAXLEN ~ %n"],
+    },
+    Family {
+        name: "json",
+        repeatable: &[
+            "JSON.SET @doc $ {} NX",
+            "JSON.SET @doc $.list [%n,[%n],%v] NX",
+            "JSON.SET @doc $.m%n %v",
+            "JSON.MSET @doc $.m%n true @doc2 $ [%v]",
+            r#"JSON.MERGE @doc $ '{"m%n":null,"inner":{"m%n":%n.5}}'"#,
+            "JSON.NUMINCRBY @doc $..* %n",
+            "JSON.ARRAPPEND @doc $..* %v",
+            "JSON.ARRPOP @doc $.list %n",
+            "JSON.DEL @doc $.list[?($.m%n>%v)]",
+            "JSON.DEL @doc $.list[::-3]",
+            "COPY @doc @doc2 REPLACE",
+            "EVAL \"return redis.call('JSON.SET', KEYS[1], '$.large', '[' .. string.rep('12345,', 12000) .. '0]')\" 1 @doc2",
+        ],
+        others: &["JSON.MGET @doc @doc2 $.m%n", "PEXPIRE @doc %ms"],
+    },
+    Family {
+        name: "filters",
+        repeatable: &[
+            "BF.INSERT @bloom CAPACITY 4 ITEMS %v %n",
+            "BF.RESERVE @bloom 0.01 %n0000",
+            "BF.EXISTS @bloom %n",
+            "CF.INSERT @cuckoo CAPACITY 8 ITEMS %v %n",
+            "CF.DEL @cuckoo %n",
+            "CMS.INITBYDIM @sketch 20 3",
+            "CMS.INCRBY @sketch %n %n",
+            "COPY @sketch @sketch2",
+            "CMS.MERGE @sketch2 2 @sketch @sketch2",
+        ],
+        others: &["PEXPIRE @bloom %ms", "CF.INFO @cuckoo"],
     },
     Family {
         name: "keys",

@@ -401,8 +401,9 @@ fn a_restore_follows_a_failover() {
         let port = [PORT, GROUP_PORT][seed as usize % 2];
         let restore = start_tool(&format!("restore {}:{port} /data/backup", primary.host.ip()));
         wait_until("the restore has begun", || primary.ask("DBSIZE") != ":0");
+        // The old primary closes its clients at any moment after FAILOVER, so the keys are counted before it.
+        assert!(primary.ask("DBSIZE").integer() < 15_000);
         primary.must("FAILOVER");
-        assert!(primary.ask("DBSIZE") != ":20000");
         finish_tool(restore).unwrap();
         assert_eq!(group.wait_for_group().ask("DBSIZE"), ":20000");
     });

@@ -26,6 +26,8 @@ const REFUSALS: &[&str] =
 const FENCES: &[&str] = &["READONLY", "MASTERDOWN"];
 /// What random commands may also be answered.
 const COMMAND_ERRORS: &[&str] = &["ERR", "NOGROUP", "BUSYGROUP"];
+/// Redis's whole errors for a filter's key that is missing or taken. They have no code.
+const FILTER_ERRORS: &[&str] = &["Not found", "CMS: key does not exist", "CMS: key already exists"];
 
 /// A connection whose client has stopped waiting, but has left it open.
 pub struct Unanswered {
@@ -222,7 +224,8 @@ fn answer(life: Life, request: &Request, replies: &[(Duration, Value)]) -> Answe
     for (call, result) in request.calls.iter().zip(&results) {
         if let Value::Error(error) = result {
             let is_random = matches!(call.meaning, Meaning::Modelled | Meaning::Free);
-            assert!(is_random && is_one_of(COMMAND_ERRORS, error), "an unexpected error: {error} for {}", call.command);
+            let is_expected = is_one_of(COMMAND_ERRORS, error) || FILTER_ERRORS.contains(&error.as_str());
+            assert!(is_random && is_expected, "an unexpected error: {error} for {}", call.command);
         }
     }
     Answer::Replies(results)

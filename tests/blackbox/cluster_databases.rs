@@ -183,6 +183,7 @@ fn users_keep_to_their_databases() {
             ("ACL SETUSER app on nopass ~* +@all db=0,1", "+OK"),
             ("AUTH app any", "+OK"),
             ("TRIMSLOTS RANGES 1 0 0", DENIED),
+            ("CLUSTER FLUSHSLOT 0", DENIED),
             ("CLUSTER MIGRATION IMPORT 0 0", DENIED),
             ("CLUSTER MIGRATION STATUS ALL", "[]"),
         ],

@@ -222,9 +222,9 @@ fn compare_with(kind: Kind) {
     let mut common = rows(&mut ours.admin);
     common.retain(|row| their_rows.iter().any(|other| (&other.name, other.arity) == (&row.name, row.arity)));
     common.retain(|row| !left_out(kind).contains(&row.name.as_str()));
-    // Valkey 9.1.0 does not check the selected database for these two. Later releases do.
+    // Valkey 9.1.0 does not check the databases of these commands. Later releases do.
     if theirs.admin.info("valkey_version").as_deref() == Some("9.1.0") {
-        common.retain(|row| row.name != "move" && row.name != "copy");
+        common.retain(|row| !["move", "copy", "cluster|flushslot"].contains(&row.name.as_str()));
     }
     assert!(common.len() > 330, "only {} commands are compared", common.len());
     // The peers lack the categories of modules.

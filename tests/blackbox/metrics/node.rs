@@ -118,7 +118,8 @@ fn labels_that_clients_choose_are_escaped_and_bounded() {
 
 #[test]
 fn the_lag_of_a_replica_grows_although_it_acknowledges() {
-    let node = Watched::start(&["--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "3600"]);
+    // A PING would move the offset. The first period begins when the machine starts, so an hour would not be enough.
+    let node = Watched::start(&["--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "2000000000"]);
     let (mut client, mut replica) = (node.server.connect(), fake_replica(&node, b"replica"));
     let mut acknowledge = |offset: i64| replica.send(&encode(&["REPLCONF", "ACK", &offset.to_string()]));
     let lag = |scrape: &Scrape| ["replica_lag_bytes", "replica_lag_seconds"].map(|name| scrape.sum(name));

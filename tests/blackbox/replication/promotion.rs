@@ -13,7 +13,8 @@ use crate::support::client::encode;
 use crate::support::{Kind, Server, check, holds_within, on_both};
 
 /// A ping that one replica has got and the one that is promoted has not would be a history of its own.
-const NO_PINGS: &[&str] = &["--repl-ping-replica-period", "3600"];
+/// The period is longer than any machine has been running, because the first one begins when the machine starts.
+const NO_PINGS: &[&str] = &["--repl-ping-replica-period", "2000000000"];
 
 /// A primary and two replicas that have caught up with some load.
 fn group(primary: Kind, replicas: [Kind; 2]) -> (Server, [Server; 2]) {

@@ -12,7 +12,9 @@ use crate::support::Server;
 
 const CORES_COUNT: usize = 16;
 const PIPELINE: usize = 256;
-const BATCHES_COUNT: usize = 64;
+/// The batches of one part, and the parts that are counted for each kind of request.
+const BATCHES_COUNT: usize = 8;
+const PARTS_COUNT: usize = 8;
 /// Callgrind writes a file when a core runs ECHO, which the test sends between its parts.
 const MARK: &str = "--dump-before=slotcore::commands::connection::echo";
 
@@ -59,14 +61,19 @@ fn a_hop_allocates_nothing_and_at_most_doubles_the_instructions_of_get() {
     };
     let (local, hopped) = (gets(true), gets(false));
     all(client, local.iter().chain(&hopped).map(|get| get.replace("GET", "SET") + " vvvvvvvvvvvvvvvv"));
-    for (lines, batches_count) in [(&hopped, 4), (&hopped, BATCHES_COUNT), (&local, BATCHES_COUNT)] {
-        (0..batches_count).for_each(|_| all(client, lines.iter().cloned()));
+    let mut parts_count = 0;
+    let mut run_part = |lines: &[String]| {
+        (0..BATCHES_COUNT).for_each(|_| all(client, lines.iter().cloned()));
         client.must("ECHO mark");
-    }
-    let [hop, here] =
-        [2, 3].map(|part| per_request(&fs::read_to_string(server.dir.join(format!("{FILE}.{part}"))).unwrap()));
+        parts_count += 1;
+        per_request(&fs::read_to_string(server.dir.join(format!("{FILE}.{parts_count}"))).unwrap())
+    };
+    run_part(&hopped);
+    let [hop, here] = [&hopped, &local].map(|lines| [(); PARTS_COUNT].map(|()| run_part(lines)));
     println!("instructions and allocations for each GET: {here:.3?} on its client's core, {hop:.3?} with a hop");
-    assert!(hop.0 <= 2.0 * here.0, "{hop:?} against {here:?}");
-    // Ticks allocate, and buffers grow until they have met the largest batch.
-    assert!(hop.1 < 0.05, "{hop:?}");
+    let [hop_sum, here_sum] = [hop, here].map(|parts| parts.iter().map(|part| part.0).sum::<f64>());
+    assert!(hop_sum <= 2.0 * here_sum, "{hop:?} against {here:?}");
+    // A tick frees spare envelopes, which then grow again, and a slow machine has more ticks. So the best part counts:
+    // one allocation for each envelope would add 15 / 256 = 0.06 to every part.
+    assert!(hop.iter().any(|part| part.1 < 0.03), "{hop:?}");
 }

@@ -42,9 +42,10 @@ const FORMS: &[&str] = &[
 ];
 
 /// Commands that are left out. Valkey refuses CLIENT REPLY in a transaction before it looks at the rights, and lets a user
-/// who may only read a hash expire its fields by HGETEX. Redis 7.0 does not count WAIT as blocking.
+/// who may only read a hash expire its fields by HGETEX. It checks no databases for CLUSTER FLUSHSLOT. Redis 7.0 does not
+/// count WAIT as blocking.
 fn left_out(kind: Kind) -> &'static [&'static str] {
-    if kind == Kind::Valkey { &["client|reply", "hgetex"] } else { &["wait"] }
+    if kind == Kind::Valkey { &["client|reply", "hgetex", "cluster|flushslot"] } else { &["wait"] }
 }
 
 /// A command that both servers have.
@@ -222,9 +223,9 @@ fn compare_with(kind: Kind) {
     let mut common = rows(&mut ours.admin);
     common.retain(|row| their_rows.iter().any(|other| (&other.name, other.arity) == (&row.name, row.arity)));
     common.retain(|row| !left_out(kind).contains(&row.name.as_str()));
-    // Valkey 9.1.0 does not check the databases of these commands. Later releases do.
+    // Valkey 9.1.0 does not check the selected database for these two. Later releases do.
     if theirs.admin.info("valkey_version").as_deref() == Some("9.1.0") {
-        common.retain(|row| !["move", "copy", "cluster|flushslot"].contains(&row.name.as_str()));
+        common.retain(|row| row.name != "move" && row.name != "copy");
     }
     assert!(common.len() > 330, "only {} commands are compared", common.len());
     // The peers lack the categories of modules.

@@ -69,6 +69,7 @@ const UNSAFE_FILES: &[&str] = &[
     "runtime/process/priority.rs",
     "runtime/io/ring.rs",
     "runtime/server/worker.rs",
+    "runtime/server/worker/receiving.rs",
     "runtime/simulation/backend.rs",
     "script/calls.rs",
     "script/compiler.rs",

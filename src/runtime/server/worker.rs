@@ -13,7 +13,9 @@
 //! client, and the nap timer. All work that must continue in a moment shares the nap timer, because a timeout with every
 //! wait costs about 3 % of the core's time in small turns.
 //!
-//! Only this file is generic over the backend. `CoreServer` does not know the backend, and is compiled once.
+//! Only this module is generic over the backend. `CoreServer` does not know the backend, and is compiled once.
+
+mod receiving;
 
 use std::cell::RefCell;
 use std::io;
@@ -22,14 +24,13 @@ use std::time::Duration;
 
 use super::CoreServer;
 use super::at_barrier::BarrierStep;
-use crate::engine::client::Client;
 use crate::engine::memory_limit;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::runtime::features::{self, host::Host};
-use crate::runtime::io::backend::{Backend, Completion, Operation, RECEIVE_BUFFER_BYTES, SendMode, Timer};
+use crate::runtime::io::backend::{Backend, Completion, Operation, SendMode, Timer};
 use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::connection::Connection;
-use crate::runtime::net::read_budget::{ReadBudgets, Verdict};
+use crate::runtime::net::read_budget::ReadBudgets;
 use crate::runtime::net::starved::Starved;
 use crate::runtime::net::stream_share::StreamShare;
 
@@ -328,8 +329,7 @@ impl<B: Backend> Worker<B> {
 
     fn handle(&mut self, completion: Completion) {
         match completion.operation {
-            Operation::Receive(index) if self.is_stream(index, completion) => self.receive_stream(index, completion),
-            Operation::Receive(index) => self.receive(index, completion, completion.result.max(0) as u32),
+            Operation::Receive(index) => self.handle_receive(index, completion),
             // The receive that replaces the cancelled one finds the end of the stream.
             Operation::PeerEnded(_) if completion.result == -libc::ECANCELED => {}
             Operation::PeerEnded(index) => self.backend.cancel(Operation::Receive(index)),
@@ -354,32 +354,6 @@ impl<B: Backend> Worker<B> {
         }
     }
 
-    /// Handles a completion of a receive now or in a later turn. `counted_bytes` count against the read budget.
-    #[inline]
-    fn receive(&mut self, index: u32, completion: Completion, counted_bytes: u32) {
-        match self.read_budgets.judge(index, counted_bytes, !completion.more) {
-            Verdict::Take => return self.on_received(index, completion),
-            Verdict::Defer => {}
-            Verdict::DeferAndStop => self.backend.cancel(Operation::Receive(index)),
-        }
-        self.deferred.push(completion);
-    }
-
-    /// Whether this is a full buffer of the stream of another node. Less than that always fits into the read budget.
-    #[inline]
-    fn is_stream(&self, index: u32, completion: Completion) -> bool {
-        completion.result >= RECEIVE_BUFFER_BYTES as i32
-            && self.server.core.clients.get(index as usize).is_some_and(Client::is_node)
-    }
-
-    #[inline(never)]
-    fn receive_stream(&mut self, index: u32, completion: Completion) {
-        let is_free = self.stream_share.has_time() && !self.read_budgets.is_behind(index);
-        let begun_ns = self.server.core.nanos.now_ns();
-        self.receive(index, completion, if is_free { 1 } else { completion.result.unsigned_abs() });
-        self.stream_share.spend(self.server.core.nanos.now_ns().saturating_sub(begun_ns));
-    }
-
     /// Starts a timer for the next deadline of a blocked client or of a feature.
     fn start_deadline_timer(&mut self) {
         let core = &self.server.core;
@@ -400,64 +374,6 @@ impl<B: Backend> Worker<B> {
     fn start_nap_timer(&mut self, delay: Duration) {
         self.timers.is_napping = true;
         self.backend.start_timer(Timer::Nap, delay);
-    }
-
-    /// Runs the requests in received bytes, and handles the end of a receive.
-    fn on_received(&mut self, index: u32, completion: Completion) {
-        if let Some(buffer) = completion.buffer {
-            let length = completion.result.max(0) as usize;
-            self.server.received(index, self.backend.received(buffer, length));
-            self.backend.recycle(buffer);
-        }
-        if completion.more {
-            // Bytes that arrive slowly are cheapest in a stream, whatever they belong to.
-            let is_full = completion.result == RECEIVE_BUFFER_BYTES as i32;
-            if is_full && self.server.connections.get_mut(index).is_some_and(Connection::must_end_stream) {
-                self.backend.cancel(Operation::Receive(index));
-            }
-            return;
-        }
-        let Some(connection) = self.server.connections.get_mut(index) else { return };
-        // SAFETY: this is the last completion of the connection's receive.
-        let in_place_bytes = unsafe { connection.end_receive(completion.result) };
-        if in_place_bytes > 0 {
-            self.server.received_in_place(index, in_place_bytes);
-        }
-        match -completion.result {
-            libc::ENOBUFS if self.read_budgets.has_received(index) => self.starved.add(index),
-            libc::ENOBUFS => self.starved.add_refused(index),
-            // The core had stopped receiving from this client.
-            libc::ECANCELED => self.resume_in_order(index),
-            0 => self.server.peer_ended(index),
-            _ if completion.result > 0 => self.resume_in_order(index),
-            _ => self.server.connection_broke(index),
-        }
-        self.server.remove_if_finished(index);
-    }
-
-    /// Lets the next connections that wait for buffers receive again.
-    fn resume_starved(&mut self) {
-        if self.starved.is_active() {
-            self.starved.take_next().into_iter().for_each(|index| self.resume_receiving(index));
-        }
-    }
-
-    /// Lets a connection receive again, but not before those that wait for buffers.
-    fn resume_in_order(&mut self, index: u32) {
-        if !self.starved.is_active() {
-            self.resume_receiving(index);
-        } else if self.server.connections.get_mut(index).is_some_and(|connection| !connection.receiving) {
-            self.starved.add(index);
-        }
-    }
-
-    fn resume_receiving(&mut self, index: u32) {
-        if self.server.connections.may_receive(&self.server.core, index)
-            && !features::pauses_receiving(&self.server, index)
-            && let Some(connection) = self.server.connections.get_mut(index).filter(|c| !c.is_shut && !c.receiving)
-        {
-            connection.start_receive(&mut self.backend, index, &mut self.read_budgets);
-        }
     }
 
     fn on_send_failed(&mut self, index: u32) {
@@ -488,27 +404,6 @@ impl<B: Backend> Worker<B> {
         self.accept_is_stuck = batch.is_stuck;
         if !batch.is_stuck {
             self.backend.await_input(Operation::Accept, acceptor.descriptor());
-        }
-    }
-
-    /// Starts to receive from new connections, and resumes or stops it for others.
-    fn update_receives(&mut self) {
-        while let Some(index) = self.server.connections.moved_away.pop() {
-            self.backend.cancel(Operation::PeerEnded(index));
-        }
-        while let Some((index, descriptor)) = self.server.connections.added.pop() {
-            self.backend.receive(index, descriptor);
-            if self.server.core.clients.get(index as usize).is_some_and(Client::is_on_unix_socket) {
-                self.backend.await_end(index, descriptor);
-            }
-        }
-        while let Some(index) = self.server.connections.resumed.pop() {
-            self.resume_in_order(index);
-        }
-        while let Some(index) = self.server.connections.paused.pop() {
-            if self.server.connections.get_mut(index).is_some_and(|connection| connection.receiving) {
-                self.backend.cancel(Operation::Receive(index));
-            }
         }
     }
 

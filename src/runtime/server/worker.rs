@@ -386,9 +386,10 @@ impl<B: Backend> Worker<B> {
         match usize::try_from(result) {
             Ok(count) => self.server.connections.on_sent(&mut self.server.core, index, count),
             Err(_) if result == -libc::EAGAIN => self.server.connections.on_send_stalled(index),
-            // The socket may still have writes that the failed primary has acknowledged. The receive finds the end.
+            // The socket may still have writes that the failed primary has acknowledged.
             Err(_) if self.server.core.clients.get(index as usize).is_some_and(|client| client.is_upstream) => {
-                self.server.connections.get_mut(index).into_iter().for_each(Connection::send_failed);
+                self.server.connections.at(index).send_failed();
+                self.receive_to_end(index);
             }
             Err(_) => self.on_send_failed(index),
         }

@@ -3,11 +3,14 @@
 //! A stream has no checksum: a byte turned over inside a value is a value. What can be seen is shown here: damage of the
 //! frame, of the talk before it, and of the file with its checksum.
 
+use nix::sys::signal::Signal;
+
 use super::compare::{Sameness, assert_same};
 use super::fake::{FakePrimary, HISTORY};
 use super::nodes::{Info, SYNC_LIMIT, fill, follow, granted, node, resident_bytes, settle};
 use super::proxy::{Proxy, Way};
 use super::seed;
+use crate::support::client::encode;
 use crate::support::random::Random;
 use crate::support::{Kind, Server, holds_within, kinds};
 
@@ -243,5 +246,24 @@ fn half_a_transaction_is_not_applied() {
         link.send(b"+CONTINUE\r\n*1\r\n$5\r\nMULTI\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n2\r\n*3\r\n$3\r\nSET\r\n$1\r\nb\r\n$1\r\n2\r\n*1\r\n$4\r\nEXEC\r\n");
         wait_for_key(&replica, "b", "2");
         assert_eq!(replica.connect().line("GET a").to_string(), "'2'");
+    }
+}
+
+/// The replica's acknowledgement takes the error from the socket, and no further event comes for its receive.
+#[test]
+fn a_reset_behind_unread_bytes_ends_the_link() {
+    let (replica, primary) = (node(Kind::Slotcore, &["--repl-timeout", "3600"]), FakePrimary::start());
+    follow(&replica, primary.port);
+    let mut link = primary.synchronised("k", "v", 100);
+    let write = encode(&["SET", "a", &"x".repeat(972)]);
+    for count in [200, 400, 600] {
+        // The socket's buffer grows with its traffic.
+        link.send(&[write.repeat(3000), encode(&["SET", "round", &count.to_string()])].concat());
+        wait_for_key(&replica, "round", &count.to_string());
+        replica.signal(Signal::SIGSTOP);
+        link.reset_after(&[encode(&["REPLCONF", "GETACK", "*"]), write.repeat(count)].concat());
+        replica.signal(Signal::SIGCONT);
+        link = primary.asked().0;
+        link.send(b"+CONTINUE\r\n");
     }
 }

@@ -4,6 +4,8 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
+use nix::sys::socket::{setsockopt, sockopt};
+
 use crate::support::Server;
 use crate::support::aof::Words;
 use crate::support::reply::{self, Value};
@@ -93,6 +95,14 @@ impl Link {
     /// `send` where the other side may have closed already.
     pub fn try_send(&mut self, bytes: &[u8]) {
         let _ = self.stream.write_all(bytes);
+    }
+
+    /// Sends as much of `bytes` as the socket takes at once, and ends the connection with a reset.
+    pub fn reset_after(mut self, bytes: &[u8]) {
+        self.stream.set_nonblocking(true).expect("a socket can be made non-blocking");
+        self.try_send(bytes);
+        let at_once = nix::libc::linger { l_onoff: 1, l_linger: 0 };
+        setsockopt(&self.stream, sockopt::Linger, &at_once).expect("lingering can be set");
     }
 
     fn fill(&mut self) -> usize {

@@ -4,7 +4,7 @@
 //! argument ends the stream, and its rest is received in place. A stream would also take most of the next long argument
 //! before the core has seen its length, so the next few receives take one buffer each.
 //!
-//! A connection has at most one receive under way, and each kind is `Operation::Receive`. With TLS it is always a stream.
+//! A connection has at most one receive under way, and each kind is `Operation::Receive`. With TLS none is in place.
 
 use std::mem::ManuallyDrop;
 
@@ -22,6 +22,9 @@ const SINGLES_AFTER_LONG: u8 = 8;
 pub(super) struct ReceiveState {
     /// The number of single receives before the next stream. 0 during a stream that has not been cancelled.
     singles_count: u8,
+    /// A send has failed, so all receives are single ones. A stream stops at an empty socket until the next event, and
+    /// misses a reset that came together with the last bytes.
+    is_broken: bool,
     /// The buffer of the parser's large argument, while the kernel may write to it. If a core stops meanwhile, the
     /// buffer is never freed.
     in_place: Option<ManuallyDrop<Vec<u8>>>,
@@ -42,8 +45,8 @@ impl Connection {
             let room = self.receive.in_place.insert(ManuallyDrop::new(buffer)).spare_capacity_mut();
             // SAFETY: only `end_receive` touches or frees `in_place`, and it is called after the completion.
             unsafe { backend.receive_into(index, socket, &mut room[..room_bytes.min(budgets.grant_in_place())]) };
-        } else if self.receive.singles_count > 0 {
-            self.receive.singles_count -= 1;
+        } else if self.receive.singles_count > 0 || self.receive.is_broken {
+            self.receive.singles_count = self.receive.singles_count.saturating_sub(1);
             backend.receive_once(index, socket);
         } else {
             backend.receive(index, socket);
@@ -57,6 +60,11 @@ impl Connection {
             self.receive.singles_count = SINGLES_AFTER_LONG;
         }
         must_end
+    }
+
+    /// Notes that the socket has failed. Returns true if the receive under way must be cancelled.
+    pub fn note_broken(&mut self) -> bool {
+        !std::mem::replace(&mut self.receive.is_broken, true) && self.receiving
     }
 
     /// Handles the last completion of a receive. Returns the number of bytes that it has received in place.

@@ -76,6 +76,13 @@ impl<B: Backend> Worker<B> {
         self.server.remove_if_finished(index);
     }
 
+    /// Receives what a broken socket still has. The connection then ends as if its peer had closed it.
+    pub(super) fn receive_to_end(&mut self, index: u32) {
+        if self.server.connections.at(index).note_broken() {
+            self.backend.cancel(Operation::Receive(index));
+        }
+    }
+
     /// Lets the next connections that wait for buffers receive again.
     pub(super) fn resume_starved(&mut self) {
         if self.starved.is_active() {

@@ -7,6 +7,7 @@
 //!
 //! The names of a run are those of the costs, and: `data` and `load` (files as `tools/benchmark/load.rs` reads them), `cores`,
 //! `cpus`, `clients`, `warm_up_us`, `time_us`, `replica` (0 or 1), and `directives` (lines of redis.conf).
+//! The figure `applied` is the replica's changes of keys, divided by the primary's.
 
 mod costs;
 
@@ -15,8 +16,8 @@ use std::error::Error;
 use std::time::Duration;
 
 use slotcore::runtime::process::allocator::CountingAllocator;
-use slotcore::runtime::simulation::projection::{Costs, Machine, Pipeline, Projection};
-use slotcore::runtime::simulation::{ClientId, Node, Options};
+use slotcore::runtime::simulation::Options;
+use slotcore::runtime::simulation::projection::{Costs, Machine, Pipeline, Projection, Shard};
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
@@ -35,28 +36,11 @@ fn read_pipelines(path: &str) -> Result<Vec<Pipeline>> {
     Ok(pipelines)
 }
 
-/// Sends requests, and returns what the node answers within a moment.
-fn exchange(node: &mut Node, client: ClientId, requests: &[u8]) -> String {
-    node.send_bytes(client, requests);
-    node.advance(Duration::from_millis(1));
-    node.settle();
-    String::from_utf8_lossy(&node.take_output(client)).into_owned()
-}
-
-/// Connects a client that gets the node's replication stream. Snapshots are not simulated, so it continues from the end of
-/// the backlog, which a first client's request for a snapshot has made.
-fn add_replica(node: &mut Node, admin: ClientId) -> Result<()> {
-    let (first, replica) = (node.connect(0), node.connect(0));
-    exchange(node, first, b"REPLCONF capa eof\r\nPSYNC ? -1\r\n");
-    node.advance(Duration::from_secs(1));
-    node.break_connection(first);
-    let info = exchange(node, admin, b"INFO replication\r\n");
-    let field = |name| info.lines().find_map(|line| line.strip_prefix(name)).ok_or("INFO lacks a field");
-    let request =
-        format!("PSYNC {} {}\r\n", field("master_replid:")?, field("master_repl_offset:")?.parse::<u64>()? + 1);
-    exchange(node, replica, b"REPLCONF capa slot-states capa field-expiry\r\n");
-    let reply = exchange(node, replica, request.as_bytes());
-    if reply.starts_with("+CONTINUE") { Ok(()) } else { Err(format!("PSYNC got {reply:?}").into()) }
+/// Prints the CPUs that a node has used, and the shares of its busiest core and of core 0.
+fn print_load(prefix: &str, shares: &[f64]) {
+    let cpus: f64 = shares.iter().sum();
+    let busiest = shares.iter().copied().fold(0.0, f64::max);
+    println!("{prefix}cpus={cpus:.3} {prefix}busiest={busiest:.3} {prefix}core_0={:.3}", shares[0]);
 }
 
 fn project(settings: &HashMap<String, String>) -> Result<()> {
@@ -71,33 +55,25 @@ fn project(settings: &HashMap<String, String>) -> Result<()> {
         line_ns: number("line_ns")?,
         client_ns: number("client_ns")?,
     };
-    let directives = format!("repl-diskless-sync-delay 0\nauto-aof-rewrite-min-size 100gb\n{}", text("directives")?);
+    let directives = format!("auto-aof-rewrite-min-size 100gb\n{}", text("directives")?);
     let (cores_count, clients_count) = (number("cores")? as usize, number("clients")? as usize);
     let options = Options { seed: 1, cores_count, directives: &directives, has_short_io: false, clock_reading_ns: 1 };
-    let mut node = Node::start(&options)?;
-    let admin = node.connect(0);
-    for pipeline in read_pipelines(text("data")?)? {
-        exchange(&mut node, admin, &pipeline.bytes);
-    }
-    let has_replica = number("replica")? > 0.0;
-    if has_replica {
-        add_replica(&mut node, admin)?;
-    }
+    let mut shard = if number("replica")? > 0.0 { Shard::with_replica(&options) } else { Shard::alone(&options) }?;
+    shard.fill(&read_pipelines(text("data")?)?)?;
     let machine = Machine { costs, is_measured: true, cpus: number("cpus")?, noise: 0.0 };
-    let mut projection = Projection::new(node, machine, clients_count);
+    let mut projection = Projection::new(shard, machine, clients_count)?;
     projection.set_load(&read_pipelines(text("load")?)?, clients_count, Duration::ZERO);
     projection.run(Duration::from_micros(number("warm_up_us")? as u64))?;
     let figures = projection.run(Duration::from_micros(number("time_us")? as u64))?;
     let latency_ns = |percent: usize| figures.latencies_ns.get(figures.latencies_ns.len() * percent / 100);
     let (median_ns, p99_ns) = latency_ns(50).zip(latency_ns(99)).ok_or("no pipeline was answered")?;
-    let (cpus, busiest) =
-        figures.cpu_shares.iter().fold((0.0, 0.0), |(sum, most), share| (sum + share, share.max(most)));
-    println!(
-        "requests_per_s={:.0} median_ns={median_ns} p99_ns={p99_ns} cpus={cpus:.3} busiest={busiest:.3} core_0={:.3} active_cores={}",
-        figures.requests_per_s,
-        figures.cpu_shares[0],
-        projection.layout().active_cores,
-    );
+    println!("requests_per_s={:.0} median_ns={median_ns} p99_ns={p99_ns}", figures.requests_per_s);
+    println!("active_cores={}", projection.layout().active_cores);
+    print_load("", &figures.primary.cpu_shares);
+    if let Some(replica) = figures.replica {
+        print_load("replica_", &replica.cpu_shares);
+        println!("applied={:.3}", replica.changes_count.max(1) as f64 / figures.primary.changes_count.max(1) as f64);
+    }
     Ok(())
 }
 

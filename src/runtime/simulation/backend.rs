@@ -113,7 +113,6 @@ impl SimulatedBackend {
     /// Completes what has arrived on a socket, as far as `target` takes it. Returns whether the receive goes on.
     fn receive_from(&mut self, connection: u32, socket: &mut MemorySocket, target: ReceiveTarget) -> bool {
         let operation = Operation::Receive(connection);
-        self.work.receives.extend(Some(socket.input.len()).filter(|bytes| *bytes > 0));
         while !socket.input.is_empty() {
             if let ReceiveTarget::Memory(into) = target {
                 let bytes = socket.receive(into.len());
@@ -242,7 +241,12 @@ impl Backend for SimulatedBackend {
         }
         let mut receives = std::mem::take(&mut self.receives);
         receives.retain(|&(connection, descriptor, target)| {
-            sockets::with(descriptor, |socket| self.receive_from(connection, socket, target))
+            sockets::with(descriptor, |socket| {
+                let waiting_bytes = socket.input.len();
+                let goes_on = self.receive_from(connection, socket, target);
+                self.work.receives.extend(Some(waiting_bytes - socket.input.len()).filter(|bytes| *bytes > 0));
+                goes_on
+            })
         });
         self.receives = receives;
         // So that no connection always comes first.

@@ -48,7 +48,7 @@ impl MemoryListener {
             local: address(self.port),
             id: client.number,
             port_of,
-            is_tls: false,
+            is_tls: client.is_tls,
             refusal: None,
         }
     }

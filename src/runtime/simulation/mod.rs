@@ -7,7 +7,7 @@
 //! A step is a whole pass of the turn loop. Other nodes, and work on other threads such as snapshot files, are not
 //! simulated. A node keeps its nodes.conf and its append-only files in a temporary folder.
 //!
-//! `projection` lets the cores of such a node run side by side in virtual time.
+//! `projection` lets the cores of such a node run side by side in virtual time, and can give it a replica.
 
 mod backend;
 mod listener;
@@ -16,6 +16,7 @@ mod sockets;
 
 use std::os::fd::RawFd;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -40,6 +41,7 @@ use crate::cluster::view::ClusterView;
 use crate::commands::FAMILIES;
 use crate::config::{self, Config, Loaded, Sources};
 use crate::engine::table;
+use crate::tls::{self, Credentials};
 
 /// Directives that come before those of the caller. With the long timeout, a jump in time is not taken for a failure.
 const DIRECTIVES: &str = "save \"\"\nenable-debug-command yes\ncluster-node-timeout 1000000000\nactive-cores all\n";
@@ -71,6 +73,7 @@ pub struct ClientId {
     /// What CLIENT ID answers. The first client has 1.
     pub number: u64,
     socket: RawFd,
+    is_tls: bool,
 }
 
 struct SimulatedCore {
@@ -88,7 +91,7 @@ pub struct Node {
     has_short_io: bool,
     started_ns: u64,
     _folder: Option<Folder>,
-    environment: Environment,
+    environment: Rc<Environment>,
 }
 
 impl Node {
@@ -101,6 +104,11 @@ impl Node {
         sockets::clear();
         listener::clear();
         table::build_once(FAMILIES);
+        Node::start_in(Rc::new(environment), options)
+    }
+
+    /// Starts a node that shares time, entropy and the queue of arriving clients with the others of this thread.
+    fn start_in(environment: Rc<Environment>, options: &Options<'_>) -> Result<Node, String> {
         let directives = [DIRECTIVES, options.directives].concat();
         let Loaded { mut config, users, .. } =
             config::load(Sources { options: directives.as_bytes(), ..Sources::default() })
@@ -115,7 +123,9 @@ impl Node {
         let cluster = membership.as_mut().map_or_else(ClusterView::disabled, |membership| membership.publish());
         let bus =
             config.cluster_enabled.then(|| Bus::new(Vec::new())).transpose().map_err(|error| error.to_string())?;
-        let setup = NodeSetup::new(config, users, None, facts, cluster, &mut random);
+        let credentials = tls::is_wanted(&config).then(|| Credentials::load(&config)).transpose();
+        let credentials = credentials.map_err(|error| error.to_string())?;
+        let setup = NodeSetup::new(config, users, credentials, facts, cluster, &mut random);
         let backends: Vec<SimulatedBackend> = (0..options.cores_count).map(SimulatedBackend::of_core).collect();
         let meshes = Mesh::with_wakers(Wakers::of(backends.iter().map(|backend| backend.wake_flag.clone())));
         let mut first = Some(FirstCoreSetup {
@@ -160,7 +170,7 @@ impl Node {
             core = core.min(self.cores[0].worker.server.used_cores_count() - 1);
         }
         self.cores[0].worker.server.census.note_used_cores(core + 1);
-        let client = self.new_client();
+        let client = self.new_client(false);
         let SimulatedCore { worker, allocated_bytes, .. } = &mut self.cores[0];
         let accepted = MemoryListener { port: worker.server.core.config.port }.accepted(client, None);
         worker.server.census.place(CoreId::new(core));
@@ -172,14 +182,18 @@ impl Node {
     /// Lets a client wait at the node's port, or at the port of a core. The node accepts or refuses it, and chooses its
     /// core.
     pub fn arrive(&mut self, port_of: Option<usize>) -> ClientId {
-        let client = self.new_client();
+        self.arrive_with(port_of, false)
+    }
+
+    fn arrive_with(&mut self, port_of: Option<usize>, is_tls: bool) -> ClientId {
+        let client = self.new_client(is_tls);
         listener::push(client, port_of.map(CoreId::new));
         client
     }
 
-    fn new_client(&mut self) -> ClientId {
+    fn new_client(&mut self, is_tls: bool) -> ClientId {
         let socket = sockets::open(self.has_short_io.then(Random::from_entropy));
-        let client = ClientId { number: self.cores[0].worker.server.census.next_id(), socket };
+        let client = ClientId { number: self.cores[0].worker.server.census.next_id(), socket, is_tls };
         self.clients.push(client);
         client
     }

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use slotcore::runtime::simulation::projection::{Costs, Figures, Machine, Pipeline, Projection};
-use slotcore::runtime::simulation::{Node, Options};
+use slotcore::runtime::simulation::Options;
+use slotcore::runtime::simulation::projection::{Costs, Figures, Machine, Pipeline, Projection, Shard};
 
 const PIPELINE: usize = 4;
 const CLIENTS_PER_CORE: usize = 6;
@@ -69,7 +69,7 @@ fn start_with(cores_count: usize, machine: Machine, active_cores: &str) -> Proje
     let directives = &format!("active-cores {active_cores}");
     let options =
         Options { seed: 1, cores_count, directives, has_short_io: false, clock_reading_ns: command_ns() as u64 };
-    Projection::new(Node::start(&options).unwrap(), machine, heavy().senders_count)
+    Projection::new(Shard::alone(&options).unwrap(), machine, heavy().senders_count).unwrap()
 }
 
 fn apply(projection: &mut Projection, load: Load) {
@@ -84,7 +84,7 @@ fn apply(projection: &mut Projection, load: Load) {
 
 /// Requests a second, and the CPUs that they take.
 fn summary(figures: &Figures) -> (f64, f64) {
-    (figures.requests_per_s, figures.cpu_shares.iter().sum())
+    (figures.requests_per_s, figures.primary.cpu_shares.iter().sum())
 }
 
 fn after(projection: &mut Projection, wait_ms: u64) -> (f64, f64) {
@@ -106,7 +106,7 @@ fn fixed(machine: Machine, load: Load) -> Vec<(f64, f64)> {
 /// Applies a load, and checks the throughput after two seconds. `settles_ms` later it checks the CPU time too.
 #[track_caller]
 fn assert_adapts(projection: &mut Projection, load: Load, settles_ms: u64) {
-    let fixed = fixed(projection.machine, load);
+    let fixed = fixed(projection.machine(), load);
     let best = fixed.iter().map(|(rate, _)| *rate).fold(0.0, f64::max);
     apply(projection, load);
     let (rate, _) = after(projection, 2000);
@@ -156,4 +156,24 @@ fn a_core_that_waits_for_its_cpu_counts_as_saturated() {
         (0..100).map(|_| projection.run(Duration::from_millis(100)).map(|_| projection.layout().active_cores));
     let counts: Vec<usize> = active_cores.collect::<Result<_, _>>().unwrap();
     assert!(counts.contains(&2) && counts.ends_with(&[1]), "{counts:?}");
+}
+
+#[test]
+fn the_replica_of_a_projection_applies_and_acknowledges() {
+    let pipeline =
+        |number| Pipeline { replies_count: 2, bytes: format!("INCR key:{number}\r\nWAIT 1 0\r\n").into_bytes() };
+    let pipelines: Vec<Pipeline> = (0..100).map(pipeline).collect();
+    for (cores_count, directives) in [(1, ""), (8, "cluster-enabled yes\nappendonly yes")] {
+        let options = Options { seed: 1, cores_count, directives, has_short_io: false, clock_reading_ns: 100 };
+        let mut projection = Projection::new(Shard::with_replica(&options).unwrap(), machine(), 8).unwrap();
+        let mut changes_counts = [0, 0];
+        for senders_count in [8, 0] {
+            projection.set_load(&pipelines, senders_count, Duration::ZERO);
+            let figures = projection.run(MEASURED).unwrap();
+            changes_counts[0] += figures.primary.changes_count;
+            changes_counts[1] += figures.replica.unwrap().changes_count;
+        }
+        // Without acknowledgements, each client would write once.
+        assert!(changes_counts[0] > 16 && changes_counts[0] == changes_counts[1], "{changes_counts:?}");
+    }
 }

@@ -5,6 +5,7 @@ use std::io::Write;
 
 use super::link::{LinkSettings, Made, PrimaryAttempt, Received, Report};
 use super::{state, state_mut, step, stream};
+use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
 use crate::base::user_data;
@@ -248,6 +249,16 @@ fn take_link_up(host: &mut impl FirstHost, mut link: Made, awaits_ack: bool) {
     if !link.rest.is_empty() {
         host.handle_input(client.index, &link.rest);
     }
+}
+
+/// Takes a connection as the link, as after a full synchronisation that has brought the data which are here. For a
+/// simulated replica, whose sockets the thread of an attempt cannot use.
+pub fn adopt_link(host: &mut impl FirstHost, client: ClientRef, data: FullSync) {
+    step(host, |machines, cx| machines.following.drop_link(cx));
+    state_mut(host).machines.following.received(data);
+    step(host, |machines, cx| machines.following.loaded(cx, HistoryFacts::default()));
+    stream::begin(host, client);
+    step(host, |machines, cx| machines.following.linked(cx, client, true));
 }
 
 // ---- the data of a full synchronisation ------------------------------------------------------------------------------

@@ -1,6 +1,6 @@
 //! The clients of a projection. Each sends a pipeline, waits for all its replies, and sends the next one.
 
-use super::super::ClientId;
+use super::wire::Wire;
 use crate::base::number::parse_i64;
 
 /// Requests that a client sends at once.
@@ -13,7 +13,7 @@ pub struct Pipeline {
 
 /// One connection.
 pub(super) struct Client {
-    pub id: ClientId,
+    pub wire: Wire,
     /// When it has sent the pipeline under way, and how many replies that gets. `None` if it has none under way.
     pub sent: Option<(u64, usize)>,
     /// When it sends its next pipeline.
@@ -25,8 +25,8 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub fn new(id: ClientId) -> Client {
-        Client { id, sent: None, due_ns: 0, missing_count: 0, input: Vec::new() }
+    pub fn new(wire: Wire) -> Client {
+        Client { wire, sent: None, due_ns: 0, missing_count: 0, input: Vec::new() }
     }
 
     /// Notes that a pipeline has been sent.
@@ -34,12 +34,12 @@ impl Client {
         (self.sent, self.missing_count) = (Some((now_ns, count)), count);
     }
 
-    /// Takes bytes of RESP2 replies. Returns true if the pipeline is complete.
+    /// Takes the RESP2 replies that have come. Returns true if the pipeline is complete.
     ///
     /// # Errors
     /// The line of an error reply: the load would not measure what it is meant to.
-    pub fn receive(&mut self, bytes: &[u8]) -> Result<bool, String> {
-        self.input.extend_from_slice(bytes);
+    pub fn receive(&mut self) -> Result<bool, String> {
+        self.input.extend(self.wire.receive()?);
         let mut rest = &self.input[..];
         while let Some(end) = memchr::memchr(b'\n', rest).filter(|_| self.missing_count > 0) {
             let length = || parse_i64(rest[1..end].trim_ascii_end()).and_then(|length| usize::try_from(length).ok());

@@ -1,34 +1,60 @@
 //! What every core knows of the cluster: enough to route a request, nothing that changes between topologies.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::announced::ClientKind;
 use crate::base::core_id::CoreId;
-use crate::base::slot::{SLOTS_COUNT, Slot};
+use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 
 /// Slots per stripe of the default table: any contiguous range that a cluster assigns is balanced over the cores,
 /// and a slot map that names cores stays small (256 ranges).
 pub const STRIPE_SLOTS: usize = 64;
 
+/// From so many cores on, core 0 has enough to do with what exists once per node, and gets no slots.
+const MANY_CORES: usize = 8;
+
+/// The indexes of the cores that get slots when these are spread over the first `cores_count`.
+pub fn owning_cores(cores_count: usize) -> Range<usize> {
+    usize::from(cores_count >= MANY_CORES)..cores_count
+}
+
 /// Which core of this node owns each slot's keys.
 ///
-/// Each slot has a *home*: the core that owns it while all cores have slots. If only the first `n` cores have slots, the
-/// owner is the home modulo `n`. So slots with the same home are always on the same core.
+/// Each slot has a *home* among all cores. While the slots are spread over the first `n` cores, the owner is the home
+/// modulo `n`. If that is not one of the [`owning_cores`], the slot's number chooses among these, so all get equal shares.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SlotOwners {
     home: Box<[CoreId; SLOTS_COUNT]>,
     owner: Box<[CoreId; SLOTS_COUNT]>,
+    /// The slots that [`SlotOwners::set_home`] has put on core 0. They stay there among any number of cores.
+    kept_on_first: Box<SlotSet>,
     cores_count: usize,
+    /// The most cores that the slots can be spread over.
+    cores_max: usize,
 }
 
 impl SlotOwners {
-    /// Stripes dealt round-robin over the cores.
+    /// Stripes of homes dealt round-robin over the cores.
     pub fn striped(cores_count: usize) -> SlotOwners {
+        SlotOwners::with_homes(0..cores_count)
+    }
+
+    /// For a node whose cores are always active and have ports. Stripes stay whole, so the slot map for clients is small.
+    pub fn for_core_ports(cores_count: usize) -> SlotOwners {
+        SlotOwners::with_homes(owning_cores(cores_count))
+    }
+
+    fn with_homes(cores: Range<usize>) -> SlotOwners {
         let mut home = Box::new([CoreId::FIRST; SLOTS_COUNT]);
-        for (slot, core) in home.iter_mut().enumerate() {
-            *core = CoreId::new(slot / STRIPE_SLOTS % cores_count);
+        for (stripe, core) in home.chunks_mut(STRIPE_SLOTS).zip(cores.clone().cycle()) {
+            stripe.fill(CoreId::new(core));
         }
-        SlotOwners { owner: home.clone(), home, cores_count }
+        let cores_count = cores.end;
+        let kept_on_first = Box::default();
+        let mut owners = SlotOwners { owner: home.clone(), home, kept_on_first, cores_count, cores_max: cores_count };
+        owners.spread_over(cores_count);
+        owners
     }
 
     /// Every slot belongs to core 0.
@@ -52,7 +78,18 @@ impl SlotOwners {
         self.home[slot.index()]
     }
 
-    /// How many cores have slots. These are the first ones.
+    /// Whether two slots have one owner, however many cores are active.
+    #[inline]
+    pub fn are_always_together(&self, one: Slot, other: Slot) -> bool {
+        let follows_home = |slot| {
+            self.cores_max < MANY_CORES
+                || (1..MANY_CORES).contains(&self.home(slot).index())
+                || self.kept_on_first.contains(slot)
+        };
+        one == other || self.home(one) == self.home(other) && follows_home(one) && follows_home(other)
+    }
+
+    /// Only so many of the first cores can have slots. Any of them may have none, as core 0 has among many.
     #[inline]
     pub fn cores_count(&self) -> usize {
         self.cores_count
@@ -62,13 +99,26 @@ impl SlotOwners {
     pub fn spread_over(&mut self, cores_count: usize) {
         self.cores_count = cores_count;
         let by_home: [CoreId; CoreId::COUNT_MAX] = std::array::from_fn(|home| CoreId::new(home % cores_count));
-        self.owner.iter_mut().zip(self.home.iter()).for_each(|(owner, home)| *owner = by_home[home.index()]);
+        Slot::all().for_each(|slot| self.place(slot, by_home[self.home(slot).index()]));
     }
 
-    /// Gives a slot another home.
+    /// Gives a slot another home. With core 0, that core owns it from now on.
     pub fn set_home(&mut self, slot: Slot, home: CoreId) {
         self.home[slot.index()] = home;
-        self.owner[slot.index()] = CoreId::new(home.index() % self.cores_count);
+        match home {
+            CoreId::FIRST => self.kept_on_first.insert(slot),
+            _ => self.kept_on_first.remove(slot),
+        };
+        self.place(slot, CoreId::new(home.index() % self.cores_count));
+    }
+
+    /// Gives a slot to this core, or to another if this one gets no slots.
+    #[inline]
+    fn place(&mut self, slot: Slot, core: CoreId) {
+        let owning = owning_cores(self.cores_count);
+        let is_dealt = core.index() < owning.start && !self.kept_on_first.contains(slot);
+        self.owner[slot.index()] =
+            if is_dealt { CoreId::new(owning.start + slot.index() % owning.len()) } else { core };
     }
 }
 
@@ -339,6 +389,32 @@ mod tests {
             counts[owners.owner(Slot::new(number)).index()] += 1;
         }
         assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= STRIPE_SLOTS, "{counts:?}");
+    }
+
+    #[test]
+    fn many_cores_get_equal_shares_and_core_0_gets_none() {
+        let mut owners = SlotOwners::striped(64);
+        for cores_count in [8, 16, 32, 64] {
+            owners.spread_over(cores_count);
+            let mut counts = vec![0usize; cores_count];
+            Slot::all().for_each(|slot| counts[owners.owner(slot).index()] += 1);
+            let share = SLOTS_COUNT / (cores_count - 1);
+            assert!(counts[0] == 0 && counts[1..].iter().all(|count| count.abs_diff(share) <= 8), "{counts:?}");
+        }
+    }
+
+    #[test]
+    fn slots_that_count_as_together_are_so_on_any_number_of_cores() {
+        let mut owners = SlotOwners::striped(16);
+        (0..2).for_each(|slot| owners.set_home(Slot::new(slot), CoreId::FIRST));
+        let pairs = Slot::all().zip(Slot::all().skip(1));
+        let together: Vec<_> = pairs.filter(|(one, other)| owners.are_always_together(*one, *other)).collect();
+        assert_eq!(together[0], (Slot::new(0), Slot::new(1)));
+        for cores_count in 1..=16 {
+            owners.spread_over(cores_count);
+            assert!(together.iter().all(|(one, other)| owners.owner(*one) == owners.owner(*other)));
+            assert_eq!(owners.owner(Slot::new(0)), CoreId::FIRST);
+        }
     }
 
     #[test]

@@ -122,7 +122,7 @@ impl Core {
         self.owners.cores_count() > 1
     }
 
-    /// The cores that have slots.
+    /// The cores that can have slots. Core 0 is always among them.
     #[inline]
     pub fn slot_cores(&self) -> CoreSet {
         CoreSet::first(self.owners.cores_count())

@@ -138,7 +138,9 @@ impl Routes {
             let slot = key_slot(key);
             match found {
                 None => found = Some((self.owners.owner(slot), slot)),
-                Some((_, first)) if self.owners.home(first) != self.owners.home(slot) => {
+                Some((core, first))
+                    if self.owners.home(first) != self.owners.home(slot) || core != self.owners.owner(slot) =>
+                {
                     return Err(CommandError::CrossSlot);
                 }
                 Some((_, first)) => has_one_slot &= first == slot,

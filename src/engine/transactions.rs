@@ -127,13 +127,13 @@ pub fn needs_barrier(core: &Core, queue: &[Queued]) -> bool {
 /// Whether the commands of a transaction must run on several cores.
 fn has_pieces(core: &Core, queue: &[Queued]) -> bool {
     // A command that names a slot by its number may ask another core than that of the keys.
-    core.cluster.enabled && has_several_homes(core, queue)
+    core.cluster.enabled && may_have_several_owners(core, queue)
         || queue.iter().any(|queued| !queued.needs_all_keys && concerns_other_cores(core, queued.command.spec()))
 }
 
-fn has_several_homes(core: &Core, queue: &[Queued]) -> bool {
-    let mut homes = slots(queue).map(|slot| core.owners.home(slot));
-    homes.next().is_some_and(|first| homes.any(|home| home != first))
+fn may_have_several_owners(core: &Core, queue: &[Queued]) -> bool {
+    let mut slots = slots(queue);
+    slots.next().is_some_and(|first| slots.any(|slot| !core.owners.are_always_together(first, slot)))
 }
 
 /// Whether the transaction's commands may use keys of several cores.
@@ -149,7 +149,7 @@ pub fn needs_all_keys(core: &Core, queue: &[Queued]) -> bool {
     core.facts.cores_count > 1
         && (queue.iter().any(|queued| queued.needs_all_keys || writes_on_first(queued))
             || has_roaming_script(core, queue)
-            || !core.cluster.enabled && (has_several_homes(core, queue) || queue.iter().any(needs_first_core)))
+            || !core.cluster.enabled && (may_have_several_owners(core, queue) || queue.iter().any(needs_first_core)))
 }
 
 /// Whether a script of a transaction may need all keys. Its code may have changed since it was queued, and the transaction

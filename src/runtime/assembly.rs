@@ -106,7 +106,10 @@ impl NodeSetup {
 
     /// The core that owns each slot at the start.
     pub fn slot_owners(&self) -> SlotOwners {
-        let mut owners = SlotOwners::striped(self.facts.cores_count);
+        let mut owners = match self.config.core_ports && self.config.cluster_enabled {
+            true => SlotOwners::for_core_ports(self.facts.cores_count),
+            false => SlotOwners::striped(self.facts.cores_count),
+        };
         owners.spread_over(self.layout().slot_cores);
         owners
     }

@@ -50,7 +50,7 @@ pub struct ClientLoad {
 /// How much may move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aim {
-    /// Only the clients of inactive cores move.
+    /// Only the clients of cores that must have none move.
     Collect,
     /// Clients also go to the core of their keys, and leave a core that is much busier than the others.
     Improve,
@@ -72,12 +72,9 @@ pub fn plan(cores: &[CoreLoad], layout: Layout, aim: Aim, has_central_writes: bo
     let client_cores = next.client_cores(has_central_writes);
     let mean = loads[client_cores.start..].iter().sum::<f64>() / client_cores.len() as f64;
     loads.truncate(next.active_cores);
-    if aim != Aim::Collect {
-        // So it gives all its clients away, and gets none.
-        loads[..client_cores.start].fill(f64::INFINITY);
-    }
+    loads[..client_cores.start].fill(f64::INFINITY);
     let (mut staying, mut floating): (Vec<_>, Vec<_>) =
-        clients.into_iter().partition(|one| one.load.client.core.index() < next.active_cores);
+        clients.into_iter().partition(|one| client_cores.contains(&one.load.client.core.index()));
     let mut moves = Vec::new();
     if aim == Aim::Improve && layout.slot_cores > 1 {
         moves = send_to_keys(&mut loads, &mut staying, RELAXED.max(mean * TAKES_UP_TO));
@@ -109,7 +106,7 @@ pub fn plan(cores: &[CoreLoad], layout: Layout, aim: Aim, has_central_writes: bo
 
 /// Returns the load that each core would have with the slots of `next` and its present clients, and these clients.
 fn estimate(cores: &[CoreLoad], layout: Layout, next: Layout) -> (Vec<f64>, Vec<Costed>) {
-    let commands_each = cores.iter().map(|core| core.in_commands).sum::<f64>() / next.slot_cores as f64;
+    let commands_each = cores.iter().map(|core| core.in_commands).sum::<f64>() / next.owning_cores().len() as f64;
     let (mut loads, mut clients) = (Vec::new(), Vec::new());
     for (index, core) in cores.iter().enumerate() {
         let for_clients = (core.busy - core.in_commands).max(0.0);
@@ -118,7 +115,7 @@ fn estimate(cores: &[CoreLoad], layout: Layout, next: Layout) -> (Vec<f64>, Vec<
         clients.extend(core.clients.iter().map(|&load| Costed { load, cost: COST_MIN + per_byte * load.bytes as f64 }));
         let in_commands = match () {
             () if next.slot_cores == layout.slot_cores => core.in_commands,
-            () if index < next.slot_cores => commands_each,
+            () if next.owning_cores().contains(&index) => commands_each,
             () => 0.0,
         };
         loads.push(in_commands + for_clients.max(clients[first..].iter().map(|one| one.cost).sum()));

@@ -13,6 +13,7 @@
 use super::balance::{Balancer, SlotLoad};
 use crate::base::core_id::CoreId;
 use crate::base::slot::{SLOTS_COUNT, Slot};
+use crate::cluster::view::owning_cores;
 use crate::engine::core::Core;
 
 /// Between two looks.
@@ -95,8 +96,13 @@ impl Rebalancing {
         let (reading, period) = Reading::next(self.last.take(), &loads);
         self.last = Some(reading);
         let Some(period) = period.filter(|_| !has_orders) else { return Vec::new() };
-        let moves = self.balancer.decide(&period.busy, &period.slots);
-        moves.iter().map(|one| (one.slot, one.to)).collect()
+        // The balancer sees only the cores that get slots, numbered from 0.
+        let first = owning_cores(period.busy.len()).start;
+        let renumber =
+            |load: SlotLoad| Some(SlotLoad { core: CoreId::new(load.core.index().checked_sub(first)?), ..load });
+        let slots: Vec<SlotLoad> = period.slots.into_iter().filter_map(renumber).collect();
+        let moves = self.balancer.decide(&period.busy[first..], &slots);
+        moves.iter().map(|one| (one.slot, CoreId::new(first + one.to.index()))).collect()
     }
 }
 

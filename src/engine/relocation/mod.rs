@@ -37,7 +37,7 @@ use super::watch::MovedWatches;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::{Slot, SlotSet};
-use crate::cluster::view::SlotOwners;
+use crate::cluster::view::{self, SlotOwners};
 use crate::config::{ActiveCores, Config};
 use crate::keyspace::MovedTables;
 
@@ -46,20 +46,25 @@ use crate::keyspace::MovedTables;
 pub struct Layout {
     /// How many cores get clients, at least 1.
     pub active_cores: usize,
-    /// How many of these own slots.
+    /// Over how many of these the slots are spread. See [`Layout::owning_cores`].
     pub slot_cores: usize,
 }
 
 impl Layout {
-    /// So many cores are active, and all of them own slots.
+    /// So many cores are active, and the slots are spread over all of them.
     pub fn of(active_cores: usize) -> Layout {
         Layout { active_cores, slot_cores: active_cores }
     }
 
+    /// The indexes of the cores that get slots. Core 0 is not among many.
+    pub fn owning_cores(self) -> Range<usize> {
+        view::owning_cores(self.slot_cores)
+    }
+
     /// The indexes of the cores that get clients. If all writes pass core 0, it is the limit of many cores, and gets none.
     pub fn client_cores(self, has_central_writes: bool) -> Range<usize> {
-        const MANY_CORES: usize = 8;
-        usize::from(has_central_writes && self.slot_cores >= MANY_CORES)..self.active_cores
+        let first = if has_central_writes { self.owning_cores().start } else { 0 };
+        first..self.active_cores
     }
 
     /// Whether the load may move slots between cores. In cluster mode that adds append-only files, so not while these are

@@ -47,12 +47,16 @@ fn a_hop_allocates_nothing_and_at_most_doubles_the_instructions_of_get() {
         "--cores {CORES_COUNT} --active-cores all --cluster-enabled yes --hz 1 --io-backend epoll --slowlog-log-slower-than -1"
     );
     let server = Server::slotcore_behind(&tool, &args.split(' ').collect::<Vec<_>>());
+    // The first client goes to core 0, which has no slots.
+    let mut first = server.connect();
+    first.set_read_timeout(LIMIT);
+    own_all_slots(&mut first);
     let client = &mut server.connect();
     client.set_read_timeout(LIMIT);
-    own_all_slots(client);
     let info = client.must("INFO cores").text();
-    let own_core =
-        info.lines().filter(|line| line.starts_with("core")).position(|line| line.ends_with("clients=1")).unwrap();
+    let cores: Vec<&str> = info.lines().filter(|line| line.starts_with("core")).collect();
+    let own_core = cores.iter().rposition(|line| line.ends_with("clients=1")).unwrap();
+    assert_ne!(own_core, 0, "{info}");
     let owners = SlotOwners::striped(CORES_COUNT);
     let gets = |is_local: bool| -> Vec<String> {
         let keys = (0..).map(|number| format!("key:{number:012}"));

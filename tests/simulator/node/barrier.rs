@@ -9,7 +9,7 @@ const TRANSACTION: &str = "MULTI\nDBSIZE\nEXEC";
 #[test]
 fn a_slow_core_holds_the_others_up_once_however_many_requests_call_the_barrier() {
     let mut node = TestNode::new(8, "");
-    let (reader, key) = (node.client(0), node.key(0, "k"));
+    let (reader, key) = (node.client(1), node.key(1, "k"));
     let callers: Vec<_> = (0..7).map(|core| node.client(core)).collect();
     node.hold(7);
     let mut waits_ms = Vec::new();

@@ -56,6 +56,54 @@ fn slots_and_clients_spread_evenly_and_gather_again() {
 }
 
 #[test]
+fn from_eight_active_cores_on_core_0_has_no_slots() {
+    for mode in ["no", "yes"] {
+        let mut node = TestNode::new(16, &format!("cluster-enabled {mode}\nactive-cores 1"));
+        let admin = node.client(0);
+        for (round, (count, owning_count)) in [(7, 7), (8, 7), (16, 15), (4, 4)].into_iter().enumerate() {
+            set_active(&mut node, admin, count);
+            (0..50).for_each(|key| node.expect(admin, &format!("INCR {key}"), &[&format!(":{}", round + 1)]));
+            assert_eq!(info(&mut node, admin, "slot_cores"), [owning_count]);
+            assert_eq!(info(&mut node, admin, "slots")[0] == 0, count >= 8);
+            node.expect(admin, "DBSIZE", &[":50"]);
+        }
+    }
+}
+
+#[test]
+fn core_0_of_many_gives_its_clients_away_if_all_writes_pass_it() {
+    for (has_file, kept_count) in [("no", 2), ("yes", 0)] {
+        let mut node = TestNode::new(8, &format!("cluster-enabled no\nappendonly {has_file}"));
+        let [client, _idle] = [0, 0].map(|core| node.client(core));
+        node.advance(Duration::from_millis(300));
+        assert_eq!(info(&mut node, client, "clients")[0], kept_count);
+        node.expect(client, "INCR key", &[":1"]);
+    }
+}
+
+#[test]
+fn a_transaction_finds_slots_of_one_home_on_their_different_cores() {
+    let key_in =
+        |slot| (0..).map(|number: u32| number.to_string()).find(|key| key_slot(key.as_bytes()).index() == slot);
+    let [one, other] = [0, 1].map(|slot| key_in(slot).unwrap());
+    let mut node = TestNode::new(8, "cluster-enabled no");
+    let client = node.client(3);
+    node.expect(client, &format!("MULTI\nSET {one} 1\nSET {other} 2"), &["+OK", "+QUEUED", "+QUEUED"]);
+    node.call(client, "EXEC");
+    node.expect(client, &format!("INCR {one}\nINCR {other}"), &[":2", ":3"]);
+}
+
+#[test]
+fn the_port_of_a_core_0_without_slots_is_not_announced() {
+    let mut node = TestNode::new(8, "core-ports yes\ncore-port-base 20000");
+    let client = node.client(0);
+    let map = node.call(client, "CLUSTER SLOTS").to_string();
+    let announced = (20_000..20_008).map(|port| 64 * map.matches(&format!(":{port}")).count() as u64);
+    let slots = info(&mut node, client, "slots");
+    assert!(slots[0] == 0 && announced.eq(slots), "{map}");
+}
+
+#[test]
 fn auto_leaves_the_slots_spread_in_both_modes() {
     for mode in ["no", "yes"] {
         let mut node = TestNode::new(4, &format!("cluster-enabled {mode}\nactive-cores auto"));

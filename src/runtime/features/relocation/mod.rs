@@ -236,12 +236,12 @@ fn apply(host: &mut impl Host) {
     if let Some(transfers) = transfers {
         move_slots(host, number, transfers);
     }
-    if let Relocation { layout: Some(Layout { active_cores, slot_cores }), reason, .. } = relocation {
+    if let Relocation { layout: Some(layout @ Layout { active_cores, .. }), reason, .. } = relocation {
         let core = host.core_mut();
         (core.active_cores, core.active_cores_reason) = (active_cores, reason);
         if core.id == CoreId::FIRST {
             core.stats.active_cores_changes += 1;
-            tracing::info!("{active_cores} core(s) are active, {slot_cores} with slots: {reason}");
+            tracing::info!("{active_cores} core(s) are active, {} with slots: {reason}", layout.owning_cores().len());
         }
     }
     parking::send_away(host);

@@ -7,6 +7,8 @@ use super::{Driver, Feature, Host};
 use crate::base::clock::thread_cpu_ns;
 use crate::base::core_id::CoreId;
 use crate::config::ActiveCores;
+use crate::engine::client::Client;
+use crate::engine::core::Core;
 use crate::engine::relocation::clients::{self, Aim, ClientLoad};
 use crate::engine::relocation::load::{Rebalancing, SlotCosts};
 use crate::engine::relocation::scaling::{Context, CoreLoad, Scaler, Step};
@@ -99,8 +101,9 @@ impl Feature for ScalingDriver {
     }
 
     fn tick(host: &mut impl Host) {
+        collect_memory(host);
         if host.core().id != CoreId::FIRST {
-            return collect_memory(host);
+            return;
         }
         let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
         let is_wanted = core.config.slots_rebalance && core.cluster.enabled && !core.replication.role.is_replica();
@@ -133,12 +136,23 @@ fn state_mut(host: &mut impl Host) -> &mut ScalingDriver {
 /// A core that has given its slots away still owns the pages of their keys. It must release those that have become empty.
 fn collect_memory(host: &mut impl Host) {
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
-    let has_slots = core.id.index() < core.owners.cores_count();
+    let has_slots = core.layout().owning_cores().contains(&core.id.index());
     own.has_had_slots |= has_slots;
     if own.has_had_slots && !has_slots && now_ms >= own.collected_ms + COLLECT_EVERY_MS {
         own.collected_ms = now_ms;
         pages::collect();
     }
+}
+
+fn gets_clients(core: &Core) -> bool {
+    core.layout().client_cores(core.has_central_writes()).contains(&core.id.index())
+}
+
+/// Whether this core has clients that must go to another one, and can.
+fn has_stray_clients(host: &impl Host) -> bool {
+    let is_movable =
+        |(_, client): (usize, &Client)| host.connection(client.index).is_some_and(|own| can_move(client, own));
+    !gets_clients(host.core()) && host.core().clients.iter().any(is_movable)
 }
 
 /// Returns what this core has done since the last call.
@@ -166,12 +180,13 @@ fn measure(host: &mut impl Host) -> CoreLoad {
         None => cpu,
     };
     let busy = busy.min(1.0);
-    let (id, is_active) = (core.id, core.id.index() < core.active_cores);
+    let id = core.id;
+    let keeps_clients = gets_clients(core);
     let mut clients = Vec::new();
     for (_, client) in &mut core.clients {
         let total_bytes = client.traffic.received_bytes + client.traffic.sent_bytes;
         let bytes = total_bytes.saturating_sub(std::mem::replace(&mut client.traffic.measured_bytes, total_bytes));
-        if bytes > 0 || !is_active {
+        if bytes > 0 || !keeps_clients {
             clients.push(ClientLoad { client: client.caller(id).client, bytes, keys_core: client.affinity.core() });
         }
     }
@@ -201,7 +216,7 @@ fn end_period(host: &mut impl Host) -> bool {
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
     (own.asked_ms, own.setting) = (now_ms, core.config.active_cores);
     let (layout, cores_count) = (core.layout(), core.facts.cores_count);
-    if fixed == Some(layout) && layout.active_cores == cores_count {
+    if fixed == Some(layout) && layout.active_cores == cores_count && !has_stray_clients(host) {
         return false;
     }
     let is_asked = |core: &CoreId| core.index() < layout.active_cores || host.has_clients(*core);

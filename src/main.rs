@@ -133,8 +133,11 @@ fn main() -> ExitCode {
     }
     let discoverer = admin::Discoverer::new(&mut config);
     let companion = discoverer.map(|discoverer| Box::new(|| discoverer.run()) as runtime::Companion);
-    match runtime::start(config, users, tls, file, companion, leave_arguments)
-        .and_then(|()| invocation.repeat_if_requested())
+    let prepared = || {
+        leave_arguments();
+        runtime::process::log::start_writer();
+    };
+    match runtime::start(config, users, tls, file, companion, prepared).and_then(|()| invocation.repeat_if_requested())
     {
         Ok(()) => runtime::process::exit(0),
         Err(line) => {

@@ -177,6 +177,7 @@ pub fn write_pidfile(config: &Config) {
 
 /// Ends the process as one that has crashed. Its pidfile goes.
 pub fn abort() -> ! {
+    log::flush();
     remove_pidfile();
     std::process::abort()
 }
@@ -189,6 +190,7 @@ fn remove_pidfile() {
 
 /// Ends the process. Its pidfile goes.
 pub fn exit(status: u8) -> ! {
+    log::flush();
     remove_pidfile();
     std::process::exit(status.into())
 }

@@ -42,6 +42,7 @@ impl Invocation {
     pub fn repeat_if_requested(self) -> Result<(), String> {
         let Some(delay) = DELAY.get() else { return Ok(()) };
         std::thread::sleep(*delay);
+        super::log::flush();
         let Err(error) = self.execute();
         Err(format!("Can't restart: {error}"))
     }

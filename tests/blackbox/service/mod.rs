@@ -116,7 +116,7 @@ fn a_service_under_debians_unit_starts_saves_rotates_and_stops() {
         check(&mut client, &[("SET a 1", "+OK")]);
         fs::rename(&log, dir.join("redis-server.log.1")).expect("the log can be renamed");
         check(&mut client, &[("SAVE", "+OK")]);
-        assert!(fs::read_to_string(&log).expect("a new log").contains("DB saved on disk"));
+        assert!(holds_within(LIMIT, || fs::read_to_string(&log).is_ok_and(|new| new.contains("DB saved on disk"))));
         let stop = || kill(Pid::from_raw(node.0.id().cast_signed()), Signal::SIGTERM).expect("a signal");
         let snapshot = dir.join("dump.rdb");
         fs::rename(&snapshot, dir.join("kept"))

@@ -271,7 +271,15 @@ impl Server {
 
     /// What the server has written to stdout and stderr.
     pub fn log(&self) -> String {
+        holds_within(STOP_LIMIT, || !self.is_logging());
         String::from_utf8_lossy(&fs::read(self.dir.join("output.log")).unwrap_or_default()).into_owned()
+    }
+
+    /// Whether the thread that writes the log is awake. A core wakes it before the reply to the logged request leaves.
+    fn is_logging(&self) -> bool {
+        let tasks = self.child.iter().flat_map(|child| fs::read_dir(format!("/proc/{}/task", child.id()))).flatten();
+        let mut stats = tasks.filter_map(|task| fs::read_to_string(task.ok()?.path().join("stat")).ok());
+        stats.any(|stat| stat.contains("(log) R") || stat.contains("(log) D"))
     }
 
     pub fn signal(&self, signal: Signal) {

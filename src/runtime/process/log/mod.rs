@@ -5,28 +5,26 @@
 mod file;
 mod line;
 pub mod panic;
+mod queue;
 mod syslog;
 mod time;
 
 use std::fmt::{self, Write as _};
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError, RwLock};
+use std::sync::{OnceLock, PoisonError, RwLock};
 
 use tracing::field::Field;
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
-use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::writer::BoxMakeWriter;
-use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::{Context, Filter, SubscriberExt};
-use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::base::user_data;
 use crate::config::{Config, LogFormat, LogLevel, LogTimestampFormat};
 use file::LogFile;
 use line::{Line, OneLine, Severity};
+use queue::LineQueue;
 use syslog::Syslog;
 use time::Timestamp;
 
@@ -41,6 +39,7 @@ struct Settings {
 
 /// `None` until the log is opened.
 static SETTINGS: RwLock<Option<Settings>> = RwLock::new(None);
+static QUEUE: OnceLock<LineQueue<Box<dyn io::Write + Send>>> = OnceLock::new();
 static IS_REPLICA: AtomicBool = AtomicBool::new(false);
 
 /// Applies `loglevel`, `log-format`, `log-timestamp-format` and `hide-user-data-from-log` to all threads.
@@ -69,26 +68,37 @@ pub fn set_role(is_replica: bool) {
 pub fn open(config: &Config) -> Result<(), String> {
     configure(config);
     set_role(config.replicaof.is_some());
-    let writer = match config.logfile.as_str() {
-        "" => BoxMakeWriter::new(io::stdout),
+    let destination: Box<dyn io::Write + Send> = match config.logfile.as_str() {
+        "" => Box::new(io::stdout()),
         path => {
             let file = LogFile::open(path).map_err(|error| format!("Can't open the log file: {path}: {error}"))?;
-            BoxMakeWriter::new(Mutex::new(file))
+            Box::new(file)
         }
     };
-    let lines = tracing_subscriber::fmt::layer().event_format(Formatter).with_writer(writer);
+    QUEUE.get_or_init(|| LineQueue::new(destination, describe_gap));
     let syslog = config.syslog_enabled.then(|| Syslog::new(syslog::SOCKET, config));
     let unreachable = syslog.as_ref().and_then(|syslog| syslog.connect().err());
-    tracing_subscriber::registry().with(lines.and_then(syslog).with_filter(ByLevel)).init();
+    tracing_subscriber::registry().with(Lines.and_then(syslog).with_filter(ByLevel)).init();
     if let Some(error) = unreachable {
         tracing::warn!("syslog gets no messages until {} accepts them: {error}", syslog::SOCKET);
     }
     Ok(())
 }
 
+/// Lets a thread write the lines from now on. The process must have blocked its signals, and must not fork any more.
+pub fn start_writer() {
+    QUEUE.get().into_iter().for_each(LineQueue::start_writer);
+}
+
+/// Waits until all lines so far are written. Must be called before the process ends.
+pub fn flush() {
+    QUEUE.get().into_iter().for_each(LineQueue::flush);
+}
+
 /// Writes a fatal error to standard error. With `logfmt` and `json` it is a line of the log's format, because
 /// containers and systemd merge both streams.
 pub fn complain(message: &str) {
+    flush();
     let text = match settings() {
         // An error in the configuration has several lines.
         None => message.to_owned(),
@@ -145,17 +155,23 @@ impl<S> Filter<S> for ByLevel {
     }
 }
 
-/// Formats an event as `log-format` says.
-struct Formatter;
+/// A line with its end, as `log-format` says.
+fn format(severity: Severity, message: &str) -> String {
+    settings().map(|settings| format!("{}\n", line(settings, severity, message))).unwrap_or_default()
+}
 
-impl<S, N> FormatEvent<S, N> for Formatter
-where
-    S: Subscriber + for<'a> LookupSpan<'a>,
-    N: for<'a> FormatFields<'a> + 'static,
-{
-    fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let settings = settings().ok_or(fmt::Error)?;
-        writeln!(writer, "{}", line(settings, severity(event.metadata()), &message(event)))
+fn describe_gap(lines_count: u64) -> String {
+    format(Severity::Warning, &format!("{lines_count} lines were dropped here, because the log took them too slowly"))
+}
+
+/// Puts events into the queue.
+struct Lines;
+
+impl<S: Subscriber> Layer<S> for Lines {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        if let Some(queue) = QUEUE.get() {
+            queue.push(&format(severity(event.metadata()), &message(event)));
+        }
     }
 }
 

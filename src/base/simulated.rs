@@ -98,7 +98,7 @@ impl Drop for Environment {
 
 /// Whether the current thread runs a simulation.
 #[inline]
-pub(super) fn is_active() -> bool {
+pub fn is_active() -> bool {
     NOW_NS.get() != 0
 }
 

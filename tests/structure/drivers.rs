@@ -10,6 +10,7 @@ const ORDER: &[&str] = &[
     "host",
     "pace",
     "retired",
+    "disk",
     "tls",
     "tracking",
     "defragmentation",

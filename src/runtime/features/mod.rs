@@ -8,7 +8,7 @@
 //! A function that needs the node's state takes a [`FirstHost`] instead, which exists only on core 0.
 //!
 //! Drivers have an order, which `tests/structure/drivers.rs` states. A driver may call those below it. It reaches those
-//! above it only through `events`, and never sees another's state. `pace`, `replies` and `retired` serve all drivers.
+//! above it only through `events`, and never sees another's state. `disk`, `pace`, `replies` and `retired` serve all.
 //!
 //! A new feature needs a driver that implements [`Feature`], a line in the table at the end of this file, and a place
 //! in the order.
@@ -17,6 +17,7 @@ pub mod aof;
 pub mod bus;
 mod busy_script;
 mod defragmentation;
+mod disk;
 mod events;
 pub mod group;
 pub mod host;
@@ -348,6 +349,7 @@ macro_rules! features {
 // In the order in which they have their turn.
 features! {
     retired: retired::RetiredDriver,
+    disk: disk::DiskDriver,
     encryption: encryption::EncryptionDriver,
     certificates: certificates::CertificatesDriver,
     loading: loading::LoadingDriver,

@@ -155,6 +155,8 @@ pub struct Files {
     switched: Vec<VecDeque<Switch>>,
     /// For each flush that the cores go through: the base with what is left of the data.
     flushed_bases: VecDeque<Vec<u8>>,
+    /// The folder is being opened for a rewrite. True if that is to begin the files.
+    opening: Option<bool>,
     rewrite: Option<Rewrite>,
     rewrites_count: u64,
     /// The last relocation whose givers' changes are safe.
@@ -296,7 +298,7 @@ impl Files {
 
     /// Whether no core has a file, and the folder is closed.
     pub fn are_closed(&self) -> bool {
-        self.stage == Stage::Off && self.rewrite.is_none()
+        self.stage == Stage::Off && self.rewrite.is_none() && self.opening.is_none()
     }
 
     /// Whether the cores are done, and nothing is done with the folder.
@@ -312,7 +314,7 @@ impl Files {
 
     /// Whether a file is being made, or must be made.
     pub fn are_pending(&self) -> bool {
-        self.job.is_some() || self.switched.iter().any(|switches| !switches.is_empty())
+        self.job.is_some() || self.opening.is_some() || self.switched.iter().any(|switches| !switches.is_empty())
     }
 
     /// Whether a core that has taken slots waits for its file.

@@ -69,6 +69,10 @@ impl Files {
             return cx.books.schedule();
         }
         self.rewrites_count += 1;
+        if self.stage == Stage::Off {
+            self.opening = Some(cx.wants_records());
+            cx.books.has_folder = true;
+        }
         cx.actions.push(Action::OpenFolder(self.rewrites_count));
     }
 
@@ -76,6 +80,17 @@ impl Files {
     pub fn folder_opened<F>(&mut self, cx: &mut Context<'_, F>, opened: Result<(FolderFacts, RewritePlace), String>) {
         let is_off = self.stage == Stage::Off;
         let begins_files = is_off && cx.wants_records();
+        if let Some(was_to_begin_files) = self.opening.take() {
+            let is_unwanted = was_to_begin_files && !begins_files;
+            if is_unwanted || !self.may_rewrite(cx) {
+                cx.books.end_rewrite(None, cx.facts.now_s);
+                if !is_unwanted {
+                    cx.books.schedule();
+                }
+                return self.close_folder(cx);
+            }
+            cx.books.has_folder = opened.is_ok();
+        }
         if begins_files {
             cx.books.folder_reports(opened.as_ref().err().cloned());
             cx.actions.push(Action::PublishRefusal);

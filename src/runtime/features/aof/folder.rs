@@ -1,7 +1,7 @@
 //! A node's append-only files in their folder: locked while the node runs, their manifest replaced whole. Other nodes may have
 //! files of other names there.
 //!
-//! Called when the node starts and when files change, by core 0 or before there are cores. What it does is rare and waits for
+//! Called when the node starts and when files change, by a thread that is no core. What it does is rare and waits for
 //! the disk; bytes of commands never pass through here.
 
 use std::ffi::OsStr;

@@ -1,10 +1,8 @@
 //! The driver of core 0's `Files` (`persistence::aof`). It connects them with the folder, the snapshots and the
-//! recorders. A thread does each job on the folder.
+//! recorders. Every call on the folder is a job of `disk`.
 
 use std::path::PathBuf;
-use std::sync::mpsc::{Receiver, channel};
 
-use super::folder::remove;
 use super::marker::{Gap, Marker};
 use super::writer;
 use super::{Folder, clean_stop};
@@ -15,13 +13,17 @@ use crate::persistence::aof::files::{
 use crate::persistence::aof::orders::{AppendFile, FileReport, RecorderMessage, SwitchKind};
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
+use crate::runtime::features::disk::{self, Queue, Task};
 use crate::runtime::features::events::{Condition, NodeEvent, emit_on_first};
 use crate::runtime::features::snapshots::{self, Base, DueSnapshot, header};
 use crate::runtime::features::{Driver, Feature, FirstHost, Host, bus, retired};
-use crate::runtime::process::threads;
 
-/// What the thread sends back.
-type Done = (Folder, Result<Made, String>);
+/// The result of a job on the folder.
+enum Done {
+    /// For the rewrite with this number.
+    Opened(u64, Result<Folder, String>),
+    Worked(Folder, Result<Made, String>),
+}
 
 /// Core 0's state.
 #[derive(Default)]
@@ -29,9 +31,13 @@ pub struct ManagerDriver {
     files: Files,
     /// `None` while it is closed, or a thread has it.
     folder: Option<Folder>,
-    /// Of the folder that was open last.
-    marker: Option<Marker>,
-    job: Option<Receiver<Done>>,
+    /// Where the folder is that was open last.
+    path: PathBuf,
+    /// The marker has not been deleted since the folder was opened or marked.
+    may_be_marked: bool,
+    /// The last change of the marker, until it is on the disk.
+    marking: Option<Task<()>>,
+    job: Option<Task<Done>>,
     /// Snapshots that must be deleted as soon as nobody writes to them.
     needless: Vec<PathBuf>,
 }
@@ -61,7 +67,8 @@ impl Feature for ManagerDriver {
         let figures = host.core().append_figures;
         report(host, FileReport::Size { size_bytes: figures.size_bytes, base_bytes: figures.base_bytes });
         if retired::have_all_ended(host) {
-            delete_needless(state_mut(host));
+            let needless = std::mem::take(&mut state_mut(host).needless);
+            disk::remove(host, needless);
         }
         if !host.core().awaits_base() {
             writer::end_waits_for_base(host);
@@ -76,7 +83,8 @@ impl Feature for ManagerDriver {
     fn poll(host: &mut impl Host) -> bool {
         let Some(host) = &mut host.first() else { return false };
         clear_marker_if_complete(host);
-        let done = state_mut(host).job.as_ref().and_then(|job| job.try_recv().ok());
+        state_mut(host).marking.take_if(|task| task.poll().is_some());
+        let done = state(host).job.as_ref().and_then(Task::poll);
         let has_ended = done.map(|done| end_job(host, done)).is_some();
         let needs_attention = files(host).needs_attention(host.core().records_in_files());
         has_ended | (needs_attention && step(host, Files::attend))
@@ -115,9 +123,7 @@ fn files(host: &impl Host) -> &Files {
 
 /// The files of this folder lead to the data that were just loaded. Gives each core its file, in their order.
 pub fn start(host: &mut impl FirstHost, folder: Folder, files: Vec<AppendFile>) {
-    let facts = facts_of(&folder);
-    state_mut(host).folder = Some(folder);
-    state_mut(host).marker = Marker::of(&host.core().config);
+    let facts = adopt(host, folder);
     step(host, |machine, cx| machine.start(cx, facts));
     for (index, file) in files.into_iter().enumerate() {
         writer::tell(host, CoreId::new(index), RecorderMessage::Open(Box::new(file)));
@@ -202,9 +208,9 @@ pub fn are_pending(host: &impl Host) -> bool {
     files(host).are_pending()
 }
 
-/// Whether no core has a file, and the folder is closed.
+/// Whether no core has a file, and the folder is marked and closed.
 pub fn are_closed(host: &impl Host) -> bool {
-    files(host).are_closed()
+    files(host).are_closed() && state(host).marking.is_none()
 }
 
 pub fn is_naming_base(host: &impl Host) -> bool {
@@ -268,73 +274,86 @@ fn carry_out(host: &mut impl FirstHost, action: Action) {
 }
 
 fn open_for_rewrite(host: &mut impl FirstHost, number: u64) {
-    let folder = state_mut(host).folder.take().map_or_else(|| Folder::open(&host.core().config), Ok);
-    if !files(host).is_recording() {
-        // The folder may be new, and nothing is appended to its files yet.
-        state_mut(host).marker = Marker::of(&host.core().config);
-        mark_incomplete(host);
+    if let Some(folder) = open_folder(host) {
+        let opened = (facts_of(folder), place_of_rewrite(folder, number));
+        return step(host, |files, cx| files.folder_opened(cx, Ok(opened)));
     }
-    let opened = folder.map(|folder| {
-        let name = folder.temporary_name("rewriteaof", number);
-        let place = RewritePlace { folder: folder.path().to_owned(), name, first: folder.next_increment() };
-        (facts_of(state_mut(host).folder.insert(folder)), place)
-    });
-    step(host, |files, cx| files.folder_opened(cx, opened));
+    let config = host.core().config.clone();
+    let open = move || {
+        let folder = Folder::open(&config);
+        // The folder may be new, and nothing is appended to its files yet.
+        Marker::of(&config).iter_mut().for_each(|marker| marker.set(Gap::LastWrites));
+        Done::Opened(number, folder)
+    };
+    state_mut(host).job = Some(disk::run(host, Queue::Data, open));
 }
 
-fn mark_incomplete(host: &mut impl Host) {
-    state_mut(host).marker.iter_mut().for_each(|marker| marker.set(Gap::LastWrites));
+fn place_of_rewrite(folder: &Folder, number: u64) -> RewritePlace {
+    let name = folder.temporary_name("rewriteaof", number);
+    RewritePlace { folder: folder.path().to_owned(), name, first: folder.next_increment() }
+}
+
+/// Keeps a folder that has just been opened.
+fn adopt(host: &mut impl Host, folder: Folder) -> FolderFacts {
+    let (core, own) = host.split::<ManagerDriver>();
+    own.path = folder.path().to_owned();
+    own.may_be_marked = core.config.has_bus();
+    facts_of(own.folder.insert(folder))
+}
+
+fn mark_incomplete(host: &mut impl FirstHost) {
+    if !host.core().config.has_bus() {
+        return;
+    }
+    state_mut(host).may_be_marked = true;
+    change_marker(host, |marker| marker.set(Gap::LastWrites));
+    // After `CONFIG SET appendonly no`, the next turn answers writes that the files lack.
+    if !host.core().config.appendonly {
+        state_mut(host).marking.take().iter().for_each(Task::wait);
+    }
 }
 
 /// Deletes the marker once the files have all data of this node, and these are the data of its shard.
 #[inline]
 fn clear_marker_if_complete(host: &mut impl FirstHost) {
-    let is_marked = state(host).marker.as_ref().and_then(Marker::gap).is_some();
-    if is_marked && !host.core().disk.loading && files(host).are_on() && bus::has_data_of_shard(host) {
-        state_mut(host).marker.iter_mut().for_each(Marker::clear);
+    if state(host).may_be_marked && !host.core().disk.loading && files(host).are_on() && bus::has_data_of_shard(host) {
+        state_mut(host).may_be_marked = false;
+        change_marker(host, Marker::clear);
     }
 }
 
-fn begin_job(host: &mut impl Host, job: FolderJob) {
-    let folder = state_mut(host).folder.take().expect("a job begins when the folder is open and free");
-    let ((give, given), (report, done)) = (channel::<Folder>(), channel());
-    let (report_failure, waker) = (report.clone(), host.waker());
-    let started = threads::spawn("append-only", move || {
-        let Ok(mut folder) = given.recv() else { return };
+fn change_marker(host: &mut impl FirstHost, change: fn(&mut Marker)) {
+    let path = state(host).path.clone();
+    let file_name = host.core().config.appendfilename.clone();
+    state_mut(host).marking = Some(disk::run(host, Queue::Data, move || change(&mut Marker::read(path, &file_name))));
+}
+
+fn begin_job(host: &mut impl FirstHost, job: FolderJob) {
+    let mut folder = state_mut(host).folder.take().expect("a job begins when the folder is open and free");
+    let work = move || {
         let result = folder.work(&job).map(|files| Made { files, base_bytes: folder.base_bytes() });
-        let remains = folder.take_remains();
-        let _ = report.send((folder, result));
-        waker.wake();
-        // Cores wait for their files and for the folder, but not for this.
-        remove(remains);
-    });
-    // Without a thread the job fails like any other, and is tried again.
-    match started {
-        Ok(_) => _ = give.send(folder),
-        Err(error) => {
-            _ = report_failure.send((folder, Err(format!("Can't start a thread for the AOF files: {error}"))))
+        Done::Worked(folder, result)
+    };
+    state_mut(host).job = Some(disk::run(host, Queue::Data, work));
+}
+
+fn end_job(host: &mut impl FirstHost, done: Done) {
+    state_mut(host).job = None;
+    match done {
+        Done::Opened(number, folder) => {
+            let opened = folder.map(|folder| {
+                let place = place_of_rewrite(&folder, number);
+                (adopt(host, folder), place)
+            });
+            step(host, |files, cx| files.folder_opened(cx, opened));
+        }
+        Done::Worked(mut folder, result) => {
+            disk::remove(host, folder.take_remains());
+            let facts = facts_of(state_mut(host).folder.insert(folder));
+            step(host, |files, cx| files.job_ended(cx, facts, result));
         }
     }
-    state_mut(host).job = Some(done);
-}
-
-fn end_job(host: &mut impl FirstHost, (folder, result): Done) {
-    let facts = facts_of(&folder);
-    let own = state_mut(host);
-    (own.folder, own.job) = (Some(folder), None);
-    step(host, |files, cx| files.job_ended(cx, facts, result));
     emit_on_first(host, NodeEvent::FolderJobEnded);
-}
-
-/// A thread deletes them, because they may be large. Without a thread they stay until the next time.
-fn delete_needless(state: &mut ManagerDriver) {
-    if state.needless.is_empty() {
-        return;
-    }
-    let paths = state.needless.clone();
-    if threads::spawn("append-only", move || remove(paths)).is_ok() {
-        state.needless.clear();
-    }
 }
 
 fn facts_of(folder: &Folder) -> FolderFacts {

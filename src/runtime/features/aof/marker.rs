@@ -39,13 +39,18 @@ impl Marker {
     /// Reads the marker. `None` without a cluster or a failover group, where no replica can take over at a restart.
     pub fn of(config: &Config) -> Option<Marker> {
         let folder = std::path::absolute(&config.appenddirname).ok().filter(|_| config.has_bus())?;
-        let name = name_of(&config.appendfilename);
+        Some(Marker::read(folder, &config.appendfilename))
+    }
+
+    /// Reads the marker of the files in `folder` whose names begin with `file_name`.
+    pub fn read(folder: PathBuf, file_name: &str) -> Marker {
+        let name = name_of(file_name);
         let gap = match fs::read(folder.join(&name)) {
             Ok(text) if text == BLANK.as_bytes() => Some(Gap::Everything),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Ok(_) | Err(_) => Some(Gap::LastWrites),
         };
-        Some(Marker { folder, name, gap })
+        Marker { folder, name, gap }
     }
 
     /// `None` if the files are not marked.
@@ -70,9 +75,11 @@ impl Marker {
         }
     }
 
-    /// Deletes the file. A failure is logged.
+    /// Deletes the file, if there is one. A failure is logged.
     pub fn clear(&mut self) {
-        self.gap = None;
+        if self.gap.take().is_none() {
+            return;
+        }
         let path = self.folder.join(&self.name);
         if let Err(error) = fs::remove_file(&path).and_then(|()| folder::sync(&self.folder)) {
             tracing::warn!("Can't delete {}: {}", path.display(), folder::reason(&error));

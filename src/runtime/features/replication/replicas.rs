@@ -1,7 +1,6 @@
 //! This node's replicas: their PSYNC, and the threads that send them snapshots.
 
 use std::fs::File;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -245,12 +244,10 @@ pub fn on_cut(host: &mut impl FirstHost, delivery: Delivery, offset: u64) {
     }
 }
 
-/// Handles the end of a snapshot for replicas. A file is opened, to be sent to them.
+/// Handles the end of a snapshot for replicas. A file is kept open, to be sent to them.
 pub fn on_saved(host: &mut impl FirstHost, delivery: Delivery, mut is_saved: bool) {
     if is_saved && delivery == Delivery::File {
-        let path = Path::new(&host.core().config.dir).join(&host.core().config.dbfilename);
-        let warn = |error: &_| tracing::warn!("Can't open {} for the replicas: {error}", path.display());
-        let file = File::open(&path).inspect_err(warn).ok();
+        let file = snapshots::take_file(host);
         is_saved = file.is_some();
         state_mut(host).transfers.ready = file;
     }

@@ -1,6 +1,6 @@
 //! The file that a snapshot becomes: a thread of its own writes it, so that no core waits for the disk.
 //!
-//! Core 0 opens the temporary file, starts the writer with it, and hands over bytes in the order of the file. The writer keeps the
+//! Core 0 starts the writer, which creates the temporary file, and hands over bytes in the order of the file. The writer keeps the
 //! checksum, has the disk take what was written in steps (`rdb-save-incremental-fsync`), and in the end puts the file in the place
 //! of the old one, which stays as it is until then. It reports by a channel and wakes core 0.
 //!
@@ -66,6 +66,8 @@ pub enum Written {
     Bytes(CoreId, Uncounted),
     /// A replica has gone, or does not take what it is sent (streams only).
     Gone(u64),
+    /// The complete file, open for reading. `End` follows (files only).
+    File(File),
     /// The file is in its place, or cannot be: the line for the log.
     End(Result<(), String>),
 }
@@ -89,17 +91,29 @@ pub struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    /// Opens the temporary file and starts its writer.
+    /// Starts the writer.
     ///
     /// # Errors
     /// A line for the log.
     pub fn begin(settings: FileSettings, waker: Waker) -> Result<SnapshotFile, String> {
-        let writer = Writer::create(settings)?;
-        let (temporary, fate) = (writer.path.clone(), writer.fate.clone());
+        let temporary = settings.temporary();
+        let fate = Arc::<OnceLock<Fate>>::default();
+        let create = {
+            let (path, fate) = (temporary.clone(), fate.clone());
+            move || Writer::create(settings, path, fate)
+        };
         let ((jobs, jobs_taken), (report, reports)) = (channel(), channel());
         let started = threads::spawn("snapshot", move || {
             priority::lower();
-            writer.run(&jobs_taken, &report, &waker);
+            match create() {
+                Ok(writer) => writer.run(&jobs_taken, &report, &waker),
+                // Like a failed write, it is reported when the cut is complete and the first bytes have come.
+                Err(line) if jobs_taken.recv().is_ok() => {
+                    let _ = report.send(Written::End(Err(line)));
+                    waker.wake();
+                }
+                Err(_) => {}
+            }
             drop((jobs_taken, report, waker));
             allocator::figures()
         });
@@ -136,16 +150,15 @@ impl SnapshotFile {
 
     /// Removes the temporary file. From now on it cannot replace the old one, even if the writer is about to rename it.
     pub fn withdraw(&self) {
+        self.fate.get_or_init(|| Fate::GivenUp);
         let _ = fs::remove_file(&self.temporary);
     }
 
-    /// As [`SnapshotFile::give_up`], for the end of the process, which the writer would not see.
+    /// As [`SnapshotFile::give_up`], for the end of the process. Waits until the writer has removed the file.
     pub fn remove(self) {
-        let temporary = self.temporary.clone();
-        match self.give_up() {
-            Ok(_) => _ = fs::remove_file(temporary),
-            Err(file) => _ = file.thread.join(),
-        }
+        self.fate.get_or_init(|| Fate::GivenUp);
+        drop(self.jobs);
+        _ = self.thread.join();
     }
 
     /// The next report, if there is one.
@@ -161,7 +174,8 @@ impl SnapshotFile {
 /// A line for the log.
 pub fn replace_now(settings: FileSettings, bytes: &[u8]) -> Result<Option<Retired>, String> {
     let old = File::open(settings.folder.join(&settings.name)).ok();
-    let mut writer = Writer::create(settings)?;
+    let path = settings.temporary();
+    let mut writer = Writer::create(settings, path, Arc::default())?;
     let outcome = writer.append(bytes).and_then(|()| writer.put_in_place());
     outcome.inspect_err(|_| _ = fs::remove_file(&writer.path))?;
     let close = |old: File| {
@@ -196,9 +210,9 @@ struct Writer {
 
 impl Writer {
     /// Creates the temporary file. The error is a line for the log.
-    fn create(settings: FileSettings) -> Result<Writer, String> {
-        let path = settings.temporary();
-        let file = File::create(&path).map_err(|error| {
+    fn create(settings: FileSettings, path: PathBuf, fate: Arc<OnceLock<Fate>>) -> Result<Writer, String> {
+        let created = File::options().read(true).write(true).create(true).truncate(true).open(&path);
+        let file = created.map_err(|error| {
             format!(
                 "Failed opening the temp RDB file {} (in server root dir {}) for saving: {}",
                 file_name(&path),
@@ -206,7 +220,7 @@ impl Writer {
                 reason(&error)
             )
         })?;
-        Ok(Writer { file, path, settings, fate: Arc::default(), checksum: Checksum::new(), unsynced_bytes: 0 })
+        Ok(Writer { file, path, settings, fate, checksum: Checksum::new(), unsynced_bytes: 0 })
     }
 
     /// Works until the file is in its place, something fails, or nobody wants it any more.
@@ -227,8 +241,9 @@ impl Writer {
                 }
             }
         };
-        if outcome.is_err() {
-            let _ = fs::remove_file(&self.path);
+        match outcome {
+            Ok(()) => _ = reports.send(Written::File(self.file)),
+            Err(_) => _ = fs::remove_file(&self.path),
         }
         let _ = reports.send(Written::End(outcome));
         waker.wake();
@@ -305,6 +320,7 @@ mod tests {
         loop {
             match file.reports.recv().unwrap() {
                 Written::Bytes(_, more) => bytes += more.len(),
+                Written::File(_) => {}
                 Written::Gone(_) => panic!("a file has no replicas"),
                 Written::End(outcome) => return (bytes, outcome),
             }

@@ -19,12 +19,13 @@ pub mod stream;
 mod target;
 mod walk;
 
+use std::fs::File;
 use std::path::PathBuf;
 
 use super::events::{Condition, Event, NodeEvent, emit, emit_on_first};
 use super::host::{Clients, Pending};
 use super::replies::error_reply;
-use super::{Driver, Feature, FirstHost, Host, retired};
+use super::{Driver, Feature, FirstHost, Host, disk, retired};
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::core::Effect;
@@ -73,6 +74,8 @@ pub struct SnapshotsDriver {
     walk: CoreWalk,
     machine: Machine,
     target: Option<SnapshotTarget>,
+    /// The file that the snapshot under way has become.
+    saved: Option<File>,
     /// What the header of the snapshot under way must say.
     front: Front,
     /// Replies to BGSAVE, until its cut has begun.
@@ -312,6 +315,11 @@ pub fn remove_unfinished_file(host: &mut impl Host) {
     }
 }
 
+/// The file of the snapshot that has just been saved, for the handler of [`NodeEvent::SnapshotEnded`].
+pub fn take_file(host: &mut impl FirstHost) -> Option<File> {
+    state_mut(host).saved.take()
+}
+
 fn reported(host: &mut impl FirstHost, report: Written) {
     match report {
         Written::Bytes(core, buffer) => {
@@ -320,6 +328,7 @@ fn reported(host: &mut impl FirstHost, report: Written) {
             }
         }
         Written::Gone(client_id) => emit_on_first(host, NodeEvent::ReplicaLost(client_id)),
+        Written::File(file) => state_mut(host).saved = Some(file),
         Written::End(result) => {
             let writer = state_mut(host).target.take().map(SnapshotTarget::retire);
             retired::join_later(host, writer);
@@ -556,6 +565,7 @@ fn abandon(host: &mut impl FirstHost, number: u64) {
 /// Tells the feature that has asked for the snapshot, and the client that waits.
 fn ended(host: &mut impl FirstHost, purpose: SaveFor, outcome: Outcome, waiting: Option<Waiting>) {
     emit_on_first(host, NodeEvent::SnapshotEnded { purpose, outcome });
+    take_file(host).into_iter().for_each(|file| disk::discard(host, file));
     match purpose {
         // A reload and a shutdown go on by themselves.
         SaveFor::Reload if !Condition::ShuttingDown.holds(host) => return,

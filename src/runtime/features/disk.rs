@@ -1,0 +1,138 @@
+//! The threads that make file calls for the cores, so that no core waits for a disk.
+//!
+//! Core 0 has one thread for each [`Queue`], from the queue's first job on. It runs the jobs in their order. The node
+//! ends only when all jobs are done. If the system allows no more threads, core 0 runs a job itself.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
+use std::thread::JoinHandle;
+
+use super::{Driver, Feature, FirstHost, Host};
+use crate::base::core_id::CoreId;
+use crate::base::simulated;
+use crate::runtime::process::{allocator, threads};
+
+/// Kinds of jobs that must not wait for each other.
+#[derive(Clone, Copy)]
+pub enum Queue {
+    /// nodes.conf. Votes wait for it.
+    Cluster,
+    /// The names of data files, manifests and markers.
+    Data,
+    /// Closing and removing files. To free a large one can take seconds.
+    Cleanup,
+}
+
+/// By [`Queue`].
+const THREAD_NAMES: [&str; 3] = ["disk-cluster", "disk-data", "disk-cleanup"];
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// Core 0's state.
+#[derive(Default)]
+pub struct DiskDriver {
+    threads: [Option<DiskThread>; THREAD_NAMES.len()],
+}
+
+impl Feature for DiskDriver {
+    /// A job for [`Queue::Cleanup`].
+    type Message = Job;
+
+    fn receive(host: &mut impl Host, _: CoreId, job: Job) {
+        host.split::<Self>().1.push(Queue::Cleanup, job);
+    }
+
+    fn begin_tick(host: &mut impl Host) {
+        for thread in host.state::<Self>().threads.iter().flatten() {
+            allocator::count(thread.allocated_bytes.swap(0, Ordering::Relaxed));
+        }
+    }
+
+    fn after_stop(host: &mut impl Host) {
+        for DiskThread { jobs, handle, .. } in host.split::<Self>().1.threads.iter_mut().filter_map(Option::take) {
+            drop(jobs);
+            _ = handle.join();
+        }
+    }
+}
+
+impl DiskDriver {
+    fn push(&mut self, queue: Queue, job: Job) {
+        let thread = &mut self.threads[queue as usize];
+        // A simulation in one thread could not repeat its run beside a real one.
+        if thread.is_none() && !simulated::is_active() {
+            *thread = DiskThread::start(THREAD_NAMES[queue as usize]);
+        }
+        match thread {
+            Some(thread) => _ = thread.jobs.send(job),
+            None => job(),
+        }
+    }
+}
+
+struct DiskThread {
+    jobs: Sender<Job>,
+    /// What the thread has allocated, less what it has freed, since core 0 last took that over.
+    allocated_bytes: Arc<AtomicI64>,
+    handle: JoinHandle<()>,
+}
+
+impl DiskThread {
+    fn start(name: &str) -> Option<DiskThread> {
+        let (jobs, queued) = channel::<Job>();
+        let allocated_bytes = Arc::<AtomicI64>::default();
+        let balance = allocated_bytes.clone();
+        let handle = threads::spawn(name, move || {
+            while let (Ok(()), bytes) = allocator::measure(|| queued.recv().map(|job| job())) {
+                balance.fetch_add(bytes, Ordering::Relaxed);
+            }
+        });
+        Some(DiskThread { jobs, allocated_bytes, handle: handle.ok()? })
+    }
+}
+
+/// The result of a job, to be taken once. The job runs even if this is dropped.
+pub struct Task<T>(Receiver<T>);
+
+impl<T> Task<T> {
+    /// The result, if the job has ended.
+    pub fn poll(&self) -> Option<T> {
+        self.0.try_recv().ok()
+    }
+
+    /// Blocks the core until the job has ended. Only for an operator's command whose reply depends on it.
+    pub fn wait(&self) -> T {
+        self.0.recv().expect("a job returns, or its panic ends the process")
+    }
+}
+
+/// Runs `work` behind the earlier jobs of the queue, and wakes core 0 afterwards.
+pub fn run<T: Send + 'static>(
+    host: &mut impl FirstHost,
+    queue: Queue,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Task<T> {
+    let (sender, result) = sync_channel(1);
+    let waker = host.waker();
+    let job = move || {
+        _ = sender.send(work());
+        waker.wake();
+    };
+    host.split::<DiskDriver>().1.push(queue, Box::new(job));
+    Task(result)
+}
+
+/// Drops a value that has open files. The last close of a removed file frees its blocks.
+pub fn discard(host: &mut impl Host, value: impl Send + 'static) {
+    DiskDriver::send(host, CoreId::FIRST, Box::new(move || drop(value)));
+}
+
+/// Removes files whose names are never used again. Errors are ignored.
+pub fn remove(host: &mut impl Host, paths: Vec<PathBuf>) {
+    if !paths.is_empty() {
+        let job = move || paths.iter().for_each(|path| _ = std::fs::remove_file(path));
+        DiskDriver::send(host, CoreId::FIRST, Box::new(job));
+    }
+}

@@ -30,6 +30,8 @@ pub struct DebugSwitches {
     /// DEBUG SET-SKIP-CHECKSUM-VALIDATION: payloads and files are read even if their checksums are wrong. For tests
     /// only.
     pub skips_checksums: bool,
+    /// DEBUG has changed data, which the journal does not record.
+    pub has_changed_data: bool,
 }
 
 /// How much memory one core has, by the allocator and by what that cannot see.
@@ -97,7 +99,13 @@ pub struct Caching {
 
 impl Default for DebugSwitches {
     fn default() -> DebugSwitches {
-        DebugSwitches { allows_all_in_scripts: false, active_expire: true, paused_tick: false, skips_checksums: false }
+        DebugSwitches {
+            allows_all_in_scripts: false,
+            active_expire: true,
+            paused_tick: false,
+            skips_checksums: false,
+            has_changed_data: false,
+        }
     }
 }
 

@@ -15,6 +15,8 @@ pub struct History {
     pub id: HexId,
     /// `master_replid2`, and the last place up to which that history is this one, too.
     second: Option<(HexId, u64)>,
+    /// The node has restarted at the end of `second`, and no replica has learnt `id`.
+    is_unused: bool,
 }
 
 /// The place of loaded data in a history: `repl-id`, `repl-offset` and `repl-stream-db` of a snapshot or an offset file.
@@ -36,26 +38,37 @@ impl History {
 
     /// One that is somebody else's so far.
     pub fn with_id(id: HexId) -> History {
-        History { id, second: None }
+        History { id, second: None, is_unused: false }
     }
 
     /// The node goes on by itself from `place`: under a new id, and known under the old one up to here.
     pub fn shift(&mut self, place: u64, random: &mut Random) {
-        self.second = Some((self.id, place));
-        self.id = HexId::random(random);
+        self.follow(HexId::random(random), place);
     }
 
     /// The primary has changed its id at `place`, and what came before is the same.
     pub fn follow(&mut self, id: HexId, place: u64) {
         if id != self.id {
-            self.second = Some((self.id, place));
-            self.id = id;
+            *self = History { id, second: Some((self.id, place)), is_unused: false };
         }
     }
 
-    /// Remembers the history that a file tells of, up to its end.
-    pub fn remember(&mut self, id: HexId, place: u64) {
+    /// Remembers the history that a file tells of, up to its end. `has_stopped_there` is true if the node was shut down at
+    /// that place.
+    pub fn remember(&mut self, id: HexId, place: u64, has_stopped_there: bool) {
         self.second = Some((id, place));
+        self.is_unused = has_stopped_there;
+    }
+
+    /// A replica is about to learn the id.
+    pub fn note_use(&mut self) {
+        self.is_unused = false;
+    }
+
+    /// The id under which other nodes know the data at `place`. After a restart that is the old one, until the node has
+    /// written something or served a replica.
+    pub fn known_id(&self, place: u64) -> HexId {
+        self.second.filter(|(_, end)| self.is_unused && *end == place).map_or(self.id, |(id, _)| id)
     }
 
     /// A new id, and the old one is forgotten: what follows has nothing to do with what came before.

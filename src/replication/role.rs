@@ -4,6 +4,7 @@ use super::history::{History, HistoryFacts};
 use super::state::Replication;
 use super::upstream::Upstream;
 use crate::base::clock::MonotonicMillis;
+use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::config::Primary;
 
@@ -44,21 +45,27 @@ impl Replication {
         );
     }
 
+    /// The id and the place from which this node and others can go on together.
+    pub fn resumable_place(&self) -> (HexId, u64) {
+        let place = self.place_of_all();
+        (self.history.known_id(place), place)
+    }
+
     /// The node has loaded its files at the start, and they say this about their history.
     pub fn take_history_up(&mut self, facts: HistoryFacts, now: MonotonicMillis) {
         let (Some(id), Some(place)) = (facts.id, facts.place) else {
             return self.log.drop_kept();
         };
+        self.stream_db = facts.db.unwrap_or(0);
         if let Some(upstream) = &mut self.upstream {
             upstream.applied = place;
             self.log.restart_at(place);
             self.history = History::with_id(id);
-            self.stream_db = facts.db.unwrap_or(0);
         } else {
             // Replicas that have all of it can go on with what this node has recorded since it started.
             self.log.keep();
             self.log.put_behind(place);
-            self.history.remember(id, place);
+            self.history.remember(id, place, facts.append_only.is_some());
             self.replicas.none_since = Some(now);
         }
     }

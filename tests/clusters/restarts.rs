@@ -1,5 +1,7 @@
 //! A primary restarts before it is found failing. The copy with the newest data leads afterwards.
 
+mod resumptions;
+
 use std::time::Duration;
 
 use crate::cluster::script::{DURABLE, PATIENT, sleep_ms, with_cores};

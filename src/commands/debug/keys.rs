@@ -240,6 +240,7 @@ pub fn populate(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandEr
         .ok()
         .filter(|size| *size as u64 <= cx.core.config.proto_max_bulk_len)
         .ok_or(CommandError::StringTooLong)?;
+    cx.core.debug.has_changed_data = true;
     let prefix = args.get(3).unwrap_or(b"key");
     let db = cx.db();
     for index in 0..count {

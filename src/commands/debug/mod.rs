@@ -426,6 +426,7 @@ fn reload(cx: &mut Context<'_>, args: &Args<'_>, _: Vec<Part>) -> CommandResult 
             }
         }
     }
+    cx.core.debug.has_changed_data |= !order.saves;
     load_again(cx, order)
 }
 

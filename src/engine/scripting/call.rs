@@ -207,6 +207,7 @@ impl Run {
             }
         };
         let is_muted = replication == Replication { to_file: false, to_replicas: false };
+        core.scripting.has_muted_calls |= is_muted;
         let db = self.db(core);
         let call = Call { command, caller: Caller { db, resp: version, is_muted, ..self.caller }, slot, args };
         match command.spec().run {

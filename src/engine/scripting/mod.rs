@@ -59,6 +59,8 @@ pub struct Scripting {
     pub may_park: bool,
     /// That script is part of a transaction that has changed data.
     pub follows_writes: bool,
+    /// Some script has kept a call out of the journal (`redis.set_repl`).
+    pub has_muted_calls: bool,
     /// What the running script has published since it began or was resumed.
     pub published: Tally,
     /// The only slot that the last script has used, if it declared no keys. Its cost is added to that slot.

@@ -127,10 +127,13 @@ impl Following {
     /// Begins an attempt if it is time. No data must be loading, and the log must have everything that the cores have
     /// recorded as those of a primary.
     pub fn begin_if_due(&mut self, cx: &mut Context<'_>) {
-        let (place, id) = (cx.books.place_of_all(), cx.books.history.id);
+        let (id, place) = cx.books.resumable_place();
         let is_due = matches!(self.stage, Stage::Due(due_ms) if due_ms <= cx.now_ms());
         let Some(upstream) = cx.books.upstream.as_mut().filter(|_| is_due) else { return };
         self.stage = Stage::Attempting;
+        if id != cx.books.history.id {
+            cx.books.history = History::with_id(id);
+        }
         (upstream.link, upstream.transfer) = (LinkState::Connecting, Transfer::default());
         upstream.history.attempts += 1;
         upstream.history.total_attempts += 1;

@@ -71,6 +71,7 @@ impl Serving {
             return cx.actions.push(answer(&line));
         }
         tracing::info!("Replica {} asks for synchronization", replica.name());
+        cx.books.history.note_use();
         replica.is_old = *request == SyncRequest::Sync;
         cx.actions.push(Action::AdoptReplica(client));
         let Some(place) = place_to_continue(cx.books, &replica, request) else {

@@ -1,6 +1,6 @@
 //! The file that says at which replication offset the append-only files end: `appendonly.aof.offset`.
 //!
-//! A replica writes it when it shuts down, so that it can continue with a partial resynchronisation. It counts only
+//! A node writes it when it shuts down, so that a partial resynchronisation can follow. It counts only
 //! while every file of the manifest has the size and the time that it lists. So whatever is written later, by this node
 //! or by another server, makes it void, and nobody needs to delete it. Other servers do not read it.
 //!
@@ -25,7 +25,7 @@ use crate::replication::history::HistoryFacts;
 /// No more of the file is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Where a replica stands in its primary's stream.
+/// Where a node stands in the replication stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamOffset {
     pub id: HexId,
@@ -34,12 +34,31 @@ pub struct StreamOffset {
     pub db: u16,
 }
 
-/// Notes that the files, as they are now, lead to the data at this offset.
+/// An offset, and the state of the files at one moment. Two are equal only if no file has changed in between.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FilesEnd {
+    pub at: StreamOffset,
+    checksum: u64,
+}
+
+impl FilesEnd {
+    /// # Errors
+    /// A file cannot be examined.
+    pub fn of(folder: &Folder, at: StreamOffset) -> io::Result<FilesEnd> {
+        Ok(FilesEnd { at, checksum: checksum_of(&text_of(folder, at)?) })
+    }
+}
+
+/// Notes that the files lead to the data at the offset of `end`.
 ///
 /// # Errors
-/// A file cannot be examined, or the offset file cannot be written. What is left of it counts for nothing.
-pub fn write(folder: &Folder, at: StreamOffset) -> io::Result<()> {
-    let text = text_of(folder, at)?;
+/// A file has changed since `end` or cannot be examined, or the offset file cannot be written. What is left of it counts
+/// for nothing.
+pub fn write(folder: &Folder, end: FilesEnd) -> io::Result<()> {
+    let text = text_of(folder, end.at)?;
+    if checksum_of(&text) != end.checksum {
+        return Err(io::Error::other("the files have changed"));
+    }
     File::create(path_of(folder))?.write_all(text.as_bytes())
 }
 
@@ -86,7 +105,11 @@ fn text_of(folder: &Folder, StreamOffset { id, offset, db }: StreamOffset) -> io
         let modified_ns = file.modified()?.duration_since(UNIX_EPOCH).map_err(io::Error::other)?.as_nanos();
         text += &format!("file {} {} {modified_ns}\n", entry.name.escape_ascii(), file.len());
     }
+    Ok(format!("{text}crc64 {:016x}\n", checksum_of(&text)))
+}
+
+fn checksum_of(text: &str) -> u64 {
     let mut checksum = Checksum::new();
     checksum.update(text.as_bytes());
-    Ok(format!("{text}crc64 {:016x}\n", checksum.value()))
+    checksum.value()
 }

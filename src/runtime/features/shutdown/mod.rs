@@ -6,7 +6,7 @@
 //! `handover`  with FAILOVER: a replica takes over, and clients are redirected to it
 //! `Leaving`   keys that MIGRATE moves arrive, and replicas get everything, for `shutdown-timeout` at most
 //! `Ending`    with save points or SAVE: a snapshot, unless data are being loaded. Otherwise a running SAVE ends first
-//!             a replica with append-only files saves its replication offset (`last_offset`)
+//!             a node with append-only files saves its replication offset (`last_offset`)
 //!             then, when no core waits for an append-only file, every core stops after its turn
 //! ```
 //!
@@ -39,9 +39,13 @@ pub enum ShutdownMessage {
     /// The receiver sends `Redirected` if it has answered MOVED since it was last asked.
     CountRedirects,
     Redirected,
-    /// The receiver sends `JournalWritten` with this replication offset when its append-only file has its journal.
+    /// The receiver sends `JournalWritten` for the round with this number when its append-only file has its journal.
     WriteJournal(u64),
-    JournalWritten(u64),
+    JournalWritten {
+        round: u64,
+        /// The sender has recorded all its changes.
+        is_whole: bool,
+    },
     /// A client has sent DEBUG RESTART. It gets a reply only if the node does not end.
     Restart(ReplyTarget, ShutdownOptions),
 }
@@ -51,8 +55,9 @@ pub enum ShutdownMessage {
 pub struct ShutdownDriver {
     /// How many MOVED replies this core had sent when core 0 last asked.
     redirects_count: u64,
-    /// `WriteJournal` has come with this offset, and is not answered yet.
-    offset_to_write: Option<u64>,
+    /// `WriteJournal` has come for this round, and is not answered yet.
+    round_to_answer: Option<u64>,
+    rounds_count: u64,
     /// Some core has answered MOVED since the handover last looked.
     has_redirected: bool,
     leaving: Option<Leaving>,
@@ -93,10 +98,10 @@ impl Feature for ShutdownDriver {
             ShutdownMessage::CountRedirects => handover::report_redirects(host),
             ShutdownMessage::Restart(client, options) => host.on_first(|host| restart(host, client, options)),
             ShutdownMessage::Redirected => state_mut(host).has_redirected = true,
-            ShutdownMessage::WriteJournal(offset) => state_mut(host).offset_to_write = Some(offset),
-            ShutdownMessage::JournalWritten(offset) => {
+            ShutdownMessage::WriteJournal(round) => state_mut(host).round_to_answer = Some(round),
+            ShutdownMessage::JournalWritten { round, is_whole } => {
                 if let Some(Ending { last_offset: Some(last_offset), .. }) = &mut state_mut(host).ending {
-                    *last_offset = last_offset.written(offset);
+                    last_offset.written(round, is_whole);
                 }
             }
         }
@@ -104,8 +109,8 @@ impl Feature for ShutdownDriver {
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        if let Some(offset) = state(host).offset_to_write {
-            last_offset::report_if_written(host, offset);
+        if let Some(round) = state(host).round_to_answer {
+            last_offset::report_if_written(host, round);
         }
         let Some(host) = &mut host.first() else { return false };
         if state_mut(host).ending.is_some() {
@@ -117,6 +122,11 @@ impl Feature for ShutdownDriver {
             leave_if_replicas_follow(host);
         }
         false
+    }
+
+    #[inline]
+    fn needs_short_timer(host: &impl Host) -> bool {
+        state(host).round_to_answer.is_some()
     }
 
     fn on_signal(host: &mut impl Host, is_interrupt: bool) {

@@ -1,12 +1,14 @@
 //! A primary's stream: from bytes, however they are cut, to what is to be done for each command in them.
 //!
 //! A *unit* is a command, or all from MULTI to EXEC: it is applied whole or not at all, and the replica's place in the history only
-//! counts whole units. [`Stream`] copies what is received into its buffer, and gives the complete units out as a [`Group`] of
+//! counts whole units. [`Stream`] has what is received in its buffer, and gives the complete units out as a [`Group`] of
 //! items. Afterwards their bytes leave the buffer unchanged, for this node's own replicas and for the other cores.
 //!
 //! Owned by core 0, whose runtime hands in what was received and runs the items. No I/O, no core's data.
 
-use std::ops::Range;
+use std::ops::{Deref, Range};
+
+use bytes::BytesMut;
 
 use super::arguments::is_word;
 use super::flush;
@@ -17,7 +19,8 @@ use crate::base::hex::HexId;
 use crate::base::slot::Slot;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::persistence::aof::format::{CommandReader, Step};
-use crate::replication::log::{BLOCK_BYTES, Block, Piece};
+use crate::replication::chunks::ChunkBuffer;
+use crate::replication::log::Piece;
 use crate::resp::{Args, Span};
 
 /// A group ends with the unit that brings it to so many items for core 0, whose keys are prefetched together.
@@ -84,8 +87,8 @@ struct Position {
 
 /// Where the replica stands in its primary's stream.
 #[derive(Default)]
-pub struct Stream {
-    buffer: Vec<u8>,
+pub struct Stream<B = ChunkBuffer> {
+    buffer: B,
     reader: CommandReader,
     /// The end of the groups that have been passed.
     passed: Position,
@@ -108,8 +111,47 @@ pub struct Stream {
 impl Stream {
     /// A stream that goes on with this database selected.
     pub fn new(db: u16) -> Stream {
+        Stream::over(ChunkBuffer::default(), db)
+    }
+
+    /// How many more bytes fill the buffer's chunk.
+    pub fn room_bytes(&self) -> usize {
+        self.buffer.room_bytes()
+    }
+
+    /// Appends a copy of received bytes.
+    pub fn receive(&mut self, bytes: &[u8]) {
+        self.buffer.extend(bytes);
+    }
+
+    /// See [`ChunkBuffer::lend_room`].
+    pub fn lend_room(&mut self, wanted_bytes: usize) -> BytesMut {
+        self.buffer.lend_room(wanted_bytes)
+    }
+
+    /// Appends the bytes that were received into the lent room.
+    pub fn return_room(&mut self, room: BytesMut) {
+        self.buffer.return_room(room);
+    }
+
+    /// Removes the bytes of the passed groups from the buffer, and gives them to `take`, unless there are none. The
+    /// `start` of their items is an index into them. They are always a block if `needs_block` is true.
+    pub fn take_passed(&mut self, needs_block: bool, take: impl FnOnce(Piece<'_>)) {
+        let length = self.passed.at;
+        if length == 0 {
+            return;
+        }
+        self.buffer.take_front(length, needs_block, take);
+        [&mut self.passed, &mut self.whole, &mut self.next].into_iter().for_each(|position| position.at -= length);
+        self.items.iter_mut().for_each(|item| item.start -= length);
+    }
+}
+
+impl<B: Deref<Target = [u8]> + Default> Stream<B> {
+    /// A stream that begins with the bytes of `buffer`, and with this database selected.
+    pub fn over(buffer: B, db: u16) -> Self {
         let start = Position { at: 0, db };
-        Stream { passed: start, whole: start, next: start, ..Stream::default() }
+        Stream { buffer, passed: start, whole: start, next: start, ..Stream::default() }
     }
 
     /// The database that is selected behind the groups that have been passed.
@@ -120,19 +162,6 @@ impl Stream {
     /// The bytes in the buffer that no passed group has.
     pub fn pending_bytes(&self) -> usize {
         self.buffer.len() - self.passed.at
-    }
-
-    /// How many more bytes fill the buffer. With more than that, it grows.
-    pub fn room_bytes(&self) -> usize {
-        self.buffer.capacity().max(BLOCK_BYTES) - self.buffer.len()
-    }
-
-    /// Appends received bytes to the buffer.
-    pub fn receive(&mut self, bytes: &[u8]) {
-        if self.buffer.capacity() == 0 {
-            self.buffer.reserve_exact(BLOCK_BYTES);
-        }
-        self.buffer.extend_from_slice(bytes);
     }
 
     /// Reads complete units until there are enough for a group. The last group must have been passed.
@@ -235,35 +264,6 @@ impl Stream {
     pub fn rewind(&mut self) {
         let (buffer, passed) = (std::mem::take(&mut self.buffer), self.passed);
         *self = Stream { buffer, passed, whole: passed, next: passed, ..Stream::default() };
-    }
-
-    /// Removes the bytes of the passed groups from the buffer, and gives them to `take`, unless there are none. The
-    /// `start` of their items is an index into them. They are a block if `needs_block` is true, or if the buffer itself
-    /// can become one without much waste.
-    pub fn take_passed(&mut self, needs_block: bool, take: impl FnOnce(Piece<'_>)) {
-        let (length, capacity) = (self.passed.at, self.buffer.capacity());
-        if length == 0 {
-            return;
-        }
-        let has_grown = capacity > BLOCK_BYTES;
-        if length >= capacity / 4 * 3 && (needs_block || !has_grown) {
-            let mut full = std::mem::take(&mut self.buffer);
-            self.receive(&full[length..]);
-            full.truncate(length);
-            take(Block::from(full).into());
-        } else {
-            let bytes = &self.buffer[..length];
-            take(if needs_block { Block::from(bytes.to_vec()).into() } else { bytes.into() });
-            // A buffer that has grown is kept only while large units keep coming.
-            if has_grown && (self.buffer.len() == length || self.buffer.len() < capacity / 4) {
-                let large = std::mem::take(&mut self.buffer);
-                self.receive(&large[length..]);
-            } else {
-                self.buffer.drain(..length);
-            }
-        }
-        [&mut self.passed, &mut self.whole, &mut self.next].into_iter().for_each(|position| position.at -= length);
-        self.items.iter_mut().for_each(|item| item.start -= length);
     }
 
     /// Adds the command that the reader has found. Returns false if it is for another core.
@@ -374,6 +374,7 @@ mod tests {
     use super::*;
     use crate::base::random::Random;
     use crate::cluster::view::SlotOwners;
+    use crate::replication::chunks::CHUNK_BYTES;
     use crate::resp::{ArgsBuf, write_request};
 
     fn routes() -> Routes {
@@ -496,26 +497,11 @@ mod tests {
     }
 
     #[test]
-    fn a_full_buffer_becomes_a_block_without_a_copy() {
-        let command = bytes_of(&["SET key value"]);
-        let mut stream = Stream::new(0);
-        stream.receive(&command.repeat(BLOCK_BYTES)[..stream.room_bytes()]);
-        let address = stream.buffer.as_ptr();
-        while !stream.read(&routes()).unwrap().is_last {
-            stream.pass();
-        }
-        stream.pass();
-        let mut taken = None;
-        stream.take_passed(false, |piece| taken = Some((matches!(piece, Piece::Shared(_)), piece.as_ptr())));
-        assert_eq!((taken, stream.pending_bytes()), (Some((true, address)), BLOCK_BYTES % command.len()));
-    }
-
-    #[test]
     fn the_buffer_shrinks_after_a_large_command() {
-        let large = format!("SET a {}", "v".repeat(20 * BLOCK_BYTES));
+        let large = format!("SET a {}", "v".repeat(5 * CHUNK_BYTES));
         let bytes = bytes_of(&[&large, "SET b 1"]);
         let (said, whole, stream) = read(&bytes, |left| left.min(16 << 10));
-        assert_eq!((said.len(), whole, stream.buffer.capacity()), (2, bytes.len(), BLOCK_BYTES));
+        assert_eq!((said.len(), whole, stream.room_bytes()), (2, bytes.len(), CHUNK_BYTES));
     }
 
     #[test]

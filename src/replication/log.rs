@@ -59,6 +59,13 @@ impl From<Vec<u8>> for Block {
     }
 }
 
+/// A part of a larger allocation, whose other parts are kept about as long.
+impl From<Bytes> for Block {
+    fn from(bytes: Bytes) -> Block {
+        Block { memory_bytes: bytes.len(), bytes }
+    }
+}
+
 impl Deref for Block {
     type Target = [u8];
 

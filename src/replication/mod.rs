@@ -11,6 +11,7 @@
 //!
 //! `commands::replication` has the commands. `runtime::features::replication` serves the connections.
 
+pub mod chunks;
 pub mod failover;
 pub mod figures;
 pub mod handshake;

@@ -1,5 +1,7 @@
 //! From received bytes to requests: parsing in place, reading ahead, and the end of a client's input.
 
+use bytes::BytesMut;
+
 use super::CoreServer;
 use super::message::Departure;
 use super::waits::Until;
@@ -43,6 +45,23 @@ impl CoreServer {
         let Some(client) = self.count_input(index, length) else { return };
         if self.core.clients[index as usize].closing.is_none() {
             self.end_run(client, length);
+        }
+    }
+
+    /// Returns the memory for the next receive of the link to the primary. `None` for other connections, and with TLS.
+    pub fn lend_room(&mut self, index: u32, wanted_bytes: usize) -> Option<BytesMut> {
+        self.core.clients.get(index as usize).filter(|client| client.is_upstream && !client.is_tls)?;
+        replication::stream::lend_room(self, index, wanted_bytes)
+    }
+
+    /// Takes that memory back, with the bytes that the backend has written to it.
+    pub fn received_in_room(&mut self, index: u32, room: BytesMut) {
+        if !room.is_empty() {
+            self.count_input(index, room.len());
+            self.core.stats.replication_received_bytes += room.len() as u64;
+        }
+        if self.core.clients[index as usize].closing.is_none() {
+            replication::stream::input_in_place(self, index, room);
         }
     }
 

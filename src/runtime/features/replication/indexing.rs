@@ -15,18 +15,23 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use bytes::BytesMut;
+
 use super::lists::{List, Lists};
 use crate::base::core_id::CoreId;
 use crate::engine::arguments::is_word;
 use crate::engine::primary_stream::{Action, Item, Stream};
 use crate::engine::replay::{Destination, Routes};
 use crate::persistence::aof::format::{CommandReader, Step};
+use crate::replication::chunks::ChunkBuffer;
 use crate::replication::log::Block;
 use crate::runtime::process::allocator::{counted, counted_list};
 
 /// With fewer cores that have slots, parsing is not what limits a replica.
 pub(super) const CORES_MIN: usize = 4;
 const BLOCK_BYTES: usize = 128 << 10;
+/// A shorter block gets no index.
+pub(super) const INDEXED_BYTES_MIN: usize = 32 << 10;
 /// With so many queued blocks, core 0 stops receiving until half of them have left. To parse them itself would take the time
 /// in which it could hand on what the other cores have finished.
 const BLOCKS_MAX: usize = 32;
@@ -87,8 +92,7 @@ fn guess_beginning(block: &[u8]) -> Option<usize> {
 }
 
 fn index(block: &[u8], begin: usize, db: u16, routes: &Routes) -> Index {
-    let (mut stream, mut lists) = (Stream::new(db), Lists::default());
-    stream.receive(&block[begin..]);
+    let (mut stream, mut lists) = (Stream::over(&block[begin..], db), Lists::default());
     let owner = |item: &Item| match item.action {
         Action::Data(Destination::Core { command, core, .. }) => Some((core, command)),
         _ => None,
@@ -126,7 +130,7 @@ pub(super) struct Queue {
     /// The number of the first block.
     first_number: u64,
     /// What follows the blocks, and whether more of it is likely to come at once.
-    rest: Vec<u8>,
+    rest: ChunkBuffer,
     expects_more: bool,
     skipped_count: usize,
 }
@@ -157,20 +161,39 @@ impl Queue {
         self.blocks.front().map_or(!self.rest.is_empty(), |first| first.awaited_until_ms.is_none())
     }
 
-    /// Takes the beginning of `chunk`, and removes that from it. If that fills a block that is worth an index, returns its
-    /// job, and which of the first `cores_count` cores should do it.
+    /// Takes the beginning of `chunk`, and removes that from it. If that fills a block, does as [`Queue::cut_block`].
     pub fn push(&mut self, chunk: &mut &[u8], db: u16, cores_count: usize, now_ms: u64) -> Option<(CoreId, Job)> {
-        let (now, later) = chunk.split_at(chunk.len().min(BLOCK_BYTES - self.rest.len()));
-        self.rest.reserve_exact(BLOCK_BYTES - self.rest.len());
-        self.rest.extend_from_slice(now);
+        let room_bytes = Some(self.rest.room_bytes()).filter(|bytes| *bytes > 0).unwrap_or(BLOCK_BYTES);
+        let missing_bytes = room_bytes.min(BLOCK_BYTES.saturating_sub(self.rest.len()));
+        let (now, later) = chunk.split_at(chunk.len().min(missing_bytes));
+        self.rest.extend(now);
         *chunk = later;
-        if self.rest.len() < BLOCK_BYTES {
-            return None;
-        }
-        let (block, number) =
-            (Block::from(std::mem::take(&mut self.rest)), self.first_number + self.blocks.len() as u64);
+        (now.len() == missing_bytes).then(|| self.cut_block(db, cores_count, now_ms))?
+    }
+
+    /// See [`ChunkBuffer::lend_room`].
+    pub fn lend_room(&mut self, wanted_bytes: usize) -> BytesMut {
+        self.rest.lend_room(wanted_bytes)
+    }
+
+    /// Appends the bytes that were received into the lent room.
+    pub fn return_room(&mut self, room: BytesMut) {
+        self.rest.return_room(room);
+    }
+
+    /// Whether enough bytes for an index follow the blocks.
+    pub fn can_cut_block(&self) -> bool {
+        self.rest.len() >= INDEXED_BYTES_MIN
+    }
+
+    /// Makes a block of the next bytes. If it is worth an index, returns its job, and which of the first `cores_count` cores
+    /// should do it.
+    pub fn cut_block(&mut self, db: u16, cores_count: usize, now_ms: u64) -> Option<(CoreId, Job)> {
+        let takes_all = self.rest.len() < BLOCK_BYTES + INDEXED_BYTES_MIN;
+        let block = self.rest.split_block(if takes_all { self.rest.len() } else { BLOCK_BYTES });
+        let number = self.first_number + self.blocks.len() as u64;
         self.skipped_count = self.skipped_count.saturating_sub(1);
-        let is_awaited = self.skipped_count == 0 && cores_count > 1;
+        let is_awaited = self.skipped_count == 0 && cores_count > 1 && block.len() >= INDEXED_BYTES_MIN;
         self.blocks.push_back(Queued {
             block: block.clone(),
             awaited_until_ms: is_awaited.then_some(now_ms + PATIENCE_MS),
@@ -191,7 +214,7 @@ impl Queue {
         if let Some(queued) =
             place.and_then(|place| self.blocks.get_mut(place)).filter(|queued| queued.awaited_until_ms.is_some())
         {
-            if index.as_ref().is_none_or(|index| index.range.len() < BLOCK_BYTES / 2) {
+            if index.as_ref().is_none_or(|index| index.range.len() < queued.block.len() / 2) {
                 self.skipped_count = SKIPPED_BLOCKS_COUNT;
             }
             (queued.awaited_until_ms, queued.index) = (None, index);
@@ -203,6 +226,11 @@ impl Queue {
         self.blocks.iter_mut().for_each(|queued| _ = queued.awaited_until_ms.take_if(|until_ms| *until_ms <= now_ms));
     }
 
+    /// Drops all bytes, and their memory.
+    pub fn clear(&mut self) {
+        *self = Queue { first_number: self.first_number + self.blocks.len() as u64, ..Queue::default() };
+    }
+
     /// Drops all indexes, because slots have other owners now.
     pub fn forget_indexes(&mut self) {
         self.blocks.iter_mut().for_each(|queued| (queued.awaited_until_ms, queued.index) = (None, None));
@@ -212,7 +240,7 @@ impl Queue {
     pub fn pop(&mut self, may_wait: bool) -> Option<(Block, Option<Index>)> {
         let Some(first) = self.blocks.front() else {
             let is_due = !(self.rest.is_empty() || may_wait && self.expects_more);
-            return is_due.then(|| (std::mem::take(&mut self.rest).into(), None));
+            return is_due.then(|| (self.rest.split_block(self.rest.len()), None));
         };
         if may_wait && first.awaited_until_ms.is_some() {
             return None;

@@ -4,9 +4,13 @@
 //! argument ends the stream, and its rest is received in place. A stream would also take most of the next long argument
 //! before the core has seen its length, so the next few receives take one buffer each.
 //!
+//! The link to a primary always receives in place, into room that replication lends.
+//!
 //! A connection has at most one receive under way, and each kind is `Operation::Receive`. With TLS none is in place.
 
 use std::mem::ManuallyDrop;
+
+use bytes::BytesMut;
 
 use super::Connection;
 use crate::runtime::io::backend::{Backend, RECEIVE_BUFFER_BYTES};
@@ -25,9 +29,15 @@ pub(super) struct ReceiveState {
     /// A send has failed, so all receives are single ones. A stream stops at an empty socket until the next event, and
     /// misses a reset that came together with the last bytes.
     is_broken: bool,
-    /// The buffer of the parser's large argument, while the kernel may write to it. If a core stops meanwhile, the
-    /// buffer is never freed.
-    in_place: Option<ManuallyDrop<Vec<u8>>>,
+    /// If a core stops while the kernel may write to this, it is never freed.
+    in_place: Option<ManuallyDrop<Target>>,
+}
+
+/// The buffer to which a receive in place appends.
+enum Target {
+    /// That of the parser's large argument.
+    Argument(Vec<u8>),
+    Room(BytesMut),
 }
 
 impl Connection {
@@ -42,15 +52,31 @@ impl Connection {
             let Some((buffer, room_bytes)) = self.input.lend_large(RECEIVE_BUFFER_BYTES) else {
                 return backend.receive_once(index, socket);
             };
-            let room = self.receive.in_place.insert(ManuallyDrop::new(buffer)).spare_capacity_mut();
-            // SAFETY: only `end_receive` touches or frees `in_place`, and it is called after the completion.
-            unsafe { backend.receive_into(index, socket, &mut room[..room_bytes.min(budgets.grant_in_place())]) };
+            self.receive_into(backend, index, Target::Argument(buffer), room_bytes.min(budgets.grant_in_place()));
         } else if self.receive.singles_count > 0 || self.receive.is_broken {
             self.receive.singles_count = self.receive.singles_count.saturating_sub(1);
             backend.receive_once(index, socket);
         } else {
             backend.receive(index, socket);
         }
+    }
+
+    /// Starts a receive that appends 1 to `max_bytes` to `room`, within its capacity. None may be under way.
+    pub fn start_receive_in_room(&mut self, backend: &mut impl Backend, index: u32, room: BytesMut, max_bytes: usize) {
+        assert!(!self.receiving, "a connection has one receive at a time");
+        self.receiving = true;
+        self.receive_into(backend, index, Target::Room(room), max_bytes);
+    }
+
+    fn receive_into(&mut self, backend: &mut impl Backend, index: u32, target: Target, max_bytes: usize) {
+        let socket = self.descriptor();
+        let spare = match &mut **self.receive.in_place.insert(ManuallyDrop::new(target)) {
+            Target::Argument(buffer) => buffer.spare_capacity_mut(),
+            Target::Room(room) => room.spare_capacity_mut(),
+        };
+        let length = spare.len().min(max_bytes);
+        // SAFETY: only `end_receive` touches or frees `in_place`, and it is called after the completion.
+        unsafe { backend.receive_into(index, socket, &mut spare[..length]) };
     }
 
     /// Returns true, once per stream, if the stream must be cancelled because a long argument has begun.
@@ -67,19 +93,30 @@ impl Connection {
         !std::mem::replace(&mut self.receive.is_broken, true) && self.receiving
     }
 
-    /// Handles the last completion of a receive. Returns the number of bytes that it has received in place.
+    /// Handles the last completion of a receive. Returns the number of bytes that it has added to a large argument, and the
+    /// room if it had one.
     ///
     /// # Safety
     /// `result` must be the result of that completion.
-    pub unsafe fn end_receive(&mut self, result: i32) -> usize {
+    pub unsafe fn end_receive(&mut self, result: i32) -> (usize, Option<BytesMut>) {
         self.receiving = false;
-        let Some(mut buffer) = self.receive.in_place.take().map(ManuallyDrop::into_inner) else { return 0 };
         let count = usize::try_from(result).unwrap_or(0);
-        assert!(count <= buffer.capacity() - buffer.len());
-        // SAFETY: the backend has written `count` bytes to the beginning of the spare capacity.
-        unsafe { buffer.set_len(buffer.len() + count) };
-        self.input.parser.return_large(buffer);
-        count
+        match self.receive.in_place.take().map(ManuallyDrop::into_inner) {
+            None => (0, None),
+            Some(Target::Argument(mut buffer)) => {
+                assert!(count <= buffer.capacity() - buffer.len());
+                // SAFETY: the backend has written `count` bytes to the beginning of the spare capacity.
+                unsafe { buffer.set_len(buffer.len() + count) };
+                self.input.parser.return_large(buffer);
+                (count, None)
+            }
+            Some(Target::Room(mut room)) => {
+                assert!(count <= room.capacity() - room.len());
+                // SAFETY: as above.
+                unsafe { room.set_len(room.len() + count) };
+                (0, Some(room))
+            }
+        }
     }
 
     fn has_long_argument(&self) -> bool {

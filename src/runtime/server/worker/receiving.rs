@@ -40,7 +40,8 @@ impl<B: Backend> Worker<B> {
         let is_free = self.stream_share.has_time() && !self.read_budgets.is_behind(index);
         let begun_ns = self.server.core.nanos.now_ns();
         self.receive(index, completion, if is_free { 1 } else { completion.result.unsigned_abs() });
-        self.stream_share.spend(self.server.core.nanos.now_ns().saturating_sub(begun_ns));
+        self.stream_share
+            .spend(self.server.core.nanos.now_ns().saturating_sub(begun_ns), completion.result.unsigned_abs());
     }
 
     /// Runs the requests in received bytes, and handles the end of a receive.
@@ -60,11 +61,16 @@ impl<B: Backend> Worker<B> {
         }
         let Some(connection) = self.server.connections.get_mut(index) else { return };
         // SAFETY: this is the last completion of the connection's receive.
-        let in_place_bytes = unsafe { connection.end_receive(completion.result) };
+        let (in_place_bytes, room) = unsafe { connection.end_receive(completion.result) };
         if in_place_bytes > 0 {
             self.server.received_in_place(index, in_place_bytes);
         }
+        let needs_buffers = room.is_none();
+        if let Some(room) = room {
+            self.server.received_in_room(index, room);
+        }
         match -completion.result {
+            ..0 if !needs_buffers => self.resume_receiving(index),
             libc::ENOBUFS if self.read_budgets.has_received(index) => self.starved.add(index),
             libc::ENOBUFS => self.starved.add_refused(index),
             // The core had stopped receiving from this client.
@@ -102,9 +108,19 @@ impl<B: Backend> Worker<B> {
     fn resume_receiving(&mut self, index: u32) {
         if self.server.connections.may_receive(&self.server.core, index)
             && !features::pauses_receiving(&self.server, index)
-            && let Some(connection) = self.server.connections.get_mut(index).filter(|c| !c.is_shut && !c.receiving)
+            && self.server.connections.get(index).is_some_and(|c| !c.is_shut && !c.receiving)
         {
-            connection.start_receive(&mut self.backend, index, &mut self.read_budgets);
+            self.start_receive(index);
+        }
+    }
+
+    fn start_receive(&mut self, index: u32) {
+        let max_bytes = self.stream_share.receive_bytes();
+        let room = self.server.lend_room(index, max_bytes);
+        let connection = self.server.connections.at(index);
+        match room {
+            Some(room) => connection.start_receive_in_room(&mut self.backend, index, room, max_bytes),
+            None => connection.start_receive(&mut self.backend, index, &mut self.read_budgets),
         }
     }
 
@@ -114,7 +130,9 @@ impl<B: Backend> Worker<B> {
             self.backend.cancel(Operation::PeerEnded(index));
         }
         while let Some((index, descriptor)) = self.server.connections.added.pop() {
-            self.backend.receive(index, descriptor);
+            // It has counted as receiving so far, which has kept it from being removed.
+            self.server.connections.at(index).receiving = false;
+            self.start_receive(index);
             if self.server.core.clients.get(index as usize).is_some_and(Client::is_on_unix_socket) {
                 self.backend.await_end(index, descriptor);
             }

@@ -14,6 +14,7 @@ use crate::engine::primary_stream::{Action, Item, Stream};
 use crate::engine::replay::Destination;
 use crate::engine::table::table;
 use crate::engine::{flush, monitor};
+use crate::replication::chunks::divide_for_log;
 use crate::replication::log::{Block, Piece};
 use crate::replication::upstream::Halt;
 use crate::resp::{Args, ReplyBuffer, write_request};
@@ -226,7 +227,7 @@ pub(super) fn hand_on(host: &mut impl FirstHost, client: ClientRef, piece: Piece
         send_batches(host, client, block, begin, lists);
     }
     let books = &mut host.node_mut().replication;
-    books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), piece);
+    divide_for_log(piece, |part| books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), part));
 }
 
 fn send_batches(host: &mut impl Host, client: ClientRef, block: &Block, begin: u64, lists: Vec<List>) {

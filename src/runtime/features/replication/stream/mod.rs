@@ -1,5 +1,6 @@
 //! The primary's stream on its way to the cores (core 0).
 //!
+//! Without TLS it is received in place, once a turn (`replication::chunks`).
 //! `engine::primary_stream` finds the units in it. The bytes then become a block, which the log refers to. Each core gets
 //! one batch that says where its commands begin in the block. All apply them at one place in the order, and send them back.
 //! Core 0 runs its commands at once if it has all keys, or if the cores stand at the barrier. Under load, other cores do most
@@ -17,6 +18,8 @@ pub use aside::{
 pub(super) use aside::{is_paused_by_client, try_apply_before_leading};
 pub(super) use dealing::has_loan;
 use dealing::{deal, hand_on};
+
+use bytes::BytesMut;
 
 use super::apply::{ApplyBatch, Origin};
 use super::indexing::{self, Index, Job, Queue};
@@ -39,6 +42,8 @@ pub(super) struct Dealer {
     /// What follows the bytes of `stream`.
     queue: Queue,
     stream: Stream,
+    /// The next receive in place is for the queue.
+    fills_queue: bool,
     routes: Option<Routes>,
     /// The routes while core 0 has borrowed all keys. Only without cluster mode.
     routes_with_loan: Option<Routes>,
@@ -118,7 +123,7 @@ pub(super) fn begin(host: &mut impl FirstHost, link: ClientRef) {
     dealer.routes_with_loan = (!in_cluster).then(|| Routes { owners: SlotOwners::all_first(), in_cluster, databases });
     dealer.stream = Stream::new(core.node().replication.stream_db);
     dealer.origin.term = core.node().replication.term;
-    (dealer.link, dealer.takeover_offset) = (link, None);
+    (dealer.link, dealer.takeover_offset, dealer.fills_queue) = (link, None, false);
 }
 
 /// The link has ended. What was put aside stays. Otherwise only an incomplete unit is left, which comes again.
@@ -131,7 +136,7 @@ pub(super) fn cut_off(host: &mut impl FirstHost) {
 pub(super) fn discard(host: &mut impl FirstHost) {
     let (mut core, ReplicationDriver { dealer, .. }) = host.split_first();
     dealer.stream = Stream::new(dealer.stream.db());
-    while dealer.queue.pop(false).is_some() {}
+    dealer.queue.clear();
     (dealer.aside_bytes, dealer.awaits_barrier, dealer.overrides_pause) = (0, false, false);
     core.node_mut().replication.upstream.iter_mut().for_each(|upstream| upstream.aside_bytes = 0);
 }
@@ -161,14 +166,57 @@ pub fn owners_changed(host: &mut impl Host) {
     }
 }
 
-/// Bytes have come over a connection to a primary.
+/// The link to the primary, if it is the connection with this index.
+fn link_at(host: &impl Host, index: u32) -> Option<ClientRef> {
+    primary::following(host).client().filter(|client| client.index == index)
+}
+
+/// Lends memory for the next receive of a connection, if that is the link to the primary. It comes back with
+/// [`input_in_place`]. Its capacity is not 0, and may be more or less than `wanted_bytes`.
+pub fn lend_room(host: &mut impl Host, index: u32, wanted_bytes: usize) -> Option<BytesMut> {
+    link_at(host, index)?;
+    let dealer = dealer(host);
+    dealer.fills_queue |= !dealer.queue.is_empty();
+    Some(if dealer.fills_queue { dealer.queue.lend_room(wanted_bytes) } else { dealer.stream.lend_room(wanted_bytes) })
+}
+
+/// Takes back the memory of [`lend_room`], with the bytes that have come.
+pub fn input_in_place(host: &mut impl Host, index: u32, room: BytesMut) {
+    let Some(client) = link_at(host, index) else { return };
+    let Some(host) = &mut host.require_first() else { return };
+    let length = room.len();
+    let is_busy = length >= indexing::INDEXED_BYTES_MIN && may_index(host);
+    if !std::mem::replace(&mut dealer(host).fills_queue, is_busy) {
+        dealer(host).stream.return_room(room);
+        if length > 0 {
+            deal_or_put_aside(host, client, length, false);
+        }
+        return;
+    }
+    let (db, cores_count, now_ms) = (dealer(host).stream.db(), host.core().owners.cores_count(), host.now_ms());
+    dealer(host).queue.return_room(room);
+    while dealer(host).queue.can_cut_block() {
+        if let Some((core, job)) = dealer(host).queue.cut_block(db, cores_count, now_ms) {
+            ReplicationDriver::send(host, core, ReplicationMessage::Index(Box::new(job)));
+        }
+    }
+    deal_queued(host);
+    pause_if_full(host);
+}
+
+/// Whether other cores should parse a stream that comes fast.
+fn may_index(host: &impl Host) -> bool {
+    host.core().owners.cores_count() >= indexing::CORES_MIN && may_hand_on(host)
+}
+
+/// Copies bytes that have come over a connection to a primary: with TLS, or together with the handshake.
 pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
-    let Some(client) = primary::following(host).client().filter(|client| client.index == index) else { return };
+    let Some(client) = link_at(host, index) else { return };
     let Some(host) = &mut host.require_first() else { return };
     // Behind a full receive buffer more is likely to come in this turn, and fewer and larger batches cost less.
     let expects_more = chunk.len() >= RECEIVE_BUFFER_BYTES;
     let cores_count = host.core().owners.cores_count();
-    if dealer(host).queue.is_empty() && !(expects_more && cores_count >= indexing::CORES_MIN && may_hand_on(host)) {
+    if dealer(host).queue.is_empty() && !(expects_more && may_index(host)) {
         parse(host, client, chunk, expects_more);
         return;
     }
@@ -258,23 +306,29 @@ fn pause_if_full(host: &mut impl FirstHost) {
 fn parse(host: &mut impl FirstHost, client: ClientRef, chunk: &[u8], expects_more: bool) -> bool {
     let mut rest = chunk;
     while !rest.is_empty() {
-        let may_deal = may_apply(host) && !dealer(host).awaits_barrier;
         let room_bytes = dealer(host).stream.room_bytes();
-        let fills_block = may_deal && (1..=rest.len()).contains(&room_bytes);
-        let (now, later) = rest.split_at(if fills_block { room_bytes } else { rest.len() });
+        let fills_chunk = (1..=rest.len()).contains(&room_bytes);
+        let (now, later) = rest.split_at(if fills_chunk { room_bytes } else { rest.len() });
         dealer(host).stream.receive(now);
-        dealer(host).aside_bytes += now.len();
         rest = later;
-        if !may_deal {
-            // Receiving goes on, because what has been received is there if the primary fails.
-            let aside_bytes = dealer(host).aside_bytes;
-            note_offsets(host);
-            if host.core().disk.loading || primary::following(host).applying.is_full(aside_bytes) {
-                primary::pause(host);
-            }
-        } else if (fills_block || !expects_more) && !deal(host, client, MayAwait::SlotsAndBarrier) {
+        if !deal_or_put_aside(host, client, now.len(), expects_more && !fills_chunk) {
             return false;
         }
+    }
+    true
+}
+
+/// Deals the stream, which has just got `new_bytes`, unless it must wait. Returns false if it has ended with an error.
+fn deal_or_put_aside(host: &mut impl FirstHost, client: ClientRef, new_bytes: usize, expects_more: bool) -> bool {
+    dealer(host).aside_bytes += new_bytes;
+    if may_apply(host) && !dealer(host).awaits_barrier {
+        return expects_more || deal(host, client, MayAwait::SlotsAndBarrier);
+    }
+    // Receiving goes on, because what has been received is there if the primary fails.
+    let aside_bytes = dealer(host).aside_bytes;
+    note_offsets(host);
+    if host.core().disk.loading || primary::following(host).applying.is_full(aside_bytes) {
+        primary::pause(host);
     }
     true
 }

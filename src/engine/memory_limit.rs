@@ -126,6 +126,12 @@ pub trait Ledger {
     /// Whether any core has such hashes, as of its last tick.
     fn has_expiring_fields(&self) -> bool;
 
+    /// Enters when this core's next sign of life is due, in monotonic milliseconds.
+    fn promise_life(&self, due_ms: u64);
+
+    /// The earliest such time of all cores. `None` before the first one.
+    fn earliest_promise_ms(&self) -> Option<u64>;
+
     /// Enters whether this core has keys outside of database 0.
     fn offer_other_databases(&self, uses_any: bool);
 

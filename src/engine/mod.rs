@@ -30,6 +30,7 @@ pub mod key_moves;
 pub mod keys;
 pub mod large_writes;
 pub mod latency;
+pub mod liveness;
 pub mod loans;
 pub mod memory_limit;
 pub mod migration;

@@ -114,15 +114,13 @@ impl Node {
         self.config.is_in_group() && self.cluster.as_deref().is_some_and(|group| !group.machine().takes_replicaof())
     }
 
-    /// Tells the other nodes that this one is alive, five times per node timeout. Core 0 calls this while a script runs,
-    /// at the barrier, and while its keys are lent. `turn` is the time at which it last had its turn. After `repl-timeout` it gives up, so that a replica takes over from a
-    /// node whose script never ends.
-    pub fn show_life(&mut self, turn: &Clock) {
+    /// Tells the other nodes that this one is alive, five times per node timeout. `turn` is the time at which core 0 last
+    /// had its turn.
+    pub(super) fn show_life(&mut self, turn: &Clock, now: Clock) {
         let (Some(lifeline), Some(cluster)) = (&mut self.lifeline, &mut self.cluster) else { return };
-        let now = Clock::read();
         let now_ms = now.monotonic_us() / 1000;
         let since = |ms: u64| now_ms.saturating_sub(ms.max(turn.monotonic_us() / 1000));
-        if since(lifeline.flushed_ms) < FLUSH_EVERY_MS || since(0) > u64::from(self.config.repl_timeout) * 1000 {
+        if since(lifeline.flushed_ms) < FLUSH_EVERY_MS {
             return;
         }
         let mut packets = Vec::new();
@@ -201,13 +199,6 @@ impl Core {
             report_wrong_core(self.id, Location::caller());
         }
         self.first()
-    }
-
-    /// As `Node::show_life`, on core 0.
-    pub fn show_life(&mut self, began: Clock) {
-        if let Some(node) = &mut self.node {
-            node.show_life(&began);
-        }
     }
 
     /// Whether append-only files are on but do not contain the data yet. Until they do, nothing that is recorded is

@@ -10,8 +10,10 @@ pub struct Pause {
     everything: bool,
     /// The node holds writes: it hands over to a replica, or ends.
     holds_writes: bool,
-    /// This core has not heard the one that speaks with the cluster and with replicas for a while.
+    /// Core 0 has not spoken with the cluster for a while.
     is_cut_off: bool,
+    /// A slow core keeps the writes of this one from the replicas.
+    awaits_log: bool,
     /// All cores stand between two requests, and one of them runs a request alone.
     pub is_at_barrier: bool,
 }
@@ -43,6 +45,15 @@ impl Pause {
         self.is_cut_off
     }
 
+    /// Lets writes wait until the log can take them, or ends that. Returns true if this is a change.
+    pub fn await_log(&mut self, awaits_log: bool) -> bool {
+        std::mem::replace(&mut self.awaits_log, awaits_log) != awaits_log
+    }
+
+    pub fn awaits_log(&self) -> bool {
+        self.awaits_log
+    }
+
     /// Whether the node does no more writes: it hands over to a replica, or ends.
     pub fn holds_all_writes(&self) -> bool {
         self.holds_writes
@@ -69,13 +80,13 @@ impl Pause {
 
     /// Whether the node holds writes by itself.
     pub fn is_of_node(&self) -> bool {
-        self.holds_writes || self.is_cut_off
+        self.holds_writes || self.is_cut_off || self.awaits_log
     }
 
     /// Does a command wait? `writes`: it may change data or be propagated.
     #[inline]
     pub fn holds(&self, writes: bool, now: UnixMillis) -> bool {
-        self.is_cut_off && writes || self.holds_late(writes, now)
+        (self.is_cut_off || self.awaits_log) && writes || self.holds_late(writes, now)
     }
 
     /// Why [`Pause::holds`] is true, if it is.

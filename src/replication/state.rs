@@ -69,6 +69,8 @@ pub struct ReplicationView {
     pub role: Role,
     /// What this core records goes to core 0 for the log.
     pub feeds: bool,
+    /// This node is a primary, and some replica is connected.
+    pub has_replicas: bool,
     /// Commands that write wait: the node hands over to a replica, or ends.
     pub holds_writes: bool,
     /// MIGRATE begins to move no more keys: commands that write are to wait soon.
@@ -166,6 +168,7 @@ impl Replication {
         ReplicationView {
             role: self.role(),
             feeds: self.feeds_log(),
+            has_replicas: self.upstream.is_none() && !self.replicas.list.is_empty(),
             holds_writes: self.are_writes_held(),
             ends_moves: self.holds.iter().any(Option::is_some),
             is_failing_over: self.failover.is_some(),

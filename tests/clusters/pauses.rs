@@ -1,5 +1,7 @@
 //! A pause holds until it ends, on replicas too. Its end, and that of a failover, leave the other one in force.
 
+mod slow_cores;
+
 use std::io::ErrorKind;
 use std::time::Duration;
 

@@ -1,13 +1,13 @@
 //! Core 0's heartbeat. It speaks with the cluster and with replicas: while a long command keeps it from that, a replica may take over without
-//! what the other cores write meanwhile.
+//! what the other cores write meanwhile. It also stops beating while another core is stuck (`engine::liveness`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::base::core_id::CoreId;
 
-/// For how long the others write without having heard core 0, which beats ten times a second.
-const SILENCE_MAX_MS: u64 = 400;
+/// For how long a core takes writes that another core keeps from the replicas. Core 0 beats ten times a second.
+pub const SILENCE_MAX_MS: u64 = 400;
 /// Beside the time: there are no replicas, and nothing to wait for.
 const NEEDLESS: u64 = 1 << 63;
 

@@ -43,6 +43,8 @@ struct CoreLine {
     /// Changes since its start.
     changes: AtomicU64,
     tracked_keys: AtomicU64,
+    /// When its next sign of life is due, in monotonic milliseconds. 0 before the first one.
+    life_due_ms: AtomicU64,
     has_expiring_fields: AtomicBool,
     uses_other_databases: AtomicBool,
     module_kinds: AtomicU16,
@@ -233,6 +235,14 @@ impl Ledger for CoreLedger {
 
     fn has_expiring_fields(&self) -> bool {
         self.node.cores.iter().any(|line| line.has_expiring_fields.load(Ordering::Relaxed))
+    }
+
+    fn promise_life(&self, due_ms: u64) {
+        self.line(self.id).life_due_ms.store(due_ms, Ordering::Relaxed);
+    }
+
+    fn earliest_promise_ms(&self) -> Option<u64> {
+        self.node.cores.iter().map(|line| line.life_due_ms.load(Ordering::Relaxed)).filter(|due_ms| *due_ms > 0).min()
     }
 
     fn offer_other_databases(&self, uses_any: bool) {

@@ -123,6 +123,9 @@ pub trait Cores {
     /// Whether core 0 was alive a moment ago. All that it has sent until then can be received.
     fn is_heartbeat_fresh(&self) -> bool;
 
+    /// How far the slowest core is behind this one's place in the order.
+    fn watermark_lag_ms(&self) -> u64;
+
     /// Lets a thread wake this core.
     fn waker(&self) -> Waker;
 

@@ -88,6 +88,10 @@ impl Cores for CoreServer {
         self.mesh.hears_first(self.now_ms())
     }
 
+    fn watermark_lag_ms(&self) -> u64 {
+        self.mesh.order.reading().saturating_sub(self.mesh.order.watermark()) / 1_000_000
+    }
+
     fn waker(&self) -> Waker {
         self.mesh.waker()
     }

@@ -36,6 +36,7 @@ use crate::cluster::state::SlotOrder;
 use crate::cluster::view::{GroupRole, SyncRole};
 use crate::engine::core::StateUpdate;
 use crate::engine::flush;
+use crate::engine::liveness::Watchdog;
 use crate::engine::node::Lifeline;
 use crate::engine::pubsub;
 use crate::replication::history::HistoryFacts;
@@ -67,6 +68,9 @@ pub struct BusDriver {
     ticked_ms: u64,
     /// Core 0 has been silent for too long, and speaks again.
     hears_first_again: bool,
+    /// Core 0 only: another core is stuck, so this one neither ticks nor sends nor beats (`engine::liveness`).
+    is_silent: bool,
+    watchdog: Watchdog,
     /// Core 0 only, in cluster mode.
     on_bus: Option<Box<OnBus>>,
 }
@@ -83,6 +87,7 @@ impl Feature for BusDriver {
 
     fn begin_tick(host: &mut impl Host) {
         state_mut(host).ticked_ms = host.now_ms();
+        host.core().promise_life(host.now_ms());
     }
 
     #[inline]
@@ -246,7 +251,7 @@ fn look_for_standstill(host: &mut impl Host) {
 /// have them. Redis answers nobody meanwhile.
 #[inline]
 fn listen_to_first(host: &mut impl Host) {
-    let is_silent = host.core().id != CoreId::FIRST && host.is_heartbeat_missing();
+    let is_silent = if host.core().id == CoreId::FIRST { state(host).is_silent } else { host.is_heartbeat_missing() };
     let (core, own) = host.split::<BusDriver>();
     if is_silent != core.pause.is_cut_off() {
         match is_silent {
@@ -331,22 +336,35 @@ fn open_if_loaded(host: &mut impl FirstHost) -> bool {
 
 /// Tells the other cores that this one, core 0, speaks with the cluster, and whether a replica may take over when it does not.
 pub fn beat(host: &mut impl FirstHost) {
-    if state(host).on_bus.is_none() {
-        return;
+    if state(host).on_bus.is_some() && !state(host).is_silent {
+        host.send_heartbeat(has_replicas(host));
     }
+}
+
+fn has_replicas(host: &impl FirstHost) -> bool {
     let node = host.node();
     // One whose connection has just broken may be elected all the same, and one that has just come is not known to the cluster yet.
     let is_known = |cluster: &Membership| cluster.state().replicas_of(NodeIndex::MYSELF).next().is_some();
-    let has_replicas = !node.replication.replicas.list.is_empty() || node.cluster.as_deref().is_some_and(is_known);
-    host.send_heartbeat(has_replicas);
+    !node.replication.replicas.list.is_empty() || node.cluster.as_deref().is_some_and(is_known)
+}
+
+/// Falls silent while a core is stuck and a replica can take over. The machine takes that for a standstill afterwards.
+/// Returns whether the node is silent.
+fn watch_cores(host: &mut impl FirstHost) -> bool {
+    let is_replaceable = host.node().replication.upstream.is_none() && has_replicas(host);
+    let (core, own) = host.split::<BusDriver>();
+    let is_silent = own.watchdog.finds_stuck_core(core) && is_replaceable;
+    own.hears_first_again = std::mem::replace(&mut own.is_silent, is_silent) && !is_silent;
+    is_silent
 }
 
 /// The cluster's periodic work.
 fn tick(host: &mut impl FirstHost) {
+    let is_silent = watch_cores(host);
     beat(host);
     let (core, BusDriver { on_bus: Some(on_bus), .. }) = host.split() else { return };
     on_bus.sockets().orders.push(IoOrder::Tick(Duration::from_millis(TICK_MS)));
-    if core.debug.paused_tick {
+    if is_silent || core.debug.paused_tick {
         return;
     }
     on_bus.sockets().retry_accepts();
@@ -506,13 +524,13 @@ fn note_link(host: &mut impl FirstHost, id: LinkId) {
 /// enter, and with the mesh.
 #[inline]
 fn flush(host: &mut impl FirstHost) {
-    let (mut core, BusDriver { on_bus: Some(on_bus), .. }) = host.split_first() else { return };
+    let (mut core, BusDriver { on_bus: Some(on_bus), is_silent, .. }) = host.split_first() else { return };
     let clock = core.clock;
     let node = core.node_mut();
     if let Some(cluster) = node.cluster.as_deref_mut() {
         cluster.write_noted(&clock);
     }
-    if on_bus.sockets().has_output() {
+    if on_bus.sockets().has_output() && !*is_silent {
         let broken = on_bus.sockets().flush(|id, buffers| _ = node.links.insert(id, buffers));
         broken.into_iter().for_each(|id| link_is_lost(host, id));
     }

@@ -130,6 +130,7 @@ impl<H: Host> Cores for First<'_, H> {
         fn begin_cut(&mut self, cut: Cut);
         fn is_heartbeat_missing(&self) -> bool;
         fn is_heartbeat_fresh(&self) -> bool;
+        fn watermark_lag_ms(&self) -> u64;
         fn waker(&self) -> Waker;
         fn wakers(&self) -> Wakers;
         fn is_stopping(&self) -> bool;

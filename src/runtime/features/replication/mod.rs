@@ -7,6 +7,7 @@
 //! - `primary`: the link to this node's primary. `stream`: what comes over it. `apply`: how a core runs that
 //! - `indexing`: other cores parse that stream for core 0. `lists`: its commands by core
 //! - `holds`: writes that stop for a failover or the end of the node. `throttle`: writes that a slow replica limits
+//! - `lag`: writes that wait for a slow core
 //! - `cluster`: what the cluster decides about this node's role
 
 pub mod apply;
@@ -16,6 +17,7 @@ pub mod commit;
 pub mod feed;
 pub mod holds;
 mod indexing;
+mod lag;
 mod link;
 mod lists;
 pub mod primary;
@@ -111,6 +113,8 @@ pub struct ReplicationDriver {
     applier: apply::Applier,
     /// `None` while writes are not limited.
     throttle: Option<Box<throttle::Throttle>>,
+    /// When `lag` next checks the watermark, in monotonic milliseconds.
+    lag_check_ms: u64,
     /// Core 0 only.
     machines: Machines,
     transfers: replicas::Transfers,
@@ -171,6 +175,7 @@ impl Feature for ReplicationDriver {
     #[inline]
     fn begin_turn(host: &mut impl Host) {
         throttle::begin_turn(host);
+        lag::watch(host);
     }
 
     #[inline]
@@ -229,7 +234,7 @@ impl Feature for ReplicationDriver {
 
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
-        throttle::is_on(host) || state(host).dealer.has_queued()
+        throttle::is_on(host) || state(host).dealer.has_queued() || host.core().pause.awaits_log()
     }
 
     fn pauses_receiving(host: &impl Host, index: u32) -> bool {

@@ -385,7 +385,8 @@ impl Following {
                     cx.actions.push(Action::Close(client, Closing::Silent));
                 }
                 if cx.now_ms().saturating_sub(self.acks.told_ms) >= ACKNOWLEDGE_AFTER_MS {
-                    self.acknowledge(cx, u64::MAX);
+                    // The answer to an open question follows, and must not name less.
+                    self.acknowledge(cx, self.acks.wanted.unwrap_or(u64::MAX));
                 }
             }
             Stage::Due(_) | Stage::Attempting | Stage::HasData | Stage::Halted => {}

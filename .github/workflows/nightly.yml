@@ -1,5 +1,5 @@
-# Every night: whole clusters in the simulation, with seeds that no earlier night has had (docs/simulation.md), all fuzz
-# targets, the address sanitizer, and the advisories for the dependencies (docs/testing.md).
+# Every night: all tests with a random seed, whole clusters in the simulation with seeds that no earlier night has had
+# (docs/simulation.md), all fuzz targets, the address sanitizer, and the advisories for the dependencies (docs/testing.md).
 name: nightly
 
 on:
@@ -11,6 +11,18 @@ permissions:
   contents: read
 
 jobs:
+  tests:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - name: Rust
+        run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+      - uses: azure/setup-helm@v4
+      - uses: mamba-org/setup-micromamba@v2
+      - name: All tests with a random seed
+        run: tools/test
+
   seeds:
     runs-on: ubuntu-24.04
     timeout-minutes: 180

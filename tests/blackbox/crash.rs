@@ -13,7 +13,7 @@ use nix::sys::signal::Signal;
 use crate::support::client::encode;
 use crate::support::random::Random;
 use crate::support::server::cores;
-use crate::support::{Client, Saturation, Server, Value, holds_within, kinds, number_from_env};
+use crate::support::{Client, Saturation, Server, Value, fresh_seed, holds_within, kinds, number_from_env};
 
 /// Clients that write at the same time, each to slots of its own.
 const WRITERS: usize = 4;
@@ -97,7 +97,7 @@ fn check(client: &mut Client, tag: &str, known: &Known) -> [u64; 3] {
 
 fn rounds(policy: &str, round_ms: std::ops::Range<u64>) {
     let count = number_from_env("SLOTCORE_CRASH_ROUNDS", 5);
-    let seed = number_from_env("SLOTCORE_CRASH_SEED", u64::from(std::process::id()));
+    let seed = number_from_env("SLOTCORE_CRASH_SEED", fresh_seed());
     println!("{policy}: SLOTCORE_CRASH_SEED={seed} SLOTCORE_CRASH_ROUNDS={count}");
     let mut random = Random::new(seed);
     let args =

@@ -22,14 +22,14 @@ mod zsets;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::OnceLock;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use generate::{Compare, Generator, Request, Row};
 use transactions::Queue;
 
 use crate::cluster_one_node::own_all_slots;
 use crate::support::client::encode;
-use crate::support::{Client, Kind, Reply, Server, Value, number_from_env};
+use crate::support::{Client, Kind, Reply, Server, Value, fresh_seed, number_from_env};
 
 const COMMANDS_DEFAULT: u64 = 40_000;
 const CONNECTIONS: usize = 4;
@@ -194,11 +194,7 @@ fn run(peer: Kind, cluster: bool, families: &'static [&'static [Row]], commands_
 /// The number that repeats a run; when none is given, another one each time.
 fn seed() -> u64 {
     static FRESH: OnceLock<u64> = OnceLock::new();
-    let fresh = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |since| since.as_millis() as u64);
-    match number_from_env("SLOTCORE_DIFF_SEED", u64::MAX) {
-        u64::MAX => *FRESH.get_or_init(fresh),
-        given => given,
-    }
+    number_from_env("SLOTCORE_DIFF_SEED", *FRESH.get_or_init(fresh_seed))
 }
 
 /// Redis leaves out the reply to a failed AUTH as long as replies before it have not been sent; and here a setting holds on

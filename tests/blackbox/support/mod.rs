@@ -68,10 +68,10 @@ pub fn holds_within(limit: Duration, mut condition: impl FnMut() -> bool) -> boo
     }
 }
 
-/// Another one for each run, which prints it.
+/// `SLOTCORE_SEED`, or another one for each run, which prints it.
 pub fn fresh_seed() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("a clock after 1970");
-    u64::from(now.subsec_nanos()) << 20 ^ u64::from(std::process::id())
+    number_from_env("SLOTCORE_SEED", u64::from(now.subsec_nanos()) << 20 ^ u64::from(std::process::id()))
 }
 
 /// The number in environment variable `name`, or `default` where it is unset or empty.

@@ -8,7 +8,7 @@ use super::super::moving::{Load, slot_of, tags};
 use super::super::nodes::{LIMIT, id_of, join, patient_node};
 use super::{has_several_cores, hop};
 use crate::support::random::Random;
-use crate::support::{Client, Server, StopAtEnd, check, holds_within, number_from_env, server};
+use crate::support::{Client, Server, StopAtEnd, check, fresh_seed, holds_within, number_from_env, server};
 
 /// Hops until it is told to stop. Slots that are another node's, or on their way there, stay.
 fn hop_about(server: &Server, last: u16, mut random: Random, stop: &AtomicBool, hops: &AtomicU64) {
@@ -32,7 +32,7 @@ fn slots_hop_while_they_move_to_another_node() {
     }
     let nodes = [(); 2].map(|()| patient_node(&[]));
     join(&nodes.each_ref());
-    let seed = number_from_env("SLOTCORE_CORES_SEED", u64::from(std::process::id()));
+    let seed = number_from_env("SLOTCORE_CORES_SEED", fresh_seed());
     println!("SLOTCORE_CORES_SEED={seed}");
     let tags = tags(0, 99, 6);
     let load = Load::begin(&nodes.each_ref(), &tags, seed);

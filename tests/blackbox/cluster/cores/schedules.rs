@@ -13,7 +13,7 @@ use super::super::nodes::{LIMIT, meet, node, replicate, wait_until_linked};
 use super::load::Writer;
 use super::{alone, has_several_cores, start_again};
 use crate::support::random::Random;
-use crate::support::{Client, Kind, Server, StopAtEnd, Value, holds_within, number_from_env, server};
+use crate::support::{Client, Kind, Server, StopAtEnd, Value, fresh_seed, holds_within, number_from_env, server};
 
 const WRITERS: usize = 4;
 /// Keys that nobody changes, in the slots that hop.
@@ -41,7 +41,7 @@ fn nothing_is_lost_or_doubled_while_slots_hop() {
     if !has_several_cores() {
         return;
     }
-    let first = number_from_env("SLOTCORE_CORES_SEED", u64::from(std::process::id()));
+    let first = number_from_env("SLOTCORE_CORES_SEED", fresh_seed());
     for seed in first..first + number_from_env("SLOTCORE_CORES_ROUNDS", 4) {
         let mut random = Random::new(seed);
         let plan = Plan::draw(&mut random);

@@ -6,7 +6,7 @@
 //!
 //! One manifest lists the files of all cores. Core 0's `manager` changes it when a core switches to another file, and
 //! runs rewrites. `folder` has the files and the manifest, and holds their `lock`. `check_aof` is the tool that checks
-//! and repairs them. `offset_file` keeps a replica's replication offset over a restart. `completeness`, `marker`
+//! and repairs them. `offset_file` keeps the node's replication offset over a restart. `completeness`, `marker`
 //! and `clean_stop` tell a cluster node that starts whether the files may lack writes.
 
 pub mod check_aof;

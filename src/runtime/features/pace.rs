@@ -3,16 +3,20 @@
 //! A core that never sleeps loses what the kernel gives to those that do: the CPU at once, when something comes for it.
 //! With fewer CPUs than threads that want them a request then waits for whole time slices of others, here and at whoever sent
 //! it. So each request buys a calm time, in which the walk takes only a share and sleeps in between. Otherwise it takes all
-//! the time. A few requests hardly slow the walk, and from 500 a second on it is always calm.
+//! the time. A thousand requests a second hardly slow the walk, and from 5,000 for all cores together it is always calm.
 //!
 //! The share is kept in credit: time that passes earns it, slices spend it.
+
+use crate::engine::core::Core;
 
 /// Of the time, while requests come, one part in so many: of a core that walks alone, and of each of several, which have less
 /// to walk.
 const SHARE_ALONE: i64 = 4;
 const SHARE_OF_SEVERAL: i64 = 8;
-/// The calm time that one request buys, and the most that can be left over.
-const CALM_PER_REQUEST_NS: u64 = 2_000_000;
+/// The calm time that one request buys, for each core that has slots: each sees only its part of the requests.
+const CALM_PER_REQUEST_NS: u64 = 200_000;
+/// The most that one request buys, which a walk also begins with, and the most that can be left over.
+const CALM_PER_REQUEST_MAX_NS: u64 = 2_000_000;
 const CALM_MAX_NS: u64 = 50_000_000;
 /// What is earned at most while nothing can be spent: how far the walk may catch up in one go.
 const CREDIT_MAX_NS: i64 = 500_000;
@@ -32,22 +36,33 @@ pub struct Pace {
     /// What the core had run then, and how much calm time was left.
     requests: u64,
     calm_ns: u64,
+    calm_per_request_ns: u64,
 }
 
 impl Pace {
-    /// What the walk takes of a core's time: of one of so many cores.
-    pub fn share(is_hurried: bool, cores_count: usize) -> Option<i64> {
-        let share = if cores_count > 1 { SHARE_OF_SEVERAL } else { SHARE_ALONE };
-        (!is_hurried).then_some(share)
+    /// The account of work that begins now on this core.
+    pub fn begin(core: &Core) -> Pace {
+        Pace {
+            at_ns: core.nanos.now_ns(),
+            requests: core.stats.commands_processed,
+            ..Pace::among(core.owners.cores_count())
+        }
     }
 
-    pub fn new(share: Option<i64>, now_ns: u64, requests: u64) -> Pace {
-        Pace { share, credit_ns: CREDIT_MAX_NS, at_ns: now_ns, requests, calm_ns: CALM_PER_REQUEST_NS }
+    /// For one of so many cores that have slots.
+    fn among(cores_count: usize) -> Pace {
+        Pace {
+            share: Some(if cores_count > 1 { SHARE_OF_SEVERAL } else { SHARE_ALONE }),
+            credit_ns: CREDIT_MAX_NS,
+            calm_ns: CALM_PER_REQUEST_MAX_NS,
+            calm_per_request_ns: CALM_PER_REQUEST_MAX_NS.min(CALM_PER_REQUEST_NS * cores_count as u64),
+            ..Pace::default()
+        }
     }
 
     /// Earns what the time since the last look is worth. `requests` is what the core has run since it began.
     pub fn earn(&mut self, now_ns: u64, requests: u64) {
-        let bought_ns = requests.saturating_sub(self.requests).saturating_mul(CALM_PER_REQUEST_NS);
+        let bought_ns = requests.saturating_sub(self.requests).saturating_mul(self.calm_per_request_ns);
         let passed_ns = now_ns.saturating_sub(self.at_ns);
         (self.requests, self.at_ns) = (requests, now_ns);
         self.calm_ns = self.calm_ns.saturating_add(bought_ns).saturating_sub(passed_ns).min(CALM_MAX_NS);
@@ -108,19 +123,19 @@ mod tests {
     #[test]
     fn a_share_while_requests_come_and_all_when_none_do_or_somebody_waits() {
         for (cores_count, expected) in [(1, 240_000_000..260_000_000), (2, 120_000_000..130_000_000)] {
-            for rate in [1_000, 100_000] {
-                let share = spent_ns(Pace::new(Pace::share(false, cores_count), 0, 0), rate);
+            for rate in [6_000, 100_000] {
+                let share = spent_ns(Pace::among(cores_count), rate);
                 assert!(expected.contains(&share), "{share} at {rate}");
             }
         }
-        assert!(spent_ns(Pace::new(Pace::share(false, 1), 0, 0), 0) > 780_000_000);
-        assert!(spent_ns(Pace::new(Pace::share(true, 1), 0, 0), 100_000) > 820_000_000);
+        assert!(spent_ns(Pace::among(1), 0) > 780_000_000);
+        assert!(spent_ns(Pace { share: None, ..Pace::among(1) }, 100_000) > 820_000_000);
     }
 
     #[test]
     fn long_turns_leave_the_walk_its_share() {
         for turn_ns in [1_000_000, 3_000_000, 20_000_000] {
-            let (mut pace, mut now_ns, mut walked_ns) = (Pace::new(Pace::share(false, 1), 0, 0), 0, 0);
+            let (mut pace, mut now_ns, mut walked_ns) = (Pace::among(1), 0, 0);
             for turn in 1..=1000 {
                 now_ns += turn_ns;
                 pace.earn(now_ns, turn * 1000);
@@ -135,13 +150,13 @@ mod tests {
 
     #[test]
     fn the_share_falls_as_the_load_rises() {
-        let shares = [0, 50, 200, 400, 1_000].map(|rate| spent_ns(Pace::new(Pace::share(false, 2), 0, 0), rate));
-        assert!(shares.is_sorted_by(|more, less| more > less) && shares[1] > 700_000_000, "{shares:?}");
+        let shares = [1_000, 4_800, 6_000].map(|rate| spent_ns(Pace::among(1), rate));
+        assert!(shares.is_sorted_by(|more, less| more > less) && shares[0] > 700_000_000, "{shares:?}");
     }
 
     #[test]
     fn what_could_not_be_spent_is_due_and_has_a_limit() {
-        let mut pace = Pace::new(Pace::share(false, 1), 0, 0);
+        let mut pace = Pace::among(1);
         pace.spend(CREDIT_MAX_NS as u64);
         assert!(!pace.has_time() && !pace.is_behind());
         pace.earn(1_000_000, 1);

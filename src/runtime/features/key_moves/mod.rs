@@ -169,8 +169,7 @@ fn restore_slice(host: &mut impl Host) -> bool {
 /// Repeats `step` until it returns false, or a slice is over. Does nothing if the share of the time is used up.
 fn for_a_slice(core: &mut Core, pace: &mut Option<Pace>, mut step: impl FnMut(&mut Core) -> bool) {
     let (begun_ns, requests_count) = (core.nanos.now_ns(), core.stats.commands_processed);
-    let share = Pace::share(false, core.facts.cores_count);
-    let pace = pace.get_or_insert_with(|| Pace::new(share, begun_ns, requests_count));
+    let pace = pace.get_or_insert_with(|| Pace::begin(core));
     pace.earn(begun_ns, requests_count);
     let slice_ns = pace.slice_ns(SLICE_NS, core.stats.turn_ns());
     let mut spent_ns = 0;

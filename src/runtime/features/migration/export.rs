@@ -48,8 +48,7 @@ pub(super) struct Exporting {
 impl Exporting {
     pub fn begin(&mut self, core: &mut Core, job: HexId, slots: &SlotSet) {
         if self.exports.is_empty() {
-            let share = Pace::share(false, core.facts.cores_count);
-            self.pace = Pace::new(share, core.nanos.now_ns(), core.stats.commands_processed);
+            self.pace = Pace::begin(core);
         }
         self.exports.begin(core, job, slots);
     }

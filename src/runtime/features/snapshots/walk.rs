@@ -45,8 +45,10 @@ impl CoreWalk {
     pub fn begin(&mut self, core: &mut Core, cut: Cut) -> AtCut {
         assert!(!self.is_under_way, "one snapshot at a time");
         let begun_us = core.clock.monotonic_us();
-        let share = Pace::share(cut.plan.is_hurried, core.facts.cores_count);
-        let pace = Pace::new(share, core.nanos.now_ns(), core.stats.commands_processed);
+        let mut pace = Pace::begin(core);
+        if cut.plan.is_hurried {
+            pace.hurry();
+        }
         *self = CoreWalk { number: cut.number, is_under_way: true, pace, begun_us, ..CoreWalk::default() };
         core.keyspace.begin_snapshot(Box::new(Recorder::new(&cut.plan)));
         AtCut::of(&core.keyspace)

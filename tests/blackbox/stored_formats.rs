@@ -40,6 +40,19 @@ fn the_append_only_files_of_format_3_open_whole() {
     }
 }
 
+/// The document and the filter of this base were compressed block by block.
+#[test]
+fn large_documents_and_filters_open_compressed_and_are_saved_so() {
+    let dir = dir_with("compressed-modules");
+    let server = Server::slotcore(&["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"]);
+    wait_until_loaded(&server);
+    let table = [("JSON.ARRLEN document", ":8000"), ("BF.MEXISTS filter a b", "[:1, :0]"), ("SAVE", "+OK")];
+    check(&mut server.connect(), &table);
+    assert!(fs::metadata(dir.join("dump.rdb")).expect("a snapshot").len() < 5000);
+    drop(server);
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
+}
+
 /// Format 4 adds the offset file, which a replica writes when it shuts down. It counts only for the files that it lists.
 #[test]
 fn the_append_only_files_of_format_4_open_whole_with_their_offset() {

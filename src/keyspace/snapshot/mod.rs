@@ -72,8 +72,8 @@ pub trait SnapshotSink: Any + Send {
     /// Begins with a large entry, in a lane that has none.
     fn begin(&mut self, lane: Lane, entry: &SnapshotEntry<'_>);
 
-    /// Takes about so many bytes more of the entry in a lane, or the rest. How many it made, and whether there is more of it.
-    /// Others may have been handed out since.
+    /// Takes about so many bytes more of the entry in a lane, or the rest. How many it made or compressed, and whether
+    /// there is more of it. Others may have been handed out since.
     fn part(&mut self, lane: Lane, value: Value<'_>, budget: Option<usize>) -> (usize, bool);
 
     /// Bytes that it has made, and that stand back until an entry that it has begun with is complete.

@@ -109,6 +109,33 @@ impl<'a> Text<'a> {
     }
 }
 
+/// A string that has not been decompressed.
+pub(super) enum StoredString<'a> {
+    Plain(Cow<'a, [u8]>),
+    /// `length` is what it announces, and what so many bytes can stand for.
+    Compressed {
+        bytes: &'a [u8],
+        length: usize,
+    },
+}
+
+impl<'a> StoredString<'a> {
+    pub fn length(&self) -> usize {
+        match self {
+            StoredString::Plain(bytes) => bytes.len(),
+            StoredString::Compressed { length, .. } => *length,
+        }
+    }
+
+    /// `None` if it is damaged.
+    pub fn into_bytes(self) -> Option<Cow<'a, [u8]>> {
+        match self {
+            StoredString::Plain(bytes) => Some(bytes),
+            StoredString::Compressed { bytes, length } => lzf::decompress(bytes, length).map(Cow::Owned),
+        }
+    }
+}
+
 /// Bytes that are all there, and how far they are read. Errors tell the offset of the piece that is wrong.
 #[derive(Clone)]
 pub(super) struct Cursor<'a> {
@@ -190,11 +217,8 @@ impl<'a> Cursor<'a> {
             Prefix::Encoded(ENCODED_INT16) => i32::from(i16::from_le_bytes(self.array()?)),
             Prefix::Encoded(ENCODED_INT32) => i32::from_le_bytes(self.array()?),
             Prefix::Encoded(ENCODED_LZF) => {
-                let (compressed, length) = (self.length()?, self.length()?);
-                let sizes = usize::try_from(compressed).ok().zip(usize::try_from(length).ok());
-                let (compressed, length) = sizes.ok_or_else(|| self.error(CUT_OFF))?;
-                let string = lzf::decompress(self.take(compressed)?, length);
-                let string = string.ok_or_else(|| RdbError::new(start, "a compressed string is damaged"))?;
+                let (bytes, length) = self.compressed(start)?;
+                let string = lzf::decompress(bytes, length).ok_or_else(|| RdbError::new(start, lzf::DAMAGED))?;
                 return Ok(Text::Bytes(Cow::Owned(string)));
             }
             Prefix::Encoded(_) => return Err(RdbError::new(start, "a string has an unknown encoding")),
@@ -206,6 +230,27 @@ impl<'a> Cursor<'a> {
     #[inline]
     pub fn string(&mut self) -> Result<Cow<'a, [u8]>, RdbError> {
         self.text().map(Text::into_bytes)
+    }
+
+    /// A string, still compressed if it was stored so.
+    pub fn stored_string(&mut self) -> Result<StoredString<'a>, RdbError> {
+        let Ok((Prefix::Encoded(ENCODED_LZF), end)) = prefix(self.bytes, self.at) else {
+            return self.string().map(StoredString::Plain);
+        };
+        let start = std::mem::replace(&mut self.at, end);
+        self.compressed(start).map(|(bytes, length)| StoredString::Compressed { bytes, length })
+    }
+
+    /// The bytes and the announced length of the compressed string that has begun at `start`.
+    fn compressed(&mut self, start: usize) -> Result<(&'a [u8], usize), RdbError> {
+        let sizes = usize::try_from(self.length()?).ok().zip(usize::try_from(self.length()?).ok());
+        let (compressed, length) = sizes.ok_or_else(|| self.error(CUT_OFF))?;
+        let bytes = self.take(compressed)?;
+        if length <= lzf::expanded_max(compressed) {
+            Ok((bytes, length))
+        } else {
+            Err(RdbError::new(start, lzf::DAMAGED))
+        }
     }
 
     /// Checks that nothing is left.

@@ -31,9 +31,9 @@ const SAVED_MIN: usize = 4;
 #[derive(Default)]
 pub struct Encoder {
     /// `rdbcompression`.
-    compress: bool,
+    pub(super) compress: bool,
     dialect: Dialect,
-    compressor: Compressor,
+    pub(super) compressor: Compressor,
     /// A listpack for one large element.
     scratch: Vec<u8>,
 }
@@ -138,9 +138,7 @@ impl Encoder {
             && bytes.len() >= COMPRESSED_MIN
             && let Some(compressed) = self.compressor.compress(bytes, bytes.len() - SAVED_MIN)
         {
-            out.push(0xc0 | ENCODED_LZF);
-            put_length(compressed.len() as u64, out);
-            put_length(bytes.len() as u64, out);
+            put_compressed_head(compressed.len(), bytes.len(), out);
             return out.extend_from_slice(compressed);
         }
         put_length(bytes.len() as u64, out);
@@ -379,6 +377,13 @@ pub(super) fn put_stream_counters(stream: &Stream, out: &mut Vec<u8>) {
     }
     put_length(log.entries_added(), out);
     put_length(stream.groups.len() as u64, out);
+}
+
+/// What stands before the bytes of a compressed string.
+pub(super) fn put_compressed_head(compressed_bytes: usize, length: usize, out: &mut Vec<u8>) {
+    out.push(0xc0 | ENCODED_LZF);
+    put_length(compressed_bytes as u64, out);
+    put_length(length as u64, out);
 }
 
 /// What a scratch buffer keeps from one value to the next.

@@ -6,6 +6,9 @@
 //! 111ooooo llllllll oooooooo    l + 9 bytes, the same
 //! ```
 
+/// Why compressed bytes are refused.
+pub(super) const DAMAGED: &str = "a compressed string is damaged";
+
 /// The longest run of bytes as they are.
 const LITERALS_MAX: usize = 32;
 /// The shortest and the longest reference.
@@ -98,8 +101,23 @@ pub(super) fn decompress(compressed: &[u8], length: usize) -> Option<Vec<u8>> {
         return None;
     }
     let mut out = Vec::with_capacity(length);
+    decompress_part(compressed, length, usize::MAX, &mut out).map(|_| out)
+}
+
+/// Goes on with a string of `length` bytes until `out` has about `end` of them. Returns what is left of `compressed`, which
+/// is nothing when the string is complete. `None` if it is damaged.
+#[inline]
+pub(super) fn decompress_part<'c>(
+    compressed: &'c [u8],
+    length: usize,
+    end: usize,
+    out: &mut Vec<u8>,
+) -> Option<&'c [u8]> {
     let mut rest = compressed;
     while let [control, behind @ ..] = rest {
+        if out.len() >= end {
+            return Some(rest);
+        }
         let control = usize::from(*control);
         rest = if control < LITERALS_MAX {
             let (literals, behind) = behind.split_at_checked(control + 1)?;
@@ -112,14 +130,14 @@ pub(super) fn decompress(compressed: &[u8], length: usize) -> Option<Vec<u8>> {
                 _ => return None,
             };
             let distance = ((control & 0x1f) << 8 | usize::from(low)) + 1;
-            repeat(&mut out, distance, count, length)?;
+            repeat(out, distance, count, length)?;
             behind
         };
         if out.len() > length {
             return None;
         }
     }
-    (out.len() == length).then_some(out)
+    (out.len() == length).then_some(rest)
 }
 
 /// Appends `count` bytes that begin `distance` before the end, those just appended included.

@@ -7,11 +7,11 @@
 //! field    1 or 2, length  |  3, float (4 bytes)  |  4, double (8 bytes)  |  5, string
 //! ```
 
-use std::borrow::Cow;
-
-use super::cursor::{Cursor, Stop, length, string_end};
+use super::blob::BlobWriter;
+use super::cursor::{Cursor, Stop, StoredString, length, string_end};
 use super::encode::{Encoder, put_length};
 use super::error::RdbError;
+use super::lzf::{self, Compressor};
 use crate::keyspace::Object;
 use crate::keyspace::modules::{BlobPlace, Field, Loader, ModuleKind, ModuleValue};
 
@@ -80,7 +80,7 @@ fn read_fields<'a>(cursor: &mut Cursor<'a>) -> Result<(Vec<Field>, Blobs<'a>), R
             SIGNED | UNSIGNED => Field::Unsigned(cursor.length()?),
             FLOAT => Field::Double(f32::from_le_bytes(cursor.array()?).into()),
             DOUBLE => Field::Double(f64::from_le_bytes(cursor.array()?)),
-            STRING => Field::Blob(blobs.push_mut(cursor.string()?).len()),
+            STRING => Field::Blob(blobs.push_mut(cursor.stored_string()?).length()),
             _ => return Err(cursor.error(UNKNOWN_FIELD)),
         });
     }
@@ -99,8 +99,8 @@ pub(super) fn skip_empty_record(cursor: &mut Cursor<'_>) -> Result<(), RdbError>
     }
 }
 
-/// The strings among the fields of a value, which are owned if they were compressed.
-type Blobs<'a> = Vec<Cow<'a, [u8]>>;
+/// The strings among the fields of a value.
+type Blobs<'a> = Vec<StoredString<'a>>;
 
 /// A value whose fields have been read and checked.
 pub(super) struct Opened<'a> {
@@ -119,6 +119,8 @@ pub(super) fn open<'a>(cursor: &mut Cursor<'a>) -> Result<Opened<'a>, RdbError> 
 pub(super) fn decode(cursor: &mut Cursor<'_>) -> Result<Object, RdbError> {
     let start = cursor.clone();
     let Opened { mut loader, blobs } = open(cursor)?;
+    let blobs: Option<Vec<_>> = blobs.into_iter().map(StoredString::into_bytes).collect();
+    let blobs = blobs.ok_or_else(|| start.error(lzf::DAMAGED))?;
     let blobs: Vec<&[u8]> = blobs.iter().map(|blob| &**blob).collect();
     let object = loader.go_on(&blobs, usize::MAX).map_err(|reason| start.error(reason))?;
     Ok(object.expect("a loader without a limit completes its value"))
@@ -157,23 +159,28 @@ impl Encoder {
     }
 }
 
-/// A large value that is being written in parts. Its blobs are not compressed, because the length comes first.
+/// A large value that is being written in parts.
 #[derive(Clone, Debug)]
 pub struct ModuleParts {
     fields: std::vec::IntoIter<Field>,
     blobs_count: usize,
-    /// Within the last blob, unless that is complete.
-    place: Option<BlobPlace>,
+    /// The last blob, unless that is complete.
+    blob: Option<Box<BlobWriter>>,
+    compresses: bool,
+    /// How many bytes the last part has given to the compressor.
+    pub(super) compressor_input_bytes: usize,
     stored_bytes: usize,
 }
 
 impl ModuleParts {
-    pub(super) fn begin(value: &ModuleValue, out: &mut Vec<u8>) -> ModuleParts {
+    pub(super) fn begin(value: &ModuleValue, compresses: bool, out: &mut Vec<u8>) -> ModuleParts {
         put_length(TypeId::of(value.kind()).0, out);
         ModuleParts {
             fields: value.fields().into_iter(),
             blobs_count: 0,
-            place: None,
+            blob: None,
+            compresses,
+            compressor_input_bytes: 0,
             stored_bytes: value.stored_bytes(),
         }
     }
@@ -183,12 +190,21 @@ impl ModuleParts {
         value.stored_bytes() == self.stored_bytes
     }
 
-    /// Writes until `out` has about `end` bytes. Returns true if there is more.
-    pub(super) fn go_on(&mut self, value: &ModuleValue, end: usize, out: &mut Vec<u8>) -> bool {
-        while out.len() < end {
-            if let Some(place) = &mut self.place {
-                if value.write_blob(self.blobs_count - 1, place, end, out) {
-                    self.place = None;
+    /// Writes until `out` and the input of the compressor together have about `end` bytes. Returns true if there is more.
+    pub(super) fn go_on(
+        &mut self,
+        value: &ModuleValue,
+        compressor: &mut Compressor,
+        end: usize,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        self.compressor_input_bytes = 0;
+        while out.len() + self.compressor_input_bytes < end {
+            if let Some(blob) = &mut self.blob {
+                let (input_bytes, is_complete) = blob.step(value, compressor, end, out);
+                self.compressor_input_bytes += input_bytes;
+                if is_complete {
+                    self.blob = None;
                 }
                 continue;
             }
@@ -198,8 +214,8 @@ impl ModuleParts {
             };
             put_field(field, out);
             if let Field::Blob(length) = field {
-                put_length(length as u64, out);
-                (self.blobs_count, self.place) = (self.blobs_count + 1, Some(BlobPlace::new()));
+                self.blob = Some(Box::new(BlobWriter::begin(self.blobs_count, length, self.compresses, out)));
+                self.blobs_count += 1;
             }
         }
         true

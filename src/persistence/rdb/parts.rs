@@ -68,6 +68,11 @@ fn parts_count(value: Value<'_>) -> Option<u64> {
 }
 
 impl Parts {
+    /// How much of its budget the last part has used beyond the bytes that it has written.
+    pub fn extra_work_bytes(&self) -> usize {
+        if let Parts::Module(parts) = self { parts.compressor_input_bytes } else { 0 }
+    }
+
     /// Whether this can be the value that was begun with, as far as its size tells.
     pub fn fits(&self, value: Value<'_>) -> bool {
         match (self, value) {
@@ -96,22 +101,25 @@ impl Encoder {
     ) -> Option<Parts> {
         Encoder::is_large(value).then(|| {
             self.entry_head(key, value, expiry, access, out);
-            self.begin_content(value, StreamForm::Version10, out)
+            self.begin_content(value, StreamForm::Version10, self.compress, out)
         })
     }
 
-    /// As [`Encoder::begin`], with the type of the value alone before its elements: how a payload begins.
+    /// As [`Encoder::begin`], with the type of the value alone before its elements: how a payload begins. Like a
+    /// large string there, a blob is not compressed.
     pub fn begin_value(&mut self, value: Value<'_>, out: &mut Vec<u8>) -> Option<Parts> {
         Encoder::is_large(value).then(|| {
             out.push(self.type_of(value));
-            self.begin_content(value, self.payload_form(value), out)
+            self.begin_content(value, self.payload_form(value), false, out)
         })
     }
 
-    fn begin_content(&self, value: Value<'_>, form: StreamForm, out: &mut Vec<u8>) -> Parts {
+    fn begin_content(&self, value: Value<'_>, form: StreamForm, compresses_blobs: bool, out: &mut Vec<u8>) -> Parts {
         let total = parts_count(value).unwrap_or(0);
         match value {
-            Value::Object(Object::Module(value)) => return Parts::Module(ModuleParts::begin(value, out)),
+            Value::Object(Object::Module(value)) => {
+                return Parts::Module(ModuleParts::begin(value, compresses_blobs, out));
+            }
             Value::Object(Object::Hash(hash)) => self.hash_head(hash, out),
             _ => put_length(total, out),
         }
@@ -126,7 +134,9 @@ impl Encoder {
         let end = out.len().saturating_add(budget.max(1));
         let parts = match (parts, value) {
             (Parts::Elements(parts), _) => parts,
-            (Parts::Module(parts), Value::Object(Object::Module(value))) => return parts.go_on(value, end, out),
+            (Parts::Module(parts), Value::Object(Object::Module(value))) => {
+                return parts.go_on(value, &mut self.compressor, end, out);
+            }
             (Parts::Module(_), _) => panic!("a value does not change while it is encoded"),
         };
         while parts.left > 0 && out.len() < end {
@@ -206,7 +216,7 @@ mod tests {
     use crate::keyspace::set::{Set, SetLimits};
     use crate::keyspace::sorted_set::{Limits, SortedSet};
     use crate::keyspace::stream::{Group, NodeLimits, Pending};
-    use crate::persistence::rdb::decode::{LoadLimits, decode_value};
+    use crate::persistence::rdb::decode::{LoadLimits, Sliced, decode_value};
 
     const LIMITS: LoadLimits = LoadLimits {
         hash: crate::keyspace::hash::HashLimits { entries: 5, value_bytes: 20 },
@@ -337,6 +347,54 @@ mod tests {
                 let crate::keyspace::LoadedValue::Object(loaded) = loaded else { panic!("a string") };
                 assert_eq!(content(&loaded), content(&object));
                 assert!(decode_value(kind, &bytes[1..bytes.len() - 1], &LIMITS).is_err());
+            }
+        }
+    }
+
+    /// A document of strings, each with so many random letters and so many equal ones.
+    fn document(strings_count: usize, random_bytes: usize, equal_bytes: usize) -> Object {
+        use crate::keyspace::modules::{Field, ModuleKind};
+
+        let states = std::iter::successors(Some(1u64), |state| Some(state.wrapping_mul(0x5851_f42d_4c95_7f2d)));
+        let mut letters = states.map(|state| char::from(b'#' + ((state >> 40) % 56) as u8));
+        let string =
+            |_| format!("\"{}{}\"", String::from_iter(letters.by_ref().take(random_bytes)), "x".repeat(equal_bytes));
+        let text = format!("[{}]", (0..strings_count).map(string).collect::<Vec<_>>().join(","));
+        let mut loader = ModuleKind::Json.loader(&[Field::Blob(text.len())]).unwrap();
+        loader.go_on(&[text.as_bytes()], usize::MAX).unwrap().expect("complete")
+    }
+
+    #[test]
+    fn a_large_document_is_compressed_and_loaded_in_short_steps() {
+        for (object, compresses, percent) in [
+            (document(2000, 2, 100), true, 1..15),
+            (document(2000, 2, 100), false, 100..101),
+            (document(1, 0, 500_000), true, 1..3),
+            (document(2000, 600, 600), true, 50..56),
+            (document(200, 600, 0), true, 100..101),
+            (document(2000, 600, 0), true, 100..101),
+        ] {
+            let value = Value::Object(&object);
+            let mut plain = Vec::new();
+            Encoder::new(false).value(value, &mut plain);
+            let mut encoder = Encoder::new(compresses);
+            let mut bytes = Vec::new();
+            let mut parts = encoder.begin(b"key", value, None, StoredAccess::Unknown, &mut bytes).expect("large");
+            let mut work_bytes = 0;
+            while encoder.go_on(value, &mut parts, 1000, &mut bytes) {
+                assert!(parts.extra_work_bytes() < 20_000);
+                work_bytes += parts.extra_work_bytes();
+            }
+            assert!(work_bytes + bytes.len() >= plain.len());
+            assert!(percent.contains(&(bytes.len() * 100 / plain.len())), "{} of {}", bytes.len(), plain.len());
+
+            assert!(Sliced::may_pay(bytes[0], bytes.len()));
+            let mut sliced = Sliced::begin(bytes[0], bytes[5..].to_vec().into(), &LIMITS).expect("sound");
+            let steps_count = (0..plain.len()).take_while(|_| sliced.go_on(64).unwrap()).count();
+            assert!(steps_count > plain.len() / 40_000);
+            for loaded in [sliced.finish().ok(), decode_value(bytes[0], &bytes[5..], &LIMITS).unwrap()] {
+                let Some(crate::keyspace::LoadedValue::Object(loaded)) = loaded else { panic!("no document") };
+                assert!(content(&loaded) == content(&object));
             }
         }
     }

@@ -13,14 +13,15 @@ use super::stream;
 use super::{LoadLimits, MEMBER_TWICE, listpack};
 use crate::keyspace::hash::Hash;
 use crate::keyspace::list::{Incoming, List};
-use crate::keyspace::modules::Loader;
+use crate::keyspace::modules::{Damage, LARGE_BYTES_MIN, Loader};
 use crate::keyspace::packed_map::MapBuilder;
 use crate::keyspace::set::Set;
 use crate::keyspace::sorted_set::{AddRules, Added, SortedSet};
 use crate::keyspace::stream::Stream;
 use crate::keyspace::{Collection, LoadedValue, Object};
-use crate::persistence::rdb::cursor::Cursor;
+use crate::persistence::rdb::cursor::{Cursor, StoredString};
 use crate::persistence::rdb::error::RdbError;
+use crate::persistence::rdb::lzf;
 use crate::persistence::rdb::module::{self, Opened};
 use crate::persistence::rdb::types::{
     HASH, HASH_METADATA, HASH_WITH_EXPIRIES, LIST_QUICKLIST_2, MODULE, NODE_PACKED, NODE_PLAIN, SET, SORTED_SET_2,
@@ -38,23 +39,23 @@ const BYTES_PER_ELEMENT: usize = 256;
 #[derive(Debug)]
 pub enum Sliced {
     Elements(Box<SlicedElements>),
-    Module { loader: Box<dyn Loader>, blobs: Vec<Bytes> },
+    Module(SlicedModule),
     Complete(Object),
 }
 
 impl Sliced {
+    /// Whether a value of this type with so many bytes in a file may be worth it.
+    #[inline]
+    pub fn may_pay(kind: u8, stored_bytes: usize) -> bool {
+        stored_bytes >= LARGE_BYTES_MIN || kind == MODULE && lzf::expanded_max(stored_bytes) >= LARGE_BYTES_MIN
+    }
+
     /// Begins with the value of this type that `bytes` are. `None` where it is not worth it, or not sound at its beginning.
     pub fn begin(kind: u8, bytes: Bytes, limits: &LoadLimits) -> Option<Sliced> {
         if kind != MODULE {
             return SlicedElements::begin(kind, bytes, limits).map(Box::new).map(Sliced::Elements);
         }
-        let mut cursor = Cursor::new(&bytes);
-        let Opened { loader, blobs } = module::open(&mut cursor).ok().filter(|_| cursor.finish().is_ok())?;
-        let shared = |blob| match blob {
-            Cow::Borrowed(blob) => bytes.slice_ref(blob),
-            Cow::Owned(blob) => Bytes::from(blob),
-        };
-        Some(Sliced::Module { loader, blobs: blobs.into_iter().map(shared).collect() })
+        SlicedModule::begin(&bytes).map(Sliced::Module)
     }
 
     /// Takes so many elements more, or nodes. Returns true if more must be done.
@@ -64,10 +65,9 @@ impl Sliced {
     pub fn go_on(&mut self, count: usize) -> Result<bool, RdbError> {
         match self {
             Sliced::Elements(elements) => return elements.go_on(count),
-            Sliced::Module { loader, blobs } => {
-                let blobs: Vec<&[u8]> = blobs.iter().map(|blob| &blob[..]).collect();
-                match loader
-                    .go_on(&blobs, count.saturating_mul(BYTES_PER_ELEMENT))
+            Sliced::Module(module) => {
+                match module
+                    .go_on(count.saturating_mul(BYTES_PER_ELEMENT))
                     .map_err(|reason| RdbError::new(0, reason))?
                 {
                     Some(object) => *self = Sliced::Complete(object),
@@ -86,9 +86,54 @@ impl Sliced {
     pub fn finish(self) -> Result<LoadedValue<'static>, RdbError> {
         match self {
             Sliced::Elements(elements) => elements.finish(),
-            Sliced::Module { .. } => Err(RdbError::new(0, "the value is not complete")),
+            Sliced::Module(_) => Err(RdbError::new(0, "the value is not complete")),
             Sliced::Complete(object) => Ok(LoadedValue::Object(object)),
         }
+    }
+}
+
+/// A module's value in the making. Its blobs are decompressed first.
+#[derive(Debug)]
+pub struct SlicedModule {
+    loader: Box<dyn Loader>,
+    blobs: Vec<Bytes>,
+    /// The numbers and the lengths of the blobs that are still compressed.
+    compressed: Vec<(usize, usize)>,
+    /// The beginning of the last of these. `blobs` has its rest.
+    expanded: Vec<u8>,
+}
+
+impl SlicedModule {
+    fn begin(bytes: &Bytes) -> Option<SlicedModule> {
+        let mut cursor = Cursor::new(bytes);
+        let Opened { loader, blobs } = module::open(&mut cursor).ok().filter(|_| cursor.finish().is_ok())?;
+        let mut compressed = Vec::new();
+        let shared = |(number, blob)| match blob {
+            StoredString::Plain(Cow::Borrowed(blob)) => bytes.slice_ref(blob),
+            StoredString::Plain(Cow::Owned(blob)) => Bytes::from(blob),
+            StoredString::Compressed { bytes: blob, length } => {
+                compressed.push((number, length));
+                bytes.slice_ref(blob)
+            }
+        };
+        let blobs = blobs.into_iter().enumerate().map(shared).collect();
+        Some(SlicedModule { loader, blobs, compressed, expanded: Vec::new() })
+    }
+
+    fn go_on(&mut self, budget_bytes: usize) -> Result<Option<Object>, Damage> {
+        let Some(&(number, length)) = self.compressed.last() else {
+            let blobs: Vec<&[u8]> = self.blobs.iter().map(|blob| &blob[..]).collect();
+            return self.loader.go_on(&blobs, budget_bytes);
+        };
+        let blob = &mut self.blobs[number];
+        self.expanded.reserve_exact(length - self.expanded.len());
+        let end = self.expanded.len().saturating_add(budget_bytes);
+        *blob = blob.slice_ref(lzf::decompress_part(blob, length, end, &mut self.expanded).ok_or(lzf::DAMAGED)?);
+        if blob.is_empty() {
+            *blob = std::mem::take(&mut self.expanded).into();
+            self.compressed.pop();
+        }
+        Ok(None)
     }
 }
 

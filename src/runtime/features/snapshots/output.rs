@@ -136,6 +136,10 @@ impl Output {
     /// The entry that was open in a lane is complete.
     fn close(&mut self, lane: Lane) {
         self.of_lane(lane).last.is_open = false;
+        if lane == Lane::InTurn && self.ready.last.keys == 0 {
+            // It has begun in an earlier piece. The chunks of all other cores wait for one that ends between entries.
+            self.ready.cut(Uncounted::default());
+        }
         let waiting = std::mem::take(if lane == Lane::InTurn { &mut self.behind } else { &mut self.ahead });
         self.for_whole().append(waiting);
     }
@@ -189,12 +193,13 @@ impl SnapshotSink for Recorder {
         let made = output.of_lane(lane).write(|piece| {
             more = piece.bytes.change(|bytes| self.encoder.go_on(value, parts, budget, bytes));
         });
+        let work_bytes = made + parts.extra_work_bytes();
         if !more {
             test_assert!(made > 0, "an empty piece is not sent, so it cannot close an entry");
             self.parts[lane as usize] = None;
             output.close(lane);
         }
-        (made, more)
+        (work_bytes, more)
     }
 
     fn held_bytes(&self) -> usize {
@@ -241,6 +246,19 @@ mod tests {
             }
         }
         bytes
+    }
+
+    #[test]
+    fn other_cores_get_their_turn_between_two_large_entries() {
+        let object = large_set();
+        let large = Value::Object(&object);
+        let mut recorder = Recorder::new(&CutPlan::of(&Config::default()));
+        for key in [b"a", b"b"] {
+            recorder.begin(Lane::InTurn, &entry(0, key, large));
+            while recorder.part(Lane::InTurn, large, Some(10_000)).1 {}
+        }
+        let pieces = recorder.output.take(Uncounted::default());
+        assert_eq!(pieces.iter().map(|piece| piece.is_open).collect::<Vec<_>>(), [true, false, true, false]);
     }
 
     #[test]

@@ -453,6 +453,52 @@ fn what_each_core_wrote_is_loaded_by_another_number_of_cores() {
     assert_eq!(digest(&mut redis.connect()), expected);
 }
 
+/// Each file has several sections, and their borders fall into transactions that change the database.
+#[test]
+fn files_that_load_at_the_same_time_give_the_data_of_their_order() {
+    let padding = "x".repeat(3000);
+    let writes = |file: &str, keys: &[&str]| -> Vec<u8> {
+        let unit = |number: usize| {
+            let key = keys[number % keys.len()];
+            let append = ["APPEND", key, &format!("{file}{number}")];
+            let select = ["SELECT", &(number % 3).to_string()];
+            let pad = ["SET", &format!("{{{key}}}"), &padding];
+            [&["MULTI"][..], &append, &select, &pad, &["EXEC"], &append].map(encode).concat()
+        };
+        (0..200).flat_map(unit).collect()
+    };
+    let library = |result: u8| {
+        let code = format!("#!lua name=l\nredis.register_function('f', function() return {result} end)");
+        encode(&["FUNCTION", "LOAD", "REPLACE", &code])
+    };
+    let files = [
+        writes("flushed", &["a", "z"]),
+        encode(&["FLUSHALL"]),
+        [writes("giver", &["a", "b"]), writes("giver", &["a"])].concat(),
+        [writes("apart", &["c", "d"]), library(1)].concat(),
+        writes("taker", &["b", "e"]),
+        library(2),
+        writes("all", &["a", "b", "c", "d", "e"]),
+    ];
+    let dir = Dir::new();
+    fs::create_dir(dir.path("appendonlydir")).expect("a folder");
+    let mut manifest = String::new();
+    for (number, bytes) in (1..).zip(files) {
+        fs::write(dir.path(&format!("appendonlydir/appendonly.aof.{number}.incr.aof")), bytes).expect("a file");
+        manifest += &format!("file appendonly.aof.{number}.incr.aof seq {number} type i\n");
+    }
+    fs::write(dir.path(MANIFEST), manifest).expect("a file");
+    let expected = digest(&mut start_in(Kind::Redis, &dir, &["--appendonly", "yes"]).connect());
+    for cores in [1, 3, 8] {
+        let args =
+            format!("--appendonly yes --cluster-enabled yes --cluster-databases 3 --active-cores all --cores {cores}");
+        let server = start_in(Kind::Slotcore, &dir, &args.split(' ').collect::<Vec<_>>());
+        let mut client = server.connect();
+        assert_eq!(digest(&mut client), expected, "{cores} cores");
+        assert!(client.must("FUNCTION LIST WITHCODE").to_string().contains("return 2"), "{cores} cores");
+    }
+}
+
 /// A folder with a base without keys and a few commands.
 fn few_commands(lines: &[&str]) -> Dir {
     let dir = Dir::new();
@@ -715,6 +761,7 @@ fn what_is_no_command_is_refused_with_its_place() {
         (&b"\0\0\0\0"[..], "Bad file format reading the append only file appendonly.aof.1.incr.aof"),
         (b"*1\r\n$3\r\nPINGS\r\n", "Bad file format reading the append only file"),
         (b"*2\r\n$6\r\nNOSUCH\r\n$1\r\na\r\n", "Unknown command 'NOSUCH' reading the append only file"),
+        (b"*1\r\n$5\r\nMULTI\r\n*1\r\n$4\r\nEXEB\r\n", "Unknown command 'EXEB' reading the append only file"),
         (b"*2\r\n$3\r\nSET\r\n$1\r\na\r\n", "wrong number of arguments for 'SET'"),
         (b"*4\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n2\r\n$6\r\nNOSUCH\r\n", "'set' has failed: ERR syntax error"),
         (b"*3\r\n$5\r\nLPUSH\r\n$1\r\na\r\n$1\r\n2\r\n", "'lpush' has failed: WRONGTYPE"),

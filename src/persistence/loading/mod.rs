@@ -1,5 +1,6 @@
 //! Loading, without I/O: how far it is, and what was read. `machine` says what happens in which order.
 
+pub mod interleaving;
 pub mod machine;
 
 use crate::base::clock::UnixMillis;

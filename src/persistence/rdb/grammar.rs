@@ -41,11 +41,17 @@ const CONSUMERS_3: Part = Repeat(&[String, TIME, TIME, OWN_PENDING]);
 /// Name; idempotent ids, each with the id of its entry.
 const PRODUCERS: Part = Repeat(&[String, Repeat(&[String, Length, Length])]);
 
+/// Whether a value of this type is stored as a single string.
+#[inline]
+pub(super) fn is_one_string(kind: u8) -> bool {
+    matches!(kind, STRING | HASH_ZIPMAP | LIST_ZIPLIST | SET_INTSET | SORTED_SET_ZIPLIST | HASH_ZIPLIST)
+        || matches!(kind, HASH_LISTPACK | SORTED_SET_LISTPACK | SET_LISTPACK)
+}
+
 /// What a value of a type consists of; `None` for types that there are none of.
 pub(super) fn value_parts(kind: u8) -> Option<&'static [Part]> {
     Some(match kind {
-        STRING | HASH_ZIPMAP | LIST_ZIPLIST | SET_INTSET | SORTED_SET_ZIPLIST | HASH_ZIPLIST | HASH_LISTPACK
-        | SORTED_SET_LISTPACK | SET_LISTPACK => &[String],
+        _ if is_one_string(kind) => &[String],
         LIST | SET | LIST_QUICKLIST => STRINGS,
         HASH => PAIRS,
         MODULE => &[Length, Fields],

@@ -46,5 +46,5 @@ pub use encode::Encoder;
 pub use error::RdbError;
 pub use parts::Parts;
 pub use reader::{Batch, ChecksumVerdict, IMPORT_REASON, KeyRecord, Progress, ReaderOptions, Record, RecordReader};
-pub use survey::Survey;
+pub use survey::{KeyHashes, Survey, SurveyPart};
 pub use types::{Format, WRITTEN_VERSION, form_name};

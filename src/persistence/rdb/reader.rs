@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use super::checksum::Checksum;
 use super::cursor::{Cursor, Stop, length, string_end};
 use super::error::RdbError;
-use super::grammar::{Part, Scan, opcode_parts, value_parts};
+use super::grammar::{Part, Scan, is_one_string, opcode_parts, value_parts};
 use super::module::{self, TypeId};
 use super::stream_state;
 use super::types::*;
@@ -154,6 +154,13 @@ impl RecordReader {
         RecordReader { version_check: check, ..self }
     }
 
+    /// A second reader that finds the same records in the next window, for another thread. It checks no checksum.
+    #[must_use]
+    pub fn fork(&self) -> RecordReader {
+        let options = ReaderOptions { checksum: false, ..self.options };
+        RecordReader { options, scan: self.scan.clone(), checksum: self.checksum.clone(), ..*self }
+    }
+
     /// Whether the last record has been read. What follows in the file is not RDB (an AOF may go on with commands).
     pub fn is_finished(&self) -> bool {
         self.finished
@@ -228,6 +235,25 @@ impl<'w> Batch<'_, 'w> {
         Ok(None)
     }
 
+    /// Like [`Batch::next_record`], but much faster, because it leaves out most *flat* keys: those whose value is stored as
+    /// one string. A [`RecordReader::fork`] can read them.
+    ///
+    /// # Errors
+    /// The same, except for damage within a key that is left out.
+    #[inline]
+    pub fn next_unless_flat(&mut self) -> Result<Option<Record<'w>>, RdbError> {
+        if let RecordReader { format: Some(format), item: None, finished: false, .. } = *self.reader {
+            while let Some((_, end)) = self.flat_key(self.after_attributes(self.start), format) {
+                self.start = end;
+            }
+            if std::mem::replace(&mut self.reader.at, self.start) != self.start {
+                self.reader.expiry = None;
+                self.reader.access = StoredAccess::Unknown;
+            }
+        }
+        self.next_record()
+    }
+
     /// Ends the batch: what may be dropped, and what is needed.
     pub fn end(mut self) -> Progress {
         if !self.reader.finished {
@@ -268,7 +294,14 @@ impl<'w> Batch<'_, 'w> {
         let Some(format) = self.reader.format else { return self.magic() };
         let mut item = match self.reader.item {
             Some(item) => item,
-            None => self.begin(format)?,
+            None => match self.flat_key(self.start, format) {
+                Some((value, end)) => {
+                    self.reader.at = end;
+                    let item = Item { code: self.window[self.start], body: self.start + 1, value: Some(value) };
+                    return self.key(item, value).map(Some);
+                }
+                None => self.begin(format)?,
+            },
         };
         let bytes_max = self.bytes_max();
         let reader = &mut *self.reader;
@@ -290,6 +323,27 @@ impl<'w> Batch<'_, 'w> {
             return self.key(item, value).map(Some);
         }
         self.after_opcode(item, format)
+    }
+
+    /// Where the value of the key at `at` begins and ends, if the key is flat and whole in the window.
+    #[inline(always)]
+    fn flat_key(&self, at: usize, format: Format) -> Option<(usize, usize)> {
+        self.window.get(at).filter(|code| is_one_string(**code) && format.has_type(**code))?;
+        let end_of =
+            |at| usize::try_from(string_end(self.window, at).ok()?).ok().filter(|end| *end <= self.window.len());
+        let value = end_of(at + 1)?;
+        Some((value, end_of(value)?))
+    }
+
+    /// Passes the expiry and the access of a key, if they stand at `at`. The result may lie behind the window.
+    #[inline(always)]
+    fn after_attributes(&self, at: usize) -> usize {
+        let at = if self.window.get(at) == Some(&OP_EXPIRY_MS) { at + 1 + size_of::<i64>() } else { at };
+        match self.window.get(at) {
+            Some(&OP_FREQ) => at + 2,
+            Some(&OP_IDLE) => length(self.window, at + 1).map_or(at, |(_, end)| end),
+            _ => at,
+        }
     }
 
     fn magic(&mut self) -> Result<Option<Record<'w>>, Halt> {
@@ -448,17 +502,25 @@ const CHECKSUM_BYTES: usize = 8;
 mod tests {
     use super::*;
 
-    /// All records, the window growing by `step` bytes at a time, each shown as text.
+    /// All records, the window growing by `step` bytes at a time, each shown as text. The forks of a reader that leaves
+    /// flat keys out must find the same.
     fn records(file: &[u8], step: usize) -> Result<Vec<String>, RdbError> {
         let options = ReaderOptions { checksum: true, total_bytes: Some(file.len() as u64) };
         let mut reader = RecordReader::new(options);
+        let mut cutter = RecordReader::new(options);
         let (mut start, mut end, mut shown) = (0, 0, Vec::new());
         while !reader.is_finished() {
+            let mut fork = cutter.fork();
+            let mut forked = fork.batch(&file[start..end]);
             let mut batch = reader.batch(&file[start..end]);
             while let Some(record) = batch.next_record()? {
                 shown.push(format!("{record:?}"));
+                assert!(matches!(record, Record::End(_)) || forked.next_record().unwrap() == Some(record));
             }
             let progress = batch.end();
+            let mut cut = cutter.batch(&file[start..end]);
+            while cut.next_unless_flat().unwrap().is_some() {}
+            assert_eq!(cut.end(), progress);
             start += progress.consumed;
             if !reader.is_finished() {
                 assert!(start as u64 + progress.wanted > end as u64, "what is wanted is more");
@@ -498,7 +560,7 @@ mod tests {
                    value: [3, 97, 98, 99], value_offset: 55 })";
         assert_eq!(whole[6], key);
         assert!(whole[7].contains("key: [55], expiry: Some(UnixMillis(2000)), access: Frequency(5), kind: 2"));
-        for step in [1, 2, 3, 7, 20] {
+        for step in 1..file.len() {
             assert_eq!(records(&file, step).unwrap(), whole);
         }
         for cut in 0..file.len() {

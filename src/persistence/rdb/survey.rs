@@ -2,89 +2,139 @@
 //!
 //! The survey checks the version, the records, the databases and the checksum, and decodes every value. To find a key
 //! that occurs twice, it keeps 8 bytes for each key. Libraries need Lua, so it collects them for the caller.
+//!
+//! Most of the work comes as [`SurveyPart`]s and [`KeyHashes`], which other threads can check.
 
 use super::decode::{LoadLimits, decode_value};
 use super::error::RdbError;
 use super::reader::{ChecksumVerdict, Record, RecordReader};
 
+/// The hashes of the keys are kept in so many groups.
+const GROUPS_COUNT: usize = 64;
+
+/// Records whose keys and values have not been checked.
+pub struct SurveyPart {
+    reader: RecordReader,
+    bytes: Vec<u8>,
+    rules: Rules,
+}
+
+/// The hashes of some keys.
+#[derive(Clone, Default)]
+pub struct KeyHashes(Vec<u64>);
+
+#[derive(Clone)]
+struct Rules {
+    databases: u64,
+    limits: LoadLimits,
+    /// Each survey has its own seed, so two keys with the same hash do not fail the next attempt too.
+    hasher: ahash::RandomState,
+}
+
 /// What has been seen of one file.
 pub struct Survey {
     reader: RecordReader,
-    databases: u64,
-    limits: LoadLimits,
+    rules: Rules,
     /// The bytes that are no whole record yet, and how many the next one has at least.
     window: Vec<u8>,
     wanted: u64,
-    /// Each survey has its own seed, so two keys with the same hash do not fail the next attempt too.
-    hasher: ahash::RandomState,
-    key_hashes: Vec<u64>,
+    groups: Vec<KeyHashes>,
     libraries: Vec<Vec<u8>>,
 }
 
 impl Survey {
     /// Begins a file for a node with so many databases.
     pub fn new(reader: RecordReader, databases: u64, limits: LoadLimits) -> Survey {
-        Survey {
-            reader,
-            databases,
-            limits,
-            window: Vec::new(),
-            wanted: 0,
-            hasher: ahash::RandomState::new(),
-            key_hashes: Vec::new(),
-            libraries: Vec::new(),
-        }
+        let rules = Rules { databases, limits, hasher: ahash::RandomState::new() };
+        let groups = vec![KeyHashes::default(); GROUPS_COUNT];
+        Survey { reader, rules, window: Vec::new(), wanted: 0, groups, libraries: Vec::new() }
     }
 
-    /// Takes the next bytes of the file.
+    /// Takes the next bytes of the file. The caller must check the part, and give the result to [`Survey::add_keys`].
     ///
     /// # Errors
     /// The file cannot be loaded.
-    pub fn take(&mut self, bytes: &[u8]) -> Result<(), RdbError> {
+    pub fn take(&mut self, bytes: &[u8]) -> Result<Option<SurveyPart>, RdbError> {
         if self.reader.is_finished() {
-            return Ok(());
+            return Ok(None);
         }
         self.window.extend_from_slice(bytes);
         if (self.window.len() as u64) < self.wanted {
-            return Ok(());
+            return Ok(None);
         }
-        let offset = self.reader.offset();
+        let reader = self.reader.fork();
         let mut batch = self.reader.batch(&self.window);
-        while let Some(record) = batch.next_record()? {
+        while let Some(record) = batch.next_unless_flat()? {
             match record {
-                Record::Key(key) if key.db >= self.databases => {
-                    let reason = format!("a key of database {}, which this node does not have", key.db);
-                    return Err(RdbError { offset: key.value_offset, reason: reason.into() });
-                }
-                Record::Key(key) => {
-                    decode_value(key.kind, key.value, &self.limits).map_err(|error| error.shifted(key.value_offset))?;
-                    self.key_hashes.push(self.hasher.hash_one((key.db, &*key.key)));
-                }
                 Record::Function(code) => self.libraries.push(code.into_owned()),
                 Record::End(ChecksumVerdict::Differs { .. }) => {
-                    return Err(RdbError { offset, reason: "RDB CRC error: the checksum is wrong".into() });
+                    return Err(RdbError {
+                        offset: reader.offset(),
+                        reason: "RDB CRC error: the checksum is wrong".into(),
+                    });
                 }
                 _ => {}
             }
         }
         let progress = batch.end();
-        self.window.drain(..progress.consumed);
         self.wanted = progress.wanted;
-        Ok(())
+        Ok((progress.consumed > 0).then(|| {
+            let rest = self.window[progress.consumed..].to_vec();
+            SurveyPart { reader, bytes: std::mem::replace(&mut self.window, rest), rules: self.rules.clone() }
+        }))
     }
 
-    /// All bytes have come. Returns the code of the file's libraries.
+    /// Takes the result of [`SurveyPart::check`].
+    pub fn add_keys(&mut self, keys: &KeyHashes) {
+        keys.0.iter().for_each(|hash| self.groups[*hash as usize % GROUPS_COUNT].0.push(*hash));
+    }
+
+    /// All bytes have come, and all parts are checked. Returns the code of the file's libraries, and the groups of keys
+    /// that the caller must still check. Equal keys are in the same group.
     ///
     /// # Errors
-    /// The file ends too early, or has a key twice.
-    pub fn finish(mut self) -> Result<Vec<Vec<u8>>, RdbError> {
-        if !self.reader.is_finished() {
-            return Err(self.reader.cut_off());
+    /// The file ends too early.
+    pub fn finish(self) -> Result<(Vec<Vec<u8>>, Vec<KeyHashes>), RdbError> {
+        if self.reader.is_finished() { Ok((self.libraries, self.groups)) } else { Err(self.reader.cut_off()) }
+    }
+}
+
+impl SurveyPart {
+    /// Its size in the file, about.
+    pub fn len_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Decodes the values, and returns their keys.
+    ///
+    /// # Errors
+    /// The file cannot be loaded.
+    pub fn check(mut self) -> Result<KeyHashes, RdbError> {
+        let mut hashes = Vec::new();
+        let mut batch = self.reader.batch(&self.bytes);
+        while let Some(record) = batch.next_record()? {
+            let Record::Key(key) = record else { continue };
+            if key.db >= self.rules.databases {
+                let reason = format!("a key of database {}, which this node does not have", key.db);
+                return Err(RdbError { offset: key.value_offset, reason: reason.into() });
+            }
+            decode_value(key.kind, key.value, &self.rules.limits).map_err(|error| error.shifted(key.value_offset))?;
+            hashes.push(self.rules.hasher.hash_one((key.db, &*key.key)));
         }
-        self.key_hashes.sort_unstable();
-        match self.key_hashes.array_windows().any(|[one, next]| one == next) {
-            true => Err(RdbError { offset: self.reader.offset(), reason: "RDB has a duplicated key".into() }),
-            false => Ok(self.libraries),
+        Ok(KeyHashes(hashes))
+    }
+}
+
+impl KeyHashes {
+    /// Checks that the keys differ.
+    ///
+    /// # Errors
+    /// A key occurs twice. Its offset is not known.
+    pub fn check(mut self) -> Result<(), RdbError> {
+        self.0.sort_unstable();
+        match self.0.array_windows().any(|[one, next]| one == next) {
+            true => Err(RdbError::new(0, "RDB has a duplicated key")),
+            false => Ok(()),
         }
     }
 }
@@ -94,14 +144,18 @@ mod tests {
     use super::*;
     use crate::persistence::rdb::ReaderOptions;
 
-    fn verdict(file: &[u8], step: usize) -> Result<(), String> {
+    fn verdict(file: &[u8], step: usize) -> Result<(), RdbError> {
         let mut survey = Survey::new(
             RecordReader::new(ReaderOptions { checksum: true, total_bytes: None }),
             2,
             LoadLimits::of(&crate::config::Config::default()),
         );
-        let taken = file.chunks(step).try_for_each(|chunk| survey.take(chunk));
-        taken.and_then(|()| survey.finish()).map(drop).map_err(|error| error.reason.into_owned())
+        for chunk in file.chunks(step) {
+            if let Some(part) = survey.take(chunk)? {
+                survey.add_keys(&part.check()?);
+            }
+        }
+        survey.finish()?.1.into_iter().try_for_each(KeyHashes::check)
     }
 
     #[test]
@@ -125,7 +179,7 @@ mod tests {
             for step in 1..=file.len() {
                 match (verdict(&file, step), obstacle) {
                     (Ok(()), None) => {}
-                    (Err(reason), Some(words)) if reason.contains(words) => {}
+                    (Err(error), Some(words)) if error.reason.contains(words) => {}
                     other => panic!("{} in steps of {step}: {other:?}", file.escape_ascii()),
                 }
             }

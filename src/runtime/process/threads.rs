@@ -3,10 +3,14 @@
 //! A new thread inherits the CPUs of the thread that starts it. With `server-cpulist` that is the one CPU of a core,
 //! and the new thread would compete with the core. The threads started here use all CPUs of the process instead.
 
+mod pool;
+
 use std::io;
 use std::thread::{Builder, JoinHandle};
 
 use super::placement;
+
+pub use pool::Pool;
 
 /// Starts a thread with this name and the default stack.
 ///

@@ -20,9 +20,12 @@ use crate::persistence::aof::files::FolderJob;
 use crate::persistence::aof::format::{self, FileEntry, Manifest};
 use crate::persistence::aof::orders::AppendFile;
 use crate::persistence::aof::recorder::buffer_bytes_max;
+use crate::runtime::process::threads::Pool;
 
 /// Larger than any manifest that is one.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
+/// At a start, a file of this size is worth a thread that makes it durable.
+const OWN_THREAD_BYTES_MIN: u64 = 1 << 20;
 
 /// The folder with its files.
 ///
@@ -268,9 +271,12 @@ impl Folder {
     /// Makes the loaded files and their names durable. The last process may have been killed before its fsyncs, and
     /// clients are about to read these data and to build on them.
     fn sync_loaded(&self) -> io::Result<()> {
-        for entry in &self.manifest.increments {
-            tail::make_durable(&self.path_of(entry), buffer_bytes_max(self.manifest.writers.unwrap_or(1)))?;
-        }
+        let writers = self.manifest.writers.unwrap_or(1);
+        let paths = || self.manifest.increments.iter().map(|entry| self.path_of(entry));
+        let long = paths().filter(|path| fs::metadata(path).is_ok_and(|file| file.len() >= OWN_THREAD_BYTES_MIN));
+        let mut tails = Pool::new("tail", long.take(writers).count());
+        paths().for_each(|path| tails.submit(0, move || tail::make_durable(&path, buffer_bytes_max(writers))));
+        tails.collect::<io::Result<()>>()?;
         folder::sync_open(self.lock.folder())?;
         match folder::sync(self.path.parent().unwrap_or(&self.path)) {
             // A node that may not read `dir` has not created the folder in it.

@@ -65,16 +65,21 @@ impl Prepared {
         let found = Loaded { may_continue: true, ..Loaded::default() };
         let reader = FileReader {
             plan,
-            routes,
+            routes: Arc::new(routes),
             settings,
             dealer,
             folder,
+            base_for: None,
             inspection,
             items_count: 0,
             found,
-            active_times: None,
         };
         Prepared { inboxes, shared, rules, source, reader }
+    }
+
+    /// Has the snapshot become the base of the append-only files, to which so many cores write.
+    pub fn make_base(&mut self, config: &Config, writers: usize) {
+        self.reader.base_for = Some((Box::new(config.clone()), writers));
     }
 
     /// Leaves the node's libraries as they are. See [`Shared::take_deferred_libraries`].

@@ -1,19 +1,25 @@
 //! The driver of loading (`persistence::loading`): every core's slices, and what core 0 does before and after them.
 //! Data are loaded at the start, from a primary, and for DEBUG RELOAD and DEBUG LOADAOF.
 //!
-//! `plan` lists the files. A `job` starts the `reader`, a thread that finds the records in them through a `window`. The
-//! records go in `parcel`s to the cores that own the keys. Each core decodes and inserts, or runs, its `part` a slice
-//! at a time. Until everything is there, clients get `-LOADING`.
+//! `plan` lists the files. A `job` starts the `reader`, a thread that cuts their `records` and `commands` into `section`s
+//! through a `window`. With an `index`, several files load at the same time. More threads sort each section into `parcel`s
+//! for the cores that own the keys. Each core decodes and inserts, or runs, its `part` a slice at a time. Until everything
+//! is there, clients get `-LOADING`.
 //!
 //! With `repl-diskless-load swapdb`, the cores load a primary's data beside their own, and swap the two when all have
 //! succeeded. Clients may use the old data meanwhile (`DiskView::serves_old_data`). If they do, the swap waits for the end
 //! of CLIENT PAUSE.
 
+mod commands;
+mod index;
 mod job;
 mod parcel;
 mod part;
 mod plan;
 mod reader;
+mod records;
+mod section;
+mod surveyor;
 mod window;
 
 use std::path::Path;
@@ -50,6 +56,7 @@ pub use job::{Prepared, Reading};
 pub use parcel::Inbox;
 pub use part::KeyRules;
 pub use plan::{Location, Plan};
+pub use surveyor::Surveyor;
 
 /// What the cores tell each other about loading.
 pub enum LoadingMessage {
@@ -325,12 +332,10 @@ pub fn cancel_reload(host: &mut impl FirstHost) {
 pub fn load_primarys(host: &mut impl FirstHost, plan: Plan) -> Result<(), String> {
     // On a replica that takes writes, what clients have sent before may still come.
     let replaces = !host.core().config.replica_read_only;
-    let opened = host.core().config.appendonly.then(|| Folder::open(&host.core().config));
-    let folder = opened.and_then(|opened| opened.inspect_err(|line| tracing::warn!("{line}")).ok());
     let config = &host.core().config;
     let old_data =
         if keeps_old_data(config) { OldData::Swapped } else { OldData::Flushed(disposal_on_replica(config)) };
-    let prepared = prepare(host, plan, folder, replaces, old_data)?;
+    let prepared = prepare(host, plan, config.appendonly, replaces, old_data)?;
     begin(host, prepared, LoadFor::Primary, old_data);
     Ok(())
 }
@@ -387,7 +392,7 @@ fn step(host: &mut impl FirstHost, event: impl FnOnce(&mut Loader<ReplyTarget>) 
 
 fn reload(host: &mut impl FirstHost, client: ReplyTarget, order: Reload) {
     let old_data = if order.empties { OldData::Flushed(Disposal::Now) } else { OldData::Merged };
-    let prepared = plan_of(host, order).and_then(|plan| prepare(host, plan, None, order.replaces, old_data));
+    let prepared = plan_of(host, order).and_then(|plan| prepare(host, plan, false, order.replaces, old_data));
     let Ok(prepared) = prepared.inspect_err(|line| tracing::error!("{line}")) else {
         return step(host, |_| Loader::give_up(client, ReloadRefusal::NotLoaded));
     };
@@ -414,15 +419,17 @@ fn plan_of(host: &impl Host, order: Reload) -> Result<Plan, String> {
 fn prepare(
     host: &impl Host,
     plan: Plan,
-    folder: Option<Folder>,
+    becomes_base: bool,
     replaces: bool,
     old_data: OldData,
 ) -> Result<Started, String> {
     let (core, wakers) = (host.core(), host.wakers());
-    let folder = folder.map(|folder| (folder, core.writers_count()));
     let mut prepared =
-        Prepared::new(plan, folder, &core.config, core.owners.clone(), wakers, core.facts.cores_count, None);
+        Prepared::new(plan, None, &core.config, core.owners.clone(), wakers, core.facts.cores_count, None);
     prepared.rules.replaces = replaces;
+    if becomes_base {
+        prepared.make_base(&core.config, core.writers_count());
+    }
     if old_data == OldData::Swapped {
         prepared.defer_libraries();
     }

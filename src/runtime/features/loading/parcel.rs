@@ -1,7 +1,7 @@
 //! What goes from the thread that reads to the cores: parcels, and the queues that they go through and come back by.
 //!
 //! A parcel is what one chunk of a file has for one core: places in the chunk, no copies. Cores give spent parcels back, so that
-//! memory is freed by the thread that allocated it (the allocator counts by thread), and so that the reader knows when all that
+//! no core frees memory that it has not allocated (the allocator counts by thread), and so that the reader knows when all that
 //! it has handed out is done.
 
 use std::collections::BTreeMap;
@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use rtrb::{Consumer, Producer, PushError, RingBuffer};
 
+use super::window::CHUNK_BYTES;
 use crate::base::clock::UnixMillis;
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
@@ -26,6 +27,8 @@ use crate::runtime::io::wake::Wakers;
 
 /// Parcels that one core has at most, those that it has not given back included: both its queues have room for so many.
 const PARCELS_MAX: usize = 16;
+/// Buffers that have grown beyond this for one large value are not used again.
+const KEPT_BYTES_MAX: usize = 4 * CHUNK_BYTES;
 /// Longest that the reader waits for a core before it looks again.
 const WAIT_MAX: Duration = Duration::from_millis(20);
 
@@ -172,7 +175,9 @@ pub struct Chunk {
     pub bytes: Vec<u8>,
     /// Where in the file it begins.
     pub offset: u64,
-    pub file: Arc<str>,
+    pub file: String,
+    /// Facts of `rdb::active_times`, by where the value of their key begins in the file.
+    pub active_times: BTreeMap<u64, String>,
 }
 
 /// What one chunk has for one core.
@@ -181,8 +186,6 @@ pub struct Parcel {
     pub chunk: Arc<Chunk>,
     pub keys: Vec<KeyItem>,
     pub unpacked: Vec<u8>,
-    /// Facts of `rdb::active_times`, by where the value of their key begins in the chunk.
-    pub active_times: BTreeMap<usize, String>,
     pub commands: Vec<CommandItem>,
     /// Libraries of functions, for core 0; they come before the rest.
     pub libraries: Vec<Vec<u8>>,
@@ -194,15 +197,6 @@ pub struct Parcel {
 impl Parcel {
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty() && self.commands.is_empty() && self.libraries.is_empty() && !self.is_end
-    }
-
-    fn clear(&mut self) {
-        self.keys.clear();
-        self.unpacked.clear();
-        self.active_times.clear();
-        self.commands.clear();
-        self.libraries.clear();
-        self.spans.clear();
     }
 }
 
@@ -239,9 +233,6 @@ pub struct Dealer {
     back: Vec<Consumer<Parcel>>,
     wakers: Wakers,
     pub shared: Arc<Shared>,
-    /// By core, what is being gathered.
-    gathering: Vec<Parcel>,
-    spare: Vec<Parcel>,
     spare_buffers: Vec<Vec<u8>>,
     /// By core, what it has not given back.
     under_way: Vec<usize>,
@@ -265,8 +256,6 @@ pub fn connect(cores_count: usize, shared: &Arc<Shared>, wakers: Wakers) -> (Dea
         back: consumers,
         wakers,
         shared: shared.clone(),
-        gathering: (0..cores_count).map(|_| Parcel::default()).collect(),
-        spare: Vec::new(),
         spare_buffers: Vec::new(),
         under_way: vec![0; cores_count],
     };
@@ -279,13 +268,8 @@ impl Dealer {
         let _ = self.shared.reader.set(std::thread::current());
     }
 
-    pub fn cores(&self) -> impl ExactSizeIterator<Item = CoreId> + use<> {
-        (0..self.to.len()).map(CoreId::new)
-    }
-
-    /// What the chunk being read has for a core.
-    pub fn parcel(&mut self, core: CoreId) -> &mut Parcel {
-        &mut self.gathering[core.index()]
+    pub fn cores_count(&self) -> usize {
+        self.to.len()
     }
 
     /// An empty buffer for a chunk.
@@ -294,22 +278,15 @@ impl Dealer {
         self.spare_buffers.pop().unwrap_or_default()
     }
 
-    /// Hands out what was gathered from a chunk.
+    /// Hands out the parcels of a chunk, which are by core.
     ///
     /// # Errors
     /// When the node ends.
-    pub fn hand_out(&mut self, chunk: Chunk) -> Result<(), Ended> {
-        let handed_bytes = chunk.bytes.len() as u64;
+    pub fn hand_out(&mut self, chunk: Chunk, parcels: Vec<Parcel>) -> Result<(), Ended> {
         let chunk = Arc::new(chunk);
-        for index in 0..self.to.len() {
-            if !self.gathering[index].is_empty() {
-                let next = self.spare.pop().unwrap_or_default();
-                let mut parcel = std::mem::replace(&mut self.gathering[index], next);
-                parcel.chunk = chunk.clone();
-                self.push(index, parcel)?;
-            }
+        for (index, parcel) in parcels.into_iter().enumerate().filter(|(_, parcel)| !parcel.is_empty()) {
+            self.push(index, Parcel { chunk: chunk.clone(), ..parcel })?;
         }
-        self.shared.handed_bytes.fetch_add(handed_bytes, Ordering::Relaxed);
         Ok(())
     }
 
@@ -364,14 +341,14 @@ impl Dealer {
 
     fn take_back(&mut self) {
         for (queue, under_way) in self.back.iter_mut().zip(&mut self.under_way) {
-            while let Ok(mut parcel) = queue.pop() {
+            while let Ok(parcel) = queue.pop() {
                 *under_way -= 1;
-                if let Ok(mut chunk) = Arc::try_unwrap(std::mem::take(&mut parcel.chunk)) {
+                if let Ok(mut chunk) = Arc::try_unwrap(parcel.chunk)
+                    && chunk.bytes.capacity() <= KEPT_BYTES_MAX
+                {
                     chunk.bytes.clear();
                     self.spare_buffers.push(chunk.bytes);
                 }
-                parcel.clear();
-                self.spare.push(parcel);
             }
         }
     }

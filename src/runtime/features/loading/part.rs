@@ -22,8 +22,7 @@ use crate::resp::{Args, ReplyBuffer};
 const SLICE_NS: u64 = 1_000_000;
 /// Items whose memory is fetched at once.
 const GROUP_ITEMS: usize = 16;
-/// A value of so many bytes may be decoded in steps, each of so many elements.
-const LARGE_BYTES_MIN: usize = 64 << 10;
+/// A large value is decoded in steps of so many elements.
 const STEP_ELEMENTS: usize = 128;
 /// Empty keys that are named in the log.
 const EMPTY_NAMED_MAX: u64 = 10;
@@ -144,7 +143,8 @@ impl Part {
         let Current { parcel, next, .. } = current;
         let items = &parcel.keys[*next..];
         // Only the first value of a group may be large.
-        let small = items[1..].iter().take(GROUP_ITEMS - 1).take_while(|item| item.value.length < LARGE_BYTES_MIN);
+        let small =
+            items[1..].iter().take(GROUP_ITEMS - 1).take_while(|item| !Sliced::may_pay(item.kind, item.value.length));
         let items = &items[..=small.count()];
         *next += items.len();
         let key_of = |item: &KeyItem| -> &[u8] {
@@ -177,7 +177,7 @@ impl Part {
     /// small, or something is wrong with it, which that reports.
     fn step_large(&self, current: &mut Current) -> ControlFlow<Option<LoadedValue<'static>>> {
         let KeyItem { kind, value, .. } = current.parcel.keys[current.next];
-        if current.large.is_none() && value.length >= LARGE_BYTES_MIN {
+        if current.large.is_none() && Sliced::may_pay(kind, value.length) {
             let chunk = Bytes::from_owner(ChunkBytes(current.parcel.chunk.clone()));
             current.large = Sliced::begin(kind, chunk.slice_ref(value.of(&chunk)), &self.limits).map(Box::new);
         }
@@ -202,12 +202,12 @@ impl Part {
         decoded: Option<LoadedValue<'static>>,
     ) -> Fate {
         let (bytes, db) = (item.value.of(&parcel.chunk.bytes), usize::from(item.db));
+        let offset = parcel.chunk.offset + item.value.start as u64;
         let decoded = if decoded.is_some() { Ok(decoded) } else { decode_value(item.kind, bytes, &self.limits) };
         let mut value = match decoded {
             Ok(Some(value)) => value,
             Ok(None) => return self.empty(key),
             Err(error) => {
-                let offset = parcel.chunk.offset + item.value.start as u64;
                 let error = error.shifted(offset);
                 let line = format!(
                     "Internal error in RDB reading offset {} of {}: {} integrity check failed: {}",
@@ -221,7 +221,7 @@ impl Part {
         };
         if let LoadedValue::Object(object) = &mut value
             && let Object::Stream(stream) = object
-            && let Some(fact) = parcel.active_times.get(&item.value.start)
+            && let Some(fact) = parcel.chunk.active_times.get(&offset)
         {
             active_times::restore(stream, fact);
         }

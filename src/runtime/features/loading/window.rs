@@ -1,19 +1,18 @@
-//! A file as it is read: a window of its bytes that moves forward in chunks.
+//! A file as it is read: a window of its bytes that moves forward in sections.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::Arc;
 
-use super::parcel::Chunk;
+use super::plan::PlannedFile;
+use super::section::{Content, Section};
 
 /// Bytes read at a time: what the places found in them take fits into a core's cache.
-const CHUNK_BYTES: usize = 256 << 10;
-/// Buffers that have grown beyond this for one large value are not used again.
-const KEPT_BYTES_MAX: usize = 4 * CHUNK_BYTES;
+pub const CHUNK_BYTES: usize = 256 << 10;
 
 pub struct Window {
-    file: File,
-    name: Arc<str>,
+    opened: File,
+    pub file: Arc<PlannedFile>,
     pub bytes: Vec<u8>,
     /// Where in the file they begin.
     pub offset: u64,
@@ -22,35 +21,61 @@ pub struct Window {
 }
 
 impl Window {
-    pub fn new(file: File, name: &str) -> Window {
+    /// Reads the first bytes of a file. `kind` is what the log calls such a file.
+    ///
+    /// # Errors
+    /// A line for the operator.
+    pub fn open(file: &Arc<PlannedFile>, kind: &str) -> Result<Window, String> {
+        let refused = |error| format!("Fatal error: can't open the {kind} file {} for reading: {error}", file.name);
+        let opened = file.location.open().map_err(refused)?;
         // Advice: it may be refused.
-        let _ = nix::fcntl::posix_fadvise(&file, 0, 0, nix::fcntl::PosixFadviseAdvice::POSIX_FADV_SEQUENTIAL);
-        Window { file, name: name.into(), bytes: Vec::new(), offset: 0, is_at_end: false }
+        let _ = nix::fcntl::posix_fadvise(&opened, 0, 0, nix::fcntl::PosixFadviseAdvice::POSIX_FADV_SEQUENTIAL);
+        let mut window = Window { opened, file: file.clone(), bytes: Vec::new(), offset: 0, is_at_end: false };
+        window.fill(0).map(|()| window)
+    }
+
+    /// Whether an RDB file begins here.
+    pub fn has_records(&self) -> bool {
+        self.bytes.starts_with(b"REDIS") || self.bytes.starts_with(b"VALKEY")
     }
 
     /// Reads on until the window has at least `wanted` bytes, one chunk at the least.
     ///
     /// # Errors
-    /// When the file cannot be read.
-    pub fn fill(&mut self, wanted: u64) -> io::Result<()> {
+    /// A line for the operator.
+    pub fn fill(&mut self, wanted: u64) -> Result<(), String> {
         let missing = wanted.saturating_sub(self.bytes.len() as u64).max(CHUNK_BYTES as u64);
         // What a length alone announces is not reserved: `read_to_end` grows with what comes.
         self.bytes.reserve(CHUNK_BYTES);
-        let read = (&self.file).take(missing).read_to_end(&mut self.bytes)?;
-        self.is_at_end = (read as u64) < missing;
+        let read = (&self.opened).take(missing).read_to_end(&mut self.bytes);
+        self.is_at_end = (read.map_err(|error| unreadable(&self.file, &error))? as u64) < missing;
         Ok(())
     }
 
-    /// Takes the first `count` bytes out as a chunk; what is behind them goes to `buffer`, where the window goes on.
-    pub fn cut(&mut self, count: usize, mut buffer: Vec<u8>) -> Chunk {
-        if buffer.capacity() > KEPT_BYTES_MAX {
-            buffer = Vec::new();
-        }
-        buffer.extend_from_slice(&self.bytes[count..]);
-        let mut bytes = std::mem::replace(&mut self.bytes, buffer);
-        bytes.truncate(count);
-        let chunk = Chunk { bytes, offset: self.offset, file: self.name.clone() };
-        self.offset += count as u64;
-        chunk
+    /// Takes the first `length` bytes out. What is behind them is copied to `buffer`, where the window goes on.
+    pub fn cut(&mut self, length: usize, content: Content, mut buffer: Vec<u8>) -> Section {
+        buffer.clear();
+        buffer.extend_from_slice(&self.bytes[length..]);
+        let bytes = std::mem::replace(&mut self.bytes, buffer);
+        let offset = self.offset;
+        self.offset += length as u64;
+        Section { file: self.file.clone(), offset, length, progress_bytes: length as u64, bytes, content }
     }
+}
+
+/// Reads the bytes of a section that has given them away.
+///
+/// # Errors
+/// A line for the operator.
+pub fn read_again(section: &mut Section) -> Result<(), String> {
+    section.bytes.resize(section.length, 0);
+    let read = section.file.location.open().and_then(|mut opened| {
+        opened.seek(SeekFrom::Start(section.offset))?;
+        opened.read_exact(&mut section.bytes)
+    });
+    read.map_err(|error| unreadable(&section.file, &error))
+}
+
+fn unreadable(file: &PlannedFile, error: &io::Error) -> String {
+    format!("Unrecoverable error reading the file {}: {error}", file.name)
 }

@@ -24,7 +24,7 @@ use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{LoadLimits, RdbError, ReaderOptions, RecordReader, Survey};
 use crate::replication::handshake::{Handshake, Introduction, LINE_BYTES_MAX, Next};
 use crate::replication::payload::{Form, Payload, Taken};
-use crate::runtime::features::loading::Location;
+use crate::runtime::features::loading::{Location, Surveyor};
 use crate::runtime::features::retired::Retired;
 use crate::runtime::io::wake::Waker;
 use crate::runtime::net::tcp;
@@ -35,7 +35,7 @@ use crate::tls::Credentials;
 /// Stack of the thread.
 const STACK_BYTES: usize = 256 << 10;
 /// Bytes of one read.
-const READ_BYTES: usize = 64 << 10;
+const READ_BYTES: usize = 256 << 10;
 /// A read that waits checks so often whether `repl-timeout`, which may change, has passed.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// The disk is this far behind at most.
@@ -73,6 +73,8 @@ pub struct LinkSettings {
     pub limits: LoadLimits,
     /// How many databases this node has.
     pub databases: u64,
+    /// So many threads check the data.
+    pub cores_count: usize,
 }
 
 /// What the thread reports.
@@ -368,11 +370,12 @@ impl Attempt {
         let total_bytes = if let Form::Length(bytes) = form { Some(bytes) } else { None };
         let options = ReaderOptions { checksum: self.settings.checksum, total_bytes };
         let reader = RecordReader::new(options).with_version_check(self.settings.version_check);
-        let mut survey = Survey::new(reader, self.settings.databases, self.settings.limits);
+        let survey = Survey::new(reader, self.settings.databases, self.settings.limits);
+        let mut surveyor = Surveyor::new(survey, self.settings.cores_count);
         while !payload.is_empty() {
             let chunk = peer.chunk(payload.wanted_max()).map_err(Report::Broken)?;
             let taken = payload.take(chunk, |bytes| {
-                survey.take(bytes).map_err(unreadable)?;
+                surveyor.take(bytes).map_err(unreadable)?;
                 target.write(bytes)
             });
             let taken = taken.map_err(Report::Unusable)?;
@@ -382,7 +385,7 @@ impl Attempt {
                 break;
             }
         }
-        let libraries = survey.finish().map_err(unreadable).map_err(Report::Unusable)?;
+        let libraries = surveyor.finish().map_err(unreadable).map_err(Report::Unusable)?;
         if !target.in_memory {
             target.file.sync_all().map_err(|error| Report::Unusable(target.failed(&error)))?;
         }

@@ -37,6 +37,23 @@ fn a_client_that_may_not_read_the_stream_gets_no_snapshot_from_before_its_reques
     });
 }
 
+#[test]
+fn an_idle_replica_loads_a_large_snapshot_on_all_its_cores() {
+    simulate(1, |_| {
+        let cluster = Cluster::unjoined(2, "--cluster-enabled no --cores 4 --active-cores auto --rdbcompression no");
+        let [primary, replica] = cluster.first();
+        primary.must("DEBUG POPULATE 200 key 100000");
+        primary.must("CONFIG SET rdb-key-save-delay 20000");
+        replica.must("CONFIG SET key-load-delay 5000");
+        assert_eq!(replica.field("INFO cores", "slot_cores").as_deref(), Some("1"));
+        follow(&replica, primary.host);
+        wait_until("the replica loads", || replica.info("loading") == "1");
+        assert_eq!(replica.field("INFO cores", "slot_cores").as_deref(), Some("4"));
+        settle(&primary, &replica);
+        replica.client().check(&[("DBSIZE", ":200")]);
+    });
+}
+
 /// Either the keys that come or those that go reach the save point.
 #[test]
 fn a_snapshot_that_was_loaded_from_memory_counts_for_the_save_points() {

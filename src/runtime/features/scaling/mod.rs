@@ -25,6 +25,8 @@ const IMPROVE_EVERY_MS: u64 = 1000;
 const COLLECT_EVERY_MS: u64 = 1000;
 /// All cores stand still while so many clients move at most. More clients take several relocations.
 const CLIENTS_PER_RELOCATION: usize = 256;
+/// With `active-cores auto`, a replica spreads its slots when so much of a snapshot is coming.
+const LARGE_SNAPSHOT_BYTES: u64 = 16 << 20;
 
 /// What the cores tell each other about their load.
 pub enum ScalingMessage {
@@ -232,16 +234,28 @@ fn fixed_layout(host: &impl Host) -> Option<Layout> {
     Layout::fixed(&host.core().config, host.core().facts.cores_count).map(|layout| gathering::limit(host, layout))
 }
 
+/// The layout for a large snapshot that is coming from the primary. No slot can move once its load has begun.
+fn layout_for_full_sync(host: &impl Host) -> Option<Layout> {
+    let core = host.core();
+    let transfer = core.node.as_ref()?.replication.upstream.as_ref()?.transfer;
+    let is_large = transfer.total_bytes.max(transfer.read_bytes) >= LARGE_SNAPSHOT_BYTES;
+    let may_spread = !core.disk.loading && Layout::may_move_slots(&core.config);
+    (is_large && may_spread).then(|| gathering::limit(host, Layout::of(core.facts.usable_cores_count)))
+}
+
 /// All cores have answered. Orders what follows from the period.
 fn decide(host: &mut impl Host) {
-    let (fixed, is_gathered) = (fixed_layout(host), gathering::reason(host).is_some());
+    let fixed = fixed_layout(host)
+        .map(|layout| Step { layout, reason: "the settings say so" })
+        .or_else(|| layout_for_full_sync(host).map(|layout| Step { layout, reason: "a snapshot is received" }));
+    let is_gathered = gathering::reason(host).is_some();
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
     let (layout, cores) = (core.layout(), std::mem::take(&mut own.loads));
 
     let step = match fixed {
         Some(fixed) => {
             own.scaler = Scaler::default();
-            (fixed != layout).then_some(Step { layout: fixed, reason: "the settings say so" })
+            (fixed.layout != layout).then_some(fixed)
         }
         None => {
             let cores_max = core.facts.usable_cores_count;

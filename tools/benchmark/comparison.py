@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from benchmark.load import SPREAD_S, Generator
 from benchmark.programs import WITH_IO_THREADS
-from benchmark.rounds import Report, in_order
+from benchmark.rounds import Item, Report, in_order
 from benchmark.server import Failure, Server, request, wait_until
 from benchmark.workload import Workload, data_requests
 from benchmark.workloads import COMMANDS, MIXES
@@ -29,10 +29,10 @@ class Figures(NamedTuple):
     cpu_ns: float
 
 
-def chosen(workloads: Sequence[Workload], options: argparse.Namespace) -> list[Workload]:
-    """Those whose names contain one of the words of `--command`, which are separated by `|`."""
+def chosen(workloads: Sequence[Item], options: argparse.Namespace) -> list[Item]:
+    """Those whose names contain one of the words of `--command`, which are separated by `|`. `$` ends a name."""
     words = (options.command or "").lower().split("|")
-    if found := [workload for workload in workloads if any(word in workload.name.lower() for word in words)]:
+    if found := [workload for workload in workloads if any(word in f"{workload}$".lower() for word in words)]:
         return found
     raise Failure(f"no load contains {options.command!r}")
 

@@ -1,21 +1,20 @@
-"""Measures all figures of docs/performance.md in one run: `tools/bench --page docs/performance.md`.
+"""The tables of docs/performance.md. `tools/bench --page docs/performance.md` measures all, or those of `--only`.
 
 It replaces the table below each line `<!-- NAME -->` of the page, and draws the charts beside the page.
-With `--only projection`, it replaces only the tables and the chart of the projection.
 """
 
 import argparse
+import functools
 import pathlib
 import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from benchmark import chart, comparison, projection
+from benchmark import chart, comparison, projection, shards
 from benchmark.rounds import Report
 from benchmark.server import Failure
 
-TABLES = ("mixes", "commands", "memory", "costs", "projection", "error")
-PROJECTION_TABLES = TABLES[3:]
+TABLES = ("shards", "mixes", "commands", "memory", "projection", "bare-projection", "projection-error")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -31,31 +30,40 @@ def by_load(report: Report, figure: str) -> dict[str, Any]:
     return {str(row["parameter"]): row[figure] for row in report[1]}
 
 
-def rewrite(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Iterator[Report]:
-    """Yields each table when it is measured. The page changes only if all have been."""
-    page: pathlib.Path = options.page
-    if missing := [name for name in TABLES if not page.is_file() or f"<!-- {name} -->\n" not in page.read_text()]:
-        raise Failure(f"{page} has no line <!-- {missing[0]} -->")
-    costs = projection.measure_costs(options)
+def measure(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Iterator[Report]:
+    """Yields each table of `--only`. With `--page`, it writes it to the page first."""
+    costs = functools.cache(lambda: projection.measure_costs(options))
     measurements: dict[str, Callable[[], Report]] = {
-        "costs": lambda: ([tuple(costs), tuple(f"{value:,g}" for value in costs.values())], []),
-        "projection": lambda: projection.curves_table(options, costs),
-        "error": lambda: projection.errors_table(options, costs, slotcore),
+        "shards": lambda: shards.table(options, slotcore, peers),
         "mixes": lambda: comparison.mixes_table(options, slotcore, peers),
         "commands": lambda: comparison.commands_table(options, slotcore, peers),
         "memory": lambda: comparison.memory_table(options, slotcore, peers),
+        "projection": lambda: projection.curves_table(options, costs(), projection.SHARDS),
+        "bare-projection": lambda: projection.curves_table(options, costs(), projection.BARE_NODES),
+        "projection-error": lambda: projection.errors_table(options, costs(), slotcore),
+        "costs": lambda: ([tuple(costs()), tuple(f"{value:,g}" for value in costs().values())], []),
     }
-    reports: dict[str, Report] = {}
-    for name in PROJECTION_TABLES if options.only == ["projection"] else measurements:
-        reports[name] = measurements[name]()
-        yield reports[name]
+    # `--only memory` is another measurement.
+    names = [name for name in TABLES if "page" in options.only or (name in options.only and name != "memory")]
+    names += ["costs"] * ("projection" in names)
+    page: pathlib.Path | None = options.page
+    for name in names:
+        if page and (not page.is_file() or f"<!-- {name} -->\n" not in page.read_text()):
+            raise Failure(f"{page} has no line <!-- {name} -->")
+    for name in names:
+        report = measurements[name]()
+        if page:
+            rewrite(page, name, report, list(options.projected_cores))
+        yield report
 
-    def replaced(found: re.Match[str]) -> str:
-        return f"<!-- {found[1]} -->\n\n{markdown(reports[found[1]][0])}"
 
-    page.write_text(re.sub(rf"<!-- ({'|'.join(reports)}) -->\n(?:\n(?:\|.*\n)+)?", replaced, page.read_text()))
-    if "mixes" in reports:
-        bars = chart.draw_bars("Requests a second, measured", by_load(reports["mixes"], "requests_per_s"))
+def rewrite(page: pathlib.Path, name: str, report: Report, core_counts: list[int]) -> None:
+    """Replaces one table, and its chart if it has one."""
+    table = f"<!-- {name} -->\n\n{markdown(report[0])}"
+    page.write_text(re.sub(rf"<!-- {name} -->\n(?:\n(?:\|.*\n)+)?", lambda _: table, page.read_text()))
+    if name == "mixes":
+        bars = chart.draw_bars("Requests a second, measured", by_load(report, "requests_per_s"))
         page.with_name("mixes.svg").write_text(bars)
-    title, gains = "Projected throughput, as a multiple of one core's", by_load(reports["projection"], "gains")
-    page.with_name("projection.svg").write_text(chart.draw_gains(title, gains, list(projection.CORE_COUNTS)))
+    if name == "projection":
+        title = "Projected throughput, as a multiple of one core's"
+        page.with_name("projection.svg").write_text(chart.draw_gains(title, by_load(report, "gains"), core_counts))

@@ -9,14 +9,16 @@ import functools
 import json
 import statistics
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
-from benchmark import comparison
+import certificates
+
+from benchmark import comparison, shards
 from benchmark.programs import CPUS, ROOT
-from benchmark.rounds import Report
-from benchmark.server import Failure, Server
-from benchmark.workload import Workload, data_file, load_file
-from benchmark.workloads import MIXES
+from benchmark.rounds import Report, median_and_range
+from benchmark.server import Failure
+from benchmark.workload import Workload, data_file, folder, load_file
+from benchmark.workloads import MIXES, SHARD_MIXES
 
 CORE_COUNTS = (1, 2, 4, 8, 16, 32, 64)
 # All points of a curve have the same load, which is enough for the largest one.
@@ -26,31 +28,65 @@ TIME_MIN_US, CORE_TIME_US = 12_000, 250_000
 ROUND_TRIPS_MIN, TIME_MAX_US = 5, 200_000
 STATED_COSTS = ("receive_ns", "send_ns", "byte_ns", "system_call_ns", "wake_ns", "line_ns")
 
+# The figures of one run, by the names that benches/projection prints.
+Point = dict[str, float]
+
 
 @dataclasses.dataclass(frozen=True)
 class Variant:
     """A workload with the settings of a node."""
 
     workload: Workload
-    has_files: bool = False
-    has_replica: bool = False
-    is_cluster: bool = False
+    # Append-only files and a replica.
+    has_copies: bool = True
+    is_cluster: bool = True
+    # For the clients and for the replica.
+    has_tls: bool = False
     # The costs that are taken twice.
     doubled: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         notes = {
-            "cluster mode": self.is_cluster,
-            "files": self.has_files,
-            "a replica": self.has_replica,
+            "standalone": self.has_copies and not self.is_cluster,
+            "TLS": self.has_tls,
             "costs doubled": bool(self.doubled),
         }
         return ", ".join([self.workload.name, *(note for note, applies in notes.items() if applies)])
+
+    def directives(self) -> str:
+        lines = "appendonly yes\n" * self.has_copies + "cluster-enabled yes\n" * self.is_cluster
+        return lines + (tls_directives() if self.has_tls else "")
+
+
+LOADS = {workload.name: workload for workload in SHARD_MIXES}
+PLAIN_SHARDS = tuple(Variant(LOADS[name]) for name in ("Cache", "SET", "SET 1 KB"))
+SHARDS = (
+    *PLAIN_SHARDS,
+    Variant(LOADS["Cache"], has_tls=True),
+    Variant(LOADS["SET 1 KB"], has_tls=True),
+    Variant(LOADS["Cache"], is_cluster=False),
+)
+BARE_NODES = (
+    *(Variant(workload, has_copies=False, is_cluster=False) for workload in MIXES),
+    Variant(LOADS["Cache"], has_copies=False, is_cluster=False, doubled=STATED_COSTS),
+)
+
+
+@functools.cache
+def tls_directives() -> str:
+    files = certificates.Authority(folder() / "tls").issue("node").directives()
+    return "".join(f'{name} "{value}"\n' for name, value in {"tls-port": 6380, **files}.items())
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group("--only projection")
     group.add_argument("--projection", metavar="BINARY", help="a build of benches/projection (default: it is built)")
+    group.add_argument(
+        "--projected-cores",
+        type=lambda text: tuple(sorted({1, *map(int, text.split(","))})),
+        default=CORE_COUNTS,
+        help="the numbers of cores beside 1 (default 2,4,8,16,32,64)",
+    )
     group.add_argument(
         "--double",
         type=lambda text: tuple(text.split(",")),
@@ -87,21 +123,25 @@ def measure_costs(options: argparse.Namespace) -> dict[str, float]:
 
 def project(
     options: argparse.Namespace, costs: dict[str, float], variant: Variant, cores: int, clients: int = CONNECTIONS_COUNT
-) -> dict[str, float]:
-    """Runs the projection, and again for a longer time if few round trips have fitted into it."""
+) -> Iterator[Point]:
+    """Yields one run after the other. The first is repeated for a longer time if few round trips have fitted in."""
+    run = functools.partial(run_for, options, costs, variant, cores, clients)
     time_us = max(TIME_MIN_US, CORE_TIME_US // cores)
     try:
-        point = run_for(options, costs, variant, cores, clients, time_us)
+        point = run(time_us)
     except Failure:
         # Not even one may have fitted. Any other failure comes again.
-        return run_for(options, costs, variant, cores, clients, TIME_MAX_US)
-    needed_us = min(TIME_MAX_US, int(ROUND_TRIPS_MIN * point["p99_ns"] / 1000))
-    return point if needed_us <= time_us else run_for(options, costs, variant, cores, clients, needed_us)
+        point = run(time_us := TIME_MAX_US)
+    needed_us = min(TIME_MAX_US, int(ROUND_TRIPS_MIN * point["median_ns"] / 1000))
+    if needed_us <= time_us:
+        yield point
+    while True:
+        yield run(max(time_us, needed_us))
 
 
 def run_for(
     options: argparse.Namespace, costs: dict[str, float], variant: Variant, cores: int, clients: int, time_us: int
-) -> dict[str, float]:
+) -> Point:
     settings = {
         **{name: value * (2 if name in variant.doubled + options.double else 1) for name, value in costs.items()},
         "data": data_file(variant.workload.data),
@@ -111,57 +151,84 @@ def run_for(
         "clients": clients,
         "warm_up_us": 2 * time_us,
         "time_us": time_us,
-        "replica": int(variant.has_replica),
-        "directives": "appendonly yes\n" * variant.has_files + "cluster-enabled yes\n" * variant.is_cluster,
+        "replica": int(variant.has_copies),
+        "directives": variant.directives(),
     }
     return call(options, *(f"{name}={value}" for name, value in settings.items()))
 
 
-def variants(workloads: Sequence[Workload]) -> list[Variant]:
-    plain = [Variant(workload) for workload in workloads]
-    cache = [one for one in plain if one.workload.name in ("Cache", "Queues by transaction")]
-    kept = [dataclasses.replace(one, has_files=True, has_replica=True) for one in cache]
-    in_cluster = [dataclasses.replace(one, is_cluster=True) for one in kept[:1]]
-    return plain + kept + in_cluster + [dataclasses.replace(one, doubled=STATED_COSTS) for one in cache[:1]]
+def sustained(point: Point) -> float:
+    """Requests a second, without the share of them that a replica has not kept up with."""
+    return point["requests_per_s"] * min(1, point.get("applied", 1))
 
 
-def curves_table(options: argparse.Namespace, costs: dict[str, float]) -> Report:
-    """Throughput as a multiple of one core's, with all cores active. Latency and loads are those of the most cores."""
-    header = ("Load", "1 core, thousands a second", *map(str, CORE_COUNTS[1:]), "p99, ms", "Busiest", "Mean")
-    lines: list[tuple[str, ...]] = [header]
+def percent(share: float) -> str:
+    return f"{share * 100:.0f} %"
+
+
+def loads_of(point: Point, cores: int) -> dict[str, float]:
+    """Shares of a core's time, by the title of their column."""
+    if "applied" in point:
+        return {"Core 0": point["core_0"], "Mean": point["cpus"] / cores, "Replica": point["replica_busiest"]}
+    return {"Busiest": point["busiest"], "Mean": point["cpus"] / cores}
+
+
+def curves_table(options: argparse.Namespace, costs: dict[str, float], variants: Sequence[Variant]) -> Report:
+    """Median throughput as a multiple of one core's, with all cores active. Latency and loads are of the most cores.
+
+    The scatter is the largest distance of a run from its median.
+    """
+    counts = options.projected_cores
+    lines: list[tuple[str, ...]] = []
     rows: list[dict[str, object]] = []
-    for variant in variants(comparison.chosen(MIXES, options)):
-        points = [project(options, costs, variant, cores) for cores in CORE_COUNTS]
-        alone = statistics.median(
-            one["requests_per_s"] for one in (points[0], *(project(options, costs, variant, 1) for _ in range(2)))
-        )
-        gains, last = [1.0, *(point["requests_per_s"] / alone for point in points[1:])], points[-1]
-        # A step counts when it begins, so a share can exceed the whole.
-        loads = [f"{min(share, 1) * 100:.0f} %" for share in (last["busiest"], last["cpus"] / CORE_COUNTS[-1])]
-        cells = [f"{alone / 1000:,.0f}", *(f"{gain:.1f}" for gain in gains[1:]), f"{last['p99_ns'] / 1e6:.1f}", *loads]
-        lines.append((str(variant), *cells))
+    for variant in comparison.chosen(variants, options):
+        runs = [project(options, costs, variant, cores) for cores in counts]
+        # Round by round, so that a drift of the machine hits all numbers of cores.
+        points = list(zip(*([next(run) for run in runs] for _ in range(options.rounds)), strict=True))
+        rates = [statistics.median(map(sustained, rounds)) for rounds in points]
+        if not all(rates):
+            raise Failure(f"{variant}: the replica has applied nothing")
+        gains = [rate / rates[0] for rate in rates]
+        distances = [abs(sustained(one) / rate - 1) for some, rate in zip(points, rates, strict=True) for one in some]
+        last = {name: statistics.median(one[name] for one in points[-1]) for name in points[-1][0]}
+        cells = {
+            "Load": str(variant),
+            "1 core, thousands a second": f"{rates[0] / 1000:,.0f}",
+            **{str(cores): f"{gain:.1f}" for cores, gain in zip(counts[1:], gains[1:], strict=True)},
+            "p99, ms": f"{last['p99_ns'] / 1e6:.1f}",
+            # A step counts when it begins, so a share can exceed the whole.
+            **{title: percent(min(share, 1)) for title, share in loads_of(last, counts[-1]).items()},
+            **({"Scatter": percent(max(distances))} if options.rounds > 1 else {}),
+        }
+        lines = [tuple(cells), *lines[1:], tuple(cells.values())]
         rows.append({"test": "projection", "parameter": str(variant), "gains": gains, "points": points})
         print("projection:", "  ".join(lines[-1]), flush=True)
     return lines, rows
 
 
 def errors_table(options: argparse.Namespace, costs: dict[str, float], slotcore: str) -> Report:
-    """Projected CPU time per request, as a ratio to that of a real node with the same cores and connections."""
+    """Projected CPU time per request, as a ratio to that of a real primary with the same cores and connections."""
     counts = [count for count in CORE_COUNTS if count <= len(CPUS)]
     lines = [("Load", *(f"{count} core{'s' * (count > 1)}" for count in counts))]
     rows: list[dict[str, object]] = []
-    for workload in comparison.chosen(MIXES, options):
-        ratios = []
-        for cores in counts:
-            with Server("slotcore", f"{slotcore} --cores {cores} --active-cores all") as server:
-                comparison.fill(server, workload)
-                rounds = []
-                for _ in range(options.rounds):
-                    real = comparison.measure(server, workload, options.seconds / 2)
-                    point = project(options, costs, Variant(workload), cores, workload.connections)
-                    rounds.append(point["cpus"] * 1e9 / point["requests_per_s"] / real.cpu_ns)
-            ratios.append(statistics.median(rounds))
-        lines.append((workload.name, *(f"{ratio:.2f}" for ratio in ratios)))
-        rows.append({"test": "projection error", "parameter": workload.name, "ratios": ratios})
+    for variant in comparison.chosen(PLAIN_SHARDS, options):
+        ratios = [errors(options, costs, slotcore, variant, cores) for cores in counts]
+        lines.append((str(variant), *map(median_and_range, ratios)))
+        rows.append({"test": "projection error", "parameter": str(variant), "ratios": ratios})
         print("projection error:", "  ".join(lines[-1]), flush=True)
     return lines, rows
+
+
+def errors(
+    options: argparse.Namespace, costs: dict[str, float], slotcore: str, variant: Variant, cores: int
+) -> list[float]:
+    """That ratio in each round."""
+    points = project(options, costs, variant, cores, variant.workload.connections)
+    ratios = []
+    with shards.running("slotcore", f"{slotcore} --cores {cores} --active-cores all") as shard:
+        comparison.fill(shard.primary, variant.workload)
+        for _ in range(options.rounds):
+            real = shard.measure(variant.workload, options.seconds / 2)
+            point = next(points)
+            ratios.append(point["cpus"] * 1e9 / point["requests_per_s"] / real.cpu_ns)
+    return ratios

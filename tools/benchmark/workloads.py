@@ -122,6 +122,22 @@ MIXES = (
 )
 
 
+def write_collections() -> list[Command]:
+    tag = f"{{{key('user', 5000)}}}"
+    job = multi(["HSET", f"{tag}h", key("field", 8), VALUE], ["LPUSH", f"{tag}l", key("job")])
+    return [*job, ["RPOP", f"{tag}l"], ["ZADD", f"{tag}z", randrange(1000), key("member", 8)]]
+
+
+# For a cluster node, where the keys of a request must have one slot. Files and replicas make writes matter most.
+SHARD_MIXES = (
+    *(load for load in MIXES if load.name in ("Cache, no pipeline", "Cache", "Queues by script", "Rate limits")),
+    mix("SET, no pipeline", strings(), 1, (1, lambda: [["SET", key("k"), VALUE]])),
+    mix("SET", strings(), 16, (1, lambda: [["SET", key("k"), VALUE]])),
+    mix("SET 1 KB", strings(1024), 8, (1, lambda: [["SET", key("k"), "v" * 1024]])),
+    mix("Writes to collections", tuple, 4, (1, write_collections)),
+)
+
+
 def one(name: str, data: Data, command: Callable[[], Command], pipeline: int = 16, *options: object) -> Workload:
     """A load of one command. One with a short pipeline is slow, and needs few different requests."""
     return Workload(name, lambda: [command()], data, pipeline, options=options, requests_count=1000 * pipeline)

@@ -1,8 +1,11 @@
 //! The instructions that a request takes outside of the kernel.
 
+use std::fs;
 use std::process::Command;
 
-use super::{Counted, all, skip};
+use super::{Counted, LIMIT, all, skip};
+use crate::cluster_one_node::own_all_slots;
+use crate::support::{Server, holds_within};
 
 /// The compiler that the figures belong to.
 const RUSTC: &str = "rustc 1.95.";
@@ -17,6 +20,7 @@ const FIGURES: &[(&str, u64, u64)] = &[
 const ALLOWED_PERCENT: u64 = 105;
 const PIPELINE: usize = 64;
 const BATCHES_COUNT: usize = 16;
+const SHARD_BATCHES_COUNT: usize = 8;
 const KEYS_COUNT: usize = 256;
 
 /// Whether this is a build that the figures are for. `tools/test` has its own settings, which decide what is inlined.
@@ -26,6 +30,15 @@ fn has_figures() -> bool {
     cfg!(target_arch = "x86_64") && version.starts_with(RUSTC.as_bytes()) && !is_other_build
 }
 
+fn request(line: &str, number: usize) -> String {
+    line.replace('#', &format!("{:012}", number * 7 % KEYS_COUNT)).replace('%', &(number * 7919 % 1009).to_string())
+}
+
+/// A figure that is far too high guards nothing.
+fn fits(counted: u64, figure: u64) -> bool {
+    counted * 100 <= figure * ALLOWED_PERCENT && counted >= figure / 2
+}
+
 #[test]
 fn requests_take_no_more_instructions_than_their_figures() {
     const TEST: &str = "instructions::requests";
@@ -33,25 +46,67 @@ fn requests_take_no_more_instructions_than_their_figures() {
         return skip(TEST, &format!("its figures are for x86-64, {RUSTC}x, and tools/test or --release"));
     }
     let Some(mut node) = Counted::start(TEST, &["--hash-max-listpack-entries", "0"]) else { return };
-    let of = |line: &str, number: usize| {
-        line.replace('#', &format!("{:012}", number * 7 % KEYS_COUNT)).replace('%', &(number * 7919 % 1009).to_string())
-    };
-    all(&mut node.client, FIGURES.iter().flat_map(|(line, ..)| (0..KEYS_COUNT).map(|number| of(line, number))));
+    all(&mut node.client, FIGURES.iter().flat_map(|(line, ..)| (0..KEYS_COUNT).map(|number| request(line, number))));
     let mut wrong = Vec::new();
     for (line, of_tests, of_release) in FIGURES {
         let turns = node.turns(|client| {
             for first in (0..BATCHES_COUNT).map(|batch| batch * PIPELINE) {
-                all(client, (first..first + PIPELINE).map(|number| of(line, number)));
+                all(client, (first..first + PIPELINE).map(|number| request(line, number)));
             }
         });
         // Each batch takes one turn. The other turns are idle, and their number depends on the time.
         let counted = turns.iter().take(BATCHES_COUNT).sum::<u64>() / (BATCHES_COUNT * PIPELINE) as u64;
         let figure = if cfg!(test_build) { of_tests } else { of_release };
         println!("{line}: {counted} instructions, its figure is {figure}");
-        // A figure that is far too high guards nothing.
-        if counted * 100 > figure * ALLOWED_PERCENT || counted < figure / 2 {
+        if !fits(counted, *figure) {
             wrong.push(format!("{line}: {counted} instructions, its figure is {figure}"));
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// The instructions of each request on a cluster node with append-only files and a replica. `None` without valgrind.
+fn count_in_shard(test: &str) -> Option<Vec<(String, u64)>> {
+    let args = "--cluster-enabled yes --appendonly yes --repl-diskless-sync-delay 0 --hash-max-listpack-entries 0";
+    let mut node = Counted::start(test, &args.split(' ').collect::<Vec<_>>())?;
+    own_all_slots(&mut node.client);
+    let _replica = Server::slotcore(&["--replicaof", "127.0.0.1", &node.server.port.to_string()]);
+    let is_linked = |node: &mut Counted| node.client.must("INFO replication").text().contains("state=online");
+    assert!(holds_within(LIMIT, || is_linked(&mut node)), "{}", node.server.log());
+    node.client.must("SET linked yes");
+    assert_eq!(node.client.must("WAIT 1 0").integer(), 1);
+    let large = format!("SET large:# {}", "v".repeat(1024));
+    let lines: Vec<&str> = FIGURES.iter().map(|(line, ..)| *line).chain([&*large]).collect();
+    all(&mut node.client, lines.iter().flat_map(|line| (0..KEYS_COUNT).map(|number| request(line, number))));
+    let mut count = |line: &str| {
+        let batch = |batch: usize| (KEYS_COUNT + batch * PIPELINE..).take(PIPELINE).map(|number| request(line, number));
+        let run = |number| node.turns(|client| all(client, batch(number))).iter().sum();
+        let mut sums: Vec<u64> = (0..SHARD_BATCHES_COUNT).map(run).collect();
+        // The turns that write and send count too. Ticks and acknowledgements add to some batches, by the time.
+        sums.sort_unstable();
+        sums[1] / PIPELINE as u64
+    };
+    let counts = lines.iter().map(|line| (format!("{line:.60}"), count(line))).collect();
+    assert!(is_linked(&mut node), "{}", node.server.log());
+    Some(counts)
+}
+
+/// The figures are in a file for each build. `SLOTCORE_WRITE_FIGURES=FILE` writes such a file, and checks nothing.
+#[test]
+fn requests_of_a_shard_take_no_more_instructions_than_their_figures() {
+    const TEST: &str = "instructions::requests of a shard";
+    if let Some(path) = std::env::var_os("SLOTCORE_WRITE_FIGURES") {
+        let counts = count_in_shard(TEST).expect("valgrind");
+        let lines: Vec<String> = counts.iter().map(|(line, counted)| format!("{counted} {line}\n")).collect();
+        return fs::write(path, lines.concat()).expect("the file can be written");
+    }
+    let build = if cfg!(test_build) { "tests" } else { "release" };
+    let path = format!("{}/tests/blackbox/instructions/shard-{build}.txt", env!("CARGO_MANIFEST_DIR"));
+    let Some(figures) = fs::read_to_string(path).ok().filter(|_| has_figures()) else {
+        return skip(TEST, "it has no figures for this build");
+    };
+    let Some(counts) = count_in_shard(TEST) else { return };
+    let figure = |line: &str| figures.lines().find_map(|row| row.strip_suffix(line)?.trim().parse().ok());
+    let all_fit = counts.iter().all(|(line, counted)| figure(line).is_some_and(|figure| fits(*counted, figure)));
+    assert!(all_fit, "counted: {counts:?}\nfigures:\n{figures}");
 }

@@ -1,5 +1,7 @@
 //! How far replicas and files must have come to hold the writes of a connection (`engine::stamps`).
 
+use super::core_id::{CoreId, CoreSet};
+
 /// The numbers of a batch of writes. The log and the append-only files count batches separately, for the whole node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stamp {
@@ -19,5 +21,56 @@ impl Stamp {
     /// The stamp that covers the writes of both.
     pub fn and(self, other: Stamp) -> Stamp {
         Stamp { log: self.log.max(other.log), file: self.file.max(other.file) }
+    }
+}
+
+/// The batches of one core up to a number. Something waits until they are safe in the append-only file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileBatch {
+    pub core: CoreId,
+    pub number: u64,
+    /// Only reads wait, and these give up if the disk is slow.
+    pub is_for_read: bool,
+}
+
+impl FileBatch {
+    /// What covers both. They must be of one core.
+    pub fn and(self, other: FileBatch) -> FileBatch {
+        FileBatch { number: self.number.max(other.number), is_for_read: self.is_for_read && other.is_for_read, ..self }
+    }
+}
+
+/// Like [`FileBatch`], for any number of cores.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FileWait {
+    cores: CoreSet,
+    number: u64,
+    has_write: bool,
+}
+
+impl FileWait {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.cores.is_empty()
+    }
+
+    #[inline]
+    pub fn add(&mut self, batch: FileBatch) {
+        self.cores.insert(batch.core);
+        self.number = self.number.max(batch.number);
+        self.has_write |= !batch.is_for_read;
+    }
+
+    /// Returns a batch that is not safe, if there is one. Forgets the cores that it has found safe.
+    #[inline]
+    pub fn first_awaited(&mut self, is_safe: impl Fn(FileBatch) -> bool) -> Option<FileBatch> {
+        for core in self.cores {
+            let batch = FileBatch { core, number: self.number, is_for_read: !self.has_write };
+            if !is_safe(batch) {
+                return Some(batch);
+            }
+            self.cores.remove(core);
+        }
+        None
     }
 }

@@ -48,7 +48,7 @@ impl Core {
             // Also a write without effect tells something: it may have found a key that was evicted just now.
             self.note_write(client, slot);
             let log = self.commits.changed.position_of(None);
-            self.give(ClientStamp { client, stamp: Stamp { log, file: 0 }, is_write: true });
+            self.give(ClientStamp { is_write: true, ..ClientStamp::new(client, Stamp { log, file: 0 }) });
         } else if spec.flags.has(Flags::READONLY) || shows_functions || matches!(spec.keys, Keys::SlotNumber(_)) {
             self.note_read(client, slot);
         }

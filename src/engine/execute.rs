@@ -204,6 +204,7 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> Share {
     // A flush of several cores is in no journal.
     if core.journal.has_open_unit() || call.command.spec().flags.has(Flags::WRITE) {
         core.note_write(call.caller.client, None);
+        core.note_file_change(None);
     }
     core.settle();
     core.journal.close_unit();
@@ -333,9 +334,13 @@ fn timed_with(
         if !is_recorded && core.keyspace.stats.dirty != dirty_before {
             core.journal.record_of_call(&call.caller, call.args.iter());
         }
-        if core.journal.has_open_unit() {
+        let has_recorded = core.journal.has_open_unit();
+        if has_recorded {
             core.note_writer(call.caller.client);
             core.journal.close_unit();
+        }
+        if core.journal.has_file() {
+            core.note_file_dependency(call, has_recorded);
         }
     }
     if call.caller.tracks {

@@ -274,9 +274,8 @@ pub fn enter_spared(core: &mut Core) {
         (replication.log.memory_bytes() + replication.intake.memory_bytes()) as u64
     });
     let spared_bytes = log_bytes.saturating_sub(backlog_bytes)
-        + core.append_figures.memory_bytes
         + core.memory.unread_bytes
-        + core.journal.buffer_bytes()
+        + core.recording_bytes()
         + core.keyspace.kept_for_snapshot_bytes();
     let allocated_bytes = core.allocated_bytes();
     core.ledger.spare(i64::try_from(spared_bytes).unwrap_or(i64::MAX), allocated_bytes);

@@ -20,6 +20,7 @@ mod effect;
 pub mod error;
 mod events;
 pub mod execute;
+pub mod file_waits;
 pub mod flush;
 pub mod followed;
 pub mod gate;

@@ -11,15 +11,14 @@
 //!
 //! So any core can count the copies of a stamp at once, as a script or a transaction needs it.
 
-use std::ops::RangeInclusive;
-
 use super::client::{Caller, Client};
 use super::core::Core;
+use super::file_waits::FileChanges;
 use super::journal::JournalReader;
 use super::spec::Flags;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::base::stamp::Stamp;
+use crate::base::stamp::{FileBatch, FileWait, Stamp};
 use crate::replication::machine::{CommitPoint, Receipt};
 
 /// What the cores share about stamps. Each core has its own handle.
@@ -27,8 +26,31 @@ pub trait StampBoard {
     /// Returns the next number for the log. The numbers have no gaps, so each one must reach core 0.
     fn draw_for_log(&self) -> u64;
 
-    /// Returns the next number for the files. It counts as not fsynced until [`StampBoard::enter_synced`] covers it.
+    /// Returns the next number for the files. Each one must reach [`StampBoard::enter_safe`], or output waits for ever.
     fn draw_for_file(&self) -> u64;
+
+    /// The last number that any core has drawn for the files.
+    fn last_for_file(&self) -> u64;
+
+    /// Enters that replies to all batches of `core` up to this number may leave. Returns the cores that must be woken.
+    fn enter_safe(&self, core: CoreId, number: u64) -> CoreSet;
+
+    /// The number up to which the batches of `core` are safe.
+    fn last_safe(&self, core: CoreId) -> u64;
+
+    /// Enters whether this core's file is too slow for reads to wait for any file. Returns the cores that must be woken.
+    fn enter_slow(&self, is_slow: bool) -> CoreSet;
+
+    /// Whether output that waits for this batch may leave.
+    fn is_safe(&self, batch: FileBatch) -> bool;
+
+    /// Asks to be woken when more batches of that core are safe. Returns false if this one is safe already.
+    fn await_safe(&self, batch: FileBatch) -> bool;
+
+    /// Enters whether core 0 records for a file.
+    fn enter_first_recording(&self, is_recording: bool);
+
+    fn is_first_recording(&self) -> bool;
 
     /// Enters that all batches of `core` up to this number are fsynced.
     fn enter_synced(&self, core: CoreId, number: u64);
@@ -73,9 +95,29 @@ pub struct Copies {
 #[derive(Clone, Copy, Debug)]
 pub struct ClientStamp {
     pub client: ClientRef,
-    pub stamp: Stamp,
+    /// What covers its writes.
+    pub stamp: Option<Stamp>,
     /// It is for a write command on the primary of an in-sync set.
     pub is_write: bool,
+    /// What its output must wait for.
+    pub file: Option<FileBatch>,
+}
+
+impl ClientStamp {
+    pub(super) fn new(client: ClientRef, stamp: Stamp) -> ClientStamp {
+        ClientStamp { client, stamp: Some(stamp), is_write: false, file: None }
+    }
+
+    pub(super) fn for_file(client: ClientRef, batch: FileBatch) -> ClientStamp {
+        ClientStamp { client, stamp: None, is_write: false, file: Some(batch) }
+    }
+
+    /// Whether one stamp can stand for this one and a `later` one.
+    fn can_join(&self, later: &ClientStamp) -> bool {
+        self.client == later.client
+            && self.stamp != Some(Stamp::UNKNOWN)
+            && self.file.zip(later.file).is_none_or(|(one, other)| one.core == other.core)
+    }
 }
 
 /// One core's part.
@@ -89,8 +131,13 @@ pub struct Stamps {
     last_writer: Option<u64>,
     /// The stamps that clients of other cores have not been sent yet.
     pub unsent: Vec<ClientStamp>,
-    /// The first and last number of the batches that have ended, and that the file's writer has not taken yet.
-    pub for_file: Option<RangeInclusive<u64>>,
+    /// The batches that have reached this core's journal whole, and that the file's writer has not taken yet.
+    pub for_file: Vec<(CoreId, u64)>,
+    pub files: FileChanges,
+    /// The indexes of this core's clients that have got a [`Writes::file_wait`] in this turn.
+    pub file_waiters: Vec<u32>,
+    /// The cores that wait for what this one has entered on the board in this turn.
+    pub to_wake: CoreSet,
     /// What each online replica has, as core 0 has last told it.
     pub receipts: Vec<Receipt>,
     /// Whether every call gets a stamp, and not only one that has recorded something.
@@ -105,7 +152,10 @@ impl Stamps {
             open: Stamp::NONE,
             last_writer: None,
             unsent: Vec::new(),
-            for_file: None,
+            for_file: Vec::new(),
+            files: FileChanges::default(),
+            file_waiters: Vec::new(),
+            to_wake: CoreSet::default(),
             receipts: Vec::new(),
             notes_calls: false,
         }
@@ -116,14 +166,10 @@ impl Stamps {
         self.last_writer.is_some()
     }
 
-    /// Ends the open batch. Returns its number for the log, which core 0 must get with the batch or after it.
-    pub fn end_batch(&mut self) -> Option<u64> {
-        let Stamp { log, file } = std::mem::take(&mut self.open);
-        self.last_writer = None;
-        if file != 0 {
-            self.for_file = Some(self.for_file.as_ref().map_or(file, |earlier| *earlier.start())..=file);
-        }
-        (log != 0).then_some(log)
+    /// The number of the open batch for the files, or 0.
+    #[inline]
+    pub(super) fn open_for_file(&self) -> u64 {
+        self.open.file
     }
 }
 
@@ -141,6 +187,8 @@ pub struct Writes {
     pub committed: u64,
     /// The number of its last write command under an in-sync set.
     last_write: u64,
+    /// What the output of this turn, and all later output, must wait for.
+    pub file_wait: FileWait,
 }
 
 impl Writes {
@@ -177,6 +225,28 @@ impl Writes {
 }
 
 impl Core {
+    /// Ends the open batch, and returns its stamp. The log and the file must get their numbers with the batch or after it.
+    pub fn end_batch(&mut self) -> Stamp {
+        let stamp = std::mem::take(&mut self.stamps.open);
+        self.stamps.last_writer = None;
+        if stamp.file != 0 {
+            self.stamps.files.last_ended = (stamp.file, self.journal.recorded_bytes());
+            self.stamps.files.last_waiter = None;
+        }
+        stamp
+    }
+
+    /// Returns the number for the files of the open batch, or 0 without a file. Opens a batch if there is none.
+    #[inline]
+    pub fn open_file_batch(&mut self) -> u64 {
+        let Stamps { board, open, last_writer, .. } = &mut self.stamps;
+        if open.file == 0 && self.journal.is_for(JournalReader::File) {
+            last_writer.get_or_insert(NO_CLIENT);
+            open.file = board.draw_for_file();
+        }
+        open.file
+    }
+
     /// Notes that a request of this client has recorded something for replicas or files.
     #[inline]
     pub fn note_writer(&mut self, client: ClientRef) {
@@ -195,9 +265,7 @@ impl Core {
         if open.log == 0 && (self.journal.is_for(JournalReader::Log) || self.commits.is_on) {
             open.log = board.draw_for_log();
         }
-        if open.file == 0 && self.journal.is_for(JournalReader::File) {
-            open.file = board.draw_for_file();
-        }
+        self.open_file_batch();
         self.give_stamp(client, self.stamps.open);
     }
 
@@ -216,6 +284,7 @@ impl Core {
 
     /// Returns the number for the log of the open batch. Opens one if there is none.
     pub(super) fn open_batch(&mut self) -> u64 {
+        self.open_file_batch();
         let Stamps { board, open, last_writer, .. } = &mut self.stamps;
         last_writer.get_or_insert(NO_CLIENT);
         if open.log == 0 {
@@ -225,15 +294,16 @@ impl Core {
     }
 
     pub(super) fn give_stamp(&mut self, client: ClientRef, stamp: Stamp) {
-        self.give(ClientStamp { client, stamp, is_write: false });
+        self.give(ClientStamp::new(client, stamp));
     }
 
     #[inline]
     pub(super) fn give(&mut self, new: ClientStamp) {
         match self.stamps.unsent.last_mut() {
             _ if new.client.core == self.stamps.home => self.add_stamp(new),
-            Some(last) if last.client == new.client && last.stamp != Stamp::UNKNOWN => {
-                last.stamp = last.stamp.and(new.stamp);
+            Some(last) if last.can_join(&new) => {
+                last.stamp = last.stamp.into_iter().chain(new.stamp).reduce(Stamp::and);
+                last.file = last.file.into_iter().chain(new.file).reduce(FileBatch::and);
                 last.is_write |= new.is_write;
             }
             _ => self.stamps.unsent.push(new),
@@ -242,8 +312,15 @@ impl Core {
 
     /// Gives a client of this core the stamp of its writes, unless it has gone.
     #[inline]
-    pub fn add_stamp(&mut self, ClientStamp { client, stamp, is_write }: ClientStamp) {
-        if let Some(own) = self.clients.get_mut(client.index as usize).filter(|own| own.id == client.id) {
+    pub fn add_stamp(&mut self, ClientStamp { client, stamp, is_write, file }: ClientStamp) {
+        let Some(own) = self.clients.get_mut(client.index as usize).filter(|own| own.id == client.id) else { return };
+        if let Some(batch) = file {
+            if own.writes.file_wait.is_empty() {
+                self.stamps.file_waiters.push(client.index);
+            }
+            own.writes.file_wait.add(batch);
+        }
+        if let Some(stamp) = stamp {
             own.writes.add(stamp);
             own.writes.is_unchecked = true;
             if is_write {

@@ -29,9 +29,20 @@ const STEP_BYTES: usize = 16 << 10;
 pub struct Block {
     bytes: Bytes,
     memory_bytes: usize,
+    /// The memory is in a chunk of core 0's journal, which counts it too.
+    is_of_journal: bool,
 }
 
 impl Block {
+    /// A slice of the journal.
+    pub fn of_journal(bytes: Bytes) -> Block {
+        Block { is_of_journal: true, ..bytes.into() }
+    }
+
+    fn journal_bytes(&self) -> usize {
+        if self.is_of_journal { self.memory_bytes } else { 0 }
+    }
+
     /// The memory that the block keeps allocated.
     pub fn memory_bytes(&self) -> usize {
         self.memory_bytes
@@ -44,7 +55,7 @@ impl Block {
 
     /// Some of the bytes, without a copy. They keep all memory of the block.
     pub fn slice(&self, range: Range<usize>) -> Block {
-        Block { bytes: self.bytes.slice(range), memory_bytes: self.memory_bytes }
+        Block { bytes: self.bytes.slice(range), ..*self }
     }
 
     /// Whether the log keeps the block itself. At most a third of its memory is unused then.
@@ -55,14 +66,14 @@ impl Block {
 
 impl From<Vec<u8>> for Block {
     fn from(bytes: Vec<u8>) -> Block {
-        Block { memory_bytes: block_bytes(bytes.capacity()), bytes: bytes.into() }
+        Block { memory_bytes: block_bytes(bytes.capacity()), bytes: bytes.into(), is_of_journal: false }
     }
 }
 
 /// A part of a larger allocation, whose other parts are kept about as long.
 impl From<Bytes> for Block {
     fn from(bytes: Bytes) -> Block {
-        Block { memory_bytes: bytes.len(), bytes }
+        Block { memory_bytes: bytes.len(), bytes, is_of_journal: false }
     }
 }
 
@@ -115,6 +126,7 @@ pub struct Log {
     /// Each block with the place behind its last byte.
     blocks: VecDeque<(u64, Block)>,
     blocks_memory_bytes: usize,
+    journal_bytes: usize,
     /// The copied bytes behind the last block. They become a block when other bytes cannot be added to them.
     tail: BytesMut,
     /// The place of the first byte that is kept.
@@ -203,13 +215,14 @@ impl Log {
     fn close_tail(&mut self) {
         if !self.tail.is_empty() {
             let bytes = self.tail.split().freeze();
-            self.push_block(Block { memory_bytes: bytes.len(), bytes });
+            self.push_block(Block { memory_bytes: bytes.len(), bytes, is_of_journal: false });
         }
     }
 
     /// Adds the block that ends at the end of the log.
     fn push_block(&mut self, block: Block) {
         self.blocks_memory_bytes += block.memory_bytes;
+        self.journal_bytes += block.journal_bytes();
         self.blocks.push_back((self.end, block));
     }
 
@@ -222,6 +235,7 @@ impl Log {
             && *end <= self.begin
         {
             self.blocks_memory_bytes -= block.memory_bytes;
+            self.journal_bytes -= block.journal_bytes();
             self.blocks.pop_front();
         }
     }
@@ -256,6 +270,11 @@ impl Log {
     /// Bytes that can be read: `repl_backlog_histlen`.
     pub fn kept_bytes(&self) -> u64 {
         self.end - self.begin
+    }
+
+    /// The part of [`Log::memory_bytes`] that lies in the chunks of the journal.
+    pub fn journal_bytes(&self) -> usize {
+        self.journal_bytes
     }
 
     /// Memory of the blocks.

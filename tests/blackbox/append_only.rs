@@ -182,13 +182,10 @@ fn with_always_every_way_of_writing_waits() {
         other.must(prepare);
         other.must("DEBUG DISK-FAULT FSYNC HOLD");
         if line == "EVAL_AS_TRANSACTION" {
-            for line in ["MULTI", "SET n 4", "INCR n", "GET n", "EXEC"] {
-                send(&mut client, line);
+            for line in ["MULTI", "SET n 4", "INCR n", "GET n"] {
+                client.must(line);
             }
-            expect(&mut client, "+OK");
-            for _ in 0..3 {
-                expect(&mut client, "+QUEUED");
-            }
+            send(&mut client, "EXEC");
         } else {
             send(&mut client, line);
         }

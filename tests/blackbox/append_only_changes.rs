@@ -334,8 +334,10 @@ fn a_flush_that_waits_for_earlier_writes_runs_although_its_client_has_gone() {
     let server = server("always", &[]);
     let (mut client, mut other) = (server.connect(), server.connect());
     other.must("DEBUG DISK-FAULT FSYNC HOLD");
-    client.send(b"PING\r\nSET before 1\r\nCONFIG SET hz 10\r\nFLUSHALL\r\nRPUSH behind job\r\nBLPOP behind 0\r\n");
+    client.send(b"PING\r\n");
     client.writer().peek(&mut [0]).expect("the first reply");
+    client.send(b"SET before 1\r\nCONFIG SET hz 10\r\nFLUSHALL\r\nRPUSH behind job\r\nBLPOP behind 0\r\n");
+    assert!(holds_within(LONG, || other.info_number("rdb_changes_since_last_save") == 1));
     drop(client);
     // Every core has a whole turn in which it sees the reset.
     (0..2).for_each(|_| _ = other.must("INFO"));

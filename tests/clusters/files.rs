@@ -186,3 +186,82 @@ fn a_cluster_script_with_undeclared_keys_moves_no_slot_and_survives_a_loss_of_po
         assert_eq!(values(), expected);
     });
 }
+
+/// Starts a node with append-only files. The seed chooses the mode, and one active core or two.
+fn node_with_files(seed: u64, fsync: &str) -> Node {
+    let (cluster, cores) = (["no", "yes"][seed as usize % 2], ["1", "all"][seed as usize / 2 % 2]);
+    let options = format!("--appendonly yes --appendfsync {fsync} --cluster-enabled {cluster} --active-cores {cores}");
+    let node = Node::new(0, &format!("{OPTIONS} {options}"));
+    node.start();
+    node.wait_until_up();
+    if cluster == "yes" {
+        node.must("CLUSTER ADDSLOTSRANGE 0 16383");
+    }
+    wait_until("the node serves", || !node.ask("GET a").is_error());
+    node
+}
+
+#[test]
+fn what_a_reply_has_shown_survives_a_kill() {
+    const KEYS: [&str; 4] = ["a", "b", "c", "d"];
+    simulate(8, |seed| {
+        let node = node_with_files(seed, ["everysec", "no"][seed as usize / 4 % 2]);
+        for (round, key) in KEYS.iter().chain(&KEYS).enumerate() {
+            let (mut writer, mut reader) = (node.client(), node.client());
+            node.host.set_disk(Disk { write_delay_max: Duration::from_millis(40), ..Disk::default() });
+            writer.send(&[format!("RPUSH {key} x")]).unwrap();
+            let length = 1 + (round / KEYS.len()) as i64;
+            match length {
+                1 => assert_eq!(writer.receive().unwrap(), ":1"),
+                _ => assert!((0..1000).any(|_| reader.ask(&format!("LLEN {key}")).integer() == length)),
+            }
+            node.kill();
+            node.host.set_disk(Disk::default());
+            node.start();
+            node.wait_until_up();
+            wait_until("the node serves", || !node.ask("GET missing").is_error());
+            assert_eq!(node.ask(&format!("LLEN {key}")).integer(), length, "round {round}");
+        }
+    });
+}
+
+#[test]
+fn a_frozen_disk_stops_only_the_replies_to_writes() {
+    simulate(8, |seed| {
+        let node = node_with_files(seed, ["everysec", "no"][seed as usize / 4 % 2]);
+        let (mut writer, mut reader) = (node.client(), node.client());
+        writer.ask("SET {other} 1");
+        node.host.set_disk(Disk { write_delay_max: Duration::from_secs(100_000), ..Disk::default() });
+        writer.send(&["SET a 1", "SET b 1"]).unwrap();
+        thread::sleep(Duration::from_millis(10));
+        reader.set_timeout(Duration::from_millis(20)).unwrap();
+        reader.check(&[("GET {other}", "'1'"), ("PING", "+PONG")]);
+        reader.set_timeout(Duration::from_millis(300)).unwrap();
+        reader.check(&[("GET a", "'1'"), ("GET b", "'1'")]);
+        writer.set_timeout(Duration::from_secs(1)).unwrap();
+        assert!(writer.receive().is_err(), "a reply has left before its write");
+    });
+}
+
+#[test]
+fn what_a_replica_has_acknowledged_survives_its_kill() {
+    simulate(4, |seed| {
+        let primary = Node::new(0, &format!("{OPTIONS} --repl-diskless-sync-delay 0"));
+        let cores = ["1", "all"][seed as usize % 2];
+        let replica = Node::new(1, &format!("{OPTIONS} --appendonly yes --active-cores {cores}"));
+        for node in [&primary, &replica] {
+            node.start();
+            node.wait_until_up();
+        }
+        replica.must(&format!("REPLICAOF {} {}", primary.address().ip(), primary.address().port()));
+        let mut client = primary.client();
+        client.ask("SET first 1");
+        wait_until("the replica has files", || client.ask("WAITAOF 0 1 100") == "[:0, :1]");
+        replica.host.set_disk(Disk { write_delay_max: Duration::from_millis(40), ..Disk::default() });
+        client.check(&[("MSET a 1 b 1 c 1", "+OK"), ("WAIT 1 0", ":1")]);
+        replica.kill();
+        replica.start();
+        replica.wait_until_up();
+        assert_eq!(replica.ask("DBSIZE"), ":4");
+    });
+}

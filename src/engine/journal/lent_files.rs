@@ -44,8 +44,8 @@ impl LentFiles {
         std::mem::take(&mut self.units[core.index()])
     }
 
-    /// Gives each command of a unit to its file. The first one is in the database `db`.
-    fn distribute(&mut self, mut unit: &[u8], mut db: i64) {
+    /// Gives each command of a unit to its file, and returns what the borrower's gets. The first one is in the database `db`.
+    pub(super) fn distribute(&mut self, mut unit: &[u8], mut db: i64) -> Vec<u8> {
         let (mut shares, mut reader) = (vec![Share::default(); self.units.len()], CommandReader::default());
         while let Ok(step @ (Step::Command { bytes } | Step::Annotation { bytes })) = reader.next(unit) {
             let is_command = matches!(step, Step::Command { .. });
@@ -75,29 +75,17 @@ impl LentFiles {
             let (before, after) = if share.commands_count > 1 { (MULTI, EXEC) } else { Default::default() };
             [before, &share.bytes, after].iter().for_each(|bytes| units.extend_from_slice(bytes));
         }
+        self.take(self.borrower)
     }
 }
 
 impl Journal {
-    /// Ends the unit under way, and keeps only the commands for this core's own file.
-    pub(super) fn close_for_lent_files(&mut self) {
-        while let Some((place, for_file)) = self.stand_ins.pop_if(|(place, _)| place.start >= self.unit.begin) {
-            self.bytes.splice(place, for_file);
-        }
-        let files = self.ordering.lent_files.as_mut().expect("files are lent");
-        files.distribute(&self.bytes[self.unit.first_command..], i64::from(self.unit.db));
-        let own = files.take(files.borrower);
-        self.recorded_bytes += (self.bytes.len() - self.unit.begin).saturating_sub(own.len()) as u64;
-        self.bytes.truncate(self.unit.begin);
-        self.unit.commands = 0;
-        self.append_for_file(&own);
-    }
-
     /// Adds whole units that select their databases, and that the log gets in another way. Only allowed between units.
     pub(in crate::engine) fn append_for_file(&mut self, units: &[u8]) {
-        self.bytes.extend_from_slice(units);
+        self.stream.write(units);
+        self.stream.close(units.len());
         self.position += units.len() as u64;
         self.recorded_bytes += units.len() as u64;
-        (self.unit.begin, self.fed_bytes, self.db) = (self.bytes.len(), self.bytes.len(), None);
+        self.db = None;
     }
 }

@@ -7,28 +7,73 @@ use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BinaryHeap, VecDeque};
 
-use super::records::{Entry, Kind, Records};
-use super::{EXEC, KEPT_BYTES_MAX, MULTI, write_select};
+use bytes::Bytes;
+
+use super::records::{Entry, Kind, Record};
+use super::stream::{Readers, Stream};
+use super::{EXEC, MULTI};
 use crate::base::core_id::CoreId;
 use crate::base::number::parse_i64;
+use crate::base::stamp::Stamp;
 use crate::base::timestamp::{PartOf, Timestamp};
+use crate::base::vectors;
 
-/// The log takes the merged commands in slices of this size, while they are still in the CPU's cache.
-const SLICE_BYTES: usize = 64 << 10;
+/// An empty list keeps room for so many records.
+const KEPT_COUNT: usize = 256;
 
-/// Merged commands that one reader has not taken yet.
+/// The merged commands.
 #[derive(Default)]
 pub(super) struct Output {
-    pub bytes: Vec<u8>,
-    /// The database that the reader has selected after them.
+    pub stream: Stream,
+    /// The database that the readers have selected at its end.
     pub db: Option<u16>,
+    /// The bytes that the file has ever got.
+    pub file_bytes: u64,
 }
 
 impl Output {
-    pub fn clear(&mut self) {
-        self.bytes.clear();
-        if self.bytes.capacity() > KEPT_BYTES_MAX {
-            self.bytes = Vec::new();
+    #[inline]
+    fn set_readers(&mut self, readers: Readers) {
+        if self.stream.readers() != readers {
+            self.stream.set_readers(readers);
+            self.db = None;
+        }
+    }
+
+    #[inline]
+    fn close_unit(&mut self) {
+        let length = self.stream.open_unit().len();
+        self.file_bytes += if self.stream.readers().file { length as u64 } else { 0 };
+        self.stream.close(length);
+    }
+
+    /// Adds a unit that is no part of a split request.
+    #[inline]
+    fn add(&mut self, entry: &Entry, commands: &[u8]) {
+        if entry.databases.is_none() {
+            self.set_readers(Readers { log: true, ..self.stream.readers() });
+            self.stream.write(commands);
+            self.stream.close_with(commands.len(), Vec::new());
+        } else if entry.readers != Readers::default() {
+            self.set_readers(entry.readers);
+            self.write_whole(entry, commands);
+            self.close_unit();
+        }
+    }
+
+    /// Adds the parts of one request as one unit.
+    fn add_parts<'r>(&mut self, parts: impl Iterator<Item = (&'r Entry, &'r [u8])> + Clone) {
+        let Some((first, _)) = parts.clone().next() else { return };
+        // The cores do not begin and end to record for a reader at the same moment.
+        let passes = match parts.clone().all(|(entry, _)| entry.readers == first.readers) {
+            true => &[first.readers][..],
+            false => &[Readers { file: false, log: true }, Readers { file: true, log: false }],
+        };
+        for pass in passes {
+            let is_read = |entry: &Entry| entry.readers.file && pass.file || entry.readers.log && pass.log;
+            self.set_readers(*pass);
+            self.write_joined(parts.clone().filter(|(entry, _)| is_read(entry)));
+            self.close_unit();
         }
     }
 
@@ -37,15 +82,15 @@ impl Output {
         if let Some((first, last)) = entry.databases
             && self.db.replace(last) != Some(first)
         {
-            write_select(&mut self.bytes, usize::from(first));
+            self.stream.write_select(first);
         }
-        self.bytes.extend_from_slice(commands);
+        self.stream.write(commands);
     }
 
     fn write_transaction<'r>(&mut self, entries: impl Iterator<Item = (&'r Entry, &'r [u8])>) {
-        self.bytes.extend_from_slice(MULTI);
+        self.stream.write(MULTI);
         entries.for_each(|(entry, commands)| self.write(entry, commands));
-        self.bytes.extend_from_slice(EXEC);
+        self.stream.write(EXEC);
     }
 
     #[inline]
@@ -56,7 +101,6 @@ impl Output {
         }
     }
 
-    /// Writes the parts of one request as one unit.
     fn write_joined<'r>(&mut self, parts: impl Iterator<Item = (&'r Entry, &'r [u8])> + Clone) {
         let mut rest = parts.clone();
         let Some((first, commands)) = rest.next() else { return };
@@ -76,9 +120,9 @@ impl Output {
         let Some((count, name)) = arguments_count.zip(name) else { return self.write_transaction(parts) };
         self.write(first, b"*");
         for piece in [itoa::Buffer::new().format(count + 1).as_bytes(), b"\r\n", name] {
-            self.bytes.extend_from_slice(piece);
+            self.stream.write(piece);
         }
-        parts.filter_map(split).for_each(|(.., arguments)| self.bytes.extend_from_slice(arguments));
+        parts.filter_map(split).for_each(|(.., arguments)| self.stream.write(arguments));
     }
 }
 
@@ -90,45 +134,44 @@ fn split_command(command: &[u8]) -> Option<(i64, &[u8], &[u8])> {
     Some((count - 1, &command[head_end..name_end], &command[name_end..]))
 }
 
-/// What one core has sent, and has not been released.
+/// What one core has published, and has not been released.
 #[derive(Default)]
 struct Queue {
-    segments: VecDeque<Records>,
-    /// The index of the next entry in the first segment.
-    next: usize,
+    /// The first one has the bytes of the next unit.
+    slices: VecDeque<Bytes>,
+    /// The other records.
+    records: VecDeque<Record>,
 }
 
 impl Queue {
+    /// The timestamp of the next record. Also starts to load its commands: the merge reads the chunks of more cores than
+    /// the CPU can follow by itself.
     #[inline]
-    fn first(&self) -> Option<(&Entry, &[u8])> {
-        self.segments.front()?.get(self.next)
-    }
-
-    /// Passes the first entry. Returns the bytes of memory that this frees.
-    #[inline]
-    fn pass(&mut self) -> usize {
-        self.next += 1;
-        if self.first().is_some() {
-            self.segments[0].prefetch(self.next);
-            return 0;
+    fn head(&self) -> Option<Timestamp> {
+        match self.records.front()? {
+            Record::Unit(unit) => {
+                vectors::prefetch_beginning(&self.slices[0][unit.range.clone()]);
+                Some(unit.entry.timestamp)
+            }
+            Record::BatchEnd(timestamp, _) => Some(*timestamp),
+            Record::Slice(_) => unreachable!("slices have their own list"),
         }
-        self.next = 0;
-        self.segments.pop_front().map_or(0, |segment| segment.memory_bytes())
     }
 }
 
 /// The records that wait for the watermark, and those that have been released.
 #[derive(Default)]
 pub(super) struct Merge {
-    /// By core, as far as cores have sent any.
+    /// By core, as far as cores have published any.
     queues: Vec<Queue>,
     /// The first timestamp of each queue that is not empty.
     heads: BinaryHeap<Reverse<(Timestamp, CoreId)>>,
     queued_bytes: usize,
-    /// The entries that have the number of one split request, and their indexes in the order of their steps.
-    request: (Records, Vec<usize>),
-    pub for_log: Output,
-    pub for_file: Output,
+    /// The parts of the split request that is being released, and what the cores have recorded between them.
+    request: Vec<(Entry, Bytes)>,
+    pub output: Output,
+    /// The batches of writes that have been released whole, with their cores.
+    pub ended_batches: VecDeque<(CoreId, Stamp)>,
 }
 
 impl Merge {
@@ -137,88 +180,99 @@ impl Merge {
         !self.heads.is_empty()
     }
 
-    /// The memory of the records that wait.
+    /// The memory of the records that wait, with their commands.
     pub fn queued_bytes(&self) -> usize {
         self.queued_bytes
     }
 
+    /// The memory that core 0 has allocated.
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
-        self.queued_bytes + self.for_log.bytes.capacity() + self.for_file.bytes.capacity()
+        let of_queue = |queue: &Queue| {
+            queue.records.capacity() * size_of::<Record>() + queue.slices.capacity() * size_of::<Bytes>()
+        };
+        self.queues.iter().map(of_queue).sum::<usize>() + self.output.stream.memory_bytes()
     }
 
-    /// Takes the next records of a core, at least one.
-    pub fn push(&mut self, from: CoreId, records: Records) {
+    /// Frees the room of lists that have been long.
+    pub fn shrink(&mut self) {
+        for queue in &mut self.queues {
+            queue.records.shrink_to(KEPT_COUNT.max(2 * queue.records.len()));
+            queue.slices.shrink_to(KEPT_COUNT.max(2 * queue.slices.len()));
+        }
+        self.request.shrink_to(KEPT_COUNT);
+        self.ended_batches.shrink_to(KEPT_COUNT);
+    }
+
+    /// Takes the next record of a core.
+    #[inline]
+    pub fn push(&mut self, from: CoreId, record: Record) {
         if self.queues.len() <= from.index() {
             self.queues.resize_with(from.index() + 1, Queue::default);
         }
-        self.queued_bytes += records.memory_bytes();
-        let segments = &mut self.queues[from.index()].segments;
-        let head = records.get(0).filter(|_| segments.is_empty());
-        self.heads.extend(head.map(|(entry, _)| Reverse((entry.timestamp, from))));
-        segments.push_back(records);
-    }
-
-    /// The timestamp and the core of the next record.
-    #[inline]
-    pub fn first(&self) -> Option<(Timestamp, CoreId)> {
-        self.heads.peek().map(|head| head.0)
-    }
-
-    /// Moves the records up to `watermark` to the outputs, or a slice of them. Without `has_file`, those for the file are
-    /// dropped.
-    pub fn release(&mut self, watermark: u64, has_file: bool) {
-        while let Some((timestamp, core)) = self.first().filter(|(timestamp, _)| timestamp.ns <= watermark)
-            && self.for_log.bytes.len() < SLICE_BYTES
-        {
-            let (entry, commands) = self.queues[core.index()].first().expect("the core has a record");
-            if matches!(entry.kind, Kind::Part { .. }) {
-                self.release_request(timestamp.ns, has_file);
-                continue;
-            }
-            if entry.is_for_log {
-                self.for_log.write_whole(entry, commands);
-            }
-            if entry.is_for_file && has_file {
-                self.for_file.write_whole(entry, commands);
-            }
-            self.pass();
+        self.queued_bytes += record.memory_bytes();
+        let queue = &mut self.queues[from.index()];
+        if let Record::Slice(slice) = record {
+            return queue.slices.push_back(slice);
+        }
+        queue.records.push_back(record);
+        if queue.records.len() == 1 {
+            self.heads.extend(queue.head().map(|timestamp| Reverse((timestamp, from))));
         }
     }
 
-    /// Passes the next record.
+    /// The timestamp of the next record.
     #[inline]
-    fn pass(&mut self) {
+    pub fn first(&self) -> Option<Timestamp> {
+        self.heads.peek().map(|head| head.0.0)
+    }
+
+    /// Moves the records up to `watermark` to the output. Without `has_file`, the file gets none.
+    pub fn release(&mut self, watermark: u64, has_file: bool) {
+        while let Some(timestamp) = self.first().filter(|timestamp| timestamp.ns <= watermark) {
+            if self.request.first().is_some_and(|(part, _)| part.timestamp.ns < timestamp.ns) {
+                self.end_request();
+            }
+            self.release_next(has_file);
+        }
+        self.end_request();
+    }
+
+    #[inline]
+    fn release_next(&mut self, has_file: bool) {
         let Some(mut head) = self.heads.peek_mut() else { return };
-        let queue = &mut self.queues[head.0.1.index()];
-        self.queued_bytes -= queue.pass();
-        match queue.first() {
-            Some((entry, _)) => head.0.0 = entry.timestamp,
+        let core = head.0.1;
+        let queue = &mut self.queues[core.index()];
+        self.queued_bytes -= size_of::<Record>();
+        match queue.records.pop_front() {
+            Some(Record::Unit(mut unit)) => {
+                unit.entry.readers.file &= has_file;
+                match self.request.is_empty() && !matches!(unit.entry.kind, Kind::Part { .. }) {
+                    true => self.output.add(&unit.entry, &queue.slices[0][unit.range]),
+                    false => self.request.push((unit.entry, queue.slices[0].slice(unit.range))),
+                }
+                self.queued_bytes -= queue.slices.pop_front_if(|_| unit.ends_slice).map_or(0, |slice| slice.len());
+            }
+            Some(Record::BatchEnd(_, stamp)) => self.ended_batches.push_back((core, stamp)),
+            Some(Record::Slice(_)) | None => unreachable!("the core has a record with a timestamp"),
+        }
+        match queue.head() {
+            Some(timestamp) => head.0.0 = timestamp,
             None => _ = PeekMut::pop(head),
         }
     }
 
-    /// Releases the parts of the split request with this number, and what the cores have recorded between them.
-    fn release_request(&mut self, ns: u64, has_file: bool) {
-        let (mut records, mut indexes) = std::mem::take(&mut self.request);
-        while let Some((_, core)) = self.first().filter(|(timestamp, _)| timestamp.ns <= ns) {
-            let (entry, commands) = self.queues[core.index()].first().expect("the core has a record");
-            records.push(*entry, commands);
-            self.pass();
-        }
-        indexes.extend((0..).take_while(|index| records.get(*index).is_some()));
-        indexes.sort_by_key(|index| records.get(*index).map(|(entry, _)| entry.timestamp));
+    /// Writes the split request that has been collected, if any.
+    fn end_request(&mut self) {
+        let Some(ns) = self.request.first().map(|(part, _)| part.timestamp.ns) else { return };
+        self.request.sort_by_key(|(entry, _)| entry.timestamp);
+        let all = self.request.iter().map(|(entry, commands)| (entry, &commands[..]));
         let is_part = |(entry, _): &(&Entry, &[u8])| matches!(entry.kind, Kind::Part { .. });
-        for (output, is_file) in [(&mut self.for_log, false), (&mut self.for_file, true)] {
-            let is_read = |entry: &Entry| if is_file { entry.is_for_file && has_file } else { entry.is_for_log };
-            let all = indexes.iter().filter_map(|index| records.get(*index)).filter(|(entry, _)| is_read(entry));
-            let others = all.clone().filter(|one| !is_part(one));
-            let is_earlier = |(entry, _): &(&Entry, &[u8])| entry.timestamp.ns < ns;
-            others.clone().filter(is_earlier).for_each(|(entry, commands)| output.write_whole(entry, commands));
-            output.write_joined(all.filter(is_part));
-            others.filter(|one| !is_earlier(one)).for_each(|(entry, commands)| output.write_whole(entry, commands));
-        }
-        records.clear();
-        indexes.clear();
-        self.request = (records, indexes);
+        let is_earlier = |(entry, _): &(&Entry, &[u8])| entry.timestamp.ns < ns;
+        let others = all.clone().filter(|one| !is_part(one));
+        others.clone().filter(is_earlier).for_each(|(entry, commands)| self.output.add(entry, commands));
+        self.output.add_parts(all.filter(is_part));
+        others.filter(|one| !is_earlier(one)).for_each(|(entry, commands)| self.output.add(entry, commands));
+        self.request.clear();
     }
 }

@@ -6,13 +6,12 @@
 //! that met them. All that one request or one transaction has recorded is a *unit*, which is applied whole or not at
 //! all: several commands stand between MULTI and EXEC. Keys that go in the background, or that a walk over all keys meets, are a
 //! unit each. At the end of a turn the runtime takes the bytes: for the append-only file of this core, and for the
-//! log that replicas read. Either reader may be there without the other; both are given the same.
+//! log that replicas read. Either reader may be there without the other; both get slices of the same bytes (`stream`).
 //!
 //! The bytes are requests as a client would send them (RESP arrays), with a SELECT where the database changes: the format of
 //! Redis's append-only file and of its replication stream.
 //!
-//! A *position* counts the bytes that this core has ever recorded. A reply that must not leave before its change is safe waits
-//! for the position that the journal had when its unit was closed.
+//! A *position* counts the bytes that have ever been recorded for this core's file.
 //!
 //! While several cores record, the log and a standalone node's file get their units through core 0 ([`Route`]): as `records`
 //! with timestamps, which its `merge` puts in order.
@@ -21,26 +20,28 @@
 //!
 //! Slot migrations are a third reader: see `taps`.
 
+mod chunks;
 mod lent_files;
 mod merge;
 mod ordering;
 mod records;
+mod stream;
 mod taps;
 #[cfg(test)]
 mod tests;
 
 use std::ops::Range;
 
+use bytes::Bytes;
+
 pub use self::lent_files::LentFiles;
 pub use self::ordering::{Ordering, Route};
-pub use self::records::Records;
+pub use self::records::Record;
+use self::stream::{Readers, Stream, pieces_with};
 pub use self::taps::{Tap, TapOutput};
 use super::client::Caller;
 use crate::persistence::aof::recorder::Source;
-use crate::resp::write_request;
-
-/// Bytes of a buffer that is kept when what it held was taken.
-const KEPT_BYTES_MAX: usize = 1 << 20;
+use crate::resp::{wire_bytes, write_request};
 
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
@@ -61,12 +62,10 @@ pub struct Journal {
     for_log: bool,
     /// Data are being loaded, which is no change.
     is_suspended: bool,
-    bytes: Vec<u8>,
-    /// Of `bytes`: those that the log has been given.
-    fed_bytes: usize,
-    /// The position of the end of `bytes`.
+    stream: Stream,
+    /// The position behind the last closed unit.
     position: u64,
-    /// The database that readers have selected at the end of `bytes`.
+    /// The database that readers have selected at the end of `stream`.
     db: Option<u16>,
     unit: OpenUnit,
     /// The commands of a suspended script, their number and their first database. No reader gets them before the script
@@ -77,8 +76,6 @@ pub struct Journal {
     taps: Vec<Tap>,
     /// Those of the cores whose keys this one has borrowed.
     borrowed_taps: Vec<Tap>,
-    /// Commands in `bytes` that only the log gets, in their order, and what the file gets in their place.
-    stand_ins: Vec<(Range<usize>, Vec<u8>)>,
     /// The bytes that this core itself has ever recorded, wherever they have gone.
     recorded_bytes: u64,
     pub ordering: Ordering,
@@ -87,13 +84,13 @@ pub struct Journal {
 /// The unit under way.
 #[derive(Default)]
 struct OpenUnit {
-    /// Where it begins in the journal's bytes.
-    begin: usize,
     /// The number of its commands, and the database of the first one.
     commands: usize,
     db: u16,
-    /// Where that command begins. A SELECT may stand before it.
+    /// Where that command begins in the unit. A SELECT may stand before it.
     first_command: usize,
+    /// The bytes of the unit that only the log gets, in their order, and what the file gets in their place.
+    stand_ins: Vec<(Range<usize>, Vec<u8>)>,
 }
 
 impl Source for Journal {
@@ -106,11 +103,15 @@ impl Source for Journal {
     }
 
     fn skip_position(&mut self) {
-        self.skip_position();
+        self.position += 1;
     }
 
-    fn take_into(&mut self, into: &mut Vec<u8>) {
-        self.take_into(into);
+    fn take_slices(&mut self) -> impl Iterator<Item = Bytes> {
+        assert!(self.unit.commands == 0, "a unit is taken whole");
+        let merged = &mut self.ordering.merge.output.stream;
+        self.stream.seal();
+        merged.seal();
+        self.stream.for_file.drain(..).chain(merged.for_file.drain(..))
     }
 }
 
@@ -153,9 +154,19 @@ impl Journal {
             JournalReader::File => self.for_file = on,
             JournalReader::Log => {
                 // What was recorded before is not for it.
-                (self.for_log, self.fed_bytes) = (on, self.bytes.len());
+                self.stream.seal();
+                self.stream.for_log.clear();
+                self.for_log = on;
             }
         }
+        self.follow_readers();
+    }
+
+    /// Gives the units from now on to those readers that do not get them through the merge.
+    fn follow_readers(&mut self) {
+        let route = self.ordering.route;
+        let file = self.for_file && route != Route::AllMerged;
+        self.stream.set_readers(Readers { file, log: self.for_log && route == Route::Direct });
         self.restart();
     }
 
@@ -173,8 +184,8 @@ impl Journal {
 
     /// What follows is for a reader that has not read what came before (a new file).
     pub fn restart(&mut self) {
-        let merge = &mut self.ordering.merge;
-        (self.db, merge.for_log.db, merge.for_file.db) = (None, None, None);
+        self.db = None;
+        self.ordering.merge.output.db = None;
     }
 
     /// Counts the bytes that this core has recorded since the start of the node. Unlike the position, that includes those
@@ -194,42 +205,40 @@ impl Journal {
     pub fn record<'a>(&mut self, db: u16, words: impl ExactSizeIterator<Item = &'a [u8]>) {
         if self.db != Some(db) {
             self.db = Some(db);
-            write_select(&mut self.bytes, usize::from(db));
+            self.stream.write_select(db);
         }
         if self.unit.commands == 0 {
-            (self.unit.db, self.unit.first_command) = (db, self.bytes.len());
+            (self.unit.db, self.unit.first_command) = (db, self.stream.open_unit().len());
         }
         self.unit.commands += 1;
         if !self.has_taps() {
-            return write_request(&mut self.bytes, words);
+            return self.stream.write_command(words);
         }
         let words: Vec<&[u8]> = words.collect();
-        write_request(&mut self.bytes, words.iter().copied());
+        self.stream.write_command(words.iter().copied());
         self.tap_words(db, words.into_iter());
     }
 
     /// Adds a command without keys that only some servers know. A replica passes over its error, but Redis does not start
     /// with it in a file. So the file gets these annotations in its place. `db` is for a command that needs one.
     pub fn record_for_log(&mut self, db: Option<u16>, words: &[&[u8]], annotations: String) {
-        let mut command = Vec::new();
-        write_request(&mut command, words.iter().copied());
         self.record(db.or(self.db).unwrap_or(0), words.iter().copied());
-        // The file's writer makes room by the position.
-        self.position += annotations.len().saturating_sub(command.len()) as u64;
-        self.stand_ins.push((self.bytes.len() - command.len()..self.bytes.len(), annotations.into_bytes()));
+        let end = self.stream.open_unit().len();
+        let begin = end - wire_bytes(words.len(), words.iter().map(|word| word.len()));
+        self.unit.stand_ins.push((begin..end, annotations.into_bytes()));
     }
 
     /// Adds commands of one database that only the file gets. The log gets a SELECT in their place.
     pub fn record_for_file(&mut self, db: u16, commands: &[u8]) {
-        let begin = self.bytes.len();
-        write_select(&mut self.bytes, usize::from(db));
+        let begin = self.stream.open_unit().len();
+        self.stream.write_select(db);
         self.db = Some(db);
         if self.unit.commands == 0 {
             (self.unit.db, self.unit.first_command) = (db, begin);
         }
         self.unit.commands += 1;
-        self.position += commands.len() as u64;
-        self.stand_ins.push((begin..self.bytes.len(), [&self.bytes[begin..], commands].concat()));
+        let end = self.stream.open_unit().len();
+        self.unit.stand_ins.push((end..end, commands.to_vec()));
     }
 
     /// Adds what a call has changed. A muted one goes to the taps alone: it moves with its slot all the same.
@@ -272,7 +281,7 @@ impl Journal {
 
     /// Whether [`Journal::put_unit_aside`] would hide the unit under way from all readers. Taps get each command at once.
     pub(super) fn can_put_unit_aside(&self) -> bool {
-        !self.has_taps() && self.stand_ins.last().is_none_or(|(place, _)| place.start < self.unit.begin)
+        !self.has_taps() && self.unit.stand_ins.is_empty()
     }
 
     /// Takes the unit under way out of the journal, so that readers can take the units before it.
@@ -281,7 +290,8 @@ impl Journal {
         if self.unit.commands > 0 {
             let (bytes, commands_count, _) = self.aside.get_or_insert((Vec::new(), 0, self.unit.db));
             write_select(bytes, usize::from(self.unit.db));
-            bytes.extend(self.bytes.drain(self.unit.begin..));
+            bytes.extend_from_slice(self.stream.open_unit());
+            self.stream.drop_open_unit();
             *commands_count += std::mem::take(&mut self.unit.commands);
             self.restart();
         }
@@ -295,16 +305,17 @@ impl Journal {
             write_select(&mut bytes, usize::from(self.unit.db));
         }
         self.prepend_to_unit(&bytes);
-        (self.unit.db, self.unit.first_command) = (db, self.unit.begin);
+        (self.unit.db, self.unit.first_command) = (db, 0);
         self.unit.commands += commands_count;
         self.restart();
     }
 
     fn prepend_to_unit(&mut self, bytes: &[u8]) {
-        for (place, _) in self.stand_ins.iter_mut().filter(|(place, _)| place.start >= self.unit.begin) {
+        for (place, _) in &mut self.unit.stand_ins {
             *place = place.start + bytes.len()..place.end + bytes.len();
         }
-        self.bytes.splice(self.unit.begin..self.unit.begin, bytes.iter().copied());
+        self.unit.first_command += bytes.len();
+        self.stream.prepend(bytes);
     }
 
     /// Ends the unit under way, if there is one and no transaction goes on.
@@ -323,24 +334,42 @@ impl Journal {
     }
 
     fn close(&mut self) {
-        if self.ordering.route != Route::Direct {
-            return self.close_for_merge();
+        let route = self.ordering.route;
+        let is_lent = self.ordering.lent_files.is_some();
+        // The merge, and the files of a loan, make their own transactions.
+        let is_transaction = self.unit.commands > 1 && route != Route::AllMerged && !is_lent;
+        if is_transaction {
+            // SELECT stands behind MULTI, as in Redis.
+            self.prepend_to_unit(MULTI);
+            self.stream.write(EXEC);
         }
-        self.close_in_place();
+        let length = self.stream.open_unit().len();
+        if route != Route::Direct {
+            self.add_for_merge(self.unit.first_command..length - if is_transaction { EXEC.len() } else { 0 });
+        }
+        let file_bytes = if is_lent || !self.unit.stand_ins.is_empty() {
+            self.close_with_stand_in()
+        } else {
+            self.stream.close(length);
+            length
+        };
+        self.position += if route == Route::AllMerged { 0 } else { file_bytes as u64 };
+        self.recorded_bytes += length as u64;
+        self.unit.commands = 0;
     }
 
-    #[inline(always)]
-    fn close_in_place(&mut self) {
-        if self.unit.commands > 1 {
-            // Rare: most units are one command. SELECT stands behind MULTI, as in Redis.
-            self.prepend_to_unit(MULTI);
-            self.bytes.extend_from_slice(EXEC);
+    /// Closes a unit for which this core's file gets other bytes than the log. Returns how many.
+    #[cold]
+    fn close_with_stand_in(&mut self) -> usize {
+        let stand_ins = std::mem::take(&mut self.unit.stand_ins);
+        let mut for_file = pieces_with(self.stream.open_unit(), &stand_ins).collect::<Vec<_>>().concat();
+        if let Some(files) = &mut self.ordering.lent_files {
+            for_file = files.distribute(&for_file[self.unit.first_command..], i64::from(self.unit.db));
+            self.db = None;
         }
-        let unit_bytes = (self.bytes.len() - self.unit.begin) as u64;
-        self.position += unit_bytes;
-        self.recorded_bytes += unit_bytes;
-        self.unit.begin = self.bytes.len();
-        self.unit.commands = 0;
+        let file_bytes = for_file.len();
+        self.stream.close_with(self.stream.open_unit().len(), for_file);
+        file_bytes
     }
 
     /// Whether a unit has commands, and has not ended.
@@ -354,74 +383,52 @@ impl Journal {
         self.has_open_unit() || self.aside.is_some()
     }
 
-    /// Whether there is something to take.
+    /// Whether the file has nothing to take.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.unit.begin == 0 && self.ordering.merge.for_file.bytes.is_empty()
+        !(self.stream.has_for_file() || self.ordering.merge.output.stream.has_for_file())
     }
 
     /// Gives `read` the whole units that the log has not had yet (core 0).
-    pub fn feed(&mut self, mut read: impl FnMut(&[u8])) {
-        let fed = std::mem::replace(&mut self.fed_bytes, self.unit.begin);
-        let own = self.bytes.get(fed..self.unit.begin).filter(|_| self.for_log).unwrap_or_default();
-        let merged = &mut self.ordering.merge.for_log;
-        [own, &merged.bytes].into_iter().filter(|units| !units.is_empty()).for_each(&mut read);
-        merged.clear();
+    pub fn feed(&mut self, mut read: impl FnMut(Bytes)) {
+        for stream in [&mut self.stream, &mut self.ordering.merge.output.stream] {
+            if stream.has_for_log() {
+                stream.seal();
+                stream.for_log.drain(..).for_each(&mut read);
+            }
+        }
     }
 
-    /// Memory of what nobody has taken yet.
+    /// The journal's memory, with the chunks of which the file's writer and the log have slices.
     pub fn buffer_bytes(&self) -> u64 {
         let taps: usize = self.taps.iter().map(|tap| tap.output.memory_bytes()).sum();
         let aside = self.aside.as_ref().map_or(0, |(bytes, ..)| bytes.capacity());
-        let ordering = self.ordering.records.memory_bytes() + self.ordering.merge.memory_bytes();
-        (self.bytes.capacity() + taps + aside + ordering) as u64
+        (self.stream.memory_bytes() + taps + aside + self.ordering.merge.memory_bytes()) as u64
+    }
+
+    /// Frees the memory that the present rate of writes does not need. Call this `hz` times a second.
+    pub fn trim(&mut self, hz: usize) {
+        let is_on = self.is_on();
+        for stream in [&mut self.stream, &mut self.ordering.merge.output.stream] {
+            stream.seal();
+            // The file keeps its slices for a second, and then until its fsync has ended.
+            stream.trim(2 * hz, is_on);
+        }
+        self.ordering.merge.shrink();
     }
 
     /// Whether there is something for the log.
     #[inline]
     pub fn has_unfed(&self) -> bool {
-        self.for_log && self.fed_bytes < self.unit.begin
+        self.stream.has_for_log()
     }
 
-    /// Forgets what there is to take: no file wants it.
+    /// Forgets what the file has to take.
+    #[inline]
     pub fn discard(&mut self) {
-        assert!(self.unit.commands == 0 && !self.has_unfed(), "a unit is taken whole, and by the log first");
-        self.bytes.clear();
-        self.stand_ins.clear();
-        self.ordering.merge.for_file.bytes.clear();
-        self.let_go();
-    }
-
-    /// Appends what was recorded since the last time to `into`.
-    ///
-    /// # Panics
-    /// Within a unit, which is taken whole; and when the log has still to be given some of it.
-    pub fn take_into(&mut self, into: &mut Vec<u8>) {
-        assert!(self.unit.commands == 0 && !self.has_unfed(), "a unit is taken whole, and by the log first");
-        while let Some((place, for_file)) = self.stand_ins.pop() {
-            self.bytes.splice(place, for_file);
+        if !self.is_empty() {
+            self.take_slices().for_each(drop);
         }
-        for bytes in [&mut self.bytes, &mut self.ordering.merge.for_file.bytes] {
-            match into.is_empty() && !bytes.is_empty() {
-                true => std::mem::swap(into, bytes),
-                false => into.extend_from_slice(bytes),
-            }
-        }
-        self.ordering.merge.for_file.clear();
-        self.bytes.clear();
-        self.let_go();
-    }
-
-    /// Advances the position without a record, so that replies can wait for something that another core has recorded.
-    pub fn skip_position(&mut self) {
-        self.position += 1;
-    }
-
-    fn let_go(&mut self) {
-        if self.bytes.capacity() > KEPT_BYTES_MAX {
-            self.bytes = Vec::new();
-        }
-        (self.unit.begin, self.fed_bytes) = (0, 0);
     }
 }
 

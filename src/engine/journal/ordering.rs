@@ -1,9 +1,13 @@
 //! The journal's part in the order of all cores: where its units go, and with which timestamp.
 
+use std::ops::Range;
+
 use super::merge::Merge;
-use super::records::{Entry, Kind, Records};
+use super::records::{Entry, Kind, Record};
+use super::stream::Readers;
 use super::{Journal, LentFiles};
 use crate::base::core_id::CoreId;
+use crate::base::stamp::Stamp;
 use crate::base::timestamp::{PartOf, Timestamp};
 
 /// How the units of a core reach their readers.
@@ -18,15 +22,13 @@ pub enum Route {
     AllMerged,
 }
 
-/// One core's place in the order, and the records that are on their way.
+/// One core's place in the order, and core 0's merge.
 #[derive(Default)]
 pub struct Ordering {
     pub(super) route: Route,
     /// The place of what the core runs now, and whether that is a part of a split request.
     timestamp: Timestamp,
     part_of: Option<PartOf>,
-    /// What has not been sent to core 0.
-    pub(super) records: Records,
     /// Only core 0's gets any records.
     pub(super) merge: Merge,
     /// While this core has borrowed the keys of cores with their own files.
@@ -63,21 +65,15 @@ impl Ordering {
         self.part_of == Some(PartOf::Command) && self.timestamp.step > 0
     }
 
-    /// Adds commands that need no database and that only the log gets, if it gets them through the merge.
-    pub fn record_for_merged_log(&mut self, commands: &[u8]) {
-        let (timestamp, kind) = (self.timestamp, Kind::Commands);
-        self.records.push(Entry { timestamp, kind, databases: None, is_for_log: true, is_for_file: false }, commands);
-    }
-
-    /// Takes what must go to core 0's merge, if there is anything.
+    /// Takes the next record of a core into the merge (core 0).
     #[inline]
-    pub fn take_records(&mut self) -> Option<Records> {
-        (!self.records.is_empty()).then(|| self.records.take())
+    pub fn add_record(&mut self, from: CoreId, record: Record) {
+        self.merge.push(from, record);
     }
 
-    /// Takes the records of a core into the merge (core 0).
-    pub fn add_records(&mut self, from: CoreId, records: Records) {
-        self.merge.push(from, records);
+    /// Takes the next batch of writes that the merge has released whole, with its core.
+    pub fn next_merged_batch(&mut self) -> Option<(CoreId, Stamp)> {
+        self.merge.ended_batches.pop_front()
     }
 
     /// Whether records wait in the merge.
@@ -88,7 +84,7 @@ impl Ordering {
 
     /// The timestamp of the first of these records.
     pub fn first_unmerged(&self) -> Option<Timestamp> {
-        self.merge.first().map(|(timestamp, _)| timestamp)
+        self.merge.first()
     }
 
     /// The memory of these records.
@@ -101,57 +97,76 @@ impl Journal {
     /// Changes the route. The log must have had all units, and no records may be on their way.
     pub(in crate::engine) fn set_route(&mut self, route: Route) {
         assert!(self.unit.commands == 0 && !self.has_unfed(), "the route changes between units");
-        self.bytes.append(&mut self.ordering.merge.for_file.bytes);
-        (self.unit.begin, self.fed_bytes, self.ordering.route) = (self.bytes.len(), self.bytes.len(), route);
-        self.restart();
+        let merged = &mut self.ordering.merge.output.stream;
+        merged.seal();
+        self.stream.seal();
+        self.stream.for_file.append(&mut merged.for_file);
+        self.ordering.route = route;
+        self.follow_readers();
     }
 
-    /// Ends the unit under way if the route is not direct.
+    /// Gives the merge this range of the unit under way, if a reader gets it from there.
     #[inline(never)]
-    pub(super) fn close_for_merge(&mut self) {
-        let Ordering { route, timestamp, part_of, ref mut records, .. } = self.ordering;
-        let (is_single, is_for_file) = (self.unit.commands == 1, self.for_file && route == Route::AllMerged);
-        if self.for_log || is_for_file {
+    pub(super) fn add_for_merge(&mut self, commands: Range<usize>) {
+        let Ordering { route, timestamp, part_of, .. } = self.ordering;
+        let readers = Readers { file: self.for_file && route == Route::AllMerged, log: self.for_log };
+        if readers != Readers::default() {
+            let is_single = self.unit.commands == 1;
             let whole = if is_single { Kind::Commands } else { Kind::Transaction };
             let kind = part_of.map_or(whole, |of| Kind::Part { of, is_single });
             // No database has this number, so the next unit selects its own.
             let databases = Some((self.unit.db, self.db.unwrap_or(u16::MAX)));
-            let entry = Entry { timestamp, kind, databases, is_for_log: self.for_log, is_for_file };
-            records.push(entry, &self.bytes[self.unit.first_command..]);
+            self.stream.add_for_merge(Entry { timestamp, kind, databases, readers }, commands);
         }
-        if self.ordering.lent_files.is_some() {
-            self.close_for_lent_files();
-        } else if route == Route::LogMerged {
-            self.close_in_place();
-        } else {
-            self.recorded_bytes += (self.bytes.len() - self.unit.begin) as u64;
-            self.bytes.truncate(self.unit.begin);
-            self.unit.commands = 0;
+    }
+
+    /// Adds commands that need no database and that only the log gets, if it gets them through the merge. They come before
+    /// the unit under way.
+    pub fn record_for_merged_log(&mut self, commands: &[u8]) {
+        if commands.is_empty() {
+            return;
         }
-        self.fed_bytes = self.bytes.len();
+        let readers = Readers { file: false, log: true };
+        let entry = Entry { timestamp: self.ordering.timestamp, kind: Kind::Commands, databases: None, readers };
+        self.stream.prepend(commands);
+        self.stream.add_for_merge(entry, 0..commands.len());
+        self.stream.close_with(commands.len(), Vec::new());
+    }
+
+    /// Tells the merge that the batch of writes with this stamp has no more units.
+    pub fn record_batch_end(&mut self, stamp: Stamp) {
+        self.stream.seal();
+        self.stream.for_merge.push(Record::BatchEnd(self.ordering.timestamp, stamp));
+    }
+
+    /// Whether there is something for core 0's merge.
+    #[inline]
+    pub fn has_records(&self) -> bool {
+        self.stream.has_for_merge()
+    }
+
+    /// Takes what must go to core 0's merge.
+    pub fn take_records(&mut self) -> impl Iterator<Item = Record> {
+        self.stream.seal();
+        self.stream.for_merge.drain(..)
     }
 
     /// Whether the readers of this core's records, and of those that it merges, have taken everything.
     pub fn is_drained(&self) -> bool {
-        self.is_empty() && self.ordering.records.is_empty() && !self.ordering.is_merging()
+        self.is_empty() && !(self.has_unfed() || self.has_records() || self.ordering.is_merging())
     }
 
-    /// Gives the readers the records of all cores up to `watermark`, or a slice of them. The caller must
-    /// [`Journal::feed`] the log then.
+    /// Gives the readers the records of all cores up to `watermark`. The caller must [`Journal::feed`] the log then.
     pub fn merge_up_to(&mut self, watermark: u64) {
-        let has_file = self.has_file();
         let merge = &mut self.ordering.merge;
-        let before = merge.for_file.bytes.len();
-        merge.release(watermark, has_file);
-        self.position += (merge.for_file.bytes.len() - before) as u64;
-        if self.ordering.route == Route::Direct {
+        let before = merge.output.file_bytes;
+        merge.release(watermark, self.for_file);
+        self.position += merge.output.file_bytes - before;
+        if self.ordering.route == Route::Direct
+            && (merge.output.file_bytes > before || merge.output.stream.has_for_log())
+        {
             // This core's own units and the merged ones take turns.
             self.restart();
         }
-    }
-
-    /// Counts a byte without a record, so that replies can wait for something that another core has recorded.
-    pub fn skip_record(&mut self) {
-        self.recorded_bytes += 1;
     }
 }

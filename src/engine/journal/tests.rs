@@ -14,7 +14,7 @@ fn record(journal: &mut Journal, db: u16, line: &str) {
 /// The recorded commands, one a line.
 fn taken(journal: &mut Journal) -> Vec<String> {
     let mut bytes = Vec::new();
-    journal.take_into(&mut bytes);
+    bytes.extend(journal.take_slices().flatten());
     let text = String::from_utf8(bytes).unwrap();
     let commands = text.split('*').skip(1);
     commands.map(|command| command.split("\r\n").skip(2).step_by(2).collect::<Vec<_>>().join(" ")).collect()
@@ -77,10 +77,10 @@ fn positions_count_every_byte_once() {
         record(&mut journal, 0, "SET a 1");
         journal.close_unit();
         if number % 3 == 0 {
-            journal.take_into(&mut all);
+            all.extend(journal.take_slices().flatten());
         }
     }
-    journal.take_into(&mut all);
+    all.extend(journal.take_slices().flatten());
     assert_eq!(journal.position(), all.len() as u64);
 }
 
@@ -99,12 +99,12 @@ fn the_log_is_given_what_a_file_is_and_each_byte_once() {
             log.extend(fed(&mut journal));
         }
         if number % 6 == 0 {
-            journal.take_into(&mut file);
+            file.extend(journal.take_slices().flatten());
         }
     }
     log.extend(fed(&mut journal));
     assert!(!journal.has_unfed());
-    journal.take_into(&mut file);
+    file.extend(journal.take_slices().flatten());
     // All but what was recorded before the log wanted it.
     assert!(file.ends_with(&log) && file.len() > log.len());
     journal.set(JournalReader::File, false);
@@ -178,14 +178,14 @@ fn the_file_gets_annotations_in_place_of_what_only_the_log_gets() {
     };
     assert_eq!(said(&fed(&mut journal)), ["A", "MULTI", "B", "C", "EXEC"]);
     let mut file = Vec::new();
-    journal.take_into(&mut file);
+    file.extend(journal.take_slices().flatten());
     assert_eq!(said(&file)[8..], ["#longer than its command", "MULTI", "#b", "C", "EXEC"]);
-    assert!(journal.position() >= file.len() as u64);
+    assert_eq!(journal.position(), file.len() as u64);
 }
 
 fn fed(journal: &mut Journal) -> Vec<u8> {
     let mut units = Vec::new();
-    journal.feed(|some| units.extend_from_slice(some));
+    journal.feed(|some| units.extend_from_slice(&some));
     units
 }
 
@@ -207,13 +207,13 @@ fn merged(commands: &[Recorded<'_>]) -> String {
         journals[core].close_unit();
     }
     for core in (0..3).rev() {
-        if let Some(records) = journals[core].ordering.take_records() {
-            journals[0].ordering.add_records(CoreId::new(core), records);
+        for record in journals[core].take_records().collect::<Vec<_>>() {
+            journals[0].ordering.add_record(CoreId::new(core), record);
         }
     }
     journals[0].merge_up_to(100);
     let (log, mut file) = (fed(&mut journals[0]), Vec::new());
-    journals[0].take_into(&mut file);
+    file.extend(journals[0].take_slices().flatten());
     assert_eq!((&log, journals[0].position()), (&file, file.len() as u64));
     let text = String::from_utf8(log).unwrap();
     let words = text
@@ -252,4 +252,59 @@ fn the_parts_of_a_split_request_become_one_unit() {
         (2, 7, 1, transaction, 0, "RPUSH other y"),
     ];
     assert_eq!(merged(&served), "| MULTI | SELECT 0 | RPUSH list x | RPUSH other y | EXEC | LPOP list");
+}
+
+#[test]
+fn the_file_and_the_log_read_the_same_memory() {
+    let mut journal = Journal::default();
+    [JournalReader::Log, JournalReader::File].into_iter().for_each(|reader| journal.set(reader, true));
+    record(&mut journal, 0, "HSET a b 1");
+    journal.close_unit();
+    let mut log = Vec::new();
+    journal.feed(|slice| log.push(slice.as_ptr_range()));
+    assert_eq!(log.len(), 1);
+    assert_eq!(journal.take_slices().map(|slice| slice.as_ptr_range()).collect::<Vec<_>>(), log);
+}
+
+#[test]
+fn units_of_any_size_reach_both_readers_whole_on_every_route() {
+    const PUBLISH: &[u8] = b"*3\r\n$7\r\nPUBLISH\r\n$1\r\nc\r\n$1\r\nm\r\n";
+    for route in [Route::Direct, Route::LogMerged, Route::AllMerged] {
+        let mut random = crate::base::random::Random::new(5);
+        let mut journal = Journal::default();
+        [JournalReader::Log, JournalReader::File].into_iter().for_each(|reader| journal.set(reader, true));
+        journal.set_route(route);
+        let [mut log, mut file, mut expected_log, mut expected_file] = [const { Vec::new() }; 4];
+        for number in 0..=300 {
+            let count = 1 + random.below(3);
+            let mut unit = if count > 1 { MULTI.to_vec() } else { Vec::new() };
+            if number == 0 {
+                write_select(&mut unit, 0);
+            }
+            for _ in 0..count {
+                let bytes_max = 1 << random.below(20);
+                let value = vec![number as u8; random.below(bytes_max) as usize];
+                journal.record(0, [&b"SET"[..], b"k", &value].into_iter());
+                write_request(&mut unit, [&b"SET"[..], b"k", &value].into_iter());
+                if route != Route::Direct && random.below(8) == 0 {
+                    journal.record_for_merged_log(PUBLISH);
+                    expected_log.extend_from_slice(PUBLISH);
+                }
+            }
+            journal.close_unit();
+            unit.extend_from_slice(if count > 1 { EXEC } else { b"" });
+            expected_log.extend_from_slice(&unit);
+            expected_file.extend_from_slice(&unit);
+            if number % 5 == 0 {
+                for record in journal.take_records().collect::<Vec<_>>() {
+                    journal.ordering.add_record(CoreId::FIRST, record);
+                }
+                journal.merge_up_to(0);
+                log.extend(fed(&mut journal));
+                journal.take_slices().for_each(|slice| file.extend_from_slice(&slice));
+            }
+        }
+        assert!(log == expected_log && file == expected_file, "{route:?}");
+        assert_eq!((journal.position(), journal.ordering.unmerged_bytes()), (file.len() as u64, 0));
+    }
 }

@@ -224,7 +224,7 @@ impl Moved {
 /// that errors of the estimates do not add up.
 fn leaving_bytes(core: &Core, tables: &MovedTables) -> i64 {
     let buffers_bytes = core.clients.iter().map(|(_, client)| client.memory_bytes() as u64).sum::<u64>()
-        + core.append_figures.memory_bytes
+        + core.recording_bytes()
         + core.keyspace.garbage_bytes();
     let held_bytes = core.allocated_bytes() + core.memory.gained_bytes + core.memory.relocated_bytes
         - core.memory.startup_bytes

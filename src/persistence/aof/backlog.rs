@@ -1,61 +1,59 @@
-//! What a core has recorded and the disk does not have for certain: chunks of bytes that do not move while they are written.
+//! What a core has recorded and the disk does not have for certain: slices of its journal.
 //!
 //! The bytes of each file are a *part*. Only the first part is written. The next one follows when it has its file and the first is
 //! durable, or when nothing before the next is needed any more. A part may wait for its file; its bytes stay in memory meanwhile. If
 //! that file is not to be, they go on in the file before it.
 //!
-//! All positions are those of the journal. Used by `writer` alone; nothing here does I/O.
+//! Positions are those of the journal. A *count* is a number of bytes since the backlog began, annotations included.
+//! Used by `writer` alone; nothing here does I/O.
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
+
 use super::orders::AppendFile;
 
-/// Room of a chunk; one unit that is larger has a chunk of its own size.
-const CHUNK_BYTES: usize = 256 << 10;
-
-/// Bytes that stand together in a file.
-struct Chunk {
-    number: u64,
-    /// Not moved while they are written: the capacity is never exceeded.
-    bytes: Vec<u8>,
-    /// Where in the file they begin.
-    offset: u64,
-    end_position: u64,
-}
+/// Limits of one write: the kernel's UIO_MAXIOV, and its bytes.
+const WRITE_SLICES_MAX: usize = 1024;
+const WRITE_BYTES_MAX: u64 = 64 << 20;
 
 /// The bytes of one file.
 struct Part<F> {
     file: Option<F>,
-    chunks: VecDeque<Chunk>,
-    /// Where in the file the next byte goes.
-    end_offset: u64,
-    begin_position: u64,
+    begin: Reach,
+    /// Where in the file its first byte goes.
+    offset: u64,
 }
 
-impl<F> Part<F> {
-    fn new(begin_position: u64) -> Part<F> {
-        Part { file: None, chunks: VecDeque::new(), end_offset: 0, begin_position }
+/// A place in the backlog, such as the one that a write or an fsync reaches if it succeeds.
+#[derive(Clone, Copy, Debug)]
+pub struct Reach {
+    count: u64,
+    /// All records up to this position stand before the place.
+    pub position: u64,
+}
+
+/// The bytes of a write, slice by slice.
+pub struct Slices<'a> {
+    rest: std::collections::vec_deque::Iter<'a, (Reach, Bytes)>,
+    counts: std::ops::Range<u64>,
+}
+
+impl<'a> Iterator for Slices<'a> {
+    type Item = &'a [u8];
+
+    fn next(&mut self) -> Option<&'a [u8]> {
+        let (end, bytes) = self.rest.next().filter(|_| !self.counts.is_empty())?;
+        let index = |count: u64| bytes.len() - (end.count - count) as usize;
+        let until = end.count.min(self.counts.end);
+        Some(&bytes[index(std::mem::replace(&mut self.counts.start, until))..index(until)])
     }
 }
 
-/// A place in the chunks of the first part.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Cursor {
-    chunk: u64,
-    byte: usize,
-}
-
-/// How far a write or an fsync reaches if it succeeds.
-#[derive(Clone, Copy, Debug)]
-pub struct Reach {
-    until: Cursor,
-    position: u64,
-}
-
-/// The bytes of a write.
+/// A write.
 pub struct Piece<'a, F> {
     pub file: &'a F,
-    pub bytes: &'a [u8],
+    pub slices: Slices<'a>,
     pub offset: u64,
     pub reach: Reach,
 }
@@ -66,45 +64,46 @@ pub struct Backlog<F> {
     parts: VecDeque<Part<F>>,
     /// So many of the first parts are not needed any more.
     needless: usize,
-    next_chunk: u64,
-    /// Memory of all chunks.
-    memory_bytes: usize,
-    spare: Vec<u8>,
-    written: Cursor,
+    /// Each with the place behind it. None is empty.
+    slices: VecDeque<(Reach, Bytes)>,
     /// What stands before is not written again.
-    kept_from: Cursor,
-    gathered_position: u64,
-    written_position: u64,
+    kept_from: Reach,
+    written: Reach,
+    gathered: Reach,
     durable_position: u64,
-    /// What was written up to here was not kept for an fsync.
-    dropped_position: u64,
+    /// The files that are done with. Closing one may wait for the disk.
+    pub ended_files: Vec<F>,
 }
 
 impl<F> Backlog<F> {
     /// For what the journal records from `position` on.
     pub fn new(position: u64) -> Backlog<F> {
+        let begin = Reach { count: 0, position };
         Backlog {
-            parts: VecDeque::from([Part::new(position)]),
+            parts: VecDeque::from([Part { file: None, begin, offset: 0 }]),
             needless: 0,
-            next_chunk: 0,
-            memory_bytes: 0,
-            spare: Vec::new(),
-            written: Cursor::default(),
-            kept_from: Cursor::default(),
-            gathered_position: position,
-            written_position: position,
+            slices: VecDeque::new(),
+            kept_from: begin,
+            written: begin,
+            gathered: begin,
             durable_position: position,
-            dropped_position: position,
+            ended_files: Vec::new(),
         }
+    }
+
+    /// Returns the backlog that follows this one, from `position` on. All files of this one are its ended files.
+    pub fn successor(&mut self, position: u64) -> Backlog<F> {
+        let files = self.parts.iter_mut().filter_map(|part| part.file.take());
+        Backlog { ended_files: self.ended_files.drain(..).chain(files).collect(), ..Backlog::new(position) }
     }
 
     /// All that was taken from the journal.
     pub fn gathered_position(&self) -> u64 {
-        self.gathered_position
+        self.gathered.position
     }
 
     pub fn written_position(&self) -> u64 {
-        self.written_position
+        self.written.position
     }
 
     /// Up to here an fsync has covered everything.
@@ -114,36 +113,24 @@ impl<F> Backlog<F> {
 
     /// Bytes in the file that is gathered for, or on their way.
     pub fn end_offset(&self) -> u64 {
-        self.parts.back().map_or(0, |part| part.end_offset)
+        self.parts.back().map_or(0, |part| part.offset + self.gathered.count - part.begin.count)
     }
 
-    /// Appends what `fill` puts into the buffer, about `wanted` bytes; it ends at this position.
-    pub fn gather(&mut self, wanted: usize, position: u64, fill: impl FnOnce(&mut Vec<u8>)) {
-        let (number, spare) = (&mut self.next_chunk, &mut self.spare);
-        let part = self.parts.back_mut().expect("there is always a part");
-        let fits = |chunk: &Chunk| chunk.bytes.capacity() - chunk.bytes.len() >= wanted;
-        if !part.chunks.back().is_some_and(fits) {
-            let mut bytes = std::mem::take(spare);
-            bytes.reserve_exact(wanted.max(CHUNK_BYTES));
-            self.memory_bytes += bytes.capacity();
-            part.chunks.push_back(Chunk { number: *number, bytes, offset: part.end_offset, end_position: 0 });
-            *number += 1;
+    /// Appends bytes that end at this position.
+    pub fn gather(&mut self, slices: impl IntoIterator<Item = Bytes>, position: u64) {
+        let mut slices = slices.into_iter().filter(|slice| !slice.is_empty()).peekable();
+        while let Some(slice) = slices.next() {
+            self.gathered.count += slice.len() as u64;
+            if slices.peek().is_none() {
+                self.gathered.position = position;
+            }
+            self.slices.push_back((self.gathered, slice));
         }
-        let chunk = part.chunks.back_mut().expect("just looked");
-        let (before, place) = (chunk.bytes.len(), chunk.bytes.as_ptr());
-        // The first bytes of a chunk may bring their own memory.
-        self.memory_bytes -= chunk.bytes.capacity();
-        fill(&mut chunk.bytes);
-        self.memory_bytes += chunk.bytes.capacity();
-        assert!(before == 0 || place == chunk.bytes.as_ptr(), "bytes that may be on their way to the disk do not move");
-        chunk.end_position = position;
-        part.end_offset += (chunk.bytes.len() - before) as u64;
-        self.gathered_position = position;
     }
 
     /// What follows belongs to another file, which comes later.
     pub fn begin_part(&mut self) {
-        self.parts.push_back(Part::new(self.gathered_position));
+        self.parts.push_back(Part { file: None, begin: self.gathered, offset: 0 });
     }
 
     /// The file of the first part that has none. `replaces`: nothing that stands before it is needed any more.
@@ -158,7 +145,7 @@ impl<F> Backlog<F> {
         }
         let part = &mut self.parts[at];
         part.file = Some(file.file);
-        part.end_offset += file.length_bytes;
+        part.offset = file.length_bytes;
     }
 
     /// The first part that waits for a file gets none: it goes on in the file before it.
@@ -167,23 +154,15 @@ impl<F> Backlog<F> {
     /// When no part waits, or there is no file before it.
     pub fn join_waiting(&mut self) {
         let waiting = self.parts.iter().position(|part| part.file.is_none());
-        let before = waiting.and_then(|at| at.checked_sub(1)).expect("a part that waits stands behind another");
-        let Some(joined) = self.parts.remove(before + 1) else { unreachable!("just found") };
-        let part = &mut self.parts[before];
-        let offset = part.end_offset;
-        part.chunks.extend(joined.chunks.into_iter().map(|chunk| Chunk { offset: offset + chunk.offset, ..chunk }));
-        part.end_offset += joined.end_offset;
+        self.parts.remove(waiting.filter(|at| *at > 0).expect("a part that waits stands behind another"));
     }
 
     /// No more files come: what waits for one is dropped.
     pub fn drop_waiting(&mut self) {
         let Some(at) = self.parts.iter().position(|part| part.file.is_none()) else { return };
-        self.gathered_position = self.parts[at].begin_position;
+        self.gathered = self.parts[at].begin;
         self.parts.truncate(at.max(1));
-        if at == 0 {
-            self.parts[0].chunks.clear();
-        }
-        self.memory_bytes = self.parts.iter().flat_map(|part| &part.chunks).map(|chunk| chunk.bytes.capacity()).sum();
+        self.slices.truncate(self.index_at(self.gathered.count));
     }
 
     /// Goes on to the next part when the first is done with. Nothing may be under way. True when bytes were dropped with it that
@@ -191,22 +170,17 @@ impl<F> Backlog<F> {
     pub fn settle(&mut self) -> bool {
         let mut has_dropped = false;
         while let Some(next) = self.parts.get(1) {
-            let next_position = next.begin_position;
+            let begin = next.begin;
             // Each part gets its file, also one that is empty, or goes on in the one before it.
             let awaits_file = self.parts[0].file.is_none() || next.file.is_none();
-            if awaits_file || self.needless == 0 && self.durable_position < next_position {
+            if awaits_file || self.needless == 0 && self.durable_position < begin.position {
                 break;
             }
-            has_dropped |= self.durable_position < next_position;
+            has_dropped |= self.durable_position < begin.position;
             self.needless = self.needless.saturating_sub(1);
-            let first = self.parts.pop_front().expect("just looked");
-            first.chunks.into_iter().for_each(|chunk| self.let_go(chunk.bytes));
-            for position in [&mut self.written_position, &mut self.durable_position] {
-                *position = next_position.max(*position);
-            }
-            let chunk =
-                self.parts.iter().find_map(|part| part.chunks.front()).map_or(self.next_chunk, |next| next.number);
-            (self.written, self.kept_from) = (Cursor { chunk, byte: 0 }, Cursor { chunk, byte: 0 });
+            self.ended_files.extend(self.parts.pop_front().and_then(|part| part.file));
+            self.written = begin;
+            self.synced(begin);
         }
         has_dropped
     }
@@ -223,117 +197,97 @@ impl<F> Backlog<F> {
 
     /// Whether the first part has a file, and bytes that are to be written there.
     pub fn has_to_write(&self) -> bool {
-        self.parts[0].file.is_some() && self.written_position < self.first_end()
+        self.parts[0].file.is_some() && self.written.position < self.first_end().position
     }
 
     /// Whether the first part has a file, and bytes that no fsync has covered.
     pub fn has_to_sync(&self) -> bool {
-        self.parts[0].file.is_some() && self.durable_position < self.first_end()
+        self.parts[0].file.is_some() && self.durable_position < self.first_end().position
     }
 
-    /// The position at the end of the first part.
-    fn first_end(&self) -> u64 {
-        self.parts.get(1).map_or(self.gathered_position, |next| next.begin_position)
+    /// The end of the first part.
+    fn first_end(&self) -> Reach {
+        self.parts.get(1).map_or(self.gathered, |next| next.begin)
+    }
+
+    /// The index of the slice that has the byte behind this count.
+    fn index_at(&self, count: u64) -> usize {
+        self.slices.partition_point(|(end, _)| end.count <= count)
     }
 
     /// What is to be written next.
-    pub fn next_piece(&mut self) -> Option<Piece<'_, F>> {
+    pub fn next_piece(&self) -> Option<Piece<'_, F>> {
         let part = &self.parts[0];
-        let file = part.file.as_ref()?;
-        let first = part.chunks.front()?.number;
-        let mut chunk = part.chunks.get(self.written.chunk.checked_sub(first)? as usize)?;
-        if self.written.byte == chunk.bytes.len() {
-            chunk = part.chunks.get((self.written.chunk - first) as usize + 1)?;
-            self.written = Cursor { chunk: chunk.number, byte: 0 };
-        }
-        let bytes = chunk.bytes.get(self.written.byte..).filter(|bytes| !bytes.is_empty())?;
-        let until = Cursor { chunk: chunk.number, byte: chunk.bytes.len() };
-        let offset = chunk.offset + self.written.byte as u64;
-        Some(Piece { file, bytes, offset, reach: Reach { until, position: chunk.end_position } })
+        let file = part.file.as_ref().filter(|_| self.has_to_write())?;
+        let rest = self.slices.range(self.index_at(self.written.count)..);
+        let limit = self.first_end().count.min(self.written.count + WRITE_BYTES_MAX);
+        let ends = rest.clone().take(WRITE_SLICES_MAX).map(|(end, _)| *end).take_while(|end| end.count <= limit);
+        let reach = ends.last().unwrap_or(Reach { count: limit, ..self.written });
+        let slices = Slices { rest, counts: self.written.count..reach.count };
+        Some(Piece { file, slices, offset: part.offset + self.written.count - part.begin.count, reach })
     }
 
     /// So many bytes of a piece are written. True when that is all of it.
     pub fn wrote(&mut self, count: usize, reach: Reach) -> bool {
-        self.written.byte += count;
-        assert!(self.written.byte <= reach.until.byte, "no more is written than was asked");
-        let is_all = self.written == reach.until;
-        if is_all {
-            self.written_position = reach.position;
+        self.written.count += count as u64;
+        assert!(self.written.count <= reach.count, "no more is written than was asked");
+        if self.has_written(reach) {
+            self.written = reach;
         }
-        is_all
+        self.has_written(reach)
+    }
+
+    /// Whether all bytes before this place are written.
+    pub fn has_written(&self, reach: Reach) -> bool {
+        self.written.count >= reach.count
     }
 
     /// What an fsync would cover.
     pub fn next_sync(&self) -> Option<(&F, Reach)> {
-        let file = self.parts[0].file.as_ref()?;
-        Some((file, Reach { until: self.written, position: self.written_position }))
+        Some((self.parts[0].file.as_ref()?, self.written))
     }
 
-    /// An fsync has succeeded. `is_writing`: a write is under way.
-    pub fn synced(&mut self, reach: Reach, is_writing: bool) {
+    /// An fsync has succeeded.
+    pub fn synced(&mut self, reach: Reach) {
         assert!(reach.position >= self.durable_position, "what is durable stays so");
         self.durable_position = reach.position;
-        self.forget_until(reach.until, is_writing);
+        self.forget_until(reach);
     }
 
     /// What is written is not kept: no fsync is promised.
     pub fn drop_written(&mut self) {
-        self.dropped_position = self.written_position;
-        self.forget_until(self.written, false);
+        self.forget_until(self.written);
     }
 
     /// All that is not durable counts as not written. False when some of it was not kept, so that only another fsync can be tried.
     pub fn rewind(&mut self) -> bool {
         self.written = self.kept_from;
-        self.written_position = self.durable_position.max(self.dropped_position);
-        self.durable_position >= self.dropped_position
+        self.durable_position >= self.kept_from.position
     }
 
     /// Nothing before this place is written again.
-    fn forget_until(&mut self, place: Cursor, is_writing: bool) {
+    fn forget_until(&mut self, place: Reach) {
         self.kept_from = place;
-        while let Some(chunk) = self.parts[0].chunks.front() {
-            let is_through = chunk.number == place.chunk && place.byte == chunk.bytes.len() && !is_writing;
-            let is_last = self.parts[0].chunks.len() == 1;
-            if chunk.number >= place.chunk && !(is_through && is_last) {
-                break;
-            }
-            let Some(chunk) = self.parts[0].chunks.pop_front() else { break };
-            if chunk.number == place.chunk {
-                // The parts behind this one may have it.
-                let next = Cursor { chunk: place.chunk + 1, byte: 0 };
-                (self.written, self.kept_from) = (next, next);
-            }
-            self.let_go(chunk.bytes);
+        self.slices.drain(..self.index_at(place.count));
+        if self.slices.is_empty() {
+            self.slices.shrink_to(WRITE_SLICES_MAX);
         }
     }
 
-    /// Memory of what is kept until an fsync covers it.
-    pub fn memory_bytes(&self) -> u64 {
-        self.memory_bytes as u64
+    /// The bytes that are kept until an fsync covers them. They lie in the chunks of the journal.
+    pub fn kept_bytes(&self) -> u64 {
+        self.gathered.count - self.kept_from.count
     }
 
-    /// Bytes that an fsync has not covered.
-    #[cfg(test)]
-    fn kept_bytes(&self) -> u64 {
-        self.parts.iter().flat_map(|part| &part.chunks).map(|chunk| chunk.bytes.len() as u64).sum()
+    /// The memory of those bytes, and of the list of their slices.
+    pub fn memory_bytes(&self) -> u64 {
+        let listed_count = if self.slices.is_empty() { 0 } else { self.slices.capacity() };
+        self.kept_bytes() + (listed_count * size_of::<(Reach, Bytes)>()) as u64
     }
 
     /// Bytes that are not written.
     pub fn unwritten_bytes(&self) -> u64 {
-        // From the end: this runs in every turn, and most chunks are written and only wait for an fsync.
-        let chunks = self.parts.iter().flat_map(|part| &part.chunks).rev();
-        let unwritten = chunks.take_while(|chunk| chunk.number >= self.written.chunk);
-        unwritten.map(|chunk| chunk.bytes.len() as u64).sum::<u64>().saturating_sub(self.written.byte as u64)
-    }
-
-    /// The memory of a chunk is free, or for the next one.
-    fn let_go(&mut self, mut bytes: Vec<u8>) {
-        self.memory_bytes -= bytes.capacity();
-        if bytes.capacity() <= 2 * CHUNK_BYTES {
-            bytes.clear();
-            self.spare = bytes;
-        }
+        self.gathered.count - self.written.count
     }
 }
 
@@ -355,20 +309,20 @@ mod tests {
 
     fn gather(backlog: &mut Backlog<()>, bytes: &[u8]) {
         let position = backlog.gathered_position() + bytes.len() as u64;
-        backlog.gather(bytes.len(), position, |room| room.extend_from_slice(bytes));
+        backlog.gather([Bytes::copy_from_slice(bytes)], position);
     }
 
     /// What one write writes, all of it, and where.
     fn write(backlog: &mut Backlog<()>) -> Option<(Vec<u8>, u64)> {
         let piece = backlog.next_piece()?;
-        let (bytes, offset, reach) = (piece.bytes.to_vec(), piece.offset, piece.reach);
+        let (bytes, offset, reach) = (piece.slices.collect::<Vec<_>>().concat(), piece.offset, piece.reach);
         assert!(backlog.wrote(bytes.len(), reach));
         Some((bytes, offset))
     }
 
     fn sync(backlog: &mut Backlog<()>) {
         let (_, reach) = backlog.next_sync().unwrap();
-        backlog.synced(reach, false);
+        backlog.synced(reach);
     }
 
     #[test]
@@ -406,10 +360,8 @@ mod tests {
             backlog.begin_part();
             gather(&mut backlog, b"last");
             backlog.join_waiting();
-            if !has_written {
-                assert_eq!(write(&mut backlog), Some((b"first".to_vec(), 0)));
-            }
-            assert_eq!(write(&mut backlog), Some((b"next".to_vec(), 5)));
+            let expected = if has_written { (b"next".to_vec(), 5) } else { (b"firstnext".to_vec(), 0) };
+            assert_eq!(write(&mut backlog), Some(expected));
             assert_eq!((write(&mut backlog), backlog.unwritten_bytes()), (None, 4));
             backlog.join_waiting();
             assert_eq!(write(&mut backlog), Some((b"last".to_vec(), 9)));
@@ -423,23 +375,27 @@ mod tests {
     #[test]
     fn what_is_written_takes_memory_until_it_is_durable() {
         let mut backlog = with(&[1; 10]);
-        assert_eq!(backlog.memory_bytes(), CHUNK_BYTES as u64);
-        gather(&mut backlog, &vec![2; 2 * CHUNK_BYTES]);
+        gather(&mut backlog, &[2; 1000]);
         backlog.begin_part();
-        let position = backlog.gathered_position() + 1;
-        backlog.gather(1, position, |bytes| {
-            *bytes = Vec::with_capacity(7);
-            bytes.push(3);
-        });
-        let memory_bytes = 3 * CHUNK_BYTES as u64 + 7;
-        assert_eq!(backlog.memory_bytes(), memory_bytes);
+        gather(&mut backlog, &[3]);
         while write(&mut backlog).is_some() {}
-        assert_eq!((backlog.unwritten_bytes(), backlog.memory_bytes()), (1, memory_bytes));
+        assert_eq!((backlog.unwritten_bytes(), backlog.kept_bytes()), (1, 1011));
         sync(&mut backlog);
         backlog.settle();
-        assert_eq!(backlog.memory_bytes(), 7);
+        assert_eq!(backlog.kept_bytes(), 1);
         backlog.drop_waiting();
         assert_eq!(backlog.memory_bytes(), 0);
+    }
+
+    #[test]
+    fn a_position_is_written_only_with_its_last_byte() {
+        let mut backlog = with(b"");
+        backlog.gather(vec![Bytes::from_static(b"ab"); WRITE_SLICES_MAX + 1], 5000);
+        assert_eq!(write(&mut backlog), Some((b"ab".repeat(WRITE_SLICES_MAX), 0)));
+        assert!(!backlog.wrote(1, backlog.next_piece().unwrap().reach));
+        assert_eq!(backlog.written_position(), 100);
+        assert_eq!(write(&mut backlog), Some((b"b".to_vec(), 2 * WRITE_SLICES_MAX as u64 + 1)));
+        assert_eq!(backlog.written_position(), 5000);
     }
 
     #[test]

@@ -25,6 +25,8 @@ pub struct AppendFigures {
     pub buffer_bytes: u64,
     /// Memory of that, and of what is written and not yet durable.
     pub memory_bytes: u64,
+    /// The part of that memory which lies in the chunks of the journal.
+    pub journal_bytes: u64,
     /// 1 while an fsync is under way.
     pub syncs_pending: u64,
     /// How often the disk was so slow that replies had to wait although `appendfsync` is `everysec`.
@@ -43,6 +45,7 @@ impl AppendFigures {
         self.base_bytes += other.base_bytes;
         self.buffer_bytes += other.buffer_bytes;
         self.memory_bytes += other.memory_bytes;
+        self.journal_bytes += other.journal_bytes;
         self.syncs_pending += other.syncs_pending;
         self.syncs_delayed += other.syncs_delayed;
         self.is_failing |= other.is_failing;

@@ -1,9 +1,18 @@
-//! The journal position of each slot's last change. With `appendfsync always`, a read waits until that position is
-//! durable, so that its reply shows nothing that a crash would undo. Reads of other slots do not wait.
+//! The last change of each slot. A read waits until that change is safe, so that its reply shows nothing that a crash or a
+//! failover would undo. Reads of other slots do not wait.
 
 use crate::base::slot::{SLOTS_COUNT, Slot};
 
-/// Positions of one core's journal. 0 stands for no change.
+/// The keys that a reply tells about. Without a slot, they may be in any slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyScope {
+    None,
+    Read(Option<Slot>),
+    /// The command may write. Its reply counts as an acknowledgement even if it has changed nothing.
+    Write(Option<Slot>),
+}
+
+/// The positions of one core's changes, as numbers of batches. 0 stands for no change.
 #[derive(Default)]
 pub struct ChangedSlots {
     /// Empty until the first change of a single slot.
@@ -15,11 +24,18 @@ pub struct ChangedSlots {
 
 impl ChangedSlots {
     /// Notes a change that ends at `position`. Without `slot`, it may concern any slot. Positions must not decrease.
+    #[inline]
     pub fn note(&mut self, slot: Option<Slot>, position: u64) {
         self.last = position;
         let Some(slot) = slot else { return self.of_any = position };
-        self.by_slot.resize(SLOTS_COUNT, 0);
+        if self.by_slot.is_empty() {
+            self.by_slot = vec![0; SLOTS_COUNT];
+        }
         self.by_slot[usize::from(slot.get())] = position;
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        size_of_val(&self.by_slot[..])
     }
 
     /// The position of the last change that may concern `slot`. Without `slot`, that of the last change of all.

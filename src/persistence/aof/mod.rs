@@ -1,7 +1,7 @@
 //! The append-only files, without I/O.
 //!
 //! Each core has a `recorder`: a state machine that takes the core's journal, says what is to be written and synced, and
-//! releases the replies that have waited for the disk. Its `writer` keeps the bytes in a `backlog` until they are safe.
+//! knows how far that is safe. Its `writer` keeps the bytes in a `backlog` until they are safe.
 //! Core 0 has the other state machine, `files`, which gives the recorders their files (`orders`). Commands see its
 //! `books`. `waits` are those who wait for all cores, as in WAITAOF.
 //!
@@ -10,6 +10,7 @@
 //! `runtime::features::aof` has the drivers and the folder.
 
 mod backlog;
+pub mod batching;
 pub mod books;
 pub mod changed_slots;
 pub mod fault;
@@ -17,7 +18,6 @@ pub mod files;
 pub mod format;
 pub mod orders;
 pub mod recorder;
-pub mod relayed;
 mod timestamps;
 pub mod waits;
 mod writer;

@@ -2,6 +2,8 @@
 
 use std::fs::File;
 
+use bytes::Bytes;
+
 use crate::base::core_id::CoreId;
 
 /// Who wants to know when everything is durable that has been recorded so far (WAITAOF).
@@ -43,7 +45,7 @@ pub enum Order<F = File> {
     /// The next of the files that bytes wait for is not to be: they go on in the one before it.
     GoBack,
     /// These bytes are the last of the file; what follows this position of the journal belongs to the next, which comes later.
-    Switch { last: Vec<u8>, position: u64 },
+    Switch { last: Vec<Bytes>, position: u64 },
     /// Somebody waits for the journal to be safe up to this position: `everysec` does not wait for the second.
     SyncUntil(u64),
     /// A base of so many bytes has taken the place of all files before the one written to.

@@ -3,9 +3,8 @@
 //! After each event the caller begins the [`Recorder::next_operation`] on the disk, and carries out every
 //! [`Recorder::next_action`].
 //!
-//! A reply to a write waits here until the journal's position behind its request is written to the file, unless the
-//! `writer` does that within the turn. With `appendfsync always`, and with `everysec` while the disk does not keep up,
-//! it waits until that position is durable. With `always`, a reply to a read waits for the last change of its slot.
+//! The recorder says when a [`Place`] of the journal is *safe*, so that replies to its writes may leave: when it is written to
+//! the file. With `appendfsync always`, and with `everysec` while the disk does not keep up, it must be durable.
 //!
 //! After a flush, and after slots have come from another core, replies also wait for the next file. Until that has come,
 //! a start would not find the data as they are now.
@@ -16,22 +15,16 @@ pub use super::orders::Asker;
 pub use super::writer::{Conditions, Operation, Source, buffer_bytes_max};
 
 use super::books::AppendFigures;
-use super::changed_slots::ChangedSlots;
 use super::orders::{AppendFile, FileReport, Order, SwitchKind};
 use super::writer::{News, Writer};
 use crate::base::clock::Clock;
+use crate::config::Config;
 
-use crate::base::slot::Slot;
-use crate::config::{AppendFsync, Config};
-
-/// The disk counts as stalled when a reply has waited for so long.
-const STALL_MS: u64 = 1000;
-
-/// What the caller must do. `R` is a reply.
+/// What the caller must do. `F` is a file.
 #[derive(Debug)]
-pub enum Action<R> {
-    /// Send this reply.
-    Release(R),
+pub enum Action<F> {
+    /// Close this file, which may wait for the disk.
+    Close(F),
     /// Tell the asker that its writes are durable, or that there are no files any more.
     Tell { asker: Asker, is_durable: bool },
     /// Tell core 0.
@@ -44,19 +37,12 @@ pub enum Action<R> {
     Took { event: &'static str, duration_ns: u64 },
 }
 
-/// The keys that a reply tells about. Without a slot, they may be in any slot.
+/// What the files must have come to, so that a start finds the data as they were at some moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyScope {
-    None,
-    Read(Option<Slot>),
-    /// The command may write. Its reply counts as an acknowledgement even if it has changed nothing.
-    Write(Option<Slot>),
-}
-
-/// What waits for the next file, and then for a position of the journal.
-enum Awaiting<R> {
-    Reply(u64, R),
-    Question(u64, Asker),
+pub struct Place {
+    /// The switch whose file must have come.
+    switch: u64,
+    pub position: u64,
 }
 
 /// The changes from one file to the next. They are counted from 1.
@@ -71,36 +57,29 @@ struct Switches {
     ends: VecDeque<(u64, u64)>,
 }
 
-/// One core's state. `F` is a file, and `R` a reply.
-pub struct Recorder<F, R> {
+/// One core's state. `F` is a file.
+pub struct Recorder<F> {
     writer: Writer<F>,
     /// They are carried out at the end of the turn.
     orders: Vec<Order<F>>,
-    actions: VecDeque<Action<R>>,
+    actions: VecDeque<Action<F>>,
     /// The cut at which this core began to record, 0 for the start of the node. `None` while it does not, or is to end.
     begun_at: Option<u64>,
     switches: Switches,
-    /// Replies and askers, sorted by the positions that they wait for.
-    replies: VecDeque<(u64, R)>,
+    /// Sorted by the positions that they wait for.
     askers: VecDeque<(u64, Asker)>,
-    /// With the switches whose files they wait for.
-    awaiting_file: Vec<(u64, Awaiting<R>)>,
-    /// Only kept with `appendfsync always`.
-    changed: ChangedSlots,
-    /// Messages may leave the core before this turn's write, so replies are held until then.
-    holds_turn: bool,
+    /// Those that first wait for the next file.
+    awaiting_file: Vec<(Place, Asker)>,
     /// What core 0 was last told about the buffer.
     is_full: bool,
     released_position: u64,
     durable_position: u64,
-    /// The position for which the oldest reply waits, when that was first seen, and when last. In monotonic milliseconds.
-    oldest_wait: Option<(u64, u64, u64)>,
     /// The node may be a member of an in-sync set. A start takes its files for whole, so nothing is released that a failing
     /// disk has refused.
     pub is_member: bool,
 }
 
-impl<F, R> Default for Recorder<F, R> {
+impl<F> Default for Recorder<F> {
     fn default() -> Self {
         Recorder {
             writer: Writer::new(),
@@ -108,21 +87,17 @@ impl<F, R> Default for Recorder<F, R> {
             actions: VecDeque::new(),
             begun_at: None,
             switches: Switches::default(),
-            replies: VecDeque::new(),
             askers: VecDeque::new(),
             awaiting_file: Vec::new(),
-            changed: ChangedSlots::default(),
-            holds_turn: false,
             is_full: false,
             released_position: 0,
-            oldest_wait: None,
             is_member: false,
             durable_position: 0,
         }
     }
 }
 
-impl<F, R> Recorder<F, R> {
+impl<F> Recorder<F> {
     // ---- files -------------------------------------------------------------------------------------------------------
 
     /// Data have been loaded. What the core records from this position on belongs in this file.
@@ -145,6 +120,9 @@ impl<F, R> Recorder<F, R> {
     /// Takes an order of core 0. It comes too late if it is for a recording that began at another cut.
     pub fn take_order(&mut self, begun_at: u64, order: Order<F>) {
         if self.begun_at != Some(begun_at) {
+            if let Order::File { file, .. } = order {
+                self.actions.push_back(Action::Close(file.file));
+            }
             return;
         }
         if matches!(order, Order::End) {
@@ -155,8 +133,7 @@ impl<F, R> Recorder<F, R> {
 
     /// Ends the file with what the journal has now. What follows waits in memory for the next file.
     pub fn switch(&mut self, kind: SwitchKind, journal: &mut impl Source) {
-        let mut last = Vec::new();
-        journal.take_into(&mut last);
+        let last = journal.take_slices().collect();
         let position = journal.position();
         self.orders.push(Order::Switch { last, position });
         self.switches.count += 1;
@@ -180,58 +157,26 @@ impl<F, R> Recorder<F, R> {
 
     // ---- who waits ---------------------------------------------------------------------------------------------------
 
-    /// Whether replies may have to wait. If not, the caller need not ask for the [`Recorder::awaited_position`].
-    #[inline]
-    pub fn holds_replies(&self, policy: AppendFsync) -> bool {
-        policy == AppendFsync::Always
-            || !self.writer.is_direct()
-            || self.holds_turn
-            || self.switches.count > self.switches.files_count
+    /// The place of the data as they are now. `position` is the journal's.
+    pub fn place(&self, position: u64) -> Place {
+        Place { switch: self.switches.last_required, position }
     }
 
-    /// Whether replies to reads may have to wait.
-    #[inline]
-    pub fn holds_reads(&self, policy: AppendFsync) -> bool {
-        policy == AppendFsync::Always && self.must_wait_for(self.changed.position_of(None))
+    /// Whether replies to the writes up to this place may leave.
+    pub fn is_safe(&self, place: Place) -> bool {
+        let has_no_file = self.begun_at.is_none() && self.orders.is_empty() && !self.writer.is_open();
+        has_no_file || place.switch <= self.switches.files_count && place.position <= self.released_position
     }
 
-    /// Makes replies wait for the write at the end of this turn, because messages leave the core before it.
-    pub fn hold_turn(&mut self) {
-        self.holds_turn = true;
-    }
-
-    /// A request has changed keys of this slot, or of any, and the journal is at `position` now.
-    pub fn note_change(&mut self, policy: AppendFsync, slot: Option<Slot>, position: u64) {
-        if policy == AppendFsync::Always {
-            self.changed.note(slot, position);
-        }
-    }
-
-    /// The position for which a reply about these keys must wait in [`Recorder::hold`], or `None` if it may leave.
-    /// `position` is the journal's.
-    pub fn awaited_position(&self, policy: AppendFsync, keys: KeyScope, position: u64) -> Option<u64> {
-        let awaited = match keys {
-            KeyScope::Read(slot) | KeyScope::Write(slot @ Some(_)) if policy == AppendFsync::Always => {
-                self.changed.position_of(slot)
-            }
-            KeyScope::Write(_) => position,
-            KeyScope::Read(_) | KeyScope::None => return None,
-        };
-        self.must_wait_for(awaited).then_some(awaited)
-    }
-
-    /// Keeps a reply until the files lead to the data, and the journal is as safe up to `position` as replies require.
-    pub fn hold(&mut self, position: u64, reply: R) {
-        match self.requires_next_file() {
-            true => self.awaiting_file.push((self.switches.last_required, Awaiting::Reply(position, reply))),
-            false => self.queue_reply(position, reply),
-        }
+    /// Whether a new place must wait for more than a write: for another file, or for a disk that is behind.
+    pub fn is_delayed(&self) -> bool {
+        self.writer.is_delayed()
     }
 
     /// Tells the asker when an fsync has covered the journal up to `position`.
     pub fn ask(&mut self, position: u64, asker: Asker) {
         match self.requires_next_file() {
-            true => self.awaiting_file.push((self.switches.last_required, Awaiting::Question(position, asker))),
+            true => self.awaiting_file.push((self.place(position), asker)),
             false => self.tell_when_synced(position, asker),
         }
     }
@@ -240,7 +185,6 @@ impl<F, R> Recorder<F, R> {
 
     /// A turn ends: carries out the orders, and takes what the journal has recorded.
     pub fn turn_ends(&mut self, journal: &mut impl Source, clock: &Clock, config: &Config, node: Conditions) {
-        self.holds_turn = false;
         for order in std::mem::take(&mut self.orders) {
             match order {
                 Order::Open { file, position } => self.writer.open(*file, position),
@@ -260,7 +204,7 @@ impl<F, R> Recorder<F, R> {
                     self.conclude(news, journal.position());
                     self.close();
                 }
-                Order::Switch { last, position } => self.writer.switch(&last, position, clock, config),
+                Order::Switch { last, position } => self.writer.switch(last, position, clock, config),
                 Order::SyncUntil(position) => self.writer.sync_until(position),
                 Order::Rebased { base_bytes } => self.writer.rebased(base_bytes),
             }
@@ -269,10 +213,9 @@ impl<F, R> Recorder<F, R> {
         self.conclude(news, journal.position());
     }
 
-    /// The write under way has ended. `result` is a number of bytes, or a negated error number. The core has waited
-    /// `blocked_ns` for it since `clock` was read.
-    pub fn wrote(&mut self, result: i32, blocked_ns: u64, journal: &impl Source, clock: &Clock) {
-        let news = self.writer.wrote(result, clock.monotonic_us() / 1000, blocked_ns);
+    /// The write under way has ended. `result` is a number of bytes, or a negated error number.
+    pub fn wrote(&mut self, result: i32, journal: &impl Source, clock: &Clock) {
+        let news = self.writer.wrote(result, clock.monotonic_us() / 1000);
         self.conclude(news, journal.position());
     }
 
@@ -285,18 +228,25 @@ impl<F, R> Recorder<F, R> {
     // ---- what follows ------------------------------------------------------------------------------------------------
 
     /// Returns what the disk must do now. The caller must report its end, and ask again until there is nothing.
-    pub fn next_operation(&mut self) -> Option<Operation<'_, F>> {
-        self.writer.next_operation()
+    /// `can_link`: the disk can do a write and an fsync as one operation. `may_write` is asked before a write, with the bytes
+    /// that wait.
+    pub fn next_operation(&mut self, can_link: bool, may_write: impl FnOnce(u64) -> bool) -> Option<Operation<'_, F>> {
+        self.writer.next_operation(can_link, may_write)
     }
 
-    pub fn next_action(&mut self) -> Option<Action<R>> {
-        self.actions.pop_front()
+    /// The position of the journal up to which all is written, or is being written.
+    pub fn submitted_position(&self) -> u64 {
+        self.writer.submitted_position()
     }
 
-    /// Whether orders wait for the end of a turn.
+    pub fn next_action(&mut self) -> Option<Action<F>> {
+        self.actions.pop_front().or_else(|| self.writer.next_ended_file().map(Action::Close))
+    }
+
+    /// Whether orders or actions wait for the end of a turn.
     #[inline]
     pub fn has_orders(&self) -> bool {
-        !self.orders.is_empty()
+        !(self.orders.is_empty() && self.actions.is_empty())
     }
 
     /// Whether the end of the node must wait: an operation is under way, or is still to be tried.
@@ -325,34 +275,12 @@ impl<F, R> Recorder<F, R> {
     }
 
     pub fn figures(&self) -> AppendFigures {
-        let is_stalled = self.oldest_wait.is_some_and(|(position, first_ms, last_ms)| {
-            position > self.released_position && last_ms - first_ms >= STALL_MS
-        });
-        AppendFigures { is_stalled, ..self.writer.figures() }
-    }
-
-    /// Notes how long the oldest reply has waited. Call this with each tick. Returns true if any reply waits.
-    pub fn watch_replies(&mut self, now_ms: u64) -> bool {
-        self.oldest_wait = self.replies.front().map(|(position, _)| {
-            let earlier = self.oldest_wait.filter(|(earlier, ..)| earlier == position);
-            (*position, earlier.map_or(now_ms, |(_, first_ms, _)| first_ms), now_ms)
-        });
-        self.oldest_wait.is_some()
-    }
-
-    #[inline]
-    fn must_wait_for(&self, position: u64) -> bool {
-        position > self.released_position || self.requires_next_file()
+        self.writer.figures()
     }
 
     #[inline]
     fn requires_next_file(&self) -> bool {
         self.switches.last_required > self.switches.files_count
-    }
-
-    fn queue_reply(&mut self, position: u64, reply: R) {
-        let place = self.replies.partition_point(|(other, _)| *other <= position);
-        self.replies.insert(place, (position, reply));
     }
 
     fn report(&mut self, report: FileReport) {
@@ -371,13 +299,8 @@ impl<F, R> Recorder<F, R> {
     fn file_came(&mut self) {
         self.switches.files_count += 1;
         let files_count = self.switches.files_count;
-        let due: Vec<_> = self.awaiting_file.extract_if(.., |(switch, _)| *switch <= files_count).collect();
-        for (_, waiting) in due {
-            match waiting {
-                Awaiting::Reply(position, reply) => self.queue_reply(position, reply),
-                Awaiting::Question(position, asker) => self.tell_when_synced(position, asker),
-            }
-        }
+        let due: Vec<_> = self.awaiting_file.extract_if(.., |(place, _)| place.switch <= files_count).collect();
+        due.into_iter().for_each(|(place, asker)| self.tell_when_synced(place.position, asker));
     }
 
     /// Nothing more is recorded, so nobody waits for another file.
@@ -386,13 +309,7 @@ impl<F, R> Recorder<F, R> {
         self.actions.push_back(Action::Reached(u64::MAX));
         self.switches.ends.clear();
         self.switches.files_count = self.switches.count;
-        for (_, waiting) in std::mem::take(&mut self.awaiting_file) {
-            match waiting {
-                Awaiting::Reply(position, reply) => self.queue_reply(position, reply),
-                // The files do not lead to the data.
-                Awaiting::Question(_, asker) => self.actions.push_back(Action::Tell { asker, is_durable: false }),
-            }
-        }
+        self.actions.extend(self.awaiting_file.drain(..).map(|(_, asker)| Action::Tell { asker, is_durable: false }));
         self.actions.extend(self.askers.drain(..).map(|(_, asker)| Action::Tell { asker, is_durable: false }));
     }
 
@@ -431,13 +348,6 @@ impl<F, R> Recorder<F, R> {
         while let Some((_, number)) = self.switches.ends.pop_front_if(|(end, _)| *end <= durable_position) {
             self.report(FileReport::IsSafe { number });
         }
-        self.release_replies();
-    }
-
-    fn release_replies(&mut self) {
-        while let Some((_, reply)) = self.replies.pop_front_if(|(wanted, _)| *wanted <= self.released_position) {
-            self.actions.push_back(Action::Release(reply));
-        }
     }
 }
 
@@ -462,15 +372,17 @@ mod tests {
             0
         }
 
-        fn take_into(&mut self, _: &mut Vec<u8>) {}
+        fn take_slices(&mut self) -> impl Iterator<Item = bytes::Bytes> {
+            std::iter::empty()
+        }
     }
 
     #[test]
     fn a_flush_is_durable_only_if_its_file_has_come() {
         let file = || Box::new(AppendFile { file: (), length_bytes: 0, before_bytes: 0 });
         for (order, is_expected) in [(Order::File { file: file(), replaces: true }, true), (Order::End, false)] {
-            let mut recorder = Recorder::<(), ()>::default();
-            let end_turn = |recorder: &mut Recorder<(), ()>| -> Vec<bool> {
+            let mut recorder = Recorder::<()>::default();
+            let end_turn = |recorder: &mut Recorder<()>| -> Vec<bool> {
                 recorder.turn_ends(&mut Empty, &Clock::at(0, 0), &Config::default(), NODE);
                 let told = |action| if let Action::Tell { is_durable, .. } = action { Some(is_durable) } else { None };
                 std::iter::from_fn(|| recorder.next_action()).filter_map(told).collect()

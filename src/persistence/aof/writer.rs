@@ -5,14 +5,8 @@
 //! `backlog` until an fsync has covered them: the kernel may drop what an fsync that failed should have written, so all of it is
 //! written again before the next. (With `appendfsync no` nothing is promised, and nothing kept.)
 //!
-//! With `everysec` and `no`, a change is in the kernel before its reply leaves, so `kill -9` cannot lose it. There are
-//! two ways to write:
-//!
-//! - A *direct* write is a `write(2)` of the core at the end of a turn, before that turn's replies are sent. It takes a
-//!   few microseconds, and no reply has to be held for it.
-//! - Otherwise the backend hands the write to another thread, and the recorder holds replies to writes until it has ended.
-//!   This costs more CPU time, but the core serves reads meanwhile. It is used whenever the file system may block: during
-//!   an fsync, after a slow write, and while files change.
+//! One write is under way at a time, and the next one takes all that has been recorded meanwhile. With `always`, an fsync is
+//! linked to each write, so such a group costs one round trip to the kernel.
 //!
 //! Files change while bytes go on coming: [`Writer::switch`] ends one file, and what follows waits in memory until core 0 has
 //! made the next. It does that when this one is durable: so only the last file of a core can end in the middle of a command. Where the
@@ -26,7 +20,9 @@
 
 use std::io;
 
-use super::backlog::{Backlog, Piece, Reach};
+use bytes::Bytes;
+
+use super::backlog::{Backlog, Piece, Reach, Slices};
 use super::books::AppendFigures;
 use super::orders::AppendFile;
 use super::timestamps::Timestamps;
@@ -42,11 +38,6 @@ const LATE_AFTER_MS: u64 = 2000;
 /// but at least `CORE_BUFFER_BYTES_MIN`. With `everysec`, an fsync begins early at a quarter of that part.
 const NODE_BUFFER_BYTES_MAX: u64 = 256 << 20;
 const CORE_BUFFER_BYTES_MIN: u64 = 16 << 20;
-/// After a write that has taken this long, there are no direct writes for `INDIRECT_AFTER_SLOW_MS`.
-const SLOW_WRITE_NS: u64 = 5_000_000;
-const INDIRECT_AFTER_SLOW_MS: u64 = 1000;
-/// Direct writes resume when no more than this is left to write.
-const DIRECT_REST_BYTES_MAX: u64 = 1 << 20;
 /// After a failure the next attempt comes so much later.
 const RETRY_AFTER_MS: u64 = 1000;
 /// An end gives up after so many failures, and makes such a pause after each.
@@ -86,9 +77,9 @@ pub struct News {
 
 /// What the disk is to do. One write and one fsync may be under way at a time.
 pub enum Operation<'a, F> {
-    /// Write `bytes` at `offset` of the file. They stay where they are until the recorder hears that the write has ended.
-    /// A direct write must end, and be reported, before any reply or message of this turn leaves the core.
-    Write { file: &'a F, bytes: &'a [u8], offset: u64, is_direct: bool },
+    /// Write `slices` at `offset` of the file. They stay where they are until the recorder hears that the write has ended.
+    /// With `then_sync` an fsync follows, whose end must be reported after that of the write, even if it was cancelled.
+    Write { file: &'a F, slices: Slices<'a>, offset: u64, then_sync: bool },
     /// Bring the file's data to the disk. The file stays open until the recorder hears that this has ended.
     Sync { file: &'a F },
 }
@@ -108,8 +99,8 @@ pub trait Source {
     /// Advances the position without a record. The writer needs a position for bytes of its own.
     fn skip_position(&mut self);
 
-    /// Appends its bytes to `into`, and forgets them. If `into` is empty, it may get another buffer.
-    fn take_into(&mut self, into: &mut Vec<u8>);
+    /// Takes its bytes. There are some if the position has advanced, except by `skip_position`.
+    fn take_slices(&mut self) -> impl Iterator<Item = Bytes>;
 }
 
 /// What the node's state adds to the settings.
@@ -145,10 +136,6 @@ pub struct Writer<F> {
     wanted_position: u64,
     /// Since when an fsync is owed, in monotonic milliseconds: for as long as the oldest byte waits that is not durable.
     oldest_ms: Option<u64>,
-    /// Replies are not held for the write, so the next one must be direct.
-    is_direct: bool,
-    /// No write is direct before this time, in monotonic milliseconds.
-    direct_from_ms: u64,
     failure: Option<Failure>,
     /// How many more failures the end bears.
     tries_left: u32,
@@ -177,8 +164,6 @@ impl<F> Writer<F> {
             rewinds: false,
             wanted_position: 0,
             oldest_ms: None,
-            is_direct: false,
-            direct_from_ms: 0,
             failure: None,
             tries_left: 0,
             is_late: false,
@@ -202,7 +187,7 @@ impl<F> Writer<F> {
     pub fn begin(&mut self, position: u64) {
         assert!(self.duty == Duty::None, "a core that records does not begin to");
         let syncs_delayed = self.syncs_delayed;
-        let backlog = Backlog::new(position);
+        let backlog = self.backlog.successor(position);
         *self = Writer { duty: Duty::Records, backlog, syncs_delayed, ..Writer::new() };
     }
 
@@ -216,9 +201,15 @@ impl<F> Writer<F> {
 
     /// The next of the files that bytes wait for. `replaces`: nothing that stands before it is needed any more.
     pub fn take_file(&mut self, file: AppendFile<F>, replaces: bool) {
-        if self.duty != Duty::Closes {
-            self.backlog.take_file(file, replaces);
+        match self.duty {
+            Duty::Closes => self.backlog.ended_files.push(file.file),
+            _ => self.backlog.take_file(file, replaces),
         }
+    }
+
+    /// Takes a file that is done with.
+    pub fn next_ended_file(&mut self) -> Option<F> {
+        self.backlog.ended_files.pop()
     }
 
     /// The next of the files that bytes wait for is not to be: they go on in the one before it.
@@ -236,16 +227,12 @@ impl<F> Writer<F> {
     }
 
     /// What was gathered so far, with `last` behind, ends its file; what follows `position` belongs to the next.
-    pub fn switch(&mut self, last: &[u8], position: u64, clock: &Clock, config: &Config) {
+    pub fn switch(&mut self, last: Vec<Bytes>, position: u64, clock: &Clock, config: &Config) {
         if self.duty == Duty::Closes {
             return; // nothing that follows is recorded
         }
         if !last.is_empty() {
-            let note = self.due_timestamp(clock, config);
-            self.backlog.gather(note.len() + last.len(), position, |bytes| {
-                bytes.extend_from_slice(note.as_bytes());
-                bytes.extend_from_slice(last);
-            });
+            self.gather(last, position, clock, config);
         }
         self.timestamps.begin_file();
         self.before_bytes += self.backlog.end_offset();
@@ -282,7 +269,7 @@ impl<F> Writer<F> {
                 tracing::warn!("The last writes to the AOF file may be missing: {reason}");
             }
             let syncs_delayed = self.syncs_delayed;
-            *self = Writer { syncs_delayed, ..Writer::new() };
+            *self = Writer { syncs_delayed, backlog: self.backlog.successor(0), ..Writer::new() };
         }
         has_closed
     }
@@ -312,10 +299,14 @@ impl<F> Writer<F> {
         self.backlog.durable_position()
     }
 
-    /// Whether the changes of this turn will be written before its replies leave.
-    #[inline]
-    pub fn is_direct(&self) -> bool {
-        self.is_direct
+    /// Whether the core records, or still writes what it has recorded.
+    pub fn is_open(&self) -> bool {
+        self.duty != Duty::None
+    }
+
+    /// Whether what is recorded now must wait for more than a write: for another file, or for a disk that is behind.
+    pub fn is_delayed(&self) -> bool {
+        self.is_open() && (self.is_late || !self.backlog.has_one_file())
     }
 
     /// Whether the buffer has reached its limit, because the disk does not keep up.
@@ -330,11 +321,12 @@ impl<F> Writer<F> {
 
     pub fn figures(&self) -> AppendFigures {
         AppendFigures {
-            is_open: self.duty != Duty::None,
+            is_open: self.is_open(),
             size_bytes: self.before_bytes + self.backlog.end_offset(),
             base_bytes: self.base_bytes,
             buffer_bytes: self.backlog.unwritten_bytes(),
             memory_bytes: self.backlog.memory_bytes(),
+            journal_bytes: self.backlog.kept_bytes(),
             syncs_pending: u64::from(self.syncing.is_some()),
             syncs_delayed: self.syncs_delayed,
             is_failing: self.failure.is_some(),
@@ -349,29 +341,25 @@ impl<F> Writer<F> {
         self.policy = if node.spares_disk { AppendFsync::No } else { config.appendfsync };
         self.buffer_bytes_max = buffer_bytes_max(node.writers_count);
         self.tick_ms = 1000 / u64::from(config.hz.clamp(1, 500));
-        if !journal.is_empty() && matches!(self.duty, Duty::Records | Duty::Ends) {
-            self.gather(journal, clock, config);
-        } else if self.duty == Duty::Records && self.timestamps.must_begin(config.aof_timestamp_enabled) {
+        let must_annotate = self.duty == Duty::Records && self.timestamps.must_begin(config.aof_timestamp_enabled);
+        if must_annotate && journal.position() == self.backlog.gathered_position() {
             journal.skip_position();
-            self.gather(journal, clock, config);
+        }
+        let position = journal.position();
+        if matches!(self.duty, Duty::Records | Duty::Ends)
+            && position > self.backlog.gathered_position()
+            && (must_annotate || !journal.is_empty())
+        {
+            self.gather(journal.take_slices(), position, clock, config);
         }
         self.note_debt();
         self.advance(News::default())
     }
 
-    /// The annotations that must precede the next records.
-    fn due_timestamp(&mut self, clock: &Clock, config: &Config) -> String {
-        self.timestamps.take_due(config.aof_timestamp_enabled, clock.unix().seconds())
-    }
-
-    fn gather(&mut self, journal: &mut impl Source, clock: &Clock, config: &Config) {
-        let note = self.due_timestamp(clock, config);
-        let position = journal.position();
-        let wanted = note.len() + (position - self.backlog.gathered_position()) as usize;
-        self.backlog.gather(wanted, position, |bytes| {
-            bytes.extend_from_slice(note.as_bytes());
-            journal.take_into(bytes);
-        });
+    /// Adds records that end at `position` to the backlog, behind the annotations that are due.
+    fn gather(&mut self, slices: impl IntoIterator<Item = Bytes>, position: u64, clock: &Clock, config: &Config) {
+        let note = self.timestamps.take_due(config.aof_timestamp_enabled, clock.unix().seconds());
+        self.backlog.gather((!note.is_empty()).then(|| Bytes::from(note)).into_iter().chain(slices), position);
     }
 
     /// An fsync is owed for all that is not durable, also for what came while none was promised.
@@ -384,7 +372,6 @@ impl<F> Writer<F> {
     /// Draws the conclusions from an event.
     fn advance(&mut self, mut news: News) -> News {
         self.settle(&mut news);
-        // Memory can be up to twice the bytes in it.
         let is_behind = self.backlog.gathered_position() - self.safe_position() > self.buffer_bytes_max / 2;
         self.is_full = is_behind && self.backlog.memory_bytes() > self.buffer_bytes_max;
         if !self.rests() {
@@ -416,34 +403,27 @@ impl<F> Writer<F> {
         self.is_ending() && self.tries_left == 0
     }
 
-    /// Begins one operation, if any is due. The caller must ask until there is none.
-    pub fn next_operation(&mut self) -> Option<Operation<'_, F>> {
-        let may_be_direct = self.may_be_direct();
-        let is_usable = !self.rests() && !self.backlog.is_needless();
-        if (self.is_direct || may_be_direct) && is_usable && self.backlog.has_to_write() {
-            return self.begin_write(true);
+    /// Begins one operation, if any is due. The caller must ask until there is none. `can_link`: the disk can do a write and
+    /// an fsync as one operation. `may_write` is asked before a write, with the bytes that wait.
+    pub fn next_operation(&mut self, can_link: bool, may_write: impl FnOnce(u64) -> bool) -> Option<Operation<'_, F>> {
+        let commits_groups = self.policy == AppendFsync::Always || self.is_ending();
+        let is_in_group = commits_groups && (self.writing.is_some() || self.syncing.is_some());
+        if is_in_group || self.rests() || self.backlog.is_needless() {
+            return None;
         }
-        let batches = self.policy == AppendFsync::Always || self.is_ending();
-        let syncs = is_usable && self.syncing.is_none() && self.is_sync_due() && !(batches && self.writing.is_some());
-        self.is_direct = may_be_direct && !syncs;
-        if syncs {
+        if self.syncing.is_none() && self.is_sync_due() {
             return self.begin_sync();
         }
-        let may_write = is_usable && self.writing.is_none() && !(batches && self.syncing.is_some());
-        if may_write { self.begin_write(false) } else { None }
+        let is_urgent = self.is_ending() || self.backlog.written_position() < self.wanted_position;
+        let writes = self.writing.is_none()
+            && self.backlog.has_to_write()
+            && (is_urgent || may_write(self.backlog.unwritten_bytes()));
+        if writes { self.begin_write(commits_groups && can_link && self.failure.is_none()) } else { None }
     }
 
-    /// Whether the core can write by itself without a likely wait for the file system.
-    fn may_be_direct(&self) -> bool {
-        let is_idle = self.writing.is_none() && self.syncing.is_none();
-        let is_healthy = self.failure.is_none() && !self.is_late && self.now_ms >= self.direct_from_ms;
-        let rest_bytes = self.backlog.gathered_position() - self.backlog.written_position();
-        self.duty == Duty::Records
-            && self.setting != AppendFsync::Always
-            && is_idle
-            && is_healthy
-            && self.backlog.has_one_file()
-            && rest_bytes <= DIRECT_REST_BYTES_MAX
+    /// Up to here the journal is written, or is being written.
+    pub fn submitted_position(&self) -> u64 {
+        self.writing.map_or(self.backlog.written_position(), |write| write.reach.position)
     }
 
     fn is_sync_due(&self) -> bool {
@@ -456,7 +436,12 @@ impl<F> Writer<F> {
         if sync_has_failed && backlog.has_to_write() {
             return false;
         }
-        if sync_has_failed || self.is_ending() || backlog.durable_position() < self.wanted_position {
+        // An fsync that somebody has asked for follows the write of what it must cover.
+        let is_wanted = backlog.durable_position() < self.wanted_position
+            && (backlog.written_position() >= self.wanted_position
+                || !backlog.has_to_write()
+                || self.failure.is_some());
+        if sync_has_failed || self.is_ending() || is_wanted {
             return true;
         }
         match self.policy {
@@ -469,10 +454,13 @@ impl<F> Writer<F> {
         }
     }
 
-    fn begin_write(&mut self, is_direct: bool) -> Option<Operation<'_, F>> {
-        let Piece { file, bytes, offset, reach } = self.backlog.next_piece()?;
+    fn begin_write(&mut self, then_sync: bool) -> Option<Operation<'_, F>> {
+        let Piece { file, slices, offset, reach } = self.backlog.next_piece()?;
         self.writing = Some(UnderWay { reach, began_ms: self.now_ms });
-        Some(Operation::Write { file, bytes, offset, is_direct })
+        if then_sync {
+            self.syncing = self.writing;
+        }
+        Some(Operation::Write { file, slices, offset, then_sync })
     }
 
     /// One fsync covers the written part of the first file.
@@ -482,12 +470,11 @@ impl<F> Writer<F> {
         Some(Operation::Sync { file })
     }
 
-    /// The write under way has ended: bytes, or a negated error number. The core has waited `blocked_ns` for it, which
-    /// `now_ms` does not include.
-    pub fn wrote(&mut self, result: i32, now_ms: u64, blocked_ns: u64) -> News {
+    /// The write under way has ended: bytes, or a negated error number.
+    pub fn wrote(&mut self, result: i32, now_ms: u64) -> News {
         self.now_ms = now_ms;
         let mut news = News::default();
-        self.write_ended(result, blocked_ns, &mut news);
+        self.write_ended(result, &mut news);
         self.advance(news)
     }
 
@@ -499,12 +486,9 @@ impl<F> Writer<F> {
         self.advance(news)
     }
 
-    fn write_ended(&mut self, result: i32, blocked_ns: u64, news: &mut News) {
+    fn write_ended(&mut self, result: i32, news: &mut News) {
         let Some(under_way) = self.writing.take() else { unreachable!("one write is under way at a time") };
-        let duration_ns = (self.now_ms - under_way.began_ms) * 1_000_000 + blocked_ns;
-        if duration_ns >= SLOW_WRITE_NS {
-            self.direct_from_ms = self.now_ms + blocked_ns / 1_000_000 + INDIRECT_AFTER_SLOW_MS;
-        }
+        let duration_ns = (self.now_ms - under_way.began_ms) * 1_000_000;
         news.latency = Some((self.write_event(), duration_ns));
         if self.backlog.is_needless() {
             return;
@@ -525,7 +509,9 @@ impl<F> Writer<F> {
     }
 
     fn write_event(&self) -> &'static str {
-        if self.syncing.is_some() { "aof-write-pending-fsync" } else { "aof-write-alone" }
+        // A linked fsync has not begun yet.
+        let is_beside_sync = self.syncing.is_some_and(|sync| self.backlog.has_written(sync.reach));
+        if is_beside_sync { "aof-write-pending-fsync" } else { "aof-write-alone" }
     }
 
     fn wrote_all_of_it(&mut self, news: &mut News) {
@@ -549,7 +535,7 @@ impl<F> Writer<F> {
         if self.policy == AppendFsync::Always {
             news.latency = Some(("aof-fsync-always", (self.now_ms - under_way.began_ms) * 1_000_000));
         }
-        // The kernel cancels an fsync for which it has no thread. It has not run, so it is due again.
+        // The kernel cancels an fsync for which it has no thread, or whose linked write was short. It is due again.
         if self.backlog.is_needless() || result == -libc::ECANCELED {
             return;
         }
@@ -560,7 +546,10 @@ impl<F> Writer<F> {
             }
             return self.fail(-result, true, news);
         }
-        self.backlog.synced(under_way.reach, self.writing.is_some());
+        if !self.backlog.has_written(under_way.reach) {
+            return;
+        }
+        self.backlog.synced(under_way.reach);
         // What has come since is no older than the beginning of this fsync.
         let is_all = self.backlog.durable_position() == self.backlog.gathered_position();
         self.oldest_ms = (!is_all).then_some(under_way.began_ms);

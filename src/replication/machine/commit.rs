@@ -3,9 +3,10 @@
 //! A batch is committed when it is as safe as `appendfsync` asks on this node and on every member of the in-sync set.
 //! So the node's own files are one more copy that the batch waits for.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use crate::base::member::Member;
+use crate::base::stamp::FileBatch;
 use crate::replication::replicas::Replicas;
 
 /// What decides whether output may leave.
@@ -45,8 +46,8 @@ pub enum CommitStage {
 pub struct Commit {
     pub stage: CommitStage,
     term: CommitTerm,
-    /// The batches that this node's files do not have yet.
-    unwritten: BTreeSet<u64>,
+    /// The batches that this node's files may not have yet, by their numbers for the log.
+    unwritten: BTreeMap<u64, FileBatch>,
     number: u64,
     /// A replica takes over, and must be told so when everything is committed.
     pub delays_handover: bool,
@@ -71,14 +72,28 @@ impl Commit {
         }
     }
 
-    /// Notes whether a batch waits for this node's files.
-    pub fn set_unwritten(&mut self, number: u64, is_unwritten: bool) {
-        _ = if is_unwritten { self.unwritten.insert(number) } else { self.unwritten.remove(&number) };
+    /// Notes that the batch with this number waits for this node's files.
+    pub fn add_unwritten(&mut self, number: u64, batch: FileBatch) {
+        self.unwritten.insert(number, batch);
+    }
+
+    /// The first such batch.
+    #[inline]
+    pub fn first_unwritten(&self) -> Option<FileBatch> {
+        self.unwritten.first_key_value().map(|(_, batch)| *batch)
+    }
+
+    /// Forgets the first batches, as far as the files have them.
+    #[inline]
+    pub fn forget_written(&mut self, is_safe: impl Fn(FileBatch) -> bool) {
+        while self.first_unwritten().is_some_and(&is_safe) {
+            self.unwritten.pop_first();
+        }
     }
 
     /// Returns the committed number if all members have the batches up to `replicated`, or `None` while the term begins.
     pub fn advance(&mut self, replicated: u64) -> Option<u64> {
-        let number = self.unwritten.first().map_or(replicated, |unwritten| replicated.min(unwritten - 1));
+        let number = self.unwritten.keys().next().map_or(replicated, |unwritten| replicated.min(unwritten - 1));
         self.stage = match self.stage {
             CommitStage::Beginning { missing_count: 0, first } if number >= first => CommitStage::Serving,
             CommitStage::Idle | CommitStage::Due | CommitStage::Beginning { .. } => return None,

@@ -59,7 +59,7 @@ impl Ticket {
 pub(super) struct SharedSet([AtomicU64; 2]);
 
 impl SharedSet {
-    fn set(&self, core: CoreId, is_member: bool) {
+    pub(super) fn set(&self, core: CoreId, is_member: bool) {
         let (word, bit) = (&self.0[core.index() / 64], 1 << (core.index() % 64));
         _ = if is_member { word.fetch_or(bit, SeqCst) } else { word.fetch_and(!bit, SeqCst) };
     }
@@ -72,7 +72,7 @@ impl SharedSet {
     }
 
     #[inline]
-    fn get(&self) -> CoreSet {
+    pub(super) fn get(&self) -> CoreSet {
         CoreSet::from_bits(u128::from(self.0[0].load(SeqCst)) | u128::from(self.0[1].load(SeqCst)) << 64)
     }
 

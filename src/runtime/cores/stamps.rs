@@ -1,18 +1,22 @@
-//! The counters of stamps that the cores share (`engine::stamps`). A core writes to them once per batch and fsync.
+//! The counters of stamps that the cores share (`engine::stamps`). A core writes to them once per batch, write and fsync.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::order::SharedSet;
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::base::stamp::Stamp;
+use crate::base::stamp::{FileBatch, Stamp};
 use crate::engine::stamps::StampBoard;
 use crate::replication::machine::CommitPoint;
 
 /// The node's counters.
+#[derive(Default)]
 pub struct NodeStamps {
     drawn: Drawn,
     has_files: AtomicBool,
+    is_first_recording: AtomicBool,
+    /// The cores whose files are slow.
+    slow: SharedSet,
     cores: Vec<CoreLine>,
     commit: CommitLine,
     /// The cores that sleep until the commit point changes.
@@ -44,13 +48,16 @@ struct CoreLine {
     last: AtomicU64,
     /// All of its batches up to this one are fsynced.
     synced: AtomicU64,
+    /// All up to this one are safe.
+    safe: AtomicU64,
+    /// The cores that sleep until more are safe.
+    waiting: SharedSet,
 }
 
 impl NodeStamps {
     pub fn new(cores_count: usize) -> NodeStamps {
         let cores = (0..cores_count).map(|_| CoreLine::default()).collect();
-        let (drawn, has_files, commit, waiting) = Default::default();
-        NodeStamps { drawn, has_files, cores, commit, waiting }
+        NodeStamps { cores, ..NodeStamps::default() }
     }
 }
 
@@ -71,12 +78,54 @@ impl StampBoard for CoreStamps {
 
     fn draw_for_file(&self) -> u64 {
         let (number, line) = (draw(&self.node.drawn.for_file), &self.node.cores[self.id.index()]);
-        if line.synced.load(Ordering::Acquire) >= line.last.load(Ordering::Relaxed) {
-            // The numbers in between belong to other cores.
-            self.enter_synced(self.id, number - 1);
+        for reached in [&line.synced, &line.safe] {
+            if reached.load(Ordering::Acquire) >= line.last.load(Ordering::Relaxed) {
+                // The numbers in between belong to other cores.
+                reached.fetch_max(number - 1, Ordering::Release);
+            }
         }
         line.last.store(number, Ordering::Release);
         number
+    }
+
+    fn last_for_file(&self) -> u64 {
+        Stamp::UNRECORDED + self.node.drawn.for_file.load(Ordering::Relaxed)
+    }
+
+    fn enter_safe(&self, core: CoreId, number: u64) -> CoreSet {
+        let line = &self.node.cores[core.index()];
+        line.safe.fetch_max(number, Ordering::SeqCst);
+        line.waiting.take()
+    }
+
+    fn last_safe(&self, core: CoreId) -> u64 {
+        self.node.cores[core.index()].safe.load(Ordering::SeqCst)
+    }
+
+    fn enter_slow(&self, is_slow: bool) -> CoreSet {
+        if self.node.slow.get().contains(self.id) == is_slow {
+            return CoreSet::default();
+        }
+        self.node.slow.set(self.id, is_slow);
+        self.node.cores.iter().flat_map(|line| line.waiting.get()).collect()
+    }
+
+    fn is_safe(&self, FileBatch { core, number, is_for_read }: FileBatch) -> bool {
+        let needed = number.min(self.node.cores[core.index()].last.load(Ordering::Acquire));
+        self.last_safe(core) >= needed || is_for_read && !self.node.slow.get().is_empty()
+    }
+
+    fn await_safe(&self, batch: FileBatch) -> bool {
+        self.node.cores[batch.core.index()].waiting.update(self.id, true);
+        !self.is_safe(batch)
+    }
+
+    fn enter_first_recording(&self, is_recording: bool) {
+        self.node.is_first_recording.store(is_recording, Ordering::Release);
+    }
+
+    fn is_first_recording(&self) -> bool {
+        self.node.is_first_recording.load(Ordering::Acquire)
     }
 
     fn enter_synced(&self, core: CoreId, number: u64) {

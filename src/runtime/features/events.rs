@@ -7,7 +7,6 @@
 use super::aof::{manager, relay, writer};
 use super::snapshots::DueSnapshot;
 use super::{FirstHost, Host, bus, group, loading, migration, relocation, replication, shutdown};
-use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::persistence::aof::orders::FileReport;
@@ -38,14 +37,10 @@ pub enum Event {
     FileChanged(FileReport),
     /// This core's file is safe up to this position of the journal.
     JournalFsynced(u64),
-    /// What the core `from` has relayed up to this position of its journal is as safe as replies require.
-    RelayedRecordsSafe { from: CoreId, position: u64 },
     /// All cores have fsynced what they had applied of the primary's stream, or there are no files.
     StreamFsynced { has_files: bool },
     /// What all cores had applied of the primary's stream is as safe as `appendfsync` asks.
     StreamSafe,
-    /// The batch of writes with this number is as safe in this core's file as `appendfsync` asks.
-    BatchWritten(u64),
     /// All cores have fsynced what this import had brought when its driver asked.
     ImportFsynced(HexId),
 
@@ -130,7 +125,7 @@ pub fn emit(host: &mut impl Host, event: Event) {
     match event {
         Event::JournalBoundary => {
             replication::feed::flush_journal(host);
-            relay::flush(host);
+            relay::follow_setting(host);
         }
 
         Event::CutBegun(cut) => writer::on_cut(host, cut),
@@ -138,12 +133,10 @@ pub fn emit(host: &mut impl Host, event: Event) {
         Event::AppendDue => manager::end_unwanted(host),
         Event::FileChanged(report) => manager::report(host, report),
         Event::JournalFsynced(position) => relocation::on_fsynced(host, position),
-        Event::RelayedRecordsSafe { from, position } => relay::confirm(host, from, position),
         Event::StreamFsynced { has_files } => {
             host.on_first(|host| replication::primary::on_stream_fsynced(host, has_files))
         }
         Event::StreamSafe => host.on_first(|host| replication::primary::on_stream_safe(host)),
-        Event::BatchWritten(number) => replication::commit::on_batch_written(host, number),
         Event::ImportFsynced(job) => host.on_first(|host| migration::safeguard::on_fsynced(host, job)),
 
         Event::LoadingAsPrimary => replication::feed::keep_from_start(host),

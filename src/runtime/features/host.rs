@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::replies::ReplyScope;
 use super::{Driver, FeatureMessage, Features};
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, StateUpdate};
@@ -156,9 +156,6 @@ pub trait Clients {
     /// Sends a reply that waits for nothing more to its client, on any core.
     fn answer(&mut self, to: ReplyTarget, reply: Box<ReplyBuffer>);
 
-    /// Like `answer`, when the files of these cores have all that the cores have recorded.
-    fn answer_after(&mut self, cores: CoreSet, to: ReplyTarget, reply: Box<ReplyBuffer>);
-
     /// Sends bytes that are no reply to a client of this core, unless it is being closed.
     fn push(&mut self, to: ClientRef, bytes: &Bytes);
 
@@ -243,12 +240,6 @@ pub trait Requests {
 
     /// Runs this core's share of a command of all cores.
     fn run_share(&mut self, call: &Call<'_>) -> Share;
-
-    /// Sends this core's share of a command to the core that gathers the shares under the number `gather`.
-    fn send_share(&mut self, to: CoreId, gather: u32, share: Share);
-
-    /// The scope of the reply to a call that is about to run.
-    fn scope_of(&self, call: &Call<'_>) -> ReplyScope;
 
     /// Ends a request that a driver has run. The reply leaves when the append-only file allows it.
     fn finish_request(&mut self, scope: ReplyScope, to: ReplyTarget, reply: Box<ReplyBuffer>);

@@ -2,7 +2,7 @@
 
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
-use crate::persistence::aof::recorder::KeyScope;
+use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 
 /// What decides whether a reply waits for the append-only file. It is taken before the request runs.

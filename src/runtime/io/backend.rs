@@ -60,6 +60,10 @@ pub enum Timer {
     BusTick,
     /// Core 1 checks whether core 0 accepts clients.
     Standby,
+    /// Core 0 looks for the records of other cores.
+    Records,
+    /// A write to the append-only file that was put off.
+    Append,
 }
 
 /// The result of an operation, or one of the results of a receive or a watch.
@@ -102,6 +106,29 @@ pub enum Outgoing<'a> {
     Many(*const libc::msghdr),
 }
 
+/// A write to a file.
+#[derive(Clone, Copy)]
+pub struct FileWrite {
+    pub file: RawFd,
+    /// At most 1024, with less than 2 GiB together.
+    pub pieces: *const [libc::iovec],
+    pub offset: u64,
+    /// An fsync follows the write, and completes after it. It may end with ECANCELED if the write has failed or was short.
+    pub then_sync: bool,
+}
+
+impl FileWrite {
+    /// Does the write on the calling thread, without the fsync. Returns the bytes written, or a negated error number.
+    ///
+    /// # Safety
+    /// The list of pieces and their bytes must be in place.
+    pub unsafe fn run(self) -> i32 {
+        // SAFETY: as the caller promises.
+        let count = unsafe { libc::pwritev(self.file, self.pieces.cast(), self.pieces.len() as _, self.offset as _) };
+        if count < 0 { -nix::errno::Errno::last_raw() } else { count as i32 }
+    }
+}
+
 /// All that a core asks of the kernel. Only the core's own thread uses it.
 ///
 /// No bytes of a send may leave before the next [`Backend::submit`]: the core must flush its messages to other cores
@@ -136,12 +163,12 @@ pub trait Backend {
     /// The bytes, and the message that names them, must stay where they are until the completion.
     unsafe fn send(&mut self, connection: u32, socket: RawFd, bytes: Outgoing<'_>, mode: SendMode);
 
-    /// Writes `bytes` at `offset` of a file, and completes with `DiskWrite`. ECANCELED means that no thread could be
-    /// started for it. At most one write and one fsync may be under way.
+    /// Writes to a file, and completes with `DiskWrite`. ECANCELED means that no thread could be started for it. At most
+    /// one write and one fsync may be under way.
     ///
     /// # Safety
-    /// The bytes must stay where they are, and the file must stay open, until the completion.
-    unsafe fn write_file(&mut self, file: RawFd, bytes: &[u8], offset: u64);
+    /// The list of pieces and their bytes must stay where they are, and the file must stay open, until the completion.
+    unsafe fn write_file(&mut self, write: FileWrite);
 
     /// Flushes the data and the length of a file to the disk, and completes with `DiskSync`. The file must stay open
     /// until then. ECANCELED is as for `write_file`.

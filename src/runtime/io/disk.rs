@@ -1,21 +1,18 @@
 //! The disk as a core's append-only file meets it: writes and fsyncs, and the seam where tests put faults in.
 //!
 //! `features::aof` gives it the operations of the core's recorder. They go through the core's backend, one write and one
-//! fsync at a time. The core makes the system call itself for a direct write, and while the kernel cannot start the threads
+//! fsync at a time. The core makes the system call itself only while the kernel cannot start the threads
 //! that run the backend's file operations.
 
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
-use super::backend::Backend;
+use super::backend::{Backend, FileWrite};
 use crate::persistence::aof::fault::{DiskFault, DiskOperation, FaultKind};
 use crate::persistence::aof::recorder;
 
-/// Bytes of one write: the rest is another.
-const WRITE_BYTES_MAX: usize = 64 << 20;
 /// After the kernel has had no thread for an operation, the backend is not used for this long.
 const WITHOUT_THREADS: Duration = Duration::from_secs(30);
 
@@ -37,9 +34,18 @@ pub struct Disk {
     held_sync: Option<RawFd>,
     /// When the kernel last cancelled an operation for lack of a thread.
     cancelled: Option<Instant>,
+    /// Those of the last write.
+    pieces: Vec<libc::iovec>,
+    /// The fsync under way is linked to a write.
+    is_linked: bool,
 }
 
 impl Disk {
+    /// Whether [`Disk::begin`] may be given a write with a linked fsync.
+    pub fn can_link(&self) -> bool {
+        self.write_fault.is_none() && self.sync_fault.is_none() && !self.lacks_threads()
+    }
+
     /// Begins an operation. Returns its result if it has ended already. Otherwise it ends with the backend's
     /// `Operation::DiskWrite` or `Operation::DiskSync`.
     ///
@@ -51,18 +57,21 @@ impl Disk {
         operation: recorder::Operation<'_, File>,
     ) -> Option<Ended> {
         match operation {
-            recorder::Operation::Write { file, bytes, offset, is_direct } => {
-                let mut bytes = bytes.get(..WRITE_BYTES_MAX).unwrap_or(bytes);
+            recorder::Operation::Write { file, slices, offset, then_sync } => {
                 match take(&mut self.write_fault) {
                     FaultKind::Error(number) => return Some(Ended::Write(-number)),
-                    FaultKind::Short => bytes = bytes.get(..bytes.len().div_ceil(2)).unwrap_or(bytes),
-                    FaultKind::Hold | FaultKind::None => {}
+                    FaultKind::Short => self.set_pieces(slices.take(1).map(|bytes| &bytes[..bytes.len().div_ceil(2)])),
+                    FaultKind::Hold | FaultKind::None => self.set_pieces(slices),
                 }
-                if is_direct || self.lacks_threads() {
-                    return Some(Ended::Write(file.write_at(bytes, offset).map_or_else(negated, |count| count as i32)));
+                self.is_linked |= then_sync;
+                let write = FileWrite { file: file.as_raw_fd(), pieces: self.pieces.as_slice(), offset, then_sync };
+                // SAFETY: the caller keeps the bytes, and the list stays until the next write.
+                unsafe {
+                    if self.lacks_threads() {
+                        return Some(Ended::Write(write.run()));
+                    }
+                    backend.write_file(write);
                 }
-                // SAFETY: as the caller promises.
-                unsafe { backend.write_file(file.as_raw_fd(), bytes, offset) };
             }
             recorder::Operation::Sync { file } => match take(&mut self.sync_fault) {
                 FaultKind::Error(number) => return Some(Ended::Sync(-number)),
@@ -74,9 +83,27 @@ impl Disk {
         None
     }
 
+    /// Slices of one chunk mostly follow each other in memory, and are one piece then.
+    fn set_pieces<'a>(&mut self, slices: impl Iterator<Item = &'a [u8]>) {
+        self.pieces.clear();
+        for slice in slices {
+            match self.pieces.last_mut().filter(|last| last.iov_base.addr() + last.iov_len == slice.as_ptr().addr()) {
+                Some(last) => last.iov_len += slice.len(),
+                None => {
+                    self.pieces.push(libc::iovec { iov_base: slice.as_ptr().cast_mut().cast(), iov_len: slice.len() })
+                }
+            }
+        }
+    }
+
     /// Notes the result of a write or an fsync of the backend. The kernel cancels them if the process may start no more
     /// threads (`pids.max`, `RLIMIT_NPROC`). The recorder then repeats the operation.
-    pub fn note_completion(&mut self, result: i32) {
+    pub fn note_completion(&mut self, ended: Ended) {
+        let result = match ended {
+            // It is also cancelled with its write.
+            Ended::Sync(_) if std::mem::take(&mut self.is_linked) => return,
+            Ended::Write(result) | Ended::Sync(result) => result,
+        };
         if result == -libc::ECANCELED && !self.lacks_threads() {
             tracing::warn!(
                 "The kernel cannot start a thread for the AOF file, so clients wait for the disk. Raise the limit of \

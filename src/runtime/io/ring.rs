@@ -21,9 +21,10 @@ use io_uring::{IoUring, cqueue, opcode, squeue};
 use memmap2::MmapMut;
 
 use super::backend::{
-    Backend, Completion, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, SendMode, Timer,
+    Backend, Completion, FileWrite, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, SendMode, Timer,
 };
 
+const GETEVENTS: u32 = 1;
 const BUFFER_GROUP: u16 = 0;
 /// The kernel gets so many receive buffers at first. It uses them in turn, so each one that it gets becomes resident.
 const FIRST_BUFFERS_COUNT: u16 = 16;
@@ -33,7 +34,8 @@ const COMPLETION_ENTRIES: u32 = 8192;
 /// the limit of lockable memory, for all rings of a user together.
 pub const RING_BYTES: usize = 256 * 1024;
 /// All timers, in the order of their declaration.
-const TIMERS: [Timer; 5] = [Timer::Tick, Timer::Nap, Timer::Deadline, Timer::BusTick, Timer::Standby];
+const TIMERS: [Timer; 7] =
+    [Timer::Tick, Timer::Nap, Timer::Deadline, Timer::BusTick, Timer::Standby, Timer::Records, Timer::Append];
 
 /// The ring of one core.
 pub struct Ring {
@@ -73,8 +75,13 @@ impl Ring {
     /// Returns false if the submission queue is full.
     #[inline]
     fn try_push(&mut self, entry: &squeue::Entry) -> bool {
+        let mut queue = self.ring.submission();
+        // A link ends with its submission, so the fsync behind a write must find room too.
+        if entry.get_user_data() == encode(Operation::DiskWrite) && queue.capacity() - queue.len() < 2 {
+            return false;
+        }
         // SAFETY: an entry points to memory of this ring, or to memory that the caller of an unsafe function has vouched for.
-        unsafe { self.ring.submission().push(entry) }.is_ok()
+        unsafe { queue.push(entry) }.is_ok()
     }
 
     /// Makes room for the entries that wait. If the kernel takes none, they wait for the next `submit`, which reports an
@@ -159,10 +166,13 @@ impl Backend for Ring {
         self.push(entry.user_data(encode(Operation::Send(connection))));
     }
 
-    unsafe fn write_file(&mut self, file: RawFd, bytes: &[u8], offset: u64) {
-        let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        let entry = opcode::Write::new(Fd(file), bytes.as_ptr(), length).offset(offset);
-        self.push(entry.build().user_data(encode(Operation::DiskWrite)));
+    unsafe fn write_file(&mut self, FileWrite { file, pieces, offset, then_sync }: FileWrite) {
+        let entry = opcode::Writev::new(Fd(file), pieces.cast(), pieces.len() as u32).offset(offset);
+        let flags = if then_sync { squeue::Flags::IO_LINK } else { squeue::Flags::empty() };
+        self.push(entry.build().flags(flags).user_data(encode(Operation::DiskWrite)));
+        if then_sync {
+            self.sync_file(file);
+        }
     }
 
     fn sync_file(&mut self, file: RawFd) {
@@ -196,7 +206,6 @@ impl Backend for Ring {
     }
 
     fn submit(&mut self, want: usize) -> io::Result<()> {
-        const GETEVENTS: u32 = 1;
         if !self.waiting.is_empty() {
             self.push_waiting();
         }

@@ -211,10 +211,19 @@ fn writes_and_fsyncs_report_their_results() {
     on_each_backend(|fixture| {
         let path = std::env::temp_dir().join(format!("slotcore-backend-{}", std::process::id()));
         let (file, read_only) = (std::fs::File::create(&path).unwrap(), std::fs::File::open(&path).unwrap());
-        for (target, result) in [(&file, 3), (&read_only, -libc::EBADF)] {
-            // SAFETY: the bytes are static, and the file stays open.
-            unsafe { fixture.backend.write_file(target.as_raw_fd(), b"abc", 2) };
-            assert_eq!(fixture.next(Operation::DiskWrite).result, result);
+        let pieces = [&b"a"[..], b"bc"].map(|one| libc::iovec { iov_base: one.as_ptr() as _, iov_len: one.len() });
+        for then_sync in [false, true] {
+            for (target, result) in [(&file, 3), (&read_only, -libc::EBADF)] {
+                let write =
+                    super::backend::FileWrite { file: target.as_raw_fd(), pieces: &pieces, offset: 2, then_sync };
+                // SAFETY: the bytes are static, and the list and the file stay.
+                unsafe { fixture.backend.write_file(write) };
+                assert_eq!(fixture.next(Operation::DiskWrite).result, result);
+                if then_sync {
+                    let synced = fixture.next(Operation::DiskSync).result;
+                    assert!(synced == 0 || result < 0 && synced == -libc::ECANCELED, "{synced}");
+                }
+            }
         }
         fixture.backend.sync_file(file.as_raw_fd());
         assert_eq!(fixture.next(Operation::DiskSync).result, 0);

@@ -89,7 +89,6 @@ impl CoreServer {
         self.begin_pass();
         let Some(stopped_at) = self.at_barrier.stopped_at else {
             self.at_barrier.stopped_at = Some(self.core.clock);
-            writer::recorder(self).hold_turn();
             return self.arrive(true);
         };
         // A transaction may have many steps, or a slow script on another core.
@@ -129,7 +128,8 @@ impl CoreServer {
     /// core comes from an ordinary turn, in which it may have sent messages.
     fn arrive(&mut self, has_served: bool) -> BarrierStep {
         self.core.memory.gained_bytes = self.mesh.gained_bytes();
-        let batch = self.mesh.order.batch();
+        let sent = |server: &CoreServer| (server.mesh.order.batch(), server.mesh.records.published_count);
+        let sent_before = sent(self);
         self.catch_up();
         self.collect_for_others();
         // A backlog may hold the watermark for longer than the cores may stand still.
@@ -140,7 +140,7 @@ impl CoreServer {
         let must_serve = self.core.pause.is_at_barrier && (has_waiters || self.core.caching.prefixes.has_news());
         let wanted_by = (must_serve || self.wants_barrier()).then_some(self.core.id);
         self.end_pass();
-        let has_messages = has_served || is_merging || is_in_loan || self.mesh.order.batch() != batch;
+        let has_messages = has_served || is_merging || is_in_loan || sent(self) != sent_before;
         let report = Report { has_messages, wanted_by, is_mid_request: self.at_barrier.amid.is_some() };
         // The messages may have contained a slow command.
         self.core.read_clock();

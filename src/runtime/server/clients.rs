@@ -75,6 +75,10 @@ impl CoreServer {
         let (index, is_tls) = (entry.key() as u32, connection.encryption.is_some());
         let id = entry.insert(Client { is_tls, ..client(index, connection.descriptor()) }).id;
         self.connections.insert(index, connection);
+        if !self.core.clients[index as usize].writes.file_wait.is_empty() {
+            // It comes from another core, whose turn has not ended since its last reply.
+            self.core.stamps.file_waiters.push(index);
+        }
         ClientRef { core: self.core.id, index, id }
     }
 

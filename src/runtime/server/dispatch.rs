@@ -24,7 +24,6 @@ use crate::engine::{memory_limit, monitor, split};
 use crate::keyspace::Key;
 use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::cores::batch::{Origin, OwnedCall, ReplyTarget};
-use crate::runtime::features::aof::writer;
 use crate::runtime::features::migration;
 use crate::runtime::features::replication::throttle;
 use crate::runtime::net::connection::Connection;
@@ -45,14 +44,9 @@ impl CoreServer {
         let mut place = 0;
         while place < keys.len() && (place == 0 || self.may_run(index)) {
             let first = place;
-            // The fast path cannot make a reply wait for the disk, or a writer wait. The owner sees to the first for a request
-            // that goes there.
-            let (holds_replies, is_spread) = (writer::holds_replies(self), self.core.are_slots_spread());
-            let holds_reads = holds_replies && writer::holds_reads(self);
-            let may_write = !(holds_replies && !is_spread || self.may_slow_writers());
-            if (is_spread || !holds_reads)
-                && let Some(fast) = &mut FastPath::of(&self.core, index, may_write)
-            {
+            let is_spread = self.core.are_slots_spread();
+            // The fast path cannot make a writer wait.
+            if let Some(fast) = &mut FastPath::of(&self.core, index, !self.may_slow_writers()) {
                 let restraint = Restraint { is_throttled: throttle::is_on(self), is_lone_read: false };
                 let (core, mesh, connection) = (&mut self.core, &mut self.mesh, self.connections.at(index));
                 let has_ties = is_spread && !mesh.tied_slots.is_empty();
@@ -62,9 +56,7 @@ impl CoreServer {
                     let (is_here, may_go) = if is_spread {
                         let is_here = owner == core.id && !connection.pending.has_running();
                         let is_tied = has_ties && call.slot.is_some_and(|slot| mesh.tied_slots.contains(slot));
-                        let is_held =
-                            is_here && holds_replies && (holds_reads || call.command.spec().flags.has(Flags::WRITE));
-                        let may_go = !(is_tied || is_held)
+                        let may_go = !is_tied
                             && (is_here
                                 || mesh.can_forward(owner)
                                     && enter_lane(
@@ -240,7 +232,11 @@ impl CoreServer {
             return Some(Until::OutputIsCommitted);
         }
         if pending.is_empty() {
-            return None;
+            let client = &self.core.clients[index as usize];
+            let awaits_file =
+                !client.writes.file_wait.is_empty() || held.as_ref().is_some_and(|held| held.awaits_file());
+            let must_wait = awaits_file && order::conflict(&self.core, client, args) == Some(Order::FenceAfterReplies);
+            return must_wait.then_some(Until::OutputIsCommitted);
         }
         // Whether a command may be queued, or run, depends on the memory that earlier ones free.
         let is_queued = self.core.clients[index as usize].transaction.is_some();
@@ -290,7 +286,7 @@ impl CoreServer {
         let is_here = place == Place::Connection || place == Place::Core(self.core.id) && !self.is_pinned(client);
         let may_wait = call.may_wait();
         let is_at_once =
-            if place == Place::Connection { is_complete_at_once(self, call) } else { replies_at_once(self, call) };
+            if place == Place::Connection { is_complete_at_once(call) } else { replies_at_once(self, call) };
         if is_here && !may_wait && is_at_once && !self.may_hold(call) {
             return self.run_in_place(call);
         }

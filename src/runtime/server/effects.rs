@@ -13,7 +13,7 @@ use crate::engine::command_log::{self, LogEntry};
 use crate::engine::core::Effect;
 use crate::engine::journal::Route;
 use crate::engine::relocation::Relocation;
-use crate::persistence::aof::recorder::KeyScope;
+use crate::persistence::aof::changed_slots::KeyScope;
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::state::Hold;
 use crate::runtime::cores::batch::ReplyTarget;

@@ -18,7 +18,7 @@ use crate::engine::execute::{self, Call};
 use crate::engine::gate::{self, Place};
 use crate::engine::transactions::{self, Exec, Objection, Plan, Queued, Ran, Transaction};
 use crate::engine::{loans, memory_limit, split};
-use crate::persistence::aof::recorder::KeyScope;
+use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::{Reply, ReplyBuffer};
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::replication;

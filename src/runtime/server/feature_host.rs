@@ -7,11 +7,10 @@ use bytes::Bytes;
 use super::CoreServer;
 use super::connections::Connections;
 use super::message::Message;
-use super::replies::scope_of_call;
 use super::waits::Until;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, StateUpdate};
@@ -130,10 +129,6 @@ impl Announcements for CoreServer {
 impl Clients for CoreServer {
     fn answer(&mut self, to: ReplyTarget, reply: Box<ReplyBuffer>) {
         CoreServer::answer(self, to, reply);
-    }
-
-    fn answer_after(&mut self, cores: CoreSet, to: ReplyTarget, reply: Box<ReplyBuffer>) {
-        CoreServer::answer_after(self, cores, to, reply);
     }
 
     fn push(&mut self, to: ClientRef, bytes: &Bytes) {
@@ -268,14 +263,6 @@ impl Requests for CoreServer {
 
     fn run_share(&mut self, call: &Call<'_>) -> Share {
         CoreServer::run_share(self, call)
-    }
-
-    fn send_share(&mut self, to: CoreId, gather: u32, share: Share) {
-        CoreServer::send_share(self, to, gather, share);
-    }
-
-    fn scope_of(&self, call: &Call<'_>) -> ReplyScope {
-        scope_of_call(&self.core, call)
     }
 
     fn finish_request(&mut self, scope: ReplyScope, to: ReplyTarget, reply: Box<ReplyBuffer>) {

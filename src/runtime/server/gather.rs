@@ -15,10 +15,9 @@ use crate::engine::execute::{self, Call, Share};
 use crate::engine::monitor;
 use crate::engine::relocation::Relocation;
 use crate::engine::spec::{Flags, Group, Part, Run};
-use crate::persistence::aof::recorder::KeyScope;
+use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
-use crate::runtime::features::aof::writer::{self, Unreleased};
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{loading, relocation, replication, shutdown};
 use crate::runtime::process::allocator;
@@ -177,7 +176,6 @@ impl CoreServer {
                 tick::report(client, self.connections.at(index as u32));
             }
         }
-        writer::begin_share(self);
         let (mut share, grown_bytes) = allocator::measure(|| execute::run_part(&mut self.core, call));
         // Other commands also allocate and free what stays on this core.
         if !spec.may_write() && !matches!(spec.group, Group::PubSub | Group::Scripting) {
@@ -191,7 +189,7 @@ impl CoreServer {
         share
     }
 
-    /// Releases this core's share: at once, or when the append-only file has what it has changed.
+    /// Sends this core's share. The client's output waits until the append-only file has what the share has changed.
     pub(super) fn finish_share(
         &mut self,
         scope: ReplyScope,
@@ -199,14 +197,12 @@ impl CoreServer {
         gather: u32,
         share: Share,
     ) {
-        match writer::end_share(self, scope) {
-            Some(position) => writer::hold(self, position, scope.keys, Unreleased::Share { to, gather, share }),
-            None => self.send_to_client(client, to, Message::Share { gather, share }),
-        }
+        self.core.depend_on_file(client, scope.keys, self.core.journal.recorded_bytes() != scope.start_position);
+        self.send_to_client(client, to, Message::Share { gather, share });
     }
 
     /// Sends this core's share to the core that gathers them, which may be this one.
-    pub(super) fn send_share(&mut self, to: CoreId, gather: u32, share: Share) {
+    fn send_share(&mut self, to: CoreId, gather: u32, share: Share) {
         match to == self.core.id {
             true => self.on_share(to, gather, share),
             false => self.mesh.send(to, Message::Share { gather, share }),
@@ -223,7 +219,7 @@ impl CoreServer {
         }
         let Gather { call, target, shares, .. } = self.gathers.remove(gather as usize);
         let (call, shares) = (call.as_call(), shares.into_iter().flatten().collect());
-        // The shares have waited for the disk already.
+        // The cores of the shares have told the client which files to wait for.
         let (scope, mut reply) = (ReplyScope::new(&self.core, KeyScope::None), Box::new(ReplyBuffer::new()));
         if call.command.spec().run.is_for_first_core() {
             execute::merge(&mut self.core, &call, shares, &mut reply);

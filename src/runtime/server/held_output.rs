@@ -1,8 +1,9 @@
-//! In `replication-mode sync`, output leaves only when what it shows cannot be lost (`engine::commits`).
+//! Output leaves only when what it shows cannot be lost: when the append-only files have it (`engine::file_waits`), and in
+//! `replication-mode sync` the in-sync set (`engine::commits`).
 //!
-//! The output that a turn has made for a connection is held as a whole, under the connection's stamp. Pushes have no
-//! stamps, so those of a listener wait for all writes so far. Replies that show no data, such as that to INFO, wait only
-//! behind earlier output of their connection.
+//! Handlers write their replies as if nothing waited. At the end of a turn, the output that it has made for a connection is held
+//! as a whole, under a mark. Replies that show no data, such as that to INFO, wait only with other output of their connection.
+//! Pushes have no stamps, so under an in-sync set those of a listener wait for all writes so far.
 //!
 //! Output that can never leave is not replaced by an error, which would say that its writes have not happened. Its
 //! client is closed.
@@ -11,11 +12,14 @@ use super::CoreServer;
 use super::listeners::listens;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
+use crate::base::stamp::FileBatch;
 use crate::cluster::view::SyncRole;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::spec::Flags;
 use crate::replication::machine::CommitPoint;
+use crate::runtime::features::replication::commit;
 use crate::runtime::net::connection::Connection;
+use crate::runtime::net::connection::held::Mark;
 
 /// The verdict names output that has waited for so long.
 const STALL_US: u64 = 1_000_000;
@@ -28,13 +32,25 @@ pub struct Awaiting {
     indexes: Vec<u32>,
     /// The commit point by which they were last judged, and when, in monotonic microseconds.
     judged: (CommitPoint, u64),
+    /// For each core whose file they wait for, the least that lets one of them go on.
+    files: Vec<FileBatch>,
+}
+
+impl Awaiting {
+    fn await_file(&mut self, batch: FileBatch) {
+        let is_alike = |other: &&mut FileBatch| (other.core, other.is_for_read) == (batch.core, batch.is_for_read);
+        match self.files.iter_mut().find(is_alike) {
+            Some(other) => other.number = other.number.min(batch.number),
+            None => self.files.push(batch),
+        }
+    }
 }
 
 impl CoreServer {
     /// Holds the new output of this turn as far as it must wait, and releases what no longer must.
     #[inline]
-    pub(super) fn apply_commit_point(&mut self) {
-        if self.core.commits.is_on || !self.awaiting.indexes.is_empty() {
+    pub(super) fn review_held_output(&mut self) {
+        if self.core.commits.is_on || !(self.awaiting.indexes.is_empty() && self.core.stamps.file_waiters.is_empty()) {
             self.hold_and_release();
         }
     }
@@ -47,12 +63,23 @@ impl CoreServer {
                 self.hold_new_output(self.connections.dirty[place], point);
             }
         }
+        for place in 0..self.core.stamps.file_waiters.len() {
+            self.hold_new_output(self.core.stamps.file_waiters[place], point);
+        }
+        self.core.stamps.file_waiters.clear();
         self.release_output(point);
         if !self.awaiting.indexes.is_empty() {
             self.core.stamps.board.await_commit_point();
             self.release_output(self.core.stamps.board.commit_point());
         }
         self.core.commits.is_stalled &= !self.awaiting.indexes.is_empty();
+    }
+
+    /// Announces that the writers of the awaited files must wake this core. Returns false if something is safe already.
+    #[inline]
+    pub(super) fn await_files(&self) -> bool {
+        let mut awaited = self.awaiting.files.iter().copied().chain(commit::awaited_file(self));
+        self.core.stamps.file_waiters.is_empty() && awaited.all(|batch| self.core.stamps.board.await_safe(batch))
     }
 
     /// The number up to which output may leave now.
@@ -68,26 +95,35 @@ impl CoreServer {
         else {
             return;
         };
-        let is_listener = gets_pushes(client);
-        if (client.writes.is_unchecked || is_listener) && !client.is_node() && !connection.output.is_empty() {
+        let files = std::mem::take(&mut client.writes.file_wait);
+        let mut mark = Mark { number: 0, files, since_us: now_us, received_bytes: client.traffic.received_bytes };
+        if self.core.commits.is_on
+            && (client.writes.is_unchecked || gets_pushes(client))
+            && !(client.is_node() || connection.output.is_empty())
+        {
             // A stamp may come earlier than its reply.
             client.writes.is_unchecked = !connection.pending.is_empty();
             let own = client.writes.stamp().log;
-            let number =
-                if is_listener || own == u64::MAX { self.core.stamps.board.last_for_log() } else { own.max(1) };
+            mark.number =
+                if gets_pushes(client) || own == u64::MAX { self.core.stamps.board.last_for_log() } else { own.max(1) };
             if point.lacks_copies && client.writes.has_unanswered_write() {
                 return self.close_uncommitted(index);
             }
-            match number > committed || connection.awaits_commit() {
-                true => connection.hold_output(number, now_us),
-                false => client.writes.committed = client.writes.committed.max(number),
-            }
         }
-        let Some(held) = connection.held.as_mut().filter(|held| held.oldest().is_some()) else { return };
+        let file = mark.files.first_awaited(|batch| self.core.stamps.board.is_safe(batch));
+        match file.is_some() || mark.number > committed || mark.number > 0 && connection.has_held_output() {
+            true => connection.hold_output(mark),
+            false => client.writes.committed = client.writes.committed.max(mark.number),
+        }
+        let Some(held) = connection.held.as_mut().filter(|held| held.is_waiting()) else {
+            return self.end_wait_for_commit(index);
+        };
         if !std::mem::replace(&mut held.is_listed, true) {
             self.awaiting.indexes.push(index);
+            file.into_iter().for_each(|batch| self.awaiting.await_file(batch));
         }
-        if held.is_full() {
+        // The stream of a primary has its own limit for a slow disk.
+        if held.is_full() && !client.is_upstream {
             let client = ClientRef { core: self.core.id, index, id: client.id };
             self.wait(client, Until::OutputIsCommitted);
         }
@@ -95,10 +131,12 @@ impl CoreServer {
 
     fn release_output(&mut self, point: CommitPoint) {
         let now_us = self.core.clock.monotonic_us();
-        if self.awaiting.judged.0 == point && now_us < self.awaiting.judged.1 + REVIEW_US {
+        let has_file_advanced = self.awaiting.files.iter().any(|batch| self.core.stamps.board.is_safe(*batch));
+        if !has_file_advanced && self.awaiting.judged.0 == point && now_us < self.awaiting.judged.1 + REVIEW_US {
             return;
         }
         self.awaiting.judged = (point, now_us);
+        self.awaiting.files.clear();
         self.core.commits.is_stalled = false;
         let mut indexes = std::mem::take(&mut self.awaiting.indexes);
         indexes.retain(|index| self.release_output_of(*index, point));
@@ -113,30 +151,40 @@ impl CoreServer {
         let client = &mut self.core.clients[index as usize];
         let waited_us = held.oldest().map_or(0, |mark| now_us.saturating_sub(mark.since_us));
         let is_cut_off = !self.core.cluster.ok && waited_us / 1000 > self.core.config.cluster_node_timeout;
-        if is_cut_off || point.lacks_copies && client.writes.has_unanswered_write() {
+        if held.awaits_commit() && (is_cut_off || point.lacks_copies && client.writes.has_unanswered_write()) {
             self.close_uncommitted(index);
             return false;
         }
         let mut has_released = false;
-        while let Some(mark) = held.release(committed) {
-            self.core.stats.commit_waits.record(now_us.saturating_sub(mark.since_us) * 1000);
-            client.writes.committed = client.writes.committed.max(mark.number);
+        while let Some(mark) = held.oldest().filter(|mark| mark.number <= committed) {
+            if let Some(batch) = mark.files.first_awaited(|batch| self.core.stamps.board.is_safe(batch)) {
+                self.awaiting.await_file(batch);
+                break;
+            }
+            if mark.number > 0 {
+                self.core.stats.commit_waits.record(now_us.saturating_sub(mark.since_us) * 1000);
+                client.writes.committed = client.writes.committed.max(mark.number);
+            }
+            held.release_oldest();
             has_released = true;
         }
-        held.is_listed = held.oldest().is_some();
+        held.is_listed = held.is_waiting();
         let (is_listed, is_full) = (held.is_listed, held.is_full());
-        self.core.commits.is_stalled |= !has_released && waited_us > STALL_US;
-        if !is_full {
-            self.end_wait_for_commit(index);
-        }
+        self.core.commits.is_stalled |= held.awaits_commit() && !has_released && waited_us > STALL_US;
         if has_released {
             self.connections.mark_dirty(index);
+            if !is_full {
+                self.end_wait_for_commit(index);
+            }
         }
         is_listed
     }
 
-    /// Lets a client go on if it waits because too much of its output is held.
+    /// Lets a client go on if it waits because its output is held.
     pub(super) fn end_wait_for_commit(&mut self, index: u32) {
+        if !self.connections.get(index).is_some_and(|connection| connection.is_waiting) {
+            return;
+        }
         let id = self.core.clients.get(index as usize).map(|client| client.id);
         if let Some(id) = id.filter(|id| self.waits.get(*id).is_some_and(|wait| wait.until == Until::OutputIsCommitted))
         {
@@ -172,8 +220,7 @@ impl CoreServer {
         let now_us = self.core.clock.monotonic_us();
         let Some(connection) = self.connections.get_mut(index).filter(|connection| !connection.is_shut) else { return };
         // Nothing leaves behind this, even if more replies come before the socket is shut down.
-        connection.output.extend(b"\n");
-        connection.hold_output(u64::MAX, now_us);
+        connection.hold_output(Mark { number: u64::MAX, since_us: now_us, ..Mark::default() });
         let is_new = matches!(self.core.clients[index as usize].closing, None | Some(CloseReason::AfterReply));
         self.core.stats.uncommitted_disconnections += u64::from(is_new);
         self.close(index, CloseReason::Killed);

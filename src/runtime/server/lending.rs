@@ -139,6 +139,10 @@ impl CoreServer {
             self.enter_place(stamp, false);
             // What this core has done so far must reach the others before anything that the borrower does.
             self.send_all();
+            if self.core.config.cluster_enabled {
+                // For what the borrower adds to this core's file. Its replies wait for this batch.
+                self.core.open_file_batch();
+            }
             let loan = self.mesh.loans.is_lender(&handover).then(|| Loan::take(&mut self.core));
             self.mesh.loans.arrive(handover, loan.map(|loan| self.parcel(loan)), now_us);
         }

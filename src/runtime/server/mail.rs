@@ -16,13 +16,10 @@ use crate::engine::gate::late;
 use crate::engine::scripting::cache;
 use crate::engine::spec::Flags;
 use crate::engine::{blocking, loans, transactions};
-use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::LOOKAHEAD_MAX;
 use crate::runtime::cores::batch::{Origin, ReplyTarget, RequestBatch};
 use crate::runtime::cores::mesh::{Due, Envelope, Letter, Mail};
 use crate::runtime::cores::order::Ticket;
-use crate::runtime::features::aof::writer;
-use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{self, bus, replication, snapshots};
 
 /// Replies from this size on count against the output limit of a pinned client at once.
@@ -58,12 +55,13 @@ impl CoreServer {
         let is_free = !(self.mesh.loans.is_waiting() || self.core.pause.is_at_barrier);
         let worked = is_free && replication::stream::apply_if_due(self);
         self.mesh.collect();
+        if self.mesh.records.has_published() {
+            self.mesh.collect_records(|from, record| self.core.journal.ordering.add_record(from, record));
+        }
         // The requests may have been sent since this turn began.
         self.core.begin_requests();
         self.mesh.order.follow_clock(&self.core.clock);
-        if may_lend && self.mesh.has_loan() {
-            writer::recorder(self).hold_turn();
-        } else {
+        if !(may_lend && self.mesh.has_loan()) {
             self.prefetch_for_small_batches();
         }
         worked
@@ -147,21 +145,12 @@ impl CoreServer {
                 self.core.stats.requests_for_others += u64::from(work.target().is_some() && from != self.core.id);
                 self.admit(work, false);
             }
-            Message::Records(records) => self.core.journal.ordering.add_records(from, records),
             Message::ToMerge(_) | Message::CatchUp(_) => unreachable!("these are sent with a place"),
             Message::Listener { client_id, is_listener } => self.listeners.set(client_id, is_listener),
             Message::Listeners(copy) => self.take_listeners(from, copy),
             Message::CaughtUp(client) => self.on_caught_up(client),
             Message::LogCaughtUp(client) => self.on_log_caught_up(client),
             Message::Reply { target, reply } => self.answer_at_once(target, reply),
-            Message::AwaitFiles { target, reply, others } => {
-                self.finish_before(
-                    others,
-                    ReplyScope { start_position: 0, keys: KeyScope::Write(None) },
-                    target,
-                    reply,
-                );
-            }
             Message::Progress(target, progress) => self.report(target, progress),
             Message::Share { gather, share } => self.on_share(from, gather, share),
             Message::ClientChanged(copy) => {
@@ -285,7 +274,7 @@ impl CoreServer {
         }
     }
 
-    /// Runs a request of a batch that may have to be checked again, to wait, or to hold its reply.
+    /// Runs a request of a batch that may have to be checked again, or to wait.
     #[inline(never)]
     fn run_checked(
         &mut self,
@@ -354,8 +343,8 @@ impl CoreServer {
             || core.keyspace.is_in_snapshot()
             || self.waits.has_any_foreign()
             || self.lending.has_work()
-            || loans::has_ties(core);
-        let may_be_held = writer::holds_replies(self) || self.may_slow_writers();
-        checked_version == self.mesh.state_version() && !(late::has_own_objections(core) || may_wait || may_be_held)
+            || loans::has_ties(core)
+            || self.may_slow_writers();
+        checked_version == self.mesh.state_version() && !(late::has_own_objections(core) || may_wait)
     }
 }

@@ -8,13 +8,11 @@ use super::accepting::StandbyMessage;
 use super::listeners::ListenersCopy;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreSet;
 use crate::engine::accounts::log::Refusal;
 use crate::engine::client::{Caller, Client};
 use crate::engine::command_log::LogEntry;
 use crate::engine::core::StateUpdate;
 use crate::engine::execute::Share;
-use crate::engine::journal::Records;
 use crate::engine::pubsub::Delivery;
 use crate::engine::scripting::cache::ScriptUse;
 use crate::engine::tracking::Redirect;
@@ -36,8 +34,8 @@ pub enum Progress {
     Begun,
     /// It has run and waits for something that may never come, as BLPOP does.
     Blocked,
-    /// It has run. Its reply, of this many bytes, waits for the disk.
-    HasRun(usize),
+    /// It has run. Its reply waits for the other cores.
+    HasRun,
 }
 
 /// How a client leaves.
@@ -61,8 +59,6 @@ pub enum Message {
         gather: u32,
         share: Share,
     },
-    /// What the sender has recorded, for core 0's merge.
-    Records(Records),
     /// The receiver puts this message into its merge, with the timestamp that it has in its batch.
     ToMerge(Box<Message>),
     /// A client of the sender is a listener from now on, or no longer (`listeners`).
@@ -92,12 +88,6 @@ pub enum Message {
     Reply {
         target: ReplyTarget,
         reply: Box<ReplyBuffer>,
-    },
-    /// A reply that must wait for the receiver's file, which has got changes during a loan, and then for those of `others`.
-    AwaitFiles {
-        target: ReplyTarget,
-        reply: Box<ReplyBuffer>,
-        others: CoreSet,
     },
     /// Bytes for a client of the receiver.
     Push {
@@ -215,10 +205,7 @@ impl Mail for Message {
                 exec.queue.iter().map(|queued| queued.args.as_args().total_bytes() + size_of::<Queued>()).sum()
             }
             Message::Share { share, .. } => usize::try_from(share.counted_bytes).unwrap_or(0),
-            Message::Records(records) => records.memory_bytes(),
-            Message::Reply { reply, .. } | Message::AwaitFiles { reply, .. } => reply.len_bytes(),
-            // So the client's core applies the output limit before much more is made.
-            Message::Progress(_, Progress::HasRun(reply_bytes)) => *reply_bytes,
+            Message::Reply { reply, .. } => reply.len_bytes(),
             Message::Push { bytes, .. } | Message::MonitorLine { line: bytes, .. } => bytes.len(),
             Message::ScriptUse(used) => used.code.len(),
             Message::Deliver { to, delivery } => size_of_val(&to[..]) + delivery.payload_bytes(),
@@ -241,9 +228,7 @@ impl Mail for Message {
             Message::Work(Work::Call { call, .. } | Work::Share { call, .. }) => {
                 counted(size_of::<OwnedCall>()) + of_args(&call.args)
             }
-            Message::Reply { reply, .. } | Message::AwaitFiles { reply, .. } => {
-                reply.allocations().chain([size_of::<ReplyBuffer>()]).map(counted).sum()
-            }
+            Message::Reply { reply, .. } => reply.allocations().chain([size_of::<ReplyBuffer>()]).map(counted).sum(),
             Message::Work(Work::Exec { exec, .. }) => {
                 let args_bytes: i64 = exec.queue.iter().map(|queued| of_args(&queued.args)).sum();
                 counted(size_of::<Exec>()) + counted_list(&exec.queue) + args_bytes
@@ -251,7 +236,6 @@ impl Mail for Message {
             Message::Share { share: Share { counted_bytes, .. }, .. } | Message::Publish { counted_bytes, .. } => {
                 *counted_bytes
             }
-            Message::Records(records) => records.allocations().map(counted).iter().sum(),
             Message::Feature(message) => counted(size_of::<FeatureMessage>()) + message.counted_bytes(),
             _ => 0,
         }

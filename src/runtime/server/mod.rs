@@ -246,7 +246,8 @@ impl CoreServer {
     /// A thread that loads files wakes the core after it has left data for this core. So either the thread sees that
     /// the core sleeps, or the core sees the data here.
     fn stays_waiting(&mut self) -> bool {
-        let stays = !loading::has_more_to_load(self) && (!self.is_merging() || self.await_watermark());
+        let stays =
+            !loading::has_more_to_load(self) && (!self.is_merging() || self.await_watermark()) && self.await_files();
         if !stays {
             self.mesh.end_wait();
         }

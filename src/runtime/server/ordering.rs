@@ -66,7 +66,7 @@ impl CoreServer {
             self.send_collected_invalidations();
         }
         replication::feed::flush_journal(self);
-        relay::flush(self);
+        relay::follow_setting(self);
     }
 
     /// Sends all that this core has for others, in the middle of a turn.
@@ -84,14 +84,6 @@ impl CoreServer {
         }
     }
 
-    /// Sends core 0 what this core has recorded for its merge.
-    #[inline]
-    fn send_records(&mut self) {
-        if let Some(records) = self.core.journal.ordering.take_records() {
-            self.mesh.send(CoreId::FIRST, Message::Records(records));
-        }
-    }
-
     /// Sends the collected envelopes, and shows how far this core has come. The stamps of writes go with them, so that no
     /// reply arrives before its stamp.
     #[inline]
@@ -99,7 +91,10 @@ impl CoreServer {
         if !self.core.stamps.unsent.is_empty() {
             self.core.stamps.unsent.drain(..).for_each(|stamp| self.mesh.send_stamp(stamp));
         }
-        self.send_records();
+        if self.core.journal.has_records() {
+            self.mesh.publish_records(self.core.journal.take_records());
+        }
+        self.mesh.to_wake.extend(std::mem::take(&mut self.core.stamps.to_wake));
         let next_ns = if self.core.active_cores > 1 { self.show_progress() } else { self.listeners.first_place_ns() };
         self.mesh.order.show_turn(0);
         self.mesh.flush(next_ns);
@@ -119,12 +114,28 @@ impl CoreServer {
     /// Whether records or messages wait here for the watermark.
     #[inline]
     pub(super) fn is_merging(&self) -> bool {
-        !self.merge.is_empty() || self.core.journal.ordering.is_merging()
+        !self.merge.is_empty() || self.core.journal.ordering.is_merging() || self.mesh.records.has_published()
     }
 
-    /// Announces that the watermark must wake this core. Returns false if something can be released already.
+    /// Decides whether core 0 polls for records while it sleeps. Returns true if it must start the timer for that.
+    #[inline]
+    pub(super) fn plan_poll(&mut self) -> bool {
+        let core = &self.core;
+        // Somebody waits for the merge: a message, a reply, or a client in WAIT.
+        self.mesh.records.plan_poll(|| {
+            !self.merge.is_empty()
+                || core.commits.is_on
+                || core.journal.has_file() && !core.config.cluster_enabled
+                || core.node.as_ref().is_some_and(|node| node.replication.replicas.is_awaited())
+        })
+    }
+
+    /// Announces that the watermark must wake this core, unless it polls. Returns false if something can be released already.
     #[cold]
     pub(super) fn await_watermark(&self) -> bool {
+        if self.mesh.records.is_polling() || self.mesh.records.has_published() {
+            return self.mesh.records.is_polling();
+        }
         self.mesh.order.await_watermark(true);
         let firsts = [self.merge.first().map(|(timestamp, _)| timestamp), self.core.journal.ordering.first_unmerged()];
         firsts.into_iter().flatten().min().is_none_or(|first| first.ns > self.mesh.order.watermark())
@@ -140,10 +151,13 @@ impl CoreServer {
     /// Releases the records, and then the messages, which may count on them. Returns true if there were any.
     fn release(&mut self, watermark: u64) -> bool {
         let mut worked = false;
-        while self.core.journal.ordering.first_unmerged().is_some_and(|first| first.ns <= watermark) {
+        if self.core.journal.ordering.first_unmerged().is_some_and(|first| first.ns <= watermark) {
             worked = true;
             self.core.journal.merge_up_to(watermark);
             replication::feed::feed_log(self);
+            while let Some((source, stamp)) = self.core.journal.ordering.next_merged_batch() {
+                replication::waits::on_batch_merged(self, source, stamp);
+            }
         }
         while let Some((from, message)) = self.merge.pop(watermark) {
             worked = true;

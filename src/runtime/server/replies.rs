@@ -1,4 +1,4 @@
-//! Releases replies: when the append-only file allows it, in the order of their client's requests, and once.
+//! Gives replies to their clients: in the order of the requests, and once. `held_output` decides when they leave.
 //!
 //! Most handlers write their reply straight to where it goes ([`replies_at_once`]). Every other reply to a request that
 //! has run goes through [`CoreServer::finish`].
@@ -6,62 +6,35 @@
 use super::CoreServer;
 use super::message::{Message, Progress};
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreSet;
-use crate::base::slot::{Slot, key_slot};
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
+use crate::engine::file_waits::keys_of;
 use crate::engine::loans;
-use crate::engine::spec::{Flags, Keys, Run};
-use crate::persistence::aof::recorder::KeyScope;
+use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::{ReplyBuffer, SHARED_BYTES_MIN};
 use crate::runtime::cores::batch::{ReplyHead, ReplyTarget};
-use crate::runtime::features::aof::writer::{self, Unreleased};
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::shutdown;
 
 impl CoreServer {
-    /// Releases the reply to a request that has run: at once, or when the append-only file has what it tells about.
+    /// Gives a client the reply to a request that has run, and tells it what that reply must wait for.
     pub(super) fn finish(&mut self, scope: ReplyScope, target: ReplyTarget, reply: Box<ReplyBuffer>) {
-        let lenders = match &self.core.journal.ordering.lent_files {
-            None => CoreSet::default(),
-            // The reply may show changes that these have not fsynced.
-            Some(_) if writer::reads_await_disk(self) => loans::lenders(&self.core).collect(),
-            Some(files) => files.written(),
-        };
-        self.finish_before(lenders, scope, target, reply);
-    }
-
-    /// Like [`CoreServer::finish`], for a reply that must then wait for the files of `others`.
-    pub(super) fn finish_before(
-        &mut self,
-        others: CoreSet,
-        scope: ReplyScope,
-        target: ReplyTarget,
-        reply: Box<ReplyBuffer>,
-    ) {
-        if self.core.journal.recorded_bytes() != scope.start_position {
+        let core = &mut self.core;
+        let has_recorded = core.journal.recorded_bytes() != scope.start_position;
+        if has_recorded {
             // Its unit may have ended later than its handlers, in another batch.
             match scope.keys {
-                KeyScope::Write(slot) => self.core.note_write(target.client, slot),
-                _ => self.core.note_writer(target.client),
+                KeyScope::Write(slot) => core.note_write(target.client, slot),
+                _ => core.note_writer(target.client),
             }
         }
-        match writer::end_request(self, scope) {
-            Some(position) => {
-                let progress = Message::Progress(target, Progress::HasRun(reply.len_bytes()));
-                self.send_to_client(target.client, target.client.core, progress);
-                writer::hold(self, position, scope.keys, Unreleased::Reply { target, reply, others });
-            }
-            None => self.answer_after(others, target, reply),
+        core.depend_on_file(target.client, scope.keys, has_recorded);
+        if let Some(files) = &core.journal.ordering.lent_files {
+            // The reply may also show changes that a lender has not fsynced.
+            let lenders = if core.reads_await_disk() { loans::lenders(core).collect() } else { files.written() };
+            core.depend_on_files_of(target.client, lenders, false);
         }
-    }
-
-    /// Sends a reply to its client when the files of these cores have all that the cores have recorded.
-    #[inline]
-    pub(super) fn answer_after(&mut self, mut cores: CoreSet, target: ReplyTarget, reply: Box<ReplyBuffer>) {
-        let Some(next) = cores.iter().next() else { return self.answer(target, reply) };
-        cores.remove(next);
-        self.mesh.send(next, Message::AwaitFiles { target, reply, others: cores });
+        self.answer(target, reply);
     }
 
     /// Like [`CoreServer::finish`], for a request that may have changed the node. Its reply first waits for the snapshot
@@ -75,7 +48,7 @@ impl CoreServer {
         if !updates.is_empty() && self.core.facts.cores_count > 1 {
             if self.listeners.contains(target.client) {
                 // The pushes that the request has caused follow its reply.
-                self.send_to_client(target.client, target.client.core, Message::Progress(target, Progress::HasRun(0)));
+                self.send_to_client(target.client, target.client.core, Message::Progress(target, Progress::HasRun));
             }
             return self.publish(updates, Some((scope, target, reply)));
         }
@@ -132,61 +105,21 @@ impl CoreServer {
     }
 }
 
-/// Whether the reply is complete and may leave as soon as the handler returns. The call must not be one that may wait
+/// Whether the reply is complete as soon as the handler returns. The call must not be one that may wait
 /// (`Call::may_wait`).
 #[inline]
 pub fn replies_at_once(server: &CoreServer, call: &Call<'_>) -> bool {
-    is_complete_at_once(server, call) && !server.listeners.contains(call.caller.client)
+    is_complete_at_once(call) && !server.listeners.contains(call.caller.client)
 }
 
 /// Like [`replies_at_once`], also if the reply must find its place among the pushes of a listener.
 #[inline]
-pub fn is_complete_at_once(server: &CoreServer, call: &Call<'_>) -> bool {
+pub fn is_complete_at_once(call: &Call<'_>) -> bool {
     let spec = call.command.spec();
-    let awaits_disk = writer::holds_replies(server) && may_await_disk(server, call);
-    !(awaits_disk || call.caller.needs_all_keys || spec.run.is_for_first_core() || spec.runs_script())
-}
-
-fn may_await_disk(server: &CoreServer, call: &Call<'_>) -> bool {
-    acts_as_write(call) || writer::holds_reads(server) && writer::awaited_position(server, keys_of(call)).is_some()
+    !(call.caller.needs_all_keys || spec.run.is_for_first_core() || spec.runs_script())
 }
 
 /// The scope of the reply to a call that is about to run.
 pub fn scope_of_call(core: &Core, call: &Call<'_>) -> ReplyScope {
     ReplyScope::new(core, keys_of(call))
-}
-
-/// Whether the reply must wait like that to a write. Any reply about an open slot must: it may redirect the client to a
-/// key that has just left. If this node came back from a crash with that key, it would hide what the other node has
-/// acknowledged.
-fn acts_as_write(call: &Call<'_>) -> bool {
-    let spec = call.command.spec();
-    spec.flags.has(Flags::WRITE) || spec.runs_script() && spec.may_write() || call.caller.is_slot_open
-}
-
-/// The keys that the reply to a call tells about.
-fn keys_of(call: &Call<'_>) -> KeyScope {
-    let spec = call.command.spec();
-    match () {
-        () if call.caller.is_slot_open => KeyScope::Write(None),
-        () if acts_as_write(call) => KeyScope::Write(only_slot(call)),
-        () if spec.flags.has(Flags::READONLY) && !matches!(spec.run, Run::Anywhere(_)) => {
-            KeyScope::Read(only_slot(call))
-        }
-        // CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT.
-        () if matches!(spec.keys, Keys::SlotNumber(_)) => KeyScope::Read(call.slot),
-        () => KeyScope::None,
-    }
-}
-
-/// The slot of all keys that a call can use, if it is known. Scripts, SORT and scans can use keys that are not their
-/// arguments.
-fn only_slot(call: &Call<'_>) -> Option<Slot> {
-    let spec = call.command.spec();
-    match spec.keys {
-        _ if spec.runs_script() || spec.flags.has_any(Flags::SORTS.and(Flags::TOUCHES_ARBITRARY_KEYS)) => None,
-        // With one core and without cluster mode, the gate computes no slot.
-        Keys::At(at, _) => call.slot.or_else(|| call.args.get(at).map(key_slot)),
-        _ => call.slot,
-    }
 }

@@ -8,7 +8,7 @@ use crate::engine::blocking;
 use crate::engine::client::{Client, CloseReason, Endpoint};
 use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::spec::Flags;
-use crate::persistence::aof::recorder::KeyScope;
+use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::replication;

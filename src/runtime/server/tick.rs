@@ -86,6 +86,7 @@ impl CoreServer {
         }
         self.account_all();
         self.mesh.release_spares();
+        self.core.journal.trim(self.core.config.hz.clamp(1, 500) as usize);
         self.refresh_listeners();
         idle.into_iter().for_each(|index| self.close(index, CloseReason::Timeout));
         self.core.stats.busy_ns = thread_cpu_ns();
@@ -156,6 +157,6 @@ fn may_time_out(client: &Client, connection: &Connection) -> bool {
         && !client.is_listening()
         && !connection.is_waiting
         && connection.pending.is_empty()
-        && !connection.awaits_commit()
+        && !connection.has_held_output()
         && client.closing.is_none()
 }

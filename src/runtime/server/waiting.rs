@@ -61,8 +61,8 @@ impl CoreServer {
         // The reply may have overtaken the report.
         let connection = self.connections.of(&self.core, client);
         let Some(connection) = connection.filter(|found| found.pending.is_running(target.sequence)) else { return };
-        if let Progress::HasRun(reply_bytes) = progress {
-            connection.pending.mark_run(target.sequence, reply_bytes);
+        if progress == Progress::HasRun {
+            connection.pending.mark_run(target.sequence);
             self.connections.mark_dirty(client.index);
             return self.end_wait_for_requests(client);
         }

@@ -40,7 +40,7 @@ pub enum Until {
     QueueHasRoom(CoreId),
     /// The core may write again under the limit that a slow replica has set, and it is this client's turn.
     WritesAreAllowed,
-    /// The in-sync set has confirmed so much that little of the client's output waits for it.
+    /// Some of the client's output that has waited for files or for the in-sync set is released.
     OutputIsCommitted,
     /// The next turn. The output limits are applied before it.
     NextTurn,

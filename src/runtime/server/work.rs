@@ -21,7 +21,7 @@ use crate::engine::spec::{Flags, Group};
 use crate::engine::transactions::{Exec, Queued};
 use crate::engine::{blocking, keys, loans, transactions};
 use crate::keyspace::Key;
-use crate::persistence::aof::recorder::KeyScope;
+use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::ArgsBuf;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};

@@ -37,6 +37,8 @@ use crate::runtime::net::stream_share::StreamShare;
 /// Longest sleep of a core that has work to continue. Examples are a snapshot that has used up its share of the time,
 /// and a send that found its socket full.
 const NAP: Duration = Duration::from_millis(1);
+/// How often core 0 looks for the records of other cores while they keep coming. Replicas get a write so much later at most.
+const RECORDS_POLL: Duration = Duration::from_micros(100);
 /// How often a core that is stopping checks whether its append-only file can be written again.
 const STOP_NAP: Duration = Duration::from_millis(20);
 /// If requests of a connection wait for the next turn, its replies wait too, until there are this many bytes.
@@ -295,6 +297,9 @@ impl<B: Backend> Worker<B> {
         {
             self.start_nap_timer(NAP);
         }
+        if !is_busy && self.server.plan_poll() {
+            self.backend.start_timer(Timer::Records, RECORDS_POLL);
+        }
         // Each send of this turn completes within the call, so the core sleeps until there is one more event. If a
         // socket was full, that event may be the end of the nap.
         let want = sends.count + usize::from(!sends.has_more);
@@ -336,6 +341,7 @@ impl<B: Backend> Worker<B> {
             Operation::Send(index) => self.on_sent(index, completion.result),
             Operation::Accept => self.accept(),
             Operation::Timer(Timer::Standby) => self.server.check_first_core(&mut self.backend),
+            Operation::Timer(Timer::Records) => self.server.mesh.records.on_timer(),
             Operation::Timer(Timer::Nap) => self.timers.is_napping = false,
             Operation::Timer(Timer::Tick) => {
                 self.start_tick_timer();
@@ -411,7 +417,7 @@ impl<B: Backend> Worker<B> {
     /// Sends the output that connections have collected in this turn. If a connection's requests wait for the next
     /// turn or run on other cores, its short replies wait for theirs, because each send wakes the client.
     fn flush_connections(&mut self) {
-        self.server.apply_commit_point();
+        self.server.review_held_output();
         if self.server.connections.is_output_held {
             // The output grows meanwhile, so its limits still apply.
             for place in 0..self.server.connections.dirty.len() {

@@ -17,8 +17,8 @@ use super::listener;
 use super::sockets::{self, MemorySocket};
 use crate::base::clock::monotonic_ns;
 use crate::runtime::io::backend::{
-    Backend, Completion, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, ReceiveTarget, SendMode,
-    Timer,
+    Backend, Completion, FileWrite, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, ReceiveTarget,
+    SendMode, Timer,
 };
 use crate::runtime::io::wake::WakeFd;
 
@@ -174,10 +174,12 @@ impl Backend for SimulatedBackend {
         self.sends.push(PendingSend { connection, socket, bytes, mode });
     }
 
-    unsafe fn write_file(&mut self, file: RawFd, bytes: &[u8], offset: u64) {
-        // SAFETY: the caller keeps the file open.
-        let written = nix::sys::uio::pwrite(unsafe { BorrowedFd::borrow_raw(file) }, bytes, offset.cast_signed());
-        self.complete(Operation::DiskWrite, written.map_or_else(|error| -(error as i32), |count| count as i32));
+    unsafe fn write_file(&mut self, write: FileWrite) {
+        // SAFETY: as the caller promises.
+        self.complete(Operation::DiskWrite, unsafe { write.run() });
+        if write.then_sync {
+            self.sync_file(write.file);
+        }
     }
 
     fn sync_file(&mut self, file: RawFd) {

@@ -21,6 +21,7 @@
 mod envelope;
 mod queue;
 mod receiving;
+mod records;
 mod sending;
 #[cfg(test)]
 mod tests;
@@ -33,6 +34,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use envelope::Spares;
 pub use envelope::{Due, Envelope, Letter, Mail};
 use queue::{Receiver, Sender};
+use records::RecordQueues;
 
 use super::barrier::Barrier;
 use super::batch::ReplyBatch;
@@ -84,6 +86,9 @@ pub struct Mesh<M> {
     /// By core.
     links: Vec<Link<M>>,
     pub order: Sequencer,
+    pub records: RecordQueues,
+    /// The cores that the next flush wakes, whether it has envelopes for them or not.
+    pub to_wake: CoreSet,
     /// The replies to requests that this core has sent to itself.
     pub own_replies: ReplyBatch,
     /// The cores whose envelopes are not confirmed, because too much of what they have sent is still waiting here.
@@ -127,12 +132,14 @@ impl<M: Mail> Mesh<M> {
         let count = wakers.cores_count();
         let (heartbeat, tied_slots) = (Heartbeat::new(count), TiedSlots::default());
         let freed_bytes: Arc<[AtomicI64]> = (0..count).map(|_| AtomicI64::new(0)).collect();
-        let end = |(index, ((barrier, links), order))| Mesh {
+        let end = |(index, (((barrier, links), order), records))| Mesh {
             me: CoreId::new(index),
             cut: Cut::default(),
             state_version: 0,
             links,
             order,
+            records,
+            to_wake: CoreSet::default(),
             own_replies: ReplyBatch::default(),
             unconfirmed: CoreSet::default(),
             unread: CoreSet::default(),
@@ -155,6 +162,7 @@ impl<M: Mail> Mesh<M> {
             .into_iter()
             .zip(link_all(count))
             .zip(Sequencer::build(count))
+            .zip(RecordQueues::build(count))
             .enumerate()
             .map(end)
             .collect()

@@ -56,15 +56,22 @@ impl<M: Mail> Mesh<M> {
         let link = &mut self.links[from.index()];
         link.queued_bytes -= envelope.confirmed_bytes;
         link.sent_bytes -= envelope.confirmed_bytes;
-        link.opened_bytes += envelope.queued_bytes;
+        self.note_opened(from, envelope.queued_bytes);
         if from != self.me {
             self.traffic.envelopes_count += 1;
             self.traffic.bytes += envelope.queued_bytes.saturating_sub(ENVELOPE_BYTES) as u64;
         }
+        Some((stamp, from, envelope))
+    }
+
+    /// Counts bytes of a core that must be confirmed to it.
+    #[inline]
+    pub(super) fn note_opened(&mut self, from: CoreId, bytes: usize) {
+        let link = &mut self.links[from.index()];
+        link.opened_bytes += bytes;
         if link.opened_bytes >= CONFIRMED_AT_BYTES {
             self.unconfirmed.insert(from);
         }
-        Some((stamp, from, envelope))
     }
 
     /// Tells the senders of many opened envelopes that their queues have room again.

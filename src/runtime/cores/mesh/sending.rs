@@ -163,6 +163,7 @@ impl<M: Mail> Mesh<M> {
         let next_ns =
             self.inbox.front().map_or(next_ns, |(stamp, ..)| Some(next_ns.map_or(*stamp, |ns| ns.min(*stamp))));
         woken.extend(self.order.report(next_ns));
+        woken.extend(std::mem::take(&mut self.to_wake));
         // Only now: a core that wakes may take this core's CPU, and act on its envelope before the others have left.
         woken.iter().for_each(|core| self.wakers.wake(core));
         if let Some((now_ms, has_replicas)) = self.beats.take() {

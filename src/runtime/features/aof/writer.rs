@@ -1,67 +1,53 @@
 //! The driver of every core's `Recorder` (`persistence::aof`). It connects the recorder with the core's journal, its
 //! clients, the disk and core 0.
 //!
-//! The recorder decides which replies wait for the disk.
+//! The recorder says how far the journal is safe. This driver enters the batches of writes up to there on the board, for the
+//! output that waits for them (`engine::file_waits`).
 
+use std::collections::VecDeque;
 use std::fs::File;
-use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use super::receipts::FileReceipts;
-use crate::base::core_id::{CoreId, CoreSet};
-use crate::base::slot::Slot;
+use crate::base::core_id::CoreId;
 use crate::cluster::view::SyncRole;
-use crate::config::{AppendFsync, ReplicationMode};
+use crate::config::AppendFsync;
 use crate::engine::blocking;
 use crate::engine::core::Core;
-use crate::engine::execute::Share;
-use crate::engine::journal::{JournalReader, Route};
+use crate::engine::journal::JournalReader;
+use crate::persistence::aof::batching::{Batching, Due, Facts};
+use crate::persistence::aof::books::AppendFigures;
 use crate::persistence::aof::fault::DiskFault;
 use crate::persistence::aof::orders::{FileReport, RecorderMessage, SwitchKind};
-use crate::persistence::aof::recorder::{self, Action, Asker, Conditions, KeyScope, Recorder};
-use crate::persistence::aof::relayed::{RelayedReplies, Stage};
+use crate::persistence::aof::recorder::{self, Action, Asker, Conditions, Place, Recorder};
 use crate::persistence::aof::waits::{DurableWaits, Waiter};
 use crate::persistence::snapshots::cut::Cut;
-use crate::resp::ReplyBuffer;
-use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::events::{Event, emit};
-use crate::runtime::features::replies::ReplyScope;
-use crate::runtime::features::{Driver, Feature, Host, bus, snapshots};
-use crate::runtime::io::backend::{Backend, Operation};
+use crate::runtime::features::{Driver, Feature, Host, bus, disk, snapshots};
+use crate::runtime::io::backend::{Backend, Operation, Timer};
 use crate::runtime::io::disk::{Disk, Ended};
 
-/// What waits for the disk.
-pub enum Unreleased {
-    Reply {
-        target: ReplyTarget,
-        reply: Box<ReplyBuffer>,
-        /// The cores for whose files it waits next.
-        others: CoreSet,
-    },
-    /// This core's share of a command of all cores, which the core `to` gathers.
-    Share { to: CoreId, gather: u32, share: Share },
-    /// The confirmation of what the core `from` has relayed, up to this position of its journal.
-    Relayed { from: CoreId, position: u64 },
-    /// The batch of writes with this number, on a primary with an in-sync set.
-    Batch(u64),
-    /// A replica's acknowledgement for that set.
-    Question(Asker),
-}
+/// Without `appendfsync always`, reads wait for the write of a change only until a batch has waited for so long.
+const SLOW_MS: u64 = 100;
+/// The disk counts as stalled when a batch has waited for so long.
+const STALL_MS: u64 = 1000;
 
 /// This core's part in the append-only files.
 #[derive(Default)]
 pub struct WriterDriver {
-    recorder: Recorder<File, Unreleased>,
-    /// What waits for core 0's confirmation instead.
-    relayed: RelayedReplies<Unreleased>,
+    recorder: Recorder<File>,
+    /// Who is answered when these places are safe, in their order.
+    await_safe: VecDeque<(Place, Asker)>,
     disk: Disk,
+    batching: Batching,
+    /// What it has last decided.
+    due: Due,
     /// When the last fsync began, in monotonic nanoseconds.
     sync_begun_ns: u64,
     /// The core has had its last turn, and the recorder writes what is left.
     is_stopping: bool,
     /// Faults that the disk must have from the end of this turn on.
     faults: Vec<DiskFault>,
-    /// The share that has just run has removed all keys. Its reply waits for the next file.
-    has_flushed: bool,
     /// What core 0 was last told of the size of this core's file.
     told_bytes: (u64, u64),
     waits: DurableWaits,
@@ -93,10 +79,6 @@ impl Feature for WriterDriver {
         // WAITAOF need not wait for a core whose disk holds up only the writes of other clients.
         blocking::recount_copies(host.core_mut());
         host.carry_out_effects();
-        let now_ms = host.now_ms();
-        if recorder(host).watch_replies(now_ms) {
-            host.core_mut().append_figures = recorder(host).figures();
-        }
         let figures = host.core().append_figures;
         let (size_bytes, base_bytes) = (figures.size_bytes, figures.base_bytes);
         let has_changed = figures.is_open && state_mut(host).told_bytes != (size_bytes, base_bytes);
@@ -104,6 +86,11 @@ impl Feature for WriterDriver {
             state_mut(host).told_bytes = (size_bytes, base_bytes);
             emit(host, Event::FileChanged(FileReport::Size { size_bytes, base_bytes }));
         }
+    }
+
+    #[inline]
+    fn begin_turn(host: &mut impl Host) {
+        host.core_mut().follow_safe_batches();
     }
 
     #[inline]
@@ -120,18 +107,25 @@ impl Feature for WriterDriver {
     #[inline]
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
-        own.recorder.has_orders() || !own.faults.is_empty() || !own.own_answers.is_empty()
+        own.recorder.has_orders()
+            || own.due == Due::NextTurn
+            || !own.faults.is_empty()
+            || !own.own_answers.is_empty()
+            || !host.core().stamps.for_file.is_empty()
     }
 
-    fn on_completion(host: &mut impl Host, backend: &mut dyn Backend, operation: Operation, result: i32) {
+    fn on_completion(host: &mut impl Host, _: &mut dyn Backend, operation: Operation, result: i32) {
         let ended = match operation {
             Operation::DiskWrite => Ended::Write(result),
             Operation::DiskSync => Ended::Sync(result),
+            // If the write is still not due, it gets another timer.
+            Operation::Timer(Timer::Append) => return state_mut(host).due = Due::Now,
             _ => return,
         };
-        state_mut(host).disk.note_completion(result);
-        on_ended(host, ended, 0);
-        use_disk(host, backend);
+        state_mut(host).disk.note_completion(ended);
+        on_ended(host, ended);
+        // The next write begins at the end of this turn, with its records.
+        conclude(host);
     }
 
     #[inline]
@@ -179,167 +173,15 @@ fn state_mut(host: &mut impl Host) -> &mut WriterDriver {
     host.split().1
 }
 
-pub fn recorder(host: &mut impl Host) -> &mut Recorder<File, Unreleased> {
+pub fn recorder(host: &mut impl Host) -> &mut Recorder<File> {
     &mut state_mut(host).recorder
-}
-
-// ---- replies that wait -----------------------------------------------------------------------------------------------
-
-/// Whether this core's records reach the file through core 0's merge.
-#[inline]
-fn relays(host: &impl Host) -> bool {
-    host.core().journal.ordering.route() == Route::AllMerged
-}
-
-/// Whether replies may have to wait.
-#[inline]
-pub fn holds_replies(host: &impl Host) -> bool {
-    let core = host.core();
-    core.journal.is_for(JournalReader::File)
-        && match relays(host) {
-            true => core.id.index() < core.owners.cores_count(),
-            false => state(host).recorder.holds_replies(core.config.appendfsync),
-        }
-        && !holds_batches(core)
-}
-
-/// Whether the file holds whole batches in place of replies. These then wait for the commit point, as for the replicas.
-#[inline]
-fn holds_batches(core: &Core) -> bool {
-    core.commits.is_on && core.config.replication_mode == ReplicationMode::Sync
-}
-
-/// Holds a batch of writes that has just ended, until the file has it. Returns false if it need not wait.
-pub fn hold_batch(host: &mut impl Host, number: u64) -> bool {
-    if !relays(host) {
-        return hold_until_safe(host, Unreleased::Batch(number));
-    }
-    let (core, WriterDriver { relayed, .. }) = host.split();
-    let awaited =
-        relayed.awaited_position(core.config.appendfsync, KeyScope::Write(None), core.journal.recorded_bytes());
-    let awaited = awaited.filter(|_| core.journal.has_file());
-    awaited.map(|awaited| relayed.hold(Stage::Safe, awaited, Unreleased::Batch(number))).is_some()
-}
-
-/// Holds something until all that this core has recorded is as safe as a reply needs it. Returns false if it is.
-fn hold_until_safe(host: &mut impl Host, unreleased: Unreleased) -> bool {
-    let (core, WriterDriver { recorder, .. }) = host.split();
-    let awaited = recorder.awaited_position(core.config.appendfsync, KeyScope::Write(None), core.journal.position());
-    awaited.filter(|_| core.journal.has_file()).map(|awaited| recorder.hold(awaited, unreleased)).is_some()
-}
-
-/// Whether the settings make a read wait until the changes of its keys are on disk. Not on a replica that is to go on
-/// while its disk fails: the read would wait for ever.
-#[inline]
-pub fn reads_await_disk(host: &impl Host) -> bool {
-    let core = host.core();
-    core.config.appendfsync == AppendFsync::Always
-        && !(core.config.replica_ignore_disk_write_errors && core.replication.role.is_replica())
-}
-
-/// Whether replies to reads may have to wait. Only meaningful while [`holds_replies`].
-#[inline]
-pub fn holds_reads(host: &impl Host) -> bool {
-    match relays(host) {
-        true => awaited_position(host, KeyScope::Read(None)).is_some(),
-        false => state(host).recorder.holds_reads(host.core().config.appendfsync),
-    }
-}
-
-/// The journal position that a reply about these keys would have to wait for, or `None` if it could leave.
-#[inline]
-pub fn awaited_position(host: &impl Host, keys: KeyScope) -> Option<u64> {
-    let (core, recorder) = (host.core(), &state(host).recorder);
-    match keys {
-        _ if !holds_replies(host) => None,
-        // A replica's primary has the data that it shows.
-        KeyScope::Read(_) if !reads_await_disk(host) && (!relays(host) || core.replication.role.is_replica()) => None,
-        _ if relays(host) => {
-            state(host).relayed.awaited_position(core.config.appendfsync, keys, core.journal.recorded_bytes())
-        }
-        _ => recorder.awaited_position(core.config.appendfsync, keys, core.journal.position()),
-    }
-}
-
-/// A request has run. Returns the journal position that its reply must wait for, or `None` if it may leave.
-pub fn end_request(host: &mut impl Host, scope: ReplyScope) -> Option<u64> {
-    if !holds_replies(host) {
-        return None;
-    }
-    let has_recorded = host.core().journal.recorded_bytes() != scope.start_position;
-    let keys = if has_recorded && scope.keys == KeyScope::None { KeyScope::Write(None) } else { scope.keys };
-    // A read records only the removal of expired keys, which a start would repeat.
-    if let (true, KeyScope::Write(slot)) = (has_recorded, keys) {
-        note_change(host, slot);
-    }
-    awaited_position(host, keys)
-}
-
-/// Keys of this slot, or of any, have changed just now.
-fn note_change(host: &mut impl Host, slot: Option<Slot>) {
-    let (core, own) = host.split::<WriterDriver>();
-    match core.journal.ordering.route() {
-        Route::AllMerged => own.relayed.note_change(slot, core.journal.recorded_bytes()),
-        _ => own.recorder.note_change(core.config.appendfsync, slot, core.journal.position()),
-    }
-}
-
-/// This core is about to do its share of a command.
-pub fn begin_share(host: &mut impl Host) {
-    state_mut(host).has_flushed = false;
-}
-
-/// Like [`end_request`], for this core's share of a command.
-pub fn end_share(host: &mut impl Host, scope: ReplyScope) -> Option<u64> {
-    // The next file replaces all that was recorded before a flush, so no position matters.
-    if std::mem::take(&mut state_mut(host).has_flushed) { Some(0) } else { end_request(host, scope) }
-}
-
-/// Holds a reply or a share about these keys until the journal is safe up to `position`.
-pub fn hold(host: &mut impl Host, position: u64, keys: KeyScope, reply: Unreleased) {
-    let stage = Stage::of(keys, host.core().config.appendfsync);
-    match relays(host) {
-        true => state_mut(host).relayed.hold(stage, position, reply),
-        false => recorder(host).hold(position, reply),
-    }
-}
-
-/// Holds the confirmation of what `from` has relayed until the file has all that was merged. Returns false if it has (core 0).
-pub(super) fn hold_confirmation(host: &mut impl Host, from: CoreId, position: u64) -> bool {
-    let (core, WriterDriver { recorder, .. }) = host.split();
-    let policy = core.config.appendfsync;
-    let may_wait = core.journal.has_file() && recorder.holds_replies(policy);
-    let awaited =
-        recorder.awaited_position(policy, KeyScope::Write(None), core.journal.position()).filter(|_| may_wait);
-    awaited.map(|awaited| recorder.hold(awaited, Unreleased::Relayed { from, position })).is_some()
-}
-
-/// Releases the replies of a relaying core up to this position.
-pub fn release_relayed(host: &mut impl Host, stage: Stage, position: u64) {
-    state_mut(host).relayed.confirm(stage, position);
-    while let Some(unreleased) = state_mut(host).relayed.next_released() {
-        release(host, unreleased);
-    }
-}
-
-fn release(host: &mut impl Host, unreleased: Unreleased) {
-    match unreleased {
-        Unreleased::Reply { target, reply, others } => host.answer_after(others, target, reply),
-        Unreleased::Share { to, gather, share } => host.send_share(to, gather, share),
-        Unreleased::Relayed { from, position } => emit(host, Event::RelayedRecordsSafe { from, position }),
-        Unreleased::Batch(number) => emit(host, Event::BatchWritten(number)),
-        Unreleased::Question(asker) => tell_durable(host, asker, true),
-    }
 }
 
 /// This core has got keys from another one, with a loan or with their slots. Replies must now wait for
 /// what the other has changed.
 pub fn on_keys_arrived(host: &mut impl Host) {
     host.core_mut().note_new_keys();
-    if host.core().journal.has_file() {
-        host.core_mut().journal.skip_record();
-        note_change(host, None);
-    }
+    host.core_mut().note_file_change(None);
 }
 
 // ---- files -----------------------------------------------------------------------------------------------------------
@@ -376,16 +218,27 @@ fn begin_file(host: &mut impl Host, cut: u64) {
 fn record_for_file(host: &mut impl Host) -> u64 {
     emit(host, Event::JournalBoundary);
     host.core_mut().journal.discard();
-    host.core_mut().set_journal(JournalReader::File, true);
+    set_recording(host, true);
     host.core().journal.position()
+}
+
+fn set_recording(host: &mut impl Host, is_on: bool) {
+    host.core_mut().set_journal(JournalReader::File, is_on);
+    if host.core().id == CoreId::FIRST {
+        host.core().stamps.board.enter_first_recording(is_on);
+    }
 }
 
 /// This core goes on to another file, from where the journal is now.
 pub fn switch_file(host: &mut impl Host, kind: SwitchKind) {
     emit(host, Event::JournalBoundary);
+    take_batches(host);
     let (core, own) = host.split::<WriterDriver>();
     own.recorder.switch(kind, &mut core.journal);
-    own.has_flushed |= kind == SwitchKind::Flush;
+    if kind != SwitchKind::Cut {
+        // The files do not lead to the data before the next one has come.
+        core.note_file_change(None);
+    }
     host.core_mut().journal.restart();
     act(host);
 }
@@ -400,6 +253,7 @@ fn is_active(host: &impl Host) -> bool {
         || host.core().append_figures.is_open
         || own.recorder.has_orders()
         || !own.faults.is_empty()
+        || !host.core().stamps.for_file.is_empty()
 }
 
 /// DEBUG DISK-FAULT: the disk must have this fault from the end of this turn on.
@@ -428,23 +282,29 @@ fn record_turn(host: &mut impl Host) {
     let node = Conditions { spares_disk, writers_count: core.writers_count() };
     recorder.is_member = core.cluster.sync != SyncRole::Off;
     recorder.turn_ends(&mut core.journal, &core.clock, &core.config, node);
-    if let Some(numbers) = core.stamps.for_file.take() {
-        let source = core.id;
-        add_batches(host, source, numbers);
-    }
+    take_batches(host);
 }
 
-/// The journal has all records of these batches of `source` now.
-pub(super) fn add_batches(host: &mut impl Host, source: CoreId, numbers: RangeInclusive<u64>) {
-    let (core, own) = host.split::<WriterDriver>();
-    own.receipts.add(source, numbers, core.journal.position());
-}
-
-/// Lets all cores know which writes of clients this core's file has on the disk.
-fn enter_receipts(host: &mut impl Host) {
+/// Takes the batches whose records the journal has now.
+fn take_batches(host: &mut impl Host) {
+    let now_ms = host.now_ms();
     let (core, WriterDriver { recorder, receipts, .. }) = host.split();
+    let place = recorder.place(core.journal.position());
+    core.stamps.for_file.drain(..).for_each(|(source, number)| receipts.add(source, number, place, now_ms));
+}
+
+/// Lets all cores know which writes of clients are safe in this core's file, and which are on the disk.
+fn enter_receipts(host: &mut impl Host) {
+    let now_ms = host.now_ms();
+    let (core, WriterDriver { recorder, receipts, .. }) = host.split();
+    core.stamps.to_wake.extend(receipts.enter_safe(&*core.stamps.board, |place| recorder.is_safe(place)));
+    core.follow_safe_batches();
+    let waited_ms = receipts.waited_ms(now_ms);
+    let is_slow = waited_ms.is_some_and(|waited_ms| waited_ms >= SLOW_MS || recorder.is_delayed());
+    core.stamps.to_wake.extend(core.stamps.board.enter_slow(is_slow));
+    core.append_figures = AppendFigures { is_stalled: waited_ms >= Some(STALL_MS), ..recorder.figures() };
     if let Some(position) = recorder.recoverable_position() {
-        receipts.enter(&*core.stamps.board, position);
+        receipts.enter_synced(&*core.stamps.board, position);
     }
     if core.id == CoreId::FIRST {
         let has_base = core.records_in_files() && !core.disk.loading && !core.awaits_base();
@@ -454,33 +314,78 @@ fn enter_receipts(host: &mut impl Host) {
 
 /// Starts the recorder's writes and fsyncs, and then carries out its other actions.
 fn use_disk(host: &mut impl Host, backend: &mut dyn Backend) {
+    let was_due = std::mem::take(&mut state_mut(host).due);
+    let now_us = host.core().clock.monotonic_us();
     loop {
-        let (core, WriterDriver { recorder, disk, sync_begun_ns, .. }) = host.split();
-        let begun_ns = core.nanos.now_ns();
-        let Some(operation) = recorder.next_operation() else { break };
-        if matches!(operation, recorder::Operation::Sync { .. }) {
-            *sync_begun_ns = begun_ns;
+        let (core, WriterDriver { recorder, disk, sync_begun_ns, batching, due, receipts, await_safe, .. }) =
+            host.split();
+        let may_write = |unwritten_bytes| {
+            let is_awaited = receipts.has_pending_up_to(last_awaited_batch(core)) || !await_safe.is_empty();
+            *due = batching.decide(Facts {
+                now_us,
+                unwritten_bytes,
+                waits_count: core.stamps.files.waits_count,
+                is_awaited,
+            });
+            *due == Due::Now
+        };
+        let Some(operation) = recorder.next_operation(disk.can_link(), may_write) else { break };
+        if !matches!(operation, recorder::Operation::Write { then_sync: false, .. }) {
+            *sync_begun_ns = core.nanos.now_ns();
         }
         // SAFETY: the recorder keeps the bytes until the write has completed. `delays_stop` waits for that.
         if let Some(ended) = unsafe { disk.begin(backend, operation) } {
-            let blocked_ns = core.nanos.now_ns().saturating_sub(begun_ns);
-            on_ended(host, ended, blocked_ns);
+            on_ended(host, ended);
         }
     }
-    enter_receipts(host);
-    act(host);
-    host.carry_out_effects();
-    host.core_mut().append_figures = recorder(host).figures();
+    if let due @ Due::At(due_us) = state(host).due
+        && due != was_due
+    {
+        backend.start_timer(Timer::Append, Duration::from_micros(due_us - now_us));
+    }
+    conclude(host);
 }
 
-/// Gives the recorder the result of a write or an fsync, for which the core has waited `blocked_ns`.
-fn on_ended(host: &mut impl Host, ended: Ended, blocked_ns: u64) {
-    let (core, WriterDriver { recorder, sync_begun_ns, .. }) = host.split();
+/// The last batch that output may wait for. Core 0 of a read-only replica knows that, because it sends the acknowledgements.
+fn last_awaited_batch(core: &Core) -> u64 {
+    let has_no_waiting_clients =
+        core.replication.role.is_replica() && core.config.replica_read_only && !core.reads_await_disk();
+    if has_no_waiting_clients && core.id == CoreId::FIRST { core.stamps.files.acknowledged } else { u64::MAX }
+}
+
+/// Whether all that this core has recorded behind `position` waits for a write that has not begun. No reply to it can leave
+/// in this turn then.
+pub fn is_gathering_behind(host: &impl Host, position: u64) -> bool {
+    let (core, recorder) = (host.core(), &state(host).recorder);
+    core.journal.has_file()
+        && core.journal.position() > position
+        && recorder.submitted_position() <= position
+        && recorder.failure().is_none()
+}
+
+/// Tells all who wait how far the recorder has come.
+fn conclude(host: &mut impl Host) {
+    enter_receipts(host);
+    act(host);
+    while let WriterDriver { recorder, await_safe, .. } = state_mut(host)
+        && let Some((_, asker)) = await_safe.pop_front_if(|(place, _)| recorder.is_safe(*place))
+    {
+        tell_durable(host, asker, true);
+    }
+    host.carry_out_effects();
+}
+
+/// Gives the recorder the result of a write or an fsync.
+fn on_ended(host: &mut impl Host, ended: Ended) {
+    let (core, WriterDriver { recorder, sync_begun_ns, batching, .. }) = host.split();
     if let Ended::Sync(0) = ended {
         core.stats.fsyncs.record(core.nanos.now_ns().saturating_sub(*sync_begun_ns));
+        if core.config.appendfsync == AppendFsync::Always {
+            batching.on_group_synced(core.clock.monotonic_us(), core.stamps.files.waits_count);
+        }
     }
     match ended {
-        Ended::Write(result) => recorder.wrote(result, blocked_ns, &core.journal, &core.clock),
+        Ended::Write(result) => recorder.wrote(result, &core.journal, &core.clock),
         Ended::Sync(result) => recorder.synced(result, &core.journal, &core.clock),
     }
 }
@@ -488,15 +393,12 @@ fn on_ended(host: &mut impl Host, ended: Ended, blocked_ns: u64) {
 fn act(host: &mut impl Host) {
     while let Some(action) = recorder(host).next_action() {
         match action {
-            Action::Release(unreleased) => release(host, unreleased),
+            Action::Close(file) => disk::discard(host, file),
             Action::Tell { asker, is_durable } => tell_durable(host, asker, is_durable),
             Action::Report(report) => emit(host, Event::FileChanged(report)),
             Action::Reached(position) => emit(host, Event::JournalFsynced(position)),
             Action::StopRecording => {
-                // No confirmation is asked for any more.
-                let position = host.core().journal.recorded_bytes();
-                release_relayed(host, Stage::Safe, position);
-                host.core_mut().set_journal(JournalReader::File, false);
+                set_recording(host, false);
                 // There will be no base.
                 for (asker, _) in std::mem::take(&mut state_mut(host).await_base) {
                     tell_durable(host, asker, false);
@@ -536,8 +438,13 @@ fn tell_when_safe(host: &mut impl Host, asker: Asker) {
     } else if host.core().relays_records() && host.core().journal.has_file() {
         emit(host, Event::JournalBoundary);
         WriterDriver::send_in_order(host, CoreId::FIRST, RecorderMessage::AwaitSafe(asker));
-    } else if !hold_until_safe(host, Unreleased::Question(asker)) {
-        tell_durable(host, asker, true);
+    } else {
+        let (core, WriterDriver { recorder, await_safe, .. }) = host.split();
+        let place = recorder.place(core.journal.position());
+        match recorder.is_safe(place) {
+            true => tell_durable(host, asker, true),
+            false => await_safe.push_back((place, asker)),
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::{Announcements, ClientOutputs, Clients, Cores, Host, MovingClient, Pending, Requests};
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, StateUpdate};
@@ -140,7 +140,6 @@ impl<H: Host> Cores for First<'_, H> {
 impl<H: Host> Clients for First<'_, H> {
     forward! {
         fn answer(&mut self, to: ReplyTarget, reply: Box<ReplyBuffer>);
-        fn answer_after(&mut self, cores: CoreSet, to: ReplyTarget, reply: Box<ReplyBuffer>);
         fn push(&mut self, to: ClientRef, bytes: &Bytes);
         fn close(&mut self, index: u32, reason: CloseReason);
         fn connection(&self, index: u32) -> Option<&Connection>;
@@ -173,8 +172,6 @@ impl<H: Host> Requests for First<'_, H> {
         fn serve_blocked_clients(&mut self);
         fn run_call(&mut self, call: &Call<'_>, sequence: u32);
         fn run_share(&mut self, call: &Call<'_>) -> Share;
-        fn send_share(&mut self, to: CoreId, gather: u32, share: Share);
-        fn scope_of(&self, call: &Call<'_>) -> ReplyScope;
         fn finish_request(&mut self, scope: ReplyScope, to: ReplyTarget, reply: Box<ReplyBuffer>);
         fn has_pending(&self, work: Pending<'_>) -> bool;
         fn resume_key_waiters(&mut self);

@@ -11,7 +11,7 @@ use super::replies::ReplyScope;
 use super::{Feature, Host};
 use crate::engine::core::Core;
 use crate::engine::key_moves::{self, LinkEvent, Mover, Restore};
-use crate::persistence::aof::recorder::KeyScope;
+use crate::persistence::aof::changed_slots::KeyScope;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::io::backend::{Backend, Operation};
 use links::Links;

@@ -22,13 +22,10 @@ use crate::engine::spec::{Flags, Run};
 use crate::engine::table::CommandId;
 use crate::keyspace::Key;
 use crate::persistence::aof::format::{CommandReader, Step};
-use crate::persistence::aof::recorder::KeyScope;
 use crate::replication::log::Block;
 use crate::replication::machine::Ticket;
 use crate::replication::upstream::Halt;
 use crate::resp::{Args, LOOKAHEAD_MAX, ReplyBuffer, Span};
-use crate::runtime::features::aof::writer;
-use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{Driver, Host};
 use crate::runtime::process;
 
@@ -207,7 +204,7 @@ fn run_commands(
             let outcome = call(host, &Call { command, caller, slot, args }, batch.peer.as_deref(), scratch);
             if mark == Mark::Last || is_open && outcome.is_err() {
                 is_open = false;
-                end_transaction(host);
+                host.core_mut().journal.end_transaction();
             }
             if !is_open && host.core().blocked.has_ready() {
                 host.serve_blocked_clients();
@@ -236,7 +233,6 @@ pub(super) fn call(
     peer: Option<&Endpoint>,
     scratch: &mut ReplyBuffer,
 ) -> Result<(), Box<Halt>> {
-    let scope = writer::reads_await_disk(host).then(|| host.scope_of(call));
     host.core_mut().keyspace.expires_nothing = true;
     let is_for_all = matches!(call.command.spec().run, Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. });
     let failed = match is_for_all && !super::stream::has_loan(host) {
@@ -260,23 +256,11 @@ pub(super) fn call(
         }
     };
     host.core_mut().keyspace.expires_nothing = host.core().hides_data();
-    if let Some(scope) = scope {
-        writer::end_request(host, scope);
-    }
     let is_shown_here = || host.core().id == CoreId::FIRST || peer.is_some() && call.command.spec().run.is_for_owner();
     if !host.core().monitors.is_empty() && is_shown_here() {
         monitor::feed(host.core_mut(), call, peer);
     }
     failed.map_or(Ok(()), |line| Err(note_failure(host, call.command.spec().name.as_bytes(), line.trim_ascii_end())))
-}
-
-/// Ends a transaction of the primary on this core.
-pub(super) fn end_transaction(host: &mut impl Host) {
-    let scope = writer::reads_await_disk(host).then(|| ReplyScope::new(host.core(), KeyScope::Write(None)));
-    host.core_mut().journal.end_transaction();
-    if let Some(scope) = scope {
-        writer::end_request(host, scope);
-    }
 }
 
 /// Logs and counts a command of the primary that this node cannot run. Ends the process if

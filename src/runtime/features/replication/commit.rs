@@ -2,6 +2,7 @@
 
 use super::{ReplicationDriver, ReplicationMessage, publish_role, state, state_mut, step};
 use crate::base::core_id::CoreId;
+use crate::base::stamp::FileBatch;
 use crate::cluster::machine::{Machine, ReplicaFacts};
 use crate::cluster::view::SyncRole;
 use crate::replication::machine::{CommitPoint, CommitStage, CommitTerm, common_offset};
@@ -17,17 +18,25 @@ pub(super) fn begin_term(host: &mut impl Host, term: CommitTerm) {
     ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::TermBegun { term, number });
 }
 
-/// This core's append-only file has the batch with this number.
-pub fn on_batch_written(host: &mut impl Host, number: u64) {
-    ReplicationDriver::send_in_order(host, CoreId::FIRST, ReplicationMessage::BatchWritten(number));
-}
-
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
 
 /// Whether the commit point must be kept up to date. Always false on the other cores.
 #[inline]
 pub(super) fn is_active(host: &impl Host) -> bool {
     state(host).machines.commit.stage != CommitStage::Idle
+}
+
+/// The batch in this node's files that the commit point waits for. Always `None` on the other cores.
+#[inline]
+pub fn awaited_file(host: &impl Host) -> Option<FileBatch> {
+    state(host).machines.commit.first_unwritten()
+}
+
+/// Reads from the board which batches this node's files have.
+#[inline]
+pub(super) fn follow_files(host: &mut impl Host) {
+    let (core, own) = host.split::<ReplicationDriver>();
+    own.machines.commit.forget_written(|batch| core.stamps.board.is_safe(batch));
 }
 
 /// Follows the node's role, and begins a term when all cores have that role. Returns true if it has.

@@ -1,11 +1,11 @@
 //! From the journals of the cores to the log, and from the log to the connections of replicas.
 //!
-//! Core 0's journal has the units of all cores in one order (`engine::journal`). Core 0 copies them into the log, and gives
+//! Core 0's journal has the units of all cores in one order (`engine::journal`). The log keeps slices of it. Core 0 gives
 //! the connections of replicas as much of that as their sockets take.
 
 use slab::Slab;
 
-use super::{ReplicationDriver, ReplicationMessage, step, stream, throttle, waits};
+use super::{ReplicationDriver, ReplicationMessage, state, state_mut, step, stream, throttle, waits};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::CoreId;
@@ -14,12 +14,25 @@ use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::journal::{JournalReader, Route};
 use crate::persistence::aof::orders::SwitchKind;
-use crate::replication::log::Piece;
+use crate::replication::log::{Block, Piece};
 use crate::replication::machine::{self, Outputs};
 use crate::replication::replicas::{Replica, ReplicaState};
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::host::ClientOutputs;
 use crate::runtime::features::{Driver, FirstHost, Host, snapshots};
+
+/// A send is put off only within so many microseconds of the last one, so that a slow disk does not delay the replicas.
+const PUT_OFF_MAX_US: u64 = 1000;
+
+/// When the replicas were last given the log.
+#[derive(Default)]
+pub(super) struct LastSend {
+    /// Monotonic microseconds.
+    at_us: u64,
+    /// That of core 0's journal.
+    position: u64,
+    pub is_next_put_off: bool,
+}
 
 /// Gives the log what this core has recorded since the last time. This ends its batch of writes.
 #[inline]
@@ -38,8 +51,8 @@ pub fn feed_log(host: &mut impl Host) {
     let (books, is_merged) = (&mut node.replication, journal.ordering.route() != Route::Direct);
     journal.feed(|units| match is_merged {
         // Nothing that follows a flush is recorded before the log has that flush.
-        true => books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), units),
-        false => books.intake.put(&mut books.log, CoreId::FIRST.index(), units),
+        true => books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), Block::of_journal(units)),
+        false => books.intake.put(&mut books.log, CoreId::FIRST.index(), Block::of_journal(units)),
     });
 }
 
@@ -49,7 +62,7 @@ pub fn append(host: &mut impl Host, bytes: Vec<u8>) {
         throttle::count_published(host, bytes.len());
         match host.core().journal.ordering.route() {
             Route::Direct => host.on_first(|host| append_now(host, &bytes)),
-            Route::LogMerged | Route::AllMerged => host.core_mut().journal.ordering.record_for_merged_log(&bytes),
+            Route::LogMerged | Route::AllMerged => host.core_mut().journal.record_for_merged_log(&bytes),
         }
     }
 }
@@ -100,13 +113,30 @@ pub(super) fn flush_passed(host: &mut impl FirstHost, core: CoreId, term: u64, d
     step(host, |machines, cx| machines.following.begin_anew(cx));
 }
 
-/// Gives the replicas what is new in the log, as far as they take it.
+/// Gives the replicas what is new in the log, as far as they take it. The append-only file has had this turn.
 #[inline]
 pub(super) fn send_to_replicas(host: &mut impl FirstHost) {
-    let node = host.node();
-    if !node.replication.replicas.list.is_empty() || node.replication.log.is_kept() || throttle::is_on(host) {
+    let books = &host.node().replication;
+    let is_wanted = !books.replicas.list.is_empty() || books.log.is_kept() || throttle::is_on(host);
+    let is_put_off = is_wanted && can_send_later(host);
+    state_mut(host).last_send.is_next_put_off = is_put_off;
+    if is_wanted && !is_put_off {
+        let (core, ReplicationDriver { last_send, .. }) = host.split();
+        last_send.at_us = core.clock.monotonic_us();
+        last_send.position = core.journal.position();
         send_to_replicas_now(host);
     }
+}
+
+/// Whether the new writes can go to the replicas when they go to the file, in one send with those that come until then. The
+/// replicas still have them before their clients have the replies.
+fn can_send_later(host: &impl FirstHost) -> bool {
+    let (core, last) = (host.core(), &state(host).last_send);
+    let replicas = &host.node().replication.replicas;
+    writer::is_gathering_behind(host, last.position)
+        && core.clock.monotonic_us() < last.at_us + PUT_OFF_MAX_US
+        && core.journal.ordering.route() == Route::Direct
+        && !(core.replication.role.is_replica() || core.commits.is_on || replicas.must_be_asked)
 }
 
 fn send_to_replicas_now(host: &mut impl FirstHost) {

@@ -55,13 +55,6 @@ pub enum ReplicationMessage {
         db: Option<u16>,
         term: u64,
     },
-    /// The sender has sent all of the batch of writes with this number. With `is_unwritten`, `BatchWritten` follows.
-    BatchFed {
-        number: u64,
-        is_unwritten: bool,
-    },
-    /// The sender's append-only file has that batch.
-    BatchWritten(u64),
     /// The node begins to lead an in-sync set. The receiver opens a batch, and sends its number in `TermBegun`.
     BeginTerm(CommitTerm),
     TermBegun {
@@ -118,6 +111,7 @@ pub struct ReplicationDriver {
     /// Core 0 only.
     machines: Machines,
     transfers: replicas::Transfers,
+    last_send: feed::LastSend,
     link: primary::Link,
     dealer: stream::Dealer,
     /// The first commit point of a term has been entered, and the cluster has not been told.
@@ -140,14 +134,6 @@ impl Feature for ReplicationDriver {
             ReplicationMessage::FlushPassed { term, db } => {
                 host.on_first(|host| feed::flush_passed(host, from, term, db))
             }
-            ReplicationMessage::BatchFed { number, is_unwritten } => {
-                let machines = &mut state_mut(host).machines;
-                machines.waits.batch_arrived(number);
-                if is_unwritten {
-                    machines.commit.set_unwritten(number, true);
-                }
-            }
-            ReplicationMessage::BatchWritten(number) => state_mut(host).machines.commit.set_unwritten(number, false),
             ReplicationMessage::BeginTerm(term) => commit::begin_term(host, term),
             ReplicationMessage::TermBegun { term, number } => state_mut(host).machines.commit.core_began(term, number),
             ReplicationMessage::Committed => {}
@@ -201,12 +187,15 @@ impl Feature for ReplicationDriver {
         feed::flush_journal(host);
         if let Some(host) = &mut host.first() {
             waits::end_turn(host);
-            feed::send_to_replicas(host);
         }
     }
 
     #[inline]
     fn write_journal(host: &mut impl Host, _: &mut dyn Backend) {
+        if let Some(host) = &mut host.first() {
+            feed::send_to_replicas(host);
+        }
+        commit::follow_files(host);
         if commit::is_active(host) {
             host.on_first(|host| commit::advance(host));
         }
@@ -225,6 +214,7 @@ impl Feature for ReplicationDriver {
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
         own.machines.waits.are_receipts_stale
+            || host.core().stamps.has_open_batch()
             || own.arrivals.has_work()
             || own.dealer.has_work()
             || holds::have_moves_ended(host)
@@ -234,7 +224,10 @@ impl Feature for ReplicationDriver {
 
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
-        throttle::is_on(host) || state(host).dealer.has_queued() || host.core().pause.awaits_log()
+        throttle::is_on(host)
+            || state(host).dealer.has_queued()
+            || state(host).last_send.is_next_put_off
+            || host.core().pause.awaits_log()
     }
 
     fn pauses_receiving(host: &impl Host, index: u32) -> bool {
@@ -243,6 +236,7 @@ impl Feature for ReplicationDriver {
 
     fn stop(host: &mut impl Host) {
         if let Some(host) = &mut host.first() {
+            feed::send_to_replicas(host);
             primary::abandon(host);
         }
     }
@@ -285,7 +279,12 @@ fn step<T>(host: &mut impl FirstHost, event: impl FnOnce(&mut Machines, &mut Con
 
 fn carry_out(host: &mut impl FirstHost, action: Action) {
     match action {
-        Action::Send(client, bytes) => host.push(client, &Bytes::from(bytes)),
+        Action::Send(client, bytes) => {
+            if host.core_mut().own_client(client).is_some_and(|own| own.is_upstream) {
+                host.core_mut().acknowledge_after_files(client);
+            }
+            host.push(client, &Bytes::from(bytes));
+        }
         Action::Answer { client, sequence, bytes } => {
             let mut reply = Box::new(ReplyBuffer::new());
             reply.extend(&bytes);

@@ -1,21 +1,28 @@
 //! Tells core 0 the numbers of the batches of writes, and all cores how many of them each replica has
 //! (`replication::machine::waits`).
 
-use super::{ReplicationDriver, ReplicationMessage, state};
+use super::{ReplicationDriver, ReplicationMessage, commit, state};
 use crate::base::core_id::CoreId;
-use crate::base::stamp::Stamp;
+use crate::base::stamp::{FileBatch, Stamp};
 use crate::engine::blocking;
+use crate::engine::journal::Route;
 use crate::replication::machine::Receipt;
-use crate::runtime::features::aof::writer;
 use crate::runtime::features::{Driver, FirstHost, Host};
 
 // ---- every core ------------------------------------------------------------------------------------------------------
 
-/// Ends this core's batch of writes. The log must have been sent its records.
+/// Ends this core's batch of writes. If the log takes its records directly, it must have them.
 pub(super) fn end_batch(host: &mut impl Host) {
-    if let Some(number) = host.core_mut().stamps.end_batch() {
-        let is_unwritten = host.core().commits.is_on && writer::hold_batch(host, number);
-        ReplicationDriver::send_in_order(host, CoreId::FIRST, ReplicationMessage::BatchFed { number, is_unwritten });
+    let core = host.core_mut();
+    let stamp = core.end_batch();
+    let route = core.journal.ordering.route();
+    if stamp.file != 0 && route != Route::AllMerged {
+        core.stamps.for_file.push((core.id, stamp.file));
+    }
+    if route == Route::Direct {
+        on_batch_logged(host, CoreId::FIRST, stamp);
+    } else if stamp.log != 0 || stamp.file != 0 && route == Route::AllMerged {
+        core.journal.record_batch_end(stamp);
     }
 }
 
@@ -30,6 +37,26 @@ pub(super) fn on_receipts(host: &mut impl Host, receipts: Vec<Receipt>) {
 }
 
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
+
+/// The merge has released the whole batch of `source` with this stamp.
+pub fn on_batch_merged(host: &mut impl Host, source: CoreId, stamp: Stamp) {
+    if stamp.file != 0 && !host.core().config.cluster_enabled {
+        host.core_mut().stamps.for_file.push((source, stamp.file));
+    }
+    on_batch_logged(host, source, stamp);
+}
+
+fn on_batch_logged(host: &mut impl Host, source: CoreId, Stamp { log, file }: Stamp) {
+    if log == 0 {
+        return;
+    }
+    let must_be_committed = host.core().commits.is_on || commit::is_active(host);
+    let machines = &mut host.split::<ReplicationDriver>().1.machines;
+    machines.waits.batch_arrived(log);
+    if file != 0 && must_be_committed {
+        machines.commit.add_unwritten(log, FileBatch { core: source, number: file, is_for_read: false });
+    }
+}
 
 pub(super) fn on_awaited(host: &mut impl FirstHost, number: u64) {
     host.node_mut().replication.replicas.await_batch(number);

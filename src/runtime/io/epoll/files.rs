@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
 use super::result_of;
-use crate::runtime::io::backend::{Completion, Operation};
+use crate::runtime::io::backend::{Completion, FileWrite, Operation};
 use crate::runtime::io::wake::Waker;
 use crate::runtime::process::threads;
 
@@ -17,7 +17,7 @@ use crate::runtime::process::threads;
 const STACK_BYTES: usize = 128 * 1024;
 
 enum Job {
-    Write { file: RawFd, bytes: *const [u8], offset: u64 },
+    Write(FileWrite),
     Sync { file: RawFd },
 }
 
@@ -25,17 +25,21 @@ enum Job {
 unsafe impl Send for Job {}
 
 impl Job {
+    /// The fsync that follows this job.
+    fn linked(&self) -> Option<Job> {
+        let Job::Write(write) = self else { return None };
+        write.then_sync.then_some(Job::Sync { file: write.file })
+    }
+
     fn run(self) -> Completion {
         // SAFETY: the caller of `FileThreads::write` keeps the bytes in place. The other arguments are numbers.
-        let (operation, returned) = unsafe {
+        let (operation, result) = unsafe {
             match self {
-                Job::Write { file, bytes, offset } => {
-                    (Operation::DiskWrite, libc::pwrite(file, bytes.cast(), bytes.len(), offset.cast_signed()))
-                }
-                Job::Sync { file } => (Operation::DiskSync, libc::fdatasync(file) as isize),
+                Job::Write(write) => (Operation::DiskWrite, write.run()),
+                Job::Sync { file } => (Operation::DiskSync, result_of(libc::fdatasync(file) as isize)),
             }
         };
-        Completion { operation, result: result_of(returned), buffer: None, more: false }
+        Completion { operation, result, buffer: None, more: false }
     }
 }
 
@@ -48,11 +52,12 @@ struct FileThread {
 
 impl FileThread {
     fn start(name: &str, waker: Waker) -> io::Result<FileThread> {
-        let ((jobs, next_jobs), (report, results)) = (sync_channel::<Job>(1), sync_channel(1));
+        let ((jobs, next_jobs), (report, results)) = (sync_channel::<Job>(1), sync_channel(2));
         let thread = threads::spawn_with_stack(name, STACK_BYTES, move || {
             for job in next_jobs {
+                let linked = job.linked();
                 // Nobody takes the result if the backend is being dropped.
-                _ = report.send(job.run());
+                [job].into_iter().chain(linked).for_each(|job| _ = report.send(job.run()));
                 waker.wake();
             }
         })?;
@@ -82,8 +87,8 @@ impl FileThreads {
     ///
     /// # Safety
     /// The bytes must stay where they are until `reap` has returned the result.
-    pub unsafe fn write(&mut self, file: RawFd, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.start(Job::Write { file, bytes, offset })
+    pub unsafe fn write(&mut self, write: FileWrite) -> io::Result<()> {
+        self.start(Job::Write(write))
     }
 
     /// Starts an fsync.
@@ -96,15 +101,16 @@ impl FileThreads {
 
     fn start(&mut self, job: Job) -> io::Result<()> {
         let (place, name) = match job {
-            Job::Write { .. } => (&mut self.writer, "aof-write"),
+            Job::Write(_) => (&mut self.writer, "aof-write"),
             Job::Sync { .. } => (&mut self.syncer, "aof-fsync"),
         };
         let thread = match place {
             Some(thread) => thread,
             None => place.insert(FileThread::start(name, self.waker.clone())?),
         };
+        let count = 1 + usize::from(job.linked().is_some());
         thread.jobs.send(job).map_err(|_| io::Error::other("the thread has ended"))?;
-        self.running_count += 1;
+        self.running_count += count;
         Ok(())
     }
 
@@ -114,7 +120,7 @@ impl FileThreads {
         if self.running_count == 0 {
             return;
         }
-        for completion in self.writer.iter().chain(&self.syncer).filter_map(|thread| thread.results.try_recv().ok()) {
+        for completion in self.writer.iter().chain(&self.syncer).flat_map(|thread| thread.results.try_iter()) {
             into.push(completion);
             self.running_count -= 1;
         }

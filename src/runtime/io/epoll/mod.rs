@@ -24,8 +24,8 @@ use files::FileThreads;
 use waiters::{Waiters, Wanted};
 
 use super::backend::{
-    Backend, Completion, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, ReceiveTarget, SendMode,
-    Timer,
+    Backend, Completion, FileWrite, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, ReceiveTarget,
+    SendMode, Timer,
 };
 use super::wake::Waker;
 
@@ -249,10 +249,13 @@ impl Backend for Epoll {
         self.sends.push(PendingSend { connection, socket, bytes, mode });
     }
 
-    unsafe fn write_file(&mut self, file: RawFd, bytes: &[u8], offset: u64) {
+    unsafe fn write_file(&mut self, write: FileWrite) {
         // SAFETY: as the caller promises.
-        if unsafe { self.files.write(file, bytes, offset) }.is_err() {
+        if unsafe { self.files.write(write) }.is_err() {
             self.complete(Operation::DiskWrite, -libc::ECANCELED);
+            if write.then_sync {
+                self.complete(Operation::DiskSync, -libc::ECANCELED);
+            }
         }
     }
 

@@ -1,20 +1,24 @@
-//! Output of a connection that waits for the commit point of `replication-mode sync`.
+//! Output of a connection that waits for append-only files, or for the commit point of `replication-mode sync`.
 
 use std::collections::VecDeque;
 
+use super::UNANSWERED_BYTES_MAX;
+use crate::base::stamp::FileWait;
 use crate::resp::ReplyBuffer;
 
 /// No further request of a client begins while more of its output than this waits.
 const WAITING_BYTES_MAX: usize = 1 << 20;
 
-/// A stretch of output.
-#[derive(Clone, Copy)]
+/// What a stretch of output waits for.
+#[derive(Clone, Copy, Default)]
 pub struct Mark {
-    /// The batch of writes that must be committed before it leaves.
+    /// The batch of writes that must be committed before it leaves, or 0.
     pub number: u64,
+    pub files: FileWait,
     /// Since when it waits, in monotonic microseconds.
     pub since_us: u64,
-    bytes: usize,
+    /// How many bytes the client had sent by then.
+    pub received_bytes: u64,
 }
 
 /// Output that comes before `Connection::output`: first what is released, and then what waits.
@@ -22,36 +26,65 @@ pub struct Mark {
 pub struct HeldOutput {
     pub(super) released: ReplyBuffer,
     waiting: ReplyBuffer,
-    /// The stretches of `waiting`, the oldest first.
-    marks: VecDeque<Mark>,
+    /// The stretches of `waiting`, the oldest first, with their bytes. An empty one holds the output behind it too.
+    marks: VecDeque<(Mark, usize)>,
+    /// How many of them wait for the commit point.
+    uncommitted_count: usize,
     /// The connection is in its core's list of those that wait.
     pub is_listed: bool,
 }
 
 impl HeldOutput {
-    /// Takes all of `output`, which must not leave before the batch with this number is committed.
-    pub(super) fn hold(&mut self, output: &mut ReplyBuffer, number: u64, now_us: u64) {
+    /// Takes all of `output`, which must not leave before `mark` allows it.
+    pub(super) fn hold(&mut self, output: &mut ReplyBuffer, mark: Mark) {
         let bytes = output.len_bytes();
-        match self.marks.back_mut().filter(|last| last.number >= number) {
-            Some(last) => last.bytes += bytes,
-            None => self.marks.push_back(Mark { number, since_us: now_us, bytes }),
+        match self.marks.back_mut().filter(|(last, _)| last.number >= mark.number && mark.files.is_empty()) {
+            Some((_, last_bytes)) => *last_bytes += bytes,
+            None => {
+                self.uncommitted_count += usize::from(mark.number > 0);
+                self.marks.push_back((mark, bytes));
+            }
         }
         move_bytes(output, &mut self.waiting, bytes);
     }
 
-    pub fn oldest(&self) -> Option<Mark> {
-        self.marks.front().copied()
+    pub fn oldest(&mut self) -> Option<&mut Mark> {
+        self.marks.front_mut().map(|(mark, _)| mark)
     }
 
-    /// Lets the oldest stretch leave if its batch is at most `committed`, and returns it.
-    pub fn release(&mut self, committed: u64) -> Option<Mark> {
-        let mark = self.marks.pop_front_if(|mark| mark.number <= committed)?;
-        move_bytes(&mut self.waiting, &mut self.released, mark.bytes);
-        Some(mark)
+    /// Lets the oldest stretch leave.
+    pub fn release_oldest(&mut self) {
+        if let Some((mark, bytes)) = self.marks.pop_front() {
+            self.uncommitted_count -= usize::from(mark.number > 0);
+            move_bytes(&mut self.waiting, &mut self.released, bytes);
+        }
     }
 
+    #[inline]
+    pub fn is_waiting(&self) -> bool {
+        !self.marks.is_empty()
+    }
+
+    pub fn awaits_commit(&self) -> bool {
+        self.uncommitted_count > 0
+    }
+
+    /// Whether some output waits only for files.
+    pub fn awaits_file(&self) -> bool {
+        self.marks.len() > self.uncommitted_count
+    }
+
+    /// Whether `Connection::output` cannot be sent yet.
+    #[inline]
+    pub(super) fn comes_first(&self) -> bool {
+        self.is_waiting() || !self.released.is_empty()
+    }
+
+    /// Whether the client must wait. This limits the memory that it can fill while the disk or a replica stalls.
     pub fn is_full(&self) -> bool {
-        self.waiting.len_bytes() > WAITING_BYTES_MAX
+        let Some(((first, _), (last, _))) = self.marks.front().zip(self.marks.back()) else { return false };
+        self.waiting.len_bytes() + self.marks.len() * size_of::<Mark>() > WAITING_BYTES_MAX
+            || last.received_bytes.saturating_sub(first.received_bytes) > UNANSWERED_BYTES_MAX as u64
     }
 
     pub(super) fn len_bytes(&self) -> usize {

@@ -11,7 +11,7 @@ mod send_budget;
 use std::os::fd::{OwnedFd, RawFd};
 
 pub use encryption::Encryption;
-use held::HeldOutput;
+use held::{HeldOutput, Mark};
 use input::Input;
 use lane::Lane;
 use pending::PendingReplies;
@@ -150,18 +150,24 @@ impl Connection {
 
     /// Whether no operation is under way, no request waits, and all replies are in the output.
     pub fn is_idle(&self) -> bool {
-        let has_replies = self.pending.is_empty() && !self.awaits_commit();
+        let has_replies = self.pending.is_empty() && !self.has_held_output();
         !self.receiving && !self.is_sending && !self.is_waiting && !self.is_shut && has_replies
     }
 
-    /// Keeps all of `output` back until the batch of writes with this number is committed.
-    pub fn hold_output(&mut self, number: u64, now_us: u64) {
-        self.held.get_or_insert_default().hold(&mut self.output, number, now_us);
+    /// Keeps all of `output` back, and all that follows it, until `mark` is released.
+    pub fn hold_output(&mut self, mark: Mark) {
+        self.held.get_or_insert_default().hold(&mut self.output, mark);
+    }
+
+    /// Whether output waits for files or for the commit point.
+    #[inline]
+    pub fn has_held_output(&self) -> bool {
+        self.held.as_ref().is_some_and(|held| held.is_waiting())
     }
 
     /// Whether some output waits for the commit point.
     pub fn awaits_commit(&self) -> bool {
-        self.held.as_ref().is_some_and(|held| held.oldest().is_some())
+        self.held.as_ref().is_some_and(|held| held.awaits_commit())
     }
 
     #[inline]
@@ -193,7 +199,7 @@ impl Connection {
     }
 
     /// Notes that `received_bytes` have arrived and their requests have begun. Returns true if so much lacks a reply
-    /// that the client must wait. This limits the memory that it can fill while the disk or another core stalls.
+    /// that the client must wait. This limits the memory that it can fill while another core stalls.
     #[inline]
     pub fn has_too_many_pending(&mut self, received_bytes: usize) -> bool {
         if self.pending.is_empty() {
@@ -320,7 +326,7 @@ impl Connection {
 
     /// Whether there is output that the send under way does not contain.
     pub fn has_more_than_is_sent(&self) -> bool {
-        let output = self.held.as_ref().filter(|held| held.len_bytes() > 0).map_or(&self.output, |held| &held.released);
+        let output = self.held.as_ref().filter(|held| held.comes_first()).map_or(&self.output, |held| &held.released);
         match &self.encryption {
             None => self.send_bytes < self.sending.len_bytes() || !output.is_empty(),
             Some(encryption) => encryption.has_more(output),
@@ -385,7 +391,7 @@ impl Connection {
     pub fn shrink(&mut self) {
         self.input.release();
         self.pending.release();
-        if self.is_drained() && self.sending.is_empty() {
+        if self.is_drained() && self.sending.is_empty() && !self.has_held_output() {
             self.output.release();
             self.held = None;
             self.sending.release();
@@ -399,10 +405,12 @@ impl Connection {
 /// The buffer that the next send takes its bytes from. While any output is held, `output` is behind that.
 #[inline]
 fn next_output<'c>(held: &'c mut Option<Box<HeldOutput>>, output: &'c mut ReplyBuffer) -> &'c mut ReplyBuffer {
-    match held {
-        Some(held) if held.len_bytes() > 0 => &mut held.released,
-        _ => output,
+    let Some(held) = held.as_mut().filter(|held| held.comes_first()) else { return output };
+    if !(held.is_waiting() || output.is_empty()) {
+        // One send takes both.
+        held.released.take_all_of(output);
     }
+    &mut held.released
 }
 
 #[cfg(test)]

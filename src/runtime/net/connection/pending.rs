@@ -18,7 +18,7 @@ enum Stage {
     Running,
     /// The request waits, so that pushes may pass its reply.
     Waiting,
-    /// The request has run. Its reply, of this many bytes, waits for the disk.
+    /// The request has run. Its reply is on its way, and so many of its bytes are counted already.
     HasRun(usize),
     /// The reply has arrived before an earlier one.
     Arrived(Early),
@@ -257,13 +257,11 @@ impl PendingReplies {
         }
     }
 
-    /// Notes that a request has run, although its reply of `reply_bytes` has not arrived.
-    pub fn mark_run(&mut self, sequence: u32, reply_bytes: usize) {
+    /// Notes that a request has run, although its reply has not arrived.
+    pub fn mark_run(&mut self, sequence: u32) {
         let position = self.position(sequence);
         if let Some(place) = self.places.get_mut(position).filter(|place| place.is_running()) {
-            let kept = if place.is_wanted { reply_bytes } else { 0 };
-            place.stage = Stage::HasRun(kept);
-            self.made_bytes += kept;
+            place.stage = Stage::HasRun(0);
             self.running_count -= 1;
             self.note_effect(position);
         }
@@ -484,8 +482,7 @@ mod tests {
         line.push("b");
         assert_eq!(line.fill(first, "1"), "1ab");
         line.push("c");
-        line.pending.mark_run(last, 1);
-        assert_eq!(line.pending.len_bytes(), 1);
+        line.pending.mark_run(last);
         line.push("d");
         assert!(!line.pending.has_running());
         assert_eq!(line.fill(last, "2"), "1abc2d");

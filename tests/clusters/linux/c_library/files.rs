@@ -49,6 +49,12 @@ replace! {
         unsafe { pwrite64(descriptor, from, count, offset) }
     }
 
+    fn pwritev(descriptor: c_int, pieces: *const libc::iovec, count: c_int, offset: i64) -> isize {
+        let pieces = unsafe { std::slice::from_raw_parts(pieces, count as usize) }.iter();
+        let all = pieces.map(|piece| unsafe { bytes(piece.iov_base, piece.iov_len) }).collect::<Vec<_>>().concat();
+        unsafe { pwrite64(descriptor, all.as_ptr().cast(), all.len(), offset) }
+    }
+
     fn lseek64(descriptor: c_int, distance: i64, origin: c_int) -> i64 {
         number(call(|kernel| {
             let file = *kernel.open_file(descriptor)?;

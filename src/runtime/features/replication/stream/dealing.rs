@@ -154,7 +154,7 @@ fn deal_group(
         };
         if item.ends_transaction || is_open && outcome.is_err() {
             is_open = false; // a group has whole units
-            apply::end_transaction(host);
+            host.core_mut().journal.end_transaction();
             dealer(host).lists.end_transaction();
         }
         if !is_open && host.core().blocked.has_ready() {

@@ -1,0 +1,121 @@
+//! Decides when the next write to an append-only file begins. Most file systems need a kernel thread for it, which costs as
+//! much as several requests, so each write should carry many. A lone client never waits for others.
+
+/// So many bytes are worth a write in any case.
+const ENOUGH_BYTES: u64 = 256 << 10;
+/// While each turn brings more writers, the first one waits so long at most.
+const GATHER_MAX_US: u64 = 200;
+/// The time between two writes for which nobody waits, as on a replica.
+const UNAWAITED_EVERY_US: u64 = 1000;
+/// The longest wait for the clients of the last fsync. It is never longer than that fsync.
+const GROUP_WAIT_MAX_US: u64 = 1000;
+
+/// What a core knows at the end of a turn in which a write could begin.
+#[derive(Clone, Copy, Debug)]
+pub struct Facts {
+    /// Monotonic microseconds.
+    pub now_us: u64,
+    pub unwritten_bytes: u64,
+    /// Counts how often a client has begun to wait for the file.
+    pub waits_count: u64,
+    /// Whether anybody waits for the write.
+    pub is_awaited: bool,
+}
+
+/// When the write begins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Due {
+    #[default]
+    Now,
+    /// The core first looks for more requests, without sleeping.
+    NextTurn,
+    /// At this monotonic microsecond, unless the facts change.
+    At(u64),
+}
+
+/// One core's state.
+#[derive(Default)]
+pub struct Batching {
+    /// When the last write has begun, and `Facts::waits_count` then.
+    began: (u64, u64),
+    /// How many clients that write was for.
+    group_count: u64,
+    /// Since when the next write is put off, and `Facts::waits_count` in the last turn.
+    gathering: Option<(u64, u64)>,
+    /// Until when the next write waits for `Facts::waits_count` to reach this number.
+    expected: (u64, u64),
+}
+
+impl Batching {
+    /// Says when the write begins. After [`Due::Now`] the caller must begin it.
+    pub fn decide(&mut self, facts: Facts) -> Due {
+        let Facts { now_us, waits_count, .. } = facts;
+        let (since_us, seen_count) = self.gathering.unwrap_or((now_us, self.began.1));
+        let next_unawaited_us = self.began.0 + UNAWAITED_EVERY_US;
+        let has_company = self.group_count > 1 || waits_count > self.began.1 + 1;
+        let due = match () {
+            () if facts.unwritten_bytes >= ENOUGH_BYTES => Due::Now,
+            () if !facts.is_awaited && now_us < next_unawaited_us => Due::At(next_unawaited_us),
+            () if now_us < self.expected.0 && waits_count < self.expected.1 => Due::At(self.expected.0),
+            () if has_company && waits_count > seen_count && now_us < since_us + GATHER_MAX_US => Due::NextTurn,
+            () => Due::Now,
+        };
+        self.gathering = (due != Due::Now).then_some((since_us, waits_count));
+        if due == Due::Now {
+            self.group_count = waits_count - self.began.1;
+            self.began = (now_us, waits_count);
+        }
+        due
+    }
+
+    /// With `appendfsync always`, the fsync of the last write has ended. Its clients will probably write again at once. If the
+    /// next write did not wait for them, the clients would form two groups that each wait for the other's fsync.
+    pub fn on_group_synced(&mut self, now_us: u64, waits_count: u64) {
+        let wait_us = now_us.saturating_sub(self.began.0).min(GROUP_WAIT_MAX_US);
+        self.expected = (now_us + wait_us, waits_count + self.group_count);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(now_us: u64, waits_count: u64) -> Facts {
+        Facts { now_us, waits_count, unwritten_bytes: 100, is_awaited: true }
+    }
+
+    #[test]
+    fn a_lone_client_never_waits() {
+        let mut batching = Batching::default();
+        for count in 1..5 {
+            assert_eq!(batching.decide(at(500 * count, count)), Due::Now);
+            batching.on_group_synced(500 * count + 490, count);
+        }
+    }
+
+    #[test]
+    fn a_write_waits_while_turns_bring_more_writers_but_not_for_long() {
+        let mut batching = Batching::default();
+        let turns = [(0, 5), (20, 9), (40, 9), (60, 12), (60 + GATHER_MAX_US, 30)];
+        let expected = [Due::NextTurn, Due::NextTurn, Due::Now, Due::NextTurn, Due::Now];
+        assert_eq!(turns.map(|(now_us, count)| batching.decide(at(now_us, count))), expected);
+    }
+
+    #[test]
+    fn the_clients_of_one_fsync_join_those_that_have_come_meanwhile() {
+        let mut batching = Batching::default();
+        assert_eq!([0, 1].map(|now_us| batching.decide(at(now_us, 10))), [Due::NextTurn, Due::Now]);
+        batching.on_group_synced(401, 15);
+        let turns = [(401, 15), (450, 24), (460, 25), (461, 25)];
+        let expected = [Due::At(801), Due::At(801), Due::NextTurn, Due::Now];
+        assert_eq!(turns.map(|(now_us, count)| batching.decide(at(now_us, count))), expected);
+    }
+
+    #[test]
+    fn writes_for_which_nobody_waits_are_rare_or_large() {
+        let mut batching = Batching::default();
+        let mut decide =
+            |now_us, unwritten_bytes| batching.decide(Facts { unwritten_bytes, is_awaited: false, ..at(now_us, 0) });
+        assert_eq!([decide(5000, 1), decide(5100, 1), decide(5200, ENOUGH_BYTES)], [Due::Now, Due::At(6000), Due::Now]);
+    }
+}

@@ -63,11 +63,20 @@ fn silent_connections_to_the_bus_take_no_places_of_clients() {
 }
 
 #[test]
-fn server_cpulist_limits_the_cores_and_not_the_snapshot() {
+fn server_cpulist_limits_the_cores_and_not_the_threads_for_files() {
     let cpus_of = |thread| sched_getaffinity(Pid::from_raw(thread)).ok();
     let all = cpus_of(0).expect("the CPUs of this thread");
     let first = (0..CpuSet::count()).find(|cpu| all.is_set(*cpu) == Ok(true)).expect("a CPU").to_string();
-    let server = Server::slotcore(&["--server-cpulist", &first, "--cores", "auto", "--rdb-key-save-delay", "100000"]);
+    let server = Server::slotcore(&[
+        "--server-cpulist",
+        &first,
+        "--cores",
+        "auto",
+        "--rdb-key-save-delay",
+        "100000",
+        "--appendonly",
+        "yes",
+    ]);
     let threads = |prefix: &str| -> Vec<i32> {
         let tasks = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("the threads").flatten();
         let named = tasks
@@ -77,6 +86,10 @@ fn server_cpulist_limits_the_cores_and_not_the_snapshot() {
     assert_eq!(threads("core-").len(), 1);
     let mut client = server.connect();
     (0..300).for_each(|key| _ = client.must(&format!("SET {key} 1")));
+    assert!(holds_within(LIMIT, || {
+        client.must("SET 0 1");
+        [threads("iou-wrk"), threads("aof-write")].concat().into_iter().any(|thread| cpus_of(thread) == Some(all))
+    }));
     client.must("BGSAVE");
     assert!(holds_within(LIMIT, || threads("snapshot").into_iter().any(|thread| cpus_of(thread) == Some(all))));
 }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use super::backend::{Backend, FileWrite};
 use crate::persistence::aof::fault::{DiskFault, DiskOperation, FaultKind};
 use crate::persistence::aof::recorder;
+use crate::runtime::process::placement;
 
 /// After the kernel has had no thread for an operation, the backend is not used for this long.
 const WITHOUT_THREADS: Duration = Duration::from_secs(30);
@@ -99,6 +100,7 @@ impl Disk {
     /// Notes the result of a write or an fsync of the backend. The kernel cancels them if the process may start no more
     /// threads (`pids.max`, `RLIMIT_NPROC`). The recorder then repeats the operation.
     pub fn note_completion(&mut self, ended: Ended) {
+        placement::unpin_ring_threads();
         let result = match ended {
             // It is also cancelled with its write.
             Ended::Sync(_) if std::mem::take(&mut self.is_linked) => return,

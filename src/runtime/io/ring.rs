@@ -24,7 +24,9 @@ use super::backend::{
     Backend, Completion, FileWrite, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, SendMode, Timer,
 };
 
+/// Flags of `io_uring_enter`. Without the second, the kernel counts a sleeping core as waiting for a disk.
 const GETEVENTS: u32 = 1;
+const NO_IOWAIT: u32 = 1 << 7;
 const BUFFER_GROUP: u16 = 0;
 /// The kernel gets so many receive buffers at first. It uses them in turn, so each one that it gets becomes resident.
 const FIRST_BUFFERS_COUNT: u16 = 16;
@@ -47,6 +49,7 @@ pub struct Ring {
     watched: Vec<(Operation, RawFd)>,
     /// The delay of each timer. The kernel reads it when the entry is submitted.
     delays: Box<[Timespec; TIMERS.len()]>,
+    enter_flags: u32,
 }
 
 impl Ring {
@@ -62,7 +65,14 @@ impl Ring {
             .setup_cqsize(COMPLETION_ENTRIES)
             .build(SUBMISSION_ENTRIES)?;
         let buffers = ReceiveBuffers::register(&ring)?;
-        Ok(Ring { ring, waiting: VecDeque::new(), buffers, watched: Vec::new(), delays: Box::default() })
+        Ok(Ring {
+            ring,
+            waiting: VecDeque::new(),
+            buffers,
+            watched: Vec::new(),
+            delays: Box::default(),
+            enter_flags: GETEVENTS | NO_IOWAIT,
+        })
     }
 
     /// Queues an entry. Nothing is submitted before `submit`: replies must not leave before the turn's envelopes.
@@ -218,12 +228,17 @@ impl Backend for Ring {
         };
         let submitter = self.ring.submitter();
         // SAFETY: no entry is submitted that `push` did not vouch for.
-        let result = unsafe { submitter.enter::<libc::sigset_t>(queued, want as u32, GETEVENTS, None) };
+        let result = unsafe { submitter.enter::<libc::sigset_t>(queued, want as u32, self.enter_flags, None) };
         match result {
             Ok(_) => Ok(()),
             Err(error) => match error.raw_os_error() {
                 // A signal came, or completions overflowed and must be reaped first.
                 Some(libc::EINTR | libc::EBUSY | libc::EAGAIN) => Ok(()),
+                // Linux before 6.15 does not know `NO_IOWAIT`.
+                Some(libc::EINVAL) if self.enter_flags != GETEVENTS => {
+                    self.enter_flags = GETEVENTS;
+                    self.submit(want)
+                }
                 _ => Err(error),
             },
         }

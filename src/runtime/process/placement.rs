@@ -1,7 +1,10 @@
 //! The CPUs that the cores' threads are pinned to (`server-cpulist`). The list is read before there are threads.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::sync::OnceLock;
+use std::thread::{self, Thread};
+use std::time::Duration;
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
@@ -78,6 +81,40 @@ pub fn unpin() {
         && let Err(error) = sched_setaffinity(CALLING, cpus)
     {
         tracing::warn!("A background thread stays on the CPU of its core: {}", error.desc());
+    }
+}
+
+/// Lets the kernel's threads for the file operations of rings use all CPUs of the process, within a second. Call this when
+/// such an operation has ended. Does nothing unless cores are pinned.
+///
+/// Such a thread inherits its core's CPU. On current kernels, `IORING_REGISTER_IOWQ_AFF` cannot widen that.
+#[inline]
+pub fn unpin_ring_threads() {
+    static FINDER: OnceLock<Option<Thread>> = OnceLock::new();
+    let Some(cpus) = PROCESS_CPUS.get() else { return };
+    let start = || {
+        let started = thread::Builder::new().name("placement".to_owned()).spawn(|| keep_ring_threads_on(cpus));
+        let warn =
+            |error: &_| tracing::warn!("The threads for append-only files stay on the CPUs of their cores: {error}");
+        started.inspect_err(warn).ok().map(|handle| handle.thread().clone())
+    };
+    FINDER.get_or_init(start).iter().for_each(Thread::unpark);
+}
+
+/// Looks for the threads of rings each time that the calling thread is unparked, but at most once a second.
+fn keep_ring_threads_on(cpus: &CpuSet) {
+    unpin();
+    loop {
+        thread::park();
+        for task in fs::read_dir("/proc/self/task").into_iter().flatten().flatten() {
+            if fs::read(task.path().join("comm")).is_ok_and(|name| name.starts_with(b"iou-wrk"))
+                && let Ok(id) = task.file_name().to_string_lossy().parse()
+            {
+                // The thread may have ended, and old kernels refuse this.
+                _ = sched_setaffinity(Pid::from_raw(id), cpus);
+            }
+        }
+        thread::sleep(Duration::from_secs(1));
     }
 }
 

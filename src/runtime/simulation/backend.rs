@@ -68,6 +68,8 @@ pub struct SimulatedBackend {
     completions: Vec<Completion>,
     /// The connections that receive, with their sockets.
     receives: Vec<(u32, RawFd, ReceiveTarget)>,
+    /// So many of them, at the front, have begun in this pass with input waiting.
+    early_count: usize,
     sends: Vec<PendingSend>,
     awaits_clients: bool,
     buffers: Slab<Vec<u8>>,
@@ -103,7 +105,11 @@ impl SimulatedBackend {
 
     fn begin_receive(&mut self, connection: u32, socket: RawFd, target: ReceiveTarget) {
         sockets::with(socket, |socket| socket.core = self.core);
-        self.receives.push((connection, socket, target));
+        // As in the kernel, input that waits already gets its buffers before input that arrives later.
+        let is_early = sockets::with(socket, |socket| !socket.input.is_empty());
+        let place = if is_early { self.early_count.min(self.receives.len()) } else { self.receives.len() };
+        self.early_count += usize::from(is_early);
+        self.receives.insert(place, (connection, socket, target));
     }
 
     fn complete(&mut self, operation: Operation, result: i32) {
@@ -251,6 +257,7 @@ impl Backend for SimulatedBackend {
             })
         });
         self.receives = receives;
+        self.early_count = 0;
         // So that no connection always comes first.
         if !self.receives.is_empty() {
             self.receives.rotate_left(1);

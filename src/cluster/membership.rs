@@ -1,7 +1,8 @@
 //! This node's membership: the state machine and the file that its state is kept in.
 //!
-//! Owned by core 0. Every event is a `step`: the machine decides, the file is written if it must be, and only then the caller carries
-//! out the actions and publishes the view that come back. What an operator orders is done once it is on disk, or not at all (`order`).
+//! Owned by core 0. Every event is a `step`: the machine decides, and the caller carries out the actions and publishes the
+//! view that come back. A thread writes the file (`next_save`), and the machine holds back what must wait for that.
+//! What an operator orders is done once it is on disk, or not at all (`order`). For that, core 0 itself waits.
 
 use std::io;
 
@@ -12,12 +13,13 @@ use super::core_ports::CorePorts;
 use super::file::NodesFile;
 use super::group::GroupProgress;
 use super::machine::LinkId;
-use super::machine::{Action, DataFacts, Machine, Now};
+use super::machine::{Action, DataFacts, Draft, Machine, Now};
 use super::node::Epoch;
 use super::nodes_conf;
 use super::replies::{Replies, Shown};
 use super::settings::ClusterSettings;
 use super::state::{ClusterState, Health, Outage};
+use super::store::{Save, SaveTask, Store};
 use super::view::{ClusterView, GroupRole};
 use crate::base::clock::Clock;
 use crate::base::hex::HexId;
@@ -26,8 +28,8 @@ use crate::base::slot::SlotSet;
 use crate::base::text;
 use crate::config::{Config, ReplicationMode};
 
-/// The file is brought to the disk this often at most, but for what nobody may know before: the core waits for the disk meanwhile, and a
-/// large cluster brings much news at once. A process that is killed leaves all of it behind all the same.
+/// The file is brought to the disk this often at most, but for what nobody may know before: a large cluster
+/// brings much news at once. In between it is written without an fsync, for a process that is killed.
 pub const SAVE_INTERVAL_MS: u64 = 100;
 /// What moves slots key by key is on the disk so much later at most, as the keys are that come with them (`appendfsync everysec`).
 const SYNC_INTERVAL_MS: u64 = 1_000;
@@ -61,10 +63,10 @@ pub struct Membership {
     machine: Machine,
     /// Where the bus has listened since the start.
     bus_port: u16,
-    file: NodesFile,
+    store: Store,
     /// When it was last written, or was to be, in monotonic milliseconds.
     written_ms: Option<u64>,
-    /// What has changed in this turn is to be written to the file.
+    /// What was ordered or granted in this turn must be in the file when the turn ends.
     is_noted: bool,
     /// Since when the file has what may not be on the disk, in monotonic milliseconds.
     noted_ms: Option<u64>,
@@ -155,7 +157,7 @@ impl Membership {
         let mut membership = Membership {
             machine,
             bus_port: ClusterSettings::bus_port(config),
-            file,
+            store: Store::new(file),
             written_ms: None,
             is_noted: false,
             noted_ms: None,
@@ -245,22 +247,55 @@ impl Membership {
     pub fn step<T>(&mut self, clock: &Clock, event: impl FnOnce(&mut Machine, Now) -> T) -> (T, Step) {
         let outcome = event(&mut self.machine, now(clock));
         self.machine.settle(now(clock));
-        let now_ms = now(clock).ms;
-        let is_due = self.machine.take_removal()
-            || self.written_ms.is_none_or(|written_ms| now_ms.saturating_sub(written_ms) >= SAVE_INTERVAL_MS);
-        let is_synced_late = self.noted_ms.is_some_and(|ms| now_ms.saturating_sub(ms) >= SYNC_INTERVAL_MS);
-        if self.machine.must_save() || self.machine.is_unsaved() && is_due || is_synced_late && is_due {
-            self.written_ms = Some(now_ms);
+        self.is_noted |= self.machine.take_grant() && !self.has_failed;
+        if self.machine.must_save() {
             let saved = self.write();
             self.note_outcome(&saved);
-        } else if self.machine.is_unsaved() && !self.has_failed {
-            self.machine.noted();
-            self.is_noted = true;
         }
         (outcome, self.end_step())
     }
 
-    /// As [`Machine::signs_of_life`]. What these packets tell is in the file by then.
+    /// The next write of the file, if one is due. The caller must start it, and give its task to [`Membership::watch`].
+    #[inline]
+    pub fn next_save(&mut self, clock: &Clock) -> Option<Save> {
+        let is_outdated = self.machine.is_unsaved() || self.machine.awaits_disk() || self.noted_ms.is_some();
+        if is_outdated && !self.store.is_busy() { self.begin_save(now(clock)) } else { None }
+    }
+
+    #[cold]
+    fn begin_save(&mut self, now: Now) -> Option<Save> {
+        let is_urgent = self.machine.take_removal() | self.machine.awaits_disk();
+        let is_late = self.noted_ms.is_some_and(|ms| now.ms.saturating_sub(ms) >= SYNC_INTERVAL_MS);
+        let may_sync = self.written_ms.is_none_or(|ms| now.ms.saturating_sub(ms) >= SAVE_INTERVAL_MS);
+        if !(is_urgent || self.machine.is_unsaved() || is_late && may_sync) || self.has_failed && !may_sync {
+            return None;
+        }
+        let is_synced = is_urgent || may_sync;
+        match is_synced {
+            true => (self.written_ms, self.noted_ms) = (Some(now.ms), None),
+            false => _ = self.noted_ms.get_or_insert(now.ms),
+        }
+        let (text, draft) = self.machine.draft(now);
+        self.store.begin(text, draft, is_synced)
+    }
+
+    /// Keeps the task of the save that [`Membership::next_save`] has returned.
+    pub fn watch(&mut self, task: Box<dyn SaveTask>) {
+        self.store.watch(task);
+    }
+
+    /// The outcome of the save under way, if it has ended. It must be the next event of the machine.
+    #[inline]
+    pub fn ended_save(&mut self) -> Option<io::Result<Draft>> {
+        self.store.poll().inspect(|outcome| self.note_outcome(outcome))
+    }
+
+    /// Whether a pledge is on its way to the disk. False if the disk has refused it.
+    pub fn is_storing_pledge(&self) -> bool {
+        self.machine.has_unstored_pledge() && !self.has_failed
+    }
+
+    /// As [`Machine::signs_of_life`]. What was ordered is in the file by then.
     pub fn signs_of_life(&mut self, clock: &Clock) -> Vec<(LinkId, Bytes)> {
         self.write_noted(clock);
         self.machine.signs_of_life(now(clock))
@@ -275,6 +310,25 @@ impl Membership {
         let outcome = order(&mut self.machine, now(clock));
         self.machine.settle(now(clock));
         self.write()?;
+        Ok((outcome, self.end_step()))
+    }
+
+    /// As `order`, for one that mostly just begins something: a meeting or a failover. It waits for the disk only if it
+    /// changes this node's role at once, or while the disk fails.
+    ///
+    /// # Errors
+    /// When the file cannot be written: then nothing has changed.
+    pub fn order_to_begin<T>(
+        &mut self,
+        clock: &Clock,
+        order: impl FnOnce(&mut Machine, Now) -> T,
+    ) -> io::Result<(T, Step)> {
+        self.machine.begin_order();
+        let outcome = order(&mut self.machine, now(clock));
+        self.machine.settle(now(clock));
+        if self.has_failed || !self.machine.end_order_unsaved() {
+            self.write()?;
+        }
         Ok((outcome, self.end_step()))
     }
 
@@ -327,7 +381,8 @@ impl Membership {
     }
 
     fn replace(&mut self, clock: &Clock) -> io::Result<()> {
-        self.file.replace(nodes_conf::format(self.machine.state()).as_bytes())?;
+        let text = nodes_conf::format(self.machine.state());
+        self.file().replace(text.as_bytes())?;
         self.noted_ms.get_or_insert(now(clock).ms);
         self.is_noted = false;
         Ok(())
@@ -337,7 +392,8 @@ impl Membership {
     /// [`Machine::note_stop`] for `data_end`.
     pub fn end(&mut self, data_end: Option<u64>) {
         self.machine.note_stop(data_end);
-        if self.is_noted || self.state().sync.stopped_at.is_some() || self.file.is_unsynced() {
+        let is_outdated = self.is_noted || self.store.is_busy() || self.machine.is_unsaved();
+        if is_outdated || self.state().sync.stopped_at.is_some() || self.file().is_unsynced() {
             let saved = self.write();
             self.note_outcome(&saved);
         }
@@ -362,25 +418,38 @@ impl Membership {
         self.step(clock, Machine::tick).1
     }
 
+    /// Waits for the save under way. The caller must write the present state.
+    fn file(&mut self) -> &mut NodesFile {
+        let (file, ended) = self.store.wait();
+        if let Some(Ok(draft)) = ended {
+            self.machine.draft_overtaken(&draft);
+        }
+        file
+    }
+
     fn write(&mut self) -> io::Result<()> {
-        let written = self.file.save(nodes_conf::format(self.machine.state()).as_bytes());
+        let text = nodes_conf::format(self.machine.state());
+        let written = self.file().save(text.as_bytes());
         match written {
             Ok(()) => {
                 self.machine.saved();
                 (self.is_noted, self.noted_ms) = (false, None);
             }
-            Err(_) => _ = self.machine.not_saved(),
+            Err(_) => {
+                self.machine.not_saved();
+                self.machine.not_noted();
+            }
         }
         written
     }
 
     /// A disk that fails goes on failing: it is said once.
-    fn note_outcome(&mut self, outcome: &io::Result<()>) {
+    fn note_outcome<T>(&mut self, outcome: &io::Result<T>) {
         match outcome {
             Err(error) if !std::mem::replace(&mut self.has_failed, true) => {
                 tracing::warn!("Can't update the cluster config file, trying again: {error}");
             }
-            Ok(()) if std::mem::take(&mut self.has_failed) => {
+            Ok(_) if std::mem::take(&mut self.has_failed) => {
                 tracing::info!("The cluster config file is written again")
             }
             _ => {}
@@ -483,10 +552,10 @@ mod tests {
             let mut text = std::fs::read(&path).unwrap();
             lose(&mut text);
             std::fs::write(&path, text).unwrap();
-            let membership = open(&config).unwrap().unwrap();
+            let mut membership = open(&config).unwrap().unwrap();
             // Only the first file is whole, so only its slot is kept.
             assert_eq!((membership.state().myself().id, membership.state().slot_counts()), (id, vec![1]));
-            assert!(membership.file.last_synced().unwrap().is_none());
+            assert!(membership.file().last_synced().unwrap().is_none());
         }
         std::fs::remove_file(path).unwrap();
     }
@@ -511,7 +580,7 @@ mod tests {
         let mut membership = open(&config).unwrap().unwrap();
         assign_soon(&mut membership, 1).unwrap();
         membership.end(None);
-        assert!(!membership.file.is_unsynced());
+        assert!(!membership.file().is_unsynced());
         std::fs::remove_file(path).unwrap();
     }
 
@@ -549,6 +618,7 @@ mod tests {
         let _ = membership.tick(&Clock::at(0, 0), &config);
         config.cluster_announce_hostname = "here".into();
         assert!(membership.tick(&Clock::at(0, 0), &config).view.is_some());
+        membership.next_save(&Clock::at(0, 0)).unwrap().run();
         assert!(std::fs::read_to_string(&path).unwrap().contains(":7000@17000,here,tls-port=0,"));
         std::fs::remove_file(path).unwrap();
     }

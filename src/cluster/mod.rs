@@ -27,6 +27,7 @@ pub mod settings;
 pub mod slot_changes;
 pub mod standing;
 pub mod state;
+pub mod store;
 pub mod sync;
 mod unclaimed;
 pub mod view;

@@ -65,7 +65,7 @@ fn a_replica_that_has_won_unheard_does_not_take_the_slots_when_it_returns() {
         let primary = cluster.node(0);
         let replica = cluster.replica_of(&primary);
         begin_failover(&replica);
-        linux::wait_for_line(Duration::from_secs(1), |line| line.text.contains("election won")).unwrap();
+        linux::wait_for_line(Duration::from_secs(1), |line| line.text.contains("Enough votes")).unwrap();
         set_links(&replica, &cluster.nodes(), true);
         wait_until("the replica has saved its new role", || replica.is_primary());
         replica.lose_power();

@@ -460,7 +460,7 @@ impl World {
         event(machine, now);
         machine.settle(now);
         let is_due = world_ms - node.written_ms >= SAVE_INTERVAL_MS;
-        if machine.must_save() || machine.is_unsaved() && is_due {
+        if machine.must_save() || machine.is_unsaved() && is_due && !machine.awaits_disk() {
             node.written_ms = world_ms;
             match node.disk_fails {
                 true => _ = machine.not_saved(),
@@ -468,6 +468,20 @@ impl World {
                     node.disk = Some(nodes_conf::format(machine.state()));
                     machine.saved();
                 }
+            }
+        }
+        while machine.awaits_disk() {
+            let (text, draft) = machine.draft(now);
+            if node.disk_fails {
+                machine.draft_failed();
+                break;
+            }
+            node.disk = Some(text);
+            machine.draft_stored(now, &draft);
+            machine.settle(now);
+            if machine.must_save() {
+                node.disk = Some(nodes_conf::format(machine.state()));
+                machine.saved();
             }
         }
         machine.take_unpublished();

@@ -25,7 +25,7 @@ use crate::cluster::node::{Epoch, NodeIndex};
 const GRANT_TIMEOUTS_MAX: u64 = 3;
 
 /// The slots that this node may have to take.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Abandoned {
     /// When each one is due, in monotonic milliseconds.
     due_ms: BTreeMap<Slot, u64>,

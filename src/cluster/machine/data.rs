@@ -33,7 +33,7 @@ pub struct UpstreamFacts {
     pub age_ms: Option<u64>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct OwnData {
     pub(super) facts: DataFacts,
     /// They are being replaced, or were lost on the way.

@@ -174,6 +174,7 @@ fn an_ordered_failover_without_votes_does_not_hold_up_the_next_election() {
     case.machine.note_data(facts(at(PRESENT, 20), true));
     case.machine.begin_manual_failover(now(1_000), FailoverKind::Force);
     assert_eq!(case.asks_at_ms(1_000), Some(1_000));
+    case.machine.saved();
     case.machine.settle(now(6_000));
     assert!(case.machine.manual.is_none());
     let epoch = case.machine.state.current_epoch;

@@ -26,6 +26,7 @@ use std::cmp::Ordering;
 use super::super::message::{Body, Header, Message};
 use super::super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use super::handover::is_up;
+use super::storing::Intention;
 use super::{LinkId, Machine, Now};
 use crate::base::hex::HexId;
 use crate::base::leadership::{Condition, Objection};
@@ -54,7 +55,7 @@ const SAY_AGAIN_MS: u64 = 10_000;
 const USUAL_MS: u64 = 5000;
 
 /// This node's own candidacy.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Election {
     /// When it was decided to stand.
     scheduled_ms: u64,
@@ -143,6 +144,10 @@ impl Machine {
         if now.ms - begins_ms > lasts_ms {
             return self.say(now, Obstacle::Expired);
         }
+        // A node whose disk stalls or fails must not raise the epoch again and again.
+        if self.has_unstored_pledge() && self.won_epoch().is_none() {
+            return;
+        }
         if self.election.asked_ms.is_none() {
             return self.ask_for_votes(now, is_ordered);
         }
@@ -177,7 +182,7 @@ impl Machine {
         let epoch = self.election.epoch;
         let is_free = self.state.last_vote_epoch < epoch && self.state.current_epoch == epoch;
         if self.votes() && is_free && self.election.votes.len() + 1 == self.state.quorum() {
-            self.keep_copy();
+            self.pledge();
             (self.state.last_vote_epoch, self.election.has_own_vote) = (epoch, true);
         }
     }
@@ -343,7 +348,7 @@ impl Machine {
     }
 
     fn ask_for_votes(&mut self, now: Now, is_ordered: bool) {
-        self.keep_copy();
+        self.pledge();
         self.state.current_epoch = self.state.current_epoch.of_election();
         self.election.epoch = self.state.current_epoch;
         (self.election.votes, self.election.has_own_vote) = (Vec::new(), false);
@@ -374,8 +379,13 @@ impl Machine {
     }
 
     fn win(&mut self, now: Now) {
+        if !self.must_save() && !self.intends(&Intention::Win) {
+            tracing::info!("Enough votes for epoch {}. Saving the new role.", self.election.epoch);
+        }
+        if !self.may_carry_out(Intention::Win) {
+            return;
+        }
         tracing::info!("Failover election won: I'm the new master.");
-        self.keep_copy();
         // A set that its primary was about to enter must not count on data that this node changes from now on.
         self.renew_copy();
         let epoch = self.election.epoch;
@@ -418,7 +428,7 @@ impl Machine {
             // If its claims are out of date, its next request has the right ones.
             return self.correct(link, sender, header);
         }
-        self.keep_copy();
+        self.pledge();
         self.state.last_vote_epoch = self.state.current_epoch;
         self.back(now, sender, header.is_ordered);
         if self.election.asked_ms.is_some() && self.state.myself().is_replica() {

@@ -9,6 +9,7 @@
 //! them. Nor does a source whose target has failed. It asks the others, who may have heard the target's claim: it repeats its own claim as it
 //! was before the grant, which they correct. It takes the slots when a majority has answered and nobody has them.
 
+use super::storing::Intention;
 use super::{Machine, Now};
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
@@ -48,6 +49,7 @@ impl Machine {
         let config_epoch = self.state.myself().config_epoch;
         self.state.unclaimed.leave_out(&granted.common(&own), config_epoch);
         self.is_unsaved |= before != granted;
+        self.has_granted |= !granted.without(&before).is_empty();
     }
 
     /// Whether another node may have newer keys of this node's slots, so that it must neither give nor take any: it may
@@ -156,6 +158,9 @@ impl Machine {
         // Later nobody takes what was granted before.
         let settled_ms = since_ms + CLAIM_WITHIN_MS;
         if now.ms <= settled_ms || self.state.may_be_replaced(now.ms) || !self.have_others_answered(now, settled_ms) {
+            return;
+        }
+        if !self.may_carry_out(Intention::ReclaimUncertain) {
             return;
         }
         tracing::info!("{count} slots that had been granted to other nodes have not been taken");

@@ -20,7 +20,7 @@ use crate::cluster::node::{ClusterNode, NodeAddress, NodeFlags, NodeIndex};
 const STRANGER_RETRY_MS: u64 = 1000;
 
 /// What a member knows of its group beside nodes.conf.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct GroupState {
     listed: Vec<Listed>,
     /// Every name in `group-members` has an address.
@@ -34,7 +34,7 @@ pub(super) struct GroupState {
 }
 
 /// One address of `group-members`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Listed {
     ip: String,
     bus_port: u16,

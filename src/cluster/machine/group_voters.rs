@@ -10,6 +10,7 @@
 //! ```
 
 use super::handover::is_up;
+use super::storing::Intention;
 use super::{Action, FailoverRefusal, Machine, Now};
 use crate::base::hex::HexId;
 use crate::base::leadership::Condition;
@@ -157,8 +158,11 @@ impl Machine {
     pub(super) fn follow_primary_of_group(&mut self, now: Now) {
         let Some(primary) = self.primary_of_group() else { return };
         let is_witness = self.state.outlook.starting_role == StartingRole::Witness;
-        if !is_witness && self.state.leader_of(NodeIndex::MYSELF) != Some(primary) && is_up(self.state.node(primary)) {
-            self.keep_copy();
+        if !is_witness
+            && self.state.leader_of(NodeIndex::MYSELF) != Some(primary)
+            && is_up(self.state.node(primary))
+            && self.may_carry_out(Intention::FollowPrimaryOfGroup)
+        {
             self.follow_new_primary(now, primary);
         }
     }

@@ -14,7 +14,7 @@ use crate::base::leadership::Condition;
 use crate::cluster::message::{Body, Message};
 use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Handover {
     is_leaving: bool,
     /// The replica that is asked to take over for a shutdown.

@@ -23,7 +23,7 @@ use crate::cluster::sync::map::{Shard, ShardMap, Version};
 const REJOIN_TIMEOUTS: u64 = 1;
 
 /// What this node knows of the mode beside nodes.conf.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct SyncState {
     pub proposer: Proposer,
     pub followers: Vec<Follower>,
@@ -52,6 +52,7 @@ pub(super) struct SyncState {
 }
 
 /// What is restored with the map if nodes.conf cannot be written.
+#[derive(Clone)]
 pub(super) struct Undo {
     followers: Vec<Follower>,
     fence: Option<Version>,
@@ -159,6 +160,13 @@ impl Machine {
             self.keep_copy();
             self.has_news = true;
         }
+        self.state.sync.copy = CopyId::random(&mut self.random);
+    }
+
+    /// Like [`Machine::leave_set`], as a pledge. The data must stay as they are until it is stored.
+    pub fn pledge_to_leave_set(&mut self) {
+        self.pledge();
+        self.has_news |= self.state.map().is_on();
         self.state.sync.copy = CopyId::random(&mut self.random);
     }
 

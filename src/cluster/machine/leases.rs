@@ -17,7 +17,7 @@ const RENEWALS_PER_TIMEOUT: u64 = 16;
 const TIMEOUT_MIN_MS: u64 = 500;
 
 /// To whom this node has promised not to serve, and until which monotonic time.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Promises(Vec<(Option<HexId>, u64)>);
 
 impl Promises {

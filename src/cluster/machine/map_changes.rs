@@ -4,6 +4,7 @@
 //! conditions hold in the version right before it.
 
 use super::in_sync::SyncState;
+use super::storing::Intention;
 use super::{LinkId, Machine, Now};
 use crate::base::hex::HexId;
 use crate::base::member::{CopyId, Member};
@@ -25,7 +26,7 @@ const TELL_AGAIN_MS: u64 = 200;
 const FORCED_STRIDE: Version = 1 << 16;
 
 /// This node as a proposer.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Proposer {
     round: Option<Round>,
     /// When the round is given up or, without one, when the next may begin. In monotonic milliseconds.
@@ -211,7 +212,7 @@ impl Machine {
 
     /// Begins a round if this node wants a change.
     pub(super) fn tend_map(&mut self, now: Now) {
-        if now.ms < self.sync.proposer.until_ms {
+        if now.ms < self.sync.proposer.until_ms || self.awaits_disk() {
             return;
         }
         self.sync.proposer.give_up_round();
@@ -253,14 +254,14 @@ impl Machine {
         match request {
             SyncMessage::Prepare(_) if self.may_be_replaced_without_map(now, proposer) => None,
             SyncMessage::Prepare(ballot) if acceptor.may_promise(ballot) => {
-                self.keep_copy();
+                self.pledge();
                 self.state.sync.acceptor.promised = ballot;
                 Some(SyncMessage::Promise(self.state.sync.acceptor.clone()))
             }
             SyncMessage::Accept(proposal) if !self.is_next_map(&proposal.map) => None,
             SyncMessage::Accept(proposal) if acceptor.may_accept(proposal.ballot) => {
                 let ballot = proposal.ballot;
-                self.keep_copy();
+                self.pledge();
                 self.state.sync.acceptor = Acceptor { promised: ballot, accepted: Some(proposal) };
                 Some(SyncMessage::Accepted(ballot))
             }
@@ -268,7 +269,7 @@ impl Machine {
         }
     }
 
-    fn is_next_map(&self, map: &ShardMap) -> bool {
+    pub(super) fn is_next_map(&self, map: &ShardMap) -> bool {
         let own = self.state.map();
         map.version == own.version + 1 && (own.version == 0 || own.origin == map.origin)
     }
@@ -295,7 +296,9 @@ impl Machine {
                 }
             }
             SyncMessage::Accepted(ballot) => {
-                if let Some(map) = round.count_acceptance(voter, ballot) {
+                if let Some(map) = round.count_acceptance(voter, ballot)
+                    && self.may_carry_out(Intention::LearnMap { map: map.clone(), from: None })
+                {
                     self.announce_map(now, map);
                 }
             }
@@ -320,7 +323,7 @@ impl Machine {
     }
 
     /// Takes a chosen map, and tells all nodes.
-    fn announce_map(&mut self, now: Now, map: ShardMap) {
+    pub(super) fn announce_map(&mut self, now: Now, map: ShardMap) {
         let (version, body) = (map.version, Body::Sync(Box::new(SyncMessage::Map(map.clone()))));
         self.learn_map(now, map);
         let message = Message { header: self.header(), body };
@@ -341,7 +344,17 @@ impl Machine {
     ) {
         let is_same_version = header.kin.is_some_and(|kin| kin.map_version == self.state.map().version);
         match message {
-            SyncMessage::Map(map) if self.is_later_map(&map) => self.learn_map(now, map),
+            SyncMessage::Map(map) if self.is_later_map(&map) => {
+                if self.may_carry_out(Intention::LearnMap { map: map.clone(), from: Some(header.sender) }) {
+                    self.learn_map(now, map);
+                }
+            }
+            SyncMessage::Prepare(_) | SyncMessage::Accept(_) if self.is_early(header) => {
+                self.keep_early(link, header, message)
+            }
+            SyncMessage::AskLease { .. } if self.is_early(header) && self.state.myself().primary != Some(sender) => {
+                self.keep_early(link, header, message);
+            }
             // Its sender has brought a map from another cluster, and needs this one's although the version is lower.
             SyncMessage::Map(map) if map.version > self.state.map().version && self.state.map().version > 0 => {
                 self.send(link, Body::Sync(Box::new(SyncMessage::Map(self.state.map().clone()))));
@@ -365,7 +378,7 @@ impl Machine {
     }
 
     /// Whether a chosen map replaces this node's. One of another origin does only if it alone names known nodes.
-    fn is_later_map(&self, map: &ShardMap) -> bool {
+    pub(super) fn is_later_map(&self, map: &ShardMap) -> bool {
         let own = self.state.map();
         match (own.origin == map.origin, map.is_on()) {
             _ if map.is_group() != self.state.is_in_group() => false,

@@ -13,7 +13,7 @@ use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::sync::map::Version;
 
 /// The moves of this node. Each has the name of its job.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Moves {
     /// The version of the map at which this node has asked for each grant.
     asked: Vec<(HexId, Version)>,
@@ -23,7 +23,7 @@ pub(super) struct Moves {
 }
 
 /// Slots that a source has granted to this node.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct GrantedMove {
     job: HexId,
     source: HexId,

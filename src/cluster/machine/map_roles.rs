@@ -3,6 +3,7 @@
 //! For shards with an in-sync set, the map takes the place of claims and epochs. Those are still kept right, for
 //! clients, tools and servers that do not know the map.
 
+use super::storing::Intention;
 use super::{Machine, Now};
 use crate::base::leadership::Files;
 use crate::base::slot::{Slot, SlotSet};
@@ -48,7 +49,11 @@ impl Machine {
 
     /// Periodic work: applies the map again if it names a primary that this node has met only since.
     pub(super) fn reapply_map(&mut self, now: Now) {
-        if self.state.map().is_on() && !self.state.is_in_group() && !self.knows_members_of(self.state.map()) {
+        if self.state.map().is_on()
+            && !self.state.is_in_group()
+            && !self.knows_members_of(self.state.map())
+            && self.may_carry_out(Intention::ReapplyMap)
+        {
             tracing::warn!("Dropping the shard map, because this node knows none of its nodes any more.");
             return self.learn_map(now, ShardMap::default());
         }
@@ -56,8 +61,7 @@ impl Machine {
             let primary = self.state.find(&shard.primary().node).map(|index| self.state.node(index));
             primary.is_some_and(|primary| primary.slots_count() != shard.slots.count())
         };
-        if self.state.map().with_sets().any(differs) {
-            self.keep_copy();
+        if self.state.map().with_sets().any(differs) && self.may_carry_out(Intention::ReapplyMap) {
             self.apply_map(now, &self.state.map().clone());
             self.changed();
         }

@@ -119,7 +119,7 @@ impl Machine {
     /// A node in handshake has answered with an id that is not known yet. It is a member from now on.
     pub(super) fn complete_handshake(&mut self, now: Now, index: NodeIndex, header: &Header) {
         // A node that forgot this in a loss of power would take the cluster's pings for a stranger's, and never return.
-        self.keep_copy();
+        self.pledge_member(header.sender);
         self.drop_fallback();
         self.state.rename(index, header.sender);
         let node = self.state.node_mut(index);

@@ -14,8 +14,9 @@
 //! ```
 //!
 //! Some changes must be on the disk before any other node hears of them: a vote, an epoch that this node gives itself,
-//! and slots that it claims. `keep_copy` must be called before such a change. If the file cannot be written, the copy
-//! is restored and the actions of the step are dropped.
+//! and slots that it claims. The machine goes on while they are stored (`storing`). An operator's order instead is
+//! stored within its step, and `keep_copy` must be called before it. If the file cannot be written, the copy is restored
+//! and the actions of the step are dropped.
 //!
 //! Times are monotonic milliseconds, so that no node seems to fail when the system clock jumps. Unix time is only shown
 //! and gossiped.
@@ -50,6 +51,7 @@ mod roles;
 mod settle;
 mod shards;
 mod slots;
+mod storing;
 mod sync_status;
 mod taken;
 
@@ -65,6 +67,7 @@ pub use map_changes::SyncObstacle;
 pub use meetings::MeetRefusal;
 pub use orders::{FailoverRefusal, ForgetRefusal, LeaveRefusal, ReplicateRefusal, SetSlot, SetSlotRefusal};
 pub use peers::standstill_ms;
+pub use storing::Draft;
 pub use sync_status::{SyncProgress, SyncStatus};
 
 #[cfg(test)]
@@ -96,6 +99,7 @@ use manual_failover::ManualFailover;
 use open_slots::Reported;
 use presence::Presence;
 use recovery::Recovery;
+use storing::Storing;
 use taken::TakenSlots;
 
 /// The time of an event.
@@ -231,6 +235,7 @@ pub struct BusStats {
 }
 
 /// The state machine of one node.
+#[derive(Clone)]
 pub struct Machine {
     state: ClusterState,
     /// In order, like all that is walked here: the same events must give the same actions.
@@ -262,6 +267,7 @@ pub struct Machine {
     /// Whether this node makes writes wait.
     holds_writes: bool,
     has_removed_node: bool,
+    has_granted: bool,
     /// Whether this node has ever asked a primary to hold its writes, and when it last did so again.
     has_asked_for_pause: bool,
     asked_again_ms: Option<u64>,
@@ -284,6 +290,7 @@ pub struct Machine {
     has_news: bool,
     /// The state before this step's first change that must be on the disk before other nodes hear of it.
     copy: Option<Box<Copy>>,
+    storing: Storing,
     /// Whether nodes.conf is out of date.
     is_unsaved: bool,
     /// Whether the view by which the cores route requests is out of date.
@@ -294,6 +301,7 @@ pub struct Machine {
 }
 
 /// What is restored if nodes.conf cannot be written.
+#[derive(Clone)]
 struct Copy {
     state: ClusterState,
     following: Option<Following>,
@@ -349,6 +357,7 @@ impl Machine {
             has_handed_over: false,
             holds_writes: false,
             has_removed_node: false,
+            has_granted: false,
             has_asked_for_pause: false,
             asked_again_ms: None,
             grants: Vec::new(),
@@ -361,6 +370,7 @@ impl Machine {
             reported: Reported::default(),
             has_news: false,
             copy: None,
+            storing: Storing::default(),
             is_unsaved: false,
             is_unpublished: true,
             is_unjudged: true,
@@ -411,8 +421,19 @@ impl Machine {
         std::mem::take(&mut self.has_removed_node)
     }
 
+    /// Returns true once after slots were granted. The file must have that before their target hears of it.
+    pub fn take_grant(&mut self) -> bool {
+        std::mem::take(&mut self.has_granted)
+    }
+
+    /// Whether `take_actions` would return any.
+    pub fn has_actions(&self) -> bool {
+        !self.actions.is_empty()
+    }
+
     /// Notes that nodes.conf contains the state.
     pub fn saved(&mut self) {
+        self.release_all_pledges();
         self.is_unsaved = false;
         self.copy = None;
     }
@@ -445,6 +466,7 @@ impl Machine {
         (self.state.sync.copy, self.state.sync.stopped_at) = (own_copy, stopped_at);
         (self.state.sync.delays_fsync, self.state.sync.boot_id) = (delays_fsync, boot_id);
         self.sync.restore(copy.sync);
+        self.storing.abandon();
         // A CLUSTER FAILOVER that is answered with an error must not go on: the primary has not been asked.
         if self.state.myself().is_replica() {
             self.manual = copy.manual;

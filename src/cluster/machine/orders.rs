@@ -458,6 +458,7 @@ impl Machine {
         self.close_all_slots();
         self.state.reset(reset);
         self.sync = Default::default();
+        self.storing.abandon();
         self.renew_copy();
         if was_replica {
             self.actions.push(Action::DropKeys(Box::new(SlotSet::full())));

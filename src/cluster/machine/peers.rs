@@ -279,7 +279,7 @@ impl Machine {
     }
 
     pub(super) fn ping(&mut self, now: Now, index: NodeIndex) {
-        if !self.state.node(index).is_connected {
+        if !self.state.node(index).is_connected || self.is_unstored_member(index) {
             return;
         }
         self.state.node_mut(index).note_ping(now);
@@ -391,7 +391,7 @@ impl Machine {
         }
         let packet = message.encode();
         self.stats.sent_bytes.count(message.body.kind(), packet.len());
-        self.actions.push(Action::Send { link, packet });
+        self.send_packet(link, &message.body, packet);
     }
 
     /// Sends the same to all nodes that `is_meant` and that this one is connected to.
@@ -410,7 +410,7 @@ impl Machine {
             }
             let packet = packet.get_or_insert_with(|| message.encode()).clone();
             self.stats.sent_bytes.count(message.body.kind(), packet.len());
-            self.actions.push(Action::Send { link, packet });
+            self.send_packet(link, &message.body, packet);
         }
     }
 

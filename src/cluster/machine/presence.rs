@@ -9,7 +9,7 @@ use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
 /// A primary that takes this node for failed is pinged once in so many ticks, to learn soon when it no longer does.
 const TICKS_PER_INQUIRY: u64 = 3;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Presence {
     /// When the bus opened, in monotonic milliseconds.
     opened_ms: Option<u64>,

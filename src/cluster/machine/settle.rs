@@ -8,6 +8,7 @@ impl Machine {
     /// Draws the conclusions of a step. To be called after every event, before the actions are taken.
     pub fn settle(&mut self, now: Now) {
         self.note_starting_role();
+        self.ping_stored_members(now);
         self.tend_manual_failover(now);
         self.tend_election(now);
         self.tend_sync(now);

@@ -5,6 +5,7 @@
 
 use super::super::message::{Body, Header, Message};
 use super::super::node::{Epoch, NodeIndex};
+use super::storing::Intention;
 use super::taken::Claim;
 use super::{LinkId, Machine, Now};
 use crate::base::hex::HexId;
@@ -246,13 +247,16 @@ impl Machine {
             return;
         }
         tracing::debug!("configEpoch collision with node {} ({})", other.id, other.log_name());
-        self.take_epoch(self.state.current_epoch.next());
+        let new = self.state.current_epoch.next();
+        if self.may_carry_out(Intention::LeaveEpoch { old: epoch, new }) {
+            self.take_epoch(new);
+        }
     }
 
     /// A new epoch for this node, later than all that it knows of, without asking anybody.
     pub(super) fn take_epoch(&mut self, epoch: Epoch) {
         self.keep_copy();
-        self.state.current_epoch = epoch;
+        self.state.current_epoch = self.state.current_epoch.max(epoch);
         self.state.myself_mut().config_epoch = epoch;
         tracing::info!("New configEpoch set to {epoch}");
         self.changed();

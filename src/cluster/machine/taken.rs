@@ -37,7 +37,7 @@ const ASK_AGAIN_MS: u64 = 500;
 const TOLD_MAX: usize = 256;
 
 /// Where they came from, and when.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct TakenSlots {
     by_order: HashMap<Slot, Taken>,
     /// Assigned since the last tick, by ADDSLOTS or by SETSLOT without an import. They are to stay if BUMPEPOCH follows.
@@ -56,7 +56,7 @@ pub(super) struct TakenSlots {
     of_others: HashMap<HexId, Vec<OrderedSlots>>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Taken {
     /// None if it was assigned, whoever had it.
     from_shard: Option<HexId>,

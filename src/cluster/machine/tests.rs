@@ -138,6 +138,10 @@ fn live(seed: u64) {
         let upstream = (rogue.below(2) == 0).then_some(upstream);
         machine.note_data(DataFacts { place: rogue.place(), upstream });
         machine.settle(now);
+        if machine.awaits_disk() && rogue.below(3) == 0 {
+            let (_, draft) = machine.draft(now);
+            machine.draft_stored(now, &draft);
+        }
         // A disk that fails now and then.
         if machine.must_save() && rogue.below(3) == 0 {
             _ = machine.not_saved()

@@ -72,7 +72,7 @@ impl fmt::Display for Acceptor {
 }
 
 /// One attempt of a proposer.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Round {
     pub ballot: Ballot,
     pub voters: Vec<HexId>,
@@ -82,7 +82,7 @@ pub struct Round {
     phase: Phase,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Phase {
     /// With the accepted proposal of the highest ballot so far.
     Preparing(Option<Proposal>),

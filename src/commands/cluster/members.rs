@@ -129,12 +129,14 @@ fn meet(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         None => base_port.saturating_add(i64::from(BUS_PORT_OFFSET)),
     };
     let text = String::from_utf8_lossy(ip);
-    order(cx, |machine, now| machine.meet(now, &text, base_port, bus_port))?.map_err(|refusal| match refusal {
-        MeetRefusal::Address => {
-            let after = [b":".as_slice(), port].concat();
-            CommandError::quoting("ERR Invalid node address specified: ", &[ip, after.as_slice()].concat(), "")
+    super::order_to_begin(cx, |machine, now| machine.meet(now, &text, base_port, bus_port))?.map_err(|refusal| {
+        match refusal {
+            MeetRefusal::Address => {
+                let after = [b":".as_slice(), port].concat();
+                CommandError::quoting("ERR Invalid node address specified: ", &[ip, after.as_slice()].concat(), "")
+            }
+            MeetRefusal::Full => refused("ERR This node knows as many nodes as it can"),
         }
-        MeetRefusal::Full => refused("ERR This node knows as many nodes as it can"),
     })?;
     cx.reply.ok();
     Ok(())
@@ -233,7 +235,7 @@ fn fail_over(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         )));
     }
     let fail_over = if accepts_loss { Machine::fail_over_with_loss } else { Machine::fail_over };
-    order(cx, |machine, now| fail_over(machine, now, kind))?.map_err(|refusal| {
+    super::order_to_begin(cx, |machine, now| fail_over(machine, now, kind))?.map_err(|refusal| {
         refused(match refusal {
             FailoverRefusal::Primary | FailoverRefusal::NoDataMember => "ERR You should send CLUSTER FAILOVER to a replica",
             FailoverRefusal::PrimaryUnknown => "ERR I'm a replica but my master is unknown to me",

@@ -309,6 +309,14 @@ fn order<T>(cx: &mut FirstContext<'_>, order: impl FnOnce(&mut Machine, Now) -> 
     Ok(outcome)
 }
 
+/// As `order`, for a meeting or a failover, which is saved when it has come about.
+fn order_to_begin<T>(cx: &mut FirstContext<'_>, order: impl FnOnce(&mut Machine, Now) -> T) -> Result<T, CommandError> {
+    let clock = cx.core.clock;
+    let (outcome, step) = membership(cx)?.order_to_begin(&clock, order).map_err(|error| not_saved(&error))?;
+    cx.core.take_step(step);
+    Ok(outcome)
+}
+
 /// As `order`, for what there are thousands of in a row: it is on the disk soon after. With `appendfsync always` it is
 /// there at once, because the keys that follow it are.
 fn order_soon<T>(cx: &mut FirstContext<'_>, order: impl FnOnce(&mut Machine, Now) -> T) -> Result<T, CommandError> {

@@ -45,7 +45,7 @@ pub(super) fn failover(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandRes
 fn order<T>(cx: &mut FirstContext<'_>, order: impl FnOnce(&mut Machine, Now) -> T) -> Result<T, CommandError> {
     let clock = cx.core.clock;
     let group = cx.core.node_mut().membership().ok_or(CommandError::ClusterDisabled)?;
-    let (outcome, step) = group.order(&clock, order).map_err(|error| not_saved(&error))?;
+    let (outcome, step) = group.order_to_begin(&clock, order).map_err(|error| not_saved(&error))?;
     cx.core.take_step(step);
     Ok(outcome)
 }

@@ -24,6 +24,7 @@ const REACTIONS_MAX: usize = 2;
 /// Lines of a node's log after which a short and delicate phase begins.
 const CUES: &[&str] = &[
     "Starting a failover election",
+    "Enough votes",
     "Failover election won",
     "Failover auth granted",
     "Manual failover requested",
@@ -59,6 +60,7 @@ const REACTIONS: &[&str] = &[
 const HASTY_REACTIONS: &[(&str, &str)] = &[
     ("Following the master", "failover"),
     ("Finished with success", "failover"),
+    ("Enough votes", "kill"),
     ("Failover election won", "kill"),
     ("Full resync from master", "power"),
 ];

@@ -2,7 +2,8 @@
 //! machine.
 //!
 //! ```text
-//! a link is readable   `readable`: its messages, as many as one read has, are one step; nodes.conf is saved by then if it must be
+//! a link is readable   `readable`: its messages, as many as one read has, are one step
+//! nodes.conf is saved  `saving`: what has waited for it is one step
 //! 100 ms have passed   `tick`
 //! a client publishes   `broadcast`, on core 0: with all others of this turn, one step in `poll`
 //! a client orders      `commands::cluster` makes the step itself and leaves its actions as `Effect::Cluster`
@@ -15,6 +16,7 @@
 
 pub mod links;
 mod progress;
+mod saving;
 
 use std::cell::{RefCell, RefMut};
 use std::io;
@@ -92,7 +94,7 @@ impl Feature for BusDriver {
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        state(host).on_bus.is_some() && host.first().as_mut().is_some_and(poll)
+        state(host).on_bus.is_some() && host.first().as_mut().is_some_and(|host| saving::poll(host) | poll(host))
     }
 
     #[inline]
@@ -534,6 +536,7 @@ fn flush(host: &mut impl FirstHost) {
         let broken = on_bus.sockets().flush(|id, buffers| _ = node.links.insert(id, buffers));
         broken.into_iter().for_each(|id| link_is_lost(host, id));
     }
+    saving::begin(host);
 }
 
 // ---- actions ---------------------------------------------------------------------------------------------------

@@ -26,6 +26,7 @@ use crate::replication::handshake::{Handshake, Introduction, LINE_BYTES_MAX, Nex
 use crate::replication::payload::{Form, Payload, Taken};
 use crate::runtime::features::loading::{Location, Surveyor};
 use crate::runtime::features::retired::Retired;
+use crate::runtime::features::{Host, disk};
 use crate::runtime::io::wake::Waker;
 use crate::runtime::net::tcp;
 use crate::runtime::net::transport::Transport;
@@ -148,9 +149,9 @@ impl Shared {
 
 impl Received {
     /// Nobody wants the data any more.
-    pub fn discard(&self) {
+    pub fn discard(&self, host: &mut impl Host) {
         if let Some(path) = self.location.path() {
-            let _ = fs::remove_file(path);
+            disk::remove(host, vec![path.to_owned()]);
         }
     }
 }
@@ -199,13 +200,13 @@ impl PrimaryAttempt {
     }
 
     /// Nobody wants it any more.
-    pub fn cancel(self) -> Retired {
+    pub fn cancel(self, host: &mut impl Host) -> Retired {
         self.shared.is_cancelled.store(true, Ordering::Release);
         let socket = self.shared.socket.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(socket) = socket {
             let _ = socket.shutdown(Shutdown::Both);
         }
-        let _ = fs::remove_file(&self.temporary);
+        disk::remove(host, vec![self.temporary]);
         Retired::new(self.thread)
     }
 

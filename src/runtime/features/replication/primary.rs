@@ -191,8 +191,8 @@ pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
 }
 
 pub(super) fn cancel_attempt(host: &mut impl Host) {
-    let attempt = state_mut(host).link.attempt.take();
-    retired::join_later(host, attempt.map(PrimaryAttempt::cancel));
+    let thread = state_mut(host).link.attempt.take().map(|attempt| attempt.cancel(host));
+    retired::join_later(host, thread);
 }
 
 fn reported(host: &mut impl FirstHost, report: Report) {
@@ -275,7 +275,7 @@ pub fn lacked_data(host: &impl Host) -> bool {
 }
 
 pub(super) fn discard_data(host: &mut impl Host) {
-    state_mut(host).link.received.take().inspect(|received| received.discard());
+    state_mut(host).link.received.take().inspect(|received| received.discard(host));
 }
 
 /// Begins to load what has come, once nothing else is done with the data.
@@ -302,13 +302,16 @@ fn load_received(host: &mut impl FirstHost) {
         state_mut(host).link.lacked_data = host.core().disk.replaces_files;
         let serves_old_data = is_loading_async(host);
         let view = DiskView { loading: true, serves_old_data, replaces_files: true, ..host.core().disk.clone() };
-        return host.publish_disk(view);
+        host.publish_disk(view);
+        bus::step(host, |machine, _| machine.pledge_to_leave_set());
+        return;
     }
-    let is_ready = !host.is_publishing() && manager::are_closed(host);
+    // After a crash, nodes.conf must not take the new data for those of a member or of a primary.
+    let is_storing = host.node().cluster.as_deref().is_some_and(|cluster| cluster.is_storing_pledge());
+    let is_ready = !is_storing && !host.is_publishing() && manager::are_closed(host);
     let Some(received) = state(host).link.received.as_ref().filter(|_| is_ready) else { return };
     let plan = Plan::received(received.location.clone(), received.bytes, &host.core().config);
     let keeps_old_data = loading::keeps_old_data(&host.core().config);
-    bus::step(host, |machine, _| machine.leave_set());
     step(host, |machines, cx| machines.following.begin_loading(cx, keeps_old_data));
     match loading::load_primarys(host, plan) {
         Ok(()) => tracing::info!("MASTER <-> REPLICA sync: Loading DB in memory"),
@@ -344,7 +347,7 @@ pub fn on_loaded(host: &mut impl FirstHost, outcome: Result<HistoryFacts, String
         Err(line) => {
             tracing::error!("{line}");
             tracing::warn!("Failed trying to load the MASTER synchronization DB from disk, check server logs.");
-            received.discard();
+            received.discard(host);
             if loading::keeps_old_data(&host.core().config) {
                 return step(host, |machines, cx| machines.following.refuse_data(cx, "The old data have been kept."));
             }

@@ -31,6 +31,7 @@ mod restarts;
 mod routing;
 mod run;
 mod seeds;
+mod slow_disks;
 mod slow_replicas;
 mod slow_scripts;
 mod standalone;

@@ -76,7 +76,7 @@ pub struct File {
     /// With their serial numbers.
     unsynced: VecDeque<(u64, Change)>,
     /// A file of `memfd_create`, which the faults of the disk do not concern.
-    is_in_memory: bool,
+    pub is_in_memory: bool,
 }
 
 pub enum Inode {
@@ -310,6 +310,12 @@ impl FileSystem {
     }
 
     /// How many names an inode has.
+    /// One of the names of an inode.
+    pub fn name_of(&self, inode: usize) -> Option<&[u8]> {
+        let folders = (0..self.inodes.len()).filter_map(|folder| self.entries(folder).ok());
+        folders.flatten().find(|(_, named)| **named == inode).map(|(name, _)| &name[..])
+    }
+
     pub fn names_count(&self, inode: usize) -> usize {
         let folders = (0..self.inodes.len()).filter_map(|folder| self.entries(folder).ok());
         folders.flat_map(Entries::values).filter(|named| **named == inode).count()

@@ -25,14 +25,49 @@ impl Kernel {
     }
 
     pub fn open_file(&mut self, descriptor: RawFd) -> Result<&mut OpenFile> {
+        self.note_use_of(descriptor, false);
         match &mut self.description(descriptor)?.object {
             Object::File(file) => Ok(file),
             _ => Err(Errno::EINVAL),
         }
     }
 
+    fn is_thread_watched(&mut self) -> bool {
+        self.process()
+            .file_uses
+            .as_ref()
+            .map(|uses| uses.0)
+            .is_some_and(|name| self.scheduler.running().name.starts_with(name))
+    }
+
+    /// Keeps a name for `Process::used_files`.
+    fn note_use(&mut self, name: &[u8]) {
+        if self.is_thread_watched()
+            && let Some((_, names)) = &mut self.process().file_uses
+        {
+            names.insert(String::from_utf8_lossy(name).into_owned());
+        }
+    }
+
+    /// The same for a call on a descriptor. A close needs the disk only if the file has blocks, which it may free.
+    pub fn note_use_of(&mut self, descriptor: RawFd, is_close: bool) {
+        let Ok(&mut Object::File(OpenFile { inode, .. })) = self.description(descriptor).map(|one| &mut one.object)
+        else {
+            return;
+        };
+        let is_free =
+            self.files().file(inode).map_or(is_close, |file| file.is_in_memory || is_close && file.content.is_empty());
+        if !is_free && self.is_thread_watched() {
+            let name = self.files().name_of(inode).unwrap_or(b"a removed file").to_vec();
+            self.note_use(&name);
+        }
+    }
+
     /// Splits a path into the inode of its folder and its last name. `base` is a folder's descriptor, or `AT_FDCWD`.
     pub fn locate<'a>(&mut self, base: RawFd, path: &'a [u8]) -> Result<(usize, &'a [u8])> {
+        if !path.starts_with(b"/proc/") && !path.starts_with(b"/sys/") {
+            self.note_use(path);
+        }
         let start = match path.first() {
             None => return Err(Errno::ENOENT),
             Some(b'/') => ROOT,

@@ -1,6 +1,6 @@
 //! Processes: their start, their signals and their end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::RawFd;
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ pub struct ProcessState {
     pub signals_sent_count: u64,
     pub signals_read_count: u64,
     pub exit: Option<Exit>,
+    /// How the names of the watched threads begin, and the files that they have used.
+    pub file_uses: Option<(&'static str, BTreeSet<String>)>,
     output: Vec<u8>,
     /// The part of `output` that is in the log of the run.
     logged_bytes: usize,
@@ -80,6 +82,16 @@ impl Process {
     /// Ends the process as `kill -9` does. Nothing is unwound, so a lock that it shares with others stays locked.
     pub fn kill(self) {
         kernel::with(|kernel| kernel.end_process(self.0, Exit::Killed));
+    }
+
+    /// From now on, notes every call that may wait for the disk in the threads whose names begin with `prefix`.
+    pub fn watch_files(self, prefix: &'static str) {
+        kernel::with(|kernel| kernel.processes[self.0].file_uses = Some((prefix, BTreeSet::new())));
+    }
+
+    /// The names of the files in those calls.
+    pub fn used_files(self) -> Vec<String> {
+        kernel::with(|kernel| kernel.processes[self.0].file_uses.iter().flat_map(|(_, names)| names.clone()).collect())
     }
 
     /// Sends SIGTERM. It ends a process that does not read its signals.

@@ -24,6 +24,7 @@ replace! {
     }
 
     fn close(descriptor: c_int) -> c_int {
+        kernel::with(|kernel| kernel.note_use_of(descriptor, true));
         status(call(|kernel| kernel.close(kernel.process_id(), descriptor)))
     }
 

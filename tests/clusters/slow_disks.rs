@@ -1,0 +1,115 @@
+//! No core waits for a disk, and what must be stored first still is.
+
+use std::time::Duration;
+
+use crate::cluster::script::{sleep_ms, with_cores};
+use crate::cluster::{Cluster, Node, PORT, wait_until};
+use crate::linux::{self, Disk};
+use crate::run::simulate;
+
+/// The node's next fsync does not end within the test.
+fn stall_disk(node: &Node) {
+    node.host.set_disk(Disk { sync_delay_max: Duration::from_secs(100_000_000), ..Disk::default() });
+}
+
+/// For five node timeouts, the node answers at once, and nobody suspects it.
+fn assert_responsive(node: &Node, command: &str, observer: &Node) {
+    let id = node.id();
+    for _ in 0..50 {
+        let began = linux::now();
+        node.must(command);
+        assert!(linux::now() - began < Duration::from_millis(50));
+        let nodes = observer.must("CLUSTER NODES").text();
+        assert!(nodes.lines().any(|line| line.starts_with(&id) && !line.contains("fail")), "{nodes}");
+        sleep_ms(100);
+    }
+}
+
+#[test]
+fn no_core_makes_a_file_call_in_a_rewrite_a_snapshot_a_full_synchronisation_or_a_failover() {
+    simulate(4, |seed| {
+        let mode = ["async", "sync"][seed as usize % 2];
+        let is_diskless = ["yes", "no"][seed as usize / 2 % 2];
+        let options = format!("--appendonly yes --replication-mode {mode} --repl-diskless-sync {is_diskless}");
+        let cluster = Cluster::create(3, 1, &with_cores(seed, &options));
+        let primary = cluster.node(0);
+        let replica = cluster.replica_of(&primary);
+        cluster.nodes().iter().for_each(|node| node.process().watch_files("core-"));
+
+        for command in ["BGREWRITEAOF", "BGSAVE", "SAVE"] {
+            primary.must("INCR b");
+            primary.must(command);
+            let is_over = |field: &str| primary.info(field) == "0";
+            wait_until("it has ended", || is_over("aof_rewrite_in_progress") && is_over("rdb_bgsave_in_progress"));
+        }
+        let syncs_count = primary.info("sync_full");
+        primary.must("DEBUG CHANGE-REPL-ID");
+        primary.must("CLIENT KILL TYPE replica");
+        wait_until("a full synchronisation begins", || primary.info("sync_full") != syncs_count);
+        cluster.wait_until_settled();
+        let wait_for_set =
+            |node: &Node| wait_until("the set is whole", || mode == "async" || node.info("sync_set_size") == "2");
+        wait_for_set(&primary);
+        replica.take_over();
+        cluster.wait_until_settled();
+        wait_for_set(&replica);
+        replica.kill();
+        wait_until("the first primary serves again", || primary.ask("INCR b") == ":4");
+
+        let used: Vec<String> = cluster.nodes().iter().flat_map(|node| node.process().used_files()).collect();
+        assert!(used.is_empty(), "{used:?}");
+    });
+}
+
+#[test]
+fn a_primary_whose_disk_stalls_serves_on_when_a_node_joins() {
+    simulate(2, |seed| {
+        let cluster = Cluster::joined(3, &[0], &with_cores(seed, ""));
+        let [primary, other] = cluster.first();
+        stall_disk(&primary);
+        cluster.start_node_with("").must(&format!("CLUSTER MEET {} {PORT}", other.host.ip()));
+        assert_responsive(&primary, "INCR b", &other);
+        assert_eq!(primary.field("CLUSTER INFO", "cluster_known_nodes").unwrap(), "5");
+    });
+}
+
+#[test]
+fn a_vote_waits_for_the_disk_while_the_voter_serves() {
+    simulate(2, |seed| {
+        let cluster = Cluster::joined(3, &[1], &with_cores(seed, "--cluster-require-full-coverage no"));
+        let [voter, failed, other, replica] = cluster.first();
+        stall_disk(&voter);
+        failed.kill();
+        voter.wait_for_log("Failover auth granted");
+        assert_responsive(&voter, "INCR b", &other);
+        assert!(!replica.is_primary());
+    });
+}
+
+#[test]
+fn a_promise_waits_for_the_disk_while_the_voters_serve() {
+    simulate(2, |seed| {
+        let cluster = Cluster::create(3, 1, &with_cores(seed, "--replication-mode sync"));
+        let [voter, second_voter, proposer] = cluster.first();
+        let replica = cluster.replica_of(&proposer);
+        stall_disk(&voter);
+        stall_disk(&second_voter);
+        replica.kill();
+        assert_responsive(&voter, "INCR b", &proposer);
+        assert_eq!(proposer.info("sync_set_size"), "2");
+    });
+}
+
+#[test]
+fn a_winner_stays_a_replica_until_its_new_role_is_on_the_disk() {
+    simulate(2, |seed| {
+        let cluster = Cluster::joined(3, &[0], &with_cores(seed, ""));
+        let [failed, other, _, replica] = cluster.first();
+        failed.kill();
+        linux::wait_for_line(Duration::from_secs(10), |line| line.text.contains("Failover auth granted")).unwrap();
+        stall_disk(&replica);
+        replica.wait_for_log("Enough votes");
+        assert_responsive(&replica, "PING", &other);
+        assert!(!replica.is_primary());
+    });
+}

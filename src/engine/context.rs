@@ -283,12 +283,17 @@ impl DataContext<'_> {
     /// Records a command in place of the request. Several calls record several commands. A handler needs this if running
     /// the request again might have another result.
     pub fn journal_as(&mut self, words: &[&[u8]]) {
+        self.journal_words(words.iter().copied());
+    }
+
+    #[inline]
+    fn journal_words<'w>(&mut self, words: impl ExactSizeIterator<Item = &'w [u8]>) {
         if self.journals() {
             if self.keyspace.has_notes() {
                 attention::record_expired(self.keyspace, self.journal, self.config);
             }
             *self.is_recorded = true;
-            self.journal.record_of_call(self.caller, words.iter().copied());
+            self.journal.record_of_call(self.caller, words);
         }
     }
 
@@ -313,8 +318,8 @@ impl DataContext<'_> {
     pub fn journal_as_number(&mut self, words: &[&[u8]], number: i64) {
         if self.journals() {
             let mut digits = itoa::Buffer::new();
-            let words = [words, &[digits.format(number).as_bytes()]].concat();
-            self.journal_as(&words);
+            let last = digits.format(number).as_bytes();
+            self.journal_words((0..words.len() + 1).map(|at| words.get(at).copied().unwrap_or(last)));
         }
     }
 

@@ -22,6 +22,9 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - name: All tests with a random seed
         run: tools/test
+      - name: active-cores auto on 64 projected cores
+        if: ${{ !cancelled() }}
+        run: SLOTCORE_PROJECTED_CORES=64 cargo test --test simulator -- projected::one_hot_key projected::under_a_quota
 
   seeds:
     runs-on: ubuntu-24.04

@@ -56,9 +56,19 @@ impl FileWait {
 
     #[inline]
     pub fn add(&mut self, batch: FileBatch) {
-        self.cores.insert(batch.core);
-        self.number = self.number.max(batch.number);
-        self.has_write |= !batch.is_for_read;
+        self.extend(FileWait { cores: CoreSet::of(batch.core), number: batch.number, has_write: !batch.is_for_read });
+    }
+
+    #[inline]
+    pub fn extend(&mut self, other: FileWait) {
+        self.cores.extend(other.cores);
+        self.number = self.number.max(other.number);
+        self.has_write |= other.has_write;
+    }
+
+    /// A wait of reads for the batches of these cores up to `number`.
+    pub fn for_reads(cores: CoreSet, number: u64) -> FileWait {
+        FileWait { cores, number, has_write: false }
     }
 
     /// Returns a batch that is not safe, if there is one. Forgets the cores that it has found safe.

@@ -20,6 +20,7 @@ use super::spec::{CommandResult, Flags, Group, Part, Run};
 use super::table::CommandId;
 use super::tracking;
 use crate::base::slot::Slot;
+use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::{Args, Reply, ReplyBuffer};
 
 /// A request on the core that runs it.
@@ -83,6 +84,8 @@ fn run_with<const IS_CALL: bool>(core: &mut Core, call: &Call<'_>, output: &mut 
     if call.caller.is_slot_open
         && let Err(error) = routing::judge_call(core, &call.caller, call.slot, call.command.spec(), &call.args)
     {
+        // A redirection may lead to keys that have just left.
+        core.depend_on_file(call.caller.client, KeyScope::Write(None), false);
         return refuse(core, Some(call.command), &error, output);
     }
     if core.config.maxmemory.bytes != 0

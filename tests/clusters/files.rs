@@ -202,17 +202,20 @@ fn node_with_files(seed: u64, fsync: &str) -> Node {
 }
 
 #[test]
-fn what_a_reply_has_shown_survives_a_kill() {
+fn what_a_reply_or_a_push_has_shown_survives_a_kill() {
     const KEYS: [&str; 4] = ["a", "b", "c", "d"];
     simulate(8, |seed| {
         let node = node_with_files(seed, ["everysec", "no"][seed as usize / 4 % 2]);
-        for (round, key) in KEYS.iter().chain(&KEYS).enumerate() {
+        for (round, key) in KEYS.repeat(3).iter().enumerate() {
             let (mut writer, mut reader) = (node.client(), node.client());
+            let mut listener = node.client();
+            listener.ask_all(&["CONFIG SET notify-keyspace-events El", "SUBSCRIBE __keyevent@0__:rpush"]);
             node.host.set_disk(Disk { write_delay_max: Duration::from_millis(40), ..Disk::default() });
             writer.send(&[format!("RPUSH {key} x")]).unwrap();
             let length = 1 + (round / KEYS.len()) as i64;
             match length {
                 1 => assert_eq!(writer.receive().unwrap(), ":1"),
+                2 => assert!(listener.receive().unwrap().to_string().contains("message")),
                 _ => assert!((0..1000).any(|_| reader.ask(&format!("LLEN {key}")).integer() == length)),
             }
             node.kill();

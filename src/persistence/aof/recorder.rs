@@ -356,7 +356,7 @@ mod tests {
     use super::*;
     use crate::base::core_id::CoreId;
 
-    const NODE: Conditions = Conditions { spares_disk: false, writers_count: 1 };
+    const NODE: Conditions = Conditions { spares_disk: false, writers_count: 1, memory_bytes: 0 };
 
     /// A journal that has recorded nothing.
     struct Empty;

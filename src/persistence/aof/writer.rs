@@ -110,6 +110,8 @@ pub struct Conditions {
     pub spares_disk: bool,
     /// How many cores of the node have a file. At least 1.
     pub writers_count: usize,
+    /// The memory of the core's journal, whose chunks have the bytes that the writer keeps.
+    pub memory_bytes: u64,
 }
 
 /// What the writer is there for.
@@ -142,6 +144,8 @@ pub struct Writer<F> {
     is_late: bool,
     is_full: bool,
     buffer_bytes_max: u64,
+    /// `Conditions::memory_bytes`.
+    memory_bytes: u64,
     timestamps: Timestamps,
     tick_ms: u64,
     /// `appendfsync` as it is set, and as it is in effect.
@@ -169,6 +173,7 @@ impl<F> Writer<F> {
             is_late: false,
             is_full: false,
             buffer_bytes_max: NODE_BUFFER_BYTES_MAX,
+            memory_bytes: 0,
             timestamps: Timestamps::default(),
             tick_ms: 0,
             setting: AppendFsync::No,
@@ -340,6 +345,7 @@ impl<F> Writer<F> {
         self.setting = config.appendfsync;
         self.policy = if node.spares_disk { AppendFsync::No } else { config.appendfsync };
         self.buffer_bytes_max = buffer_bytes_max(node.writers_count);
+        self.memory_bytes = node.memory_bytes;
         self.tick_ms = 1000 / u64::from(config.hz.clamp(1, 500));
         let must_annotate = self.duty == Duty::Records && self.timestamps.must_begin(config.aof_timestamp_enabled);
         if must_annotate && journal.position() == self.backlog.gathered_position() {
@@ -372,8 +378,9 @@ impl<F> Writer<F> {
     /// Draws the conclusions from an event.
     fn advance(&mut self, mut news: News) -> News {
         self.settle(&mut news);
+        // Memory can be up to twice the bytes in it.
         let is_behind = self.backlog.gathered_position() - self.safe_position() > self.buffer_bytes_max / 2;
-        self.is_full = is_behind && self.backlog.memory_bytes() > self.buffer_bytes_max;
+        self.is_full = is_behind && self.memory_bytes > self.buffer_bytes_max;
         if !self.rests() {
             self.look_whether_late();
         }

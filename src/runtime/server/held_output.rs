@@ -3,7 +3,7 @@
 //!
 //! Handlers write their replies as if nothing waited. At the end of a turn, the output that it has made for a connection is held
 //! as a whole, under a mark. Replies that show no data, such as that to INFO, wait only with other output of their connection.
-//! Pushes have no stamps, so under an in-sync set those of a listener wait for all writes so far.
+//! Pushes have no stamps, so those of a listener wait for all writes so far.
 //!
 //! Output that can never leave is not replaced by an error, which would say that its writes have not happened. Its
 //! client is closed.
@@ -12,8 +12,9 @@ use super::CoreServer;
 use super::listeners::listens;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
-use crate::base::stamp::FileBatch;
+use crate::base::stamp::{FileBatch, FileWait};
 use crate::cluster::view::SyncRole;
+use crate::config::AppendFsync;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::spec::Flags;
 use crate::replication::machine::CommitPoint;
@@ -50,7 +51,10 @@ impl CoreServer {
     /// Holds the new output of this turn as far as it must wait, and releases what no longer must.
     #[inline]
     pub(super) fn review_held_output(&mut self) {
-        if self.core.commits.is_on || !(self.awaiting.indexes.is_empty() && self.core.stamps.file_waiters.is_empty()) {
+        if self.core.commits.is_on
+            || self.core.journal.has_file()
+            || !(self.awaiting.indexes.is_empty() && self.core.stamps.file_waiters.is_empty())
+        {
             self.hold_and_release();
         }
     }
@@ -62,6 +66,8 @@ impl CoreServer {
             for place in 0..self.connections.dirty.len() {
                 self.hold_new_output(self.connections.dirty[place], point);
             }
+        } else if self.core.config.appendfsync != AppendFsync::Always && !self.core.replication.role.is_replica() {
+            self.make_pushes_await_files();
         }
         for place in 0..self.core.stamps.file_waiters.len() {
             self.hold_new_output(self.core.stamps.file_waiters[place], point);
@@ -73,6 +79,29 @@ impl CoreServer {
             self.release_output(self.core.stamps.board.commit_point());
         }
         self.core.commits.is_stalled &= !self.awaiting.indexes.is_empty();
+    }
+
+    /// Makes the new output of listeners wait as a read of all keys would. Pushes do not wait for an fsync.
+    fn make_pushes_await_files(&mut self) {
+        let (cores, mut unwritten) = (self.core.slot_cores(), None);
+        let stamps = &mut self.core.stamps;
+        for &index in &self.connections.dirty {
+            let listener =
+                self.core.clients.get_mut(index as usize).filter(|client| gets_pushes(client) && !client.is_node());
+            if let Some(client) = listener
+                && self.connections.get(index).is_some_and(|own| !own.output.is_empty())
+            {
+                let wait = *unwritten.get_or_insert_with(|| {
+                    let mut wait = FileWait::for_reads(cores, stamps.board.last_for_file());
+                    wait.first_awaited(|batch| stamps.board.is_safe(batch));
+                    wait
+                });
+                if !wait.is_empty() {
+                    client.writes.file_wait.extend(wait);
+                    stamps.file_waiters.push(index);
+                }
+            }
+        }
     }
 
     /// Announces that the writers of the awaited files must wake this core. Returns false if something is safe already.

@@ -30,9 +30,11 @@ impl CoreServer {
         }
         core.depend_on_file(target.client, scope.keys, has_recorded);
         if let Some(files) = &core.journal.ordering.lent_files {
-            // The reply may also show changes that a lender has not fsynced.
-            let lenders = if core.reads_await_disk() { loans::lenders(core).collect() } else { files.written() };
-            core.depend_on_files_of(target.client, lenders, false);
+            let written = files.written();
+            core.depend_on_files_of(target.client, written, false);
+            // The reply may also show earlier changes of the other lenders.
+            let others = loans::lenders(core).filter(|lender| !written.contains(*lender)).collect();
+            core.depend_on_files_of(target.client, others, !core.reads_await_disk());
         }
         self.answer(target, reply);
     }

@@ -279,7 +279,7 @@ fn append(host: &mut impl Host, backend: &mut dyn Backend) {
 fn record_turn(host: &mut impl Host) {
     let spares_disk = host.core().config.no_appendfsync_on_rewrite && snapshots::is_walk_under_way(host);
     let (core, WriterDriver { recorder, .. }) = host.split();
-    let node = Conditions { spares_disk, writers_count: core.writers_count() };
+    let node = Conditions { spares_disk, writers_count: core.writers_count(), memory_bytes: core.recording_bytes() };
     recorder.is_member = core.cluster.sync != SyncRole::Off;
     recorder.turn_ends(&mut core.journal, &core.clock, &core.config, node);
     take_batches(host);

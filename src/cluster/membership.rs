@@ -308,6 +308,7 @@ impl Membership {
     pub fn order<T>(&mut self, clock: &Clock, order: impl FnOnce(&mut Machine, Now) -> T) -> io::Result<(T, Step)> {
         self.machine.begin_order();
         let outcome = order(&mut self.machine, now(clock));
+        self.machine.add_intentions_to_order(now(clock));
         self.machine.settle(now(clock));
         self.write()?;
         Ok((outcome, self.end_step()))
@@ -347,8 +348,9 @@ impl Membership {
         let slots_count = self.state().myself().slots_count();
         self.machine.begin_order();
         let outcome = order(&mut self.machine, now(clock));
+        let has_intentions = self.machine.add_intentions_to_order(now(clock));
         self.machine.settle(now(clock));
-        if self.machine.must_sync() || self.has_failed {
+        if has_intentions || self.machine.must_sync() || self.has_failed {
             self.write()?;
         } else if self.state().myself().slots_count() > slots_count {
             // At the end of the turn it would be too late to refuse the slot.

@@ -113,3 +113,36 @@ fn a_winner_stays_a_replica_until_its_new_role_is_on_the_disk() {
         assert!(!replica.is_primary());
     });
 }
+
+#[test]
+fn a_primary_outbids_a_manual_failover_that_may_be_on_its_replicas_disk() {
+    simulate(4, |seed| {
+        let cluster = Cluster::joined(3, &[0], &with_cores(seed, ""));
+        let [primary, _, _, replica] = cluster.first();
+        replica.client().send(&["CLUSTER FAILOVER"]).unwrap();
+        linux::wait_for_line(Duration::from_secs(10), |line| line.text.contains("Failover auth granted")).unwrap();
+        stall_disk(&replica);
+        replica.wait_for_log("Enough votes");
+        let epoch = |node: &Node, name| node.field("CLUSTER INFO", name).unwrap().parse::<u64>().unwrap();
+        let won_epoch = epoch(&replica, "cluster_current_epoch");
+        primary.wait_for_log("Manual failover timed out");
+        primary.must("INCR b");
+        assert!(epoch(&primary, "cluster_my_epoch") > won_epoch);
+    });
+}
+
+#[test]
+fn a_stream_of_orders_does_not_keep_a_dead_replica_in_the_set() {
+    simulate(1, |seed| {
+        let cluster = Cluster::create(3, 1, &with_cores(seed, "--replication-mode sync"));
+        let primary = cluster.node(0);
+        primary.host.set_disk(Disk { sync_delay_max: Duration::from_millis(40), ..Disk::default() });
+        cluster.replica_of(&primary).kill();
+        let (mut client, began) = (primary.client(), linux::now());
+        while !client.ask_all(&["CLUSTER SETSLOT 100 STABLE", "INFO replication"])[1].text().contains("sync_set_size:1")
+        {
+            assert!(linux::now() - began < Duration::from_secs(4));
+            sleep_ms(1);
+        }
+    });
+}

@@ -7,7 +7,7 @@
 //!
 //! A [`Draft`] is the state with all intentions carried out, on a clone. When the draft is stored, the machine carries
 //! them out itself, if that still gives this node the same role, slots, epoch and map. Otherwise it makes a new draft.
-//! So a crash in between is like one right after the change, before any packet has left.
+//! So a crash in between is like one right after the change, before any packet has told of it.
 
 use std::mem::discriminant;
 
@@ -143,6 +143,22 @@ impl Machine {
         }
         self.storing.intentions.retain(|intention| !draft.intentions.contains(intention));
         self.carry_out_all(now, &draft.intentions, draft.seed);
+        self.handle_early_requests(now);
+    }
+
+    /// Carries out the intentions with an order, whose write would otherwise overtake their draft again and again. Returns
+    /// true if there were any. The order must then be synced.
+    pub fn add_intentions_to_order(&mut self, now: Now) -> bool {
+        let intentions = std::mem::take(&mut self.storing.intentions);
+        if intentions.is_empty() {
+            return false;
+        }
+        intentions.into_iter().for_each(|intention| self.carry_out(now, intention));
+        self.handle_early_requests(now);
+        true
+    }
+
+    fn handle_early_requests(&mut self, now: Now) {
         for (link, header, message) in std::mem::take(&mut self.storing.early) {
             if let Some(sender) = self.state.find(&header.sender) {
                 self.handle_sync_message(now, (link, sender), &header, message);
@@ -199,11 +215,21 @@ impl Machine {
             Body::Sync(message) => matches!(**message, Prepare(_) | Promise(_) | Accept(_) | Accepted(_)),
             _ => matches!(body, Body::Vote | Body::VoteRequest),
         };
+        if matches!(body, Body::Pong(_)) && self.would_deny_win(link) {
+            return;
+        }
         if !(tells_pledge && self.has_unstored_pledge()) {
             self.actions.push(Action::Send { link, packet });
         } else if self.has_room_beside(self.storing.held.len()) {
             self.storing.held.push((self.storing.last_pledge, link, packet));
         }
+    }
+
+    /// Whether this link leads to this node's primary while the disk may have a won election. After a manual failover's time,
+    /// the primary would take a replica's pong for proof that it has not won, and accept writes that a restart of it would lose.
+    fn would_deny_win(&self, link: LinkId) -> bool {
+        let is_to_primary = |primary| self.links.get(&link).is_some_and(|link| link.node == Some(primary));
+        self.intends(&Intention::Win) && self.state.myself().primary.is_some_and(is_to_primary)
     }
 
     pub(super) fn release_all_pledges(&mut self) {

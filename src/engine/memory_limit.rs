@@ -223,9 +223,10 @@ fn relieve(core: &mut Core) -> Pressure {
 
 #[cold]
 fn relieve_slowly(core: &mut Core) -> Pressure {
-    // CLIENT PAUSE keeps the data as they are, and so does a replica: its primary evicts.
+    // CLIENT PAUSE keeps the data as they are, and so does a replica: its primary evicts. During a load, neither files nor
+    // replicas would hear of an eviction.
     let obeys = core.replication.role.is_replica() && core.config.replica_ignore_maxmemory;
-    if obeys || core.pause.until(core.clock.unix()).is_some() {
+    if obeys || core.disk.loading || core.pause.until(core.clock.unix()).is_some() {
         return Pressure::None;
     }
     if core.is_busy() {

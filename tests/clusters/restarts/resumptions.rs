@@ -100,3 +100,23 @@ fn a_replica_loses_the_keys_that_the_files_of_its_primary_lack() {
         assert_eq!(write_and_compare(&primary, &replica), "1");
     });
 }
+
+#[test]
+fn a_primary_evicts_nothing_while_it_loads() {
+    simulate(2, |seed| {
+        let options = format!("{FILES} --cluster-enabled no --key-load-delay 50000 --maxmemory-policy allkeys-random");
+        let primary = Cluster::unjoined(1, &with_cores(seed, &options)).node(0);
+        primary.client().ask_all(&writes());
+        stop(&primary, "SHUTDOWN");
+        primary.start();
+        sleep_ms(600);
+        primary.client().check(&[
+            ("CONFIG SET maxmemory 1", "+OK"),
+            ("SELECT 0", "+OK"),
+            ("CONFIG SET maxmemory 0", "+OK"),
+        ]);
+        assert_eq!(primary.info("loading"), "1");
+        wait_until("it has loaded", || primary.info("loading") == "0");
+        assert_eq!(primary.ask("DBSIZE"), ":20");
+    });
+}

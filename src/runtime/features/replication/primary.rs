@@ -181,7 +181,7 @@ pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
         checksum: config.rdbchecksum,
         version_check: config.rdb_version_check,
         limits: LoadLimits::of(config),
-        cores_count: host.core().facts.cores_count,
+        cores_count: host.core().facts.usable_cores_count,
         databases: u64::from(config.databases_count()),
     };
     match PrimaryAttempt::begin(settings, host.waker()) {

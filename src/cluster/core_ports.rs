@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use super::view::{STRIPE_SLOTS, SlotOwners, owning_cores};
+use super::view::{STRIPE_SLOTS, SlotOwners};
 use crate::base::core_id::CoreId;
 use crate::base::slot::{SLOTS_COUNT, Slot};
 use crate::config::Config;
@@ -20,7 +20,7 @@ const BASE_OFFSET: u16 = 100;
 /// keeps pings small.
 pub const MOVED_TOLD_MAX: usize = 2048;
 
-/// A node's core ports: `base` + the core's number. If core 0 of many has no slots, the numbers begin at core 1.
+/// A node's core ports: `base` + the core's number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CorePorts {
     base: u16,
@@ -51,16 +51,11 @@ impl CorePorts {
 
     /// The ports as the configuration has them, with the slots as they lie now. None without core ports.
     pub fn of(config: &Config, cores_count: usize, owners: &SlotOwners) -> Option<CorePorts> {
-        let base = CorePorts::base_of(config)?;
-        let owning = owning_cores(cores_count);
-        let is_usual = owning.start == 0 || Slot::all().all(|slot| owners.owner(slot) != CoreId::FIRST);
-        let cores = if is_usual { owning } else { 0..cores_count };
-        let mut ports = CorePorts::checked(base.checked_add(cores.start as u16)?, cores.len())?;
-        let owner = |slot| CoreId::new(owners.owner(slot).index() - cores.start);
+        let mut ports = CorePorts::checked(CorePorts::base_of(config)?, cores_count)?;
         // By whole stripes: this is done ten times a second.
-        let stripes = (0..SLOTS_COUNT as u16).step_by(STRIPE_SLOTS).zip((0..cores.len()).cycle().map(CoreId::new));
+        let stripes = (0..SLOTS_COUNT as u16).step_by(STRIPE_SLOTS).zip((0..cores_count).cycle().map(CoreId::new));
         for (first, by_default) in stripes {
-            let slots = (first..first + STRIPE_SLOTS as u16).map(Slot::new).map(|slot| (slot, owner(slot)));
+            let slots = (first..first + STRIPE_SLOTS as u16).map(Slot::new).map(|slot| (slot, owners.owner(slot)));
             ports.moved.extend(slots.filter(|(_, owner)| *owner != by_default));
         }
         Some(ports)
@@ -121,16 +116,14 @@ mod tests {
 
     #[test]
     fn a_slot_has_the_port_of_the_core_that_owns_it() {
-        for cores_count in [1, 2, 3, 8, 128] {
-            let owners = SlotOwners::for_core_ports(cores_count);
+        for cores_count in [1, 2, 3, 128] {
+            let owners = SlotOwners::striped(cores_count);
             let ports = CorePorts::of(&config(0), cores_count, &owners).unwrap();
             assert!(ports.moved().is_empty());
             assert!(Slot::all().all(|slot| usize::from(ports.port(slot)) == 7100 + owners.owner(slot).index()));
         }
         let ports = CorePorts::of(&config(9000), 2, &SlotOwners::all_first()).unwrap();
         assert_eq!(ports.moved().len(), 8192);
-        assert!(Slot::all().all(|slot| ports.port(slot) == 9000));
-        let ports = CorePorts::of(&config(9000), 8, &SlotOwners::all_first()).unwrap();
         assert!(Slot::all().all(|slot| ports.port(slot) == 9000));
     }
 

@@ -37,23 +37,21 @@ pub struct SlotOwners {
 impl SlotOwners {
     /// Stripes of homes dealt round-robin over the cores.
     pub fn striped(cores_count: usize) -> SlotOwners {
-        SlotOwners::with_homes(0..cores_count)
-    }
-
-    /// For a node whose cores are always active and have ports. Stripes stay whole, so the slot map for clients is small.
-    pub fn for_core_ports(cores_count: usize) -> SlotOwners {
-        SlotOwners::with_homes(owning_cores(cores_count))
-    }
-
-    fn with_homes(cores: Range<usize>) -> SlotOwners {
         let mut home = Box::new([CoreId::FIRST; SLOTS_COUNT]);
-        for (stripe, core) in home.chunks_mut(STRIPE_SLOTS).zip(cores.clone().cycle()) {
+        for (stripe, core) in home.chunks_mut(STRIPE_SLOTS).zip((0..cores_count).cycle()) {
             stripe.fill(CoreId::new(core));
         }
-        let cores_count = cores.end;
         let kept_on_first = Box::default();
         let mut owners = SlotOwners { owner: home.clone(), home, kept_on_first, cores_count, cores_max: cores_count };
         owners.spread_over(cores_count);
+        owners
+    }
+
+    /// For a node whose cores have ports. Core 0 keeps its stripes, so that clients know its port: a script can gather all
+    /// slots there, and SCAN and FLUSHALL on the known ports must still reach every key.
+    pub fn for_core_ports(cores_count: usize) -> SlotOwners {
+        let mut owners = SlotOwners::striped(cores_count);
+        Slot::all().for_each(|slot| owners.set_home(slot, owners.home(slot)));
         owners
     }
 

@@ -13,7 +13,6 @@
 use super::balance::{Balancer, SlotLoad};
 use crate::base::core_id::CoreId;
 use crate::base::slot::{SLOTS_COUNT, Slot};
-use crate::cluster::view::owning_cores;
 use crate::engine::core::Core;
 
 /// Between two looks.
@@ -85,8 +84,8 @@ impl Rebalancing {
     }
 
     /// A core has answered. After the last answer, returns the slots that must move, with their new cores. While earlier orders wait
-    /// (`has_orders`), there are none, because those would be counted twice.
-    pub fn load_came(&mut self, load: SlotCosts, has_orders: bool) -> Vec<(Slot, CoreId)> {
+    /// (`has_orders`), there are none, because those would be counted twice. The cores before the index `first` get no slots.
+    pub fn load_came(&mut self, load: SlotCosts, has_orders: bool, first: usize) -> Vec<(Slot, CoreId)> {
         let Some(answer) = self.answers.get_mut(load.core.index()) else { return Vec::new() }; // switched off meanwhile
         *answer = Some(load);
         if self.answers.iter().any(Option::is_none) {
@@ -97,7 +96,6 @@ impl Rebalancing {
         self.last = Some(reading);
         let Some(period) = period.filter(|_| !has_orders) else { return Vec::new() };
         // The balancer sees only the cores that get slots, numbered from 0.
-        let first = owning_cores(period.busy.len()).start;
         let renumber =
             |load: SlotLoad| Some(SlotLoad { core: CoreId::new(load.core.index().checked_sub(first)?), ..load });
         let slots: Vec<SlotLoad> = period.slots.into_iter().filter_map(renumber).collect();

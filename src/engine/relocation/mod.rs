@@ -61,6 +61,11 @@ impl Layout {
         view::owning_cores(self.slot_cores)
     }
 
+    /// Like [`Layout::owning_cores`], but with core ports core 0 keeps its slots.
+    pub fn cores_with_slots(self, config: &Config) -> Range<usize> {
+        if config.core_ports && config.cluster_enabled { 0..self.slot_cores } else { self.owning_cores() }
+    }
+
     /// The indexes of the cores that get clients. If all writes pass core 0, it is the limit of many cores, and gets none.
     pub fn client_cores(self, has_central_writes: bool) -> Range<usize> {
         let first = if has_central_writes { self.owning_cores().start } else { 0 };

@@ -94,13 +94,13 @@ fn a_transaction_finds_slots_of_one_home_on_their_different_cores() {
 }
 
 #[test]
-fn the_port_of_a_core_0_without_slots_is_not_announced() {
+fn with_core_ports_core_0_keeps_its_slots_and_its_port_is_announced() {
     let mut node = TestNode::new(8, "core-ports yes\ncore-port-base 20000");
     let client = node.client(0);
     let map = node.call(client, "CLUSTER SLOTS").to_string();
     let announced = (20_000..20_008).map(|port| 64 * map.matches(&format!(":{port}")).count() as u64);
     let slots = info(&mut node, client, "slots");
-    assert!(slots[0] == 0 && announced.eq(slots), "{map}");
+    assert!(slots[0] == 2048 && announced.eq(slots), "{map}");
 }
 
 #[test]

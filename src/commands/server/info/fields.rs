@@ -573,7 +573,7 @@ pub const FIELDS: &[Field] = &[
     is(Cores, "slots_relocated", |f| f.stats.slots_relocated.to_string()),
     is(Cores, "clients_relocated", |f| f.stats.clients_relocated.to_string()),
     is(Cores, "active_cores", |f| f.common.layout.active_cores.to_string()),
-    is(Cores, "slot_cores", |f| f.common.layout.owning_cores().len().to_string()),
+    is(Cores, "slot_cores", |f| f.common.layout.cores_with_slots(f.config).len().to_string()),
     is(Cores, "split_requests", |f| f.stats.requests_split.to_string()),
     is(Cores, "all_keys_requests", |f| f.stats.requests_for_all_keys.to_string()),
     is(Cores, "all_keys_stops", |f| f.stats.all_keys_stops.to_string()),

@@ -241,7 +241,10 @@ fn apply(host: &mut impl Host) {
         (core.active_cores, core.active_cores_reason) = (active_cores, reason);
         if core.id == CoreId::FIRST {
             core.stats.active_cores_changes += 1;
-            tracing::info!("{active_cores} core(s) are active, {} with slots: {reason}", layout.owning_cores().len());
+            tracing::info!(
+                "{active_cores} core(s) are active, {} with slots: {reason}",
+                layout.cores_with_slots(&core.config).len()
+            );
         }
     }
     parking::send_away(host);

@@ -25,7 +25,7 @@ impl Throttle {
 /// Takes over the node's limit, in bytes a second. The cores with slots get equal shares.
 pub(super) fn set_limit(host: &mut impl Host, rate: Option<u64>) {
     let core = host.core();
-    let share = rate.map(|rate| rate / core.layout().owning_cores().len() as u64);
+    let share = rate.map(|rate| rate / core.layout().cores_with_slots(&core.config).len() as u64);
     let (now_us, position) = (core.clock.monotonic_us(), core.journal.recorded_bytes());
     let begin = |share| {
         let budget = WriteBudget::new(share, now_us, position);

@@ -94,7 +94,8 @@ impl Feature for ScalingDriver {
             }
             ScalingMessage::Costs(costs) => {
                 let has_orders = relocation::has_orders(host);
-                let homes = state_mut(host).rebalancing.load_came(costs, has_orders);
+                let first = host.core().layout().cores_with_slots(&host.core().config).start;
+                let homes = state_mut(host).rebalancing.load_came(costs, has_orders, first);
                 if !homes.is_empty() {
                     relocation::order(host, Relocation { homes, ..Relocation::default() }, None);
                 }
@@ -138,7 +139,7 @@ fn state_mut(host: &mut impl Host) -> &mut ScalingDriver {
 /// A core that has given its slots away still owns the pages of their keys. It must release those that have become empty.
 fn collect_memory(host: &mut impl Host) {
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
-    let has_slots = core.layout().owning_cores().contains(&core.id.index());
+    let has_slots = core.layout().cores_with_slots(&core.config).contains(&core.id.index());
     own.has_had_slots |= has_slots;
     if own.has_had_slots && !has_slots && now_ms >= own.collected_ms + COLLECT_EVERY_MS {
         own.collected_ms = now_ms;

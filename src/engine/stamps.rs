@@ -142,6 +142,8 @@ pub struct Stamps {
     pub receipts: Vec<Receipt>,
     /// Whether every call gets a stamp, and not only one that has recorded something.
     pub notes_calls: bool,
+    /// A client has written while this node was a replica, so its data may differ from those of its offset.
+    pub has_local_writes: bool,
 }
 
 impl Stamps {
@@ -158,6 +160,7 @@ impl Stamps {
             to_wake: CoreSet::default(),
             receipts: Vec::new(),
             notes_calls: false,
+            has_local_writes: false,
         }
     }
 
@@ -271,6 +274,7 @@ impl Core {
 
     /// Notes that a client has run a write command on this replica. The write is in no stream, so no copy counts for it.
     pub(super) fn note_local_write(&mut self, client: ClientRef) {
+        self.stamps.has_local_writes = true;
         self.give_stamp(client, Stamp::UNKNOWN);
     }
 

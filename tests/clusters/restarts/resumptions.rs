@@ -120,3 +120,18 @@ fn a_primary_evicts_nothing_while_it_loads() {
         assert_eq!(primary.ask("DBSIZE"), ":20");
     });
 }
+
+#[test]
+fn a_replica_that_a_client_has_written_to_does_not_resume() {
+    simulate(1, |_| {
+        let [primary, replica] = pair(1);
+        replica.client().ask_all(&[
+            "CONFIG SET replica-read-only no",
+            "SET local 1",
+            "CONFIG SET replica-read-only yes",
+        ]);
+        stop(&replica, "SHUTDOWN");
+        replica.restart();
+        assert_eq!(write_and_compare(&primary, &replica), "2");
+    });
+}

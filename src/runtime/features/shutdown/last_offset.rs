@@ -114,7 +114,7 @@ pub(super) fn report_if_written(host: &mut impl Host, round: u64) {
     let figures = core.append_figures;
     let is_written = core.journal.is_drained() && figures.buffer_bytes == 0 && !figures.is_failing;
     // A replica may have got such changes with a snapshot, and the files may lack them.
-    let is_whole = !(core.debug.has_changed_data || core.scripting.has_muted_calls);
+    let is_whole = !(core.debug.has_changed_data || core.scripting.has_muted_calls || core.stamps.has_local_writes);
     if is_written && !host.has_pending(Pending::Flush) {
         state_mut(host).round_to_answer = None;
         feed::flush_journal(host);

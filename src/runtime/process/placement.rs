@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-use super::forbidden;
+use super::{forbidden, threads};
 
 /// The calling thread, as the system calls name it.
 const CALLING: Pid = Pid::from_raw(0);
@@ -93,7 +93,7 @@ pub fn unpin_ring_threads() {
     static FINDER: OnceLock<Option<Thread>> = OnceLock::new();
     let Some(cpus) = PROCESS_CPUS.get() else { return };
     let start = || {
-        let started = thread::Builder::new().name("placement".to_owned()).spawn(|| keep_ring_threads_on(cpus));
+        let started = threads::spawn("placement", || keep_ring_threads_on(cpus));
         let warn =
             |error: &_| tracing::warn!("The threads for append-only files stay on the CPUs of their cores: {error}");
         started.inspect_err(warn).ok().map(|handle| handle.thread().clone())
@@ -103,7 +103,6 @@ pub fn unpin_ring_threads() {
 
 /// Looks for the threads of rings each time that the calling thread is unparked, but at most once a second.
 fn keep_ring_threads_on(cpus: &CpuSet) {
-    unpin();
     loop {
         thread::park();
         for task in fs::read_dir("/proc/self/task").into_iter().flatten().flatten() {

@@ -80,11 +80,12 @@ fn count_in_shard(test: &str) -> Option<Vec<(String, u64)>> {
     all(&mut node.client, lines.iter().flat_map(|line| (0..KEYS_COUNT).map(|number| request(line, number))));
     let mut count = |line: &str| {
         let batch = |batch: usize| (KEYS_COUNT + batch * PIPELINE..).take(PIPELINE).map(|number| request(line, number));
-        let run = |number| node.turns(|client| all(client, batch(number))).iter().sum();
-        let mut sums: Vec<u64> = (0..SHARD_BATCHES_COUNT).map(run).collect();
-        // The turns that write and send count too. Ticks and acknowledgements add to some batches, by the time.
-        sums.sort_unstable();
-        sums[1] / PIPELINE as u64
+        // The longest turn runs the batch, and begins its write and its send to the replica. The number of the other turns
+        // depends on the time, and a tick or a new chunk adds to some batches.
+        let run = |number| node.turns(|client| all(client, batch(number)))[0];
+        let mut counts: Vec<u64> = (0..SHARD_BATCHES_COUNT).map(run).collect();
+        counts.sort_unstable();
+        counts[1] / PIPELINE as u64
     };
     let counts = lines.iter().map(|line| (format!("{line:.60}"), count(line))).collect();
     assert!(is_linked(&mut node), "{}", node.server.log());

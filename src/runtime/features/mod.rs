@@ -368,6 +368,6 @@ features! {
     tracking: tracking::TrackingDriver,
     defragmentation: defragmentation::DefragDriver,
     metrics: metrics::MetricsDriver,
-    // Last, because the journal is discarded after its `end_turn`.
+    // Last, because its `end_turn` may end the recording.
     aof_relay: aof::relay::RelayDriver,
 }

@@ -229,14 +229,14 @@ impl CoreServer {
     fn earlier_requests(&mut self, index: u32, args: &Args<'_>) -> Option<Until> {
         let Connection { pending, held, .. } = self.connections.at(index);
         if held.as_ref().is_some_and(|held| held.is_full()) {
-            return Some(Until::OutputIsCommitted);
+            return Some(Until::OutputIsReleased);
         }
         if pending.is_empty() {
             let client = &self.core.clients[index as usize];
             let awaits_file =
                 !client.writes.file_wait.is_empty() || held.as_ref().is_some_and(|held| held.awaits_file());
             let must_wait = awaits_file && order::conflict(&self.core, client, args) == Some(Order::FenceAfterReplies);
-            return must_wait.then_some(Until::OutputIsCommitted);
+            return must_wait.then_some(Until::OutputIsReleased);
         }
         // Whether a command may be queued, or run, depends on the memory that earlier ones free.
         let is_queued = self.core.clients[index as usize].transaction.is_some();

@@ -145,7 +145,7 @@ impl CoreServer {
             false => client.writes.committed = client.writes.committed.max(mark.number),
         }
         let Some(held) = connection.held.as_mut().filter(|held| held.is_waiting()) else {
-            return self.end_wait_for_commit(index);
+            return self.end_wait_for_release(index);
         };
         if !std::mem::replace(&mut held.is_listed, true) {
             self.awaiting.indexes.push(index);
@@ -154,7 +154,7 @@ impl CoreServer {
         // The stream of a primary has its own limit for a slow disk.
         if held.is_full() && !client.is_upstream {
             let client = ClientRef { core: self.core.id, index, id: client.id };
-            self.wait(client, Until::OutputIsCommitted);
+            self.wait(client, Until::OutputIsReleased);
         }
     }
 
@@ -203,19 +203,19 @@ impl CoreServer {
         if has_released {
             self.connections.mark_dirty(index);
             if !is_full {
-                self.end_wait_for_commit(index);
+                self.end_wait_for_release(index);
             }
         }
         is_listed
     }
 
     /// Lets a client go on if it waits because its output is held.
-    pub(super) fn end_wait_for_commit(&mut self, index: u32) {
+    pub(super) fn end_wait_for_release(&mut self, index: u32) {
         if !self.connections.get(index).is_some_and(|connection| connection.is_waiting) {
             return;
         }
         let id = self.core.clients.get(index as usize).map(|client| client.id);
-        if let Some(id) = id.filter(|id| self.waits.get(*id).is_some_and(|wait| wait.until == Until::OutputIsCommitted))
+        if let Some(id) = id.filter(|id| self.waits.get(*id).is_some_and(|wait| wait.until == Until::OutputIsReleased))
         {
             self.waits.end(id);
         }

@@ -136,7 +136,7 @@ pub enum Message {
     Objection(Objection),
     /// At the barrier: what the receiver records from now on is one unit.
     BeginUnit,
-    /// That unit ends. The receiver releases this reply when its file has the unit.
+    /// That unit ends. The receiver sends this reply, which waits until its file has the unit.
     EndUnit {
         target: ReplyTarget,
         reply: Box<ReplyBuffer>,

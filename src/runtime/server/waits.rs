@@ -41,7 +41,7 @@ pub enum Until {
     /// The core may write again under the limit that a slow replica has set, and it is this client's turn.
     WritesAreAllowed,
     /// Some of the client's output that has waited for files or for the in-sync set is released.
-    OutputIsCommitted,
+    OutputIsReleased,
     /// The next turn. The output limits are applied before it.
     NextTurn,
     NextTick,
@@ -50,7 +50,7 @@ pub enum Until {
 impl Until {
     /// Whether the wait only slows the client down, so that any other wait may replace it.
     pub fn is_backpressure(self) -> bool {
-        matches!(self, Until::QueueHasRoom(_) | Until::WritesAreAllowed | Until::OutputIsCommitted | Until::NextTurn)
+        matches!(self, Until::QueueHasRoom(_) | Until::WritesAreAllowed | Until::OutputIsReleased | Until::NextTurn)
     }
 
     /// Whether the client's own requests end the wait. Otherwise it ends with all others of its kind.

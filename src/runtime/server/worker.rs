@@ -384,7 +384,7 @@ impl<B: Backend> Worker<B> {
 
     fn on_send_failed(&mut self, index: u32) {
         self.server.connections.get_mut(index).into_iter().for_each(Connection::send_failed);
-        self.server.end_wait_for_commit(index);
+        self.server.end_wait_for_release(index);
         self.server.connection_broke(index);
     }
 

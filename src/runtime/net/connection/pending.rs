@@ -77,7 +77,7 @@ impl PendingReplies {
         self.places.len()
     }
 
-    /// The bytes of replies and pushes that wait for the disk or for an earlier reply.
+    /// The bytes of replies and pushes that wait for the merge or for an earlier reply.
     #[inline]
     pub fn len_bytes(&self) -> usize {
         self.queued.len_bytes() + self.made_bytes

@@ -227,25 +227,34 @@ impl Merge {
         self.heads.peek().map(|head| head.0.0)
     }
 
-    /// Moves the records up to `watermark` to the output. Without `has_file`, the file gets none.
-    pub fn release(&mut self, watermark: u64, has_file: bool) {
-        while let Some(timestamp) = self.first().filter(|timestamp| timestamp.ns <= watermark) {
+    /// Moves the records up to `watermark` to the output. After `bytes_max` of them it stops at the next higher number.
+    /// Without `has_file`, the file gets none.
+    pub fn release(&mut self, watermark: u64, bytes_max: usize, has_file: bool) {
+        let mut last_ns = 0;
+        let mut released_bytes = 0;
+        while let Some(timestamp) = self.first().filter(|timestamp| timestamp.ns <= watermark)
+            && (released_bytes < bytes_max || timestamp.ns <= last_ns)
+        {
             if self.request.first().is_some_and(|(part, _)| part.timestamp.ns < timestamp.ns) {
                 self.end_request();
             }
-            self.release_next(has_file);
+            last_ns = last_ns.max(timestamp.ns);
+            released_bytes += self.release_next(has_file);
         }
         self.end_request();
     }
 
+    /// Returns the bytes of the record's commands.
     #[inline]
-    fn release_next(&mut self, has_file: bool) {
-        let Some(mut head) = self.heads.peek_mut() else { return };
+    fn release_next(&mut self, has_file: bool) -> usize {
+        let Some(mut head) = self.heads.peek_mut() else { return 0 };
         let core = head.0.1;
         let queue = &mut self.queues[core.index()];
         self.queued_bytes -= size_of::<Record>();
+        let mut bytes = 0;
         match queue.records.pop_front() {
             Some(Record::Unit(mut unit)) => {
+                bytes = unit.range.len();
                 unit.entry.readers.file &= has_file;
                 match self.request.is_empty() && !matches!(unit.entry.kind, Kind::Part { .. }) {
                     true => self.output.add(&unit.entry, &queue.slices[0][unit.range]),
@@ -260,6 +269,7 @@ impl Merge {
             Some(timestamp) => head.0.0 = timestamp,
             None => _ = PeekMut::pop(head),
         }
+        bytes
     }
 
     /// Writes the split request that has been collected, if any.

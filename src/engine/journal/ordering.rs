@@ -156,11 +156,12 @@ impl Journal {
         self.is_empty() && !(self.has_unfed() || self.has_records() || self.ordering.is_merging())
     }
 
-    /// Gives the readers the records of all cores up to `watermark`. The caller must [`Journal::feed`] the log then.
-    pub fn merge_up_to(&mut self, watermark: u64) {
+    /// Gives the readers the records of all cores up to `watermark`, but not much more than `bytes_max`. The caller must
+    /// [`Journal::feed`] the log then.
+    pub fn merge_up_to(&mut self, watermark: u64, bytes_max: usize) {
         let merge = &mut self.ordering.merge;
         let before = merge.output.file_bytes;
-        merge.release(watermark, self.for_file);
+        merge.release(watermark, bytes_max, self.for_file);
         self.position += merge.output.file_bytes - before;
         if self.ordering.route == Route::Direct
             && (merge.output.file_bytes > before || merge.output.stream.has_for_log())

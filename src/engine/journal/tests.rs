@@ -211,7 +211,8 @@ fn merged(commands: &[Recorded<'_>]) -> String {
             journals[0].ordering.add_record(CoreId::new(core), record);
         }
     }
-    journals[0].merge_up_to(100);
+    // In the smallest sections, which must not divide a request.
+    commands.iter().for_each(|_| journals[0].merge_up_to(100, 1));
     let (log, mut file) = (fed(&mut journals[0]), Vec::new());
     file.extend(journals[0].take_slices().flatten());
     assert_eq!((&log, journals[0].position()), (&file, file.len() as u64));
@@ -299,7 +300,7 @@ fn units_of_any_size_reach_both_readers_whole_on_every_route() {
                 for record in journal.take_records().collect::<Vec<_>>() {
                     journal.ordering.add_record(CoreId::FIRST, record);
                 }
-                journal.merge_up_to(0);
+                journal.merge_up_to(0, usize::MAX);
                 log.extend(fed(&mut journal));
                 journal.take_slices().for_each(|slice| file.extend_from_slice(&slice));
             }
@@ -307,4 +308,21 @@ fn units_of_any_size_reach_both_readers_whole_on_every_route() {
         assert!(log == expected_log && file == expected_file, "{route:?}");
         assert_eq!((journal.position(), journal.ordering.unmerged_bytes()), (file.len() as u64, 0));
     }
+}
+
+#[test]
+fn a_merge_stops_at_its_limit() {
+    let mut journal = Journal::default();
+    journal.set(JournalReader::Log, true);
+    journal.set_route(Route::LogMerged);
+    for ns in 1..=3 {
+        journal.ordering.enter(Timestamp::at(ns), None);
+        record(&mut journal, 0, "SET a 1");
+        journal.close_unit();
+    }
+    for record in journal.take_records().collect::<Vec<_>>() {
+        journal.ordering.add_record(CoreId::FIRST, record);
+    }
+    journal.merge_up_to(100, 30);
+    assert_eq!(journal.ordering.first_unmerged(), Some(Timestamp::at(3)));
 }

@@ -13,6 +13,8 @@ use crate::runtime::features::replication;
 
 /// A core with more than this in its merges confirms no envelopes, so that their senders slow down.
 const MERGED_BYTES_MAX: usize = 16 << 20;
+/// Core 0 merges about so many bytes in a turn. A replica gets one send a turn, and would starve if many cores made turns longer.
+const SECTION_BYTES: usize = 512 << 10;
 
 impl CoreServer {
     /// Takes the place and the time of a stamp or a reading.
@@ -121,9 +123,10 @@ impl CoreServer {
     #[inline]
     pub(super) fn plan_poll(&mut self) -> bool {
         let core = &self.core;
-        // Somebody waits for the merge: a message, a reply, or a client in WAIT.
+        // Somebody waits for the merge: a message, a reply, or a client in WAIT. Or it is behind.
         self.mesh.records.plan_poll(|| {
             !self.merge.is_empty()
+                || core.journal.ordering.unmerged_bytes() > SECTION_BYTES
                 || core.commits.is_on
                 || core.journal.has_file() && !core.config.cluster_enabled
                 || core.node.as_ref().is_some_and(|node| node.replication.replicas.is_awaited())
@@ -148,12 +151,13 @@ impl CoreServer {
         }
     }
 
-    /// Releases the records, and then the messages, which may count on them. Returns true if there were any.
+    /// Releases the records, and then the messages, which count on all of them. Returns true if there were any.
     fn release(&mut self, watermark: u64) -> bool {
         let mut worked = false;
         if self.core.journal.ordering.first_unmerged().is_some_and(|first| first.ns <= watermark) {
             worked = true;
-            self.core.journal.merge_up_to(watermark);
+            let bytes_max = if self.merge.is_empty() { SECTION_BYTES } else { usize::MAX };
+            self.core.journal.merge_up_to(watermark, bytes_max);
             replication::feed::feed_log(self);
             while let Some((source, stamp)) = self.core.journal.ordering.next_merged_batch() {
                 replication::waits::on_batch_merged(self, source, stamp);

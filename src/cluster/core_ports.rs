@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn a_slot_has_the_port_of_the_core_that_owns_it() {
         for cores_count in [1, 2, 3, 128] {
-            let owners = SlotOwners::striped(cores_count);
+            let owners = SlotOwners::for_core_ports(cores_count);
             let ports = CorePorts::of(&config(0), cores_count, &owners).unwrap();
             assert!(ports.moved().is_empty());
             assert!(Slot::all().all(|slot| usize::from(ports.port(slot)) == 7100 + owners.owner(slot).index()));

@@ -26,6 +26,9 @@ CONNECTIONS_COUNT = 2048
 # Virtual time of a run. One with few cores is longer, so that all have about as many requests.
 TIME_MIN_US, CORE_TIME_US = 12_000, 250_000
 ROUND_TRIPS_MIN, TIME_MAX_US = 5, 200_000
+STALL_MAX_US = 700_000
+# A replica that applies a smaller share of the writes has fallen behind.
+APPLIED_MIN = 0.8
 STATED_COSTS = ("receive_ns", "send_ns", "byte_ns", "system_call_ns", "wake_ns", "line_ns")
 
 # The figures of one run, by the names that benches/projection prints.
@@ -125,13 +128,18 @@ def project(
     options: argparse.Namespace, costs: dict[str, float], variant: Variant, cores: int, clients: int = CONNECTIONS_COUNT
 ) -> Iterator[Point]:
     """Yields one run after the other. The first is repeated for a longer time if few round trips have fitted in."""
-    run = functools.partial(run_for, options, costs, variant, cores, clients)
+
+    def run(time_us: int) -> Point:
+        try:
+            return run_for(options, costs, variant, cores, clients, time_us)
+        except Failure:
+            # No round trip may have fitted, or all writers have waited for core 0. Any other failure comes again.
+            if time_us >= STALL_MAX_US:
+                raise
+            return run(4 * time_us)
+
     time_us = max(TIME_MIN_US, CORE_TIME_US // cores)
-    try:
-        point = run(time_us)
-    except Failure:
-        # Not even one may have fitted. Any other failure comes again.
-        point = run(time_us := TIME_MAX_US)
+    point = run(time_us)
     needed_us = min(TIME_MAX_US, int(ROUND_TRIPS_MIN * point["median_ns"] / 1000))
     if needed_us <= time_us:
         yield point
@@ -176,7 +184,8 @@ def loads_of(point: Point, cores: int) -> dict[str, float]:
 def curves_table(options: argparse.Namespace, costs: dict[str, float], variants: Sequence[Variant]) -> Report:
     """Median throughput as a multiple of one core's, with all cores active. Latency and loads are of the most cores.
 
-    The scatter is the largest distance of a run from its median.
+    The scatter is the largest distance of a run from its median. A star marks a replica that has fallen behind: such a
+    node swings more slowly than a run lasts, so the point is left out of the scatter.
     """
     counts = options.projected_cores
     lines: list[tuple[str, ...]] = []
@@ -186,15 +195,17 @@ def curves_table(options: argparse.Namespace, costs: dict[str, float], variants:
         # Round by round, so that a drift of the machine hits all numbers of cores.
         points = list(zip(*([next(run) for run in runs] for _ in range(options.rounds)), strict=True))
         rates = [statistics.median(map(sustained, rounds)) for rounds in points]
-        if not all(rates):
+        if not rates[0]:
             raise Failure(f"{variant}: the replica has applied nothing")
         gains = [rate / rates[0] for rate in rates]
-        distances = [abs(sustained(one) / rate - 1) for some, rate in zip(points, rates, strict=True) for one in some]
+        marks = ["*" * (statistics.median(one.get("applied", 1) for one in some) < APPLIED_MIN) for some in points]
+        steady = [at for at, mark in enumerate(marks) if at == 0 or not mark]
+        distances = [abs(sustained(one) / rates[at] - 1) for at in steady for one in points[at]]
         last = {name: statistics.median(one[name] for one in points[-1]) for name in points[-1][0]}
         cells = {
             "Load": str(variant),
             "1 core, thousands a second": f"{rates[0] / 1000:,.0f}",
-            **{str(cores): f"{gain:.1f}" for cores, gain in zip(counts[1:], gains[1:], strict=True)},
+            **{str(counts[at]): f"{gains[at]:.1f}{marks[at]}" for at in range(1, len(counts))},
             "p99, ms": f"{last['p99_ns'] / 1e6:.1f}",
             # A step counts when it begins, so a share can exceed the whole.
             **{title: percent(min(share, 1)) for title, share in loads_of(last, counts[-1]).items()},

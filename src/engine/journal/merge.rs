@@ -144,10 +144,13 @@ struct Queue {
 }
 
 impl Queue {
-    /// The timestamp of the next record. Also starts to load its commands: the merge reads the chunks of more cores than
-    /// the CPU can follow by itself.
+    /// The timestamp of the next record. Also starts to load its commands and its successor: the merge reads the
+    /// memory of more cores than the CPU can follow by itself.
     #[inline]
     fn head(&self) -> Option<Timestamp> {
+        if let Some(next) = self.records.get(1) {
+            vectors::prefetch_beginning(std::slice::from_ref(next));
+        }
         match self.records.front()? {
             Record::Unit(unit) => {
                 vectors::prefetch_beginning(&self.slices[0][unit.range.clone()]);
@@ -159,13 +162,34 @@ impl Queue {
     }
 }
 
+/// The first timestamp of a queue and its core, as one number, which the heap compares without a branch.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Head(u128);
+
+impl Head {
+    #[inline]
+    fn new(timestamp: Timestamp, core: CoreId) -> Head {
+        Head((u128::from(timestamp.ns) << 64) | (u128::from(timestamp.step) << 32) | core.index() as u128)
+    }
+
+    #[inline]
+    fn timestamp(self) -> Timestamp {
+        Timestamp { ns: (self.0 >> 64) as u64, step: (self.0 >> 32) as u32 }
+    }
+
+    #[inline]
+    fn core(self) -> CoreId {
+        CoreId::new(self.0 as u32 as usize)
+    }
+}
+
 /// The records that wait for the watermark, and those that have been released.
 #[derive(Default)]
 pub(super) struct Merge {
     /// By core, as far as cores have published any.
     queues: Vec<Queue>,
-    /// The first timestamp of each queue that is not empty.
-    heads: BinaryHeap<Reverse<(Timestamp, CoreId)>>,
+    /// One for each queue that is not empty.
+    heads: BinaryHeap<Reverse<Head>>,
     queued_bytes: usize,
     /// The parts of the split request that is being released, and what the cores have recorded between them.
     request: Vec<(Entry, Bytes)>,
@@ -217,14 +241,14 @@ impl Merge {
         }
         queue.records.push_back(record);
         if queue.records.len() == 1 {
-            self.heads.extend(queue.head().map(|timestamp| Reverse((timestamp, from))));
+            self.heads.extend(queue.head().map(|timestamp| Reverse(Head::new(timestamp, from))));
         }
     }
 
     /// The timestamp of the next record.
     #[inline]
     pub fn first(&self) -> Option<Timestamp> {
-        self.heads.peek().map(|head| head.0.0)
+        self.heads.peek().map(|head| head.0.timestamp())
     }
 
     /// Moves the records up to `watermark` to the output. After `bytes_max` of them it stops at the next higher number.
@@ -248,7 +272,7 @@ impl Merge {
     #[inline]
     fn release_next(&mut self, has_file: bool) -> usize {
         let Some(mut head) = self.heads.peek_mut() else { return 0 };
-        let core = head.0.1;
+        let core = head.0.core();
         let queue = &mut self.queues[core.index()];
         self.queued_bytes -= size_of::<Record>();
         let mut bytes = 0;
@@ -266,7 +290,7 @@ impl Merge {
             Some(Record::Slice(_)) | None => unreachable!("the core has a record with a timestamp"),
         }
         match queue.head() {
-            Some(timestamp) => head.0.0 = timestamp,
+            Some(timestamp) => head.0 = Head::new(timestamp, core),
             None => _ = PeekMut::pop(head),
         }
         bytes

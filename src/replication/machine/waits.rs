@@ -3,7 +3,7 @@
 //! Each batch of writes comes to the log with a number (`engine::stamps`). When all batches up to a number are in the log,
 //! its end is a checkpoint for that number. So the offset that a replica acknowledges says which batches it has.
 
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 
 use crate::base::checkpoints::Checkpoints;
 use crate::base::stamp::Stamp;
@@ -23,8 +23,8 @@ pub struct Receipt {
 pub struct Waits {
     /// All batches up to this number have come.
     arrived: u64,
-    /// The later ones that have come before their predecessors.
-    early: BTreeSet<u64>,
+    /// For each of the next numbers, whether its batch has come before its predecessors.
+    early: VecDeque<bool>,
     /// The number of the last checkpoint.
     placed: u64,
     checkpoints: Checkpoints,
@@ -38,7 +38,7 @@ impl Default for Waits {
     fn default() -> Waits {
         Waits {
             arrived: Stamp::UNRECORDED,
-            early: BTreeSet::new(),
+            early: VecDeque::new(),
             placed: Stamp::UNRECORDED,
             checkpoints: Checkpoints::default(),
             receipts: Vec::new(),
@@ -50,12 +50,12 @@ impl Default for Waits {
 impl Waits {
     /// The batch with this number has come whole.
     pub fn batch_arrived(&mut self, number: u64) {
-        if number != self.arrived + 1 {
-            self.early.insert(number);
-            return;
+        let Some(index) = (number.saturating_sub(self.arrived) as usize).checked_sub(1) else { return };
+        if self.early.len() <= index {
+            self.early.resize(index + 1, false);
         }
-        self.arrived = number;
-        while self.early.remove(&(self.arrived + 1)) {
+        self.early[index] = true;
+        while self.early.pop_front_if(|has_come| *has_come).is_some() {
             self.arrived += 1;
         }
     }

@@ -23,8 +23,9 @@ from benchmark.workloads import MIXES, SHARD_MIXES
 CORE_COUNTS = (1, 2, 4, 8, 16, 32, 64)
 # All points of a curve have the same load, which is enough for the largest one.
 CONNECTIONS_COUNT = 2048
-# Virtual time of a run. One with few cores is longer, so that all have about as many requests.
-TIME_MIN_US, CORE_TIME_US = 12_000, 250_000
+# Virtual time of a run. One with few cores is longer, so that all have about as many requests. In a shorter one,
+# the buffers of many cores would still be growing.
+TIME_MIN_US, CORE_TIME_US = 30_000, 250_000
 ROUND_TRIPS_MIN, TIME_MAX_US = 5, 200_000
 STALL_MAX_US = 700_000
 # A replica that applies a smaller share of the writes has fallen behind.

@@ -147,6 +147,12 @@ impl Journal {
         self.for_log
     }
 
+    /// Whether core 0 gets the changes, for the log or for a standalone node's file.
+    #[inline]
+    pub fn feeds_first_core(&self) -> bool {
+        self.for_log || self.for_file && self.ordering.route == Route::AllMerged
+    }
+
     /// Begins or ends recording for a reader, through `Core::set_journal`. What follows begins with a SELECT.
     pub(super) fn set(&mut self, reader: JournalReader, on: bool) {
         assert!(self.unit.commands == 0, "recording begins and ends between units");

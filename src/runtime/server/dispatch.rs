@@ -115,14 +115,17 @@ impl CoreServer {
     pub(super) fn after_request(&mut self, caller: &Caller, may_write: bool) {
         self.carry_out_effects();
         self.core.advance_clock();
-        let mut is_throttled = false;
-        if may_write && self.core.journal.is_fed() {
+        let mut for_writers = None;
+        if may_write && self.core.journal.feeds_first_core() {
             // The journal goes to core 0 only at the end of the turn.
             self.mesh.count(CoreId::FIRST, 0);
-            is_throttled = throttle::slows_writer(self, caller.client.id);
+            for_writers = match throttle::slows_writer(self, caller.client.id) {
+                true => Some(Until::WritesAreAllowed),
+                false => self.mesh.records.is_merge_behind.then_some(Until::MergeHasRoom),
+            };
         }
         let full = self.mesh.take_filled().map(Until::QueueHasRoom);
-        if let Some(until) = is_throttled.then_some(Until::WritesAreAllowed).or(full)
+        if let Some(until) = for_writers.or(full)
             && !self.core.pause.is_at_barrier
             // The steps of a migration count on its writes having run. Its source is slowed down instead.
             && (caller.client.core == self.core.id || !caller.is_import)
@@ -134,7 +137,8 @@ impl CoreServer {
     /// Whether `after_request` may make a client wait because of what it has written.
     #[inline]
     pub(super) fn may_slow_writers(&self) -> bool {
-        self.core.journal.is_fed() && (self.mesh.is_full(CoreId::FIRST) || throttle::is_on(self))
+        self.core.journal.feeds_first_core()
+            && (self.mesh.is_full(CoreId::FIRST) || self.mesh.records.is_merge_behind || throttle::is_on(self))
     }
 
     /// Like `after_request`, on the client's core. Also ends a run that has made much output.

@@ -150,6 +150,7 @@ impl CoreServer {
             Message::Listeners(copy) => self.take_listeners(from, copy),
             Message::CaughtUp(client) => self.on_caught_up(client),
             Message::LogCaughtUp(client) => self.on_log_caught_up(client),
+            Message::MergeIsBehind(is_behind) => self.mesh.records.is_merge_behind = is_behind,
             Message::Reply { target, reply } => self.answer_at_once(target, reply),
             Message::Progress(target, progress) => self.report(target, progress),
             Message::Share { gather, share } => self.on_share(from, gather, share),

@@ -74,6 +74,8 @@ pub enum Message {
     CaughtUp(ClientRef),
     /// The log has all writes that come before this client's next request, once this message leaves core 0's merge.
     LogCaughtUp(ClientRef),
+    /// Whether core 0's merge is so far behind that writers must wait.
+    MergeIsBehind(bool),
     /// A value from core 0 for every core. The receiver takes it over and sends `Published`.
     Publish {
         ticket: u32,

@@ -15,6 +15,9 @@ use crate::runtime::features::replication;
 const MERGED_BYTES_MAX: usize = 16 << 20;
 /// Core 0 merges about so many bytes in a turn. A replica gets one send a turn, and would starve if many cores made turns longer.
 const SECTION_BYTES: usize = 512 << 10;
+/// Writers wait when core 0 has more than this to merge, until half of it is left. This limit holds for the whole node, so
+/// their wait and the lag of replicas do not grow with the number of cores.
+const BEHIND_BYTES: usize = 8 << 20;
 
 impl CoreServer {
     /// Takes the place and the time of a stamp or a reading.
@@ -151,6 +154,19 @@ impl CoreServer {
         }
     }
 
+    /// Tells all cores when the merge falls behind, and when it has caught up. It is never behind because of records above
+    /// the watermark alone: that may advance only when the writers go on.
+    fn limit_writers(&mut self, watermark: u64) {
+        let ordering = &self.core.journal.ordering;
+        let was_behind = self.mesh.records.is_merge_behind;
+        let is_behind = ordering.unmerged_bytes() > if was_behind { BEHIND_BYTES / 2 } else { BEHIND_BYTES }
+            && ordering.first_unmerged().is_some_and(|first| first.ns <= watermark);
+        if is_behind != was_behind {
+            self.mesh.records.is_merge_behind = is_behind;
+            self.mesh.send_to_others(|| Message::MergeIsBehind(is_behind));
+        }
+    }
+
     /// Releases the records, and then the messages, which count on all of them. Returns true if there were any.
     fn release(&mut self, watermark: u64) -> bool {
         let mut worked = false;
@@ -162,6 +178,9 @@ impl CoreServer {
             while let Some((source, stamp)) = self.core.journal.ordering.next_merged_batch() {
                 replication::waits::on_batch_merged(self, source, stamp);
             }
+        }
+        if self.core.id == CoreId::FIRST {
+            self.limit_writers(watermark);
         }
         while let Some((from, message)) = self.merge.pop(watermark) {
             worked = true;

@@ -108,6 +108,7 @@ impl CoreServer {
                 Until::SlotsHaveMoved => !has_orders,
                 Until::ScriptEnds => !core.is_busy(),
                 Until::QueueHasRoom(other) => !mesh.is_full(other),
+                Until::MergeHasRoom => !mesh.records.is_merge_behind,
                 _ => false,
             });
         }

@@ -38,6 +38,8 @@ pub enum Until {
     ScriptEnds,
     /// The queue to this core, which the client has filled, has room again.
     QueueHasRoom(CoreId),
+    /// Core 0's merge, which was behind, has room for more writes.
+    MergeHasRoom,
     /// The core may write again under the limit that a slow replica has set, and it is this client's turn.
     WritesAreAllowed,
     /// Some of the client's output that has waited for files or for the in-sync set is released.
@@ -50,7 +52,14 @@ pub enum Until {
 impl Until {
     /// Whether the wait only slows the client down, so that any other wait may replace it.
     pub fn is_backpressure(self) -> bool {
-        matches!(self, Until::QueueHasRoom(_) | Until::WritesAreAllowed | Until::OutputIsReleased | Until::NextTurn)
+        matches!(
+            self,
+            Until::QueueHasRoom(_)
+                | Until::MergeHasRoom
+                | Until::WritesAreAllowed
+                | Until::OutputIsReleased
+                | Until::NextTurn
+        )
     }
 
     /// Whether the client's own requests end the wait. Otherwise it ends with all others of its kind.

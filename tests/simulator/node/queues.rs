@@ -138,3 +138,29 @@ fn a_command_of_core_0_does_not_wait_for_room() {
     node.settle();
     assert!(node.frames(client).is_empty(), "its requests for keys wait");
 }
+
+#[test]
+fn writers_that_are_faster_than_the_merge_share_one_limit() {
+    const VALUE_BYTES: usize = 8 << 10;
+    const WRITES_COUNT: usize = 1000;
+    let mut node = TestNode::new(7, "cluster-enabled no\nappendonly yes\nauto-aof-rewrite-percentage 0");
+    let writers: Vec<_> = (1..7).map(|core| (core, node.client(core))).collect();
+    for &(core, writer) in &writers {
+        let write = encode(&["SET", &node.key(core, "k"), &"x".repeat(VALUE_BYTES)]);
+        node.send_bytes(writer, &write.repeat(WRITES_COUNT));
+    }
+    // A reply shows that its write has passed the merge, because it waits for core 0's file.
+    let (mut replies_count, mut unanswered_max) = (0, 0);
+    for _ in 0..2000 {
+        for &(core, writer) in &writers {
+            (0..5).for_each(|_| _ = node.step(core));
+            replies_count += node.frames(writer).len();
+        }
+        unanswered_max = unanswered_max.max(node.changes_count() as usize - replies_count);
+        node.step(0);
+        node.jump(std::time::Duration::from_micros(100));
+    }
+    assert_eq!(replies_count, writers.len() * WRITES_COUNT);
+    // The limit of 8 MiB, 1 MiB of waiting input for each writer, 2 MiB of one round, and a write of the file.
+    assert!((8 << 20..20 << 20).contains(&(unanswered_max * VALUE_BYTES)), "{unanswered_max}");
+}

@@ -4,7 +4,8 @@
 //! progress. So core 0 has all records up to a watermark, and all that a message counts on, if it collects them after it has
 //! read that watermark and collected that message. The commands stay in the chunks of their journal.
 //!
-//! Under load core 0 polls, and nobody wakes it. Records count against the limit of their core's queue to core 0.
+//! Under load core 0 polls, and nobody wakes it. Records count against the limit of their core's queue to core 0, which
+//! bounds them while core 0 is stuck. If it runs and is too slow, it stops the writers of all cores much sooner.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -36,6 +37,8 @@ pub struct RecordQueues {
     from: Vec<Receiver<Record>>,
     /// How often this core has published.
     pub published_count: u64,
+    /// Core 0 has said that it merges more slowly than the cores write. Writers wait meanwhile.
+    pub is_merge_behind: bool,
     /// Core 0's copy of `Shared::is_polled`.
     is_polling: bool,
     /// Core 0's timer runs.
@@ -54,6 +57,7 @@ impl RecordQueues {
             to_first,
             from: std::mem::take(&mut from),
             published_count: 0,
+            is_merge_behind: false,
             is_polling: false,
             has_timer: false,
             has_collected: false,

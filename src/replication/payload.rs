@@ -7,8 +7,6 @@
 //!
 //! The link's thread hands in chunks as they come and writes to a file what it is told to. No I/O here.
 
-use memchr::memmem::Finder;
-
 use crate::base::number::parse_i64;
 use crate::base::user_data;
 
@@ -62,7 +60,7 @@ pub struct Payload {
 
 enum End {
     Length { left: u64 },
-    Mark { finder: Box<Finder<'static>>, held: Vec<u8> },
+    Mark { finder: Box<MarkFinder>, held: Vec<u8> },
 }
 
 /// What became of a chunk.
@@ -78,7 +76,7 @@ impl Payload {
     pub fn new(form: Form) -> Payload {
         let end = match form {
             Form::Length(left) => End::Length { left },
-            Form::Mark(mark) => End::Mark { finder: Box::new(Finder::new(&mark).into_owned()), held: Vec::new() },
+            Form::Mark(mark) => End::Mark { finder: Box::new(MarkFinder::new(mark)), held: Vec::new() },
         };
         Payload { end }
     }
@@ -110,18 +108,51 @@ impl Payload {
                 Ok(if *left == 0 { Taken::End { rest: rest.len() } } else { Taken::More })
             }
             End::Mark { finder, held } => {
-                held.extend_from_slice(chunk);
-                if let Some(at) = finder.find(held) {
-                    write(held.get(..at).unwrap_or_default())?;
-                    let rest = held.len() - at - MARK_BYTES;
+                let mut joined = std::mem::take(held);
+                let bytes = if joined.is_empty() {
+                    chunk
+                } else {
+                    joined.extend_from_slice(chunk);
+                    &joined
+                };
+                let (data, marked) = bytes.split_at(finder.find(bytes));
+                write(data)?;
+                if let Some(rest) = marked.len().checked_sub(MARK_BYTES) {
                     return Ok(Taken::End { rest });
                 }
-                let sure = held.len().saturating_sub(MARK_BYTES - 1);
-                write(held.get(..sure).unwrap_or_default())?;
-                held.drain(..sure);
+                held.extend_from_slice(marked);
                 Ok(Taken::More)
             }
         }
+    }
+}
+
+/// Horspool's search. `memmem` looks for rare bytes, and the mark's hexadecimal digits are common in data.
+struct MarkFinder {
+    mark: [u8; MARK_BYTES],
+    /// How far the search moves on, by the last byte that it has compared.
+    shifts: [u8; 256],
+}
+
+impl MarkFinder {
+    fn new(mark: [u8; MARK_BYTES]) -> MarkFinder {
+        let mut shifts = [MARK_BYTES as u8; 256];
+        for (byte, shift) in mark.into_iter().zip((1..MARK_BYTES as u8).rev()) {
+            shifts[usize::from(byte)] = shift;
+        }
+        MarkFinder { mark, shifts }
+    }
+
+    /// Where the mark begins, or a part of it that reaches to the end of `bytes`. That part may be empty.
+    fn find(&self, bytes: &[u8]) -> usize {
+        let mut at = 0;
+        while let Some(window) = bytes[at..].first_chunk::<MARK_BYTES>() {
+            if window[..8] == self.mark[..8] && *window == self.mark {
+                return at;
+            }
+            at += usize::from(self.shifts[usize::from(window[MARK_BYTES - 1])]);
+        }
+        (at..bytes.len()).find(|at| self.mark.starts_with(&bytes[*at..])).unwrap_or(bytes.len())
     }
 }
 

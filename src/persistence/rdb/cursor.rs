@@ -40,7 +40,7 @@ enum Prefix {
 }
 
 /// The length field at `at`, and where it ends.
-#[inline]
+#[inline(always)]
 fn prefix(bytes: &[u8], at: usize) -> Result<(Prefix, usize), Stop> {
     let rest = bytes.get(at..).unwrap_or_default();
     let more = |size: usize| Stop::More(at as u64 + size as u64);
@@ -75,7 +75,7 @@ pub(super) fn length(bytes: &[u8], at: usize) -> Result<(u64, usize), Stop> {
 }
 
 /// Where the string at `at` ends, whether its bytes are there yet or not.
-#[inline]
+#[inline(always)]
 pub(super) fn string_end(bytes: &[u8], at: usize) -> Result<u64, Stop> {
     let (prefix, at) = prefix(bytes, at)?;
     let (at, size) = match prefix {

@@ -12,7 +12,7 @@ use super::hot_keys;
 use super::key_moves;
 use super::loans;
 use super::memory_limit;
-use super::migration::Order;
+use super::migration::{Order, bundle};
 use super::own_expiries;
 use super::routing;
 use super::slot_usage::SlotCost;
@@ -20,6 +20,7 @@ use super::spec::{CommandResult, Flags, Group, Part, Run};
 use super::table::CommandId;
 use super::tracking;
 use crate::base::slot::Slot;
+use crate::base::user_data;
 use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::{Args, Reply, ReplyBuffer};
 
@@ -170,6 +171,17 @@ fn with_expired_keys<T>(core: &mut Core, caller: &Caller, work: impl FnOnce(&mut
 /// keys. If it fails, the migration ends.
 #[cold]
 fn run_import(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
+    if bundle::is_bundle(call) {
+        // Each of its commands comes here again, and is counted and recorded then.
+        if let Err(error) = replay(core, call, output) {
+            tracing::warn!(
+                "Slot migration: a bundle is refused: {}",
+                user_data::command_error(error.text().as_bytes())
+            );
+            end_import(core, call);
+        }
+        return;
+    }
     let mark = output.mark();
     let failed_before = core.stats.commands[call.command.index()].failed;
     core.keyspace.expires_nothing = true;

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::sync::OnceLock;
 
+use super::migration::bundle;
 use super::spec::{CommandSpec, categories};
 use crate::config::{Config, ConfigError};
 use crate::resp::Args;
@@ -55,6 +56,8 @@ pub struct CommandTable {
     renamed: Vec<(CommandId, Vec<u8>)>,
     /// Each ACL category with its rows.
     categories: Vec<(&'static str, Vec<CommandId>)>,
+    /// See [`CommandTable::bundle`].
+    bundle: Option<CommandId>,
 }
 
 /// Top-level commands by name, in any case of letters.
@@ -195,7 +198,14 @@ impl CommandTable {
             let lists = categories.iter_mut().filter(|(name, _)| own.contains(name));
             lists.for_each(|(_, list)| list.push(id));
         }
-        CommandTable { rows, names, own_names: None, renamed: Vec::new(), categories }
+        let syncslots = rows.iter().find(|(_, row)| row.name == bundle::ROW.name);
+        let bundle = syncslots.map(|(index, _)| CommandId(Box::leak(Box::new((*index, &bundle::ROW)))));
+        CommandTable { rows, names, own_names: None, renamed: Vec::new(), categories, bundle }
+    }
+
+    /// The command as which a migration's bundle runs. No name finds it. It has the rights of CLUSTER SYNCSLOTS.
+    pub fn bundle(&self) -> Option<CommandId> {
+        self.bundle
     }
 
     /// Gives commands other names: pairs of an old one and a new one, which may be empty, each after the one before.

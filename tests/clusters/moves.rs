@@ -31,6 +31,43 @@ fn assert_has_all_keys(node: &Node) {
 }
 
 #[test]
+fn keys_travel_in_bundles_and_reach_the_files_and_the_replica() {
+    const COUNT: usize = 500;
+    simulate(2, |seed| {
+        let has_replica = seed % 2 == 1;
+        let cluster = Cluster::create(3, usize::from(has_replica), "--cores 8 --active-cores all --appendonly yes");
+        let (source, target) = (cluster.node(0), cluster.node(1));
+        let writes = (0..COUNT)
+            .flat_map(|n| [format!("SET {TAG}s{n} {n} EX 9999"), format!("HSETEX {TAG}h{n} EX 9999 FIELDS 1 f {n}")]);
+        assert!(
+            !source
+                .client()
+                .ask_all(&writes.collect::<Vec<_>>())
+                .iter()
+                .any(|reply| reply.to_string().starts_with('-'))
+        );
+        let reads =
+            (0..COUNT).flat_map(|n| [format!("PEXPIRETIME {TAG}s{n}"), format!("HPEXPIRETIME {TAG}h{n} FIELDS 1 f")]);
+        let reads: Vec<String> = reads.collect();
+        let expiries = |node: &Node| node.client().ask_all(&reads).iter().map(ToString::to_string).collect::<Vec<_>>();
+        let before = expiries(&source);
+        // The walk must not end before the target has accepted bundles.
+        source.must("CONFIG SET rdb-key-save-delay 500");
+        target.must("CONFIG RESETSTAT");
+        source.must(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 0 NODE {}", target.id()));
+        wait_until("the slot moves", || target.myself().is_some_and(|myself| myself.has_slot(0)));
+        assert!(target.info("requests_forwarded").parse::<usize>().unwrap() < COUNT);
+        cluster.wait_until_settled();
+        let replica = has_replica.then(|| cluster.replica_of(&target));
+        target.lose_power();
+        wait_until("the replica takes over", || replica.as_ref().is_none_or(Node::is_primary));
+        target.start();
+        cluster.wait_until_settled();
+        assert_eq!(expiries(&cluster.primary_of(0)), before);
+    });
+}
+
+#[test]
 fn a_slot_that_has_just_come_survives_a_loss_of_power() {
     simulate(4, |seed| {
         let policy = ["everysec", "no"][seed as usize % 2];

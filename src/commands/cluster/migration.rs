@@ -24,9 +24,10 @@ use crate::engine::error::CommandError;
 use crate::engine::gate::{self, Place, Verdict};
 use crate::engine::keys;
 use crate::engine::memory_limit;
-use crate::engine::migration::Order;
+use crate::engine::migration::{Order, bundle};
 use crate::engine::node::FirstCore;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run};
+use crate::engine::table::table;
 use crate::persistence::aof::format;
 use crate::resp::{Args, ArgsBuf};
 
@@ -465,10 +466,12 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         Ok(command) => command,
         Err(refusal) => return refusal,
     };
+    let is_bundle = command.spec().name == "cluster|syncslots" && is_word(&args[2], bundle::WORD);
+    let command = table().bundle().filter(|_| is_bundle).unwrap_or(command);
     let spec = command.spec();
     let run = |place, slot| Verdict::Run { command, place, slot, is_slot_open: false };
     let refusal = |error| Verdict::Refused { error, command: Some(command) };
-    if spec.name == "cluster|syncslots" {
+    if spec.name == "cluster|syncslots" && !is_bundle {
         // Valkey 9.1.0 goes on in database 0 without a SELECT, whichever its snapshot has selected last.
         if is_word(&args[2], "SNAPSHOT-EOF") {
             core.clients[index as usize].db = 0;
@@ -497,18 +500,10 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if !spec.run.is_for_owner() || spec.is_publish() {
         return refusal(refused("ERR not a command about a key"));
     }
-    let mut common = None;
-    let outcome = keys::for_each_key(spec, args, &mut |key| {
-        let slot = crate::base::slot::key_slot(key);
-        match *common.get_or_insert(slot) == slot && slots.contains(slot) {
-            true => Ok(()),
-            false => Err(refused("ERR not a key of the slots that are imported")),
-        }
-    });
-    let slot = match (outcome, common) {
-        (Err(error), _) => return refusal(error),
-        (Ok(()), None) => return refusal(refused("ERR a command without a key")),
-        (Ok(()), Some(slot)) => slot,
+    let slot = match if is_bundle { slot_of_bundle(spec, args) } else { slot_of_keys(spec, args) } {
+        Ok(slot) if slots.contains(slot) => slot,
+        Ok(_) => return refusal(NOT_IMPORTED),
+        Err(error) => return refusal(error),
     };
     // The right to SYNCSLOTS alone must not be one to write every key.
     let caller = core.clients[index as usize].caller(core.id);
@@ -520,4 +515,22 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         return refusal(CommandError::OutOfMemory);
     }
     run(Place::Core(core.owners.owner(slot)), Some(slot))
+}
+
+const NOT_IMPORTED: CommandError = CommandError::text_static("ERR not a key of the slots that are imported");
+
+fn slot_of_bundle(spec: &CommandSpec, args: &Args<'_>) -> Result<Slot, CommandError> {
+    if !spec.arity.accepts(args.len()) {
+        return Err(CommandError::Syntax);
+    }
+    parse_i64(&args[bundle::SLOT_AT]).and_then(Slot::checked).ok_or(CommandError::InvalidSlot)
+}
+
+fn slot_of_keys(spec: &CommandSpec, args: &Args<'_>) -> Result<Slot, CommandError> {
+    let mut common = None;
+    keys::for_each_key(spec, args, &mut |key| {
+        let slot = crate::base::slot::key_slot(key);
+        if *common.get_or_insert(slot) == slot { Ok(()) } else { Err(NOT_IMPORTED) }
+    })?;
+    common.ok_or(refused("ERR a command without a key"))
 }

@@ -191,6 +191,7 @@ impl KeyMoves {
     pub fn holds(&self, call: &Call<'_>) -> bool {
         let spec = call.command.spec();
         spec.run.is_for_owner() && self.is_written(spec, &call.args)
+            || migration::bundle::is_bundle(call) && self.keys.keys().any(|key| Some(key_slot(key)) == call.slot)
     }
 
     /// As [`KeyMoves::holds`], for a transaction.

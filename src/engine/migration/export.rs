@@ -23,6 +23,7 @@ struct Export {
     slots: VecDeque<Slot>,
     walk: Option<SlotWalk>,
     writer: ValueWriter,
+    uses_bundles: bool,
     /// Keys in the bytes for the target, since core 0 was last told.
     keys: u64,
     /// What the walk has written and is not sent yet.
@@ -56,6 +57,7 @@ impl Exports {
             slots,
             walk: None,
             writer: ValueWriter::default(),
+            uses_bundles: false,
             keys: 0,
             unsent_bytes: 0,
             walked_in_chunks: VecDeque::new(),
@@ -104,7 +106,7 @@ impl Exports {
     }
 
     /// Returns what core 0 must be sent: the bytes for the targets, and the ends of walks. `B` is a buffer.
-    pub fn take_news<B: From<Vec<u8>>>(&mut self, core: &mut Core) -> Vec<MigrationMessage<B>> {
+    pub fn take_news<B: From<Vec<u8>>, C>(&mut self, core: &mut Core) -> Vec<MigrationMessage<B, C>> {
         let mut news = Vec::new();
         for export in &mut self.exports {
             let job = export.job;
@@ -123,6 +125,11 @@ impl Exports {
         news
     }
 
+    /// The target of this job accepts bundles.
+    pub fn use_bundles(&mut self, job: HexId) {
+        self.exports.iter_mut().filter(|export| export.job == job).for_each(|export| export.uses_bundles = true);
+    }
+
     /// This core's oldest chunk has been sent.
     pub fn sent(&mut self, job: HexId) {
         if let Some(export) = self.exports.iter_mut().find(|export| export.job == job) {
@@ -132,7 +139,7 @@ impl Exports {
 
     /// A core sends no more writes for the slots of a job. When none does, this core has everything that there will be.
     /// Returns what core 0 must be sent then.
-    pub fn marked<B: From<Vec<u8>>>(&mut self, core: &mut Core, job: HexId) -> Vec<MigrationMessage<B>> {
+    pub fn marked<B: From<Vec<u8>>, C>(&mut self, core: &mut Core, job: HexId) -> Vec<MigrationMessage<B, C>> {
         if !self.marks.is_last(job, core.facts.cores_count) || self.exports.iter().all(|export| export.job != job) {
             return Vec::new();
         }
@@ -174,6 +181,7 @@ impl Export {
             core.keyspace.note_touched_of(self.walk.as_ref().map(|walk| walk.slot));
         }
         let Some(walk) = &mut self.walk else { return };
+        walk.uses_bundles = self.uses_bundles;
         let (writer, followed, out) = (&mut self.writer, &mut tap.followed, &mut tap.output);
         let before_bytes = out.len_bytes();
         let goes_on = walk.step(&mut Means { keyspace: &mut core.keyspace, followed, writer, out });

@@ -2,6 +2,7 @@
 //!
 //! `export` makes the bytes for a target, with a `walk` through each slot. `cluster::migration` has the jobs.
 
+pub mod bundle;
 pub mod export;
 mod walk;
 
@@ -35,12 +36,17 @@ pub enum Order {
     Known,
 }
 
-/// What cores say to one another about migrations. `B` is a buffer.
-pub enum MigrationMessage<B> {
+/// What cores say to one another about migrations. `B` is a buffer, and `C` a client with its connection.
+pub enum MigrationMessage<B, C> {
     // To core 0.
     /// A client has said this.
     Word {
         client: ClientRef,
+        words: ArgsBuf,
+    },
+    /// The same, and the client moves to core 0.
+    Arrival {
+        client: C,
         words: ArgsBuf,
     },
     /// What a client that is the other end of a job has sent cannot be done.
@@ -106,6 +112,8 @@ pub enum MigrationMessage<B> {
         job: HexId,
         slots: Box<SlotSet>,
     },
+    /// The target accepts bundles.
+    UseBundles(HexId),
     /// Your oldest chunk has been sent.
     Sent(HexId),
     /// Writes are held, as you were told just now: tell the others, and be quiet when they are.

@@ -9,6 +9,7 @@
 
 use std::collections::VecDeque;
 
+use super::bundle;
 use crate::base::hash::HashMap;
 use crate::base::slot::Slot;
 use crate::engine::followed::{Followed, FollowedKeys, ListEnd};
@@ -16,8 +17,11 @@ use crate::engine::journal::TapOutput;
 use crate::keyspace::{Key, Keyspace, Object, SlotPlace, Value};
 use crate::persistence::aof::format::{Piece, ValueWriter};
 
-/// Entries that are visited between two looks at the clock.
+/// Entries that are visited in one go.
 const STEP_ENTRIES: usize = 16;
+/// A step that makes a bundle goes on until it has visited so many entries, or has written so many bytes.
+const BUNDLE_ENTRIES: u64 = 128;
+const BUNDLE_BYTES: usize = 16 << 10;
 /// Keys that are sent again in the last round at most.
 const LAST_ROUND_KEYS: usize = 16;
 /// Rounds that are spent on keys that change.
@@ -47,6 +51,8 @@ pub(super) struct SlotWalk {
     round: u32,
     /// Keys that the walk has come by and nobody has been told of.
     pub keys: u64,
+    /// Whether the small values of the first round go in bundles.
+    pub uses_bundles: bool,
 }
 
 /// What a walk works with for a step.
@@ -63,7 +69,7 @@ impl SlotWalk {
         let used = (0..keyspace.databases()).filter(|db| keyspace.slot_len(*db, slot) > 0);
         let later = used.map(|db| (db, Task::Walk)).collect();
         let (large, going, gone, again) = Default::default();
-        SlotWalk { slot, db: 0, later, place: None, large, going, gone, again, round: 0, keys: 0 }
+        SlotWalk { slot, db: 0, later, place: None, large, going, gone, again, round: 0, keys: 0, uses_bundles: false }
     }
 
     /// Goes on a little. False when the slot is through.
@@ -75,7 +81,7 @@ impl SlotWalk {
                 false => {}
             }
         } else if let Some(place) = self.place {
-            self.place = self.walk_on(place, means);
+            self.place = if self.uses_bundles { self.write_bundle(place, means) } else { self.walk_on(place, means) };
         } else if let Some(key) = self.large.pop_front() {
             self.begin_large(key, means);
         } else if let Some(key) = self.again.pop_front() {
@@ -109,6 +115,22 @@ impl SlotWalk {
         };
         let entry = means.keyspace.entry_as_it_is(self.db, self.key(key)).filter(|_| is_valid);
         entry.is_some_and(|entry| means.writer.go_on(&entry, piece, means.out.in_database(self.db)))
+    }
+
+    fn write_bundle(&mut self, place: SlotPlace, means: &mut Means<'_>) -> Option<SlotPlace> {
+        let start = means.out.in_database(self.db).len();
+        let keys_before = self.keys;
+        let mut next = Some(place);
+        while let Some(place) = next
+            && self.keys - keys_before < BUNDLE_ENTRIES
+            && means.out.len_bytes() - start < BUNDLE_BYTES
+        {
+            next = self.walk_on(place, means);
+        }
+        if self.keys - keys_before > 1 && means.out.len_bytes() > start {
+            bundle::wrap(self.slot, means.out.in_database(self.db), start);
+        }
+        next
     }
 
     fn walk_on(&mut self, place: SlotPlace, means: &mut Means<'_>) -> Option<SlotPlace> {

@@ -33,6 +33,54 @@ fn begin_import(target: &Server) -> Client {
     source
 }
 
+fn bundle(slot: u16, commands: &[u8]) -> Vec<u8> {
+    let mut words = split_line(&format!("CLUSTER SYNCSLOTS BUNDLE {slot}"));
+    words.push(commands.to_vec());
+    encode(&words)
+}
+
+fn commands(lines: &[&str]) -> Vec<u8> {
+    lines.iter().flat_map(|line| encode(&split_line(line))).collect()
+}
+
+#[test]
+fn the_commands_of_a_bundle_run_in_order_and_are_recorded_singly() {
+    let options = [FILES, &["--cores", "8", "--active-cores", "all"]].concat();
+    let target = known::start(Kind::Slotcore, HALF, &options, &[]);
+    let _client_of_first_core = target.connect();
+    let mut source = begin_import(&target);
+    let large = format!("SET {{foo}}large {}", "x".repeat(40_000));
+    source.send(&bundle(SLOT, &commands(&["SET {foo}a 1", &large, "SET {foo}b 2"])));
+    source.send(b"RENAME {foo}b {foo}last\r\n");
+    let has = |text: &str| memchr::memmem::find(&aof::bytes(&target), text.as_bytes()).is_some();
+    assert!(holds_within(LIMIT, || has("{foo}last")));
+    assert!(has("{foo}large") && !has("BUNDLE"));
+    assert_eq!(keys_count(&target), 4);
+}
+
+#[test]
+fn a_wrong_bundle_ends_the_import() {
+    let good = commands(&["SET {foo}a 1"]);
+    for wrong in [
+        bundle(SLOT, &commands(&["SET {foo}a 1", "SET bar 1"])),
+        bundle(5061, &commands(&["SET bar 1"])),
+        bundle(SLOT, &commands(&["RENAME foo bar"])),
+        bundle(SLOT, &commands(&["RESTORE {foo}a 0 damaged"])),
+        bundle(SLOT, &commands(&["SET {foo}forbidden 1"])),
+        bundle(SLOT, &good[..good.len() - 1]),
+        bundle(SLOT, b"\r\n"),
+        commands(&["CLUSTER SYNCSLOTS BUNDLE 12182"]),
+    ] {
+        let target = known::start(Kind::Slotcore, HALF, &[], &[]);
+        target.connect().must("ACL SETUSER default resetkeys ~foo ~bar ~{foo}a");
+        let mut source = begin_import(&target);
+        source.send(&wrong);
+        let has_failed = || last_job(&target, "state") == "failed" && keys_count(&target) == 0;
+        assert!(holds_within(LIMIT, has_failed), "{}", wrong.escape_ascii());
+        assert_eq!(target.connect().must("DBSIZE").integer(), 0);
+    }
+}
+
 /// Valkey says no word while it sends the keys.
 #[test]
 fn a_source_that_sends_data_is_not_silent() {

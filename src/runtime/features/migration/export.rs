@@ -6,17 +6,20 @@ use bytes::Bytes;
 
 use super::link::{Peer, Report, Settings, TargetAttempt};
 use super::{
-    MigrationDriver, Said, TICK_MS, is_handing_over, job_named, publish, safeguard, state, state_mut, step, tell_first,
+    MigrationDriver, Said, TICK_MS, is_handing_over, job_named, ownership, publish, safeguard, say_words, state,
+    state_mut, step, tell_first,
 };
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
 use crate::cluster::machine::Grant;
+use crate::cluster::migration::ownership::may_be_slotcore;
 use crate::cluster::migration::traffic::{Backlog, QUEUED_BYTES_MAX};
 use crate::cluster::migration::{End, Event, State, TargetFacts, Word};
 use crate::engine::client::{Client, MigrationEnd, ReplyMode};
 use crate::engine::core::Core;
+use crate::engine::migration::bundle;
 use crate::engine::migration::export::{Exports, WINDOW_BYTES};
 use crate::resp::write_request;
 use crate::runtime::features::pace::Pace;
@@ -28,6 +31,8 @@ use crate::runtime::process::allocator::Uncounted;
 const SLICE_NS: u64 = 100_000;
 /// Beyond the windows of the walks, so many bytes of writes may wait for a target before further ones are held.
 const TOLERATED_BYTES: u64 = 4 << 20;
+/// A chunk of at least this size is sent without a copy.
+const SHARED_BYTES_MIN: usize = 2 << 10;
 /// Why a job fails whose target lets too much wait.
 const TOO_SLOW: &str = "Connection lost to target. It reads too slowly: more waits for it than \
     client-output-buffer-limit allows for a replica";
@@ -187,11 +192,21 @@ fn established(host: &mut impl FirstHost, job: HexId, socket: Transport, mut res
             exporting(host).targets.push(client);
             step(host, job, Event::Established);
             safeguard::offer_patience(host, job);
+            offer_bundles(host, job);
             if !rest.is_empty() {
                 host.handle_input(client.index, &rest);
             }
         }
         Err(error) => step(host, job, Event::Refused(format!("Unable to connect to target node: {error}"))),
+    }
+}
+
+/// The walks do not wait for the answer, because earlier releases give none.
+fn offer_bundles(host: &mut impl FirstHost, job: HexId) {
+    let target = job_named(host, job).and_then(|job| job.target);
+    let state = ownership::cluster(host).map(|cluster| cluster.state());
+    if state.and_then(|state| Some(state.node(state.find(&target?)?))).is_some_and(may_be_slotcore) {
+        say_words(host, job, &bundle::OFFER);
     }
 }
 
@@ -211,7 +226,15 @@ pub(super) fn chunk_came(host: &mut impl FirstHost, from: CoreId, job: HexId, by
         && let Some(end) = traffic.end_of(job)
     {
         host.core_mut().memory.unread_bytes += bytes.len() as u64;
-        host.push(end, &Bytes::from(bytes.into_counted()));
+        let bytes = Bytes::from(bytes.into_counted());
+        if bytes.len() < SHARED_BYTES_MIN {
+            host.push(end, &bytes);
+        } else if host.core_mut().own_client(end).is_some_and(|target| target.closing.is_none())
+            && let Some(connection) = host.connection_mut(end.index)
+        {
+            connection.push_piece(bytes);
+            host.schedule_send(end.index);
+        }
     }
 }
 

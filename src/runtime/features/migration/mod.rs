@@ -12,6 +12,7 @@
 //! key by key       a move that fails or is called off leaves no copies (`discards`) and no receipts (`revocations`)
 //! ```
 
+mod arrivals;
 mod discards;
 pub mod export;
 pub mod import;
@@ -23,6 +24,7 @@ pub mod safeguard;
 
 use bytes::Bytes;
 
+use super::host::MovingClient;
 use super::{Driver, Feature, FirstHost, Host, bus};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -36,14 +38,14 @@ use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::gate::Verdict;
-use crate::engine::migration::{MigrationMessage, MigrationView, Order};
+use crate::engine::migration::{MigrationMessage, MigrationView, Order, bundle};
 use crate::resp::{Args, ArgsBuf, write_request};
 use crate::runtime::process::allocator::Uncounted;
 
 /// The jobs get a tick so often.
 const TICK_MS: u64 = 100;
 
-type Said = MigrationMessage<Uncounted>;
+type Said = MigrationMessage<Uncounted, Box<MovingClient>>;
 
 /// One core's state.
 #[derive(Default)]
@@ -53,6 +55,8 @@ pub struct MigrationDriver {
     dropped: Vec<HexId>,
     /// This core's clients that send slots, with the bytes that had come at the last tick.
     sources: Vec<(ClientRef, u64)>,
+    /// This core's clients that are about to move to core 0, with their ESTABLISH.
+    departing: Vec<(ClientRef, ArgsBuf)>,
     /// Core 0 only.
     traffic: Traffic,
     /// Core 0 only: the threads that ask sources to begin a move.
@@ -83,6 +87,7 @@ impl Feature for MigrationDriver {
         let (core, own) = host.split::<Self>();
         let (job, event) = match message {
             Said::Word { client, words } => return host.on_first(|host| hear_word(host, client, &words)),
+            Said::Arrival { client, words } => return host.on_first(|host| arrivals::arrive(host, *client, &words)),
             Said::Broken { client, why } => (own.traffic.job_of(client), Some(Event::Broken(why))),
             Said::Data(client) => (own.traffic.job_of(client), Some(Event::Data)),
             Said::Left(client) => {
@@ -111,6 +116,7 @@ impl Feature for MigrationDriver {
             Said::KeysLeft(slot) => return ownership::on_keys_left(host, slot),
             Said::Dropped(job) => (Some(job), own.traffic.dropped(job)),
             Said::Walk { job, slots } => return own.exporting.begin(core, job, &slots),
+            Said::UseBundles(job) => return own.exporting.exports.use_bundles(job),
             Said::Sent(job) => return own.exporting.exports.sent(job),
             Said::Quiesce(job) => return Self::send_behind_requests(host, || Said::Mark(job)),
             Said::Stop(job) => return own.exporting.exports.stop(core, job),
@@ -144,6 +150,17 @@ impl Feature for MigrationDriver {
         let has_answers = ownership::poll(host);
         revocations::poll(host);
         has_answers | safeguard::poll(host) | (has_jobs && !host.core().disk.loading && poll_jobs(host))
+    }
+
+    #[inline]
+    fn after_poll(host: &mut impl Host) {
+        if !state(host).departing.is_empty() {
+            arrivals::depart(host);
+        }
+    }
+
+    fn pauses_receiving(host: &impl Host, index: u32) -> bool {
+        arrivals::is_departing(host, index)
     }
 
     #[inline]
@@ -196,7 +213,7 @@ fn tell_first(host: &mut impl Host, message: Said) {
 pub fn carry_out(host: &mut impl Host, order: Order) {
     match order {
         Order::Do { job, acts } => host.on_first(|host| act(host, job, acts)),
-        Order::Word { client, words } => tell_first(host, Said::Word { client, words }),
+        Order::Word { client, words } => arrivals::pass_on(host, client, words),
         Order::Broken { client, why } => tell_first(host, Said::Broken { client, why }),
         Order::AskSource(name) => host.on_first(|host| request::ask_source(host, name)),
         Order::KeysLeft(slot) => tell_first(host, Said::KeysLeft(slot)),
@@ -298,6 +315,12 @@ fn hear_word(host: &mut impl FirstHost, client: ClientRef, words: &ArgsBuf) {
         }
         (None, None) if said.eq_ignore_ascii_case(b"FINISH") => words::finish_refusal(&host.first_core(), &args),
         (Some(job), None) if args.iter().skip(2).eq(safeguard::PROGRESS) => return step(host, job, Event::Securing),
+        (Some(job), None) if args.iter().skip(2).eq(bundle::OFFER) => {
+            return match job_named(host, job).is_some_and(|job| job.end == End::Import) {
+                true => say_words(host, job, &bundle::OFFER),
+                false => MigrationDriver::send_to_all(host, || Said::UseBundles(job)),
+            };
+        }
         // Nothing else that it might name is supported yet.
         (_, None) if said.eq_ignore_ascii_case(b"CAPA") => return,
         (Some(job), None) => return step(host, job, Event::Broken("Unknown SYNCSLOTS subcommand used".to_owned())),

@@ -15,6 +15,8 @@ use crate::persistence::aof::format::ValueWriter;
 /// A walk stops while so many of its bytes are not sent. Those of clients' writes do not count: enough of them would
 /// keep the window shut for ever.
 pub const WINDOW_BYTES: usize = 2 << 20;
+/// While a walk can go on, it collects so many bytes for a chunk. Each chunk may cost a turn of core 0 on both nodes.
+const CHUNK_BYTES: usize = 96 << 10;
 
 /// One core's part in one job.
 struct Export {
@@ -111,7 +113,8 @@ impl Exports {
         for export in &mut self.exports {
             let job = export.job;
             let Some(tap) = core.journal.tap_of(&job) else { continue };
-            if tap.output.len_bytes() > 0 {
+            let bytes_min = if export.walks() && export.may_step() { CHUNK_BYTES } else { 1 };
+            if tap.output.len_bytes() >= bytes_min {
                 let mut bytes = tap.output.take();
                 // They may wait for long.
                 bytes.shrink_to_fit();

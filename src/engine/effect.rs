@@ -115,8 +115,9 @@ pub enum Effect {
     /// Give up the snapshot of BGSAVE, which `saving` has marked as cancelled (core 0 only).
     CancelSave,
     /// `FLUSHALL` has run, and no snapshot must bring the keys back. Core 0 reports it for the node, and with
-    /// `is_partial` any core reports that it has flushed only its own keys.
+    /// `is_partial` any core reports that it has flushed only its own keys. The output of `client` waits for the file.
     FlushSnapshot {
+        client: ClientRef,
         is_partial: bool,
     },
     /// Wake another core that has been asked to free memory.

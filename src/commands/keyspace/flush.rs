@@ -43,9 +43,10 @@ fn in_background(args: &Args<'_>) -> Result<Option<bool>, CommandError> {
 fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Part, CommandError> {
     let in_background = in_background(args)?.unwrap_or(cx.core.config.lazyfree_lazy_user_flush);
     let disposal = if in_background { Disposal::Background } else { Disposal::Now };
+    let client = cx.caller.client;
     if cx.caller.is_on_core_port && cx.core.facts.cores_count > 1 {
         flush_own_slots(cx.core, db, disposal);
-        cx.core.effects.extend(db.is_none().then_some(Effect::FlushSnapshot { is_partial: true }));
+        cx.core.effects.extend(db.is_none().then_some(Effect::FlushSnapshot { client, is_partial: true }));
         return Ok(Part::done());
     }
     record_flush(cx, args, db);
@@ -59,10 +60,11 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
     if let Some(node) = cx.core.node.as_mut().filter(|_| db.is_none()) {
         node.persistence.saving.note_flush(&node.config);
         // A flush that is being loaded is not news, and one file serves all flushes of a transaction or a script.
-        let is_asked =
-            cx.core.effects.iter().any(|effect| matches!(effect, Effect::FlushSnapshot { is_partial: false }));
+        let is_asked = cx.core.effects.iter().any(
+            |effect| matches!(effect, Effect::FlushSnapshot { client: other, is_partial: false } if *other == client),
+        );
         if !cx.core.journal.is_suspended() && !is_asked {
-            cx.core.effects.push(Effect::FlushSnapshot { is_partial: false });
+            cx.core.effects.push(Effect::FlushSnapshot { client, is_partial: false });
         }
     }
     if removed > 0 && !in_background {

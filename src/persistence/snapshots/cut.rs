@@ -1,5 +1,6 @@
 //! What the cores tell each other about a snapshot.
 
+use crate::base::client_ref::ClientRef;
 use crate::config::{Config, MaxmemoryPolicy};
 use crate::keyspace::Keyspace;
 use crate::persistence::rdb::Dialect;
@@ -21,6 +22,8 @@ pub enum SnapshotMessage<B> {
     Abandon { number: u64 },
     /// The sender alone has removed all its keys, for a client of its core port.
     CoreFlushed,
+    /// The output of this client of the receiver waits for the snapshot of its `FLUSHALL`, or does so no longer.
+    AwaitFlush { client: ClientRef, waits: bool },
 }
 
 /// A cut through all cores. It goes with every envelope of the mesh: who hears of a number that is new to it begins it.

@@ -89,8 +89,8 @@ impl CoreServer {
             }
             Effect::Save(purpose) => snapshots::ask(self, purpose, None),
             Effect::CancelSave => snapshots::cancel_background(self),
-            Effect::FlushSnapshot { is_partial: false } => snapshots::flush::replace_file(self),
-            Effect::FlushSnapshot { is_partial: true } => snapshots::flush::schedule(self),
+            Effect::FlushSnapshot { client, is_partial: false } => snapshots::flush::replace_file(self, client),
+            Effect::FlushSnapshot { is_partial: true, .. } => snapshots::flush::schedule(self),
             Effect::Reload(_) => unreachable!("taken up where its reply is held back"),
             Effect::FreeMemory(core) => self.mesh.send(core, Message::FreeMemory),
             Effect::Flushed { db } => replication::feed::core_flushed(self, db),

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use crate::base::core_id::CoreId;
 use crate::base::folder;
@@ -27,6 +28,8 @@ use crate::runtime::process::threads;
 
 /// With `rdb-save-incremental-fsync` the disk is this far behind at most.
 const SYNC_STEP_BYTES: usize = 4 << 20;
+/// How long the end of the process waits for the writer.
+const WRITER_END_WAIT: Duration = Duration::from_millis(100);
 
 /// How and where a file is written.
 #[derive(Clone, Debug)]
@@ -40,6 +43,8 @@ pub struct FileSettings {
     pub checksum: bool,
     /// `rdb-save-incremental-fsync`.
     pub incremental_fsync: bool,
+    /// The writer begins only when this is set: an earlier file of that name is in its place then.
+    pub after: Option<Arc<OnceLock<()>>>,
 }
 
 /// Files begun by this process.
@@ -100,7 +105,12 @@ impl SnapshotFile {
         let fate = Arc::<OnceLock<Fate>>::default();
         let create = {
             let (path, fate) = (temporary.clone(), fate.clone());
-            move || Writer::create(settings, path, fate)
+            move || {
+                if let Some(earlier) = &settings.after {
+                    earlier.wait();
+                }
+                Writer::create(settings, path, fate)
+            }
         };
         let ((jobs, jobs_taken), (report, reports)) = (channel(), channel());
         let started = threads::spawn("snapshot", move || {
@@ -148,17 +158,19 @@ impl SnapshotFile {
         }
     }
 
-    /// Removes the temporary file. From now on it cannot replace the old one, even if the writer is about to rename it.
-    pub fn withdraw(&self) {
-        self.fate.get_or_init(|| Fate::GivenUp);
-        let _ = fs::remove_file(&self.temporary);
+    /// Gives the file up. If the writer is about to rename it, returns its name. It cannot replace the old file once
+    /// that name is removed.
+    pub fn withdraw(&self) -> Option<PathBuf> {
+        (*self.fate.get_or_init(|| Fate::GivenUp) == Fate::Kept).then(|| self.temporary.clone())
     }
 
-    /// As [`SnapshotFile::give_up`], for the end of the process. Waits until the writer has removed the file.
+    /// As [`SnapshotFile::give_up`], for the end of the process. Does not wait for a writer that is stuck in a call.
     pub fn remove(self) {
         self.fate.get_or_init(|| Fate::GivenUp);
         drop(self.jobs);
-        _ = self.thread.join();
+        // The writer may be about to create the file.
+        while self.reports.recv_timeout(WRITER_END_WAIT).is_ok() {}
+        _ = fs::remove_file(&self.temporary);
     }
 
     /// The next report, if there is one.
@@ -168,23 +180,17 @@ impl SnapshotFile {
 }
 
 /// Puts a small snapshot, given without its footer, in the place of the old file, and waits for the disk. Returns the
-/// thread that frees the old file, which takes long if that is large.
+/// old file, which takes long to close if it is large.
 ///
 /// # Errors
 /// A line for the log.
-pub fn replace_now(settings: FileSettings, bytes: &[u8]) -> Result<Option<Retired>, String> {
+pub fn replace_now(settings: FileSettings, bytes: &[u8]) -> Result<Option<File>, String> {
     let old = File::open(settings.folder.join(&settings.name)).ok();
     let path = settings.temporary();
     let mut writer = Writer::create(settings, path, Arc::default())?;
     let outcome = writer.append(bytes).and_then(|()| writer.put_in_place());
     outcome.inspect_err(|_| _ = fs::remove_file(&writer.path))?;
-    let close = |old: File| {
-        threads::spawn("snapshot", move || {
-            drop(old);
-            allocator::figures()
-        })
-    };
-    Ok(old.and_then(|old| close(old).ok()).map(Retired::new))
+    Ok(old)
 }
 
 /// Removes the old file, if there is one, and waits for the disk.
@@ -311,7 +317,14 @@ mod tests {
     fn settings(folder: &Path) -> FileSettings {
         let name = "dump.rdb".to_owned();
         let temporary_end = name.clone();
-        FileSettings { folder: folder.to_owned(), name, temporary_end, checksum: true, incremental_fsync: true }
+        FileSettings {
+            folder: folder.to_owned(),
+            name,
+            temporary_end,
+            checksum: true,
+            incremental_fsync: true,
+            after: None,
+        }
     }
 
     /// What the writer reports until its end.

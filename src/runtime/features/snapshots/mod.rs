@@ -23,7 +23,7 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use super::events::{Condition, Event, NodeEvent, emit, emit_on_first};
-use super::host::{Clients, Pending};
+use super::host::{Clients, Cores, Pending};
 use super::replies::error_reply;
 use super::{Driver, Feature, FirstHost, Host, disk, retired};
 use crate::base::core_id::CoreId;
@@ -80,6 +80,7 @@ pub struct SnapshotsDriver {
     front: Front,
     /// Replies to BGSAVE, until its cut has begun.
     starting: Vec<Waiting>,
+    flushes: flush::Flushes,
 }
 
 impl Feature for SnapshotsDriver {
@@ -102,6 +103,7 @@ impl Feature for SnapshotsDriver {
             }
             SnapshotMessage::Written { number, buffer } => walk.written(number, buffer),
             SnapshotMessage::Abandon { number } => walk.abandon(core, number),
+            SnapshotMessage::AwaitFlush { client, waits } => flush::hold_output(host, client, waits),
             SnapshotMessage::CoreFlushed if core.config.save.is_empty() => {}
             SnapshotMessage::CoreFlushed => host.on_first(|host| host.node_mut().persistence.saving.schedule()),
         }
@@ -136,8 +138,10 @@ impl Feature for SnapshotsDriver {
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         let Some(host) = &mut host.first() else { return false };
-        let mut worked = false;
-        while let Some(report) = state_mut(host).target.as_ref().and_then(SnapshotTarget::report) {
+        let mut worked = flush::poll(host);
+        while !state(host).flushes.replaces(host.cut().number)
+            && let Some(report) = state_mut(host).target.as_ref().and_then(SnapshotTarget::report)
+        {
             worked = true;
             reported(host, report);
         }
@@ -346,7 +350,7 @@ pub fn current(host: &impl Host) -> Option<SaveFor> {
 
 /// Whether no snapshot is under way or asked for.
 pub fn is_idle(host: &impl Host) -> bool {
-    machine(host).is_idle()
+    machine(host).is_idle() && state(host).flushes.is_empty()
 }
 
 /// Whether a snapshot for this is under way or asked for.
@@ -523,6 +527,7 @@ fn file_settings(host: &impl Host, base: Option<Base>) -> FileSettings {
             temporary_end: format!("{}.rdb", config.appendfilename),
             checksum: config.rdbchecksum,
             incremental_fsync: config.aof_rewrite_incremental_fsync,
+            after: None,
         },
         None => FileSettings {
             folder: config.dir.clone().into(),
@@ -530,6 +535,7 @@ fn file_settings(host: &impl Host, base: Option<Base>) -> FileSettings {
             temporary_end: config.dbfilename.clone(),
             checksum: config.rdbchecksum,
             incremental_fsync: config.rdb_save_incremental_fsync,
+            after: state(host).flushes.end(),
         },
     }
 }

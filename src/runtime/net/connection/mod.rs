@@ -55,6 +55,8 @@ pub struct Connection {
     /// What may be sent, behind `held`.
     pub output: ReplyBuffer,
     pub held: Option<Box<HeldOutput>>,
+    /// Nothing is sent until the snapshot of this client's `FLUSHALL` is stored.
+    pub awaits_flush: bool,
     /// Output that is being sent, or that must be sent before `output`.
     sending: ReplyBuffer,
     /// Length of the send under way.
@@ -115,6 +117,7 @@ impl Connection {
             unanswered_bytes: 0,
             output: ReplyBuffer::new(),
             held: None,
+            awaits_flush: false,
             sending: ReplyBuffer::new(),
             send_bytes: 0,
             send_budget: SendBudget::default(),
@@ -150,7 +153,7 @@ impl Connection {
 
     /// Whether no operation is under way, no request waits, and all replies are in the output.
     pub fn is_idle(&self) -> bool {
-        let has_replies = self.pending.is_empty() && !self.has_held_output();
+        let has_replies = self.pending.is_empty() && !self.has_held_output() && !self.awaits_flush;
         !self.receiving && !self.is_sending && !self.is_waiting && !self.is_shut && has_replies
     }
 
@@ -275,7 +278,7 @@ impl Connection {
     /// # Errors
     /// The TLS session can send nothing any more.
     pub fn prepare_send(&mut self) -> Result<Option<Outgoing<'_>>, Fault> {
-        if self.is_sending || !self.has_output() {
+        if self.is_sending || self.awaits_flush || !self.has_output() {
             return Ok(None);
         }
         self.is_overdue = false;

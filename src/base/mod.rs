@@ -37,4 +37,5 @@ pub mod user_data;
 pub mod vectors;
 pub mod verdict;
 pub mod version;
+pub mod whole_file;
 pub mod words;

@@ -2,7 +2,11 @@
 //!
 //! Owned by core 0. Every event is a `step`: the machine decides, and the caller carries out the actions and publishes the
 //! view that come back. A thread writes the file (`next_save`), and the machine holds back what must wait for that.
-//! What an operator orders is done once it is on disk, or not at all (`order`). For that, core 0 itself waits.
+//! What an operator orders is done once it is on disk, or not at all (`orders`).
+
+mod orders;
+
+pub use orders::{Durability, Requester};
 
 use std::io;
 
@@ -27,6 +31,7 @@ use crate::base::random::Random;
 use crate::base::slot::SlotSet;
 use crate::base::text;
 use crate::config::{Config, ReplicationMode};
+use orders::Orders;
 
 /// The file is brought to the disk this often at most, but for what nobody may know before: a large cluster
 /// brings much news at once. In between it is written without an fsync, for a process that is killed.
@@ -66,8 +71,7 @@ pub struct Membership {
     store: Store,
     /// When it was last written, or was to be, in monotonic milliseconds.
     written_ms: Option<u64>,
-    /// What was ordered or granted in this turn must be in the file when the turn ends.
-    is_noted: bool,
+    orders: Orders,
     /// Since when the file has what may not be on the disk, in monotonic milliseconds.
     noted_ms: Option<u64>,
     /// What was logged last of the file: it could not be written.
@@ -159,7 +163,7 @@ impl Membership {
             bus_port: ClusterSettings::bus_port(config),
             store: Store::new(file),
             written_ms: None,
-            is_noted: false,
+            orders: Orders::default(),
             noted_ms: None,
             has_failed: false,
             reported: None,
@@ -247,7 +251,6 @@ impl Membership {
     pub fn step<T>(&mut self, clock: &Clock, event: impl FnOnce(&mut Machine, Now) -> T) -> (T, Step) {
         let outcome = event(&mut self.machine, now(clock));
         self.machine.settle(now(clock));
-        self.is_noted |= self.machine.take_grant() && !self.has_failed;
         if self.machine.must_save() {
             let saved = self.write();
             self.note_outcome(&saved);
@@ -258,24 +261,35 @@ impl Membership {
     /// The next write of the file, if one is due. The caller must start it, and give its task to [`Membership::watch`].
     #[inline]
     pub fn next_save(&mut self, clock: &Clock) -> Option<Save> {
-        let is_outdated = self.machine.is_unsaved() || self.machine.awaits_disk() || self.noted_ms.is_some();
+        let is_outdated = self.machine.is_unsaved()
+            || self.machine.awaits_disk()
+            || self.noted_ms.is_some()
+            || !self.orders.is_empty();
         if is_outdated && !self.store.is_busy() { self.begin_save(now(clock)) } else { None }
     }
 
     #[cold]
     fn begin_save(&mut self, now: Now) -> Option<Save> {
-        let is_urgent = self.machine.take_removal() | self.machine.awaits_disk();
-        let is_late = self.noted_ms.is_some_and(|ms| now.ms.saturating_sub(ms) >= SYNC_INTERVAL_MS);
         let may_sync = self.written_ms.is_none_or(|ms| now.ms.saturating_sub(ms) >= SAVE_INTERVAL_MS);
-        if !(is_urgent || self.machine.is_unsaved() || is_late && may_sync) || self.has_failed && !may_sync {
-            return None;
-        }
-        let is_synced = is_urgent || may_sync;
+        let is_late = self.noted_ms.is_some_and(|ms| now.ms.saturating_sub(ms) >= SYNC_INTERVAL_MS);
+        let may_retry = may_sync || !self.has_failed;
+        let (text, draft, is_synced) = if let Some(order) = self.orders.begin_save(may_retry) {
+            (order.text.clone(), order.draft(), order.must_sync || is_late)
+        } else {
+            let is_urgent = self.machine.take_removal() | self.machine.awaits_disk();
+            // The text of the next order will have the other changes too.
+            let is_due = self.orders.is_empty() && (self.machine.is_unsaved() || is_late && may_sync);
+            if !(may_retry && (is_urgent || is_due)) {
+                return None;
+            }
+            self.orders.overtake();
+            let (text, draft) = self.machine.draft(now);
+            (text, draft, is_urgent || may_sync)
+        };
         match is_synced {
             true => (self.written_ms, self.noted_ms) = (Some(now.ms), None),
             false => _ = self.noted_ms.get_or_insert(now.ms),
         }
-        let (text, draft) = self.machine.draft(now);
         self.store.begin(text, draft, is_synced)
     }
 
@@ -286,8 +300,10 @@ impl Membership {
 
     /// The outcome of the save under way, if it has ended. It must be the next event of the machine.
     #[inline]
-    pub fn ended_save(&mut self) -> Option<io::Result<Draft>> {
-        self.store.poll().inspect(|outcome| self.note_outcome(outcome))
+    pub fn ended_save(&mut self) -> Option<Result<Draft, io::ErrorKind>> {
+        let outcome = self.store.poll()?;
+        self.note_outcome(&outcome);
+        Some(self.orders.end_save(outcome))
     }
 
     /// Whether a pledge is on its way to the disk. False if the disk has refused it.
@@ -295,118 +311,20 @@ impl Membership {
         self.machine.has_unstored_pledge() && !self.has_failed
     }
 
-    /// As [`Machine::signs_of_life`]. What was ordered is in the file by then.
+    /// As [`Machine::signs_of_life`].
     pub fn signs_of_life(&mut self, clock: &Clock) -> Vec<(LinkId, Bytes)> {
-        self.write_noted(clock);
         self.machine.signs_of_life(now(clock))
-    }
-
-    /// Lets the machine carry out an order of the operator.
-    ///
-    /// # Errors
-    /// When the file cannot be written: then nothing has changed.
-    pub fn order<T>(&mut self, clock: &Clock, order: impl FnOnce(&mut Machine, Now) -> T) -> io::Result<(T, Step)> {
-        self.machine.begin_order();
-        let outcome = order(&mut self.machine, now(clock));
-        self.machine.add_intentions_to_order(now(clock));
-        self.machine.settle(now(clock));
-        self.write()?;
-        Ok((outcome, self.end_step()))
-    }
-
-    /// As `order`, for one that mostly just begins something: a meeting or a failover. It waits for the disk only if it
-    /// changes this node's role at once, or while the disk fails.
-    ///
-    /// # Errors
-    /// When the file cannot be written: then nothing has changed.
-    pub fn order_to_begin<T>(
-        &mut self,
-        clock: &Clock,
-        order: impl FnOnce(&mut Machine, Now) -> T,
-    ) -> io::Result<(T, Step)> {
-        self.machine.begin_order();
-        let outcome = order(&mut self.machine, now(clock));
-        self.machine.settle(now(clock));
-        if self.has_failed || !self.machine.end_order_unsaved() {
-            self.write()?;
-        }
-        Ok((outcome, self.end_step()))
-    }
-
-    /// As `order`, for what moves slots key by key, of which there are thousands in a row: all of a turn are written to the file by
-    /// `write_noted`, before anybody is told of them; a process that is killed leaves them behind. They are on the disk a second later (Redis
-    /// leaves that to the system): the keys that have come with a slot are no safer (`appendfsync everysec`). An epoch is on the disk at once
-    /// all the same, and so is everything while the disk fails.
-    ///
-    /// # Errors
-    /// When the file cannot be written: then nothing has changed.
-    pub fn order_soon<T>(
-        &mut self,
-        clock: &Clock,
-        order: impl FnOnce(&mut Machine, Now) -> T,
-    ) -> io::Result<(T, Step)> {
-        let slots_count = self.state().myself().slots_count();
-        self.machine.begin_order();
-        let outcome = order(&mut self.machine, now(clock));
-        let has_intentions = self.machine.add_intentions_to_order(now(clock));
-        self.machine.settle(now(clock));
-        if has_intentions || self.machine.must_sync() || self.has_failed {
-            self.write()?;
-        } else if self.state().myself().slots_count() > slots_count {
-            // At the end of the turn it would be too late to refuse the slot.
-            self.replace(clock).inspect_err(|_| _ = self.machine.not_saved())?;
-            self.machine.noted();
-        } else {
-            self.machine.noted();
-            self.is_noted = true;
-        }
-        Ok((outcome, self.end_step()))
-    }
-
-    /// The end of a turn, before its replies and packets leave: the file gets what was ordered in it.
-    #[inline]
-    pub fn write_noted(&mut self, clock: &Clock) {
-        if self.is_noted {
-            self.replace_file(clock);
-        }
-    }
-
-    #[cold]
-    fn replace_file(&mut self, clock: &Clock) {
-        let replaced = self.replace(clock);
-        if replaced.is_err() {
-            // It is tried again with each tick, and until that succeeds orders are refused.
-            self.machine.not_noted();
-        }
-        self.is_noted = false;
-        self.note_outcome(&replaced);
-    }
-
-    fn replace(&mut self, clock: &Clock) -> io::Result<()> {
-        let text = nodes_conf::format(self.machine.state());
-        self.file().replace(text.as_bytes())?;
-        self.noted_ms.get_or_insert(now(clock).ms);
-        self.is_noted = false;
-        Ok(())
     }
 
     /// The node ends: brings the file to the disk, so that no synced copy stays beside it. See
     /// [`Machine::note_stop`] for `data_end`.
     pub fn end(&mut self, data_end: Option<u64>) {
         self.machine.note_stop(data_end);
-        let is_outdated = self.is_noted || self.store.is_busy() || self.machine.is_unsaved();
+        let is_outdated = !self.orders.is_empty() || self.store.is_busy() || self.machine.is_unsaved();
         if is_outdated || self.state().sync.stopped_at.is_some() || self.file().is_unsynced() {
             let saved = self.write();
             self.note_outcome(&saved);
         }
-    }
-
-    /// CLUSTER SAVECONFIG.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
-    pub fn save(&mut self) -> io::Result<()> {
-        self.write()
     }
 
     /// Takes over changed settings at once; the file and the other cores get them with the next step.
@@ -422,6 +340,7 @@ impl Membership {
 
     /// Waits for the save under way. The caller must write the present state.
     fn file(&mut self) -> &mut NodesFile {
+        self.orders.overtake();
         let (file, ended) = self.store.wait();
         if let Some(Ok(draft)) = ended {
             self.machine.draft_overtaken(&draft);
@@ -435,7 +354,7 @@ impl Membership {
         match written {
             Ok(()) => {
                 self.machine.saved();
-                (self.is_noted, self.noted_ms) = (false, None);
+                self.noted_ms = None;
             }
             Err(_) => {
                 self.machine.not_saved();
@@ -532,7 +451,7 @@ mod tests {
         let id = membership.state().myself().id;
         let slots: SlotSet = Slot::all().collect();
         let assign = |machine: &mut Machine, _| machine.order_slots(SlotOrder::Assign, &slots);
-        let ((), step) = membership.order(&Clock::at(0, 0), assign).unwrap();
+        let ((), step) = membership.order_now(&Clock::at(0, 0), Durability::Synced, assign).unwrap();
         assert!(step.view.is_some_and(|view| view.serving(Slot::new(1)) == Serving::Here && view.ok));
         assert!(membership.tick(&Clock::at(0, 2_000_000), &config).view.is_none());
         drop(membership);
@@ -565,7 +484,11 @@ mod tests {
     /// Gives the node one more slot, and writes that without waiting for the disk.
     fn assign_soon(membership: &mut Membership, slot: u16) -> io::Result<()> {
         let slots: SlotSet = [Slot::new(slot)].into_iter().collect();
-        membership.order_soon(&Clock::at(0, 0), |machine, _| machine.order_slots(SlotOrder::Assign, &slots)).map(drop)
+        membership
+            .order_now(&Clock::at(0, 0), Durability::Written, |machine, _| {
+                machine.order_slots(SlotOrder::Assign, &slots)
+            })
+            .map(drop)
     }
 
     #[test]

@@ -43,6 +43,8 @@ pub enum CommandError {
     /// To the primary, as `host:port`, outside of a cluster.
     Redirect(String),
     ClusterDisabled,
+    /// No reply: the request runs again when the disk has done its work (`disk_waits`).
+    AwaitsDisk,
     InvalidSlot,
     Loading,
     ReadOnly,
@@ -122,6 +124,7 @@ impl CommandError {
             Ask { slot, address } => format!("ASK {slot} {address}").into(),
             Redirect(address) => format!("REDIRECT {address}").into(),
             ClusterDisabled => "ERR This instance has cluster support disabled".into(),
+            AwaitsDisk => "TRYAGAIN The request waits for the disk".into(),
             InvalidSlot => "ERR Invalid or out of range slot".into(),
             Loading => "LOADING Redis is loading the dataset in memory".into(),
             NoReplicas => "NOREPLICAS Not enough good replicas to write.".into(),

@@ -340,6 +340,9 @@ fn timed_with(
     let failed = outcome.is_err();
     if let Err(error) = outcome {
         output.truncate_to(mark);
+        if matches!(error, CommandError::AwaitsDisk) {
+            return; // counted when it runs for the last time
+        }
         write_error(core, &error, is_error_counted, output);
     }
     if core.keyspace.has_notes() {

@@ -77,10 +77,4 @@ pub trait Host {
     /// # Errors
     /// A line for the log.
     fn listen(&self, config: &Config) -> Result<(), String>;
-
-    /// The whole of a file; empty when there is none.
-    fn read_file(&self, path: &str) -> io::Result<Vec<u8>>;
-
-    /// Puts new content in a file's place so that at any moment either the old or the new one is there.
-    fn replace_file(&self, path: &str, content: &[u8]) -> io::Result<()>;
 }

@@ -15,6 +15,7 @@ pub mod context;
 pub mod core;
 mod core_parts;
 pub mod defragmentation;
+pub mod disk_waits;
 pub mod durations;
 mod effect;
 pub mod error;

@@ -12,6 +12,7 @@ use std::panic::Location;
 use bytes::Bytes;
 
 use super::accounts::log::RefusalLog;
+use super::disk_waits::DiskWaits;
 use super::error::CommandError;
 use super::host::Host;
 use super::readiness::Readiness;
@@ -34,6 +35,7 @@ pub struct Node {
     pub config: Config,
     pub replication: Replication,
     pub host: Box<dyn Host>,
+    pub disk_waits: DiskWaits,
     /// ACL LOG.
     pub refusals: RefusalLog,
     /// With `cluster-enabled yes`, or in a failover group.

@@ -230,6 +230,7 @@ fn new_node(
     Box::new(Node {
         config: setup.config.clone(),
         cluster: membership,
+        disk_waits: Default::default(),
         closing_slots: Default::default(),
         migrations: Default::default(),
         persistence: Persistence { saving: Saving::new(setup.facts.started_unix_s), ..Persistence::default() },

@@ -32,6 +32,7 @@ mod dump;
 mod eviction;
 mod expiry;
 mod file_size_limit;
+mod frozen_files;
 mod full_disk;
 mod geo;
 mod groups;

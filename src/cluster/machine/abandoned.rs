@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 
 use super::handover::is_up;
+use super::storing::Intention;
 use super::{LinkId, Machine, Now};
 use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::message::Body;
@@ -105,7 +106,7 @@ impl Machine {
         if slots.is_empty() {
             return;
         }
-        if !self.have_others_answered(now, since_ms) {
+        if !self.have_others_answered(now, since_ms) || !self.may_carry_out(Intention::TakeAbandoned) {
             self.abandoned.asked = Some((slots, since_ms));
             return;
         }
@@ -149,7 +150,6 @@ impl Machine {
 
     fn take_abandoned_slot(&mut self, now: Now, slot: Slot) {
         tracing::info!("Slot {slot} has been given to this node, and nobody else claims it: taking it");
-        self.keep_copy();
         let source = self.state.importing_from.remove(&slot).or(self.state.owner(slot));
         self.take_slot(now, slot, source);
         self.reported.assign(slot, self.state.myself().id);

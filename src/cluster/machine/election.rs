@@ -161,6 +161,10 @@ impl Machine {
         // A vote is for the epoch that the voter has: an election of an older one is over. Who was ordered has the primary's writes held back
         // meanwhile, and no rivals: it begins another at once, where slots that move elsewhere have changed the epoch.
         let is_over = self.state.current_epoch != self.election.epoch;
+        if self.has_unstored_pledge() {
+            // The request has not left yet.
+            self.election.renews_ms = self.election.renews_ms.max(now.ms + RENEW_MS);
+        }
         let is_late = now.ms >= self.election.renews_ms && self.has_kin_voters();
         if is_quiet && (is_over && is_ordered || is_late) {
             self.ask_for_votes(now, is_ordered);

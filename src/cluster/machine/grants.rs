@@ -49,7 +49,6 @@ impl Machine {
         let config_epoch = self.state.myself().config_epoch;
         self.state.unclaimed.leave_out(&granted.common(&own), config_epoch);
         self.is_unsaved |= before != granted;
-        self.has_granted |= !granted.without(&before).is_empty();
     }
 
     /// Whether another node may have newer keys of this node's slots, so that it must neither give nor take any: it may

@@ -157,13 +157,15 @@ impl Machine {
     /// This node's data may lack something that it has acknowledged, so it is no member of any set from now on.
     pub(super) fn renew_copy(&mut self) {
         if self.state.map().is_on() {
-            self.keep_copy();
+            if !self.must_save() {
+                self.pledge();
+            }
             self.has_news = true;
         }
         self.state.sync.copy = CopyId::random(&mut self.random);
     }
 
-    /// Like [`Machine::leave_set`], as a pledge. The data must stay as they are until it is stored.
+    /// Like [`Machine::leave_set`], and a pledge even without a map. The data must stay as they are until it is stored.
     pub fn pledge_to_leave_set(&mut self) {
         self.pledge();
         self.has_news |= self.state.map().is_on();
@@ -192,7 +194,7 @@ impl Machine {
             Files::Snapshot(Some(saved)) => stopped_at.is_some_and(|stopped_at| saved.covers(&stopped_at)),
             _ => false,
         };
-        if stopped_at.is_some() || self.state.map().is_on() && self.has_rebooted() != Some(false) {
+        if stopped_at.is_some() || self.state.map().is_on() && (!is_whole || self.has_rebooted() != Some(false)) {
             self.keep_copy();
         }
         self.state.sync.boot_id = self.sync.boot_id;
@@ -204,12 +206,21 @@ impl Machine {
 
     /// Stores whether this node acknowledges writes that are not on its disk yet.
     pub(super) fn note_fsync_policy(&mut self) {
-        let delays_fsync = !self.state.settings.fsyncs_always;
-        if self.state.sync.delays_fsync != delays_fsync && self.data.files.is_some() {
-            if self.state.map().is_on() {
-                self.keep_copy();
-            }
-            self.state.sync.delays_fsync = delays_fsync;
+        self.set_fsync_policy(self.state.settings.fsyncs_always);
+    }
+
+    /// Whether nodes.conf must have this policy before it takes effect.
+    pub fn must_store_fsync_policy(&self, fsyncs_always: bool) -> bool {
+        self.state.sync.delays_fsync == fsyncs_always && self.data.files.is_some() && self.state.map().is_on()
+    }
+
+    /// Notes whether each write is on the disk before it is acknowledged. CONFIG SET orders this before the setting changes.
+    pub fn set_fsync_policy(&mut self, fsyncs_always: bool) {
+        if self.must_store_fsync_policy(fsyncs_always) {
+            self.keep_copy();
+        }
+        if self.data.files.is_some() {
+            self.state.sync.delays_fsync = !fsyncs_always;
         }
     }
 

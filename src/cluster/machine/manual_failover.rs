@@ -14,6 +14,7 @@ use super::super::health::Doubt;
 use super::super::message::Body;
 use super::super::node::NodeIndex;
 use super::super::standing::Standing;
+use super::storing::Intention;
 use super::{Action, LinkId, Machine, Now};
 use crate::base::hex::HexId;
 
@@ -272,9 +273,13 @@ impl Machine {
             self.ask_for_outcome(now, replica, now.ms + 1);
             return;
         } else if has_majority && !self.state.may_be_replaced(now.ms) {
-            tracing::warn!("Manual failover timed out. Replica {replica} does not answer, and has claimed no slots.");
             // It may have won and crashed. When it returns, its claim must not beat what is written from now on.
-            self.reclaim_slots();
+            if self.may_carry_out(Intention::OutbidReplica) {
+                self.reclaim_slots();
+            } else if !self.storing.has_failed {
+                return;
+            }
+            tracing::warn!("Manual failover timed out. Replica {replica} does not answer, and has claimed no slots.");
         } else if now.ms >= ends_ms {
             tracing::warn!("Manual failover timed out. Replica {replica} may have taken over: waiting for a majority.");
             self.is_unpublished |= self.state.doubt(now.ms, Doubt::UntilRejoined);

@@ -14,9 +14,9 @@
 //! ```
 //!
 //! Some changes must be on the disk before any other node hears of them: a vote, an epoch that this node gives itself,
-//! and slots that it claims. The machine goes on while they are stored (`storing`). An operator's order instead is
-//! stored within its step, and `keep_copy` must be called before it. If the file cannot be written, the copy is restored
-//! and the actions of the step are dropped.
+//! and slots that it claims. The machine goes on while they are stored (`storing`). Only at the start, and in a
+//! transaction, such a change is stored within its step, and `keep_copy` must be called before it. If the file cannot be
+//! written, the copy is restored and the actions of the step are dropped.
 //!
 //! Times are monotonic milliseconds, so that no node seems to fail when the system clock jumps. Unix time is only shown
 //! and gossiped.
@@ -67,7 +67,7 @@ pub use map_changes::SyncObstacle;
 pub use meetings::MeetRefusal;
 pub use orders::{FailoverRefusal, ForgetRefusal, LeaveRefusal, ReplicateRefusal, SetSlot, SetSlotRefusal};
 pub use peers::standstill_ms;
-pub use storing::Draft;
+pub use storing::{Draft, Rehearsal};
 pub use sync_status::{SyncProgress, SyncStatus};
 
 #[cfg(test)]
@@ -267,7 +267,6 @@ pub struct Machine {
     /// Whether this node makes writes wait.
     holds_writes: bool,
     has_removed_node: bool,
-    has_granted: bool,
     /// Whether this node has ever asked a primary to hold its writes, and when it last did so again.
     has_asked_for_pause: bool,
     asked_again_ms: Option<u64>,
@@ -357,7 +356,6 @@ impl Machine {
             has_handed_over: false,
             holds_writes: false,
             has_removed_node: false,
-            has_granted: false,
             has_asked_for_pause: false,
             asked_again_ms: None,
             grants: Vec::new(),
@@ -421,11 +419,6 @@ impl Machine {
         std::mem::take(&mut self.has_removed_node)
     }
 
-    /// Returns true once after slots were granted. The file must have that before their target hears of it.
-    pub fn take_grant(&mut self) -> bool {
-        std::mem::take(&mut self.has_granted)
-    }
-
     /// Whether `take_actions` would return any.
     pub fn has_actions(&self) -> bool {
         !self.actions.is_empty()
@@ -445,13 +438,13 @@ impl Machine {
         self.copy.as_deref().is_none_or(differs)
     }
 
-    /// Notes that nodes.conf will contain the state before other nodes hear of it. It may not be on the disk by then.
+    /// Notes that nodes.conf contains the state. It may not be on the disk yet.
     pub fn noted(&mut self) {
         self.is_unsaved = false;
         self.copy = None;
     }
 
-    /// Notes that nodes.conf could not be written after `noted`. It will be tried again.
+    /// Notes that nodes.conf does not contain the state. It will be written again.
     pub fn not_noted(&mut self) {
         self.is_unsaved = true;
     }

@@ -183,8 +183,7 @@ impl Machine {
         }
         // Behind a correction of its claims: a node that comes back serves as soon as a majority has answered it.
         if kind != Contact::Pong {
-            let gossip = self.gossip_for(sender);
-            self.send(link, Body::Pong(gossip));
+            self.answer_ping(link, sender);
         }
         self.note_own_flags(sender, &gossip.nodes);
         self.hear_gossip(now, Some(sender), &gossip.nodes);

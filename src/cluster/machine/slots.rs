@@ -90,7 +90,7 @@ impl Machine {
         // A server that does not know the map yields only to a higher epoch.
         let is_rival = self.state.own_set().is_some_and(|shard| shard.slots.overlaps(claimed));
         if is_rival && self.state.node(owner).contact.sync.is_none() && epoch >= self.state.myself().config_epoch {
-            self.claim_beyond(epoch);
+            self.outbid(epoch);
         }
         for slot in claimed.without(&own).without(&governed).iter() {
             let before = self.state.owner(slot);
@@ -138,7 +138,7 @@ impl Machine {
                 node.id,
                 node.log_name()
             );
-            self.claim_beyond(epoch);
+            self.outbid(epoch);
         }
         self.ask_claimant(now, owner, &doubted);
         taken

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | A *pledge* | A vote, the epoch of an election, a promise, a new member | It holds here. The packets that tell of it wait |
 //! | An [`Intention`] | A won election, a chosen map, a new epoch | It has not happened |
+//! | An order ([`Rehearsal`]) | `CLUSTER ADDSLOTS`, the claim of a migration | The same. Whoever has given it waits, and gives it again |
 //!
 //! A [`Draft`] is the state with all intentions carried out, on a clone. When the draft is stored, the machine carries
 //! them out itself, if that still gives this node the same role, slots, epoch and map. Otherwise it makes a new draft.
@@ -18,7 +19,7 @@ use super::{Action, LinkId, Machine, Now};
 use crate::base::hex::HexId;
 use crate::base::member::Member;
 use crate::base::random::Random;
-use crate::base::slot::SlotSet;
+use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::message::{Body, Header};
 use crate::cluster::node::{Epoch, NodeIndex};
 use crate::cluster::nodes_conf;
@@ -46,6 +47,11 @@ pub(super) enum Intention {
         new: Epoch,
     },
     ReclaimUncertain,
+    /// A manual failover has timed out, and its replica may have won unheard.
+    OutbidReplica,
+    /// Another node claims slots with this epoch, and they must stay here.
+    Outbid(Epoch),
+    TakeAbandoned,
 }
 
 /// Everything that waits. Pledges are numbered from 1.
@@ -60,6 +66,12 @@ pub(super) struct Storing {
     intentions: Vec<Intention>,
     /// Requests of nodes that already have the map which is being stored.
     early: Vec<(LinkId, Header, SyncMessage)>,
+    /// The sources of the slots whose claim is being stored.
+    claimed_from: Vec<HexId>,
+    /// The pings of their shards that have no answer yet, each with its sender.
+    unanswered: Vec<(LinkId, HexId)>,
+    /// Whether the last draft could not be stored.
+    pub has_failed: bool,
 }
 
 impl Storing {
@@ -81,7 +93,7 @@ pub struct Draft {
 }
 
 /// What a node must never act on before it is stored.
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 struct Position {
     member: Member,
     primary: Option<HexId>,
@@ -100,6 +112,31 @@ impl Position {
             slots: myself.slots().cloned(),
             map: state.map().clone(),
         }
+    }
+}
+
+/// What an order would lead to.
+pub struct Rehearsal {
+    /// For nodes.conf.
+    pub text: String,
+    /// Whether the text must be on the disk, and not only in the file.
+    pub must_sync: bool,
+    /// Whether this node would have another role, epoch or map, or other slots.
+    pub changes_position: bool,
+    position: Position,
+    open_slots: [Vec<(Slot, HexId)>; 2],
+    last_pledge: u64,
+}
+
+impl Rehearsal {
+    /// Whether the node may act on `other` once this text is stored.
+    pub fn covers(&self, other: &Rehearsal) -> bool {
+        self.position == other.position && self.open_slots == other.open_slots
+    }
+
+    /// What the text covers without the order.
+    pub fn draft(&self) -> Draft {
+        Draft { last_pledge: self.last_pledge, intentions: Vec::new(), seed: 0, position: self.position.clone() }
     }
 }
 
@@ -132,6 +169,7 @@ impl Machine {
     /// The draft is on the disk. This must be the first event of a step.
     pub fn draft_stored(&mut self, now: Now, draft: &Draft) {
         self.release_pledges(draft.last_pledge);
+        self.storing.has_failed = false;
         if self.must_save() {
             // A changed setting has this step write the present state.
             return;
@@ -146,16 +184,13 @@ impl Machine {
         self.handle_early_requests(now);
     }
 
-    /// Carries out the intentions with an order, whose write would otherwise overtake their draft again and again. Returns
-    /// true if there were any. The order must then be synced.
-    pub fn add_intentions_to_order(&mut self, now: Now) -> bool {
+    /// Carries out the intentions with an order, whose write would otherwise overtake their draft again and again.
+    pub fn add_intentions_to_order(&mut self, now: Now) {
         let intentions = std::mem::take(&mut self.storing.intentions);
-        if intentions.is_empty() {
-            return false;
+        if !intentions.is_empty() {
+            intentions.into_iter().for_each(|intention| self.carry_out(now, intention));
+            self.handle_early_requests(now);
         }
-        intentions.into_iter().for_each(|intention| self.carry_out(now, intention));
-        self.handle_early_requests(now);
-        true
     }
 
     fn handle_early_requests(&mut self, now: Now) {
@@ -173,20 +208,72 @@ impl Machine {
 
     /// A draft could not be stored. Pledges still hold, and nobody hears of them until a later draft is stored.
     pub fn draft_failed(&mut self) {
+        self.storing.has_failed = true;
         self.is_unsaved = true;
         self.storing.abandon();
         self.sync.proposer.give_up_round();
     }
 
-    /// Ends an order without the disk, if it has left this node's role, slots, epoch and map alone. Returns true then.
-    pub fn end_order_unsaved(&mut self) -> bool {
-        self.copy.take_if(|copy| Position::of(&copy.state) == Position::of(&self.state)).is_some()
+    // ---- orders ------------------------------------------------------------------------------------------------------
+
+    /// Within an order, these numbers follow from its seed.
+    pub fn random(&mut self) -> &mut Random {
+        &mut self.random
+    }
+
+    /// Carries out an order as a whole step. `saved`, `not_saved` or `noted` must follow.
+    pub fn run_order<T>(&mut self, now: Now, seed: u64, order: impl FnOnce(&mut Machine, Now) -> T) -> T {
+        let random = std::mem::replace(&mut self.random, Random::new(seed));
+        self.begin_order();
+        let outcome = order(self, now);
+        self.settle(now);
+        self.random = random;
+        outcome
+    }
+
+    /// What [`Machine::run_order`] would lead to.
+    pub fn rehearse_order<T>(&self, now: Now, seed: u64, order: impl FnOnce(&mut Machine, Now) -> T) -> Rehearsal {
+        let mut clone = self.clone();
+        with_default(NoSubscriber::new(), || clone.run_order(now, seed, order));
+        let state = &clone.state;
+        let position = Position::of(state);
+        Rehearsal {
+            text: nodes_conf::format(state),
+            must_sync: clone.must_sync() || self.awaits_disk(),
+            changes_position: position != Position::of(&self.state),
+            position,
+            open_slots: [&state.migrating_to, &state.importing_from]
+                .map(|open| open.iter().map(|(slot, partner)| (*slot, state.node(*partner).id)).collect()),
+            last_pledge: self.storing.last_pledge,
+        }
+    }
+
+    /// Says from which nodes slots are being claimed. Their shards get no pong meanwhile: they would take it for proof
+    /// that the slots stay, and accept writes that a restart of this node would lose.
+    pub fn note_pending_claims(&mut self, sources: Vec<HexId>) {
+        self.storing.claimed_from = sources;
+        for (link, id) in std::mem::take(&mut self.storing.unanswered) {
+            if let Some(sender) = self.state.find(&id).filter(|_| self.links.contains_key(&link)) {
+                self.answer_ping(link, sender);
+            }
+        }
+    }
+
+    /// Sends a member its pong, as soon as that denies no claim.
+    pub(super) fn answer_ping(&mut self, link: LinkId, sender: NodeIndex) {
+        let mut sources = self.storing.claimed_from.iter().filter_map(|id| self.state.find(id));
+        if !sources.any(|source| source == sender || self.is_one_shard(source, sender)) {
+            let gossip = self.gossip_for(sender);
+            self.send(link, Body::Pong(gossip));
+        } else if self.has_room_beside(self.storing.unanswered.len()) {
+            self.storing.unanswered.push((link, self.state.node(sender).id));
+        }
     }
 
     // ---- pledges -----------------------------------------------------------------------------------------------------
 
-    /// Must be called before a pledge is made.
-    pub(super) fn pledge(&mut self) {
+    /// Has the state synced at once. Must be called before a pledge is made.
+    pub fn pledge(&mut self) {
         self.storing.last_pledge += 1;
         self.is_unsaved = true;
     }
@@ -320,6 +407,13 @@ impl Machine {
                 }
             }
             Intention::ReclaimUncertain => self.settle_uncertain(now),
+            Intention::OutbidReplica => self.tend_manual_failover(now),
+            Intention::Outbid(epoch) => {
+                if self.state.myself().is_primary() && !self.state.may_be_replaced(now.ms) {
+                    self.claim_beyond(epoch);
+                }
+            }
+            Intention::TakeAbandoned => self.take_abandoned(now),
         }
     }
 }

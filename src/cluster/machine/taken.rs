@@ -21,6 +21,7 @@ use super::super::message::{Extensions, OrderedSlots};
 use super::super::node::{ClusterNode, Epoch, NodeIndex};
 use super::super::state::SlotOrder;
 use super::claims::RECLAIM_BEYOND;
+use super::storing::Intention;
 use super::{LinkId, Machine, Now};
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
@@ -276,7 +277,7 @@ impl Machine {
                 self.taken.doubts.remove(&slot);
                 let epoch = self.state.node(claimant).config_epoch;
                 if epoch >= self.state.myself().config_epoch {
-                    self.claim_beyond(epoch);
+                    self.outbid(epoch);
                 }
             }
         }
@@ -349,6 +350,13 @@ impl Machine {
         let grants = self.grants.iter().filter(|grant| grant.slots.contains(slot));
         let granted_to = grants.filter_map(|grant| self.state.find(&grant.target));
         granted_to.chain(self.state.migrating_to.get(&slot).copied()).any(|target| self.is_one_shard(target, node))
+    }
+
+    /// As [`Machine::claim_beyond`], once the new epoch is stored.
+    pub(super) fn outbid(&mut self, epoch: Epoch) {
+        if self.may_carry_out(Intention::Outbid(epoch)) {
+            self.claim_beyond(epoch);
+        }
     }
 
     /// Has everybody know that this node's claims are newer than those of `epoch`.

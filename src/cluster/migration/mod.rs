@@ -324,7 +324,7 @@ pub struct Job {
     holds: bool,
     holds_until_ms: u64,
     /// Of a target: when it has asked for the grant, and whether it waits to hear what has become of its claim.
-    asked_ms: u64,
+    pub asked_ms: u64,
     is_claiming: bool,
     /// Of a target: the source has said that it waits while the keys are made safe.
     pub is_source_patient: bool,

@@ -1,6 +1,7 @@
 //! The subcommands of ACL that show, change, load and save users.
 
 use crate::acl::{self, DEFAULT_USER, Notation, RuleError, RuleFault, Selector, User};
+use crate::base::whole_file;
 use crate::engine::accounts::{self, check_rule};
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
@@ -120,7 +121,9 @@ pub(super) fn load(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     if cx.core.config.aclfile.is_empty() {
         return Err(NO_FILE);
     }
-    let mut loaded = cx.core.config.users(check_rule).map_err(|error| {
+    let node = cx.core.node_mut();
+    let config = node.config.clone();
+    let mut loaded = node.disk_waits.run(move || config.users(check_rule))?.map_err(|error| {
         let place =
             error.file.filter(|file| *file == cx.core.config.aclfile).map(|file| format!("{file}:{}: ", error.line));
         CommandError::formatted(format!(
@@ -152,8 +155,9 @@ pub(super) fn save(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
         text.extend(acl::write_line(&account.name, &account.user, Notation::AclFile));
         text.push(b'\n');
     }
-    let node = cx.core.node();
-    node.host.replace_file(&node.config.aclfile, &text).map_err(|error| {
+    let node = cx.core.node_mut();
+    let path = node.config.aclfile.clone();
+    node.disk_waits.run(move || whole_file::replace(&path, &text))?.map_err(|error| {
         tracing::warn!("Writing ACL file for ACL SAVE: {error}");
         CommandError::text_static(
             "ERR There was an error trying to save the ACLs. Please check the server logs for more information",

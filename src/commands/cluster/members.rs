@@ -8,6 +8,7 @@ use crate::cluster::describe;
 use crate::cluster::machine::{
     FailoverKind, FailoverRefusal, ForgetRefusal, LeaveRefusal, Machine, MeetRefusal, ReplicateRefusal,
 };
+use crate::cluster::membership::Durability;
 use crate::cluster::node::NodeIndex;
 use crate::cluster::settings::BUS_PORT_OFFSET;
 use crate::commands::replication::upstream;
@@ -129,15 +130,15 @@ fn meet(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         None => base_port.saturating_add(i64::from(BUS_PORT_OFFSET)),
     };
     let text = String::from_utf8_lossy(ip);
-    super::order_to_begin(cx, |machine, now| machine.meet(now, &text, base_port, bus_port))?.map_err(|refusal| {
-        match refusal {
+    cx.core.order(Durability::Lazy, |machine, now| machine.meet(now, &text, base_port, bus_port))?.map_err(
+        |refusal| match refusal {
             MeetRefusal::Address => {
                 let after = [b":".as_slice(), port].concat();
                 CommandError::quoting("ERR Invalid node address specified: ", &[ip, after.as_slice()].concat(), "")
             }
             MeetRefusal::Full => refused("ERR This node knows as many nodes as it can"),
-        }
-    })?;
+        },
+    )?;
     cx.reply.ok();
     Ok(())
 }
@@ -235,7 +236,7 @@ fn fail_over(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         )));
     }
     let fail_over = if accepts_loss { Machine::fail_over_with_loss } else { Machine::fail_over };
-    super::order_to_begin(cx, |machine, now| fail_over(machine, now, kind))?.map_err(|refusal| {
+    cx.core.order(Durability::Lazy, |machine, now| fail_over(machine, now, kind))?.map_err(|refusal| {
         refused(match refusal {
             FailoverRefusal::Primary | FailoverRefusal::NoDataMember => "ERR You should send CLUSTER FAILOVER to a replica",
             FailoverRefusal::PrimaryUnknown => "ERR I'm a replica but my master is unknown to me",

@@ -18,12 +18,11 @@ use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::base::slot::key_slot;
 use crate::cluster::machine::{Machine, Now};
-use crate::cluster::membership::Membership;
+use crate::cluster::membership::{Durability, Membership};
 use crate::cluster::node::Epoch;
 use crate::cluster::state::{EpochRefusal, Reset};
-use crate::config::AppendFsync;
 use crate::engine::context::{Context, FirstContext};
-use crate::engine::error::{CommandError, not_saved};
+use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::resp::Args;
 
@@ -254,7 +253,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Says whose a hash slot is, or that it is on its way to another node or from one.",
         syntax: "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE> [TIMEOUT timeout]",
         run: Run::OnFirstCoreAfterAll {
-            prepare: slots::close_slot,
+            prepare: |_, _| (),
             call_off: slots::open_slot,
             part: slots::count_keys_of_slot,
             merge: slots::set_slot,
@@ -301,32 +300,10 @@ fn needs_cluster(cx: &Context<'_>) -> CommandResult {
     if cx.core.cluster.enabled { Ok(()) } else { Err(CommandError::ClusterDisabled) }
 }
 
-/// Has an order carried out and saved; what follows from it is done, and the new view published, before the reply leaves.
-fn order<T>(cx: &mut FirstContext<'_>, order: impl FnOnce(&mut Machine, Now) -> T) -> Result<T, CommandError> {
-    let clock = cx.core.clock;
-    let (outcome, step) = membership(cx)?.order(&clock, order).map_err(|error| not_saved(&error))?;
-    cx.core.take_step(step);
-    Ok(outcome)
-}
-
-/// As `order`, for a meeting or a failover, which is saved when it has come about.
-fn order_to_begin<T>(cx: &mut FirstContext<'_>, order: impl FnOnce(&mut Machine, Now) -> T) -> Result<T, CommandError> {
-    let clock = cx.core.clock;
-    let (outcome, step) = membership(cx)?.order_to_begin(&clock, order).map_err(|error| not_saved(&error))?;
-    cx.core.take_step(step);
-    Ok(outcome)
-}
-
-/// As `order`, for what there are thousands of in a row: it is on the disk soon after. With `appendfsync always` it is
-/// there at once, because the keys that follow it are.
-fn order_soon<T>(cx: &mut FirstContext<'_>, order: impl FnOnce(&mut Machine, Now) -> T) -> Result<T, CommandError> {
-    if cx.core.config.appendonly && cx.core.config.appendfsync == AppendFsync::Always {
-        return self::order(cx, order);
-    }
-    let clock = cx.core.clock;
-    let (outcome, step) = membership(cx)?.order_soon(&clock, order).map_err(|error| not_saved(&error))?;
-    cx.core.take_step(step);
-    Ok(outcome)
+/// Has an order synced and carried out.
+fn order<T>(cx: &mut FirstContext<'_>, order: impl Fn(&mut Machine, Now) -> T) -> Result<T, CommandError> {
+    membership(cx)?;
+    cx.core.order(Durability::Synced, order)
 }
 
 /// CLUSTER MYID. The members of a failover group answer it too: a replica asks before it takes its primary's data.
@@ -377,7 +354,7 @@ fn set_config_epoch(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult
 
 /// CLUSTER SAVECONFIG.
 fn save_config(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
-    membership(cx)?.save().map_err(|error| not_saved(&error))?;
+    order(cx, |_, _| ())?;
     cx.reply.ok();
     Ok(())
 }
@@ -385,8 +362,11 @@ fn save_config(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
 /// CLUSTER RESET [HARD | SOFT] [REDIRECT]: forgets slots and nodes; HARD takes a new identity. With REDIRECT, clients
 /// still get MOVED for the slots of other nodes.
 fn reset(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<crate::engine::spec::Part>) -> CommandResult {
+    slots::while_closed(cx, |cx| reset_closed(cx, args, slots::total(parts)))
+}
+
+fn reset_closed(cx: &mut FirstContext<'_>, args: &Args<'_>, keys_count: u64) -> CommandResult {
     let is_primary = membership(cx)?.state().myself().is_primary();
-    slots::open_all(&mut cx.core, args);
     let redirects = args[args.len() - 1].eq_ignore_ascii_case(b"redirect");
     let hard = match args.len() - usize::from(redirects) {
         2 => false,
@@ -395,16 +375,18 @@ fn reset(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<crate::engine::s
         3 => return Err(CommandError::Syntax),
         _ => return Err(unknown_or_wrong(args)),
     };
-    if is_primary && slots::total(parts) != 0 {
+    if is_primary && keys_count != 0 {
         return Err(CommandError::text_static("ERR CLUSTER RESET can't be called with master nodes containing keys"));
     }
     membership(cx)?.machine().may_reset(hard).map_err(members::leave_refusal)?;
-    let random = &mut cx.core.random;
-    let kind = match hard {
-        true => Reset::Hard { id: HexId::random(random), shard: HexId::random(random) },
-        false => Reset::Soft { shard: HexId::random(random) },
-    };
-    order(cx, |machine, now| if redirects { machine.leave(now, kind) } else { machine.reset(now, kind) })?;
+    order(cx, |machine, now| {
+        let random = machine.random();
+        let kind = match hard {
+            true => Reset::Hard { id: HexId::random(random), shard: HexId::random(random) },
+            false => Reset::Soft { shard: HexId::random(random) },
+        };
+        if redirects { machine.leave(now, kind) } else { machine.reset(now, kind) }
+    })?;
     cx.reply.ok();
     Ok(())
 }

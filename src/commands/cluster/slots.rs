@@ -6,8 +6,10 @@ use super::{membership, needs_cluster};
 use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::machine::{SetSlot, SetSlotRefusal};
+use crate::cluster::membership::Durability;
 use crate::cluster::migration::Job;
 use crate::cluster::state::{SlotOrder, SlotRefusal};
+use crate::config::AppendFsync;
 use crate::engine::arguments::is_word;
 use crate::engine::blocking::Timeout;
 use crate::engine::context::{Context, FirstContext};
@@ -109,6 +111,17 @@ pub fn open_all(core: &mut FirstCore<'_>, _: &Args<'_>) {
     close(core, false);
 }
 
+/// Runs a handler that gives up all slots. This node serves none while nodes.conf may have that and the cores do not.
+pub fn while_closed(
+    cx: &mut FirstContext<'_>,
+    handler: impl FnOnce(&mut FirstContext<'_>) -> CommandResult,
+) -> CommandResult {
+    let outcome = handler(cx);
+    let has_slots = membership(cx)?.state().myself().slots_count() > 0;
+    close(&mut cx.core, has_slots && outcome == Err(CommandError::AwaitsDisk));
+    outcome
+}
+
 fn close(core: &mut FirstCore<'_>, is_closed: bool) {
     if let Ok(cluster) = core.node_mut().cluster() {
         let view = cluster.close(is_closed);
@@ -127,10 +140,13 @@ pub fn total(parts: Vec<Part>) -> u64 {
 }
 
 /// CLUSTER FLUSHSLOTS.
-pub fn flush_slots(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
+pub fn flush_slots(cx: &mut FirstContext<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
+    while_closed(cx, |cx| flush_slots_closed(cx, total(parts)))
+}
+
+fn flush_slots_closed(cx: &mut FirstContext<'_>, keys_count: u64) -> CommandResult {
     membership(cx)?;
-    open_all(&mut cx.core, args);
-    if total(parts) != 0 {
+    if keys_count != 0 {
         return Err(CommandError::text_static("ERR DB must be empty to perform CLUSTER FLUSHSLOTS."));
     }
     let own = membership(cx)?.state().myself().slots().cloned().unwrap_or_default();
@@ -141,25 +157,26 @@ pub fn flush_slots(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>)
     Ok(())
 }
 
-/// Before the cores count the keys of a slot that is to be another node's, and is not on its way yet: it is put on its way, so that
-/// none makes a key behind its count. In Redis nothing comes between.
-pub fn close_slot(core: &mut FirstCore<'_>, args: &Args<'_>) {
-    let Some((slot, SetSlot::Node(target))) = set_slot_of(args) else { return };
-    if !core.cluster.is_settled_here(slot) || job_in_the_way(core.node(), slot, SetSlot::Node(target)).is_some() {
-        return;
+/// Marks an empty slot that is to be another node's as migrating, so that it gets no key while that is stored. The cores
+/// then count its keys again. In Redis, and in a transaction, nothing comes between.
+fn close_slot(cx: &mut FirstContext<'_>, args: &Args<'_>, slot: Slot, form: SetSlot) -> CommandResult {
+    let SetSlot::Node(target) = form else { return Ok(()) };
+    let machine = membership(cx)?.machine();
+    let may_leave = machine.state().myself().id != target && machine.may_order_slots(&[slot].into_iter().collect());
+    if !may_leave || !cx.core.cluster.is_settled_here(slot) || cx.core.node().disk_waits.attempt.is_none() {
+        return Ok(());
     }
-    let clock = core.clock;
-    let Ok(cluster) = core.node_mut().cluster() else { return };
-    if cluster.state().myself().id == target {
-        return;
-    }
-    let migrating = SetSlot::Migrating(target);
-    // What is wrong with it is said by `set_slot`.
-    if let Ok((Ok(()), step)) = cluster.order_soon(&clock, |machine, now| machine.set_slot(now, slot, migrating, false))
-    {
-        core.node_mut().closing_slots.insert(slot);
-        core.take_step(step);
-    }
+    order_slot(cx, args, slot, SetSlot::Migrating(target), false)?;
+    cx.core.node_mut().closing_slots.insert(slot);
+    cx.core.node_mut().disk_waits.put_off()
+}
+
+/// With `appendfsync always` the order is synced, because the keys that follow it are.
+fn order_slot(cx: &mut FirstContext<'_>, args: &Args<'_>, slot: Slot, form: SetSlot, has_keys: bool) -> CommandResult {
+    let is_synced = cx.core.config.appendonly && cx.core.config.appendfsync == AppendFsync::Always;
+    let durability = if is_synced { Durability::Synced } else { Durability::Written };
+    let outcome = cx.core.order(durability, |machine, now| machine.set_slot(now, slot, form, has_keys))?;
+    outcome.map_err(|refusal| set_slot_refusal(refusal, args))
 }
 
 /// The slot stays where it is after all.
@@ -178,7 +195,7 @@ pub fn open_slot(core: &mut FirstCore<'_>, args: &Args<'_>) {
 /// The owner's number of keys in the slot that the first argument names, in all databases. Those that have expired go first: whoever moves keys is not shown
 /// them.
 pub fn count_keys_of_slot(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    // `close_slot` has left such a slot open to writes. The count would be wrong if the job ended before the merge.
+    // Such a slot is open to writes. The count would be wrong if the job ended before the merge.
     if let Some(core) = cx.core.first().filter(|core| !core.replication.role.is_replica())
         && let Some((slot, form)) = set_slot_of(args)
     {
@@ -201,7 +218,7 @@ pub fn count_keys_of_slot(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part,
 /// CLUSTER SETSLOT slot (IMPORTING | MIGRATING | NODE) node-id, or STABLE, with an optional TIMEOUT.
 pub fn set_slot(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     let outcome = set_slot_closed(cx, args, parts);
-    if outcome.is_err() {
+    if outcome.as_ref().is_err_and(|error| *error != CommandError::AwaitsDisk) {
         open_slot(&mut cx.core, args);
     }
     outcome
@@ -215,8 +232,10 @@ fn set_slot_closed(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>)
     let form = form_of(args)?;
     refuse_beside(job_in_the_way(cx.core.node(), slot, form))?;
     let has_keys = total(parts) != 0;
-    let outcome = super::order_soon(cx, |machine, now| machine.set_slot(now, slot, form, has_keys))?;
-    outcome.map_err(|refusal| set_slot_refusal(refusal, args))?;
+    if !has_keys {
+        close_slot(cx, args, slot, form)?;
+    }
+    order_slot(cx, args, slot, form, has_keys)?;
     if matches!(form, SetSlot::Node(_)) {
         cx.core.node_mut().closing_slots.remove(&slot);
     }

@@ -1,10 +1,11 @@
 //! FAILOVER in a failover group, where the new primary is elected.
 
 use crate::base::number::parse_i64;
-use crate::cluster::machine::{FailoverKind, FailoverRefusal, Machine, Now};
+use crate::cluster::machine::{FailoverKind, FailoverRefusal};
+use crate::cluster::membership::Durability;
 use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
-use crate::engine::error::{CommandError, not_saved};
+use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
 use crate::resp::Args;
 
@@ -20,34 +21,29 @@ pub(super) fn failover(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandRes
         () => Err(CommandError::text_static(FORMS)),
     };
     let outcome = match words[..] {
-        [] => order(cx, |machine, now| machine.order_failover(now, None))?.map_err(|refusal| refusal.error()),
+        [] => cx
+            .core
+            .order(Durability::Lazy, |machine, now| machine.order_failover(now, None))?
+            .map_err(|refusal| refusal.error()),
         [word, host, port] if is_word(word, "TO") => {
             let (host, port) = (String::from_utf8_lossy(host), parse_i64(port).ok_or(CommandError::NotAnInteger)?);
-            let outcome = order(cx, |machine, now| machine.order_failover(now, Some((&host, port))))?;
+            let outcome =
+                cx.core.order(Durability::Lazy, |machine, now| machine.order_failover(now, Some((&host, port))))?;
             outcome.map_err(|refusal| refusal.error())
         }
         [word] => {
             let kind = kind_of(word)?;
-            order(cx, |machine, now| machine.fail_over(now, kind))?.map_err(text_of)
+            cx.core.order(Durability::Lazy, |machine, now| machine.fail_over(now, kind))?.map_err(text_of)
         }
         [word, loss] if is_word(loss, "ACCEPT-DATA-LOSS") => {
             let kind = kind_of(word)?;
-            order(cx, |machine, now| machine.fail_over_with_loss(now, kind))?.map_err(text_of)
+            cx.core.order(Durability::Lazy, |machine, now| machine.fail_over_with_loss(now, kind))?.map_err(text_of)
         }
         _ => Err(FORMS),
     };
     outcome.map_err(CommandError::text_static)?;
     cx.reply.ok();
     Ok(())
-}
-
-/// Has an order carried out, and saved in nodes.conf.
-fn order<T>(cx: &mut FirstContext<'_>, order: impl FnOnce(&mut Machine, Now) -> T) -> Result<T, CommandError> {
-    let clock = cx.core.clock;
-    let group = cx.core.node_mut().membership().ok_or(CommandError::ClusterDisabled)?;
-    let (outcome, step) = group.order_to_begin(&clock, order).map_err(|error| not_saved(&error))?;
-    cx.core.take_step(step);
-    Ok(outcome)
 }
 
 fn text_of(refusal: FailoverRefusal) -> &'static str {

@@ -4,8 +4,10 @@
 //! data (ports, folder, limits, log), and publishes the new snapshot, which every core has before the reply leaves.
 
 use crate::acl::DEFAULT_USER;
+use crate::base::whole_file;
 use crate::cluster::machine::SyncObstacle;
-use crate::cluster::membership::SYNC_NEEDS_CLUSTER;
+use crate::cluster::membership::{Durability, SYNC_NEEDS_CLUSTER};
+use crate::cluster::settings::ClusterSettings;
 use crate::config::ReplicationMode;
 use crate::config::{Change, Config, Requester, SetError, announced_ip};
 use crate::engine::accounts;
@@ -131,7 +133,9 @@ fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         return Err(refusal(SetError::failed("bind", "the ports of the group keep their addresses until a restart")));
     }
     let opens_folder = config.appendonly && !requester.loading && !node.persistence.append_only.has_folder;
-    let credentials = load_credentials(&config, &changed).map_err(refusal)?;
+    let credentials = load_credentials(node, &config, &changed)?;
+    store_fsync_policy(&mut cx.core, &config)?;
+    let node = cx.core.node_mut();
     apply(&*node.host, &node.config, &config, &changed, opens_folder).map_err(refusal)?;
     node.config = config;
     if let Some(credentials) = credentials {
@@ -160,14 +164,39 @@ fn refusal(error: SetError) -> CommandError {
 }
 
 /// Reads certificates and keys again if a `tls-*` directive was set. Open connections keep their sessions.
-fn load_credentials(new: &Config, changed: &[&'static str]) -> Result<Option<Credentials>, SetError> {
+fn load_credentials(
+    node: &mut Node,
+    new: &Config,
+    changed: &[&'static str],
+) -> Result<Option<Credentials>, CommandError> {
     let Some(first) = changed.iter().find(|name| name.starts_with("tls-")).filter(|_| tls::is_wanted(new)) else {
         return Ok(None);
     };
-    Credentials::load(new).map(Some).map_err(|error| {
+    let settings_of = |config: &Config| config.get(&[b"tls-*", b"dir"]);
+    let config = new.clone();
+    let (loaded, config) = node.disk_waits.run(move || (Credentials::load(&config), config))?;
+    if settings_of(&config) != settings_of(new) {
+        // Another client has changed them meanwhile.
+        node.disk_waits.put_off()?;
+    }
+    loaded.map(Some).map_err(|error| {
         tracing::warn!("{error}");
-        SetError::failed(first, "Unable to update TLS configuration. Check server logs.")
+        refusal(SetError::failed(first, "Unable to update TLS configuration. Check server logs."))
     })
+}
+
+/// After a restart, a member of an in-sync set must know whether its files may lack writes.
+fn store_fsync_policy(core: &mut FirstCore<'_>, new: &Config) -> CommandResult {
+    let Some(cluster) = core.node().cluster.as_deref() else { return Ok(()) };
+    let fsyncs_always = ClusterSettings::of(new).fsyncs_always;
+    if !cluster.machine().must_store_fsync_policy(fsyncs_always) {
+        return Ok(());
+    }
+    match core.order(Durability::Synced, |machine, _| machine.set_fsync_policy(fsyncs_always)) {
+        waits @ Err(CommandError::AwaitsDisk) => waits,
+        // The setting changes even if the disk fails.
+        _ => Ok(()),
+    }
 }
 
 /// Applies what the process itself must do. What may fail comes first, and what was done before a failure is undone.
@@ -241,32 +270,39 @@ fn reason(error: &std::io::Error) -> String {
 
 /// CONFIG REWRITE.
 fn rewrite(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
-    rewrite_file(&cx.core)?;
+    let job = rewrite_job(&cx.core)?;
+    cx.core.node_mut().disk_waits.run(job)??;
     cx.reply.ok();
     Ok(())
 }
 
-/// Writes the settings in effect to the file that the node was started with.
-pub fn rewrite_file(core: &FirstCore<'_>) -> Result<(), CommandError> {
+/// As CONFIG REWRITE, but the core waits for the disk.
+pub fn rewrite_file(core: &FirstCore<'_>) -> CommandResult {
+    core.node().disk_waits.run_now(rewrite_job(core)?)
+}
+
+/// The job that writes the settings in effect to the file that the node was started with.
+fn rewrite_job(core: &FirstCore<'_>) -> Result<impl FnOnce() -> CommandResult + Send + use<>, CommandError> {
     let path = core.facts.config_file.clone();
     if path.is_empty() {
         return Err(CommandError::text_static("ERR The server is running without a config file"));
     }
     let users = core.accounts.users();
     let node = core.node();
-    let old = node.host.read_file(&path);
     // Once a failover group has formed, nodes.conf says whom a member follows.
     let replicaof = node.config.replicaof.clone().filter(|_| !node.has_elected_role());
     let config = Config { replicaof, ..node.config.clone() };
-    let new = old.and_then(|old| config.rewrite(&old, &users).map_err(std::io::Error::other));
-    let result = new.and_then(|new| node.host.replace_file(&path, &new));
-    result.map_err(|error| {
-        let reason = reason(&error);
-        tracing::warn!("CONFIG REWRITE failed: {reason}");
-        CommandError::formatted(format!("ERR Rewriting config file: {reason}"))
-    })?;
-    tracing::info!("CONFIG REWRITE executed with success.");
-    Ok(())
+    Ok(move || {
+        let new = whole_file::read(&path).and_then(|old| config.rewrite(&old, &users).map_err(std::io::Error::other));
+        let result = new.and_then(|new| whole_file::replace(&path, &new));
+        result.map_err(|error| {
+            let reason = reason(&error);
+            tracing::warn!("CONFIG REWRITE failed: {reason}");
+            CommandError::formatted(format!("ERR Rewriting config file: {reason}"))
+        })?;
+        tracing::info!("CONFIG REWRITE executed with success.");
+        Ok(())
+    })
 }
 
 /// CONFIG RESETSTAT, one core's share.
@@ -348,12 +384,6 @@ mod tests {
         }
         fn listen(&self, _: &Config) -> Result<(), String> {
             Err("taken".to_owned())
-        }
-        fn read_file(&self, _: &str) -> io::Result<Vec<u8>> {
-            Ok(Vec::new())
-        }
-        fn replace_file(&self, _: &str, _: &[u8]) -> io::Result<()> {
-            Ok(())
         }
     }
 

@@ -19,14 +19,16 @@ use crate::runtime::process::{allocator, threads};
 pub enum Queue {
     /// nodes.conf. Votes wait for it.
     Cluster,
-    /// The names of data files, manifests and markers.
+    /// The names of data files, manifests, markers, and the snapshot of `FLUSHALL`.
     Data,
     /// Closing and removing files. To free a large one can take seconds.
     Cleanup,
+    /// The files of CONFIG, ACL and TLS.
+    Settings,
 }
 
 /// By [`Queue`].
-const THREAD_NAMES: [&str; 3] = ["disk-cluster", "disk-data", "disk-cleanup"];
+const THREAD_NAMES: [&str; 4] = ["disk-cluster", "disk-data", "disk-cleanup", "disk-settings"];
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -102,7 +104,7 @@ impl<T> Task<T> {
         self.0.try_recv().ok()
     }
 
-    /// Blocks the core until the job has ended. Only for an operator's command whose reply depends on it.
+    /// Blocks the core until the job has ended. Only for a transaction, and for the start and the end of the node.
     pub fn wait(&self) -> T {
         self.0.recv().expect("a job returns, or its panic ends the process")
     }

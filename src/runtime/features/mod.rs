@@ -17,7 +17,7 @@ pub mod aof;
 pub mod bus;
 mod busy_script;
 mod defragmentation;
-mod disk;
+pub mod disk;
 mod events;
 pub mod group;
 pub mod host;

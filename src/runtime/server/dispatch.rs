@@ -402,7 +402,7 @@ impl CoreServer {
         // Without an address, the request began before MONITOR had reached its client's core.
         let is_monitored = !self.core.monitors.is_empty() && (peer.is_some() || target.client.core == self.core.id);
         if spec.run.is_for_first_core() {
-            self.run_on_first(call, target);
+            self.run_on_first(call, target, None);
         } else {
             let (scope, mut reply) = (scope_of_call(&self.core, call), self.new_reply());
             let has_ended = if spec.runs_script() {

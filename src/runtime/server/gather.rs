@@ -10,6 +10,7 @@ use crate::base::core_id::CoreId;
 use crate::commands::{self, debug};
 use crate::engine::client::{Endpoint, WaitState};
 use crate::engine::core::Effect;
+use crate::engine::disk_waits::FileResult;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, Share};
 use crate::engine::monitor;
@@ -90,27 +91,27 @@ impl CoreServer {
         true
     }
 
-    /// Runs a command of core 0. If it concerns all cores, they do their shares first.
-    pub(super) fn run_on_first(&mut self, call: &Call<'_>, target: ReplyTarget) {
+    /// Runs a command of core 0. If it concerns all cores, they do their shares first. `result` is that of the file
+    /// job which it has waited for.
+    pub(super) fn run_on_first(&mut self, call: &Call<'_>, target: ReplyTarget, result: Option<FileResult>) {
         if commands::replication::upstream::is_promotion(&self.core, call.command.spec(), &call.args) {
             replication::stream::apply_before_leading(self);
         }
-        let (scope, mut reply) = (scope_of_call(&self.core, call), Box::new(ReplyBuffer::new()));
+        let scope = scope_of_call(&self.core, call);
         match call.command.spec().run {
             Run::OnFirstCoreAfterAll { prepare, .. } if self.core.facts.cores_count > 1 => {
                 self.core.require_first().iter_mut().for_each(|core| prepare(core, &call.args));
                 let updates = self.take_state_updates();
                 self.publish(updates, None);
                 let own = self.run_share(call);
-                return self.ask_for_shares(call, target, self.core.facts.cores_count, Some((scope, own)));
+                self.ask_for_shares(call, target, self.core.facts.cores_count, Some((scope, own)));
             }
             Run::OnFirstCoreAfterAll { .. } => {
                 let own = self.run_share(call);
-                execute::merge(&mut self.core, call, vec![own], &mut reply);
+                self.attempt(call, (scope, target), result, |core, reply| execute::merge(core, call, vec![own], reply));
             }
-            _ => execute::run(&mut self.core, call, &mut reply),
+            _ => self.attempt(call, (scope, target), result, |core, reply| execute::run(core, call, reply)),
         }
-        self.finish_for_node(scope, target, reply);
     }
 
     /// Asks the first `cores_count` cores for their shares. `own` is that of this core if it has been done, with the scope
@@ -220,11 +221,11 @@ impl CoreServer {
         let Gather { call, target, shares, .. } = self.gathers.remove(gather as usize);
         let (call, shares) = (call.as_call(), shares.into_iter().flatten().collect());
         // The cores of the shares have told the client which files to wait for.
-        let (scope, mut reply) = (ReplyScope::new(&self.core, KeyScope::None), Box::new(ReplyBuffer::new()));
+        let scope = ReplyScope::new(&self.core, KeyScope::None);
         if call.command.spec().run.is_for_first_core() {
-            execute::merge(&mut self.core, &call, shares, &mut reply);
-            self.finish_for_node(scope, target, reply);
+            self.attempt(&call, (scope, target), None, |core, reply| execute::merge(core, &call, shares, reply));
         } else if self.core.own_client(target.client).is_some() {
+            let mut reply = Box::new(ReplyBuffer::new());
             execute::merge(&mut self.core, &call, shares, &mut reply);
             // The shares of a listener have come through the merge.
             self.answer_at_once(target, reply);

@@ -24,6 +24,7 @@ mod backlog;
 mod busy_script;
 mod clients;
 mod connections;
+mod disk_waits;
 mod dispatch;
 mod effects;
 mod exec;
@@ -113,6 +114,7 @@ pub struct CoreServer {
     /// A pause or a hold has changed, so the clients that wait for its end must be checked again.
     has_pause_changed: bool,
     gathers: Slab<Gather>,
+    disk_waits: Vec<disk_waits::DiskWait>,
     publishing: Slab<Publishing>,
     at_barrier: AtBarrier,
     lending: Lending,
@@ -153,6 +155,7 @@ impl CoreServer {
             spare_reply: None,
             has_pause_changed: false,
             gathers: Slab::new(),
+            disk_waits: Vec::new(),
             publishing: Slab::new(),
             at_barrier: AtBarrier::default(),
             lending: Lending::default(),
@@ -216,6 +219,7 @@ impl CoreServer {
     pub fn has_waits(&self) -> bool {
         self.is_merging()
             || self.lending.has_work()
+            || !self.disk_waits.is_empty()
             || !(self.waits.is_empty() && self.gathers.is_empty() && self.publishing.is_empty())
     }
 

@@ -267,6 +267,7 @@ impl<B: Backend> Worker<B> {
             worked |= self.server.take_messages();
         }
         worked |= features::poll(&mut self.server);
+        worked |= self.server.end_disk_waits();
         self.server.settle();
         worked |= self.server.tell_dropped(DROPPED_KEYS_PER_TURN);
         if worked || self.server.limits.is_evicting {

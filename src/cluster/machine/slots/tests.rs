@@ -31,6 +31,27 @@ pub(in super::super) fn slots(numbers: &[u16]) -> SlotSet {
     numbers.iter().map(|slot| Slot::new(*slot)).collect()
 }
 
+/// Carries out what waits for nodes.conf.
+fn store(machine: &mut Machine) {
+    let (_, draft) = machine.draft(NOW);
+    machine.draft_stored(NOW, &draft);
+}
+
+#[test]
+fn a_source_gets_its_pong_only_when_the_claim_of_its_slots_is_decided() {
+    let mut machine = machine(&[2, 3]);
+    let pongs =
+        |machine: &mut Machine| machine.take_actions().iter().filter(|one| matches!(one, Action::Send { .. })).count();
+    machine.note_pending_claims(vec![id(2)]);
+    for (number, count) in [(2, 0), (3, 1)] {
+        let link = machine.accepted(NOW, super::super::Ends::default());
+        machine.answer_ping(link, machine.state.find(&id(number)).expect("known"));
+        assert_eq!(pongs(&mut machine), count);
+    }
+    machine.note_pending_claims(Vec::new());
+    assert_eq!(pongs(&mut machine), 1);
+}
+
 #[test]
 fn a_replica_hears_of_open_slots_before_it_knows_their_other_end() {
     let mut machine = machine(&[2]);
@@ -175,10 +196,12 @@ fn a_slot_that_has_just_come_is_not_lost_to_a_shard_that_has_not_heard_of_it() {
         machine.take_claims(NOW, claimant, Epoch(5), &slots(&[7, 9]));
         assert_eq!(machine.state.owner(Slot::new(7)), Some(NodeIndex::MYSELF));
         assert_eq!((machine.state.owner(Slot::new(9)), machine.lost_slots.is_none()), (Some(claimant), true));
+        store(&mut machine);
         assert!(machine.state.myself().config_epoch > Epoch(5) && machine.has_news);
         // Said again before it has heard.
         let epoch = machine.state.myself().config_epoch;
         machine.take_claims(NOW, claimant, Epoch(5), &slots(&[7, 9]));
+        store(&mut machine);
         assert_eq!(machine.state.myself().config_epoch, epoch);
     }
 }
@@ -227,6 +250,7 @@ fn a_slot_that_leaves_again_goes_back_only_when_the_claimant_confirms_it_on_a_ne
             [(1, slots(&[7, 9]), true), (0, slots(&[7, 9]), false), (1, slots(&[9]), false)]
         {
             let (mut machine, source) = machine_with_a_claim_of_a_leaving_slot(2, is_by_hand);
+            store(&mut machine);
             assert_eq!(machine.state.myself().config_epoch, Epoch(1), "the claim may be right");
             machine.note_answer(source, LinkId(link), Epoch(5), &answer);
             machine.take_claims(NOW, source, Epoch(5), &slots(&[7, 9]));
@@ -239,6 +263,7 @@ fn a_slot_that_leaves_again_goes_back_only_when_the_claimant_confirms_it_on_a_ne
 fn a_slot_that_leaves_for_a_third_node_does_not_go_back() {
     for is_by_hand in [false, true] {
         let (machine, _) = machine_with_a_claim_of_a_leaving_slot(4, is_by_hand);
+        store(&mut machine);
         assert!(machine.state.myself().config_epoch > Epoch(5));
     }
 }
@@ -254,6 +279,7 @@ fn a_claim_that_is_never_confirmed_takes_no_slot_and_is_outbid_when_the_move_is_
     assert_eq!(machine.state.owner(Slot::new(7)), Some(NodeIndex::MYSELF));
     machine.set_slot(NOW, Slot::new(7), SetSlot::Stable, true).expect("it is a primary");
     machine.resolve_doubts(NOW);
+    store(&mut machine);
     assert!(machine.state.myself().config_epoch > Epoch(5));
 }
 

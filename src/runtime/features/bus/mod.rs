@@ -21,6 +21,7 @@ mod saving;
 use std::cell::{RefCell, RefMut};
 use std::io;
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,7 +31,7 @@ use super::{Driver, Feature, FirstHost, Host};
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::cluster::machine::{Action, Ends, LinkId, Machine, Now, SetSlot, standstill_ms};
-use crate::cluster::membership::{Membership, Step};
+use crate::cluster::membership::{Durability, Membership, Requester, Step};
 use crate::cluster::message::{Damage, Message};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::slot_changes::SlotChanges;
@@ -204,17 +205,33 @@ pub fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Machine, Now) -> T)
     Some(outcome)
 }
 
-/// Like `step`, for a change that must be in nodes.conf before it counts.
+/// Like `step`, for a change that must be in nodes.conf before it counts. After `Pending`, the requester must give the
+/// order again ([`Membership::order`]), or call [`end_orders`].
 ///
 /// # Errors
 /// The file cannot be written, or cluster mode is off. Nothing has changed then.
-pub fn order<T>(host: &mut impl FirstHost, order: impl FnOnce(&mut Machine, Now) -> T) -> io::Result<T> {
+pub fn order<T>(
+    host: &mut impl FirstHost,
+    requester: Requester,
+    durability: Durability,
+    order: impl Fn(&mut Machine, Now) -> T,
+) -> Poll<io::Result<T>> {
     let clock = host.core().clock;
     progress::report(&mut host.first_core());
     let cluster = host.node_mut().cluster.as_deref_mut().ok_or_else(|| io::Error::other("cluster mode is off"))?;
-    let (outcome, step) = cluster.order(&clock, order)?;
-    take_step(host, step);
-    Ok(outcome)
+    cluster.order(&clock, Some(requester), durability, order).map(|stored| {
+        end_orders(host, requester);
+        let (outcome, step) = stored?;
+        take_step(host, step);
+        Ok(outcome)
+    })
+}
+
+/// Lets the next requester have its turn with nodes.conf.
+pub fn end_orders(host: &mut impl FirstHost, requester: Requester) {
+    if host.node_mut().cluster.as_mut().is_some_and(|cluster| cluster.end_orders(requester)) {
+        host.waker().wake();
+    }
 }
 
 /// Applies what the primary's stream or snapshot says of its open slots.
@@ -522,16 +539,11 @@ fn note_link(host: &mut impl FirstHost, id: LinkId) {
     host.node_mut().links.insert(id, buffers);
 }
 
-/// Sends what links have gathered in this turn, once nodes.conf has what was ordered in it. Replies leave later: with the backend's next
-/// enter, and with the mesh.
+/// Sends what links have gathered in this turn, and begins to write nodes.conf.
 #[inline]
 fn flush(host: &mut impl FirstHost) {
     let (mut core, BusDriver { on_bus: Some(on_bus), is_silent, .. }) = host.split_first() else { return };
-    let clock = core.clock;
     let node = core.node_mut();
-    if let Some(cluster) = node.cluster.as_deref_mut() {
-        cluster.write_noted(&clock);
-    }
     if on_bus.sockets().has_output() && !*is_silent {
         let broken = on_bus.sockets().flush(|id, buffers| _ = node.links.insert(id, buffers));
         broken.into_iter().for_each(|id| link_is_lost(host, id));
@@ -637,7 +649,7 @@ pub fn claim_slots(host: &mut impl FirstHost, with_keys: &SlotSet) -> Option<Sta
             }
         }
     };
-    match cluster.order(&clock, order) {
+    match cluster.order_now(&clock, Durability::Synced, order) {
         // Nobody is told yet: the bus is not open before the data are loaded.
         Ok(((), step)) => step.view.map(|view| StateUpdate::Cluster(Box::new(view))),
         Err(error) => {

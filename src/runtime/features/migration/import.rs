@@ -1,12 +1,9 @@
 //! The target's side: a source that comes, slots that become this node's, and keys that go again if they do not.
 
-use super::{
-    MigrationDriver, Said, is_handing_over, job_named, moment, ownership, publish, send, state_mut, step, tell_first,
-};
+use super::{MigrationDriver, Said, job_named, moment, ownership, publish, send, state_mut, step, tell_first};
 use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
-use crate::cluster::machine::ClaimRefusal;
 use crate::cluster::membership::Membership;
 use crate::cluster::migration::{End, Event, State, facts};
 use crate::commands::cluster::migration as words;
@@ -36,36 +33,6 @@ pub(super) fn core_has_prepared(host: &mut impl FirstHost, job: HexId) {
         let slots = waiting.slots.clone();
         MigrationDriver::send(host, client.core, Said::Begin { client, job, slots });
     }
-}
-
-/// Makes the slots this node's, if that can be written down.
-pub(super) fn claim(host: &mut impl FirstHost, job: HexId) {
-    let Some((slots, Some(source))) = job_named(host, job).map(|job| (job.slots.clone(), job.source)) else {
-        return;
-    };
-    if is_handing_over(host) {
-        // The replica that takes over has been told where this node's data end.
-        return step(host, job, Event::Claimed(Err("A failover of the target is under way".to_owned())));
-    }
-    if ownership::cluster(host).is_some_and(Membership::is_closed) {
-        // RESET or FLUSHSLOTS has found no keys, because these were hidden. It would give the slots up with their keys.
-        return step(host, job, Event::Claimed(Err("The target is giving up its slots".to_owned())));
-    }
-    if ownership::cluster(host).is_some_and(|cluster| cluster.state().map().is_on()) {
-        bus::step(host, |machine, _| machine.propose_move(job, source, slots));
-        return end_proposed_moves(host);
-    }
-    let claimed = match bus::order(host, |machine, now| machine.claim_slots(now, &slots, &source)) {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(ClaimRefusal::Replica)) => Err("A failover occurred during slot import".to_owned()),
-        Ok(Err(ClaimRefusal::NotTheSources)) => Err("Slots are no longer owned by source node".to_owned()),
-        Ok(Err(ClaimRefusal::CutOff)) => Err("The target was cut off from the majority".to_owned()),
-        Err(error) => Err(format!("The cluster config file cannot be written: {error}")),
-    };
-    if claimed.is_ok() {
-        ownership::note_received(host, &slots, source);
-    }
-    step(host, job, Event::Claimed(claimed));
 }
 
 /// Tells the jobs whose slots were proposed for the shard map what has become of that, as far as it is known.

@@ -13,6 +13,7 @@
 //! ```
 
 mod arrivals;
+mod claims;
 mod discards;
 pub mod export;
 pub mod import;
@@ -63,6 +64,8 @@ pub struct MigrationDriver {
     requests: Vec<(HexId, link::TargetAttempt)>,
     /// Core 0 only.
     safeguards: Vec<safeguard::Safeguard>,
+    /// Core 0 only: the jobs that wait for nodes.conf.
+    changes: Vec<(HexId, claims::Change)>,
     /// Core 0 only: the clients whose SECURE was refused, each with the monotonic time until which it may say DISCARD.
     discard_permits: Vec<(ClientRef, u64)>,
     /// Core 0 only.
@@ -149,7 +152,10 @@ impl Feature for MigrationDriver {
         let has_jobs = !jobs.is_empty() || jobs.requests().next().is_some();
         let has_answers = ownership::poll(host);
         revocations::poll(host);
-        has_answers | safeguard::poll(host) | (has_jobs && !host.core().disk.loading && poll_jobs(host))
+        has_answers
+            | claims::poll(host)
+            | safeguard::poll(host)
+            | (has_jobs && !host.core().disk.loading && poll_jobs(host))
     }
 
     #[inline]
@@ -375,13 +381,9 @@ fn act(host: &mut impl FirstHost, job: HexId, acts: Vec<Act>) {
                 export::note_grants(host);
             }
             Act::Close => close(host, job),
-            Act::Claim => import::claim(host, job),
+            Act::Claim => claims::claim(host, job),
             Act::Reclaim if host.core().commits.is_on => export::revoke_grant(host, job),
-            Act::Reclaim => {
-                // If that cannot be written down, it is tried again.
-                let claimed = bus::order(host, |machine, _| machine.reclaim_slots());
-                step(host, job, Event::Claimed(claimed.map_err(|error| error.to_string())));
-            }
+            Act::Reclaim => claims::begin(host, job, claims::Change::Reclaim),
             Act::Drop => import::undo(host, job),
             Act::TellEnd => import::record_end(host, job),
         }
@@ -393,7 +395,7 @@ fn act(host: &mut impl FirstHost, job: HexId, acts: Vec<Act>) {
 
 fn say(host: &mut impl FirstHost, job: HexId, word: Word) {
     match word {
-        Word::FailoverGranted => export::note_grants(host),
+        Word::FailoverGranted => return claims::grant(host, job),
         Word::RequestFailover => _ = bus::step(host, |machine, _| machine.note_grant_request(job)),
         _ => {}
     }

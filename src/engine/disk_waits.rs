@@ -1,0 +1,95 @@
+//! Lets a handler of core 0 use files while only its client waits.
+//!
+//! The handler asks for the work, and passes [`CommandError::AwaitsDisk`] on. When a thread has done the work, the
+//! runtime runs the request again from its beginning, and the same call returns the result. So the handler must change
+//! nothing before that call. A transaction cannot be put off: there the core waits.
+
+use std::any::Any;
+use std::task::Poll;
+
+use super::error::{CommandError, not_saved};
+use super::node::FirstCore;
+use crate::cluster::machine::{Machine, Now};
+use crate::cluster::membership::{Durability, Requester};
+
+/// What a [`FileJob`] returns.
+pub type FileResult = Box<dyn Any + Send>;
+/// File calls for a thread that is no core.
+pub type FileJob = Box<dyn FnOnce() -> FileResult + Send>;
+
+/// What the runtime and the handlers tell each other.
+#[derive(Default)]
+pub struct DiskWaits {
+    /// The running request, if it may be put off.
+    pub attempt: Option<Attempt>,
+    /// Blocks until all jobs so far have ended.
+    pub await_jobs: Option<Box<dyn Fn()>>,
+}
+
+/// One run of a request.
+pub struct Attempt {
+    pub requester: Requester,
+    /// The result of the job of the last run.
+    pub result: Option<FileResult>,
+    /// Whether the request must run again, and which job must end before.
+    pub is_put_off: bool,
+    pub job: Option<FileJob>,
+}
+
+impl DiskWaits {
+    /// Has the request run again. Does nothing in a transaction.
+    ///
+    /// # Errors
+    /// `AwaitsDisk`.
+    pub fn put_off(&mut self) -> Result<(), CommandError> {
+        let Some(attempt) = &mut self.attempt else { return Ok(()) };
+        attempt.is_put_off = true;
+        Err(CommandError::AwaitsDisk)
+    }
+
+    /// Returns the result of `job`. Jobs run in the order in which they were asked for.
+    ///
+    /// # Errors
+    /// `AwaitsDisk`.
+    pub fn run<T: Send + 'static>(&mut self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, CommandError> {
+        let Some(attempt) = &mut self.attempt else { return Ok(self.run_now(job)) };
+        if let Some(Ok(result)) = attempt.result.take().map(FileResult::downcast::<T>) {
+            return Ok(*result);
+        }
+        attempt.job = Some(Box::new(|| Box::new(job())));
+        attempt.is_put_off = true;
+        Err(CommandError::AwaitsDisk)
+    }
+
+    /// Runs `job` on the core, after all earlier ones.
+    pub fn run_now<T>(&self, job: impl FnOnce() -> T) -> T {
+        if let Some(await_jobs) = &self.await_jobs {
+            await_jobs();
+        }
+        job()
+    }
+}
+
+impl FirstCore<'_> {
+    /// Has the cluster or the group store an order and carry it out. All cores have the new view before the reply leaves.
+    ///
+    /// # Errors
+    /// `AwaitsDisk`; nodes.conf cannot be written; the node has none.
+    pub fn order<T>(
+        &mut self,
+        durability: Durability,
+        order: impl Fn(&mut Machine, Now) -> T,
+    ) -> Result<T, CommandError> {
+        let clock = self.clock;
+        let node = self.node_mut();
+        let requester = node.disk_waits.attempt.as_ref().map(|attempt| attempt.requester);
+        let membership = node.membership().ok_or(CommandError::ClusterDisabled)?;
+        let Poll::Ready(stored) = membership.order(&clock, requester, durability, order) else {
+            node.disk_waits.put_off()?;
+            unreachable!("only an order with a requester is pending");
+        };
+        let (outcome, step) = stored.map_err(|error| not_saved(&error))?;
+        self.take_step(step);
+        Ok(outcome)
+    }
+}

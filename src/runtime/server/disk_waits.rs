@@ -1,0 +1,110 @@
+//! Keeps the requests of core 0 that wait for a file (`engine::disk_waits`), and runs them again.
+//!
+//! Such a request has begun, so it runs to its end even if its client leaves.
+
+use std::sync::mpsc::channel;
+
+use super::CoreServer;
+use super::message::Progress;
+use crate::cluster::membership::Requester;
+use crate::engine::core::Core;
+use crate::engine::disk_waits::{Attempt, FileJob, FileResult};
+use crate::engine::execute::{self, Call};
+use crate::engine::gate::late;
+use crate::engine::spec::Run;
+use crate::persistence::aof::changed_slots::KeyScope;
+use crate::resp::ReplyBuffer;
+use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
+use crate::runtime::features::bus;
+use crate::runtime::features::disk::{self, Queue, Task};
+use crate::runtime::features::host::{Cores, FirstHost, Host};
+use crate::runtime::features::replies::ReplyScope;
+
+/// A request that waits.
+pub struct DiskWait {
+    call: OwnedCall,
+    target: ReplyTarget,
+    /// Without one, the request waits for its turn with nodes.conf.
+    task: Option<Task<FileResult>>,
+}
+
+impl CoreServer {
+    /// Lets `handle` run the handler of a command of core 0. Replies, or keeps the request if it waits for the disk.
+    /// `result` is that of the job which it has waited for.
+    pub(super) fn attempt(
+        &mut self,
+        call: &Call<'_>,
+        (scope, target): (ReplyScope, ReplyTarget),
+        result: Option<FileResult>,
+        handle: impl FnOnce(&mut Core, &mut ReplyBuffer),
+    ) {
+        let requester = Requester::Client(target.client.id);
+        if let Some(node) = self.core.node.as_mut().filter(|_| !call.caller.must_not_wait) {
+            node.disk_waits.attempt = Some(Attempt { requester, result, is_put_off: false, job: None });
+        }
+        let mut reply = Box::new(ReplyBuffer::new());
+        handle(&mut self.core, &mut reply);
+        let attempt = self.core.node.as_mut().and_then(|node| node.disk_waits.attempt.take());
+        let Some(Attempt { is_put_off: true, job, .. }) = attempt else {
+            self.on_first(|host| bus::end_orders(host, requester));
+            return self.finish_for_node(scope, target, reply);
+        };
+        let task = job.zip(self.first()).map(|(job, mut host)| start(&mut host, job));
+        self.disk_waits.push(DiskWait { call: OwnedCall::new(call), target, task });
+        self.report(target, Progress::Delayed);
+        let updates = self.take_state_updates();
+        self.publish(updates, None);
+        if self.is_turn_of(target) {
+            Cores::waker(self).wake();
+        }
+    }
+
+    /// Runs the requests again whose wait is over. Returns true if there were any.
+    #[inline]
+    pub(super) fn end_disk_waits(&mut self) -> bool {
+        !self.disk_waits.is_empty() && !self.core.is_busy() && self.run_ready()
+    }
+
+    #[cold]
+    fn run_ready(&mut self) -> bool {
+        let mut has_run = false;
+        for wait in std::mem::take(&mut self.disk_waits) {
+            let result = wait.task.as_ref().and_then(Task::poll);
+            if result.is_some() || wait.task.is_none() && self.is_turn_of(wait.target) {
+                self.run_again(&wait.call.as_call(), wait.target, result);
+                has_run = true;
+            } else {
+                self.disk_waits.push(wait);
+            }
+        }
+        has_run
+    }
+
+    fn is_turn_of(&self, target: ReplyTarget) -> bool {
+        let cluster = self.core.node.as_ref().and_then(|node| node.cluster.as_deref());
+        cluster.is_none_or(|cluster| cluster.is_turn_of(Requester::Client(target.client.id)))
+    }
+
+    fn run_again(&mut self, call: &Call<'_>, target: ReplyTarget, result: Option<FileResult>) {
+        self.core.begin_requests();
+        if let Err(error) = late::judge_call(&self.core, call) {
+            if let Run::OnFirstCoreAfterAll { call_off, .. } = call.command.spec().run {
+                self.core.require_first().iter_mut().for_each(|core| call_off(core, &call.args));
+            }
+            let scope = ReplyScope::new(&self.core, KeyScope::None);
+            self.attempt(call, (scope, target), None, |core, reply| execute::refuse_late(core, call, &error, reply));
+        } else {
+            self.run_on_first(call, target, result);
+        }
+        self.carry_out_effects();
+    }
+}
+
+fn start(host: &mut impl FirstHost, job: FileJob) -> Task<FileResult> {
+    let (running, ended) = channel::<()>();
+    host.node_mut().disk_waits.await_jobs = Some(Box::new(move || _ = ended.recv()));
+    disk::run(host, Queue::Settings, move || {
+        let _running = running;
+        job()
+    })
+}

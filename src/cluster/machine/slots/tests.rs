@@ -262,7 +262,7 @@ fn a_slot_that_leaves_again_goes_back_only_when_the_claimant_confirms_it_on_a_ne
 #[test]
 fn a_slot_that_leaves_for_a_third_node_does_not_go_back() {
     for is_by_hand in [false, true] {
-        let (machine, _) = machine_with_a_claim_of_a_leaving_slot(4, is_by_hand);
+        let (mut machine, _) = machine_with_a_claim_of_a_leaving_slot(4, is_by_hand);
         store(&mut machine);
         assert!(machine.state.myself().config_epoch > Epoch(5));
     }

@@ -3,10 +3,11 @@
 use super::input::InputRun;
 use super::message::{Message, Progress};
 use super::replies::{is_complete_at_once, replies_at_once, scope_of_call};
-use super::splitting::{Restraint, Way, enter_lane};
+use super::routing::{self, Request, enter_lane};
 use super::waits::Until;
+use super::way::{Runner, Way};
 use super::work::Work;
-use super::{CoreServer, PREFETCH_MIN, tick};
+use super::{CoreServer, PREFETCH_MIN, splitting, tick};
 use crate::base::assertions::test_assert;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -15,18 +16,17 @@ use crate::engine::blocking;
 use crate::engine::client::{Caller, CloseReason, Endpoint, ReplyMode, WaitState};
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::fast_path::{self, FastPath};
-use crate::engine::gate::order::{self, Order};
+use crate::engine::gate::order::Order;
 use crate::engine::gate::{self, Awaited, Place, Verdict};
 use crate::engine::keys::likely_key;
 use crate::engine::spec::Run;
 use crate::engine::spec::{Flags, Group};
-use crate::engine::{memory_limit, monitor, split};
+use crate::engine::{monitor, split};
 use crate::keyspace::Key;
 use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::cores::batch::{Origin, OwnedCall, ReplyTarget};
 use crate::runtime::features::migration;
 use crate::runtime::features::replication::throttle;
-use crate::runtime::net::connection::Connection;
 
 impl CoreServer {
     /// Begins the requests that were read ahead, until the client must wait or is closed. Returns how many have begun.
@@ -47,7 +47,7 @@ impl CoreServer {
             let is_spread = self.core.are_slots_spread();
             // The fast path cannot make a writer wait.
             if let Some(fast) = &mut FastPath::of(&self.core, index, !self.may_slow_writers()) {
-                let restraint = Restraint { is_throttled: throttle::is_on(self), is_lone_read: false };
+                let is_throttled = throttle::is_on(self);
                 let (core, mesh, connection) = (&mut self.core, &mut self.mesh, self.connections.at(index));
                 let has_ties = is_spread && !mesh.tied_slots.is_empty();
                 while let Some(key) = keys.get(place)
@@ -64,7 +64,7 @@ impl CoreServer {
                                         &mut mesh.order,
                                         (run.client, connection),
                                         Some(owner),
-                                        restraint,
+                                        is_throttled,
                                     ));
                         (is_here, may_go)
                     } else {
@@ -154,7 +154,8 @@ impl CoreServer {
     #[inline(never)]
     pub(super) fn request(&mut self, run: InputRun, args: &Args<'_>) -> bool {
         let (client, index) = (run.client, run.client.index);
-        if let Some(until) = self.earlier_requests(index, args).or_else(|| self.prepare_listener(client, args)) {
+        let earlier = routing::earlier_requests(&mut self.core, self.connections.at(index), index, args);
+        if let Some(until) = earlier.or_else(|| self.prepare_listener(client, args)) {
             self.wait(client, until);
             return false;
         }
@@ -163,26 +164,21 @@ impl CoreServer {
             false => gate::check(&mut self.core, index, args),
             true => migration::judge(self, index, args),
         };
-        if let Verdict::Wait(awaited) = verdict {
-            self.wait(client, if awaited == Awaited::Barrier { Until::Barrier } else { Until::PauseEnds });
-            return false;
-        }
-        if let Verdict::Run { command, place, .. } = verdict
-            && let Some(until) = self.precaution(client, command.spec(), args, place)
-        {
-            self.wait(client, until);
-            return false;
-        }
         let way = match verdict {
-            Verdict::Run { command, place, is_slot_open, .. } if self.core.are_slots_spread() => {
-                let Some(way) = self.choose_way(client, command.spec(), args, place, is_slot_open) else {
-                    self.wait(client, Until::RequestsHaveRun);
-                    return false;
-                };
-                Some(way)
+            Verdict::Run { command, place, is_slot_open, .. } => {
+                let (spec, is_throttled) = (command.spec(), throttle::is_on(self));
+                let request = Request { client, spec, args, place, is_slot_open, is_throttled };
+                match self.precaution(client, spec, args, place) {
+                    Some(until) => Err(until),
+                    None => routing::route(&mut self.core, &mut self.mesh, self.connections.at(index), request)
+                        .ok_or(Until::RequestsHaveRun),
+                }
             }
-            _ => None,
+            Verdict::Wait(Awaited::Barrier) => Err(Until::Barrier),
+            Verdict::Wait(_) => Err(Until::PauseEnds),
+            Verdict::Refused { .. } | Verdict::Queued | Verdict::Dropped => Ok(Way::Connection),
         };
+        let Ok(way) = way.inspect_err(|until| self.wait(client, *until)) else { return false };
         note_begun(&mut self.begun_requests, client);
         let may_write =
             matches!(verdict, Verdict::Run { command, .. } if command.spec().flags.has_any(Flags::REPLICATES));
@@ -198,8 +194,7 @@ impl CoreServer {
                 if place == Place::AllKeys && split::join_of(command.spec(), args).is_none() {
                     self.core.stats.requests_for_all_keys += 1;
                 }
-                let way = way.unwrap_or(Way::Whole(place));
-                let needs_all_keys = matches!(way, Way::Whole(Place::AllKeys) | Way::WithLoan(Place::AllKeys, _));
+                let needs_all_keys = matches!(way, Way::WithLoan(_));
                 let caller = Caller {
                     wants_reply,
                     is_slot_open,
@@ -209,7 +204,7 @@ impl CoreServer {
                     stamp,
                     ..caller
                 };
-                self.begin(&Call { command, caller, slot, args: *args }, way);
+                self.begin(&Call { command, caller, slot, args: *args }, place, way);
             }
             Verdict::Refused { error, command } if is_wanted => {
                 self.reply_here(client, |core, out| execute::refuse(core, command, &error, out));
@@ -228,70 +223,39 @@ impl CoreServer {
         true
     }
 
-    /// What a request must wait for because earlier requests of its client are under way.
+    /// Begins a request that the gate has accepted for `place`. If later ones must not begin yet, the client waits.
     #[inline]
-    fn earlier_requests(&mut self, index: u32, args: &Args<'_>) -> Option<Until> {
-        let Connection { pending, held, .. } = self.connections.at(index);
-        if held.as_ref().is_some_and(|held| held.is_full()) {
-            return Some(Until::OutputIsReleased);
-        }
-        if pending.is_empty() {
-            let client = &self.core.clients[index as usize];
-            let awaits_file =
-                !client.writes.file_wait.is_empty() || held.as_ref().is_some_and(|held| held.awaits_file());
-            let must_wait = awaits_file && order::conflict(&self.core, client, args) == Some(Order::FenceAfterReplies);
-            return must_wait.then_some(Until::OutputIsReleased);
-        }
-        // Whether a command may be queued, or run, depends on the memory that earlier ones free.
-        let is_queued = self.core.clients[index as usize].transaction.is_some();
-        if is_queued && pending.has_running() && memory_limit::lacks_memory(&mut self.core) {
-            return Some(Until::RequestsHaveRun);
-        }
-        // The rest of a pipeline follows its slow script, and gets no BUSY because of it.
-        if self.core.is_busy() && pending.has_running() && !self.core.is_busy_for(self.core.clients[index as usize].id)
-        {
-            return Some(Until::RequestsHaveRun);
-        }
-        match order::conflict(&self.core, &self.core.clients[index as usize], args)? {
-            Order::FenceAfterReplies => Some(Until::RepliesHaveArrived),
-            _ => pending.has_running().then_some(Until::RequestsHaveRun),
-        }
-    }
-
-    /// Begins a request that the gate has accepted. If later ones must not begin yet, the client waits.
-    #[inline]
-    fn begin(&mut self, call: &Call<'_>, way: Way) {
+    fn begin(&mut self, call: &Call<'_>, place: Place, way: Way) {
         let (client, spec) = (call.caller.client, call.command.spec());
         let order = Order::of(&self.core, &self.core.clients[client.index as usize], spec, &call.args);
+        let is_in_series = matches!(way, Way::WithLoan(_)) && self.core.are_slots_spread() && order != Order::Unordered;
         let own = &mut self.core.clients[client.index as usize];
         (own.last_command, own.asking) = (Some(spec), false);
         own.writes.note_command(spec.flags);
         if order != Order::Unordered {
             own.was_listening = own.is_listening();
-            own.is_in_series = matches!(way, Way::WithLoan(..));
+            own.is_in_series = is_in_series;
         }
-        if let (Way::Whole(Place::Core(core)), Some(_)) = (way, call.slot) {
+        if let (Way::Whole(_), Place::Core(core), Some(_)) = (way, place, call.slot) {
             own.affinity.note(core);
         }
         if own.tracking.is_some() {
             own.note_request(spec);
         }
-        let (place, borrower) = match way {
-            Way::Whole(place) => (place, CoreId::FIRST),
-            Way::WithLoan(place, borrower) => (place, borrower),
+        let is_at_once = match way {
+            Way::Connection => is_complete_at_once(call),
+            Way::Whole(Runner::Here) => place != Place::Transaction && replies_at_once(self, call),
+            Way::Whole(Runner::Batch(_)) | Way::WithLoan(_) | Way::Shares => false,
             Way::Split(join) => {
-                self.begin_split(call, join);
+                splitting::send_parts(&mut self.core, &mut self.mesh, self.connections.at(client.index), call, join);
                 if order.is_fence() {
                     self.wait(client, Until::RequestsHaveRun);
                 }
                 return;
             }
         };
-        let is_here = place == Place::Connection || place == Place::Core(self.core.id) && !self.is_pinned(client);
         let may_wait = call.may_wait();
-        let is_at_once =
-            if place == Place::Connection { is_complete_at_once(call) } else { replies_at_once(self, call) };
-        if is_here && !may_wait && is_at_once && !self.may_hold(call) {
+        if is_at_once && !may_wait && !self.may_hold(call) {
             return self.run_in_place(call);
         }
         let connection = self.connections.at(client.index);
@@ -315,9 +279,12 @@ impl CoreServer {
             // All pushes from now on come from this request or from later ones.
             connection.pending.note_effect(connection.pending.len() - 1);
         }
-        self.send_to(place, borrower, call, sequence);
+        match (place, way) {
+            (Place::Transaction, Way::Whole(runner) | Way::WithLoan(runner)) => self.begin_exec(call, sequence, runner),
+            _ => self.send_on(way, call, sequence),
+        }
         // A write for this core may wait for a loan, to serve blocked clients.
-        let is_fence = order.is_fence() || self.lending.has_work_of(client) && !matches!(way, Way::WithLoan(..));
+        let is_fence = order.is_fence() || self.lending.has_work_of(client) && !is_in_series;
         let pending = &self.connections.at(client.index).pending;
         if is_fence && pending.has_running() || may_wait && pending.is_running(sequence) {
             self.wait(client, Until::RequestsHaveRun);
@@ -326,30 +293,16 @@ impl CoreServer {
         }
     }
 
-    /// Whether the next request of a client of this core must go through the batch, even if it is for this core.
+    /// Runs a whole command here, or sends it to the cores that run it. Its reply has the place `sequence`.
     #[inline]
-    pub(super) fn is_pinned(&self, client: ClientRef) -> bool {
-        let follows_others =
-            |own: &Connection| own.lane.is_pinned() || own.pending.is_merged() && !own.pending.is_empty();
-        self.core.are_slots_spread() && self.connections.get(client.index).is_some_and(follows_others)
-    }
-
-    /// Runs a request here, or sends it to the cores that run it. Its reply has the place `sequence`. `borrower` runs
-    /// it if it needs a loan.
-    #[inline]
-    pub(super) fn send_to(&mut self, place: Place, borrower: CoreId, call: &Call<'_>, sequence: u32) {
-        match place {
-            Place::Transaction => self.begin_exec(call, sequence, borrower),
-            Place::Every => self.begin_gather(call, sequence),
-            Place::Core(core) if core != self.core.id || self.is_pinned(call.caller.client) => {
-                self.forward(core, call, sequence)
-            }
-            Place::AllKeys if self.core.id != borrower || self.is_pinned(call.caller.client) => {
-                self.forward(borrower, call, sequence)
-            }
+    pub(super) fn send_on(&mut self, way: Way, call: &Call<'_>, sequence: u32) {
+        match way {
+            Way::Shares => self.begin_gather(call, sequence),
+            Way::Whole(Runner::Batch(core)) | Way::WithLoan(Runner::Batch(core)) => self.forward(core, call, sequence),
+            Way::Split(_) => unreachable!("parts reserve their own places"),
             _ if self.may_hold(call) => self.admit(Work::call(call, sequence), false),
-            Place::Core(_) | Place::AllKeys => self.run_call(call, sequence, None),
-            Place::Connection => {
+            Way::Whole(Runner::Here) | Way::WithLoan(Runner::Here) => self.run_call(call, sequence, None),
+            Way::Connection => {
                 self.report_buffers(call);
                 self.run_call(call, sequence, None);
             }

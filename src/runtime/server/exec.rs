@@ -4,10 +4,11 @@
 //! the client's core sends each command on its own way. Commands for one core's keys follow each other at once. Any
 //! other piece waits until all cores are done with those before it. One core runs all writes, and records them as one unit.
 
-use super::CoreServer;
 use super::at_barrier::Amid;
 use super::message::Message;
+use super::way::{self, Runner};
 use super::work::Work;
+use super::{CoreServer, routing};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::commands::replication::upstream;
@@ -60,9 +61,9 @@ impl Pieces {
 
 impl CoreServer {
     /// Begins a transaction that the gate has accepted, on its client's core. The client's watches end with it.
-    /// `borrower` runs it if it needs a loan.
+    /// `runner` runs it, unless it runs in pieces.
     #[cold]
-    pub(super) fn begin_exec(&mut self, call: &Call<'_>, sequence: u32, borrower: CoreId) {
+    pub(super) fn begin_exec(&mut self, call: &Call<'_>, sequence: u32, runner: Runner) {
         let (target, core) = (ReplyTarget { client: call.caller.client, sequence }, &mut self.core);
         let client = &core.clients[target.client.index as usize];
         let can_be_split = core.facts.cores_count > 1
@@ -95,11 +96,7 @@ impl CoreServer {
         match plan {
             Err(error) => execute::refuse(core, Some(call.command), &error, &mut reply),
             Ok(_) if transaction.objection.is_some() => transactions::write_aborted(core, &exec, &mut reply),
-            Ok(Plan::OneCore) if needs_all_keys => return self.send_exec(borrower, exec, sequence),
-            Ok(Plan::OneCore) => {
-                let runs_on = transactions::running_core(core, &exec.queue, watched.common(core.slot_cores()));
-                return self.send_exec(runs_on, exec, sequence);
-            }
+            Ok(Plan::OneCore) => return self.send_exec(runner, exec, sequence),
             Ok(Plan::Pieces) => {
                 self.unwatch(target.client.id, watch_cores);
                 let pending = &mut self.connections.at(target.client.index).pending;
@@ -124,17 +121,17 @@ impl CoreServer {
         self.answer(target, reply);
     }
 
-    fn send_exec(&mut self, runs_on: CoreId, mut exec: Box<Exec>, sequence: u32) {
+    fn send_exec(&mut self, runner: Runner, mut exec: Box<Exec>, sequence: u32) {
         let index = exec.caller.client.index as usize;
-        if runs_on == self.core.id && !self.is_pinned(exec.caller.client) {
-            self.admit(Work::Exec { exec, sequence }, false);
-        } else {
+        if let Runner::Batch(runs_on) = runner {
             // Monitors are shown where a command came from.
             if exec.uses_client || !self.core.monitors.is_empty() {
                 exec.copy_client(&mut self.core);
             }
             self.core.stats.requests_forwarded += u64::from(runs_on != self.core.id);
             self.mesh.send(runs_on, Message::Work(Work::Exec { exec, sequence }));
+        } else {
+            self.admit(Work::Exec { exec, sequence }, false);
         }
         self.core.clients[index].end_caching();
     }
@@ -223,6 +220,7 @@ impl CoreServer {
         let max_bytes = execute::reply_bytes_max(&self.core, &pieces.exec.caller);
         while let Some(queued) = pieces.queue.next() {
             let connection = self.connections.at(client.index);
+            let follows_merge = routing::follows_merge(&self.core, connection);
             if max_bytes.is_some_and(|max_bytes| connection.unsent_bytes() > max_bytes) {
                 // The transaction runs to its end, but its client is closed.
                 connection.output.clear();
@@ -237,7 +235,11 @@ impl CoreServer {
 
             pieces.sequence = sequence.wrapping_add(1);
             match transactions::admit_queued(&mut self.core, &call) {
-                Ok(()) => self.send_to(place, CoreId::FIRST, &call, sequence),
+                Ok(()) => self.send_on(
+                    way::without_lane(self.core.id, routing::need_at(place), follows_merge),
+                    &call,
+                    sequence,
+                ),
                 Err(error) => {
                     let mut reply = Box::new(ReplyBuffer::new());
                     execute::refuse(&mut self.core, Some(call.command), &error, &mut reply);

@@ -18,7 +18,7 @@ use super::waits::Until;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::Clock;
-use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::core_id::CoreSet;
 use crate::base::hash::HashSet;
 use crate::base::timestamp::Timestamp;
 use crate::engine::blocking;
@@ -244,12 +244,4 @@ impl CoreServer {
         self.lending.more = self.timely_needs(self.mesh.loans.late_cores()).flatten().collect();
         self.lending.is_overdue &= self.lending.has_work();
     }
-}
-
-/// The core that borrows for a request with keys of `owners`, and that the client's core `me` sends it to. `None` stands
-/// for any key.
-pub fn borrower(me: CoreId, owners: Option<CoreSet>) -> CoreId {
-    let Some(owners) = owners else { return CoreId::FIRST };
-    // The client's core itself, or the next owner behind it. So the cores share this work.
-    owners.iter().find(|owner| *owner >= me).or(owners.iter().next()).unwrap_or(me)
 }

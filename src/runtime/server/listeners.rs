@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use super::CoreServer;
 use super::message::{Departure, Message};
-use super::splitting::{Restraint, enter_lane};
+use super::routing::enter_lane;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
@@ -155,9 +155,9 @@ impl CoreServer {
         }
         // Its reply takes the next place of the batch, so the earlier requests must not leave theirs.
         let must_pin = connection.pending.has_running() && order::is_answered_here(own, args);
-        let restraint = Restraint { is_throttled, is_lone_read: false };
-        let mut pin =
-            || core.are_slots_spread() && enter_lane(core, &mut self.mesh.order, (client, connection), None, restraint);
+        let mut pin = || {
+            core.are_slots_spread() && enter_lane(core, &mut self.mesh.order, (client, connection), None, is_throttled)
+        };
         (must_pin && !pin()).then_some(Until::RequestsHaveRun)
     }
 

@@ -5,8 +5,9 @@
 //!
 //! - `accepting`, `clients`, `connections`: who is connected
 //! - `input`: parsing
-//! - `dispatch`: the order among a connection's requests, the gate, and the step after every request
+//! - `dispatch`: the gate, the beginning of a request, and the step after every request
 //! - `precautions`: what some requests wait for before they begin
+//! - `routing`, `way`: the order among a connection's requests, and which core runs each
 //! - `splitting`: requests whose parts run on the owners of their keys
 //! - `ordering`, `backlog`: this core's place in the order of all cores, and what leaves the node in that order
 //! - `mail`, `message`, `work`: requests that run on another core, and their second check
@@ -44,6 +45,7 @@ mod output;
 mod precautions;
 mod pushes;
 mod replies;
+mod routing;
 mod splitting;
 mod state_updates;
 mod tick;
@@ -51,6 +53,7 @@ mod turn_progress;
 mod upkeep;
 mod waiting;
 mod waits;
+mod way;
 mod work;
 pub mod worker;
 

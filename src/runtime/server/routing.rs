@@ -1,0 +1,202 @@
+//! Finds out from the state of a core when a request may begin, and the facts that decide its `way`.
+
+use super::message::Message;
+use super::waits::Until;
+use super::way::{self, Earlier, Facts, Need, Pinning, Way};
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::slot::Slot;
+use crate::engine::client::Client;
+use crate::engine::core::Core;
+use crate::engine::gate::Place;
+use crate::engine::gate::order::{self, Order};
+use crate::engine::spec::{CommandSpec, Flags};
+use crate::engine::split::{self, Join};
+use crate::engine::transactions::Queued;
+use crate::engine::{loans, memory_limit, transactions};
+use crate::resp::Args;
+use crate::runtime::cores::mesh::Mesh;
+use crate::runtime::cores::order::Sequencer;
+use crate::runtime::net::connection::Connection;
+use crate::runtime::net::connection::lane::{Entry, Lane};
+
+/// A request that the gate has accepted for `place`.
+#[derive(Clone, Copy)]
+pub struct Request<'a> {
+    pub client: ClientRef,
+    pub spec: &'a CommandSpec,
+    pub args: &'a Args<'a>,
+    pub place: Place,
+    pub is_slot_open: bool,
+    /// A slow replica limits writes, which must be able to wait then.
+    pub is_throttled: bool,
+}
+
+/// What a request must wait for because earlier requests of its client are under way.
+#[inline]
+pub fn earlier_requests(core: &mut Core, connection: &Connection, index: u32, args: &Args<'_>) -> Option<Until> {
+    let Connection { pending, held, .. } = connection;
+    if held.as_ref().is_some_and(|held| held.is_full()) {
+        return Some(Until::OutputIsReleased);
+    }
+    if pending.is_empty() {
+        let client = &core.clients[index as usize];
+        let awaits_file = !client.writes.file_wait.is_empty() || held.as_ref().is_some_and(|held| held.awaits_file());
+        let must_wait = awaits_file && order::conflict(core, client, args) == Some(Order::FenceAfterReplies);
+        return must_wait.then_some(Until::OutputIsReleased);
+    }
+    // Whether a command may be queued, or run, depends on the memory that earlier ones free.
+    let is_queued = core.clients[index as usize].transaction.is_some();
+    if is_queued && pending.has_running() && memory_limit::lacks_memory(core) {
+        return Some(Until::RequestsHaveRun);
+    }
+    // The rest of a pipeline follows its slow script, and gets no BUSY because of it.
+    if core.is_busy() && pending.has_running() && !core.is_busy_for(core.clients[index as usize].id) {
+        return Some(Until::RequestsHaveRun);
+    }
+    match order::conflict(core, &core.clients[index as usize], args)? {
+        Order::FenceAfterReplies => Some(Until::RepliesHaveArrived),
+        _ => pending.has_running().then_some(Until::RequestsHaveRun),
+    }
+}
+
+/// Decides the way of a request, and notes it in the connection's lane. `None` if the client's earlier requests must run first.
+#[inline]
+pub fn route(
+    core: &mut Core,
+    mesh: &mut Mesh<Message>,
+    connection: &mut Connection,
+    request: Request<'_>,
+) -> Option<Way> {
+    let facts = request.facts(core, mesh, connection);
+    let decision = way::decide(facts, || request.owners(core))?;
+    connection.lane = decision.lane;
+    if decision.pins {
+        mesh.order.pin(request.client.id);
+    }
+    Some(decision.way)
+}
+
+/// What a command needs that runs as a whole. A transaction needs its connection until it is taken from there.
+#[inline]
+pub fn need_at(place: Place) -> Need {
+    match place {
+        Place::Connection | Place::Transaction => Need::Connection,
+        Place::Core(core) => Need::Core(core),
+        Place::AllKeys => Need::Keys(None),
+        Place::Every => Need::Shares,
+    }
+}
+
+/// Whether the requests of a connection must go through the batch, because its replies go through the merge.
+#[inline]
+pub fn follows_merge(core: &Core, connection: &Connection) -> bool {
+    core.are_slots_spread() && connection.pending.is_merged()
+}
+
+/// Adds a request of the fast path for `owner` to its connection's lane. Without an owner, it pins the connection. Returns
+/// false if that is not possible now.
+#[inline]
+pub fn enter_lane(
+    core: &mut Core,
+    order: &mut Sequencer,
+    (client, connection): (ClientRef, &mut Connection),
+    owner: Option<CoreId>,
+    is_throttled: bool,
+) -> bool {
+    let may_pin = || !(order.is_obstructed() || limits_writes(core, is_throttled));
+    let entry = connection.lane.enter(owner, order.batch(), connection.pending.has_running(), may_pin);
+    if entry == Entry::Pin {
+        order.pin(client.id);
+    }
+    entry != Entry::Wait
+}
+
+/// Whether a write may have to wait, or must see the memory that earlier requests free. It cannot be pinned then.
+#[inline]
+fn limits_writes(core: &mut Core, is_throttled: bool) -> bool {
+    is_throttled || memory_limit::lacks_memory(core)
+}
+
+fn queue_of(client: &Client) -> &[Queued] {
+    client.transaction.as_ref().map_or(&[], |transaction| &transaction.queue)
+}
+
+impl Request<'_> {
+    #[inline]
+    fn facts(&self, core: &mut Core, mesh: &Mesh<Message>, connection: &Connection) -> Facts {
+        let (own, pending) = (self.own(core), &connection.pending);
+        let need = self.need(core, mesh);
+        let earlier = match connection.lane {
+            _ if !pending.has_running() => Earlier::None,
+            Lane::One { core: borrower, .. } if own.is_in_series => {
+                Earlier::Series { borrower, takes_request: order::joins_series(own, self.spec) }
+            }
+            _ => Earlier::InLane,
+        };
+        let pinning = match core.are_slots_spread() && !own.is_node() {
+            true => self.pinning(core, mesh, need, earlier),
+            false => Pinning::Needless,
+        };
+        let follows_merge = follows_merge(core, connection);
+        Facts { here: core.id, need, earlier, pinning, lane: connection.lane, batch: mesh.order.batch(), follows_merge }
+    }
+
+    #[inline]
+    fn own<'c>(&self, core: &'c Core) -> &'c Client {
+        &core.clients[self.client.index as usize]
+    }
+
+    #[inline]
+    fn need(&self, core: &Core, mesh: &Mesh<Message>) -> Need {
+        let may_split = || split::is_allowed(core) && mesh.can_forward_to_all();
+        let own = self.own(core);
+        match self.place {
+            Place::AllKeys => Need::Keys(split::join_of(self.spec, self.args).filter(|_| may_split())),
+            Place::Transaction if transactions::needs_loan(core, queue_of(own), own.watch_cores) => {
+                let is_split = may_split() && split::can_split_transaction(core, own, queue_of(own));
+                Need::Keys(is_split.then_some(Join::Transaction))
+            }
+            Place::Transaction => {
+                Need::Core(transactions::running_core(core, queue_of(own), own.watch_cores.common(core.slot_cores())))
+            }
+            place => need_at(place),
+        }
+    }
+
+    fn pinning(&self, core: &mut Core, mesh: &Mesh<Message>, need: Need, earlier: Earlier) -> Pinning {
+        let is_tied = !mesh.tied_slots.is_empty()
+            && (self.spec.may_write() || self.place == Place::Transaction)
+            && self.slots(core).is_some_and(|slots| slots.iter().any(|slot| mesh.tied_slots.contains(*slot)));
+        // No limit concerns a lone read, and the other requests are never pinned.
+        let depends_on_limits = match need {
+            Need::Core(_) => earlier != Earlier::None,
+            Need::Keys(Some(join)) => earlier != Earlier::None || join == Join::Transaction || self.spec.may_write(),
+            Need::Keys(None) | Need::Connection | Need::Shares => false,
+        };
+        if is_tied || self.is_slot_open {
+            Pinning::Excluded
+        } else if mesh.order.is_obstructed() || depends_on_limits && limits_writes(core, self.is_throttled) {
+            Pinning::Refused
+        } else {
+            Pinning::Allowed
+        }
+    }
+
+    /// The slots of its keys. `None` if it may use any key.
+    fn slots(&self, core: &Core) -> Option<Vec<Slot>> {
+        match self.place {
+            Place::Transaction => transactions::slots_of(core, queue_of(self.own(core))),
+            _ => loans::slots_of(core, self.spec, self.args),
+        }
+    }
+
+    /// The cores that may borrow for it. `None` if only core 0 may.
+    fn owners(&self, core: &Core) -> Option<CoreSet> {
+        let slots = self.slots(core).filter(|_| !self.spec.flags.has(Flags::LATE))?;
+        if slots.is_empty() && self.place == Place::Transaction {
+            return Some(self.own(core).watch_cores.common(core.slot_cores()));
+        }
+        Some(slots.iter().map(|slot| core.owners.owner(*slot)).collect())
+    }
+}

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use crate::assert_none;
 use crate::source::{Source, item_length, leading_word, sources};
 
-const FIELDS_MAX: usize = 15;
-const METHODS_MAX: usize = 60;
+const SIZE_MAX: Size = Size { fields: 15, methods: 60 };
 
 /// Structs that are larger: the top folder, the name, and why.
 const LARGE: &[(&str, &str, &str)] = &[
@@ -30,6 +29,29 @@ const LARGE: &[(&str, &str, &str)] = &[
     ("runtime", "Mesh", "one core's end of all that the cores exchange, flat because each turn reads it"),
 ];
 
+/// The most fields and methods of the types that every request passes. They grow with each feature unless something stops them.
+const CEILINGS: &[(&str, &str, Size)] = &[
+    ("engine", "Caller", Size { fields: 22, methods: 2 }),
+    ("engine", "Client", Size { fields: 50, methods: 21 }),
+    ("engine", "Core", Size { fields: 43, methods: 116 }),
+    ("keyspace", "Keyspace", Size { fields: 24, methods: 180 }),
+    ("runtime", "Connection", Size { fields: 26, methods: 44 }),
+    ("runtime", "CoreServer", Size { fields: 28, methods: 165 }),
+    ("runtime", "Mesh", Size { fields: 25, methods: 55 }),
+];
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Size {
+    fields: usize,
+    methods: usize,
+}
+
+impl Size {
+    fn exceeds(self, limit: Size) -> bool {
+        self.fields > limit.fields || self.methods > limit.methods
+    }
+}
+
 /// The items at the top level of a file that begin with this word, each from behind that word.
 fn items<'s>(source: &'s Source, word: &'s str) -> impl Iterator<Item = &'s str> {
     source.code.match_indices(word).filter_map(move |(at, _)| {
@@ -45,40 +67,50 @@ fn members(item: &str) -> impl Iterator<Item = &str> {
     item.lines().filter_map(|line| line.strip_prefix("    ")).filter(|line| !line.starts_with(' '))
 }
 
-/// What is too large, by top folder and name.
-fn too_large(sources: &[Source]) -> BTreeMap<(String, String), String> {
-    let (mut large, mut methods) = (BTreeMap::new(), BTreeMap::new());
+/// The size of each type, by top folder and name.
+fn sizes(sources: &[Source]) -> BTreeMap<(String, String), Size> {
+    let mut sizes = BTreeMap::<_, Size>::new();
     for source in sources {
         let key = |name: &str| (source.folder().to_owned(), leading_word(name).to_owned());
         for item in items(source, "struct") {
-            let count = members(item).filter(|line| line.contains(": ")).count();
-            if count > FIELDS_MAX {
-                large.insert(key(item), format!("{count} fields"));
-            }
+            let size = sizes.entry(key(item)).or_default();
+            size.fields = size.fields.max(members(item).filter(|line| line.contains(": ")).count());
         }
         for item in items(source, "impl") {
             let head = item.lines().next().unwrap_or_default();
             let name = if head.starts_with('<') { head.split_once("> ").map_or(head, |(_, name)| name) } else { head };
             if !head.contains(" for ") {
-                *methods.entry(key(name)).or_default() += members(item).filter(|line| line.contains("fn ")).count();
+                sizes.entry(key(name)).or_default().methods +=
+                    members(item).filter(|line| line.contains("fn ")).count();
             }
         }
     }
-    for (key, count) in methods.into_iter().filter(|(_, count): &(_, usize)| *count > METHODS_MAX) {
-        large.entry(key).or_insert_with(String::new).push_str(&format!(" {count} methods"));
-    }
-    large
+    sizes
 }
 
 #[test]
 fn large_structs_are_listed_with_their_reasons() {
-    let mut large = too_large(&sources());
+    let mut large = sizes(&sources());
+    large.retain(|_, size| size.exceeds(SIZE_MAX));
     let mut wrong = Vec::new();
     for (folder, name, _) in LARGE {
         if large.remove(&((*folder).to_owned(), (*name).to_owned())).is_none() {
             wrong.push(format!("{folder}: {name} is listed, but is not large"));
         }
     }
-    wrong.extend(large.iter().map(|((folder, name), size)| format!("{folder}: {name} has {}", size.trim())));
+    wrong.extend(large.iter().map(|((folder, name), size)| format!("{folder}: {name} has {size:?}")));
     assert_none("sizes of structs", &wrong);
+}
+
+#[test]
+fn central_types_stay_below_their_ceilings() {
+    let sizes = sizes(&sources());
+    let mut wrong = Vec::new();
+    for (folder, name, ceiling) in CEILINGS {
+        let size = sizes[&((*folder).to_owned(), (*name).to_owned())];
+        if size.exceeds(*ceiling) {
+            wrong.push(format!("{folder}: {name} has {size:?}, and may have {ceiling:?}"));
+        }
+    }
+    assert_none("ceilings of types", &wrong);
 }

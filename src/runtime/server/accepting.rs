@@ -5,6 +5,9 @@ use std::time::Duration;
 use super::CoreServer;
 use super::message::Message;
 use crate::base::core_id::CoreId;
+use crate::engine::core::Core;
+use crate::runtime::cores::census::Census;
+use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::{self, host::Host};
 use crate::runtime::io::backend::{Backend, Operation, Timer};
 use crate::runtime::net::acceptor::{Acceptor, ClientSource};
@@ -24,9 +27,62 @@ pub enum StandbyMessage {
 }
 
 /// The state of the standby core.
+#[derive(Default)]
 pub struct StandbyAcceptor {
-    listeners: Box<dyn ClientSource + Send>,
+    /// `None` on other cores, and until core 0 has sent them.
+    listeners: Option<Box<dyn ClientSource + Send>>,
     standby: Standby,
+}
+
+impl StandbyAcceptor {
+    /// Starts the checks if this is the standby core. They repeat until the listeners have arrived.
+    pub fn begin(core: CoreId, backend: &mut impl Backend) {
+        if core == CoreId::STANDBY {
+            backend.start_timer(Timer::Standby, CHECK_INTERVAL);
+        }
+    }
+
+    /// Clients wait. Accepts them if core 0 is silent, and otherwise leaves them to it.
+    pub fn accept(&mut self, core: &Core, census: &Census, backend: &mut impl Backend) -> Vec<Accepted> {
+        let silent_ms = (core.clock.monotonic_us() / 1000).saturating_sub(census.first_tick_ms());
+        let Some(listeners) = self.listeners.as_mut().filter(|_| self.standby.accepts(silent_ms)) else {
+            backend.start_timer(Timer::Standby, CHECK_INTERVAL);
+            return Vec::new();
+        };
+        let batch = listeners.accept(&mut || census.next_id(), core.config.tcp_keepalive);
+        if batch.is_stuck || batch.accepted.is_empty() {
+            backend.start_timer(Timer::Standby, RETRY_AFTER);
+        } else {
+            backend.await_input(Operation::Accept, listeners.descriptor());
+        }
+        batch.accepted
+    }
+
+    /// Handles the timer. At any time, the core waits either for the timer or for clients.
+    pub fn check_first_core(&mut self, mesh: &mut Mesh<Message>, backend: &mut impl Backend) {
+        if let Some(listeners) = &mut self.listeners {
+            match self.standby.check(listeners.do_clients_wait()) {
+                Next::AwaitClients => return backend.await_input(Operation::Accept, listeners.descriptor()),
+                Next::Probe => mesh.send(CoreId::FIRST, Message::Standby(StandbyMessage::Probe)),
+                Next::Check => {}
+            }
+        }
+        backend.start_timer(Timer::Standby, CHECK_INTERVAL);
+    }
+
+    /// Keeps changes of the listeners from piling up. Called at each tick.
+    pub fn refresh_listeners(&mut self) {
+        self.listeners.iter_mut().for_each(|listeners| listeners.refresh());
+    }
+
+    /// Handles a message on the standby core, or a probe on core 0.
+    pub fn on_message(&mut self, mesh: &mut Mesh<Message>, message: StandbyMessage) {
+        match message {
+            StandbyMessage::Listeners(listeners) => self.listeners = Some(listeners),
+            StandbyMessage::Probe => mesh.send(CoreId::STANDBY, Message::Standby(StandbyMessage::Answer)),
+            StandbyMessage::Answer => self.standby.on_answer(),
+        }
+    }
 }
 
 impl CoreServer {
@@ -39,19 +95,12 @@ impl CoreServer {
         }
     }
 
-    /// Starts the checks if this is the standby core. They repeat until the listeners have arrived.
-    pub(super) fn begin_standby(&self, backend: &mut impl Backend) {
-        if self.core.id == CoreId::STANDBY {
-            backend.start_timer(Timer::Standby, CHECK_INTERVAL);
-        }
-    }
-
     /// Refuses new clients, or assigns them to cores. If two cores do so at the same moment, the node can exceed
     /// `maxclients` by one.
     pub(super) fn admit_clients(&mut self, clients: Vec<Accepted>) {
         let is_first = self.core.id == CoreId::FIRST;
         if is_first {
-            self.count_links();
+            self.census.set_links_count(features::sockets_count(self));
         }
         for mut accepted in clients {
             // `maxclients` limits descriptors, and the links to other nodes need some too.
@@ -68,53 +117,6 @@ impl CoreServer {
             let core = accepted.port_of.unwrap_or_else(|| self.census.emptiest(cores));
             self.census.place(core);
             self.assign(core, accepted);
-        }
-    }
-
-    /// On core 0: tells the census how many links the cluster bus has.
-    pub(super) fn count_links(&self) {
-        self.census.set_links_count(features::sockets_count(self));
-    }
-
-    /// On the standby core: clients wait. Accepts them if core 0 is silent, and otherwise leaves them to it.
-    pub(super) fn accept_as_standby(&mut self, backend: &mut impl Backend) {
-        let silent_ms = self.now_ms().saturating_sub(self.census.first_tick_ms());
-        let Some(own) = self.standby.as_mut().filter(|own| own.standby.accepts(silent_ms)) else {
-            return backend.start_timer(Timer::Standby, CHECK_INTERVAL);
-        };
-        let batch = own.listeners.accept(&mut || self.census.next_id(), self.core.config.tcp_keepalive);
-        if batch.is_stuck || batch.accepted.is_empty() {
-            backend.start_timer(Timer::Standby, RETRY_AFTER);
-        } else {
-            backend.await_input(Operation::Accept, own.listeners.descriptor());
-        }
-        self.admit_clients(batch.accepted);
-    }
-
-    /// On the standby core: handles its timer. At any time, the core waits either for the timer or for clients.
-    pub(super) fn check_first_core(&mut self, backend: &mut impl Backend) {
-        if let Some(own) = &mut self.standby {
-            match own.standby.check(own.listeners.do_clients_wait()) {
-                Next::AwaitClients => return backend.await_input(Operation::Accept, own.listeners.descriptor()),
-                Next::Probe => self.mesh.send(CoreId::FIRST, Message::Standby(StandbyMessage::Probe)),
-                Next::Check => {}
-            }
-        }
-        backend.start_timer(Timer::Standby, CHECK_INTERVAL);
-    }
-
-    /// On the standby core, at each tick: keeps changes of the listeners from piling up.
-    pub(super) fn refresh_listeners(&mut self) {
-        self.standby.iter_mut().for_each(|own| own.listeners.refresh());
-    }
-
-    pub(super) fn on_standby_message(&mut self, message: StandbyMessage) {
-        match message {
-            StandbyMessage::Listeners(listeners) => {
-                self.standby = Some(StandbyAcceptor { listeners, standby: Standby::default() });
-            }
-            StandbyMessage::Probe => self.mesh.send(CoreId::STANDBY, Message::Standby(StandbyMessage::Answer)),
-            StandbyMessage::Answer => self.standby.iter_mut().for_each(|own| own.standby.on_answer()),
         }
     }
 }

@@ -133,7 +133,7 @@ impl CoreServer {
         self.catch_up();
         self.collect_for_others();
         // A backlog may hold the watermark for longer than the cores may stand still.
-        let is_merging = self.is_merging() && !self.mesh.order.is_stalled();
+        let is_merging = self.merging.has_waiting(&self.core, &self.mesh) && !self.mesh.order.is_stalled();
         let is_in_loan = self.mesh.loans.is_waiting() || self.mesh.loans.is_asking() || self.wants_loan();
         // What follows the end of the request and concerns other cores must be done before any core goes on.
         let has_waiters = self.core.blocked.has_ready() && loans::has_ties(&self.core);
@@ -184,8 +184,8 @@ impl CoreServer {
                 if transaction.and_then(|checked| checked.objection.take_if(is_locked)).is_none() {
                     return self.run_first_parsed(client);
                 }
-                self.stop_waiting(client);
-                return self.wait(client, Until::NextTick);
+                self.waiting().remove(client);
+                return self.waiting().begin(client, Until::NextTick);
             }
             None if snapshots::wants_barrier(self) => return snapshots::begin_at_barrier(self),
             None if !relocation::wants_barrier(self) => {}
@@ -218,8 +218,8 @@ impl CoreServer {
         {
             // Slots cannot move between two pieces.
             relocation::gathering::request_all(self);
-            self.stop_waiting(client);
-            return self.wait(client, Until::NextTick);
+            self.waiting().remove(client);
+            return self.waiting().begin(client, Until::NextTick);
         }
         self.at_barrier.amid = Some(Amid::Checking(client));
         self.mesh.send_to_others(|| Message::CheckTransaction(check.clone()));

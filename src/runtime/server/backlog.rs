@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use super::CoreServer;
 use super::work::Work;
 use crate::base::timestamp::{PartOf, Timestamp};
+use crate::engine::core::Core;
 use crate::engine::gate::late;
 
 /// A pinned request, and its place in the order.
@@ -53,6 +54,22 @@ impl Backlog {
         self.limit_ns != u64::MAX
     }
 
+    /// Lets work wait at its place in the order.
+    pub fn push(&mut self, core: &mut Core, mut pinned: Pinned) {
+        pinned.work.prepare_to_wait(core);
+        self.queue.push_back(pinned);
+        self.update_limit();
+    }
+
+    /// Keeps the place of a pinned request if its script has just been suspended.
+    #[inline]
+    pub fn note_pinned_script(&mut self, core: &Core, ns: u64) {
+        if core.has_parked_script() {
+            self.script_ns = Some(ns);
+            self.update_limit();
+        }
+    }
+
     fn update_limit(&mut self) {
         let first_ns = self.script_ns.or(self.queue.front().map(|first| first.timestamp.ns));
         self.limit_ns = first_ns.map_or(u64::MAX, |first_ns| first_ns - 1);
@@ -70,23 +87,7 @@ impl CoreServer {
         if !must_wait {
             return self.run_pinned(pinned);
         }
-        self.add_to_backlog(pinned);
-    }
-
-    /// Lets work wait at its place in the order.
-    pub(super) fn add_to_backlog(&mut self, mut pinned: Pinned) {
-        pinned.work.prepare_to_wait(&mut self.core);
-        self.backlog.queue.push_back(pinned);
-        self.backlog.update_limit();
-    }
-
-    /// Keeps the place of a pinned request if its script has just been suspended.
-    #[inline]
-    pub(super) fn note_pinned_script(&mut self, ns: u64) {
-        if self.core.has_parked_script() {
-            self.backlog.script_ns = Some(ns);
-            self.backlog.update_limit();
-        }
+        self.backlog.push(&mut self.core, pinned);
     }
 
     /// Runs the backlog as far as it need not wait any more. This must follow the end of a script or of a lock at once.
@@ -125,7 +126,7 @@ impl CoreServer {
         let had_script = self.core.has_parked_script();
         self.run_judged(pinned.work, verdict);
         if !had_script {
-            self.note_pinned_script(pinned.timestamp.ns);
+            self.backlog.note_pinned_script(&self.core, pinned.timestamp.ns);
         }
     }
 

@@ -76,7 +76,7 @@ impl CoreServer {
     pub(super) fn on_script_suspended(&mut self, target: ReplyTarget) {
         self.core.answer_parked_as(target.sequence);
         self.announce_busy();
-        self.report(target, Progress::Delayed);
+        self.replies().report(target, Progress::Delayed);
         self.busy_script.unbegun = Some(target);
         self.busy_script.unshown = Some(self.core.effects.extract_if(.., |effect| is_push(effect)).collect());
         match self.core.facts.cores_count > 1 {
@@ -90,7 +90,7 @@ impl CoreServer {
         self.core.effects.splice(..0, self.busy_script.unshown.take().unwrap_or_default());
         let has_pushes = self.core.effects.iter().any(is_push) || self.core.caching.prefixes.has_news();
         if let Some(target) = self.busy_script.unbegun.take_if(|_| has_pushes && self.core.has_parked_script()) {
-            self.send_to_client(target.client, target.client.core, Message::Progress(target, Progress::Begun));
+            self.replies().report_in_order(target, Progress::Begun);
         }
     }
 

@@ -4,11 +4,13 @@ use std::io;
 use std::os::fd::RawFd;
 
 use super::CoreServer;
+use super::connections::Connections;
 use super::message::{Departure, Message};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::accounts::UserId;
 use crate::engine::client::{Client, CloseReason, Endpoint};
+use crate::engine::core::Core;
 use crate::runtime::features;
 use crate::runtime::features::replication;
 use crate::runtime::net::connection::{Connection, Encryption};
@@ -31,13 +33,13 @@ impl CoreServer {
             false => Connection::new(accepted.descriptor),
         };
         accepted.refusal.inspect(|text| connection.push(text.as_bytes()));
-        let client = self.add_client(connection, |index, descriptor| {
+        let client = add_client(&mut self.core, &mut self.connections, connection, |index, descriptor| {
             let mut client = Client::new(accepted.id, index, descriptor, accepted.peer, accepted.local, now);
             (client.authenticated, client.is_on_core_port) = (is_open, accepted.port_of.is_some());
             client
         });
         match accepted.refusal {
-            Some(_) => self.close(client.index, CloseReason::AfterReply),
+            Some(_) => self.departures().close(client.index, CloseReason::AfterReply),
             None => self.core.stats.connections_received += 1,
         }
     }
@@ -57,49 +59,12 @@ impl CoreServer {
         let (connection, opened) = link.into_connection();
         rest.extend(opened);
         let (id, now) = (self.census.enter(self.core.id), self.core.clock.monotonic());
-        Ok(self.add_client(connection, |index, descriptor| {
+        Ok(add_client(&mut self.core, &mut self.connections, connection, |index, descriptor| {
             let mut client = Client::new(id, index, descriptor, peer, local, now);
             (client.user, client.authenticated) = (UserId::NODE, true);
             prepare(&mut client);
             client
         }))
-    }
-
-    /// Begins to serve a connection. `client` gets its index and its descriptor.
-    pub(super) fn add_client(
-        &mut self,
-        connection: Connection,
-        client: impl FnOnce(u32, RawFd) -> Client,
-    ) -> ClientRef {
-        let entry = self.core.clients.vacant_entry();
-        let (index, is_tls) = (entry.key() as u32, connection.encryption.is_some());
-        let id = entry.insert(Client { is_tls, ..client(index, connection.descriptor()) }).id;
-        self.connections.insert(index, connection);
-        if !self.core.clients[index as usize].writes.file_wait.is_empty() {
-            // It comes from another core, whose turn has not ended since its last reply.
-            self.core.stamps.file_waiters.push(index);
-        }
-        ClientRef { core: self.core.id, index, id }
-    }
-
-    /// Marks a client to be closed at the end of the turn.
-    pub fn close(&mut self, index: u32, reason: CloseReason) {
-        let Some(own) = self.core.clients.get_mut(index as usize) else { return };
-        if !self.connections.mark_closing(own, reason) || reason == CloseReason::AfterReply {
-            return;
-        }
-        if own.may_be_blocked() {
-            // From now on no core takes an element for it (`NodeFacts::has_gone`).
-            (self.core.facts.end_input)(own.descriptor);
-        }
-        // What another node has sent counts as received, so it must run.
-        if reason != CloseReason::Peer && !own.is_node() {
-            let client = ClientRef { core: self.core.id, index, id: own.id };
-            match own.has_footprint || self.connections.at(index).pending.has_running() {
-                true => self.announce(client, Departure::Killed),
-                false => self.on_departure(client, Departure::Killed),
-            }
-        }
     }
 
     /// Removes a client if its socket is shut down and its operations have completed.
@@ -129,15 +94,33 @@ impl CoreServer {
         let connection = self.connections.remove_if(index, is_done)?;
         let own = self.core.clients.remove(index as usize);
         let client = ClientRef { core: self.core.id, index, id: own.id };
-        self.account_gone(&own);
+        self.limits.account_gone(&mut self.core, &own);
         if own.monitor {
-            self.monitor_left(client);
+            self.departures().monitor_left(client);
         }
         if own.has_footprint || connection.pending.has_running() {
-            self.announce(client, Departure::Gone);
+            self.departures().announce(client, Departure::Gone);
         } else if connection.is_waiting {
-            self.on_departure(client, Departure::Gone);
+            self.departures().on_departure(client, Departure::Gone);
         }
         Some((own, connection))
     }
+}
+
+/// Begins to serve a connection. `client` gets its index and its descriptor.
+pub fn add_client(
+    core: &mut Core,
+    connections: &mut Connections,
+    connection: Connection,
+    client: impl FnOnce(u32, RawFd) -> Client,
+) -> ClientRef {
+    let entry = core.clients.vacant_entry();
+    let (index, is_tls) = (entry.key() as u32, connection.encryption.is_some());
+    let id = entry.insert(Client { is_tls, ..client(index, connection.descriptor()) }).id;
+    connections.insert(index, connection);
+    if !core.clients[index as usize].writes.file_wait.is_empty() {
+        // It comes from another core, whose turn has not ended since its last reply.
+        core.stamps.file_waiters.push(index);
+    }
+    ClientRef { core: core.id, index, id }
 }

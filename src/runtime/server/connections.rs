@@ -86,6 +86,12 @@ impl Connections {
         }
     }
 
+    /// Whether the next request of a client may begin.
+    #[inline]
+    pub fn may_run(&mut self, core: &Core, index: u32) -> bool {
+        !self.at(index).is_waiting && core.clients[index as usize].closing.is_none()
+    }
+
     /// Whether the core may receive more from a client. It always does from one that may be blocked, as Redis does:
     /// it would not see the client leave otherwise.
     pub fn may_receive(&self, core: &Core, index: u32) -> bool {

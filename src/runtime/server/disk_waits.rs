@@ -6,6 +6,7 @@ use std::sync::mpsc::channel;
 
 use super::CoreServer;
 use super::message::Progress;
+use super::state_updates::take_state_updates;
 use crate::cluster::membership::Requester;
 use crate::engine::core::Core;
 use crate::engine::disk_waits::{Attempt, FileJob, FileResult};
@@ -51,10 +52,10 @@ impl CoreServer {
         };
         let task = job.zip(self.first()).map(|(job, mut host)| start(&mut host, job));
         self.disk_waits.push(DiskWait { call: OwnedCall::new(call), target, task });
-        self.report(target, Progress::Delayed);
-        let updates = self.take_state_updates();
+        self.replies().report(target, Progress::Delayed);
+        let updates = take_state_updates(&mut self.core);
         self.publish(updates, None);
-        if self.is_turn_of(target) {
+        if is_turn_of(&self.core, target) {
             Cores::waker(self).wake();
         }
     }
@@ -70,7 +71,7 @@ impl CoreServer {
         let mut has_run = false;
         for wait in std::mem::take(&mut self.disk_waits) {
             let result = wait.task.as_ref().and_then(Task::poll);
-            if result.is_some() || wait.task.is_none() && self.is_turn_of(wait.target) {
+            if result.is_some() || wait.task.is_none() && is_turn_of(&self.core, wait.target) {
                 self.run_again(&wait.call.as_call(), wait.target, result);
                 has_run = true;
             } else {
@@ -78,11 +79,6 @@ impl CoreServer {
             }
         }
         has_run
-    }
-
-    fn is_turn_of(&self, target: ReplyTarget) -> bool {
-        let cluster = self.core.node.as_ref().and_then(|node| node.cluster.as_deref());
-        cluster.is_none_or(|cluster| cluster.is_turn_of(Requester::Client(target.client.id)))
     }
 
     fn run_again(&mut self, call: &Call<'_>, target: ReplyTarget, result: Option<FileResult>) {
@@ -107,4 +103,9 @@ fn start(host: &mut impl FirstHost, job: FileJob) -> Task<FileResult> {
         let _running = running;
         job()
     })
+}
+
+fn is_turn_of(core: &Core, target: ReplyTarget) -> bool {
+    let cluster = core.node.as_ref().and_then(|node| node.cluster.as_deref());
+    cluster.is_none_or(|cluster| cluster.is_turn_of(Requester::Client(target.client.id)))
 }

@@ -1,5 +1,6 @@
 //! Passes requests through the gate and to the cores that run them, and does the step that follows every request.
 
+use super::connections::Connections;
 use super::input::InputRun;
 use super::message::{Message, Progress};
 use super::replies::{is_complete_at_once, replies_at_once, scope_of_call};
@@ -14,6 +15,7 @@ use crate::base::core_id::CoreId;
 use crate::base::stamp::Stamp;
 use crate::engine::blocking;
 use crate::engine::client::{Caller, CloseReason, Endpoint, ReplyMode, WaitState};
+use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::fast_path::{self, FastPath};
 use crate::engine::gate::order::Order;
@@ -25,6 +27,7 @@ use crate::engine::{monitor, split};
 use crate::keyspace::Key;
 use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::cores::batch::{Origin, OwnedCall, ReplyTarget};
+use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::migration;
 use crate::runtime::features::replication::throttle;
 
@@ -42,7 +45,7 @@ impl CoreServer {
             self.core.prefetch_keys(self.core.clients[index as usize].db as usize, keys.iter().flatten().copied());
         }
         let mut place = 0;
-        while place < keys.len() && (place == 0 || self.may_run(index)) {
+        while place < keys.len() && (place == 0 || self.connections.may_run(&self.core, index)) {
             let first = place;
             let is_spread = self.core.are_slots_spread();
             // The fast path cannot make a writer wait.
@@ -130,7 +133,7 @@ impl CoreServer {
             // The steps of a migration count on its writes having run. Its source is slowed down instead.
             && (caller.client.core == self.core.id || !caller.is_import)
         {
-            self.wait(caller.client, until);
+            self.waiting().begin(caller.client, until);
         }
     }
 
@@ -145,7 +148,7 @@ impl CoreServer {
     fn after_own_request(&mut self, run: InputRun, caller: &Caller, may_write: bool) {
         self.after_request(caller, may_write);
         if self.connections.at(run.client.index).unsent_bytes() > run.output_max_bytes {
-            self.wait(run.client, Until::NextTurn);
+            self.waiting().begin(run.client, Until::NextTurn);
         }
     }
 
@@ -156,7 +159,7 @@ impl CoreServer {
         let (client, index) = (run.client, run.client.index);
         let earlier = routing::earlier_requests(&mut self.core, self.connections.at(index), index, args);
         if let Some(until) = earlier.or_else(|| self.prepare_listener(client, args)) {
-            self.wait(client, until);
+            self.waiting().begin(client, until);
             return false;
         }
         let is_import = self.core.clients[index as usize].migration.is_some();
@@ -178,7 +181,7 @@ impl CoreServer {
             Verdict::Wait(_) => Err(Until::PauseEnds),
             Verdict::Refused { .. } | Verdict::Queued | Verdict::Dropped => Ok(Way::Connection),
         };
-        let Ok(way) = way.inspect_err(|until| self.wait(client, *until)) else { return false };
+        let Ok(way) = way.inspect_err(|until| self.waiting().begin(client, *until)) else { return false };
         note_begun(&mut self.begun_requests, client);
         let may_write =
             matches!(verdict, Verdict::Run { command, .. } if command.spec().flags.has_any(Flags::REPLICATES));
@@ -207,13 +210,13 @@ impl CoreServer {
                 self.begin(&Call { command, caller, slot, args: *args }, place, way);
             }
             Verdict::Refused { error, command } if is_wanted => {
-                self.reply_here(client, |core, out| execute::refuse(core, command, &error, out));
+                self.replies().reply_here(client, |core, out| execute::refuse(core, command, &error, out));
             }
             Verdict::Refused { error, command } => {
                 execute::refuse(&mut self.core, command, &error, &mut ReplyBuffer::new());
             }
             Verdict::Queued if is_wanted => {
-                self.reply_here(client, |_, out| Reply::new(out, RespVersion::V2).simple("QUEUED"));
+                self.replies().reply_here(client, |_, out| Reply::new(out, RespVersion::V2).simple("QUEUED"));
             }
             Verdict::Queued | Verdict::Dropped | Verdict::Wait(_) => {}
         }
@@ -249,7 +252,7 @@ impl CoreServer {
             Way::Split(join) => {
                 splitting::send_parts(&mut self.core, &mut self.mesh, self.connections.at(client.index), call, join);
                 if order.is_fence() {
-                    self.wait(client, Until::RequestsHaveRun);
+                    self.waiting().begin(client, Until::RequestsHaveRun);
                 }
                 return;
             }
@@ -262,7 +265,7 @@ impl CoreServer {
         if may_wait {
             if connection.may_have_gone && spec.flags.has(Flags::BLOCKING.and(Flags::WRITE)) {
                 // Nobody may get the element that it takes.
-                return self.close(client.index, CloseReason::AfterReply);
+                return self.departures().close(client.index, CloseReason::AfterReply);
             }
             // As in Redis, a client that waits in SHUTDOWN counts as blocked. MIGRATE and SAVE do not count, because
             // Redis serves no other client meanwhile.
@@ -287,7 +290,7 @@ impl CoreServer {
         let is_fence = order.is_fence() || self.lending.has_work_of(client) && !is_in_series;
         let pending = &self.connections.at(client.index).pending;
         if is_fence && pending.has_running() || may_wait && pending.is_running(sequence) {
-            self.wait(client, Until::RequestsHaveRun);
+            self.waiting().begin(client, Until::RequestsHaveRun);
         } else if may_wait {
             self.core.clients[client.index as usize].wait = WaitState::None;
         }
@@ -298,49 +301,32 @@ impl CoreServer {
     pub(super) fn send_on(&mut self, way: Way, call: &Call<'_>, sequence: u32) {
         match way {
             Way::Shares => self.begin_gather(call, sequence),
-            Way::Whole(Runner::Batch(core)) | Way::WithLoan(Runner::Batch(core)) => self.forward(core, call, sequence),
+            Way::Whole(Runner::Batch(core)) | Way::WithLoan(Runner::Batch(core)) => {
+                forward(&mut self.core, &mut self.mesh, core, call, sequence)
+            }
             Way::Split(_) => unreachable!("parts reserve their own places"),
             _ if self.may_hold(call) => self.admit(Work::call(call, sequence), false),
             Way::Whole(Runner::Here) | Way::WithLoan(Runner::Here) => self.run_call(call, sequence, None),
             Way::Connection => {
-                self.report_buffers(call);
+                report_buffers(&mut self.core, &mut self.connections, call);
                 self.run_call(call, sequence, None);
             }
-        }
-    }
-
-    fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32) {
-        self.core.stats.requests_forwarded += u64::from(core != self.core.id);
-        if self.core.monitors.is_empty() && self.mesh.can_forward(core) {
-            self.mesh.forward(core, call, sequence, Origin::Gate);
-        } else {
-            let peer = Some(Box::new(self.core.clients[call.caller.client.index as usize].peer.clone()));
-            self.mesh.send(core, Message::Work(Work::Call { call: Box::new(OwnedCall::new(call)), sequence, peer }));
-        }
-    }
-
-    /// Updates what CLIENT INFO and similar commands show of the client's buffers.
-    #[inline]
-    fn report_buffers(&mut self, call: &Call<'_>) {
-        let (spec, index) = (call.command.spec(), call.caller.client.index);
-        if spec.group == Group::Connection && !spec.flags.has(Flags::FAST) {
-            tick::report(&mut self.core.clients[index as usize], self.connections.at(index));
         }
     }
 
     /// Runs a request of a client of this core, and writes its reply straight to the connection.
     #[inline]
     fn run_in_place(&mut self, call: &Call<'_>) {
-        self.report_buffers(call);
+        report_buffers(&mut self.core, &mut self.connections, call);
         let client = call.caller.client;
         if call.caller.wants_reply {
-            self.reply_here(client, |core, out| execute::run(core, call, out));
+            self.replies().reply_here(client, |core, out| execute::run(core, call, out));
         } else {
             let mut scratch = ReplyBuffer::new();
             execute::run(&mut self.core, call, &mut scratch);
             // CLIENT REPLY ON gets a reply although replies were off.
             if self.core.clients[client.index as usize].reply_mode == ReplyMode::On {
-                self.reply_here(client, |_, out| out.take_all_of(&mut scratch));
+                self.replies().reply_here(client, |_, out| out.take_all_of(&mut scratch));
             }
         }
         if !self.core.monitors.is_empty() {
@@ -357,7 +343,7 @@ impl CoreServer {
         if spec.run.is_for_first_core() {
             self.run_on_first(call, target, None);
         } else {
-            let (scope, mut reply) = (scope_of_call(&self.core, call), self.new_reply());
+            let (scope, mut reply) = (scope_of_call(&self.core, call), self.replies().new_reply());
             let has_ended = if spec.runs_script() {
                 is_monitored.then(|| monitor::feed_script(&mut self.core, call, peer));
                 // Only a piece of a transaction finds a unit open.
@@ -377,9 +363,9 @@ impl CoreServer {
                 true
             };
             match has_ended {
-                true => self.finish(scope, target, reply),
+                true => self.replies().finish(scope, target, reply),
                 false if spec.runs_script() => self.on_script_suspended(target),
-                false => self.report(target, Progress::Blocked),
+                false => self.replies().report(target, Progress::Blocked),
             }
         }
         if is_monitored {
@@ -394,5 +380,25 @@ fn note_begun(begun_requests: &mut Option<Vec<u64>>, client: ClientRef) {
     if let Some(begun) = begun_requests {
         std::hint::cold_path();
         begun.push(client.id);
+    }
+}
+
+/// Adds a request of a client of this core to the batch for the core `to`.
+fn forward(core: &mut Core, mesh: &mut Mesh<Message>, to: CoreId, call: &Call<'_>, sequence: u32) {
+    core.stats.requests_forwarded += u64::from(to != core.id);
+    if core.monitors.is_empty() && mesh.can_forward(to) {
+        mesh.forward(to, call, sequence, Origin::Gate);
+    } else {
+        let peer = Some(Box::new(core.clients[call.caller.client.index as usize].peer.clone()));
+        mesh.send(to, Message::Work(Work::Call { call: Box::new(OwnedCall::new(call)), sequence, peer }));
+    }
+}
+
+/// Updates what CLIENT INFO and similar commands show of the client's buffers.
+#[inline]
+fn report_buffers(core: &mut Core, connections: &mut Connections, call: &Call<'_>) {
+    let (spec, index) = (call.command.spec(), call.caller.client.index);
+    if spec.group == Group::Connection && !spec.flags.has(Flags::FAST) {
+        tick::report(&mut core.clients[index as usize], connections.at(index));
     }
 }

@@ -10,13 +10,14 @@ use crate::engine::accounts::log::Refusal;
 use crate::engine::blocking;
 use crate::engine::client::CloseReason;
 use crate::engine::command_log::{self, LogEntry};
-use crate::engine::core::Effect;
+use crate::engine::core::{Core, Effect};
 use crate::engine::journal::Route;
 use crate::engine::relocation::Relocation;
 use crate::persistence::aof::changed_slots::KeyScope;
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::state::Hold;
 use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::aof::{manager, writer};
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{bus, migration, relocation, replication, shutdown, snapshots};
@@ -58,16 +59,16 @@ impl CoreServer {
             }
             Effect::Overran(client) if client.core == self.core.id => self.close_for_output(client),
             Effect::Overran(client) => self.mesh.send(client.core, Message::Overran(client)),
-            Effect::Dismiss(client) => self.dismiss(client),
-            Effect::Gone(client) => self.on_departure(client, Departure::InputEnded),
+            Effect::Dismiss(client) => self.departures().dismiss(client),
+            Effect::Gone(client) => self.departures().on_departure(client, Departure::InputEnded),
             Effect::Answer { to, sequence, reply, has_run } => {
                 let scope = match has_run {
                     true => ReplyScope { start_position: 0, keys: KeyScope::Write(None) },
                     false => ReplyScope::new(&self.core, KeyScope::None),
                 };
-                self.finish(scope, ReplyTarget { client: to, sequence }, reply);
+                self.replies().finish(scope, ReplyTarget { client: to, sequence }, reply);
             }
-            Effect::Unwatch { client, cores } => self.unwatch(client.id, cores),
+            Effect::Unwatch { client, cores } => self.departures().unwatch(client.id, cores),
             Effect::EndWait { owner, client_id, sequence } => {
                 self.mesh.send(owner, Message::EndWait { client_id, sequence });
             }
@@ -75,12 +76,12 @@ impl CoreServer {
                 self.core.untrack(client, &prefixes);
                 self.mesh.send_to_others(|| Message::Untrack { client, prefixes: prefixes.clone() });
             }
-            Effect::Left(client) => self.announce(client, Departure::Reset),
-            Effect::MonitorLeft(client) => self.monitor_left(client),
+            Effect::Left(client) => self.departures().announce(client, Departure::Reset),
+            Effect::MonitorLeft(client) => self.departures().monitor_left(client),
             Effect::ScriptUse(used) => self.mesh.send_to_others(|| Message::ScriptUse(used.clone())),
-            Effect::Close { index, reason } => self.close(index, reason),
-            Effect::Log { client, entry } => self.log_command(client, entry),
-            Effect::Refused { client, refusal } => self.log_refusal(client, refusal, None),
+            Effect::Close { index, reason } => self.departures().close(index, reason),
+            Effect::Log { client, entry } => log_command(&mut self.core, &mut self.mesh, client, entry),
+            Effect::Refused { client, refusal } => log_refusal(&mut self.core, &mut self.mesh, client, refusal, None),
             Effect::PauseChanged => self.has_pause_changed = true,
             Effect::Shutdown(options) => shutdown::begin(self, options, None),
             Effect::CallShutdownOff => {
@@ -98,7 +99,7 @@ impl CoreServer {
             Effect::Sync { client, request } => {
                 // The client's later requests wait for the answer to PSYNC.
                 let sequence = self.connections.at(client.index).pending.reserve(true);
-                self.wait(client, Until::RepliesHaveArrived);
+                self.waiting().begin(client, Until::RepliesHaveArrived);
                 replication::arrivals::asks(self, ReplyTarget { client, sequence }, request);
             }
             Effect::ReplicaAcked { client, has_snapshot } => replication::replicas::acked(self, client, has_snapshot),
@@ -130,31 +131,31 @@ impl CoreServer {
             Effect::Publish(update) => self.publish(vec![update], None),
         }
     }
+}
 
-    /// Tells every core that a client of this one is no monitor any more.
-    pub fn monitor_left(&mut self, client: ClientRef) {
-        self.core.monitors.retain(|monitor| *monitor != client);
-        self.mesh.send_to_others(|| Message::MonitorLeft(client));
-    }
-
-    /// Takes a refusal to the core of its client, which describes the client, and from there to core 0, which keeps it.
-    pub fn log_refusal(&mut self, client: ClientRef, refusal: Box<Refusal>, line: Option<Vec<u8>>) {
-        let line = line.or_else(|| (client.core == self.core.id).then(|| client_line(&self.core, client)));
-        let (now, length_max) = (self.core.clock.unix(), self.core.config.acllog_max_len as usize);
-        match (line, &mut self.core.node) {
-            (Some(line), Some(node)) => node.refusals.add(*refusal, line, now, length_max),
-            (client_line, _) => {
-                let next = if client_line.is_some() { CoreId::FIRST } else { client.core };
-                self.mesh.send(next, Message::Refused { client, refusal, client_line });
-            }
+/// Takes a refusal to the core of its client, which describes the client, and from there to core 0, which keeps it.
+pub fn log_refusal(
+    core: &mut Core,
+    mesh: &mut Mesh<Message>,
+    client: ClientRef,
+    refusal: Box<Refusal>,
+    line: Option<Vec<u8>>,
+) {
+    let line = line.or_else(|| (client.core == core.id).then(|| client_line(core, client)));
+    let (now, length_max) = (core.clock.unix(), core.config.acllog_max_len as usize);
+    match (line, &mut core.node) {
+        (Some(line), Some(node)) => node.refusals.add(*refusal, line, now, length_max),
+        (client_line, _) => {
+            let next = if client_line.is_some() { CoreId::FIRST } else { client.core };
+            mesh.send(next, Message::Refused { client, refusal, client_line });
         }
     }
+}
 
-    /// Takes an entry of a command log to the core of its client, which completes and keeps it.
-    pub fn log_command(&mut self, client: ClientRef, entry: Box<LogEntry>) {
-        if client.core != self.core.id {
-            return self.mesh.send(client.core, Message::Log { client, entry });
-        }
-        command_log::add(&mut self.core, client, *entry);
+/// Takes an entry of a command log to the core of its client, which completes and keeps it.
+pub fn log_command(core: &mut Core, mesh: &mut Mesh<Message>, client: ClientRef, entry: Box<LogEntry>) {
+    if client.core != core.id {
+        return mesh.send(client.core, Message::Log { client, entry });
     }
+    command_log::add(core, client, *entry);
 }

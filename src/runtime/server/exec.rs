@@ -98,7 +98,7 @@ impl CoreServer {
             Ok(_) if transaction.objection.is_some() => transactions::write_aborted(core, &exec, &mut reply),
             Ok(Plan::OneCore) => return self.send_exec(runner, exec, sequence),
             Ok(Plan::Pieces) => {
-                self.unwatch(target.client.id, watch_cores);
+                self.departures().unwatch(target.client.id, watch_cores);
                 let pending = &mut self.connections.at(target.client.index).pending;
                 let sequence = pending.reserve_elements(exec.queue.len(), call.caller.wants_reply);
                 Reply::new(&mut reply, call.caller.resp).array(exec.queue.len());
@@ -108,7 +108,7 @@ impl CoreServer {
                         Some((core, target, reply))
                     }
                     None => {
-                        self.answer(target, reply);
+                        self.replies().answer(target, reply);
                         None
                     }
                 };
@@ -116,9 +116,9 @@ impl CoreServer {
                 return self.send_pieces(Pieces { exec, queue, sequence, unit });
             }
         }
-        self.unwatch(target.client.id, watch_cores);
+        self.departures().unwatch(target.client.id, watch_cores);
         self.core.clients[target.client.index as usize].end_caching();
-        self.answer(target, reply);
+        self.replies().answer(target, reply);
     }
 
     fn send_exec(&mut self, runner: Runner, mut exec: Box<Exec>, sequence: u32) {
@@ -134,16 +134,6 @@ impl CoreServer {
             self.admit(Work::Exec { exec, sequence }, false);
         }
         self.core.clients[index].end_caching();
-    }
-
-    /// Ends a client's watches on these cores, whatever became of the keys.
-    pub(super) fn unwatch(&mut self, client_id: u64, cores: CoreSet) {
-        for core in cores {
-            match core == self.core.id {
-                true => _ = transactions::end_watches(&mut self.core, core, client_id),
-                false => self.mesh.send(core, Message::Unwatch { client_id }),
-            }
-        }
     }
 
     /// Runs or refuses a transaction on this core. `verdict` is whether its slot is open, or why it must not run.
@@ -211,7 +201,7 @@ impl CoreServer {
             replication::feed::append(self, for_replicas);
             self.core.note_write(target.client, None);
         }
-        self.finish(ReplyScope { start_position: 0, keys: KeyScope::Write(None) }, target, reply);
+        self.replies().finish(ReplyScope { start_position: 0, keys: KeyScope::Write(None) }, target, reply);
     }
 
     /// Sends the next pieces of a transaction. All cores are done with the earlier ones.
@@ -243,7 +233,7 @@ impl CoreServer {
                 Err(error) => {
                     let mut reply = Box::new(ReplyBuffer::new());
                     execute::refuse(&mut self.core, Some(call.command), &error, &mut reply);
-                    self.answer(ReplyTarget { client, sequence }, reply);
+                    self.replies().answer(ReplyTarget { client, sequence }, reply);
                 }
             }
             self.after_request(&caller, false);

@@ -5,6 +5,7 @@ use std::io;
 use bytes::Bytes;
 
 use super::CoreServer;
+use super::clients::add_client;
 use super::connections::Connections;
 use super::message::Message;
 use super::waits::Until;
@@ -67,7 +68,7 @@ impl Cores for CoreServer {
     }
 
     fn is_publishing(&self) -> bool {
-        CoreServer::is_publishing(self)
+        !self.publishing.is_empty()
     }
 
     fn cut(&self) -> Cut {
@@ -128,7 +129,7 @@ impl Announcements for CoreServer {
 
 impl Clients for CoreServer {
     fn answer(&mut self, to: ReplyTarget, reply: Box<ReplyBuffer>) {
-        CoreServer::answer(self, to, reply);
+        self.replies().answer(to, reply);
     }
 
     fn push(&mut self, to: ClientRef, bytes: &Bytes) {
@@ -136,7 +137,7 @@ impl Clients for CoreServer {
     }
 
     fn close(&mut self, index: u32, reason: CloseReason) {
-        CoreServer::close(self, index, reason);
+        self.departures().close(index, reason);
     }
 
     fn connection(&self, index: u32) -> Option<&Connection> {
@@ -199,13 +200,13 @@ impl Clients for CoreServer {
     fn attach(&mut self, MovingClient { client, connection }: MovingClient) -> ReplyTarget {
         let mut connection = connection.assemble();
         let sequence = connection.pending.reserve(true);
-        let client = self.add_client(connection, |index, _| Client {
+        let client = add_client(&mut self.core, &mut self.connections, connection, |index, _| Client {
             index,
             has_footprint: false,
             accounted_bytes: 0,
             ..client
         });
-        self.wait(client, Until::RepliesHaveArrived);
+        self.waiting().begin(client, Until::RepliesHaveArrived);
         ReplyTarget { client, sequence }
     }
 
@@ -213,7 +214,7 @@ impl Clients for CoreServer {
         let connection = self.connections.remove_if(index, Connection::is_idle)?;
         let client = self.core.clients.remove(index as usize);
         self.connections.moved_away.extend(client.is_on_unix_socket().then_some(index));
-        self.account_gone(&client);
+        self.limits.account_gone(&mut self.core, &client);
         self.census.move_client(self.core.id, to);
         Some(MovingClient { client, connection: connection.take_apart() })
     }
@@ -221,11 +222,15 @@ impl Clients for CoreServer {
     fn put_client(&mut self, MovingClient { client, connection }: MovingClient) -> Option<ClientRef> {
         let is_known = client.has_footprint;
         let (affinity, accounted_bytes) = Default::default();
-        let client =
-            self.add_client(connection.assemble(), |index, _| Client { index, affinity, accounted_bytes, ..client });
+        let client = add_client(&mut self.core, &mut self.connections, connection.assemble(), |index, _| Client {
+            index,
+            affinity,
+            accounted_bytes,
+            ..client
+        });
         self.core.stats.clients_relocated += 1;
         self.connections.mark_dirty(client.index);
-        self.account(client.index);
+        self.limits.account(&mut self.core, &self.connections, client.index);
         is_known.then_some(client)
     }
 
@@ -266,13 +271,13 @@ impl Requests for CoreServer {
     }
 
     fn finish_request(&mut self, scope: ReplyScope, to: ReplyTarget, reply: Box<ReplyBuffer>) {
-        self.finish(scope, to, reply);
+        self.replies().finish(scope, to, reply);
     }
 
     fn has_pending(&self, work: Pending<'_>) -> bool {
         match work {
             Pending::Flush => self.gathers.iter().any(|(_, gather)| flush::drops_all_keys(gather.call.command.spec())),
-            Pending::ForSlots(slots) => self.has_work_for(slots),
+            Pending::ForSlots(slots) => self.waits.has_work_for(&self.core, slots),
             Pending::TiedSlots => !self.mesh.tied_slots.is_empty(),
             Pending::Backlog => self.mesh.order.is_stalled(),
         }
@@ -288,7 +293,7 @@ impl Requests for CoreServer {
     }
 
     fn cancel_imports(&mut self, slots: &SlotSet) {
-        self.drop_imports(slots);
+        self.replies().drop_imports(slots);
     }
 
     fn resume_script(&mut self) -> bool {

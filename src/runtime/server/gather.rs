@@ -3,6 +3,7 @@
 use super::listeners::merges_pushes;
 use super::message::{Departure, Message, Progress};
 use super::replies::scope_of_call;
+use super::state_updates::take_state_updates;
 use super::work::Work;
 use super::{CoreServer, tick};
 use crate::base::client_ref::ClientRef;
@@ -61,13 +62,13 @@ impl CoreServer {
             let mut reply = Box::new(ReplyBuffer::new());
             execute::merge(&mut self.core, call, vec![own], &mut reply);
             if !(is_order && self.hand_to_feature(target)) {
-                self.finish(scope, target, reply);
+                self.replies().finish(scope, target, reply);
             }
             return;
         }
         if spec.name.ends_with("unsubscribe") {
             // Other cores may still send messages, which must come before the confirmation.
-            self.report(target, Progress::Delayed);
+            self.replies().report(target, Progress::Delayed);
         }
         self.ask_for_shares(call, target, cores_count, own);
     }
@@ -78,11 +79,11 @@ impl CoreServer {
             |effect: &mut Effect| matches!(effect, Effect::Reload(_) | Effect::Relocate { .. } | Effect::Shutdown(_));
         let Some(order) = self.core.effects.extract_if(.., is_order).next() else { return false };
         self.core.clients[target.client.index as usize].wait = WaitState::Blocked;
-        self.report(target, Progress::Delayed);
+        self.replies().report(target, Progress::Delayed);
         match order {
             Effect::Reload(order) => loading::request_reload(self, target, order),
             Effect::Relocate { slot, home } => {
-                self.send_to_client(target.client, self.core.id, Message::Progress(target, Progress::Begun));
+                self.replies().report_in_order(target, Progress::Begun);
                 relocation::request(self, Relocation { homes: vec![(slot, home)], ..Relocation::default() }, target);
             }
             Effect::Shutdown(options) => shutdown::request_restart(self, target, options),
@@ -101,7 +102,7 @@ impl CoreServer {
         match call.command.spec().run {
             Run::OnFirstCoreAfterAll { prepare, .. } if self.core.facts.cores_count > 1 => {
                 self.core.require_first().iter_mut().for_each(|core| prepare(core, &call.args));
-                let updates = self.take_state_updates();
+                let updates = take_state_updates(&mut self.core);
                 self.publish(updates, None);
                 let own = self.run_share(call);
                 self.ask_for_shares(call, target, self.core.facts.cores_count, Some((scope, own)));
@@ -162,7 +163,7 @@ impl CoreServer {
             Some(gather) if is_refused => self.send_share(to, gather, share),
             // The confirmation has its place among the messages.
             Some(gather) if call.command.spec().is_subscription() && merges_pushes(&self.core, to) => {
-                self.mesh.send_in_order(to, self.core.journal.ordering.timestamp(), Message::Share { gather, share });
+                self.replies().send_merged(to, Message::Share { gather, share });
             }
             Some(gather) => self.finish_share(scope, (call.caller.client, to), gather, share),
         }
@@ -199,7 +200,10 @@ impl CoreServer {
         share: Share,
     ) {
         self.core.depend_on_file(client, scope.keys, self.core.journal.recorded_bytes() != scope.start_position);
-        self.send_to_client(client, to, Message::Share { gather, share });
+        match self.replies().is_merged(client, to) {
+            true => self.replies().send_merged(to, Message::Share { gather, share }),
+            false => self.send_share(to, gather, share),
+        }
     }
 
     /// Sends this core's share to the core that gathers them, which may be this one.
@@ -228,10 +232,10 @@ impl CoreServer {
             let mut reply = Box::new(ReplyBuffer::new());
             execute::merge(&mut self.core, &call, shares, &mut reply);
             // The shares of a listener have come through the merge.
-            self.answer_at_once(target, reply);
+            self.replies().answer_at_once(target, reply);
         } else if matches!(call.command.spec().group, Group::PubSub | Group::Connection) {
             // A share may have subscribed the client, or made it track keys, after its core had forgotten it.
-            self.announce(target.client, Departure::Gone);
+            self.departures().announce(target.client, Departure::Gone);
         }
         self.carry_out_effects();
     }

@@ -9,13 +9,16 @@
 //! client is closed.
 
 use super::CoreServer;
+use super::connections::Connections;
 use super::listeners::listens;
-use super::waits::Until;
+use super::waiting::Waiting;
+use super::waits::{Until, Waits};
 use crate::base::client_ref::ClientRef;
 use crate::base::stamp::{FileBatch, FileWait};
 use crate::cluster::view::SyncRole;
 use crate::config::AppendFsync;
 use crate::engine::client::{Client, CloseReason};
+use crate::engine::core::Core;
 use crate::engine::spec::Flags;
 use crate::replication::machine::CommitPoint;
 use crate::runtime::features::replication::commit;
@@ -47,6 +50,16 @@ impl Awaiting {
     }
 }
 
+/// The parts of a core that holding and releasing output needs.
+pub struct HeldOutput<'a> {
+    core: &'a mut Core,
+    connections: &'a mut Connections,
+    waits: &'a mut Waits,
+    awaiting: &'a mut Awaiting,
+    /// The indexes of the clients that must be closed.
+    uncommitted: Vec<u32>,
+}
+
 impl CoreServer {
     /// Holds the new output of this turn as far as it must wait, and releases what no longer must.
     #[inline]
@@ -55,10 +68,31 @@ impl CoreServer {
             || self.core.journal.has_file()
             || !(self.awaiting.indexes.is_empty() && self.core.stamps.file_waiters.is_empty())
         {
-            self.hold_and_release();
+            self.with_held_output(|held| held.hold_and_release());
         }
     }
 
+    /// Lets `act` hold or release output, and then closes the clients whose output can never leave.
+    pub(super) fn with_held_output(&mut self, act: impl FnOnce(&mut HeldOutput<'_>)) {
+        let CoreServer { core, connections, waits, awaiting, .. } = self;
+        let mut held = HeldOutput { core, connections, waits, awaiting, uncommitted: Vec::new() };
+        act(&mut held);
+        for index in held.uncommitted {
+            let is_new = matches!(self.core.clients[index as usize].closing, None | Some(CloseReason::AfterReply));
+            self.core.stats.uncommitted_disconnections += u64::from(is_new);
+            self.departures().close(index, CloseReason::Killed);
+        }
+    }
+
+    /// Announces that the writers of the awaited files must wake this core. Returns false if something is safe already.
+    #[inline]
+    pub(super) fn await_files(&self) -> bool {
+        let mut awaited = self.awaiting.files.iter().copied().chain(commit::awaited_file(self));
+        self.core.stamps.file_waiters.is_empty() && awaited.all(|batch| self.core.stamps.board.await_safe(batch))
+    }
+}
+
+impl HeldOutput<'_> {
     #[inline(never)]
     fn hold_and_release(&mut self) {
         let point = self.core.stamps.board.commit_point();
@@ -104,13 +138,6 @@ impl CoreServer {
         }
     }
 
-    /// Announces that the writers of the awaited files must wake this core. Returns false if something is safe already.
-    #[inline]
-    pub(super) fn await_files(&self) -> bool {
-        let mut awaited = self.awaiting.files.iter().copied().chain(commit::awaited_file(self));
-        self.core.stamps.file_waiters.is_empty() && awaited.all(|batch| self.core.stamps.board.await_safe(batch))
-    }
-
     /// The number up to which output may leave now.
     fn committed(&self, point: CommitPoint) -> u64 {
         // The turn's clock was read after its requests had arrived, so they took effect within the lease.
@@ -145,7 +172,7 @@ impl CoreServer {
             false => client.writes.committed = client.writes.committed.max(mark.number),
         }
         let Some(held) = connection.held.as_mut().filter(|held| held.is_waiting()) else {
-            return self.end_wait_for_release(index);
+            return self.waiting().end_for_release(index);
         };
         if !std::mem::replace(&mut held.is_listed, true) {
             self.awaiting.indexes.push(index);
@@ -154,7 +181,7 @@ impl CoreServer {
         // The stream of a primary has its own limit for a slow disk.
         if held.is_full() && !client.is_upstream {
             let client = ClientRef { core: self.core.id, index, id: client.id };
-            self.wait(client, Until::OutputIsReleased);
+            self.waiting().begin(client, Until::OutputIsReleased);
         }
     }
 
@@ -203,22 +230,10 @@ impl CoreServer {
         if has_released {
             self.connections.mark_dirty(index);
             if !is_full {
-                self.end_wait_for_release(index);
+                self.waiting().end_for_release(index);
             }
         }
         is_listed
-    }
-
-    /// Lets a client go on if it waits because its output is held.
-    pub(super) fn end_wait_for_release(&mut self, index: u32) {
-        if !self.connections.get(index).is_some_and(|connection| connection.is_waiting) {
-            return;
-        }
-        let id = self.core.clients.get(index as usize).map(|client| client.id);
-        if let Some(id) = id.filter(|id| self.waits.get(*id).is_some_and(|wait| wait.until == Until::OutputIsReleased))
-        {
-            self.waits.end(id);
-        }
     }
 
     /// This node no longer leads an in-sync set. Closes the clients that may get a reply or a push which is not true.
@@ -250,9 +265,12 @@ impl CoreServer {
         let Some(connection) = self.connections.get_mut(index).filter(|connection| !connection.is_shut) else { return };
         // Nothing leaves behind this, even if more replies come before the socket is shut down.
         connection.hold_output(Mark { number: u64::MAX, since_us: now_us, ..Mark::default() });
-        let is_new = matches!(self.core.clients[index as usize].closing, None | Some(CloseReason::AfterReply));
-        self.core.stats.uncommitted_disconnections += u64::from(is_new);
-        self.close(index, CloseReason::Killed);
+        self.uncommitted.push(index);
+    }
+
+    #[inline]
+    fn waiting(&mut self) -> Waiting<'_> {
+        Waiting { core: self.core, connections: self.connections, waits: self.waits }
     }
 }
 

@@ -8,6 +8,7 @@ use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::{CloseReason, WaitState};
 use crate::engine::command_log;
+use crate::engine::core::Core;
 use crate::resp::{
     ArgsBuf, LOOKAHEAD_MAX, Parse, ProtocolError, REQUEST_BYTES_MAX, Reply, RequestLimits, RespVersion, Stopped,
 };
@@ -42,7 +43,7 @@ impl CoreServer {
 
     /// Counts bytes that the backend has appended to a client's large argument, and applies the limits.
     pub fn received_in_place(&mut self, index: u32, length: usize) {
-        let Some(client) = self.count_input(index, length) else { return };
+        let Some(client) = count_input(&mut self.core, index, length) else { return };
         if self.core.clients[index as usize].closing.is_none() {
             self.end_run(client, length);
         }
@@ -57,7 +58,7 @@ impl CoreServer {
     /// Takes that memory back, with the bytes that the backend has written to it.
     pub fn received_in_room(&mut self, index: u32, room: BytesMut) {
         if !room.is_empty() {
-            self.count_input(index, room.len());
+            count_input(&mut self.core, index, room.len());
             self.core.stats.replication_received_bytes += room.len() as u64;
         }
         if self.core.clients[index as usize].closing.is_none() {
@@ -65,21 +66,9 @@ impl CoreServer {
         }
     }
 
-    /// Adds received bytes to the statistics. Returns the client, if it exists.
-    #[inline(always)]
-    fn count_input(&mut self, index: u32, length: usize) -> Option<ClientRef> {
-        let own = self.core.clients.get_mut(index as usize)?;
-        self.core.stats.received_bytes += length as u64;
-        self.core.stats.reads_processed += 1;
-        own.last_interaction = self.core.clock.monotonic();
-        own.traffic.received_bytes += length as u64;
-        own.traffic.reads_count += 1;
-        Some(ClientRef { core: self.core.id, index, id: own.id })
-    }
-
     /// Takes bytes that a client has sent, decrypted if it uses TLS, and runs the complete requests in them.
     pub(super) fn input(&mut self, index: u32, chunk: &[u8]) {
-        let Some(client) = self.count_input(index, chunk.len()) else { return };
+        let Some(client) = count_input(&mut self.core, index, chunk.len()) else { return };
         let own = &self.core.clients[index as usize];
         if own.is_upstream {
             self.core.stats.replication_received_bytes += chunk.len() as u64;
@@ -107,7 +96,7 @@ impl CoreServer {
         }
         let run = self.begin_run(client);
         while self.run_parsed(run) {}
-        if self.may_run(client.index) {
+        if self.connections.may_run(&self.core, client.index) {
             self.parse(run, &[]);
         }
         self.connections.resume_receiving(client.index);
@@ -116,17 +105,11 @@ impl CoreServer {
 
     /// Runs only the request that has waited for the barrier or the merge. The later ones run in the next turn.
     pub(super) fn run_first_parsed(&mut self, client: ClientRef) {
-        self.stop_waiting(client);
+        self.waiting().remove(client);
         let run = self.begin_run(client);
         self.run_parsed(run);
-        self.wait(client, Until::NextTurn);
+        self.waiting().begin(client, Until::NextTurn);
         self.end_run(client, 0);
-    }
-
-    /// Whether the next request of a client may begin.
-    #[inline]
-    pub(super) fn may_run(&mut self, index: u32) -> bool {
-        !self.connections.at(index).is_waiting && self.core.clients[index as usize].closing.is_none()
     }
 
     #[inline]
@@ -144,25 +127,26 @@ impl CoreServer {
         let (has_too_many, input_bytes) =
             (connection.has_too_many_pending(received_bytes), connection.input.len_bytes());
         if has_too_many {
-            self.wait(client, Until::RepliesHaveArrived);
+            self.waiting().begin(client, Until::RepliesHaveArrived);
         }
         if input_bytes > 0 {
             if input_bytes as u64 > self.core.config.client_query_buffer_limit.min(REQUEST_BYTES_MAX) {
                 self.core.stats.client_query_buffer_limit_disconnections += 1;
-                self.close(index, CloseReason::QueryBufferLimit);
+                self.departures().close(index, CloseReason::QueryBufferLimit);
             } else if !self.connections.may_receive(&self.core, index) {
                 self.connections.paused.push(index);
             }
         }
         self.connections.mark_dirty(index);
-        self.account(index);
+        self.limits.account(&mut self.core, &self.connections, index);
         self.carry_out_effects();
     }
 
     /// Begins the first request that is parsed already. Returns false if there is none, or the client must wait.
     fn run_parsed(&mut self, run: InputRun) -> bool {
         let index = run.client.index;
-        let next = self.may_run(index).then(|| self.connections.at(index).input.parsed.pop_front());
+        let next =
+            self.connections.may_run(&self.core, index).then(|| self.connections.at(index).input.parsed.pop_front());
         let Some(request) = next.flatten() else { return false };
         let has_begun = self.request(run, &request.as_args());
         if !has_begun {
@@ -218,7 +202,7 @@ impl CoreServer {
                 Stopped::Full => {}
                 Stopped::Single { bytes } => {
                     let args = parser.args(&data[at..]);
-                    if !(args.is_empty() || self.may_run(index) && self.request(run, &args)) {
+                    if !(args.is_empty() || self.connections.may_run(&self.core, index) && self.request(run, &args)) {
                         self.connections.at(index).input.parsed.push_back(ArgsBuf::from(&args));
                     }
                     command_log::note_request(&mut self.core, run.client, &args);
@@ -227,11 +211,13 @@ impl CoreServer {
                 }
                 Stopped::Other(Parse::Incomplete { keep }) => break at + keep,
                 Stopped::Other(Parse::Request { .. }) => unreachable!("a complete request is kept or single"),
-                Stopped::Other(Parse::Error(error)) if self.may_run(index) => self.protocol_error(index, error),
+                Stopped::Other(Parse::Error(error)) if self.connections.may_run(&self.core, index) => {
+                    self.protocol_error(index, error)
+                }
                 // The error comes in its turn: the same bytes are parsed again when the earlier requests have run.
                 Stopped::Other(Parse::Error(_)) => parser = Default::default(),
             }
-            if !self.may_run(index) {
+            if !self.connections.may_run(&self.core, index) {
                 // Nothing after QUIT or a protocol error is ever parsed.
                 break if self.core.clients[index as usize].closing.is_some() { at } else { data.len() };
             }
@@ -247,12 +233,12 @@ impl CoreServer {
         if client.is_node() {
             // The other node would take a reply for a command of the stream.
             tracing::warn!("Protocol error on the link of another node, disconnecting it: addr={}", client.peer);
-            return self.close(index, CloseReason::Killed);
+            return self.departures().close(index, CloseReason::Killed);
         }
         let text = error.text();
         self.core.stats.error(&text);
         self.connections.at(index).reply(|out| Reply::new(out, RespVersion::V2).error(&text));
-        self.close(index, CloseReason::AfterReply);
+        self.departures().close(index, CloseReason::AfterReply);
     }
 
     /// Handles the end of a client's input. Its requests still run, and it may still read the replies.
@@ -261,7 +247,7 @@ impl CoreServer {
     pub fn peer_ended(&mut self, index: u32) {
         let is_tls = self.core.clients.get(index as usize).is_some_and(|client| client.is_tls);
         if is_tls && !encryption::peer_ended(self, index) {
-            return self.close(index, CloseReason::Peer);
+            return self.departures().close(index, CloseReason::Peer);
         }
         let Some(own) = self.core.clients.get(index as usize) else { return };
         let client = ClientRef { core: self.core.id, index, id: own.id };
@@ -272,15 +258,16 @@ impl CoreServer {
         let (own, wait) = (&self.core.clients[index as usize], self.waits.get(client.id));
         // The end of another node's connection counts at once, even if its requests wait.
         if own.is_node() || wait.is_none() {
-            return self.close(index, if own.may_be_blocked() { CloseReason::Peer } else { CloseReason::AfterReply });
+            let reason = if own.may_be_blocked() { CloseReason::Peer } else { CloseReason::AfterReply };
+            return self.departures().close(index, reason);
         }
         let is_paused =
             own.wait == WaitState::Paused && wait.is_some_and(|wait| !wait.is_over() && wait.work.is_empty());
         if is_paused && self.core.has_only_client_pause() && !self.has_pause_changed {
             // As in Redis, requests that CLIENT PAUSE holds do not run if the client has gone.
-            self.close(index, CloseReason::AfterReply);
+            self.departures().close(index, CloseReason::AfterReply);
         } else if own.may_be_blocked() {
-            self.announce(client, Departure::InputEnded);
+            self.departures().announce(client, Departure::InputEnded);
         } else {
             self.connections.at(index).input_ended_ms.get_or_insert(self.core.clock.monotonic_us() / 1000);
         }
@@ -301,7 +288,19 @@ impl CoreServer {
             connection.may_have_gone = true;
             self.peer_ended(index);
         } else {
-            self.close(index, CloseReason::Peer);
+            self.departures().close(index, CloseReason::Peer);
         }
     }
+}
+
+/// Adds received bytes to the statistics. Returns the client, if it exists.
+#[inline(always)]
+fn count_input(core: &mut Core, index: u32, length: usize) -> Option<ClientRef> {
+    let own = core.clients.get_mut(index as usize)?;
+    core.stats.received_bytes += length as u64;
+    core.stats.reads_processed += 1;
+    own.last_interaction = core.clock.monotonic();
+    own.traffic.received_bytes += length as u64;
+    own.traffic.reads_count += 1;
+    Some(ClientRef { core: core.id, index, id: own.id })
 }

@@ -22,6 +22,7 @@ use crate::base::core_id::CoreSet;
 use crate::base::hash::HashSet;
 use crate::base::timestamp::Timestamp;
 use crate::engine::blocking;
+use crate::engine::core::Core;
 use crate::engine::loans::{self, Loan};
 use crate::runtime::cores::loans::{Parcel, Turn};
 use crate::runtime::features::aof::writer;
@@ -77,6 +78,21 @@ impl Lending {
         }
         self.queue.retain_mut(|work| work.client().id != client.id || work.survives(departure, Until::SlotsHaveMoved));
     }
+
+    /// The cores that each piece of queued work needs, and those for blocked clients, unless any of them is `late`. Work behind
+    /// such work of its client is left out too.
+    fn timely_needs(&self, core: &Core, late: CoreSet) -> impl Iterator<Item = CoreSet> {
+        let mut delayed = HashSet::default();
+        let of_work = self.queue.iter().filter_map(move |work| {
+            let (cores, id) = (work.owners(core).unwrap_or(core.slot_cores()), work.client().id);
+            if !cores.common(late).is_empty() {
+                delayed.insert(id);
+            }
+            (!delayed.contains(&id)).then_some(cores)
+        });
+        let of_waiters = core.blocked.has_unserved().then(|| blocking::partners(core, &core.blocked.unserved_slots()));
+        of_work.chain(of_waiters.filter(|cores| cores.common(late).is_empty()))
+    }
 }
 
 impl CoreServer {
@@ -105,28 +121,14 @@ impl CoreServer {
         let is_for_stream = replication::stream::wants_loan(self);
         let others = (lending.is_slice_due.then(|| core.lenders_of_parked_script()).into_iter())
             .chain(is_for_stream.then(|| core.slot_cores()));
-        let mut timely = self.timely_needs(late).chain(others.filter(|cores| cores.common(late).is_empty())).peekable();
+        let mut timely =
+            lending.timely_needs(core, late).chain(others.filter(|cores| cores.common(late).is_empty())).peekable();
         if timely.peek().is_none() {
             return;
         }
         let cores: CoreSet = timely.flatten().chain(lending.more.without(late)).collect();
         self.lending.is_for_stream = is_for_stream;
         self.mesh.ask_for_loan(cores.common(self.core.slot_cores()).without(CoreSet::of(self.core.id)));
-    }
-
-    /// The cores that each piece of queued work needs, and those for blocked clients, unless any of them is `late`. Work behind
-    /// such work of its client is left out too.
-    fn timely_needs(&self, late: CoreSet) -> impl Iterator<Item = CoreSet> {
-        let (core, mut delayed) = (&self.core, HashSet::default());
-        let of_work = self.lending.queue.iter().filter_map(move |work| {
-            let (cores, id) = (work.owners(core).unwrap_or(core.slot_cores()), work.client().id);
-            if !cores.common(late).is_empty() {
-                delayed.insert(id);
-            }
-            (!delayed.contains(&id)).then_some(cores)
-        });
-        let of_waiters = core.blocked.has_unserved().then(|| blocking::partners(core, &core.blocked.unserved_slots()));
-        of_work.chain(of_waiters.filter(|cores| cores.common(late).is_empty()))
     }
 
     /// Takes this core's next step in the loan that is next in the order. Returns true if that has ended for this core.
@@ -231,17 +233,17 @@ impl CoreServer {
             let is_abandoned = has_gone && !work.survives(Departure::InputEnded, Until::SlotsHaveMoved);
             match () {
                 () if self.lending.has_work_of(client) => self.lending.push(work),
-                () if is_abandoned => self.abandon(client),
-                () if unsent_bytes > run.map(|run| run.output_max_bytes) => self.hold(work, Until::NextTurn),
-                () if is_behind && !is_piece && !self.core.is_busy() => self.hold(work, Until::NextTick),
+                () if is_abandoned => self.departures().abandon(client),
+                () if unsent_bytes > run.map(|run| run.output_max_bytes) => self.replies().hold(work, Until::NextTurn),
+                () if is_behind && !is_piece && !self.core.is_busy() => self.replies().hold(work, Until::NextTick),
                 () => self.admit(work, !is_piece),
             }
         }
         for client in std::mem::take(&mut self.lending.ended) {
-            self.on_departure(client, Departure::InputEnded);
+            self.departures().on_departure(client, Departure::InputEnded);
         }
         // Only the lenders knew with which other cores their slots are tied.
-        self.lending.more = self.timely_needs(self.mesh.loans.late_cores()).flatten().collect();
+        self.lending.more = self.lending.timely_needs(&self.core, self.mesh.loans.late_cores()).flatten().collect();
         self.lending.is_overdue &= self.lending.has_work();
     }
 }

@@ -1,9 +1,10 @@
 //! Memory within its limits, at the end of a turn: `maxmemory` and `maxmemory-clients`.
 
 use super::CoreServer;
+use super::connections::Connections;
 use super::tick::report;
 use crate::engine::client::{Client, CloseReason};
-use crate::engine::core::Effect;
+use crate::engine::core::{Core, Effect};
 use crate::engine::memory_limit;
 
 /// One core's state of the memory limits.
@@ -17,13 +18,59 @@ pub struct Limits {
     clients_limit_bytes: Option<u64>,
 }
 
+impl Limits {
+    /// Brings one client's part in what all clients take up to date, while they are limited.
+    #[inline]
+    pub fn account(&mut self, core: &mut Core, connections: &Connections, index: u32) {
+        if memory_limit::limits_clients(&core.config) {
+            self.account_one(core, connections, index as usize);
+        }
+    }
+
+    /// As `account`, for all clients of this core.
+    pub fn account_all(&mut self, core: &mut Core, connections: &Connections) {
+        self.clients_bytes = 0;
+        if !memory_limit::limits_clients(&core.config) {
+            return;
+        }
+        let clients = core.clients.iter_mut().map(|(_, client)| client);
+        let staying = clients.filter(|client| client.closing != Some(CloseReason::Evicted));
+        staying.for_each(|client| client.accounted_bytes = 0);
+        let indexes: Vec<usize> = core.clients.iter().map(|(index, _)| index).collect();
+        indexes.into_iter().for_each(|index| self.account_one(core, connections, index));
+        core.ledger.offer_client(closable_clients(core).map(|(bytes, _)| bytes).max().unwrap_or(0));
+        core.ledger.settle_clients(self.clients_bytes);
+    }
+
+    fn account_one(&mut self, core: &mut Core, connections: &Connections, index: usize) {
+        let Some(client) = core.clients.get_mut(index) else { return };
+        let Some(connection) = connections.get(index as u32) else { return };
+        report(client, connection);
+        if client.closing == Some(CloseReason::Evicted) {
+            return; // its memory is as good as free
+        }
+        let bytes = if is_going(client) || client.is_upstream { 0 } else { client.memory_bytes() };
+        self.clients_bytes += bytes as i64 - client.accounted_bytes as i64;
+        client.accounted_bytes = bytes;
+    }
+
+    /// A client has gone, and its memory with it.
+    pub fn account_gone(&mut self, core: &mut Core, client: &Client) {
+        let bytes = client.accounted_bytes as i64;
+        match client.closing {
+            Some(CloseReason::Evicted) => core.memory.departing_bytes -= bytes,
+            _ => self.clients_bytes -= bytes,
+        }
+    }
+}
+
 impl CoreServer {
     /// Frees memory while the node has more than it may, for as long as the settings allow at a time. Clients go before keys.
     pub fn keep_limits(&mut self) {
         let clients_limit_bytes = memory_limit::clients_limit_bytes(&self.core.config);
         if clients_limit_bytes != self.limits.clients_limit_bytes {
             self.limits.clients_limit_bytes = clients_limit_bytes;
-            self.account_all();
+            self.limits.account_all(&mut self.core, &self.connections);
         }
         if let Some(limit_bytes) = clients_limit_bytes {
             // Who has overrun a limit of its own goes first, and may leave enough room for the others.
@@ -41,64 +88,6 @@ impl CoreServer {
         }
     }
 
-    /// Brings one client's part in what all clients take up to date, while they are limited.
-    #[inline]
-    pub fn account(&mut self, index: u32) {
-        if memory_limit::limits_clients(&self.core.config) {
-            self.account_one(index as usize);
-        }
-    }
-
-    /// As `account`, for all clients of this core.
-    pub fn account_all(&mut self) {
-        self.limits.clients_bytes = 0;
-        if !memory_limit::limits_clients(&self.core.config) {
-            return;
-        }
-        let clients = self.core.clients.iter_mut().map(|(_, client)| client);
-        let staying = clients.filter(|client| client.closing != Some(CloseReason::Evicted));
-        staying.for_each(|client| client.accounted_bytes = 0);
-        let indexes: Vec<usize> = self.core.clients.iter().map(|(index, _)| index).collect();
-        indexes.into_iter().for_each(|index| self.account_one(index));
-        self.settle_clients();
-    }
-
-    fn account_one(&mut self, index: usize) {
-        let Some(client) = self.core.clients.get_mut(index) else { return };
-        let Some(connection) = self.connections.get(index as u32) else { return };
-        report(client, connection);
-        if client.closing == Some(CloseReason::Evicted) {
-            return; // its memory is as good as free
-        }
-        let bytes = if is_going(client) || client.is_upstream { 0 } else { client.memory_bytes() };
-        self.limits.clients_bytes += bytes as i64 - client.accounted_bytes as i64;
-        client.accounted_bytes = bytes;
-    }
-
-    /// A client has gone, and its memory with it.
-    pub fn account_gone(&mut self, client: &Client) {
-        let bytes = client.accounted_bytes as i64;
-        match client.closing {
-            Some(CloseReason::Evicted) => self.core.memory.departing_bytes -= bytes,
-            _ => self.limits.clients_bytes -= bytes,
-        }
-    }
-
-    /// Tells the other cores what this one's clients take; returns what all take.
-    fn settle_clients(&mut self) -> i64 {
-        self.core.ledger.offer_client(self.closable_clients().map(|(bytes, _)| bytes).max().unwrap_or(0));
-        self.core.ledger.settle_clients(self.limits.clients_bytes)
-    }
-
-    /// What each client takes that may be closed, and its index.
-    fn closable_clients(&self) -> impl Iterator<Item = (u64, u32)> {
-        let candidates =
-            self.core.clients.iter().filter(|(_, client)| {
-                !client.no_evict && !client.is_upstream && !client.is_replica && !is_going(client)
-            });
-        candidates.map(|(index, client)| (client.accounted_bytes as u64, index as u32))
-    }
-
     /// Closes the largest clients of the node until all together take less than the limit: those of this core here, for those of
     /// others it wakes their core.
     fn evict_clients(&mut self, limit_bytes: i64) {
@@ -106,7 +95,7 @@ impl CoreServer {
             return;
         }
         // The largest last: they are looked for once, however many have to go.
-        let mut clients: Vec<(u64, u32)> = self.closable_clients().collect();
+        let mut clients: Vec<(u64, u32)> = closable_clients(&self.core).collect();
         clients.sort_unstable();
         loop {
             self.core.ledger.offer_client(clients.last().map_or(0, |(bytes, _)| *bytes));
@@ -120,7 +109,7 @@ impl CoreServer {
             let client = &self.core.clients[index as usize];
             tracing::info!("Evicting client: id={} addr={} bytes={bytes}", client.id, client.peer);
             self.core.stats.evicted_clients += 1;
-            self.close(index, CloseReason::Evicted);
+            self.departures().close(index, CloseReason::Evicted);
             self.limits.clients_bytes -= bytes as i64;
             self.core.memory.departing_bytes += bytes as i64;
         }
@@ -130,4 +119,13 @@ impl CoreServer {
 /// Whether the client is about to be closed: it no longer counts.
 fn is_going(client: &Client) -> bool {
     client.closing.is_some()
+}
+
+/// What each client takes that may be closed, and its index.
+fn closable_clients(core: &Core) -> impl Iterator<Item = (u64, u32)> {
+    let candidates = core
+        .clients
+        .iter()
+        .filter(|(_, client)| !client.no_evict && !client.is_upstream && !client.is_replica && !is_going(client));
+    candidates.map(|(index, client)| (client.accounted_bytes as u64, index as u32))
 }

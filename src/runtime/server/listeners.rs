@@ -27,8 +27,8 @@ use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::gate::order;
 use crate::engine::pubsub::Kind;
-use crate::resp::{Args, ReplyBuffer};
-use crate::runtime::cores::batch::ReplyTarget;
+use crate::resp::Args;
+use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::replication::throttle;
 
 /// With more subscriptions than this, all cores come into use.
@@ -78,6 +78,17 @@ pub fn merges_pushes(core: &Core, to: CoreId) -> bool {
 #[inline]
 pub(super) fn listens(client: &Client) -> bool {
     client.is_listening() || client.tracking.is_some() || client.is_receiver || client.monitor
+}
+
+/// Gives a client of this core a place in the order. With `is_reset`, all cores forget the client there. Returns the wait
+/// that ends when every core has sent all that it has produced or pinned before that place.
+pub fn catch_up_with_pushes(core: &Core, mesh: &mut Mesh<Message>, client: ClientRef, is_reset: bool) -> Until {
+    // The merge waits for the number before that place.
+    mesh.order.next_place();
+    let cores = CoreSet::first(core.facts.cores_count).iter().filter(|_| is_reset);
+    let resets = cores.map(|core| (core, Message::Departure(client, Departure::Reset)));
+    mesh.multicast(resets.chain([(client.core, Message::CatchUp(client))]));
+    Until::MergeHasCaughtUp
 }
 
 impl CoreServer {
@@ -151,7 +162,12 @@ impl CoreServer {
         if order::is_fence(core, own, args) && (!order::is_answered_here(own, args) || order::is_about_connection(args))
         {
             // All cores must end the subscriptions at the same place, or PUBLISH would count a message that is dropped.
-            return Some(self.catch_up_with_pushes(client, args.len() == 1 && is_word(&args[0], "RESET")));
+            return Some(catch_up_with_pushes(
+                &self.core,
+                &mut self.mesh,
+                client,
+                args.len() == 1 && is_word(&args[0], "RESET"),
+            ));
         }
         // Its reply takes the next place of the batch, so the earlier requests must not leave theirs.
         let must_pin = connection.pending.has_running() && order::is_answered_here(own, args);
@@ -167,27 +183,16 @@ impl CoreServer {
             && merges_pushes(&self.core, client.core)
             && !self.connections.at(client.index).has_caught_up;
         if is_behind {
-            let until = self.catch_up_with_pushes(client, false);
-            self.wait(client, until);
+            let until = catch_up_with_pushes(&self.core, &mut self.mesh, client, false);
+            self.waiting().begin(client, until);
         }
         is_behind
-    }
-
-    /// Gives a client of this core a place in the order. With `is_reset`, all cores forget the client there. Returns the wait
-    /// that ends when every core has sent all that it has produced or pinned before that place.
-    pub(super) fn catch_up_with_pushes(&mut self, client: ClientRef, is_reset: bool) -> Until {
-        // The merge waits for the number before that place.
-        self.mesh.order.next_place();
-        let cores = CoreSet::first(self.core.facts.cores_count).iter().filter(|_| is_reset);
-        let resets = cores.map(|core| (core, Message::Departure(client, Departure::Reset)));
-        self.mesh.multicast(resets.chain([(client.core, Message::CatchUp(client))]));
-        Until::MergeHasCaughtUp
     }
 
     /// This core has come to the place `ns` of one of its clients that catches up.
     pub(super) fn on_catch_up(&mut self, client: ClientRef, ns: u64) {
         self.listeners.places_ns.push_back(ns);
-        self.merge.push(client.core, Timestamp::at(ns - 1), 0, Message::CaughtUp(client));
+        self.merging.messages.push(client.core, Timestamp::at(ns - 1), 0, Message::CaughtUp(client));
     }
 
     /// The merge has come to that place. A request about the connection runs there, and any other at this core's place.
@@ -204,30 +209,5 @@ impl CoreServer {
         self.enter(Timestamp::at(ns), None);
         self.run_first_parsed(client);
         self.enter_place(self.backlog.place_ns, false);
-    }
-
-    /// Lets `write` make the reply to a request of a client of this core that needs no other core.
-    #[inline]
-    pub(super) fn reply_here(&mut self, client: ClientRef, write: impl FnOnce(&mut Core, &mut ReplyBuffer)) {
-        let (core, connection) = (&mut self.core, self.connections.at(client.index));
-        if !connection.pending.is_merged() || connection.has_caught_up {
-            return connection.reply(|out| write(core, out));
-        }
-        let mut reply = Box::new(ReplyBuffer::new());
-        write(core, &mut reply);
-        let target = ReplyTarget { client, sequence: connection.pending.reserve_made(reply.len_bytes()) };
-        match connection.pending.has_running() {
-            true => self.mesh.send(client.core, Message::ToMerge(Box::new(Message::Reply { target, reply }))),
-            false => self.send_to_client(client, client.core, Message::Reply { target, reply }),
-        }
-    }
-
-    /// Sends a message about a request to the core of its client. For a listener, it has its place among the pushes.
-    pub(super) fn send_to_client(&mut self, client: ClientRef, to: CoreId, message: Message) {
-        match self.listeners.contains(client) && merges_pushes(&self.core, to) {
-            true => self.mesh.send_in_order(to, self.core.journal.ordering.timestamp(), message),
-            false if to == self.core.id => self.handle_message(to, message),
-            false => self.mesh.send(to, message),
-        }
     }
 }

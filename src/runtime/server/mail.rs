@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::backlog::Pinned;
+use super::effects::{log_command, log_refusal};
 use super::message::Message;
 use super::replies::replies_at_once;
 use super::work::Work;
@@ -10,6 +11,7 @@ use super::{CoreServer, PREFETCH_MIN};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::timestamp::{PartOf, Timestamp};
+use crate::engine::core::Core;
 use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
@@ -18,6 +20,7 @@ use crate::engine::spec::Flags;
 use crate::engine::{blocking, loans, transactions};
 use crate::resp::LOOKAHEAD_MAX;
 use crate::runtime::cores::batch::{Origin, ReplyTarget, RequestBatch};
+use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::cores::mesh::{Due, Envelope, Letter, Mail};
 use crate::runtime::cores::order::Ticket;
 use crate::runtime::features::{self, bus, replication, snapshots};
@@ -62,7 +65,7 @@ impl CoreServer {
         self.core.begin_requests();
         self.mesh.order.follow_clock(&self.core.clock);
         if !(may_lend && self.mesh.has_loan()) {
-            self.prefetch_for_small_batches();
+            prefetch_for_small_batches(&self.core, &self.mesh);
         }
         worked
     }
@@ -78,7 +81,7 @@ impl CoreServer {
             self.open(from, stamp, &mut envelope);
             self.mesh.recycle(envelope);
         }
-        self.confirm_envelopes();
+        self.merging.confirm_envelopes(&self.core, &mut self.mesh);
         self.enter_place(self.mesh.next_loan().map_or(self.mesh.order.reading(), |(stamp, _)| stamp), false);
         worked
     }
@@ -99,13 +102,13 @@ impl CoreServer {
         self.enter_time(stamp, ticket.has_pinned());
         self.backlog.place_ns = stamp;
         stamps.iter().for_each(|stamp| self.core.add_stamp(*stamp));
-        replies.drain(|heads, buffer| self.on_replies(heads, buffer));
+        replies.drain(|heads, buffer| self.replies().on_replies(heads, buffer));
         let mut begin = 0;
         for Letter { requests_before, due, message } in messages.drain(..) {
             self.run_batch(source, requests, std::mem::replace(&mut begin, requests_before)..requests_before);
             match due {
                 Due::AtPlace(place) => self.handle_letter(source, Timestamp::at(stamp + u64::from(place)), message),
-                Due::InOrder(timestamp) => self.merge.push(from, timestamp, message.queued_bytes(), message),
+                Due::InOrder(timestamp) => self.merging.messages.push(from, timestamp, message.queued_bytes(), message),
             }
         }
         self.run_batch(source, requests, begin..requests.len());
@@ -115,7 +118,7 @@ impl CoreServer {
         }
         if !self.mesh.own_replies.is_empty() {
             let mut replies = std::mem::take(&mut self.mesh.own_replies);
-            replies.drain(|heads, buffer| self.on_replies(heads, buffer));
+            replies.drain(|heads, buffer| self.replies().on_replies(heads, buffer));
             replies.clear();
             self.mesh.own_replies = replies;
         }
@@ -128,11 +131,13 @@ impl CoreServer {
                 self.core.stats.requests_for_others += u64::from(source.from != self.core.id);
                 self.admit_pinned(Pinned { work, timestamp, part_of: None });
             }
-            Message::ToMerge(message) => self.merge.push(source.from, timestamp, message.queued_bytes(), *message),
+            Message::ToMerge(message) => {
+                self.merging.messages.push(source.from, timestamp, message.queued_bytes(), *message)
+            }
             Message::CatchUp(client) => self.on_catch_up(client, timestamp.ns),
             // A new subscriber must not get the messages of the requests before it.
             Message::Work(work) if self.backlog.is_stalled() && work.is_subscription() => {
-                self.add_to_backlog(Pinned { work, timestamp, part_of: None });
+                self.backlog.push(&mut self.core, Pinned { work, timestamp, part_of: None });
             }
             message => self.handle_message(source.from, message),
         }
@@ -151,18 +156,21 @@ impl CoreServer {
             Message::CaughtUp(client) => self.on_caught_up(client),
             Message::LogCaughtUp(client) => self.on_log_caught_up(client),
             Message::MergeIsBehind(is_behind) => self.mesh.records.is_merge_behind = is_behind,
-            Message::Reply { target, reply } => self.answer_at_once(target, reply),
-            Message::Progress(target, progress) => self.report(target, progress),
+            Message::Reply { target, reply } => self.replies().answer_at_once(target, reply),
+            Message::Progress(target, progress) => self.replies().report(target, progress),
             Message::Share { gather, share } => self.on_share(from, gather, share),
             Message::ClientChanged(copy) => {
                 let client = ClientRef { core: self.core.id, index: copy.index, id: copy.id };
                 self.core.own_client(client).into_iter().zip([*copy]).for_each(|(own, copy)| own.take_over(copy));
             }
-            Message::Departure(client, departure) => self.on_departure(client, departure),
-            Message::Abandoned(client) => self.abandon(client),
-            Message::Dismiss(client) => self.dismiss(client),
+            Message::Departure(client, departure) => self.departures().on_departure(client, departure),
+            Message::Abandoned(client) => self.departures().abandon(client),
+            Message::Dismiss(client) => self.departures().dismiss(client),
             Message::Overran(client) => self.close_for_output(client),
-            Message::Unwatch { client_id } => self.unwatch(client_id, CoreSet::of(self.core.id)),
+            Message::Unwatch { client_id } => {
+                let here = CoreSet::of(self.core.id);
+                self.departures().unwatch(client_id, here);
+            }
             Message::EndWait { client_id, sequence } => {
                 let owner = self.core.id;
                 blocking::remove_copy(&mut self.core, owner, client_id, sequence);
@@ -213,24 +221,15 @@ impl CoreServer {
                 self.end_unit(self.core.id, target, reply);
             }
             Message::RunDeferred => self.run_deferred(),
-            Message::Log { client, entry } => self.log_command(client, entry),
-            Message::Refused { client, refusal, client_line } => self.log_refusal(client, refusal, client_line),
+            Message::Log { client, entry } => log_command(&mut self.core, &mut self.mesh, client, entry),
+            Message::Refused { client, refusal, client_line } => {
+                log_refusal(&mut self.core, &mut self.mesh, client, refusal, client_line)
+            }
             Message::FreeMemory => {}
             Message::Feature(message) => features::receive(self, from, *message),
             Message::Connection(accepted) => self.assign(self.core.id, *accepted),
-            Message::Standby(message) => self.on_standby_message(message),
+            Message::Standby(message) => self.standby.on_message(&mut self.mesh, message),
             Message::Stop => self.stopped = Some(None),
-        }
-    }
-
-    /// Loads the keys of the collected batches into the CPU's cache that have too few requests to do that themselves.
-    fn prefetch_for_small_batches(&self) {
-        let small = self.mesh.collected_requests().filter(|batch| batch.len() < PREFETCH_MIN);
-        let mut requests = small.flat_map(|batch| (0..batch.len()).map(move |place| (batch, place))).peekable();
-        while let Some((first, _)) = requests.peek() {
-            let db = first.db(0);
-            let group = requests.by_ref().take(LOOKAHEAD_MAX);
-            self.core.prefetch_keys(db, group.filter_map(|(batch, place)| batch.key(place)));
         }
     }
 
@@ -289,7 +288,7 @@ impl CoreServer {
         // Nothing of its connection follows a command that may wait.
         let is_pinned = source.ticket.is_pinned(target.client.id) && !call.may_wait();
         if output.is_overrun && output.client_id == target.client.id && !spec.may_write() {
-            self.answer(target, Box::default());
+            self.replies().answer(target, Box::default());
         } else if self.needs_second_check(call, source.checked_version) {
             match Work::call(call, sequence) {
                 work if is_pinned => self.admit_pinned(Pinned { work, timestamp, part_of }),
@@ -302,7 +301,7 @@ impl CoreServer {
         } else {
             self.run_call(call, sequence, None);
             if is_pinned {
-                self.note_pinned_script(timestamp.ns);
+                self.backlog.note_pinned_script(&self.core, timestamp.ns);
             }
             self.after_request(&call.caller, spec.flags.has_any(Flags::REPLICATES));
         }
@@ -347,5 +346,16 @@ impl CoreServer {
             || loans::has_ties(core)
             || self.may_slow_writers();
         checked_version == self.mesh.state_version() && !(late::has_own_objections(core) || may_wait)
+    }
+}
+
+/// Loads the keys of the collected batches into the CPU's cache that have too few requests to do that themselves.
+fn prefetch_for_small_batches(core: &Core, mesh: &Mesh<Message>) {
+    let small = mesh.collected_requests().filter(|batch| batch.len() < PREFETCH_MIN);
+    let mut requests = small.flat_map(|batch| (0..batch.len()).map(move |place| (batch, place))).peekable();
+    while let Some((first, _)) = requests.peek() {
+        let db = first.db(0);
+        let group = requests.by_ref().take(LOOKAHEAD_MAX);
+        core.prefetch_keys(db, group.filter_map(|(batch, place)| batch.key(place)));
     }
 }

@@ -5,6 +5,7 @@
 use super::CoreServer;
 use super::tick;
 use super::upkeep::{SLICE_NS, Upkeep};
+use crate::engine::core::Core;
 use crate::keyspace::ExpireRound;
 use crate::runtime::process::pages;
 
@@ -29,25 +30,31 @@ impl Maintenance {
     pub fn is_expiring(&self) -> bool {
         self.expiring.is_some()
     }
+
+    /// Whether there is something to work off: the core does not sleep then.
+    #[inline]
+    pub fn is_due(&self, core: &Core) -> bool {
+        self.expiring.is_some() || has_waste(core) || core.keyspace.is_compacting()
+    }
+}
+
+/// Whether there is memory to free.
+#[inline]
+fn has_waste(core: &Core) -> bool {
+    core.keyspace.has_garbage() || core.keyspace.leaving_slots().next().is_some()
+}
+
+/// A tick: a round of compaction begins if one is due. A core that is never idle gets only this slice.
+pub fn begin_compacting(core: &mut Core) {
+    core.keyspace.begin_compaction();
+    pages::compact(&mut core.keyspace);
 }
 
 impl CoreServer {
-    /// Whether there is something to work off: the core does not sleep then.
-    #[inline]
-    pub fn needs_maintenance(&self) -> bool {
-        self.maintenance.expiring.is_some() || self.has_waste() || self.core.keyspace.is_compacting()
-    }
-
-    /// Whether there is memory to free.
-    #[inline]
-    fn has_waste(&self) -> bool {
-        self.core.keyspace.has_garbage() || self.core.keyspace.leaving_slots().next().is_some()
-    }
-
     /// Works off what is due, for as long as requests may wait for it; `is_asked` when some do.
     #[inline]
     pub fn run_maintenance(&mut self, is_asked: bool) {
-        if self.needs_maintenance() {
+        if self.maintenance.is_due(&self.core) {
             self.pay(is_asked);
         }
     }
@@ -61,7 +68,7 @@ impl CoreServer {
                 pages::releasing_at_once(|| self.expire_for(allowed_ns));
             }
         }
-        if self.has_waste() {
+        if has_waste(&self.core) {
             let allowed_ns = self.maintenance.garbage_upkeep.allowance_ns(turn_ns, is_asked);
             if allowed_ns > 0 && self.core.keyspace.garbage_bytes() > REUSED_BYTES_MAX {
                 pages::releasing_at_once(|| self.free_for(allowed_ns));
@@ -72,12 +79,6 @@ impl CoreServer {
         if !is_asked {
             pages::compact(&mut self.core.keyspace);
         }
-    }
-
-    /// A tick: a round of compaction begins if one is due. A core that is never idle gets only this slice.
-    pub fn begin_compacting(&mut self) {
-        self.core.keyspace.begin_compaction();
-        pages::compact(&mut self.core.keyspace);
     }
 
     /// A tick: another round through the keys with a time to live begins, unless the last one still has something to do.
@@ -113,7 +114,7 @@ impl CoreServer {
                 false => _ = self.tell_dropped(TOLD_PER_LOOK),
             }
             let spent_ns = self.core.nanos.now_ns().saturating_sub(begun_ns);
-            if !self.has_waste() || spent_ns >= time_ns {
+            if !has_waste(&self.core) || spent_ns >= time_ns {
                 break spent_ns;
             }
         };

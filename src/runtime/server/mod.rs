@@ -3,18 +3,21 @@
 //! [`CoreServer`] owns the core's data and its connections. It never waits and does not know the backend: the turn loop
 //! in `worker` calls it and moves the bytes. A request meets the submodules in this order:
 //!
-//! - `accepting`, `clients`, `connections`: who is connected
+//! - `accepting`, `clients`, `connections`, `departures`: who is connected
 //! - `input`: parsing
 //! - `dispatch`: the gate, the beginning of a request, and the step after every request
 //! - `precautions`: what some requests wait for before they begin
 //! - `routing`, `way`: the order among a connection's requests, and which core runs each
 //! - `splitting`: requests whose parts run on the owners of their keys
-//! - `ordering`, `backlog`: this core's place in the order of all cores, and what leaves the node in that order
+//! - `ordering`, `backlog`, `merging`: this core's place in the order of all cores, and what leaves the node in that order
 //! - `mail`, `message`, `work`: requests that run on another core, and their second check
 //! - `gather`, `state_updates`, `exec`, `at_barrier`, `lending`: requests that concern several cores
-//! - `waits`, `waiting`, `busy_script`: requests that cannot go on at once
+//! - `waits`, `waiting`, `resuming`, `busy_script`: requests that cannot go on at once
 //! - `effects`, `pushes`, `listeners`: what handlers leave to the runtime
 //! - `replies`, `held_output`, `output`: what clients are sent, and how much may wait for them
+//!
+//! Only code that may run a request gets the whole server. The rest gets a view of the parts that it needs, such as
+//! `Waiting`, `Replies`, `Departures`, `HeldOutput` and `Pushes`.
 //!
 //! `limits`, `maintenance` and `tick` work beside the requests. The drivers of features see the server in
 //! `feature_host`.
@@ -25,6 +28,7 @@ mod backlog;
 mod busy_script;
 mod clients;
 mod connections;
+mod departures;
 mod disk_waits;
 mod dispatch;
 mod effects;
@@ -39,12 +43,14 @@ mod limits;
 mod listeners;
 mod mail;
 mod maintenance;
+mod merging;
 pub mod message;
 mod ordering;
 mod output;
 mod precautions;
 mod pushes;
 mod replies;
+mod resuming;
 mod routing;
 mod splitting;
 mod state_updates;
@@ -72,6 +78,7 @@ use lending::Lending;
 use limits::Limits;
 use listeners::Listeners;
 use maintenance::Maintenance;
+use merging::Merging;
 use message::Message;
 use precautions::Precautions;
 use state_updates::Publishing;
@@ -79,7 +86,6 @@ use turn_progress::TurnProgress;
 use waits::{Until, Waits};
 
 use super::cores::census::Census;
-use super::cores::merge::Merge;
 use super::cores::mesh::Mesh;
 use super::features::replication::throttle;
 use super::features::{self, Features, loading, migration};
@@ -98,8 +104,7 @@ pub struct CoreServer {
     pub mesh: Mesh<Message>,
     features: Features,
     pub census: Arc<Census>,
-    /// Only core 1 has one.
-    standby: Option<StandbyAcceptor>,
+    standby: StandbyAcceptor,
     connections: Connections,
     /// Requests that are read ahead. All connections use the same buffer.
     ahead: Lookahead,
@@ -109,10 +114,7 @@ pub struct CoreServer {
     awaiting: Awaiting,
     backlog: Backlog,
     precautions: Precautions,
-    /// The messages that wait for the watermark.
-    merge: Merge<Message>,
-    /// The watermark from before the last reading, until all envelopes below that reading have been opened.
-    watermark: Option<u64>,
+    merging: Merging,
     listeners: Listeners,
     /// A pause or a hold has changed, so the clients that wait for its end must be checked again.
     has_pause_changed: bool,
@@ -145,14 +147,13 @@ impl CoreServer {
             backlog: Backlog::default(),
             precautions: Precautions::default(),
             listeners: Listeners::default(),
-            merge: Merge::new(core.facts.cores_count),
+            merging: Merging::new(core.facts.cores_count),
             tallies: (0..core.facts.cores_count).map(|_| Tally::default()).collect(),
-            watermark: None,
             core,
             mesh,
             features: Features::default(),
             census,
-            standby: None,
+            standby: StandbyAcceptor::default(),
             connections: Connections::default(),
             ahead: Lookahead::default(),
             spare_reply: None,
@@ -220,7 +221,7 @@ impl CoreServer {
 
     /// Whether a client waits on this core, or a request waits for other cores.
     pub fn has_waits(&self) -> bool {
-        self.is_merging()
+        self.merging.has_waiting(&self.core, &self.mesh)
             || self.lending.has_work()
             || !self.disk_waits.is_empty()
             || !(self.waits.is_empty() && self.gathers.is_empty() && self.publishing.is_empty())
@@ -239,22 +240,24 @@ impl CoreServer {
             || self.waits.first(Until::WritesAreAllowed).is_some() && !throttle::is_on(self)
             || self.has_pause_changed
             || self.limits.is_evicting
-            || self.needs_maintenance()
+            || self.maintenance.is_due(&self.core)
             || features::has_work(self)
             || self.is_barrier_due()
     }
 
     /// Announces that this core is about to sleep. Returns false if something has arrived meanwhile. The core must not
     /// sleep then.
-    pub fn begin_wait(&mut self) -> bool {
-        self.mesh.begin_wait() && self.stays_waiting()
-    }
-
+    ///
     /// A thread that loads files wakes the core after it has left data for this core. So either the thread sees that
     /// the core sleeps, or the core sees the data here.
-    fn stays_waiting(&mut self) -> bool {
-        let stays =
-            !loading::has_more_to_load(self) && (!self.is_merging() || self.await_watermark()) && self.await_files();
+    pub fn begin_wait(&mut self) -> bool {
+        if !self.mesh.begin_wait() {
+            return false;
+        }
+        let stays = !loading::has_more_to_load(self)
+            && (!self.merging.has_waiting(&self.core, &self.mesh)
+                || self.merging.await_watermark(&self.core, &self.mesh))
+            && self.await_files();
         if !stays {
             self.mesh.end_wait();
         }

@@ -4,20 +4,13 @@
 //! subscribers. Each receiver merges what it gets by timestamp, and releases it up to the watermark.
 
 use super::CoreServer;
+use super::merging::{SECTION_BYTES, limit_writers};
 use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::base::timestamp::{PartOf, Timestamp};
 use crate::engine::time::OrderTime;
 use crate::runtime::features::aof::relay;
 use crate::runtime::features::replication;
-
-/// A core with more than this in its merges confirms no envelopes, so that their senders slow down.
-const MERGED_BYTES_MAX: usize = 16 << 20;
-/// Core 0 merges about so many bytes in a turn. A replica gets one send a turn, and would starve if many cores made turns longer.
-const SECTION_BYTES: usize = 512 << 10;
-/// Writers wait when core 0 has more than this to merge, until half of it is left. This limit holds for the whole node, so
-/// their wait and the lag of replicas do not grow with the number of cores.
-const BEHIND_BYTES: usize = 8 << 20;
 
 impl CoreServer {
     /// Takes the place and the time of a stamp or a reading.
@@ -51,17 +44,19 @@ impl CoreServer {
     /// must follow then. Returns true if there was anything to do.
     #[inline]
     pub(super) fn catch_up(&mut self) -> bool {
-        if !(self.core.active_cores > 1 || self.is_merging() || self.mesh.has_mail()) && self.core.monitors.is_empty() {
+        if !(self.core.active_cores > 1 || self.merging.has_waiting(&self.core, &self.mesh) || self.mesh.has_mail())
+            && self.core.monitors.is_empty()
+        {
             return false;
         }
-        self.watermark = self.is_merging().then(|| self.mesh.order.watermark());
+        self.merging.watermark = self.merging.has_waiting(&self.core, &self.mesh).then(|| self.mesh.order.watermark());
         self.collect_envelopes(true) | self.go_on_catching_up()
     }
 
     /// Like [`CoreServer::catch_up`], without a new reading.
     pub(super) fn go_on_catching_up(&mut self) -> bool {
         let worked = self.open_envelopes(true);
-        let watermark = self.watermark.take_if(|_| !self.mesh.loans.is_waiting());
+        let watermark = self.merging.watermark.take_if(|_| !self.mesh.loans.is_waiting());
         worked | watermark.is_some_and(|watermark| self.release(watermark))
     }
 
@@ -116,63 +111,12 @@ impl CoreServer {
         next_ns.into_iter().chain(self.listeners.first_place_ns()).min()
     }
 
-    /// Whether records or messages wait here for the watermark.
-    #[inline]
-    pub(super) fn is_merging(&self) -> bool {
-        !self.merge.is_empty() || self.core.journal.ordering.is_merging() || self.mesh.records.has_published()
-    }
-
-    /// Decides whether core 0 polls for records while it sleeps. Returns true if it must start the timer for that.
-    #[inline]
-    pub(super) fn plan_poll(&mut self) -> bool {
-        let core = &self.core;
-        // Somebody waits for the merge: a message, a reply, or a client in WAIT. Or it is behind.
-        self.mesh.records.plan_poll(|| {
-            !self.merge.is_empty()
-                || core.journal.ordering.unmerged_bytes() > SECTION_BYTES
-                || core.commits.is_on
-                || core.journal.has_file() && !core.config.cluster_enabled
-                || core.node.as_ref().is_some_and(|node| node.replication.replicas.is_awaited())
-        })
-    }
-
-    /// Announces that the watermark must wake this core, unless it polls. Returns false if something can be released already.
-    #[cold]
-    pub(super) fn await_watermark(&self) -> bool {
-        if self.mesh.records.is_polling() || self.mesh.records.has_published() {
-            return self.mesh.records.is_polling();
-        }
-        self.mesh.order.await_watermark(true);
-        let firsts = [self.merge.first().map(|(timestamp, _)| timestamp), self.core.journal.ordering.first_unmerged()];
-        firsts.into_iter().flatten().min().is_none_or(|first| first.ns > self.mesh.order.watermark())
-    }
-
-    /// Lets the senders of the opened envelopes send more, unless too much waits here.
-    pub(super) fn confirm_envelopes(&mut self) {
-        if self.merge.len_bytes() + self.core.journal.ordering.unmerged_bytes() <= MERGED_BYTES_MAX {
-            self.mesh.confirm();
-        }
-    }
-
-    /// Tells all cores when the merge falls behind, and when it has caught up. It is never behind because of records above
-    /// the watermark alone: that may advance only when the writers go on.
-    fn limit_writers(&mut self, watermark: u64) {
-        let ordering = &self.core.journal.ordering;
-        let was_behind = self.mesh.records.is_merge_behind;
-        let is_behind = ordering.unmerged_bytes() > if was_behind { BEHIND_BYTES / 2 } else { BEHIND_BYTES }
-            && ordering.first_unmerged().is_some_and(|first| first.ns <= watermark);
-        if is_behind != was_behind {
-            self.mesh.records.is_merge_behind = is_behind;
-            self.mesh.send_to_others(|| Message::MergeIsBehind(is_behind));
-        }
-    }
-
     /// Releases the records, and then the messages, which count on all of them. Returns true if there were any.
     fn release(&mut self, watermark: u64) -> bool {
         let mut worked = false;
         if self.core.journal.ordering.first_unmerged().is_some_and(|first| first.ns <= watermark) {
             worked = true;
-            let bytes_max = if self.merge.is_empty() { SECTION_BYTES } else { usize::MAX };
+            let bytes_max = if self.merging.messages.is_empty() { SECTION_BYTES } else { usize::MAX };
             self.core.journal.merge_up_to(watermark, bytes_max);
             replication::feed::feed_log(self);
             while let Some((source, stamp)) = self.core.journal.ordering.next_merged_batch() {
@@ -180,15 +124,15 @@ impl CoreServer {
             }
         }
         if self.core.id == CoreId::FIRST {
-            self.limit_writers(watermark);
+            limit_writers(&self.core, &mut self.mesh, watermark);
         }
-        while let Some((from, message)) = self.merge.pop(watermark) {
+        while let Some((from, message)) = self.merging.messages.pop(watermark) {
             worked = true;
             self.handle_message(from, message);
             self.carry_out_effects();
         }
         self.mesh.order.await_watermark(false);
-        self.confirm_envelopes();
+        self.merging.confirm_envelopes(&self.core, &mut self.mesh);
         worked
     }
 }

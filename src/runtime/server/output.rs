@@ -11,7 +11,7 @@ impl CoreServer {
     /// Applies `client-output-buffer-limit`. Returns true if the output may leave, and false if the client must be
     /// closed.
     pub fn check_output(&mut self, index: u32) -> bool {
-        self.account(index);
+        self.limits.account(&mut self.core, &self.connections, index);
         let Some(connection) = self.connections.get_mut(index) else { return false };
         let Some(client) = self.core.clients.get_mut(index as usize) else { return false };
         if matches!(client.closing, Some(CloseReason::OutputLimit | CloseReason::Evicted)) {
@@ -44,7 +44,7 @@ impl CoreServer {
         };
         tracing::warn!("Client id={} addr={} closed for overcoming of output buffer limits.", own.id, own.peer);
         self.core.stats.client_output_limit_disconnections += 1;
-        self.close(client.index, CloseReason::OutputLimit);
-        self.account(client.index);
+        self.departures().close(client.index, CloseReason::OutputLimit);
+        self.limits.account(&mut self.core, &self.connections, client.index);
     }
 }

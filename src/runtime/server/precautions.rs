@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 
 use super::CoreServer;
+use super::connections::Connections;
+use super::listeners::catch_up_with_pushes;
 use super::message::Message;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
@@ -15,10 +17,12 @@ use crate::base::hash::HashMap;
 use crate::base::slot::Slot;
 use crate::commands;
 use crate::engine::blocking::Span;
+use crate::engine::core::Core;
 use crate::engine::gate::Place;
 use crate::engine::key_moves;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::resp::Args;
+use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::replication;
 
 /// A core whose turn takes longer than this is slow.
@@ -56,6 +60,74 @@ impl Precautions {
     pub fn has_lockers(&self) -> bool {
         !self.lockers.is_empty()
     }
+
+    /// Stops the pinning of writes to the slots that a blocking command waits for. If that is new, the client must wait.
+    #[inline(never)]
+    fn announce_ties(&mut self, core: &Core, mesh: &mut Mesh<Message>, client: ClientRef, span: Span) -> Option<Until> {
+        let last = self.waiters.insert(client.id, (client, span.awaited.clone())).map_or_else(Vec::new, |last| last.1);
+        // A client that comes with the same slots again has waited for them.
+        let has_waited = last == span.awaited || !core.are_slots_spread();
+        let mut is_known = true;
+        for slot in &span.awaited {
+            let announcement = self.announced.entry(*slot).or_insert_with(|| {
+                mesh.tied_slots.announce(*slot);
+                Announcement::default()
+            });
+            announcement.waiters_count += 1;
+            announcement.is_known |= has_waited;
+            is_known &= announcement.is_known;
+        }
+        self.forget_slots(&last);
+        (!is_known).then(|| catch_up_with_pushes(core, mesh, client, false))
+    }
+
+    /// Stops the pinning of requests. The client must wait until those that are pinned already have their places in the order.
+    #[cold]
+    fn announce_lock(
+        &mut self,
+        core: &Core,
+        mesh: &mut Mesh<Message>,
+        client: ClientRef,
+        is_stalled: bool,
+    ) -> Option<Until> {
+        let is_needed = core.are_slots_spread() && !core.pause.is_at_barrier;
+        if !is_needed || self.lockers.contains(&client) {
+            return None;
+        }
+        self.lockers.push(client);
+        mesh.order.show_obstacles(true, is_stalled);
+        Some(catch_up_with_pushes(core, mesh, client, false))
+    }
+
+    /// Whether a command of all cores must not begin, because one of them may be running a script that takes too long. The
+    /// gate can refuse it as a whole once that is known. It does not wait for turns that begin later.
+    #[cold]
+    fn awaits_slow_core(&mut self, core: &Core, mesh: &Mesh<Message>, client: ClientRef, spec: &CommandSpec) -> bool {
+        let slow_before_us = core.clock.monotonic_us().saturating_sub(SLOW_TURN_US);
+        let waited = self.awaited_turns_us.remove(&client.id);
+        let before_us = waited.map_or(slow_before_us, |(_, before_us)| before_us);
+        let must_wait = !spec.flags.has(Flags::ALLOW_BUSY)
+            && !core.pause.is_at_barrier
+            && mesh.order.is_any_in_turn_since(before_us);
+        if must_wait {
+            self.awaited_turns_us.insert(client.id, (client, before_us));
+        }
+        must_wait
+    }
+
+    /// Forgets the clients whose requests have ended. Called with each tick, before it ends any waits.
+    pub fn forget_ended(&mut self, core: &Core, mesh: &mut Mesh<Message>, connections: &mut Connections) {
+        let mut is_under_way = |client: ClientRef| {
+            connections.of(core, client).is_some_and(|own| own.is_waiting || own.pending.has_running())
+        };
+        self.lockers.retain(|client| is_under_way(*client));
+        self.awaited_turns_us.retain(|_, (client, _)| is_under_way(*client));
+        self.offset_readers.retain(|_, (client, _)| is_under_way(*client));
+        let ended: Vec<_> = self.waiters.extract_if(|_, (client, _)| !is_under_way(*client)).collect();
+        ended.iter().for_each(|(_, (_, slots))| self.forget_slots(slots));
+        let unused = self.announced.extract_if(|_, announcement| announcement.waiters_count == 0);
+        unused.for_each(|(slot, _)| mesh.tied_slots.withdraw(slot));
+    }
 }
 
 impl CoreServer {
@@ -68,11 +140,14 @@ impl CoreServer {
         args: &Args<'_>,
         place: Place,
     ) -> Option<Until> {
+        let CoreServer { core, mesh, precautions, backlog, .. } = self;
         match place {
-            Place::Every if self.awaits_slow_core(client, spec) => Some(Until::NextTick),
+            Place::Every if precautions.awaits_slow_core(core, mesh, client, spec) => Some(Until::NextTick),
             Place::Every => self.await_log(client, spec, args),
-            _ if key_moves::may_lock(spec, args) => self.announce_lock(client),
-            Place::AllKeys if spec.flags.has(Flags::BLOCKING) => self.announce_ties(client, Span::of(spec, args)?),
+            _ if key_moves::may_lock(spec, args) => precautions.announce_lock(core, mesh, client, backlog.is_stalled()),
+            Place::AllKeys if spec.flags.has(Flags::BLOCKING) => {
+                precautions.announce_ties(core, mesh, client, Span::of(spec, args)?)
+            }
             _ if spec.run.is_for_first_core() => self.await_log(client, spec, args),
             _ => None,
         }
@@ -106,69 +181,5 @@ impl CoreServer {
         } else if self.waits.get(client.id).is_some_and(|wait| wait.until == Until::LogHasCaughtUp) {
             self.waits.end(client.id);
         }
-    }
-
-    /// Stops the pinning of writes to the slots that a blocking command waits for. If that is new, the client must wait.
-    #[inline(never)]
-    fn announce_ties(&mut self, client: ClientRef, span: Span) -> Option<Until> {
-        let own = &mut self.precautions;
-        let last = own.waiters.insert(client.id, (client, span.awaited.clone())).map_or_else(Vec::new, |last| last.1);
-        // A client that comes with the same slots again has waited for them.
-        let has_waited = last == span.awaited || !self.core.are_slots_spread();
-        let mut is_known = true;
-        for slot in &span.awaited {
-            let announcement = own.announced.entry(*slot).or_insert_with(|| {
-                self.mesh.tied_slots.announce(*slot);
-                Announcement::default()
-            });
-            announcement.waiters_count += 1;
-            announcement.is_known |= has_waited;
-            is_known &= announcement.is_known;
-        }
-        own.forget_slots(&last);
-        (!is_known).then(|| self.catch_up_with_pushes(client, false))
-    }
-
-    /// Stops the pinning of requests. The client must wait until those that are pinned already have their places in the order.
-    #[cold]
-    fn announce_lock(&mut self, client: ClientRef) -> Option<Until> {
-        let is_needed = self.core.are_slots_spread() && !self.core.pause.is_at_barrier;
-        if !is_needed || self.precautions.lockers.contains(&client) {
-            return None;
-        }
-        self.precautions.lockers.push(client);
-        self.mesh.order.show_obstacles(true, self.backlog.is_stalled());
-        Some(self.catch_up_with_pushes(client, false))
-    }
-
-    /// Whether a command of all cores must not begin, because one of them may be running a script that takes too long. The
-    /// gate can refuse it as a whole once that is known. It does not wait for turns that begin later.
-    #[cold]
-    fn awaits_slow_core(&mut self, client: ClientRef, spec: &CommandSpec) -> bool {
-        let slow_before_us = self.core.clock.monotonic_us().saturating_sub(SLOW_TURN_US);
-        let waited = self.precautions.awaited_turns_us.remove(&client.id);
-        let before_us = waited.map_or(slow_before_us, |(_, before_us)| before_us);
-        let must_wait = !spec.flags.has(Flags::ALLOW_BUSY)
-            && !self.core.pause.is_at_barrier
-            && self.mesh.order.is_any_in_turn_since(before_us);
-        if must_wait {
-            self.precautions.awaited_turns_us.insert(client.id, (client, before_us));
-        }
-        must_wait
-    }
-
-    /// Forgets the clients whose requests have ended. Called with each tick, before it ends any waits.
-    pub(super) fn end_precautions(&mut self) {
-        let CoreServer { core, connections, precautions, mesh, .. } = self;
-        let mut is_under_way = |client: ClientRef| {
-            connections.of(core, client).is_some_and(|own| own.is_waiting || own.pending.has_running())
-        };
-        precautions.lockers.retain(|client| is_under_way(*client));
-        precautions.awaited_turns_us.retain(|_, (client, _)| is_under_way(*client));
-        precautions.offset_readers.retain(|_, (client, _)| is_under_way(*client));
-        let ended: Vec<_> = precautions.waiters.extract_if(|_, (client, _)| !is_under_way(*client)).collect();
-        ended.iter().for_each(|(_, (_, slots))| precautions.forget_slots(slots));
-        let unused = precautions.announced.extract_if(|_, announcement| announcement.waiters_count == 0);
-        unused.for_each(|(slot, _)| mesh.tied_slots.withdraw(slot));
     }
 }

@@ -1,18 +1,16 @@
 //! State updates: values that core 0 publishes to all cores, in one order (see `mesh`).
 
 use super::CoreServer;
-use super::message::Message;
+use super::message::{Message, Progress};
 use crate::base::core_id::CoreId;
 use crate::cluster::view::GroupRole;
 use crate::engine::blocking;
-use crate::engine::client::{Client, CloseReason, Endpoint};
-use crate::engine::core::{Effect, StateUpdate};
-use crate::engine::spec::Flags;
+use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::replication;
 use crate::runtime::features::replies::ReplyScope;
+use crate::runtime::features::{replication, shutdown};
 use crate::runtime::process::{allocator, log};
 
 /// State updates that core 0 has sent, until every core has applied them.
@@ -23,16 +21,23 @@ pub struct Publishing {
 }
 
 impl CoreServer {
-    pub fn take_state_updates(&mut self) -> Vec<StateUpdate> {
-        let mut updates = Vec::new();
-        let effects = std::mem::take(&mut self.core.effects);
-        for effect in effects {
-            match effect {
-                Effect::Publish(update) => updates.push(update),
-                other => self.core.effects.push(other),
+    /// Like `Replies::finish`, for a request that may have changed the node. Its reply first waits for the snapshot
+    /// or shutdown that it has asked for, or until every core has the new state.
+    pub(super) fn finish_for_node(&mut self, scope: ReplyScope, target: ReplyTarget, reply: Box<ReplyBuffer>) {
+        let updates = take_state_updates(&mut self.core);
+        let Some((target, reply)) = shutdown::hold_reply(self, target, reply) else {
+            self.replies().report(target, Progress::Delayed);
+            return self.publish(updates, None);
+        };
+        if !updates.is_empty() && self.core.facts.cores_count > 1 {
+            if self.listeners.contains(target.client) {
+                // The pushes that the request has caused follow its reply.
+                self.replies().report_in_order(target, Progress::HasRun);
             }
+            return self.publish(updates, Some((scope, target, reply)));
         }
-        updates
+        updates.into_iter().for_each(|update| self.apply_state_update(update));
+        self.replies().finish(scope, target, reply);
     }
 
     /// Sends updates to every core. The reply leaves when all cores have them.
@@ -57,19 +62,14 @@ impl CoreServer {
             return self.publish(updates, Some((ReplyScope::new(&self.core, KeyScope::None), to, reply)));
         }
         self.publish(updates, None);
-        self.answer(to, reply);
+        self.replies().answer(to, reply);
     }
 
     /// Publishes what work outside of a request has left as effects, and then carries out the other effects.
     pub fn publish_effects(&mut self) {
-        let updates = self.take_state_updates();
+        let updates = take_state_updates(&mut self.core);
         self.publish(updates, None);
         self.carry_out_effects();
-    }
-
-    /// Whether some core has not applied all state updates yet.
-    pub fn is_publishing(&self) -> bool {
-        !self.publishing.is_empty()
     }
 
     /// Applies a state update that core 0 has published.
@@ -104,37 +104,15 @@ impl CoreServer {
         let group_role = self.core.cluster.group;
         self.core.apply(update);
         if led_set && !self.core.commits.is_on {
-            self.on_set_left();
+            self.with_held_output(|held| held.on_set_left());
         }
         if group_role != GroupRole::Replica && ![group_role, GroupRole::Serving].contains(&self.core.cluster.group) {
-            self.close_clients_of_primary();
+            self.departures().close_clients_of_primary();
         }
         if was_failing_over && self.core.replication.role.is_replica() {
             blocking::on_demotion(&mut self.core);
         }
         self.mesh.advance_state_version();
-    }
-
-    /// This node is no longer the primary of its group, nor about to be. Its clients are closed so that they look for the
-    /// new one, as Sentinel would have it. An operator's connection to this node's own port stays.
-    fn close_clients_of_primary(&mut self) {
-        let must_leave = |client: &Client| {
-            let is_operator = client.monitor || client.last_command.is_some_and(|spec| spec.flags.has(Flags::ADMIN));
-            let wants_primary = matches!(client.local, Endpoint::Tcp(own) if own.port() == self.core.config.group_port);
-            !client.is_node() && (wants_primary || !is_operator)
-        };
-        // What still runs on a node that was replaced without a handover is lost, and may be refused on some cores only.
-        let is_replaced = self.core.cluster.group == GroupRole::Replica && !self.core.pause.holds_all_writes();
-        let is_running =
-            |client: &Client| self.connections.get(client.index).is_some_and(|own| own.pending.has_running());
-        let reason = |client: &Client| match client.may_be_blocked() || is_replaced && is_running(client) {
-            true => CloseReason::Killed,
-            false => CloseReason::AfterReply,
-        };
-        let clients = self.core.clients.iter().map(|(_, client)| client).filter(|client| must_leave(client));
-        for (index, reason) in clients.map(|client| (client.index, reason(client))).collect::<Vec<_>>() {
-            self.close(index, reason);
-        }
     }
 
     /// Another core has applied a state update.
@@ -144,7 +122,20 @@ impl CoreServer {
         if waiting.missing == 0
             && let Some((scope, target, reply)) = self.publishing.remove(ticket as usize).answer
         {
-            self.finish(scope, target, reply);
+            self.replies().finish(scope, target, reply);
         }
     }
+}
+
+/// Removes the state updates from the effects of a core, and returns them.
+pub fn take_state_updates(core: &mut Core) -> Vec<StateUpdate> {
+    let mut updates = Vec::new();
+    let effects = std::mem::take(&mut core.effects);
+    for effect in effects {
+        match effect {
+            Effect::Publish(update) => updates.push(update),
+            other => core.effects.push(other),
+        }
+    }
+    updates
 }

@@ -40,7 +40,7 @@ impl CoreServer {
             self.core.ledger.offer_other_databases(self.core.keyspace.uses_other_databases());
         }
         features::begin_tick(self);
-        self.end_precautions();
+        self.precautions.forget_ended(&self.core, &mut self.mesh, &mut self.connections);
         // Another core does not tell this one when it unlocks the target of a BLMOVE.
         self.core.blocked.resume_put_off();
         self.waits.end_all(|until| matches!(until, Until::NextTick | Until::SlotsHaveMoved));
@@ -50,7 +50,7 @@ impl CoreServer {
         let begun_ns = self.core.nanos.now_ns();
         self.begin_expiring();
         self.carry_out_effects();
-        self.begin_compacting();
+        super::maintenance::begin_compacting(&mut self.core);
         hot_keys::stop_if_due(&mut self.core);
         let now = self.core.clock.monotonic();
         let timeout_ms = i64::from(self.core.config.timeout) * 1000;
@@ -84,16 +84,16 @@ impl CoreServer {
                 idle.push(index as u32);
             }
         }
-        self.account_all();
+        self.limits.account_all(&mut self.core, &self.connections);
         self.mesh.release_spares();
         self.core.journal.trim(self.core.config.hz.clamp(1, 500) as usize);
-        self.refresh_listeners();
-        idle.into_iter().for_each(|index| self.close(index, CloseReason::Timeout));
+        self.standby.refresh_listeners();
+        idle.into_iter().for_each(|index| self.departures().close(index, CloseReason::Timeout));
         self.core.stats.busy_ns = thread_cpu_ns();
         self.core.stats.sample(self.core.clock.monotonic_us());
         features::tick(self);
         if self.core.id == CoreId::FIRST {
-            self.count_links();
+            self.census.set_links_count(features::sockets_count(self));
             readiness::observe(&mut self.core);
             self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));
         }

@@ -1,8 +1,8 @@
 //! The one record of a wait, and the table of all waits on a core.
 //!
 //! A client has at most one [`Wait`] on each core. It says what ends the wait, and holds the client's work that has
-//! left its connection. On the client's own core, no further request begins while there is one. `waiting` begins, ends
-//! and cancels waits.
+//! left its connection. On the client's own core, no further request begins while there is one. `waiting` begins and
+//! ends waits, and `departures` cancels them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -11,7 +11,9 @@ use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hash::HashMap;
+use crate::base::slot::SlotSet;
 use crate::base::sparse::Sparse;
+use crate::engine::core::Core;
 
 /// What ends a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -156,6 +158,11 @@ impl Waits {
     /// All waits that may hold work.
     pub fn with_work(&self) -> impl Iterator<Item = &Wait> {
         self.lines.values().chain(&self.over).filter_map(|id| self.by_client.get(id))
+    }
+
+    /// Whether waiting work concerns one of these slots. They must not move to another core then.
+    pub fn has_work_for(&self, core: &Core, slots: &SlotSet) -> bool {
+        self.with_work().flat_map(|wait| &wait.work).any(|work| work.concerns(core, slots))
     }
 
     /// Lets a client wait. If it waits already, that wait stays, unless it holds no work and is over or only

@@ -340,28 +340,28 @@ impl CoreServer {
             let may_slow_down = work.is_for_keys() && !self.core.pause.is_at_barrier && lack.is_none();
             if !wait.work.is_empty() || wait.until.is_backpressure() && !wait.is_over() && may_slow_down {
                 let until = wait.until;
-                return self.hold(work, until);
+                return self.replies().hold(work, until);
             }
         }
         if let Some(lack) = lack {
             return self.await_keys(work, lack);
         }
         if self.core.is_busy() && work.follows_script(&self.core, has_waited && !self.core.is_borrowing()) {
-            return self.hold(work, Until::ScriptEnds);
+            return self.replies().hold(work, Until::ScriptEnds);
         }
         // As at the gate, not even a refusal ends the wait for CLIENT PAUSE.
         let is_by_client = has_waited && self.core.pause.is_by_client(self.core.clock.unix());
         if is_by_client && work.target().is_some() && work.is_paused(&self.core) {
-            return self.hold(work, Until::PauseEnds);
+            return self.replies().hold(work, Until::PauseEnds);
         }
         let verdict = work.judge(&self.core);
         let is_behind = self.backlog.is_stalled() && !self.core.is_under_script() && !self.core.pause.is_at_barrier;
         if let Some(until) = verdict.as_ref().ok().and_then(|_| work.obstacle(&self.core, has_waited, is_behind)) {
-            return self.hold(work, until);
+            return self.replies().hold(work, until);
         }
         let may_defer = !has_waited && verdict.is_ok() && !self.core.pause.is_at_barrier && !self.core.is_borrowing();
         if may_defer && throttle::defers_write(self, || work.deferrable_write_bytes()) {
-            return self.hold(work, Until::WritesAreAllowed);
+            return self.replies().hold(work, Until::WritesAreAllowed);
         }
         self.run_judged(work, verdict);
     }
@@ -376,7 +376,7 @@ impl CoreServer {
             Lack::Slots(slots) => relocation::gathering::gather_slots(self, &slots),
             Lack::AllSlots => relocation::gathering::request_all(self),
         }
-        self.hold(work, Until::SlotsHaveMoved);
+        self.replies().hold(work, Until::SlotsHaveMoved);
     }
 
     /// Runs or refuses work, and does the step after it. `verdict` is that of `Work::judge`.
@@ -422,6 +422,6 @@ impl CoreServer {
         let scope = ReplyScope::new(&self.core, if is_slot_open { KeyScope::Write(None) } else { KeyScope::None });
         let mut reply = Box::new(ReplyBuffer::new());
         execute::refuse_late(&mut self.core, call, error, &mut reply);
-        self.finish(scope, ReplyTarget { client: call.caller.client, sequence }, reply);
+        self.replies().finish(scope, ReplyTarget { client: call.caller.client, sequence }, reply);
     }
 }

@@ -23,6 +23,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::CoreServer;
+use super::accepting::StandbyAcceptor;
 use super::at_barrier::BarrierStep;
 use crate::engine::memory_limit;
 use crate::persistence::snapshots::saving::ShutdownOptions;
@@ -118,7 +119,7 @@ impl<B: Backend> Worker<B> {
             backend.watch(Operation::Signal, acceptor.borrow().signal_descriptor());
             server.begin_accepting(&mut backend, &mut *acceptor.borrow_mut());
         }
-        server.begin_standby(&mut backend);
+        StandbyAcceptor::begin(server.core.id, &mut backend);
         let mut worker = Worker {
             backend,
             server,
@@ -298,7 +299,7 @@ impl<B: Backend> Worker<B> {
         {
             self.start_nap_timer(NAP);
         }
-        if !is_busy && self.server.plan_poll() {
+        if !is_busy && self.server.merging.plan_poll(&self.server.core, &mut self.server.mesh) {
             self.backend.start_timer(Timer::Records, RECORDS_POLL);
         }
         // Each send of this turn completes within the call, so the core sleeps until there is one more event. If a
@@ -341,7 +342,9 @@ impl<B: Backend> Worker<B> {
             Operation::PeerEnded(index) => self.backend.cancel(Operation::Receive(index)),
             Operation::Send(index) => self.on_sent(index, completion.result),
             Operation::Accept => self.accept(),
-            Operation::Timer(Timer::Standby) => self.server.check_first_core(&mut self.backend),
+            Operation::Timer(Timer::Standby) => {
+                self.server.standby.check_first_core(&mut self.server.mesh, &mut self.backend)
+            }
             Operation::Timer(Timer::Records) => self.server.mesh.records.on_timer(),
             Operation::Timer(Timer::Nap) => self.timers.is_napping = false,
             Operation::Timer(Timer::Tick) => {
@@ -385,7 +388,7 @@ impl<B: Backend> Worker<B> {
 
     fn on_send_failed(&mut self, index: u32) {
         self.server.connections.get_mut(index).into_iter().for_each(Connection::send_failed);
-        self.server.end_wait_for_release(index);
+        self.server.waiting().end_for_release(index);
         self.server.connection_broke(index);
     }
 
@@ -405,7 +408,10 @@ impl<B: Backend> Worker<B> {
 
     /// Accepts waiting clients and assigns each to a core.
     fn accept(&mut self) {
-        let Some(acceptor) = &self.acceptor else { return self.server.accept_as_standby(&mut self.backend) };
+        let Some(acceptor) = &self.acceptor else {
+            let clients = self.server.standby.accept(&self.server.core, &self.server.census, &mut self.backend);
+            return self.server.admit_clients(clients);
+        };
         let (mut acceptor, server) = (acceptor.borrow_mut(), &mut self.server);
         let batch = acceptor.accept(&mut || server.census.next_id(), server.core.config.tcp_keepalive);
         server.admit_clients(batch.accepted);

@@ -1,0 +1,90 @@
+//! Goes on with the work and the input of clients whose wait is over.
+
+use std::collections::VecDeque;
+
+use super::CoreServer;
+use super::message::Departure;
+use super::waits::{Until, Wait};
+use super::work::Work;
+use crate::engine::client::WaitState;
+use crate::runtime::features::relocation;
+use crate::runtime::features::replication::throttle;
+
+impl CoreServer {
+    /// Ends the waits whose reason has gone, and resumes their clients.
+    #[inline]
+    pub(super) fn resume_clients(&mut self) {
+        let has_pause_changed = std::mem::take(&mut self.has_pause_changed);
+        if self.waits.has_lines() {
+            let (core, mesh, has_orders) = (&self.core, &self.mesh, relocation::has_orders(self));
+            self.waits.end_all(|until| match until {
+                Until::PauseEnds => has_pause_changed || !core.has_pause_or_hold(),
+                Until::ValuesAreSaved => !core.keyspace.is_snapshot_awaited(),
+                Until::SlotsHaveMoved => !has_orders,
+                Until::ScriptEnds => !core.is_busy(),
+                Until::QueueHasRoom(other) => !mesh.is_full(other),
+                Until::MergeHasRoom => !mesh.records.is_merge_behind,
+                _ => false,
+            });
+        }
+        self.resume_ended_waits();
+        if self.waits.has_lines() {
+            // One at a time, so that each client gets a whole run, and those that have waited longest go first.
+            while let Some(client) = self.waits.first(Until::WritesAreAllowed)
+                && !throttle::is_spent(self)
+            {
+                self.waits.end(client.id);
+                self.resume_ended_waits();
+            }
+            self.waits.end_all(|until| until == Until::NextTurn);
+        }
+    }
+
+    #[inline]
+    fn resume_ended_waits(&mut self) {
+        while self.waits.has_over()
+            && let Some(wait) = self.waits.take_over()
+        {
+            self.resume(wait);
+        }
+    }
+
+    /// Goes on with the work of a wait that has ended, and then with the client's input. Each may have to wait again.
+    fn resume(&mut self, Wait { client, mut work, has_input_ended, .. }: Wait) {
+        let has_work = !work.is_empty();
+        self.waiting().remove(client);
+        while let Some(next) = work.pop_front() {
+            self.core.begin_requests();
+            self.admit(next, true);
+            // A wait for the client's own requests would never end if it held one of them.
+            if let Some(wait) = self.waits.get_mut(client.id).filter(|wait| !wait.until.is_own()) {
+                // This moves only the short new queue, however long the old one is.
+                wait.work.drain(..).rev().for_each(|held| work.push_front(held));
+                wait.work = std::mem::take(&mut work);
+            }
+        }
+        if has_input_ended {
+            self.departures().on_departure(client, Departure::InputEnded);
+        }
+        let Some(connection) = self.connections.of(&self.core, client) else { return };
+        if has_work && connection.pending.has_running() {
+            self.waiting().begin(client, Until::RequestsHaveRun);
+        } else if !connection.is_waiting {
+            self.core.clients[client.index as usize].wait = WaitState::None;
+            self.resume_input(client);
+        }
+    }
+
+    /// Runs the shares that wait for a suspended script, even if that has not ended. Other cores have done their
+    /// shares, and this one is about to get another role or other data, or to stop.
+    pub(super) fn run_deferred_shares(&mut self) {
+        let has_share = |wait: &&Wait| matches!(wait.work.front(), Some(Work::Share { .. }));
+        let clients: Vec<u64> = self.waits.with_work().filter(has_share).map(|wait| wait.client.id).collect();
+        for id in clients {
+            for share in self.waits.remove(id).map_or_else(VecDeque::new, |wait| wait.work) {
+                self.run_at_once(share);
+                self.carry_out_effects();
+            }
+        }
+    }
+}

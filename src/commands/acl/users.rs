@@ -116,7 +116,7 @@ pub(super) fn names(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-/// ACL LOAD: the whole file or nothing. Other clients of users that remain stay connected.
+/// ACL LOAD: the whole file or nothing. Clients of users that remain stay connected.
 pub(super) fn load(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     if cx.core.config.aclfile.is_empty() {
         return Err(NO_FILE);
@@ -140,7 +140,7 @@ pub(super) fn load(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
         }
     }
     changes.extend(loaded.into_iter().map(|(name, user)| (name, Some(user))));
-    accounts::load(&mut cx.core, changes, &cx.caller)?;
+    accounts::change(&mut cx.core, changes, cx.caller.client)?;
     cx.reply.ok();
     Ok(())
 }

@@ -62,8 +62,6 @@ pub struct Accounts {
 pub struct UserChanges {
     number: u64,
     users: Vec<(Vec<u8>, Option<User>)>,
-    /// The client that has asked for the change is closed after its reply.
-    closes_caller: bool,
 }
 
 impl Account {
@@ -167,28 +165,11 @@ impl Accounts {
 /// # Errors
 /// The node has used up the ids for new users. Nothing is changed.
 pub fn change(core: &mut Core, users: Vec<(Vec<u8>, Option<User>)>, caller: ClientRef) -> Result<(), CommandError> {
-    publish(core, users, caller, false)
-}
-
-/// Like [`change`], for ACL LOAD. As in Redis 7.2, a caller whose user is not `default` must log in again.
-///
-/// # Errors
-/// Those of [`change`].
-pub fn load(core: &mut Core, users: Vec<(Vec<u8>, Option<User>)>, caller: &Caller) -> Result<(), CommandError> {
-    publish(core, users, caller.client, caller.user != UserId::DEFAULT)
-}
-
-fn publish(
-    core: &mut Core,
-    users: Vec<(Vec<u8>, Option<User>)>,
-    caller: ClientRef,
-    closes_caller: bool,
-) -> Result<(), CommandError> {
     let left = u32::MAX - core.accounts.last_id;
     if users.iter().filter(|(name, _)| core.accounts.find(name).is_none()).count() > left as usize {
         return Err(CommandError::text_static("ERR Too many users were created since the start of the node"));
     }
-    let changes = UserChanges { number: core.accounts.changes_count + 1, users, closes_caller };
+    let changes = UserChanges { number: core.accounts.changes_count + 1, users };
     // At once here, for the next command of a transaction.
     apply(core, changes.clone(), caller);
     core.effects.push(Effect::Publish(StateUpdate::Users(changes, caller)));
@@ -209,9 +190,7 @@ pub(super) fn apply(core: &mut Core, changes: UserChanges, caller: ClientRef) {
             None => changed.extend(core.accounts.remove(&name)),
         }
     }
-    let lost = core.clients.iter().filter(|(_, client)| {
-        changed.contains(&client.user) && must_leave(core, client) || changes.closes_caller && client.id == caller.id
-    });
+    let lost = core.clients.iter().filter(|(_, client)| changed.contains(&client.user) && must_leave(core, client));
     let close = |(_, client): (usize, &Client)| Effect::Close {
         index: client.index,
         reason: if client.id == caller.id { CloseReason::AfterReply } else { CloseReason::Killed },

@@ -89,8 +89,7 @@ fn acl_load_takes_the_whole_file_or_nothing() {
     aclfile.write("user kept on nopass ~a +@all\n");
     admin.must("ACL LOAD");
     assert!(gone.is_closed());
-    check(&mut kept, &[("GET a", "nil"), ("GET b", NO_KEY), ("ACL LOAD", "+OK")]);
-    assert!(kept.is_closed());
+    check(&mut kept, &[("GET a", "nil"), ("GET b", NO_KEY), ("ACL LOAD", "+OK"), ("GET a", "nil")]);
     admin.must("PING");
     check(&mut server.connect(), &[("GET a", "-NOAUTH Authentication required.")]);
 }

@@ -252,3 +252,17 @@ fn a_write_counts_after_changes_of_role_unless_the_data_were_replaced() {
         client.check(&[("SET a 2", "+OK"), ("WAIT 1 0", ":1")]);
     });
 }
+
+#[test]
+fn a_blocking_command_counts_when_it_has_ended() {
+    crate::replication::on_two_nodes(["", ""], |node, _| {
+        let mut client = node.client();
+        let list = format!("CLIENT LIST ID {}", &client.ask("CLIENT ID").to_string()[1..]);
+        client.send(&["BLPOP list 0"]).unwrap();
+        wait_until("the client blocks", || node.info("blocked_clients") == "1");
+        assert!(node.ask(&list).to_string().contains(" tot-cmds=1 "));
+        node.must("LPUSH list a");
+        client.receive().unwrap();
+        assert!(node.ask(&list).to_string().contains(" tot-cmds=2 "));
+    });
+}

@@ -108,7 +108,8 @@ pub fn describe(
         ("io-thread", core.index() as u64),
         ("tot-net-in", traffic.received_bytes),
         ("tot-net-out", traffic.sent_bytes),
-        ("tot-cmds", traffic.requests_count),
+        // A blocking command counts when it has ended.
+        ("tot-cmds", traffic.requests_count.saturating_sub(u64::from(client.may_be_blocked()))),
         ("read-events", traffic.reads_count),
         ("avg-pipeline-len-sum", traffic.requests_count),
         ("avg-pipeline-len-cnt", traffic.reads_count),

@@ -500,3 +500,18 @@ fn sort_stores_no_expired_field_on_a_replica() {
         assert_eq!(replica.ask("LINDEX list 0"), "''");
     });
 }
+
+#[test]
+fn a_moved_consumer_keeps_the_time_of_its_last_entry() {
+    on_two_nodes(["", ""], |source, target| {
+        let read = "XREADGROUP GROUP g c STREAMS s >";
+        source.client().ask_all(&["XADD s * f 1", "XGROUP CREATE s g 0", read]);
+        crate::cluster::script::sleep_ms(1000);
+        source.ask(read);
+        let before = source.ask("XINFO STREAM s FULL").to_string();
+        source.must(r#"EVAL "redis.call('RESTORE', 'copy', 0, redis.call('DUMP', 's'))" 0"#);
+        assert_eq!(source.ask("XINFO STREAM copy FULL").to_string(), before);
+        source.must(&format!("MIGRATE {} {PORT} s 0 5000", target.host.ip()));
+        assert_eq!(target.ask("XINFO STREAM s FULL").to_string(), before);
+    });
+}

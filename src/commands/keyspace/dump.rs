@@ -23,7 +23,8 @@ use crate::resp::Args;
 /// DUMP key: the payload, null when there is no such key.
 fn dump(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let mut encoder = Encoder::new(cx.config.rdbcompression).with_dialect(Dialect::of(cx.config));
+    let mut encoder =
+        Encoder::new(cx.config.rdbcompression).with_dialect(Dialect::of(cx.config)).with_active_times(true);
     match cx.keyspace.read(cx.db(), key) {
         None => cx.reply.null(),
         Some(value) => {

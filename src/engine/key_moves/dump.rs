@@ -41,7 +41,9 @@ pub struct Dumper {
 impl Dumper {
     pub fn new(core: &Core) -> Dumper {
         Dumper {
-            encoder: Encoder::new(core.config.rdbcompression).with_dialect(Dialect::of(&core.config)),
+            encoder: Encoder::new(core.config.rdbcompression)
+                .with_dialect(Dialect::of(&core.config))
+                .with_active_times(true),
             command: if core.config.cluster_enabled { b"RESTORE-ASKING" } else { b"RESTORE" },
             next: 0,
             open: None,
@@ -71,7 +73,8 @@ impl Dumper {
     /// Begins a second pass in the other dialect, for the keys at these places, which are in ascending order.
     pub fn repeat_in_other_dialect(&mut self, places: Vec<usize>) {
         let dialect = self.encoder.dialect().other();
-        self.encoder = std::mem::take(&mut self.encoder).with_dialect(dialect);
+        // The target may also be Redis 7.0.
+        self.encoder = std::mem::take(&mut self.encoder).with_dialect(dialect).with_active_times(false);
         self.repeated = Some(places);
         self.restart();
     }

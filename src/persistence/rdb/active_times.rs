@@ -3,6 +3,7 @@
 //! Streams of RDB version 10 have no place for these times, and Redis 7.0 reads no later version. So they are a fact that
 //! stands before the key, which other servers pass over. It has unix milliseconds with blanks between them, for all
 //! consumers in the order of the file. It is left out if each time is the one at which the consumer was last seen.
+//! A payload has no facts, so it has type 21 if it needs the times.
 
 use super::file;
 use crate::keyspace::stream::{Consumer, Stream};
@@ -14,9 +15,14 @@ fn consumers(stream: &Stream) -> impl Iterator<Item = &Consumer> {
     stream.groups.iter().flat_map(|(_, group)| group.consumers())
 }
 
+/// Whether a reader of type 19 would get wrong times.
+pub(super) fn are_needed(stream: &Stream) -> bool {
+    consumers(stream).any(|consumer| consumer.active_ms != consumer.seen_ms)
+}
+
 /// Appends the fact, if this stream needs it.
 pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
-    if consumers(stream).any(|consumer| consumer.active_ms != consumer.seen_ms) {
+    if are_needed(stream) {
         let times: Vec<String> = consumers(stream).map(|consumer| consumer.active_ms.to_string()).collect();
         file::auxiliary(FACT.as_bytes(), times.join(" ").as_bytes(), out);
     }

@@ -6,6 +6,9 @@
 use super::types::*;
 use crate::config::{Config, RdbDialect};
 
+/// The last version that Redis and Valkey have in common.
+pub(super) const COMMON_VERSION_MAX: u16 = 11;
+
 /// What a reader can load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
@@ -45,7 +48,8 @@ impl Dialect {
 /// The version in the footer of a payload that is written with this type of value.
 pub(super) fn written_version(kind: u8) -> u16 {
     match kind {
-        ..HASH_WITH_EXPIRIES => WRITTEN_VERSION,
+        STREAM_3 => COMMON_VERSION_MAX,
+        ..STREAM_3 => WRITTEN_VERSION,
         HASH_WITH_EXPIRIES => VALKEY_VERSION,
         HASH_METADATA | HASH_LISTPACK_EX => FIELD_EXPIRY_SINCE,
         _ => REDIS_VERSION_MAX,

@@ -33,6 +33,7 @@ pub struct Encoder {
     /// `rdbcompression`.
     pub(super) compress: bool,
     dialect: Dialect,
+    keeps_active_times: bool,
     pub(super) compressor: Compressor,
     /// A listpack for one large element.
     scratch: Vec<u8>,
@@ -46,6 +47,11 @@ impl Encoder {
     /// The same encoder for another reader.
     pub fn with_dialect(self, dialect: Dialect) -> Encoder {
         Encoder { dialect, ..self }
+    }
+
+    /// Sets whether payloads keep the `active_times` of a stream. That needs version 11, which Redis 7.0 refuses.
+    pub fn with_active_times(self, keeps_active_times: bool) -> Encoder {
+        Encoder { keeps_active_times, ..self }
     }
 
     pub fn dialect(&self) -> Dialect {
@@ -62,17 +68,20 @@ impl Encoder {
         match (value, self.dialect) {
             (Value::Object(Object::Hash(hash)), Dialect::Redis8) if hash.has_expiries() => HASH_METADATA,
             (Value::Object(Object::Hash(hash)), Dialect::Valkey9) if hash.has_expiries() => HASH_WITH_EXPIRIES,
-            _ if self.payload_form(value) == StreamForm::Redis8 => STREAM_5,
-            _ => type_in_version_10(value),
+            _ => match self.payload_form(value) {
+                StreamForm::Version10 => type_in_version_10(value),
+                StreamForm::Version11 => STREAM_3,
+                StreamForm::Redis8 => STREAM_5,
+            },
         }
     }
 
     /// How a value is written in a payload, if it is a stream.
     pub(super) fn payload_form(&self, value: Value<'_>) -> StreamForm {
-        match (value, self.dialect) {
-            (Value::Object(Object::Stream(stream)), Dialect::Redis8) if stream.has_redis_8_state() => {
-                StreamForm::Redis8
-            }
+        let Value::Object(Object::Stream(stream)) = value else { return StreamForm::Version10 };
+        match stream.has_redis_8_state() {
+            true if self.dialect == Dialect::Redis8 => StreamForm::Redis8,
+            false if self.keeps_active_times && active_times::are_needed(stream) => StreamForm::Version11,
             _ => StreamForm::Version10,
         }
     }
@@ -325,6 +334,7 @@ impl Encoder {
         }
         match form {
             StreamForm::Version10 => stream_state::write(stream, out),
+            StreamForm::Version11 => {}
             StreamForm::Redis8 => stream_state::put_idempotency(&stream.log, out),
         }
         None
@@ -342,7 +352,7 @@ impl Encoder {
     fn consumer_head(&mut self, consumer: &Consumer, form: StreamForm, out: &mut Vec<u8>) {
         self.string(consumer.name(), out);
         put_i64(consumer.seen_ms, out);
-        if form == StreamForm::Redis8 {
+        if form != StreamForm::Version10 {
             put_i64(consumer.active_ms, out);
         }
         put_length(consumer.pending().len() as u64, out);
@@ -354,6 +364,8 @@ impl Encoder {
 pub(super) enum StreamForm {
     /// Type 19, and a fact after it.
     Version10,
+    /// Type 21, for a stream without such state.
+    Version11,
     /// Type 27.
     Redis8,
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::checksum::Checksum;
 use super::cursor::Cursor;
 use super::decode::{LoadLimits, Sliced, decode_value};
-use super::dialect::written_version;
+use super::dialect::{COMMON_VERSION_MAX, written_version};
 use super::encode::{Encoder, string_head};
 use super::module::TypeId;
 use super::parts::Parts;
@@ -47,9 +47,6 @@ pub fn seal(kind: u8, value: &[u8], format: Format, out: &mut Vec<u8>) {
     let checksum = Checksum::of(&out[start..]);
     out.extend_from_slice(&checksum.to_le_bytes());
 }
-
-/// The last version that Redis and Valkey have in common.
-const COMMON_VERSION_MAX: u16 = 11;
 
 /// Returns a sound payload with an older version, if some replicas refuse its own, but all know its type.
 pub fn with_older_version(payload: &[u8]) -> Option<Vec<u8>> {

@@ -165,3 +165,11 @@ fn a_script_that_only_reads_gets_loading_if_the_swap_ends_it() {
         assert!(reply.starts_with("-LOADING"), "{reply}");
     });
 }
+
+#[test]
+fn flushall_with_save_points_leaves_no_unsaved_changes() {
+    on_two_nodes(["", ""], |node, _| {
+        node.client().ask_all(&[r#"CONFIG SET save "3600 1""#, "MSET a 1 b 2", "FLUSHALL"]);
+        assert_eq!(node.info("rdb_changes_since_last_save"), "0");
+    });
+}

@@ -317,7 +317,11 @@ fn reset_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> 
         node.persistence.append_only.reset_stats();
     }
     let stats = &mut cx.core.keyspace.stats;
-    *stats = crate::keyspace::KeyspaceStats { dirty: stats.dirty, ..Default::default() };
+    *stats = crate::keyspace::KeyspaceStats {
+        dirty: stats.dirty,
+        dirty_at_flush: stats.dirty_at_flush,
+        ..Default::default()
+    };
     Ok(Part::done())
 }
 

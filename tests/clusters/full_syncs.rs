@@ -173,3 +173,14 @@ fn flushall_with_save_points_leaves_no_unsaved_changes() {
         assert_eq!(node.info("rdb_changes_since_last_save"), "0");
     });
 }
+
+#[test]
+fn a_client_that_a_shutdown_has_closed_cannot_connect_again() {
+    simulate(6, |_| {
+        let [node] = Cluster::unjoined(1, "--cluster-enabled no --cores 4 --active-cores all --appendonly yes").first();
+        let mut clients = [(); 2].map(|()| node.client());
+        assert!(clients[1].try_ask("SHUTDOWN NOSAVE").is_err());
+        assert!(TcpStream::connect(node.address()).is_err());
+        node.wait_until_stopped();
+    });
+}

@@ -45,6 +45,9 @@ pub trait Acceptor: ClientSource {
     /// One line, as from [`listen::listen`]. The old sockets then go on listening.
     fn reopen_tcp(&mut self, config: &Config, cores_count: usize) -> Result<(), String>;
 
+    /// Refuses all further connections, because the node stops.
+    fn stop_listening(&self) {}
+
     /// The descriptor that gets input when SIGTERM or SIGINT arrives.
     fn signal_descriptor(&self) -> RawFd;
 
@@ -139,6 +142,10 @@ impl Acceptor for KernelAcceptor {
         // This fails only if the other core has stopped.
         self.updates.iter().for_each(|updates| _ = updates.send(self.weak_listeners()));
         Ok(())
+    }
+
+    fn stop_listening(&self) {
+        self.listeners.iter().flatten().for_each(|listener| listener.suspend());
     }
 
     fn signal_descriptor(&self) -> RawFd {

@@ -206,6 +206,10 @@ impl<B: Backend> Worker<B> {
     /// As [`Worker::step`].
     #[inline]
     pub fn end_step(&mut self) -> io::Result<Step> {
+        if let (Some(_), Some(acceptor)) = (&self.server.stopped, &self.acceptor) {
+            // Before other cores learn of the stop and close their clients, which may connect again at once.
+            acceptor.borrow().stop_listening();
+        }
         self.server.end_pass();
         let is_busy = !self.completions.is_empty() || self.starved.is_active() || self.server.has_more_to_do();
         if let Some(options) = self.server.stopped.take() {

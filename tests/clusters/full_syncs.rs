@@ -184,3 +184,19 @@ fn a_client_that_a_shutdown_has_closed_cannot_connect_again() {
         node.wait_until_stopped();
     });
 }
+
+#[test]
+fn a_silent_target_of_a_slot_move_is_reported_as_a_timeout() {
+    simulate(1, |_| {
+        let [source, target] = Cluster::joined(2, &[], &format!("{PATIENT} --repl-timeout 2")).first();
+        let (id, mut sleeper) = (target.id(), target.client());
+        sleeper.ask("CLIENT PAUSE 60000");
+        for slot in 0..8 {
+            source.must(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {id}"));
+            crate::cluster::script::sleep_ms(137);
+        }
+        let count = |text| source.ask("CLUSTER GETSLOTMIGRATIONS").to_string().matches(text).count();
+        wait_until("all moves have failed", || count("failed") == 8);
+        assert_eq!(count("Timed out"), 8);
+    });
+}

@@ -5,7 +5,7 @@
 //! Each attempt has one thread, like the link to a primary (`features::replication::link`). It reports by a channel and
 //! wakes core 0. If it is cancelled, it ends when its socket is shut down.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -154,17 +154,19 @@ impl Attempt {
             let lost = |error| format!("Failed to send AUTH command to {peer} node: {error}");
             socket.write_all(auth).map_err(lost)?;
             let title = if self.settings.peer == Peer::Target { "Target" } else { "Source" };
-            let (line, _) =
-                answer(&mut socket).ok_or_else(|| format!("{title} node did not respond to AUTH command"))?;
+            let (line, _) = answer(&mut socket).map_err(|_| format!("{title} node did not respond to AUTH command"))?;
             if line.starts_with('-') {
                 return Ok(Report::Refused(format!("Failed to AUTH to {peer} node: {}", user_data::peer_reply(&line))));
             }
         }
-        let lost = || format!("Connection lost during handshake to {peer}");
-        socket.write_all(&self.settings.request).map_err(|_| lost())?;
-        let (line, rest) = answer(&mut socket).ok_or_else(lost)?;
+        let lost = |error: std::io::Error| match error.kind() {
+            ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("Timed out during handshake to {peer}"),
+            _ => format!("Connection lost during handshake to {peer}"),
+        };
+        socket.write_all(&self.settings.request).map_err(lost)?;
+        let (line, rest) = answer(&mut socket).map_err(lost)?;
         if let Some(length) = line.strip_prefix('$').and_then(|digits| digits.parse().ok()) {
-            return read_bulk(&mut socket, length, &rest).map(Report::Answer).ok_or_else(lost);
+            return read_bulk(&mut socket, length, &rest).map(Report::Answer).map_err(lost);
         }
         if !line.starts_with('+') {
             return Ok(Report::Refused(format!("Received error during handshake to {peer}: {line}")));
@@ -192,34 +194,34 @@ impl Attempt {
         socket.set_write_timeout(Some(self.settings.patience))?;
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         if matches!(*held, SocketHandle::Cancelled) {
-            return Err(std::io::ErrorKind::Interrupted.into());
+            return Err(ErrorKind::Interrupted.into());
         }
         *held = SocketHandle::Socket(socket.try_clone()?);
         Ok(socket)
     }
 }
 
-/// The content of a bulk string of `length` bytes, which begins with `rest`. `None` if it does not arrive whole.
-fn read_bulk(socket: &mut Transport, length: u64, rest: &[u8]) -> Option<Vec<u8>> {
+/// The content of a bulk string of `length` bytes, which begins with `rest`. An error if it does not arrive whole.
+fn read_bulk(socket: &mut Transport, length: u64, rest: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut bulk = Vec::new();
-    rest.chain(socket).take(length).read_to_end(&mut bulk).ok()?;
-    (bulk.len() as u64 == length).then_some(bulk)
+    rest.chain(socket).take(length).read_to_end(&mut bulk)?;
+    (bulk.len() as u64 == length).then_some(bulk).ok_or(ErrorKind::UnexpectedEof.into())
 }
 
-/// The next line, without its end, and what was read behind it. None when the other side has nothing to say.
-fn answer(socket: &mut Transport) -> Option<(String, Vec<u8>)> {
+/// The next line, without its end, and what was read behind it.
+fn answer(socket: &mut Transport) -> std::io::Result<(String, Vec<u8>)> {
     let mut read = Vec::new();
     let mut buffer = [0; 1024];
     loop {
         if let Some(end) = read.windows(2).position(|pair| pair == b"\r\n") {
             let rest = read.split_off(end + 2);
             read.truncate(end);
-            return Some((String::from_utf8_lossy(&read).into_owned(), rest));
+            return Ok((String::from_utf8_lossy(&read).into_owned(), rest));
         }
-        let count = socket.read(&mut buffer).ok().filter(|count| *count > 0)?;
-        read.extend_from_slice(buffer.get(..count)?);
-        if read.len() > LINE_BYTES_MAX {
-            return None;
+        let count = socket.read(&mut buffer)?;
+        read.extend_from_slice(&buffer[..count]);
+        if count == 0 || read.len() > LINE_BYTES_MAX {
+            return Err(ErrorKind::InvalidData.into());
         }
     }
 }

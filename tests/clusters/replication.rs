@@ -515,3 +515,15 @@ fn a_moved_consumer_keeps_the_time_of_its_last_entry() {
         assert_eq!(target.ask("XINFO STREAM s FULL").to_string(), before);
     });
 }
+
+#[test]
+fn a_writable_replica_skips_a_command_that_fails_on_its_own_key() {
+    on_two_nodes(["", "--replica-read-only no"], |primary, replica| {
+        follow(replica, primary.host);
+        settle(primary, replica);
+        replica.must("SET scratch text");
+        primary.client().ask_all(&["MULTI", "INCR scratch", "SET within 1", "EXEC", "SET later 1"]);
+        wait_until("the other writes arrive", || replica.ask("EXISTS within later") == ":2");
+        assert_eq!([replica.info("master_link_status"), replica.info("unexpected_error_replies")], ["up", "1"]);
+    });
+}

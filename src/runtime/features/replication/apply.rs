@@ -2,6 +2,7 @@
 //!
 //! A command that fails ends the stream: the core runs nothing more of it, and core 0 halts the link
 //! (`Following::halt`). Other cores may have applied later commands by then, but these are never acknowledged.
+//! A writable replica skips such a command, because a key of its own clients may be the cause.
 
 use std::collections::VecDeque;
 use std::mem::take;
@@ -260,7 +261,11 @@ pub(super) fn call(
     if !host.core().monitors.is_empty() && is_shown_here() {
         monitor::feed(host.core_mut(), call, peer);
     }
-    failed.map_or(Ok(()), |line| Err(note_failure(host, call.command.spec().name.as_bytes(), line.trim_ascii_end())))
+    let Some(line) = failed else { return Ok(()) };
+    let halt = note_failure(host, call.command.spec().name.as_bytes(), line.trim_ascii_end());
+    let may_have_own_keys = !host.core().config.replica_read_only || host.core().stamps.has_local_writes;
+    // An option that this node lacks does not depend on the keys.
+    if may_have_own_keys && !line.starts_with(b"ERR syntax") { Ok(()) } else { Err(halt) }
 }
 
 /// Logs and counts a command of the primary that this node cannot run. Ends the process if

@@ -145,7 +145,9 @@ impl Core {
 
     /// Whether any pause or hold makes requests wait at the gate.
     pub fn has_pause_or_hold(&self) -> bool {
-        self.pause.until(self.clock.unix()).is_some() || self.migration.held.is_some()
+        self.pause.until(self.clock.unix()).is_some()
+            || self.migration.held.is_some()
+            || self.disk.is_load_awaited(self.clock.monotonic_us())
     }
 
     /// Whether CLIENT PAUSE makes requests wait, and the node itself does not.

@@ -18,6 +18,8 @@ pub struct Persistence {
 pub struct DiskView {
     /// Data are being loaded: most commands are refused.
     pub loading: bool,
+    /// The data are few, so until this time these commands wait instead. Monotonic microseconds.
+    pub brief_until_us: u64,
     /// They are loaded beside the old data, which clients go on using (`repl-diskless-load swapdb`).
     pub serves_old_data: bool,
     /// They are loaded, and replace the old data when CLIENT PAUSE ends or the node becomes a primary.
@@ -29,6 +31,12 @@ pub struct DiskView {
 }
 
 impl DiskView {
+    /// Whether commands wait for the end of the load at this monotonic time.
+    #[inline]
+    pub fn is_load_awaited(&self, now_us: u64) -> bool {
+        now_us < self.brief_until_us
+    }
+
     /// This view once no data are loaded any more.
     pub fn after_loading(&self, replaces_files: bool) -> DiskView {
         DiskView { replaces_files, refusal: self.refusal.clone(), ..DiskView::default() }

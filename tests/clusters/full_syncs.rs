@@ -200,3 +200,14 @@ fn a_silent_target_of_a_slot_move_is_reported_as_a_timeout() {
         assert_eq!(count("Timed out"), 8);
     });
 }
+
+#[test]
+fn requests_wait_while_a_small_snapshot_is_loaded() {
+    on_two_nodes(["--repl-diskless-sync-delay 0", "--appendonly yes"], |primary, replica| {
+        primary.must("SET k new");
+        let mut client = replica.client();
+        follow(replica, primary.host);
+        let reply = (0..100_000).map(|_| client.ask("GET k").to_string()).find(|reply| reply != "nil");
+        assert_eq!(reply.as_deref(), Some("'new'"));
+    });
+}

@@ -86,6 +86,11 @@ const QUOTED_BYTES_MAX: usize = 128;
 /// Checks a request of the client at `index`.
 pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     let verdict = judge(core, index, args);
+    if matches!(verdict, Verdict::Refused { error: CommandError::Loading, .. })
+        && core.disk.is_load_awaited(core.clock.monotonic_us())
+    {
+        return Verdict::Wait(Awaited::EndOfPause);
+    }
     if let Verdict::Refused { error, command: Some(command) } = &verdict
         && is_exec(command.spec())
     {

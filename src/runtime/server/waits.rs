@@ -26,7 +26,7 @@ pub enum Until {
     MergeHasCaughtUp,
     /// Core 0's log has all writes that come before the client's next request.
     LogHasCaughtUp,
-    /// CLIENT PAUSE, or a hold for a failover or a migration, ends or changes.
+    /// CLIENT PAUSE, or a hold for a failover, a migration or a brief load, ends or changes.
     PauseEnds,
     /// All cores stand at the barrier, and it is this client's turn.
     Barrier,

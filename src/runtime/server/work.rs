@@ -355,6 +355,13 @@ impl CoreServer {
             return self.replies().hold(work, Until::PauseEnds);
         }
         let verdict = work.judge(&self.core);
+        if matches!(verdict, Err(CommandError::Loading))
+            && self.core.disk.is_load_awaited(self.core.clock.monotonic_us())
+            && work.is_for_keys()
+            && !caller.must_not_wait
+        {
+            return self.replies().hold(work, Until::PauseEnds);
+        }
         let is_behind = self.backlog.is_stalled() && !self.core.is_under_script() && !self.core.pause.is_at_barrier;
         if let Some(until) = verdict.as_ref().ok().and_then(|_| work.obstacle(&self.core, has_waited, is_behind)) {
             return self.replies().hold(work, until);

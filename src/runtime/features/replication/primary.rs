@@ -301,7 +301,14 @@ fn load_received(host: &mut impl FirstHost) {
         step(host, |machines, cx| machines.following.announce_loading(cx));
         state_mut(host).link.lacked_data = host.core().disk.replaces_files;
         let serves_old_data = is_loading_async(host);
-        let view = DiskView { loading: true, serves_old_data, replaces_files: true, ..host.core().disk.clone() };
+        let brief_until_us = if serves_old_data { 0 } else { end_of_brief_load_us(host) };
+        let view = DiskView {
+            loading: true,
+            brief_until_us,
+            serves_old_data,
+            replaces_files: true,
+            ..host.core().disk.clone()
+        };
         host.publish_disk(view);
         bus::step(host, |machine, _| machine.pledge_to_leave_set());
         return;
@@ -317,6 +324,16 @@ fn load_received(host: &mut impl FirstHost) {
         Ok(()) => tracing::info!("MASTER <-> REPLICA sync: Loading DB in memory"),
         Err(line) => step(host, |machines, cx| machines.following.refuse_data(cx, &line)),
     }
+}
+
+/// Until when requests wait for the received snapshot, or 0. Redis loads a small one without serving anybody, so its clients
+/// see no LOADING.
+fn end_of_brief_load_us(host: &impl FirstHost) -> u64 {
+    /// On a slow disk, clients are better off with the error.
+    const WAIT_MAX_US: u64 = 1_000_000;
+    let (config, received) = (&host.core().config, state(host).link.received.as_ref());
+    let is_small = received.is_some_and(|own| own.bytes < u64::from(config.loading_process_events_interval_bytes));
+    if is_small && config.key_load_delay == 0 { host.core().clock.monotonic_us() + WAIT_MAX_US } else { 0 }
 }
 
 fn is_loading_async(host: &impl FirstHost) -> bool {

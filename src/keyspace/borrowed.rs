@@ -22,6 +22,7 @@ struct Lent {
     keyspace: Keyspace,
     /// What the keyspace had when it came. Meanwhile it counts changes from 0, and notes what the borrower wants.
     dirty: u64,
+    dirty_at_flush: Option<u64>,
     wanted: NotesWanted,
 }
 
@@ -43,6 +44,7 @@ impl Keyspace {
     pub fn borrow_all(&mut self, owners: Box<[CoreId; SLOTS_COUNT]>, lenders: CoreSet, keyspaces: Vec<Keyspace>) {
         let lent = |mut keyspace: Keyspace| Lent {
             dirty: std::mem::take(&mut keyspace.stats.dirty),
+            dirty_at_flush: keyspace.stats.dirty_at_flush.take(),
             wanted: keyspace.notes_wanted(),
             keyspace,
         };
@@ -53,8 +55,10 @@ impl Keyspace {
     /// Returns what [`Keyspace::borrow_all`] has taken.
     pub fn return_all(&mut self) -> Vec<Keyspace> {
         self.collect_borrowed();
-        let restore = |Lent { mut keyspace, dirty, wanted }| {
+        let restore = |Lent { mut keyspace, dirty, dirty_at_flush, wanted }| {
             keyspace.stats.dirty = dirty;
+            keyspace.stats.dirty_at_flush =
+                keyspace.stats.dirty_at_flush.map(|in_loan| dirty + in_loan).or(dirty_at_flush);
             keyspace.set_notes(wanted);
             keyspace
         };

@@ -146,8 +146,8 @@ pub struct KeyspaceStats {
     /// Changes since the start: one for each use of [`Keyspace::write`] that changed something, and one for each key
     /// that was removed, put or flushed.
     pub dirty: u64,
-    /// The value of `dirty` after the last flush that has emptied the snapshot file.
-    pub dirty_at_flush: u64,
+    /// The value of `dirty` after the last flush that has emptied the snapshot file. Only the sum of all cores is exact.
+    pub dirty_at_flush: Option<u64>,
     /// Entries that were freed in the background.
     pub lazyfreed_objects: u64,
     /// Keys that were removed to free memory.

@@ -58,7 +58,7 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
     tracking::flushed(cx.core, cx.caller.needs_all_keys);
     let removed = cx.core.keyspace.flush(db, disposal);
     if db.is_none() && !(cx.core.config.save.is_empty() || cx.core.journal.is_suspended()) {
-        cx.core.keyspace.stats.dirty_at_flush = cx.core.keyspace.stats.dirty;
+        cx.core.keyspace.stats.dirty_at_flush = Some(cx.core.keyspace.stats.dirty);
     }
     if let Some(node) = cx.core.node.as_mut().filter(|_| db.is_none()) {
         node.persistence.saving.note_flush(&node.config);

@@ -435,7 +435,7 @@ impl<'a> Figures<'a> {
         self.cores.push(share.core_figures());
         let (ours, theirs) = (&mut self.keyspace, share.keyspace);
         ours.dirty += theirs.dirty;
-        ours.dirty_at_flush += theirs.dirty_at_flush;
+        *ours.dirty_at_flush.get_or_insert(0) += theirs.dirty_at_flush.unwrap_or(0);
         // A share from before the last CONFIG RESETSTAT adds no counts, or else the sums would fall in several steps.
         if share.resets_count() == self.stats.resets_count {
             self.stats.merge(&share.stats);
@@ -486,7 +486,7 @@ impl<'a> Figures<'a> {
 
     /// Changes since the last snapshot.
     pub fn unsaved_changes(&self) -> u64 {
-        let flushed_changes = if self.saving.failed { 0 } else { self.keyspace.dirty_at_flush };
+        let flushed_changes = self.keyspace.dirty_at_flush.filter(|_| !self.saving.failed).unwrap_or(0);
         self.keyspace.dirty.saturating_sub(self.saving.saved_changes.max(flushed_changes))
     }
 

@@ -212,7 +212,7 @@ impl Membership {
         self.generation += 1;
         self.machine.take_unpublished();
         let mut view = self.state().view();
-        if self.is_closed {
+        if self.is_closed() {
             view.close();
         }
         view
@@ -227,7 +227,7 @@ impl Membership {
 
     /// Whether it is being decided if this node gives up its slots (see [`Membership::close`]).
     pub fn is_closed(&self) -> bool {
-        self.is_closed
+        self.is_closed || !self.orders.closers.is_empty()
     }
 
     /// Says where this node's cores are reached; what follows comes with the next step.
@@ -319,6 +319,7 @@ impl Membership {
     /// The node ends: brings the file to the disk, so that no synced copy stays beside it. See
     /// [`Machine::note_stop`] for `data_end`.
     pub fn end(&mut self, data_end: Option<u64>) {
+        self.orders.has_ended = true;
         self.machine.note_stop(data_end);
         let is_outdated = !self.orders.is_empty() || self.store.is_busy() || self.machine.is_unsaved();
         if is_outdated || self.state().sync.stopped_at.is_some() || self.file().is_unsynced() {
@@ -383,7 +384,8 @@ impl Membership {
         } else {
             self.log_health();
         }
-        let view = self.machine.is_unpublished().then(|| self.publish());
+        let view =
+            (std::mem::take(&mut self.orders.must_reopen) || self.machine.is_unpublished()).then(|| self.publish());
         Step { actions: self.machine.take_actions(), view }
     }
 

@@ -127,7 +127,7 @@ fn no_key_is_accepted_while_the_loss_of_its_slot_is_stored() {
     let _frozen = Frozen::new(&server.dir.join("nodes.conf.tmp"));
     let _waiting = send(&server, "CLUSTER FLUSHSLOTS");
     await_text(&mut client, "GET a", "CLUSTERDOWN");
-    check(&mut client, &[("SET a 1", "-CLUSTERDOWN...")]);
+    check(&mut client, &[("CLUSTER RESET x", "-ERR..."), ("SET a 1", "-CLUSTERDOWN...")]);
 }
 
 #[test]

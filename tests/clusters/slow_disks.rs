@@ -146,3 +146,43 @@ fn a_stream_of_orders_does_not_keep_a_dead_replica_in_the_set() {
         }
     });
 }
+
+/// Begins to move the key `b` to a node with this disk. Returns the source and the target when the slot is granted.
+fn pending_claim(seed: u64, sync_delay_max: Duration) -> [Node; 2] {
+    let cluster = Cluster::create(3, 0, &with_cores(seed, "--cluster-require-full-coverage no"));
+    let [source, target] = cluster.first();
+    source.must("SET b old");
+    sleep_ms(3000);
+    target.host.set_disk(Disk { sync_delay_max, ..Disk::default() });
+    source.must(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {}", target.id()));
+    wait_until("the target claims", || {
+        target.ask("CLUSTER GETSLOTMIGRATIONS").to_string().contains("failover-granted")
+    });
+    [source, target]
+}
+
+#[test]
+fn a_claim_that_is_never_stored_lets_the_source_go_on_and_no_flush_pass() {
+    simulate(3, |seed| {
+        let [source, target] = pending_claim(seed, Duration::from_secs(100_000_000));
+        let mut flusher = target.client();
+        flusher.set_timeout(Duration::from_millis(500)).unwrap();
+        assert!(flusher.try_ask("FLUSHALL").is_err());
+        let mut writer = source.client();
+        writer.set_timeout(Duration::from_secs(10)).unwrap();
+        assert_eq!(writer.ask("SET b new GET").to_string(), "'old'");
+    });
+}
+
+#[test]
+fn a_shutdown_stores_no_claim_that_was_not_carried_out() {
+    simulate(3, |seed| {
+        let [source, target] = pending_claim(seed, Duration::from_secs(10));
+        target.host.set_disk(Disk::default());
+        assert!(target.try_ask("SHUTDOWN NOSAVE").is_err());
+        target.wait_until_stopped();
+        target.restart();
+        sleep_ms(5000);
+        assert_eq!(source.ask("GET b").to_string(), "'old'");
+    });
+}

@@ -53,7 +53,7 @@ enum Stage {
     Failed(io::Error),
 }
 
-/// The requesters in their order. The other fields are about the first.
+/// The requesters in their order. `stage`, `seed` and `is_ahead` are about the first.
 #[derive(Default)]
 pub(super) struct Orders {
     requesters: VecDeque<Requester>,
@@ -62,6 +62,12 @@ pub(super) struct Orders {
     seed: Option<u64>,
     /// Whether the file may have a result that has not been carried out.
     is_ahead: bool,
+    /// Those whose orders give up all slots. The node serves none meanwhile.
+    pub closers: Vec<Requester>,
+    /// One of them has ended without its order, so the cores need a new view.
+    pub must_reopen: bool,
+    /// The node ends. The file must get no order that would never be carried out.
+    pub has_ended: bool,
 }
 
 impl Orders {
@@ -73,7 +79,7 @@ impl Orders {
     /// The result that must be written now. Without `may_retry`, only an order's first write begins.
     pub fn begin_save(&mut self, may_retry: bool) -> Option<&Rehearsal> {
         self.stage = match std::mem::take(&mut self.stage) {
-            Stage::Rehearsed(result) if may_retry || !self.is_ahead => Stage::Writing(result),
+            Stage::Rehearsed(result) if !self.has_ended && (may_retry || !self.is_ahead) => Stage::Writing(result),
             other => other,
         };
         if let Stage::Writing(result) = &self.stage { Some(result) } else { None }
@@ -194,12 +200,20 @@ impl Membership {
         is_ready && requesters.front() == Some(&requester) || !requesters.contains(&requester)
     }
 
+    /// Notes whether this requester waits for an order that gives up all slots. [`Membership::close`] must follow.
+    pub fn note_closer(&mut self, requester: Requester, is_waiting: bool) {
+        self.orders.closers.retain(|other| *other != requester);
+        self.orders.closers.extend(is_waiting.then_some(requester));
+    }
+
     /// This requester gives no more orders. Returns true if another one is the first now.
     pub fn end_orders(&mut self, requester: Requester) -> bool {
         let is_first = self.orders.requesters.front() == Some(&requester);
         if is_first && self.orders.end() {
             self.machine.pledge();
         }
+        self.orders.must_reopen |= self.orders.closers.contains(&requester);
+        self.note_closer(requester, false);
         self.orders.requesters.retain(|other| *other != requester);
         is_first && !self.orders.is_empty()
     }

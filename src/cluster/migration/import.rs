@@ -26,6 +26,11 @@ impl Job {
             // The slots may be this node's already, so nothing else may end the job.
             (event, _) if self.is_claiming && !matches!(event, Event::Claimed(_) | Event::Demoted) => {
                 self.is_linked &= event != Event::Lost;
+                match event {
+                    Event::Flushed => self.claim_obstacle = Some("Data was flushed"),
+                    Event::Broken(_) => self.claim_obstacle = Some("The import has broken while the claim was stored"),
+                    _ => {}
+                }
             }
             (Event::Heard(word), _) => self.source_says(now, word, stalls, acts),
             (Event::Data, _) => self.heard_ms = now.ms,

@@ -326,6 +326,8 @@ pub struct Job {
     /// Of a target: when it has asked for the grant, and whether it waits to hear what has become of its claim.
     pub asked_ms: u64,
     is_claiming: bool,
+    /// Of a target: why its keys must not be served, if that has come about while it claims.
+    pub claim_obstacle: Option<&'static str>,
     /// Of a target: the source has said that it waits while the keys are made safe.
     pub is_source_patient: bool,
     /// The connection is there, as far as the job knows.
@@ -359,10 +361,16 @@ impl Job {
             holds_until_ms: 0,
             asked_ms: 0,
             is_claiming: false,
+            claim_obstacle: None,
             is_source_patient: false,
             is_linked: false,
             is_cancelled: false,
         }
+    }
+
+    /// Whether this is a target that waits to hear what has become of its claim.
+    pub fn awaits_claim(&self) -> bool {
+        self.is_claiming && self.state == State::FailoverGranted
     }
 
     /// It goes on elsewhere: this node only knows of it.
@@ -591,7 +599,8 @@ impl Jobs {
 
     /// The slots of which writes are held.
     pub fn held_slots(&self) -> SlotSet {
-        self.list.iter().filter(|job| job.holds).flat_map(|job| job.slots.iter()).collect()
+        // A flush of a target that claims would remove keys which the source still serves, and then deletes.
+        self.list.iter().filter(|job| job.holds || job.awaits_claim()).flat_map(|job| job.slots.iter()).collect()
     }
 
     /// The slots whose keys nobody may see.

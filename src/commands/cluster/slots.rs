@@ -7,6 +7,7 @@ use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::machine::{SetSlot, SetSlotRefusal};
 use crate::cluster::membership::Durability;
+use crate::cluster::membership::Requester;
 use crate::cluster::migration::Job;
 use crate::cluster::state::{SlotOrder, SlotRefusal};
 use crate::config::AppendFsync;
@@ -118,7 +119,9 @@ pub fn while_closed(
 ) -> CommandResult {
     let outcome = handler(cx);
     let has_slots = membership(cx)?.state().myself().slots_count() > 0;
-    close(&mut cx.core, has_slots && outcome == Err(CommandError::AwaitsDisk));
+    let requester = Requester::Client(cx.caller.client.id);
+    membership(cx)?.note_closer(requester, has_slots && outcome == Err(CommandError::AwaitsDisk));
+    close(&mut cx.core, false);
     outcome
 }
 

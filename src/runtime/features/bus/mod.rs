@@ -33,6 +33,7 @@ use crate::base::slot::SlotSet;
 use crate::cluster::machine::{Action, Ends, LinkId, Machine, Now, SetSlot, standstill_ms};
 use crate::cluster::membership::{Durability, Membership, Requester, Step};
 use crate::cluster::message::{Damage, Message};
+use crate::cluster::migration::GRANT_MS;
 use crate::cluster::node::NodeIndex;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::cluster::state::SlotOrder;
@@ -71,7 +72,7 @@ pub struct BusDriver {
     ticked_ms: u64,
     /// Core 0 has been silent for too long, and speaks again.
     hears_first_again: bool,
-    /// Core 0 only: another core is stuck, so this one neither ticks nor sends nor beats (`engine::liveness`).
+    /// Core 0 only: another core or a claim is stuck, so this one neither ticks nor sends nor beats (`engine::liveness`).
     is_silent: bool,
     watchdog: Watchdog,
     /// Core 0 only, in cluster mode.
@@ -367,14 +368,23 @@ fn has_replicas(host: &impl FirstHost) -> bool {
     !node.replication.replicas.list.is_empty() || node.cluster.as_deref().is_some_and(is_known)
 }
 
-/// Falls silent while a core is stuck and a replica can take over. The machine takes that for a standstill afterwards.
-/// Returns whether the node is silent.
+/// Falls silent while a core is stuck and a replica can take over, or while a claim is stuck. The machine takes that for a
+/// standstill afterwards. Returns whether the node is silent.
 fn watch_cores(host: &mut impl FirstHost) -> bool {
     let is_replaceable = host.node().replication.upstream.is_none() && has_replicas(host);
+    let is_claim_stuck = is_claim_stuck(host);
     let (core, own) = host.split::<BusDriver>();
-    let is_silent = own.watchdog.finds_stuck_core(core) && is_replaceable;
+    let is_silent = own.watchdog.finds_stuck_core(core) && is_replaceable || is_claim_stuck;
     own.hears_first_again = std::mem::replace(&mut own.is_silent, is_silent) && !is_silent;
     is_silent
+}
+
+/// Whether the disk has long kept back this node's claim of slots. Their source holds writes until this node answers or fails.
+fn is_claim_stuck(host: &impl FirstHost) -> bool {
+    let node = host.node();
+    let patience_ms = GRANT_MS.max(node.config.cluster_node_timeout / 2);
+    node.cluster.as_deref().is_some_and(|cluster| !cluster.state().map().is_on())
+        && node.migrations.under_way().any(|job| job.awaits_claim() && host.now_ms() > job.asked_ms + patience_ms)
 }
 
 /// The cluster's periodic work.

@@ -350,6 +350,7 @@ pub fn keeps_old_data(config: &Config) -> bool {
 fn is_reload_due(host: &impl Host) -> bool {
     state(host).loader.is_asked()
         && !awaits_slots(host)
+        && !snapshots::flush::is_pending(host)
         && !manager::are_pending(host)
         && manager::rewrite(host).is_none()
         && !Condition::ShutdownRequested.holds(host)

@@ -3,11 +3,11 @@
 
 use std::task::{Poll, ready};
 
-use super::{export, import, job_named, ownership, say_words, state_mut, step};
+use super::{export, import, job_named, ownership, safeguard, say_words, state_mut, step};
 use crate::base::hex::HexId;
 use crate::cluster::machine::ClaimRefusal;
 use crate::cluster::membership::{Durability, Membership, Requester};
-use crate::cluster::migration::{CLAIM_WITHIN_MS, Event, State, Word};
+use crate::cluster::migration::{CLAIM_WITHIN_MS, Event, GRANT_MS, State, Word};
 use crate::cluster::node::Epoch;
 use crate::runtime::features::{FirstHost, bus};
 
@@ -97,8 +97,12 @@ fn store(host: &mut impl FirstHost, job: HexId, change: &mut Change) -> Poll<()>
                 *epoch = current;
             }
             let is_late = current != *epoch || found.state != State::FailoverGranted || cluster.state().map().is_on();
-            let obstacle =
-                obstacle(cluster).or(is_late.then_some("The cluster has changed while the claim was stored"));
+            // Other servers take writes again when the grant is over, without a new epoch.
+            let is_over = host.now_ms() > found.asked_ms + GRANT_MS && !safeguard::is_slotcore(host, found.source);
+            let obstacle = obstacle(cluster)
+                .or(found.claim_obstacle)
+                .or(is_over.then_some("The claim was stored too late"))
+                .or(is_late.then_some("The cluster has changed while the claim was stored"));
             store_claim(host, job, *source, obstacle)
         }
         (_, None) => Poll::Ready(()),

@@ -97,7 +97,7 @@ pub(super) fn offer_patience(host: &mut impl FirstHost, job: HexId) {
 }
 
 /// Whether the node `id` may be a slotcore node.
-fn is_slotcore(host: &impl FirstHost, id: Option<HexId>) -> bool {
+pub(super) fn is_slotcore(host: &impl FirstHost, id: Option<HexId>) -> bool {
     let state = ownership::cluster(host).map(|cluster| cluster.state());
     state.zip(id).is_some_and(|(state, id)| state.find(&id).is_some_and(|index| may_be_slotcore(state.node(index))))
 }

@@ -88,6 +88,11 @@ pub fn replace_file(host: &mut impl Host, client: ClientRef) {
     }
 }
 
+/// Whether `dbfilename` may still have keys that were flushed.
+pub fn is_pending(host: &impl Host) -> bool {
+    !state(host).flushes.is_empty()
+}
+
 /// This core alone has removed its keys. The other cores' keys must stay in the file, so a snapshot becomes due.
 pub fn schedule(host: &mut impl Host) {
     SnapshotsDriver::send(host, CoreId::FIRST, SnapshotMessage::CoreFlushed);

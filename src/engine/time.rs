@@ -4,23 +4,40 @@
 //! or an expiry never counts from a time before its request was sent. Within a script or a transaction the time stands
 //! still, as in Redis.
 //!
-//! While the slots are spread, keys expire by the time of a request's place in the order. So all cores agree on it.
+//! While the slots are spread, a request sees the time of its place in the order, on which all cores agree. Two rules go
+//! before that agreement:
+//!
+//! - A request that runs late sees the present time, so that its relative expiries count from then. If it is pinned, it
+//!   still finds the keys that were alive at its place, as its connection does on other cores.
+//! - Time passes during a slow turn. No later request of that core finds a key that has expired meanwhile.
 //!
 //! Each call is timed anyway, so one comparison after a request tells whether the clock must be set again.
 
 use super::core::Core;
 use crate::base::clock::{Clock, UnixMillis};
 
-/// A request that runs more than this after its place in the order sees the present time, unless it is pinned. Otherwise a
-/// key could expire before the reply that has set it.
+/// A request is late if it runs more than this after its place in the order.
 const LAG_MAX_MS: i64 = 10;
+/// A turn that takes longer is slow. Below that, its thread may only have waited for a CPU.
+const SLOW_TURN_NS: u64 = 100_000_000;
+/// The same while it runs pinned requests, whose clients know how long their own commands take.
+const SLOW_PINNED_TURN_NS: u64 = 10_000_000;
 
 /// The time that belongs to a core's place in the order.
 #[derive(Clone, Copy, Debug)]
 pub struct OrderTime {
-    pub time: UnixMillis,
+    time: UnixMillis,
     /// Other cores run requests of the same connection at this time.
-    pub is_pinned: bool,
+    is_pinned: bool,
+    /// Until when slow work has last used this core's keys. No later place has an earlier time.
+    pub slow_until: UnixMillis,
+}
+
+impl OrderTime {
+    /// Notes that slow work has used this core's keys until `end`.
+    pub fn pass(&mut self, end: UnixMillis) {
+        self.slow_until = self.slow_until.max(end);
+    }
 }
 
 impl Core {
@@ -57,7 +74,19 @@ impl Core {
     #[cold]
     #[inline(never)]
     fn read_clock_again(&mut self) {
+        // The parts of a split request have one time.
+        if self.journal.ordering.is_in_part() {
+            return;
+        }
         self.read_clock();
+        if let Some(order) = &mut self.order_time
+            && self.stats.turn_ns() > (if order.is_pinned { SLOW_PINNED_TURN_NS } else { SLOW_TURN_NS })
+        {
+            order.pass(self.clock.unix());
+            if !self.pause.is_at_barrier {
+                self.reset_time_of_keys();
+            }
+        }
     }
 
     /// Sets the time for everything that runs from now on.
@@ -69,10 +98,12 @@ impl Core {
         self.keyspace.is_dumping = self.key_moves.is_active();
     }
 
-    /// Sets the time of the next requests in the order. `None` while the slots are not spread.
+    /// Sets the time of the next requests in the order. The slots must be spread.
     #[inline]
-    pub fn set_order_time(&mut self, time: Option<OrderTime>) {
-        self.order_time = time;
+    pub fn set_order_time(&mut self, time: UnixMillis, is_pinned: bool) {
+        // The wall clock may have been set back.
+        let slow_until = self.order_time.map_or(UnixMillis(0), |last| last.slow_until.min(self.clock.unix()));
+        self.order_time = Some(OrderTime { time, is_pinned, slow_until });
         if !self.pause.is_at_barrier {
             self.reset_time_of_keys();
         }
@@ -82,8 +113,13 @@ impl Core {
     #[inline]
     pub fn reset_time_of_keys(&mut self) {
         let now = self.clock.unix();
-        let in_order = self.order_time.filter(|order| order.is_pinned || now.since(order.time) <= LAG_MAX_MS);
-        self.set_time_of_keys(in_order.map_or(now, |order| order.time));
+        let Some(order) = self.order_time else { return self.set_time_of_keys(now) };
+        let time = order.time.max(order.slow_until);
+        let is_late = now.since(time) > LAG_MAX_MS;
+        self.set_time_of_keys(if is_late { now } else { time });
+        if is_late && order.is_pinned {
+            self.keyspace.expire_as_of(time);
+        }
     }
 
     /// Sets the time by which keys expire.

@@ -36,6 +36,7 @@ impl Keyspace {
     pub fn lend(&mut self) -> Keyspace {
         let mut empty = Keyspace::without_databases();
         (empty.now, empty.stats.dirty) = (self.now, self.stats.dirty);
+        empty.request_time = self.request_time;
         std::mem::replace(self, empty)
     }
 
@@ -124,6 +125,7 @@ impl Keyspace {
         borrowed.last_used = index;
         let other = &mut borrowed.keyspaces[index].keyspace;
         (other.now, other.access, other.keeps_expired) = (self.now, self.access, self.keeps_expired);
+        other.request_time = self.request_time;
         (other.no_touch, other.expires_nothing) = (self.no_touch, self.expires_nothing);
         other.set_notes(self.attention.wanted());
         other

@@ -192,7 +192,9 @@ pub struct Keyspace {
     pub lazy_free: LazyFree,
     databases: Vec<Database>,
     hasher: Seeded,
+    /// The time by which keys expire. It is never later than `request_time`.
     now: UnixMillis,
+    request_time: UnixMillis,
     /// If set, readers do not find expired keys, but the keys stay (on replicas, and during CLIENT PAUSE).
     keeps_expired: bool,
     access: AccessClock,
@@ -225,6 +227,7 @@ impl Keyspace {
             databases: (0..databases).map(Database::new).collect(),
             hasher: Seeded(ahash::RandomState::with_seeds(a, b, c, d)),
             now,
+            request_time: now,
             keeps_expired: false,
             access: AccessClock::new(access, now),
             random: Random::new(a ^ b.rotate_left(32)),
@@ -246,8 +249,14 @@ impl Keyspace {
     /// change removes an expired key. Readers do not find it in either case.
     pub fn set_clock(&mut self, now: UnixMillis, keeps_expired: bool) {
         self.now = now;
+        self.request_time = now;
         self.keeps_expired = keeps_expired;
         self.access = AccessClock::new(self.access.policy(), now);
+    }
+
+    /// Until the clock is set again, only those keys count as expired that had expired at this earlier time.
+    pub fn expire_as_of(&mut self, time: UnixMillis) {
+        self.now = time.min(self.request_time);
     }
 
     /// Whether readers leave expired keys where they are.
@@ -256,9 +265,9 @@ impl Keyspace {
         self.keeps_expired
     }
 
-    /// The time of this turn.
+    /// The time of the running request. Relative expiries count from it.
     pub fn now(&self) -> UnixMillis {
-        self.now
+        self.request_time
     }
 
     /// Changes what access words record. The access word of an entry tells when or how often it was used. Older words

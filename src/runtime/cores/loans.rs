@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8};
 
 use super::barrier::PATIENCE_US;
 use super::mailbox::Mailbox;
+use crate::base::clock::UnixMillis;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::engine::loans::Loan;
 use crate::engine::scripting::parked::Busy;
@@ -36,6 +37,8 @@ pub struct Parcel {
     pub state_version: u64,
     /// The number before its pinned requests that wait. `u64::MAX` if there are none.
     pub limit_ns: u64,
+    /// The end of its last slow turn (`engine::time`).
+    pub slow_until: UnixMillis,
 }
 
 /// The state of a core's suspended script. News with a higher number are later.

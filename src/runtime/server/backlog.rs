@@ -107,6 +107,8 @@ impl CoreServer {
             let ns = first.timestamp.ns;
             self.backlog.limit_ns = u64::MAX;
             self.core.begin_requests();
+            // It has waited for slow work.
+            self.core.order_time.iter_mut().for_each(|time| time.pass(self.core.clock.unix()));
             self.enter_time(ns, true);
             self.enter(first.timestamp, first.part_of);
             self.run_pinned(first);
@@ -135,5 +137,6 @@ impl CoreServer {
     pub(super) fn end_parts(&mut self, ns: u64) {
         self.enter(Timestamp::after(ns), None);
         self.carry_out_effects();
+        self.core.advance_clock();
     }
 }

@@ -17,7 +17,7 @@ use super::message::Departure;
 use super::waits::Until;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::Clock;
+use crate::base::clock::{Clock, UnixMillis};
 use crate::base::core_id::CoreSet;
 use crate::base::hash::HashSet;
 use crate::base::timestamp::Timestamp;
@@ -154,6 +154,7 @@ impl CoreServer {
             Turn::Run(lenders, parcels) => self.run_with_loans(stamp + 1, lenders, parcels),
             Turn::TakeBack(borrower, parcel) => {
                 parcel.loan.put_back(&mut self.core);
+                self.core.order_time.iter_mut().for_each(|time| time.pass(parcel.slow_until));
                 self.enter_place(stamp + 1, false);
                 self.enter(Timestamp::after(stamp + 1), None);
                 if let Some(borrower) = borrower {
@@ -169,7 +170,8 @@ impl CoreServer {
 
     fn parcel(&self, loan: Loan) -> Parcel {
         let (script, state_version) = (self.busy_script.news(&self.core), self.mesh.state_version());
-        Parcel { loan, script, state_version, limit_ns: self.backlog.limit_ns() }
+        let slow_until = self.core.order_time.map_or(UnixMillis(0), |time| time.slow_until);
+        Parcel { loan, script, state_version, limit_ns: self.backlog.limit_ns(), slow_until }
     }
 
     /// Runs what waits for the keys of `lenders`, at the place `ns`, and gives these back.

@@ -8,7 +8,6 @@ use super::merging::{SECTION_BYTES, limit_writers};
 use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::base::timestamp::{PartOf, Timestamp};
-use crate::engine::time::OrderTime;
 use crate::runtime::features::aof::relay;
 use crate::runtime::features::replication;
 
@@ -35,7 +34,7 @@ impl CoreServer {
     #[inline]
     pub(super) fn enter_time(&mut self, ns: u64, is_pinned: bool) {
         if self.core.are_slots_spread() {
-            self.core.set_order_time(Some(OrderTime { time: self.mesh.order.time_at(ns), is_pinned }));
+            self.core.set_order_time(self.mesh.order.time_at(ns), is_pinned);
         }
     }
 

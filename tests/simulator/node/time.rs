@@ -1,5 +1,7 @@
 //! Each request sees the time at which it begins, whatever has run before it in its turn.
 
+use std::time::Duration;
+
 use super::order::SPIN;
 use super::script::TestNode;
 
@@ -41,4 +43,75 @@ fn time_stands_still_within_a_transaction() {
     let (client, key) = (node.client(0), node.key(1, "k"));
     let transaction = format!("MULTI\nSET {key} 1 PX 40\n{}\nEXISTS {key}\nEXEC\nEXISTS {key}", slow_command(&key));
     node.expect(client, &transaction, &["+OK", "+QUEUED", "+QUEUED", "+QUEUED", "[+OK, nil, :1]", ":0"]);
+}
+
+/// Requests that also use the key `$near` of another core: a pipeline, a split transaction, and one with a loan.
+const PIPELINES: [&str; 3] =
+    ["$request\nGET $near", "MULTI\n$request\nGET $near\nEXEC", "MULTI\n$request\nSINTER $near $far\nEXEC"];
+
+fn pipeline(node: &TestNode, form: &str, request: &str) -> String {
+    form.replace("$request", request).replace("$near", &node.key(0, "near")).replace("$far", &node.key(1, "far"))
+}
+
+#[test]
+fn a_relative_expiry_counts_from_when_a_late_core_runs_its_write() {
+    let writes = ["SET $k 1 NX PX 100", "PSETEX $k 100 1", "INCR $k\nPEXPIRE $k 100", "HSETEX $k PX 100 FIELDS 1 f 1"];
+    for (form, write) in PIPELINES.into_iter().flat_map(|form| writes.map(|write| (form, write))) {
+        let mut node = TestNode::new(2, "cluster-enabled no");
+        let [first, second] = [0, 0].map(|core| node.client(core));
+        let key = node.key(1, "lock");
+        let requests = pipeline(&node, form, &write.replace("$k", &key));
+        node.hold(1);
+        node.send(first, &requests);
+        node.advance(Duration::from_millis(300));
+        node.release(1);
+        node.advance(Duration::from_millis(80));
+        assert_eq!(node.call(second, &format!("EXISTS {key}")).to_string(), ":1", "{requests}");
+    }
+}
+
+#[test]
+fn time_passes_during_the_slow_commands_of_a_pipeline_for_several_cores() {
+    for (count, length_ms) in [(1, 50), (25, 2)] {
+        let mut node = TestNode::new(2, "");
+        let client = node.client(0);
+        let [near, far] = [0, 1].map(|core| node.key(core, "k"));
+        let slow = format!("EVAL \"{SPIN}\" 1 {far} {length_ms}\n");
+        node.call(client, &slow);
+        node.send(client, &format!("GET {near}\nSET {far} 1 PX 40\n{}EXISTS {far}", slow.repeat(count)));
+        node.settle();
+        assert_eq!(node.frames(client).last().unwrap(), ":0", "{count} commands");
+    }
+}
+
+#[test]
+fn a_pipeline_finds_no_key_that_has_expired_during_the_slow_command_of_another_client() {
+    for form in PIPELINES {
+        let mut node = TestNode::new(2, "cluster-enabled no");
+        let [slow, reader] = [0, 0].map(|core| node.client(core));
+        let key = node.key(1, "k");
+        node.expect(slow, &format!("SET {key} stale PX 40"), &["+OK"]);
+        node.hold(1);
+        let script = format!("EVAL \"{SPIN}\" 1 {key} 110");
+        for (client, requests) in [(slow, script), (reader, pipeline(&node, form, &format!("GET {key}")))] {
+            node.send(client, &requests);
+            node.settle();
+        }
+        node.release(1);
+        let replies: Vec<String> = form.lines().map(|_| node.reply(reader).to_string()).collect();
+        assert!(!replies.concat().contains("stale"), "{form}");
+    }
+}
+
+#[test]
+fn time_stands_still_within_a_split_transaction_on_a_late_core() {
+    let mut node = TestNode::new(2, "cluster-enabled no");
+    let client = node.client(0);
+    let [near, far] = [0, 1].map(|core| node.key(core, "k"));
+    node.hold(1);
+    node.send(client, &format!("MULTI\nGET {near}\nSET {far} 1 PX 1\n{}EXEC", format!("PTTL {far}\n").repeat(600)));
+    node.advance(Duration::from_millis(50));
+    node.release(1);
+    node.settle();
+    assert_eq!(node.frames(client).pop().unwrap(), format!("[nil, +OK{}]", ", :1".repeat(600)));
 }

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! After a cancellation, the borrower does not ask the cores that were late until they have come. So a slow command holds up
-//! the other owners once, and only for [`PATIENCE_US`].
+//! the other owners once, and only for [`PATIENCE_US`]. A core that runs one slow command after the other is late each time. So
+//! the patience grows with each cancellation, until a loan has served all that waits on the borrower.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -23,6 +24,9 @@ use crate::base::core_id::{CoreId, CoreSet};
 use crate::engine::loans::Loan;
 use crate::engine::scripting::parked::Busy;
 use crate::runtime::io::wake::Wakers;
+
+/// By this factor each cancellation raises the patience.
+const PATIENCE_GROWTH: u64 = 4;
 
 const OPEN: u8 = 0;
 const TAKEN: u8 = 1;
@@ -96,7 +100,7 @@ pub struct Loans {
     is_asking: bool,
     /// This core's hand-overs that others may still have. It frees them itself, so that its memory is counted right.
     sent: Vec<Arc<Handover>>,
-    /// Doubles with each cancellation, so that cores which are always slow get to lend too.
+    /// That of the next hand-over.
     patience_us: u64,
 }
 
@@ -182,7 +186,7 @@ impl Loans {
                 Turn::TakeBack((state == RETURNED).then_some(handover.borrower), parcel)
             }
             _ => {
-                (self.is_asking, self.patience_us) = (false, self.patience_us.saturating_mul(2));
+                (self.is_asking, self.patience_us) = (false, self.patience_us.saturating_mul(PATIENCE_GROWTH));
                 Turn::GiveUp
             }
         };
@@ -196,6 +200,11 @@ impl Loans {
         handover.desks.iter().zip(parcels).for_each(|((_, mailbox), parcel)| mailbox.put(Box::new(parcel)));
         assert!(handover.state.swap(RETURNED, SeqCst) == TAKEN, "only keys that were taken are returned");
         handover.lenders.iter().for_each(|lender| self.wakers.wake(lender));
-        (self.is_asking, self.patience_us) = (false, PATIENCE_US);
+        self.is_asking = false;
+    }
+
+    /// Notes that nothing on this core waits for a loan any more.
+    pub fn reset_patience(&mut self) {
+        self.patience_us = PATIENCE_US;
     }
 }

@@ -202,6 +202,9 @@ impl CoreServer {
         }
         let parcels: Vec<Parcel> = loans.into_iter().map(|loan| self.parcel(loan)).collect();
         self.mesh.loans.give_back(parcels);
+        if !self.wants_loan() {
+            self.mesh.loans.reset_patience();
+        }
     }
 
     /// With `is_behind`, pinned requests wait for some of the keys.

@@ -195,3 +195,25 @@ fn a_slow_owner_holds_up_the_other_owner_once_and_briefly() {
         Ok(())
     });
 }
+
+#[test]
+fn a_core_that_is_always_slow_lends_soon_although_other_loans_succeed_meanwhile() {
+    let mut node = TestNode::new(3, "cluster-enabled no");
+    let [mover, other, busy] = [0, 0, 2].map(|core| node.client(core));
+    let [a, b, c] = [0, 1, 2].map(|core| node.key(core, "k"));
+    node.hold(2);
+    node.send(mover, &format!("SINTER {a} {c}"));
+    // Each request that core 2 serves counts as a command of 200 ms.
+    let is_answered = (0..4).any(|_| {
+        for _ in 0..10 {
+            node.send(other, &format!("SINTER {a} {b}"));
+            node.advance(Duration::from_millis(20));
+        }
+        node.send(busy, "PING");
+        while node.frames(busy).is_empty() && node.step(2) {
+            node.settle();
+        }
+        !node.frames(mover).is_empty()
+    });
+    assert!(is_answered);
+}

@@ -29,6 +29,21 @@ pub fn has_own_objections(core: &Core) -> bool {
 /// The error that the gate would return now.
 #[cold]
 pub fn judge_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
+    judge_call_by(core, call, refusal)
+}
+
+/// Like [`judge_call`], for a request that later ones of its pipeline may have passed on other cores. It gets no BUSY.
+///
+/// # Errors
+/// Any other error that the gate would return now.
+pub fn judge_bound_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
+    judge_call_by(core, call, |core, asked, _| rules::data_refusal(core, asked))
+}
+
+/// The rules about the state of the node.
+type Refusal = fn(&Core, Asked<'_>, &Caller) -> Option<CommandError>;
+
+fn judge_call_by(core: &Core, call: &Call<'_>, refusal: Refusal) -> Result<bool, CommandError> {
     let (spec, asked) = (call.command.spec(), asked_by(call));
     if call.caller.is_import {
         // It has run on another node already. No client and no script sees its slot yet.
@@ -78,6 +93,18 @@ pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
 /// # Errors
 /// The error that the gate would return for EXEC now.
 pub fn judge_transaction(core: &Core, exec: &Exec, has_begun: bool) -> Result<bool, CommandError> {
+    judge_transaction_by(core, exec, has_begun, refusal)
+}
+
+/// Like [`judge_bound_call`], for a transaction.
+///
+/// # Errors
+/// Any error but BUSY that the gate would return for EXEC now.
+pub fn judge_bound_transaction(core: &Core, exec: &Exec) -> Result<bool, CommandError> {
+    judge_transaction_by(core, exec, false, |core, asked, _| rules::data_refusal(core, asked))
+}
+
+fn judge_transaction_by(core: &Core, exec: &Exec, has_begun: bool, refusal: Refusal) -> Result<bool, CommandError> {
     let is_slot_open = route(core, exec.slot(), Standing::of_transaction(&exec.caller, &exec.queue))?;
     let asked = Asked { spec: exec.command.spec(), args: &Args::from_parts(&[], &[], &[]), queue: &exec.queue };
     if !has_begun && let Some(redirection) = redirection(core, asked, &exec.caller) {

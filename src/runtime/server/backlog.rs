@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 use super::CoreServer;
 use super::work::Work;
+use crate::base::hash::HashSet;
 use crate::base::timestamp::{PartOf, Timestamp};
 use crate::engine::core::Core;
 use crate::engine::gate::late;
@@ -20,15 +21,17 @@ pub struct Pinned {
 }
 
 impl Pinned {
-    /// Whether it must not be refused alone, because other cores carry out the rest of its request.
+    /// Whether it must not get BUSY, because other cores carry out the rest of its request, or later writes of its pipeline.
     fn is_bound(&self) -> bool {
-        self.part_of == Some(PartOf::Transaction) || self.part_of.is_some() && self.work.may_write()
+        self.part_of == Some(PartOf::Transaction) || self.work.may_write()
     }
 }
 
 /// The pinned requests that wait on one core, in their order.
 pub struct Backlog {
     queue: VecDeque<Pinned>,
+    /// The ids of the clients that have added to the queue since it was last empty.
+    clients: HashSet<u64>,
     /// The number of the suspended script, if that is pinned.
     script_ns: Option<u64>,
     /// The number before those of all these requests. `u64::MAX` if there are none.
@@ -39,7 +42,13 @@ pub struct Backlog {
 
 impl Default for Backlog {
     fn default() -> Backlog {
-        Backlog { queue: VecDeque::new(), script_ns: None, limit_ns: u64::MAX, place_ns: 0 }
+        Backlog {
+            queue: VecDeque::new(),
+            clients: HashSet::default(),
+            script_ns: None,
+            limit_ns: u64::MAX,
+            place_ns: 0,
+        }
     }
 }
 
@@ -57,6 +66,7 @@ impl Backlog {
     /// Lets work wait at its place in the order.
     pub fn push(&mut self, core: &mut Core, mut pinned: Pinned) {
         pinned.work.prepare_to_wait(core);
+        self.clients.insert(pinned.work.client().id);
         self.queue.push_back(pinned);
         self.update_limit();
     }
@@ -71,6 +81,9 @@ impl Backlog {
     }
 
     fn update_limit(&mut self) {
+        if self.queue.is_empty() {
+            self.clients = HashSet::default();
+        }
         let first_ns = self.script_ns.or(self.queue.front().map(|first| first.timestamp.ns));
         self.limit_ns = first_ns.map_or(u64::MAX, |first_ns| first_ns - 1);
     }
@@ -79,9 +92,10 @@ impl Backlog {
 impl CoreServer {
     /// Runs or refuses a pinned request, or puts it into the backlog.
     pub(super) fn admit_pinned(&mut self, pinned: Pinned) {
+        let client_id = pinned.work.client().id;
         let must_wait = match self.core.is_under_script() {
             // The others get BUSY.
-            true => pinned.is_bound() || self.core.is_busy_with(pinned.work.client().id),
+            true => pinned.is_bound() || self.backlog.clients.contains(&client_id) || self.core.is_busy_with(client_id),
             false => self.backlog.is_stalled() || pinned.work.is_locked(&self.core),
         };
         if !must_wait {
@@ -122,7 +136,11 @@ impl CoreServer {
 
     fn run_pinned(&mut self, pinned: Pinned) {
         let verdict = match &pinned.work {
-            Work::Call { call, .. } if pinned.is_bound() => late::judge_bound_part(&self.core, &call.as_call()),
+            Work::Call { call, .. } if pinned.is_bound() => match pinned.part_of {
+                Some(_) => late::judge_bound_part(&self.core, &call.as_call()),
+                None => late::judge_bound_call(&self.core, &call.as_call()),
+            },
+            Work::Exec { exec, .. } if pinned.is_bound() => late::judge_bound_transaction(&self.core, exec),
             work => work.judge(&self.core),
         };
         let had_script = self.core.has_parked_script();

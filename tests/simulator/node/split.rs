@@ -42,6 +42,22 @@ fn a_split_write_that_has_begun_waits_for_a_slow_script_and_stays_whole() {
 }
 
 #[test]
+fn a_slow_script_refuses_no_write_of_a_pipeline_whose_later_writes_have_run() {
+    let writes: [(&str, &[&str]); 2] =
+        [("INCR $k\nGET $k", &[":1", "'1'", ":1"]), ("MULTI\nINCR $k\nEXEC", &["+OK", "+QUEUED", "[:1]", ":1"])];
+    for (mode, (write, replies)) in ["no", "yes"].into_iter().flat_map(|mode| writes.map(|write| (mode, write))) {
+        let mut node = TestNode::new(3, &format!("cluster-enabled {mode}\nbusy-reply-threshold 5"));
+        let [queue, job] = [0, 2].map(|core| node.key(core, "k"));
+        let [writer, runner, killer] = [0, 1, 1].map(|core| node.client(core));
+        node.send(runner, &format!("EVAL \"{SPIN}\" 1 {job} 60000"));
+        node.send(writer, &format!("{}\nLPUSH {queue} id", write.replace("$k", &job)));
+        [1, 0, 2].into_iter().for_each(|core| _ = node.step(core));
+        node.expect(killer, "SCRIPT KILL", &["+OK"]);
+        node.expect(writer, "", replies);
+    }
+}
+
+#[test]
 fn a_change_of_the_user_refuses_a_split_write_whole_or_not_at_all() {
     for first in 0..27 {
         let (mut node, [a, b, c]) = standalone("");

@@ -225,7 +225,13 @@ const SUBS: &[Sub] = &[
         ok,
         ("<0|1>", "Take payloads of RESTORE whatever their checksums are, or only with the right one."),
     ),
-    sub("SLEEP", (3, 3), sleep, ok, ("<seconds>", "Stop all cores for so long.")),
+    sub(
+        "SLEEP",
+        (3, 3),
+        sleep,
+        ok,
+        ("<seconds>", "Stop the core of this connection for so long. In a transaction, all cores stop."),
+    ),
     sub(
         "SLOT-CORE",
         (3, 4),
@@ -318,9 +324,12 @@ fn pause_cron(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandErro
 }
 
 /// DEBUG SLEEP: the one place where a handler blocks its core, because that is what is asked for.
-fn sleep(_: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    let seconds = parse_f64(&args[2]).unwrap_or(0.0);
-    crate::base::clock::sleep(Duration::try_from_secs_f64(seconds).unwrap_or_default());
+fn sleep(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
+    // Other cores get their shares only afterwards, and would double the time. A script has only one share.
+    if cx.caller.client.core == cx.core.id || cx.caller.needs_all_keys {
+        let seconds = parse_f64(&args[2]).unwrap_or(0.0);
+        crate::base::clock::sleep(Duration::try_from_secs_f64(seconds).unwrap_or_default());
+    }
     Ok(Part::done())
 }
 

@@ -115,3 +115,15 @@ fn time_stands_still_within_a_split_transaction_on_a_late_core() {
     node.settle();
     assert_eq!(node.frames(client).pop().unwrap(), format!("[nil, +OK{}]", ", :1".repeat(600)));
 }
+
+#[test]
+fn debug_sleep_takes_its_time_once() {
+    let mut node = TestNode::new(3, "");
+    let client = node.client(1);
+    for requests in ["DEBUG SLEEP 0.5", "MULTI\nDEBUG SLEEP 0.5\nEXEC"] {
+        let begun_ns = node.now_ns();
+        node.send(client, requests);
+        requests.lines().for_each(|_| assert!(!node.reply(client).is_error()));
+        assert_eq!((node.now_ns() - begun_ns) / 100_000_000, 5, "{requests}");
+    }
+}

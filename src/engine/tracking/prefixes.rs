@@ -51,6 +51,11 @@ impl Prefixes {
         self.prefixes.values().flat_map(|prefix| prefix.clients.values().copied())
     }
 
+    /// Each prefix with each of its listeners.
+    pub fn all(&self) -> impl Iterator<Item = (Bytes, ClientRef)> {
+        self.prefixes.iter().flat_map(|(name, prefix)| prefix.clients.values().map(|client| (name.clone(), *client)))
+    }
+
     /// The client listens to a prefix from now on.
     pub fn add_prefix(&mut self, prefix: &[u8], client: ClientRef) {
         self.prefixes.entry(Bytes::copy_from_slice(prefix)).or_default().clients.insert(client.id, client);

@@ -6,6 +6,8 @@
 //!
 //! No function here waits. A core arrives, and polls for the result until another core wakes it.
 //!
+//! A call may be for the first cores only, so that the others sleep on. Each arrival can extend it to more cores.
+//!
 //! # Slow cores
 //!
 //! A core that has waited for [`PATIENCE_US`] may leave the meeting and serve its clients again. The meeting stays open.
@@ -29,6 +31,8 @@ pub const PATIENCE_US: u64 = 20_000;
 pub struct Report {
     /// Messages between cores may be in flight.
     pub has_messages: bool,
+    /// A request has begun, and the cores have not ended its moment yet. A core that joins the call learns that here.
+    pub has_begun: bool,
     /// The core that runs a request next: the highest one that has a request for the barrier.
     pub wanted_by: Option<CoreId>,
     /// That core is in the middle of a request, so it goes before all others.
@@ -41,7 +45,12 @@ impl Report {
     fn plus(self, other: Report) -> Report {
         let (is_mid_request, wanted_by) =
             (self.is_mid_request, self.wanted_by).max((other.is_mid_request, other.wanted_by));
-        Report { has_messages: self.has_messages || other.has_messages, wanted_by, is_mid_request }
+        Report {
+            has_messages: self.has_messages || other.has_messages,
+            has_begun: self.has_begun || other.has_begun,
+            wanted_by,
+            is_mid_request,
+        }
     }
 
     /// Whether a meeting with this result is the last one of its call.
@@ -51,12 +60,16 @@ impl Report {
 
     fn pack(self) -> u64 {
         let wanted_by = self.wanted_by.map_or(0, |core| core.index() as u64 + 1);
-        u64::from(self.is_mid_request) << 10 | wanted_by << 2 | u64::from(self.has_messages)
+        u64::from(self.is_mid_request) << 10
+            | wanted_by << 2
+            | u64::from(self.has_begun) << 1
+            | u64::from(self.has_messages)
     }
 
     fn unpack(bits: u64) -> Report {
         Report {
             has_messages: bits & 1 != 0,
+            has_begun: bits & 2 != 0,
             wanted_by: (bits >> 2 & 0xff).checked_sub(1).map(|index| CoreId::new(index as usize)),
             is_mid_request: bits >> 10 & 1 != 0,
         }
@@ -77,7 +90,7 @@ pub enum Meeting {
 /// The state of the barrier, which fits one atomic word.
 ///
 /// ```text
-/// bits  0..12 reports   12..24 result   24..32 present   32..40 came   40..48 round   48 is_odd   49 is_open
+/// bits  0..12 reports   12..24 result   24..32 present   32..40 came   40..48 round   48 is_odd   49 is_open   56..64 called
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct State {
@@ -85,11 +98,13 @@ struct State {
     reports: Report,
     /// The sum of the reports at the previous meeting.
     result: Report,
+    /// How many of the first cores the call is for.
+    called: u8,
     /// How many cores wait at this meeting.
     present: u8,
     /// How many cores have come in this round, including those that have left again.
     came: u8,
-    /// Changes with each round and each meeting, and wraps. Both need every core, so no core can miss one.
+    /// Changes with each round and each meeting, and wraps. Both need every called core, so none can miss one.
     round: u8,
     /// Changes with each meeting.
     is_odd: bool,
@@ -102,7 +117,7 @@ const OPEN_BIT: u64 = 1 << 49;
 impl State {
     fn pack(self) -> u64 {
         let counts = u64::from(self.round) << 16 | u64::from(self.came) << 8 | u64::from(self.present);
-        let flags = u64::from(self.is_open) << 1 | u64::from(self.is_odd);
+        let flags = u64::from(self.called) << 8 | u64::from(self.is_open) << 1 | u64::from(self.is_odd);
         flags << 48 | counts << 24 | self.result.pack() << Report::BITS | self.reports.pack()
     }
 
@@ -110,6 +125,7 @@ impl State {
         State {
             reports: Report::unpack(word),
             result: Report::unpack(word >> Report::BITS),
+            called: (word >> 56) as u8,
             present: (word >> 24) as u8,
             came: (word >> 32) as u8,
             round: (word >> 40) as u8,
@@ -122,12 +138,20 @@ impl State {
     fn with_arrival(self, report: Report, cores_count: u8) -> State {
         let (reports, present, came) = (self.reports.plus(report), self.present + 1, self.came + 1);
         let round = self.round.wrapping_add(1);
-        if present == cores_count {
-            State { result: reports, round, is_odd: !self.is_odd, is_open: !reports.ends_call(), ..State::default() }
-        } else if came == cores_count {
-            State { reports, present, came: present, round, ..self }
+        let called = if self.is_open { self.called.max(cores_count) } else { cores_count };
+        if present == called {
+            State {
+                result: reports,
+                called,
+                round,
+                is_odd: !self.is_odd,
+                is_open: !reports.ends_call(),
+                ..State::default()
+            }
+        } else if came == called {
+            State { reports, called, present, came: present, round, ..self }
         } else {
-            State { reports, present, came, is_open: true, ..self }
+            State { reports, called, present, came, is_open: true, ..self }
         }
     }
 }
@@ -138,6 +162,9 @@ struct Shared {
     state: AtomicU64,
     /// When the current round began, in monotonic microseconds.
     round_began_us: AtomicU64,
+    /// How many calls have ended. Calls for fewer cores can overwrite the last result before a core has taken it. Core 0 is
+    /// in each call, and counts before that can happen.
+    ended_count: AtomicU64,
 }
 
 /// A core's stay at one meeting.
@@ -147,6 +174,8 @@ struct Stay {
     is_odd: bool,
     /// When the core may leave, in monotonic microseconds.
     until_us: u64,
+    /// If the meeting can be the last of its call: `Shared::ended_count` before it.
+    ended_count: Option<u64>,
 }
 
 /// One core's end of the barrier.
@@ -154,7 +183,6 @@ pub struct Barrier {
     shared: Arc<Shared>,
     wakers: Wakers,
     me: CoreId,
-    cores_count: u8,
     stay: Option<Stay>,
     /// The round in which this core has left, until it comes back.
     left_round: Option<u8>,
@@ -170,7 +198,6 @@ impl Barrier {
             shared: shared.clone(),
             wakers: wakers.clone(),
             me: CoreId::new(index),
-            cores_count: cores_count as u8,
             stay: None,
             left_round: None,
             late_us: 0,
@@ -182,7 +209,9 @@ impl Barrier {
     #[inline]
     pub fn is_called(&self) -> bool {
         let word = self.shared.state.load(Ordering::Acquire);
-        word & OPEN_BIT != 0 && self.left_round != Some(State::unpack(word).round)
+        let calls_me =
+            |state: State| self.me.index() < usize::from(state.called) && self.left_round != Some(state.round);
+        word & OPEN_BIT != 0 && calls_me(State::unpack(word))
     }
 
     /// Whether this core has left a meeting and is not back yet. It may arrive only when it [`Barrier::is_called`].
@@ -199,19 +228,30 @@ impl Barrier {
 
     /// Whether the meeting at which this core waits is complete.
     pub fn has_result(&self) -> bool {
-        self.stay.is_some_and(|stay| stay.is_odd != self.state().is_odd)
+        self.stay.is_some_and(|stay| self.result_of(stay, self.state()).is_some())
     }
 
-    /// Arrives at the current meeting, and opens a call if there is none. Wakes the other cores if they must act.
+    /// The result of the meeting of `stay`, if it is complete by a state that was loaded before.
+    fn result_of(&self, stay: Stay, state: State) -> Option<Report> {
+        if stay.ended_count.is_some_and(|count| count != self.shared.ended_count.load(Ordering::Acquire)) {
+            return Some(Report::default());
+        }
+        (state.is_odd != stay.is_odd).then_some(state.result)
+    }
+
+    /// Arrives at the current meeting, and opens a call if there is none. Wakes the other cores if they must act. The call
+    /// is for at least the first `cores_count` cores from now on, which must include this one.
     ///
     /// A core that comes from serving clients must report `has_messages`, because earlier reports may be outdated.
-    pub fn arrive(&mut self, report: Report, now_us: u64) {
+    pub fn arrive(&mut self, report: Report, cores_count: usize, now_us: u64) {
+        assert!(self.me.index() < cores_count, "a core is in its own call");
         assert!(self.stay.is_none() && (!self.has_left() || self.is_called()), "a core arrives once in a round");
         if !self.state().is_open {
             // Before the call opens, so that no core takes the time of the last call for that of this one.
             self.shared.round_began_us.store(now_us, Ordering::Relaxed);
         }
-        let (old, new) = self.update(|old| old.with_arrival(report, self.cores_count));
+        let ended_count = report.ends_call().then(|| self.shared.ended_count.load(Ordering::Acquire));
+        let (old, new) = self.update(|old| old.with_arrival(report, cores_count as u8));
         let began_us = self.shared.round_began_us.load(Ordering::Relaxed);
         let late_us = if old.is_open { now_us.saturating_sub(began_us) } else { 0 };
         let mut until_us = now_us + PATIENCE_US;
@@ -219,10 +259,10 @@ impl Barrier {
             until_us += self.late_us;
             self.late_us += late_us;
         }
-        (self.stay, self.left_round) = (Some(Stay { is_odd: old.is_odd, until_us }), None);
-        if !old.is_open || new.round != old.round {
+        (self.stay, self.left_round) = (Some(Stay { is_odd: old.is_odd, until_us, ended_count }), None);
+        if !old.is_open || new.round != old.round || new.called != old.called {
             self.shared.round_began_us.store(now_us, Ordering::Relaxed);
-            let cores = (0..usize::from(self.cores_count)).map(CoreId::new);
+            let cores = (0..usize::from(new.called)).map(CoreId::new);
             cores.filter(|core| *core != self.me).for_each(|core| self.wakers.wake(core));
         }
     }
@@ -235,14 +275,17 @@ impl Barrier {
     pub fn poll(&mut self, now_us: u64, may_leave: bool) -> Meeting {
         let stay = self.stay.expect("the core has arrived");
         let leaves = may_leave && now_us >= stay.until_us;
-        let without_me = |old: State| match old.is_odd == stay.is_odd {
+        let without_me = |old: State| match self.result_of(stay, old).is_none() {
             true => State { present: old.present - 1, ..old },
             false => old,
         };
         let state = if leaves { self.update(without_me).1 } else { self.state() };
-        if state.is_odd != stay.is_odd {
+        if let Some(result) = self.result_of(stay, state) {
+            if result.ends_call() && self.me == CoreId::FIRST {
+                self.shared.ended_count.fetch_add(1, Ordering::AcqRel);
+            }
             (self.stay, self.late_us) = (None, 0);
-            Meeting::Complete(state.result)
+            Meeting::Complete(result)
         } else if leaves {
             (self.stay, self.left_round) = (None, Some(state.round));
             Meeting::Left
@@ -268,7 +311,7 @@ mod tests {
     use super::*;
     use crate::base::random::Random;
 
-    const GOES_ON: Report = Report { has_messages: true, wanted_by: None, is_mid_request: false };
+    const GOES_ON: Report = Report { has_messages: true, has_begun: false, wanted_by: None, is_mid_request: false };
 
     fn ends(count: usize) -> Vec<Barrier> {
         Barrier::build(count, &Wakers::new(count).unwrap())
@@ -277,10 +320,18 @@ mod tests {
     #[test]
     fn a_state_fits_its_word() {
         let wanted_by = Some(CoreId::new(CoreId::COUNT_MAX - 1));
-        let all = Report { has_messages: true, wanted_by, is_mid_request: true };
+        let all = Report { has_messages: true, has_begun: true, wanted_by, is_mid_request: true };
         let count = CoreId::COUNT_MAX as u8;
-        let full =
-            State { reports: all, result: all, present: count, came: 1, round: 0xff, is_odd: true, is_open: true };
+        let full = State {
+            reports: all,
+            result: all,
+            called: count,
+            present: count,
+            came: 1,
+            round: 0xff,
+            is_odd: true,
+            is_open: true,
+        };
         for state in [full, State { reports: GOES_ON, is_odd: false, ..full }, State { result: GOES_ON, ..full }] {
             assert_eq!(State::unpack(state.pack()), state);
         }
@@ -298,7 +349,7 @@ mod tests {
         const CORES: usize = 4;
         let run = |core: usize, mut end: Barrier| {
             let mut meet = |report| {
-                end.arrive(report, 0);
+                end.arrive(report, CORES, 0);
                 while !end.has_result() {
                     std::thread::yield_now();
                 }
@@ -322,15 +373,34 @@ mod tests {
     #[test]
     fn a_core_that_has_left_is_called_back_when_the_slow_core_arrives() {
         let Ok([mut quick, mut slow]) = <[Barrier; 2]>::try_from(ends(2)) else { panic!() };
-        quick.arrive(GOES_ON, 0);
+        quick.arrive(GOES_ON, 2, 0);
         assert_eq!(quick.poll(PATIENCE_US - 1, true), Meeting::Waiting);
         assert_eq!(quick.poll(PATIENCE_US, false), Meeting::Waiting);
         assert_eq!(quick.poll(PATIENCE_US, true), Meeting::Left);
         assert!(quick.has_left() && !quick.is_called() && slow.is_called());
-        slow.arrive(GOES_ON, 5_000_000);
+        slow.arrive(GOES_ON, 2, 5_000_000);
         assert!(quick.is_called());
-        quick.arrive(GOES_ON, 5_000_000);
+        quick.arrive(GOES_ON, 2, 5_000_000);
         assert_eq!([&mut quick, &mut slow].map(|end| end.poll(u64::MAX, true)), [Meeting::Complete(GOES_ON); 2]);
+    }
+
+    #[test]
+    fn a_core_learns_that_its_call_has_ended_although_others_have_met_without_it() {
+        for meetings_count in 0..3 {
+            let Ok([mut first, mut slow]) = <[Barrier; 2]>::try_from(ends(2)) else { panic!() };
+            slow.arrive(Report::default(), 2, 0);
+            first.arrive(Report::default(), 1, 0);
+            assert_eq!(first.poll(0, false), Meeting::Complete(Report::default()));
+            for _ in 0..meetings_count {
+                first.arrive(GOES_ON, 1, 0);
+                assert_eq!(first.poll(0, false), Meeting::Complete(GOES_ON));
+            }
+            first.arrive(GOES_ON, 2, 0);
+            assert_eq!(slow.poll(u64::MAX, true), Meeting::Complete(Report::default()));
+            assert!(slow.is_called());
+            slow.arrive(GOES_ON, 2, 0);
+            assert!(first.has_result());
+        }
     }
 
     #[test]
@@ -342,14 +412,14 @@ mod tests {
             let command_us = [0, 0, 1, 1, 1, 1].map(|is_slow| is_slow * (25_000 + random.below(400_000)));
             let mut busy_until_us = command_us.map(|length_us| random.below(length_us));
             let mut arrived_us = [0; 6];
-            ends[0].arrive(GOES_ON, 0);
+            ends[0].arrive(GOES_ON, 6, 0);
             let completes = (0..20_000).map(|step| step * STEP_US).any(|now_us| {
                 ends.iter_mut().enumerate().any(|(core, end)| {
                     if now_us < busy_until_us[core] {
                         return false;
                     }
                     if !end.is_at_meeting() && end.is_called() {
-                        end.arrive(GOES_ON, now_us);
+                        end.arrive(GOES_ON, 6, now_us);
                         arrived_us[core] = now_us;
                     }
                     match end.is_at_meeting().then(|| end.poll(now_us, true)) {

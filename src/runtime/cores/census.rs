@@ -13,6 +13,7 @@ pub struct Census {
     pub ledger: Arc<NodeLedger>,
     pub stamps: Arc<NodeStamps>,
     connected: Vec<AtomicU32>,
+    changes: Vec<AtomicU64>,
     next_client_id: AtomicU64,
     links_count: AtomicU32,
     used_count: AtomicUsize,
@@ -23,6 +24,7 @@ impl Census {
     pub fn new(cores_count: usize) -> Arc<Census> {
         Arc::new(Census {
             connected: (0..cores_count).map(|_| AtomicU32::new(0)).collect(),
+            changes: (0..cores_count).map(|_| AtomicU64::new(0)).collect(),
             ledger: Arc::new(NodeLedger::new(cores_count)),
             stamps: Arc::new(NodeStamps::new(cores_count)),
             next_client_id: AtomicU64::new(1),
@@ -69,6 +71,16 @@ impl Census {
     /// Notes that the first `count` cores are in use from now on. All cores must stand at the barrier.
     pub fn note_used_cores(&self, count: usize) {
         self.used_count.fetch_max(count, Ordering::Relaxed);
+    }
+
+    /// How many messages may have changed the figures of a core while it was not active.
+    pub fn changes_count(&self, core: CoreId) -> u64 {
+        self.changes[core.index()].load(Ordering::Relaxed)
+    }
+
+    /// Counts such a message. The core does that before it answers.
+    pub fn note_change(&self, core: CoreId) {
+        self.changes[core.index()].fetch_add(1, Ordering::Relaxed);
     }
 
     pub fn cores_count(&self) -> usize {

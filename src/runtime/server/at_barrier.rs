@@ -13,17 +13,21 @@
 //! A transaction takes several such steps. Between them no key expires, and no blocked client is served. So no client
 //! and no snapshot sees the request done on only some cores.
 //!
+//! A request that concerns only clients, such as CLIENT TRACKING, does not call the cores that rest (`resting`).
+//!
 //! [`CoreServer::step_barrier`] never waits: the core sleeps in the turn loop, as it always does. Until a request has
 //! begun, a core may leave the barrier while another one runs a slow command (see `cores::barrier`).
 
 use super::CoreServer;
 use super::exec::Pieces;
 use super::message::Message;
+use super::resting::Audience;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::{Clock, UnixMillis};
-use crate::engine::loans;
+use crate::commands::Reach;
 use crate::engine::transactions::{self, Objection};
+use crate::engine::{gate, loans};
 use crate::runtime::cores::barrier::{Meeting, Report};
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::{self, relocation, replication, snapshots};
@@ -41,6 +45,8 @@ pub struct AtBarrier {
     pub after_unit: Option<Vec<u8>>,
     /// Another core has used this one's keys for the present request.
     pub has_lent: bool,
+    /// With its last arrival, this core has called the resting cores too.
+    has_called_all: bool,
     /// When this core stopped serving its clients. `None` while it serves them.
     stopped_at: Option<Clock>,
 }
@@ -75,12 +81,7 @@ impl CoreServer {
 
     #[inline]
     fn wants_barrier(&self) -> bool {
-        self.waits.first(Until::Barrier).is_some()
-            || self.at_barrier.amid.is_some()
-            || self.at_barrier.suspended.is_some() && !self.core.is_any_script_parked()
-            || replication::stream::wants_barrier(self) && self.core.cluster.enabled
-            || relocation::wants_barrier(self)
-            || snapshots::wants_barrier(self)
+        self.waits.first(Until::Barrier).is_some() || has_step_of_node(self)
     }
 
     /// Arrives at the barrier, or does this core's work after a meeting and arrives at the next one.
@@ -111,7 +112,7 @@ impl CoreServer {
 
     /// No message is in flight, so the core that `all` names runs its request, or the next step of it.
     fn begin_step(&mut self, all: Report) {
-        if self.core.pause.is_at_barrier && !all.is_mid_request {
+        if all.has_begun && !all.is_mid_request {
             // This may serve blocked clients, whose changes must reach the other cores before the next request.
             return self.end_moment();
         }
@@ -119,7 +120,7 @@ impl CoreServer {
         if let Some(time) = self.at_barrier.suspended_time.take_if(|_| !self.core.is_transaction_suspended()) {
             self.core.set_time_of_keys(time);
         }
-        if all.wanted_by == Some(self.core.id) {
+        if all.wanted_by == Some(self.core.id) && (self.at_barrier.has_called_all || !needs_all_cores(self)) {
             self.run_alone();
         }
     }
@@ -141,10 +142,16 @@ impl CoreServer {
         let wanted_by = (must_serve || self.wants_barrier()).then_some(self.core.id);
         self.end_pass();
         let has_messages = has_served || is_merging || is_in_loan || sent(self) != sent_before;
-        let report = Report { has_messages, wanted_by, is_mid_request: self.at_barrier.amid.is_some() };
+        let has_begun = self.core.pause.is_at_barrier;
+        let report = Report { has_messages, has_begun, wanted_by, is_mid_request: self.at_barrier.amid.is_some() };
         // The messages may have contained a slow command.
         self.core.read_clock();
-        self.mesh.barrier.arrive(report, self.core.clock.monotonic_us());
+        self.at_barrier.has_called_all = needs_all_cores(self);
+        let cores_count = match self.at_barrier.has_called_all {
+            true => self.core.facts.cores_count,
+            false => Audience::of(&self.core, &self.census).working_count,
+        };
+        self.mesh.barrier.arrive(report, cores_count, self.core.clock.monotonic_us());
         BarrierStep::Arrived
     }
 
@@ -236,4 +243,24 @@ impl CoreServer {
             transaction.object(objection);
         }
     }
+}
+
+/// Whether anything but a new request of a client waits for the barrier on this core.
+#[inline]
+fn has_step_of_node(server: &CoreServer) -> bool {
+    server.at_barrier.amid.is_some()
+        || server.at_barrier.suspended.is_some() && !server.core.is_any_script_parked()
+        || replication::stream::wants_barrier(server) && server.core.cluster.enabled
+        || relocation::wants_barrier(server)
+        || snapshots::wants_barrier(server)
+}
+
+/// Whether what this core does next at the barrier concerns resting cores.
+fn needs_all_cores(server: &CoreServer) -> bool {
+    let reach = |client: ClientRef| {
+        let args = server.connections.get(client.index)?.input.parsed.front()?.as_args();
+        Some(Reach::of(gate::find_recorded(&args).ok()?.spec(), &args))
+    };
+    let is_about_clients = |client| matches!(reach(client), Some(Reach::Clients | Reach::Listeners));
+    has_step_of_node(server) || !server.waits.first(Until::Barrier).is_none_or(is_about_clients)
 }

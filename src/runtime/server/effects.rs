@@ -2,6 +2,7 @@
 
 use super::CoreServer;
 use super::message::{Departure, Message};
+use super::resting::Audience;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -55,7 +56,8 @@ impl CoreServer {
             Effect::InvalidateAll => self.pushes().invalidate_all(),
             Effect::Redirect { client_id, redirect } => {
                 self.core.caching.redirects.set(client_id, redirect.as_deref().copied());
-                self.mesh.send_to_others(|| Message::Redirect { client_id, redirect: redirect.clone() });
+                let message = || Message::Redirect { client_id, redirect: redirect.clone() };
+                self.mesh.multicast(Audience::of(&self.core, &self.census).others(message));
             }
             Effect::Overran(client) if client.core == self.core.id => self.close_for_output(client),
             Effect::Overran(client) => self.mesh.send(client.core, Message::Overran(client)),
@@ -74,7 +76,8 @@ impl CoreServer {
             }
             Effect::Untrack { client, prefixes } => {
                 self.core.untrack(client, &prefixes);
-                self.mesh.send_to_others(|| Message::Untrack { client, prefixes: prefixes.clone() });
+                let message = || Message::Untrack { client, prefixes: prefixes.clone() };
+                self.mesh.multicast(Audience::of(&self.core, &self.census).others(message));
             }
             Effect::Left(client) => self.departures().announce(client, Departure::Reset),
             Effect::MonitorLeft(client) => self.departures().monitor_left(client),

@@ -5,8 +5,8 @@
 //! them, and still pipelines its requests. A request that may change which pushes it gets first *catches up*: it takes a
 //! place in the order, and begins when the merge has released all that comes before.
 //!
-//! Only the cores in use know the listeners and their subscriptions, so that a core that was never active costs a
-//! subscriber nothing. A core gets a copy when it comes into use. All cores stand still for that, so all come into use
+//! Only the cores in use know the listeners and what they listen to, so that a core that was never active costs a
+//! listener nothing. A core gets a copy when it comes into use. All cores stand still for that, so all come into use
 //! before the copy would be large.
 
 use std::collections::VecDeque;
@@ -16,10 +16,11 @@ use bytes::Bytes;
 
 use super::CoreServer;
 use super::message::{Departure, Message};
+use super::resting::Audience;
 use super::routing::enter_lane;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::core_id::CoreId;
 use crate::base::hash::HashSet;
 use crate::base::timestamp::Timestamp;
 use crate::engine::arguments::is_word;
@@ -27,11 +28,12 @@ use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::gate::order;
 use crate::engine::pubsub::Kind;
+use crate::engine::tracking::{self, Redirect};
 use crate::resp::Args;
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::replication::throttle;
 
-/// With more subscriptions than this, all cores come into use.
+/// With more subscriptions, prefixes and redirects than this, all cores come into use.
 const COPIED_SUBSCRIPTIONS_MAX: usize = 1000;
 
 /// What one core knows about listeners.
@@ -47,6 +49,9 @@ pub struct Listeners {
 pub struct ListenersCopy {
     ids: Vec<u64>,
     subscriptions: Vec<(Kind, Bytes, ClientRef)>,
+    prefixes: Vec<(Bytes, ClientRef)>,
+    redirects: Vec<Redirect>,
+    monitors: Vec<ClientRef>,
 }
 
 impl Listeners {
@@ -80,14 +85,16 @@ pub(super) fn listens(client: &Client) -> bool {
     client.is_listening() || client.tracking.is_some() || client.is_receiver || client.monitor
 }
 
-/// Gives a client of this core a place in the order. With `is_reset`, all cores forget the client there. Returns the wait
+/// Gives a client of this core a place in the order. The `messages` take effect there too. Returns the wait
 /// that ends when every core has sent all that it has produced or pinned before that place.
-pub fn catch_up_with_pushes(core: &Core, mesh: &mut Mesh<Message>, client: ClientRef, is_reset: bool) -> Until {
+pub fn catch_up_with_pushes(
+    mesh: &mut Mesh<Message>,
+    client: ClientRef,
+    messages: impl IntoIterator<Item = (CoreId, Message)>,
+) -> Until {
     // The merge waits for the number before that place.
     mesh.order.next_place();
-    let cores = CoreSet::first(core.facts.cores_count).iter().filter(|_| is_reset);
-    let resets = cores.map(|core| (core, Message::Departure(client, Departure::Reset)));
-    mesh.multicast(resets.chain([(client.core, Message::CatchUp(client))]));
+    mesh.multicast(messages.into_iter().chain([(client.core, Message::CatchUp(client))]));
     Until::MergeHasCaughtUp
 }
 
@@ -99,13 +106,18 @@ impl CoreServer {
 
     /// Whether this core knows of any listener or subscription, or one may be on its way.
     pub fn may_have_listeners(&self) -> bool {
-        !(self.listeners.ids.is_empty() && self.core.subscriptions.is_empty() && self.gathers.is_empty())
+        let Core { subscriptions, caching, monitors, .. } = &self.core;
+        !(self.listeners.ids.is_empty() && subscriptions.is_empty() && self.gathers.is_empty())
+            || caching.prefixes.has_prefixes()
+            || !(caching.redirects.is_empty() && monitors.is_empty())
     }
 
     /// Whether the cores that are not in use must get their copy now, before it grows.
     pub(super) fn must_copy_listeners(&self) -> bool {
-        self.core.subscriptions.count_bound() > COPIED_SUBSCRIPTIONS_MAX
-            && self.used_cores_count() < self.core.facts.cores_count
+        let Core { subscriptions, caching, facts, .. } = &self.core;
+        let count =
+            || subscriptions.count_bound() + caching.prefixes.listeners().count() + caching.redirects.iter().count();
+        self.used_cores_count() < facts.cores_count && count() > COPIED_SUBSCRIPTIONS_MAX
     }
 
     /// Brings the first `count` cores into use, or all if that is due. No message may be in flight.
@@ -114,8 +126,13 @@ impl CoreServer {
         let unused = self.used_cores_count()..count;
         self.census.note_used_cores(unused.start.max(count));
         if !unused.is_empty() {
-            let (ids, subscriptions) = (self.listeners.ids.iter().copied(), self.core.subscriptions.all());
-            let copy = Arc::new(ListenersCopy { ids: ids.collect(), subscriptions: subscriptions.collect() });
+            let copy = Arc::new(ListenersCopy {
+                ids: self.listeners.ids.iter().copied().collect(),
+                subscriptions: self.core.subscriptions.all().collect(),
+                prefixes: self.core.caching.prefixes.all().collect(),
+                redirects: self.core.caching.redirects.iter().copied().collect(),
+                monitors: self.core.monitors.clone(),
+            });
             self.mesh.multicast(unused.map(|core| (CoreId::new(core), Message::Listeners(copy.clone()))));
         }
     }
@@ -126,6 +143,11 @@ impl CoreServer {
         for (kind, name, client) in &copy.subscriptions {
             self.core.subscriptions.add(*kind, name, *client);
         }
+        let caching = &mut self.core.caching;
+        copy.prefixes.iter().for_each(|(prefix, client)| caching.prefixes.add_prefix(prefix, *client));
+        copy.redirects.iter().for_each(|redirect| caching.redirects.set(redirect.from.id, Some(*redirect)));
+        tracking::prefixes_changed(&mut self.core);
+        self.core.monitors.clone_from(&copy.monitors);
         self.mesh.drop_from(from, copy);
     }
 
@@ -148,9 +170,8 @@ impl CoreServer {
             }
             connection.pending.set_merged(is_wanted);
             self.core.clients[client.index as usize].has_footprint = true;
-            let others = CoreSet::first(self.used_cores_count()).iter().filter(|core| *core != client.core);
             let message = || Message::Listener { client_id: client.id, is_listener: is_wanted };
-            self.mesh.multicast(others.map(|core| (core, message())));
+            self.mesh.multicast(Audience::of(&self.core, &self.census).others(message));
             self.listeners.set(client.id, is_wanted);
         }
         let is_throttled = throttle::is_on(self);
@@ -162,12 +183,11 @@ impl CoreServer {
         if order::is_fence(core, own, args) && (!order::is_answered_here(own, args) || order::is_about_connection(args))
         {
             // All cores must end the subscriptions at the same place, or PUBLISH would count a message that is dropped.
-            return Some(catch_up_with_pushes(
-                &self.core,
-                &mut self.mesh,
-                client,
-                args.len() == 1 && is_word(&args[0], "RESET"),
-            ));
+            let resets = (args.len() == 1 && is_word(&args[0], "RESET")).then(|| {
+                let others = Audience::of(core, &self.census).departures(core, client, Departure::Reset);
+                others.chain([(client.core, Message::Departure(client, Departure::Reset))])
+            });
+            return Some(catch_up_with_pushes(&mut self.mesh, client, resets.into_iter().flatten()));
         }
         // Its reply takes the next place of the batch, so the earlier requests must not leave theirs.
         let must_pin = connection.pending.has_running() && order::is_answered_here(own, args);
@@ -183,7 +203,7 @@ impl CoreServer {
             && merges_pushes(&self.core, client.core)
             && !self.connections.at(client.index).has_caught_up;
         if is_behind {
-            let until = catch_up_with_pushes(&self.core, &mut self.mesh, client, false);
+            let until = catch_up_with_pushes(&mut self.mesh, client, []);
             self.waiting().begin(client, until);
         }
         is_behind

@@ -7,7 +7,7 @@ use super::effects::{log_command, log_refusal};
 use super::message::Message;
 use super::replies::replies_at_once;
 use super::work::Work;
-use super::{CoreServer, PREFETCH_MIN};
+use super::{CoreServer, PREFETCH_MIN, resting};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::timestamp::{PartOf, Timestamp};
@@ -145,6 +145,7 @@ impl CoreServer {
     }
 
     pub(super) fn handle_message(&mut self, from: CoreId, message: Message) {
+        resting::note_message(&self.core, &self.census, &message);
         match message {
             Message::Work(work) => {
                 self.core.stats.requests_for_others += u64::from(work.target().is_some() && from != self.core.id);
@@ -163,7 +164,9 @@ impl CoreServer {
                 let client = ClientRef { core: self.core.id, index: copy.index, id: copy.id };
                 self.core.own_client(client).into_iter().zip([*copy]).for_each(|(own, copy)| own.take_over(copy));
             }
-            Message::Departure(client, departure) => self.departures().on_departure(client, departure),
+            Message::Departure(client, departure) | Message::QuietDeparture(client, departure) => {
+                self.departures().on_departure(client, departure);
+            }
             Message::Abandoned(client) => self.departures().abandon(client),
             Message::Dismiss(client) => self.departures().dismiss(client),
             Message::Overran(client) => self.close_for_output(client),

@@ -109,6 +109,8 @@ pub enum Message {
     Progress(ReplyTarget, Progress),
     /// A client of the sender is leaving.
     Departure(ClientRef, Departure),
+    /// The same for a resting core, which is not woken for it.
+    QuietDeparture(ClientRef, Departure),
     /// The sender has cancelled the blocking command of this client of the receiver, whose input has ended.
     Abandoned(ClientRef),
     /// Output for this client of the receiver has exceeded its limit, and was cut off or dropped.
@@ -220,7 +222,13 @@ impl Mail for Message {
     fn is_quiet(&self) -> bool {
         matches!(
             self,
-            Message::Work(Work::Share { gather: None, .. }) | Message::Listener { .. } | Message::EndWait { .. }
+            Message::Work(Work::Share { gather: None, .. })
+                | Message::Listener { .. }
+                | Message::EndWait { .. }
+                | Message::QuietDeparture(..)
+                | Message::MonitorLeft(_)
+                | Message::Untrack { .. }
+                | Message::Redirect { .. }
         )
     }
 

@@ -12,6 +12,7 @@
 //! - `ordering`, `backlog`, `merging`: this core's place in the order of all cores, and what leaves the node in that order
 //! - `mail`, `message`, `work`: requests that run on another core, and their second check
 //! - `gather`, `state_updates`, `exec`, `at_barrier`, `lending`: requests that concern several cores
+//! - `resting`: the cores that a request need not wake
 //! - `waits`, `waiting`, `resuming`, `busy_script`: requests that cannot go on at once
 //! - `effects`, `pushes`, `listeners`: what handlers leave to the runtime
 //! - `replies`, `held_output`, `output`: what clients are sent, and how much may wait for them
@@ -50,6 +51,7 @@ mod output;
 mod precautions;
 mod pushes;
 mod replies;
+mod resting;
 mod resuming;
 mod routing;
 mod splitting;
@@ -72,7 +74,7 @@ use at_barrier::AtBarrier;
 use backlog::Backlog;
 use busy_script::BusyScript;
 use connections::Connections;
-use gather::Gather;
+use gather::Gathers;
 use held_output::Awaiting;
 use lending::Lending;
 use limits::Limits;
@@ -118,7 +120,7 @@ pub struct CoreServer {
     listeners: Listeners,
     /// A pause or a hold has changed, so the clients that wait for its end must be checked again.
     has_pause_changed: bool,
-    gathers: Slab<Gather>,
+    gathers: Gathers,
     disk_waits: Vec<disk_waits::DiskWait>,
     publishing: Slab<Publishing>,
     at_barrier: AtBarrier,
@@ -158,7 +160,7 @@ impl CoreServer {
             ahead: Lookahead::default(),
             spare_reply: None,
             has_pause_changed: false,
-            gathers: Slab::new(),
+            gathers: Gathers::default(),
             disk_waits: Vec::new(),
             publishing: Slab::new(),
             at_barrier: AtBarrier::default(),

@@ -245,7 +245,10 @@ impl<B: Backend> Worker<B> {
         let polls_count = if has_got_on || self.phase.0 != phase { 0 } else { SPINS_MAX.min(self.phase.1 + 1) };
         self.phase = (phase, polls_count);
         if polls_count < SPINS_MAX {
-            self.backend.yield_cpu();
+            // The last core to arrive waits for nobody.
+            if !self.server.mesh.barrier.has_result() {
+                self.backend.yield_cpu();
+            }
             return self.backend.submit(0);
         }
         if let Some(arrived_at) = self.server.lending.arrived_at.filter(|_| phase == Phase::Loan) {

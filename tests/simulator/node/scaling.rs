@@ -137,6 +137,72 @@ fn a_core_that_becomes_active_knows_what_has_been_subscribed_while_it_slept() {
 }
 
 #[test]
+fn a_core_that_becomes_active_knows_the_monitors_and_tracking_clients_that_came_while_it_slept() {
+    for first_active in [1, 4] {
+        let mut node = TestNode::new(4, &format!("active-cores {first_active}"));
+        let [admin, monitor, tracker, receiver] = [(); 4].map(|()| node.client(0));
+        let key = node.key(3, "key");
+        set_active(&mut node, admin, 1);
+        node.call(receiver, "HELLO 3");
+        node.expect(tracker, &format!("CLIENT TRACKING ON BCAST PREFIX key REDIRECT {}", receiver.number), &["+OK"]);
+        node.expect(monitor, "MONITOR", &["+OK"]);
+        set_active(&mut node, admin, 4);
+        let writer = node.client(3);
+        node.expect(writer, &format!("SET {key} 1"), &["+OK"]);
+        node.settle();
+        assert_eq!(node.frames(receiver), [format!(">['invalidate', ['{key}']]")]);
+        assert!(node.frames(monitor).last().unwrap().contains(&key));
+    }
+}
+
+#[test]
+fn resting_cores_sleep_through_the_connections_of_libraries_monitors_and_subscribers() {
+    let connections = [
+        "INFO",
+        "INFO server clients keyspace",
+        "CLIENT LIST\nCLIENT KILL ID 999",
+        "CLIENT TRACKING ON\nGET k\nCLIENT TRACKING OFF",
+        "CLIENT TRACKING ON BCAST REDIRECT 1\nRESET",
+        "MONITOR",
+        "SUBSCRIBE news\nRESET\nPSUBSCRIBE *",
+        "WATCH k",
+    ];
+    for (first_active, active) in [(1, 1), (5, 1), (5, 2)] {
+        let mut node = TestNode::new(5, &format!("active-cores {first_active}"));
+        let admin = node.client(0);
+        set_active(&mut node, admin, active);
+        for requests in connections {
+            // Just after a tick, so that no timer wakes a core.
+            node.jump(Duration::from_secs(1));
+            node.settle();
+            node.call(admin, "INFO");
+            let client = node.client(0);
+            let resting = active as usize..5;
+            resting.clone().for_each(|core| node.hold(core));
+            node.send(client, requests);
+            requests.lines().for_each(|line| assert!(!node.reply(client).is_error(), "{line}"));
+            node.end_input(client);
+            node.settle();
+            assert!(node.is_closed(client) && !resting.clone().any(|core| node.is_awake(core)), "{requests}");
+            resting.for_each(|core| node.release(core));
+        }
+    }
+}
+
+#[test]
+fn info_shows_at_once_what_has_happened_on_a_resting_core() {
+    let mut node = TestNode::new(3, "active-cores 1");
+    let admin = node.client(0);
+    assert_eq!(info(&mut node, admin, "commands")[2], 0);
+    let stray = node.client(2);
+    node.expect(stray, "PING\nQUIT", &["+PONG", "+OK"]);
+    node.settle();
+    assert_eq!(info(&mut node, admin, "commands")[2], 2);
+    node.expect(admin, "CONFIG RESETSTAT", &["+OK"]);
+    assert_eq!(info(&mut node, admin, "commands")[2], 0);
+}
+
+#[test]
 fn many_subscriptions_reach_all_cores_early_and_end_on_all() {
     let mut node = TestNode::new(4, "active-cores 1");
     let (admin, subscriber) = (node.client(0), node.client(0));
@@ -175,7 +241,8 @@ fn a_client_takes_its_state_along() {
     node.send_bytes(halfway, b"lf\r\n");
     assert_eq!(node.reply(halfway).text(), "half");
     [admin, subscriber, reader, watcher, halfway].into_iter().for_each(|client| node.end_input(client));
-    node.settle();
+    // A resting core learns of that with its next tick.
+    node.advance(Duration::from_millis(100));
     assert_eq!(node.leftovers(), [""; 0]);
 }
 

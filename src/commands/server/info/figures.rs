@@ -48,6 +48,7 @@ pub struct Wanted {
 }
 
 /// One core's memory.
+#[derive(Clone)]
 struct CoreMemory {
     /// What its thread has allocated and not freed, now and before the first client came.
     allocated_bytes: i64,
@@ -57,6 +58,7 @@ struct CoreMemory {
 }
 
 /// One core's share.
+#[derive(Clone)]
 pub struct Share {
     pub verdict: Verdict,
     stats: CoreStats,
@@ -76,6 +78,7 @@ pub struct Share {
 }
 
 /// What only core 0 knows.
+#[derive(Clone)]
 struct NodeShare {
     memory: ProcessMemory,
     cpu: CpuTimes,

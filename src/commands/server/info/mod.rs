@@ -11,6 +11,7 @@ pub use common::CommonFigures;
 pub use fields::{FIELDS, Field, Section, Show};
 pub use figures::{ClientFigures, CoreFigures, DatabaseFigures, Figures, Share, Wanted, human, ratio};
 
+use crate::commands::Reach;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
@@ -57,18 +58,36 @@ pub fn shows_replication(args: &Args<'_>) -> bool {
     sections(args).contains(&Section::Replication)
 }
 
+/// Which cores have figures that this INFO shows.
+pub fn reach(args: &Args<'_>) -> Reach {
+    use Section::{Clients, Cluster, ClusterInfo, Cpu, Keyspace, Modules, Replication, Server};
+    let mut rest = sections(args);
+    rest.retain(|one| {
+        !matches!(one, Server | Clients | Cpu | Modules | Cluster | ClusterInfo | Section::Group | Keyspace)
+    });
+    match rest[..] {
+        [] => Reach::Clients,
+        [Replication] => Reach::History,
+        _ => Reach::All,
+    }
+}
+
 /// INFO [section ...], one core's share.
 fn info_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
+    Ok(Share::of(cx, wanted(args)).part())
+}
+
+/// What the shares of this INFO must contain.
+pub fn wanted(args: &Args<'_>) -> Wanted {
     let sections = sections(args);
-    let wanted = Wanted {
+    Wanted {
         commands: sections.contains(&Section::Commandstats),
         latencies: sections.contains(&Section::Latencystats),
         tables: false,
         clients: [Section::Clients, Section::Memory, Section::Cores].iter().any(|section| sections.contains(section)),
         memory: sections.contains(&Section::Memory),
         cluster: sections.contains(&Section::ClusterInfo),
-    };
-    Ok(Share::of(cx, wanted).part())
+    }
 }
 
 fn info_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {

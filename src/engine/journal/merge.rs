@@ -301,7 +301,9 @@ impl Merge {
         let Some(ns) = self.request.first().map(|(part, _)| part.timestamp.ns) else { return };
         self.request.sort_by_key(|(entry, _)| entry.timestamp);
         let all = self.request.iter().map(|(entry, commands)| (entry, &commands[..]));
-        let is_part = |(entry, _): &(&Entry, &[u8])| matches!(entry.kind, Kind::Part { .. });
+        // A message has no database. It follows the writes of its transaction, as on one core.
+        let is_part =
+            |(entry, _): &(&Entry, &[u8])| matches!(entry.kind, Kind::Part { .. }) && entry.databases.is_some();
         let is_earlier = |(entry, _): &(&Entry, &[u8])| entry.timestamp.ns < ns;
         let others = all.clone().filter(|one| !is_part(one));
         others.clone().filter(is_earlier).for_each(|(entry, commands)| self.output.add(entry, commands));

@@ -121,13 +121,14 @@ impl Journal {
     }
 
     /// Adds commands that need no database and that only the log gets, if it gets them through the merge. They come before
-    /// the unit under way.
+    /// the unit under way. Those of a split request follow all of its writes.
     pub fn record_for_merged_log(&mut self, commands: &[u8]) {
         if commands.is_empty() {
             return;
         }
         let readers = Readers { file: false, log: true };
-        let entry = Entry { timestamp: self.ordering.timestamp, kind: Kind::Commands, databases: None, readers };
+        let kind = self.ordering.part_of.map_or(Kind::Commands, |of| Kind::Part { of, is_single: true });
+        let entry = Entry { timestamp: self.ordering.timestamp, kind, databases: None, readers };
         self.stream.prepend(commands);
         self.stream.add_for_merge(entry, 0..commands.len());
         self.stream.close_with(commands.len(), Vec::new());

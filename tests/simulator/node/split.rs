@@ -58,6 +58,27 @@ fn a_slow_script_refuses_no_write_of_a_pipeline_whose_later_writes_have_run() {
 }
 
 #[test]
+fn a_replica_gets_the_message_of_a_transaction_after_its_writes() {
+    let (mut node, [a, b, _]) = standalone("repl-diskless-sync-delay 0");
+    let [first, replica] = [0, 0].map(|core| node.client(core));
+    // The first replica makes the node keep a log, and the second one needs no snapshot.
+    node.send(first, "REPLCONF capa eof\nPSYNC ? -1");
+    node.advance(std::time::Duration::from_millis(1500));
+    let text = node.call(replica, "INFO replication").text();
+    let id = text.lines().find_map(|line| line.strip_prefix("master_replid:")).unwrap();
+    node.send(replica, &format!("PSYNC {id} 1"));
+    for client in [0, 1, 2].map(|core| node.client(core)) {
+        for last in [format!("SET {b} 1"), format!("GET {b}"), format!("COPY {a} {b}"), "INFO server".to_owned()] {
+            node.send(client, &format!("MULTI\nPUBLISH news x\nSET {a} 1\n{last}\nEXEC"));
+            node.advance(std::time::Duration::from_millis(20));
+            let stream = String::from_utf8(node.take_output(replica)).unwrap();
+            let places = stream.rfind("SET").zip(stream.find("PUBLISH"));
+            assert!(places.is_some_and(|(write, message)| write < message), "{last}: {stream}");
+        }
+    }
+}
+
+#[test]
 fn a_change_of_the_user_refuses_a_split_write_whole_or_not_at_all() {
     for first in 0..27 {
         let (mut node, [a, b, c]) = standalone("");

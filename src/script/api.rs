@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::rc::Rc;
 
-use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
+use mlua::{Function, IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value};
 
 use super::calls::{self, OnError};
 use super::digest::Digest;
@@ -127,16 +127,16 @@ impl fmt::Display for ScriptError {
 impl std::error::Error for ScriptError {}
 
 /// What a function of ours comes to.
-type Answer = mlua::Result<Value>;
+type Answer<T = Value> = mlua::Result<T>;
 
 /// An error with the common code.
-fn bad(text: &str) -> Answer {
+fn bad<T>(text: &str) -> Answer<T> {
     let line = [b"ERR ", text.as_bytes()].concat();
     Err(mlua::Error::external(ScriptError { line }))
 }
 
 /// An error text as Lua's own functions raise it: with the position of whoever has called.
-fn bad_text(lua: &Lua, text: &str) -> Answer {
+fn bad_text<T>(lua: &Lua, text: &str) -> Answer<T> {
     Err(mlua::Error::runtime(format!("{}{text}", caller_position(lua))))
 }
 
@@ -206,19 +206,23 @@ fn constants(lua: &Lua) -> mlua::Result<Table> {
     Ok(table)
 }
 
+type Body<T> = fn(&Context, &Lua, &[Value]) -> Answer<T>;
+
+fn function<T: IntoLuaMulti + 'static>(lua: &Lua, context: &Context, body: Body<T>) -> mlua::Result<Function> {
+    let state = context.clone();
+    lua.create_function(move |lua, Checked(values)| body(&state, lua, &values.into_vec()))
+}
+
 /// `redis.call` and its like.
 fn redis_functions(lua: &Lua, context: &Context) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    let add = |name: &str, f: fn(&Context, &Lua, &[Value]) -> Answer| {
-        let state = context.clone();
-        let function = lua.create_function(move |lua, Checked(values)| f(&state, lua, &values.into_vec()))?;
-        table.set(name, function)
-    };
+    let add = |name: &str, body: Body<Value>| table.set(name, function(lua, context, body)?);
+    let add_without_result = |name: &str, body: Body<()>| table.set(name, function(lua, context, body)?);
     table.set("call", calls::function(lua, context.0.clone(), OnError::Raise)?)?;
     table.set("pcall", calls::function(lua, context.0.clone(), OnError::Return)?)?;
     let state = context.clone();
     table.set("acl_check_cmd", lua.create_function(move |_, words: Words| state.check(words))?)?;
-    add("log", Context::log)?;
+    add_without_result("log", Context::log)?;
     add("sha1hex", |_, lua, values| match values {
         [value] => {
             let digest = text_of(lua, value).map_or_else(|| Digest::of(b""), |text| Digest::of(&text.as_bytes()));
@@ -240,8 +244,8 @@ fn redis_functions(lua: &Lua, context: &Context) -> mlua::Result<Table> {
         }
         _ => values::error_table(lua, WRONG_ARGUMENTS).map(Value::Table),
     })?;
-    add("set_repl", Context::set_repl)?;
-    add("setresp", Context::set_version)?;
+    add_without_result("set_repl", Context::set_repl)?;
+    add_without_result("setresp", Context::set_version)?;
     Ok(table)
 }
 
@@ -260,7 +264,7 @@ pub(super) fn for_libraries(lua: &Lua, registry: &Registry) -> mlua::Result<Func
     lua.create_function(move |lua, redis: Table| {
         let registry = registry.clone();
         let function = lua.create_function(move |_, Checked(values)| match registry.register(&values.into_vec()) {
-            Ok(()) => Ok(Value::Nil),
+            Ok(()) => Ok(()),
             Err(text) => bad(&text),
         })?;
         redis.set("register_function", function)
@@ -268,7 +272,7 @@ pub(super) fn for_libraries(lua: &Lua, registry: &Registry) -> mlua::Result<Func
 }
 
 impl Context {
-    fn log(&self, lua: &Lua, values: &[Value]) -> Answer {
+    fn log(&self, lua: &Lua, values: &[Value]) -> Answer<()> {
         let [level, parts @ ..] = values else {
             return bad("redis.log() requires two arguments or more.");
         };
@@ -287,10 +291,10 @@ impl Context {
         }
         let parts: Vec<Vec<u8>> = parts().map(|part| part.as_bytes().to_vec()).collect();
         self.0.edge.ask(Demand::Log { level: level as u8, line: parts.join(&b' ') });
-        Ok(Value::Nil)
+        Ok(())
     }
 
-    fn set_repl(&self, lua: &Lua, values: &[Value]) -> Answer {
+    fn set_repl(&self, lua: &Lua, values: &[Value]) -> Answer<()> {
         if self.0.is_loading.get() {
             return bad("redis.set_repl can only be called inside a script invocation");
         }
@@ -300,10 +304,10 @@ impl Context {
             return bad("Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.");
         }
         self.0.replication.set(Replication { to_file: flags & REPL_AOF != 0, to_replicas: flags & REPL_REPLICA != 0 });
-        Ok(Value::Nil)
+        Ok(())
     }
 
-    fn set_version(&self, lua: &Lua, values: &[Value]) -> Answer {
+    fn set_version(&self, lua: &Lua, values: &[Value]) -> Answer<()> {
         if self.0.is_loading.get() {
             return bad("redis.setresp can only be called inside a script invocation");
         }
@@ -313,7 +317,7 @@ impl Context {
             3 => RespVersion::V3,
             _ => return bad("RESP version must be 2 or 3."),
         });
-        Ok(Value::Nil)
+        Ok(())
     }
 
     fn check(&self, words: Words) -> Answer {
@@ -354,13 +358,13 @@ impl Context {
         Ok(Value::Number(number))
     }
 
-    fn seed(&self, lua: &Lua, seed: &Value) -> Answer {
+    fn seed(&self, lua: &Lua, seed: &Value) -> Answer<()> {
         let Some(seed) = number_of(lua, seed) else {
             let text = format!("bad argument #1 to 'randomseed' (number expected, got {})", seed.type_name());
             return bad_text(lua, &text);
         };
         *self.0.random.borrow_mut() = Random::new(seed as i64 as u32);
-        Ok(Value::Nil)
+        Ok(())
     }
 }
 

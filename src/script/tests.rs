@@ -65,6 +65,13 @@ impl Bench {
     }
 }
 
+#[test]
+fn functions_without_a_result_return_nothing() {
+    let calls = ["redis.log(0, 'x')", "redis.setresp(2)", "redis.set_repl(3)", "math.randomseed(1)", "redis.debug(1)"];
+    let mut bench = Bench::new();
+    calls.iter().for_each(|call| bench.check(&[(&format!("return select('#', {call})"), ":0")]));
+}
+
 /// A script that has no ticks hangs this test.
 #[test]
 fn every_endless_script_ticks_and_ends_at_the_kill() {

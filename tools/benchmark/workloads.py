@@ -13,9 +13,9 @@ Operation = Callable[[], list[Command]]
 VALUE, KEYS_COUNT = "v" * 100, 30_000
 JSON = '{"name":"mail","to":["someone@example.org"],"weight":2.5,"options":{"delay":0,"attempts":3,"urgent":true}}'
 RATE_LIMIT = "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('EXPIRE', KEYS[1], 60) end return n"
-# What the scripts of job queues do: JSON, several short calls, keys that are not declared, a table as the reply.
+# What the scripts of job queues do: JSON, several short calls, keys that are built from ARGV, a table as the reply.
 JOB = (
-    "local job = cjson.decode(ARGV[1]) local name = KEYS[1] .. ':job' job.tries = redis.call('HINCRBY', name, 'n', 1) "
+    "local job = cjson.decode(ARGV[1]) local name = ARGV[2] .. ':job' job.tries = redis.call('HINCRBY', name, 'n', 1) "
     "redis.call('HSET', name, 'data', cjson.encode(job)) redis.call('ZADD', KEYS[1], job.tries, 'job') "
     "return {job.tries, redis.call('HGETALL', name)}"
 )
@@ -24,6 +24,11 @@ FORMAT = "local t = {} for i = 1, 200 do t[i] = string.format('%d', i) end retur
 
 def key(prefix: str, count: int = KEYS_COUNT) -> str:
     return f"{prefix}:{randrange(count)}"
+
+
+def run_job() -> Command:
+    queue = f"{{{key('queue', 200)}}}"
+    return ["EVAL", JOB, 1, queue, JSON, queue]
 
 
 def fields(count: int) -> list[object]:
@@ -117,7 +122,7 @@ MIXES = (
     mix("Cache, writes publish", strings(), 32, (9, get), (1, set_and_publish)),
     mix("Sessions", hashes(8, 20_000), 16, (4, lambda: [["HGETALL", key("h", 20_000)]]), (1, update_session)),
     mix("Queues by transaction", tuple, 8, (1, add_and_take_job)),
-    mix("Queues by script", tuple, 16, (1, lambda: [["EVAL", JOB, 1, f"{{{key('queue', 200)}}}", JSON]])),
+    mix("Queues by script", tuple, 16, (1, lambda: [run_job()])),
     mix("Rate limits", tuple, 16, (1, lambda: [["EVAL", RATE_LIMIT, 1, key("rate")]])),
 )
 
@@ -251,7 +256,7 @@ COMMANDS = (
     one("PUBLISH to 1", tuple, lambda: ["PUBLISH", "news", VALUE], 16, "--subscribers", 1),
     one("PUBLISH to 200", tuple, lambda: ["PUBLISH", "news", VALUE], 1, "--subscribers", 200),
     one("EVAL of INCR", tuple, lambda: ["EVAL", "return redis.call('INCR', KEYS[1])", 1, key("n")]),
-    one("EVAL of a job", tuple, lambda: ["EVAL", JOB, 1, f"{{{key('queue', 200)}}}", JSON]),
+    one("EVAL of a job", tuple, run_job),
     one("EVAL with cjson", tuple, lambda: ["EVAL", "return cjson.encode(cjson.decode(ARGV[1]))", 0, JSON]),
     one("EVAL with cmsgpack", tuple, lambda: ["EVAL", "return cmsgpack.unpack(cmsgpack.pack({1, 'two', {3, 4}}))", 0]),
     one("EVAL with string.format", tuple, lambda: ["EVAL", FORMAT, 0], 1),

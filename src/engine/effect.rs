@@ -16,6 +16,7 @@ use crate::engine::command_log::LogEntry;
 use crate::engine::migration::{MigrationView, Order};
 use crate::engine::pubsub::Delivery;
 use crate::engine::scripting::cache::ScriptUse;
+use crate::engine::scripting::detour::ScriptMessage;
 use crate::engine::scripting::libraries::LibraryChange;
 use crate::engine::tracking::Redirect;
 use crate::persistence::aof::fault::DiskFault;
@@ -169,6 +170,8 @@ pub enum Effect {
     AwaitDurable(ClientRef),
     /// This core has used a script of EVAL. The caches of the other cores must record that, too.
     ScriptUse(Box<ScriptUse>),
+    /// Tell or ask other cores something for a script.
+    Script(Box<ScriptMessage>),
     /// Simulate this fault of the disk from now on. For tests only.
     DiskFault(DiskFault),
     /// Return free memory of this core's thread to the system.

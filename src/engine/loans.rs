@@ -16,6 +16,7 @@ use super::journal::{JournalReader, LentFiles, Tap};
 use super::key_moves::KeyMoves;
 use super::keys;
 use super::own_expiries::OwnExpiries;
+use super::scripting::habits;
 use super::spec::{CommandSpec, Keys};
 use super::watch::Watches;
 use crate::base::core_id::{CoreId, CoreSet, CoreSetIter};
@@ -140,10 +141,10 @@ impl Core {
         matches!(self.keys_at_hand, KeysAtHand::Borrowed(_))
     }
 
-    /// Whether this is core 0, and it can use every key of the node now.
+    /// Whether this core can use every key of the node now. Without cluster mode, only core 0 may.
     #[inline]
     pub fn has_all_keys(&self) -> bool {
-        self.id == CoreId::FIRST && here(self).includes(self.slot_cores())
+        (self.id == CoreId::FIRST || self.cluster.enabled) && here(self).includes(self.slot_cores())
     }
 
     /// Whether a unit with keys of several cores stays whole in the files. It does not if each core has its own.
@@ -164,7 +165,8 @@ pub fn add_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>, slots: &mut V
         return Some(());
     }
     let names_keys = !matches!(spec.keys, Keys::None | Keys::SlotNumber(_)) && !span::has_key_patterns(spec, args);
-    if !spec.run.is_for_owner() || !names_keys || core.is_roaming_script(spec, args) {
+    let may_roam = core.is_roaming_script(spec, args) || habits::may_borrow_late(core, spec, args);
+    if !spec.run.is_for_owner() || !names_keys || may_roam {
         return None;
     }
     slots.extend(keys::indexes(spec, args).ok()?.map(|index| key_slot(&args[index])));
@@ -226,9 +228,9 @@ pub fn lenders(core: &Core) -> CoreSetIter {
 }
 
 /// The lenders whose keys a script that runs now may use. In cluster mode, any other core than core 0 borrows
-/// only to check watches.
+/// all keys, or only to check watches.
 pub fn lenders_for_script(core: &Core) -> CoreSet {
-    lenders(core).filter(|_| !core.cluster.enabled || core.id == CoreId::FIRST).collect()
+    lenders(core).filter(|_| !core.cluster.enabled || core.id == CoreId::FIRST || core.has_all_keys()).collect()
 }
 
 /// The cores whose keys this one can use now.

@@ -19,6 +19,7 @@ use super::gate::{self, Place, Placed};
 use super::loans;
 use super::monitor;
 use super::routing::{self, Standing};
+use super::scripting::habits;
 use super::spec::{CommandSpec, Flags, Group, Keys, Run};
 use super::table::CommandId;
 use crate::base::core_id::{CoreId, CoreSet};
@@ -158,6 +159,10 @@ fn has_roaming_script(core: &Core, queue: &[Queued]) -> bool {
     if !queue.iter().any(|queued| queued.command.spec().runs_script()) {
         return false;
     }
+    // Pieces stop all cores anyway, and one core must record them.
+    if may_borrow_late(core, queue) && has_pieces(core, queue) {
+        return true;
+    }
     let has_any = |names: &[&str]| queue.iter().any(|queued| names.contains(&queued.command.spec().name));
     let loads_functions = has_any(&["function|load", "function|restore"]);
     let loads_scripts = has_any(&["script|load", "eval", "eval_ro"]);
@@ -169,6 +174,11 @@ fn has_roaming_script(core: &Core, queue: &[Queued]) -> bool {
             _ => roams.unwrap_or(loads_scripts),
         }
     })
+}
+
+/// Whether a script of a transaction may need all keys although it begins without them.
+pub fn may_borrow_late(core: &Core, queue: &[Queued]) -> bool {
+    queue.iter().any(|queued| habits::may_borrow_late(core, queued.command.spec(), &queued.args.as_args()))
 }
 
 /// The slots that the commands of a transaction name.

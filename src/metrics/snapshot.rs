@@ -64,7 +64,7 @@ impl Collector {
             clock: core.clock,
             share,
             durations: durations.collect(),
-            has_busy_script: core.has_parked_script(),
+            has_busy_script: core.scripting.slow_script().is_some(),
             node: core.node.as_ref().map(|node| Box::new(self.node_snapshot(core, node, verdict))),
         }
     }

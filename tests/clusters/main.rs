@@ -15,6 +15,7 @@ mod handovers;
 mod host_names;
 mod interrupted_moves;
 mod large;
+mod late_loans;
 mod leaving;
 mod linux;
 mod moves;

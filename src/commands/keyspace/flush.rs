@@ -2,15 +2,13 @@
 
 use crate::base::core_id::CoreId;
 use crate::base::slot::{Slot, SlotSet};
-use crate::cluster::migration::Event;
-use crate::commands::cluster::migration;
+use crate::commands::server::flush::tell_node;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::flush::{RECORDED_KEYS_MAX, is_flush_shared, tell_removals};
 use crate::engine::journal::JournalReader;
-use crate::engine::node::FirstCore;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::engine::tracking;
 use crate::keyspace::Disposal;
@@ -50,25 +48,13 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
         return Ok(Part::done());
     }
     record_flush(cx, args, db);
-    if cx.core.keys_owner() == CoreId::FIRST
-        && let Some(core) = &mut cx.core.first()
-    {
-        end_migrations(core);
+    if cx.core.keys_owner() == CoreId::FIRST {
+        tell_node(cx.core, client, db);
     }
     tracking::flushed(cx.core, cx.caller.needs_all_keys);
     let removed = cx.core.keyspace.flush(db, disposal);
     if db.is_none() && !(cx.core.config.save.is_empty() || cx.core.journal.is_suspended()) {
         cx.core.keyspace.stats.dirty_at_flush = Some(cx.core.keyspace.stats.dirty);
-    }
-    if let Some(node) = cx.core.node.as_mut().filter(|_| db.is_none()) {
-        node.persistence.saving.note_flush(&node.config);
-        // A flush that is being loaded is not news, and one file serves all flushes of a transaction or a script.
-        let is_asked = cx.core.effects.iter().any(
-            |effect| matches!(effect, Effect::FlushSnapshot { client: other, is_partial: false } if *other == client),
-        );
-        if !cx.core.journal.is_suspended() && !is_asked {
-            cx.core.effects.push(Effect::FlushSnapshot { client, is_partial: false });
-        }
     }
     if removed > 0 && !in_background {
         cx.core.effects.push(Effect::PurgeMemory);
@@ -94,12 +80,6 @@ fn flush_own_slots(core: &mut Core, db: Option<usize>, disposal: Disposal) {
     if disposal == Disposal::Now {
         core.effects.push(Effect::PurgeMemory);
     }
-}
-
-/// What was sent to another node is no more, and what came from one neither (core 0).
-fn end_migrations(core: &mut FirstCore<'_>) {
-    let jobs: Vec<_> = core.node().migrations.under_way().map(|job| job.name).collect();
-    jobs.iter().for_each(|job| migration::event(core, job, Event::Flushed));
 }
 
 /// A flush is recorded even where nothing was left to go, as in Redis, and once for all cores: by the share of the first one,

@@ -2,6 +2,7 @@
 
 pub mod command_log;
 pub mod config;
+pub mod flush;
 pub mod hot_keys;
 pub mod info;
 pub mod introspection;

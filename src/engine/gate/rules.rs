@@ -198,7 +198,10 @@ fn loading_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
 #[inline]
 pub(super) fn busy_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     // A redis-server would take BUSY to mean that PSYNC is unknown here. It would use SYNC, and never acknowledge.
-    (core.is_busy() && !asked.spec.flags.has(Flags::ALLOW_BUSY) && asked.spec.name != "psync")
+    (core.is_busy()
+        && core.scripting.is_any_slow()
+        && !asked.spec.flags.has(Flags::ALLOW_BUSY)
+        && asked.spec.name != "psync")
         .then(|| core.busy_error())
 }
 

@@ -68,9 +68,8 @@ pub struct Journal {
     /// The database that readers have selected at the end of `stream`.
     db: Option<u16>,
     unit: OpenUnit,
-    /// The commands of a suspended script, their number and their first database. No reader gets them before the script
-    /// ends.
-    aside: Option<(Vec<u8>, usize, u16)>,
+    /// The bytes of a suspended script's unit, and the rest of it. No reader gets them before the script ends.
+    aside: Option<(Vec<u8>, OpenUnit)>,
     /// A transaction runs: what its commands record is one unit.
     held: bool,
     taps: Vec<Tap>,
@@ -91,6 +90,16 @@ struct OpenUnit {
     first_command: usize,
     /// The bytes of the unit that only the log gets, in their order, and what the file gets in their place.
     stand_ins: Vec<(Range<usize>, Vec<u8>)>,
+}
+
+impl OpenUnit {
+    /// Notes that so many bytes have been put before it.
+    fn shift(&mut self, bytes: usize) {
+        for (place, _) in &mut self.stand_ins {
+            *place = place.start + bytes..place.end + bytes;
+        }
+        self.first_command += bytes;
+    }
 }
 
 impl Source for Journal {
@@ -287,18 +296,21 @@ impl Journal {
 
     /// Whether [`Journal::put_unit_aside`] would hide the unit under way from all readers. Taps get each command at once.
     pub(super) fn can_put_unit_aside(&self) -> bool {
-        !self.has_taps() && self.unit.stand_ins.is_empty()
+        !self.has_taps()
     }
 
     /// Takes the unit under way out of the journal, so that readers can take the units before it.
     #[cold]
     pub(super) fn put_unit_aside(&mut self) {
         if self.unit.commands > 0 {
-            let (bytes, commands_count, _) = self.aside.get_or_insert((Vec::new(), 0, self.unit.db));
+            let (bytes, aside) =
+                self.aside.get_or_insert((Vec::new(), OpenUnit { db: self.unit.db, ..OpenUnit::default() }));
             write_select(bytes, usize::from(self.unit.db));
+            self.unit.shift(bytes.len());
+            aside.stand_ins.append(&mut self.unit.stand_ins);
             bytes.extend_from_slice(self.stream.open_unit());
             self.stream.drop_open_unit();
-            *commands_count += std::mem::take(&mut self.unit.commands);
+            aside.commands += std::mem::take(&mut self.unit.commands);
             self.restart();
         }
     }
@@ -306,21 +318,26 @@ impl Journal {
     /// Makes what was put aside the beginning of the unit under way.
     #[cold]
     pub(super) fn bring_unit_back(&mut self) {
-        let Some((mut bytes, commands_count, db)) = self.aside.take().filter(|_| self.is_kept()) else { return };
+        let Some((mut bytes, mut aside)) = self.aside.take().filter(|_| self.is_kept()) else { return };
         if self.unit.commands > 0 {
             write_select(&mut bytes, usize::from(self.unit.db));
         }
         self.prepend_to_unit(&bytes);
-        (self.unit.db, self.unit.first_command) = (db, 0);
-        self.unit.commands += commands_count;
+        aside.commands += self.unit.commands;
+        aside.stand_ins.append(&mut self.unit.stand_ins);
+        self.unit = aside;
         self.restart();
     }
 
+    /// Makes a unit of what was put aside, although its script has not ended.
+    #[cold]
+    pub fn record_unit_aside(&mut self) {
+        self.bring_unit_back();
+        self.close_unit();
+    }
+
     fn prepend_to_unit(&mut self, bytes: &[u8]) {
-        for (place, _) in &mut self.unit.stand_ins {
-            *place = place.start + bytes.len()..place.end + bytes.len();
-        }
-        self.unit.first_command += bytes.len();
+        self.unit.shift(bytes.len());
         self.stream.prepend(bytes);
     }
 

@@ -84,6 +84,10 @@ impl ScriptCache {
         self.scripts.get(&digest)
     }
 
+    pub(super) fn profile_mut(&mut self, digest: Digest) -> Option<&mut Profile> {
+        self.scripts.get_mut(&digest).map(|script| &mut script.profile)
+    }
+
     /// The profile of the script with this code, whether it is cached or not. `None` if its shebang is invalid.
     pub(super) fn profile_of_code(&self, code: &[u8]) -> Option<Profile> {
         match self.digest_of(code) {
@@ -173,7 +177,7 @@ impl ScriptCache {
 }
 
 fn read_profile(code: &[u8], shebang: &Shebang) -> Profile {
-    Profile { reach: Reach::of_script(code.get(shebang.length_bytes..).unwrap_or_default()), flags: shebang.flags }
+    Profile::new(Reach::of_script(code.get(shebang.length_bytes..).unwrap_or_default()), shebang.flags)
 }
 
 /// Caches a script for SCRIPT LOAD. It is never evicted, even if EVAL has brought it first.

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::detour::{self, Answers, Detour};
 use super::run::Order;
 use crate::engine::flush;
 
@@ -43,6 +44,21 @@ impl UsedSlots {
     }
 }
 
+/// Why a command does not run now.
+enum Halt {
+    /// With an error that has its code behind a `-`, or none.
+    Refused(String),
+    LacksKeys,
+    /// Other cores must answer it.
+    Question,
+}
+
+impl From<&str> for Halt {
+    fn from(text: &str) -> Halt {
+        Halt::Refused(text.to_owned())
+    }
+}
+
 /// A script under way, as its commands see it.
 pub(super) struct Run {
     caller: Caller,
@@ -63,6 +79,10 @@ pub(super) struct Run {
     has_written: bool,
     /// The node was above `maxmemory` when the script or its transaction began, and nothing could go.
     lacks_memory: bool,
+    /// There are other cores, and the script can wait for them. That of a file or of another node cannot.
+    may_wait: bool,
+    /// It has used more than the slot of its declared keys.
+    pub has_left: bool,
 }
 
 impl Run {
@@ -93,6 +113,8 @@ impl Run {
             allows_cross_slot: !core.cluster.enabled || flags.is_none() || has(FunctionFlags::ALLOW_CROSS_SLOT),
             has_written: false,
             lacks_memory,
+            may_wait: core.facts.cores_count > 1 && core.scripting.may_park && !core.obeys(),
+            has_left: false,
         })
     }
 
@@ -191,20 +213,19 @@ impl Run {
     }
 
     /// Runs a command, or says why not.
-    pub fn call(&mut self, core: &mut Core, mut called: Box<Command>) -> Supply {
+    ///
+    /// # Errors
+    /// The command needs other cores. [`Run::end_detour`] goes on with it.
+    pub fn call(&mut self, core: &mut Core, mut called: Box<Command>) -> Result<Supply, Box<Detour>> {
         let Command { ref args, version, replication, ref mut reply, ref mut was_slow } = *called;
         let begun_ns = core.stats.last_instant_ns;
         let args = args.as_args();
-        let (command, slot) = match self.admit(core, &args) {
-            Ok(admitted) => admitted,
-            Err((command, text)) => {
-                if let Some(command) = command {
-                    core.stats.commands[command.index()].rejected += 1;
-                }
-                let line = text.strip_prefix('-').map_or_else(|| format!("ERR {text}"), str::to_owned);
-                core.stats.error(line.as_bytes());
-                return Supply::Refused(text.into_bytes());
-            }
+        let Some(command) = table().find_request(&args) else {
+            return Ok(refuse(core, "Unknown Redis command called from script".to_owned()));
+        };
+        let slot = match self.admit(core, command, &args) {
+            Ok(slot) => slot,
+            Err(halt) => return self.halt(core, command, called, halt),
         };
         let is_muted = replication == Replication { to_file: false, to_replicas: false };
         core.scripting.has_muted_calls |= is_muted;
@@ -218,21 +239,50 @@ impl Run {
             monitor::feed(core, &call, None);
         }
         *was_slow = core.stats.last_instant_ns.saturating_sub(begun_ns) >= SLOW_COMMAND_NS;
-        Supply::Reply(called)
+        Ok(Supply::Reply(called))
     }
 
-    /// The checks of Redis's `scriptCall`, in its order. The error has its code behind a `-`, or none.
-    fn admit(
-        &mut self,
+    #[cold]
+    fn halt(
+        &self,
         core: &mut Core,
-        args: &Args<'_>,
-    ) -> Result<(CommandId, Option<Slot>), (Option<CommandId>, String)> {
-        let refused = |text: &str| Err((None, text.to_owned()));
-        let Some(command) = table().find_request(args) else {
-            return refused("Unknown Redis command called from script");
+        command: CommandId,
+        called: Box<Command>,
+        halt: Halt,
+    ) -> Result<Supply, Box<Detour>> {
+        let answers = match halt {
+            Halt::Refused(text) => {
+                core.stats.commands[command.index()].rejected += 1;
+                return Ok(refuse(core, text));
+            }
+            Halt::LacksKeys => None,
+            Halt::Question => {
+                let caller = Caller { db: self.db(core), resp: called.version, ..self.caller };
+                Some(Answers::new(core, command, caller, called.args.clone()))
+            }
         };
+        Err(Box::new(Detour { called, answers }))
+    }
+
+    /// Like [`Run::call`], for a command that has got what it has waited for.
+    #[cold]
+    pub fn end_detour(&mut self, core: &mut Core, detour: Detour) -> Result<Supply, Box<Detour>> {
+        let Detour { mut called, answers } = detour;
+        // The wait is no part of the command's duration.
+        core.stats.last_instant_ns = core.nanos.now_ns();
+        let Some(mut answers) = answers else { return self.call(core, called) };
+        answers.write_reply(core, &mut called.reply);
+        if !core.monitors.is_empty() {
+            monitor::feed(core, &answers.question.as_call(), None);
+        }
+        called.was_slow = true;
+        Ok(Supply::Reply(called))
+    }
+
+    /// The checks of Redis's `scriptCall`, in its order. Returns the slot of the command's keys.
+    fn admit(&mut self, core: &mut Core, command: CommandId, args: &Args<'_>) -> Result<Option<Slot>, Halt> {
         let spec = command.spec();
-        let refused = |text: String| Err((Some(command), text));
+        let refused = |text: String| Err(Halt::Refused(text));
         if !spec.arity.accepts(args.len()) || matches!(spec.run, Where::Container) {
             return refused("Wrong number of args calling Redis command from script".to_owned());
         }
@@ -253,10 +303,11 @@ impl Run {
         if core.active_key_moves().any(|moves| moves.is_written(spec, args)) {
             return refused("-TRYAGAIN the script writes a key that is on its way to another node".to_owned());
         }
-        let slot = match self.place(core, spec, args) {
-            Ok(slot) => slot,
-            Err(text) => return refused(text),
-        };
+        if self.may_wait && detour::is_question(core, spec) {
+            self.has_left = true;
+            return Err(Halt::Question);
+        }
+        let slot = self.place(core, spec, args)?;
         // So have those that name their slot, or they had come before it was held.
         let is_held = |slot| {
             let held = core.migration.held.as_ref().filter(|_| self.named_slot != Some(slot));
@@ -270,7 +321,7 @@ impl Run {
         }
         // Only now: a script whose writes were all refused can still be killed.
         self.has_written |= spec.flags.has(Flags::WRITE);
-        Ok((command, slot))
+        Ok(slot)
     }
 
     fn judge_write(&self, core: &Core, spec: &CommandSpec) -> Result<(), String> {
@@ -289,7 +340,7 @@ impl Run {
     }
 
     /// The slot of the command's keys, which this core must have.
-    fn place(&mut self, core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<Option<Slot>, String> {
+    fn place(&mut self, core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<Option<Slot>, Halt> {
         let Some(client) = core.running.guest.as_deref() else { unreachable!("the script's client is in place") };
         if !core.cluster.enabled && core.has_all_keys() && !matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
             return Ok(None);
@@ -303,47 +354,66 @@ impl Run {
         }
         // Of a slot that moves key by key, the script's own keys were looked at before it ran. It may name others, or have removed them.
         let placed = gate::place(core, spec, args, Standing::of_request(client, spec, args)).and_then(|placed| {
-            if placed.is_slot_open && !core.obeys() {
+            // Without the keys, the command comes here again.
+            if placed.is_slot_open && !core.obeys() && !self.lacks_keys(core, spec, &placed) {
                 routing::judge_call(core, &Caller { db: client.db, ..self.caller }, placed.slot, spec, args)?;
             }
             Ok(placed)
         });
-        let Placed { place, slot, .. } = match placed {
+        let placed @ Placed { slot, .. } = match placed {
             Ok(placed) => placed,
             Err(CommandError::ClusterDown) => {
-                return Err("Script attempted to execute a command while the cluster is down".to_owned());
+                return Err("Script attempted to execute a command while the cluster is down".into());
             }
             Err(CommandError::Text(text)) if text.starts_with(b"CLUSTERDOWN") => {
-                return Err(
-                    "Script attempted to execute a write command while the cluster is down and readonly".to_owned()
-                );
+                return Err("Script attempted to execute a write command while the cluster is down and readonly".into());
             }
-            Err(_) => return Err(FOREIGN_KEY.to_owned()),
+            Err(_) => return Err(FOREIGN_KEY.into()),
         };
         let used_slots = slot.map_or(self.used_slots, |slot| self.used_slots.with(slot));
         if used_slots == UsedSlots::Several && !self.allows_cross_slot {
-            return Err("Script attempted to access keys that do not hash to the same slot".to_owned());
+            return Err("Script attempted to access keys that do not hash to the same slot".into());
         }
         self.used_slots = used_slots;
-        if core.facts.cores_count > 1 && (slot.is_none() || slot != self.named_slot || place == Place::Every) {
-            check_other_place(core, spec, place)?;
+        if core.facts.cores_count > 1 && self.is_elsewhere(spec, &placed) {
+            self.check_other_place(core, spec, &placed)?;
         }
         Ok(slot)
     }
+
+    /// Whether a command needs more than the slot of the declared keys.
+    fn is_elsewhere(&self, spec: &CommandSpec, &Placed { place, slot, .. }: &Placed) -> bool {
+        (slot.is_none() || slot != self.named_slot || place == Place::Every)
+            && place != Place::Connection
+            && spec.group != Group::PubSub
+    }
+
+    fn lacks_keys(&self, core: &Core, spec: &CommandSpec, placed: &Placed) -> bool {
+        self.is_elsewhere(spec, placed) && !core.has_all_keys() && placed.place != Place::Core(core.id)
+    }
+
+    /// Judges a command that is not about the slot of the declared keys, on a node with several cores.
+    fn check_other_place(&mut self, core: &Core, spec: &CommandSpec, placed: &Placed) -> Result<(), Halt> {
+        // These change the slots of the node, which every core must do by itself.
+        let drops_slots = placed.place == Place::Every && spec.flags.has(Flags::WRITE) && !flush::drops_all_keys(spec);
+        if drops_slots || matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
+            return Err(ELSEWHERE.into());
+        }
+        self.has_left = true;
+        match self.lacks_keys(core, spec, placed) {
+            false => Ok(()),
+            true if self.may_wait && core.cluster.enabled => Err(Halt::LacksKeys),
+            true => Err(OTHER_CORE.into()),
+        }
+    }
 }
 
-/// Judges a command that is not about the slot of the declared keys, on a node with several cores.
-fn check_other_place(core: &Core, spec: &CommandSpec, place: Place) -> Result<(), String> {
-    if place == Place::Connection || spec.group == Group::PubSub {
-        return Ok(());
-    }
-    // These change the slots of the node, which every core must do by itself.
-    let drops_slots = place == Place::Every && spec.flags.has(Flags::WRITE) && !flush::drops_all_keys(spec);
-    if drops_slots || matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
-        return Err(ELSEWHERE.to_owned());
-    }
-    // A client's script that can come here has all keys (`reach`). One of an old append-only file may lack them.
-    if core.has_all_keys() || place == Place::Core(core.id) { Ok(()) } else { Err(OTHER_CORE.to_owned()) }
+/// Counts the error of a command that does not run.
+#[cold]
+fn refuse(core: &mut Core, text: String) -> Supply {
+    let line = text.strip_prefix('-').map_or_else(|| format!("ERR {text}"), str::to_owned);
+    core.stats.error(line.as_bytes());
+    Supply::Refused(text.into_bytes())
 }
 
 const OTHER_CORE: &str = "Script attempted to access keys of another core. Load this file with --cores 1";

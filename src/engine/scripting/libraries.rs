@@ -24,7 +24,7 @@ pub struct Library {
     pub generation: u64,
     pub functions: Vec<FunctionFacts>,
     /// One for each function.
-    reaches: Vec<Reach>,
+    profiles: Vec<Profile>,
 }
 
 /// A set of libraries, in which no two have the same name or a function of the same name.
@@ -84,7 +84,12 @@ impl Libraries {
     /// The profile of a function, by its name in any case.
     pub(super) fn profile_of(&self, function: &[u8]) -> Option<Profile> {
         let (library, index) = self.locate(function)?;
-        Some(Profile { reach: library.reaches[index], flags: Some(library.functions[index].flags) })
+        Some(library.profiles[index])
+    }
+
+    pub(super) fn profile_mut(&mut self, function: &[u8]) -> Option<&mut Profile> {
+        let (name, index) = self.by_function.get(&function.to_ascii_lowercase())?;
+        Some(&mut self.by_name.get_mut(name)?.profiles[*index])
     }
 
     #[inline]
@@ -220,8 +225,9 @@ fn compile_into(core: &mut Core, libraries: &mut Libraries, code: &[u8]) -> Resu
     core.scripting.next_generation += 1;
     let generation = core.scripting.next_generation;
     let functions = compile(core, generation, code)?;
-    let reaches = Reach::of_functions(&code[begin..], &functions);
-    let library = Library { name, code: Bytes::copy_from_slice(code), generation, functions, reaches };
+    let reaches = Reach::of_functions(&code[begin..], &functions).into_iter();
+    let profiles = reaches.zip(&functions).map(|(reach, facts)| Profile::new(reach, Some(facts.flags))).collect();
+    let library = Library { name, code: Bytes::copy_from_slice(code), generation, functions, profiles };
     libraries.check_functions(&library, |_| false).inspect_err(|_| core.scripting.unload(generation))?;
     libraries.insert(library);
     Ok(())

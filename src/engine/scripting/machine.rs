@@ -22,6 +22,17 @@ pub(super) struct Interpreter {
     has_run: bool,
 }
 
+/// The machine that a core uses, and what it knows of those that are away.
+#[derive(Default)]
+pub(super) struct Machines {
+    /// Made for the first script; away while one runs.
+    pub idle: Option<Interpreter>,
+    /// The number of the newest machine: an older one does not come back.
+    newest: u64,
+    /// Scripts or libraries have gone while the machine was away, and it may still have them.
+    is_stale: bool,
+}
+
 impl Scripting {
     /// The machine, or `new` one when it is away or was never made. It is given back with [`Scripting::put_back`].
     ///
@@ -31,15 +42,15 @@ impl Scripting {
         &mut self,
         new: impl FnOnce() -> std::io::Result<Engine>,
     ) -> Result<Interpreter, CommandError> {
-        if let Some(machine) = self.machine.take() {
+        if let Some(machine) = self.machines.idle.take() {
             return Ok(machine);
         }
         let engine = new()
             .map_err(|error| CommandError::formatted(format!("ERR no memory for the machine of scripts: {error}")))?;
-        self.newest_machine += 1;
+        self.machines.newest += 1;
         Ok(Interpreter {
             engine,
-            number: self.newest_machine,
+            number: self.machines.newest,
             compiled: HashSet::default(),
             loaded: HashSet::default(),
             has_run: true,
@@ -48,9 +59,9 @@ impl Scripting {
 
     /// Takes a machine back, unless there is a newer one.
     pub(super) fn put_back(&mut self, machine: Interpreter) {
-        if machine.number == self.newest_machine {
-            self.machine = Some(Interpreter { has_run: true, ..machine });
-            if self.is_machine_stale {
+        if machine.number == self.machines.newest {
+            self.machines.idle = Some(Interpreter { has_run: true, ..machine });
+            if self.machines.is_stale {
                 self.forget_gone();
             }
         }
@@ -58,30 +69,30 @@ impl Scripting {
 
     /// Forgets the machine, also one that is away.
     pub(super) fn discard_machine(&mut self) {
-        self.machine = None;
-        self.newest_machine += 1;
+        self.machines.idle = None;
+        self.machines.newest += 1;
     }
 
     /// Whether the machine that is here has compiled a script.
     pub(super) fn has_compiled(&self, digest: Digest) -> bool {
-        self.machine.as_ref().is_some_and(|machine| machine.compiled.contains(&digest))
+        self.machines.idle.as_ref().is_some_and(|machine| machine.compiled.contains(&digest))
     }
 
     /// The machine that is here has compiled a script.
     pub(super) fn note_compiled(&mut self, digest: Digest) {
-        if let Some(machine) = &mut self.machine {
+        if let Some(machine) = &mut self.machines.idle {
             machine.compiled.insert(digest);
         }
     }
 
     /// Whether the machine that is here has loaded a library.
     pub fn has_loaded(&self, generation: u64) -> bool {
-        self.machine.as_ref().is_some_and(|machine| machine.loaded.contains(&generation))
+        self.machines.idle.as_ref().is_some_and(|machine| machine.loaded.contains(&generation))
     }
 
     /// The machine that is here has loaded a library.
     pub(super) fn note_loaded(&mut self, generation: u64) {
-        if let Some(machine) = &mut self.machine {
+        if let Some(machine) = &mut self.machines.idle {
             machine.loaded.insert(generation);
         }
     }
@@ -98,8 +109,8 @@ impl Scripting {
 
     /// Runs a job that frees code, if `remove` finds that code in the books. A machine that is away catches up later.
     fn forget(&mut self, job: Job, remove: impl FnOnce(&mut Interpreter) -> bool) {
-        let Some(machine) = &mut self.machine else {
-            self.is_machine_stale = true;
+        let Some(machine) = &mut self.machines.idle else {
+            self.machines.is_stale = true;
             return;
         };
         if remove(machine) {
@@ -111,8 +122,11 @@ impl Scripting {
     /// Frees the garbage of a small machine, so that its size shows what is in use. A large one would take too long.
     pub fn collect_if_small(&mut self) {
         const SMALL_BYTES: usize = 256 << 10;
-        if let Some(machine) =
-            self.machine.as_mut().filter(|machine| machine.has_run && machine.engine.memory_bytes() <= SMALL_BYTES)
+        if let Some(machine) = self
+            .machines
+            .idle
+            .as_mut()
+            .filter(|machine| machine.has_run && machine.engine.memory_bytes() <= SMALL_BYTES)
         {
             machine.engine.resume(Supply::Start(Box::new(Job::Collect)));
             machine.has_run = false;
@@ -122,8 +136,8 @@ impl Scripting {
     /// Has the machine forget the scripts and libraries that have gone while it was away.
     #[cold]
     fn forget_gone(&mut self) {
-        self.is_machine_stale = false;
-        let Some(machine) = &self.machine else { return };
+        self.machines.is_stale = false;
+        let Some(machine) = &self.machines.idle else { return };
         let there: HashSet<u64> = self.libraries.iter().map(|library| library.generation).collect();
         let generations: Vec<u64> = machine.loaded.difference(&there).copied().collect();
         let digests: Vec<Digest> = machine.compiled.iter().copied().filter(|one| !self.cache.contains(*one)).collect();
@@ -173,6 +187,6 @@ mod tests {
         let old = take(&mut scripting);
         scripting.discard_machine();
         scripting.put_back(old);
-        assert!(scripting.machine.is_none());
+        assert!(scripting.machines.idle.is_none());
     }
 }

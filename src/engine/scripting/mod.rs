@@ -1,18 +1,21 @@
 //! EVAL, FCALL and their like: which scripts and libraries there are, and how one runs among the other commands of its core.
 //!
 //! The way of a script: the gate sends EVAL to the core that owns its keys (the first core if it has none, or may use any key:
-//! see `reach`), whose handler has the engine of that core run it (`script`). Every command that the script calls is
+//! see `reach` and `habits`), whose handler has the engine of that core run it (`script`). Every command that the script calls is
 //! judged and run in `call` as one of its client's would be, and answered to the script. What all of them have changed is one unit of the
 //! journal, so that replicas and files get the effects of the script, whole, and never the script.
 //!
 //! A script that takes longer than `busy-reply-threshold` is *parked* (`parked`): its core goes on with it a slice at a
-//! time, and tells its clients in between that it is busy, or is told to kill it.
+//! time, and tells its clients in between that it is busy, or is told to kill it. So is one whose command needs other
+//! cores (`detour`), but then the clients only wait.
 //!
 //! Every core has a machine of its own, made when it first runs a script, and copies of the node's scripts (`cache`) and
 //! libraries (`libraries`). A core compiles a script or library when it first runs it.
 
 pub mod cache;
 mod call;
+pub mod detour;
+pub mod habits;
 pub mod libraries;
 mod machine;
 pub mod parked;
@@ -22,7 +25,7 @@ pub mod run;
 
 use cache::ScriptCache;
 use libraries::Libraries;
-use machine::Interpreter;
+use machine::Machines;
 use parked::{Busy, Parked};
 
 use super::client::Client;
@@ -37,24 +40,23 @@ use reach::Profile;
 /// One core's scripts.
 #[derive(Default)]
 pub struct Scripting {
-    /// Made for the first script; away while one runs.
-    machine: Option<Interpreter>,
-    /// The number of the newest machine: an older one does not come back.
-    newest_machine: u64,
-    /// Scripts or libraries have gone while the machine was away, and it may still have them.
-    is_machine_stale: bool,
+    machines: Machines,
     pub cache: ScriptCache,
     /// The client of the last script's commands, whose memory the next script uses again.
     spare_client: Option<Box<Client>>,
     libraries: Libraries,
     /// For the next library (core 0).
     next_generation: u64,
-    /// The script that has been running for too long.
+    /// The script that has been running for too long, or waits for other cores.
     parked: Option<Box<Parked>>,
     /// The other cores that have one.
     busy_elsewhere: Vec<(CoreId, Busy)>,
     /// A transaction of this core in pieces waits for a parked script of any core, or for the barrier after it.
     transaction: Option<Busy>,
+    /// How many questions the scripts of this core have asked other cores.
+    questions_count: u64,
+    /// Some script has ever had the habit of leaving its slot.
+    has_leavers: bool,
     /// The runtime can take the reply to the script that is about to run later.
     pub may_park: bool,
     /// That script is part of a transaction that has changed data.
@@ -112,7 +114,7 @@ impl Scripting {
 
     pub fn figures(&self) -> ScriptFigures {
         ScriptFigures {
-            machine_bytes: self.machine.as_ref().map_or(0, |machine| machine.engine.memory_bytes() as u64),
+            machine_bytes: self.machines.idle.as_ref().map_or(0, |machine| machine.engine.memory_bytes() as u64),
             scripts_bytes: self.cache.memory_bytes() as u64,
             scripts_count: self.cache.len() as u64,
         }

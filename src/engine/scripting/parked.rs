@@ -1,7 +1,10 @@
-//! Scripts that take too long.
+//! Scripts that take too long, or wait for other cores.
 //!
 //! Redis answers its clients from within the script then. Here the script stands still between two slices, in which its core serves
 //! whoever comes: with BUSY, but for the few commands that are allowed then.
+//!
+//! A script that is parked for a `detour` is not *slow* before `busy-reply-threshold`. Until then clients wait for it, as they
+//! would on one core, and it counts as half done.
 //!
 //! A parked script is *half done* if it has written, or its transaction has. The journal keeps these commands aside, so files
 //! and replicas get all of them or none. Snapshots and failovers wait for it. Only its own writes keep it from being killed.
@@ -9,7 +12,7 @@
 //! Until the script ends, no key of any core expires or is evicted, and FLUSHALL waits. So does what a replica is sent by its primary.
 
 use super::run::{Came, Failure, Script, now_us, reply_of};
-use super::{Running, Scripting};
+use super::{Running, Scripting, habits};
 use crate::base::clock::UnixMillis;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::Slot;
@@ -17,7 +20,7 @@ use crate::cluster::view::{ClusterView, Serving};
 use crate::engine::client::Caller;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
-use crate::engine::execute::{self, Call};
+use crate::engine::execute::{self, Call, Share};
 use crate::engine::loans;
 use crate::engine::table::table;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
@@ -40,10 +43,75 @@ pub(super) struct Parked {
     view: Option<ClusterView>,
     /// Under which number its client awaits the reply; the runtime says it.
     sequence: u32,
-    /// The cores whose keys it had borrowed when it began. Each slice needs them again.
+    /// The cores whose keys it has borrowed. Each slice needs them again.
     lenders: CoreSet,
     /// What it is to end with.
     killed: Option<&'static [u8]>,
+    patience: Patience,
+}
+
+/// When a parked script becomes slow. Times are in microseconds, and `u64::MAX` is never.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Patience {
+    /// So long after its first detour. That wait is no fault of the script, unlike a loop of detours.
+    Left(u64),
+    Until(u64),
+    Over,
+}
+
+impl Parked {
+    fn is_slow(&self) -> bool {
+        self.patience == Patience::Over
+    }
+
+    fn awaits_keys(&self) -> bool {
+        self.killed.is_none() && self.script.detour.as_ref().is_some_and(|detour| detour.answers.is_none())
+    }
+
+    fn awaits_answers(&self) -> bool {
+        let answers = self.script.detour.as_ref().and_then(|detour| detour.answers.as_ref());
+        self.killed.is_none() && answers.is_some_and(|answers| !answers.are_complete())
+    }
+
+    /// Returns when the slice ends that begins now.
+    fn begin_slice(&mut self) -> u64 {
+        let until_us = match self.patience {
+            Patience::Left(left_us) => now_us().saturating_add(left_us),
+            Patience::Until(until_us) => until_us,
+            Patience::Over => return now_us() + SLICE_US,
+        };
+        self.patience = Patience::Until(until_us);
+        until_us
+    }
+
+    /// The script has just stopped. Notes whether it has taken too long.
+    fn end_slice(&mut self) {
+        let is_late = matches!(self.patience, Patience::Until(until_us) if now_us() >= until_us);
+        if self.is_slow() || self.script.detour.is_some() && !is_late {
+            return;
+        }
+        self.patience = Patience::Over;
+        let Running { name, is_function, begun_us, .. } = &self.running;
+        tracing::warn!(
+            "Slow script detected: still in execution after {} milliseconds. You can try killing the script using the {} \
+         command. Script name is: {}.",
+            now_us().saturating_sub(*begun_us) / 1000,
+            if *is_function { "FUNCTION KILL" } else { "SCRIPT KILL" },
+            String::from_utf8_lossy(name)
+        );
+    }
+
+    fn busy(&self) -> Busy {
+        Busy {
+            is_function: self.running.is_function,
+            is_half_done: (self.script.run.is_half_done() || !self.is_slow()) && self.killed != Some(GIVEN_UP),
+            is_transaction: false,
+            is_slow: self.is_slow(),
+            awaits_keys: self.awaits_keys(),
+            client_id: self.caller.client.id,
+            lenders: self.lenders,
+        }
+    }
 }
 
 /// What all cores know about a parked script.
@@ -52,6 +120,9 @@ pub struct Busy {
     is_function: bool,
     is_half_done: bool,
     is_transaction: bool,
+    is_slow: bool,
+    /// It waits for a late loan.
+    awaits_keys: bool,
     client_id: u64,
     lenders: CoreSet,
 }
@@ -63,27 +134,72 @@ pub enum Stretch {
     ToItsEnd,
 }
 
-/// Leaves a script standing.
-pub(super) fn park(core: &mut Core, caller: Caller, script: Script, running: Running) {
-    let Running { name, is_function, begun_us, .. } = &running;
-    tracing::warn!(
-        "Slow script detected: still in execution after {} milliseconds. You can try killing the script using the {} \
-         command. Script name is: {}.",
-        now_us().saturating_sub(*begun_us) / 1000,
-        if *is_function { "FUNCTION KILL" } else { "SCRIPT KILL" },
-        String::from_utf8_lossy(name)
-    );
+/// Leaves a script standing that was to be slow at `until_us`.
+pub(super) fn park(core: &mut Core, caller: Caller, script: Script, running: Running, until_us: Option<u64>) {
     let time_of_keys = core.keyspace.now();
     let lenders = loans::lenders_for_script(core);
-    let parked = Parked { script, running, caller, time_of_keys, view: None, sequence: 0, lenders, killed: None };
+    let patience = Patience::Left(until_us.map_or(u64::MAX, |until_us| until_us.saturating_sub(now_us())));
+    let mut parked =
+        Parked { script, running, caller, time_of_keys, view: None, sequence: 0, lenders, killed: None, patience };
+    parked.end_slice();
     core.scripting.parked = Some(Box::new(parked));
     core.set_time_of_keys(time_of_keys);
 }
 
 impl Scripting {
-    /// The script that stands still, if any.
+    /// What the other cores must know about this core's parked script or suspended transaction.
+    pub fn own_busy(&self) -> Option<Busy> {
+        let of_script = self.parked.as_deref().map(Parked::busy);
+        let is_slow = of_script.is_some_and(|busy| busy.is_slow);
+        self.transaction.map(|busy| Busy { is_slow: busy.is_slow || is_slow, ..busy }).or(of_script)
+    }
+
+    fn all_busy(&self) -> impl Iterator<Item = Busy> {
+        self.own_busy().into_iter().chain(self.busy_elsewhere.iter().map(|(_, busy)| *busy))
+    }
+
+    /// Whether a script of any core has been running for too long, so that requests get BUSY.
+    #[cold]
+    pub fn is_any_slow(&self) -> bool {
+        self.all_busy().any(|busy| busy.is_slow)
+    }
+
+    #[inline]
+    fn is_busy(&self) -> bool {
+        self.parked.is_some() || !self.busy_elsewhere.is_empty() || self.transaction.is_some()
+    }
+
+    /// Whether requests must wait, because scripts are parked and none of them is slow.
+    #[inline]
+    pub fn holds_requests(&self) -> bool {
+        self.is_busy() && !self.is_any_slow()
+    }
+
+    /// Whether this core's script is in a call that needs other cores.
+    pub fn is_on_detour(&self) -> bool {
+        self.parked.as_ref().is_some_and(|parked| parked.script.detour.is_some())
+    }
+
+    /// Whether this core's script waits for a late loan.
+    pub fn awaits_keys(&self) -> bool {
+        self.parked.as_deref().is_some_and(Parked::awaits_keys)
+    }
+
+    /// Whether that of another core does.
+    pub fn awaits_keys_elsewhere(&self) -> bool {
+        self.busy_elsewhere.iter().any(|(_, busy)| busy.awaits_keys)
+    }
+
+    /// Takes a core's answer to the question with this number, if a script still waits for it.
+    pub fn add_answer(&mut self, from: CoreId, number: u64, share: Share) {
+        if let Some(answers) = self.parked.as_mut().and_then(|parked| parked.script.detour.as_mut()?.answers.as_mut()) {
+            answers.add(from, number, share);
+        }
+    }
+
+    /// This core's script that has been running for too long, if any.
     pub fn slow_script(&self) -> Option<&Running> {
-        self.parked.as_ref().map(|parked| &parked.running)
+        self.parked.as_ref().filter(|parked| parked.is_slow()).map(|parked| &parked.running)
     }
 
     /// Whether the script that stands still has written, so that it must not be killed.
@@ -101,11 +217,11 @@ impl Scripting {
 }
 
 impl Core {
-    /// Whether a script of any core has been running for too long: nearly everything is refused. Expiry, eviction and the ends of MIGRATE and
+    /// Whether a script of any core is parked: nearly everything waits or is refused. Expiry, eviction and the ends of MIGRATE and
     /// RESTORE and what a primary sends wait, so that the script finds the same keys as when it began.
     #[inline]
     pub fn is_busy(&self) -> bool {
-        self.has_parked_script() || !self.scripting.busy_elsewhere.is_empty() || self.scripting.transaction.is_some()
+        self.scripting.is_busy()
     }
 
     /// Whether a script is parked on any core. Unlike [`Core::is_busy`], this core's suspended transaction does not count.
@@ -115,13 +231,21 @@ impl Core {
 
     /// Keeps the node busy for a transaction in pieces, whose script is parked. It may go on with the keys of any core.
     pub fn suspend_transaction(&mut self, client_id: u64, is_half_done: bool) {
-        let (is_function, lenders) = (self.all_busy().any(|busy| busy.is_function), self.slot_cores());
-        self.scripting.transaction = Some(Busy { is_function, is_half_done, is_transaction: true, client_id, lenders });
+        let (is_function, lenders) = (self.scripting.all_busy().any(|busy| busy.is_function), self.slot_cores());
+        self.scripting.transaction = Some(Busy {
+            is_function,
+            is_half_done,
+            is_transaction: true,
+            is_slow: self.scripting.is_any_slow(),
+            awaits_keys: false,
+            client_id,
+            lenders,
+        });
     }
 
     /// Whether a transaction of any core is suspended.
     pub fn is_transaction_suspended(&self) -> bool {
-        self.all_busy().any(|busy| busy.is_transaction)
+        self.scripting.all_busy().any(|busy| busy.is_transaction)
     }
 
     /// Undoes [`Core::suspend_transaction`].
@@ -136,10 +260,11 @@ impl Core {
         self.scripting.parked.is_some()
     }
 
-    /// Whether such a script may use keys of this core: it runs here, or has borrowed them.
+    /// Whether such a script may use keys of this core: it runs here, has borrowed them, or holds all requests.
     #[inline]
     pub fn is_under_script(&self) -> bool {
-        self.has_parked_script() || self.is_busy() && self.all_busy().any(|busy| busy.lenders.contains(self.id))
+        let holds_keys = |busy: Busy| busy.lenders.contains(self.id) || !busy.is_slow;
+        self.has_parked_script() || self.is_busy() && self.scripting.all_busy().any(holds_keys)
     }
 
     /// Hands the parked script to a caller that resumes it by itself. The core is no longer busy.
@@ -149,36 +274,15 @@ impl Core {
         Some(parked.script)
     }
 
-    /// What the other cores must know about this core's parked script or suspended transaction.
-    pub fn own_busy(&self) -> Option<Busy> {
-        self.scripting.transaction.or_else(|| self.busy_of_script())
-    }
-
-    fn busy_of_script(&self) -> Option<Busy> {
-        let parked = self.scripting.parked.as_ref()?;
-        let is_half_done = parked.script.run.is_half_done() && parked.killed != Some(GIVEN_UP);
-        Some(Busy {
-            is_function: parked.running.is_function,
-            is_half_done,
-            is_transaction: false,
-            client_id: parked.caller.client.id,
-            lenders: parked.lenders,
-        })
-    }
-
     /// Whether the parked script of this core or its transaction has changed keys, and the journal lacks that.
     pub fn has_half_done_script(&self) -> bool {
-        self.busy_of_script().is_some_and(|busy| busy.is_half_done)
+        self.scripting.parked.as_ref().is_some_and(|parked| parked.busy().is_half_done)
     }
 
     /// The same for the script of any core.
     #[inline]
     pub fn is_any_script_half_done(&self) -> bool {
-        self.is_busy() && self.all_busy().any(|busy| busy.is_half_done)
-    }
-
-    fn all_busy(&self) -> impl Iterator<Item = Busy> {
-        self.own_busy().into_iter().chain(self.scripting.busy_elsewhere.iter().map(|(_, busy)| *busy))
+        self.is_busy() && self.scripting.all_busy().any(|busy| busy.is_half_done)
     }
 
     /// Whether writes wait until this node, or some of its slots, are handed over.
@@ -189,16 +293,18 @@ impl Core {
     /// Whether there is such a script, and it may go on: it might write, and is not to while the node or some of its slots are being handed
     /// over. That may take seconds, a pause that a client asks for any time: that one does not hold it.
     pub fn has_script_to_go_on_with(&self) -> bool {
+        let Some(parked) = self.scripting.parked.as_deref() else { return false };
+        // A late borrower lets every script end that can do so without its keys.
+        let gives_way = parked.awaits_keys() && self.scripting.all_busy().any(|busy| !busy.awaits_keys);
         // In a transaction, what stands behind it may write.
-        let only_reads = |parked: &Parked| parked.script.run.only_reads() && !parked.caller.must_not_wait;
-        // The handover waits for a script that has written, and for a suspended transaction that may.
-        let is_awaited = || self.all_busy().any(|busy| busy.is_transaction && busy.is_half_done);
-        let may_go_on =
-            |parked: &Parked| parked.killed.is_some() || only_reads(parked) || parked.script.run.is_half_done();
-        self.scripting
-            .parked
-            .as_ref()
-            .is_some_and(|parked| may_go_on(parked) || !self.is_handing_over() || is_awaited())
+        let only_reads = parked.script.run.only_reads() && !parked.caller.must_not_wait;
+        // The handover waits for a half-done script, and for a suspended transaction that may write. A failover also waits
+        // for a late borrower, and so for this script. A migration may have passed this core already.
+        let follows = |busy: Busy| busy.is_transaction || busy.awaits_keys && self.migration.held.is_none();
+        let is_awaited =
+            parked.busy().is_half_done || self.scripting.all_busy().any(|busy| busy.is_half_done && follows(busy));
+        !(gives_way || parked.awaits_answers())
+            && (parked.killed.is_some() || only_reads || is_awaited || !self.is_handing_over())
     }
 
     /// The script that has just been parked is to be answered under this number.
@@ -211,19 +317,20 @@ impl Core {
     /// The cores whose keys the parked script needs for its next slice, and which this core does not have now.
     pub fn lenders_of_parked_script(&self) -> CoreSet {
         let parked = self.scripting.parked.as_deref().filter(|parked| parked.killed != Some(GIVEN_UP));
-        parked.map_or_else(CoreSet::default, |parked| parked.lenders.without(loans::here(self)))
+        let needed = |parked: &Parked| if parked.awaits_keys() { self.slot_cores() } else { parked.lenders };
+        parked.map_or_else(CoreSet::default, needed).without(loans::here(self))
     }
 
     /// Whether a script of this client has been running for too long, and may use keys of this core.
     pub fn is_busy_with(&self, client_id: u64) -> bool {
         let uses_keys = |busy: Busy| busy.client_id == client_id && busy.lenders.contains(self.id);
         self.scripting.parked.as_ref().is_some_and(|parked| parked.caller.client.id == client_id)
-            || self.all_busy().any(uses_keys)
+            || self.scripting.all_busy().any(uses_keys)
     }
 
     /// Whether a script of another client than this one has been running for too long, on any core.
     pub fn is_busy_for(&self, client_id: u64) -> bool {
-        self.all_busy().any(|busy| busy.client_id != client_id)
+        self.scripting.all_busy().any(|busy| busy.client_id != client_id)
     }
 
     /// The script that stands still must not write any more. If it has written, it fails: its writes will not last.
@@ -241,8 +348,7 @@ impl Core {
     pub fn give_parked_script_up(&mut self) {
         if let Some(parked) = &mut self.scripting.parked {
             parked.killed = Some(GIVEN_UP);
-            self.journal.bring_unit_back();
-            self.journal.close_unit();
+            self.journal.record_unit_aside();
         }
     }
 
@@ -262,7 +368,11 @@ impl Core {
     /// What is refused while a script runs.
     #[cold]
     pub fn busy_error(&self) -> CommandError {
-        if self.all_busy().next().is_some_and(|busy| busy.is_function) { BUSY_WITH_FUNCTION } else { BUSY_WITH_SCRIPT }
+        if self.scripting.all_busy().next().is_some_and(|busy| busy.is_function) {
+            BUSY_WITH_FUNCTION
+        } else {
+            BUSY_WITH_SCRIPT
+        }
     }
 
     /// Notes the state of another core's parked script, or its end.
@@ -277,7 +387,10 @@ impl Core {
     pub fn go_on_with_script(&mut self, stretch: Stretch) {
         let Some(mut parked) = self.scripting.parked.take() else { return };
         let supply = parked.killed.map_or(Supply::GoOn, |text| Supply::Kill(text.to_vec()));
-        let until_us = (parked.killed.is_none() && stretch == Stretch::Slice).then(|| now_us() + SLICE_US);
+        let until_us = (parked.killed.is_none() && stretch == Stretch::Slice).then(|| parked.begin_slice());
+        if parked.awaits_keys() {
+            parked.lenders = loans::lenders(self).collect();
+        }
         self.set_time_of_keys(parked.time_of_keys);
         let was_held = self.journal.hold();
         let present_view = parked.view.take().map(|view| std::mem::replace(&mut self.cluster, view));
@@ -290,10 +403,14 @@ impl Core {
             self.journal.end_transaction();
         }
         match came {
-            Came::ThisFar => self.scripting.parked = Some(parked),
+            Came::ThisFar => {
+                parked.end_slice();
+                self.scripting.parked = Some(parked);
+            }
             Came::ToAnEnd(outcome) => {
                 let Parked { script, running, caller, sequence, killed, .. } = *parked;
-                let Script { machine, run } = script;
+                let Script { machine, run, .. } = script;
+                habits::note_call(self, &running.name, running.is_function, &running.words.as_args(), run.has_left);
                 // A script that has changed nothing can be sent again when the new data are there.
                 let can_retry = !run.is_half_done() && (self.disk.loading || self.replication.role.is_replica());
                 self.scripting.put_back(machine);

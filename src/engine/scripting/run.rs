@@ -3,11 +3,14 @@
 use super::Running;
 use super::cache::NO_SCRIPT;
 use super::call::Run;
+use super::detour::{Detour, ScriptMessage};
+use super::habits;
 use super::machine::Interpreter;
+use super::reach::Profile;
 use crate::base::user_data;
 use crate::engine::client::Caller;
 use crate::engine::context::Context;
-use crate::engine::core::Core;
+use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::execute;
 use crate::resp::{Args, ArgsBuf, ReplyBuffer};
@@ -87,7 +90,7 @@ fn log(level: u8, line: &[u8]) -> Supply {
 /// How far a script has come.
 pub(super) enum Came {
     ToAnEnd(Outcome),
-    /// It has taken as long as it was given.
+    /// It has taken as long as it was given, or has begun a detour.
     ThisFar,
 }
 
@@ -95,15 +98,37 @@ pub(super) enum Came {
 pub(super) struct Script {
     pub machine: Interpreter,
     pub run: Run,
+    /// The call in which it waits for other cores.
+    pub detour: Option<Box<Detour>>,
 }
 
 impl Script {
     /// Goes on, with `supply`, until the script is done or [`now_us`] has come to `until_us`. A script that
     /// [may not be suspended](Run::may_be_suspended) goes on to its end.
-    pub fn go_on(&mut self, core: &mut Core, mut supply: Supply, until_us: Option<u64>) -> Came {
+    pub fn go_on(&mut self, core: &mut Core, supply: Supply, until_us: Option<u64>) -> Came {
         self.run.enter(core);
         let was_held = core.journal.hold();
-        let came = loop {
+        let came = match (self.detour.take(), supply) {
+            (None, supply) => self.serve(core, supply, until_us),
+            (Some(_), Supply::Kill(text)) => self.kill_in_call(&text),
+            (Some(detour), _) => match self.run.end_detour(core, *detour) {
+                Ok(supply) => self.serve(core, supply, until_us),
+                Err(detour) => self.begin_detour(core, detour),
+            },
+        };
+        if !was_held {
+            core.journal.end_transaction();
+        }
+        self.run.leave(core);
+        if self.run.has_written() {
+            core.note_writing_script(self.run.caller());
+        }
+        came
+    }
+
+    /// Does what the script demands.
+    fn serve(&mut self, core: &mut Core, mut supply: Supply, until_us: Option<u64>) -> Came {
+        loop {
             supply = match self.machine.engine.resume(supply) {
                 Demand::Done { outcome, .. } => break Came::ToAnEnd(outcome),
                 Demand::Log { level, line } => log(level, &line),
@@ -120,17 +145,36 @@ impl Script {
                     }
                 },
                 Demand::Check(args) => self.run.check(core, &args),
-                Demand::Call(command) => self.run.call(core, command),
+                Demand::Call(command) => match self.run.call(core, command) {
+                    Ok(supply) => supply,
+                    Err(detour) => break self.begin_detour(core, detour),
+                },
             };
-        };
-        if !was_held {
-            core.journal.end_transaction();
         }
-        self.run.leave(core);
-        if self.run.has_written() {
-            core.note_writing_script(self.run.caller());
+    }
+
+    #[cold]
+    fn begin_detour(&mut self, core: &mut Core, detour: Box<Detour>) -> Came {
+        core.journal.put_unit_aside();
+        if let Some(answers) = &detour.answers {
+            core.effects.push(Effect::Script(Box::new(ScriptMessage::Question(answers.question.clone()))));
         }
-        came
+        self.detour = Some(detour);
+        Came::ThisFar
+    }
+
+    /// Only a tick can kill a script. Until the next one, its calls fail.
+    #[cold]
+    fn kill_in_call(&mut self, text: &[u8]) -> Came {
+        let mut supply = Supply::Refused(text.to_vec());
+        loop {
+            supply = match self.machine.engine.resume(supply) {
+                Demand::Done { outcome, .. } => break Came::ToAnEnd(outcome),
+                Demand::Log { level, line } => log(level, &line),
+                Demand::Tick => Supply::Kill(text.to_vec()),
+                Demand::Call(_) | Demand::Check(_) => Supply::Refused(text.to_vec()),
+            };
+        }
     }
 }
 
@@ -148,7 +192,7 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
     let Order { job, name, is_function, .. } = order;
     let core = &mut *cx.core;
     let may_park = core.scripting.may_park && core.config.busy_reply_threshold > 0;
-    let mut script = Script { machine: take_machine(core)?, run };
+    let mut script = Script { machine: take_machine(core)?, run, detour: None };
     let begun_us = now_us();
     let until_us = may_park.then(|| begun_us.saturating_add(core.config.busy_reply_threshold.saturating_mul(1000)));
     let came = script.go_on(core, Supply::Start(Box::new(job)), until_us);
@@ -156,6 +200,7 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
     match came {
         Came::ToAnEnd(outcome) => {
             core.scripting.put_back(script.machine);
+            habits::note_call(core, name, is_function, args, script.run.has_left);
             script.run.end(core);
             let mut reply = reply_of(core, &cx.caller, outcome).map_err(|failure| {
                 cx.is_error_counted = failure.is_counted;
@@ -165,7 +210,7 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
         }
         Came::ThisFar => {
             let running = Running { name: name.to_vec(), is_function, words: ArgsBuf::from(args), begun_us };
-            super::parked::park(core, cx.caller, script, running);
+            super::parked::park(core, cx.caller, script, running, until_us);
         }
     }
     Ok(())
@@ -175,7 +220,11 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
 /// the request was under way.
 fn check_place(core: &Core, args: &Args<'_>, order: &Order<'_>) -> Result<(), CommandError> {
     let profile = core.scripting.profile_by_name(order.name, order.is_function);
-    match profile.is_some_and(|profile| profile.leaves_declared_slots(args, core.cluster.enabled)) && !core.obeys() {
+    let is_cluster = core.cluster.enabled;
+    let needs_all_keys = |profile: Profile| {
+        profile.leaves_declared_slots(args, is_cluster) && !(is_cluster && profile.is_placed_by_habit(args))
+    };
+    match profile.is_some_and(needs_all_keys) && !core.obeys() {
         false => Ok(()),
         true if order.is_function => Err(REPLACED),
         // That was true when the request arrived.

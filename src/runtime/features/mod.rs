@@ -15,7 +15,7 @@
 
 pub mod aof;
 pub mod bus;
-mod busy_script;
+pub mod busy_script;
 mod defragmentation;
 pub mod disk;
 mod events;

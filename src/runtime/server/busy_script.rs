@@ -1,6 +1,6 @@
-//! A script that is suspended after `busy-reply-threshold` (`engine::scripting::parked`), and its transaction.
+//! A script that is suspended after `busy-reply-threshold` or for a detour (`engine::scripting::parked`), and its transaction.
 //!
-//! The busy core tells all others when the script is suspended, first writes, and ends. Meanwhile their gates refuse nearly
+//! The busy core tells all others when the script is suspended, first writes, and ends. Meanwhile their gates hold or refuse nearly
 //! every command. A share that had passed a gate before waits for the script, if it
 //! would disturb it. So does what a replica gets from its primary.
 
@@ -20,6 +20,7 @@ use crate::engine::transactions::{self, Exec};
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::cores::loans::ScriptNews;
+use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::replication;
 
 /// What the server keeps about the suspended script of its core.
@@ -31,7 +32,7 @@ pub struct BusyScript {
     is_stale: bool,
     /// What a half-done script has published. Replicas get it after the script's writes.
     pub for_replicas: Vec<u8>,
-    /// The script's first pushes, until the other cores know of the script. What those run meanwhile comes first.
+    /// The script's first pushes, until the other cores know that it is slow. What those run meanwhile comes first.
     unshown: Option<Vec<Effect>>,
     /// Where its reply goes, until it has made a push, which must follow that reply.
     unbegun: Option<ReplyTarget>,
@@ -50,9 +51,17 @@ impl BusyScript {
         self.unshown.is_some() && core.has_half_done_script()
     }
 
+    /// Keeps the pushes that the script has made so far. If it is slow, they are shown once all cores can know that.
+    fn hide_pushes(&mut self, core: &mut Core, mesh: &mut Mesh<Message>) {
+        self.unshown.get_or_insert_default().extend(core.effects.extract_if(.., |effect| is_push(effect)));
+        if core.facts.cores_count > 1 && core.scripting.slow_script().is_some() {
+            mesh.send(core.id, Message::Busy(self.news(core)));
+        }
+    }
+
     /// The last news of this core's script.
     pub fn news(&self, core: &Core) -> ScriptNews {
-        ScriptNews { number: self.news_numbers.get(&core.id).copied().unwrap_or(0), busy: core.own_busy() }
+        ScriptNews { number: self.news_numbers.get(&core.id).copied().unwrap_or(0), busy: core.scripting.own_busy() }
     }
 
     /// Keeps the transaction from using a client that has gone.
@@ -74,14 +83,15 @@ impl CoreServer {
     /// The script of the request with this target has just been suspended.
     #[cold]
     pub(super) fn on_script_suspended(&mut self, target: ReplyTarget) {
+        // A loan that was asked for an earlier script comes before the news of this one.
+        (self.lending.is_slice_due, self.lending.is_for_slice) = (false, false);
         self.core.answer_parked_as(target.sequence);
         self.announce_busy();
         self.replies().report(target, Progress::Delayed);
         self.busy_script.unbegun = Some(target);
-        self.busy_script.unshown = Some(self.core.effects.extract_if(.., |effect| is_push(effect)).collect());
-        match self.core.facts.cores_count > 1 {
-            true => self.mesh.send(self.core.id, Message::Busy(self.busy_script.news(&self.core))),
-            false => self.show_script_begun(),
+        self.busy_script.hide_pushes(&mut self.core, &mut self.mesh);
+        if self.core.facts.cores_count == 1 {
+            self.show_script_begun();
         }
     }
 
@@ -127,7 +137,7 @@ impl CoreServer {
         if !self.core.has_script_to_go_on_with() {
             return false;
         }
-        if self.busy_script.unshown.is_some() {
+        if self.busy_script.unshown.is_some() && self.core.scripting.slow_script().is_some() {
             return true;
         }
         if !self.core.lenders_of_parked_script().is_empty() {
@@ -139,18 +149,27 @@ impl CoreServer {
     }
 
     /// Runs a half-done script and its transaction to their end, because something has begun that must see all of them.
-    /// A script that needs a loan stays. So such things are decided at the barrier, where core 0 knows of all scripts, or
+    /// A script that needs other cores stays. So such things are decided at the barrier, where core 0 knows of all scripts, or
     /// wait for `Core::is_any_script_half_done`.
     pub(super) fn complete_script(&mut self) {
-        while self.core.has_half_done_script() && self.core.lenders_of_parked_script().is_empty() {
+        let has_keys = |core: &Core| core.lenders_of_parked_script().is_empty();
+        while self.core.has_half_done_script() && has_keys(&self.core) && !self.core.scripting.is_on_detour() {
             self.run_script(Stretch::ToItsEnd);
+        }
+        if self.core.scripting.is_on_detour() && has_keys(&self.core) || self.core.scripting.awaits_keys() {
+            // Core 0 has lent it nothing, and may not know of it. At least the data and the journal must agree.
+            self.core.journal.record_unit_aside();
         }
     }
 
     fn run_script(&mut self, stretch: Stretch) {
-        self.show_script_begun();
+        let was_slow = self.core.scripting.slow_script().is_some();
+        if was_slow {
+            self.show_script_begun();
+        }
         self.carry_out_effects();
-        let before = self.core.own_busy();
+        self.core.effects.extend(self.busy_script.unshown.take().unwrap_or_default());
+        let before = self.core.scripting.own_busy();
         match self.busy_script.transaction.take() {
             Some(running) => self.resume_transaction(running, stretch),
             None => {
@@ -163,7 +182,7 @@ impl CoreServer {
         }
         self.core.reset_time_of_keys();
         let has_ended = !self.core.has_parked_script();
-        if self.core.own_busy() != before {
+        if self.core.scripting.own_busy() != before {
             // Before the reply, so that the client's next request finds no core that still answers BUSY.
             self.announce_busy();
         }
@@ -172,7 +191,10 @@ impl CoreServer {
             replication::feed::append(self, published);
         }
         if self.busy_script.unshown.is_none() {
-            self.show_script_begun();
+            match was_slow || has_ended {
+                true => self.show_script_begun(),
+                false => self.busy_script.hide_pushes(&mut self.core, &mut self.mesh),
+            }
         }
         self.carry_out_effects();
         if has_ended {

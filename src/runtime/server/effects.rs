@@ -21,7 +21,7 @@ use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::aof::{manager, writer};
 use crate::runtime::features::replies::ReplyScope;
-use crate::runtime::features::{bus, migration, relocation, replication, shutdown, snapshots};
+use crate::runtime::features::{bus, busy_script, migration, relocation, replication, shutdown, snapshots};
 
 impl CoreServer {
     /// Serves the blocked clients whose keys have changed, and carries out what handlers have asked for.
@@ -82,6 +82,7 @@ impl CoreServer {
             Effect::Left(client) => self.departures().announce(client, Departure::Reset),
             Effect::MonitorLeft(client) => self.departures().monitor_left(client),
             Effect::ScriptUse(used) => self.mesh.send_to_others(|| Message::ScriptUse(used.clone())),
+            Effect::Script(message) => busy_script::tell(self, &message),
             Effect::Close { index, reason } => self.departures().close(index, reason),
             Effect::Log { client, entry } => log_command(&mut self.core, &mut self.mesh, client, entry),
             Effect::Refused { client, refusal } => log_refusal(&mut self.core, &mut self.mesh, client, refusal, None),

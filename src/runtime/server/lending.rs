@@ -43,6 +43,8 @@ pub struct Lending {
     is_overdue: bool,
     /// The suspended script needs a loan for its next slice.
     pub is_slice_due: bool,
+    /// That was so when this core last asked. So the lenders know of the script.
+    pub is_for_slice: bool,
     /// When this core last asked, its primary's stream waited for a loan. So all that came before has its place.
     is_for_stream: bool,
     /// When this core came to the last hand-over.
@@ -128,6 +130,7 @@ impl CoreServer {
         }
         let cores: CoreSet = timely.flatten().chain(lending.more.without(late)).collect();
         self.lending.is_for_stream = is_for_stream;
+        self.lending.is_for_slice = self.lending.is_slice_due;
         self.mesh.ask_for_loan(cores.common(self.core.slot_cores()).without(CoreSet::of(self.core.id)));
     }
 
@@ -139,6 +142,14 @@ impl CoreServer {
         if is_new {
             self.lending.arrived_at = Some(self.core.clock);
             self.enter_place(stamp, false);
+            let may_be_late = self.core.scripting.awaits_keys_elsewhere();
+            if may_be_late && self.core.scripting.awaits_keys() && self.mesh.loans.is_lender(&handover) {
+                // The borrower's script may build on what this core's has written.
+                self.core.journal.record_unit_aside();
+            }
+            if may_be_late || self.core.scripting.awaits_keys() {
+                self.backlog.postpone(stamp + 2);
+            }
             // What this core has done so far must reach the others before anything that the borrower does.
             self.send_all();
             if self.core.config.cluster_enabled {
@@ -214,9 +225,15 @@ impl CoreServer {
         self.core.stats.loans += u64::from(self.core.is_borrowing());
         self.core.stats.all_keys_stops += u64::from(self.core.is_borrowing() && is_for_all);
         self.carry_out_effects();
-        if self.lending.is_slice_due && self.core.lenders_of_parked_script().is_empty() {
+        if self.lending.is_for_slice && self.core.lenders_of_parked_script().is_empty() {
+            let holds_requests = self.core.scripting.holds_requests();
+            self.core.stats.all_keys_stops += u64::from(self.core.scripting.awaits_keys() && !is_for_all);
             self.lending.is_slice_due = false;
             self.resume_script();
+            if holds_requests {
+                // The lenders' clients get a turn before the next such script.
+                return;
+            }
         }
         if replication::stream::wants_loan(self) && self.core.has_all_keys() && !is_behind {
             replication::stream::apply_held_units(self);

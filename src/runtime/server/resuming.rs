@@ -22,6 +22,7 @@ impl CoreServer {
                 Until::ValuesAreSaved => !core.keyspace.is_snapshot_awaited(),
                 Until::SlotsHaveMoved => !has_orders,
                 Until::ScriptEnds => !core.is_busy(),
+                Until::DetourEnds => !core.scripting.holds_requests(),
                 Until::QueueHasRoom(other) => !mesh.is_full(other),
                 Until::MergeHasRoom => !mesh.records.is_merge_behind,
                 _ => false,

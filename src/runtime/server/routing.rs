@@ -10,8 +10,10 @@ use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::gate::Place;
 use crate::engine::gate::order::{self, Order};
+use crate::engine::scripting::habits;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::split::{self, Join};
+use crate::engine::table::table;
 use crate::engine::transactions::Queued;
 use crate::engine::{loans, memory_limit, transactions};
 use crate::resp::Args;
@@ -58,6 +60,20 @@ pub fn earlier_requests(core: &mut Core, connection: &Connection, index: u32, ar
         Order::FenceAfterReplies => Some(Until::RepliesHaveArrived),
         _ => pending.has_running().then_some(Until::RequestsHaveRun),
     }
+}
+
+/// Whether a request must not pass the gate yet, because a script waits for other cores.
+#[inline]
+pub fn awaits_script(core: &Core, index: u32, args: &Args<'_>) -> bool {
+    // Scripts do not wait for a core without slots, so its clients might never find a gap. They queue up at the owner.
+    let goes_ahead = |spec: &CommandSpec| {
+        !core.slot_cores().contains(core.id)
+            && (spec.run.is_for_owner() || spec.flags.has(Flags::UNORDERED))
+            && !spec.is_publish()
+    };
+    core.scripting.holds_requests()
+        && !core.clients[index as usize].is_node()
+        && !table().find_request(args).is_some_and(|command| goes_ahead(command.spec()))
 }
 
 /// Decides the way of a request, and notes it in the connection's lane. `None` if the client's earlier requests must run first.
@@ -174,12 +190,19 @@ impl Request<'_> {
             Need::Keys(Some(join)) => earlier != Earlier::None || join == Join::Transaction || self.spec.may_write(),
             Need::Keys(None) | Need::Connection | Need::Shares => false,
         };
-        if is_tied || self.is_slot_open {
+        if is_tied || self.is_slot_open || matches!(need, Need::Core(_)) && self.may_borrow_late(core) {
             Pinning::Excluded
         } else if mesh.order.is_obstructed() || depends_on_limits && limits_writes(core, self.is_throttled) {
             Pinning::Refused
         } else {
             Pinning::Allowed
+        }
+    }
+
+    fn may_borrow_late(&self, core: &Core) -> bool {
+        match self.place {
+            Place::Transaction => transactions::may_borrow_late(core, queue_of(self.own(core))),
+            _ => habits::may_borrow_late(core, self.spec, self.args),
         }
     }
 

@@ -38,6 +38,8 @@ pub enum Until {
     SlotsHaveMoved,
     /// No core has a suspended script any more.
     ScriptEnds,
+    /// The scripts that wait for other cores have ended, or one has become slow.
+    DetourEnds,
     /// The queue to this core, which the client has filled, has room again.
     QueueHasRoom(CoreId),
     /// Core 0's merge, which was behind, has room for more writes.

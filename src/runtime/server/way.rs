@@ -38,7 +38,7 @@ pub enum Pinning {
     Allowed,
     /// Not now, unless its connection is pinned in the open batch already.
     Refused,
-    /// It must be free to wait: for keys that MIGRATE locks, or for a loan that lets it serve blocked clients.
+    /// It must be free to wait: for keys that MIGRATE locks, or for a loan that blocked clients or its script may need.
     Excluded,
     /// It has its order anyway: one core has all slots, or another node has sent it.
     Needless,

@@ -16,8 +16,9 @@ use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
 use crate::engine::large_writes;
+use crate::engine::scripting::habits;
 use crate::engine::spec::CommandSpec;
-use crate::engine::spec::{Flags, Group};
+use crate::engine::spec::{Flags, Group, Run};
 use crate::engine::transactions::{Exec, Queued};
 use crate::engine::{blocking, keys, loans, transactions};
 use crate::keyspace::Key;
@@ -125,7 +126,8 @@ impl Work {
     /// it that need the client.
     pub fn survives(&mut self, departure: Departure, until: Until) -> bool {
         // Redis serves nobody during MIGRATE or a script. So it would have run the work before it read a CLIENT KILL.
-        let precedes_kill = matches!(until, Until::KeysAreUnlocked | Until::ScriptEnds | Until::SlotsHaveMoved);
+        let precedes_kill =
+            matches!(until, Until::KeysAreUnlocked | Until::ScriptEnds | Until::DetourEnds | Until::SlotsHaveMoved);
         match (self, departure) {
             // Other cores have done their shares.
             (Work::Share { .. }, _) | (_, Departure::Reset) => true,
@@ -196,13 +198,18 @@ impl Work {
 
     /// Whether the work must wait for a suspended script. Other work gets BUSY then, or does not disturb the script.
     fn follows_script(&self, core: &Core, has_waited: bool) -> bool {
-        let Work::Share { call, .. } = self else { return has_waited || core.is_busy_with(self.client().id) };
+        // The steps of a migration count on its writes having run.
+        let is_held = core.scripting.holds_requests() && !(self.is_import() && matches!(self, Work::Call { .. }));
+        let Work::Share { call, .. } = self else {
+            return has_waited || is_held || core.is_busy_with(self.client().id);
+        };
         // A share that changes something cannot be refused, because other cores have done theirs.
         let spec = call.command.spec();
         let changes_script = spec.flags.has(Flags::WRITE) || spec.group == Group::Scripting;
         // DEBUG would see only the first writes of the script.
         let sees_half = spec.name == "debug" && core.is_any_script_half_done();
-        (changes_script || sees_half) && !spec.flags.has(Flags::ALLOW_BUSY)
+        let gets_busy = is_held && self.judge(core).is_err();
+        (changes_script || sees_half || gets_busy) && !spec.flags.has(Flags::ALLOW_BUSY)
     }
 
     /// Whether a pause holds work that has waited. A pause begins when all work between the cores has run, but does not
@@ -266,13 +273,25 @@ impl Work {
         Some(owners.common(core.slot_cores()))
     }
 
+    /// Whether it has a script that is known to leave its slot.
+    fn has_leaving_script(&self, core: &Core) -> bool {
+        let leaves = |spec, args: &ArgsBuf| habits::is_known_to_leave(core, spec, &args.as_args());
+        match self {
+            Work::Call { call, .. } => leaves(call.command.spec(), &call.args),
+            Work::Exec { exec, .. } => exec.queue.iter().any(|one| leaves(one.command.spec(), &one.args)),
+            Work::Share { .. } => false,
+        }
+    }
+
     /// What this core lacks to run the work.
     fn lack(&self, core: &Core) -> Option<Lack> {
         let are_here = |owners: CoreSet| loans::here(core).includes(owners);
         if !self.caller().needs_all_keys {
             let may_serve =
                 loans::has_ties(core) && self.is_for_keys() && self.may_write() && !self.caller().must_not_wait;
-            return (may_serve && !self.owners(core).is_none_or(are_here)).then_some(Lack::Loan);
+            let lacks_keys = may_serve && !self.owners(core).is_none_or(are_here)
+                || self.has_leaving_script(core) && !core.has_all_keys();
+            return lacks_keys.then_some(Lack::Loan);
         }
         if !core.are_slots_spread() {
             return None;
@@ -286,7 +305,10 @@ impl Work {
                     keys::indexes(spec, &args).into_iter().flatten().map(|index| key_slot(&args[index])).collect();
                 return slots.iter().any(|slot| core.owners.owner(*slot) != core.id).then_some(Lack::Slots(slots));
             }
-            Work::Call { call, .. } => is_for_one_slot(call.command.spec(), &call.args),
+            // A data command shares the loan of the script before it.
+            Work::Call { call, .. } => {
+                matches!(call.command.spec().run, Run::OnKeys(_)) || is_for_one_slot(call.command.spec(), &call.args)
+            }
             Work::Exec { exec, .. } => {
                 let needs_more = |one: &Queued| one.needs_all_keys || one.command.spec().run.is_for_first_core();
                 exec.queue.iter().all(|one| !needs_more(one) || is_for_one_slot(one.command.spec(), &one.args))
@@ -315,6 +337,7 @@ impl Work {
 fn awaits_keys(core: &Core, call: &Call<'_>) -> bool {
     call.caller.needs_all_keys && core.are_slots_spread()
         || loans::has_ties(core) && call.command.spec().may_write()
+        || habits::is_known_to_leave(core, call.command.spec(), &call.args)
         || core.key_moves.is_active() && core.key_moves.holds(call)
         || large_writes::may_wait(core, &call.caller)
             && !large_writes::awaited_keys(core, call.caller.db, call.command.spec(), call.args).is_empty()

@@ -1,5 +1,7 @@
 //! Requests that may use keys of any core, while the slots are spread.
 
+mod habits;
+
 use std::time::Duration;
 
 use slotcore::runtime::simulation::ClientId;

@@ -2,7 +2,8 @@
 //!
 //! A script that has written cannot be undone, and cannot wait for another core that runs such a script too. So the gate
 //! decides before a script begins: it runs on the owner of its declared keys if it cannot use others, and with all keys
-//! otherwise. Any doubt gives it all keys, which costs time and never changes a result.
+//! otherwise. Any doubt gives it all keys, which costs time and never changes a result. In cluster mode, `habits`
+//! decides the doubtful cases.
 //!
 //! `parser` reads the source, `flow` follows keys and `redis.call` through variables and functions, and `commands` judges
 //! each call by the command table.
@@ -13,6 +14,7 @@ mod parser;
 #[cfg(test)]
 mod tests;
 
+use super::habits::Habit;
 use crate::base::slot::hash_tag;
 use crate::engine::core::Core;
 use crate::engine::keys;
@@ -57,14 +59,29 @@ impl Reach {
 }
 
 /// What decides where a script or function runs.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Profile {
     pub reach: Reach,
     /// `None` for a script without a shebang.
     pub flags: Option<FunctionFlags>,
+    pub habit: Habit,
 }
 
 impl Profile {
+    /// The profile of code that has not run yet.
+    pub(super) fn new(reach: Reach, flags: Option<FunctionFlags>) -> Profile {
+        Profile { reach, flags, habit: Habit::UNKNOWN }
+    }
+
+    /// Whether in cluster mode the request `args` is meant to keep to the slot of its declared keys, and that is not proven.
+    pub(super) fn is_placed_by_habit(self, args: &Args<'_>) -> bool {
+        self.leaves_declared_slots(args, true) && declares_keys(args) && !self.crosses_slots()
+    }
+
+    fn crosses_slots(self) -> bool {
+        self.flags.is_some_and(|flags| flags.has(FunctionFlags::ALLOW_CROSS_SLOT))
+    }
+
     /// Whether the request `args` may use more than the slots of its declared keys.
     pub(super) fn leaves_declared_slots(self, args: &Args<'_>, is_cluster: bool) -> bool {
         let mut declared = args.iter().skip(3).take(keys::keys_count(args, 2).unwrap_or(0)).peekable();
@@ -90,17 +107,21 @@ impl Core {
 
     /// Whether this is a script that is meant to keep to the slot of its declared keys in cluster mode, proven or not.
     pub fn is_script_for_one_slot(&self, spec: &CommandSpec, args: &Args<'_>) -> bool {
-        let crosses_slots =
-            |profile: Profile| profile.flags.is_some_and(|flags| flags.has(FunctionFlags::ALLOW_CROSS_SLOT));
         spec.runs_script()
-            && keys::keys_count(args, 2).is_some_and(|count| count > 0)
-            && !self.scripting.profile_of(spec, args).is_some_and(crosses_slots)
+            && declares_keys(args)
+            && !self.scripting.profile_of(spec, args).is_some_and(Profile::crosses_slots)
     }
 
     /// Whether the script of a request needs all keys. `None` if this core does not know the script.
     pub fn does_script_roam(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<bool> {
-        Some(self.scripting.profile_of(spec, args)?.leaves_declared_slots(args, self.cluster.enabled))
+        let profile = self.scripting.profile_of(spec, args)?;
+        let stays = profile.habit == Habit::Stays && declares_keys(args);
+        Some(!stays && profile.leaves_declared_slots(args, self.cluster.enabled))
     }
+}
+
+fn declares_keys(args: &Args<'_>) -> bool {
+    keys::keys_count(args, 2).is_some_and(|count| count > 0)
 }
 
 /// Goes through the source until a pass finds nothing new. `None` if that takes too long, or the source is not Lua.

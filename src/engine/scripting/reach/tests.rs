@@ -215,7 +215,7 @@ fn a_source_that_is_cut_or_too_deep_is_not_proven_with_a_foreign_key() {
 fn the_request_and_the_mode_decide_with_the_reach() {
     let leaves = |reach, flags, keys: &str, is_cluster| {
         let request: ArgsBuf = ["eval", ""].into_iter().chain(keys.split(' ')).map(str::as_bytes).collect();
-        Profile { reach, flags }.leaves_declared_slots(&request.as_args(), is_cluster)
+        Profile::new(reach, flags).leaves_declared_slots(&request.as_args(), is_cluster)
     };
     let shebang = Some(FunctionFlags::default());
     assert!(!leaves(Reach::ExtendedKeys, None, "2 {a} {a}b c", false));

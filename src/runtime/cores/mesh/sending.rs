@@ -172,12 +172,12 @@ impl<M: Mail> Mesh<M> {
     }
 
     /// Asks `lenders` for their keys, in a batch of its own. No envelope may be waiting to be sent. The loan has the
-    /// number behind the batch's stamp.
+    /// number behind the batch's stamp, and the requests that it postpones have the next one.
     pub fn ask_for_loan(&mut self, lenders: CoreSet) {
         assert!(!self.has_outgoing(), "a loan has a batch of its own");
         let handover = self.loans.ask(lenders);
         lenders.iter().chain([self.me]).for_each(|core| self.envelope(core).handover = Some(handover.clone()));
-        (0..2).for_each(|_| _ = self.order.next_place());
+        (0..3).for_each(|_| _ = self.order.next_place());
         self.send_envelopes().iter().for_each(|core| self.wakers.wake(core));
     }
 

@@ -1,13 +1,42 @@
-//! The driver of busy scripts (`engine::scripting::parked`). It gives a suspended script a slice in every turn.
+//! The driver of suspended scripts (`engine::scripting::parked`). It gives such a script a slice in every turn, and carries
+//! what scripts tell or ask other cores (`engine::scripting::detour`).
 
-use super::{Feature, Host};
+use super::{Driver, Feature, Host};
+use crate::base::core_id::CoreId;
+use crate::commands::server::flush;
+use crate::engine::execute::Share;
+use crate::engine::scripting::detour::ScriptMessage;
 
 /// It has no state.
 #[derive(Default)]
 pub struct BusyScriptDriver;
 
+/// What the cores send each other about scripts.
+pub enum BusyScriptMessage {
+    OfScript(Box<ScriptMessage>),
+    /// To the receiver's question with this number.
+    Answer {
+        number: u64,
+        share: Share,
+    },
+}
+
 impl Feature for BusyScriptDriver {
-    type Message = std::convert::Infallible;
+    type Message = BusyScriptMessage;
+
+    fn counted_bytes(message: &BusyScriptMessage) -> i64 {
+        match message {
+            BusyScriptMessage::OfScript(_) => 0,
+            BusyScriptMessage::Answer { share, .. } => share.counted_bytes,
+        }
+    }
+
+    fn receive(host: &mut impl Host, from: CoreId, message: BusyScriptMessage) {
+        match message {
+            BusyScriptMessage::OfScript(message) => hear(host, from, *message),
+            BusyScriptMessage::Answer { number, share } => host.core_mut().scripting.add_answer(from, number, share),
+        }
+    }
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
@@ -17,5 +46,25 @@ impl Feature for BusyScriptDriver {
     #[inline]
     fn has_work(host: &impl Host) -> bool {
         host.core().has_script_to_go_on_with()
+    }
+}
+
+/// Sends a message of a script of this core. All receivers get it at one place in the order.
+pub fn tell(host: &mut impl Host, message: &ScriptMessage) {
+    let wrapped = || BusyScriptDriver::wrap(BusyScriptMessage::OfScript(Box::new(message.clone())));
+    let receivers = message.receivers(host.core().facts.cores_count);
+    host.multicast(receivers.iter().map(|to| (to, wrapped())).collect());
+}
+
+fn hear(host: &mut impl Host, from: CoreId, message: ScriptMessage) {
+    match message {
+        ScriptMessage::Habit { name, is_function, habit } => {
+            host.core_mut().scripting.note_habit(&name, is_function, habit);
+        }
+        ScriptMessage::Question(question) => {
+            let share = question.answer_alone(host.core_mut()).unwrap_or_else(|| host.run_share(&question.as_call()));
+            BusyScriptDriver::send(host, from, BusyScriptMessage::Answer { number: question.number, share });
+        }
+        ScriptMessage::Flushed { client, db } => flush::tell_node(host.core_mut(), client, db),
     }
 }

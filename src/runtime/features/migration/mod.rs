@@ -26,6 +26,7 @@ pub mod safeguard;
 use bytes::Bytes;
 
 use super::host::MovingClient;
+use super::host::Pending;
 use super::{Driver, Feature, FirstHost, Host, bus};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -54,6 +55,8 @@ pub struct MigrationDriver {
     exporting: export::Exporting,
     /// Jobs whose keys this core has dropped. Core 0 hears of it when their removals have been reported.
     dropped: Vec<HexId>,
+    /// The jobs of marks that have come in the middle of a script. Its other writes must still reach the target.
+    early_marks: Vec<HexId>,
     /// This core's clients that send slots, with the bytes that had come at the last tick.
     sources: Vec<(ClientRef, u64)>,
     /// This core's clients that are about to move to core 0, with their ESTABLISH.
@@ -128,6 +131,7 @@ impl Feature for MigrationDriver {
             Said::Close(client) if core.own_client(client).is_none() => return,
             Said::Close(client) => return host.close(client.index, CloseReason::Killed),
             Said::Undo { job, slots } => return Self::send_to_all(host, || Said::Drop { job, slots: slots.clone() }),
+            Said::Mark(job) if core.is_any_script_half_done() => return own.early_marks.push(job),
             Said::Mark(job) => {
                 let news = own.exporting.exports.marked(core, job);
                 return news.into_iter().for_each(|message| tell_first(host, message));
@@ -143,6 +147,11 @@ impl Feature for MigrationDriver {
         import::report_data(host);
         let (core, own) = host.split::<Self>();
         own.exporting.exports.tick(core);
+        if !own.early_marks.is_empty() && !host.has_pending(Pending::Backlog) {
+            for job in std::mem::take(&mut state_mut(host).early_marks) {
+                Self::receive(host, host.core().id, Said::Mark(job));
+            }
+        }
     }
 
     #[inline]

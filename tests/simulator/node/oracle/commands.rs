@@ -94,6 +94,10 @@ pub const SLOW_SCRIPT: &str = "--[[slow]] local function now() local t = redis.c
 /// The script of SCRIPT LOAD and EVALSHA.
 pub const LOADED_SCRIPT: &str = "return redis.call('APPEND', KEYS[1], 'x')";
 
+/// Appends `ARGV[2]` to its key, to the key `ARGV[1]`, and to its key again.
+pub const UNPROVEN_SCRIPT: &str = "redis.call('APPEND', KEYS[1], ARGV[2]) \
+    return redis.call('APPEND', KEYS[1], redis.call('APPEND', ARGV[1], ARGV[2]))";
+
 /// Commands that may also stand in a transaction.
 pub const ANYWHERE: &[(Feature, &str)] = &[
     (Strings, "GET $s"),
@@ -184,15 +188,22 @@ pub const ANYWHERE: &[(Feature, &str)] = &[
     (Scripts, r#"EVAL_RO "return redis.call('GET', KEYS[1])" 1 $s"#),
     (Scripts, r#"EVAL "return redis.call('PUBLISH', ARGV[1], ARGV[2])" 1 $s $c $v"#),
     (Scripts, r#"EVAL "return ARGV[1]" 0 $v"#),
+    (Scripts, "EVAL $unproven 1 $s $s $v"),
+    (Scripts, "EVAL $unproven 1 $s $s $v"),
     (
         Scripts,
-        r#"EVAL "redis.call('APPEND', KEYS[1], ARGV[2]) return redis.call('APPEND', ARGV[1], redis.call('DBSIZE'))" 1 $s $foreign $v"#,
+        r#"EVAL "redis.pcall('APPEND', KEYS[1], ARGV[1]) redis.call('INFO', 'keyspace') return redis.call('APPEND', KEYS[1], 1)" 1 $s $v"#,
+    ),
+    // These leave their slot in every call. `workload` adds scripts that do so only later.
+    (
+        Scripts,
+        r#"EVAL "redis.call('TYPE', 'far') redis.call('APPEND', KEYS[1], ARGV[2]) return redis.call('APPEND', ARGV[1], redis.call('DBSIZE'))" 1 $s $foreign $v"#,
     ),
     (Scripts, r#"EVAL "return {redis.call('GET', ARGV[1]), redis.call('GETDEL', ARGV[2])}" 0 $foreign $foreign"#),
     (Scripts, r#"EVAL "redis.call('FLUSHDB') return redis.call('SET', ARGV[1], ARGV[2])" 0 $foreign $v"#),
     (
         Scripts,
-        r#"EVAL "redis.call('APPEND', KEYS[1], ARGV[2]) return redis.call('APPEND', ARGV[1], ARGV[2])" 1 $s $foreign $v"#,
+        r#"EVAL "redis.call('TYPE', 'far') redis.call('APPEND', KEYS[1], ARGV[2]) return redis.call('APPEND', ARGV[1], ARGV[2])" 1 $s $foreign $v"#,
     ),
     (Scripts, r#"EVAL "return redis.call('APPEND', KEYS[2], redis.call('STRLEN', KEYS[1]))" 2 $s $s"#),
     (Scripts, "SCRIPT LOAD $script"),

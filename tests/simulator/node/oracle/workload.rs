@@ -12,6 +12,7 @@ use slotcore::base::words::split_words;
 
 use super::commands::{
     ALONE, ANYWHERE, FEATURES, Feature, LISTENING, LOADED_SCRIPT, SINGLE_KEY, SLOW_SCRIPT, SUBSCRIPTIONS,
+    UNPROVEN_SCRIPT,
 };
 
 /// The client that only asks for the state of the node after each burst.
@@ -217,6 +218,9 @@ impl Generator {
                 self.seats[place] = Some(self.new_seat(place));
             }
         }
+        let has_late_loan = self.workload.is_cluster && self.has(Feature::Scripts) && self.chance(60);
+        let borrower = self.seats[0].filter(|_| has_late_loan).map(|seat| seat.client);
+        borrower.inspect(|client| self.add_late_loan(*client));
         let requests_max = 2 + 12 / self.seats.len();
         for (place, seat) in self.seats.clone().into_iter().flatten().enumerate() {
             (0..self.below(requests_max + 1)).for_each(|_| self.add_requests(seat));
@@ -226,12 +230,29 @@ impl Generator {
                 self.seats[place] = None;
             }
         }
+        // A late loan may divide the pipeline of another client (docs/scripts.md).
+        self.burst.steps.iter_mut().for_each(|step| step.waits |= borrower.is_some_and(|client| client != step.client));
         let killed = |seat: &mut Seat| {
             let kill = ["CLIENT", "KILL", "ID", &(seat.client + 1).to_string()].map(str::to_owned);
             self.burst.steps.iter().any(|step| step.action == Action::Request(kill.to_vec()))
         };
         self.seats.iter_mut().for_each(|seat| _ = seat.take_if(killed));
         self.workload.bursts.push(std::mem::take(&mut self.burst));
+    }
+
+    /// Lets a new script keep to its slot until the node counts on that, in a burst of its own. Then it may leave.
+    fn add_late_loan(&mut self, client: usize) {
+        let tag = self.pick(&self.tags.clone());
+        let script = format!("EVAL \"{UNPROVEN_SCRIPT} -- {}\" 1 $s", self.workload.bursts.len());
+        (0..3).for_each(|_| self.add(client, &format!("{script} $s $v"), &tag));
+        self.workload.bursts.push(std::mem::take(&mut self.burst));
+        let call = &*format!("{script} $foreign $v");
+        let requests: [&[&str]; 3] = [
+            &[call, "GET $foreign"],
+            &["APPEND $foreign $v", call, call, "GET $s"],
+            &["MULTI", "RPUSH $l $v", call, "LPOP $l", call, "EXEC"],
+        ];
+        self.pick(&requests).iter().for_each(|template| self.add(client, template, &tag));
     }
 
     fn new_seat(&mut self, place: usize) -> Seat {
@@ -352,6 +373,7 @@ impl Generator {
             "$core" => self.below(self.workload.cores_count).to_string(),
             "$slow" => SLOW_SCRIPT.to_owned(),
             "$slow_ms" => self.pick(&["2", "5", "9"]).to_owned(),
+            "$unproven" => UNPROVEN_SCRIPT.to_owned(),
             "$script" => LOADED_SCRIPT.to_owned(),
             "$digest" => Sha1::digest(LOADED_SCRIPT).iter().map(|byte| format!("{byte:02x}")).collect(),
             "$library" => format!(

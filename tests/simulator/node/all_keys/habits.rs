@@ -1,0 +1,120 @@
+//! Cluster scripts whose source does not show their keys, and commands of scripts that need other cores.
+
+use slotcore::runtime::simulation::ClientId;
+
+use crate::node::order::SPIN;
+use crate::node::scaling::info;
+use crate::node::script::TestNode;
+
+/// Increments its key, takes `ARGV[1]` milliseconds, and runs the command in the other arguments.
+fn script() -> String {
+    format!("EVAL \"redis.call('INCR', KEYS[1]) {SPIN} return redis.call(unpack(ARGV, 2))\" 1")
+}
+
+/// A cluster node that has seen the script keep to its slot. With a client and a key of each core.
+fn trained(directives: &str) -> (TestNode, [ClientId; 4], [String; 4]) {
+    let mut node = TestNode::new(4, directives);
+    let clients = [0, 1, 2, 3].map(|core| node.client(core));
+    let keys = [0, 1, 2, 3].map(|core| node.key(core, "k"));
+    (0..3).for_each(|_| node.expect(clients[1], &format!("{} trial 0 DEL trial", script()), &[":1"]));
+    (node, clients, keys)
+}
+
+#[test]
+fn a_script_that_has_kept_to_its_slot_stops_no_core() {
+    let (mut node, [_, client, ..], [_, _, c, _]) = trained("");
+    let callback = "function(keys, args) return redis.call(args[1], args[2]) end";
+    node.expect(
+        client,
+        &format!("FUNCTION LOAD \"#!lua name=l\\nredis.register_function('F', {callback})\""),
+        &["'l'"],
+    );
+    let function = format!("FCALL f 1 {c} GET {c}");
+    (0..3).for_each(|_| node.expect(client, &function, &["nil"]));
+    node.hold(0);
+    node.hold(3);
+    let call = format!("{} {c} 0 INCR {{{c}}}x", script());
+    node.expect(client, &format!("{call}\n{function}"), &[":1", "'1'"]);
+    node.expect(client, &format!("MULTI\n{call}\n{function}\nEXEC"), &["+OK", "+QUEUED", "+QUEUED", "[:2, '2']"]);
+}
+
+#[test]
+fn a_pipeline_keeps_its_order_around_a_script_that_leaves_its_slot() {
+    for (core, duration_ms) in [(0, 0), (1, 0), (2, 0), (0, 20), (1, 20), (2, 20)] {
+        let (mut node, clients, [_, b, c, _]) = trained("busy-reply-threshold 5");
+        let call = format!("{} {b} {duration_ms} INCR {c}", script());
+        let pipeline = format!("INCR {b}\nINCR {c}\n{call}\n{call}\nINCR {b}\nINCR {c}\n{call}");
+        node.expect(clients[core], &pipeline, &[":1", ":1", ":2", ":3", ":4", ":4", ":5"]);
+        let before = info(&mut node, clients[3], "all_keys_requests")[0];
+        node.expect(clients[3], &format!("{} {b} 0 GET {b}", script()), &["'6'"]);
+        assert_eq!(info(&mut node, clients[3], "all_keys_requests"), [before + 1], "all cores remember it");
+    }
+}
+
+#[test]
+fn nobody_gets_busy_or_sees_half_of_a_transaction_whose_script_waits_for_keys() {
+    let (mut node, [first, runner, other, _], [_, b, _, d]) = trained("");
+    node.hold(3);
+    let transaction = format!("MULTI\nINCR {b}\n{} {b} 0 INCR {d}\nINCR {b}", script());
+    node.expect(runner, &transaction, &["+OK", "+QUEUED", "+QUEUED", "+QUEUED"]);
+    node.send(runner, "EXEC");
+    node.send(other, &format!("GET {b}\nGET {b}x"));
+    node.send(first, "DBSIZE");
+    node.step(1);
+    (0..50).for_each(|_| _ = node.step_all());
+    node.release(3);
+    node.expect(runner, "", &["[:1, :1, :3]"]);
+    node.expect(other, "", &["'3'", "nil"]);
+    node.expect(first, "", &[":2"]);
+}
+
+#[test]
+fn scripts_that_want_each_others_keys_all_end() {
+    let (mut node, clients, keys) = trained("");
+    for core in 0..4 {
+        node.send(clients[core], &format!("{} {} 0 INCR {}", script(), keys[core], keys[(core + 1) % 4]));
+    }
+    clients.into_iter().for_each(|client| assert!(!node.reply(client).is_error()));
+    keys.iter().for_each(|key| node.expect(clients[0], &format!("GET {key}"), &["'2'"]));
+}
+
+#[test]
+fn a_script_that_has_written_can_use_the_whole_node_from_any_core() {
+    for (command, reply) in [("DBSIZE", ":2"), ("CLUSTER INFO", "state:ok"), ("INFO", "keys=2"), ("FLUSHALL", "+OK")] {
+        let (mut node, [client, ..], [_, _, c, d]) = trained("");
+        node.expect(client, &format!("SET {d} 1"), &["+OK"]);
+        let got = node.call(client, &format!("{} {c} 0 {command}", script()));
+        assert!(got.to_string() == reply || got.text().contains(reply), "{command}: {got}");
+        node.expect(client, "DBSIZE", &[if command == "FLUSHALL" { ":0" } else { ":2" }]);
+    }
+}
+
+#[test]
+fn a_command_reports_the_same_inside_of_a_script_as_outside() {
+    for directives in ["", "cluster-enabled no", "cluster-enabled no\nactive-cores 1"] {
+        let (mut node, clients, keys) = trained(&format!("{directives}\nslowlog-log-slower-than 0"));
+        clients.iter().zip(&keys).for_each(|(client, key)| node.expect(*client, &format!("SET {key} 1"), &["+OK"]));
+        node.expect(clients[0], "CONFIG SET slowlog-log-slower-than -1", &["+OK"]);
+        let inside = |command: &str| format!("EVAL \"return redis.call(unpack(ARGV))\" 0 {command}");
+        for command in ["SLOWLOG LEN", "INFO keyspace"] {
+            let outside = node.call(clients[1], command).to_string();
+            node.expect(clients[1], &inside(command), &[&outside]);
+            let pieces = format!("MULTI\n{}\n{command}\nEXEC", inside(command));
+            node.expect(clients[1], &pieces, &["+OK", "+QUEUED", "+QUEUED", &format!("[{outside}, {outside}]")]);
+        }
+        let text = node.call(clients[2], &inside("INFO clients commandstats")).text();
+        assert!(text.contains("connected_clients:4\r") && text.contains("cmdstat_set:calls=4,"), "{text}");
+    }
+}
+
+#[test]
+fn a_script_that_asks_other_cores_without_end_can_be_killed() {
+    for call in ["call", "pcall"] {
+        let (mut node, [_, runner, other, _], _) = trained("busy-reply-threshold 5");
+        node.send(runner, &format!("EVAL \"while true do redis.{call}('SLOWLOG', 'LEN') end\" 0"));
+        assert!((0..100).any(|_| node.call(other, "PING").to_string().starts_with("-BUSY")));
+        node.expect(other, "SCRIPT KILL", &["+OK"]);
+        assert!(node.reply(runner).to_string().starts_with("-ERR Script killed by user"));
+        node.expect(runner, "EVAL \"return redis.call('SLOWLOG', 'RESET')\" 0", &["+OK"]);
+    }
+}

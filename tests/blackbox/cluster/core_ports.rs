@@ -531,7 +531,6 @@ fn assert_writes_wait_for_core_0(primary: &Server, key: &str) {
     let before = pings();
     assert!(holds_within(LIMIT, || pings() > before + 1));
     busy.send(&encode(&["DEBUG", "SLEEP", "1.5"]));
-    // The other cores sleep when core 0 has slept.
     let begun = Instant::now();
     let held_from = loop {
         let asked = begun.elapsed();

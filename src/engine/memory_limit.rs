@@ -12,9 +12,14 @@
 //! `execute` asks [`refuses`] before a command, the runtime calls [`end_turn`]. The cores' counters are
 //! behind [`Ledger`], which the runtime implements. While there is no limit only [`enter_spared`] is.
 
+mod account;
+mod ledger;
 mod room;
 mod shares;
 
+use account::{bytes_to_evict, excess_bytes};
+pub use account::{clients_limit_bytes, enter_spared, limits_clients};
+pub use ledger::{CutContents, Ledger};
 pub use room::Room;
 pub use shares::ExcessTrend;
 use shares::{Contender, Shares, tolerance_bytes};
@@ -26,9 +31,8 @@ use super::spec::Flags;
 use crate::base::core_id::CoreId;
 use crate::base::slot::key_slot;
 use crate::base::system_memory::{MAXMEMORY_ADVISED_PERCENT, is_maxmemory_unsafe};
-use crate::config::{BytesOrPercent, Config, NotifyFlags};
-use crate::keyspace::modules::ModuleKinds;
-use crate::keyspace::{Disposal, EvictionRule, KeySample, NoVictim};
+use crate::config::{Config, NotifyFlags};
+use crate::keyspace::{Disposal, EvictionRule, NoVictim};
 
 /// A core that is asked for this much is woken; for less it waits until it does something anyway.
 const WAKE_BYTES: i64 = 4 << 10;
@@ -38,133 +42,6 @@ const KEYS_PER_LOOK: u32 = 16;
 const FREED_AT_ONCE: usize = 64;
 /// Keys of slots that have left whose removal is told at a time then.
 const TOLD_AT_ONCE: usize = 32;
-/// The least that `maxmemory-clients` limits to: with less there would be no talking to the node.
-const CLIENTS_BYTES_MIN: u64 = 128 << 10;
-
-/// What a snapshot has that some replicas cannot load.
-#[derive(Clone, Copy, Debug)]
-pub struct CutContents {
-    /// It has keys outside database 0.
-    pub uses_other_databases: bool,
-    pub module_kinds: ModuleKinds,
-}
-
-/// What the cores of a node know of one another's memory. Each core has a handle of its own.
-pub trait Ledger {
-    /// Enters what this core has allocated, and returns what all cores together have, small recent changes of the others not
-    /// included.
-    fn settle(&mut self, own_bytes: i64) -> i64;
-
-    /// As `settle`, and remembers the largest sum that there was at a call of this.
-    fn note_peak(&mut self, own_bytes: i64);
-
-    /// Raises the peak to a sum that a client is shown.
-    fn raise_peak(&self, all_bytes: i64);
-
-    /// Enters what this core keeps that is no reason to evict: what waits for its append-only file, for a snapshot, and, on core 0,
-    /// for replicas and for nodes that slots are on their way to.
-    /// `allocated_bytes`: all that it has, so that nobody takes what is spared no more, because it is freed, for keys.
-    fn spare(&mut self, own_bytes: i64, allocated_bytes: i64);
-
-    /// What all cores keep that is no reason to evict.
-    fn spared_bytes(&self) -> i64;
-
-    /// Enters what waits to be freed on this core, or on one whose keys it has borrowed.
-    fn enter_waste(&self, core: CoreId, bytes: i64);
-
-    /// Whether the last entry for this core says that something waits to be freed.
-    fn has_waste(&self) -> bool;
-
-    /// What waits to be freed on the other cores.
-    fn waste_elsewhere(&self) -> i64;
-
-    /// Enters what this core keeps until a snapshot has seen it, or its reader has got on.
-    fn hold(&self, own_bytes: u64);
-
-    /// What all cores keep for a snapshot.
-    fn held_bytes(&self) -> u64;
-
-    /// Enters how many keys a core could evict under its settings. `rule` is `None` if these let it evict nothing.
-    fn offer(&self, core: CoreId, rule: Option<EvictionRule>, keys_count: u64);
-
-    /// How many keys a core could evict. `None` if its last entry is for another rule.
-    fn offered(&self, core: CoreId, rule: EvictionRule) -> Option<u64>;
-
-    /// Enters a sample of the keys that a core could evict.
-    fn offer_sample(&self, core: CoreId, sample: &KeySample);
-
-    /// The last sample of a core. While that core enters a new one, the result can be a mix of both.
-    fn sample(&self, core: CoreId) -> KeySample;
-
-    /// What this core has seen of the node's excess. It is not shared.
-    fn excess_trend(&mut self) -> &mut ExcessTrend;
-
-    /// Asks a core to free so many bytes more; how many it is asked for now.
-    fn ask(&self, core: CoreId, bytes: i64) -> i64;
-
-    /// How many bytes a core is asked for and has not freed yet.
-    fn asked(&self, core: CoreId) -> i64;
-
-    /// A core has freed so much, or will not.
-    fn answer(&self, core: CoreId, bytes: i64);
-
-    /// Enters how many changes this core has seen since its start.
-    fn offer_changes(&self, changes: u64);
-
-    /// The changes of all cores, as of the last time that each entered its own.
-    fn changes(&self) -> u64;
-
-    /// Enters for how many keys a core remembers the clients that cache them.
-    fn enter_tracked_keys(&self, core: CoreId, count: u64);
-
-    /// The tracked keys of all cores.
-    fn tracked_keys(&self) -> u64;
-
-    /// Enters whether this core has hashes with expiring fields.
-    fn offer_expiring_fields(&self, has_any: bool);
-
-    /// Whether any core has such hashes, as of its last tick.
-    fn has_expiring_fields(&self) -> bool;
-
-    /// Enters when this core's next sign of life is due, in monotonic milliseconds.
-    fn promise_life(&self, due_ms: u64);
-
-    /// The earliest such time of all cores. `None` before the first one.
-    fn earliest_promise_ms(&self) -> Option<u64>;
-
-    /// Enters whether this core has keys outside of database 0.
-    fn offer_other_databases(&self, uses_any: bool);
-
-    /// Whether any core has such keys, as of its last tick.
-    fn uses_other_databases(&self) -> bool;
-
-    /// Enters the module types of which this core has values.
-    fn offer_module_kinds(&self, kinds: ModuleKinds);
-
-    /// The module types of which any core has values, as of its last tick or cut.
-    fn module_kinds(&self) -> ModuleKinds;
-
-    /// Enters what this core has at the cut of a snapshot for replicas. Later ticks do not change that.
-    fn offer_cut_contents(&self, contents: CutContents);
-
-    /// What all cores together had at that cut.
-    fn cut_contents(&self) -> CutContents;
-
-    /// Enters what this core's clients take, and returns what those of all cores take.
-    fn settle_clients(&mut self, own_bytes: i64) -> i64;
-
-    /// Enters what the largest client of this core takes that may be closed.
-    fn offer_client(&self, largest_bytes: u64);
-
-    /// What the clients of all cores take, as of the last time that their cores looked.
-    fn clients_bytes(&self) -> i64;
-
-    /// The largest client of all cores that may be closed.
-    fn largest_client(&self) -> u64;
-
-    /// The largest client of the other cores that may be closed, and its core.
-    fn largest_client_elsewhere(&self) -> (u64, CoreId);
-}
 
 /// How the node stands to its limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -247,50 +124,6 @@ fn relieve_slowly(core: &mut Core) -> Pressure {
     pressure
 }
 
-/// Bytes above the limit; negative below it. What waits for replicas is spared: a key that is evicted has them told, and were that
-/// a reason to evict the next one, a slow replica would empty the node.
-#[inline]
-fn excess_bytes(core: &mut Core) -> i64 {
-    let own_bytes = core.allocated_bytes();
-    let counted_bytes = core.ledger.settle(own_bytes) - core.ledger.spared_bytes();
-    let excess_bytes = counted_bytes.saturating_sub(i64::try_from(core.config.maxmemory.bytes).unwrap_or(i64::MAX));
-    if excess_bytes > 0 && limits_clients(&core.config) {
-        return excess_bytes - clients_excess_bytes(core);
-    }
-    excess_bytes
-}
-
-/// Bytes that closing the next client will free: clients go before keys.
-fn clients_excess_bytes(core: &Core) -> i64 {
-    let Some(limit_bytes) = clients_limit_bytes(&core.config) else { return 0 };
-    let excess_bytes = core.ledger.clients_bytes().saturating_sub(i64::try_from(limit_bytes).unwrap_or(i64::MAX));
-    excess_bytes.clamp(0, i64::try_from(core.ledger.largest_client()).unwrap_or(i64::MAX))
-}
-
-/// Tells all cores what this one keeps that is no reason to evict keys: each turn, and before it judges.
-pub fn enter_spared(core: &mut Core) {
-    let backlog_bytes = core.config.repl_backlog_size;
-    let log_bytes = core.node.as_ref().map_or(0, |node| {
-        let replication = &node.replication;
-        (replication.log.memory_bytes() + replication.intake.memory_bytes()) as u64
-    });
-    let spared_bytes = log_bytes.saturating_sub(backlog_bytes)
-        + core.memory.unread_bytes
-        + core.recording_bytes()
-        + core.keyspace.kept_for_snapshot_bytes();
-    let allocated_bytes = core.allocated_bytes();
-    core.ledger.spare(i64::try_from(spared_bytes).unwrap_or(i64::MAX), allocated_bytes);
-    core.ledger.hold(core.keyspace.held_for_snapshot_bytes());
-    if core.config.maxmemory.bytes != 0 || core.ledger.has_waste() {
-        // Bytes that background work has freed leave the sum now, before they leave the waste. Otherwise other cores
-        // would evict keys for them. A new limit can reach those cores earlier than this one.
-        core.ledger.settle(allocated_bytes);
-    }
-    for (owner, keyspace) in loans::keyspaces(core) {
-        core.ledger.enter_waste(owner, i64::try_from(keyspace.garbage_bytes()).unwrap_or(i64::MAX));
-    }
-}
-
 /// Frees what waits for that on this core, as long as the node is above its limit and there is time. False when there was not enough time.
 fn free_waste(core: &mut Core, begun_ns: u64) -> bool {
     let time_ns = time_limit_ns(core.config.maxmemory_eviction_tenacity);
@@ -305,14 +138,6 @@ fn free_waste(core: &mut Core, begun_ns: u64) -> bool {
         }
     }
     true
-}
-
-/// Bytes above the limit that nothing but eviction will free.
-fn bytes_to_evict(core: &mut Core) -> i64 {
-    enter_spared(core);
-    // Read first: what another core frees between the two reads must not count as data.
-    let waste_bytes = core.ledger.waste_elsewhere();
-    excess_bytes(core) - waste_bytes
 }
 
 fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
@@ -583,23 +408,6 @@ pub fn warn_of_container(config: &Config, limit_bytes: Option<u64>) {
     }
 }
 
-/// Whether `maxmemory-clients` is set: what clients take is kept.
-#[inline]
-pub fn limits_clients(config: &Config) -> bool {
-    config.maxmemory_clients != BytesOrPercent::Bytes(0)
-}
-
-/// Bytes that all clients together may take (`maxmemory-clients`).
-pub fn clients_limit_bytes(config: &Config) -> Option<u64> {
-    let bytes = match config.maxmemory_clients {
-        BytesOrPercent::Bytes(0) => return None,
-        BytesOrPercent::Bytes(bytes) => bytes,
-        BytesOrPercent::Percent(_) if config.maxmemory.bytes == 0 => return None,
-        BytesOrPercent::Percent(percent) => (config.maxmemory.bytes as f64 * f64::from(percent) / 100.0) as u64,
-    };
-    Some(bytes.max(CLIENTS_BYTES_MIN))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -610,19 +418,5 @@ mod tests {
         assert_eq!(time_limit_ns(11), 575_000);
         assert!((100..200).contains(&(time_limit_ns(99) / 1_000_000_000)), "about two minutes");
         assert_eq!(time_limit_ns(100), u64::MAX);
-    }
-
-    #[test]
-    fn maxmemory_clients_is_bytes_or_a_share_of_maxmemory() {
-        let limit = |maxmemory, maxmemory_clients| {
-            let mut config = Config { maxmemory_clients, ..Config::default() };
-            config.maxmemory.bytes = maxmemory;
-            clients_limit_bytes(&config)
-        };
-        assert_eq!(limit(0, BytesOrPercent::Bytes(0)), None);
-        assert_eq!(limit(0, BytesOrPercent::Bytes(1)), Some(CLIENTS_BYTES_MIN));
-        assert_eq!(limit(0, BytesOrPercent::Bytes(1 << 30)), Some(1 << 30));
-        assert_eq!(limit(0, BytesOrPercent::Percent(5)), None);
-        assert_eq!(limit(100 << 20, BytesOrPercent::Percent(5)), Some(5 << 20));
     }
 }

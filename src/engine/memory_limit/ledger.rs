@@ -1,0 +1,131 @@
+//! The counters that the cores share, as the engine sees them. The runtime implements them.
+
+use super::ExcessTrend;
+use crate::base::core_id::CoreId;
+use crate::keyspace::modules::ModuleKinds;
+use crate::keyspace::{EvictionRule, KeySample};
+
+/// What a snapshot has that some replicas cannot load.
+#[derive(Clone, Copy, Debug)]
+pub struct CutContents {
+    /// It has keys outside database 0.
+    pub uses_other_databases: bool,
+    pub module_kinds: ModuleKinds,
+}
+
+/// What the cores of a node know of one another's memory. Each core has a handle of its own.
+pub trait Ledger {
+    /// Enters what this core has allocated, and returns what all cores together have, small recent changes of the others not
+    /// included.
+    fn settle(&mut self, own_bytes: i64) -> i64;
+
+    /// As `settle`, and remembers the largest sum that there was at a call of this.
+    fn note_peak(&mut self, own_bytes: i64);
+
+    /// Raises the peak to a sum that a client is shown.
+    fn raise_peak(&self, all_bytes: i64);
+
+    /// Enters what this core keeps that is no reason to evict: what waits for its append-only file, for a snapshot, and, on core 0,
+    /// for replicas and for nodes that slots are on their way to.
+    /// `allocated_bytes`: all that it has, so that nobody takes what is spared no more, because it is freed, for keys.
+    fn spare(&mut self, own_bytes: i64, allocated_bytes: i64);
+
+    /// What all cores keep that is no reason to evict.
+    fn spared_bytes(&self) -> i64;
+
+    /// Enters what waits to be freed on this core, or on one whose keys it has borrowed.
+    fn enter_waste(&self, core: CoreId, bytes: i64);
+
+    /// Whether the last entry for this core says that something waits to be freed.
+    fn has_waste(&self) -> bool;
+
+    /// What waits to be freed on the other cores.
+    fn waste_elsewhere(&self) -> i64;
+
+    /// Enters what this core keeps until a snapshot has seen it, or its reader has got on.
+    fn hold(&self, own_bytes: u64);
+
+    /// What all cores keep for a snapshot.
+    fn held_bytes(&self) -> u64;
+
+    /// Enters how many keys a core could evict under its settings. `rule` is `None` if these let it evict nothing.
+    fn offer(&self, core: CoreId, rule: Option<EvictionRule>, keys_count: u64);
+
+    /// How many keys a core could evict. `None` if its last entry is for another rule.
+    fn offered(&self, core: CoreId, rule: EvictionRule) -> Option<u64>;
+
+    /// Enters a sample of the keys that a core could evict.
+    fn offer_sample(&self, core: CoreId, sample: &KeySample);
+
+    /// The last sample of a core. While that core enters a new one, the result can be a mix of both.
+    fn sample(&self, core: CoreId) -> KeySample;
+
+    /// What this core has seen of the node's excess. It is not shared.
+    fn excess_trend(&mut self) -> &mut ExcessTrend;
+
+    /// Asks a core to free so many bytes more; how many it is asked for now.
+    fn ask(&self, core: CoreId, bytes: i64) -> i64;
+
+    /// How many bytes a core is asked for and has not freed yet.
+    fn asked(&self, core: CoreId) -> i64;
+
+    /// A core has freed so much, or will not.
+    fn answer(&self, core: CoreId, bytes: i64);
+
+    /// Enters how many changes this core has seen since its start.
+    fn offer_changes(&self, changes: u64);
+
+    /// The changes of all cores, as of the last time that each entered its own.
+    fn changes(&self) -> u64;
+
+    /// Enters for how many keys a core remembers the clients that cache them.
+    fn enter_tracked_keys(&self, core: CoreId, count: u64);
+
+    /// The tracked keys of all cores.
+    fn tracked_keys(&self) -> u64;
+
+    /// Enters whether this core has hashes with expiring fields.
+    fn offer_expiring_fields(&self, has_any: bool);
+
+    /// Whether any core has such hashes, as of its last tick.
+    fn has_expiring_fields(&self) -> bool;
+
+    /// Enters when this core's next sign of life is due, in monotonic milliseconds.
+    fn promise_life(&self, due_ms: u64);
+
+    /// The earliest such time of all cores. `None` before the first one.
+    fn earliest_promise_ms(&self) -> Option<u64>;
+
+    /// Enters whether this core has keys outside of database 0.
+    fn offer_other_databases(&self, uses_any: bool);
+
+    /// Whether any core has such keys, as of its last tick.
+    fn uses_other_databases(&self) -> bool;
+
+    /// Enters the module types of which this core has values.
+    fn offer_module_kinds(&self, kinds: ModuleKinds);
+
+    /// The module types of which any core has values, as of its last tick or cut.
+    fn module_kinds(&self) -> ModuleKinds;
+
+    /// Enters what this core has at the cut of a snapshot for replicas. Later ticks do not change that.
+    fn offer_cut_contents(&self, contents: CutContents);
+
+    /// What all cores together had at that cut.
+    fn cut_contents(&self) -> CutContents;
+
+    /// Enters what this core's clients take, and returns what those of all cores take.
+    fn settle_clients(&mut self, own_bytes: i64) -> i64;
+
+    /// Enters what the largest client of this core takes that may be closed.
+    fn offer_client(&self, largest_bytes: u64);
+
+    /// What the clients of all cores take, as of the last time that their cores looked.
+    fn clients_bytes(&self) -> i64;
+
+    /// The largest client of all cores that may be closed.
+    fn largest_client(&self) -> u64;
+
+    /// The largest client of the other cores that may be closed, and its core.
+    fn largest_client_elsewhere(&self) -> (u64, CoreId);
+}

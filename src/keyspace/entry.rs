@@ -4,8 +4,8 @@
 //! offset  size  field
 //!      0     4  access word (24 bits: LRU seconds or LFU, see `base::clock`) << 8 | kind
 //!      4     1  flags: EXPIRY, WIDE_KEY, RAW, CUT
-//!      5     1  length of an embedded value
-//!      6     2  length of the key (0 with WIDE_KEY)
+//!      5     1  length of the key (0 with WIDE_KEY)
+//!      6     2  length of an embedded value
 //!      8     8  expiry in Unix milliseconds               (only with EXPIRY)
 //!      +  0/8/32  payload: nothing, an i64, an `Object` or a `Bytes`  (by kind)
 //!      +     4  length of the key                         (only with WIDE_KEY)
@@ -41,14 +41,16 @@ const HEADER_BYTES: usize = size_of::<Header>();
 const EXPIRY_BYTES: usize = size_of::<i64>();
 /// Bytes of the length of a key that does not fit in the header.
 const WIDE_BYTES: usize = size_of::<u32>();
-/// Largest entry, expiry included, that holds its value itself rather than in a buffer of its own.
+/// Largest entry, expiry included, that always holds its value itself rather than in a buffer of its own.
 const EMBEDDING_ENTRY_MAX_BYTES: usize = 256;
+/// Largest entry that does so if that saves memory.
+const SAVING_ENTRY_MAX_BYTES: usize = 1024;
 /// Values up to this long are embedded whatever the length of the key.
 const EMBEDDED_ALWAYS_BYTES: usize = 64;
 
 /// The entry has an expiry.
 const EXPIRY: u8 = 1;
-/// The key is longer than 65535 bytes: its length stands before it.
+/// The key is longer than 255 bytes: its length stands before it.
 const WIDE_KEY: u8 = 2;
 /// The string was modified in place or is long: OBJECT ENCODING says "raw".
 const RAW: u8 = 4;
@@ -83,7 +85,7 @@ impl Kind {
 /// A value on its way into an entry.
 pub(super) enum NewValue<'a> {
     Integer(i64),
-    /// At most what [`fits_embedded`] allows.
+    /// At most what [`is_best_embedded`] allows.
     Embedded(&'a [u8]),
     Heap(Bytes),
     Object(Object),
@@ -99,9 +101,9 @@ impl NewValue<'_> {
         }
     }
 
-    fn embedded_len(&self) -> u8 {
+    fn embedded_len(&self) -> u16 {
         match self {
-            NewValue::Embedded(bytes) => u8::try_from(bytes.len()).expect("the caller asked fits_embedded first"),
+            NewValue::Embedded(bytes) => u16::try_from(bytes.len()).expect("only short values are embedded"),
             _ => 0,
         }
     }
@@ -120,8 +122,23 @@ pub(super) fn fits_embedded(key_len: usize, value_len: usize) -> bool {
     value_len <= EMBEDDED_ALWAYS_BYTES || HEADER_BYTES + EXPIRY_BYTES + key_len + value_len <= EMBEDDING_ENTRY_MAX_BYTES
 }
 
-// The length of an embedded value is kept in 8 bits.
-const _: () = assert!(EMBEDDING_ENTRY_MAX_BYTES - HEADER_BYTES - EXPIRY_BYTES <= u8::MAX as usize);
+/// As [`fits_embedded`], for a string that is copied as a whole anyway. A longer one is embedded too if one block of the
+/// allocator takes no more than two.
+#[inline]
+pub(super) fn is_best_embedded(key_len: usize, value_len: usize) -> bool {
+    fits_embedded(key_len, value_len) || saves_embedded(key_len, value_len)
+}
+
+#[inline(never)]
+fn saves_embedded(key_len: usize, value_len: usize) -> bool {
+    let bare_bytes = Header::new(Kind::Embedded, 0, 0, key_len, 0).used_bytes(key_len);
+    let joined_bytes = bare_bytes + EXPIRY_BYTES + value_len;
+    joined_bytes <= SAVING_ENTRY_MAX_BYTES
+        && size_class(joined_bytes) <= size_class(bare_bytes + Kind::Heap.payload_bytes()) + size_class(value_len)
+}
+
+// The length of an embedded value is kept in 16 bits.
+const _: () = assert!(SAVING_ENTRY_MAX_BYTES <= u16::MAX as usize);
 const _: () = assert!(size_of::<Header>() == 8 && align_of::<Bytes>() <= 8);
 const _: () = assert!(size_of::<Object>() == 32 && align_of::<Object>() == 8);
 
@@ -150,17 +167,17 @@ pub(super) fn room_for(bytes: usize) -> usize {
 struct Header {
     access_and_kind: u32,
     flags: u8,
-    value_len: u8,
-    key_len: u16,
+    key_len: u8,
+    value_len: u16,
 }
 
 impl Header {
-    fn new(kind: Kind, flags: u8, access: u32, key_len: usize, value_len: u8) -> Self {
-        let (key_len, wide) = match u16::try_from(key_len) {
+    fn new(kind: Kind, flags: u8, access: u32, key_len: usize, value_len: u16) -> Self {
+        let (key_len, wide) = match u8::try_from(key_len) {
             Ok(len) => (len, 0),
             Err(_) => (0, WIDE_KEY),
         };
-        Header { access_and_kind: (access << 8) | kind as u32, flags: (flags & !WIDE_KEY) | wide, value_len, key_len }
+        Header { access_and_kind: (access << 8) | kind as u32, flags: (flags & !WIDE_KEY) | wide, key_len, value_len }
     }
 
     #[inline]
@@ -326,7 +343,7 @@ impl<'a> EntryRef<'a> {
     pub fn duplicate(self, key: &[u8]) -> EntryBox {
         let value = match self.value() {
             Value::String(StringValue::Integer(integer)) => NewValue::Integer(integer),
-            Value::String(StringValue::Bytes(bytes)) if fits_embedded(key.len(), bytes.len()) => {
+            Value::String(StringValue::Bytes(bytes)) if is_best_embedded(key.len(), bytes.len()) => {
                 NewValue::Embedded(bytes)
             }
             Value::String(StringValue::Bytes(bytes)) => NewValue::Heap(Bytes::copy_from_slice(bytes)),
@@ -625,7 +642,7 @@ mod tests {
     use super::*;
 
     fn string<'a>(key: &[u8], value: &'a [u8]) -> NewValue<'a> {
-        if fits_embedded(key.len(), value.len()) {
+        if is_best_embedded(key.len(), value.len()) {
             NewValue::Embedded(value)
         } else {
             NewValue::Heap(Bytes::copy_from_slice(value))
@@ -645,6 +662,12 @@ mod tests {
         assert_eq!(entry.borrow().allocated_bytes(), 48);
         assert_eq!(entry.borrow().key(), [b'k'; 16]);
         assert_eq!(bytes_of(&entry), [b'v'; 16]);
+    }
+
+    #[test]
+    fn a_medium_value_is_embedded_only_if_that_saves_memory() {
+        let lens = [270, 480, 500, 512, 513, 992, 1024, 1100];
+        assert_eq!(lens.map(|len| is_best_embedded(16, len)), [true, true, false, false, true, true, false, false]);
     }
 
     #[test]
@@ -674,10 +697,13 @@ mod tests {
 
     #[test]
     fn every_kind_changes_into_every_kind_with_any_key_and_expiry() {
-        let key_lens: &[usize] =
-            if cfg!(miri) { &[0, 16, 70_000] } else { &[0, 1, 8, 16, 17, 100, 239, 240, 300, 65_535, 65_536, 70_000] };
+        let key_lens: &[usize] = if cfg!(miri) {
+            &[0, 16, 70_000]
+        } else {
+            &[0, 1, 8, 16, 17, 100, 239, 240, 255, 256, 300, 65_535, 65_536, 70_000]
+        };
         let long = vec![b'x'; 500];
-        let values: [&[u8]; 5] = [b"", b"short", &long[..16], &long[..190], &long];
+        let values: [&[u8]; 6] = [b"", b"short", &long[..16], &long[..190], &long[..400], &long];
         for &key_len in key_lens {
             let key: Vec<u8> = (0..key_len).map(|i| i as u8).collect();
             let mut entry = EntryBox::new(&key, NewValue::Integer(-5), false, None, 0xabcdef);

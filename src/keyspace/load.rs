@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use super::entry::{EntryBox, NewValue, fits_embedded};
+use super::entry::{EntryBox, NewValue, is_best_embedded};
 use super::table::KeyHash;
 use super::{Key, Keyspace, Object, StoredAccess, ValueKind};
 use crate::base::clock::UnixMillis;
@@ -39,7 +39,7 @@ impl LoadedValue<'_> {
             LoadedValue::Object(object) => store(NewValue::Object(object)),
             LoadedValue::Bytes(bytes) => match parse_i64(&bytes) {
                 Some(integer) => store(NewValue::Integer(integer)),
-                None if fits_embedded(key_len, bytes.len()) => store(NewValue::Embedded(&bytes)),
+                None if is_best_embedded(key_len, bytes.len()) => store(NewValue::Embedded(&bytes)),
                 None => store(NewValue::Heap(Bytes::from(bytes.into_owned()))),
             },
         }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::entry::{EntryBox, NewValue, fits_embedded};
+use super::entry::{EntryBox, NewValue, fits_embedded, is_best_embedded};
 use super::field_expiry::LAZY_FIELDS_MAX;
 use super::hash::Hash;
 use super::table::EntryPlace;
@@ -340,7 +340,7 @@ impl<'a> Entry<'a> {
     }
 
     fn store_bytes(&mut self, bytes: &[u8], raw: bool) {
-        if fits_embedded(self.key.bytes.len(), bytes.len()) {
+        if is_best_embedded(self.key.bytes.len(), bytes.len()) {
             self.store(NewValue::Embedded(bytes), raw);
         } else {
             self.store(NewValue::Heap(Bytes::copy_from_slice(bytes)), raw);

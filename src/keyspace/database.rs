@@ -82,6 +82,12 @@ impl Database {
         self.tables.get(slot).or_else(|| self.one_of_few(slot))
     }
 
+    /// The table of a slot that has keys and is not hidden.
+    pub fn shown_table(&self, slot: usize) -> Option<&SlotTable> {
+        let word = self.occupied.get(slot / GROUP_SLOTS)?;
+        self.table(slot).filter(|_| word >> (slot % GROUP_SLOTS) & 1 == 1)
+    }
+
     #[cold]
     fn one_of_few(&self, slot: usize) -> Option<&SlotTable> {
         self.few.get(&slot)
@@ -231,24 +237,7 @@ impl Database {
 
     /// The slot of the n-th key (from 0) in order of slots.
     pub fn slot_of_nth(&self, n: u64) -> Option<usize> {
-        self.nth(n, &self.len_by_group, SlotTable::len)
-    }
-
-    /// The slot of the n-th key that has an expiry (from 0) in order of slots.
-    pub fn slot_of_nth_volatile(&self, n: u64) -> Option<usize> {
-        self.nth(n, &self.volatile_by_group, SlotTable::volatile_len)
-    }
-
-    fn nth(&self, n: u64, by_group: &[u64], count: fn(&SlotTable) -> u64) -> Option<usize> {
-        let mut left = n;
-        let mut is_here = |count: u64| {
-            let here = left < count;
-            left -= if here { 0 } else { count };
-            here
-        };
-        let group = by_group.iter().position(|&count| is_here(count))?;
-        let slots = group * GROUP_SLOTS..(group + 1) * GROUP_SLOTS;
-        slots.into_iter().find(|&slot| is_here(self.table(slot).map_or(0, count)))
+        SlotSearch::new(false).slot_of_nth(self, n)
     }
 
     /// Takes all tables out, in runs of consecutive slots, each with its first slot. None come of a database without keys.
@@ -280,6 +269,43 @@ impl Database {
         let occupied = std::iter::successors(self.next_occupied(0), |slot| self.next_occupied(slot + 1));
         let tables: usize = occupied.filter_map(|slot| self.table(slot)).map(SlotTable::overhead_bytes).sum();
         bitmaps + (self.tables.len() + self.few.len()) * size_of::<SlotTable>() + tables
+    }
+}
+
+/// Finds the slots of several keys in one pass over the counts of a database.
+pub(super) struct SlotSearch {
+    /// Only keys with an expiry count.
+    volatile_only: bool,
+    group: usize,
+    /// The keys of the groups before it.
+    passed_count: u64,
+}
+
+impl SlotSearch {
+    pub fn new(volatile_only: bool) -> SlotSearch {
+        SlotSearch { volatile_only, group: 0, passed_count: 0 }
+    }
+
+    /// The slot of the n-th key (from 0) in order of slots. `n` must not fall from call to call.
+    pub fn slot_of_nth(&mut self, database: &Database, n: u64) -> Option<usize> {
+        let by_group = if self.volatile_only { &database.volatile_by_group } else { &database.len_by_group };
+        while self.passed_count + by_group.get(self.group)? <= n {
+            self.passed_count += by_group[self.group];
+            self.group += 1;
+        }
+        let mut left = n - self.passed_count;
+        let mut slots = if self.volatile_only { database.volatile[self.group] } else { database.occupied[self.group] };
+        while slots != 0 {
+            let slot = self.group * GROUP_SLOTS + slots.trailing_zeros() as usize;
+            let table = database.table(slot)?;
+            let count = if self.volatile_only { table.volatile_len() } else { table.len() };
+            if left < count {
+                return Some(slot);
+            }
+            left -= count;
+            slots &= slots - 1;
+        }
+        None
     }
 }
 
@@ -381,6 +407,8 @@ mod tests {
             (database.next_occupied(5), database.next_held(5), database.next_volatile(4)),
             (Some(7), Some(5), Some(7))
         );
+        assert!((0..10).filter_map(|n| database.slot_of_nth(n)).eq([0, 1, 2, 3, 4, 4, 7, 8, 9]));
+        assert!(database.shown_table(4).is_some() && database.shown_table(5).is_none());
         database.hide(&slots(&[6, 9]));
         database.check(&Sum);
         assert_eq!((database.len(), database.volatile_len(), database.hidden_len()), (10, 5, 2));

@@ -6,16 +6,20 @@
 //!
 //! Scores compare between cores and over time. A [`KeySample`] tells the other cores how cold the keys of this one are.
 
+mod pool;
+
+pub(super) use pool::EvictionPool;
+use pool::{Candidate, sample_runs};
+
+use super::access::AccessClock;
+use super::database::Database;
 use super::entry::EntryRef;
 use super::garbage::{Disposal, entry_bytes};
-use super::table::{EntryPlace, KeyHash};
 use super::{Key, Keyspace};
 use crate::base::clock::UnixMillis;
-use crate::base::slot::Slot;
+use crate::base::random::Random;
 use crate::config::MaxmemoryPolicy;
 
-/// Keys that are remembered as good to go.
-const POOL_MAX: usize = 16;
 /// The keys in a [`KeySample`].
 pub const SAMPLED_KEYS: usize = 32;
 /// A sample is out of date after this time,
@@ -62,6 +66,11 @@ impl EvictionRule {
     pub fn code(self) -> u8 {
         1 + self.order as u8 * 2 + u8::from(self.volatile_only)
     }
+
+    /// How many keys of a database it allows.
+    fn keys_count(self, database: &Database) -> u64 {
+        if self.volatile_only { database.volatile_len() } else { database.len() }
+    }
 }
 
 /// How cold and how large the evictable keys of a keyspace are, judged by a few random ones.
@@ -98,55 +107,48 @@ pub struct Evicted {
     pub key: Vec<u8>,
 }
 
-/// A key that was sampled.
-struct Candidate {
-    score: u64,
-    db: usize,
-    slot: Slot,
-    key: Vec<u8>,
+/// A rule with the clocks that its scores need.
+struct Ranking {
+    rule: EvictionRule,
+    now_seconds: i64,
+    access: AccessClock,
 }
 
-/// The best of what was sampled, the best last.
-#[derive(Default)]
-pub(super) struct EvictionPool {
-    /// By which the scores were given.
-    rule: Option<EvictionRule>,
-    candidates: Vec<Candidate>,
-    /// `None` until a sample is taken with this rule.
-    last_sample: Option<SampleMark>,
-}
-
-impl EvictionPool {
-    /// Scores of different rules do not compare.
-    fn begin(&mut self, rule: EvictionRule) {
-        if self.rule != Some(rule) {
-            self.rule = Some(rule);
-            self.candidates.clear();
-            self.last_sample = None;
-        }
+impl Ranking {
+    fn new(rule: EvictionRule, keyspace: &Keyspace) -> Ranking {
+        Ranking { rule, now_seconds: keyspace.now.seconds(), access: keyspace.access }
     }
 
-    /// Keeps a sampled key if there is room, or if it is better than the worst; `key` is called only then.
-    fn add(&mut self, score: u64, db: usize, slot: Slot, key: impl FnOnce() -> Vec<u8>) {
-        if self.candidates.len() == POOL_MAX {
-            if self.candidates.first().is_some_and(|worst| worst.score >= score) {
-                return;
+    /// How good it is to evict an entry. `None` if the rule does not allow that. Scores of LRU stand for the time of the
+    /// last use, and not for the idle time, so that a score does not depend on when it was taken.
+    #[inline]
+    fn score(&self, entry: EntryRef<'_>) -> Option<u64> {
+        let earliest_first = |time: i64| i64::MAX.abs_diff(time);
+        (!self.rule.volatile_only || entry.expiry().is_some()).then(|| match self.rule.order {
+            EvictionOrder::LeastRecentlyUsed => {
+                earliest_first(self.now_seconds.saturating_sub_unsigned(self.access.idle_seconds(entry.access())))
             }
-            self.candidates.remove(0);
-        }
-        let place = self.candidates.partition_point(|other| other.score < score);
-        self.candidates.insert(place, Candidate { score, db, slot, key: key() });
+            EvictionOrder::LeastFrequentlyUsed => u64::from(u8::MAX - self.access.frequency(entry.access())),
+            EvictionOrder::ShortestToLive => earliest_first(entry.expiry().unwrap_or(i64::MAX)),
+            EvictionOrder::Random => 0,
+        })
+    }
+
+    /// Of entries with equal scores, the one with the highest lot goes first. Chance decides, so that no slot is
+    /// preferred. Under LFU, where most scores are equal, the size comes before that: one large key spares several others.
+    #[inline]
+    fn lot(&self, entry: EntryRef<'_>, random: &mut Random) -> u16 {
+        const CHANCES_COUNT: u16 = 1 << 10;
+        let is_by_size = self.rule.order == EvictionOrder::LeastFrequentlyUsed;
+        let magnitude = if is_by_size { entry_bytes(entry).max(1).ilog2() as u16 } else { 0 };
+        magnitude * CHANCES_COUNT + random.below(CHANCES_COUNT.into()) as u16
     }
 }
 
 impl Keyspace {
     /// How many keys a rule could evict.
     pub fn evictable_len(&self, rule: EvictionRule) -> u64 {
-        (0..self.databases.len()).map(|db| self.evictable_len_of(db, rule)).sum()
-    }
-
-    fn evictable_len_of(&self, db: usize, rule: EvictionRule) -> u64 {
-        if rule.volatile_only { self.volatile_len(db) } else { self.len(db) }
+        self.databases.iter().map(|database| rule.keys_count(database)).sum()
     }
 
     /// Removes the key with the highest score, judging by `samples` keys of each database and those of the calls
@@ -161,19 +163,19 @@ impl Keyspace {
         threshold: u64,
         disposal: Disposal,
     ) -> Result<Evicted, NoVictim> {
-        let mut pool = std::mem::take(&mut self.eviction);
-        pool.begin(rule);
+        self.eviction.begin(rule);
+        let ranking = Ranking::new(rule, self);
         let victim = match rule.order {
-            EvictionOrder::Random => self.random_victim(rule),
-            _ => self.best_victim(rule, samples, &mut pool),
+            EvictionOrder::Random => self.sample_any(rule, self.evictable_len(rule)),
+            _ => self.eviction.take_best(&mut self.databases, &ranking, samples, &mut self.random),
         };
-        self.eviction = pool;
         let victim = victim.ok_or(NoVictim::NoKeys)?;
         if victim.score < threshold {
             return Err(NoVictim::TooHot);
         }
-        let (place, _) = self.find_candidate(&victim).expect("the victim was just found");
-        let Candidate { db, slot, key: bytes, .. } = victim;
+        let Candidate { slot, place, .. } = victim;
+        let db = victim.db();
+        let bytes = victim.table(&self.databases).entry(place).key().to_vec();
         self.discard(db, slot, place, disposal);
         self.stats.evicted_keys += 1;
         if let Some(mark) = &mut self.eviction.last_sample {
@@ -185,34 +187,30 @@ impl Keyspace {
 
     /// Looks at random keys that the rule allows. It allocates nothing.
     pub fn sample_keys(&mut self, rule: EvictionRule) -> KeySample {
-        self.sample_into(rule, None)
+        self.sample_into(rule, &mut [None; SAMPLED_KEYS])
     }
 
-    /// As [`Keyspace::sample_keys`], and the best of the keys replace the pool. So the next [`Keyspace::evict`] reaches
+    /// As [`Keyspace::sample_keys`], and the keys replace the pool. So the next [`Keyspace::evict`] reaches
     /// the highest score of the sample.
     pub fn sample_candidates(&mut self, rule: EvictionRule) -> KeySample {
-        let mut pool = EvictionPool::default();
-        let sample = self.sample_into(rule, Some(&mut pool));
-        self.eviction.candidates = pool.candidates;
+        let mut sampled = [None; SAMPLED_KEYS];
+        let sample = self.sample_into(rule, &mut sampled);
+        self.eviction.replace(sampled.into_iter().flatten());
         sample
     }
 
-    fn sample_into(&mut self, rule: EvictionRule, mut pool: Option<&mut EvictionPool>) -> KeySample {
+    fn sample_into(&mut self, rule: EvictionRule, sampled: &mut [Option<Candidate>; SAMPLED_KEYS]) -> KeySample {
         let keys_count = self.evictable_len(rule);
         self.eviction.begin(rule);
         self.eviction.last_sample = Some(SampleMark { at: self.now, keys_count, evicted_count: 0 });
-        let mut scores = [0; SAMPLED_KEYS];
+        sampled.fill_with(|| self.sample_any(rule, keys_count));
+        let ranking = Ranking::new(rule, self);
         let mut all_bytes = 0;
-        for score in &mut scores {
-            let Some((db, slot, place)) = self.sample_any(rule, keys_count) else { break };
-            let Some(table) = self.databases[db].table(slot.index()) else { break };
-            let entry = table.entry(place);
-            *score = self.score(rule, entry);
-            all_bytes += entry_bytes(entry);
-            if let Some(pool) = &mut pool {
-                pool.add(*score, db, slot, || entry.key().to_vec());
-            }
+        for candidate in sampled.iter_mut().flatten() {
+            candidate.rate(&self.databases, &ranking, &mut self.random);
+            all_bytes += entry_bytes(candidate.table(&self.databases).entry(candidate.place));
         }
+        let mut scores = sampled.map(|candidate| candidate.map_or(0, |candidate| candidate.score));
         scores.sort_unstable_by(|first, second| second.cmp(first));
         KeySample { scores, key_bytes: all_bytes / SAMPLED_KEYS as u64 }
     }
@@ -226,86 +224,20 @@ impl Keyspace {
             || self.now.get().abs_diff(mark.at.get()) >= SAMPLE_AGE_MS_MAX
     }
 
-    /// How good it is to evict an entry, among those of the same rule. Scores of LRU stand for the time of the last
-    /// use, and not for the idle time, so that a score does not depend on when it was taken.
-    fn score(&self, rule: EvictionRule, entry: EntryRef<'_>) -> u64 {
-        let earliest_first = |time: i64| i64::MAX.abs_diff(time);
-        match rule.order {
-            EvictionOrder::LeastRecentlyUsed => {
-                earliest_first(self.now.seconds().saturating_sub_unsigned(self.access.idle_seconds(entry.access())))
-            }
-            EvictionOrder::LeastFrequentlyUsed => u64::from(u8::MAX - self.access.frequency(entry.access())),
-            EvictionOrder::ShortestToLive => earliest_first(entry.expiry().unwrap_or(i64::MAX)),
-            EvictionOrder::Random => 0,
-        }
-    }
-
-    fn random_victim(&mut self, rule: EvictionRule) -> Option<Candidate> {
-        let (db, slot, place) = self.sample_any(rule, self.evictable_len(rule))?;
-        let key = self.databases[db].table(slot.index())?.entry(place).key().to_vec();
-        Some(Candidate { score: 0, db, slot, key })
-    }
-
-    /// The best of the pool, after some of each database were added to it.
-    fn best_victim(&mut self, rule: EvictionRule, samples: u32, pool: &mut EvictionPool) -> Option<Candidate> {
-        loop {
-            let mut any = false;
-            for db in 0..self.databases.len() {
-                for _ in 0..samples.min(self.evictable_len_of(db, rule).try_into().unwrap_or(u32::MAX)) {
-                    let Some((slot, place)) = self.sample(db, rule) else { break };
-                    let entry = self.databases[db].table(slot.index())?.entry(place);
-                    any = true;
-                    pool.add(self.score(rule, entry), db, slot, || entry.key().to_vec());
-                }
-            }
-            if !any {
-                return None;
-            }
-            // What was used or removed meanwhile goes out of the pool; what was just sampled is still as it was.
-            while let Some(candidate) = pool.candidates.pop() {
-                if self.is_still_good(&candidate, rule) {
-                    return Some(candidate);
-                }
-            }
-        }
-    }
-
-    fn is_still_good(&self, candidate: &Candidate, rule: EvictionRule) -> bool {
-        self.find_candidate(candidate).is_some_and(|(_, entry)| {
-            (!rule.volatile_only || entry.expiry().is_some()) && self.score(rule, entry) >= candidate.score
-        })
-    }
-
-    fn find_candidate(&self, candidate: &Candidate) -> Option<(EntryPlace, EntryRef<'_>)> {
-        let table = self.databases[candidate.db].table(candidate.slot.index())?;
-        let place = table.find(self.hasher.hash(&candidate.key), &candidate.key)?;
-        Some((place, table.entry(place)))
-    }
-
     /// Any of the `keys_count` keys of all databases that may go, roughly each with the same probability.
-    fn sample_any(&mut self, rule: EvictionRule, keys_count: u64) -> Option<(usize, Slot, EntryPlace)> {
+    fn sample_any(&mut self, rule: EvictionRule, keys_count: u64) -> Option<Candidate> {
         let mut left = self.random.below(keys_count.max(1));
-        let db = (0..self.databases.len()).find(|db| {
-            let len = self.evictable_len_of(*db, rule);
+        let db = self.databases.iter().position(|database| {
+            let len = rule.keys_count(database);
             let is_here = left < len;
             left = left.saturating_sub(len);
             is_here
         })?;
-        self.sample(db, rule).map(|(slot, place)| (db, slot, place))
-    }
-
-    /// Any key of a database that may go, roughly each with the same probability.
-    fn sample(&mut self, db: usize, rule: EvictionRule) -> Option<(Slot, EntryPlace)> {
-        let len = self.evictable_len_of(db, rule);
-        if len == 0 {
-            return None;
-        }
-        let (database, random) = (&mut self.databases[db], &mut self.random);
-        let n = random.below(len);
-        let slot = if rule.volatile_only { database.slot_of_nth_volatile(n) } else { database.slot_of_nth(n) }?;
-        let table = database.table_mut(slot)?;
-        let place = if rule.volatile_only { table.random_volatile_entry(random) } else { table.random_entry(random) }?;
-        Some((Slot::new(u16::try_from(slot).expect("tables are indexed by slots")), place))
+        let mut sampled = None;
+        sample_runs(&mut self.databases[db], rule, 1, &mut self.random, |slot, place| {
+            sampled = Some(Candidate::new(db, slot, place));
+        });
+        sampled
     }
 }
 
@@ -407,16 +339,44 @@ mod tests {
     #[test]
     fn a_candidate_that_was_used_or_removed_since_is_passed_over() {
         let mut keyspace = keyspace(AccessPolicy::Lru);
-        (0..200).for_each(|number| set(&mut keyspace, 0, number, None));
+        (7..9).for_each(|number| set(&mut keyspace, 0, number, None));
+        keyspace.sample_candidates(rule(MaxmemoryPolicy::AllkeysLru));
+        keyspace.set_clock(START.plus(30_000), false);
+        (9..200).for_each(|number| set(&mut keyspace, 0, number, None));
         keyspace.set_clock(START.plus(60_000), false);
-        keyspace.eviction.begin(rule(MaxmemoryPolicy::AllkeysLru));
-        for name in ["7", "gone"] {
-            keyspace.eviction.add(u64::MAX, 0, Key::new(name.as_bytes()).slot, || name.into());
-        }
+        _ = keyspace.remove(0, Key::new(b"8"), Disposal::Now);
         keyspace.read(0, Key::new(b"7"));
         let gone: Vec<u32> = (0..100).filter_map(|_| evict(&mut keyspace, MaxmemoryPolicy::AllkeysLru)).collect();
         assert_eq!(gone.len(), 100);
         assert!(!gone.contains(&7));
+    }
+
+    #[test]
+    fn batches_spare_hot_keys_that_are_neighbours() {
+        for tags_count in [2, 40, 12_000] {
+            let mut keyspace = keyspace(AccessPolicy::Lru);
+            for (age_ms, kind) in [(0, "cold"), (60_000, "hot")] {
+                keyspace.set_clock(START.plus(age_ms), false);
+                for number in 0..6000 {
+                    let name = format!("{{{kind}{}}}{number}", number % (tags_count / 2));
+                    keyspace.write(0, Key::new(name.as_bytes())).set_string(b"v");
+                }
+            }
+            let gone = (0..3000).map(|_| keyspace.evict(rule(MaxmemoryPolicy::AllkeysLru), 5, 0, Disposal::Now));
+            let hot_count = gone.map(Result::unwrap).filter(|evicted| evicted.key.starts_with(b"{hot")).count();
+            assert!(hot_count <= 15, "{hot_count} with {tags_count} tags");
+        }
+    }
+
+    #[test]
+    fn equal_scores_prefer_no_slots() {
+        let mut keyspace = keyspace(AccessPolicy::Lru);
+        (0..12_000).for_each(|number| set(&mut keyspace, 0, number, None));
+        let mut by_quarter = [0; 4];
+        for number in (0..4000).filter_map(|_| evict(&mut keyspace, MaxmemoryPolicy::AllkeysLru)) {
+            by_quarter[Key::new(number.to_string().as_bytes()).slot.index() / 4096] += 1;
+        }
+        assert!(by_quarter.iter().all(|count| (900..1100).contains(count)), "{by_quarter:?}");
     }
 
     #[test]
@@ -428,6 +388,20 @@ mod tests {
         }
         let gone: Vec<u32> = (0..400).filter_map(|_| evict(&mut keyspace, MaxmemoryPolicy::AllkeysLfu)).collect();
         assert!(gone.iter().filter(|number| **number < 200).count() <= 4, "{gone:?}");
+    }
+
+    #[test]
+    fn lfu_takes_the_larger_of_keys_that_are_used_equally_often() {
+        let mut keyspace = keyspace(AccessPolicy::Lfu { log_factor: 0, decay_minutes: 1 });
+        for number in 0..1500usize {
+            let name = number.to_string();
+            keyspace.write(0, Key::new(name.as_bytes())).set_string(&vec![b'v'; [10, 400, 4000][number % 3]]);
+            if number % 3 == 2 {
+                keyspace.read(0, Key::new(name.as_bytes()));
+            }
+        }
+        let gone: Vec<u32> = (0..150).filter_map(|_| evict(&mut keyspace, MaxmemoryPolicy::AllkeysLfu)).collect();
+        assert!(gone.iter().filter(|number| **number % 3 == 1).count() >= 145, "{gone:?}");
     }
 
     #[test]

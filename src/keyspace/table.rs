@@ -195,6 +195,43 @@ impl SlotTable {
         self.bucket(place.bucket).entry(place.index)
     }
 
+    pub(super) fn tag(&self, place: EntryPlace) -> u16 {
+        self.bucket(place.bucket).tag(place.index)
+    }
+
+    /// Asks the processor for an entry.
+    pub(super) fn prefetch(&self, place: EntryPlace) {
+        self.bucket(place.bucket).prefetch_at(place.index);
+    }
+
+    /// An entry with `tag` that `matches`, in the bucket of a place that may be out of date.
+    pub(super) fn find_again(
+        &self,
+        EntryPlace { bucket, .. }: EntryPlace,
+        tag: u16,
+        matches: impl FnMut(EntryRef<'_>) -> bool,
+    ) -> Option<EntryPlace> {
+        Some(EntryPlace { bucket, index: self.buckets().get(bucket)?.find(tag, matches)? })
+    }
+
+    /// The first entry in the order of the buckets.
+    pub(super) fn first_place(&self) -> Option<EntryPlace> {
+        self.first_place_from(0)
+    }
+
+    /// The next entry in that order.
+    pub(super) fn place_after(&self, EntryPlace { bucket, index }: EntryPlace) -> Option<EntryPlace> {
+        if index + 1 < self.bucket(bucket).len() {
+            return Some(EntryPlace { bucket, index: index + 1 });
+        }
+        self.first_place_from(bucket + 1)
+    }
+
+    fn first_place_from(&self, bucket: usize) -> Option<EntryPlace> {
+        let skipped = self.buckets()[bucket..].iter().position(|entries| entries.len() > 0)?;
+        Some(EntryPlace { bucket: bucket + skipped, index: 0 })
+    }
+
     /// Lends an entry out to be changed in anything but its key and expiry.
     #[inline]
     pub(super) fn with_entry<R>(&mut self, place: EntryPlace, change: impl FnOnce(&mut EntryBox) -> R) -> R {

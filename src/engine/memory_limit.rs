@@ -3,7 +3,8 @@
 //! The limit is the node's, the keys are the cores'. A core that finds the node above its limit asks the cores with the
 //! coldest keys to free the excess (`shares`). A core works off what it is asked for before its next command and at the
 //! end of its turns, for no longer than `maxmemory-eviction-tenacity` allows at a time. If its keys turn out to be too
-//! hot, it passes the rest on. No write waits for another core.
+//! hot, it passes the rest on. No write waits for another core. Each request is for a little more than the excess
+//! (`headroom_bytes`), so that one round makes room for several writes.
 //!
 //! What waits to be freed goes first: before a key is evicted or a command refused this core frees what it has of that, and what the
 //! others have counts as free. What waits for readers (replicas, files, the walk of a snapshot) is no reason to evict either: it is
@@ -22,12 +23,13 @@ pub use account::{clients_limit_bytes, enter_spared, limits_clients};
 pub use ledger::{CutContents, Ledger};
 pub use room::Room;
 pub use shares::ExcessTrend;
-use shares::{Contender, Shares, tolerance_bytes};
+use shares::{Contender, Shares, headroom_bytes, tolerance_bytes};
 
 use super::core::{Core, Effect};
 use super::flush;
 use super::loans;
 use super::spec::Flags;
+use crate::base::block_size::block_bytes;
 use crate::base::core_id::CoreId;
 use crate::base::slot::key_slot;
 use crate::base::system_memory::{MAXMEMORY_ADVISED_PERCENT, is_maxmemory_unsafe};
@@ -58,13 +60,13 @@ enum Pressure {
 /// when there is a limit.
 #[inline]
 pub fn refuses(core: &mut Core, flags: Flags) -> bool {
-    relieve(core) == Pressure::Full && flags.has(Flags::DENYOOM)
+    is_full(core) && flags.has(Flags::DENYOOM)
 }
 
 /// Makes room, if the node is above its limit, and says whether it still lacks memory. Never within a transaction or a script: their
 /// commands find the same keys.
 pub fn lacks_memory(core: &mut Core) -> bool {
-    core.config.maxmemory.bytes != 0 && relieve(core) == Pressure::Full
+    core.config.maxmemory.bytes != 0 && is_full(core)
 }
 
 /// Whether this core has lately found no room. The present state would not do: a refused value is freed at once, so a node
@@ -79,27 +81,41 @@ pub fn was_full(core: &Core) -> bool {
 /// there is a limit.
 pub fn end_turn(core: &mut Core) -> bool {
     offer(core);
-    let pressure = relieve(core);
+    let is_calm = excess_bytes(core) <= 0 && core.stats.eviction_exceeded_since_us == 0 && !is_asked(core);
+    let pressure = if is_calm { Pressure::None } else { relieve(core) };
     if pressure == Pressure::None {
         *core.ledger.excess_trend() = ExcessTrend::default();
     }
-    pressure == Pressure::Easing && core.ledger.asked(core.keys_owner()) > 0
+    pressure == Pressure::Easing && is_asked(core)
 }
 
-/// Makes room on this core, and has others make room, if the node is above its limit. Call it only when there is a limit.
+/// Makes room unless other cores already do. Returns true if the node is above its limit and nothing can go.
 #[inline]
-fn relieve(core: &mut Core) -> Pressure {
-    if excess_bytes(core) <= 0
-        && core.stats.eviction_exceeded_since_us == 0
-        && core.ledger.asked(core.keys_owner()) <= 0
-    {
-        return Pressure::None;
-    }
-    relieve_slowly(core)
+fn is_full(core: &mut Core) -> bool {
+    let excess_bytes = excess_bytes(core);
+    let must_act = is_asked(core) || excess_bytes > 0 && !is_left_to_others(core, excess_bytes);
+    must_act && relieve(core) == Pressure::Full
 }
 
+#[inline]
+fn is_asked(core: &Core) -> bool {
+    core.ledger.asked(core.keys_owner()) > 0
+}
+
+/// Whether the cores are asked for the whole excess, and this one can do nothing for them.
+fn is_left_to_others(core: &Core, excess_bytes: i64) -> bool {
+    uncovered_bytes(core, excess_bytes) <= 0 && !core.keyspace.has_garbage() && loans::lenders(core).next().is_none()
+}
+
+/// The part of an excess that no core is asked for.
+fn uncovered_bytes(core: &Core, excess_bytes: i64) -> i64 {
+    let asked = (0..core.facts.cores_count).map(|other| core.ledger.asked(CoreId::new(other)).max(0));
+    asked.fold(excess_bytes, i64::saturating_sub)
+}
+
+/// Makes room on this core, and has others make room, if the node is above its limit.
 #[cold]
-fn relieve_slowly(core: &mut Core) -> Pressure {
+fn relieve(core: &mut Core) -> Pressure {
     // CLIENT PAUSE keeps the data as they are, and so does a replica: its primary evicts. During a load, neither files nor
     // replicas would hear of an eviction.
     let obeys = core.replication.role.is_replica() && core.config.replica_ignore_maxmemory;
@@ -150,11 +166,15 @@ fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
     if is_above && (core.keyspace.has_garbage() || bytes_to_evict(core) <= 0) {
         return Pressure::Easing;
     }
-    let rule = eviction_rule(core);
-    let Some(rule) = rule.filter(|_| is_above) else {
+    let Some(rule) = eviction_rule(core) else {
         core.ledger.answer(core.keys_owner(), core.ledger.asked(core.keys_owner()));
         return if is_above { Pressure::Full } else { Pressure::None };
     };
+    if !is_above {
+        // Its part of the headroom. Otherwise the cores that come first would give more than their share.
+        work_off(core, rule, begun_ns);
+        return Pressure::None;
+    }
     offer(core);
     // A core that runs out of cold keys passes the rest on, and may be asked again: hence a second time.
     for _ in 0..2 {
@@ -166,10 +186,12 @@ fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
                 loans::as_owner(core, lender, |core| work_off(core, rule, core.nanos.now_ns()));
             }
         }
-        match work_off(core, rule, begun_ns) {
-            Outcome::Enough => return Pressure::None,
-            Outcome::More => return Pressure::Easing,
-            Outcome::Nothing => {}
+        let has_cold_keys = work_off(core, rule, begun_ns);
+        if bytes_to_evict(core) <= 0 {
+            return Pressure::None;
+        }
+        if has_cold_keys {
+            return Pressure::Easing;
         }
     }
     if share_out(core, rule) { Pressure::Easing } else { Pressure::Full }
@@ -187,17 +209,17 @@ fn share_out(core: &mut Core, rule: EvictionRule) -> bool {
     if offers().flatten().all(|keys_count| keys_count == 0) {
         return false;
     }
-    let asked = (0..core.facts.cores_count).map(|other| core.ledger.asked(CoreId::new(other)).max(0));
-    let uncovered_bytes = asked.fold(excess_bytes, i64::saturating_sub);
+    let uncovered_bytes = uncovered_bytes(core, excess_bytes);
     if uncovered_bytes <= 0 {
         return true;
     }
+    let wanted_bytes = uncovered_bytes + headroom_bytes(core.config.maxmemory.bytes);
     if !core.are_slots_spread() {
-        ask(core, CoreId::FIRST, uncovered_bytes);
+        ask(core, CoreId::FIRST, wanted_bytes);
         return true;
     }
     let key_bytes_max = tolerance_bytes(core.config.maxmemory.bytes);
-    for (other, bytes) in shares(core, rule, is_lagging).split(uncovered_bytes, key_bytes_max, &mut core.random) {
+    for (other, bytes) in shares(core, rule, is_lagging).split(wanted_bytes, key_bytes_max, &mut core.random) {
         ask(core, other, bytes);
     }
     true
@@ -247,70 +269,82 @@ fn ask(core: &mut Core, of: CoreId, bytes: i64) {
     }
 }
 
-/// How a round of freeing ended.
-enum Outcome {
-    /// The node is within its limit.
-    Enough,
-    /// The time is over, or the rest is for others.
-    More,
-    /// This core has no key that is cold enough. Nobody is asked for the rest.
-    Nothing,
-}
-
-/// Frees what this core is asked for. Of a large value that goes in the background the parts count.
-fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> Outcome {
+/// Frees what this core is asked for, while the node needs that and there is time. Returns false if this core has no key
+/// that is cold enough. Nobody is asked for the rest then.
+fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> bool {
     let time_ns = time_limit_ns(core.config.maxmemory_eviction_tenacity);
-    let mut keys = 0;
     let mut known_threshold = None;
-    loop {
-        let asked = core.ledger.asked(core.keys_owner());
+    while is_asked(core) {
+        let asked_bytes = core.ledger.asked(core.keys_owner());
         let excess_bytes = bytes_to_evict(core);
-        if excess_bytes <= 0 {
-            core.ledger.answer(core.keys_owner(), asked);
-            return Outcome::Enough;
-        }
-        if asked <= 0 {
-            return Outcome::More;
-        }
-        let before = (core.memory.figures)().allocated_bytes;
-        if core.keyspace.has_garbage() {
-            core.keyspace.free_slice(FREED_AT_ONCE);
-        } else {
-            known_threshold = known_threshold.or_else(|| threshold(core, rule, excess_bytes));
-            match known_threshold.ok_or(NoVictim::NoKeys).and_then(|threshold| evict_one(core, rule, threshold)) {
-                Ok(()) => {}
-                Err(NoVictim::TooHot) => {
-                    // A new sample finds a colder key, lowers the threshold, or shows that this core has no cold key.
-                    core.ledger.offer_sample(core.keys_owner(), &core.keyspace.sample_candidates(rule));
-                    known_threshold = None;
-                    continue;
-                }
-                Err(NoVictim::NoKeys) => {
-                    offer_own(core);
-                    core.ledger.answer(core.keys_owner(), asked);
-                    return Outcome::Nothing;
-                }
+        let due_bytes = asked_bytes.min(excess_bytes + headroom_bytes(core.config.maxmemory.bytes));
+        let mut left_bytes = due_bytes;
+        for _ in 0..KEYS_PER_LOOK {
+            if left_bytes <= 0 {
+                break;
+            }
+            let Some(freed_bytes) = free_one(core, rule, excess_bytes, &mut known_threshold) else {
+                offer_own(core);
+                core.ledger.answer(core.keys_owner(), asked_bytes);
+                return false;
+            };
+            left_bytes -= freed_bytes;
+            // Keys do not come in bytes: a rest that is less than half of one is left, so that on average nobody gives more
+            // than it was asked for.
+            if left_bytes <= freed_bytes / 2 {
+                left_bytes = 0;
             }
         }
-        let freed = before.saturating_sub((core.memory.figures)().allocated_bytes).clamp(0, asked);
-        // Keys do not come in bytes: a rest that is less than half of one is left, so that on average nobody gives more than
-        // it was asked for.
-        let rest = asked - freed;
-        core.ledger.answer(core.keys_owner(), if rest <= freed / 2 { asked } else { freed });
-        keys += 1;
-        if keys % KEYS_PER_LOOK == 0 && core.nanos.now_ns().saturating_sub(begun_ns) > time_ns {
-            return Outcome::More;
+        // The sum falls first. Otherwise another core would ask for these bytes again.
+        enter_spared(core);
+        core.ledger.answer(core.keys_owner(), if left_bytes <= 0 { asked_bytes } else { due_bytes - left_bytes });
+        if core.nanos.now_ns().saturating_sub(begun_ns) > time_ns {
+            break;
+        }
+    }
+    true
+}
+
+/// Frees a slice of what waits for that, or else a key. Returns the bytes, or `None` if no key is cold enough.
+fn free_one(core: &mut Core, rule: EvictionRule, excess_bytes: i64, known_threshold: &mut Option<u64>) -> Option<i64> {
+    if core.keyspace.has_garbage() {
+        return Some(freed_by(core, |core| _ = core.keyspace.free_slice(FREED_AT_ONCE)).1.max(0));
+    }
+    loop {
+        *known_threshold = known_threshold.or_else(|| threshold(core, rule, excess_bytes));
+        match evict_one(core, rule, (*known_threshold)?) {
+            Ok(freed_bytes) => return Some(freed_bytes),
+            Err(NoVictim::NoKeys) => return None,
+            Err(NoVictim::TooHot) => {
+                // A new sample finds a colder key, lowers the threshold, or shows that this core has no cold key.
+                core.ledger.offer_sample(core.keys_owner(), &core.keyspace.sample_candidates(rule));
+                *known_threshold = None;
+            }
         }
     }
 }
 
-/// Evicts a key with a score of at least `threshold`, and tells those who listen.
-fn evict_one(core: &mut Core, rule: EvictionRule, threshold: u64) -> Result<(), NoVictim> {
+/// Does some work, and also returns the bytes that it has freed or left to a snapshot.
+fn freed_by<T>(core: &mut Core, work: impl FnOnce(&mut Core) -> T) -> (T, i64) {
+    let counted_bytes = |core: &Core| core.allocated_bytes() - core.keyspace.kept_for_snapshot_bytes().cast_signed();
+    let before_bytes = counted_bytes(core);
+    let result = work(core);
+    (result, before_bytes - counted_bytes(core))
+}
+
+/// Evicts a key with a score of at least `threshold`, and tells those who listen. Returns the bytes that are freed.
+fn evict_one(core: &mut Core, rule: EvictionRule, threshold: u64) -> Result<i64, NoVictim> {
     let disposal = if core.config.lazyfree_lazy_eviction { Disposal::Background } else { Disposal::Now };
     let begun_ns = if core.config.latency_monitor_threshold > 0 { core.nanos.now_ns() } else { 0 };
-    let evicted = core.keyspace.evict(rule, core.config.maxmemory_samples, threshold, disposal)?;
+    let (evicted, mut freed_bytes) =
+        freed_by(core, |core| core.keyspace.evict(rule, core.config.maxmemory_samples, threshold, disposal));
+    let evicted = evicted?;
     if begun_ns > 0 {
         core.note_latency("eviction-del", core.nanos.now_ns().saturating_sub(begun_ns));
+    }
+    if core.keyspace.has_notes() {
+        // This frees the note of the change, and what tracking knows of the key.
+        freed_bytes += freed_by(core, Core::settle).1.max(0);
     }
     // Databases are numbered with 16 bits.
     let db = evicted.db as u16;
@@ -322,7 +356,7 @@ fn evict_one(core: &mut Core, rule: EvictionRule, threshold: u64) -> Result<(), 
             core.note_change(Some(key_slot(&evicted.key)));
         }
     }
-    Ok(())
+    Ok((freed_bytes + block_bytes(evicted.key.len()) as i64).max(0))
 }
 
 /// How long one round of freeing may take: up to tenacity 10 half a millisecond, then 15 % longer for each step, at 100

@@ -18,6 +18,8 @@ use crate::keyspace::{KeySample, SAMPLED_KEYS};
 const SMALL_EXCESS_BYTES: i64 = 32 << 10;
 /// The least that [`tolerance_bytes`] returns.
 const TOLERANCE_BYTES_MIN: i64 = 1 << 20;
+/// The most that [`headroom_bytes`] returns.
+const HEADROOM_BYTES_MAX: u64 = 16 << 10;
 
 /// A core that has keys to evict.
 pub struct Contender {
@@ -104,6 +106,11 @@ impl Shares {
 /// How far the writes may get ahead of the cores with the coldest keys, before other cores give warmer ones.
 pub fn tolerance_bytes(maxmemory_bytes: u64) -> i64 {
     i64::try_from(maxmemory_bytes / 100).unwrap_or(i64::MAX).max(TOLERANCE_BYTES_MIN)
+}
+
+/// How far below the limit a round of eviction takes the node.
+pub fn headroom_bytes(maxmemory_bytes: u64) -> i64 {
+    (maxmemory_bytes / 2000).min(HEADROOM_BYTES_MAX).cast_signed()
 }
 
 /// How the node's excess has developed, as one core has seen it since the node was last within its limit.

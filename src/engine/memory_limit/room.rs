@@ -7,6 +7,8 @@ use crate::keyspace::{EvictionRule, Keyspace};
 
 /// Fewer bytes in one command are like those of any write, which are refused once the node is above its limit.
 const CHECKED_BYTES_MIN: usize = 64 << 10;
+/// From this size on, the allocator is asked before an allocation. A failed one would end the process.
+const PROBED_BYTES_MIN: usize = 1 << 20;
 
 /// What is free for one command.
 pub struct Room<'a> {
@@ -45,11 +47,29 @@ impl<'a> Room<'a> {
                 with_these(all_bytes - self.ledger.spared_bytes()) <= limit
                     || self.can_evict && command_bytes as u64 <= limit / 2
             };
-            with_these(all_bytes) <= self.memory.system_bytes && self.limit_bytes.is_none_or(fits_limit)
+            with_these(all_bytes) <= self.memory.system_bytes
+                && self.limit_bytes.is_none_or(fits_limit)
+                && self.can_allocate(bytes)
         };
         if fits {
             self.granted_bytes = command_bytes;
         }
+        fits
+    }
+
+    /// Whether the kernel would give so many bytes, whatever `maxmemory` says. It may not under `ulimit -v` or `ulimit -d`,
+    /// or without overcommit.
+    pub fn can_allocate(&self, bytes: usize) -> bool {
+        if bytes < PROBED_BYTES_MIN {
+            return true;
+        }
+        let before_bytes = self.memory.allocated_bytes();
+        let mut probe = Vec::<u8>::new();
+        // In several blocks, the same bytes take more address space.
+        let fits = probe.try_reserve_exact(bytes.saturating_add(bytes / 4)).is_ok();
+        drop(std::hint::black_box(probe));
+        // The allocator also counts an allocation that fails.
+        (self.memory.counter)(before_bytes - self.memory.allocated_bytes());
         fits
     }
 }

@@ -1,5 +1,9 @@
 //! Sizes, depth and memory.
 
+use std::process::Command;
+
+use slotcore::base::system_memory::kib_line;
+
 use crate::support::{Server, check};
 
 #[test]
@@ -71,4 +75,19 @@ fn depth_size_and_work_have_limits() {
         ("JSON.GET k $[0,0,0,0]".to_owned(), "-ERR the reply would exceed proto-max-bulk-len"),
     ];
     check(&mut server.connect(), &table.each_ref().map(|(line, reply)| (line.as_str(), *reply)));
+}
+
+#[test]
+fn what_exceeds_the_address_space_is_refused_and_not_counted() {
+    let server = Server::slotcore(&["--proto-max-bulk-len", "4gb"]);
+    let mut client = server.connect();
+    client.must("SETRANGE text 25000 x");
+    let mapped_bytes = kib_line(&format!("/proc/{}/status", server.pid()), "VmSize:").expect("the process has a size");
+    let arguments = [format!("--pid={}", server.pid()), format!("--as={}:", mapped_bytes + (200 << 20))];
+    assert!(Command::new("prlimit").args(arguments).status().expect("prlimit runs").success());
+    for line in ["BF.RESERVE k 0.00001 1000000000", "CMS.INITBYDIM k 100000000 6", "LCS text text"] {
+        assert!(client.line(line).is_error(), "{line}");
+    }
+    client.must("BF.RESERVE k 0.001 2000000");
+    assert!(client.info_number("used_memory") < 100 << 20);
 }

@@ -48,7 +48,8 @@ fn lcs(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let b = value_of(cx, &args[2])?;
     let a = a?;
     let options = Options::parse(args)?;
-    let table = Table::new(&a, &b, cx.config.proto_max_bulk_len)?;
+    let limit_bytes = cx.config.proto_max_bulk_len;
+    let table = Table::new(&a, &b, limit_bytes, |bytes| cx.keyspace_with_room().1.can_allocate(bytes))?;
     let length = i64::from(table.at(a.len(), b.len()));
     if options.idx {
         reply_matches(&mut cx.reply, &table.matches(&a, &b), length, &options);
@@ -112,7 +113,12 @@ struct Table {
 
 impl Table {
     /// Errors: the table would be larger than proto-max-bulk-len, or the memory is not there.
-    fn new(a: &[u8], b: &[u8], limit_bytes: u64) -> Result<Table, CommandError> {
+    fn new(
+        a: &[u8],
+        b: &[u8],
+        limit_bytes: u64,
+        can_allocate: impl FnOnce(usize) -> bool,
+    ) -> Result<Table, CommandError> {
         if a.len() >= u32::MAX as usize - 1 || b.len() >= u32::MAX as usize - 1 {
             return Err(CommandError::text_static("ERR String too long for LCS"));
         }
@@ -124,6 +130,9 @@ impl Table {
             return Err(CommandError::text_static(
                 "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
             ));
+        }
+        if !can_allocate(cells * size_of::<u32>()) {
+            return Err(OUT_OF_MEMORY);
         }
         let mut lengths = Vec::new();
         lengths.try_reserve_exact(cells).map_err(|_| OUT_OF_MEMORY)?;
@@ -190,7 +199,7 @@ mod tests {
 
     fn common(a: &str, b: &str) -> (u32, Vec<Match>) {
         let (a, b) = (a.as_bytes(), b.as_bytes());
-        let table = Table::new(a, b, 1 << 20).unwrap();
+        let table = Table::new(a, b, 1 << 20, |_| true).unwrap();
         (table.at(a.len(), b.len()), table.matches(a, b))
     }
 
@@ -210,8 +219,8 @@ mod tests {
     #[test]
     fn a_table_beyond_the_limit_is_refused_before_it_is_made() {
         let long = vec![b'x'; 1000];
-        let error = Table::new(&long, &long, 1001 * 1001 * 4 - 1).err().unwrap();
+        let error = Table::new(&long, &long, 1001 * 1001 * 4 - 1, |_| true).err().unwrap();
         assert!(error.text().contains("exceeds proto-max-bulk-len"));
-        assert!(Table::new(&long, &long, 1001 * 1001 * 4).is_ok());
+        assert!(Table::new(&long, &long, 1001 * 1001 * 4, |_| true).is_ok());
     }
 }

@@ -3,10 +3,13 @@
 //! They are in the keyspace so that a write finds them with the hash that it has, and so that they move to another core
 //! with their slot. No method takes longer for many keys than for few, unless it returns them.
 
+mod client_map;
+
 use hashbrown::hash_map::IntoValues;
 use hashbrown::hash_table::{Entry, IntoIter};
 use hashbrown::{HashMap, HashTable};
 
+use self::client_map::ClientMap;
 use super::{Key, Keyspace};
 use crate::base::client_ref::ClientRef;
 use crate::base::slot::{Slot, SlotSet};
@@ -14,59 +17,69 @@ use crate::base::sparse::{self, Sparse};
 
 /// A key, and who has read it since its last change.
 pub struct ReadKey {
-    db: usize,
     key: Box<[u8]>,
-    /// Of the database and the key together.
-    hash: u64,
-    /// By their ids.
-    readers: HashMap<u64, ClientRef>,
+    db: u32,
+    /// The lower half of the hash of the database and the key together.
+    hash: u32,
+    readers: ClientMap<()>,
 }
 
 impl ReadKey {
-    /// Returns the key and its readers.
-    pub fn into_parts(self) -> (Box<[u8]>, Vec<ClientRef>) {
-        (self.key, self.readers.into_values().collect())
+    pub fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    pub fn readers(&self) -> Vec<ClientRef> {
+        self.readers.clients().collect()
     }
 
     fn is(&self, db: usize, key: &[u8]) -> bool {
-        self.db == db && *self.key == *key
+        self.db as usize == db && *self.key == *key
     }
 }
 
-/// Clients by their ids, and how often each was added.
+/// Repeats the lower half of a hash. A table uses the lowest and the highest bits.
+fn table_hash(hash: impl Into<u64>) -> u64 {
+    u64::from(hash.into() as u32) * 0x1_0000_0001
+}
+
+/// Clients, and how often each was added.
 #[derive(Default)]
-struct Tally(HashMap<u64, (ClientRef, usize)>);
+struct Tally(ClientMap<usize>);
 
 impl Tally {
     /// Returns true if the client is new.
     fn add(&mut self, client: ClientRef) -> bool {
-        let entry = self.0.entry(client.id).or_insert((client, 0));
-        // The client may have moved to another core.
-        *entry = (client, entry.1 + 1);
-        entry.1 == 1
+        self.0.insert(client, self.0.get(client.id).map_or(1, |(_, count)| count + 1))
     }
 
     /// Takes one `add` back. Returns true if it was the last one.
     fn remove(&mut self, id: u64) -> bool {
-        let (_, count) = self.0.get_mut(&id).expect("every reader is counted");
-        *count -= 1;
-        let is_last = *count == 0;
-        if is_last {
-            self.0.remove(&id);
-            self.0.shrink_if_sparse();
+        let (client, count) = self.0.get(id).expect("every reader is counted");
+        match count {
+            1 => self.0.remove(id),
+            _ => _ = self.0.insert(client, count - 1),
         }
-        is_last
+        count == 1
+    }
+
+    /// Notes the address of a client, which may have moved to another core.
+    fn update(&mut self, client: ClientRef) {
+        if let Some((_, count)) = self.0.get(client.id).filter(|(known, _)| *known != client) {
+            self.0.insert(client, count);
+        }
     }
 
     fn clients(&self) -> impl Iterator<Item = ClientRef> {
-        self.0.values().map(|(client, _)| *client)
+        self.0.clients()
     }
 }
 
 /// The keys of one slot that somebody has read.
 #[derive(Default)]
 pub(super) struct SlotReaders {
-    keys: HashTable<ReadKey>,
+    /// In boxes, because about half of a table's places are empty.
+    keys: HashTable<Box<ReadKey>>,
     /// Each reader, counted once for each of its keys.
     clients: Tally,
     pairs_count: usize,
@@ -77,7 +90,7 @@ pub(super) struct SlotReaders {
 /// The keys of one core that somebody has read.
 #[derive(Default)]
 pub struct Readers {
-    by_slot: HashMap<Slot, SlotReaders>,
+    by_slot: HashMap<Slot, Box<SlotReaders>>,
     /// The slots of `by_slot`. They take turns in giving up a key, from `next_slot` on.
     slots: SlotSet,
     next_slot: usize,
@@ -86,8 +99,8 @@ pub struct Readers {
     /// Each reader, counted once for each of its slots.
     clients: Tally,
     /// Forgotten slots whose memory is not free yet, and the keys of the one that is being freed.
-    discarded: Vec<IntoValues<Slot, SlotReaders>>,
-    discarded_keys: IntoIter<ReadKey>,
+    discarded: Vec<IntoValues<Slot, Box<SlotReaders>>>,
+    discarded_keys: IntoIter<Box<ReadKey>>,
 }
 
 impl Readers {
@@ -109,28 +122,37 @@ impl Readers {
     }
 
     pub(super) fn contains(&self, db: usize, key: Key<'_>, hash: u64) -> bool {
-        self.by_slot.get(&key.slot).is_some_and(|slot| slot.keys.find(hash, |read| read.is(db, key.bytes)).is_some())
+        self.by_slot
+            .get(&key.slot)
+            .is_some_and(|slot| slot.keys.find(table_hash(hash), |read| read.is(db, key.bytes)).is_some())
     }
 
     /// The keys of a database, in one slot or in all.
     pub(super) fn keys(&self, db: usize, slot: Option<Slot>) -> impl Iterator<Item = &[u8]> {
         let one = slot.and_then(|slot| self.by_slot.get(&slot));
         let all = slot.is_none().then(|| self.by_slot.values()).into_iter().flatten();
-        one.into_iter().chain(all).flat_map(|slot| &slot.keys).filter(move |read| read.db == db).map(|read| &*read.key)
+        one.into_iter()
+            .chain(all)
+            .flat_map(|slot| &slot.keys)
+            .filter(move |read| read.db as usize == db)
+            .map(|read| &*read.key)
     }
 
     pub(super) fn add(&mut self, db: usize, key: Key<'_>, hash: u64, client: ClientRef) {
         let slot = self.by_slot.entry(key.slot).or_default();
-        let read = match slot.keys.entry(hash, |read| read.is(db, key.bytes), |read| read.hash) {
+        let read = match slot.keys.entry(table_hash(hash), |read| read.is(db, key.bytes), |read| table_hash(read.hash))
+        {
             Entry::Occupied(found) => found.into_mut(),
             Entry::Vacant(free) => {
                 self.slots.insert(key.slot);
                 self.keys_count += 1;
-                free.insert(ReadKey { db, key: key.bytes.into(), hash, readers: HashMap::new() }).into_mut()
+                let read =
+                    ReadKey { key: key.bytes.into(), db: db as u32, hash: hash as u32, readers: ClientMap::Empty };
+                free.insert(Box::new(read)).into_mut()
             }
         };
-        self.clients.0.entry(client.id).and_modify(|(known, _)| *known = client);
-        if read.readers.insert(client.id, client).is_none() {
+        self.clients.update(client);
+        if read.readers.insert(client, ()) {
             if slot.clients.add(client) {
                 self.clients.add(client);
             }
@@ -140,10 +162,10 @@ impl Readers {
     }
 
     pub(super) fn remove(&mut self, db: usize, key: Key<'_>, hash: u64) -> Option<ReadKey> {
-        let found = self.by_slot.get_mut(&key.slot)?.keys.find_entry(hash, |read| read.is(db, key.bytes));
+        let found = self.by_slot.get_mut(&key.slot)?.keys.find_entry(table_hash(hash), |read| read.is(db, key.bytes));
         let (read, _) = found.ok()?.remove();
         self.count_removed(key.slot, &read);
-        Some(read)
+        Some(*read)
     }
 
     /// Removes some key, if there is one.
@@ -158,7 +180,7 @@ impl Readers {
         slot.next_bucket = bucket + ((buckets_count / 8 * 5) | 1);
         let (read, _) = slot.keys.get_bucket_entry(bucket).ok()?.remove();
         self.count_removed(chosen, &read);
-        Some(read)
+        Some(*read)
     }
 
     fn count_removed(&mut self, chosen: Slot, read: &ReadKey) {
@@ -170,13 +192,13 @@ impl Readers {
             self.take_slot(chosen);
             return;
         }
-        for id in read.readers.keys() {
-            if slot.clients.remove(*id) {
-                self.clients.remove(*id);
+        for reader in read.readers.clients() {
+            if slot.clients.remove(reader.id) {
+                self.clients.remove(reader.id);
             }
         }
-        if sparse::is_sparse(slot.keys.len(), size_of::<ReadKey>(), slot.keys.allocation_size()) {
-            slot.keys.shrink_to(sparse::room_for(slot.keys.len()), |read| read.hash);
+        if sparse::is_sparse(slot.keys.len(), size_of::<Box<ReadKey>>(), slot.keys.allocation_size()) {
+            slot.keys.shrink_to(sparse::room_for(slot.keys.len()), |read| table_hash(read.hash));
         }
     }
 
@@ -186,7 +208,7 @@ impl Readers {
         self.keys_count -= taken.keys.len();
         self.pairs_count -= taken.pairs_count;
         taken.clients.clients().for_each(|client| _ = self.clients.remove(client.id));
-        Some(taken)
+        Some(*taken)
     }
 
     pub(super) fn put_slot(&mut self, slot: Slot, readers: SlotReaders) {
@@ -194,7 +216,7 @@ impl Readers {
         self.keys_count += readers.keys.len();
         self.pairs_count += readers.pairs_count;
         readers.clients.clients().for_each(|client| _ = self.clients.add(client));
-        let before = self.by_slot.insert(slot, readers);
+        let before = self.by_slot.insert(slot, Box::new(readers));
         assert!(before.is_none(), "a slot's keys are read on one core");
     }
 
@@ -302,11 +324,11 @@ mod tests {
                     model.entry(bytes.clone()).or_default().insert(id);
                 }
                 600..800 => {
-                    let removed = readers.remove(0, key, hash(number)).map(|read| ids(&read.into_parts().1));
+                    let removed = readers.remove(0, key, hash(number)).map(|read| ids(&read.readers()));
                     assert_eq!(removed, model.remove(&bytes), "step {step}");
                 }
-                800..950 => match readers.remove_any().map(ReadKey::into_parts) {
-                    Some((key, clients)) => assert_eq!(model.remove(&*key), Some(ids(&clients)), "step {step}"),
+                800..950 => match readers.remove_any() {
+                    Some(read) => assert_eq!(model.remove(read.key()), Some(ids(&read.readers())), "step {step}"),
                     None => assert!(model.is_empty(), "step {step}"),
                 },
                 950..997 => {
@@ -331,7 +353,7 @@ mod tests {
         let (mut from, mut to) = (Keyspace::new(options()), Keyspace::new(options()));
         (0..3000).for_each(|number| from.add_reader(0, Key::new(&name(number)), client(number % 3)));
         let slot = Key::new(&name(1)).slot;
-        let addresses = |keyspace: &Keyspace| -> Vec<*const ReadKey> {
+        let addresses = |keyspace: &Keyspace| -> Vec<*const Box<ReadKey>> {
             keyspace.readers().by_slot[&slot].keys.iter().map(std::ptr::from_ref).collect()
         };
         let before = addresses(&from);

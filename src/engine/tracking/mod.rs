@@ -93,7 +93,7 @@ pub fn key_changed(core: &mut Core, db: usize, key: &[u8]) {
 }
 
 fn invalidate(core: &mut Core, read: ReadKey, by: u64) {
-    let (key, to) = read.into_parts();
+    let (key, to) = (read.key().to_vec(), read.readers());
     send(core, to, vec![(key.into(), by)], false);
 }
 

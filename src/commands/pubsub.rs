@@ -9,7 +9,7 @@ use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::pubsub::subscriptions::{Kind, Subscriptions};
-use crate::engine::pubsub::{publish, publish_in_shard, write_confirmation};
+use crate::engine::pubsub::{publish, publish_in_shard, update_client, write_confirmation};
 use crate::engine::routing;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::resp::{Args, write_request};
@@ -91,10 +91,7 @@ fn left(subscriptions: &Subscriptions, kind: Kind, client_id: u64) -> usize {
 
 /// The client's core remembers that it listens.
 fn note_subscriptions(cx: &mut Context<'_>) {
-    let client = cx.caller.client;
-    let counts = cx.core.subscriptions.counts_of(client.id);
-    if let Some(client) = cx.core.own_client(client) {
-        client.subscriptions = counts;
+    if let Some(client) = update_client(cx.core, cx.caller.client) {
         client.has_footprint = true;
     }
 }

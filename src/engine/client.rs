@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use super::accounts::UserId;
 use super::error::CommandError;
+use super::memory_limit::Charge;
 use super::relocation::clients::Affinity;
 use super::spec::{CommandSpec, Keys};
 use super::stamps::Writes;
@@ -77,6 +78,8 @@ pub struct Caller {
     pub resp: RespVersion,
     /// CLIENT NO-TOUCH: lookups leave the access clocks alone.
     pub no_touch: bool,
+    /// CLIENT NO-EVICT: `maxmemory-clients` does not close the client.
+    pub no_evict: bool,
     /// ASKING came before this command.
     pub asking: bool,
     pub routing: RoutingOptions,
@@ -119,6 +122,7 @@ impl Caller {
             db,
             resp: RespVersion::V2,
             no_touch: false,
+            no_evict: true,
             asking: false,
             routing: RoutingOptions::default(),
             is_slot_open: false,
@@ -216,9 +220,6 @@ pub enum CloseReason {
 /// What a connection takes besides its buffers: the client, the runtime's side of it, the kernel's not included.
 const CLIENT_BYTES: usize = size_of::<Client>() + 512;
 
-/// What a watched key or a subscription takes, about, its name not included.
-const INTEREST_BYTES: usize = 64;
-
 /// A connected client of this core.
 #[derive(Clone)]
 pub struct Client {
@@ -258,6 +259,8 @@ pub struct Client {
     pub watched_keys: WatchedKeys,
     /// Channels, patterns and shard channels that it listens to.
     pub subscriptions: [usize; 3],
+    /// About the memory that these take on all cores.
+    pub subscribed_bytes: usize,
     pub wait: WaitState,
     /// The last request that a pause has held, as the `Traffic::requests_count` before it.
     pub paused_request: Option<u64>,
@@ -287,8 +290,8 @@ pub struct Client {
     pub last_command: Option<&'static CommandSpec>,
     /// Since when the output has been above its soft limit.
     pub output_soft_since: Option<MonotonicMillis>,
-    /// Its part in what the core's clients take together; kept while they are limited.
-    pub accounted_bytes: usize,
+    /// Its part in what the core's clients take together; kept while memory is limited.
+    pub charge: Charge,
     pub traffic: Traffic,
     pub affinity: Affinity,
 }
@@ -351,6 +354,7 @@ impl Client {
             watch_cores: CoreSet::default(),
             watched_keys: WatchedKeys::default(),
             subscriptions: [0; 3],
+            subscribed_bytes: 0,
             wait: WaitState::None,
             paused_request: None,
             is_in_series: false,
@@ -368,7 +372,7 @@ impl Client {
             was_idle: false,
             last_command: None,
             output_soft_since: None,
-            accounted_bytes: 0,
+            charge: Charge::default(),
             traffic: Traffic::default(),
             affinity: Affinity::default(),
         }
@@ -393,13 +397,17 @@ impl Client {
         }
     }
 
-    /// Bytes that the client takes: its buffers as last reported, what it has queued.
+    /// Bytes that the client takes on all cores: its buffers, watches, subscriptions and tracked prefixes.
     pub fn memory_bytes(&self) -> usize {
+        let prefixes_bytes = self.tracking.as_ref().map_or(0, |tracking| tracking.prefixes_bytes);
+        CLIENT_BYTES + self.buffer_bytes() + self.watched_keys.memory_bytes() + self.subscribed_bytes + prefixes_bytes
+    }
+
+    /// The memory of its input and output as last reported, and of what it has queued since MULTI.
+    pub fn buffer_bytes(&self) -> usize {
         let traffic = &self.traffic;
-        let buffers = traffic.query_buffer_bytes + traffic.query_buffer_free_bytes + traffic.output_memory_bytes;
-        let interests = self.watched_keys.count() + self.subscriptions.iter().sum::<usize>();
         let queue_bytes = self.transaction.as_ref().map_or(0, |transaction| transaction.memory_bytes());
-        CLIENT_BYTES + buffers + queue_bytes + interests * INTEREST_BYTES
+        traffic.query_buffer_bytes + traffic.query_buffer_free_bytes + traffic.output_memory_bytes + queue_bytes
     }
 
     /// What travels with a request of this client.
@@ -410,6 +418,7 @@ impl Client {
             db: self.db,
             resp: self.resp,
             no_touch: self.no_touch,
+            no_evict: self.no_evict,
             asking: self.asking,
             routing: self.routing,
             is_slot_open: false,
@@ -549,6 +558,7 @@ impl Client {
         self.watch_cores = CoreSet::default();
         self.watched_keys.clear();
         self.subscriptions = [0; 3];
+        self.subscribed_bytes = 0;
         self.reply_mode = ReplyMode::On;
     }
 }

@@ -7,6 +7,7 @@ use crate::engine::client::Client;
 use crate::engine::command_log::CommandLogs;
 use crate::engine::hot_keys::Session;
 use crate::engine::latency::LatencyEvents;
+use crate::engine::memory_limit::{BufferGauge, TurnReplies};
 use crate::engine::slot_usage::SlotUsage;
 use crate::engine::tracking::{Prefixes, Redirects};
 use crate::script::Counter;
@@ -42,8 +43,14 @@ pub struct CoreMemory {
     pub counter: Counter,
     /// Bytes that this core had allocated before the first client came.
     pub startup_bytes: i64,
-    /// Memory of clients that are being closed to free memory. It counts as free already.
-    pub departing_bytes: i64,
+    /// Bytes that it had allocated when it last compared the node's memory with `maxmemory`.
+    pub judged_bytes: i64,
+    /// `None` while buffers count like data.
+    pub buffers: Option<BufferGauge>,
+    /// What this turn has charged against `maxmemory-clients`.
+    pub replies: Option<Box<TurnReplies>>,
+    /// Whether this core has ever lent or borrowed keys.
+    pub has_shared_keys: bool,
     /// Memory that other cores have allocated and sent here, minus the reverse, as reported by the runtime.
     pub gained_bytes: i64,
     /// About the memory of the slots that have come from other cores, minus that of those that have left.
@@ -116,7 +123,10 @@ impl CoreMemory {
             figures,
             counter,
             startup_bytes: 0,
-            departing_bytes: 0,
+            judged_bytes: 0,
+            buffers: None,
+            replies: None,
+            has_shared_keys: false,
             gained_bytes: 0,
             relocated_bytes: 0,
             unread_bytes: 0,
@@ -127,6 +137,22 @@ impl CoreMemory {
     /// Bytes that this core has allocated, as the memory limits count them.
     #[inline]
     pub fn allocated_bytes(&self) -> i64 {
-        (self.figures)().allocated_bytes - self.departing_bytes
+        (self.figures)().allocated_bytes
+    }
+
+    /// What the core allocates from now on is buffers, until it writes or evicts keys.
+    #[inline]
+    pub fn start_buffering(&mut self) {
+        if let Some(gauge) = &mut self.buffers {
+            gauge.start((self.figures)().allocated_bytes);
+        }
+    }
+
+    /// What the core allocates from now on is data.
+    #[inline]
+    pub fn stop_buffering(&mut self) {
+        if let Some(gauge) = self.buffers.as_mut().filter(|gauge| gauge.is_filling()) {
+            gauge.stop((self.figures)().allocated_bytes);
+        }
     }
 }

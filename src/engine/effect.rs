@@ -50,6 +50,8 @@ pub enum Effect {
     },
     /// Close this client of any core. Output for it has exceeded its output limit, and was cut off or dropped.
     Overran(ClientRef),
+    /// Close this client of any core. A reply to it was dropped, because of `maxmemory-clients`.
+    Evict(ClientRef),
     /// Close this client of any core when it has the replies to the requests that have begun.
     Dismiss(ClientRef),
     /// Send a message to clients of any core.

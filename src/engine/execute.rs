@@ -89,10 +89,7 @@ fn run_with<const IS_CALL: bool>(core: &mut Core, call: &Call<'_>, output: &mut 
         core.depend_on_file(call.caller.client, KeyScope::Write(None), false);
         return refuse(core, Some(call.command), &error, output);
     }
-    if core.config.maxmemory.bytes != 0
-        && !call.caller.must_not_wait
-        && memory_limit::refuses(core, call.command.spec().flags)
-    {
+    if core.config.maxmemory.bytes != 0 && !memory_limit::admits(core, call) {
         return refuse(core, Some(call.command), &CommandError::OutOfMemory, output);
     }
     if call.caller.is_import | core.config.import_mode || core.keyspace.keeps_expired() && writes_on_primary(core, call)
@@ -383,7 +380,7 @@ fn timed_with(
         false => core.stats.add_time(call.command, duration_ns),
     }
     if output.len_bytes() >= sent_before + core.observed.reply_bytes {
-        observe(core, call, duration_ns, output.len_bytes() - sent_before);
+        observe_reply(core, call, duration_ns, output, output.len_bytes() - sent_before);
     }
     if duration_ns >= core.observed.slow_threshold_ns {
         note_slow(core, call, duration_ns);
@@ -427,6 +424,17 @@ pub(super) fn note_cut_reply(core: &mut Core, caller: &Caller) -> Result<(), Com
         core.effects.push(Effect::Overran(caller.client));
     }
     Ok(())
+}
+
+/// Observes a call whose reply is the last `reply_bytes` of `output`, and applies `maxmemory-clients` to that reply.
+#[inline(never)]
+fn observe_reply(core: &mut Core, call: &Call<'_>, duration_ns: u64, output: &mut ReplyBuffer, reply_bytes: usize) {
+    observe(core, call, duration_ns, reply_bytes);
+    if !memory_limit::keeps_reply(core, &call.caller, reply_bytes) {
+        output.drop_last(reply_bytes);
+        // The client is closed before it gets this, but every request needs a reply.
+        write_error(core, &CommandError::text_static("ERR the reply exceeds maxmemory-clients"), true, output);
+    }
 }
 
 /// Adds the cost of a call to its slot and to its keys while these are measured, and logs a large reply. Calls by a

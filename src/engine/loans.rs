@@ -98,6 +98,7 @@ impl KeysAtHand {
 impl Loan {
     /// Takes the keys out of a core. It must run nothing until [`Loan::put_back`].
     pub fn take(core: &mut Core) -> Loan {
+        core.memory.has_shared_keys = true;
         let mut users = KeyUsers::default();
         users.swap_with(core);
         Loan { keyspace: core.keyspace.lend(), taps: take(core.journal.taps_mut()), users, units: Vec::new() }
@@ -194,6 +195,7 @@ pub fn borrow(core: &mut Core, lenders: CoreSet, loans: Vec<Loan>) {
     if !core.keeps_units_whole() {
         core.journal.ordering.lent_files = Some(LentFiles::new(&core.owners, core.id));
     }
+    core.memory.has_shared_keys = true;
     core.keyspace.borrow_all(core.owners.table(), lenders, keyspaces);
     super::attention::settings_changed(core);
 }

@@ -14,12 +14,18 @@
 //! behind [`Ledger`], which the runtime implements. While there is no limit only [`enter_spared`] is.
 
 mod account;
+mod buffers;
+mod by_core;
+mod clients;
 mod ledger;
 mod room;
 mod shares;
 
+pub use account::{admits, allow_buffers, allowance_bytes, buffering, enter_spared, note_peak, set_buffers};
 use account::{bytes_to_evict, excess_bytes};
-pub use account::{clients_limit_bytes, enter_spared, limits_clients};
+pub use buffers::{BufferGauge, Buffers};
+pub use by_core::HeldMemory;
+pub use clients::{CHARGED_REPLY_BYTES_MIN, Charge, TurnReplies, clients_limit_bytes, keeps_reply, limits_clients};
 pub use ledger::{CutContents, Ledger};
 pub use room::Room;
 pub use shares::ExcessTrend;

@@ -82,7 +82,10 @@ impl Core {
         let bytes = |setting: i64| usize::try_from(setting).map_or(OFF, |bytes| bytes.min(OFF));
         let measures_all = self.observed.slot_usage.is_measured() || hot_keys::is_active(self);
         self.observed.slow_threshold_ns = slow_threshold_ns(&self.config);
-        self.observed.reply_bytes = if measures_all { 0 } else { bytes(self.config.commandlog_reply_larger_than) };
+        let charged_bytes =
+            if memory_limit::limits_clients(&self.config) { memory_limit::CHARGED_REPLY_BYTES_MIN } else { OFF };
+        self.observed.reply_bytes =
+            if measures_all { 0 } else { bytes(self.config.commandlog_reply_larger_than).min(charged_bytes) };
         self.observed.large_request_bytes = bytes(self.config.commandlog_request_larger_than);
     }
 }

@@ -10,19 +10,37 @@ use crate::base::slot::{SlotSet, key_slot};
 use crate::base::sparse::Sparse;
 use crate::keyspace::{Key, Keyspace};
 
+/// About what a watch takes in all tables, beside the copies of its key.
+const WATCH_BYTES: usize = 256;
+/// A watched key is in both tables of [`Watches`], and among the marks of the keyspace.
+const KEY_COPIES_COUNT: usize = 3;
+
 /// Counts the different keys that one client watches on all cores. The connection's core keeps only their hashes.
 #[derive(Clone, Default)]
-pub struct WatchedKeys(Option<Box<HashSet<u64>>>);
+pub struct WatchedKeys(Option<Box<KeyHashes>>);
+
+#[derive(Clone, Default)]
+struct KeyHashes {
+    hashes: HashSet<u64>,
+    memory_bytes: usize,
+}
 
 impl WatchedKeys {
     /// Counts a key, unless it has been counted before.
     pub fn add(&mut self, db: u16, key: &[u8]) {
-        let hashes = self.0.get_or_insert_default();
-        hashes.insert(hashes.hasher().hash_one((db, key)));
+        let KeyHashes { hashes, memory_bytes } = &mut **self.0.get_or_insert_default();
+        if hashes.insert(hashes.hasher().hash_one((db, key))) {
+            *memory_bytes += WATCH_BYTES + KEY_COPIES_COUNT * key.len();
+        }
     }
 
     pub fn count(&self) -> usize {
-        self.0.as_ref().map_or(0, |hashes| hashes.len())
+        self.0.as_ref().map_or(0, |keys| keys.hashes.len())
+    }
+
+    /// About the memory that the watches take on the cores of their keys.
+    pub fn memory_bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |keys| keys.memory_bytes)
     }
 
     pub fn clear(&mut self) {

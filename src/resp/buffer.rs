@@ -269,6 +269,20 @@ impl ReplyBuffer {
         self.length = mark.length;
     }
 
+    /// Takes back the last `count` bytes. They must not begin within shared bytes.
+    pub fn drop_last(&mut self, mut count: usize) {
+        self.length -= count;
+        while count > self.tail.len() {
+            count -= std::mem::take(&mut self.tail).len();
+            match self.pieces.pop_back().expect("the buffer has so many bytes") {
+                Piece::Owned(bytes) => self.tail = bytes,
+                Piece::Shared(bytes) => count -= bytes.len(),
+            }
+        }
+        self.tail.truncate(self.tail.len() - count);
+        self.tail.shrink_to_fit();
+    }
+
     /// Inserts bytes at the mark: the header of an array whose length was not known before.
     pub fn insert_at(&mut self, mark: Mark, bytes: &[u8]) {
         if self.is_cut_off() {
@@ -348,6 +362,15 @@ mod tests {
                 buffer.advance(buffer.len_bytes());
                 assert!(buffer.is_empty());
             }
+        }
+    }
+
+    #[test]
+    fn the_last_bytes_are_dropped_from_any_piece() {
+        for count in [0, 1, 2, 4, 7, 8, 9] {
+            let mut buffer = mixed();
+            buffer.drop_last(count);
+            assert_eq!((buffer.len_bytes(), &buffer.to_vec()[..]), (9 - count, &b"abCDEFGhi"[..9 - count]));
         }
     }
 

@@ -93,7 +93,8 @@ fn tracking_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Co
         cx.core.effects.push(Effect::Untrack { client: own, prefixes });
         return Err(error);
     }
-    switch_on(cx.client(), options.tracking, redirect);
+    let cores_count = cx.core.active_cores;
+    switch_on(cx.client(), options.tracking, redirect, cores_count);
     let redirect = cx.client().tracking.as_ref().and_then(|tracking| tracking.redirect_of(own));
     if redirect.is_some() || cx.core.caching.redirects.get(own.id).is_some() {
         cx.core.effects.push(Effect::Redirect { client_id: own.id, redirect: redirect.map(Box::new) });
@@ -102,7 +103,7 @@ fn tracking_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Co
     Ok(())
 }
 
-fn switch_on(client: &mut Client, tracking: Tracking, redirect: Option<ClientRef>) {
+fn switch_on(client: &mut Client, tracking: Tracking, redirect: Option<ClientRef>, cores_count: usize) {
     // Within a transaction it may have been about to read.
     let mut tracking = Tracking { redirect, has_read: true, ..tracking };
     if let Some(before) = client.tracking.take() {
@@ -111,6 +112,7 @@ fn switch_on(client: &mut Client, tracking: Tracking, redirect: Option<ClientRef
             tracking.prefixes.extend(before.prefixes);
         }
     }
+    tracking.weigh_prefixes(cores_count);
     client.tracking = Some(Box::new(tracking));
     client.has_footprint = true;
 }

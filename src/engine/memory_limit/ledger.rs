@@ -1,6 +1,6 @@
 //! The counters that the cores share, as the engine sees them. The runtime implements them.
 
-use super::ExcessTrend;
+use super::{Buffers, ExcessTrend};
 use crate::base::core_id::CoreId;
 use crate::keyspace::modules::ModuleKinds;
 use crate::keyspace::{EvictionRule, KeySample};
@@ -29,6 +29,19 @@ pub trait Ledger {
     /// for replicas and for nodes that slots are on their way to.
     /// `allocated_bytes`: all that it has, so that nobody takes what is spared no more, because it is freed, for keys.
     fn spare(&mut self, own_bytes: i64, allocated_bytes: i64);
+
+    /// Sets how many bytes of the node's ordinary buffers are spared. With `None`, no buffers are.
+    fn allow_buffers(&mut self, allowance_bytes: Option<i64>);
+
+    /// Enters this core's buffers. `allocated_bytes` is as for `spare`.
+    fn enter_buffers(&mut self, own: Buffers, allocated_bytes: i64);
+
+    /// As `settle`, without what is spared.
+    fn counted_bytes(&mut self, own_bytes: i64) -> i64 {
+        // Another core may fill or free a buffer between two of these reads.
+        let spared_bytes = self.spared_bytes();
+        self.settle(own_bytes) - self.spared_bytes().max(spared_bytes)
+    }
 
     /// What all cores keep that is no reason to evict.
     fn spared_bytes(&self) -> i64;

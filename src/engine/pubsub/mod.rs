@@ -8,7 +8,9 @@ mod tally;
 pub use subscriptions::{Delivery, Kind, Subscriptions, encoded_invalidation};
 pub use tally::Tally;
 
+use super::client::Client;
 use super::core::{Core, Effect};
+use super::memory_limit;
 use super::routing;
 use super::slot_usage::SlotCost;
 use crate::base::client_ref::ClientRef;
@@ -20,10 +22,12 @@ pub fn publish(core: &mut Core, channel: &[u8], payload: &[u8]) -> usize {
     if !core.subscriptions.is_anyone_listening() {
         return 0;
     }
-    let deliveries = core.subscriptions.deliveries(channel, payload);
-    let receivers = deliveries.iter().map(|(to, _)| to.len()).sum();
-    deliveries.into_iter().for_each(|(to, delivery)| deliver(core, to, delivery));
-    receivers
+    memory_limit::buffering(core, |core| {
+        let deliveries = core.subscriptions.deliveries(channel, payload);
+        let receivers = deliveries.iter().map(|(to, _)| to.len()).sum();
+        deliveries.into_iter().for_each(|(to, delivery)| deliver(core, to, delivery));
+        receivers
+    })
 }
 
 /// Delivers a message to whoever has subscribed to a shard channel; how many receivers there are.
@@ -59,15 +63,23 @@ pub fn leave_slots(core: &mut Core) {
     let left: Vec<bytes::Bytes> = names.filter(|name| !routing::hears_channel(core, name)).cloned().collect();
     for name in left {
         for to in core.subscriptions.remove_name(Kind::Shard, &name) {
-            let counts = core.subscriptions.counts_of(to.id);
-            let Some(client) = core.own_client(to) else { continue };
-            client.subscriptions = counts;
+            let Some(client) = update_client(core, to) else { continue };
             let mut buffer = ReplyBuffer::new();
             let mut reply = Reply::new(&mut buffer, client.resp);
-            write_confirmation(&mut reply, "sunsubscribe", Some(&name), counts[Kind::Shard as usize]);
+            write_confirmation(&mut reply, "sunsubscribe", Some(&name), client.subscriptions[Kind::Shard as usize]);
             core.effects.push(Effect::Push { to, bytes: buffer.to_vec().into() });
         }
     }
+}
+
+/// Copies the number and the memory of a client's subscriptions into the client, and returns that if it is on this core.
+pub fn update_client(core: &mut Core, client: ClientRef) -> Option<&mut Client> {
+    let counts = core.subscriptions.counts_of(client.id);
+    let bytes = core.subscriptions.memory_bytes_of(client.id) * core.active_cores;
+    let own = core.own_client(client)?;
+    own.subscriptions = counts;
+    own.subscribed_bytes = bytes;
+    Some(own)
 }
 
 /// `[subscribe, name, subscriptions]`, as a push in version 3.

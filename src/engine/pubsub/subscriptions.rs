@@ -19,6 +19,8 @@ pub enum Kind {
 
 /// About what the protocol adds to a message.
 const FRAME_BYTES: usize = 64;
+/// About what a subscription takes in the tables of one core, beside its name.
+const SUBSCRIPTION_BYTES: usize = 320;
 
 type Names = HashMap<Bytes, HashMap<u64, ClientRef>>;
 
@@ -26,26 +28,36 @@ type Names = HashMap<Bytes, HashMap<u64, ClientRef>>;
 #[derive(Default)]
 pub struct Subscriptions {
     names: [Names; 3],
-    by_client: HashMap<u64, [HashSet<Bytes>; 3]>,
+    by_client: HashMap<u64, Subscriber>,
+}
+
+#[derive(Default)]
+struct Subscriber {
+    /// The names, by kind.
+    sets: [HashSet<Bytes>; 3],
+    memory_bytes: usize,
 }
 
 impl Subscriptions {
     /// False when the client had subscribed to it already.
     pub fn add(&mut self, kind: Kind, name: &[u8], client: ClientRef) -> bool {
         let name = Bytes::copy_from_slice(name);
-        if !self.by_client.entry(client.id).or_default()[kind as usize].insert(name.clone()) {
+        let Subscriber { sets, memory_bytes } = self.by_client.entry(client.id).or_default();
+        if !sets[kind as usize].insert(name.clone()) {
             return false;
         }
+        *memory_bytes += SUBSCRIPTION_BYTES + name.len();
         self.names[kind as usize].entry(name).or_default().insert(client.id, client);
         true
     }
 
     /// False when the client had not subscribed to it.
     pub fn remove(&mut self, kind: Kind, name: &[u8], client_id: u64) -> bool {
-        let Some(sets) = self.by_client.get_mut(&client_id) else { return false };
+        let Some(Subscriber { sets, memory_bytes }) = self.by_client.get_mut(&client_id) else { return false };
         if !sets[kind as usize].remove(name) {
             return false;
         }
+        *memory_bytes -= SUBSCRIPTION_BYTES + name.len();
         sets[kind as usize].shrink_if_sparse();
         if sets.iter().all(HashSet::is_empty) {
             self.by_client.remove(&client_id);
@@ -81,7 +93,8 @@ impl Subscriptions {
 
     /// A client has moved to another core, and has this address now.
     pub fn move_client(&mut self, client: ClientRef) {
-        for (names, subscribed) in self.names.iter_mut().zip(self.by_client.get(&client.id).into_iter().flatten()) {
+        let Some(subscriber) = self.by_client.get(&client.id) else { return };
+        for (names, subscribed) in self.names.iter_mut().zip(&subscriber.sets) {
             for name in subscribed {
                 names.get_mut(name).map(|clients| clients.insert(client.id, client));
             }
@@ -108,12 +121,17 @@ impl Subscriptions {
 
     /// What a client has subscribed to.
     pub fn names_of(&self, kind: Kind, client_id: u64) -> Vec<Bytes> {
-        self.by_client.get(&client_id).map_or(Vec::new(), |sets| sets[kind as usize].iter().cloned().collect())
+        self.by_client.get(&client_id).map_or(Vec::new(), |own| own.sets[kind as usize].iter().cloned().collect())
     }
 
     /// Channels, patterns and shard channels of a client.
     pub fn counts_of(&self, client_id: u64) -> [usize; 3] {
-        self.by_client.get(&client_id).map_or([0; 3], |sets| [sets[0].len(), sets[1].len(), sets[2].len()])
+        self.by_client.get(&client_id).map_or([0; 3], |own| own.sets.each_ref().map(HashSet::len))
+    }
+
+    /// About the memory that a client's subscriptions take on this core.
+    pub fn memory_bytes_of(&self, client_id: u64) -> usize {
+        self.by_client.get(&client_id).map_or(0, |own| own.memory_bytes)
     }
 
     /// Channels of one kind that somebody has subscribed to.
@@ -215,6 +233,18 @@ impl Delivery {
             Delivery::Redirected { keys, .. } => keys.iter().flatten().map(Bytes::len).sum(),
             Delivery::InvalidateAll { .. } | Delivery::RedirectBroken { .. } => 0,
         }
+    }
+
+    /// About the memory of the payload.
+    pub fn memory_bytes(&self) -> usize {
+        /// A key's place in its list, the header by which it is shared, and the rest of its block.
+        const KEY_BYTES: usize = 80;
+        let keys_count = match self {
+            Delivery::Invalidate { keys, .. } => keys.len(),
+            Delivery::Redirected { keys: Some(keys), .. } => keys.len(),
+            _ => 0,
+        };
+        self.payload_bytes() + keys_count * KEY_BYTES
     }
 
     /// Whether it is for clients that keep copies of keys: what each is told depends on what it has set.

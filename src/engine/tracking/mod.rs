@@ -15,6 +15,7 @@ use super::client::Client;
 use super::core::{Core, Effect};
 use super::execute::Call;
 use super::keys;
+use super::memory_limit;
 use super::pubsub::Delivery;
 use super::spec::{Flags, Group};
 use crate::base::client_ref::ClientRef;
@@ -29,6 +30,8 @@ pub use redirects::{Redirect, Redirects};
 const FORGOTTEN_AT_ONCE: usize = 256;
 /// So many are freed at a time after a flush, which takes as long.
 const FREED_AT_ONCE: usize = 1024;
+/// About what a prefix takes in the tables of one core, beside its bytes.
+const PREFIX_BYTES: usize = 384;
 
 /// What CLIENT TRACKING ON has set.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +48,8 @@ pub struct Tracking {
     /// It may have read something since it was told that all keys have gone.
     pub has_read: bool,
     pub prefixes: Vec<Vec<u8>>,
+    /// About the memory that these take, here and on all cores.
+    pub prefixes_bytes: usize,
 }
 
 impl Tracking {
@@ -52,6 +57,12 @@ impl Tracking {
     pub fn remembers(&self) -> bool {
         let in_default_mode = !self.bcast;
         in_default_mode && if self.optin { self.caching } else { !(self.optout && self.caching) }
+    }
+
+    /// Sets `prefixes_bytes` for a node with so many active cores.
+    pub fn weigh_prefixes(&mut self, cores_count: usize) {
+        let weigh = |prefix: &Vec<u8>| prefix.len() + (PREFIX_BYTES + prefix.len()) * cores_count;
+        self.prefixes_bytes = self.prefixes.iter().map(weigh).sum();
     }
 
     fn filter(&self, client_id: u64) -> Filter {
@@ -86,15 +97,18 @@ pub fn remember(core: &mut Core, call: &Call<'_>) {
 /// A marked key, or any key while somebody listens to prefixes, has changed.
 pub fn key_changed(core: &mut Core, db: usize, key: &[u8]) {
     let by = core.running.client_id;
-    core.caching.prefixes.key_changed(key, by);
+    if core.caching.prefixes.has_prefixes() {
+        memory_limit::buffering(core, |core| core.caching.prefixes.key_changed(key, by));
+    }
     if let Some(read) = core.keyspace.take_readers(db, key) {
-        invalidate(core, read, by);
+        invalidate(core, &read, by);
     }
 }
 
-fn invalidate(core: &mut Core, read: ReadKey, by: u64) {
-    let (key, to) = (read.key().to_vec(), read.readers());
-    send(core, to, vec![(key.into(), by)], false);
+fn invalidate(core: &mut Core, read: &ReadKey, by: u64) {
+    memory_limit::buffering(core, |core| {
+        send(core, read.readers(), vec![(Bytes::copy_from_slice(read.key()), by)], false);
+    });
 }
 
 /// Sends an invalidation to tracking clients, or to those that they redirect it to.
@@ -112,6 +126,7 @@ fn send(core: &mut Core, mut to: Vec<ClientRef>, keys: Vec<(Bytes, u64)>, bcast:
 
 /// Tells those who listen to prefixes what has changed in this turn.
 pub fn broadcast(core: &mut Core) {
+    core.memory.start_buffering();
     for changes in core.caching.prefixes.take_news() {
         send(core, changes.to, changes.keys, true);
     }
@@ -177,7 +192,7 @@ fn excess(core: &Core) -> usize {
 pub fn limit(core: &mut Core) {
     for _ in 0..excess(core).min(FORGOTTEN_AT_ONCE) {
         let read = core.keyspace.take_any_readers().expect("the keys were counted");
-        invalidate(core, read, 0);
+        invalidate(core, &read, 0);
     }
 }
 

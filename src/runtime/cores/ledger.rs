@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, Ordering};
 
 use crate::base::core_id::CoreId;
-use crate::engine::memory_limit::{CutContents, ExcessTrend, Ledger};
+use crate::engine::memory_limit::{Buffers, CutContents, ExcessTrend, Ledger};
 use crate::keyspace::modules::ModuleKinds;
 use crate::keyspace::{EvictionRule, KeySample, SAMPLED_KEYS};
 
@@ -20,6 +20,9 @@ pub struct NodeLedger {
     allocated_peak_bytes: AtomicI64,
     clients_bytes: AtomicI64,
     spared_bytes: AtomicI64,
+    /// The fields of [`Buffers`].
+    ordinary_bytes: AtomicI64,
+    exempt_bytes: AtomicI64,
     cores: Vec<CoreLine>,
 }
 
@@ -67,6 +70,8 @@ impl NodeLedger {
             allocated_peak_bytes: AtomicI64::new(0),
             clients_bytes: AtomicI64::new(0),
             spared_bytes: AtomicI64::new(0),
+            ordinary_bytes: AtomicI64::new(0),
+            exempt_bytes: AtomicI64::new(0),
             cores: (0..cores_count).map(|_| CoreLine::default()).collect(),
         }
     }
@@ -85,6 +90,8 @@ pub struct CoreLedger {
     entered_bytes: i64,
     entered_clients_bytes: i64,
     entered_spared_bytes: i64,
+    entered_buffers: Buffers,
+    allowance_bytes: Option<i64>,
     excess_trend: ExcessTrend,
 }
 
@@ -96,6 +103,8 @@ impl CoreLedger {
             entered_bytes: 0,
             entered_clients_bytes: 0,
             entered_spared_bytes: 0,
+            entered_buffers: Buffers::default(),
+            allowance_bytes: None,
             excess_trend: ExcessTrend::default(),
         }
     }
@@ -136,9 +145,38 @@ impl Ledger for CoreLedger {
         }
     }
 
+    fn allow_buffers(&mut self, allowance_bytes: Option<i64>) {
+        self.allowance_bytes = allowance_bytes;
+    }
+
+    fn enter_buffers(&mut self, own: Buffers, allocated_bytes: i64) {
+        let change = own - self.entered_buffers;
+        if change.ordinary_bytes.abs() + change.exempt_bytes.abs() < STEP_BYTES {
+            return;
+        }
+        self.entered_buffers = own;
+        let add = |node: &NodeLedger, sign: i64| {
+            let sums = [(&node.ordinary_bytes, change.ordinary_bytes), (&node.exempt_bytes, change.exempt_bytes)];
+            for (sum, bytes) in sums.into_iter().filter(|(_, bytes)| bytes.signum() == sign) {
+                sum.fetch_add(bytes, Ordering::Relaxed);
+            }
+        };
+        // In this order, no other core takes a buffer for data.
+        add(&self.node, 1);
+        if change.ordinary_bytes < 0 || change.exempt_bytes < 0 {
+            self.settle(allocated_bytes);
+            add(&self.node, -1);
+        }
+    }
+
     #[inline]
     fn spared_bytes(&self) -> i64 {
-        self.node.spared_bytes.load(Ordering::Relaxed)
+        let of_buffers = self.allowance_bytes.map_or(0, |allowance_bytes| {
+            let ordinary_bytes = self.node.ordinary_bytes.load(Ordering::Relaxed);
+            let exempt_bytes = self.node.exempt_bytes.load(Ordering::Relaxed);
+            Buffers { ordinary_bytes, exempt_bytes }.spared_bytes(allowance_bytes)
+        });
+        self.node.spared_bytes.load(Ordering::Relaxed) + of_buffers
     }
 
     fn enter_waste(&self, core: CoreId, bytes: i64) {

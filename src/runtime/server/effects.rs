@@ -1,6 +1,7 @@
 //! What handlers leave behind to be done beyond their core's data.
 
 use super::CoreServer;
+use super::limits::evict_client;
 use super::message::{Departure, Message};
 use super::resting::Audience;
 use super::waits::Until;
@@ -61,6 +62,7 @@ impl CoreServer {
             }
             Effect::Overran(client) if client.core == self.core.id => self.close_for_output(client),
             Effect::Overran(client) => self.mesh.send(client.core, Message::Overran(client)),
+            Effect::Evict(client) => evict_client(self, client),
             Effect::Dismiss(client) => self.departures().dismiss(client),
             Effect::Gone(client) => self.departures().on_departure(client, Departure::InputEnded),
             Effect::Answer { to, sequence, reply, has_run } => {

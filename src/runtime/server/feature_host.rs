@@ -16,6 +16,7 @@ use crate::base::slot::SlotSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::execute::{Call, Share};
+use crate::engine::memory_limit::Charge;
 use crate::engine::{blocking, flush};
 use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
@@ -203,7 +204,7 @@ impl Clients for CoreServer {
         let client = add_client(&mut self.core, &mut self.connections, connection, |index, _| Client {
             index,
             has_footprint: false,
-            accounted_bytes: 0,
+            charge: Charge::default(),
             ..client
         });
         self.waiting().begin(client, Until::RepliesHaveArrived);
@@ -214,18 +215,18 @@ impl Clients for CoreServer {
         let connection = self.connections.remove_if(index, Connection::is_idle)?;
         let client = self.core.clients.remove(index as usize);
         self.connections.moved_away.extend(client.is_on_unix_socket().then_some(index));
-        self.limits.account_gone(&mut self.core, &client);
+        self.limits.account_gone(&client);
         self.census.move_client(self.core.id, to);
         Some(MovingClient { client, connection: connection.take_apart() })
     }
 
     fn put_client(&mut self, MovingClient { client, connection }: MovingClient) -> Option<ClientRef> {
         let is_known = client.has_footprint;
-        let (affinity, accounted_bytes) = Default::default();
+        let (affinity, charge) = Default::default();
         let client = add_client(&mut self.core, &mut self.connections, connection.assemble(), |index, _| Client {
             index,
             affinity,
-            accounted_bytes,
+            charge,
             ..client
         });
         self.core.stats.clients_relocated += 1;

@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 
 use super::CoreServer;
+use super::limits;
 use super::message::Departure;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
@@ -77,6 +78,7 @@ impl CoreServer {
             }
         } else if own.closing.is_none() {
             replication::stream::apply_if_due(self);
+            self.core.memory.start_buffering();
             let connection = self.connections.at(index);
             if connection.is_waiting {
                 connection.input.append(chunk);
@@ -138,8 +140,10 @@ impl CoreServer {
             }
         }
         self.connections.mark_dirty(index);
-        self.limits.account(&mut self.core, &self.connections, index);
         self.carry_out_effects();
+        if self.limits.is_charging {
+            limits::after_run(self, index);
+        }
     }
 
     /// Begins the first request that is parsed already. Returns false if there is none, or the client must wait.

@@ -1,65 +1,102 @@
-//! Memory within its limits, at the end of a turn: `maxmemory` and `maxmemory-clients`.
+//! Keeps the account of what one core's clients take, and applies `maxmemory` and `maxmemory-clients`.
 
 use super::CoreServer;
 use super::connections::Connections;
+use super::message::{Message, work_bytes};
 use super::tick::report;
+use super::waits::{Wait, Waits};
+use crate::base::client_ref::ClientRef;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect};
-use crate::engine::memory_limit;
+use crate::engine::memory_limit::{self, Buffers, Charge};
+use crate::resp::SHARED_BYTES_MIN;
 
 /// One core's state of the memory limits.
 #[derive(Default)]
 pub struct Limits {
     /// Whether this core must still free memory that it was asked to free.
     pub is_evicting: bool,
-    /// The memory that this core's clients take. Only kept up to date while `maxmemory-clients` limits it.
-    clients_bytes: i64,
-    /// That limit, as it was at the end of the last turn.
+    /// Whether clients are charged. They are while one of the next two fields is set.
+    pub is_charging: bool,
+    /// `maxmemory-clients` and the allowance for buffers, as they were at the end of the last turn.
     clients_limit_bytes: Option<u64>,
+    allowance_bytes: Option<i64>,
+    /// The sum of this core's clients.
+    charged: Charge,
+    /// What the core had allocated when it last applied `maxmemory-clients`.
+    checked_bytes: i64,
 }
 
 impl Limits {
-    /// Brings one client's part in what all clients take up to date, while they are limited.
+    /// Whether a turn without events must still apply the limits. Resumed clients may have made output in it.
+    #[inline]
+    pub fn is_due(&self, connections: &Connections) -> bool {
+        self.is_evicting || self.is_charging && !connections.dirty.is_empty()
+    }
+
+    /// Brings the charge of one client up to date.
     #[inline]
     pub fn account(&mut self, core: &mut Core, connections: &Connections, index: u32) {
-        if memory_limit::limits_clients(&core.config) {
+        if self.is_charging {
+            self.account_one(core, connections, index as usize);
+        }
+    }
+
+    /// As `account`, after a send. Small buffers are kept for the next replies, so nothing has changed for them.
+    #[inline]
+    pub fn account_sent(&mut self, core: &mut Core, connections: &Connections, index: u32) {
+        let is_large = |client: &Client| client.charge.buffers.bytes() >= SHARED_BYTES_MIN as i64;
+        if self.is_charging && core.clients.get(index as usize).is_some_and(is_large) {
             self.account_one(core, connections, index as usize);
         }
     }
 
     /// As `account`, for all clients of this core.
     pub fn account_all(&mut self, core: &mut Core, connections: &Connections) {
-        self.clients_bytes = 0;
-        if !memory_limit::limits_clients(&core.config) {
-            return;
+        if self.is_charging {
+            (0..core.clients.capacity()).for_each(|index| self.account_one(core, connections, index));
         }
-        let clients = core.clients.iter_mut().map(|(_, client)| client);
-        let staying = clients.filter(|client| client.closing != Some(CloseReason::Evicted));
-        staying.for_each(|client| client.accounted_bytes = 0);
-        let indexes: Vec<usize> = core.clients.iter().map(|(index, _)| index).collect();
-        indexes.into_iter().for_each(|index| self.account_one(core, connections, index));
-        core.ledger.offer_client(closable_clients(core).map(|(bytes, _)| bytes).max().unwrap_or(0));
-        core.ledger.settle_clients(self.clients_bytes);
+        if self.clients_limit_bytes.is_some() {
+            core.ledger.offer_client(closable_clients(core).map(|(bytes, _)| bytes).max().unwrap_or(0));
+            core.ledger.settle_clients(self.charged.limited_bytes);
+        }
+    }
+
+    /// A client has left this core, and its memory with it.
+    pub fn account_gone(&mut self, client: &Client) {
+        self.replace(client.charge, Charge::default());
+    }
+
+    /// Whether this turn has allocated so much that `maxmemory-clients` cannot wait for its end.
+    fn is_check_due(&self, core: &Core) -> bool {
+        self.clients_limit_bytes
+            .is_some_and(|bytes| core.allocated_bytes() - self.checked_bytes > (bytes / 2).cast_signed())
     }
 
     fn account_one(&mut self, core: &mut Core, connections: &Connections, index: usize) {
         let Some(client) = core.clients.get_mut(index) else { return };
         let Some(connection) = connections.get(index as u32) else { return };
-        report(client, connection);
-        if client.closing == Some(CloseReason::Evicted) {
-            return; // its memory is as good as free
+        // A replica is not charged, and its output can have many pieces.
+        if !client.is_replica {
+            report(client, connection);
         }
-        let bytes = if is_going(client) || client.is_upstream { 0 } else { client.memory_bytes() };
-        self.clients_bytes += bytes as i64 - client.accounted_bytes as i64;
-        client.accounted_bytes = bytes;
+        let charge = Charge::of(client, &core.config);
+        self.replace(std::mem::replace(&mut client.charge, charge), charge);
     }
 
-    /// A client has gone, and its memory with it.
-    pub fn account_gone(&mut self, core: &mut Core, client: &Client) {
-        let bytes = client.accounted_bytes as i64;
-        match client.closing {
-            Some(CloseReason::Evicted) => core.memory.departing_bytes -= bytes,
-            _ => self.clients_bytes -= bytes,
+    fn replace(&mut self, old: Charge, new: Charge) {
+        self.charged.limited_bytes += new.limited_bytes - old.limited_bytes;
+        self.charged.buffers += new.buffers - old.buffers;
+    }
+
+    #[inline]
+    fn follow_settings(&mut self, core: &mut Core, connections: &Connections) {
+        let settings = (memory_limit::clients_limit_bytes(&core.config), memory_limit::allowance_bytes(&core.config));
+        if settings != (self.clients_limit_bytes, self.allowance_bytes) {
+            (self.clients_limit_bytes, self.allowance_bytes) = settings;
+            self.is_charging = settings != (None, None);
+            memory_limit::allow_buffers(core, self.allowance_bytes);
+            self.account_all(core, connections);
         }
     }
 }
@@ -67,65 +104,111 @@ impl Limits {
 impl CoreServer {
     /// Frees memory while the node has more than it may, for as long as the settings allow at a time. Clients go before keys.
     pub fn keep_limits(&mut self) {
-        let clients_limit_bytes = memory_limit::clients_limit_bytes(&self.core.config);
-        if clients_limit_bytes != self.limits.clients_limit_bytes {
-            self.limits.clients_limit_bytes = clients_limit_bytes;
-            self.limits.account_all(&mut self.core, &self.connections);
-        }
-        if let Some(limit_bytes) = clients_limit_bytes {
-            // Who has overrun a limit of its own goes first, and may leave enough room for the others.
-            for place in 0..self.connections.dirty.len() {
-                self.check_output(self.connections.dirty[place]);
-            }
-            self.evict_clients(i64::try_from(limit_bytes).unwrap_or(i64::MAX));
+        self.limits.follow_settings(&mut self.core, &self.connections);
+        if self.limits.is_charging {
+            self.core.memory.replies = None;
+            self.evict_clients();
+            count_buffers(self);
         }
         self.limits.is_evicting = false;
         // What is being loaded is all loaded.
         if self.core.config.maxmemory.bytes != 0 && !self.core.disk.loading {
             self.limits.is_evicting = memory_limit::end_turn(&mut self.core);
             self.core.settle();
-            self.carry_out_effects();
-        }
-    }
-
-    /// Closes the largest clients of the node until all together take less than the limit: those of this core here, for those of
-    /// others it wakes their core.
-    fn evict_clients(&mut self, limit_bytes: i64) {
-        if self.core.ledger.settle_clients(self.limits.clients_bytes) < limit_bytes {
-            return;
-        }
-        // The largest last: they are looked for once, however many have to go.
-        let mut clients: Vec<(u64, u32)> = closable_clients(&self.core).collect();
-        clients.sort_unstable();
-        loop {
-            self.core.ledger.offer_client(clients.last().map_or(0, |(bytes, _)| *bytes));
-            let total_bytes = self.core.ledger.settle_clients(self.limits.clients_bytes);
-            let (elsewhere_bytes, elsewhere) = self.core.ledger.largest_client_elsewhere();
-            let Some((bytes, index)) = clients.pop().filter(|_| total_bytes >= limit_bytes) else { return };
-            if elsewhere_bytes > bytes {
-                self.core.effects.push(Effect::FreeMemory(elsewhere));
-                return self.carry_out_effects();
+            if self.core.has_effects() || self.core.caching.prefixes.has_news() {
+                self.carry_out_effects();
+                self.send_collected_invalidations();
+                count_buffers(self);
             }
-            let client = &self.core.clients[index as usize];
-            tracing::info!("Evicting client: id={} addr={} bytes={bytes}", client.id, client.peer);
-            self.core.stats.evicted_clients += 1;
-            self.departures().close(index, CloseReason::Evicted);
-            self.limits.clients_bytes -= bytes as i64;
-            self.core.memory.departing_bytes += bytes as i64;
         }
+    }
+
+    /// Closes the largest clients of the node until all together take less than `maxmemory-clients`: those of this core here,
+    /// for those of others it wakes their core.
+    fn evict_clients(&mut self) {
+        let Some(limit_bytes) = self.limits.clients_limit_bytes else { return };
+        let limit_bytes = i64::try_from(limit_bytes).unwrap_or(i64::MAX);
+        // Who has overrun a limit of its own goes first, and may leave enough room for the others.
+        for place in 0..self.connections.dirty.len() {
+            let index = self.connections.dirty[place];
+            self.check_output(index);
+            self.limits.account(&mut self.core, &self.connections, index);
+        }
+        if self.core.ledger.settle_clients(self.limits.charged.limited_bytes) >= limit_bytes {
+            memory_limit::note_peak(&mut self.core);
+            evict_largest(self, limit_bytes);
+        }
+        self.limits.checked_bytes = self.core.allocated_bytes();
     }
 }
 
-/// Whether the client is about to be closed: it no longer counts.
-fn is_going(client: &Client) -> bool {
-    client.closing.is_some()
+/// Charges a client for a run of its requests, and closes clients if that cannot wait for the end of the turn.
+pub fn after_run(server: &mut CoreServer, index: u32) {
+    // Dirty connections are charged together, before a limit is applied.
+    if !server.connections.at(index).is_dirty {
+        server.limits.account(&mut server.core, &server.connections, index);
+    }
+    if server.limits.is_check_due(&server.core) {
+        server.evict_clients();
+    }
 }
 
-/// What each client takes that may be closed, and its index.
-fn closable_clients(core: &Core) -> impl Iterator<Item = (u64, u32)> {
-    let candidates = core
-        .clients
-        .iter()
-        .filter(|(_, client)| !client.no_evict && !client.is_upstream && !client.is_replica && !is_going(client));
-    candidates.map(|(index, client)| (client.accounted_bytes as u64, index as u32))
+/// Closes a client of any core because of `maxmemory-clients`, and frees the output whose send has not begun.
+pub fn evict_client(server: &mut CoreServer, client: ClientRef) {
+    if client.core != server.core.id {
+        return server.mesh.send(client.core, Message::Evict(client));
+    }
+    let Some(own) = server.core.own_client(client).filter(|own| !own.is_gone()) else { return };
+    tracing::info!("Evicting client: id={} addr={} bytes={}", own.id, own.peer, own.memory_bytes());
+    server.core.stats.evicted_clients += 1;
+    server.departures().close(client.index, CloseReason::Evicted);
+    server.connections.at(client.index).output.clear();
+    server.limits.account(&mut server.core, &server.connections, client.index);
+}
+
+fn evict_largest(server: &mut CoreServer, limit_bytes: i64) {
+    // The largest last: they are looked for once, however many have to go.
+    let mut clients: Vec<(u64, ClientRef)> = closable_clients(&server.core).collect();
+    clients.sort_unstable_by_key(|(bytes, client)| (*bytes, client.index));
+    loop {
+        let ledger = &mut server.core.ledger;
+        ledger.offer_client(clients.last().map_or(0, |(bytes, _)| *bytes));
+        let total_bytes = ledger.settle_clients(server.limits.charged.limited_bytes);
+        let (elsewhere_bytes, elsewhere) = ledger.largest_client_elsewhere();
+        let Some((bytes, client)) = clients.pop().filter(|_| total_bytes >= limit_bytes) else { return };
+        // Other cores cannot help one whose own clients exceed the limit.
+        if elsewhere_bytes > bytes && server.limits.charged.limited_bytes < limit_bytes {
+            server.core.effects.push(Effect::FreeMemory(elsewhere));
+            return server.carry_out_effects();
+        }
+        evict_client(server, client);
+    }
+}
+
+/// Counts the buffers of this core: those of its connections, of the mesh, of its merge, and of waiting requests.
+fn count_buffers(server: &mut CoreServer) {
+    let CoreServer { core, mesh, connections, limits, merging, waits, .. } = server;
+    if limits.allowance_bytes.is_some() {
+        connections.dirty.iter().for_each(|index| limits.account(core, connections, *index));
+        let merged = Buffers::exempt(merging.messages.memory_bytes() as i64);
+        memory_limit::set_buffers(core, limits.charged.buffers + mesh.buffers() + merged + waiting_work(waits));
+    }
+}
+
+/// About the memory of the requests that wait here while a client of another core does. The first one of each client stands
+/// for its others.
+fn waiting_work(waits: &Waits) -> Buffers {
+    let bytes_of = |wait: &Wait| {
+        let first = wait.work.front()?;
+        Some(work_bytes(first) * wait.work.len() as i64 + (size_of_val(first) * wait.work.capacity()) as i64)
+    };
+    Buffers::ordinary(if waits.has_any_foreign() { waits.with_work().filter_map(bytes_of).sum() } else { 0 })
+}
+
+/// The clients that may be closed, each with the bytes that it takes.
+fn closable_clients(core: &Core) -> impl Iterator<Item = (u64, ClientRef)> {
+    let clients = core.clients.iter().map(|(_, client)| client);
+    clients.filter(|client| !client.no_evict && client.charge.limited_bytes > 0 && !client.is_gone()).map(|client| {
+        (client.charge.limited_bytes.unsigned_abs(), ClientRef { core: core.id, index: client.index, id: client.id })
+    })
 }

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::backlog::Pinned;
 use super::effects::{log_command, log_refusal};
+use super::limits::evict_client;
 use super::message::Message;
 use super::replies::replies_at_once;
 use super::work::Work;
@@ -102,13 +103,17 @@ impl CoreServer {
         self.enter_time(stamp, ticket.has_pinned());
         self.backlog.place_ns = stamp;
         stamps.iter().for_each(|stamp| self.core.add_stamp(*stamp));
+        self.core.memory.start_buffering();
         replies.drain(|heads, buffer| self.replies().on_replies(heads, buffer));
         let mut begin = 0;
         for Letter { requests_before, due, message } in messages.drain(..) {
             self.run_batch(source, requests, std::mem::replace(&mut begin, requests_before)..requests_before);
             match due {
                 Due::AtPlace(place) => self.handle_letter(source, Timestamp::at(stamp + u64::from(place)), message),
-                Due::InOrder(timestamp) => self.merging.messages.push(from, timestamp, message.queued_bytes(), message),
+                Due::InOrder(timestamp) => {
+                    self.core.memory.start_buffering();
+                    self.merging.messages.push(from, timestamp, message.queued_bytes(), message);
+                }
             }
         }
         self.run_batch(source, requests, begin..requests.len());
@@ -117,6 +122,7 @@ impl CoreServer {
             self.send_collected_invalidations();
         }
         if !self.mesh.own_replies.is_empty() {
+            self.core.memory.start_buffering();
             let mut replies = std::mem::take(&mut self.mesh.own_replies);
             replies.drain(|heads, buffer| self.replies().on_replies(heads, buffer));
             replies.clear();
@@ -170,6 +176,7 @@ impl CoreServer {
             Message::Abandoned(client) => self.departures().abandon(client),
             Message::Dismiss(client) => self.departures().dismiss(client),
             Message::Overran(client) => self.close_for_output(client),
+            Message::Evict(client) => evict_client(self, client),
             Message::Unwatch { client_id } => {
                 let here = CoreSet::of(self.core.id);
                 self.departures().unwatch(client_id, here);

@@ -115,6 +115,8 @@ pub enum Message {
     Abandoned(ClientRef),
     /// Output for this client of the receiver has exceeded its limit, and was cut off or dropped.
     Overran(ClientRef),
+    /// The sender has dropped a reply to this client of the receiver, because of `maxmemory-clients`.
+    Evict(ClientRef),
     /// The receiver closes this client when it has the replies to the requests that have begun.
     Dismiss(ClientRef),
     /// The receiver tells its tracking clients that all keys have gone, except those that the sender has told.
@@ -212,7 +214,7 @@ impl Mail for Message {
             Message::Reply { reply, .. } => reply.len_bytes(),
             Message::Push { bytes, .. } | Message::MonitorLine { line: bytes, .. } => bytes.len(),
             Message::ScriptUse(used) => used.code.len(),
-            Message::Deliver { to, delivery } => size_of_val(&to[..]) + delivery.payload_bytes(),
+            Message::Deliver { to, delivery } => size_of_val(&to[..]) + delivery.memory_bytes(),
             Message::Broadcast { channel, message, .. } => channel.len() + message.len(),
             _ => 0,
         };
@@ -233,21 +235,26 @@ impl Mail for Message {
     }
 
     fn counted_bytes(&self) -> i64 {
-        let of_args = |args: &ArgsBuf| args.allocations().map(counted).sum::<i64>();
         match self {
-            Message::Work(Work::Call { call, .. } | Work::Share { call, .. }) => {
-                counted(size_of::<OwnedCall>()) + of_args(&call.args)
-            }
+            Message::Work(work) => work_bytes(work),
             Message::Reply { reply, .. } => reply.allocations().chain([size_of::<ReplyBuffer>()]).map(counted).sum(),
-            Message::Work(Work::Exec { exec, .. }) => {
-                let args_bytes: i64 = exec.queue.iter().map(|queued| of_args(&queued.args)).sum();
-                counted(size_of::<Exec>()) + counted_list(&exec.queue) + args_bytes
-            }
             Message::Share { share: Share { counted_bytes, .. }, .. } | Message::Publish { counted_bytes, .. } => {
                 *counted_bytes
             }
             Message::Feature(message) => counted(size_of::<FeatureMessage>()) + message.counted_bytes(),
             _ => 0,
+        }
+    }
+}
+
+/// What a piece of work has allocated, as the allocator counts it.
+pub fn work_bytes(work: &Work) -> i64 {
+    let of_args = |args: &ArgsBuf| args.allocations().map(counted).sum::<i64>();
+    match work {
+        Work::Call { call, .. } | Work::Share { call, .. } => counted(size_of::<OwnedCall>()) + of_args(&call.args),
+        Work::Exec { exec, .. } => {
+            let args_bytes: i64 = exec.queue.iter().map(|queued| of_args(&queued.args)).sum();
+            counted(size_of::<Exec>()) + counted_list(&exec.queue) + args_bytes
         }
     }
 }

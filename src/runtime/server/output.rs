@@ -11,7 +11,6 @@ impl CoreServer {
     /// Applies `client-output-buffer-limit`. Returns true if the output may leave, and false if the client must be
     /// closed.
     pub fn check_output(&mut self, index: u32) -> bool {
-        self.limits.account(&mut self.core, &self.connections, index);
         let Some(connection) = self.connections.get_mut(index) else { return false };
         let Some(client) = self.core.clients.get_mut(index as usize) else { return false };
         if matches!(client.closing, Some(CloseReason::OutputLimit | CloseReason::Evicted)) {

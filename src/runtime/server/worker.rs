@@ -278,7 +278,7 @@ impl<B: Backend> Worker<B> {
         worked |= self.server.end_disk_waits();
         self.server.settle();
         worked |= self.server.tell_dropped(DROPPED_KEYS_PER_TURN);
-        if worked || self.server.limits.is_evicting {
+        if worked || self.server.limits.is_due(&self.server.connections) {
             worked = true;
             self.server.keep_limits();
         }
@@ -401,7 +401,11 @@ impl<B: Backend> Worker<B> {
 
     fn on_sent(&mut self, index: u32, result: i32) {
         match usize::try_from(result) {
-            Ok(count) => self.server.connections.on_sent(&mut self.server.core, index, count),
+            Ok(count) => {
+                let CoreServer { core, connections, limits, .. } = &mut self.server;
+                connections.on_sent(core, index, count);
+                limits.account_sent(core, connections, index);
+            }
             Err(_) if result == -libc::EAGAIN => self.server.connections.on_send_stalled(index),
             // The socket may still have writes that the failed primary has acknowledged.
             Err(_) if self.server.core.clients.get(index as usize).is_some_and(|client| client.is_upstream) => {

@@ -21,6 +21,7 @@ use crate::runtime::io::backend::{
     SendMode, Timer,
 };
 use crate::runtime::io::wake::WakeFd;
+use crate::runtime::process::allocator::Uncounted;
 
 /// Whether a core has been woken.
 #[derive(Clone, Default)]
@@ -72,7 +73,7 @@ pub struct SimulatedBackend {
     early_count: usize,
     sends: Vec<PendingSend>,
     awaits_clients: bool,
-    buffers: Slab<Vec<u8>>,
+    buffers: Slab<Uncounted>,
     /// The running timers with their monotonic times, the earliest first.
     timers: Vec<(u64, Timer)>,
     /// How many completions the core waits for.
@@ -132,7 +133,7 @@ impl SimulatedBackend {
                 return false;
             }
             let bytes = socket.receive(RECEIVE_BUFFER_BYTES);
-            let (result, buffer) = (bytes.len() as i32, Some(self.buffers.insert(bytes) as u16));
+            let (result, buffer) = (bytes.len() as i32, Some(self.buffers.insert(bytes.into()) as u16));
             let more = matches!(target, ReceiveTarget::Buffers);
             self.completions.push(Completion { operation, result, buffer, more });
             if !more {

@@ -9,6 +9,7 @@ use std::os::fd::RawFd;
 
 use crate::base::random::Random;
 use crate::runtime::io::socket::SocketCalls;
+use crate::runtime::process::allocator;
 
 /// The descriptor of the first socket. No real descriptor is this high.
 const FIRST_DESCRIPTOR: RawFd = 1 << 30;
@@ -72,7 +73,8 @@ impl MemorySocket {
             return -libc::EPIPE;
         }
         let count = self.cut(bytes.len().min(self.room_bytes()));
-        self.output.extend_from_slice(&bytes[..count]);
+        // The buffer of a socket is the kernel's memory.
+        allocator::count(-allocator::measure(|| self.output.extend_from_slice(&bytes[..count])).1);
         if count == 0 { -libc::EAGAIN } else { count as i32 }
     }
 

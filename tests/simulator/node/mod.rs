@@ -6,6 +6,7 @@ mod accepting;
 mod all_keys;
 mod barrier;
 mod blocking;
+mod buffers;
 mod eviction;
 mod large_arguments;
 mod oracle;

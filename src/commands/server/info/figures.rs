@@ -12,6 +12,7 @@ use crate::engine::client::{Client, MigrationEnd};
 use crate::engine::context::Context;
 use crate::engine::core::{Core, NodeFacts};
 use crate::engine::host::{CpuTimes, ProcessMemory};
+use crate::engine::memory_limit::HeldMemory;
 use crate::engine::readiness::{self, ProbeFailure};
 use crate::engine::scripting::ScriptFigures;
 use crate::engine::spec::Part;
@@ -54,7 +55,7 @@ struct CoreMemory {
     allocated_bytes: i64,
     startup_bytes: i64,
     /// What it holds. Messages from and to other cores make the difference.
-    held_bytes: i64,
+    held: HeldMemory,
 }
 
 /// One core's share.
@@ -254,7 +255,7 @@ impl Share {
             memory: CoreMemory {
                 allocated_bytes,
                 startup_bytes: core.memory.startup_bytes,
-                held_bytes: allocated_bytes + core.memory.gained_bytes + core.memory.relocated_bytes,
+                held: HeldMemory::of(core, allocated_bytes),
             },
             clients: ClientFigures { watched_keys_count: core.watches.keys_count() as u64, ..clients },
             waits: core.blocked.figures(),
@@ -274,10 +275,10 @@ impl Share {
         }
     }
 
-    fn core_figures(&self) -> CoreFigures {
+    fn core_figures(&self, held_bytes: i64) -> CoreFigures {
         CoreFigures {
             keys: self.databases.iter().map(|database| database.keys).sum(),
-            allocated_bytes: self.memory.held_bytes.max(0),
+            allocated_bytes: held_bytes,
             commands: self.stats.commands_processed,
             hops_in: self.stats.requests_for_others,
             hops_out: self.stats.requests_forwarded,
@@ -430,12 +431,13 @@ impl<'a> Figures<'a> {
             startup_bytes: 0,
         };
         figures.stats.resets_count = shares.clone().map(Share::resets_count).max().unwrap_or(0);
+        let held = HeldMemory::divide(shares.clone().map(|share| share.memory.held));
+        figures.cores = shares.clone().zip(held).map(|(share, bytes)| share.core_figures(bytes)).collect();
         shares.for_each(|share| figures.add(share));
         figures
     }
 
     fn add(&mut self, share: &Share) {
-        self.cores.push(share.core_figures());
         let (ours, theirs) = (&mut self.keyspace, share.keyspace);
         ours.dirty += theirs.dirty;
         *ours.dirty_at_flush.get_or_insert(0) += theirs.dirty_at_flush.unwrap_or(0);

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use crate::base::timestamp::Timestamp;
+use crate::engine::memory_limit::Buffers;
 use crate::engine::stamps::ClientStamp;
 use crate::persistence::snapshots::cut::Cut;
 use crate::runtime::cores::batch::{ReplyBatch, RequestBatch};
@@ -14,6 +15,8 @@ use crate::runtime::process::allocator::{counted, counted_list};
 /// An empty envelope keeps room for so many messages and stamps.
 const KEPT_MESSAGES_COUNT: usize = 64;
 const KEPT_STAMPS_COUNT: usize = 256;
+/// An envelope is larger than this only in a burst, which the limit of its queue ends. The rest evicts no keys.
+const ORDINARY_BYTES_MAX: i64 = 32 << 10;
 
 /// What the mesh must know about the messages that it carries.
 pub trait Mail {
@@ -61,6 +64,8 @@ pub struct Envelope<M> {
     pub(super) confirmed_bytes: usize,
     /// The memory that changes its core with the envelope.
     pub(super) counted_bytes: i64,
+    /// About the memory of the messages that have no count of their own. Pushes are shared by several envelopes.
+    shared_bytes: i64,
     /// For the clients of the receiver whose writes the sender has recorded.
     pub stamps: Vec<ClientStamp>,
     pub replies: ReplyBatch,
@@ -78,6 +83,7 @@ impl<M> Default for Envelope<M> {
             queued_bytes: 0,
             confirmed_bytes: 0,
             counted_bytes: 0,
+            shared_bytes: 0,
             stamps: Vec::new(),
             replies: ReplyBatch::default(),
             requests: RequestBatch::default(),
@@ -104,6 +110,7 @@ impl<M: Mail> Envelope<M> {
     /// Empties the envelope. It keeps its buffers unless they have grown large.
     fn clear(&mut self) {
         (self.confirmed_bytes, self.ticket, self.handover) = (0, None, None);
+        self.counted_bytes = 0;
         self.stamps.clear();
         self.stamps.shrink_to(KEPT_STAMPS_COUNT);
         self.replies.clear();
@@ -112,12 +119,25 @@ impl<M: Mail> Envelope<M> {
         self.messages.shrink_to(KEPT_MESSAGES_COUNT);
     }
 
-    /// Sets `counted_bytes` to the memory of the envelope and its content, and returns it.
-    pub(super) fn weigh(&mut self) -> i64 {
-        let messages_bytes: i64 = self.messages.iter().map(|letter| letter.message.counted_bytes()).sum();
+    /// The result of the last [`Envelope::weigh`].
+    pub(super) fn weight(&self) -> Buffers {
+        let ordinary_bytes = self.counted_bytes.min(ORDINARY_BYTES_MAX);
+        Buffers { ordinary_bytes, exempt_bytes: self.counted_bytes - ordinary_bytes + self.shared_bytes }
+    }
+
+    /// Notes the memory of the envelope and its content, and returns it.
+    pub(super) fn weigh(&mut self) -> Buffers {
+        let mut messages_bytes = 0;
+        self.shared_bytes = 0;
+        for Letter { message, .. } in &self.messages {
+            match message.counted_bytes() {
+                0 => self.shared_bytes += message.queued_bytes() as i64,
+                bytes => messages_bytes += bytes,
+            }
+        }
         let batches_bytes = self.replies.counted_bytes() + self.requests.counted_bytes() + counted_list(&self.stamps);
         self.counted_bytes = counted(size_of::<Self>()) + batches_bytes + counted_list(&self.messages) + messages_bytes;
-        self.counted_bytes
+        self.weight()
     }
 }
 
@@ -150,6 +170,11 @@ impl<M: Mail> Spares<M> {
             envelope.clear();
             self.stack.push(envelope);
         }
+    }
+
+    /// The memory of all. Each is weighed once after it has been emptied.
+    pub fn weight(&mut self) -> Buffers {
+        self.stack.iter_mut().map(|spare| if spare.counted_bytes == 0 { spare.weigh() } else { spare.weight() }).sum()
     }
 
     /// Frees those that were not needed since the last call.

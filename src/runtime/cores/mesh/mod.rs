@@ -43,6 +43,7 @@ use super::loans::Loans;
 use super::order::Sequencer;
 use super::tied_slots::TiedSlots;
 use crate::base::core_id::{CoreId, CoreSet};
+use crate::engine::memory_limit::Buffers;
 use crate::persistence::snapshots::cut::Cut;
 use crate::runtime::io::wake::{Waker, Wakers};
 use crate::runtime::process::allocator::measure;
@@ -113,6 +114,8 @@ pub struct Mesh<M> {
     beats: Option<(u64, bool)>,
     pub traffic: Traffic,
     gained_bytes: i64,
+    /// The buffers that have left with envelopes and records, minus those that have come.
+    sent: Buffers,
     /// By core: its memory that others have freed in `drop_from`.
     freed_bytes: Arc<[AtomicI64]>,
 }
@@ -156,6 +159,7 @@ impl<M: Mail> Mesh<M> {
             beats: None,
             traffic: Traffic::default(),
             gained_bytes: 0,
+            sent: Buffers::default(),
             freed_bytes: freed_bytes.clone(),
         };
         Barrier::build(count, &wakers)
@@ -198,6 +202,16 @@ impl<M: Mail> Mesh<M> {
     /// The memory that has come with envelopes, minus the memory that has left with them. The allocator does not see it move.
     pub fn gained_bytes(&self) -> i64 {
         self.gained_bytes - self.freed_bytes[self.me.index()].load(Ordering::Relaxed)
+    }
+
+    /// The mesh's part in this core's allocated bytes. The sum of all cores is the memory of all envelopes.
+    pub fn buffers(&mut self) -> Buffers {
+        let outgoing =
+            self.addressed.iter().filter_map(|core| Some(self.links[core.index()].outgoing.as_mut()?.weigh()));
+        outgoing.sum::<Buffers>()
+            + self.sent
+            + self.spares.weight()
+            + Buffers::ordinary(self.own_replies.counted_bytes())
     }
 
     /// Drops what a message of `from` has shared with other cores. Only now is it known which core frees it.

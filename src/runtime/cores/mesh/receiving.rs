@@ -53,6 +53,7 @@ impl<M: Mail> Mesh<M> {
             next.requests.prefetch();
         }
         self.gained_bytes += envelope.counted_bytes;
+        self.sent -= envelope.weight();
         let link = &mut self.links[from.index()];
         link.queued_bytes -= envelope.confirmed_bytes;
         link.sent_bytes -= envelope.confirmed_bytes;

@@ -100,7 +100,9 @@ impl<M: Mail> Mesh<M> {
         let mut bytes = 0;
         let counted = records.inspect(|record| bytes += record.memory_bytes());
         // Core 0 frees the rings that a full queue adds.
-        self.gained_bytes -= measure(|| counted.for_each(|record| self.records.to_first.push(record))).1;
+        let grown_bytes = measure(|| counted.for_each(|record| self.records.to_first.push(record))).1;
+        self.gained_bytes -= grown_bytes;
+        self.sent.exempt_bytes += grown_bytes;
         let link = &mut self.links[CoreId::FIRST.index()];
         link.queued_bytes += bytes;
         link.sent_bytes += bytes;
@@ -119,6 +121,7 @@ impl<M: Mail> Mesh<M> {
             loop {
                 let (record, grown_bytes) = measure(|| self.records.from[core.index()].pop_if(|_| true));
                 self.gained_bytes -= grown_bytes;
+                self.sent.exempt_bytes += grown_bytes;
                 let Some(record) = record else { break };
                 bytes += record.memory_bytes();
                 take(core, record);

@@ -196,7 +196,8 @@ impl<M: Mail> Mesh<M> {
             let is_quiet = envelope.is_quiet() && link.queued_bytes < QUEUE_MAX_BYTES / 2;
             if is_quiet { &mut quiet } else { &mut woken }.insert(core);
             (envelope.cut, envelope.ticket) = (self.cut, Some(ticket.clone()));
-            self.gained_bytes -= envelope.weigh();
+            self.sent += envelope.weigh();
+            self.gained_bytes -= envelope.counted_bytes;
             link.to.push(envelope);
         }
         self.order.publish(ticket, woken, quiet);

@@ -77,7 +77,8 @@ impl Input {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.buffer.capacity() + self.parser.memory_bytes()
+        let parsed_bytes: usize = self.parsed.iter().flat_map(ArgsBuf::allocations).sum();
+        self.buffer.capacity() + self.parser.memory_bytes() + parsed_bytes
     }
 
     /// Frees an empty buffer if it is far larger than the requests since the last call have needed.

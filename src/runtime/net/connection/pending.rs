@@ -83,9 +83,11 @@ impl PendingReplies {
         self.queued.len_bytes() + self.made_bytes
     }
 
-    /// The memory of these bytes.
+    /// The memory of these bytes, and of the places.
     pub fn memory_bytes(&self) -> usize {
-        self.queued.memory_bytes() + self.made_bytes
+        self.queued.memory_bytes()
+            + self.made_bytes.max(self.early.capacity())
+            + self.places.capacity() * size_of::<Place>()
     }
 
     /// Whether some request has not run to its end.

@@ -5,8 +5,8 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::cluster::script::{sleep_ms, with_cores};
-use crate::cluster::{Cluster, Node, wait_until};
+use crate::cluster::script::{PATIENT, sleep_ms, with_cores};
+use crate::cluster::{Cluster, Node, slot_of, wait_until};
 use crate::run::simulate;
 
 const LIMITS: &str = "CONFIG SET repl-backlog-size 16kb client-output-buffer-limit \"replica 2mb 0 0\"";
@@ -108,5 +108,21 @@ fn a_stalled_replica_stalls_no_writer() {
         assert_eq!(primary.info(CLOSED), "1");
         let throttled_ms: u64 = primary.info("repl_writes_throttled_ms").parse().unwrap();
         assert!(throttled_ms < 1100, "{throttled_ms}");
+    });
+}
+
+#[test]
+fn an_import_for_any_core_is_slowed_down_so_that_a_slow_replica_keeps_its_link() {
+    simulate(3, |seed| {
+        let [source, target] = Cluster::joined(2, &[], &format!("{PATIENT} --cores 4 --active-cores all")).first();
+        let tag = ["{b}", "{c}", "{f}"][seed as usize % 3];
+        source.must(&format!("DEBUG POPULATE 300 {tag} {VALUE_BYTES}"));
+        target.must(LIMITS);
+        let mut link = TcpStream::connect(target.address()).unwrap();
+        link.write_all(b"SYNC\r\n").unwrap();
+        wait_until("the replica is online", || target.info("slave0").contains("state=online"));
+        let replica = read_slowly(link, 300 * VALUE_BYTES);
+        source.must(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {0} {0} NODE {1}", slot_of(tag), target.id()));
+        assert!(replica.join().unwrap() >= 300 * VALUE_BYTES);
     });
 }

@@ -208,6 +208,9 @@ impl CoreServer {
                     stamp,
                     ..caller
                 };
+                if is_import && matches!(way, Way::Whole(Runner::Batch(_))) {
+                    throttle::count_imported(self, args.wire_bytes());
+                }
                 self.begin(&Call { command, caller, slot, args: *args }, place, way);
             }
             Verdict::Refused { error, command } if is_wanted => {

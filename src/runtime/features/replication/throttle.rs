@@ -83,3 +83,13 @@ pub(super) fn count_published(host: &mut impl Host, bytes: usize) {
         own.published_bytes += bytes as u64;
     }
 }
+
+/// Counts a request of an import that another core runs. That core must not make it wait, so this one does. All cores with
+/// slots share such writes, and so each byte counts only in part.
+#[cold]
+pub fn count_imported(host: &mut impl Host, bytes: usize) {
+    if is_on(host) {
+        let cores_count = host.core().layout().cores_with_slots(&host.core().config).len();
+        count_published(host, bytes.div_ceil(cores_count));
+    }
+}

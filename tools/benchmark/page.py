@@ -10,11 +10,11 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from benchmark import chart, comparison, projection, shards
+from benchmark import chart, comparison, hit_rates, projection, shards
 from benchmark.rounds import Report
 from benchmark.server import Failure
 
-TABLES = ("shards", "mixes", "commands", "memory", "projection", "bare-projection", "projection-error")
+TABLES = ("shards", "mixes", "commands", "memory", "hit-rates", "projection", "bare-projection", "projection-error")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -38,6 +38,7 @@ def measure(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -
         "mixes": lambda: comparison.mixes_table(options, slotcore, peers),
         "commands": lambda: comparison.commands_table(options, slotcore, peers),
         "memory": lambda: comparison.memory_table(options, slotcore, peers),
+        "hit-rates": lambda: hit_rates.table(options, slotcore, peers),
         "projection": lambda: projection.curves_table(options, costs(), projection.SHARDS),
         "bare-projection": lambda: projection.curves_table(options, costs(), projection.BARE_NODES),
         "projection-error": lambda: projection.errors_table(options, costs(), slotcore),

@@ -1,0 +1,123 @@
+"""The hit rates of full caches with the same resident size: the table of `tools/bench --only hit-rates`.
+
+The client reads keys, and sets those that were missing. All servers get each pipeline at the same time, so their LRU
+and LFU clocks see the same trace. The first half of a trace fills the caches, and the second half counts.
+"""
+
+import argparse
+import contextlib
+import itertools
+import socket
+import statistics
+import time
+from collections.abc import Iterator
+
+from benchmark import programs, traces
+from benchmark.rounds import Report
+from benchmark.server import Failure, Server, request
+
+MIB = 1 << 20
+POLICIES = {"LRU": "allkeys-lru", "LFU": "allkeys-lfu"}
+PIPELINE = 500
+# LRU clocks count seconds. At this pace an unused key stays for more than ten of them, and LFU counters decay.
+TRACE_S_MIN = 60
+# How often in a trace the resident size is read.
+LOOKS_COUNT = 200
+GET = b"*2\r\n$3\r\nGET\r\n$16\r\nkey:%012d\r\n"
+SET = b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n%s"
+VALUES = {size: b"$%d\r\n%s\r\n" % (size, b"v" * size) for size in traces.VALUE_BYTES}
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--cache-mib", type=int, default=128, help="resident size in hit-rates (default 128)")
+
+
+class Cache:
+    """A server and its client."""
+
+    def __init__(self, server: Server, connection: socket.socket, goal_bytes: int) -> None:
+        self.server, self.connection, self.goal_bytes = server, connection, goal_bytes
+        self.limit_bytes = self.evicted_count = self.misses_count = 0
+        self.resident_mib: list[float] = []
+        self.writes = b""
+        if server.resident_bytes() > goal_bytes // 2:
+            raise Failure(f"{server.name} takes more than half of --cache-mib without keys")
+        self.raise_limit(0.75)
+
+    def raise_limit(self, share: float) -> None:
+        """Adds a share of what the resident size lacks. Lowering would not work: allocators keep their pages."""
+        self.limit_bytes += max(0, int((self.goal_bytes - self.server.resident_bytes()) * share))
+        self.server.send_all([request("CONFIG", "SET", "maxmemory", self.limit_bytes)])
+
+    def approach_goal(self) -> None:
+        """Raises `maxmemory` if the server has used up the last raise."""
+        evicted_count = int(self.server.info_section("stats")["evicted_keys"])
+        if evicted_count > self.evicted_count:
+            self.raise_limit(0.25)
+        self.evicted_count = evicted_count
+
+    def send(self, reads: bytes) -> None:
+        self.connection.sendall(self.writes + reads + b"PING\r\n")
+
+    def receive(self, keys: list[int]) -> None:
+        """Counts the misses, and prepares their writes."""
+        replies = bytearray()
+        while not replies.endswith(b"+PONG\r\n"):
+            replies += self.server.receive(self.connection)
+        marks = replies.translate(None, b"v0123456789\r\n").removesuffix(b"+PONG").lstrip(b"+OK")
+        are_missing = marks.replace(b"$-", b"\1").replace(b"$", b"\0")
+        if len(are_missing) != len(keys):
+            raise Failure(f"{self.server.name} refused a request: {bytes(marks[:200])!r}")
+        missing = dict.fromkeys(itertools.compress(keys, are_missing))
+        self.misses_count += len(missing)
+        self.writes = b"".join([SET % (key, VALUES[traces.value_bytes(key)]) for key in missing])
+
+
+def play(caches: list[Cache], trace: Iterator[int], length: int) -> None:
+    """Leaves the misses and the resident sizes of the second half in `caches`."""
+    begun, pipelines_count = time.monotonic(), length // PIPELINE
+    for number in range(pipelines_count):
+        keys = list(itertools.islice(trace, PIPELINE))
+        reads = GET * len(keys) % tuple(keys)
+        is_warm, is_look = number >= pipelines_count // 2, number % (pipelines_count // LOOKS_COUNT) == 0
+        for cache in caches:
+            cache.send(reads)
+        for cache in caches:
+            cache.receive(keys)
+            if not is_warm:
+                cache.misses_count = 0
+            if is_look and is_warm:
+                cache.resident_mib.append(cache.server.resident_bytes() / MIB)
+            elif is_look:
+                cache.approach_goal()
+        time.sleep(max(0, begun + TRACE_S_MIN * number / pipelines_count - time.monotonic()))
+
+
+@contextlib.contextmanager
+def started(name: str, template: str, policy: str, goal_bytes: int) -> Iterator[Cache]:
+    with Server(name, f"{template} --maxmemory-policy {policy}", True) as server, server.connect() as connection:
+        yield Cache(server, connection, goal_bytes)
+
+
+def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
+    """A cell has the hits in percent, and the mean resident MiB meanwhile."""
+    templates = {"1 core": f"{slotcore} --cores 1", "8 cores": f"{slotcore} --cores 8 --active-cores all"}
+    templates |= {name: line for name, line in peers.items() if not name.endswith(programs.WITH_IO_THREADS)}
+    length, goal_bytes = options.cache_mib * traces.LENGTH_PER_MIB, options.cache_mib * MIB
+    report: Report = ([("Hits, % (resident MiB)", *templates)], [])
+    for title, trace in traces.TRACES.items():
+        with contextlib.ExitStack() as stack:
+            rows = {
+                f"{title}, {kind}": [
+                    stack.enter_context(started(*each, policy, goal_bytes)) for each in templates.items()
+                ]
+                for kind, policy in POLICIES.items()
+            }
+            play(list(itertools.chain(*rows.values())), trace(length), length)
+        for row, caches in rows.items():
+            hits = {cache.server.name: 100 - 100 * cache.misses_count / (length / 2) for cache in caches}
+            sizes = {cache.server.name: statistics.mean(cache.resident_mib) for cache in caches}
+            report[0].append((row, *(f"{hits[name]:.1f} ({sizes[name]:.0f})" for name in templates)))
+            report[1].append({"test": "hit-rates", "parameter": row, "hits_percent": hits, "resident_mib": sizes})
+            print(f"hit-rates: {'  '.join(report[0][-1])}", flush=True)
+    return report

@@ -263,7 +263,7 @@ pub(super) fn call(
     }
     let Some(line) = failed else { return Ok(()) };
     let halt = note_failure(host, call.command.spec().name.as_bytes(), line.trim_ascii_end());
-    let may_have_own_keys = !host.core().config.replica_read_only || host.core().stamps.has_local_writes;
+    let may_have_own_keys = !host.core().config.replica_read_only;
     // An option that this node lacks does not depend on the keys.
     if may_have_own_keys && !line.starts_with(b"ERR syntax") { Ok(()) } else { Err(halt) }
 }

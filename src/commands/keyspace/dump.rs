@@ -16,6 +16,7 @@ use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Grou
 use crate::keyspace::hash::Hash;
 use crate::keyspace::{Digits, Disposal, LoadedValue, StoredAccess};
 use crate::persistence::aof::format::values::field_expiry_commands;
+use crate::persistence::rdb::active_times::{self, ActiveTimes};
 use crate::persistence::rdb::payload::{self, PayloadError};
 use crate::persistence::rdb::{Dialect, Encoder, LoadLimits, unsupported};
 use crate::resp::Args;
@@ -23,8 +24,9 @@ use crate::resp::Args;
 /// DUMP key: the payload, null when there is no such key.
 fn dump(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let mut encoder =
-        Encoder::new(cx.config.rdbcompression).with_dialect(Dialect::of(cx.config)).with_active_times(true);
+    let mut encoder = Encoder::new(cx.config.rdbcompression)
+        .with_dialect(Dialect::of(cx.config))
+        .with_active_times(ActiveTimes::InFact);
     match cx.keyspace.read(cx.db(), key) {
         None => cx.reply.null(),
         Some(value) => {
@@ -158,7 +160,7 @@ fn value_of<'a>(cx: &mut Context<'_>, args: &Args<'a>) -> Result<Option<LoadedVa
 #[cold]
 fn journal_restored(cx: &mut Context<'_>, args: &Args<'_>, expiry: Option<UnixMillis>) {
     let (mut portable, mut expiries) = (payload::with_older_version(&args[3]), Vec::<(Box<[u8]>, UnixMillis)>::new());
-    if payload::has_later_type(&args[3])
+    if (payload::has_later_type(&args[3]) || active_times::may_be_in(&args[3]))
         && let Some(entry) = cx.core.keyspace.entry_as_it_is(cx.db(), cx.key(&args[1]))
     {
         let mut encoder = Encoder::new(false).with_dialect(Dialect::Redis7);

@@ -13,6 +13,7 @@ use super::job::Job;
 use crate::base::clock::UnixMillis;
 use crate::engine::core::Core;
 use crate::keyspace::Key;
+use crate::persistence::rdb::active_times::ActiveTimes;
 use crate::persistence::rdb::payload::{self, Partial};
 use crate::persistence::rdb::{Dialect, Encoder};
 
@@ -43,7 +44,7 @@ impl Dumper {
         Dumper {
             encoder: Encoder::new(core.config.rdbcompression)
                 .with_dialect(Dialect::of(&core.config))
-                .with_active_times(true),
+                .with_active_times(ActiveTimes::InValue),
             command: if core.config.cluster_enabled { b"RESTORE-ASKING" } else { b"RESTORE" },
             next: 0,
             open: None,
@@ -74,7 +75,7 @@ impl Dumper {
     pub fn repeat_in_other_dialect(&mut self, places: Vec<usize>) {
         let dialect = self.encoder.dialect().other();
         // The target may also be Redis 7.0.
-        self.encoder = std::mem::take(&mut self.encoder).with_dialect(dialect).with_active_times(false);
+        self.encoder = std::mem::take(&mut self.encoder).with_dialect(dialect).with_active_times(ActiveTimes::Dropped);
         self.repeated = Some(places);
         self.restart();
     }

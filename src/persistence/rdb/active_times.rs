@@ -3,13 +3,27 @@
 //! Streams of RDB version 10 have no place for these times, and Redis 7.0 reads no later version. So they are a fact that
 //! stands before the key, which other servers pass over. It has unix milliseconds with blanks between them, for all
 //! consumers in the order of the file. It is left out if each time is the one at which the consumer was last seen.
-//! A payload has no facts, so it has type 21 if it needs the times.
 
+use super::cursor::Cursor;
+use super::error::RdbError;
 use super::file;
+use super::types::{OP_AUX, STREAM_2};
 use crate::keyspace::stream::{Consumer, Stream};
 
 /// The name of the fact.
 pub const FACT: &str = "slotcore-active-times";
+
+/// Where a payload has the times, if it needs them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ActiveTimes {
+    /// Nowhere. Every server reads that.
+    #[default]
+    Dropped,
+    /// In the fact, behind the value. Other servers ignore it, and earlier releases refuse it.
+    InFact,
+    /// In type 21, which Redis 7.0 refuses.
+    InValue,
+}
 
 fn consumers(stream: &Stream) -> impl Iterator<Item = &Consumer> {
     stream.groups.iter().flat_map(|(_, group)| group.consumers())
@@ -26,6 +40,21 @@ pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
         let times: Vec<String> = consumers(stream).map(|consumer| consumer.active_ms.to_string()).collect();
         file::auxiliary(FACT.as_bytes(), times.join(" ").as_bytes(), out);
     }
+}
+
+/// Whether a payload may have the fact.
+pub fn may_be_in(payload: &[u8]) -> bool {
+    payload.first() == Some(&STREAM_2) && memchr::memmem::rfind(payload, FACT.as_bytes()).is_some()
+}
+
+/// Reads the fact that may follow a stream in a payload.
+pub(super) fn read_appended(cursor: &mut Cursor<'_>, stream: &mut Stream) -> Result<(), RdbError> {
+    let mut ahead = cursor.clone();
+    if ahead.byte() == Ok(OP_AUX) && ahead.string().is_ok_and(|name| *name == *FACT.as_bytes()) {
+        restore(stream, &String::from_utf8_lossy(&ahead.string()?));
+        *cursor = ahead;
+    }
+    Ok(())
 }
 
 /// Gives the consumers the times of the fact. A fact that does not fit says nothing.

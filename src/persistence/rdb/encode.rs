@@ -5,7 +5,7 @@
 
 use std::ops::Bound;
 
-use super::active_times;
+use super::active_times::{self, ActiveTimes};
 use super::dialect::{Dialect, written_version};
 use super::lzf::Compressor;
 use super::stream_state;
@@ -33,7 +33,7 @@ pub struct Encoder {
     /// `rdbcompression`.
     pub(super) compress: bool,
     dialect: Dialect,
-    keeps_active_times: bool,
+    active_times: ActiveTimes,
     pub(super) compressor: Compressor,
     /// A listpack for one large element.
     scratch: Vec<u8>,
@@ -49,9 +49,9 @@ impl Encoder {
         Encoder { dialect, ..self }
     }
 
-    /// Sets whether payloads keep the `active_times` of a stream. That needs version 11, which Redis 7.0 refuses.
-    pub fn with_active_times(self, keeps_active_times: bool) -> Encoder {
-        Encoder { keeps_active_times, ..self }
+    /// Sets where payloads keep the active times of a stream.
+    pub fn with_active_times(self, active_times: ActiveTimes) -> Encoder {
+        Encoder { active_times, ..self }
     }
 
     pub fn dialect(&self) -> Dialect {
@@ -69,7 +69,7 @@ impl Encoder {
             (Value::Object(Object::Hash(hash)), Dialect::Redis8) if hash.has_expiries() => HASH_METADATA,
             (Value::Object(Object::Hash(hash)), Dialect::Valkey9) if hash.has_expiries() => HASH_WITH_EXPIRIES,
             _ => match self.payload_form(value) {
-                StreamForm::Version10 => type_in_version_10(value),
+                StreamForm::Version10 | StreamForm::Version10WithTimes => type_in_version_10(value),
                 StreamForm::Version11 => STREAM_3,
                 StreamForm::Redis8 => STREAM_5,
             },
@@ -81,7 +81,10 @@ impl Encoder {
         let Value::Object(Object::Stream(stream)) = value else { return StreamForm::Version10 };
         match stream.has_redis_8_state() {
             true if self.dialect == Dialect::Redis8 => StreamForm::Redis8,
-            false if self.keeps_active_times && active_times::are_needed(stream) => StreamForm::Version11,
+            false if self.active_times == ActiveTimes::InValue && active_times::are_needed(stream) => {
+                StreamForm::Version11
+            }
+            _ if self.active_times == ActiveTimes::InFact => StreamForm::Version10WithTimes,
             _ => StreamForm::Version10,
         }
     }
@@ -334,6 +337,10 @@ impl Encoder {
         }
         match form {
             StreamForm::Version10 => stream_state::write(stream, out),
+            StreamForm::Version10WithTimes => {
+                stream_state::write(stream, out);
+                active_times::write(stream, out);
+            }
             StreamForm::Version11 => {}
             StreamForm::Redis8 => stream_state::put_idempotency(&stream.log, out),
         }
@@ -352,7 +359,7 @@ impl Encoder {
     fn consumer_head(&mut self, consumer: &Consumer, form: StreamForm, out: &mut Vec<u8>) {
         self.string(consumer.name(), out);
         put_i64(consumer.seen_ms, out);
-        if form != StreamForm::Version10 {
+        if matches!(form, StreamForm::Version11 | StreamForm::Redis8) {
             put_i64(consumer.active_ms, out);
         }
         put_length(consumer.pending().len() as u64, out);
@@ -364,6 +371,8 @@ impl Encoder {
 pub(super) enum StreamForm {
     /// Type 19, and a fact after it.
     Version10,
+    /// The same, and then the fact of `active_times`.
+    Version10WithTimes,
     /// Type 21, for a stream without such state.
     Version11,
     /// Type 27.

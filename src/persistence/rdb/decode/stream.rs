@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::keyspace::listpack::Listpack;
 use crate::keyspace::stream::{Group, Groups, Log, Pending, Stream, StreamId};
+use crate::persistence::rdb::active_times;
 use crate::persistence::rdb::cursor::Cursor;
 use crate::persistence::rdb::error::RdbError;
 use crate::persistence::rdb::stream_state;
@@ -40,6 +41,7 @@ pub(super) fn tail(kind: u8, cursor: &mut Cursor<'_>, stream: &mut Stream) -> Re
     }
     if kind == STREAM_2 {
         stream_state::read_appended(cursor, stream)?;
+        active_times::read_appended(cursor, stream)?;
     } else if kind >= STREAM_4 {
         // Redis 8 writes this part for every stream.
         let state = stream_state::read_idempotency(cursor)?;

@@ -143,12 +143,14 @@ fn run_beside_expired_keys(core: &mut Core, call: &Call<'_>, output: &mut ReplyB
         return run_import(core, call, output);
     }
     // Replicas and files would find an expired key that a write has only read. So the write removes it.
-    let now = core.keyspace.now();
+    let (now, expiry_time) = (core.keyspace.now(), core.keyspace.expiry_time());
     if writes_on_primary(core, call) {
         core.keyspace.set_clock(now, false);
+        core.keyspace.expire_as_of(expiry_time);
     }
     with_expired_keys(core, &call.caller, |core| timed(core, call, 0, output, |cx| handle(cx, call)));
     core.set_time_of_keys(now);
+    core.keyspace.expire_as_of(expiry_time);
 }
 
 /// Lets `work` find expired keys if its caller is an import source, and the node a primary in `import-mode`.

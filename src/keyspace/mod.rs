@@ -259,6 +259,11 @@ impl Keyspace {
         self.now = time.min(self.request_time);
     }
 
+    /// The time by which keys expire. For a late request it is earlier than [`Keyspace::now`].
+    pub fn expiry_time(&self) -> UnixMillis {
+        self.now
+    }
+
     /// Whether readers leave expired keys where they are.
     #[inline]
     pub fn keeps_expired(&self) -> bool {

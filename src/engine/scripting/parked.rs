@@ -37,8 +37,10 @@ pub(super) struct Parked {
     script: Script,
     running: Running,
     caller: Caller,
-    /// By which the keys expire that it sees.
+    /// From which its relative expiries count.
     time_of_keys: UnixMillis,
+    /// By which the keys expire that it sees.
+    expiry_time: UnixMillis,
     /// The cluster as it was at the script's first write, if it has changed since.
     view: Option<ClusterView>,
     /// Under which number its client awaits the reply; the runtime says it.
@@ -136,11 +138,21 @@ pub enum Stretch {
 
 /// Leaves a script standing that was to be slow at `until_us`.
 pub(super) fn park(core: &mut Core, caller: Caller, script: Script, running: Running, until_us: Option<u64>) {
-    let time_of_keys = core.keyspace.now();
+    let (time_of_keys, expiry_time) = (core.keyspace.now(), core.keyspace.expiry_time());
     let lenders = loans::lenders_for_script(core);
     let patience = Patience::Left(until_us.map_or(u64::MAX, |until_us| until_us.saturating_sub(now_us())));
-    let mut parked =
-        Parked { script, running, caller, time_of_keys, view: None, sequence: 0, lenders, killed: None, patience };
+    let mut parked = Parked {
+        script,
+        running,
+        caller,
+        time_of_keys,
+        expiry_time,
+        view: None,
+        sequence: 0,
+        lenders,
+        killed: None,
+        patience,
+    };
     parked.end_slice();
     core.scripting.parked = Some(Box::new(parked));
     core.set_time_of_keys(time_of_keys);
@@ -271,6 +283,7 @@ impl Core {
     pub(super) fn take_parked_script(&mut self) -> Option<Script> {
         let parked = self.scripting.parked.take()?;
         self.set_time_of_keys(parked.time_of_keys);
+        self.keyspace.expire_as_of(parked.expiry_time);
         Some(parked.script)
     }
 
@@ -392,6 +405,7 @@ impl Core {
             parked.lenders = loans::lenders(self).collect();
         }
         self.set_time_of_keys(parked.time_of_keys);
+        self.keyspace.expire_as_of(parked.expiry_time);
         let was_held = self.journal.hold();
         let present_view = parked.view.take().map(|view| std::mem::replace(&mut self.cluster, view));
         let came = parked.script.go_on(self, supply, until_us);

@@ -212,6 +212,7 @@ impl Share {
         if cx.caller.needs_all_keys && cx.core.facts.cores_count > 1 {
             // A script gets no other share.
             share.memory.allocated_bytes = cx.core.ledger.settle(cx.core.allocated_bytes());
+            cx.core.ledger.raise_peak(share.memory.allocated_bytes);
             for keyspace in cx.core.keyspace.borrowed() {
                 for (db, figures) in share.databases.iter_mut().enumerate() {
                     figures.add(DatabaseFigures::of(keyspace, db, wanted.tables));
@@ -383,8 +384,10 @@ impl<'a> Figures<'a> {
     pub fn merge(core: &'a Core, parts: Vec<Part>) -> Figures<'a> {
         let shares: Vec<Share> = parts.into_iter().map(Part::take).collect();
         let figures = Figures::of(&core.config, &core.facts, core.clock, CommonFigures::of(core), shares.iter());
-        // The peak must not fall below what is shown now.
-        core.ledger.raise_peak(figures.allocated_bytes);
+        // The peak must not fall below what is shown now. Cores free each other's memory, so only the whole sum is right.
+        if shares.len() == core.facts.cores_count {
+            core.ledger.raise_peak(figures.allocated_bytes);
+        }
         figures
     }
 

@@ -85,9 +85,13 @@ impl PendingReplies {
 
     /// The memory of these bytes, and of the places.
     pub fn memory_bytes(&self) -> usize {
-        self.queued.memory_bytes()
-            + self.made_bytes.max(self.early.capacity())
-            + self.places.capacity() * size_of::<Place>()
+        self.queued.memory_bytes() + self.made_bytes + self.places.len() * size_of::<Place>()
+    }
+
+    /// The memory beyond that, which is kept for the next pipeline.
+    pub fn spare_bytes(&self) -> usize {
+        self.early.capacity().saturating_sub(self.made_bytes)
+            + (self.places.capacity() - self.places.len()) * size_of::<Place>()
     }
 
     /// Whether some request has not run to its end.

@@ -13,6 +13,8 @@ const PIECE_MIN_BYTES: usize = 240 * 1024;
 const PIECE_ROOM_BYTES: usize = 256 * 1024;
 /// An emptied buffer keeps at most this much memory.
 const KEPT_CAPACITY_MAX: usize = 64 * 1024;
+/// The memory of a buffer is asked for in each turn, so this many of its pieces stand for all.
+const SAMPLED_PIECES: usize = 64;
 
 enum Piece {
     Owned(Vec<u8>),
@@ -156,10 +158,25 @@ impl ReplyBuffer {
         self.length == 0
     }
 
-    /// Capacity held, shared bytes counted whole.
+    /// Capacity held, shared bytes counted whole. The unused capacity of many pieces is an estimate.
     pub fn memory_bytes(&self) -> usize {
-        let pieces: usize = self.pieces.iter().map(Piece::memory_bytes).sum();
-        pieces + self.tail.capacity()
+        let unused_bytes = self.estimate(|piece| piece.memory_bytes() - piece.bytes().len());
+        self.pieces_bytes() + unused_bytes + self.tail.capacity()
+    }
+
+    fn pieces_bytes(&self) -> usize {
+        self.taken + self.length - self.tail.len()
+    }
+
+    /// The sum of `bytes_of` over all pieces, judged by the last ones.
+    fn estimate(&self, bytes_of: impl Fn(&Piece) -> usize) -> usize {
+        let sample = self.pieces.iter().rev().take(SAMPLED_PIECES);
+        let bytes: usize = sample.clone().map(bytes_of).sum();
+        if self.pieces.len() <= SAMPLED_PIECES {
+            return bytes;
+        }
+        let sampled_bytes: usize = sample.map(|piece| piece.bytes().len()).sum();
+        (bytes as u128 * self.pieces_bytes() as u128 / sampled_bytes.max(1) as u128) as usize
     }
 
     /// The sizes of the allocations that the buffer owns. Shared bytes are not among them.

@@ -164,6 +164,14 @@ impl ReplyBuffer {
         self.pieces_bytes() + unused_bytes + self.tail.capacity()
     }
 
+    /// About the part of that memory which has another owner too, such as a key.
+    pub fn borrowed_bytes(&self) -> usize {
+        self.estimate(|piece| match piece {
+            Piece::Shared(bytes) if !bytes.is_unique() => bytes.len(),
+            _ => 0,
+        })
+    }
+
     fn pieces_bytes(&self) -> usize {
         self.taken + self.length - self.tail.len()
     }

@@ -22,21 +22,24 @@ pub struct Charge {
 }
 
 impl Charge {
-    /// Goes by the buffers that were last reported.
-    pub fn of(client: &Client, config: &Config) -> Charge {
+    /// Goes by the buffers that were last reported. `borrowed_bytes` of the output take no memory of their own: if they
+    /// were spared, keys would fill their place.
+    pub fn of(client: &Client, borrowed_bytes: usize, config: &Config) -> Charge {
         if client.is_upstream || client.is_replica {
             // Their buffers are those of the log, which has its own limits.
             return Charge::default();
         }
         if client.is_gone() {
-            return Charge { limited_bytes: 0, buffers: Buffers::exempt(client.memory_bytes() as i64) };
+            let own_bytes = client.memory_bytes().saturating_sub(borrowed_bytes);
+            return Charge { limited_bytes: 0, buffers: Buffers::exempt(own_bytes as i64) };
         }
         let hears_evictions = client.tracking.is_some()
             || client.is_receiver
             || client.is_listening() && config.notify_keyspace_events.has(NotifyFlags::EVICTED);
-        let exempt_bytes =
-            if hears_evictions { client.traffic.output_memory_bytes.min(NEWS_BYTES_MAX) as i64 } else { 0 };
-        let buffers = Buffers { ordinary_bytes: client.buffer_bytes() as i64 - exempt_bytes, exempt_bytes };
+        let output_bytes = client.traffic.output_memory_bytes.saturating_sub(borrowed_bytes);
+        let exempt_bytes = if hears_evictions { output_bytes.min(NEWS_BYTES_MAX) as i64 } else { 0 };
+        let own_bytes = client.buffer_bytes().saturating_sub(borrowed_bytes);
+        let buffers = Buffers { ordinary_bytes: own_bytes as i64 - exempt_bytes, exempt_bytes };
         Charge { limited_bytes: client.memory_bytes() as i64, buffers }
     }
 }

@@ -80,7 +80,7 @@ impl Limits {
         if !client.is_replica {
             report(client, connection);
         }
-        let mut charge = Charge::of(client, &core.config);
+        let mut charge = Charge::of(client, connection.borrowed_output_bytes(), &core.config);
         // The node keeps this room by its own choice, so it is no reason to close the client.
         charge.buffers.ordinary_bytes += connection.pending.spare_bytes() as i64;
         self.replace(std::mem::replace(&mut client.charge, charge), charge);

@@ -385,6 +385,11 @@ impl Connection {
         self.output.memory_bytes() + self.sending.memory_bytes() + self.pending.memory_bytes() + of_tls + held
     }
 
+    /// About the part of that memory which has another owner too, such as a key.
+    pub fn borrowed_output_bytes(&self) -> usize {
+        self.output.borrowed_bytes() + self.sending.borrowed_bytes()
+    }
+
     /// The memory that requests take which have not run.
     pub fn input_memory_bytes(&self) -> usize {
         self.input.memory_bytes() + self.encryption.as_ref().map_or(0, |encryption| encryption.input_memory_bytes())

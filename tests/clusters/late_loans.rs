@@ -89,3 +89,28 @@ fn a_migration_takes_all_writes_of_such_scripts_along() {
         assert_eq!([length_of(&target, own), length_of(&source, other)], [2 * count, count]);
     });
 }
+
+#[test]
+fn scripts_that_ask_all_cores_stop_neither_files_nor_snapshots_nor_expiry() {
+    simulate(3, |_| {
+        let [node] = Cluster::joined(1, &[], OPTIONS).first();
+        let script = "EVAL \"return #redis.call('INFO', 'clients')\" 1 a";
+        let pipelines = [vec!["MULTI", "INCR a", script, "CONFIG GET hz", "EXEC"], vec![script; 20], vec!["INCR a"]];
+        let loads = pipelines.map(|requests| {
+            let mut client = node.client();
+            std::thread::spawn(move || {
+                (0..5000).any(|_| {
+                    assert!(!client.ask_all(&requests).iter().any(|reply| reply.is_error()));
+                    client.ask("EXISTS done") == ":1"
+                })
+            })
+        });
+        node.must("SET brief 1 PX 1");
+        node.must("BGSAVE");
+        wait_until("both have happened", || {
+            node.info("rdb_bgsave_in_progress") == "0" && node.info("expired_keys") == "1"
+        });
+        node.must("SET done 1");
+        assert_eq!(loads.map(|load| load.join().unwrap()), [true; 3]);
+    });
+}

@@ -116,7 +116,7 @@ impl Source for Journal {
     }
 
     fn take_slices(&mut self) -> impl Iterator<Item = Bytes> {
-        assert!(self.unit.commands == 0, "a unit is taken whole");
+        // An open unit stays. A transaction in pieces has one between the end of its script and the next barrier.
         let merged = &mut self.ordering.merge.output.stream;
         self.stream.seal();
         merged.seal();

@@ -132,6 +132,9 @@ impl CoreServer {
         let sent = |server: &CoreServer| (server.mesh.order.batch(), server.mesh.records.published_count);
         let sent_before = sent(self);
         self.catch_up();
+        // Detours end before anything begins here. Otherwise a snapshot might never find a gap between them.
+        let may_resume = !(self.core.pause.is_at_barrier || self.mesh.loans.is_waiting());
+        let has_resumed = may_resume && self.core.scripting.holds_requests() && self.resume_script();
         self.collect_for_others();
         // A backlog may hold the watermark for longer than the cores may stand still.
         let is_merging = self.merging.has_waiting(&self.core, &self.mesh) && !self.mesh.order.is_stalled();
@@ -141,7 +144,7 @@ impl CoreServer {
         let must_serve = self.core.pause.is_at_barrier && (has_waiters || self.core.caching.prefixes.has_news());
         let wanted_by = (must_serve || self.wants_barrier()).then_some(self.core.id);
         self.end_pass();
-        let has_messages = has_served || is_merging || is_in_loan || sent(self) != sent_before;
+        let has_messages = has_served || has_resumed || is_merging || is_in_loan || sent(self) != sent_before;
         let has_begun = self.core.pause.is_at_barrier;
         let report = Report { has_messages, has_begun, wanted_by, is_mid_request: self.at_barrier.amid.is_some() };
         // The messages may have contained a slow command.

@@ -21,6 +21,8 @@ const TOLD_PER_LOOK: usize = 32;
 pub struct Maintenance {
     /// The pass through the keys with an expiry that is under way.
     expiring: Option<ExpireRound>,
+    /// A suspended script has prevented the last slice of expiry. The next tick may meet another one.
+    pub is_expiry_owed: bool,
     expiry_upkeep: Upkeep,
     garbage_upkeep: Upkeep,
 }
@@ -93,6 +95,7 @@ impl CoreServer {
 
     fn expire_for(&mut self, time_ns: u64) {
         let Some(mut round) = self.maintenance.expiring.take() else { return };
+        self.maintenance.is_expiry_owed = self.core.is_busy();
         let begun_ns = self.core.nanos.now_ns();
         if tick::expire(&mut self.core, &mut round, time_ns) {
             self.maintenance.expiring = Some(round);

@@ -191,6 +191,9 @@ impl CoreServer {
         }
         features::after_poll(self);
         self.run_backlog();
+        if self.maintenance.is_expiry_owed && !self.core.is_busy() {
+            self.begin_expiring();
+        }
         self.resume_clients();
         self.send_collected_invalidations();
     }

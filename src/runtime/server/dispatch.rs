@@ -23,7 +23,7 @@ use crate::engine::gate::{self, Awaited, Place, Verdict};
 use crate::engine::keys::likely_key;
 use crate::engine::spec::Run;
 use crate::engine::spec::{Flags, Group};
-use crate::engine::{monitor, split};
+use crate::engine::{monitor, split, time};
 use crate::keyspace::Key;
 use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::cores::batch::{Origin, OwnedCall, ReplyTarget};
@@ -62,6 +62,7 @@ impl CoreServer {
                         let may_go = !is_tied
                             && (is_here
                                 || mesh.can_forward(owner)
+                                    && !time::takes_brief_lock(call.command.spec(), &call.args)
                                     && enter_lane(
                                         core,
                                         &mut mesh.order,

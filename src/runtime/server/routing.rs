@@ -15,7 +15,7 @@ use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::split::{self, Join};
 use crate::engine::table::table;
 use crate::engine::transactions::Queued;
-use crate::engine::{loans, memory_limit, transactions};
+use crate::engine::{loans, memory_limit, time, transactions};
 use crate::resp::Args;
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::cores::order::Sequencer;
@@ -190,7 +190,11 @@ impl Request<'_> {
             Need::Keys(Some(join)) => earlier != Earlier::None || join == Join::Transaction || self.spec.may_write(),
             Need::Keys(None) | Need::Connection | Need::Shares => false,
         };
-        if is_tied || self.is_slot_open || matches!(need, Need::Core(_)) && self.may_borrow_late(core) {
+        if is_tied
+            || earlier != Earlier::None && self.takes_brief_lock(core)
+            || self.is_slot_open
+            || matches!(need, Need::Core(_)) && self.may_borrow_late(core)
+        {
             Pinning::Excluded
         } else if mesh.order.is_obstructed() || depends_on_limits && limits_writes(core, self.is_throttled) {
             Pinning::Refused
@@ -204,6 +208,13 @@ impl Request<'_> {
             Place::Transaction => transactions::may_borrow_late(core, queue_of(self.own(core))),
             _ => habits::may_borrow_late(core, self.spec, self.args),
         }
+    }
+
+    fn takes_brief_lock(&self, core: &Core) -> bool {
+        time::takes_brief_lock(self.spec, self.args)
+            || queue_of(self.own(core))
+                .iter()
+                .any(|one| time::takes_brief_lock(one.command.spec(), &one.args.as_args()))
     }
 
     /// The slots of its keys. `None` if it may use any key.

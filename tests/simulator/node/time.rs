@@ -127,3 +127,19 @@ fn debug_sleep_takes_its_time_once() {
         assert_eq!((node.now_ns() - begun_ns) / 100_000_000, 5, "{requests}");
     }
 }
+
+#[test]
+fn a_lock_counts_from_when_the_earlier_requests_of_its_pipeline_have_run() {
+    for form in ["SET KEY me NX PX 40", "MULTI\nSET KEY me NX PX 40\nEXEC"] {
+        let mut node = TestNode::new(2, "");
+        let [first, second] = [0, 0].map(|core| node.client(core));
+        let [near, far] = [0, 1].map(|core| node.key(core, "k"));
+        node.hold(1);
+        node.send(first, &format!("GET {far}\n{}", form.replace("KEY", &near)));
+        node.advance(Duration::from_millis(50));
+        node.release(1);
+        node.settle();
+        assert!(node.frames(first).pop().unwrap().contains("+OK"));
+        node.expect(second, &format!("SET {near} other NX"), &["nil"]);
+    }
+}

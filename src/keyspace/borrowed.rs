@@ -27,14 +27,9 @@ struct Lent {
 }
 
 impl Keyspace {
-    /// What stands in the place of a keyspace that is elsewhere. Any use of a key panics.
-    fn without_databases() -> Keyspace {
-        Keyspace::new(KeyspaceOptions { databases: 0, hash_seeds: [0; 4], access: AccessPolicy::Lru })
-    }
-
     /// Takes everything out, and leaves a keyspace without databases.
     pub fn lend(&mut self) -> Keyspace {
-        let mut empty = Keyspace::without_databases();
+        let mut empty = Keyspace::new(KeyspaceOptions { databases: 0, hash_seeds: [0; 4], access: AccessPolicy::Lru });
         (empty.now, empty.stats.dirty) = (self.now, self.stats.dirty);
         empty.request_time = self.request_time;
         std::mem::replace(self, empty)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::Keyspace;
 use super::modules::ModuleKinds;
 use super::rare::{Class, DatabaseCounts, TableCounts};
 use super::table::{EntryPlace, SlotTable};
@@ -270,6 +271,11 @@ impl Database {
         let tables: usize = occupied.filter_map(|slot| self.table(slot)).map(SlotTable::overhead_bytes).sum();
         bitmaps + (self.tables.len() + self.few.len()) * size_of::<SlotTable>() + tables
     }
+}
+
+/// The bytes of the arrays of tables that the low databases keep, whether they have keys or not.
+pub fn fixed_bytes(keyspace: &Keyspace) -> u64 {
+    keyspace.databases.iter().take(FULL_DATABASES).map(|database| size_of_val(&database.tables[..]) as u64).sum()
 }
 
 /// Finds the slots of several keys in one pass over the counts of a database.

@@ -229,3 +229,12 @@ fn a_key_that_was_written_during_a_loan_counts_for_its_owner() {
         assert_eq!(has_key, [0, 1, 2].map(|core| Some(core) == owner), "{request}: {text}");
     }
 }
+
+#[test]
+fn the_tables_of_many_databases_do_not_fill_a_small_cache() {
+    let mut node = TestNode::new(3, &format!("{DIRECTIVES}\nmaxmemory 20mb"));
+    let client = node.client(0);
+    for (db, core) in (0..16).flat_map(|db| (0..3).map(move |core| (db, core))) {
+        node.expect(client, &format!("SELECT {db}\nSET {} 1", node.key(core, "k")), &["+OK"; 2]);
+    }
+}

@@ -238,3 +238,24 @@ fn the_tables_of_many_databases_do_not_fill_a_small_cache() {
         node.expect(client, &format!("SELECT {db}\nSET {} 1", node.key(core, "k")), &["+OK"; 2]);
     }
 }
+
+#[test]
+fn a_client_that_has_read_its_pipeline_is_not_charged_with_it() {
+    // Each client may keep an output buffer of 64 KiB.
+    let mut cache = Cache::new(3, "maxmemory-clients 3mb");
+    let requests: Vec<String> = (0..800).map(|number| format!("GET key:{number:05}")).collect();
+    cache.readers = cache.connect(30, "PING");
+    for client in cache.readers.clone() {
+        cache.send(&[client], &requests.join("\n"));
+    }
+    assert_eq!(cache.info("evicted_clients"), 0);
+}
+
+#[test]
+fn unread_replies_that_share_a_value_make_no_room_for_keys() {
+    let mut cache = Cache::new(1, "");
+    cache.node.call(cache.control, &format!("SET large {}", "x".repeat(1 << 20)));
+    cache.fill_up();
+    cache.connect(20, "CLIENT TRACKING ON\nGET large");
+    assert!(cache.info("mem_not_counted_for_evict") < MIB);
+}

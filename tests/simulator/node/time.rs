@@ -143,3 +143,19 @@ fn a_lock_counts_from_when_the_earlier_requests_of_its_pipeline_have_run() {
         node.expect(second, &format!("SET {near} other NX"), &["nil"]);
     }
 }
+
+#[test]
+fn no_key_expires_within_a_late_script_that_is_suspended() {
+    let mut node = TestNode::new(2, "cluster-enabled no\nbusy-reply-threshold 1");
+    let client = node.client(0);
+    let [near, far] = [0, 1].map(|core| node.key(core, "k"));
+    let code =
+        format!("local was = redis.call('EXISTS', KEYS[1]) do {SPIN} end return was - redis.call('EXISTS', KEYS[1])");
+    let script = format!("EVAL \"{code}\" 1 {far}");
+    node.expect(client, &format!("{script} 0\nSET {far} 1 PX 40"), &[":0", "+OK"]);
+    node.hold(1);
+    node.send(client, &format!("{script} 50\nGET {near}"));
+    node.advance(Duration::from_millis(50));
+    node.release(1);
+    assert_eq!(node.reply(client).to_string(), ":0");
+}

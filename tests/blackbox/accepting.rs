@@ -14,7 +14,8 @@ use crate::support::{Client, Kind, Server, holds_within};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A node with two cores. For CONFIG REWRITE, core 0 reads the configuration file, which a test replaces with a pipe.
+/// A node with two cores. For CONFIG REWRITE in a transaction, core 0 itself reads the configuration file,
+/// which a test replaces with a pipe.
 struct Node {
     server: Server,
     file: PathBuf,
@@ -31,7 +32,9 @@ impl Node {
     fn block_first_core(&self, admin: &mut Client) -> File {
         fs::remove_file(&self.file).unwrap();
         nix::unistd::mkfifo(&self.file, nix::sys::stat::Mode::S_IRWXU).unwrap();
-        admin.send(&encode(&["CONFIG", "REWRITE"]));
+        admin.must("MULTI");
+        admin.must("CONFIG REWRITE");
+        admin.send(&encode(&["EXEC"]));
         let mut writer = None;
         // This succeeds only when the pipe has a reader.
         assert!(holds_within(LIMIT, || {
@@ -59,7 +62,7 @@ fn clients_are_accepted_at_a_new_port_while_core_0_is_blocked() {
     }
     assert!(TcpStream::connect(node.server.address()).is_err(), "the old port is closed");
     drop(pipe);
-    assert_eq!(admin.read().raw, b"+OK\r\n");
+    assert_eq!(admin.read().raw, b"*1\r\n+OK\r\n");
 }
 
 #[test]

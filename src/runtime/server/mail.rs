@@ -141,8 +141,10 @@ impl CoreServer {
                 self.merging.messages.push(source.from, timestamp, message.queued_bytes(), *message)
             }
             Message::CatchUp(client) => self.on_catch_up(client, timestamp.ns),
-            // A new subscriber must not get the messages of the requests before it.
-            Message::Work(work) if self.backlog.is_stalled() && work.is_subscription() => {
+            // A new subscriber must not get the messages of the requests before it, nor half of those of a script.
+            Message::Work(work)
+                if (self.backlog.is_stalled() || self.core.scripting.holds_requests()) && work.is_subscription() =>
+            {
                 self.backlog.push(&mut self.core, Pinned { work, timestamp, part_of: None });
             }
             message => self.handle_message(source.from, message),

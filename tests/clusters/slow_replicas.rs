@@ -126,3 +126,19 @@ fn an_import_for_any_core_is_slowed_down_so_that_a_slow_replica_keeps_its_link()
         assert!(replica.join().unwrap() >= 300 * VALUE_BYTES);
     });
 }
+
+#[test]
+fn the_source_of_a_key_move_gets_its_answer_while_the_active_cores_change() {
+    simulate(1, |_| {
+        let [primary, replica] = Cluster::joined(1, &[0], &format!("{PATIENT} --cores 2 --active-cores 2")).first();
+        replica.wait_for_data_of(&primary);
+        replica.process().pause();
+        let mut sources = [(); 4].map(|()| primary.client());
+        sources.iter_mut().for_each(|source| source.send(&["CLUSTER SYNCSLOTS SECURE 1500"]).unwrap());
+        sleep_ms(10);
+        primary.must("CONFIG SET active-cores 1");
+        for mut source in sources {
+            assert!(source.receive().unwrap().to_string().starts_with("-NOREPLICAS"));
+        }
+    });
+}

@@ -40,7 +40,12 @@ impl Parking {
 pub fn can_move(client: &Client, connection: &Connection) -> bool {
     let is_bound = client.is_node() || client.monitor || client.is_on_core_port || client.closing.is_some();
     let waits = client.shows_as_blocked() || connection.is_stalled || connection.pending.is_last_passed();
-    !is_bound && !waits && connection.encryption.as_ref().is_none_or(|encryption| encryption.is_ready())
+    // Core 0 answers the source of a key move later, at this address.
+    let awaits_answer = client.last_command.is_some_and(|spec| spec.name == "cluster|syncslots");
+    !is_bound
+        && !waits
+        && !awaits_answer
+        && connection.encryption.as_ref().is_none_or(|encryption| encryption.is_ready())
 }
 
 fn still_can_move(host: &impl Host, client: ClientRef) -> bool {

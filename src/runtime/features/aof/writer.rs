@@ -300,7 +300,9 @@ fn enter_receipts(host: &mut impl Host) {
     core.stamps.to_wake.extend(receipts.enter_safe(&*core.stamps.board, |place| recorder.is_safe(place)));
     core.follow_safe_batches();
     let waited_ms = receipts.waited_ms(now_ms);
-    let is_slow = waited_ms.is_some_and(|waited_ms| waited_ms >= SLOW_MS || recorder.is_delayed());
+    // On a replica, no reads wait but the acknowledgements. They must not pass a switch of files at once.
+    let is_delayed = recorder.is_delayed() && !core.replication.role.is_replica();
+    let is_slow = waited_ms.is_some_and(|waited_ms| waited_ms >= SLOW_MS || is_delayed);
     core.stamps.to_wake.extend(core.stamps.board.enter_slow(is_slow));
     core.append_figures = AppendFigures { is_stalled: waited_ms >= Some(STALL_MS), ..recorder.figures() };
     if let Some(position) = recorder.recoverable_position() {

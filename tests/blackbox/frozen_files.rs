@@ -162,6 +162,7 @@ fn flushall_is_answered_when_its_snapshot_is_stored() {
     server.signal(Signal::SIGKILL);
     server.wait_for_exit();
     server.restart();
+    await_text(&mut server.connect(), "PING", "PONG");
     check(&mut server.connect(), &[("EXISTS old", ":0")]);
 }
 

@@ -182,6 +182,12 @@ impl CoreServer {
         let own = &core.clients[client.index as usize];
         if order::is_fence(core, own, args) && (!order::is_answered_here(own, args) || order::is_about_connection(args))
         {
+            if own.is_receiver && is_word(&args[0], "QUIT") {
+                // An invalidation that found its receiver gone would be reported behind later pushes.
+                let message = || Message::ReceiverQuits(client.id);
+                let messages = Audience::of(core, &self.census).others(message).chain([(client.core, message())]);
+                return Some(catch_up_with_pushes(&mut self.mesh, client, messages));
+            }
             // All cores must end the subscriptions at the same place, or PUBLISH would count a message that is dropped.
             let resets = (args.len() == 1 && is_word(&args[0], "RESET")).then(|| {
                 let others = Audience::of(core, &self.census).departures(core, client, Departure::Reset);

@@ -175,6 +175,7 @@ impl CoreServer {
             Message::Departure(client, departure) | Message::QuietDeparture(client, departure) => {
                 self.departures().on_departure(client, departure);
             }
+            Message::ReceiverQuits(client_id) => self.core.caching.redirects.on_receiver_gone(client_id),
             Message::Abandoned(client) => self.departures().abandon(client),
             Message::Dismiss(client) => self.departures().dismiss(client),
             Message::Overran(client) => self.close_for_output(client),

@@ -111,6 +111,8 @@ pub enum Message {
     Departure(ClientRef, Departure),
     /// The same for a resting core, which is not woken for it.
     QuietDeparture(ClientRef, Departure),
+    /// The client with this id, which gets the invalidations of others, is about to run QUIT.
+    ReceiverQuits(u64),
     /// The sender has cancelled the blocking command of this client of the receiver, whose input has ended.
     Abandoned(ClientRef),
     /// Output for this client of the receiver has exceeded its limit, and was cut off or dropped.
@@ -228,6 +230,7 @@ impl Mail for Message {
                 | Message::Listener { .. }
                 | Message::EndWait { .. }
                 | Message::QuietDeparture(..)
+                | Message::ReceiverQuits(_)
                 | Message::MonitorLeft(_)
                 | Message::Untrack { .. }
                 | Message::Redirect { .. }

@@ -30,7 +30,7 @@ impl Keyspace {
     /// Takes everything out, and leaves a keyspace without databases.
     pub fn lend(&mut self) -> Keyspace {
         let mut empty = Keyspace::new(KeyspaceOptions { databases: 0, hash_seeds: [0; 4], access: AccessPolicy::Lru });
-        (empty.now, empty.stats.dirty) = (self.now, self.stats.dirty);
+        (empty.expiry_time, empty.stats.dirty) = (self.expiry_time, self.stats.dirty);
         empty.request_time = self.request_time;
         std::mem::replace(self, empty)
     }
@@ -119,7 +119,7 @@ impl Keyspace {
         let borrowed = self.borrowed.as_mut().expect("keyspaces are borrowed");
         borrowed.last_used = index;
         let other = &mut borrowed.keyspaces[index].keyspace;
-        (other.now, other.access, other.keeps_expired) = (self.now, self.access, self.keeps_expired);
+        (other.expiry_time, other.access, other.keeps_expired) = (self.expiry_time, self.access, self.keeps_expired);
         other.request_time = self.request_time;
         (other.no_touch, other.expires_nothing) = (self.no_touch, self.expires_nothing);
         other.set_notes(self.attention.wanted());

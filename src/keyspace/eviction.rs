@@ -116,7 +116,7 @@ struct Ranking {
 
 impl Ranking {
     fn new(rule: EvictionRule, keyspace: &Keyspace) -> Ranking {
-        Ranking { rule, now_seconds: keyspace.now.seconds(), access: keyspace.access }
+        Ranking { rule, now_seconds: keyspace.expiry_time.seconds(), access: keyspace.access }
     }
 
     /// How good it is to evict an entry. `None` if the rule does not allow that. Scores of LRU stand for the time of the
@@ -202,7 +202,7 @@ impl Keyspace {
     fn sample_into(&mut self, rule: EvictionRule, sampled: &mut [Option<Candidate>; SAMPLED_KEYS]) -> KeySample {
         let keys_count = self.evictable_len(rule);
         self.eviction.begin(rule);
-        self.eviction.last_sample = Some(SampleMark { at: self.now, keys_count, evicted_count: 0 });
+        self.eviction.last_sample = Some(SampleMark { at: self.expiry_time, keys_count, evicted_count: 0 });
         sampled.fill_with(|| self.sample_any(rule, keys_count));
         let ranking = Ranking::new(rule, self);
         let mut all_bytes = 0;
@@ -221,7 +221,7 @@ impl Keyspace {
         let Some(mark) = self.eviction.last_sample.filter(|_| self.eviction.rule == Some(rule)) else { return true };
         let turnover = keys_count.abs_diff(mark.keys_count).max(mark.evicted_count);
         turnover >= (mark.keys_count / SAMPLE_TURNOVER).max(SAMPLE_TURNOVER)
-            || self.now.get().abs_diff(mark.at.get()) >= SAMPLE_AGE_MS_MAX
+            || self.expiry_time.get().abs_diff(mark.at.get()) >= SAMPLE_AGE_MS_MAX
     }
 
     /// Any of the `keys_count` keys of all databases that may go, roughly each with the same probability.

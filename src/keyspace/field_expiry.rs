@@ -67,7 +67,7 @@ impl Keyspace {
     /// Fields with an earlier expiry have expired.
     #[inline]
     fn time_of_fields(&self) -> UnixMillis {
-        if self.expires_nothing { BEFORE_ALL } else { self.now }
+        if self.expires_nothing { BEFORE_ALL } else { self.expiry_time }
     }
 
     #[inline]
@@ -136,7 +136,7 @@ impl Keyspace {
     pub(super) fn keys_with_expired_fields(&self, db: usize, slot: usize, bucket: usize) -> Vec<Box<[u8]>> {
         let table = self.databases[db].table(slot).filter(|table| table.expiring_hashes() > 0);
         let entries = table.and_then(|table| table.buckets().get(bucket)).into_iter().flat_map(|found| found.entries());
-        let due = entries.filter(|entry| entry.field_expiry().is_some_and(|expiry| expiry < self.now.get()));
+        let due = entries.filter(|entry| entry.field_expiry().is_some_and(|expiry| expiry < self.expiry_time.get()));
         due.map(|entry| entry.key().into()).collect()
     }
 

@@ -178,7 +178,7 @@ impl Keyspace {
             let volatile = table.buckets().iter().filter(|bucket| bucket.min_expiry() != NEVER);
             let expiries = volatile.take(2).flat_map(|bucket| bucket.entries()).filter_map(|entry| entry.expiry());
             for expiry in expiries.take(TTL_SAMPLE_KEYS / TTL_SAMPLE_SLOTS) {
-                sum += i128::from(expiry) - i128::from(self.now.get());
+                sum += i128::from(expiry) - i128::from(self.expiry_time.get());
                 keys += 1;
             }
             next = next.and_then(|slot| database.next_volatile(slot + 1));
@@ -344,7 +344,7 @@ impl Keyspace {
         left: &mut usize,
         expired: &mut dyn FnMut(usize, Slot, &[u8]),
     ) -> bool {
-        let now = self.now.get();
+        let now = self.expiry_time.get();
         loop {
             let buckets = self.databases[db].table(slot).map_or(&[][..], SlotTable::buckets);
             let Some(bucket) = buckets.get(self.expire_cursor.bucket) else {

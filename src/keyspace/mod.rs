@@ -194,7 +194,7 @@ pub struct Keyspace {
     databases: Vec<Database>,
     hasher: Seeded,
     /// The time by which keys expire. It is never later than `request_time`.
-    now: UnixMillis,
+    expiry_time: UnixMillis,
     request_time: UnixMillis,
     /// If set, readers do not find expired keys, but the keys stay (on replicas, and during CLIENT PAUSE).
     keeps_expired: bool,
@@ -227,7 +227,7 @@ impl Keyspace {
             lazy_free: LazyFree::default(),
             databases: (0..databases).map(Database::new).collect(),
             hasher: Seeded(ahash::RandomState::with_seeds(a, b, c, d)),
-            now,
+            expiry_time: now,
             request_time: now,
             keeps_expired: false,
             access: AccessClock::new(access, now),
@@ -249,7 +249,7 @@ impl Keyspace {
     /// Sets the time for expiries and access times. The engine calls this between requests. With `keeps_expired`, only a
     /// change removes an expired key. Readers do not find it in either case.
     pub fn set_clock(&mut self, now: UnixMillis, keeps_expired: bool) {
-        self.now = now;
+        self.expiry_time = now;
         self.request_time = now;
         self.keeps_expired = keeps_expired;
         self.access = AccessClock::new(self.access.policy(), now);
@@ -257,12 +257,12 @@ impl Keyspace {
 
     /// Until the clock is set again, only those keys count as expired that had expired at this earlier time.
     pub fn expire_as_of(&mut self, time: UnixMillis) {
-        self.now = time.min(self.request_time);
+        self.expiry_time = time.min(self.request_time);
     }
 
     /// The time by which keys expire. For a late request it is earlier than [`Keyspace::now`].
     pub fn expiry_time(&self) -> UnixMillis {
-        self.now
+        self.expiry_time
     }
 
     /// Whether readers leave expired keys where they are.
@@ -279,7 +279,7 @@ impl Keyspace {
     /// Changes what access words record. The access word of an entry tells when or how often it was used. Older words
     /// are read as if they had been written under the new policy.
     pub fn set_access_policy(&mut self, policy: AccessPolicy) {
-        self.access = AccessClock::new(policy, self.now);
+        self.access = AccessClock::new(policy, self.expiry_time);
     }
 
     /// What access words record.
@@ -612,7 +612,7 @@ impl Keyspace {
 
     #[inline]
     fn is_due(&self, expiry: i64) -> bool {
-        self.now.get() > expiry && !self.expires_nothing
+        self.expiry_time.get() > expiry && !self.expires_nothing
     }
 
     /// Like [`Keyspace::locate`], for readers. With `keeps_expired`, they leave an expired key where it is.

@@ -10,7 +10,7 @@ impl Keyspace {
         let mut staging = Keyspace::new(options);
         staging.hasher = Seeded(self.hasher.0.clone());
         staging.snapshot = self.snapshot.without_walk();
-        staging.set_clock(self.now, false);
+        staging.set_clock(self.expiry_time, false);
         staging
     }
 

@@ -47,6 +47,8 @@ pub struct AtBarrier {
     pub has_lent: bool,
     /// With its last arrival, this core has called the resting cores too.
     has_called_all: bool,
+    /// This core has had one more turn before its next arrival.
+    pub has_had_extra_turn: bool,
     /// When this core stopped serving its clients. `None` while it serves them.
     stopped_at: Option<Clock>,
 }

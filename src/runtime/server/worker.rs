@@ -181,7 +181,7 @@ impl<B: Backend> Worker<B> {
         if phase == Phase::Turn {
             self.work_between_turns();
         }
-        let has_met = phase == Phase::Barrier || self.server.is_barrier_due();
+        let has_met = phase == Phase::Barrier || self.server.is_barrier_due() && !self.takes_extra_turn();
         if has_met && self.step_barrier()? {
             return Ok(Some(Step::Running));
         }
@@ -224,6 +224,22 @@ impl<B: Backend> Worker<B> {
         let has_events = self.completions.iter().any(|event| !matches!(event.operation, Operation::Timer(Timer::Nap)));
         self.server.run_maintenance(has_events);
         features::work_between_turns(&mut self.server, has_events);
+    }
+
+    /// Whether the core first takes what its primary has sent during a slow turn. The barrier may be for a promotion, which
+    /// would drop that. It puts the barrier off only once.
+    #[cold]
+    fn takes_extra_turn(&mut self) -> bool {
+        const SLOW_TURN_NS: u64 = 10_000_000;
+        let CoreServer { core, mesh, at_barrier, .. } = &mut self.server;
+        let is_of_primary = |event: &Completion| match event.operation {
+            Operation::Receive(index) => core.clients.get(index as usize).is_some_and(|client| client.is_upstream),
+            _ => false,
+        };
+        at_barrier.has_had_extra_turn = !(at_barrier.has_had_extra_turn || mesh.barrier.is_at_meeting())
+            && self.completions.iter().any(is_of_primary)
+            && core.stats.turn_ns() > SLOW_TURN_NS;
+        at_barrier.has_had_extra_turn
     }
 
     /// Takes one step at the barrier. Returns true if the core is still there, which ends this pass. Meanwhile its

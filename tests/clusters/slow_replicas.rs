@@ -116,14 +116,15 @@ fn an_import_for_any_core_is_slowed_down_so_that_a_slow_replica_keeps_its_link()
     simulate(3, |seed| {
         let [source, target] = Cluster::joined(2, &[], &format!("{PATIENT} --cores 4 --active-cores all")).first();
         let tag = ["{b}", "{c}", "{f}"][seed as usize % 3];
-        source.must(&format!("DEBUG POPULATE 300 {tag} {VALUE_BYTES}"));
-        target.must(LIMITS);
+        source.must(&format!("DEBUG POPULATE 1000 {tag} {VALUE_BYTES}"));
+        // The queue to the core of the slot alone takes 4 MiB.
+        target.must(&LIMITS.replace("2mb", "12mb"));
         let mut link = TcpStream::connect(target.address()).unwrap();
         link.write_all(b"SYNC\r\n").unwrap();
         wait_until("the replica is online", || target.info("slave0").contains("state=online"));
-        let replica = read_slowly(link, 300 * VALUE_BYTES);
+        let replica = read_slowly(link, 1000 * VALUE_BYTES);
         source.must(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {0} {0} NODE {1}", slot_of(tag), target.id()));
-        assert!(replica.join().unwrap() >= 300 * VALUE_BYTES);
+        assert!(replica.join().unwrap() >= 1000 * VALUE_BYTES);
     });
 }
 

@@ -133,7 +133,8 @@ pub fn enter_spared(core: &mut Core) {
 /// up to a quarter of `maxmemory`.
 #[inline]
 fn spared_tables_bytes(core: &Core) -> u64 {
-    const COUNTED_BYTES_MIN: u64 = 1 << 20;
+    /// The tables of four databases.
+    const COUNTED_BYTES_MIN: u64 = 2 << 20;
     if core.config.maxmemory.bytes == 0 {
         return 0;
     }

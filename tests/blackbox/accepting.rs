@@ -25,7 +25,8 @@ impl Node {
     fn start(directives: &str) -> Node {
         let file = fresh_dir().join("node.conf");
         fs::write(&file, directives).unwrap();
-        Node { server: Server::start_with_file(Kind::Slotcore, &file, &["--cores", "2"]), file }
+        // With spread slots, the transaction would stop the other core too.
+        Node { server: Server::start_with_file(Kind::Slotcore, &file, &["--cores", "2", "--active-cores", "1"]), file }
     }
 
     /// Makes core 0 block until the returned end of a pipe is dropped.

@@ -91,12 +91,17 @@ fn the_limit_is_honoured_whatever_the_policy() {
         for policy in ALLKEYS.into_iter().chain(VOLATILE) {
             let limit = limit_to(client, policy, 2 << 20);
             assert_eq!(fill(client, "key", 20_000, Some(10_000)), 0, "{policy}");
-            let info = client.must("INFO memory").text();
-            let field =
-                |name| info.lines().find_map(|line| line.strip_prefix(name)?.parse::<i64>().ok()).expect("a field");
-            let used = field("used_memory:") - field("mem_not_counted_for_evict:");
-            assert!(used < limit + MARGIN_BYTES, "{policy}: {} bytes too many", used - limit);
-            assert!(field("mem_not_counted_for_evict:") <= 1 << 20, "{policy}: buffers beyond their allowance");
+            let mut excess_bytes = || {
+                let info = client.must("INFO memory").text();
+                let field =
+                    |name| info.lines().find_map(|line| line.strip_prefix(name)?.parse::<i64>().ok()).expect("a field");
+                let spared_bytes = field("mem_not_counted_for_evict:");
+                assert!(spared_bytes <= 1 << 20, "{policy}: buffers beyond their allowance");
+                field("used_memory:") - spared_bytes - limit
+            };
+            // The core with the coldest keys may be 1 MiB behind.
+            assert!(excess_bytes() < (1 << 20) + MARGIN_BYTES, "{policy}");
+            assert!(holds_within(SOON, || excess_bytes() < MARGIN_BYTES), "{policy}");
             let left = client.must("DBSIZE").integer();
             assert!(left > 2000, "{policy}: only {left} keys are left");
             assert!(holds_within(SOON, || all_are_counted(client, 20_000)), "{policy}");

@@ -147,10 +147,12 @@ fn a_slot_moves_when_its_claim_is_stored() {
 
 #[test]
 fn flushall_is_answered_when_its_snapshot_is_stored() {
-    let mut server = Server::slotcore(&["--save", "3600 1"]);
-    let path = server.dir.join("dump.rdb");
-    check_waits(&server, &path, "EVAL \"return redis.call('FLUSHALL')\" 0", &[("SET old 1", "+OK")]);
-    let frozen = Frozen::new(&path);
+    // One for each flush, because the snapshot that follows a flush replaces the file that would be frozen.
+    let [scripted, mut server] = [(); 2].map(|()| Server::slotcore(&["--save", "3600 1"]));
+    let path = scripted.dir.join("dump.rdb");
+    check_waits(&scripted, &path, "EVAL \"return redis.call('FLUSHALL')\" 0", &[("SET old 1", "+OK")]);
+    check(&mut server.connect(), &[("SET old 1", "+OK"), ("SAVE", "+OK")]);
+    let frozen = Frozen::new(&server.dir.join("dump.rdb"));
     let mut flusher = send(&server, "FLUSHALL");
     frozen.await_opener();
     let mut client = server.connect();

@@ -96,7 +96,8 @@ fn the_limit_is_honoured_whatever_the_policy() {
                 let field =
                     |name| info.lines().find_map(|line| line.strip_prefix(name)?.parse::<i64>().ok()).expect("a field");
                 let spared_bytes = field("mem_not_counted_for_evict:");
-                assert!(spared_bytes <= 1 << 20, "{policy}: buffers beyond their allowance");
+                // 1 MiB for connections, and the 4 MiB that one client may have on their way to other cores.
+                assert!(spared_bytes <= 5 << 20, "{policy}: buffers beyond their allowance");
                 field("used_memory:") - spared_bytes - limit
             };
             // The core with the coldest keys may be 1 MiB behind.

@@ -1,29 +1,20 @@
 //! One database on one core: a table for each slot, and what is known about all of them together.
 
-use std::collections::BTreeMap;
-
-use super::Keyspace;
 use super::modules::ModuleKinds;
 use super::rare::{Class, DatabaseCounts, TableCounts};
+use super::slot_tables::{GROUP_SLOTS, GROUPS_COUNT, SlotTables};
 use super::table::{EntryPlace, SlotTable};
-use crate::base::slot::{SLOTS_COUNT, SlotSet};
+use crate::base::slot::SlotSet;
 
-/// Slots of one word of a bitmap, which are also one group of [`Database::len_by_group`].
-const GROUP_SLOTS: usize = u64::BITS as usize;
-const GROUPS_COUNT: usize = SLOTS_COUNT / GROUP_SLOTS;
-/// Databases with a lower number get all tables with their first key: 512 KiB. So their memory has no step later.
-const FULL_DATABASES: usize = if cfg!(test) { 1 } else { 16 };
-/// The others get them when they use more slots than this.
+/// Databases with a lower number keep their tables in groups from their first key on, which is faster.
+const FAST_DATABASES: usize = if cfg!(test) { 1 } else { 16 };
+/// The others do when they use more slots than this.
 const FEW_SLOTS_MAX: usize = 256;
 
 /// Tables and counts. The arrays are allocated when they are first needed.
 #[derive(Default)]
 pub(super) struct Database {
-    /// The tables of all slots. While it is empty, `few` has those that are used.
-    tables: Vec<SlotTable>,
-    few: BTreeMap<usize, SlotTable>,
-    /// The most tables that `few` may have.
-    few_max: usize,
+    tables: SlotTables,
     /// Slots that have keys, and those that have keys with an expiry: one bit each.
     occupied: Vec<u64>,
     volatile: Vec<u64>,
@@ -48,7 +39,8 @@ pub(super) struct Database {
 impl Database {
     /// An empty database that begins with this number.
     pub fn new(number: usize) -> Database {
-        Database { few_max: if number < FULL_DATABASES { 0 } else { FEW_SLOTS_MAX }, ..Database::default() }
+        let few_max = if number < FAST_DATABASES { 0 } else { FEW_SLOTS_MAX };
+        Database { tables: SlotTables::new(few_max), ..Database::default() }
     }
 
     pub fn len(&self) -> u64 {
@@ -80,7 +72,7 @@ impl Database {
 
     #[inline]
     pub fn table(&self, slot: usize) -> Option<&SlotTable> {
-        self.tables.get(slot).or_else(|| self.one_of_few(slot))
+        self.tables.get(slot)
     }
 
     /// The table of a slot that has keys and is not hidden.
@@ -89,26 +81,18 @@ impl Database {
         self.table(slot).filter(|_| word >> (slot % GROUP_SLOTS) & 1 == 1)
     }
 
-    #[cold]
-    fn one_of_few(&self, slot: usize) -> Option<&SlotTable> {
-        self.few.get(&slot)
-    }
-
     /// For changes that leave the numbers of keys and of volatile keys as they are.
     #[inline]
     pub fn table_mut(&mut self, slot: usize) -> Option<&mut SlotTable> {
-        self.tables.get_mut(slot).or_else(|| self.few.get_mut(&slot))
+        self.tables.get_mut(slot)
     }
 
     /// For changes of any kind: the counts follow.
     pub fn edit<R>(&mut self, slot: usize, change: impl FnOnce(&mut SlotTable) -> R) -> R {
-        if self.tables.is_empty() {
-            self.make_room();
+        if self.occupied.is_empty() {
+            self.make_room_for_counts();
         }
-        let table = match self.tables.get_mut(slot) {
-            Some(table) => table,
-            None => self.few.entry(slot).or_default(),
-        };
+        let table = self.tables.get_or_insert(slot);
         let (len, volatile, rare) = (table.len(), table.volatile_len(), table.rare_counts().copied());
         let result = change(table);
         let (new_len, new_volatile) = (table.len(), table.volatile_len());
@@ -119,6 +103,7 @@ impl Database {
         if self.hidden.get(group).is_some_and(|word| word & bit != 0) {
             self.hidden_len = self.hidden_len - len + new_len;
             set_bit(&mut self.hidden_occupied[group], bit, new_len > 0);
+            self.release_if_empty(group);
             return result;
         }
         if new_len != len {
@@ -134,7 +119,16 @@ impl Database {
             self.volatile_by_group[group] = self.volatile_by_group[group] - volatile + new_volatile;
             set_bit(&mut self.volatile[group], bit, new_volatile > 0);
         }
+        if new_len == 0 {
+            self.release_if_empty(group);
+        }
         result
+    }
+
+    fn release_if_empty(&mut self, group: usize) {
+        if self.occupied[group] | self.hidden_occupied.get(group).copied().unwrap_or(0) == 0 {
+            self.tables.note_empty(group);
+        }
     }
 
     /// [`SlotTable::count_rare`], out of the way of strings.
@@ -166,15 +160,9 @@ impl Database {
         }
     }
 
-    /// Makes room for one more table.
     #[cold]
-    fn make_room(&mut self) {
+    fn make_room_for_counts(&mut self) {
         [&mut self.occupied, &mut self.len_by_group].into_iter().for_each(|words| words.resize(GROUPS_COUNT, 0));
-        if self.few.len() >= self.few_max {
-            self.make_room_for_expiries();
-            self.tables.resize_with(SLOTS_COUNT, SlotTable::new);
-            std::mem::take(&mut self.few).into_iter().for_each(|(slot, table)| self.tables[slot] = table);
-        }
     }
 
     #[cold]
@@ -242,25 +230,19 @@ impl Database {
     }
 
     /// Takes all tables out, in runs of consecutive slots, each with its first slot. None come of a database without keys.
-    ///
-    /// A low database makes room for its next key at once. Else that key could cost half a megabyte, which matters where
-    /// memory is limited.
     pub fn take_tables(&mut self) -> Vec<(usize, Vec<SlotTable>)> {
         if !self.is_used() {
             return Vec::new();
         }
-        let mut fresh = Database { cut_number: self.cut_number, few_max: self.few_max, ..Database::default() };
-        fresh.hidden_occupied = vec![0; self.hidden_occupied.len()];
-        fresh.hidden = std::mem::take(&mut self.hidden);
-        let Database { tables, few, .. } = std::mem::replace(self, fresh);
-        if self.few_max == 0 {
-            self.make_room();
-        }
-        if tables.is_empty() {
-            few.into_iter().map(|(slot, table)| (slot, vec![table])).collect()
-        } else {
-            vec![(0, tables)]
-        }
+        let runs = self.tables.take(self.len + self.hidden_len);
+        *self = Database {
+            tables: std::mem::take(&mut self.tables),
+            hidden: std::mem::take(&mut self.hidden),
+            hidden_occupied: vec![0; self.hidden_occupied.len()],
+            cut_number: self.cut_number,
+            ..Database::default()
+        };
+        runs
     }
 
     /// Bytes of everything but the entries.
@@ -269,13 +251,8 @@ impl Database {
         let bitmaps = (self.occupied.len() + self.volatile.len() + groups) * size_of::<u64>();
         let occupied = std::iter::successors(self.next_occupied(0), |slot| self.next_occupied(slot + 1));
         let tables: usize = occupied.filter_map(|slot| self.table(slot)).map(SlotTable::overhead_bytes).sum();
-        bitmaps + (self.tables.len() + self.few.len()) * size_of::<SlotTable>() + tables
+        bitmaps + self.tables.memory_bytes() + tables
     }
-}
-
-/// The bytes of the arrays of tables that the low databases keep, whether they have keys or not.
-pub fn fixed_bytes(keyspace: &Keyspace) -> u64 {
-    keyspace.databases.iter().take(FULL_DATABASES).map(|database| size_of_val(&database.tables[..]) as u64).sum()
 }
 
 /// Finds the slots of several keys in one pass over the counts of a database.
@@ -320,7 +297,7 @@ impl Database {
     /// Asserts everything that must hold between calls.
     pub fn check(&self, hasher: &impl super::table::KeyHash) {
         let (mut len, mut volatile, mut hidden) = (0, 0, 0);
-        for (slot, table) in self.tables.iter().enumerate().chain(self.few.iter().map(|(slot, table)| (*slot, table))) {
+        for (slot, table) in (0..GROUPS_COUNT * GROUP_SLOTS).filter_map(|slot| Some((slot, self.table(slot)?))) {
             if !table.is_empty() {
                 table.check(hasher);
             }
@@ -374,15 +351,15 @@ mod tests {
 
     #[test]
     fn a_high_database_is_small_until_it_uses_many_slots_and_after_a_flush() {
-        let mut database = Database::new(FULL_DATABASES);
+        let mut database = Database::new(FAST_DATABASES);
         for count in 1..=FEW_SLOTS_MAX + 1 {
-            put(&mut database, count * 3, b"a");
+            put(&mut database, count * 31, b"a");
             assert_eq!(database.overhead_bytes() < 64 << 10, count <= FEW_SLOTS_MAX, "{count} slots");
-            assert_eq!(database.slot_of_nth(count as u64 - 1), Some(count * 3));
-            assert!((1..=count).all(|earlier| database.table(earlier * 3).is_some_and(|table| table.len() == 1)));
+            assert_eq!(database.slot_of_nth(count as u64 - 1), Some(count * 31));
+            assert!((1..=count).all(|earlier| database.table(earlier * 31).is_some_and(|table| table.len() == 1)));
             database.check(&Sum);
         }
-        assert_eq!(database.take_tables().len(), 1);
+        database.take_tables();
         [9, 4].into_iter().for_each(|slot| put(&mut database, slot, b"a"));
         assert!(database.overhead_bytes() < 64 << 10);
         let runs: Vec<_> = database.take_tables().iter().map(|(slot, tables)| (*slot, tables[0].len())).collect();
@@ -390,8 +367,34 @@ mod tests {
     }
 
     #[test]
+    fn tables_take_memory_only_while_their_group_has_keys() {
+        let mut database = Database::new(0);
+        put(&mut database, 0, b"a");
+        let one_group_bytes = database.overhead_bytes();
+        assert!(one_group_bytes < 16 << 10, "{one_group_bytes}");
+        let others = || (1..GROUPS_COUNT).map(|group| group * GROUP_SLOTS);
+        others().for_each(|slot| put(&mut database, slot, b"a"));
+        others().for_each(|slot| _ = database.edit(slot, std::mem::take));
+        database.check(&Sum);
+        assert_eq!(database.overhead_bytes(), one_group_bytes + GROUP_SLOTS * size_of::<SlotTable>());
+        assert_eq!(database.table(0).map(SlotTable::len), Some(1));
+    }
+
+    #[test]
+    fn a_flush_returns_each_table_with_its_slot() {
+        for (step, is_one_run) in [(200, false), (3, true)] {
+            let (mut database, slots) = (Database::new(0), (700..15_000).step_by(step));
+            slots.clone().for_each(|slot| put(&mut database, slot, b"a"));
+            let runs = database.take_tables();
+            let tables = runs.iter().flat_map(|(first_slot, tables)| (*first_slot..).zip(tables));
+            assert!(tables.filter(|(_, table)| !table.is_empty()).map(|(slot, _)| slot).eq(slots));
+            assert_eq!((runs.len() == 1, database.overhead_bytes()), (is_one_run, 0));
+        }
+    }
+
+    #[test]
     fn what_is_hidden_is_in_no_count_and_comes_back_as_it_was() {
-        [0, FULL_DATABASES].map(Database::new).into_iter().for_each(hide_and_show);
+        [0, FAST_DATABASES].map(Database::new).into_iter().for_each(hide_and_show);
     }
 
     fn put(database: &mut Database, slot: usize, key: &[u8]) {

@@ -55,6 +55,7 @@ mod relocation;
 mod scan;
 pub mod set;
 mod sharing;
+mod slot_tables;
 mod snapshot;
 pub mod sorted_set;
 mod staging;
@@ -88,7 +89,6 @@ use crate::base::slot::{Slot, SlotSet, key_slot};
 
 pub use access::{AccessPolicy, StoredAccess};
 pub use attention::{Happening, Note, NotesWanted};
-pub use database::fixed_bytes;
 pub use defragmentation::MoveCounts;
 pub use eviction::{Evicted, EvictionOrder, EvictionRule, KeySample, NoVictim, SAMPLED_KEYS};
 pub use export::SlotPlace;

@@ -11,7 +11,6 @@ use crate::engine::core::Core;
 use crate::engine::execute::Call;
 use crate::engine::loans;
 use crate::engine::spec::Flags;
-use crate::keyspace;
 use crate::keyspace::EvictionRule;
 
 /// The allowance for buffers is this share of `maxmemory`, and at least so many bytes.
@@ -113,7 +112,6 @@ pub fn enter_spared(core: &mut Core) {
     });
     let spared_bytes = log_bytes.saturating_sub(backlog_bytes)
         + core.memory.unread_bytes
-        + spared_tables_bytes(core)
         + core.recording_bytes()
         + core.keyspace.kept_for_snapshot_bytes();
     let allocated_bytes = enter_buffers(core);
@@ -127,19 +125,6 @@ pub fn enter_spared(core: &mut Core) {
     for (owner, keyspace) in loans::keyspaces(core) {
         core.ledger.enter_waste(owner, i64::try_from(keyspace.garbage_bytes()).unwrap_or(i64::MAX));
     }
-}
-
-/// No eviction frees the tables of a database. With many cores and databases they could fill a small cache, so they count only
-/// up to a quarter of `maxmemory`.
-#[inline]
-fn spared_tables_bytes(core: &Core) -> u64 {
-    /// The tables of four databases.
-    const COUNTED_BYTES_MIN: u64 = 2 << 20;
-    if core.config.maxmemory.bytes == 0 {
-        return 0;
-    }
-    let counted_bytes = (core.config.maxmemory.bytes / 4 / core.facts.cores_count as u64).max(COUNTED_BYTES_MIN);
-    keyspace::fixed_bytes(&core.keyspace).saturating_sub(counted_bytes)
 }
 
 /// Bytes above the limit that nothing but eviction will free.

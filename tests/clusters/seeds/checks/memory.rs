@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::super::stage::Stage;
 use crate::cluster::{Node, eventually};
 
-/// A core keeps what it has once used: its table of slots (512 KiB), two spare buffers for its append-only file (256 KiB
-/// each), and smaller buffers for requests and scripts.
+/// A core keeps what it has once used: two spare buffers for its append-only file (256 KiB each), and smaller buffers
+/// for requests and scripts.
 const SLACK_BYTES_PER_CORE: u64 = 3 << 19;
 const LIMIT: Duration = Duration::from_secs(10);
 

@@ -124,12 +124,18 @@ impl RequestBatch {
         prefetch_beginning(&self.data);
     }
 
+    /// Whether it has had requests, and still has memory for more.
+    pub fn has_buffers(&self) -> bool {
+        self.heads.capacity() > 0
+    }
+
     /// Removes all requests.
     pub fn clear(&mut self) {
         clear(&mut self.heads);
         clear(&mut self.callers);
         clear(&mut self.spans);
         clear(&mut self.data);
+        round_capacity(&mut self.data);
         clear(&mut self.large);
     }
 
@@ -212,10 +218,16 @@ impl ReplyBatch {
         prefetch_beginning(self.buffer.as_slice().unwrap_or_default());
     }
 
+    /// Whether it has had replies, and still has memory for more.
+    pub fn has_buffers(&self) -> bool {
+        self.heads.capacity() > 0
+    }
+
     /// Removes all replies.
     pub fn clear(&mut self) {
         clear(&mut self.heads);
         self.buffer.clear();
+        self.buffer.append(round_capacity);
     }
 
     /// The memory of the replies, as the allocator counts it.
@@ -253,6 +265,14 @@ fn clear<T>(list: &mut Vec<T>) {
     list.clear();
     if list.capacity() * size_of::<T>() > KEPT_BYTES {
         *list = Vec::new();
+    }
+}
+
+/// Gives an empty buffer a power of two as its capacity, which it keeps when it grows. Each other size would take a page of the
+/// allocator on each core.
+fn round_capacity(buffer: &mut Vec<u8>) {
+    if buffer.capacity().count_ones() > 1 {
+        *buffer = Vec::with_capacity(buffer.capacity().next_power_of_two());
     }
 }
 

@@ -156,7 +156,8 @@ fn a_random_policy_gives_large_and_small_keys_of_all_cores_the_same_chance() {
         let mut cache = Cache::new("volatile-random", 0);
         cache.set(1, 0..600, 100, &["EX", "600"]);
         cache.set(2, 0..300, 3000, &["EX", "600"]);
-        cache.limit(if is_limit_lowered { -500_000 } else { 0 });
+        let spared_bytes = cache.info("mem_not_counted_for_evict");
+        cache.limit(if is_limit_lowered { -500_000 } else { 0 } - spared_bytes);
         if !is_limit_lowered {
             (0..450).for_each(|number| cache.set(0, number..number + 1, VALUE_BYTES, &[]));
         }

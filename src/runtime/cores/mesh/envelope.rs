@@ -141,45 +141,73 @@ impl<M: Mail> Envelope<M> {
     }
 }
 
-/// The empty envelopes of one core.
+/// What an envelope gets first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Content {
+    /// Requests or replies.
+    Batch,
+    /// Anything that needs no large buffers.
+    Other,
+}
+
+/// The empty envelopes of one core. Those with buffers for batches are kept apart. Otherwise a message to all cores would
+/// count as a use of these buffers, and every envelope would keep its own.
 pub(super) struct Spares<M> {
+    /// By `Content`.
+    stacks: [Stack<M>; 2],
+    count_max: usize,
+}
+
+struct Stack<M> {
     /// The one that was read last is on top.
     #[expect(clippy::vec_box, reason = "they travel as boxes")]
-    stack: Vec<Box<Envelope<M>>>,
-    count_max: usize,
+    envelopes: Vec<Box<Envelope<M>>>,
     /// How many have not been taken since the last release.
     unused_count: usize,
+}
+
+impl<M> Stack<M> {
+    fn pop(&mut self) -> Option<Box<Envelope<M>>> {
+        let envelope = self.envelopes.pop();
+        self.unused_count = self.unused_count.min(self.envelopes.len());
+        envelope
+    }
 }
 
 impl<M: Mail> Spares<M> {
     /// For a node with so many cores. A turn may read several envelopes of each before it sends any.
     pub fn new(cores_count: usize) -> Spares<M> {
-        Spares { stack: Vec::new(), count_max: 4 * cores_count, unused_count: 0 }
+        let stacks = [(); 2].map(|()| Stack { envelopes: Vec::new(), unused_count: 0 });
+        Spares { stacks, count_max: 4 * cores_count }
     }
 
     /// Returns an empty envelope.
-    pub fn take(&mut self) -> Box<Envelope<M>> {
-        let envelope = self.stack.pop().unwrap_or_default();
-        self.unused_count = self.unused_count.min(self.stack.len());
-        envelope
+    pub fn take(&mut self, content: Content) -> Box<Envelope<M>> {
+        let fitting = content as usize;
+        self.stacks[fitting].pop().or_else(|| self.stacks[1 - fitting].pop()).unwrap_or_default()
     }
 
     /// Empties an envelope, and keeps it unless there are enough.
     pub fn put(&mut self, mut envelope: Box<Envelope<M>>) {
-        if self.stack.len() < self.count_max {
+        if self.stacks.iter().map(|stack| stack.envelopes.len()).sum::<usize>() < self.count_max {
             envelope.clear();
-            self.stack.push(envelope);
+            let has_buffers = envelope.requests.has_buffers() || envelope.replies.has_buffers();
+            let content = if has_buffers { Content::Batch } else { Content::Other };
+            self.stacks[content as usize].envelopes.push(envelope);
         }
     }
 
     /// The memory of all. Each is weighed once after it has been emptied.
     pub fn weight(&mut self) -> Buffers {
-        self.stack.iter_mut().map(|spare| if spare.counted_bytes == 0 { spare.weigh() } else { spare.weight() }).sum()
+        let all = self.stacks.iter_mut().flat_map(|stack| &mut stack.envelopes);
+        all.map(|spare| if spare.counted_bytes == 0 { spare.weigh() } else { spare.weight() }).sum()
     }
 
     /// Frees those that were not needed since the last call.
     pub fn release_unused(&mut self) {
-        self.stack.drain(..self.unused_count);
-        self.unused_count = self.stack.len();
+        for Stack { envelopes, unused_count } in &mut self.stacks {
+            envelopes.drain(..*unused_count);
+            *unused_count = envelopes.len();
+        }
     }
 }

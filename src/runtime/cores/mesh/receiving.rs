@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::envelope::Content;
 use super::{ENVELOPE_BYTES, Envelope, Mail, Mesh, QUEUE_MAX_BYTES};
 use crate::base::core_id::CoreId;
 use crate::runtime::cores::batch::RequestBatch;
@@ -80,7 +81,7 @@ impl<M: Mail> Mesh<M> {
     pub fn confirm(&mut self) {
         for core in std::mem::take(&mut self.unconfirmed) {
             let opened_bytes = std::mem::take(&mut self.links[core.index()].opened_bytes);
-            self.envelope(core).confirmed_bytes += opened_bytes;
+            self.envelope(core, Content::Other).confirmed_bytes += opened_bytes;
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::envelope::Content;
 use super::{Due, ENVELOPE_BYTES, Envelope, Letter, Mail, Mesh, QUEUE_MAX_BYTES};
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::timestamp::Timestamp;
@@ -13,17 +14,17 @@ use crate::runtime::cores::batch::{Origin, Position, ReplyTarget, RequestBatch};
 impl<M: Mail> Mesh<M> {
     /// The envelope that collects what goes to `core`.
     #[inline(always)]
-    pub(super) fn envelope(&mut self, core: CoreId) -> &mut Envelope<M> {
+    pub(super) fn envelope(&mut self, core: CoreId, content: Content) -> &mut Envelope<M> {
         if self.links[core.index()].outgoing.is_none() {
-            self.begin_envelope(core);
+            self.begin_envelope(core, content);
         }
         self.links[core.index()].outgoing.as_mut().expect("the envelope has been begun")
     }
 
     #[inline(never)]
-    fn begin_envelope(&mut self, core: CoreId) {
+    fn begin_envelope(&mut self, core: CoreId, content: Content) {
         self.addressed.insert(core);
-        self.links[core.index()].outgoing = Some(self.spares.take());
+        self.links[core.index()].outgoing = Some(self.spares.take(content));
     }
 
     /// Whether `forward` can take another request for `core` in this turn.
@@ -56,7 +57,7 @@ impl<M: Mail> Mesh<M> {
     fn requests_for(&mut self, core: CoreId) -> &mut RequestBatch {
         self.hops_count += 1;
         let state_version = self.state_version;
-        let envelope = self.envelope(core);
+        let envelope = self.envelope(core, Content::Batch);
         if envelope.requests.is_empty() {
             envelope.checked_version = state_version;
         }
@@ -68,7 +69,7 @@ impl<M: Mail> Mesh<M> {
     #[inline]
     pub fn reply(&mut self, core: CoreId, target: ReplyTarget, write: impl FnOnce(&mut ReplyBuffer)) -> usize {
         let is_own = core == self.me;
-        let replies = if is_own { &mut self.own_replies } else { &mut self.envelope(core).replies };
+        let replies = if is_own { &mut self.own_replies } else { &mut self.envelope(core, Content::Batch).replies };
         let bytes = replies.push(target, write);
         if !is_own {
             self.hops_count += 1;
@@ -80,7 +81,7 @@ impl<M: Mail> Mesh<M> {
     /// Tells a client of another core the stamp of its writes.
     #[inline]
     pub fn send_stamp(&mut self, stamp: ClientStamp) {
-        self.envelope(stamp.client.core).stamps.push(stamp);
+        self.envelope(stamp.client.core, Content::Other).stamps.push(stamp);
     }
 
     /// Whether messages for `core` have been collected in this turn.
@@ -111,7 +112,7 @@ impl<M: Mail> Mesh<M> {
 
     fn post(&mut self, core: CoreId, due: Due, message: M) {
         let bytes = message.queued_bytes();
-        let envelope = self.envelope(core);
+        let envelope = self.envelope(core, Content::Other);
         envelope.messages.push(Letter { requests_before: envelope.requests.len(), due, message });
         if bytes > 0 {
             self.count(core, bytes);
@@ -176,7 +177,10 @@ impl<M: Mail> Mesh<M> {
     pub fn ask_for_loan(&mut self, lenders: CoreSet) {
         assert!(!self.has_outgoing(), "a loan has a batch of its own");
         let handover = self.loans.ask(lenders);
-        lenders.iter().chain([self.me]).for_each(|core| self.envelope(core).handover = Some(handover.clone()));
+        lenders
+            .iter()
+            .chain([self.me])
+            .for_each(|core| self.envelope(core, Content::Other).handover = Some(handover.clone()));
         (0..3).for_each(|_| _ = self.order.next_place());
         self.send_envelopes().iter().for_each(|core| self.wakers.wake(core));
     }

@@ -45,6 +45,9 @@ pub struct AtBarrier {
     pub after_unit: Option<Vec<u8>>,
     /// Another core has used this one's keys for the present request.
     pub has_lent: bool,
+    /// A request has ended with the last meeting. No core may leave before the next one, by which all have sent what follows
+    /// from that request, such as invalidations.
+    is_ending: bool,
     /// With its last arrival, this core has called the resting cores too.
     has_called_all: bool,
     /// This core has had one more turn before its next arrival.
@@ -96,7 +99,10 @@ impl CoreServer {
         };
         // A transaction may have many steps, or a slow script on another core.
         self.core.show_life(stopped_at);
-        match self.mesh.barrier.poll(self.core.clock.monotonic_us(), !self.core.pause.is_at_barrier) {
+        let may_leave = !(self.core.pause.is_at_barrier || self.at_barrier.is_ending);
+        let meeting = self.mesh.barrier.poll(self.core.clock.monotonic_us(), may_leave);
+        self.at_barrier.is_ending &= matches!(meeting, Meeting::Waiting);
+        match meeting {
             Meeting::Waiting => BarrierStep::Waiting,
             Meeting::Complete(all) if !all.ends_call() => {
                 if !all.has_messages {
@@ -116,6 +122,7 @@ impl CoreServer {
     fn begin_step(&mut self, all: Report) {
         if all.has_begun && !all.is_mid_request {
             // This may serve blocked clients, whose changes must reach the other cores before the next request.
+            self.at_barrier.is_ending = true;
             return self.end_moment();
         }
         self.core.pause.is_at_barrier = true;

@@ -125,7 +125,10 @@ pub fn is_answered_here(client: &Client, args: &Args<'_>) -> bool {
 
 /// Whether this request may change its client, and so the pushes that the client gets.
 pub fn is_about_connection(args: &Args<'_>) -> bool {
-    find(args).is_ok_and(|command| transactions::is_about_connection(command.spec()))
+    // PUBSUB only reads the subscriptions of all clients. Its core has those of its present place in the order.
+    let changes_client =
+        |spec: &CommandSpec| transactions::is_about_connection(spec) && !spec.name.starts_with("pubsub");
+    find(args).is_ok_and(|command| changes_client(command.spec()))
 }
 
 /// Whether this is a blocking command.

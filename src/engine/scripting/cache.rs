@@ -32,6 +32,7 @@ pub struct ScriptUse {
     digest: Digest,
     pub code: Bytes,
     generation: u64,
+    flushes_count: u64,
 }
 
 /// One core's copy of the cache.
@@ -48,6 +49,10 @@ pub struct ScriptCache {
     evictable_count: usize,
     /// The latest generation that this core has heard of.
     generation: u64,
+    /// How often this copy has been flushed, and the highest such count of any core. A use that another core has made before
+    /// a flush can arrive after it.
+    flushes_count: u64,
+    known_flushes_count: u64,
 }
 
 pub(super) struct CachedScript {
@@ -114,11 +119,23 @@ impl ScriptCache {
 
     /// A use on this core. A new script begins a generation.
     fn new_use(&self, digest: Digest, code: Bytes) -> ScriptUse {
-        ScriptUse { digest, code, generation: self.generation + u64::from(!self.contains(digest)) }
+        let generation = self.generation + u64::from(!self.contains(digest));
+        ScriptUse { digest, code, generation, flushes_count: self.known_flushes_count }
+    }
+
+    /// Forgets all scripts, also those whose earlier uses are still on their way.
+    pub(super) fn flush(&mut self) {
+        let flushes_count = self.flushes_count + 1;
+        let known_flushes_count = self.known_flushes_count.max(flushes_count);
+        *self = ScriptCache { flushes_count, known_flushes_count, ..ScriptCache::default() };
     }
 
     /// Records a use, and adds its script if that is missing. Returns the scripts that this has evicted.
-    fn record(&mut self, ScriptUse { digest, code, generation }: ScriptUse) -> Vec<Digest> {
+    fn record(&mut self, ScriptUse { digest, code, generation, flushes_count }: ScriptUse) -> Vec<Digest> {
+        if flushes_count < self.flushes_count {
+            return Vec::new();
+        }
+        self.known_flushes_count = self.known_flushes_count.max(flushes_count);
         self.generation = self.generation.max(generation);
         match self.scripts.get_mut(&digest).map(|script| &mut script.generation) {
             Some(Some(last)) if *last < generation => {
@@ -256,6 +273,18 @@ fn compile(core: &mut Core, digest: Digest, code: &[u8]) -> Result<(), CommandEr
 mod tests {
     use super::*;
     use crate::base::random::Random;
+
+    #[test]
+    fn a_use_that_arrives_after_a_later_flush_is_ignored() {
+        let [mut user, mut other] = [(); 2].map(|()| ScriptCache::default());
+        let digest = Digest::of(&code(1));
+        let early = user.new_use(digest, code(1));
+        [&mut user, &mut other].into_iter().for_each(ScriptCache::flush);
+        other.record(early);
+        assert!(!other.contains(digest));
+        other.record(user.new_use(digest, code(1)));
+        assert!(other.contains(digest));
+    }
 
     fn code(number: u64) -> Bytes {
         Bytes::from(format!("return {number}"))

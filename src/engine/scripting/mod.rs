@@ -169,7 +169,7 @@ impl Scripting {
 
     /// Forgets all scripts, and the machine with all that they have left in it.
     pub fn flush(&mut self) {
-        self.cache = ScriptCache::default();
+        self.cache.flush();
         self.discard_machine();
     }
 }

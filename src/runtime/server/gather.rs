@@ -20,7 +20,7 @@ use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, Share};
 use crate::engine::monitor;
 use crate::engine::relocation::Relocation;
-use crate::engine::spec::{Group, Part, Run};
+use crate::engine::spec::{Flags, Group, Part, Run};
 use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
@@ -102,11 +102,12 @@ impl CoreServer {
         let sharers = Sharers::of(self, call, reach);
         let cores_count = sharers.count;
         let is_alone = is_order || call.is_for_own_core() || cores_count == 1 && self.core.id == CoreId::FIRST;
-        // A share that concerns keys or pushes must have the same place in the order on all cores.
-        let is_ordered =
-            (reach == Reach::Keys || spec.group == Group::PubSub || self.listeners.contains(target.client))
-                && merges_pushes(&self.core, self.core.id)
-                && !self.core.pause.is_at_barrier;
+        // A share that concerns keys, scripts or pushes must have the same place in the order on all cores.
+        let is_about_scripts = spec.group == Group::Scripting && !spec.flags.has(Flags::ALLOW_BUSY);
+        let is_about_pushes = spec.group == Group::PubSub || self.listeners.contains(target.client);
+        let is_ordered = (reach == Reach::Keys || is_about_scripts || is_about_pushes)
+            && merges_pushes(&self.core, self.core.id)
+            && !self.core.pause.is_at_barrier;
         let has_own_now = is_alone || !is_ordered && self.core.id.index() < cores_count;
         let own = has_own_now.then(|| (scope_of_call(&self.core, call), self.run_share(call)));
         let has_own_later = !has_own_now && self.core.id.index() < cores_count;

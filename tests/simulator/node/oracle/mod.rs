@@ -32,6 +32,9 @@ use crate::number_from_env;
 
 const SEEDS_COUNT: u64 = 200;
 const ONE_CORE_SEEDS_COUNT: u64 = 20;
+/// Later seeds that have found faults: SCRIPT FLUSH beside a pipeline, an invalidation after a transaction at the barrier,
+/// and PUBSUB beside UNSUBSCRIBE.
+const KEPT_SEEDS: [u64; 3] = [2381, 2390, 2810];
 /// A failing seed takes a whole search, so a run ends after so many.
 const FAILURES_MAX: usize = 10;
 /// How many differences and ops the summary of a failure shows.
@@ -119,6 +122,13 @@ fn check_seeds(mode: Mode, default_count: u64) {
 #[test]
 fn several_cores_answer_as_one() {
     check_seeds(Mode::SeveralCores, SEEDS_COUNT);
+}
+
+#[test]
+fn seeds_that_have_found_faults_pass() {
+    for seed in KEPT_SEEDS {
+        check(seed, Mode::SeveralCores).unwrap_or_else(|report| panic!("seed {seed}: {}", report.summary));
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ use super::CoreServer;
 use super::message::Departure;
 use super::waits::{Until, Wait};
 use super::work::Work;
+use crate::base::client_ref::ClientRef;
 use crate::engine::client::WaitState;
 use crate::runtime::features::relocation;
 use crate::runtime::features::replication::throttle;
@@ -80,9 +81,15 @@ impl CoreServer {
     /// shares, and this one is about to get another role or other data, or to stop.
     pub(super) fn run_deferred_shares(&mut self) {
         let has_share = |wait: &&Wait| matches!(wait.work.front(), Some(Work::Share { .. }));
-        let clients: Vec<u64> = self.waits.with_work().filter(has_share).map(|wait| wait.client.id).collect();
-        for id in clients {
-            for share in self.waits.remove(id).map_or_else(VecDeque::new, |wait| wait.work) {
+        let clients: Vec<ClientRef> = self.waits.with_work().filter(has_share).map(|wait| wait.client).collect();
+        for client in clients {
+            let shares = self.waits.get_mut(client.id).map_or_else(VecDeque::new, |wait| std::mem::take(&mut wait.work));
+            self.waiting().remove(client);
+            // A client of this core goes on when its request has run.
+            if self.connections.of(&self.core, client).is_some() {
+                self.waiting().begin(client, Until::RequestsHaveRun);
+            }
+            for share in shares {
                 self.run_at_once(share);
                 self.carry_out_effects();
             }

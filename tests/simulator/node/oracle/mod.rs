@@ -33,8 +33,8 @@ use crate::number_from_env;
 const SEEDS_COUNT: u64 = 200;
 const ONE_CORE_SEEDS_COUNT: u64 = 20;
 /// Later seeds that have found faults: SCRIPT FLUSH beside a pipeline, an invalidation after a transaction at the barrier,
-/// and PUBSUB beside UNSUBSCRIBE.
-const KEPT_SEEDS: [u64; 3] = [2381, 2390, 2810];
+/// a share that waits for a script on its client's core, and PUBSUB beside UNSUBSCRIBE.
+const KEPT_SEEDS: [u64; 4] = [2381, 2390, 2515, 2810];
 /// A failing seed takes a whole search, so a run ends after so many.
 const FAILURES_MAX: usize = 10;
 /// How many differences and ops the summary of a failure shows.

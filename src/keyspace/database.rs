@@ -1,5 +1,6 @@
 //! One database on one core: a table for each slot, and what is known about all of them together.
 
+use super::Keyspace;
 use super::modules::ModuleKinds;
 use super::rare::{Class, DatabaseCounts, TableCounts};
 use super::slot_tables::{GROUP_SLOTS, GROUPS_COUNT, SlotTables};
@@ -253,6 +254,11 @@ impl Database {
         let tables: usize = occupied.filter_map(|slot| self.table(slot)).map(SlotTable::overhead_bytes).sum();
         bitmaps + self.tables.memory_bytes() + tables
     }
+}
+
+/// The memory of the tables of the low databases, without buckets and entries. Eviction frees little of it.
+pub fn tables_bytes(keyspace: &Keyspace) -> u64 {
+    keyspace.databases.iter().take(FAST_DATABASES).map(|database| database.tables.memory_bytes() as u64).sum()
 }
 
 /// Finds the slots of several keys in one pass over the counts of a database.

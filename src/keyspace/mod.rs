@@ -89,6 +89,7 @@ use crate::base::slot::{Slot, SlotSet, key_slot};
 
 pub use access::{AccessPolicy, StoredAccess};
 pub use attention::{Happening, Note, NotesWanted};
+pub use database::tables_bytes;
 pub use defragmentation::MoveCounts;
 pub use eviction::{Evicted, EvictionOrder, EvictionRule, KeySample, NoVictim, SAMPLED_KEYS};
 pub use export::SlotPlace;

@@ -22,6 +22,8 @@ pub(super) struct SlotTables {
     groups: Vec<Option<Box<Group>>>,
     /// Slower than `groups`, but smaller for a few keys. There may be thousands of such databases.
     few: BTreeMap<usize, SlotTable>,
+    /// How many of `groups` are allocated.
+    groups_count: usize,
     /// The most tables that `few` may have.
     few_max: usize,
     /// The group that has last lost its keys. It stays, so that a key which comes and goes allocates nothing.
@@ -62,7 +64,7 @@ impl SlotTables {
             self.make_room();
         }
         match self.groups.get_mut(slot / GROUP_SLOTS) {
-            Some(group) => &mut group.get_or_insert_with(new_group)[slot % GROUP_SLOTS],
+            Some(group) => &mut group.get_or_insert_with(|| new_group(&mut self.groups_count))[slot % GROUP_SLOTS],
             None => self.few.entry(slot).or_default(),
         }
     }
@@ -84,7 +86,8 @@ impl SlotTables {
         if let Some(last) = self.emptied.replace(group).filter(|last| *last != group)
             && let Some(tables) = self.groups.get_mut(last)
         {
-            tables.take_if(|tables| tables.iter().all(SlotTable::is_empty));
+            let freed = tables.take_if(|tables| tables.iter().all(SlotTable::is_empty));
+            self.groups_count -= usize::from(freed.is_some());
         }
     }
 
@@ -111,12 +114,13 @@ impl SlotTables {
 
     /// The memory of the tables, without their buckets and entries.
     pub fn memory_bytes(&self) -> usize {
-        let tables_count = self.groups.iter().flatten().count() * GROUP_SLOTS + self.few.len();
+        let tables_count = self.groups_count * GROUP_SLOTS + self.few.len();
         size_of_val(&self.groups[..]) + tables_count * size_of::<SlotTable>()
     }
 }
 
 #[cold]
-fn new_group() -> Box<Group> {
+fn new_group(groups_count: &mut usize) -> Box<Group> {
+    *groups_count += 1;
     Box::new([const { SlotTable::new() }; GROUP_SLOTS])
 }

@@ -11,7 +11,7 @@ use crate::engine::core::Core;
 use crate::engine::execute::Call;
 use crate::engine::loans;
 use crate::engine::spec::Flags;
-use crate::keyspace::EvictionRule;
+use crate::keyspace::{self, EvictionRule};
 
 /// The allowance for buffers is this share of `maxmemory`, and at least so many bytes.
 const ALLOWANCE_PERCENT: u64 = 10;
@@ -112,6 +112,7 @@ pub fn enter_spared(core: &mut Core) {
     });
     let spared_bytes = log_bytes.saturating_sub(backlog_bytes)
         + core.memory.unread_bytes
+        + spared_tables_bytes(core)
         + core.recording_bytes()
         + core.keyspace.kept_for_snapshot_bytes();
     let allocated_bytes = enter_buffers(core);
@@ -125,6 +126,18 @@ pub fn enter_spared(core: &mut Core) {
     for (owner, keyspace) in loans::keyspaces(core) {
         core.ledger.enter_waste(owner, i64::try_from(keyspace.garbage_bytes()).unwrap_or(i64::MAX));
     }
+}
+
+/// With many databases, their tables could fill a small cache. So they count only up to a quarter of `maxmemory`, and at least
+/// those of four databases do.
+#[inline]
+fn spared_tables_bytes(core: &Core) -> u64 {
+    const COUNTED_BYTES_MIN: u64 = 4 * (520 << 10);
+    if core.config.maxmemory.bytes == 0 {
+        return 0;
+    }
+    let counted_bytes = (core.config.maxmemory.bytes / 4).max(COUNTED_BYTES_MIN) / core.owners.cores_count() as u64;
+    keyspace::tables_bytes(&core.keyspace).saturating_sub(counted_bytes)
 }
 
 /// Bytes above the limit that nothing but eviction will free.

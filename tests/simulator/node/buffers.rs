@@ -232,11 +232,18 @@ fn a_key_that_was_written_during_a_loan_counts_for_its_owner() {
 
 #[test]
 fn the_tables_of_many_databases_do_not_fill_a_small_cache() {
-    let mut node = TestNode::new(3, &format!("{DIRECTIVES}\nmaxmemory 20mb"));
+    let mut node = TestNode::new(3, &format!("{DIRECTIVES}\nmaxmemory 6mb"));
     let client = node.client(0);
-    for (db, core) in (0..16).flat_map(|db| (0..3).map(move |core| (db, core))) {
-        node.expect(client, &format!("SELECT {db}\nSET {} 1", node.key(core, "k")), &["+OK"; 2]);
+    // One key for every 64 slots makes each database allocate all its tables: 8 MiB together.
+    let mut keys = std::collections::BTreeMap::new();
+    for key in (0..3000).map(|number| format!("k{number}")) {
+        keys.insert(slotcore::base::slot::key_slot(key.as_bytes()).index() / 64, key);
     }
+    let sets: Vec<String> = keys.values().map(|key| format!("SET {key} 1")).collect();
+    for db in 0..16 {
+        node.expect(client, &format!("SELECT {db}\n{}", sets.join("\n")), &vec!["+OK"; sets.len() + 1]);
+    }
+    assert!(node.call(client, "INFO stats").text().contains("evicted_keys:0\r"));
 }
 
 #[test]

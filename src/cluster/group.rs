@@ -1,8 +1,8 @@
 //! A failover group: standalone nodes that elect their primary over the cluster bus. See docs/groups.md.
 //!
 //! On the bus a group is a cluster of one shard, whose primary has all slots. The difference is who votes: the members
-//! that the shard map lists, whatever their roles. This file has the plain data. `machine::{group_meetings,
-//! group_voters, group_status}` have the rules.
+//! that the shard map lists, whatever their roles. This file has the plain data. `machine::group`
+//! has the rules.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -16,8 +16,7 @@ use super::announced::ClientKind;
 use super::core_ports::CorePorts;
 use super::file::NodesFile;
 use super::group::GroupProgress;
-use super::machine::LinkId;
-use super::machine::{Action, DataFacts, Draft, Machine, Now};
+use super::machine::{Action, DataFacts, Draft, Event, Fact, LinkId, Machine, Now, Ready};
 use super::node::Epoch;
 use super::nodes_conf;
 use super::replies::{Replies, Shown};
@@ -146,9 +145,9 @@ impl Membership {
         let saved = if is_outdated { file.save(text.as_bytes()) } else { Ok(()) };
         let mut machine = Machine::new(state, Random::new(random.next_u64()), now(clock));
         // A node without data files loads nothing, so nothing else would tell the machine.
-        machine.note_start(&SlotSet::new());
+        machine.note(Fact::LoadedKeys(&SlotSet::new()));
         if config.replication_mode == ReplicationMode::Sync || machine.state().map().is_on() || config.is_in_group() {
-            machine.note_boot(boot_id());
+            machine.note(Fact::Boot(boot_id()));
         }
         match &saved {
             // A new node would have another id after each start.
@@ -187,7 +186,7 @@ impl Membership {
 
     /// CONFIG RESETSTAT.
     pub fn reset_stats(&mut self) {
-        self.machine.reset_stats();
+        self.machine.note(Fact::StatsReset);
     }
 
     /// Counts the changes of what cores route by.
@@ -232,37 +231,38 @@ impl Membership {
 
     /// Says where this node's cores are reached; what follows comes with the next step.
     pub fn note_core_ports(&mut self, ports: Option<CorePorts>) {
-        self.machine.note_core_ports(ports);
+        self.machine.note(Fact::CorePorts(ports));
     }
 
-    /// As [`Machine::note_listed_addresses`]. What follows comes with the next tick.
+    /// As [`Fact::ListedAddresses`]. What follows comes with the next tick.
     pub fn note_listed_addresses(&mut self, addresses: Vec<(String, u16)>, are_names_resolved: bool) {
-        self.machine.note_listed_addresses(addresses, are_names_resolved);
+        self.machine.note(Fact::ListedAddresses { addresses, are_names_resolved });
     }
 
     /// Says what the data are like, and whether there are any. True when a manual failover has waited for them: a step goes on
     /// with it.
     pub fn note_data(&mut self, data: DataFacts, lacks_data: bool) -> bool {
-        self.machine.note_lack_of_data(lacks_data);
+        self.machine.note(Fact::LacksData(lacks_data));
         self.machine.note_data(data)
     }
 
     /// Lets the machine take note of an event.
-    pub fn step<T>(&mut self, clock: &Clock, event: impl FnOnce(&mut Machine, Now) -> T) -> (T, Step) {
-        let outcome = event(&mut self.machine, now(clock));
-        self.machine.settle(now(clock));
-        if self.machine.must_save() {
-            let saved = self.write();
-            self.note_outcome(&saved);
-        }
-        (outcome, self.end_step())
+    pub fn step(&mut self, clock: &Clock, event: Event<'_>) -> Step {
+        let ready = self.machine.step(now(clock), event);
+        self.save_and_end_step(ready)
+    }
+
+    /// As [`Machine::step_with`].
+    pub fn step_with<T>(&mut self, clock: &Clock, event: impl FnOnce(&mut Machine, Now) -> T) -> (T, Step) {
+        let (outcome, ready) = self.machine.step_with(now(clock), event);
+        (outcome, self.save_and_end_step(ready))
     }
 
     /// The next write of the file, if one is due. The caller must start it, and give its task to [`Membership::watch`].
     #[inline]
     pub fn next_save(&mut self, clock: &Clock) -> Option<Save> {
         let is_outdated = self.machine.is_unsaved()
-            || self.machine.awaits_disk()
+            || self.machine.storing().awaits_disk()
             || self.noted_ms.is_some()
             || !self.orders.is_empty();
         if is_outdated && !self.store.is_busy() { self.begin_save(now(clock)) } else { None }
@@ -276,7 +276,7 @@ impl Membership {
         let (text, draft, is_synced) = if let Some(order) = self.orders.begin_save(may_retry) {
             (order.text.clone(), order.draft(), order.must_sync || is_late)
         } else {
-            let is_urgent = self.machine.take_removal() | self.machine.awaits_disk();
+            let is_urgent = self.machine.take_removal() | self.machine.storing().awaits_disk();
             // The text of the next order will have the other changes too.
             let is_due = self.orders.is_empty() && (self.machine.is_unsaved() || is_late && may_sync);
             if !(may_retry && (is_urgent || is_due)) {
@@ -308,7 +308,7 @@ impl Membership {
 
     /// Whether a pledge is on its way to the disk. False if the disk has refused it.
     pub fn is_storing_pledge(&self) -> bool {
-        self.machine.has_unstored_pledge() && !self.has_failed
+        self.machine.storing().has_unstored_pledge() && !self.has_failed
     }
 
     /// As [`Machine::signs_of_life`].
@@ -317,10 +317,10 @@ impl Membership {
     }
 
     /// The node ends: brings the file to the disk, so that no synced copy stays beside it. See
-    /// [`Machine::note_stop`] for `data_end`.
+    /// [`Fact::Stop`] for `data_end`.
     pub fn end(&mut self, data_end: Option<u64>) {
         self.orders.has_ended = true;
-        self.machine.note_stop(data_end);
+        self.machine.note(Fact::Stop { data_end });
         let is_outdated = !self.orders.is_empty() || self.store.is_busy() || self.machine.is_unsaved();
         if is_outdated || self.state().sync.stopped_at.is_some() || self.file().is_unsynced() {
             let saved = self.write();
@@ -330,13 +330,13 @@ impl Membership {
 
     /// Takes over changed settings at once; the file and the other cores get them with the next step.
     pub fn follow(&mut self, config: &Config) {
-        self.machine.follow_settings(&ClusterSettings::beside_bus(config, self.bus_port));
+        self.machine.note(Fact::Settings(&ClusterSettings::beside_bus(config, self.bus_port)));
     }
 
     /// What is due some ten times a second.
     pub fn tick(&mut self, clock: &Clock, config: &Config) -> Step {
         self.follow(config);
-        self.step(clock, Machine::tick).1
+        self.step(clock, Event::Tick)
     }
 
     /// Waits for the save under way. The caller must write the present state.
@@ -344,7 +344,7 @@ impl Membership {
         self.orders.overtake();
         let (file, ended) = self.store.wait();
         if let Some(Ok(draft)) = ended {
-            self.machine.draft_overtaken(&draft);
+            self.machine.note(Fact::DraftOvertaken(&draft));
         }
         file
     }
@@ -378,15 +378,29 @@ impl Membership {
         }
     }
 
+    fn save_and_end_step(&mut self, ready: Ready) -> Step {
+        if !ready.must_save {
+            return self.step_of(ready);
+        }
+        let saved = self.write();
+        self.note_outcome(&saved);
+        self.end_step()
+    }
+
+    /// Ends a step whose save is over.
     fn end_step(&mut self) -> Step {
+        let ready = self.machine.ready();
+        self.step_of(ready)
+    }
+
+    fn step_of(&mut self, ready: Ready) -> Step {
         if self.state().is_in_group() {
             self.log_group();
         } else {
             self.log_health();
         }
-        let view =
-            (std::mem::take(&mut self.orders.must_reopen) || self.machine.is_unpublished()).then(|| self.publish());
-        Step { actions: self.machine.take_actions(), view }
+        let view = (std::mem::take(&mut self.orders.must_reopen) || ready.is_unpublished).then(|| self.publish());
+        Step { actions: ready.actions, view }
     }
 
     /// Logs each change of the group's state. The reason why a group does not form may change without a new view.
@@ -395,7 +409,7 @@ impl Membership {
             return;
         }
         let own_epoch = (self.state().group_role() == GroupRole::Serving).then_some(self.state().myself().config_epoch);
-        let progress = self.machine.group_status().map(|status| (status.progress, own_epoch));
+        let progress = self.machine.group().group_status().map(|status| (status.progress, own_epoch));
         match &progress {
             _ if progress == self.reported_group => {}
             Some((GroupProgress::Forming(reason), _)) => tracing::info!("The group has not formed yet: {reason}."),

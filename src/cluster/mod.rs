@@ -20,6 +20,7 @@ pub mod message;
 pub mod migration;
 pub mod node;
 pub mod nodes_conf;
+mod queries;
 pub mod replies;
 mod routes;
 pub mod sentinel;

@@ -1,6 +1,6 @@
 //! Slots that their owner does not claim for the time being.
 //!
-//! A primary claims all its slots with one epoch. Slots that it has granted to another node (`machine::grants`) it leaves out of its
+//! A primary claims all its slots with one epoch. Slots that it has granted to another node (`machine::ownership::grants`) it leaves out of its
 //! claims from its next epoch on, so that the other's claim counts, whatever the owner's epoch is by now. They stay the owner's until
 //! another node claims them: clients are better redirected than refused. This is kept in nodes.conf.
 

@@ -23,7 +23,7 @@ use crate::base::random::Random;
 use crate::base::slot::Slot;
 use crate::cluster::describe;
 use crate::cluster::group::PortFigures;
-use crate::cluster::machine::LinkId;
+use crate::cluster::machine::{Event as ClusterEvent, LinkId};
 use crate::cluster::membership::{Membership, Step};
 use crate::cluster::migration::{Jobs, Limits};
 use crate::config::Config;
@@ -113,7 +113,8 @@ impl Node {
 
     /// Whether a failover group decides this node's role, so that REPLICAOF must not.
     pub fn has_elected_role(&self) -> bool {
-        self.config.is_in_group() && self.cluster.as_deref().is_some_and(|group| !group.machine().takes_replicaof())
+        self.config.is_in_group()
+            && self.cluster.as_deref().is_some_and(|group| !group.machine().group().takes_replicaof())
     }
 
     /// Tells the other nodes that this one is alive, five times per node timeout. `turn` is the time at which core 0 last
@@ -146,7 +147,8 @@ impl Node {
 
     /// The replicas that count for `min-replicas-to-write`: the members of the in-sync set, or else those that keep up.
     pub fn good_replicas_count(&self, now: MonotonicMillis) -> usize {
-        let members_count = self.cluster.as_deref().and_then(|cluster| cluster.machine().in_sync_replicas_count());
+        let members_count =
+            self.cluster.as_deref().and_then(|cluster| cluster.machine().state().in_sync_replicas_count());
         members_count.unwrap_or_else(|| self.replication.replicas.good_count(&self.config, now))
     }
 
@@ -158,13 +160,13 @@ impl Node {
 
     /// What follows for the cluster from changed settings.
     pub fn follow_settings(&mut self, clock: &Clock) -> Option<Step> {
-        Some(self.membership()?.step(clock, |_, _| ()).1)
+        Some(self.membership()?.step(clock, ClusterEvent::Idle))
     }
 
     /// The lines of CLUSTER INFO, which INFO also shows. `None` outside of a cluster.
     pub fn cluster_info(&self) -> Option<String> {
         let membership = self.in_cluster()?;
-        let text = describe::info_text(membership.state(), membership.machine().stats());
+        let text = describe::info_text(membership.state(), membership.machine().peers().stats());
         let tasks = self.migrations.requests().chain(self.migrations.iter());
         let active_count = tasks.filter(|job| !job.state.is_over() && !job.is_only_known()).count();
         Some(format!("{text}cluster_slot_migration_active_tasks:{active_count}\r\n"))

@@ -120,13 +120,13 @@ pub fn check(core: &Core, node: &Node, verdict: Verdict) -> Result<(), ProbeFail
         let outage = machine.zip(node.readiness.primary_down_ms).map(|(machine, since_ms)| Outage {
             lasted_ms: now_ms.saturating_sub(since_ms),
             node_timeout_ms: core.config.cluster_node_timeout,
-            is_cold_start: machine.is_cold_start(),
-            has_data: upstream.resumes && (!machine.has_started_empty() || node.replication.log.end() > 0),
+            is_cold_start: machine.peers().is_cold_start(),
+            has_data: upstream.resumes && (!machine.data().has_started_empty() || node.replication.log.end() > 0),
         });
         node.readiness.check_link(upstream, outage)?;
     }
     // Until its group forms, a member may be the replica of a server outside of it.
-    let is_following = |machine: &&Machine| machine.takes_replicaof() && node.replication.upstream.is_some();
+    let is_following = |machine: &&Machine| machine.group().takes_replicaof() && node.replication.upstream.is_some();
     let Some(machine) = machine.filter(|machine| !is_following(machine)) else { return Ok(()) };
     let state = machine.state();
     if state.myself().is_replica() && node.replication.upstream.is_none() {
@@ -134,17 +134,17 @@ pub fn check(core: &Core, node: &Node, verdict: Verdict) -> Result<(), ProbeFail
         Err(ProbeFailure::NotLinked)
     } else if state.is_in_group() && !state.is_voter(state.myself()) {
         Err(ProbeFailure::NoGroup)
-    } else if state.is_in_group() && !machine.reaches_majority() {
+    } else if state.is_in_group() && !machine.state().reaches_majority() {
         Err(ProbeFailure::NoMajority)
     } else if state.group_role() == GroupRole::Fenced && !core.config.group_witness {
         Err(ProbeFailure::Rejoining)
     } else if state.nodes().iter().all(|node| node.slots_count() == 0) {
         Err(ProbeFailure::NoCluster)
-    } else if state.myself().is_primary() && machine.is_rejoining(now_ms) {
+    } else if state.myself().is_primary() && machine.peers().is_rejoining(now_ms) {
         Err(ProbeFailure::Rejoining)
-    } else if !machine.is_known_to_cluster() {
+    } else if !machine.peers().is_known_to_cluster() {
         Err(ProbeFailure::UnknownToCluster)
-    } else if machine.is_in_sync() == Some(false) && node.readiness.has_caught_up && core.cluster.ok {
+    } else if machine.state().is_in_sync() == Some(false) && node.readiness.has_caught_up && core.cluster.ok {
         // Without a link or a majority it cannot join, and must not keep other nodes from starting.
         Err(ProbeFailure::NotInSync)
     } else {

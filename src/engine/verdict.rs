@@ -37,19 +37,20 @@ fn add_node(core: &Core, node: &Node, verdict: &mut Verdict) {
     if core.config.group_witness {
         return Question::ALL.into_iter().for_each(|question| verdict.add(question, [Reason::Witness]));
     }
-    if let Some(machine) = node.cluster.as_deref().map(|cluster| cluster.machine()).filter(|one| !one.takes_replicaof())
+    if let Some(machine) =
+        node.cluster.as_deref().map(|cluster| cluster.machine()).filter(|one| !one.group().takes_replicaof())
     {
         let (state, myself) = (machine.state(), machine.state().myself());
         if myself.primary.map_or(myself, |primary| state.node(primary)).slots_count() == 0 && !state.is_in_group() {
             verdict.add_to_requests(Reason::NoSlots);
         }
         is_replica = myself.is_replica();
-        if !is_replica && machine.is_in_sync() == Some(false) {
+        if !is_replica && machine.state().is_in_sync() == Some(false) {
             verdict.add_to_requests(Reason::NotInSync);
         }
         // In a cluster it redirects writes, whatever `replica-read-only` says.
         verdict.add(Question::Writes, (is_replica && !state.is_in_group()).then_some(Reason::Replica));
-        verdict.add(Question::Promotion, machine.reason_against_election());
+        verdict.add(Question::Promotion, machine.data().reason_against_election());
     } else if let Some(upstream) = &node.replication.upstream {
         verdict.add(Question::Promotion, Reason::of_condition(condition_without_cluster(core, upstream)));
         // Sentinel heeds this.

@@ -84,7 +84,7 @@ impl Collector {
             config: node.config.clone(),
             facts: NodeFacts::clone(&core.facts),
             common,
-            cluster: cluster.map(|cluster| ClusterFigures::of(cluster.state(), *cluster.machine().stats())),
+            cluster: cluster.map(|cluster| ClusterFigures::of(cluster.state(), *cluster.machine().peers().stats())),
             moving_slots: [End::Export, End::Import].map(moving_slots),
             migrations: node.migrations.totals(),
             replicas: replicas.map(|replica| self.offsets.lag_of(replica, offset, now_ms)).collect(),

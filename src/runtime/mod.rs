@@ -220,7 +220,7 @@ fn run_cores(
     core_threads: CoreThreads,
 ) -> Result<(), String> {
     let cores_count = setup.facts.cores_count;
-    let has_rebooted = first.membership.as_deref().and_then(|membership| membership.machine().has_rebooted());
+    let has_rebooted = first.membership.as_deref().and_then(|membership| membership.machine().in_sync().has_rebooted());
     let mut load = load.map(|(plan, folder)| {
         Prepared::new(plan, folder, &setup.config, setup.slot_owners(), wakers.clone(), cores_count, has_rebooted)
     });
@@ -270,7 +270,7 @@ fn run_core(
 
 /// The address of this node's primary. nodes.conf decides, and `replicaof` only until a failover group has formed.
 fn start_primary(membership: Option<&Membership>, replicaof: Option<Primary>) -> Option<Primary> {
-    match membership.filter(|membership| !membership.machine().takes_replicaof()) {
+    match membership.filter(|membership| !membership.machine().group().takes_replicaof()) {
         Some(membership) => membership.primary_address().map(|(host, port)| Primary { host, port }),
         None => replicaof,
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::panic::{catch_unwind, resume_unwind};
 
 use slotcore::base::slot::Slot;
-use slotcore::cluster::machine::{FailoverKind, SetSlot};
+use slotcore::cluster::machine::{Event as ClusterEvent, FailoverKind, SetSlot};
 use slotcore::cluster::node::NodeIndex;
 use slotcore::cluster::slot_changes::SlotChanges;
 
@@ -76,7 +76,7 @@ impl Move {
         // All comes before writes are held; what is said meanwhile may come too late for whoever takes over.
         let is_due = |told: &mut Told| told.at_ms <= now_ms || failover.is_some();
         for Told { primary, changes, .. } in self.told.extract_if(.., is_due).collect::<Vec<_>>() {
-            self.world.step(sibling_of(primary), |machine, now| machine.apply_slot_changes(now, &changes));
+            self.world.step(sibling_of(primary), ClusterEvent::SlotChanges(&changes));
         }
         if let Some((_, replica)) = failover {
             self.world.order(replica, Order::FailOver(FailoverKind::Ordered));
@@ -109,7 +109,7 @@ impl Move {
     fn set_slot(&mut self, node: usize, slot: Slot, form: SetSlot) -> bool {
         let has_keys = self.keys[&slot] == shard_of(node);
         let mut is_done = false;
-        self.world.step(node, |machine, now| {
+        self.world.step_with(node, |machine, now| {
             machine.begin_order();
             is_done = machine.set_slot(now, slot, form, has_keys).is_ok();
         });
@@ -159,7 +159,7 @@ impl Move {
             // After a failover the old primary connects as a replica, and is sent the whole set.
             if primary >= PLAN.primaries {
                 let whole_set = SlotChanges::whole_set(open.clone());
-                self.world.step(sibling_of(primary), |machine, now| machine.apply_slot_changes(now, &whole_set));
+                self.world.step(sibling_of(primary), ClusterEvent::SlotChanges(&whole_set));
             }
             assert_eq!(self.world.open_slots(sibling_of(primary)), open, "the replica of node {primary}");
         }

@@ -53,7 +53,7 @@ pub fn found(world: &mut World, plan: &Plan) {
             true => (share(node)..share(node + 1)).map(Slot::new).collect(),
             false => SlotSet::new(),
         };
-        world.step(node, |machine, _| {
+        world.step_with(node, |machine, _| {
             machine.begin_order();
             let _ = machine.set_config_epoch(Epoch(node as u64 + 1));
             machine.order_slots(SlotOrder::Assign, &slots);

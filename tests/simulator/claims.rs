@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::panic::{catch_unwind, resume_unwind};
 
 use slotcore::base::slot::{Slot, SlotSet};
-use slotcore::cluster::machine::{FailoverKind, Grant, SetSlot};
+use slotcore::cluster::machine::{Event as ClusterEvent, FailoverKind, Grant, SetSlot};
 use slotcore::cluster::node::NodeIndex;
 
 use crate::chaos::{self, Plan};
@@ -81,12 +81,12 @@ impl Moves {
         let is_granted = |one: &&Move| one.source == source && !one.is_by_hand && one.stage == 1;
         let grants = self.under_way.iter().filter(is_granted);
         let grants = grants.map(|one| Grant { target: self.world.id(one.target), slots: set(one.slot) }).collect();
-        self.world.step(source, |machine, _| machine.note_grants(grants));
+        self.world.step(source, ClusterEvent::Grants(grants));
     }
 
     fn set_slot(&mut self, node: usize, slot: Slot, form: SetSlot) {
         let has_keys = self.keys[&slot] == node % PRIMARIES;
-        self.world.step(node, |machine, now| {
+        self.world.step_with(node, |machine, now| {
             machine.begin_order();
             machine.set_slot(now, slot, form, has_keys).unwrap_or_else(|why| panic!("{node} {slot} {form:?}: {why:?}"));
         });
@@ -100,9 +100,9 @@ impl Moves {
             // The target has asked for the grant.
             (false, 0) => {
                 let (mut is_informed, mut is_free) = (false, true);
-                self.world.step(source, |machine, now| {
-                    is_free = machine.state().myself().is_primary() && !machine.is_handing_over();
-                    is_informed = machine.knows_own_epoch(&target_id);
+                self.world.step_with(source, |machine, now| {
+                    is_free = machine.state().myself().is_primary() && !machine.failover().is_handing_over();
+                    is_informed = machine.ownership().knows_own_epoch(&target_id);
                     machine.ask(now, &target_id, now.ms);
                 });
                 if !is_free {
@@ -117,9 +117,10 @@ impl Moves {
                 // A delayed claim of the last owner can mislead the target for a moment. It then refuses the slot.
                 let is_misled = self.owner_at(target, slot) != Some(source % PRIMARIES);
                 let mut is_claimed = false;
-                self.world.step(target, |machine, now| {
+                self.world.step_with(target, |machine, now| {
                     machine.begin_order();
-                    is_claimed = !machine.is_handing_over() && machine.claim_slots(now, &set(slot), &source_id).is_ok();
+                    is_claimed = !machine.failover().is_handing_over()
+                        && machine.claim_slots(now, &set(slot), &source_id).is_ok();
                 });
                 assert!(is_claimed || is_misled || self.has_replicas, "{target} may not claim {slot}");
                 self.under_way[at].due_ms = u64::MAX;
@@ -292,7 +293,7 @@ fn is_replaced_for_good(seed: u64) {
         let deed = [Deed::Claim, Deed::Reclaim, Deed::TakeByHand][world.random.below(3) as usize];
         let slot = Slot::new(next);
         next += 1;
-        world.step(CUT_OFF, |machine, now| {
+        world.step_with(CUT_OFF, |machine, now| {
             machine.begin_order();
             match deed {
                 Deed::Claim => _ = machine.claim_slots(now, &set(slot), &partner),

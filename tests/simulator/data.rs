@@ -151,7 +151,7 @@ impl World {
         if !is_late {
             replica.data = theirs;
         }
-        if node.machine.as_ref().is_some_and(|machine| !machine.holds_acknowledgements()) {
+        if node.machine.as_ref().is_some_and(|machine| !machine.data().holds_acknowledgements()) {
             replica.acknowledged = replica.data.place();
         }
     }

@@ -5,7 +5,7 @@
 
 use slotcore::base::hex::HexId;
 use slotcore::base::slot::{Slot, SlotSet};
-use slotcore::cluster::machine::Grant;
+use slotcore::cluster::machine::{Event as ClusterEvent, Grant};
 use slotcore::cluster::view::Serving;
 
 use crate::chaos::{self, Plan};
@@ -50,7 +50,7 @@ fn served_by(world: &World) -> Option<HexId> {
 fn claim(world: &mut World, node: usize, slot: Slot, source: usize) -> bool {
     let source = world.id(source);
     let mut is_claimed = false;
-    world.step(node, |machine, now| {
+    world.step_with(node, |machine, now| {
         machine.begin_order();
         is_claimed = machine.claim_slots(now, &set(slot), &source).is_ok();
     });
@@ -86,7 +86,7 @@ fn live(seed: u64) {
         };
         world.run_until(10_000, knows_epoch).expect("epochs go round");
         let grant = Grant { target: target_id, slots: set(SLOT) };
-        world.step(source, |machine, _| machine.note_grants(vec![grant]));
+        world.step(source, ClusterEvent::Grants(vec![grant]));
         // Another slot comes to the source, with a new epoch.
         let has_new_epoch = world.random.below(4) > 0;
         if has_new_epoch {
@@ -112,7 +112,7 @@ fn live(seed: u64) {
             let pause_ms = world.random.below(50);
             world.run(pause_ms);
             // What it knows of the source does not change meanwhile.
-            world.step(target, |machine, now| {
+            world.step_with(target, |machine, now| {
                 machine.begin_order();
                 let owner = machine.state().owner(SLOT).expect("it is the source's");
                 let source = machine.state().node(owner).id;
@@ -160,7 +160,7 @@ fn the_target_gets_its_slots_although_the_source_has_raised_its_epoch() {
         world.checks.had_takeover = true;
         let (source, target, third) = (0, 1, 2);
         let grant = Grant { target: world.id(target), slots: set(SLOT) };
-        world.step(source, |machine, _| machine.note_grants(vec![grant]));
+        world.step(source, ClusterEvent::Grants(vec![grant]));
         for slot in 14_000..14_002 {
             assert!(claim(&mut world, source, Slot::new(slot), third));
         }

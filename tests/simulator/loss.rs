@@ -156,7 +156,7 @@ fn check_it_serves_nothing(world: &mut World) {
             return; // a packet that was on its way has told it
         }
         assert_eq!(world.state(PRIMARY).health(), Health::Fail, "it serves before it has heard");
-        world.step(PRIMARY, |machine, now| {
+        world.step_with(PRIMARY, |machine, now| {
             machine.begin_order();
             machine.set_slot(now, slot, SetSlot::Importing(other), false).expect("the slot is another's");
             let taken = machine.set_slot(now, slot, SetSlot::Node(own), false);

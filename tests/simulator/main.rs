@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use chaos::Plan;
 use slotcore::base::slot::Slot;
-use slotcore::cluster::machine::{FailoverKind, Grant};
+use slotcore::cluster::machine::{Event as ClusterEvent, FailoverKind, Grant};
 use slotcore::cluster::state::Health;
 use slotcore::runtime::process::allocator::CountingAllocator;
 use world::{FAIR, Order, Weather, World};
@@ -211,11 +211,11 @@ fn an_ordered_failover_waits_for_slots_that_change_hands() {
     world.run(3_000);
     let slots = Box::new([Slot::new(0)].into_iter().collect());
     let grant = Grant { target: world.id(1), slots };
-    world.step(0, |machine, _| machine.note_grants(vec![grant]));
+    world.step(0, ClusterEvent::Grants(vec![grant]));
     world.order(plan.primaries, Order::FailOver(FailoverKind::Ordered));
     world.run(1_000);
     assert!(!world.nodes[0].holds_writes);
-    world.step(0, |machine, _| machine.note_grants(Vec::new()));
+    world.step(0, ClusterEvent::Grants(Vec::new()));
     let leads = |world: &World| world.state(plan.primaries).myself().is_primary();
     world.run_until(1_000, leads).expect("the replica leads");
 }

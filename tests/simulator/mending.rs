@@ -2,7 +2,9 @@
 
 use slotcore::base::hex::HexId;
 use slotcore::base::slot::{Slot, SlotSet};
-use slotcore::cluster::machine::{ClaimRefusal, FailoverKind, Grant, PacketFilter, SetSlot, SetSlotRefusal};
+use slotcore::cluster::machine::{
+    ClaimRefusal, Event as ClusterEvent, Fact, FailoverKind, Grant, PacketFilter, SetSlot, SetSlotRefusal,
+};
 use slotcore::cluster::message::Kind;
 use slotcore::cluster::node::NodeIndex;
 use slotcore::cluster::state::{Health, Reset, SlotOrder};
@@ -62,26 +64,26 @@ fn isolate(world: &mut World, node: usize) {
 }
 
 fn drop_packets(world: &mut World, node: usize, filter: PacketFilter) {
-    world.step(node, |machine, _| machine.faults_mut().dropped = filter);
+    world.step_with(node, |machine, _| machine.faults_mut().dropped = filter);
 }
 
 fn forbid_replica_migration(world: &mut World, node: usize) {
     world.nodes[node].settings.allow_replica_migration = false;
     let settings = world.nodes[node].settings.clone();
-    world.step(node, |machine, _| machine.follow_settings(&settings));
+    world.step_with(node, |machine, _| machine.note(Fact::Settings(&settings)));
 }
 
 /// SETSLOT on a primary without keys. Its replicas get the change at once.
 fn set_slot(world: &mut World, node: usize, slot: Slot, form: SetSlot) {
     let replicas: Vec<usize> = world.up().filter(|other| follows(world, *other, node)).collect();
     world.reported.clear();
-    world.step(node, |machine, now| {
+    world.step_with(node, |machine, now| {
         machine.begin_order();
         machine.set_slot(now, slot, form, false).unwrap();
     });
     for (_, changes) in std::mem::take(&mut world.reported) {
         for replica in &replicas {
-            world.step(*replica, |machine, now| machine.apply_slot_changes(now, &changes));
+            world.step(*replica, ClusterEvent::SlotChanges(&changes));
         }
     }
 }
@@ -144,10 +146,10 @@ fn a_new_node_joins_although_both_halves_of_its_meeting_have_failed() {
 fn a_greeting_that_is_lost_with_its_link_is_sent_again() {
     let mut world = cluster(0, 0, 1);
     drop_packets(&mut world, 3, PacketFilter::Kind(Kind::Meet as u16));
-    world.step(3, |machine, _| machine.faults_mut().closes_link_on_drop = true);
+    world.step_with(3, |machine, _| machine.faults_mut().closes_link_on_drop = true);
     world.order(0, Order::Meet { target: 3 });
     world.run(1_000);
-    let sent = world.nodes[0].machine.as_ref().unwrap().stats().sent[Kind::Meet as usize];
+    let sent = world.nodes[0].machine.as_ref().unwrap().peers().stats().sent[Kind::Meet as usize];
     assert!((3..=12).contains(&sent), "{sent} greetings in a second");
     drop_packets(&mut world, 3, PacketFilter::None);
     assert!(world.run_until(500, |world| knows(world, 3, 0)).is_some());
@@ -167,7 +169,7 @@ fn a_new_node_joins_although_the_member_that_it_has_met_dies() {
 fn a_new_node_joins_although_both_ends_of_its_meeting_restart() {
     let mut world = cluster(0, 0, 1);
     drop_packets(&mut world, 3, PacketFilter::Kind(Kind::Pong as u16));
-    world.step(3, |machine, _| machine.begin_order());
+    world.step_with(3, |machine, _| machine.begin_order());
     let alone = world.nodes[3].disk.clone();
     world.order(0, Order::Meet { target: 3 });
     world.run(500);
@@ -202,7 +204,10 @@ fn packets_for_the_former_owner_of_an_address_do_not_complete_a_meeting() {
         drop_packets(&mut world, 0, PacketFilter::Kind(Kind::Pong as u16));
         world.order(0, Order::Meet { target: 3 });
         world.run(TIMEOUT_MS / 2);
-        world.step(0, |machine, _| machine.publish("channel".into(), "message".into(), false));
+        world.step(
+            0,
+            ClusterEvent::Published { channel: "channel".into(), message: "message".into(), is_sharded: false },
+        );
         world.run(TIMEOUT_MS);
         drop_packets(&mut world, 0, PacketFilter::None);
         wait(&mut world, "all are members", all_know_all);
@@ -229,12 +234,12 @@ fn a_node_without_address_that_only_a_replica_knows_is_found_failed() {
 #[test]
 fn a_meeting_is_not_repeated_to_a_node_that_has_joined_another_cluster() {
     let mut world = cluster(0, 0, 2);
-    world.step(4, |machine, now| assert!(machine.order_epoch(now)));
+    world.step_with(4, |machine, now| assert!(machine.order_epoch(now)));
     drop_packets(&mut world, 3, PacketFilter::Kind(Kind::Pong as u16));
     world.order(0, Order::Meet { target: 3 });
     world.run(200);
     let shard = HexId::random(&mut world.random);
-    world.step(3, |machine, now| machine.reset(now, Reset::Soft { shard }));
+    world.step_with(3, |machine, now| machine.reset(now, Reset::Soft { shard }));
     drop_packets(&mut world, 3, PacketFilter::None);
     world.order(4, Order::Meet { target: 3 });
     world.run(TIMEOUT_MS * 10);
@@ -263,7 +268,7 @@ fn a_forgotten_node_stays_out_however_soon_it_is_forgotten() {
 fn a_replica_that_was_reset_stays_out_and_has_a_shard_of_its_own() {
     let mut world = cluster(0, 1, 0);
     let shard = HexId::random(&mut world.random);
-    world.step(3, |machine, now| machine.reset(now, Reset::Soft { shard }));
+    world.step_with(3, |machine, now| machine.reset(now, Reset::Soft { shard }));
     world.run(TIMEOUT_MS * 10);
     assert_eq!(world.state(3).nodes().len(), 1);
     let state = world.state(0);
@@ -294,7 +299,7 @@ fn a_replica_that_has_missed_an_epoch_is_elected() {
     for seed in SEEDS {
         let mut world = cluster(seed, 1, 0);
         drop_packets(&mut world, 3, PacketFilter::All);
-        world.step(0, |machine, now| assert!(machine.order_epoch(now)));
+        world.step_with(0, |machine, now| assert!(machine.order_epoch(now)));
         world.run(TIMEOUT_MS);
         world.kill(0);
         world.run(10);
@@ -310,7 +315,7 @@ fn a_voter_that_has_never_known_the_primary_votes_for_its_replica() {
         let (slot, was_allowed) = (Slot::new(16_000), world.nodes[3].settings.clone());
         world.nodes[3].settings.no_failover = true;
         let settings = world.nodes[3].settings.clone();
-        world.step(3, |machine, _| machine.follow_settings(&settings));
+        world.step_with(3, |machine, _| machine.note(Fact::Settings(&settings)));
         world.kill(0);
         world.wipe(0);
         world.start(0);
@@ -320,7 +325,7 @@ fn a_voter_that_has_never_known_the_primary_votes_for_its_replica() {
         // There are four voters then, and one of them has gone.
         move_slot(&mut world, slot, 2, 0);
         wait(&mut world, "the new node votes", |world| all_give(world, slot, 0));
-        world.step(3, |machine, _| machine.follow_settings(&was_allowed));
+        world.step_with(3, |machine, _| machine.note(Fact::Settings(&was_allowed)));
         wait(&mut world, "the replica takes over", |world| all_give(world, SLOT, 3));
     }
 }
@@ -376,7 +381,7 @@ fn a_primary_that_may_not_migrate_does_not_take_the_target_of_its_last_slot_for_
     forbid_replica_migration(&mut world, 3);
     move_slot(&mut world, SLOT, 0, 3);
     world.run(1_000);
-    world.step(4, |machine, _| machine.stop_replicating());
+    world.step_with(4, |machine, _| machine.stop_replicating());
     world.run(1_000);
     open_slot(&mut world, SLOT, 3, 4);
     give_slot(&mut world, 4, SLOT, 4);
@@ -418,7 +423,7 @@ fn two_primaries_with_slots_do_not_keep_one_shard_id() {
     let mut world = cluster(0, 1, 0);
     isolate(&mut world, 3);
     let id = world.id(1);
-    world.step(0, |machine, now| machine.claim_slots(now, &SlotSet::from_iter([Slot::new(6000)]), &id).unwrap());
+    world.step_with(0, |machine, now| machine.claim_slots(now, &SlotSet::from_iter([Slot::new(6000)]), &id).unwrap());
     world.run(100);
     world.order(3, Order::FailOver(FailoverKind::Takeover));
     world.run(100);
@@ -449,7 +454,7 @@ fn a_target_claims_no_slots_while_a_replica_of_the_source_has_its_vote() {
     world.order(3, Order::FailOver(FailoverKind::Force));
     world.run(50);
     let (slots, source) = (SlotSet::from_iter([SLOT]), world.id(0));
-    world.step(1, |machine, now| {
+    world.step_with(1, |machine, now| {
         assert_eq!(machine.claim_slots(now, &slots, &source), Err(ClaimRefusal::NotTheSources))
     });
 }
@@ -521,15 +526,15 @@ fn an_order_to_a_third_node_alone_moves_no_slot() {
 fn slots_that_are_granted_or_deleted_are_not_taken() {
     let mut world = cluster(0, 1, 0);
     let (deleted, granted) = (SlotSet::from_iter([Slot::new(6000)]), SlotSet::from_iter([SLOT]));
-    world.step(1, |machine, _| machine.order_slots(SlotOrder::Release, &deleted));
+    world.step_with(1, |machine, _| machine.order_slots(SlotOrder::Release, &deleted));
     let (source, target) = (world.id(0), world.id(2));
     set_slot(&mut world, 1, SLOT, SetSlot::Importing(source));
-    world.step(0, |machine, now| {
-        machine.note_grants(vec![Grant { target, slots: Box::new(granted) }]);
+    world.step_with(0, |machine, now| {
+        machine.handle(now, ClusterEvent::Grants(vec![Grant { target, slots: Box::new(granted) }]));
         assert!(machine.order_epoch(now));
     });
     world.run(TIMEOUT_MS * 2);
-    world.step(0, |machine, _| machine.note_grants(Vec::new()));
+    world.step(0, ClusterEvent::Grants(Vec::new()));
     world.run(TIMEOUT_MS * 10);
     assert!(all_give(&world, SLOT, 0), "{}", chaos::portrait(&world));
     assert_eq!(world.state(1).owner(Slot::new(6000)), None);
@@ -549,6 +554,6 @@ fn the_other_end_of_a_move_is_another_member() {
         (SLOT, SetSlot::Migrating(made_up), SetSlotRefusal::Unknown(made_up)),
         (SLOT, SetSlot::Node(made_up), SetSlotRefusal::Unknown(made_up)),
     ] {
-        world.step(0, |machine, now| assert_eq!(machine.set_slot(now, slot, form, false), Err(refusal)));
+        world.step_with(0, |machine, now| assert_eq!(machine.set_slot(now, slot, form, false), Err(refusal)));
     }
 }

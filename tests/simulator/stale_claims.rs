@@ -33,7 +33,7 @@ impl Story {
 
     fn set_slot(&mut self, node: usize, form: SetSlot) {
         let has_keys = node == self.holder;
-        self.world.step(node, |machine, now| {
+        self.world.step_with(node, |machine, now| {
             machine.begin_order();
             machine.set_slot(now, SLOT, form, has_keys).unwrap_or_else(|why| panic!("node {node}, {form:?}: {why:?}"));
         });
@@ -72,7 +72,7 @@ fn live(seed: u64) {
     if is_heard == 0 {
         story.world.cut.extend((1..PLAN.primaries).map(|node| (FIRST_OWNER, node)));
     }
-    story.world.step(FIRST_OWNER, |machine, _| machine.reclaim_slots());
+    story.world.step_with(FIRST_OWNER, |machine, _| machine.reclaim_slots());
     story.wait(20);
     if dies == 1 {
         story.world.kill(FIRST_OWNER);

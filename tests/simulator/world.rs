@@ -12,7 +12,9 @@ use slotcore::base::clock::UnixMillis;
 use slotcore::base::hex::HexId;
 use slotcore::base::random::Random;
 use slotcore::base::slot::{Slot, SlotSet};
-use slotcore::cluster::machine::{Action, Ends, FailoverKind, LinkId, Machine, Now, SetSlot};
+use slotcore::cluster::machine::{
+    Action, Ends, Event as ClusterEvent, FailoverKind, LinkId, Machine, Now, Ready, SetSlot,
+};
 use slotcore::cluster::membership::SAVE_INTERVAL_MS;
 use slotcore::cluster::message::{self, Body, Message};
 use slotcore::cluster::nodes_conf;
@@ -219,7 +221,7 @@ impl World {
     }
 
     pub fn open_slots(&self, node: usize) -> Vec<(Slot, SetSlot)> {
-        self.nodes[node].machine.as_ref().expect("a node that is up").open_slots()
+        self.nodes[node].machine.as_ref().expect("a node that is up").ownership().open_slots()
     }
 
     pub fn id(&self, node: usize) -> HexId {
@@ -263,7 +265,7 @@ impl World {
         self.checks.started(index, self.nodes[index].machine.as_ref().expect("just made").state());
         let delay_ms = self.random.below(TICK_MS);
         self.push(delay_ms, Event::Tick { node: index, boot });
-        self.step(index, |_, _| ());
+        self.step(index, ClusterEvent::Idle);
     }
 
     /// kill -9: whoever is connected hears of it, unless the network is cut.
@@ -360,25 +362,25 @@ impl World {
         match event {
             Event::Tick { node, boot } => {
                 self.replicate(node);
-                self.step(node, Machine::tick);
+                self.step(node, ClusterEvent::Tick);
                 self.push(TICK_MS, Event::Tick { node, boot });
             }
             Event::Connect { from, to, gives_up_ms } => self.connect(from, to, gives_up_ms),
             Event::Connected { from, to_ip } => {
                 let ends = Ends { peer_ip: to_ip, own_ip: ip(from.node) };
-                self.step(from.node, |machine, now| machine.link_up(now, from.link, ends));
+                self.step(from.node, ClusterEvent::LinkUp { link: from.link, ends });
             }
             Event::Refused { from } => {
                 self.nodes[from.node].peers.remove(&from.link);
-                self.step(from.node, |machine, now| machine.link_down(now, from.link));
+                self.step(from.node, ClusterEvent::LinkDown(from.link));
             }
             Event::Packet { to, from, packet } => self.deliver(to, from, &packet),
             Event::Closed { at } => {
                 if self.nodes[at.node].peers.remove(&at.link).is_some() {
-                    self.step(at.node, |machine, now| machine.link_down(now, at.link));
+                    self.step(at.node, ClusterEvent::LinkDown(at.link));
                 }
             }
-            Event::Held { node, .. } => self.step(node, |machine, now| machine.writes_are_held(now)),
+            Event::Held { node, .. } => self.step(node, ClusterEvent::WritesHeld),
             Event::Order { node, order } => self.carry_out(node, &order),
         }
     }
@@ -402,7 +404,7 @@ impl World {
         }
         let ends = Ends { peer_ip: ip(from.node), own_ip: ip(to) };
         let mut accepted = None;
-        self.step(to, |machine, now| accepted = Some(machine.accepted(now, ends)));
+        self.step_with(to, |machine, now| accepted = Some(machine.accepted(now, ends)));
         let Some(link) = accepted else { return };
         let there = End { node: to, boot: self.nodes[to].boot, link };
         self.nodes[to].peers.insert(link, from);
@@ -415,7 +417,7 @@ impl World {
             return;
         }
         let message = message::decode(packet).unwrap_or_else(|damage| panic!("a packet of node {from}: {damage}"));
-        self.step(to.node, |machine, now| machine.received(now, to.link, message));
+        self.step(to.node, ClusterEvent::Packet { link: to.link, message });
     }
 
     fn carry_out(&mut self, index: usize, order: &Order) {
@@ -429,7 +431,7 @@ impl World {
         }
         self.checks.had_takeover |=
             matches!(order, Order::FailOver(FailoverKind::Takeover) | Order::Claim { .. } | Order::Reclaim);
-        self.step(index, |machine, now| {
+        self.step_with(index, |machine, now| {
             machine.begin_order();
             match order {
                 Order::Meet { target } => drop(machine.meet(now, &ip(target), 7000, 17000)),
@@ -450,17 +452,21 @@ impl World {
     }
 
     /// One event of one node, as `Membership` has it: the machine, the file, then what follows.
-    pub fn step(&mut self, index: usize, event: impl FnOnce(&mut Machine, Now)) {
+    pub fn step(&mut self, index: usize, event: ClusterEvent<'_>) {
+        self.step_with(index, |machine, now| machine.handle(now, event));
+    }
+
+    /// The same for an order, or for several events.
+    pub fn step_with(&mut self, index: usize, event: impl FnOnce(&mut Machine, Now)) {
         let world_ms = self.now_ms;
         let node = &mut self.nodes[index];
         let (now, data) = (node.now(world_ms), node.replica.facts(world_ms));
         let Some(machine) = &mut node.machine else { return };
         let primary = machine.state().myself().primary.map(|primary| machine.state().node(primary).id);
         machine.note_data(data);
-        event(machine, now);
-        machine.settle(now);
+        let ((), Ready { must_save, mut actions, .. }) = machine.step_with(now, event);
         let is_due = world_ms - node.written_ms >= SAVE_INTERVAL_MS;
-        if machine.must_save() || machine.is_unsaved() && is_due && !machine.awaits_disk() {
+        if must_save || machine.is_unsaved() && is_due && !machine.storing().awaits_disk() {
             node.written_ms = world_ms;
             match node.disk_fails {
                 true => _ = machine.not_saved(),
@@ -470,22 +476,22 @@ impl World {
                 }
             }
         }
-        while machine.awaits_disk() {
+        while machine.storing().awaits_disk() {
             let (text, draft) = machine.draft(now);
             if node.disk_fails {
-                machine.draft_failed();
+                machine.handle(now, ClusterEvent::DraftFailed);
                 break;
             }
             node.disk = Some(text);
-            machine.draft_stored(now, &draft);
-            machine.settle(now);
-            if machine.must_save() {
+            let ready = machine.step(now, ClusterEvent::DraftStored(&draft));
+            actions.extend(ready.actions);
+            if ready.must_save {
                 node.disk = Some(nodes_conf::format(machine.state()));
                 machine.saved();
             }
         }
         machine.take_unpublished();
-        let actions = machine.take_actions();
+        actions.extend(machine.ready().actions);
         self.checks.stepped(index, machine.state());
         let leads = machine.state().myself().is_primary() && machine.state().myself().slots_count() > 0;
         if let Some(primary) = primary.filter(|_| leads) {

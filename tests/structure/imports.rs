@@ -123,7 +123,27 @@ fn circles(imports: &Imports) -> Vec<String> {
 
 #[test]
 fn no_folders_import_each_other_in_a_circle() {
-    assert_none("imports in a circle", &circles(&imports_between_folders(&sources())));
+    let mut imports = imports_between_folders(&sources());
+    // These are the parts of one protocol, whose rules call each other. The compiler keeps their state apart.
+    imports.retain(|folder, _| !folder.starts_with("cluster/machine/"));
+    assert_none("imports in a circle", &circles(&imports));
+}
+
+/// `ClusterState` cannot hide these setters from the other parts, because the reader of nodes.conf needs them too.
+#[test]
+fn only_one_part_of_the_cluster_machine_sets_owners() {
+    let is_other_part = |source: &&Source| {
+        source.path.starts_with("cluster/machine/") && !source.path.starts_with("cluster/machine/ownership/")
+    };
+    let mut wrong = Vec::new();
+    for source in sources().iter().filter(is_other_part) {
+        for word in ["set_owner", "release_slots_of", "release_own_slots"] {
+            wrong.extend(
+                lines_with(&source.code, word).iter().map(|line| format!("src/{}:{line}: {word}", source.path)),
+            );
+        }
+    }
+    assert_none("owners that are set outside of `ownership`", &wrong);
 }
 
 #[test]

@@ -7,14 +7,17 @@ use crate::source::{Source, item_length, leading_word, sources};
 
 const SIZE_MAX: Size = Size { fields: 15, methods: 60 };
 
+/// No reason lets a type in `cluster/` have more methods.
+const CLUSTER_METHODS_MAX: usize = 80;
+
 /// Structs that are larger: the top folder, the name, and why.
 const LARGE: &[(&str, &str, &str)] = &[
     ("admin", "KnownNode", "a line of CLUSTER NODES"),
     ("cluster", "ClusterNode", "a line of nodes.conf"),
     ("cluster", "ClusterSettings", "the directives of the cluster"),
+    ("cluster", "ClusterState", "the content of nodes.conf, and the questions that it alone answers"),
     ("cluster", "Contact", "the times and facts that the protocol keeps of one node"),
     ("cluster", "Job", "what CLUSTER GETSLOTMIGRATIONS shows, and the timers of a migration"),
-    ("cluster", "Machine", "one state machine, whose rules stand in one file per subject"),
     ("commands", "Figures", "everything that INFO shows"),
     ("engine", "Caller", "flags that travel with each request, flat so that they are copied quickly"),
     ("engine", "Client", "what CLIENT LIST shows, and the client's settings"),
@@ -113,4 +116,12 @@ fn central_types_stay_below_their_ceilings() {
         }
     }
     assert_none("ceilings of types", &wrong);
+}
+
+#[test]
+fn no_type_of_the_cluster_has_too_many_methods() {
+    let mut large = sizes(&sources());
+    large.retain(|(folder, _), size| folder == "cluster" && size.methods > CLUSTER_METHODS_MAX);
+    let wrong: Vec<String> = large.iter().map(|((_, name), size)| format!("{name} has {size:?}")).collect();
+    assert_none("methods of the cluster's types", &wrong);
 }

@@ -1,6 +1,6 @@
 //! Who may take over, with which data, and when: one replica, with its primary and siblings as packets would describe them.
 
-use super::{DataFacts, FailoverKind, LinkId, Machine, Now, UpstreamFacts};
+use super::{DataFacts, FailoverKind, LinkId, Machine, Now, UpstreamFacts, data, failover, ownership, peers, step};
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::base::leadership::{HistoryMark, HistoryPlace};
@@ -48,7 +48,7 @@ impl Case {
         let slots: SlotSet = [Slot::new(7)].into_iter().collect();
         slots.iter().for_each(|slot| state.set_owner(slot, Some(primary)));
         let mut machine = Machine::new(state, random, now(0));
-        machine.become_replica_of(now(0), primary);
+        ownership::become_replica_of(&mut machine, now(0), primary);
         Case { machine, primary, sibling }
     }
 
@@ -57,14 +57,14 @@ impl Case {
     }
 
     fn fail_primary(&mut self, at_ms: u64) {
-        self.machine.hear_failure(now(at_ms), self.sibling, self.primary);
-        self.machine.settle(now(at_ms));
+        peers::hear_failure(&mut self.machine, now(at_ms), self.sibling, self.primary);
+        step::settle(&mut self.machine, now(at_ms));
     }
 
     /// When this node asks for votes, if it does within ten seconds from the failure on.
     fn asks_at_ms(&mut self, failed_ms: u64) -> Option<u64> {
         (failed_ms..failed_ms + 10_000).step_by(10).find(|ms| {
-            self.machine.settle(now(*ms));
+            step::settle(&mut self.machine, now(*ms));
             self.machine.state.current_epoch.0 > 0
         })
     }
@@ -75,16 +75,20 @@ fn an_offset_counts_once_replica_and_primary_have_synchronised() {
     for was_in_shard in [false, true] {
         let Case { mut machine, primary, .. } = Case::new(was_in_shard);
         machine.note_data(facts(at(BEFORE, 1000), false));
-        let standing = machine.standing();
+        let standing = data::standing(&machine);
         assert_eq!((standing.offset, standing.place), (0, at(BEFORE, 1000).filter(|_| was_in_shard)));
-        assert_eq!(machine.may_be_elected().is_ok(), was_in_shard);
+        assert_eq!(machine.data.may_be_elected(&machine.state).is_ok(), was_in_shard);
         machine.note_data(facts(at(PRESENT, 5), true));
-        assert_eq!((machine.standing().offset, machine.may_be_elected().is_ok()), (5, true));
+        assert_eq!((data::standing(&machine).offset, machine.data.may_be_elected(&machine.state).is_ok()), (5, true));
         // The link is lost, and the primary has begun another history since.
         machine.note_data(facts(at(PRESENT, 6), false));
-        assert_eq!(machine.standing().offset, 6);
-        machine.note_history_of(primary, &Standing { place: at(HistoryMark(3), 1), ..Standing::default() });
-        assert_eq!(machine.standing().offset, 0);
+        assert_eq!(data::standing(&machine).offset, 6);
+        machine.data.note_history_of(
+            &machine.state,
+            primary,
+            &Standing { place: at(HistoryMark(3), 1), ..Standing::default() },
+        );
+        assert_eq!(data::standing(&machine).offset, 0);
     }
 }
 
@@ -108,7 +112,7 @@ fn who_was_never_in_step_leaves_it_to_a_sibling_that_was_for_one_election() {
         case.machine.note_data(facts(place, false));
         case.fail_primary(2_000);
         assert_eq!(case.asks_at_ms(2_000), None);
-        assert!(case.machine.standing().stands_back);
+        assert!(data::standing(&case.machine).stands_back);
     }
 }
 
@@ -120,7 +124,7 @@ fn a_replica_that_has_started_without_keys_takes_over_once_it_has_synchronised()
         let mut case = Case::new(true);
         case.machine.state.settings.validity_factor = 0;
         case.machine.note_data(facts(at(history, 1), true));
-        case.machine.note_start(&SlotSet::new());
+        data::note_start(&mut case.machine, &SlotSet::new());
         case.machine.note_data(facts(at(history, 1), false));
         if has_synced {
             case.machine.note_data(facts(at(PRESENT, 5), true));
@@ -135,7 +139,7 @@ fn a_replica_that_has_started_with_keys_of_another_shard_is_not_elected() {
     for (slot, is_elected) in [(7, true), (8, false)] {
         let mut case = Case::new(true);
         case.machine.state.settings.validity_factor = 0;
-        case.machine.note_start(&[Slot::new(slot)].into_iter().collect());
+        data::note_start(&mut case.machine, &[Slot::new(slot)].into_iter().collect());
         case.machine.note_data(facts(at(BEFORE, 9), false));
         case.fail_primary(2_000);
         assert_eq!(case.asks_at_ms(2_000).is_some(), is_elected);
@@ -147,10 +151,10 @@ fn a_primary_that_has_started_empty_and_was_replaced_is_elected_only_if_its_data
     for offset in [0, 14] {
         let mut case = Case::new(true);
         case.machine.state.settings.validity_factor = 0;
-        case.machine.set_as_primary(NodeIndex::MYSELF);
-        case.machine.note_start(&SlotSet::new());
+        ownership::promote_for_test(&mut case.machine);
+        data::note_start(&mut case.machine, &SlotSet::new());
         case.machine.note_data(DataFacts { place: at(BEFORE, offset), upstream: None });
-        case.machine.become_replica_of(now(0), case.primary);
+        ownership::become_replica_of(&mut case.machine, now(0), case.primary);
         case.machine.note_data(facts(at(BEFORE, offset), false));
         case.fail_primary(2_000);
         assert_eq!(case.asks_at_ms(2_000).is_some(), offset > 0);
@@ -172,15 +176,15 @@ fn an_ordered_failover_without_votes_does_not_hold_up_the_next_election() {
     let mut case = Case::new(true);
     case.machine.state.settings.node_timeout_ms = 4_000;
     case.machine.note_data(facts(at(PRESENT, 20), true));
-    case.machine.begin_manual_failover(now(1_000), FailoverKind::Force);
+    failover::begin_manual_failover(&mut case.machine, now(1_000), FailoverKind::Force);
     assert_eq!(case.asks_at_ms(1_000), Some(1_000));
     case.machine.saved();
-    case.machine.settle(now(6_000));
-    assert!(case.machine.manual.is_none());
+    step::settle(&mut case.machine, now(6_000));
+    assert!(!case.machine.failover.is_in_manual_failover());
     let epoch = case.machine.state.current_epoch;
     case.fail_primary(7_000);
     let mut asks = |ms: &u64| {
-        case.machine.settle(now(*ms));
+        step::settle(&mut case.machine, now(*ms));
         case.machine.state.current_epoch > epoch
     };
     assert!((7_000..8_010).step_by(10).any(|ms| asks(&ms)));
@@ -190,7 +194,7 @@ fn an_ordered_failover_without_votes_does_not_hold_up_the_next_election() {
 fn a_replica_whose_data_are_to_come_anew_takes_over_when_its_sibling_is_too_old() {
     let mut case = Case::new(true);
     case.machine.note_data(facts(None, false));
-    assert!(!case.machine.standing().stands_back);
+    assert!(!data::standing(&case.machine).stands_back);
     let too_old = Standing { offset: 10, place: at(PRESENT, 10), is_last_word: true, stands_back: true };
     case.sibling_says(too_old);
     case.fail_primary(2_000);
@@ -218,14 +222,14 @@ fn an_election_waits_for_the_last_word_of_siblings() {
 fn nothing_is_acknowledged_behind_the_last_word() {
     let mut case = Case::new(true);
     case.machine.note_data(facts(at(PRESENT, 20), true));
-    assert!(!case.machine.holds_acknowledgements());
+    assert!(!data::holds_acknowledgements(&case.machine.state));
     case.fail_primary(2_000);
-    assert!(case.machine.holds_acknowledgements() && case.machine.standing().is_last_word);
+    assert!(data::holds_acknowledgements(&case.machine.state) && data::standing(&case.machine).is_last_word);
     case.machine.note_data(facts(at(PRESENT, 40), true));
-    assert_eq!(case.machine.standing().offset, 20);
+    assert_eq!(data::standing(&case.machine).offset, 20);
     // Without siblings nobody else can take over.
-    case.machine.remove_node(case.sibling);
-    assert!(!case.machine.holds_acknowledgements());
+    peers::remove_node(&mut case.machine, case.sibling);
+    assert!(!data::holds_acknowledgements(&case.machine.state));
 }
 
 #[test]
@@ -233,19 +237,19 @@ fn an_ordered_failover_waits_for_the_history_of_the_primary() {
     let mut case = Case::new(true);
     let paused = Standing { offset: 50, place: at(PRESENT, 50), ..Standing::default() };
     case.machine.note_data(facts(at(BEFORE, 1000), false));
-    case.machine.begin_manual_failover(now(0), FailoverKind::Ordered);
-    case.machine.note_paused_place(now(0), LinkId(0), case.primary, &paused);
-    case.machine.settle(now(10));
-    assert!(!case.machine.may_start_manual());
+    failover::begin_manual_failover(&mut case.machine, now(0), FailoverKind::Ordered);
+    failover::note_paused_place(&mut case.machine, now(0), LinkId(0), case.primary, &paused);
+    step::settle(&mut case.machine, now(10));
+    assert!(!case.machine.failover.may_start_manual());
     // Synchronised: the primary is asked to stand still only now.
     case.machine.note_data(facts(at(PRESENT, 49), true));
-    case.machine.settle(now(20));
-    case.machine.note_paused_place(now(20), LinkId(0), case.primary, &paused);
-    case.machine.settle(now(30));
-    assert!(!case.machine.may_start_manual());
+    step::settle(&mut case.machine, now(20));
+    failover::note_paused_place(&mut case.machine, now(20), LinkId(0), case.primary, &paused);
+    step::settle(&mut case.machine, now(30));
+    assert!(!case.machine.failover.may_start_manual());
     assert!(case.machine.note_data(facts(at(PRESENT, 50), true)));
-    case.machine.settle(now(40));
-    assert!(case.machine.may_start_manual());
+    step::settle(&mut case.machine, now(40));
+    assert!(case.machine.failover.may_start_manual());
 }
 
 /// A primary that was just started has a new history for its first replica.
@@ -254,13 +258,13 @@ fn a_later_word_of_the_paused_primary_counts() {
     let mut case = Case::new(true);
     let paused = |place: u64, history| Standing { offset: place, place: at(history, place), ..Standing::default() };
     case.machine.note_data(facts(at(BEFORE, 50), true));
-    case.machine.begin_manual_failover(now(0), FailoverKind::Ordered);
-    case.machine.settle(now(10));
-    case.machine.note_paused_place(now(20), LinkId(0), case.primary, &paused(60, BEFORE));
+    failover::begin_manual_failover(&mut case.machine, now(0), FailoverKind::Ordered);
+    step::settle(&mut case.machine, now(10));
+    failover::note_paused_place(&mut case.machine, now(20), LinkId(0), case.primary, &paused(60, BEFORE));
     case.machine.note_data(facts(at(PRESENT, 10), true));
-    case.machine.settle(now(20));
-    assert!(!case.machine.may_start_manual());
-    case.machine.note_paused_place(now(20), LinkId(0), case.primary, &paused(10, PRESENT));
-    case.machine.settle(now(30));
-    assert!(case.machine.may_start_manual());
+    step::settle(&mut case.machine, now(20));
+    assert!(!case.machine.failover.may_start_manual());
+    failover::note_paused_place(&mut case.machine, now(20), LinkId(0), case.primary, &paused(10, PRESENT));
+    step::settle(&mut case.machine, now(30));
+    assert!(case.machine.failover.may_start_manual());
 }

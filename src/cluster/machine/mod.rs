@@ -1,17 +1,27 @@
 //! The cluster's state machine: gossip, failure detection, epochs, elections and ownership of slots.
 //!
-//! The machine is pure. Time, packets and the state of replication go in as arguments, and `Action`s come out. So the
+//! The machine is pure. Time, packets and the state of replication go in as [`Event`]s, and [`Action`]s come out. So the
 //! same code runs on core 0 and in the simulator, which has many nodes and a seed. On core 0, `membership` saves the
 //! state and the runtime carries out the actions.
 //!
 //! ```text
-//! packet        bus link -> message::decode -> received -> the sender's header (epochs, role, slots, offset)
-//!               -> gossip -> settle
-//! every 100 ms  tick -> meetings, links, pings, suspicions -> replica migration, abandoned slots -> settle
-//! command       meet, forget, replicate, fail_over, ... (`orders`) -> settle
-//! settle        continues elections, judges the cluster's health, checks which primary this node must follow
-//!               -> actions, and whether nodes.conf must be saved first
+//! Event, or an order -> the rules of the parts -> settle -> Ready: whether to save nodes.conf first, and the actions
 //! ```
+//!
+//! | Part | Owns |
+//! |---|---|
+//! | `peers` | Links, meetings, gossip, bans, failure detection |
+//! | `failover` | Elections, manual failover, handover, recovery |
+//! | `ownership` | Claims, grants and open slots. It gives slots their owners, and members their roles |
+//! | `consensus` | The rounds in which the voters choose the shard map |
+//! | `in_sync` | Followers, leases, and moves between in-sync sets |
+//! | `data` | What this node has of its shard's data |
+//! | `group` | The listed members of a failover group, and its founding |
+//! | `storing` | What waits for nodes.conf, and what is undone if that cannot be written |
+//!
+//! Each part has one state type, whose fields no other part sees. All parts share the [`ClusterState`], the random
+//! numbers and the `outbox`. A rule takes as little as it needs: the `ClusterState`, or its part's state as `self`. A rule
+//! that asks other parts is a function that takes the [`Machine`]. The outside has `step`, orders, and the `views`.
 //!
 //! Some changes must be on the disk before any other node hears of them: a vote, an epoch that this node gives itself,
 //! and slots that it claims. The machine goes on while they are stored (`storing`). Only at the start, and in a
@@ -21,86 +31,56 @@
 //! Times are monotonic milliseconds, so that no node seems to fail when the system clock jumps. Unix time is only shown
 //! and gossiped.
 
-mod abandoned;
-mod claims;
+mod consensus;
 mod data;
-mod election;
-mod failure;
-mod faults;
-mod gossip;
-mod grants;
-mod group_meetings;
-mod group_status;
-mod group_voters;
-mod handover;
+mod event;
+mod failover;
+mod group;
 mod in_sync;
-mod leases;
-mod manual_failover;
-mod map_changes;
-mod map_moves;
-mod map_roles;
-mod meetings;
-mod open_slots;
 mod orders;
-mod packets;
+mod outbox;
+mod ownership;
 mod peers;
-mod presence;
-mod recovery;
-mod replica_migration;
-mod roles;
-mod settle;
-mod shards;
-mod slots;
+mod step;
 mod storing;
-mod sync_status;
-mod taken;
+mod views;
 
-pub use claims::ClaimRefusal;
+pub use consensus::SyncObstacle;
 pub use data::{DataFacts, UpstreamFacts};
-pub use faults::{BusFaults, PacketFilter};
-pub use grants::Grant;
-pub use group_status::GroupFailoverRefusal;
-pub use handover::Heir;
-pub use in_sync::ReplicaFacts;
-pub use manual_failover::FailoverKind;
-pub use map_changes::SyncObstacle;
-pub use meetings::MeetRefusal;
-pub use orders::{FailoverRefusal, ForgetRefusal, LeaveRefusal, ReplicateRefusal, SetSlot, SetSlotRefusal};
-pub use peers::standstill_ms;
+pub use event::{Event, Fact};
+pub use failover::{FailoverKind, FailoverRefusal, Heir};
+pub use group::GroupFailoverRefusal;
+pub use in_sync::{LeaveRefusal, ReplicaFacts, SyncProgress, SyncStatus};
+pub use orders::{ForgetRefusal, ReplicateRefusal};
+pub use ownership::{ClaimRefusal, Grant, SetSlot, SetSlotRefusal};
+pub use peers::{BusFaults, Link, MeetRefusal, PacketFilter, standstill_ms};
+pub use step::Ready;
 pub use storing::{Draft, Rehearsal};
-pub use sync_status::{SyncProgress, SyncStatus};
+pub use views::{DataView, FailoverView, GroupView, InSyncView, OwnershipView, PeersView, StoringView};
 
 #[cfg(test)]
 mod data_tests;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
-use super::message::{KINDS_COUNT, Kind};
-use super::node::NodeIndex;
-use super::slot_changes::SlotChanges;
-use super::state::ClusterState;
-use super::sync::StoredSync;
 use crate::base::clock::UnixMillis;
-use crate::base::hex::HexId;
 use crate::base::member::CopyId;
 use crate::base::random::Random;
-use crate::base::slot::{Slot, SlotSet};
-use abandoned::Abandoned;
+use crate::base::slot::SlotSet;
+use crate::cluster::message::{KINDS_COUNT, Kind};
+use crate::cluster::slot_changes::SlotChanges;
+use crate::cluster::state::ClusterState;
+use consensus::Consensus;
 use data::OwnData;
-use election::Election;
-use group_meetings::GroupState;
-use handover::Handover;
+use failover::Failover;
+use group::GroupState;
 use in_sync::SyncState;
-use manual_failover::ManualFailover;
-use open_slots::Reported;
-use presence::Presence;
-use recovery::Recovery;
+use outbox::Outbox;
+use ownership::Ownership;
+use peers::Peers;
 use storing::Storing;
-use taken::TakenSlots;
 
 /// The time of an event.
 #[derive(Clone, Copy, Debug)]
@@ -114,39 +94,6 @@ pub struct Now {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 
-/// The ban of a forgotten node.
-#[derive(Clone, Copy, Debug)]
-struct Ban {
-    /// When the ban ends, in monotonic milliseconds.
-    until_ms: u64,
-    /// Only nodes on links up to this one are told of the ban. A node that has been restarted since then has a newer
-    /// link. It may have been ordered to accept the banned node again, and would not remember that. `None`: the node
-    /// that got the order tells the others.
-    told_up_to: Option<LinkId>,
-}
-
-/// A connection of the cluster bus, as the machine knows it.
-#[derive(Clone, Debug)]
-pub struct Link {
-    /// The node at the other end, if it is known.
-    pub node: Option<NodeIndex>,
-    /// The id that the other end gave when it was not a member.
-    stranger: Option<HexId>,
-    /// Whether a packet has arrived.
-    is_heard: bool,
-    /// How many PINGs and MEETs have arrived, at most 255. A node sends the second one after an answer from the node that
-    /// it expects. Other packets prove nothing: they also go to the former owner of this node's address.
-    pings_count: u8,
-    /// Whether the other end has opened the connection.
-    pub is_inbound: bool,
-    /// Whether it is possible to write to the connection.
-    pub is_up: bool,
-    pub created_ms: u64,
-    pub created: UnixMillis,
-    /// The addresses of both ends. For an outgoing connection, they are known when it is up.
-    pub ends: Ends,
-}
-
 /// The IP addresses of a connection's two ends, as text. Empty if not known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ends {
@@ -157,7 +104,7 @@ pub struct Ends {
 /// What the runtime must do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Open a connection to a node's bus. `link_up` or `link_down` reports the result.
+    /// Open a connection to a node's bus. [`Event::LinkUp`] or [`Event::LinkDown`] reports the result.
     Connect {
         link: LinkId,
         ip: String,
@@ -184,7 +131,7 @@ pub enum Action {
         for_ms: u64,
     },
     ReleaseWrites,
-    /// Sync the append-only files of all cores, and then call `files_are_synced`.
+    /// Sync the append-only files of all cores, and then report [`Event::FilesSynced`].
     SyncFiles,
     /// Delete the keys of these slots, which belong to another node now.
     DropKeys(Box<SlotSet>),
@@ -238,82 +185,16 @@ pub struct BusStats {
 #[derive(Clone)]
 pub struct Machine {
     state: ClusterState,
-    /// In order, like all that is walked here: the same events must give the same actions.
-    links: BTreeMap<LinkId, Link>,
-    last_link: u64,
-    /// Forgotten nodes that must not come back yet (CLUSTER FORGET).
-    banned: BTreeMap<HexId, Ban>,
-    election: Election,
-    manual: Option<ManualFailover>,
-    handover: Handover,
-    recovery: Option<Recovery>,
-    presence: Presence,
-    data: OwnData,
-    sync: SyncState,
-    group: GroupState,
     random: Random,
-    ticks: u64,
-    ticked_ms: u64,
-    /// Counts pings, so that no ping names the same node twice.
-    pings: u64,
-    /// Random, so that the nodes of a cluster ping different nodes first.
-    ping_phase: u64,
-    stats: BusStats,
-    faults: BusFaults,
-    /// The primary that the runtime was told to follow. `None` on a primary.
-    following: Option<Following>,
-    /// Whether this node has handed over to its present primary.
-    has_handed_over: bool,
-    /// Whether this node makes writes wait.
-    holds_writes: bool,
-    has_removed_node: bool,
-    /// Whether this node has ever asked a primary to hold its writes, and when it last did so again.
-    has_asked_for_pause: bool,
-    asked_again_ms: Option<u64>,
-    /// Slots that this node has granted to others, which may take them at any time.
-    grants: Vec<Grant>,
-    /// Since when this node does not know whether some of its slots are still its own.
-    uncertain_since_ms: Option<u64>,
-    /// Slots that have come to this node recently, by CLUSTER SETSLOT or in an election.
-    taken: TakenSlots,
-    abandoned: Abandoned,
-    /// Since when another primary serves slots under this primary's shard id.
-    shares_shard_since_ms: Option<u64>,
-    /// Slots that this node has lost in this step, and may still have keys of.
-    lost_slots: Option<Box<SlotSet>>,
-    /// Slots of this replica's primary that move key by key to or from nodes which this node does not know yet.
-    unknown_partners: BTreeMap<Slot, SetSlot>,
-    /// The open slots as this primary's replicas know them.
-    reported: Reported,
-    /// This node has another role or has got slots. It must tell all nodes at the end of the step.
-    has_news: bool,
-    /// The state before this step's first change that must be on the disk before other nodes hear of it.
-    copy: Option<Box<Copy>>,
+    outbox: Outbox,
+    peers: Peers,
+    failover: Failover,
+    ownership: Ownership,
+    consensus: Consensus,
+    in_sync: SyncState,
+    data: OwnData,
+    group: GroupState,
     storing: Storing,
-    /// Whether nodes.conf is out of date.
-    is_unsaved: bool,
-    /// Whether the view by which the cores route requests is out of date.
-    is_unpublished: bool,
-    /// Whether the health of the cluster must be judged again.
-    is_unjudged: bool,
-    actions: Vec<Action>,
-}
-
-/// What is restored if nodes.conf cannot be written.
-#[derive(Clone)]
-struct Copy {
-    state: ClusterState,
-    following: Option<Following>,
-    reported: Reported,
-    manual: Option<ManualFailover>,
-    sync: in_sync::Undo,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Following {
-    id: HexId,
-    ip: String,
-    port: u16,
 }
 
 impl Machine {
@@ -323,56 +204,25 @@ impl Machine {
             node.contact.begin(now.ms);
         }
         state.begin(now.ms);
-        let first_ping = random.next_u64() >> 32;
+        let peers = Peers::new(now, &mut random);
         if state.sync.copy == CopyId::NONE {
             state.sync.copy = CopyId::random(&mut random);
         }
-        let mut sync = SyncState::default();
-        // The last process may have proposed the next version.
-        sync.proposer.proposed = state.map().version + 1;
         state.outlook.is_unconfirmed = state.own_set().is_some();
-        sync.fence = state.own_set().map(|_| sync.proposer.proposed);
+        let consensus = Consensus::new(&state);
+        let in_sync = SyncState::new(&state, consensus.proposed_version());
         Machine {
             state,
-            sync,
-            links: BTreeMap::new(),
-            last_link: 0,
-            banned: BTreeMap::new(),
-            election: Election::default(),
-            manual: None,
-            handover: Handover::default(),
-            recovery: None,
-            presence: Presence::default(),
+            random,
+            outbox: Outbox { is_unpublished: true, is_unjudged: true, ..Outbox::default() },
+            peers,
+            failover: Failover::default(),
+            ownership: Ownership::default(),
+            consensus,
+            in_sync,
             data: OwnData::default(),
             group: GroupState::default(),
-            random,
-            ticks: 0,
-            ticked_ms: now.ms,
-            pings: first_ping,
-            ping_phase: first_ping,
-            stats: BusStats::default(),
-            faults: BusFaults::default(),
-            following: None,
-            has_handed_over: false,
-            holds_writes: false,
-            has_removed_node: false,
-            has_asked_for_pause: false,
-            asked_again_ms: None,
-            grants: Vec::new(),
-            uncertain_since_ms: None,
-            taken: TakenSlots::default(),
-            abandoned: Abandoned::default(),
-            shares_shard_since_ms: None,
-            lost_slots: None,
-            unknown_partners: BTreeMap::new(),
-            reported: Reported::default(),
-            has_news: false,
-            copy: None,
             storing: Storing::default(),
-            is_unsaved: false,
-            is_unpublished: true,
-            is_unjudged: true,
-            actions: Vec::new(),
         }
     }
 
@@ -380,118 +230,28 @@ impl Machine {
         &self.state
     }
 
-    pub fn stats(&self) -> &BusStats {
-        &self.stats
-    }
-
-    /// All connections, in no particular order.
-    pub fn links(&self) -> impl Iterator<Item = (LinkId, &Link)> {
-        self.links.iter().map(|(id, link)| (*id, link))
-    }
-
-    pub fn link(&self, id: LinkId) -> Option<&Link> {
-        self.links.get(&id)
-    }
-
-    /// Whether the other end is a member, as far as its packets have told.
-    pub fn knows(&self, link: &Link) -> bool {
-        link.node.is_some() || link.stranger.is_some_and(|id| self.state.find(&id).is_some())
-    }
-
-    /// Returns what has been decided since the last call, in order.
-    pub fn take_actions(&mut self) -> Vec<Action> {
-        std::mem::take(&mut self.actions)
-    }
-
     /// Whether nodes.conf is out of date.
     pub fn is_unsaved(&self) -> bool {
-        self.is_unsaved
-    }
-
-    /// Whether nodes.conf must be written before the actions of this step are carried out. The caller must then call
-    /// `saved` or `not_saved`.
-    pub fn must_save(&self) -> bool {
-        self.copy.is_some()
+        self.outbox.is_unsaved
     }
 
     /// Returns true once after a node was removed. That must be saved soon: after a restart of all nodes, none tells of it.
     pub fn take_removal(&mut self) -> bool {
-        std::mem::take(&mut self.has_removed_node)
+        std::mem::take(&mut self.outbox.has_removed_node)
     }
 
-    /// Whether `take_actions` would return any.
+    /// Whether actions wait for the next [`Ready`].
     pub fn has_actions(&self) -> bool {
-        !self.actions.is_empty()
-    }
-
-    /// Notes that nodes.conf contains the state.
-    pub fn saved(&mut self) {
-        self.release_all_pledges();
-        self.is_unsaved = false;
-        self.copy = None;
-    }
-
-    /// Whether an order must be on the disk at once, because it has changed an epoch or a vote on the shard map.
-    pub fn must_sync(&self) -> bool {
-        let epochs = |state: &ClusterState| (state.current_epoch(), state.myself().config_epoch);
-        let differs = |copy: &Copy| epochs(&copy.state) != epochs(&self.state) || copy.state.sync != self.state.sync;
-        self.copy.as_deref().is_none_or(differs)
-    }
-
-    /// Notes that nodes.conf contains the state. It may not be on the disk yet.
-    pub fn noted(&mut self) {
-        self.is_unsaved = false;
-        self.copy = None;
-    }
-
-    /// Notes that nodes.conf does not contain the state. It will be written again.
-    pub fn not_noted(&mut self) {
-        self.is_unsaved = true;
-    }
-
-    /// Notes that nodes.conf could not be written. This undoes the changes that must be on the disk before other nodes
-    /// hear of them. The other changes are saved later. Returns true if the step's actions were dropped.
-    pub fn not_saved(&mut self) -> bool {
-        let Some(copy) = self.copy.take() else { return false };
-        // Data that were lost stay lost.
-        let StoredSync { copy: own_copy, stopped_at, delays_fsync, boot_id, .. } = self.state.sync;
-        (self.state, self.following, self.reported) = (copy.state, copy.following, copy.reported);
-        (self.state.sync.copy, self.state.sync.stopped_at) = (own_copy, stopped_at);
-        (self.state.sync.delays_fsync, self.state.sync.boot_id) = (delays_fsync, boot_id);
-        self.sync.restore(copy.sync);
-        self.storing.abandon();
-        // A CLUSTER FAILOVER that is answered with an error must not go on: the primary has not been asked.
-        if self.state.myself().is_replica() {
-            self.manual = copy.manual;
-        }
-        self.relink();
-        self.actions.retain(|action| matches!(action, Action::Connect { .. } | Action::Close(_)));
-        (self.is_unjudged, self.is_unpublished) = (true, true);
-        true
+        !self.outbox.actions.is_empty()
     }
 
     /// Whether the view by which the cores route requests is out of date.
     pub fn is_unpublished(&self) -> bool {
-        self.is_unpublished
+        self.outbox.is_unpublished
     }
 
     /// Whether that view has changed since the last call.
     pub fn take_unpublished(&mut self) -> bool {
-        std::mem::take(&mut self.is_unpublished)
-    }
-
-    /// Must be called before a change that must be on the disk before other nodes hear of it.
-    fn keep_copy(&mut self) {
-        if self.copy.is_none() {
-            let (state, following, reported) = (self.state.clone(), self.following.clone(), self.reported.clone());
-            let (manual, sync) = (self.manual.clone(), self.sync.undo());
-            self.copy = Some(Box::new(Copy { state, following, reported, manual, sync }));
-        }
-        self.is_unsaved = true;
-    }
-
-    /// Notes that something has changed which is saved and published.
-    fn changed(&mut self) {
-        (self.is_unsaved, self.is_unpublished, self.is_unjudged) = (true, true, true);
+        std::mem::take(&mut self.outbox.is_unpublished)
     }
 }

@@ -15,7 +15,7 @@ use std::mem::discriminant;
 use bytes::Bytes;
 use tracing::subscriber::{NoSubscriber, with_default};
 
-use super::{Action, LinkId, Machine, Now};
+use super::{Action, LinkId, Machine, Now, consensus, failover, group, in_sync, ownership, peers, step};
 use crate::base::hex::HexId;
 use crate::base::member::Member;
 use crate::base::random::Random;
@@ -24,6 +24,7 @@ use crate::cluster::message::{Body, Header};
 use crate::cluster::node::{Epoch, NodeIndex};
 use crate::cluster::nodes_conf;
 use crate::cluster::state::ClusterState;
+use crate::cluster::sync::StoredSync;
 use crate::cluster::sync::map::ShardMap;
 use crate::cluster::sync::message::SyncMessage;
 
@@ -57,6 +58,8 @@ pub(super) enum Intention {
 /// Everything that waits. Pledges are numbered from 1.
 #[derive(Clone, Default)]
 pub(super) struct Storing {
+    /// The state before this step's first change that must be on the disk before other nodes hear of it.
+    copy: Option<Box<Copy>>,
     last_pledge: u64,
     last_stored_pledge: u64,
     /// Each with the pledge that it waits for.
@@ -71,16 +74,86 @@ pub(super) struct Storing {
     /// The pings of their shards that have no answer yet, each with its sender.
     unanswered: Vec<(LinkId, HexId)>,
     /// Whether the last draft could not be stored.
-    pub has_failed: bool,
+    has_failed: bool,
 }
 
 impl Storing {
     /// Drops what waits. The protocol repeats it if it is still needed.
-    pub fn abandon(&mut self) {
+    pub(super) fn abandon(&mut self) {
         self.held.clear();
         self.intentions.clear();
         self.early.clear();
     }
+
+    /// Whether anything waits for a draft to be stored.
+    #[inline]
+    pub(super) fn awaits_disk(&self) -> bool {
+        self.has_unstored_pledge() || !self.intentions.is_empty()
+    }
+
+    /// Whether a pledge is not on the disk yet.
+    #[inline]
+    pub(super) fn has_unstored_pledge(&self) -> bool {
+        self.last_stored_pledge < self.last_pledge
+    }
+
+    pub(super) fn is_unstored_member(&self, state: &ClusterState, index: NodeIndex) -> bool {
+        self.new_members.iter().any(|(_, id)| *id == state.node(index).id)
+    }
+
+    /// Returns true if the change may happen now, because it is stored or this step is. Otherwise keeps it for a draft.
+    pub(super) fn may_carry_out(&mut self, intention: Intention) -> bool {
+        if self.must_save() {
+            return true;
+        }
+        let intentions = &mut self.intentions;
+        if let Intention::LearnMap { map: new, .. } = &intention {
+            intentions.retain(|old| !matches!(old, Intention::LearnMap { map, .. } if map.version < new.version));
+        }
+        if intentions.iter().all(|old| discriminant(old) != discriminant(&intention)) {
+            intentions.push(intention);
+        }
+        false
+    }
+
+    pub(super) fn intends(&self, intention: &Intention) -> bool {
+        self.intentions.contains(intention)
+    }
+
+    /// Whether a packet's sender has the map that is being stored here.
+    pub(super) fn is_early(&self, header: &Header) -> bool {
+        let version = header.kin.map(|kin| kin.map_version);
+        let is_meant = |one: &Intention| matches!(one, Intention::LearnMap { map, .. } if Some(map.version) == version);
+        self.intentions.iter().any(is_meant)
+    }
+
+    /// Keeps such a request until this node has that map too.
+    pub(super) fn keep_early(&mut self, state: &ClusterState, link: LinkId, header: &Header, message: SyncMessage) {
+        if has_room_beside(state, self.early.len()) {
+            self.early.push((link, header.clone(), message));
+        }
+    }
+
+    /// Whether the last draft could not be stored.
+    pub(super) fn has_draft_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Whether nodes.conf must be written before the actions of this step are carried out. The caller must then call
+    /// `saved` or `not_saved`.
+    pub(super) fn must_save(&self) -> bool {
+        self.copy.is_some()
+    }
+}
+
+/// What is restored if nodes.conf cannot be written.
+#[derive(Clone)]
+struct Copy {
+    state: ClusterState,
+    ownership: ownership::Undo,
+    failover: failover::Undo,
+    consensus: consensus::Undo,
+    in_sync: in_sync::Undo,
 }
 
 /// What a text on its way to the disk covers.
@@ -141,80 +214,25 @@ impl Rehearsal {
 }
 
 impl Machine {
-    // ---- for the owner of the file -----------------------------------------------------------------------------------
-
-    /// Whether anything waits for a draft to be stored.
-    #[inline]
-    pub fn awaits_disk(&self) -> bool {
-        self.has_unstored_pledge() || !self.storing.intentions.is_empty()
-    }
-
-    /// Whether a pledge is not on the disk yet.
-    #[inline]
-    pub fn has_unstored_pledge(&self) -> bool {
-        self.storing.last_stored_pledge < self.storing.last_pledge
-    }
-
     /// The next text of nodes.conf. If the machine awaits the disk, the text must be synced.
     pub fn draft(&mut self, now: Now) -> (String, Draft) {
-        self.is_unsaved = false;
+        self.outbox.is_unsaved = false;
         let intentions = self.storing.intentions.clone();
         let seed = if intentions.is_empty() { 0 } else { self.random.next_u64() };
-        let rehearsed = self.rehearse(now, &intentions, seed);
+        let rehearsed = rehearse(self, now, &intentions, seed);
         let state = rehearsed.as_ref().unwrap_or(&self.state);
         let draft = Draft { last_pledge: self.storing.last_pledge, intentions, seed, position: Position::of(state) };
         (nodes_conf::format(state), draft)
-    }
-
-    /// The draft is on the disk. This must be the first event of a step.
-    pub fn draft_stored(&mut self, now: Now, draft: &Draft) {
-        self.release_pledges(draft.last_pledge);
-        self.storing.has_failed = false;
-        if self.must_save() {
-            // A changed setting has this step write the present state.
-            return;
-        }
-        let Some(state) = self.rehearse(now, &draft.intentions, draft.seed) else { return };
-        self.is_unsaved = true;
-        if Position::of(&state) != draft.position {
-            return;
-        }
-        self.storing.intentions.retain(|intention| !draft.intentions.contains(intention));
-        self.carry_out_all(now, &draft.intentions, draft.seed);
-        self.handle_early_requests(now);
     }
 
     /// Carries out the intentions with an order, whose write would otherwise overtake their draft again and again.
     pub fn add_intentions_to_order(&mut self, now: Now) {
         let intentions = std::mem::take(&mut self.storing.intentions);
         if !intentions.is_empty() {
-            intentions.into_iter().for_each(|intention| self.carry_out(now, intention));
-            self.handle_early_requests(now);
+            intentions.into_iter().for_each(|intention| carry_out(self, now, intention));
+            handle_early_requests(self, now);
         }
     }
-
-    fn handle_early_requests(&mut self, now: Now) {
-        for (link, header, message) in std::mem::take(&mut self.storing.early) {
-            if let Some(sender) = self.state.find(&header.sender) {
-                self.handle_sync_message(now, (link, sender), &header, message);
-            }
-        }
-    }
-
-    /// The draft is on the disk, but the present state is about to replace it. Its intentions need a new one.
-    pub fn draft_overtaken(&mut self, draft: &Draft) {
-        self.release_pledges(draft.last_pledge);
-    }
-
-    /// A draft could not be stored. Pledges still hold, and nobody hears of them until a later draft is stored.
-    pub fn draft_failed(&mut self) {
-        self.storing.has_failed = true;
-        self.is_unsaved = true;
-        self.storing.abandon();
-        self.sync.proposer.give_up_round();
-    }
-
-    // ---- orders ------------------------------------------------------------------------------------------------------
 
     /// Within an order, these numbers follow from its seed.
     pub fn random(&mut self) -> &mut Random {
@@ -226,7 +244,7 @@ impl Machine {
         let random = std::mem::replace(&mut self.random, Random::new(seed));
         self.begin_order();
         let outcome = order(self, now);
-        self.settle(now);
+        step::settle(self, now);
         self.random = random;
         outcome
     }
@@ -239,7 +257,7 @@ impl Machine {
         let position = Position::of(state);
         Rehearsal {
             text: nodes_conf::format(state),
-            must_sync: clone.must_sync() || self.awaits_disk(),
+            must_sync: must_sync(&clone) || self.storing.awaits_disk(),
             changes_position: position != Position::of(&self.state),
             position,
             open_slots: [&state.migrating_to, &state.importing_from]
@@ -248,172 +266,247 @@ impl Machine {
         }
     }
 
-    /// Says from which nodes slots are being claimed. Their shards get no pong meanwhile: they would take it for proof
-    /// that the slots stay, and accept writes that a restart of this node would lose.
-    pub fn note_pending_claims(&mut self, sources: Vec<HexId>) {
-        self.storing.claimed_from = sources;
-        for (link, id) in std::mem::take(&mut self.storing.unanswered) {
-            if let Some(sender) = self.state.find(&id).filter(|_| self.links.contains_key(&link)) {
-                self.answer_ping(link, sender);
+    /// What is ordered is done once it is on disk, or not at all.
+    pub fn begin_order(&mut self) {
+        keep_copy(self);
+    }
+
+    /// Notes that nodes.conf contains the state.
+    pub fn saved(&mut self) {
+        release_all_pledges(self);
+        self.outbox.is_unsaved = false;
+        self.storing.copy = None;
+    }
+
+    /// Notes that nodes.conf contains the state. It may not be on the disk yet.
+    pub fn noted(&mut self) {
+        self.outbox.is_unsaved = false;
+        self.storing.copy = None;
+    }
+
+    /// Notes that nodes.conf does not contain the state. It will be written again.
+    pub fn not_noted(&mut self) {
+        self.outbox.is_unsaved = true;
+    }
+
+    /// Notes that nodes.conf could not be written. This undoes the changes that must be on the disk before other nodes
+    /// hear of them. The other changes are saved later. Returns true if the step's actions were dropped.
+    pub fn not_saved(&mut self) -> bool {
+        let Some(copy) = self.storing.copy.take() else { return false };
+        // Data that were lost stay lost.
+        let StoredSync { copy: own_copy, stopped_at, delays_fsync, boot_id, .. } = self.state.sync;
+        self.state = copy.state;
+        self.ownership.restore(copy.ownership);
+        (self.state.sync.copy, self.state.sync.stopped_at) = (own_copy, stopped_at);
+        (self.state.sync.delays_fsync, self.state.sync.boot_id) = (delays_fsync, boot_id);
+        self.in_sync.restore(copy.in_sync);
+        self.consensus.restore(copy.consensus);
+        self.storing.abandon();
+        // A CLUSTER FAILOVER that is answered with an error must not go on: the primary has not been asked.
+        if self.state.myself().is_replica() {
+            self.failover.restore(copy.failover);
+        }
+        peers::relink(self);
+        self.outbox.actions.retain(|action| matches!(action, Action::Connect { .. } | Action::Close(_)));
+        (self.outbox.is_unjudged, self.outbox.is_unpublished) = (true, true);
+        true
+    }
+}
+
+// ---- drafts ---------------------------------------------------------------------------------------------------------
+
+/// The draft is on the disk. This must be the first event of a step.
+pub(super) fn draft_stored(machine: &mut Machine, now: Now, draft: &Draft) {
+    release_pledges(machine, draft.last_pledge);
+    machine.storing.has_failed = false;
+    if machine.storing.must_save() {
+        // A changed setting has this step write the present state.
+        return;
+    }
+    let Some(state) = rehearse(machine, now, &draft.intentions, draft.seed) else { return };
+    machine.outbox.is_unsaved = true;
+    if Position::of(&state) != draft.position {
+        return;
+    }
+    machine.storing.intentions.retain(|intention| !draft.intentions.contains(intention));
+    carry_out_all(machine, now, &draft.intentions, draft.seed);
+    handle_early_requests(machine, now);
+}
+
+fn handle_early_requests(machine: &mut Machine, now: Now) {
+    for (link, header, message) in std::mem::take(&mut machine.storing.early) {
+        if let Some(sender) = machine.state.find(&header.sender) {
+            consensus::handle_sync_message(machine, now, (link, sender), &header, message);
+        }
+    }
+}
+
+/// The draft is on the disk, but the present state is about to replace it. Its intentions need a new one.
+pub(super) fn draft_overtaken(machine: &mut Machine, draft: &Draft) {
+    release_pledges(machine, draft.last_pledge);
+}
+
+/// A draft could not be stored. Pledges still hold, and nobody hears of them until a later draft is stored.
+pub(super) fn draft_failed(machine: &mut Machine) {
+    machine.storing.has_failed = true;
+    machine.outbox.is_unsaved = true;
+    machine.storing.abandon();
+    machine.consensus.give_up_round();
+}
+
+// ---- claims ---------------------------------------------------------------------------------------------------------
+
+/// Says from which nodes slots are being claimed. Their shards get no pong meanwhile: they would take it for proof
+/// that the slots stay, and accept writes that a restart of this node would lose.
+pub(super) fn note_pending_claims(machine: &mut Machine, sources: Vec<HexId>) {
+    machine.storing.claimed_from = sources;
+    for (link, id) in std::mem::take(&mut machine.storing.unanswered) {
+        if let Some(sender) = machine.state.find(&id).filter(|_| machine.peers.link(link).is_some()) {
+            answer_ping(machine, link, sender);
+        }
+    }
+}
+
+/// Sends a member its pong, as soon as that denies no claim.
+pub(super) fn answer_ping(machine: &mut Machine, link: LinkId, sender: NodeIndex) {
+    let mut sources = machine.storing.claimed_from.iter().filter_map(|id| machine.state.find(id));
+    if !sources.any(|source| source == sender || machine.state.is_one_shard(source, sender)) {
+        let gossip = peers::gossip_for(machine, sender);
+        peers::send(machine, link, Body::Pong(gossip));
+    } else if has_room_beside(&machine.state, machine.storing.unanswered.len()) {
+        machine.storing.unanswered.push((link, machine.state.node(sender).id));
+    }
+}
+
+// ---- pledges --------------------------------------------------------------------------------------------------------
+
+/// Has the state synced at once. Must be called before a pledge is made.
+pub(super) fn pledge(machine: &mut Machine) {
+    machine.storing.last_pledge += 1;
+    machine.outbox.is_unsaved = true;
+}
+
+/// Pledges to remember a member. It gets no ping until then, because that would show it that it is known here.
+pub(super) fn pledge_member(machine: &mut Machine, id: HexId) {
+    pledge(machine);
+    machine.storing.new_members.push((machine.storing.last_pledge, id));
+}
+
+pub(super) fn ping_stored_members(machine: &mut Machine, now: Now) {
+    while machine.storing.new_members.first().is_some_and(|(pledge, _)| *pledge <= machine.storing.last_stored_pledge) {
+        let (_, id) = machine.storing.new_members.remove(0);
+        machine.state.find(&id).into_iter().for_each(|index| peers::ping(machine, now, index));
+    }
+}
+
+/// Sends a packet with this body, as soon as the pledges are stored that it may tell of.
+pub(super) fn send_packet(machine: &mut Machine, link: LinkId, body: &Body, packet: Bytes) {
+    use SyncMessage::{Accept, Accepted, Prepare, Promise};
+    let tells_pledge = match body {
+        Body::Sync(message) => matches!(**message, Prepare(_) | Promise(_) | Accept(_) | Accepted(_)),
+        _ => matches!(body, Body::Vote | Body::VoteRequest),
+    };
+    if matches!(body, Body::Pong(_)) && would_deny_win(machine, link) {
+        return;
+    }
+    if !(tells_pledge && machine.storing.has_unstored_pledge()) {
+        machine.outbox.actions.push(Action::Send { link, packet });
+    } else if has_room_beside(&machine.state, machine.storing.held.len()) {
+        machine.storing.held.push((machine.storing.last_pledge, link, packet));
+    }
+}
+
+/// Whether this link leads to this node's primary while the disk may have a won election. After a manual failover's time,
+/// the primary would take a replica's pong for proof that it has not won, and accept writes that a restart of it would lose.
+fn would_deny_win(machine: &Machine, link: LinkId) -> bool {
+    let is_to_primary = |primary| machine.peers.link(link).is_some_and(|link| link.node == Some(primary));
+    machine.storing.intends(&Intention::Win) && machine.state.myself().primary.is_some_and(is_to_primary)
+}
+
+fn release_all_pledges(machine: &mut Machine) {
+    release_pledges(machine, machine.storing.last_pledge);
+}
+
+fn release_pledges(machine: &mut Machine, last: u64) {
+    machine.storing.last_stored_pledge = last;
+    for (_, link, packet) in machine.storing.held.extract_if(.., |(pledge, ..)| *pledge <= last) {
+        machine.outbox.actions.extend(machine.peers.link(link).map(|_| Action::Send { link, packet }));
+    }
+}
+
+fn has_room_beside(state: &ClusterState, packets_count: usize) -> bool {
+    packets_count < WAITING_PACKETS_MAX + state.nodes().len()
+}
+
+// ---- intentions and copies ------------------------------------------------------------------------------------------
+
+/// The state that these intentions would lead to. `None` if there are none.
+fn rehearse(machine: &Machine, now: Now, intentions: &[Intention], seed: u64) -> Option<ClusterState> {
+    let mut clone = (!intentions.is_empty()).then(|| machine.clone())?;
+    with_default(NoSubscriber::new(), || carry_out_all(&mut clone, now, intentions, seed));
+    Some(clone.state)
+}
+
+fn carry_out_all(machine: &mut Machine, now: Now, intentions: &[Intention], seed: u64) {
+    let random = std::mem::replace(&mut machine.random, Random::new(seed));
+    keep_copy(machine);
+    intentions.iter().for_each(|intention| carry_out(machine, now, intention.clone()));
+    machine.storing.copy = None;
+    machine.random = random;
+}
+
+/// Makes the change, if its reasons still hold.
+fn carry_out(machine: &mut Machine, now: Now, intention: Intention) {
+    match intention {
+        Intention::Win => {
+            failover::tend_manual_failover(machine, now);
+            failover::tend_election(machine, now);
+        }
+        Intention::LearnMap { map, from: None } if consensus::is_next_map(&machine.state, &map) => {
+            consensus::announce_map(machine, now, map)
+        }
+        Intention::LearnMap { map, from: Some(sender) } if consensus::is_later_map(&machine.state, &map) => {
+            consensus::learn_map(machine, now, map);
+            // What it has claimed meanwhile was ignored, as being of another version.
+            machine.state.find(&sender).into_iter().for_each(|sender| peers::ping(machine, now, sender));
+        }
+        Intention::LearnMap { .. } => {}
+        Intention::ReapplyMap => ownership::reapply_map(machine, now),
+        Intention::FollowPrimaryOfGroup => group::follow_primary_of_group(machine, now),
+        Intention::LeaveEpoch { old, new } => {
+            let myself = machine.state.myself();
+            if myself.is_primary() && myself.config_epoch == old && !machine.state.may_be_replaced(now.ms) {
+                ownership::take_epoch(machine, new);
             }
         }
-    }
-
-    /// Sends a member its pong, as soon as that denies no claim.
-    pub(super) fn answer_ping(&mut self, link: LinkId, sender: NodeIndex) {
-        let mut sources = self.storing.claimed_from.iter().filter_map(|id| self.state.find(id));
-        if !sources.any(|source| source == sender || self.is_one_shard(source, sender)) {
-            let gossip = self.gossip_for(sender);
-            self.send(link, Body::Pong(gossip));
-        } else if self.has_room_beside(self.storing.unanswered.len()) {
-            self.storing.unanswered.push((link, self.state.node(sender).id));
-        }
-    }
-
-    // ---- pledges -----------------------------------------------------------------------------------------------------
-
-    /// Has the state synced at once. Must be called before a pledge is made.
-    pub fn pledge(&mut self) {
-        self.storing.last_pledge += 1;
-        self.is_unsaved = true;
-    }
-
-    /// Pledges to remember a member. It gets no ping until then, because that would show it that it is known here.
-    pub(super) fn pledge_member(&mut self, id: HexId) {
-        self.pledge();
-        self.storing.new_members.push((self.storing.last_pledge, id));
-    }
-
-    pub(super) fn is_unstored_member(&self, index: NodeIndex) -> bool {
-        self.storing.new_members.iter().any(|(_, id)| *id == self.state.node(index).id)
-    }
-
-    pub(super) fn ping_stored_members(&mut self, now: Now) {
-        while self.storing.new_members.first().is_some_and(|(pledge, _)| *pledge <= self.storing.last_stored_pledge) {
-            let (_, id) = self.storing.new_members.remove(0);
-            self.state.find(&id).into_iter().for_each(|index| self.ping(now, index));
-        }
-    }
-
-    /// Sends a packet with this body, as soon as the pledges are stored that it may tell of.
-    pub(super) fn send_packet(&mut self, link: LinkId, body: &Body, packet: Bytes) {
-        use SyncMessage::{Accept, Accepted, Prepare, Promise};
-        let tells_pledge = match body {
-            Body::Sync(message) => matches!(**message, Prepare(_) | Promise(_) | Accept(_) | Accepted(_)),
-            _ => matches!(body, Body::Vote | Body::VoteRequest),
-        };
-        if matches!(body, Body::Pong(_)) && self.would_deny_win(link) {
-            return;
-        }
-        if !(tells_pledge && self.has_unstored_pledge()) {
-            self.actions.push(Action::Send { link, packet });
-        } else if self.has_room_beside(self.storing.held.len()) {
-            self.storing.held.push((self.storing.last_pledge, link, packet));
-        }
-    }
-
-    /// Whether this link leads to this node's primary while the disk may have a won election. After a manual failover's time,
-    /// the primary would take a replica's pong for proof that it has not won, and accept writes that a restart of it would lose.
-    fn would_deny_win(&self, link: LinkId) -> bool {
-        let is_to_primary = |primary| self.links.get(&link).is_some_and(|link| link.node == Some(primary));
-        self.intends(&Intention::Win) && self.state.myself().primary.is_some_and(is_to_primary)
-    }
-
-    pub(super) fn release_all_pledges(&mut self) {
-        self.release_pledges(self.storing.last_pledge);
-    }
-
-    fn release_pledges(&mut self, last: u64) {
-        self.storing.last_stored_pledge = last;
-        for (_, link, packet) in self.storing.held.extract_if(.., |(pledge, ..)| *pledge <= last) {
-            self.actions.extend(self.links.contains_key(&link).then_some(Action::Send { link, packet }));
-        }
-    }
-
-    fn has_room_beside(&self, packets_count: usize) -> bool {
-        packets_count < WAITING_PACKETS_MAX + self.state.nodes().len()
-    }
-
-    // ---- intentions --------------------------------------------------------------------------------------------------
-
-    /// Returns true if the change may happen now, because it is stored or this step is. Otherwise keeps it for a draft.
-    pub(super) fn may_carry_out(&mut self, intention: Intention) -> bool {
-        if self.must_save() {
-            return true;
-        }
-        let intentions = &mut self.storing.intentions;
-        if let Intention::LearnMap { map: new, .. } = &intention {
-            intentions.retain(|old| !matches!(old, Intention::LearnMap { map, .. } if map.version < new.version));
-        }
-        if intentions.iter().all(|old| discriminant(old) != discriminant(&intention)) {
-            intentions.push(intention);
-        }
-        false
-    }
-
-    pub(super) fn intends(&self, intention: &Intention) -> bool {
-        self.storing.intentions.contains(intention)
-    }
-
-    /// Whether a packet's sender has the map that is being stored here.
-    pub(super) fn is_early(&self, header: &Header) -> bool {
-        let version = header.kin.map(|kin| kin.map_version);
-        let is_meant = |one: &Intention| matches!(one, Intention::LearnMap { map, .. } if Some(map.version) == version);
-        self.storing.intentions.iter().any(is_meant)
-    }
-
-    /// Keeps such a request until this node has that map too.
-    pub(super) fn keep_early(&mut self, link: LinkId, header: &Header, message: SyncMessage) {
-        if self.has_room_beside(self.storing.early.len()) {
-            self.storing.early.push((link, header.clone(), message));
-        }
-    }
-
-    /// The state that these intentions would lead to. `None` if there are none.
-    fn rehearse(&self, now: Now, intentions: &[Intention], seed: u64) -> Option<ClusterState> {
-        let mut clone = (!intentions.is_empty()).then(|| self.clone())?;
-        with_default(NoSubscriber::new(), || clone.carry_out_all(now, intentions, seed));
-        Some(clone.state)
-    }
-
-    fn carry_out_all(&mut self, now: Now, intentions: &[Intention], seed: u64) {
-        let random = std::mem::replace(&mut self.random, Random::new(seed));
-        self.keep_copy();
-        intentions.iter().for_each(|intention| self.carry_out(now, intention.clone()));
-        self.copy = None;
-        self.random = random;
-    }
-
-    /// Makes the change, if its reasons still hold.
-    fn carry_out(&mut self, now: Now, intention: Intention) {
-        match intention {
-            Intention::Win => {
-                self.tend_manual_failover(now);
-                self.tend_election(now);
+        Intention::ReclaimUncertain => ownership::settle_uncertain(machine, now),
+        Intention::OutbidReplica => failover::tend_manual_failover(machine, now),
+        Intention::Outbid(epoch) => {
+            if machine.state.myself().is_primary() && !machine.state.may_be_replaced(now.ms) {
+                ownership::claim_beyond(machine, epoch);
             }
-            Intention::LearnMap { map, from: None } if self.is_next_map(&map) => self.announce_map(now, map),
-            Intention::LearnMap { map, from: Some(sender) } if self.is_later_map(&map) => {
-                self.learn_map(now, map);
-                // What it has claimed meanwhile was ignored, as being of another version.
-                self.state.find(&sender).into_iter().for_each(|sender| self.ping(now, sender));
-            }
-            Intention::LearnMap { .. } => {}
-            Intention::ReapplyMap => self.reapply_map(now),
-            Intention::FollowPrimaryOfGroup => self.follow_primary_of_group(now),
-            Intention::LeaveEpoch { old, new } => {
-                let myself = self.state.myself();
-                if myself.is_primary() && myself.config_epoch == old && !self.state.may_be_replaced(now.ms) {
-                    self.take_epoch(new);
-                }
-            }
-            Intention::ReclaimUncertain => self.settle_uncertain(now),
-            Intention::OutbidReplica => self.tend_manual_failover(now),
-            Intention::Outbid(epoch) => {
-                if self.state.myself().is_primary() && !self.state.may_be_replaced(now.ms) {
-                    self.claim_beyond(epoch);
-                }
-            }
-            Intention::TakeAbandoned => self.take_abandoned(now),
         }
+        Intention::TakeAbandoned => ownership::take_abandoned(machine, now),
     }
+}
+
+/// Whether an order must be on the disk at once, because it has changed an epoch or a vote on the shard map.
+pub(super) fn must_sync(machine: &Machine) -> bool {
+    let epochs = |state: &ClusterState| (state.current_epoch(), state.myself().config_epoch);
+    let differs = |copy: &Copy| epochs(&copy.state) != epochs(&machine.state) || copy.state.sync != machine.state.sync;
+    machine.storing.copy.as_deref().is_none_or(differs)
+}
+
+/// Must be called before a change that must be on the disk before other nodes hear of it.
+pub(super) fn keep_copy(machine: &mut Machine) {
+    if machine.storing.copy.is_none() {
+        machine.storing.copy = Some(Box::new(Copy {
+            state: machine.state.clone(),
+            ownership: machine.ownership.undo(),
+            failover: machine.failover.undo(),
+            consensus: machine.consensus.undo(),
+            in_sync: machine.in_sync.undo(),
+        }));
+    }
+    machine.outbox.is_unsaved = true;
 }

@@ -18,7 +18,7 @@ use std::task::Poll;
 use super::{Membership, Step, now};
 use crate::base::clock::Clock;
 use crate::base::hex::HexId;
-use crate::cluster::machine::{Draft, Machine, Now, Rehearsal};
+use crate::cluster::machine::{Draft, Fact, Machine, Now, Rehearsal};
 use crate::cluster::nodes_conf;
 
 /// Who waits for an order.
@@ -136,11 +136,11 @@ impl Membership {
     ) -> Poll<io::Result<(T, Step)>> {
         let now = now(clock);
         let seed = self.machine.random().next_u64();
-        let is_lazy = durability == Durability::Lazy && !self.has_failed && !self.machine.must_save();
+        let is_lazy = durability == Durability::Lazy && !self.has_failed && !self.machine.storing().must_save();
         if is_lazy && !self.machine.rehearse_order(now, seed, &order).changes_position {
             return Poll::Ready(Ok(self.carry_out(now, seed, false, order)));
         }
-        let Some(requester) = requester.filter(|_| !self.machine.must_save()) else {
+        let Some(requester) = requester.filter(|_| !self.machine.storing().must_save()) else {
             return Poll::Ready(self.order_now(clock, durability, order));
         };
         if !self.orders.requesters.contains(&requester) {
@@ -175,10 +175,10 @@ impl Membership {
         durability: Durability,
         order: impl FnOnce(&mut Machine, Now) -> T,
     ) -> io::Result<(T, Step)> {
-        let must_sync = durability != Durability::Written || self.has_failed || self.machine.awaits_disk();
+        let must_sync = durability != Durability::Written || self.has_failed || self.machine.storing().awaits_disk();
         let seed = self.machine.random().next_u64();
         let outcome = self.machine.run_order(now(clock), seed, with_intentions(order));
-        if must_sync || self.machine.must_sync() {
+        if must_sync || self.machine.storing().must_sync() {
             self.write()?;
         } else {
             let text = nodes_conf::format(self.machine.state());
@@ -210,7 +210,7 @@ impl Membership {
     pub fn end_orders(&mut self, requester: Requester) -> bool {
         let is_first = self.orders.requesters.front() == Some(&requester);
         if is_first && self.orders.end() {
-            self.machine.pledge();
+            self.machine.note(Fact::FileAhead);
         }
         self.orders.must_reopen |= self.orders.closers.contains(&requester);
         self.note_closer(requester, false);

@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | SETSLOT MIGRATING, IMPORTING | Send writes to a node that the job knows nothing of | On both ends, for any slot |
 //! | SETSLOT NODE, STABLE; ADDSLOTS, DELSLOTS, FLUSHSLOTS | End the source's hold, or make the target serve half of the keys | On both ends, for the job's slots |
-//! | FORGET of the target | Make the source take back slots that the target serves already | On a source that has granted them (`machine::grants`) |
+//! | FORGET of the target | Make the source take back slots that the target serves already | On a source that has granted them (`machine::ownership::grants`) |
 //!
 //! No job begins on a node that has an open slot, so a node moves slots in one way at a time, as in Valkey. RESET and
 //! REPLICATE need no rule: they are refused where there are keys to lose, and otherwise end the job (`review`).

@@ -41,11 +41,11 @@
 //! | this node is a replica by now, or the slots are a third node's  | failed: they are somebody else's affair                  |
 //!
 //! A target that comes back with its claim has the smaller epoch then, gives the slots up and drops the keys. A source that is killed
-//! after the grant comes back, and does not serve the slots before it knows what has become of them (`machine::grants`); nor does its replica,
+//! after the grant comes back, and does not serve the slots before it knows what has become of them (`machine::ownership::grants`); nor does its replica,
 //! which is not voted for by those who have heard of the claim.
 //!
 //! In `replication-mode sync`, a change of the shard map takes the place of the claim and of the reclaim
-//! (`machine::map_moves`).
+//! (`machine::in_sync::map_moves`).
 //!
 //! A target's job is known to its replicas and files by the same words (ESTABLISH, FINISH), as `occurring-on-primary`: a replica hides the
 //! slots too, and when it is promoted, or a node starts and its files have no FINISH, the keys are dropped.

@@ -1,6 +1,6 @@
 //! Which slots have left this node's shard or have come to it, and which slots a new primary must check.
 //!
-//! A primary deletes the keys of a slot when it loses the slot (`machine::slots`). A node that begins to lead, after a
+//! A primary deletes the keys of a slot when it loses the slot (`machine::ownership::slots`). A node that begins to lead, after a
 //! start or a failover, may have missed that, or the deletion of keys that `MIGRATE` has moved. It deletes a key only
 //! if another node is known to have got it:
 //!

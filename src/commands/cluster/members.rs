@@ -177,7 +177,7 @@ pub(super) fn leave_refusal(refusal: LeaveRefusal) -> CommandError {
 fn replicate(cx: &mut FirstContext<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     membership(cx)?;
     if args.len() == 4 && is_word(&args[2], "NO") && is_word(&args[3], "ONE") {
-        membership(cx)?.machine().may_leave_shard().map_err(leave_refusal)?;
+        membership(cx)?.machine().in_sync().may_leave_shard().map_err(leave_refusal)?;
         order(cx, |machine, _| machine.stop_replicating())?;
         cx.reply.ok();
         return Ok(());
@@ -260,7 +260,7 @@ fn fail_over(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
 fn count_failure_reports(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let index = find(cx, &args[2])?;
     let clock = cx.core.clock;
-    let (count, step) = membership(cx)?.step(&clock, |machine, now| machine.reports_count(now, index));
+    let (count, step) = membership(cx)?.step_with(&clock, |machine, now| machine.reports_count(now, index));
     cx.core.take_step(step);
     cx.reply.integer(count as i64);
     Ok(())

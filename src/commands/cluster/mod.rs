@@ -378,7 +378,7 @@ fn reset_closed(cx: &mut FirstContext<'_>, args: &Args<'_>, keys_count: u64) -> 
     if is_primary && keys_count != 0 {
         return Err(CommandError::text_static("ERR CLUSTER RESET can't be called with master nodes containing keys"));
     }
-    membership(cx)?.machine().may_reset(hard).map_err(members::leave_refusal)?;
+    membership(cx)?.machine().in_sync().may_reset(hard).map_err(members::leave_refusal)?;
     order(cx, |machine, now| {
         let random = machine.random();
         let kind = match hard {

@@ -79,7 +79,7 @@ fn by_ranges(cx: &mut FirstContext<'_>, args: &Args<'_>, order: SlotOrder) -> Co
 
 fn carry_out(cx: &mut FirstContext<'_>, order: SlotOrder, picked: &SlotSet) -> CommandResult {
     refuse_beside(cx.core.node().migrations.moving_any_of(picked))?;
-    membership(cx)?.machine().may_order_slots(picked).then_some(()).ok_or(IN_SYNC_MODE)?;
+    membership(cx)?.machine().ownership().may_order_slots(picked).then_some(()).ok_or(IN_SYNC_MODE)?;
     super::order(cx, |machine, _| machine.order_slots(order, picked))?;
     cx.reply.ok();
     Ok(())
@@ -154,7 +154,7 @@ fn flush_slots_closed(cx: &mut FirstContext<'_>, keys_count: u64) -> CommandResu
     }
     let own = membership(cx)?.state().myself().slots().cloned().unwrap_or_default();
     refuse_beside(cx.core.node().migrations.moving_any_of(&own))?;
-    membership(cx)?.machine().may_order_slots(&own).then_some(()).ok_or(IN_SYNC_MODE)?;
+    membership(cx)?.machine().ownership().may_order_slots(&own).then_some(()).ok_or(IN_SYNC_MODE)?;
     super::order(cx, |machine, _| machine.release_own_slots())?;
     cx.reply.ok();
     Ok(())
@@ -165,7 +165,8 @@ fn flush_slots_closed(cx: &mut FirstContext<'_>, keys_count: u64) -> CommandResu
 fn close_slot(cx: &mut FirstContext<'_>, args: &Args<'_>, slot: Slot, form: SetSlot) -> CommandResult {
     let SetSlot::Node(target) = form else { return Ok(()) };
     let machine = membership(cx)?.machine();
-    let may_leave = machine.state().myself().id != target && machine.may_order_slots(&[slot].into_iter().collect());
+    let may_leave =
+        machine.state().myself().id != target && machine.ownership().may_order_slots(&[slot].into_iter().collect());
     if !may_leave || !cx.core.cluster.is_settled_here(slot) || cx.core.node().disk_waits.attempt.is_none() {
         return Ok(());
     }
@@ -191,7 +192,7 @@ pub fn open_slot(core: &mut FirstCore<'_>, args: &Args<'_>) {
     let clock = core.clock;
     let Ok(cluster) = core.node_mut().cluster() else { return };
     // Whether it can be saved at once or not.
-    let (_, step) = cluster.step(&clock, |machine, now| machine.set_slot(now, slot, SetSlot::Stable, true));
+    let (_, step) = cluster.step_with(&clock, |machine, now| machine.set_slot(now, slot, SetSlot::Stable, true));
     core.take_step(step);
 }
 

@@ -54,7 +54,7 @@ pub fn info(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
 pub fn links(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     let node = cx.core.node();
     let machine = node.in_cluster().ok_or(CommandError::ClusterDisabled)?.machine();
-    let known: HashMap<LinkId, &Link> = machine.links().collect();
+    let known: HashMap<LinkId, &Link> = machine.peers().links().collect();
     let nodes = machine.state().nodes().iter();
     let ids = nodes.flat_map(|node| [node.contact.link, node.contact.inbound].map(|id| id.map(|id| (node.id, id))));
     let shown: Vec<_> = ids.flatten().filter_map(|(node, id)| Some((node, id, *known.get(&id)?))).collect();

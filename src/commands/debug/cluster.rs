@@ -14,7 +14,7 @@ fn on_machine<T>(cx: &mut Context<'_>, act: impl FnOnce(&mut Machine, Now) -> T)
     let clock = cx.core.clock;
     let mut core = cx.core.first()?;
     let membership = core.node_mut().cluster.as_mut()?;
-    let (outcome, step) = membership.step(&clock, act);
+    let (outcome, step) = membership.step_with(&clock, act);
     core.take_step(step);
     Some(outcome)
 }

@@ -2,6 +2,7 @@
 
 use crate::base::number::parse_i64;
 use crate::base::user_data;
+use crate::cluster::machine::Event as ClusterEvent;
 use crate::cluster::view::GroupRole;
 use crate::config::Primary;
 use crate::engine::arguments::is_word;
@@ -47,8 +48,10 @@ fn role_changed(core: &mut FirstCore<'_>, primary: Option<Primary>) {
 /// Tells a failover group that has not formed yet whether this member was promoted, and so must found it.
 fn note_role(core: &mut FirstCore<'_>, is_promoted: bool) {
     let clock = core.clock;
-    if let Some(group) = core.node_mut().cluster.as_deref_mut().filter(|group| group.machine().takes_replicaof()) {
-        let ((), step) = group.step(&clock, |machine, _| machine.note_replicaof(is_promoted));
+    if let Some(group) =
+        core.node_mut().cluster.as_deref_mut().filter(|group| group.machine().group().takes_replicaof())
+    {
+        let step = group.step(&clock, ClusterEvent::Replicaof { is_promoted });
         core.take_step(step);
     }
 }

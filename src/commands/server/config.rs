@@ -153,7 +153,7 @@ fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// Whether the cluster could keep the promise of `replication-mode sync` once all its primaries have the setting.
 fn check_sync_mode(node: &Node) -> Result<(), String> {
-    match node.cluster.as_deref().ok_or(SYNC_NEEDS_CLUSTER)?.machine().sync_obstacle() {
+    match node.cluster.as_deref().ok_or(SYNC_NEEDS_CLUSTER)?.machine().in_sync().sync_obstacle() {
         Some(obstacle @ SyncObstacle::OtherServer(_)) => Err(obstacle.to_string()),
         _ => Ok(()),
     }
@@ -189,7 +189,7 @@ fn load_credentials(
 fn store_fsync_policy(core: &mut FirstCore<'_>, new: &Config) -> CommandResult {
     let Some(cluster) = core.node().cluster.as_deref() else { return Ok(()) };
     let fsyncs_always = ClusterSettings::of(new).fsyncs_always;
-    if !cluster.machine().must_store_fsync_policy(fsyncs_always) {
+    if !cluster.machine().in_sync().must_store_fsync_policy(fsyncs_always) {
         return Ok(());
     }
     match core.order(Durability::Synced, |machine, _| machine.set_fsync_policy(fsyncs_always)) {

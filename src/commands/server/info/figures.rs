@@ -234,14 +234,14 @@ impl Share {
                 good_replicas: node.good_replicas_count(core.clock.monotonic()),
                 ..ReplicationFigures::of(&node.replication, &node.config, core.clock.monotonic())
             },
-            sync: node.cluster.as_deref().map(|cluster| cluster.machine().sync_status()).unwrap_or_default(),
-            replica_condition: node.cluster.as_deref().map(|cluster| cluster.machine().condition()),
-            group: node.cluster.as_deref().and_then(|cluster| cluster.machine().group_status()),
+            sync: node.cluster.as_deref().map(|cluster| cluster.machine().in_sync().sync_status()).unwrap_or_default(),
+            replica_condition: node.cluster.as_deref().map(|cluster| cluster.machine().data().condition()),
+            group: node.cluster.as_deref().and_then(|cluster| cluster.machine().group().group_status()),
             loading: node.persistence.loading,
             rewrite: node.persistence.append_only.figures(&core.clock),
             saving: node.persistence.saving.figures(),
             bus: BusFigures {
-                links_count: node.cluster.as_ref().map_or(0, |cluster| cluster.machine().links().count()),
+                links_count: node.cluster.as_ref().map_or(0, |cluster| cluster.machine().peers().links().count()),
                 links_bytes: node.links_bytes(),
                 ports: node.group_ports,
             },

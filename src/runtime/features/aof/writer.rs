@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::receipts::FileReceipts;
 use crate::base::core_id::CoreId;
+use crate::cluster::machine::Event as ClusterEvent;
 use crate::cluster::view::SyncRole;
 use crate::config::AppendFsync;
 use crate::engine::blocking;
@@ -504,7 +505,7 @@ fn on_core_fsynced(host: &mut impl Host, ticket: u32, has_files: bool) {
         Some(Waiter::Client(id)) => blocking::is_safe(host.core_mut(), id, has_files),
         Some(Waiter::Primary) => emit(host, Event::StreamFsynced { has_files }),
         Some(Waiter::Set) => emit(host, Event::StreamSafe),
-        Some(Waiter::Failover) => _ = bus::step(host, |machine, _| machine.files_are_synced()),
+        Some(Waiter::Failover) => _ = bus::step(host, ClusterEvent::FilesSynced),
         Some(Waiter::Import(job)) => emit(host, Event::ImportFsynced(job)),
         None => {}
     }

@@ -30,7 +30,7 @@ use super::events::{Condition, NodeEvent, emit_on_first};
 use super::{Driver, Feature, FirstHost, Host};
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
-use crate::cluster::machine::{Action, Ends, LinkId, Machine, Now, SetSlot, standstill_ms};
+use crate::cluster::machine::{Action, Ends, Event as ClusterEvent, LinkId, Machine, Now, SetSlot, standstill_ms};
 use crate::cluster::membership::{Durability, Membership, Requester, Step};
 use crate::cluster::message::{Damage, Message};
 use crate::cluster::migration::GRANT_MS;
@@ -195,13 +195,18 @@ pub fn join(host: &mut impl FirstHost, bus: Bus) {
         Some(Box::new(OnBus { bus, is_open: false, loaded: None, published, lost, lost_at_once, messages }));
 }
 
-/// Lets the state machine take note of an event, and does what it decides (core 0). `None` without cluster mode.
-pub fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Machine, Now) -> T) -> Option<T> {
+/// Lets the state machine take note of an event, and does what it decides (core 0). False without cluster mode.
+pub fn step(host: &mut impl Host, event: ClusterEvent<'_>) -> bool {
+    step_with(host, |machine, now| machine.handle(now, event)).is_some()
+}
+
+/// Like `step`, for several events, or for a call with a result. `None` without cluster mode.
+pub fn step_with<T>(host: &mut impl Host, event: impl FnOnce(&mut Machine, Now) -> T) -> Option<T> {
     let host = &mut host.require_first()?;
     let clock = host.core().clock;
     progress::report(&mut host.first_core());
     let cluster = host.node_mut().cluster.as_deref_mut()?;
-    let (outcome, step) = cluster.step(&clock, event);
+    let (outcome, step) = cluster.step_with(&clock, event);
     take_step(host, step);
     Some(outcome)
 }
@@ -237,7 +242,7 @@ pub fn end_orders(host: &mut impl FirstHost, requester: Requester) {
 
 /// Applies what the primary's stream or snapshot says of its open slots.
 pub fn apply_slot_changes(host: &mut impl Host, changes: &SlotChanges) {
-    step(host, |machine, now| machine.apply_slot_changes(now, changes));
+    step(host, ClusterEvent::SlotChanges(changes));
 }
 
 /// Carries out what the cluster's state machine has decided outside of a request.
@@ -286,7 +291,7 @@ fn listen_to_first(host: &mut impl Host) {
 fn stood_still(host: &mut impl Host) {
     state_mut(host).ticked_ms = host.now_ms();
     if host.core().id == CoreId::FIRST {
-        step(host, Machine::notice_standstill);
+        step(host, ClusterEvent::Woken);
     } else if host.is_heartbeat_fresh() {
         // Only this core was busy: what core 0 has said meanwhile holds.
         host.receive_messages();
@@ -318,10 +323,10 @@ fn poll(host: &mut impl FirstHost) -> bool {
     }
     lost.iter().for_each(|link| close_link(host, *link));
     // With no event at all the step still goes on with a failover that has waited for the offset.
-    step(host, |machine, now| {
-        lost.into_iter().for_each(|link| machine.link_down(now, link));
+    step_with(host, |machine, now| {
+        lost.into_iter().for_each(|link| machine.handle(now, ClusterEvent::LinkDown(link)));
         for (channel, message, is_sharded) in published {
-            machine.publish(channel, message, is_sharded);
+            machine.handle(now, ClusterEvent::Published { channel, message, is_sharded });
         }
     });
     host.carry_out_effects();
@@ -337,7 +342,7 @@ pub fn on_history_loaded(host: &mut impl Host, facts: HistoryFacts) {
 pub fn has_data_of_shard(host: &impl FirstHost) -> bool {
     let is_open = state(host).on_bus.as_ref().is_some_and(|on_bus| on_bus.is_open);
     let cluster = host.node().cluster.as_deref();
-    is_open && cluster.is_some_and(|cluster| cluster.machine().has_data_of_shard())
+    is_open && cluster.is_some_and(|cluster| cluster.machine().failover().has_data_of_shard())
 }
 
 fn open_if_loaded(host: &mut impl FirstHost) -> bool {
@@ -349,7 +354,7 @@ fn open_if_loaded(host: &mut impl FirstHost) -> bool {
     on_bus.sockets().accept_from_now_on();
     let loaded = on_bus.loaded;
     let files = progress::files_at_start(loaded, &host.core().config);
-    step(host, |machine, now| machine.begin_recovery(now, files));
+    step(host, ClusterEvent::Started(files));
     tick(host);
     true
 }
@@ -434,16 +439,16 @@ fn close_overrun_links(host: &mut impl Host) {
     if links.is_empty() {
         return;
     }
-    step(host, |machine, _| {
+    step_with(host, |machine, now| {
         for (id, bytes) in links {
-            let link = machine.link(id);
+            let link = machine.peers().link(id);
             let node = link.and_then(|link| link.node).map(|node| machine.state().node(node).id.to_string());
             tracing::warn!(
                 "Freeing outbound cluster link to node {} since its send buffer of {bytes} bytes exceeds the limit of \
                  {limit_bytes} bytes",
                 node.unwrap_or_default()
             );
-            machine.link_overran(id);
+            machine.handle(now, ClusterEvent::LinkOverran(id));
         }
     });
 }
@@ -458,7 +463,7 @@ fn accept(host: &mut impl FirstHost) {
         // One that has no addresses any more is gone.
         let Ok(ends) = Bus::ends(&stream) else { continue };
         make_room_for_link(host);
-        let Some(id) = step(host, |machine, now| machine.accepted(now, ends)) else { return };
+        let Some(id) = step_with(host, |machine, now| machine.accepted(now, ends)) else { return };
         if let Some(on_bus) = &state(host).on_bus {
             on_bus.sockets().adopt(id, stream, host.core());
         }
@@ -470,14 +475,14 @@ fn accept(host: &mut impl FirstHost) {
 fn make_room_for_link(host: &mut impl FirstHost) {
     let Some(cluster) = host.node().cluster.as_deref() else { return };
     let machine = cluster.machine();
-    let inbound = || machine.links().filter(|(_, link)| link.is_inbound);
+    let inbound = || machine.peers().links().filter(|(_, link)| link.is_inbound);
     if inbound().count() < 2 * machine.state().nodes().len() + STRANGERS_MAX {
         return;
     }
     let oldest = inbound().filter(|(_, link)| link.node.is_none()).map(|(id, _)| id).min();
     if let Some(id) = oldest {
         close_link(host, id);
-        step(host, |machine, now| machine.link_down(now, id));
+        step(host, ClusterEvent::LinkDown(id));
     }
 }
 
@@ -489,8 +494,8 @@ fn readable(host: &mut impl FirstHost, number: u32) {
     let flow = on_bus.sockets().receive(id, is_known, &mut messages);
     if !messages.is_empty() {
         let bytes = on_bus.sockets().take_received_bytes(id);
-        step(host, |machine, now| {
-            machine.count_received(bytes);
+        step_with(host, |machine, now| {
+            machine.handle(now, ClusterEvent::BytesReceived(bytes));
             messages.drain(..).for_each(|message| hear(machine, now, id, message));
         });
     }
@@ -511,7 +516,7 @@ fn writable(host: &mut impl FirstHost, number: u32) {
     let outcome = on_bus.sockets().writable(id);
     match outcome {
         None => {}
-        Some(Ok(ends)) => _ = step(host, |machine, now| machine.link_up(now, id, ends)),
+        Some(Ok(ends)) => _ = step(host, ClusterEvent::LinkUp { link: id, ends }),
         Some(Err(_)) => link_is_lost(host, id),
     }
 }
@@ -520,14 +525,14 @@ fn writable(host: &mut impl FirstHost, number: u32) {
 fn find_link(host: &impl FirstHost, number: u32) -> Option<(LinkId, bool)> {
     let id = state(host).on_bus.as_ref()?.sockets().find(number)?;
     let machine = host.node().cluster.as_deref()?.machine();
-    machine.link(id).map(|link| (id, machine.knows(link)))
+    machine.peers().link(id).map(|link| (id, machine.peers().knows(link)))
 }
 
 /// A connection is broken: it is reported at the end of the turn, or with the next tick.
 fn link_is_lost(host: &mut impl FirstHost, id: LinkId) {
     let now_ms = host.core().clock.monotonic_us() / 1000;
     let Some(cluster) = host.node().cluster.as_deref() else { return };
-    let Some(link) = cluster.machine().link(id) else { return };
+    let Some(link) = cluster.machine().peers().link(id) else { return };
     let is_young = link.is_up && !link.is_inbound && now_ms.saturating_sub(link.created_ms) < STABLE_MS;
     let Some(on_bus) = &mut state_mut(host).on_bus else { return };
     on_bus.sockets().mark_broken(id);
@@ -568,7 +573,8 @@ pub fn act(host: &mut impl Host, actions: Vec<Action>) {
     let Some(host) = &mut host.require_first() else { return };
     if host.core().cluster.sync != SyncRole::Off {
         // Before any packet tells that this node has lost its lease.
-        let lease = host.node().cluster.as_deref().map(|cluster| cluster.machine().lease_until_ms(host.now_ms()));
+        let lease =
+            host.node().cluster.as_deref().map(|cluster| cluster.machine().in_sync().lease_until_ms(host.now_ms()));
         host.core().stamps.board.limit_lease(lease.unwrap_or(0));
     }
     let mut dropped = None;
@@ -684,12 +690,12 @@ pub fn broadcast(host: &mut impl Host, channel: Bytes, message: Bytes, is_sharde
 /// A message has come over a link, or something that is none.
 fn hear(machine: &mut Machine, now: Now, id: LinkId, message: Result<Message, Damage>) {
     match message {
-        Ok(message) => machine.received(now, id, message),
+        Ok(message) => machine.handle(now, ClusterEvent::Packet { link: id, message }),
         Err(damage) => {
             let is_lost = matches!(damage, Damage::Signature | Damage::Length);
-            let ends = machine.link(id).map_or_else(Ends::default, |link| link.ends.clone());
+            let ends = machine.peers().link(id).map_or_else(Ends::default, |link| link.ends.clone());
             tracing::debug!("A packet on the cluster bus from {} is damaged: {damage}", ends.peer_ip);
-            machine.link_damaged(id, is_lost);
+            machine.handle(now, ClusterEvent::LinkDamaged { link: id, is_lost });
         }
     }
 }

@@ -21,7 +21,7 @@ pub fn report(core: &mut FirstCore<'_>) -> bool {
         Some(upstream) => {
             let heard = if upstream.is_linked() { Some(upstream.last_io) } else { upstream.down_since };
             // An order may not have been carried out yet. The link is still the old one then.
-            let is_ordered = cluster.machine().follows(&upstream.host, upstream.port);
+            let is_ordered = cluster.machine().ownership().follows(&upstream.host, upstream.port);
             // An election counts what a lost link has left, because this node applies that before it leads. A manual
             // failover waits until the stream is applied.
             let offset = upstream.applied + if upstream.is_linked() { 0 } else { upstream.aside_bytes };

@@ -1,6 +1,7 @@
 //! Lets a thread write nodes.conf, and tells the machine what has become of that.
 
 use super::step;
+use crate::cluster::machine::Event as ClusterEvent;
 use crate::cluster::store::{SaveTask, Saved};
 use crate::runtime::features::FirstHost;
 use crate::runtime::features::disk::{self, Queue, Task};
@@ -30,16 +31,16 @@ pub fn begin(host: &mut impl FirstHost) {
 #[inline]
 pub fn poll(host: &mut impl FirstHost) -> bool {
     let Some(cluster) = &mut host.node_mut().cluster else { return false };
-    let stepped = match cluster.ended_save() {
-        Some(Ok(draft)) => step(host, |machine, now| machine.draft_stored(now, &draft)),
-        Some(Err(_)) => step(host, |machine, _| machine.draft_failed()),
+    let has_stepped = match cluster.ended_save() {
+        Some(Ok(draft)) => step(host, ClusterEvent::DraftStored(&draft)),
+        Some(Err(_)) => step(host, ClusterEvent::DraftFailed),
         // The write of an order has taken the outcome.
-        None if cluster.machine().has_actions() => step(host, |_, _| ()),
-        None => None,
+        None if cluster.machine().has_actions() => step(host, ClusterEvent::Idle),
+        None => false,
     };
-    if stepped.is_some() {
+    if has_stepped {
         // Drivers that wait for the file have had their turn already.
         host.waker().wake();
     }
-    stepped.is_some()
+    has_stepped
 }

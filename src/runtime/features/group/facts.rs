@@ -44,8 +44,8 @@ impl Facts {
     pub fn of(core: &Core, machine: &Machine, logins: Arc<Logins>) -> Option<Facts> {
         let config = &core.config;
         Some(Facts {
-            route: machine.group_route(),
-            status: machine.group_status()?,
+            route: machine.group().group_route(),
+            status: machine.group().group_status()?,
             logins,
             tls: core.tls.clone().filter(|_| config.tls_port != 0),
             takes_plain: config.port != 0,

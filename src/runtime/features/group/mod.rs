@@ -151,7 +151,7 @@ fn poll(host: &mut impl FirstHost) -> bool {
                 }
             }
             Ok(Request::FailOver(id)) => {
-                let outcome = bus::step(host, |machine, now| machine.order_failover(now, None));
+                let outcome = bus::step_with(host, |machine, now| machine.order_failover(now, None));
                 let notice = Notice::FailoverOrdered(id, outcome.unwrap_or(Err(GroupFailoverRefusal::NoReplica)));
                 if let Some(ports) = &host.state::<GroupDriver>().ports {
                     ports.tell(notice);

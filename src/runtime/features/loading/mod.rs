@@ -34,6 +34,7 @@ use super::{Driver, Feature, FirstHost, Host, bus, snapshots};
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::base::user_data;
+use crate::cluster::machine::{Event as ClusterEvent, Fact};
 use crate::cluster::slot_changes::SlotChanges;
 use crate::config::{Config, DisklessLoad};
 use crate::engine::core::{Core, StateUpdate};
@@ -371,7 +372,7 @@ fn end_vain_loading(host: &mut impl FirstHost) {
         return;
     }
     // The files are closed, and miss what changes until they have been rewritten.
-    bus::step(host, |machine, _| machine.leave_set());
+    bus::step(host, ClusterEvent::LosingData);
     // The data stay, and so does what the files must have.
     let replaces_files = host.node().replication.upstream.is_some() && Condition::LackedData.holds(host);
     host.publish_disk(host.core().disk.after_loading(replaces_files));
@@ -563,10 +564,10 @@ fn finish_start(host: &mut impl FirstHost, reading: &Reading, slots: &SlotSet, v
     let updates = [StateUpdate::Disk(view)].into_iter().chain(bus::claim_slots(host, slots));
     host.publish(updates.collect(), None);
     let has_libraries = host.core().scripting.libraries().iter().len() > 0;
-    bus::step(host, |machine, _| {
-        machine.note_start(slots);
+    bus::step_with(host, |machine, _| {
+        machine.note(Fact::LoadedKeys(slots));
         if has_libraries {
-            machine.note_loaded_libraries();
+            machine.note(Fact::LoadedLibraries);
         }
     });
     emit_on_first(host, NodeEvent::Started);

@@ -5,7 +5,7 @@ use std::task::{Poll, ready};
 
 use super::{export, import, job_named, ownership, safeguard, say_words, state_mut, step};
 use crate::base::hex::HexId;
-use crate::cluster::machine::ClaimRefusal;
+use crate::cluster::machine::{ClaimRefusal, Event as ClusterEvent};
 use crate::cluster::membership::{Durability, Membership, Requester};
 use crate::cluster::migration::{CLAIM_WITHIN_MS, Event, GRANT_MS, State, Word};
 use crate::cluster::node::Epoch;
@@ -43,7 +43,7 @@ pub(super) fn claim(host: &mut impl FirstHost, job: HexId) {
         step(host, job, Event::Claimed(Err(why.to_owned())));
     } else if cluster.state().map().is_on() {
         let slots = found.slots.clone();
-        bus::step(host, |machine, _| machine.propose_move(job, source, slots));
+        bus::step(host, ClusterEvent::MoveGranted { job, source, slots });
         import::end_proposed_moves(host);
     } else {
         let until_ms = found.asked_ms + CLAIM_WITHIN_MS;
@@ -154,14 +154,14 @@ fn note_claims(host: &mut impl FirstHost) {
         Change::Grant | Change::Reclaim => None,
     };
     let sources = state_mut(host).changes.iter().filter_map(source_of).collect();
-    bus::step(host, |machine, _| machine.note_pending_claims(sources));
+    bus::step(host, ClusterEvent::PendingClaims(sources));
 }
 
 /// Why this node must take no slots now.
 fn obstacle(cluster: &Membership) -> Option<&'static str> {
     match () {
         // The replica that takes over has been told where this node's data end.
-        () if cluster.machine().is_handing_over() => Some("A failover of the target is under way"),
+        () if cluster.machine().failover().is_handing_over() => Some("A failover of the target is under way"),
         // RESET or FLUSHSLOTS has found no keys, because these were hidden. It would give the slots up with their keys.
         () if cluster.is_closed() => Some("The target is giving up its slots"),
         () => None,

@@ -13,7 +13,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
-use crate::cluster::machine::Grant;
+use crate::cluster::machine::{Event as ClusterEvent, Grant};
 use crate::cluster::migration::ownership::may_be_slotcore;
 use crate::cluster::migration::traffic::{Backlog, QUEUED_BYTES_MAX};
 use crate::cluster::migration::{End, Event, State, TargetFacts, Word};
@@ -287,7 +287,7 @@ fn grant_to_informed(host: &mut impl FirstHost) -> bool {
             step(host, job, Event::Broken("A failover of the source is under way".to_owned()));
             continue;
         }
-        if bus::step(host, |machine, now| machine.may_lack_keys(now)) == Some(true) {
+        if bus::step_with(host, |machine, now| machine.ownership().may_lack_keys(now)) == Some(true) {
             step(
                 host,
                 job,
@@ -296,7 +296,7 @@ fn grant_to_informed(host: &mut impl FirstHost) -> bool {
             continue;
         }
         let target = job_named(host, job).filter(|job| job.state == State::FailoverPaused).and_then(|job| job.target);
-        let may_grant = target.and_then(|target| bus::step(host, |machine, now| machine.may_grant(now, &target)));
+        let may_grant = target.and_then(|target| bus::step_with(host, |machine, now| machine.may_grant(now, &target)));
         if let Some(Err(why)) = may_grant {
             step(host, job, Event::Broken(why.to_owned()));
         } else if target.is_some_and(|target| !is_informed(host, target, may_grant == Some(Ok(true)))) {
@@ -312,8 +312,8 @@ fn grant_to_informed(host: &mut impl FirstHost) -> bool {
 /// Whether a node knows this node's epoch, and `knows_map`. If it does not, it is pinged.
 fn is_informed(host: &mut impl Host, target: HexId, knows_map: bool) -> bool {
     let since_ms = host.now_ms().saturating_sub(TICK_MS);
-    let is_informed = bus::step(host, |machine, now| {
-        let is_informed = machine.knows_own_epoch(&target) && knows_map;
+    let is_informed = bus::step_with(host, |machine, now| {
+        let is_informed = machine.ownership().knows_own_epoch(&target) && knows_map;
         if !is_informed {
             machine.ask(now, &target, since_ms);
         }
@@ -330,7 +330,7 @@ pub(super) fn ask_granted_target(host: &mut impl FirstHost, job: HexId, job_stat
         // No answer of the target proves anything, because its proposal may still be chosen.
         return step(host, job, Event::Target(TargetFacts { answered_ms: 0, has_failed: true }));
     }
-    let facts = bus::step(host, |machine, now| {
+    let facts = bus::step_with(host, |machine, now| {
         machine.ask(now, &target, since_ms);
         let (answered_ms, has_failed) = machine.last_answer(now, &target);
         TargetFacts { answered_ms, has_failed }
@@ -340,7 +340,7 @@ pub(super) fn ask_granted_target(host: &mut impl FirstHost, job: HexId, job_stat
 
 /// Takes a grant back by a change of the shard map. The job ends once that is chosen, unless the slots have gone before.
 pub(super) fn revoke_grant(host: &mut impl FirstHost, job: HexId) {
-    if bus::step(host, |machine, _| machine.revoke_grant(job)) == Some(true) {
+    if bus::step_with(host, |machine, _| machine.revoke_grant(job)) == Some(true) {
         super::review(host);
         step(host, job, Event::Claimed(Ok(())));
     }
@@ -350,5 +350,5 @@ pub(super) fn revoke_grant(host: &mut impl FirstHost, job: HexId) {
 pub(super) fn note_grants(host: &mut impl FirstHost) {
     let jobs = host.node().migrations.open(End::Export).filter(|job| job.state == State::FailoverGranted);
     let granted = jobs.filter_map(|job| Some(Grant { target: job.target?, slots: job.slots.clone() })).collect();
-    bus::step(host, |machine, _| machine.note_grants(granted));
+    bus::step(host, ClusterEvent::Grants(granted));
 }

@@ -37,7 +37,7 @@ pub(super) fn core_has_prepared(host: &mut impl FirstHost, job: HexId) {
 
 /// Tells the jobs whose slots were proposed for the shard map what has become of that, as far as it is known.
 pub(super) fn end_proposed_moves(host: &mut impl FirstHost) {
-    for (job, has_come) in bus::step(host, |machine, _| machine.take_move_outcomes()).unwrap_or_default() {
+    for (job, has_come) in bus::step_with(host, |machine, _| machine.take_move_outcomes()).unwrap_or_default() {
         let outcome =
             has_come.then_some(()).ok_or_else(|| "The source has taken its grant back, or was replaced".to_owned());
         step(host, job, Event::Claimed(outcome));

@@ -33,6 +33,7 @@ use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
 use crate::base::user_data;
+use crate::cluster::machine::Event as ClusterEvent;
 use crate::cluster::migration::traffic::Traffic;
 use crate::cluster::migration::{Act, End, Event, Job, Moment, Word};
 use crate::commands::cluster::migration as words;
@@ -304,7 +305,7 @@ pub fn follow_map(host: &mut impl FirstHost) {
 fn note_imports(host: &mut impl FirstHost) {
     let is_importing = host.node().migrations.open(End::Import).next().is_some();
     if std::mem::replace(&mut state_mut(host).is_importing, is_importing) != is_importing {
-        bus::step(host, |machine, _| machine.note_importing(is_importing));
+        bus::step(host, ClusterEvent::Importing(is_importing));
     }
 }
 
@@ -405,7 +406,7 @@ fn act(host: &mut impl FirstHost, job: HexId, acts: Vec<Act>) {
 fn say(host: &mut impl FirstHost, job: HexId, word: Word) {
     match word {
         Word::FailoverGranted => return claims::grant(host, job),
-        Word::RequestFailover => _ = bus::step(host, |machine, _| machine.note_grant_request(job)),
+        Word::RequestFailover => _ = bus::step(host, ClusterEvent::GrantRequested(job)),
         _ => {}
     }
     say_words(host, job, &[word.text().as_bytes()]);
@@ -462,7 +463,7 @@ fn job_named(host: &impl FirstHost, name: HexId) -> Option<&Job> {
 /// Whether this node helps its replica to take over.
 fn is_handing_over(host: &impl FirstHost) -> bool {
     let cluster = host.node().cluster.as_deref();
-    cluster.is_some_and(|cluster| cluster.machine().is_handing_over())
+    cluster.is_some_and(|cluster| cluster.machine().failover().is_handing_over())
 }
 
 fn moment(host: &impl Host) -> Moment {

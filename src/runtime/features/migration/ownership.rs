@@ -243,7 +243,7 @@ fn mark_importing(host: &mut impl Host, stray: &SlotSet) {
     if stray.is_empty() {
         return;
     }
-    bus::step(host, |machine, now| {
+    bus::step_with(host, |machine, now| {
         for slot in stray.iter() {
             let state = machine.state();
             let owner = state.owner(slot).filter(|_| !state.is_importing(slot)).map(|owner| state.node(owner).id);
@@ -258,7 +258,9 @@ fn mark_importing(host: &mut impl Host, stray: &SlotSet) {
 fn plan_checks(host: &impl FirstHost, with_keys: &SlotSet, stray: &SlotSet) -> Vec<Check> {
     let Some(cluster) = cluster(host) else { return Vec::new() };
     let (state, mut by_node) = (cluster.state(), BTreeMap::<HexId, (SlotSet, SlotSet)>::new());
-    for (slot, form) in cluster.machine().open_slots().into_iter().filter(|(slot, _)| with_keys.contains(*slot)) {
+    for (slot, form) in
+        cluster.machine().ownership().open_slots().into_iter().filter(|(slot, _)| with_keys.contains(*slot))
+    {
         if let SetSlot::Migrating(target) = form {
             by_node.entry(target).or_default().0.insert(slot);
         }
@@ -340,7 +342,7 @@ fn delete_received(host: &mut impl FirstHost, term: HexId, node: HexId, received
     let (slots_count, keys_count) = (slots.count(), receipts::released_keys(keys).count());
     tracing::info!("Node {node} has receipts for {slots_count} slot(s) and {keys_count} key(s). Deleting old copies.");
     if slots_count > 0 {
-        bus::step(host, |machine, now| {
+        bus::step_with(host, |machine, now| {
             slots.iter().for_each(|slot| _ = machine.set_slot(now, slot, SetSlot::Stable, false))
         });
         let (now_s, own) = (host.core().clock.unix().seconds(), host.node_mut());
@@ -431,7 +433,7 @@ pub(super) fn sources_of_open_slots(host: &impl FirstHost) -> BTreeMap<Slot, Hex
         SetSlot::Importing(id) => Some((slot, cluster.state().node(cluster.state().find(&id)?).shard)),
         _ => None,
     };
-    cluster.machine().open_slots().into_iter().filter_map(source).collect()
+    cluster.machine().ownership().open_slots().into_iter().filter_map(source).collect()
 }
 
 // ---- every core ------------------------------------------------------------------------------------------------------

@@ -329,7 +329,7 @@ impl Progress {
 /// A replica that this primary's in-sync set has or may get, and that lacks the stream up to `offset`.
 fn missing_member(node: &Node, offset: u64) -> Option<HexId> {
     let lacks_keys = |member: &Member| common_offset(&node.replication.replicas, [*member].into_iter()) < Some(offset);
-    node.cluster.as_deref()?.machine().awaited_members().find(lacks_keys).map(|member| member.node)
+    node.cluster.as_deref()?.machine().in_sync().awaited_members().find(lacks_keys).map(|member| member.node)
 }
 
 /// A replica that could be elected, and has no link that `confirms` the keys.

@@ -21,7 +21,7 @@ pub(super) fn follow_set_slot(host: &mut impl Host, args: &Args<'_>) {
 pub fn tell_open_slots(host: &mut impl FirstHost) {
     let node = host.node();
     let Some(cluster) = node.cluster.as_deref() else { return };
-    let open = cluster.machine().open_slots();
+    let open = cluster.machine().ownership().open_slots();
     let has_reader = node.replication.replicas.list.iter().any(|replica| replica.facts.slot_states);
     // A redis-server takes over only at exactly the offset that it was told, so the stream must not grow needlessly.
     let can_wait = open.is_empty() && node.replication.are_writes_held_for(Hold::Cluster);

@@ -3,7 +3,7 @@
 use super::{ReplicationDriver, ReplicationMessage, publish_role, state, state_mut, step};
 use crate::base::core_id::CoreId;
 use crate::base::stamp::FileBatch;
-use crate::cluster::machine::{Machine, ReplicaFacts};
+use crate::cluster::machine::{Event as ClusterEvent, ReplicaFacts};
 use crate::cluster::view::SyncRole;
 use crate::replication::machine::{CommitPoint, CommitStage, CommitTerm, common_offset};
 use crate::replication::replicas::{Replica, ReplicaState};
@@ -82,13 +82,13 @@ pub(super) fn advance(host: &mut impl FirstHost) {
         return;
     }
     let was_serving = machines.commit.stage == CommitStage::Serving;
-    let offset = common_offset(&node.replication.replicas, machine.awaited_members());
+    let offset = common_offset(&node.replication.replicas, machine.in_sync().awaited_members());
     let Some(number) = machines.commit.advance(offset.map_or(0, |offset| machines.waits.number_at(offset))) else {
         return;
     };
     let (needed, has_lag) = (node.config.min_replicas_to_write as usize, node.config.min_replicas_max_lag > 0);
-    let lacks_copies = has_lag && machine.in_sync_replicas_count().is_some_and(|count| count < needed);
-    let point = CommitPoint { number, lease_until_ms: machine.lease_until_ms(now_ms), lacks_copies };
+    let lacks_copies = has_lag && machine.state().in_sync_replicas_count().is_some_and(|count| count < needed);
+    let point = CommitPoint { number, lease_until_ms: machine.in_sync().lease_until_ms(now_ms), lacks_copies };
     let board = &host.core().stamps.board;
     if point != board.commit_point() {
         let waiting = board.enter_commit_point(point);
@@ -120,12 +120,12 @@ fn is_all_committed(host: &impl Host) -> bool {
 
 fn tell_cluster(host: &mut impl FirstHost) {
     if std::mem::take(&mut state_mut(host).is_term_new) {
-        bus::step(host, |machine, _| machine.note_serving());
+        bus::step(host, ClusterEvent::Serving);
     }
     if is_all_committed(host) && std::mem::take(&mut state_mut(host).machines.commit.delays_handover) {
         let is_held = host.node().replication.are_writes_held_for(Hold::Cluster);
         if is_held && !state(host).machines.holds.is_awaited(Hold::Cluster) {
-            bus::step(host, Machine::writes_are_held);
+            bus::step(host, ClusterEvent::WritesHeld);
         }
     }
 }
@@ -134,7 +134,7 @@ fn tell_cluster(host: &mut impl FirstHost) {
 pub(super) fn hand_over_when_committed(host: &mut impl FirstHost) {
     match host.core().commits.is_on {
         true => state_mut(host).machines.commit.delays_handover = true,
-        false => _ = bus::step(host, Machine::writes_are_held),
+        false => _ = bus::step(host, ClusterEvent::WritesHeld),
     }
 }
 
@@ -150,5 +150,5 @@ pub fn report_replicas(host: &mut impl FirstHost) {
     };
     let links: Vec<ReplicaFacts> = node.replication.replicas.list.iter().filter_map(facts).collect();
     let end = node.replication.place_of_all();
-    bus::step(host, |machine, now| machine.note_replicas(now, end, &links));
+    bus::step(host, ClusterEvent::Replicas { end, links: &links });
 }

@@ -116,7 +116,7 @@ pub fn release_if_late(host: &mut impl FirstHost) {
 }
 
 fn is_failing_over(host: &impl FirstHost) -> bool {
-    host.node().cluster.as_deref().is_some_and(|cluster| cluster.machine().is_asked_to_stand_still())
+    host.node().cluster.as_deref().is_some_and(|cluster| cluster.machine().failover().is_asked_to_stand_still())
 }
 
 /// FAILOVER ABORT.

@@ -266,9 +266,10 @@ fn step<T>(host: &mut impl FirstHost, event: impl FnOnce(&mut Machines, &mut Con
     let cores_count = host.core().facts.cores_count;
     let (mut core, own) = host.split_first::<ReplicationDriver>();
     let (node, config, random) = core.split();
-    let holds_acks = node.cluster.as_deref().is_some_and(|cluster| cluster.machine().holds_acknowledgements());
-    node.replication.replicas.refusal = node.cluster.as_deref().and_then(|own| own.machine().reason_against_replicas());
-    let copy = node.cluster.as_deref().and_then(|cluster| cluster.machine().copy_to_acknowledge());
+    let holds_acks = node.cluster.as_deref().is_some_and(|cluster| cluster.machine().data().holds_acknowledgements());
+    node.replication.replicas.refusal =
+        node.cluster.as_deref().and_then(|own| own.machine().failover().reason_against_replicas());
+    let copy = node.cluster.as_deref().and_then(|cluster| cluster.machine().in_sync().copy_to_acknowledge());
     let books = &mut node.replication;
     let mut cx =
         Context { books, config, clock, random, cores_count, has_files, holds_acks, copy, actions: Vec::new() };

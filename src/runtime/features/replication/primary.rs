@@ -9,6 +9,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
 use crate::base::user_data;
+use crate::cluster::machine::Event as ClusterEvent;
 use crate::cluster::view::SyncRole;
 use crate::config::DisklessLoad;
 use crate::engine::scripting::libraries;
@@ -172,7 +173,7 @@ pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
             address: config.replica_announce_ip.clone(),
             known,
             hands_over: upstream.takes_over,
-            primary: node.cluster.as_deref().and_then(|cluster| cluster.machine().primary_id()),
+            primary: node.cluster.as_deref().and_then(|cluster| cluster.machine().state().primary_id()),
             node_id: node.cluster.as_deref().map(|cluster| cluster.state().myself().id),
         },
         folder: config.dir.clone().into(),
@@ -310,7 +311,7 @@ fn load_received(host: &mut impl FirstHost) {
             ..host.core().disk.clone()
         };
         host.publish_disk(view);
-        bus::step(host, |machine, _| machine.pledge_to_leave_set());
+        bus::step(host, ClusterEvent::ReplacingData);
         return;
     }
     // After a crash, nodes.conf must not take the new data for those of a member or of a primary.

@@ -12,7 +12,7 @@ use super::{ShutdownDriver, ShutdownMessage, state_mut};
 use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
-use crate::cluster::machine::{Heir, Machine};
+use crate::cluster::machine::{Event as ClusterEvent, Heir, Machine};
 use crate::engine::node::Node;
 use crate::replication::replicas::{Having, Replica};
 use crate::resp::write_request;
@@ -89,7 +89,7 @@ impl Handover {
                 return Progress::Pending;
             }
             Stage::Choosing { .. } if candidates(node, machine).next().is_none() => "no replica can take over",
-            _ if !machine.reaches_majority() => "too few voters are up to elect a replica",
+            _ if !machine.state().reaches_majority() => "too few voters are up to elect a replica",
             Stage::Choosing { offset, asked, until_ms } => {
                 let is_in_step =
                     |replica: &Replica| replica.heard >= asked && replica.has(Having::Applied, Some(offset));
@@ -107,11 +107,11 @@ impl Handover {
                 }
             }
             Stage::Asked { until_ms, .. } if now_ms >= until_ms => "the replica has not taken over in time",
-            Stage::Asked { replica, .. } if machine.heir(replica).is_some() => return Progress::Pending,
+            Stage::Asked { replica, .. } if machine.failover().heir(replica).is_some() => return Progress::Pending,
             Stage::Asked { .. } => "the replica is gone, or is shutting down too",
         };
         tracing::warn!("No failover before the shutdown: {obstacle}.");
-        bus::step(host, |machine, _| machine.ask_to_take_over(None));
+        bus::step(host, ClusterEvent::HeirChosen(None));
         Progress::Failed
     }
 
@@ -126,7 +126,7 @@ impl Handover {
             *redirected_ms = now_ms;
         }
         let cluster = host.node().cluster.as_deref();
-        let is_known = cluster.is_none_or(|cluster| cluster.machine().is_successor_known());
+        let is_known = cluster.is_none_or(|cluster| cluster.machine().failover().is_successor_known());
         let is_over = now_ms >= *until_ms || is_known && now_ms >= *redirected_ms + QUIET_MS;
         if is_over { Progress::Done } else { Progress::Pending }
     }
@@ -154,12 +154,12 @@ fn candidates<'a>(node: &'a Node, machine: &'a Machine) -> impl Iterator<Item = 
         facts.node_id.is_some() || !facts.slot_states && !facts.rdb_only && facts.port != 0
     };
     let replicas = node.replication.replicas.list.iter().filter(can_be_asked);
-    replicas.filter_map(|replica| Some((replica, machine.heir(replica.facts.node_id)?)))
+    replicas.filter_map(|replica| Some((replica, machine.failover().heir(replica.facts.node_id)?)))
 }
 
 fn ask(host: &mut impl FirstHost, replica: Option<HexId>, heir: Heir) {
     if heir == Heir::Slotcore {
-        bus::step(host, |machine, _| machine.ask_to_take_over(replica));
+        bus::step(host, ClusterEvent::HeirChosen(replica));
         return;
     }
     // Without an id, every replica that is no slotcore node tries, and the first one gets this node's help.

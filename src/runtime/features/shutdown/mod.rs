@@ -23,6 +23,7 @@ use super::replies::error_reply;
 use super::snapshots::Waiting;
 use super::{Driver, Feature, FirstHost, Host, bus, loading, replication, snapshots};
 use crate::base::core_id::CoreId;
+use crate::cluster::machine::Event as ClusterEvent;
 use crate::commands::server::shutdown;
 use crate::engine::core::Effect;
 use crate::persistence::snapshots::machine::Outcome;
@@ -305,7 +306,7 @@ pub fn cancel(host: &mut impl Host) {
 /// Tells the cluster whether this node is shutting down.
 fn set_leaving(host: &mut impl Host, is_leaving: bool) {
     if !host.core().disk.loading || !is_leaving {
-        bus::step(host, |machine, _| machine.set_leaving(is_leaving));
+        bus::step(host, ClusterEvent::Leaving(is_leaving));
     }
 }
 

@@ -43,7 +43,11 @@ impl Front {
             stream_db: core.node().replication.stream_db,
             functions: core.scripting.libraries().iter().map(|library| library.code.clone()).collect(),
             slot_imports: core.node().migrations.open(End::Import).map(Job::fact).collect(),
-            open_slots: core.node().cluster.as_deref().map_or(Vec::new(), |cluster| cluster.machine().open_slots()),
+            open_slots: core
+                .node()
+                .cluster
+                .as_deref()
+                .map_or(Vec::new(), |cluster| cluster.machine().ownership().open_slots()),
         }
     }
 

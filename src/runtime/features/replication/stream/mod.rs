@@ -27,7 +27,7 @@ use super::lists::Lists;
 use super::{ReplicationDriver, ReplicationMessage, primary, state, state_mut, step};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
-use crate::cluster::machine::FailoverKind;
+use crate::cluster::machine::{Event as ClusterEvent, FailoverKind};
 use crate::cluster::view::SlotOwners;
 use crate::engine::primary_stream::Stream;
 use crate::engine::replay::Routes;
@@ -147,7 +147,7 @@ pub(super) fn take_over_if_ordered(host: &mut impl FirstHost) {
     let end = host.node().replication.place_of_all();
     if dealer(host).takeover_offset.take() == Some(end) {
         tracing::info!("The master has shut down, and has asked this replica to take over.");
-        if let Some(Err(refusal)) = bus::step(host, |machine, now| machine.fail_over(now, FailoverKind::Force)) {
+        if let Some(Err(refusal)) = bus::step_with(host, |machine, now| machine.fail_over(now, FailoverKind::Force)) {
             tracing::warn!("This node cannot take over: {refusal:?}");
         }
     }
@@ -351,7 +351,7 @@ pub(super) fn fail(host: &mut impl FirstHost, origin: Origin, halt: Halt) {
     discard(host);
     step(host, |machines, cx| machines.following.halt(cx, origin.term, halt));
     if host.node().replication.upstream.is_some() {
-        bus::step(host, |machine, _| machine.note_diverged_data());
+        bus::step(host, ClusterEvent::DataDiverged);
     }
 }
 

@@ -1,0 +1,163 @@
+//! What the outside tells the machine, and which part hears of it.
+
+use bytes::Bytes;
+
+use super::in_sync::ReplicaFacts;
+use super::ownership::Grant;
+use super::storing::Draft;
+use super::{BusBytes, Ends, LinkId, Machine, Now, data, failover, in_sync, orders, ownership, peers, step, storing};
+use crate::base::hex::HexId;
+use crate::base::leadership::Files;
+use crate::base::slot::SlotSet;
+use crate::cluster::core_ports::CorePorts;
+use crate::cluster::message::Message;
+use crate::cluster::settings::ClusterSettings;
+use crate::cluster::slot_changes::SlotChanges;
+
+/// Something has happened. [`Machine::step`] handles it and draws the conclusions.
+#[allow(
+    clippy::large_enum_variant,
+    reason = "an event is never stored, and a box would cost each packet an allocation"
+)]
+pub enum Event<'a> {
+    /// Nothing new. The step goes on with what facts and saves have left.
+    Idle,
+    /// Is due ten times a second.
+    Tick,
+    /// The process may have stood still. It must come before the requests that have arrived meanwhile.
+    Woken,
+    /// A packet has come.
+    Packet { link: LinkId, message: Message },
+    /// The size of the packets that have come, for the counters.
+    BytesReceived(BusBytes),
+    /// A connection that was asked for is open.
+    LinkUp { link: LinkId, ends: Ends },
+    /// A connection was lost, or could not be opened.
+    LinkDown(LinkId),
+    /// More waits in a connection than `cluster-link-sendbuf-limit` allows.
+    LinkOverran(LinkId),
+    /// A packet could not be read. With `is_lost`, no later one can.
+    LinkDamaged { link: LinkId, is_lost: bool },
+    /// A client of this node has published a message.
+    Published { channel: Bytes, message: Bytes, is_sharded: bool },
+    /// This node has started from these files. [`Fact::LoadedKeys`] comes first.
+    Started(Files),
+    /// A shutdown has begun, or is cancelled.
+    Leaving(bool),
+    /// This slotcore replica must be asked to take over. `None` ends that.
+    HeirChosen(Option<HexId>),
+    /// All cores hold writes back, and [`Machine::note_data`] has told the offset that this left.
+    WritesHeld,
+    /// All cores have carried out the last `Action::SyncFiles`.
+    FilesSynced,
+    /// What the primary's stream or snapshot says of its open slots.
+    SlotChanges(&'a SlotChanges),
+    /// The slots that other nodes may be about to take.
+    Grants(Vec<Grant>),
+    /// The nodes from which slots are being claimed.
+    PendingClaims(Vec<HexId>),
+    /// Whether slots are on their way to this node.
+    Importing(bool),
+    /// This node is about to ask for the grant of this job.
+    GrantRequested(HexId),
+    /// The source has granted slots under the shard map. [`Machine::take_move_outcomes`] tells whether they have come.
+    MoveGranted { job: HexId, source: HexId, slots: Box<SlotSet> },
+    /// Where the replication stream of this primary ends, and what the links of its replicas show.
+    Replicas { end: u64, links: &'a [ReplicaFacts] },
+    /// All members have everything that this primary had when it began to lead the set.
+    Serving,
+    /// This node's data or files are about to lack what it has acknowledged. It leaves its in-sync set.
+    LosingData,
+    /// The same as a pledge, even without a map. The data must stay as they are until it is stored.
+    ReplacingData,
+    /// This replica could not apply a command of its primary.
+    DataDiverged,
+    /// REPLICAOF has run on a member of a group that has not formed. `is_promoted` stands for NO ONE.
+    Replicaof { is_promoted: bool },
+    /// A draft is on the disk. This must be the first event of its step.
+    DraftStored(&'a Draft),
+    /// A draft could not be stored.
+    DraftFailed,
+}
+
+/// Something that the machine must know, but need not act on at once. What follows comes with the next step.
+pub enum Fact<'a> {
+    /// The settings, which may have changed.
+    Settings(&'a ClusterSettings),
+    /// Where this node's cores are reached, and which slots they have.
+    CorePorts(Option<CorePorts>),
+    /// The IP addresses and bus ports that `group-members` stands for now.
+    ListedAddresses { addresses: Vec<(String, u16)>, are_names_resolved: bool },
+    /// The kernel's id of this boot.
+    Boot(Option<u128>),
+    /// This node has started with keys of these slots.
+    LoadedKeys(&'a SlotSet),
+    /// This node has started with function libraries.
+    LoadedLibraries,
+    /// Whether this replica is without data for now, as while it loads its primary's.
+    LacksData(bool),
+    /// The node ends. On a primary, `data_end` is the replication offset without its last pings.
+    Stop { data_end: Option<u64> },
+    /// A draft is on the disk, but the present state is about to replace it.
+    DraftOvertaken(&'a Draft),
+    /// nodes.conf may have the result of an order that was not carried out. It must be synced again at once.
+    FileAhead,
+    /// CONFIG RESETSTAT has run.
+    StatsReset,
+}
+
+impl Machine {
+    /// Handles an event within a step or an order. It draws no conclusions.
+    pub fn handle(&mut self, now: Now, event: Event<'_>) {
+        match event {
+            Event::Idle => {}
+            Event::Tick => step::tick(self, now),
+            Event::Woken => peers::notice_standstill(self, now),
+            Event::Packet { link, message } => peers::received(self, now, link, message),
+            Event::BytesReceived(bytes) => self.peers.count_received(bytes),
+            Event::LinkUp { link, ends } => peers::link_up(self, now, link, ends),
+            Event::LinkDown(link) => peers::link_down(self, now, link),
+            Event::LinkOverran(link) => peers::link_overran(self, link),
+            Event::LinkDamaged { link, is_lost } => peers::link_damaged(self, link, is_lost),
+            Event::Published { channel, message, is_sharded } => peers::publish(self, channel, message, is_sharded),
+            Event::Started(files) => failover::begin_recovery(self, now, files),
+            Event::Leaving(is_leaving) => failover::set_leaving(self, is_leaving),
+            Event::HeirChosen(replica) => failover::ask_to_take_over(self, replica),
+            Event::WritesHeld => failover::writes_are_held(self, now),
+            Event::FilesSynced => self.failover.files_are_synced(),
+            Event::SlotChanges(changes) => ownership::apply_slot_changes(self, now, changes),
+            Event::Grants(grants) => ownership::note_grants(self, grants),
+            Event::PendingClaims(sources) => storing::note_pending_claims(self, sources),
+            Event::Importing(is_importing) => self.in_sync.note_importing(is_importing),
+            Event::GrantRequested(job) => self.in_sync.note_grant_request(&self.state, job),
+            Event::MoveGranted { job, source, slots } => self.in_sync.propose_move(job, source, slots),
+            Event::Replicas { end, links } => in_sync::note_replicas(self, now, end, links),
+            Event::Serving => self.in_sync.note_serving(&self.state),
+            Event::LosingData => data::leave_set(self),
+            Event::ReplacingData => in_sync::pledge_to_leave_set(self),
+            Event::DataDiverged => data::note_diverged_data(self),
+            Event::Replicaof { is_promoted } => self.group.note_replicaof(is_promoted),
+            Event::DraftStored(draft) => storing::draft_stored(self, now, draft),
+            Event::DraftFailed => storing::draft_failed(self),
+        }
+    }
+
+    /// Takes note of a fact, within a step or between two.
+    pub fn note(&mut self, fact: Fact<'_>) {
+        match fact {
+            Fact::Settings(settings) => orders::follow_settings(self, settings),
+            Fact::CorePorts(ports) => orders::note_core_ports(self, ports),
+            Fact::ListedAddresses { addresses, are_names_resolved } => {
+                self.group.note_listed_addresses(addresses, are_names_resolved)
+            }
+            Fact::Boot(boot_id) => self.in_sync.note_boot(boot_id),
+            Fact::LoadedKeys(slots) => data::note_start(self, slots),
+            Fact::LoadedLibraries => self.group.note_loaded_libraries(),
+            Fact::LacksData(is_lacking) => self.data.note_lack_of_data(is_lacking),
+            Fact::Stop { data_end } => in_sync::note_stop(self, data_end),
+            Fact::DraftOvertaken(draft) => storing::draft_overtaken(self, draft),
+            Fact::FileAhead => storing::pledge(self),
+            Fact::StatsReset => self.peers.reset_stats(),
+        }
+    }
+}

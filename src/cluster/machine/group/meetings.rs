@@ -1,0 +1,144 @@
+//! How the members of a failover group find each other.
+//!
+//! ```text
+//! an address of `group-members`, or one in gossip -> a node in handshake, and a PING -> its PONG tells its id and group
+//! a PING from a stranger of this group            -> the same, once this node has joined the group
+//! ```
+//!
+//! Members never send MEET, and know no node by hearsay. An address may belong to a node of a cluster or of another group
+//! by now, which must not be drawn in.
+
+use super::{GroupState, Listed, voters};
+use crate::base::hex::HexId;
+use crate::base::member::CopyId;
+use crate::cluster::group::GroupContact;
+use crate::cluster::machine::{LinkId, Machine, Now, peers};
+use crate::cluster::message::{Body, Gossip};
+use crate::cluster::node::{ClusterNode, NodeAddress, NodeFlags, NodeIndex};
+use crate::cluster::queries::is_up;
+use crate::cluster::state::ClusterState;
+
+/// An address at which a node of another group has answered is tried again after so long.
+const STRANGER_RETRY_MS: u64 = 1000;
+
+impl GroupState {
+    /// Takes the IP addresses and bus ports that `group-members` stands for now.
+    pub fn note_listed_addresses(&mut self, addresses: Vec<(String, u16)>, are_names_resolved: bool) {
+        let mut before = std::mem::take(&mut self.listed);
+        for (ip, bus_port) in addresses {
+            let known = before.iter().position(|listed| listed.ip == ip && listed.bus_port == bus_port);
+            let new = Listed { ip, bus_port, member: None, stranger_ms: None };
+            self.listed.push(known.map_or(new, |place| before.swap_remove(place)));
+        }
+        self.are_names_resolved = are_names_resolved;
+    }
+
+    /// Why a new group cannot be sure that it has heard all of its members. One of them may have a group, and data.
+    pub(super) fn missing_member(&self, state: &ClusterState) -> Option<String> {
+        let Some(listed) = self.listed.iter().find(|listed| !answers_at(state, listed)) else {
+            return (!self.are_names_resolved).then(|| "a name in group-members has no address".to_owned());
+        };
+        let what =
+            if listed.stranger_ms.is_some() { "belongs to a cluster or another group" } else { "does not answer" };
+        Some(format!("the node at {} with the bus port {} {what}", listed.ip, listed.bus_port))
+    }
+
+    /// A node in handshake has answered, and is of this group.
+    pub fn note_listed_member(&mut self, state: &ClusterState, index: NodeIndex, id: HexId) {
+        let address = &state.node(index).address;
+        for listed in self.listed.iter_mut().filter(|listed| listed.is_at(address)) {
+            (listed.member, listed.stranger_ms) = (Some(id), None);
+        }
+    }
+}
+
+/// Periodic work: meets the nodes at listed addresses, and forgets silent nodes that the group does not need.
+pub fn tick_group_meetings(machine: &mut Machine, now: Now) {
+    if !machine.state.is_in_group() {
+        return;
+    }
+    let is_due = |listed: &&Listed| {
+        let is_dialled = machine.state.nodes().iter().skip(1).any(|node| listed.is_at(&node.address));
+        let is_resting = listed.stranger_ms.is_some_and(|at_ms| now.ms < at_ms + STRANGER_RETRY_MS);
+        !is_dialled && !is_resting && !answers_at(&machine.state, listed)
+    };
+    let address = |one: &Listed| NodeAddress { ip: one.ip.clone(), bus_port: one.bus_port, ..Default::default() };
+    for address in machine.group.listed.iter().filter(is_due).map(address).collect::<Vec<_>>() {
+        _ = peers::begin_handshake(machine, now, address, NodeFlags::NONE);
+    }
+    // In reverse, because the last node takes the index of one that is removed.
+    for index in machine.state.indexes().skip(1).rev() {
+        let node = machine.state.node(index);
+        if node.is_unreachable() && !machine.state.is_voter(node) && !is_needed_for_data(&machine.state, index) {
+            tracing::info!("Forgetting node {} ({}): it is silent, and no voter", node.id, node.log_name());
+            peers::remove_node(machine, index);
+        }
+    }
+}
+
+/// Whether a node is the primary, or a member of the in-sync set.
+pub(super) fn is_needed_for_data(state: &ClusterState, index: NodeIndex) -> bool {
+    let node = state.node(index);
+    node.slots_count() > 0
+        || state.myself().primary == Some(index)
+        || state.map().members().any(|member| member.node == node.id)
+}
+
+/// Whether a member of this group, which may be this node, is up at a listed address.
+fn answers_at(state: &ClusterState, listed: &Listed) -> bool {
+    state.nodes().iter().any(|node: &ClusterNode| match node.is_myself() {
+        true => listed.member == Some(node.id),
+        false => is_up(node) && (listed.member == Some(node.id) || listed.is_at(&node.address)),
+    })
+}
+
+/// A member's gossip has named a node that this one does not know.
+pub fn meet_told_member(machine: &mut Machine, now: Now, address: NodeAddress, flags: NodeFlags) {
+    if !flags.has_any(NodeFlags::FAIL.and(NodeFlags::PFAIL)) {
+        _ = peers::begin_handshake(machine, now, address, NodeFlags::NONE);
+    }
+}
+
+/// Whether the sender of a ping is of this node's group, or both are nodes of clusters.
+pub fn is_of_own_group(state: &ClusterState, told: Option<&GroupContact>) -> bool {
+    let (Some(own), Some(told)) = (&state.settings.group, told) else {
+        return !state.is_in_group() && told.is_none();
+    };
+    let origins = [state.map().origin, told.origin];
+    own.name == told.name && (origins[0] == origins[1] || origins.contains(&CopyId::NONE))
+}
+
+/// A ping or pong has come from a node that this one must have nothing to do with. A ping is answered with this
+/// node's group, so that its sender finds out too.
+pub fn turn_away(machine: &mut Machine, now: Now, link: LinkId, is_ping: bool) {
+    if is_ping {
+        let gossip = Gossip { nodes: Vec::new(), extensions: peers::oldest_extensions(&machine.state) };
+        return peers::send(machine, link, Body::Pong(gossip));
+    }
+    let Some(index) = machine.peers.link(link).filter(|link| !link.is_inbound).and_then(|link| link.node) else {
+        return;
+    };
+    let node = machine.state.node(index);
+    for listed in machine.group.listed.iter_mut().filter(|listed| listed.is_at(&node.address)) {
+        listed.member = None;
+        if listed.stranger_ms.replace(now.ms).is_none() {
+            tracing::warn!("The node at {} in group-members belongs to a cluster or another group", listed.ip);
+        }
+    }
+    if node.is_in_handshake() { peers::remove_node(machine, index) } else { peers::lose_address(machine, link, index) }
+}
+
+/// What this node says about itself in pings. `None` in a cluster.
+pub fn own_group_contact(state: &ClusterState) -> Option<GroupContact> {
+    let settings = state.settings.group.as_ref()?;
+    let primary = voters::primary_of_group(state).map(|index| state.node(index));
+    Some(GroupContact {
+        name: settings.name.clone(),
+        origin: state.map().origin,
+        starting_role: state.outlook.starting_role,
+        is_serving: voters::serving_member(state) == Some(NodeIndex::MYSELF),
+        port: settings.port,
+        sentinel_port: settings.sentinel_port,
+        primary: primary.map(|primary| (primary.id, primary.config_epoch)),
+    })
+}

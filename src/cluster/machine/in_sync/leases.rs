@@ -1,0 +1,121 @@
+//! Leases, by which a primary knows that no other node serves its slots.
+//!
+//! Only a member of the in-sync set can take over. So the primary asks each member for a promise: if the member takes
+//! over, it answers nothing until a node timeout after the request. The primary counts from before it has asked, and
+//! trusts nine tenths of that time. So the monotonic clocks of two nodes may run at rates that differ by a tenth.
+
+use super::SyncState;
+use crate::base::hex::HexId;
+use crate::base::member::{CopyId, Member};
+use crate::cluster::machine::{LinkId, Machine, Now, peers};
+use crate::cluster::message::Body;
+use crate::cluster::node::NodeIndex;
+use crate::cluster::state::ClusterState;
+use crate::cluster::sync::message::SyncMessage;
+
+/// A lease is renewed so many times in a node timeout, as far as the ticks allow.
+const RENEWALS_PER_TIMEOUT: u64 = 16;
+/// A shorter node timeout acts as this one here: a lease must last for several ticks.
+const TIMEOUT_MIN_MS: u64 = 500;
+
+/// To whom this node has promised not to serve, and until which monotonic time.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Promises(Vec<(Option<HexId>, u64)>);
+
+impl Promises {
+    /// `None` stands for a primary that is not known.
+    fn add(&mut self, primary: Option<HexId>, until_ms: u64) {
+        match self.0.iter_mut().find(|(other, _)| *other == primary) {
+            Some((_, earlier_ms)) => *earlier_ms = until_ms.max(*earlier_ms),
+            None => self.0.push((primary, until_ms)),
+        }
+    }
+
+    pub fn until_ms(&self) -> u64 {
+        self.0.iter().map(|(_, until_ms)| *until_ms).max().unwrap_or(0)
+    }
+}
+
+impl SyncState {
+    /// This process has started. Its predecessor may have given a lease, also to a primary that it has replaced since.
+    pub fn assume_promise(&mut self, state: &ClusterState, now: Now) {
+        let until_ms = now.ms + promise_ms(state);
+        if state.map().is_on() && state.myself().is_replica() {
+            self.promises.add(state.primary_id(), until_ms);
+        }
+        for member in state.own_set().iter().flat_map(|shard| &shard.members[1..]) {
+            self.promises.add(Some(member.node), until_ms);
+        }
+    }
+
+    pub fn take_lease(&mut self, granter: Member, asked_ms: u64, for_ms: u64) {
+        for follower in self.followers.iter_mut().filter(|follower| follower.member.node == granter.node) {
+            follower.is_failing |= follower.member != granter;
+            follower.granted_ms = follower.granted_ms.max(asked_ms);
+            follower.lease_until_ms = follower.lease_until_ms.max(asked_ms.saturating_add(for_ms / 10 * 9));
+        }
+    }
+
+    /// A packet has come. A former primary that knows of its successor uses its lease no more.
+    pub fn end_promise_to(&mut self, state: &ClusterState, sender: NodeIndex) {
+        let node = state.node(sender);
+        let Some((shard, sync)) = state.shard_set().zip(node.contact.sync) else { return };
+        if shard.primary().node != node.id && sync.version >= shard.version && sync.version <= state.map().version {
+            self.promises.0.retain(|(primary, _)| *primary != Some(node.id));
+        }
+    }
+}
+
+fn promise_ms(state: &ClusterState) -> u64 {
+    state.timeout_ms().max(TIMEOUT_MIN_MS)
+}
+
+/// How long a member may be silent or behind. It leaves the set before its lease ends, so that reads go on.
+pub(super) fn patience_ms(state: &ClusterState) -> u64 {
+    promise_ms(state) * 8 / 10
+}
+
+/// Until which monotonic time this node may answer requests about data as the primary of its set.
+pub fn lease_until_ms(machine: &Machine, now_ms: u64) -> u64 {
+    if !machine.state.map().is_on() {
+        return u64::MAX;
+    }
+    let may_lead = machine.state.own_set().is_some()
+        && !machine.failover.has_lost_data(&machine.state)
+        && machine.data.files().is_some();
+    if !may_lead || machine.in_sync.fence.is_some() || now_ms < machine.in_sync.promises.until_ms() {
+        return 0;
+    }
+    let electable = machine.in_sync.followers.iter().filter(|follower| follower.may_be_elected());
+    electable.map(|follower| follower.lease_until_ms).min().unwrap_or(u64::MAX)
+}
+
+pub(super) fn ask_for_leases(machine: &mut Machine, now: Now) {
+    let for_ms = promise_ms(&machine.state);
+    for place in 0..machine.in_sync.followers.len() {
+        let follower = &mut machine.in_sync.followers[place];
+        let node = machine.state.find(&follower.member.node).map(|index| machine.state.node(index));
+        let link = node.filter(|node| node.is_connected && node.contact.sync.is_some()).and_then(|n| n.contact.link);
+        // A replica may not have followed this node yet when it was first asked.
+        let interval_ms = if follower.lease_until_ms > now.ms { for_ms / RENEWALS_PER_TIMEOUT } else { 1 };
+        if let Some(link) = link.filter(|_| now.ms >= follower.asked_ms + interval_ms.max(TIMEOUT_MIN_MS / 50)) {
+            follower.asked_ms = now.ms;
+            peers::send(machine, link, Body::Sync(Box::new(SyncMessage::AskLease { asked_ms: now.ms, for_ms })));
+        }
+    }
+}
+
+/// Answers this node's primary. Any other node gets no lease.
+pub fn grant_lease(machine: &mut Machine, now: Now, (link, sender): (LinkId, NodeIndex), asked_ms: u64, for_ms: u64) {
+    if machine.state.myself().primary == Some(sender) && machine.state.map().is_on() {
+        // After a restart this node assumes its own node timeout, so it promises no more than that.
+        let (for_ms, copy) = (for_ms.min(promise_ms(&machine.state)), machine.state.sync.copy);
+        machine.in_sync.promises.add(machine.state.primary_id(), now.ms + for_ms + 1);
+        peers::send(machine, link, Body::Sync(Box::new(SyncMessage::GrantLease { asked_ms, for_ms, copy })));
+    }
+}
+
+/// The name of this replica's data, if its primary is to hear at once what it has.
+pub fn copy_to_acknowledge(machine: &Machine) -> Option<CopyId> {
+    (machine.state.map().is_on() && machine.data.files().is_some()).then_some(machine.state.sync.copy)
+}

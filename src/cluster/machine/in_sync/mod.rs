@@ -1,0 +1,478 @@
+//! The part `in_sync`: which replicas a primary waits for, and which in-sync set it wants for its shard.
+//!
+//! ```text
+//! a replica keeps up          the primary begins to wait for it                    Stage::Joining
+//! it has all up to there      the primary proposes a set with it                   Stage::Proposed
+//! the voters have chosen it   it may be elected                                    Stage::Member
+//! it is silent or behind      the primary proposes a set without it, and waits for it until that is chosen
+//! ```
+//!
+//! So a primary always waits for every replica that could be elected. `leases` lets it answer reads, and `map_moves` moves
+//! slots between sets. This part never changes the shard map: `consensus` asks it what to propose.
+
+mod leases;
+mod map_moves;
+mod status;
+
+pub use status::{SyncProgress, SyncStatus};
+
+pub(super) use leases::{copy_to_acknowledge, grant_lease, lease_until_ms};
+pub(super) use status::sync_status;
+
+use super::{Machine, Now, consensus, ownership, storing};
+use crate::base::hex::HexId;
+use crate::base::leadership::{Files, HistoryPlace};
+use crate::base::member::{CopyId, Member};
+use crate::cluster::node::{ClusterNode, NodeIndex};
+use crate::cluster::state::ClusterState;
+use crate::cluster::sync::map::{Shard, ShardMap, Version};
+use leases::Promises;
+use map_moves::Moves;
+
+/// A replica that has not joined although it keeps up is tried again after so many node timeouts.
+const REJOIN_TIMEOUTS: u64 = 1;
+
+/// What this node knows of the mode beside nodes.conf.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SyncState {
+    followers: Vec<Follower>,
+    promises: Promises,
+    moves: Moves,
+    /// This primary must not answer before its shard has a version above this one. Then no proposal and no grant of
+    /// slots from before can be chosen any more.
+    fence: Option<Version>,
+    is_importing: bool,
+    /// The kernel's id of this boot. It is stored once the files have been judged.
+    boot_id: Option<u128>,
+    /// All members have everything that this primary had when it began to lead the set.
+    is_serving: bool,
+    /// Where the replication stream ended at the last tick.
+    last_end: u64,
+    /// Since when this primary could have entered its first set, in monotonic milliseconds.
+    ready_since_ms: Option<u64>,
+    /// Replicas that were too slow, each with the monotonic time from which it may join again.
+    barred: Vec<(HexId, u64)>,
+}
+
+/// What is restored with the map if nodes.conf cannot be written.
+#[derive(Clone)]
+pub(super) struct Undo {
+    followers: Vec<Follower>,
+    fence: Option<Version>,
+}
+
+impl SyncState {
+    /// `proposed` is the latest version of the map that the last process may have proposed.
+    pub(super) fn new(state: &ClusterState, proposed: Version) -> SyncState {
+        SyncState { fence: state.own_set().map(|_| proposed), ..SyncState::default() }
+    }
+
+    pub(super) fn undo(&self) -> Undo {
+        Undo { followers: self.followers.clone(), fence: self.fence }
+    }
+
+    /// A fence that the step has raised stays.
+    pub(super) fn restore(&mut self, undo: Undo) {
+        (self.followers, self.fence) = (undo.followers, undo.fence.max(self.fence));
+    }
+
+    /// The replicas that must have a write before this primary answers it.
+    pub(super) fn awaited_members(&self) -> impl Iterator<Item = Member> {
+        self.followers.iter().map(|follower| follower.member)
+    }
+
+    /// Notes the kernel's id of this boot.
+    pub(super) fn note_boot(&mut self, boot_id: Option<u128>) {
+        self.boot_id = boot_id;
+    }
+
+    /// Before the files are judged: whether this node has last run in another boot, or on another machine. `None` if
+    /// that is not known.
+    pub(super) fn has_rebooted(&self, state: &ClusterState) -> Option<bool> {
+        state.sync.boot_id.zip(self.boot_id).map(|(last, own)| last != own)
+    }
+
+    /// All members have everything that this primary had when it began to lead the set.
+    pub(super) fn note_serving(&mut self, state: &ClusterState) {
+        self.is_serving = state.own_set().is_some();
+    }
+
+    /// This process has stood still, so its followers get their time anew.
+    pub(super) fn excuse_followers(&mut self, now: Now) {
+        for follower in &mut self.followers {
+            (follower.target.1, follower.granted_ms) = (now.ms, now.ms);
+        }
+    }
+
+    /// This node is about to propose a map, which may be chosen at any time from now on.
+    pub(super) fn note_proposal(&mut self, state: &ClusterState, map: &ShardMap) {
+        let members = map.led_by(&state.myself().id).map_or(&[][..], |shard| &shard.members);
+        for follower in self.followers.iter_mut().filter(|follower| follower.stage == Stage::CaughtUp) {
+            if members.contains(&follower.member) {
+                follower.stage = Stage::Proposed(map.version);
+            }
+        }
+    }
+
+    /// Whether slots are on their way to this node.
+    pub(super) fn expects_slots(&self) -> bool {
+        self.is_importing
+    }
+
+    /// Whether this node may give up its data to follow another shard, or none.
+    ///
+    /// # Errors
+    /// Acknowledged writes could be lost by that.
+    pub(super) fn may_leave_shard(&self, state: &ClusterState) -> Result<(), LeaveRefusal> {
+        match () {
+            () if may_be_last_member(state) => Err(LeaveRefusal::LastMember),
+            () if self.has_proposed_move() => Err(LeaveRefusal::TakesSlots),
+            () => Ok(()),
+        }
+    }
+}
+
+/// A replica that this primary waits for.
+#[derive(Clone, Copy, Debug)]
+struct Follower {
+    member: Member,
+    stage: Stage,
+    /// The end of its lease, when the last one was asked for, and when the last one that it has granted was.
+    lease_until_ms: u64,
+    asked_ms: u64,
+    granted_ms: u64,
+    /// The offset that it must acknowledge next, and since when the stream has that.
+    target: (u64, u64),
+    /// It is to leave the set.
+    is_failing: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// Writes up to this offset may have been acknowledged without it.
+    Joining(u64),
+    CaughtUp,
+    /// It is in a proposal for this version.
+    Proposed(Version),
+    Member,
+}
+
+impl Follower {
+    fn new(member: Member, stage: Stage, now: Now) -> Follower {
+        let target = (0, now.ms);
+        Follower { member, stage, lease_until_ms: 0, asked_ms: 0, granted_ms: now.ms, target, is_failing: false }
+    }
+
+    fn may_be_elected(&self) -> bool {
+        matches!(self.stage, Stage::Proposed(_) | Stage::Member)
+    }
+}
+
+/// Why a node may not leave its shard in `replication-mode sync`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaveRefusal {
+    /// It may have the last copy of its in-sync set's data.
+    LastMember,
+    /// It has proposed to take slots, and that may still be chosen.
+    TakesSlots,
+    /// It is the primary of a set and has lost its data. With the same id and no map, the members would copy it.
+    LostData,
+}
+
+/// What the link of a replica shows.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplicaFacts {
+    pub node: HexId,
+    /// Its data, and the offset up to which it has the stream as safely as its `appendfsync` asks.
+    pub safe: Option<(CopyId, u64)>,
+    pub needs_snapshot: bool,
+}
+
+impl Machine {
+    /// Notes whether each write is on the disk before it is acknowledged. CONFIG SET orders this before the setting changes.
+    pub fn set_fsync_policy(&mut self, fsyncs_always: bool) {
+        if must_store_fsync_policy(self, fsyncs_always) {
+            storing::keep_copy(self);
+        }
+        if self.data.files().is_some() {
+            self.state.sync.delays_fsync = !fsyncs_always;
+        }
+    }
+}
+
+/// Whether this replica is a member, and its primary does not answer or has lost its data. It may be the last copy.
+fn may_be_last_member(state: &ClusterState) -> bool {
+    let primary = state.myself().primary.map(|primary| state.node(primary));
+    let is_sound =
+        |node: &ClusterNode| node.is_connected && !node.is_unreachable() && !node.contact.lifecycle.has_lost_data;
+    state.myself().is_replica()
+        && state.is_in_sync() == Some(true)
+        && state.leader_slots_count() > 0
+        && !primary.is_some_and(is_sound)
+}
+
+/// Whether this replica's set would keep fewer replicas than `cluster-migration-barrier` without it.
+pub(super) fn is_needed_in_set(state: &ClusterState) -> bool {
+    let is_small = |shard: &Shard| shard.members.len() < state.settings.migration_barrier + 2;
+    may_be_last_member(state) || state.is_in_sync() == Some(true) && state.shard_set().is_some_and(is_small)
+}
+
+/// This node's data may lack something that it has acknowledged, so it is no member of any set from now on.
+pub(super) fn renew_copy(machine: &mut Machine) {
+    if machine.state.map().is_on() {
+        if !machine.storing.must_save() {
+            storing::pledge(machine);
+        }
+        machine.outbox.has_news = true;
+    }
+    machine.state.sync.copy = CopyId::random(&mut machine.random);
+}
+
+/// Like `leave_set`, and a pledge even without a map. The data must stay as they are until it is stored.
+pub(super) fn pledge_to_leave_set(machine: &mut Machine) {
+    storing::pledge(machine);
+    machine.outbox.has_news |= machine.state.map().is_on();
+    machine.state.sync.copy = CopyId::random(&mut machine.random);
+}
+
+/// This node has started from `files`. It stays a member only if they have all its data.
+pub(super) fn judge_copy(machine: &mut Machine, files: Files) {
+    let stopped_at = machine.state.sync.stopped_at.take();
+    let is_whole = match files {
+        // The files were judged by today's `appendfsync`, which may be stricter than that of the last run.
+        Files::Complete => {
+            stopped_at.is_some() || !(machine.state.sync.delays_fsync && machine.state.settings.fsyncs_always)
+        }
+        Files::Snapshot(Some(saved)) => stopped_at.is_some_and(|stopped_at| saved.covers(&stopped_at)),
+        _ => false,
+    };
+    if stopped_at.is_some()
+        || machine.state.map().is_on() && (!is_whole || machine.in_sync.has_rebooted(&machine.state) != Some(false))
+    {
+        storing::keep_copy(machine);
+    }
+    machine.state.sync.boot_id = machine.in_sync.boot_id;
+    note_fsync_policy(machine);
+    if !is_whole {
+        renew_copy(machine);
+    }
+}
+
+/// Stores whether this node acknowledges writes that are not on its disk yet.
+pub(super) fn note_fsync_policy(machine: &mut Machine) {
+    machine.set_fsync_policy(machine.state.settings.fsyncs_always);
+}
+
+/// Whether nodes.conf must have this policy before it takes effect.
+pub(super) fn must_store_fsync_policy(machine: &Machine, fsyncs_always: bool) -> bool {
+    machine.state.sync.delays_fsync == fsyncs_always && machine.data.files().is_some() && machine.state.map().is_on()
+}
+
+/// The node ends. Notes where its data are, so that it stays a member if it starts from a snapshot of them.
+/// On a primary, `data_end` is the replication offset without its last pings.
+pub(super) fn note_stop(machine: &mut Machine, data_end: Option<u64>) {
+    if machine.state.is_in_sync() == Some(true) && machine.data.files().is_some() {
+        machine.state.sync.stopped_at = machine
+            .data
+            .own_place(&machine.state)
+            .map(|place| HistoryPlace { offset: data_end.unwrap_or(place.offset), ..place });
+        machine.outbox.is_unsaved = true;
+    }
+}
+
+/// Makes this primary change the map before it answers again.
+fn require_fence(machine: &mut Machine) {
+    machine.in_sync.fence = Some(machine.state.map().version.max(machine.consensus.proposed_version()));
+}
+
+/// Whether this primary answers requests under its set now.
+fn is_serving(machine: &Machine, now: Now) -> bool {
+    machine.in_sync.is_serving && now.ms < leases::lease_until_ms(machine, now.ms)
+}
+
+// ---- followers ------------------------------------------------------------------------------------------------------
+
+/// Periodic work of a primary: judges its replicas by their links. The replication stream ends at `end`.
+pub(super) fn note_replicas(machine: &mut Machine, now: Now, end: u64, links: &[ReplicaFacts]) {
+    let last_end = std::mem::replace(&mut machine.in_sync.last_end, end);
+    if !may_have_followers(machine) {
+        return;
+    }
+    machine.in_sync.barred.retain(|(_, until_ms)| now.ms < *until_ms);
+    for link in links {
+        let Some((copy, offset)) = link.safe else { continue };
+        let is_known = machine.in_sync.awaited_members().any(|member| member.node == link.node);
+        let is_barred = machine.in_sync.barred.iter().any(|(node, _)| *node == link.node);
+        if !is_known && !is_barred && offset >= last_end && is_available(&machine.state, &link.node) {
+            let member = Member { node: link.node, copy };
+            machine.in_sync.followers.push(Follower::new(member, Stage::Joining(end), now));
+        }
+    }
+    let (patience_ms, timeout_ms) = (leases::patience_ms(&machine.state), machine.state.timeout_ms());
+    let own_shard = machine.state.myself().shard;
+    for follower in &mut machine.in_sync.followers {
+        // A replica whose machine has restarted may have left an old link behind.
+        let link = links.iter().rfind(|link| link.node == follower.member.node);
+        let safe = link.and_then(|link| link.safe);
+        let offset = safe.filter(|(copy, _)| *copy == follower.member.copy).map(|(_, offset)| offset);
+        if offset >= Some(follower.target.0) {
+            follower.target = (end, now.ms);
+        }
+        if matches!(follower.stage, Stage::Joining(needed) if offset >= Some(needed)) {
+            follower.stage = Stage::CaughtUp;
+        }
+        let has_other_data = safe.is_some() && offset.is_none() || link.is_some_and(|link| link.needs_snapshot);
+        let is_late = now.ms.saturating_sub(follower.target.1.min(follower.granted_ms)) > patience_ms;
+        if is_late && !follower.is_failing && safe.is_some() {
+            machine.in_sync.barred.push((follower.member.node, now.ms + timeout_ms * REJOIN_TIMEOUTS));
+        }
+        let node = machine.state.find(&follower.member.node).map(|index| machine.state.node(index));
+        let is_leaving = |node: &ClusterNode| node.contact.lifecycle.is_leaving || node.shard != own_shard;
+        let has_left = link.is_none() && node.is_some_and(is_leaving);
+        follower.is_failing |= has_other_data || is_late || has_left;
+    }
+}
+
+fn may_have_followers(machine: &Machine) -> bool {
+    let has_use = machine.state.myself().slots_count() > 0 || machine.in_sync.is_importing;
+    let is_entitled = machine.state.own_set().is_some() || machine.state.shard_set().is_none() && has_use;
+    machine.state.map().is_on()
+        && machine.state.myself().is_primary()
+        && is_entitled
+        && !machine.failover.has_lost_data(&machine.state)
+}
+
+/// Whether a node is known, and answers.
+fn is_available(state: &ClusterState, id: &HexId) -> bool {
+    state.find(id).is_some_and(|index| !state.node(index).is_unreachable())
+}
+
+/// Brings the followers into line with the map: each member is one, and a failing replica that is none goes.
+fn update_followers(machine: &mut Machine, now: Now) {
+    if !may_have_followers(machine) {
+        // A primary that has lost its data stays in its term if the loss is accepted.
+        machine.in_sync.is_serving &= machine.state.own_set().is_some();
+        return machine.in_sync.followers.clear();
+    }
+    let version = machine.state.map().version;
+    let members = machine.state.own_set().map_or(Vec::new(), |shard| shard.members[1..].to_vec());
+    let mut followers = std::mem::take(&mut machine.in_sync.followers);
+    followers.retain_mut(|follower| {
+        follower.is_failing |= !is_available(&machine.state, &follower.member.node);
+        follower.stage = match follower.stage {
+            _ if members.contains(&follower.member) => Stage::Member,
+            Stage::Member => return false,
+            Stage::Proposed(proposed) if proposed <= version => Stage::CaughtUp,
+            stage => stage,
+        };
+        follower.may_be_elected() || !follower.is_failing
+    });
+    for member in members {
+        if followers.iter().all(|follower| follower.member != member) {
+            let is_failing = !is_available(&machine.state, &member.node);
+            followers.push(Follower { is_failing, ..Follower::new(member, Stage::Member, now) });
+        }
+    }
+    machine.in_sync.followers = followers;
+}
+
+// ---- the wanted set -------------------------------------------------------------------------------------------------
+
+/// This primary's shard as it must be in the next `version`, or `None` if it is right.
+pub(super) fn wanted_set(machine: &Machine, now: Now, version: Version) -> Option<Shard> {
+    if !may_have_followers(machine) || machine.in_sync.promises.until_ms() > now.ms {
+        return None;
+    }
+    let followers = || machine.in_sync.followers.iter();
+    let is_wanted = |follower: &&Follower| {
+        let has_joined = follower.stage == Stage::CaughtUp && follower.lease_until_ms > now.ms;
+        !follower.is_failing && (follower.may_be_elected() || has_joined)
+    };
+    let replicas = followers().filter(is_wanted).map(|follower| follower.member);
+    let members: Vec<Member> = std::iter::once(machine.state.own_member()).chain(replicas).collect();
+    let Some(shard) = machine.state.own_set() else {
+        // A set without the replicas would keep them from being elected, so they get time to join the first one.
+        let has_all = members.len() > machine.state.working_replicas(NodeIndex::MYSELF);
+        let is_due = machine
+            .in_sync
+            .ready_since_ms
+            .is_some_and(|since_ms| has_all || now.ms > since_ms + machine.state.timeout_ms());
+        return consensus::shard_of_own(&machine.state, version)
+            .filter(|_| is_due)
+            .map(|shard| Shard { members, ..shard });
+    };
+    let is_same = members.len() == shard.members.len() && members.iter().all(|one| shard.members.contains(one));
+    // Only a later version ends a proposal.
+    let is_in_doubt = followers().any(|follower| matches!(follower.stage, Stage::Proposed(_)));
+    let mut wanted = shard.clone();
+    if !is_same || is_in_doubt || machine.in_sync.fence.is_some() {
+        (wanted.members, wanted.version) = (members, version);
+    }
+    if shard.since_s == 0 && machine.in_sync.is_serving {
+        wanted.since_s = now.unix.seconds() + 1;
+    }
+    wanted.slots.extend(map_moves::takeable_slots(machine, now));
+    (wanted != *shard).then_some(wanted)
+}
+
+/// Whether this primary has slots that are on their way without the map, so that it cannot enter them there.
+fn has_unsettled_slots(machine: &Machine) -> bool {
+    machine.state.has_importing()
+        || machine.state.has_migrating()
+        || machine.ownership.may_have_lost_slots(&machine.state)
+}
+
+/// A map has been learned. Logs what it means for this primary's set.
+pub(super) fn note_new_set(machine: &mut Machine, before: &ShardMap) {
+    let Some(shard) = machine.state.own_set() else { return };
+    let old = before.shard(&shard.id);
+    if old.is_none_or(|old| old.primary() != shard.primary()) {
+        machine.consensus.end_override();
+    }
+    if old.is_none_or(|old| old.members != shard.members) {
+        let ids: Vec<&str> = shard.members.iter().map(|member| member.node.as_str()).collect();
+        tracing::info!("The in-sync set has version {}: {}", shard.version, ids.join(" "));
+    }
+}
+
+/// Draws the conclusions of a step for this mode.
+pub(super) fn tend_sync(machine: &mut Machine, now: Now) {
+    let has_use = machine.state.map().version > 0 || machine.state.settings.wants_sync || machine.state.is_in_group();
+    if !has_use || machine.data.files().is_none() {
+        return;
+    }
+    let is_ready =
+        may_have_followers(machine) && !has_unsettled_slots(machine) && !ownership::may_lack_keys(machine, now);
+    machine.in_sync.ready_since_ms = is_ready.then(|| machine.in_sync.ready_since_ms.unwrap_or(now.ms));
+    follow_own_set(machine, now);
+    consensus::tend_map(machine, now);
+    // A single voter has chosen at once.
+    follow_own_set(machine, now);
+    leases::ask_for_leases(machine, now);
+}
+
+fn follow_own_set(machine: &mut Machine, now: Now) {
+    let version = machine.state.own_set().map(|shard| shard.version);
+    machine.in_sync.fence.take_if(|fence| version.is_none_or(|version| version > *fence));
+    let has_lost_data = machine.failover.has_lost_data(&machine.state);
+    let is_unconfirmed = machine.state.outlook.is_unconfirmed && machine.in_sync.fence.is_some();
+    let outlook = &mut machine.state.outlook;
+    if (outlook.has_lost_data, outlook.is_unconfirmed) != (has_lost_data, is_unconfirmed) {
+        (outlook.has_lost_data, outlook.is_unconfirmed) = (has_lost_data, is_unconfirmed);
+        (machine.outbox.is_unjudged, machine.outbox.is_unpublished, machine.outbox.has_news) = (true, true, true);
+    }
+    update_followers(machine, now);
+}
+
+/// Whether CLUSTER RESET may run. A last member may be reset, or no cluster could be taken apart.
+///
+/// # Errors
+/// Other nodes would lose acknowledged writes.
+pub(super) fn may_reset(machine: &Machine, is_hard: bool) -> Result<(), LeaveRefusal> {
+    let has_members = machine.state.in_sync_replicas_count().is_some_and(|count| count > 0);
+    match () {
+        () if machine.in_sync.has_proposed_move() => Err(LeaveRefusal::TakesSlots),
+        () if !is_hard && has_members && machine.failover.has_lost_data(&machine.state) => Err(LeaveRefusal::LostData),
+        () => Ok(()),
+    }
+}

@@ -1,0 +1,154 @@
+//! The part `ownership`: who serves which slot, and who follows whom.
+//!
+//! Claims (`slots`), the shard map (`map_roles`) and operators (`orders`) change that. The setters, such as `give_to`
+//! and `set_as_primary`, are private to this part. Other parts report what has happened, or ask for a whole change such
+//! as `replace_primary`. `peers` only adds a member with its first role, and removes one with its slots.
+
+mod abandoned;
+mod claims;
+mod grants;
+mod map_roles;
+mod open_slots;
+mod orders;
+mod replica_migration;
+mod roles;
+mod shards;
+mod slots;
+mod taken;
+
+pub use claims::ClaimRefusal;
+pub use grants::Grant;
+pub use orders::{SetSlot, SetSlotRefusal};
+
+pub(super) use abandoned::take_abandoned;
+pub(super) use grants::{
+    ask_for_granted, claimed_slots, knows_own_epoch, may_lack_keys, note_grants, settle_uncertain,
+};
+pub(super) use map_roles::{apply_map, is_of_other_map, knows_members_of, reapply_map};
+pub(super) use open_slots::{apply_slot_changes, find_partners, open_slots, report_open_slots};
+pub(super) use orders::{leave_shard_for_reset, may_order_slots};
+pub(super) use replica_migration::consider_migration;
+pub(super) use roles::{become_replica_of, lead_group, leave_sub_replica, note_role, replace_primary};
+pub(super) use shards::{
+    follow_new_primary, follow_successor, has_replaced, leave_shared_shard, note_failover_of_primary, note_shard,
+};
+pub(super) use slots::{correct, hear_update, note_claims, take_epoch};
+pub(super) use taken::{claim_beyond, resolve_doubts};
+
+use std::collections::BTreeMap;
+
+use super::{Action, Machine};
+use crate::base::hex::HexId;
+use crate::base::slot::{Slot, SlotSet};
+use crate::cluster::node::NodeIndex;
+use abandoned::Abandoned;
+use open_slots::Reported;
+use taken::TakenSlots;
+
+/// What this node knows of slots and roles beside nodes.conf.
+#[derive(Clone, Default)]
+pub(super) struct Ownership {
+    /// The primary that the runtime was told to follow. `None` on a primary.
+    following: Option<Following>,
+    /// Whether this node has handed over to its present primary.
+    has_handed_over: bool,
+    /// Slots that this node has granted to others, which may take them at any time.
+    grants: Vec<Grant>,
+    /// Since when this node does not know whether some of its slots are still its own.
+    uncertain_since_ms: Option<u64>,
+    /// Slots that have come to this node recently, by CLUSTER SETSLOT or in an election.
+    taken: TakenSlots,
+    abandoned: Abandoned,
+    /// Since when another primary serves slots under this primary's shard id.
+    shares_shard_since_ms: Option<u64>,
+    /// Slots that this node has lost in this step, and may still have keys of.
+    lost_slots: Option<Box<SlotSet>>,
+    /// Slots of this replica's primary that move key by key to or from nodes which this node does not know yet.
+    unknown_partners: BTreeMap<Slot, SetSlot>,
+    /// The open slots as this primary's replicas know them.
+    reported: Reported,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Following {
+    id: HexId,
+    ip: String,
+    port: u16,
+}
+
+/// What is restored if nodes.conf cannot be written.
+#[derive(Clone)]
+pub(super) struct Undo {
+    following: Option<Following>,
+    reported: Reported,
+}
+
+impl Ownership {
+    pub(super) fn undo(&self) -> Undo {
+        Undo { following: self.following.clone(), reported: self.reported.clone() }
+    }
+
+    pub(super) fn restore(&mut self, undo: Undo) {
+        self.following = undo.following;
+        self.reported = undo.reported;
+    }
+
+    /// Whether the runtime was told to follow a primary.
+    pub(super) fn is_following(&self) -> bool {
+        self.following.is_some()
+    }
+
+    /// Whether this node has handed over to its present primary.
+    pub(super) fn has_handed_over(&self) -> bool {
+        self.has_handed_over
+    }
+
+    /// Whether this is the address of the primary that the runtime was last told to follow.
+    pub(super) fn follows(&self, host: &str, port: u16) -> bool {
+        self.following
+            .as_ref()
+            .is_some_and(|following| following.port == port && following.ip.eq_ignore_ascii_case(host))
+    }
+}
+
+/// Keys of slots that now are another's. Where this node has become a replica, all its data are replaced anyway.
+pub(super) fn drop_lost_slots(machine: &mut Machine) {
+    let Some(slots) = machine.ownership.lost_slots.take() else { return };
+    let is_lost =
+        |slot: &Slot| machine.state.owner(*slot) != Some(NodeIndex::MYSELF) && !machine.state.is_importing(*slot);
+    let slots: SlotSet = slots.iter().filter(is_lost).collect();
+    if machine.state.myself().is_primary() && !slots.is_empty() {
+        machine.outbox.actions.push(Action::DropKeys(Box::new(slots)));
+    }
+}
+
+/// Copies whom this node should, or nobody.
+pub(super) fn follow_primary(machine: &mut Machine) {
+    let myself = machine.state.myself();
+    let wanted = match myself.primary.map(|primary| machine.state.node(primary)) {
+        Some(primary) => {
+            // Without an address the last one is kept. If there is none, the node is a replica all the same.
+            let port = primary.address.port_for_replica(machine.state.settings.tls_replication);
+            let Some(port) = port.or(machine.ownership.following.is_none().then_some(0)) else { return };
+            Some(Following { id: primary.id, ip: primary.address.ip.clone(), port })
+        }
+        None if myself.is_replica() => return,
+        None => None,
+    };
+    if wanted == machine.ownership.following {
+        return;
+    }
+    machine.outbox.actions.push(match &wanted {
+        Some(Following { ip, port, .. }) => {
+            Action::Follow { ip: ip.clone(), port: *port, is_heir: machine.ownership.has_handed_over }
+        }
+        None => Action::Lead,
+    });
+    machine.ownership.following = wanted;
+}
+
+/// Makes this node a primary without an election.
+#[cfg(test)]
+pub(super) fn promote_for_test(machine: &mut Machine) {
+    roles::set_as_primary(machine, NodeIndex::MYSELF);
+}

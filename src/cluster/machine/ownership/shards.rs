@@ -1,0 +1,184 @@
+//! Which shard a node is in, and what follows when a shard has a new primary or has lost its last slot.
+//!
+//! A shard is known by its id. A primary tells it, and its replicas are in the same shard. Only Redis 7.0 tells none, so
+//! its shards are inferred from roles and claims.
+
+use super::{grants, roles, slots};
+use crate::base::hex::HexId;
+use crate::base::slot::SlotSet;
+use crate::cluster::machine::{Machine, Now};
+use crate::cluster::message::Header;
+use crate::cluster::node::{ClusterNode, NodeIndex};
+use crate::cluster::queries::is_up;
+use crate::cluster::state::ClusterState;
+
+/// Two primaries that have served slots under one shard id for so many node timeouts are not in a failover.
+const SHARED_TIMEOUTS_MAX: u64 = 2;
+
+/// Puts a node and its replicas into a shard.
+pub(super) fn set_shard(machine: &mut Machine, index: NodeIndex, shard: HexId) {
+    if machine.state.node(index).shard == shard {
+        return;
+    }
+    // The replicas of a replica keep their shard until they follow another node: their data still belong to it.
+    if machine.state.node(index).is_primary() {
+        let replicas: Vec<_> = machine.state.replicas_of(index).collect();
+        replicas.into_iter().for_each(|replica| machine.state.node_mut(replica).shard = shard);
+    }
+    machine.state.node_mut(index).shard = shard;
+    machine.outbox.changed();
+}
+
+/// Notes the shard of a ping's sender, after its role and before its claims. `told` is the id in the ping, and
+/// `former_primary` the node that the sender followed before this ping.
+pub fn note_shard(
+    machine: &mut Machine,
+    now: Now,
+    sender: NodeIndex,
+    former_primary: Option<NodeIndex>,
+    header: &Header,
+    told: Option<HexId>,
+) {
+    // Each node makes up its own id for a shard of Redis 7.0. The successor's id is then that of the whole shard.
+    if let Some((former, told)) = former_primary.zip(told).filter(|_| machine.state.node(sender).is_primary()) {
+        let node = machine.state.node(former);
+        if !node.contact.takes_extensions && node.slots().is_some_and(|slots| slots.overlaps(&header.slots)) {
+            set_shard(machine, former, told);
+        }
+    }
+    let node = machine.state.node(sender);
+    let shard = match node.primary {
+        // A new replica may not have heard its primary's id yet.
+        Some(primary) => Some(machine.state.node(primary).shard),
+        None if told.is_some() || node.contact.takes_extensions || node.is_replica() => told,
+        None => infer_shard(machine, now, sender, former_primary, header),
+    };
+    if let Some(shard) = shard {
+        set_shard(machine, sender, shard);
+    }
+}
+
+/// The new shard of a primary that tells no id. If it claims exactly the slots of a primary that was away, it is
+/// that one's successor. If it was a replica and claims nothing, it has been reset.
+fn infer_shard(
+    machine: &mut Machine,
+    now: Now,
+    sender: NodeIndex,
+    former_primary: Option<NodeIndex>,
+    header: &Header,
+) -> Option<HexId> {
+    if machine.state.node(sender).slots_count() > 0 {
+        return None;
+    }
+    let Some(slot) = header.slots.iter().next() else {
+        return former_primary.map(|_| HexId::random(&mut machine.random));
+    };
+    let owner = machine.state.node(machine.state.owner(slot)?);
+    let was_away = owner.is_unreachable() || owner.is_myself() && machine.state.may_be_replaced(now.ms);
+    // The slots may have moved instead, and a successor would replace the keys that this shard has imported.
+    let has_other_keys = owner.shard == machine.state.myself().shard && slots::has_imported(&machine.state);
+    let has_taken_all = owner.slots() == Some(&*header.slots) && owner.config_epoch < header.config_epoch;
+    (was_away && has_taken_all && !has_other_keys).then_some(owner.shard)
+}
+
+/// A replica's ping has its primary's epoch and slots. If these show a failover that this node has not heard of, the
+/// new primary gets the slots of its shard and those that the sender had. Claims of other slots count only from the
+/// claimant itself.
+pub fn note_failover_of_primary(machine: &mut Machine, now: Now, sender: NodeIndex, header: &Header) {
+    let Some((id, primary)) = header.primary.and_then(|id| Some((id, machine.state.find(&id)?))) else { return };
+    if header.config_epoch <= machine.state.node(primary).config_epoch {
+        return;
+    }
+    let was_in_shard = |owner: NodeIndex| {
+        let is_replaced = owner == sender || machine.state.is_one_shard(owner, primary);
+        is_replaced && machine.state.node(owner).config_epoch < header.config_epoch
+    };
+    let slots: SlotSet =
+        header.slots.iter().filter(|slot| machine.state.owner(*slot).is_some_and(was_in_shard)).collect();
+    if slots.iter().any(|slot| machine.state.owner(slot) != Some(primary)) {
+        slots::hear_update(machine, now, id, header.config_epoch, &slots);
+    }
+}
+
+/// The last slot of this shard has gone to `owner`: by its claim, by SETSLOT, or by the primary's stream.
+pub(super) fn follow_last_slot(machine: &mut Machine, now: Now, owner: NodeIndex) {
+    // A successor has the keys that this shard has imported. Another shard would replace them.
+    let may_leave = machine.state.settings.allow_replica_migration && !slots::has_imported(&machine.state);
+    if machine.state.is_one_shard(NodeIndex::MYSELF, owner) || may_leave {
+        follow_new_primary(machine, now, owner);
+    } else if machine.state.myself().is_primary() {
+        let node = machine.state.node(owner);
+        tracing::info!(
+            "My last slot was migrated to node {} ({}). I am now an empty primary.",
+            node.id,
+            node.log_name()
+        );
+    }
+}
+
+/// A primary has told its shard and its claims. It takes the place of the primaries without slots that it has
+/// replaced: as this node's primary, and as the other end of open slots.
+pub fn follow_successor(machine: &mut Machine, now: Now, successor: NodeIndex) {
+    let partners = machine.state.migrating_to.values().chain(machine.state.importing_from.values());
+    // A failed partner without slots may have the later epoch. The primary that still runs has the shard's keys.
+    let is_outlived = |partner: NodeIndex| {
+        let (node, is_sibling) = (machine.state.node(partner), machine.state.is_one_shard(partner, successor));
+        let survivor = machine.state.node(successor);
+        node.has_failed() && node.slots_count() == 0 && is_sibling && survivor.is_primary() && is_up(survivor)
+    };
+    let is_replaced = |partner: &NodeIndex| has_replaced(&machine.state, successor, *partner) || is_outlived(*partner);
+    if let Some(replaced) = partners.copied().find(is_replaced) {
+        machine.state.replace_partner(replaced, successor);
+        machine.outbox.changed();
+    }
+    let leader = machine.state.leader_of(NodeIndex::MYSELF).filter(|_| machine.state.shard_set().is_none());
+    if leader.is_some_and(|leader| has_replaced(&machine.state, successor, leader)) {
+        follow_new_primary(machine, now, successor);
+    }
+}
+
+/// Whether `other` is a primary without slots whose place `successor` has taken.
+pub fn has_replaced(state: &ClusterState, successor: NodeIndex, other: NodeIndex) -> bool {
+    let (new, old) = (state.node(successor), state.node(other));
+    let is_ahead = old.slots_count() == 0 && (new.slots_count() > 0 || new.config_epoch > old.config_epoch);
+    // A replica of Redis 7.2 keeps its shard id in a soft reset. So the id alone must not cost a working primary its
+    // replicas or its imported keys.
+    let is_certain = new.contact.leads_since_ms > old.contact.leads_since_ms
+        || old.has_failed()
+        || old.is_myself() && !slots::has_imported(state);
+    new.shard == old.shard && new.is_primary() && old.is_primary() && is_ahead && is_certain
+}
+
+pub fn follow_new_primary(machine: &mut Machine, now: Now, primary: NodeIndex) {
+    let node = machine.state.node(primary);
+    tracing::info!(
+        "Configuration change detected. Reconfiguring myself as a replica of {} ({})",
+        node.id,
+        node.log_name()
+    );
+    roles::become_replica_of(machine, now, primary);
+}
+
+/// Periodic work: a primary that keeps slots beside another primary of its shard begins a new shard. That happens if
+/// a replica takes over before it has heard of a slot that has just come.
+pub fn leave_shared_shard(machine: &mut Machine, now: Now) {
+    let myself = machine.state.myself();
+    let is_rival = |node: &ClusterNode| {
+        let keeps_id = node.config_epoch > myself.config_epoch || !node.contact.is_kin;
+        node.shard == myself.shard && node.slots_count() > 0 && is_up(node) && keeps_id
+    };
+    let is_settled = !machine.ownership.may_have_lost_slots(&machine.state)
+        && !grants::may_lack_keys(machine, now)
+        && machine.state.own_set().is_none();
+    if myself.slots_count() == 0 || !is_settled || !machine.state.nodes().iter().skip(1).any(is_rival) {
+        machine.ownership.shares_shard_since_ms = None;
+        return;
+    }
+    let since_ms = *machine.ownership.shares_shard_since_ms.get_or_insert(now.ms);
+    if now.ms - since_ms > machine.state.timeout_ms() * SHARED_TIMEOUTS_MAX {
+        let shard = HexId::random(&mut machine.random);
+        tracing::info!("Another primary serves slots under this node's shard id. The new id is {shard}");
+        set_shard(machine, NodeIndex::MYSELF, shard);
+        machine.outbox.has_news = true;
+    }
+}

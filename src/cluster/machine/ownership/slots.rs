@@ -1,0 +1,285 @@
+//! Who serves which slot: claims of primaries, and what this node does when its own, or its primary's, go to another.
+//!
+//! A claim is right when its config epoch is higher than that of whoever has the slot here. Two primaries with one epoch are told
+//! apart by their ids: the one with the smaller id takes a new epoch.
+
+use super::taken::Claim;
+use super::{Ownership, abandoned, grants, roles, shards, taken};
+use crate::base::hex::HexId;
+use crate::base::slot::{Slot, SlotSet};
+use crate::cluster::machine::storing::Intention;
+use crate::cluster::machine::{LinkId, Machine, Now, peers, storing};
+use crate::cluster::message::{Body, Header, Message};
+use crate::cluster::node::{Epoch, NodeIndex};
+use crate::cluster::state::ClusterState;
+
+impl Ownership {
+    /// `successor` has taken slots of `before`, a primary of its shard. It also gets those that `before` did not claim,
+    /// and does not claim them either. If nothing is left then, it is the other end of the open slots.
+    fn pass_to_successor(&mut self, state: &mut ClusterState, before: NodeIndex, successor: NodeIndex) {
+        if let Some(left) = state.node(before).slots().filter(|_| before != NodeIndex::MYSELF) {
+            let unclaimed = state.unclaimed.slots().common(left);
+            unclaimed.iter().for_each(|slot| self.give_to(state, slot, successor));
+            state.unclaimed.leave_out(&unclaimed, Epoch(0));
+        }
+        if state.node(before).slots_count() == 0 {
+            state.replace_partner(before, successor);
+        }
+    }
+
+    /// Whatever was known of the slot's owner before, it is this one.
+    pub(super) fn give_to(&mut self, state: &mut ClusterState, slot: Slot, owner: NodeIndex) {
+        if owner != NodeIndex::MYSELF {
+            self.forget_ordered(slot);
+        }
+        state.set_owner(slot, Some(owner));
+        state.unclaimed.remove(slot);
+        _ = state.uncertain.remove(slot);
+    }
+
+    /// Whether `claimant` gets a slot that `owner` has, by claiming it with this epoch. A slot that its owner does not claim goes to any other
+    /// shard, but not back to who was replaced in the owner's.
+    fn yields(
+        &self,
+        state: &ClusterState,
+        now: Now,
+        slot: Slot,
+        owner: NodeIndex,
+        claimant: NodeIndex,
+        epoch: Epoch,
+    ) -> bool {
+        let is_latest = state.node(claimant).config_epoch <= epoch;
+        let granted_in = state.unclaimed.epoch(slot).filter(|_| is_latest && !state.is_one_shard(owner, claimant));
+        let is_free = match granted_in {
+            None => false,
+            Some(granted_in) if owner == NodeIndex::MYSELF => {
+                let may_take = state.uncertain.contains(slot) || self.is_granted_to(state, slot, claimant);
+                may_take && granted_in < epoch
+            }
+            Some(_) => true,
+        };
+        is_free
+            || state.node(owner).config_epoch < epoch
+            || owner == NodeIndex::MYSELF && loses_tie(state, now, claimant, epoch)
+    }
+}
+
+/// What the sender, or the primary that it copies, claims to serve.
+pub fn note_claims(machine: &mut Machine, now: Now, link: LinkId, sender: NodeIndex, header: &Header) {
+    let Some(leader) = machine.state.leader_of(sender) else { return };
+    if leader == sender {
+        machine.ownership.note_claimed(&machine.state, now, sender, header.config_epoch, &header.slots);
+    }
+    let is_known = match machine.state.node(leader).slots() {
+        // Those that it had left out are its own again.
+        Some(slots) => *slots == *header.slots && !machine.state.unclaimed.has_any_of(slots),
+        None => header.slots.is_empty(),
+    };
+    if !is_known && leader == sender {
+        take_claims(machine, now, sender, header.config_epoch, &header.slots);
+        abandoned::offer_unclaimed(machine, link, sender);
+    }
+    // A replica that has missed the last epoch of its primary gets no votes, and a dead primary cannot tell it.
+    let primary = machine.state.node(leader);
+    let has_old_epoch = primary.is_unreachable() && header.config_epoch < primary.config_epoch;
+    if !is_known || has_old_epoch {
+        correct(machine, link, sender, header);
+    }
+    resolve_collision(machine, now, sender, header.config_epoch);
+}
+
+/// Gives slots to whoever claims them with right. `owner` claims these, and no others.
+fn take_claims(machine: &mut Machine, now: Now, owner: NodeIndex, epoch: Epoch, claimed: &SlotSet) {
+    let Some(leader) = machine.state.leader_of(NodeIndex::MYSELF) else {
+        rebind(machine, now, owner, epoch, claimed, None);
+        return;
+    };
+    let taken = rebind(machine, now, owner, epoch, claimed, Some(leader));
+    if taken > 0
+        && machine
+            .ownership
+            .lost_slots
+            .iter()
+            .flat_map(|lost| lost.iter())
+            .any(|slot| machine.ownership.is_granted_to(&machine.state, slot, owner))
+    {
+        pass_claim_to_replicas(machine, owner, epoch, claimed);
+    }
+    if taken > 0 && machine.state.node(leader).slots_count() == 0 {
+        shards::follow_last_slot(machine, now, owner);
+    }
+    roles::leave_sub_replica(machine, now);
+}
+
+/// Tells this node's replicas that the target of a migration has taken slots. They are about to delete the keys. One that
+/// does not hear the target would claim the empty slots after a failover, and the target would delete its keys too.
+fn pass_claim_to_replicas(machine: &mut Machine, target: NodeIndex, config_epoch: Epoch, claimed: &SlotSet) {
+    let body = Body::Update { node: machine.state.node(target).id, config_epoch, slots: Box::new(claimed.clone()) };
+    let message = Message { header: peers::header(machine), body };
+    peers::broadcast(machine, &message, |machine, index| machine.state.node(index).primary == Some(NodeIndex::MYSELF));
+}
+
+/// Whether this node may have keys of slots that are still on their way to it: as a replica it would lose them.
+pub(super) fn has_imported(state: &ClusterState) -> bool {
+    !state.importing_from.is_empty()
+}
+
+/// The new owners of slots; returns how many `leader` has lost. A slot that this node imports stays open, whoever
+/// owns it: only an administrator closes it.
+fn rebind(
+    machine: &mut Machine,
+    now: Now,
+    owner: NodeIndex,
+    epoch: Epoch,
+    claimed: &SlotSet,
+    leader: Option<NodeIndex>,
+) -> usize {
+    let mut taken = 0;
+    let (mut has_changed, mut is_refused, mut doubted, mut replaced) = (false, false, Vec::new(), None);
+    let own = machine.state.node(owner).slots.clone().unwrap_or_default();
+    // What it said before it took its epoch may come late, by its other connection.
+    // It may be late, or repeated (`ask_for_granted`).
+    let is_latest = machine.state.node(owner).config_epoch <= epoch;
+    if is_latest && !machine.state.unclaimed.is_empty() {
+        machine.ownership.abandoned.forget(claimed);
+        claimed.common(&own).iter().for_each(|slot| machine.state.unclaimed.remove(slot));
+    }
+    let governed = machine.state.map().governed_slots();
+    // A server that does not know the map yields only to a higher epoch.
+    let is_rival = machine.state.own_set().is_some_and(|shard| shard.slots.overlaps(claimed));
+    if is_rival && machine.state.node(owner).contact.sync.is_none() && epoch >= machine.state.myself().config_epoch {
+        taken::outbid(machine, epoch);
+    }
+    for slot in claimed.without(&own).without(&governed).iter() {
+        let before = machine.state.owner(slot);
+        if before.is_some_and(|before| !machine.ownership.yields(&machine.state, now, slot, before, owner, epoch)) {
+            continue;
+        }
+        if before == Some(NodeIndex::MYSELF) {
+            match machine.ownership.judge_claim(&machine.state, slot, owner, epoch) {
+                Claim::Informed => _ = machine.ownership.lost_slots.get_or_insert_default().insert(slot),
+                Claim::Outdated => {
+                    is_refused = true;
+                    continue;
+                }
+                Claim::Doubtful => {
+                    doubted.push(slot);
+                    continue;
+                }
+            }
+        }
+        taken += usize::from(before.is_some() && before == leader);
+        replaced = before.filter(|before| machine.state.is_one_shard(*before, owner)).or(replaced);
+        // A move goes on after a failover within this shard.
+        if !machine.state.is_one_shard(NodeIndex::MYSELF, owner)
+            || machine.state.migrating_to.get(&slot) == Some(&owner)
+        {
+            machine.state.migrating_to.remove(&slot);
+        }
+        machine.ownership.give_to(&mut machine.state, slot, owner);
+        has_changed = true;
+    }
+    // They stay its own here until another claims them: clients are better redirected than refused.
+    if let Some(slots) = machine.state.node(owner).slots().filter(|_| is_latest) {
+        let left_out = slots.without(claimed).without(&governed);
+        machine.state.unclaimed.leave_out(&left_out, Epoch(0));
+    }
+    if let Some(before) = replaced {
+        machine.ownership.pass_to_successor(&mut machine.state, before, owner);
+    }
+    if has_changed {
+        machine.outbox.changed();
+    }
+    // Who may have been replaced says nothing that could beat its successor. The claim is heard again.
+    if is_refused && !machine.state.may_be_replaced(now.ms) {
+        let node = machine.state.node(owner);
+        tracing::info!(
+            "Node {} ({}) claims slots that have just come here from its shard: they stay",
+            node.id,
+            node.log_name()
+        );
+        taken::outbid(machine, epoch);
+    }
+    taken::ask_claimant(machine, now, owner, &doubted);
+    taken
+}
+
+/// Two replicas of one primary can take over with the same epoch. The one with the smaller id would win by taking a new
+/// epoch. But if it has been away, the other one has the writes since then, so it gives way instead.
+fn loses_tie(state: &ClusterState, now: Now, claimant: NodeIndex, epoch: Epoch) -> bool {
+    let myself = state.myself();
+    let is_tie = epoch == myself.config_epoch && state.is_one_shard(NodeIndex::MYSELF, claimant);
+    is_tie && myself.id < state.node(claimant).id && state.may_be_replaced(now.ms)
+}
+
+/// Tells a node whose claims are out of date who has the slots now: each of the new owners, once. It goes back the way that the claim
+/// has come: a connection to a node that was away for a while may take seconds to come about.
+pub fn correct(machine: &mut Machine, link: LinkId, sender: NodeIndex, header: &Header) {
+    let mut told: Vec<NodeIndex> = Vec::new();
+    let own = machine.state.node(sender).slots.clone().unwrap_or_default();
+    // Without those that others may be about to take.
+    let own_claims = grants::claimed_slots(&machine.state);
+    let is_claimed = |slot: Slot, owner: NodeIndex| match owner {
+        NodeIndex::MYSELF => own_claims.contains(slot),
+        _ => !machine.state.unclaimed.contains(slot),
+    };
+    for slot in header.slots.without(&own).iter() {
+        let Some(owner) = machine.state.owner(slot) else { continue };
+        let is_older = machine.state.node(owner).config_epoch > header.config_epoch;
+        if is_older && is_claimed(slot, owner) && !told.contains(&owner) {
+            told.push(owner);
+        }
+    }
+    for owner in told {
+        let node = machine.state.node(owner);
+        let (id, config_epoch) = (node.id, node.config_epoch);
+        let slots = match owner {
+            NodeIndex::MYSELF => own_claims.clone(),
+            _ => Box::new(node.slots.clone().unwrap_or_default().without(&machine.state.unclaimed.slots())),
+        };
+        tracing::debug!("Node {} has old slots configuration, sending an UPDATE about {id}", header.sender);
+        peers::send(machine, link, Body::Update { node: id, config_epoch, slots });
+    }
+}
+
+/// Somebody thinks that this node does not know a primary's slots.
+pub fn hear_update(machine: &mut Machine, now: Now, id: HexId, epoch: Epoch, slots: &SlotSet) {
+    let Some(index) = machine.state.find(&id).filter(|index| *index != NodeIndex::MYSELF) else { return };
+    let node = machine.state.node(index);
+    if node.config_epoch >= epoch || machine.state.governs_any(slots) {
+        return;
+    }
+    roles::note_new_leader(machine, now, index);
+    machine.state.node_mut(index).config_epoch = epoch;
+    machine.outbox.changed();
+    take_claims(machine, now, index, epoch, slots);
+}
+
+/// Two primaries with one epoch: the one with the smaller id takes a new one, unless it may have been replaced: it waits until it has
+/// heard.
+fn resolve_collision(machine: &mut Machine, now: Now, sender: NodeIndex, epoch: Epoch) {
+    let (myself, other) = (machine.state.myself(), machine.state.node(sender));
+    let collides = myself.is_primary() && other.is_primary() && epoch == myself.config_epoch;
+    // The members of a group claim slots only with the epoch of an election.
+    let is_harmless = machine.state.is_in_group() && myself.slots_count() == 0;
+    if !collides || is_harmless || other.id <= myself.id || machine.state.may_be_replaced(now.ms) {
+        return;
+    }
+    tracing::debug!("configEpoch collision with node {} ({})", other.id, other.log_name());
+    let new = machine.state.current_epoch.next();
+    if machine.storing.may_carry_out(Intention::LeaveEpoch { old: epoch, new }) {
+        take_epoch(machine, new);
+    }
+}
+
+/// A new epoch for this node, later than all that it knows of, without asking anybody.
+pub fn take_epoch(machine: &mut Machine, epoch: Epoch) {
+    storing::keep_copy(machine);
+    machine.state.current_epoch = machine.state.current_epoch.max(epoch);
+    machine.state.myself_mut().config_epoch = epoch;
+    tracing::info!("New configEpoch set to {epoch}");
+    machine.outbox.changed();
+}
+
+#[cfg(test)]
+pub(super) mod tests;

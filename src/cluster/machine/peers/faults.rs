@@ -1,0 +1,56 @@
+//! Faults of the bus that tests cause with DEBUG.
+
+use super::links;
+use crate::base::hex::HexId;
+use crate::cluster::machine::{LinkId, Machine};
+use crate::cluster::message::Body;
+
+/// Which incoming packets are dropped.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PacketFilter {
+    #[default]
+    None,
+    /// The packets with this type number.
+    Kind(u16),
+    All,
+}
+
+/// The faults that are switched on. The default has none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BusFaults {
+    pub dropped: PacketFilter,
+    /// A dropped packet also closes its link.
+    pub closes_link_on_drop: bool,
+    /// This node opens no links.
+    pub is_reconnection_disabled: bool,
+    /// This node pings another one only when that is due.
+    pub is_random_ping_disabled: bool,
+}
+
+impl Machine {
+    pub fn faults_mut(&mut self) -> &mut BusFaults {
+        &mut self.peers.faults
+    }
+
+    /// Closes this node's link to another node, that node's link to this one, or both. Returns false for an unknown id.
+    pub fn kill_links(&mut self, id: &HexId, to: bool, from: bool) -> bool {
+        let Some(index) = self.state.find(id) else { return false };
+        let contact = &self.state.node(index).contact;
+        let links = [contact.link.filter(|_| to), contact.inbound.filter(|_| from)];
+        links.into_iter().flatten().for_each(|link| links::close(self, link));
+        true
+    }
+}
+
+/// Applies the packet filter. Returns true if the packet is dropped.
+pub(super) fn drop_packet(machine: &mut Machine, link: LinkId, body: &Body) -> bool {
+    let is_dropped = match machine.peers.faults.dropped {
+        PacketFilter::None => false,
+        PacketFilter::Kind(number) => body.kind().is_some_and(|kind| kind as u16 == number),
+        PacketFilter::All => true,
+    };
+    if is_dropped && machine.peers.faults.closes_link_on_drop {
+        links::close(machine, link);
+    }
+    is_dropped
+}

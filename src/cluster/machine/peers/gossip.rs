@@ -1,0 +1,269 @@
+//! What pings tell of other nodes, and what this node makes of what it is told.
+
+use super::{Ban, failure, links, meetings};
+use crate::base::hex::HexId;
+use crate::cluster::announced::Announced;
+use crate::cluster::machine::{Machine, Now, group};
+use crate::cluster::message::{Extensions, Gossip, GossipNode, Header};
+use crate::cluster::node::{Acquaintance, ClusterNode, Contact, NodeAddress, NodeFlags, NodeIndex};
+use crate::cluster::state::ClusterState;
+
+/// A ping names `cluster-message-gossip-perc` of the nodes, and so many at least. With the default, a tenth, each node is named
+/// often enough for a majority to hear of it within the time that failure reports count.
+const NAMED_MIN: usize = 3;
+/// Draws per node that is to be named: most are, however many are not fit to be.
+const DRAWS_PER_NAME: usize = 3;
+/// More bans than this in one ping would make it long; the others were told of the rest by whoever was ordered.
+const BANS_TOLD_MAX: usize = 1024;
+/// Nodes tell each other in whole seconds, rounded up, how long a ban lasts: it may seem so much younger than it is.
+const BAN_ROUNDING_MS: u64 = 1_200;
+/// Another node's ban is kept for at most this long, or for this node's `cluster-blacklist-ttl` if that is longer.
+const BAN_DEFAULT_MS: u64 = 60_000;
+/// A pong's time that somebody gossips may be this far ahead of this node's clock.
+const CLOCKS_DIFFER_MAX_MS: i64 = 500;
+
+/// What a ping to this node says besides its header.
+pub fn gossip_for(machine: &mut Machine, to: NodeIndex) -> Gossip {
+    let extensions = extensions_for(machine, &machine.state.node(to).contact);
+    Gossip { nodes: gossip_nodes(machine, Some(to)), extensions }
+}
+
+/// The answer to a ping from a node that is not a member. That node may still have this one as a member.
+pub(super) fn gossip_for_stranger(machine: &mut Machine, header: &Header) -> Gossip {
+    let mut contact = Contact::default();
+    contact.note_server(header);
+    Gossip { nodes: gossip_nodes(machine, None), extensions: extensions_for(machine, &contact) }
+}
+
+/// What Redis 7.0 knows. Valkey sends no extensions before it hears that they are known, so that is always said.
+pub fn oldest_extensions(state: &ClusterState) -> Extensions {
+    let (hostname, group) = (state.myself().hostname.clone(), group::own_group_contact(state));
+    Extensions { are_known: true, hostname, group, ..Extensions::default() }
+}
+
+/// Some nodes at random, and every one that does not answer this node.
+fn gossip_nodes(machine: &mut Machine, to: Option<NodeIndex>) -> Vec<GossipNode> {
+    machine.peers.pings += 1;
+    let count = machine.state.nodes().len();
+    let others = count.saturating_sub(2);
+    let wanted = (count * machine.state.settings.gossip_percent / 100).max(NAMED_MIN).min(others);
+    let mut named = Vec::with_capacity(wanted);
+    for _ in 0..wanted * DRAWS_PER_NAME {
+        if named.len() == wanted {
+            break;
+        }
+        let index = NodeIndex(machine.random.below(count as u64) as u16);
+        let node = machine.state.node_mut(index);
+        let is_passed_over = index == NodeIndex::MYSELF
+            || Some(index) == to
+            || node.contact.gossiped_in == machine.peers.pings
+            || node.flags.has_any(NodeFlags::PFAIL.and(NodeFlags::HANDSHAKE))
+            // A node that has missed the FAIL message needs the reports, also of a node without an address.
+            || !node.has_address() && !node.has_failed()
+            || node.has_address() && node.contact.link.is_none() && node.slots_count() == 0;
+        if !is_passed_over {
+            node.contact.gossiped_in = machine.peers.pings;
+            named.push(index);
+        }
+    }
+    let is_suspected = |index: &NodeIndex| {
+        let flags = machine.state.node(*index).flags;
+        flags.has(NodeFlags::PFAIL) && !flags.has(NodeFlags::HANDSHAKE)
+    };
+    let suspected: Vec<NodeIndex> = machine.state.indexes().skip(1).filter(is_suspected).collect();
+    // A slotcore node is told that it has the flag FAIL here, because it is not ready until that is cleared.
+    named.extend(to.filter(|to| machine.state.node(*to).has_failed() && machine.state.node(*to).contact.is_kin));
+    // The bus counts them in 16 bits, as this node counts nodes.
+    named.into_iter().chain(suspected).map(|index| gossip_about(&machine.state, machine.state.node(index))).collect()
+}
+
+fn gossip_about(state: &ClusterState, node: &ClusterNode) -> GossipNode {
+    let seconds = |at: crate::base::clock::UnixMillis| u32::try_from(at.seconds()).unwrap_or(0);
+    let address = &node.address;
+    let (mut port, mut other_port) = (address.port, address.tls_port);
+    if state.settings.tls_cluster {
+        std::mem::swap(&mut port, &mut other_port);
+    }
+    GossipNode {
+        id: node.id,
+        ping_sent_s: seconds(node.ping_sent),
+        pong_received_s: seconds(node.pong_received),
+        ip: address.ip.clone(),
+        port,
+        other_port,
+        bus_port: address.bus_port,
+        flags: node.flags,
+    }
+}
+
+/// What a peer of an older version does not know it logs for each packet, so it is not sent that.
+fn extensions_for(machine: &Machine, contact: &Contact) -> Extensions {
+    let myself = machine.state.myself();
+    if !contact.takes_extensions {
+        return oldest_extensions(&machine.state);
+    }
+    let left_s = |ban: &Ban| ban.until_ms.saturating_sub(machine.peers.ticked_ms).div_ceil(1000);
+    let is_told = |ban: &Ban| contact.link.is_some() && contact.link <= ban.told_up_to;
+    let told = machine.peers.banned.iter().filter(|(_, ban)| is_told(ban)).take(BANS_TOLD_MAX);
+    Extensions {
+        are_known: true,
+        hostname: myself.hostname.clone(),
+        human_name: myself.human_name.clone(),
+        forgotten: told.map(|(id, ban)| (*id, left_s(ban))).collect(),
+        shard: Some(myself.shard),
+        announced: if contact.has_valkey_extensions() { myself.announced.clone() } else { Announced::default() },
+        core_ports: myself.core_ports.clone().filter(|_| contact.is_kin),
+        ordered: if contact.is_kin { machine.ownership.ordered_slots() } else { Vec::new() },
+        group: group::own_group_contact(&machine.state),
+    }
+}
+
+/// Takes note of what a ping tells of other nodes. `sender` is `None` for a node that introduces itself: it brings new
+/// ones only to a node that is alone (`meetings`).
+pub(super) fn hear_gossip(machine: &mut Machine, now: Now, sender: Option<NodeIndex>, nodes: &[GossipNode]) {
+    let is_invitation = sender.is_none() && meetings::is_alone(&machine.state);
+    for told in nodes {
+        match machine.state.find(&told.id) {
+            Some(index) => hear_of_known(machine, now, sender, index, told),
+            None if sender.is_some() || is_invitation => hear_of_new(machine, now, told),
+            None => {}
+        }
+    }
+    if is_invitation {
+        meetings::choose_fallback(&mut machine.state, now);
+    }
+}
+
+fn hear_of_known(machine: &mut Machine, now: Now, sender: Option<NodeIndex>, index: NodeIndex, told: &GossipNode) {
+    if index == NodeIndex::MYSELF {
+        return;
+    }
+    let is_bad = told.flags.has_any(NodeFlags::FAIL.and(NodeFlags::PFAIL));
+    if let Some(sender) =
+        sender.filter(|sender| machine.state.node(*sender).is_primary() || machine.state.is_in_group())
+    {
+        failure::note_report(machine, now, index, sender, is_bad);
+    }
+    let validity_ms = failure::report_validity_ms(&machine.state);
+    let node = machine.state.node_mut(index);
+    if !is_bad && node.contact.ping_sent_ms.is_none() && node.reports_count(now.ms, validity_ms) == 0 {
+        // Another has heard it more lately than this node has, which need not ask so soon then.
+        let heard_unix = i64::from(told.pong_received_s) * 1000;
+        let ago_ms = now.unix.get() - heard_unix;
+        if heard_unix > node.pong_received.get() && ago_ms >= -CLOCKS_DIFFER_MAX_MS {
+            node.pong_received.0 = heard_unix;
+            node.contact.pong_ms = node.contact.pong_ms.max(now.ms.saturating_sub(ago_ms.max(0) as u64));
+        }
+    }
+    if !node.is_unreachable() && node.has_address() || is_bad || told.flags.has(NodeFlags::NO_ADDRESS) {
+        return;
+    }
+    let (address, node) = (address_told(&machine.state, told), machine.state.node(index));
+    if node.address != address {
+        // The sender reaches it, elsewhere.
+        if let Some(link) = node.contact.link {
+            links::close(machine, link);
+        }
+        let node = machine.state.node_mut(index);
+        node.address = address;
+        node.flags = node.flags.without(NodeFlags::NO_ADDRESS);
+        machine.outbox.changed();
+    }
+}
+
+/// A node that a member tells of is a member, unless this node was told to forget it.
+fn hear_of_new(machine: &mut Machine, now: Now, told: &GossipNode) {
+    let is_usable = !told.flags.has_any(NodeFlags::NO_ADDRESS.and(NodeFlags::HANDSHAKE)) && !told.ip.is_empty();
+    if !is_usable || machine.peers.banned.contains_key(&told.id) {
+        return;
+    }
+    if machine.state.is_in_group() {
+        return group::meet_told_member(machine, now, address_told(&machine.state, told), told.flags);
+    }
+    let role = NodeFlags(told.flags.0 & NodeFlags::PRIMARY.and(NodeFlags::REPLICA).0);
+    // What else it is this node finds out by itself. Its shard it will say itself, if it knows shards.
+    let mut node = ClusterNode::new(told.id, HexId::random(&mut machine.random), role);
+    node.address = address_told(&machine.state, told);
+    node.contact.begin(now.ms);
+    node.contact.acquaintance = Acquaintance::Heard;
+    if machine.state.add(node).is_some() {
+        machine.outbox.changed();
+    }
+}
+
+fn address_told(state: &ClusterState, told: &GossipNode) -> NodeAddress {
+    let (mut port, mut tls_port) = (told.port, told.other_port);
+    if state.settings.tls_cluster {
+        std::mem::swap(&mut port, &mut tls_port);
+    }
+    NodeAddress { ip: told.ip.clone(), port, tls_port, bus_port: told.bus_port }
+}
+
+/// Where the sender of a packet is to be reached: where it says, or where the packet came from.
+pub(super) fn address_of(state: &ClusterState, header: &Header, peer_ip: &str) -> NodeAddress {
+    let (mut port, mut tls_port) = (header.port, header.other_port);
+    if state.settings.tls_cluster {
+        std::mem::swap(&mut port, &mut tls_port);
+    }
+    let ip = if header.ip.is_empty() { peer_ip } else { &header.ip };
+    NodeAddress { ip: ip.to_owned(), port, tls_port, bus_port: header.bus_port }
+}
+
+/// Takes over what the sender says of itself beyond the header.
+pub fn hear_extensions(machine: &mut Machine, sender: NodeIndex, extensions: &Extensions) {
+    let node = machine.state.node_mut(sender);
+    node.contact.takes_extensions = node.contact.has_valkey_extensions() || extensions.shard.is_some();
+    if node.contact.group != extensions.group {
+        node.contact.group.clone_from(&extensions.group);
+        (machine.outbox.is_unjudged, machine.outbox.is_unpublished) = (true, true);
+    }
+    let is_new = node.hostname != extensions.hostname || node.human_name != extensions.human_name;
+    if is_new {
+        node.hostname.clone_from(&extensions.hostname);
+        node.human_name.clone_from(&extensions.human_name);
+        machine.outbox.changed();
+    }
+    let node = machine.state.node_mut(sender);
+    // Who does not know yet that this node is of its kind, as after a start, says neither that it has core ports nor that it has
+    // none: its shard it tells along with them.
+    let says_all = !node.contact.is_kin || extensions.shard.is_some();
+    if says_all && node.core_ports != extensions.core_ports {
+        node.core_ports.clone_from(&extensions.core_ports);
+        machine.outbox.is_unpublished = true;
+    }
+    note_announced(machine, sender, extensions);
+}
+
+/// Forgets the nodes that the sender was told to forget. This changes the indexes of other nodes.
+pub(super) fn hear_bans(machine: &mut Machine, now: Now, extensions: &Extensions) {
+    let ban_ms = machine.state.settings.ban_ms;
+    for (id, seconds) in &extensions.forgotten {
+        let Some(index) = machine.state.find(id) else { continue };
+        let until_ms = now.ms + seconds.saturating_mul(1000).min(ban_ms.max(BAN_DEFAULT_MS));
+        let is_needed = index == NodeIndex::MYSELF || machine.state.myself().primary == Some(index);
+        // It may serve slots of this node already. Without it, this node would take them back, with older data.
+        let is_needed = is_needed || machine.ownership.awaits_claim_of(&machine.state, index);
+        // This node has let it in since, and the sender has not heard of that.
+        let let_in_ms = machine.state.node(index).contact.let_in_ms;
+        let is_lifted = let_in_ms.is_some_and(|let_in_ms| until_ms <= let_in_ms + ban_ms + BAN_ROUNDING_MS);
+        if !is_needed && !is_lifted {
+            machine.peers.banned.insert(*id, Ban { until_ms, told_up_to: None });
+            links::remove_node(machine, index);
+        }
+    }
+}
+
+/// Takes over the sender's zone and addresses for clients.
+fn note_announced(machine: &mut Machine, sender: NodeIndex, extensions: &Extensions) {
+    let node = machine.state.node_mut(sender);
+    let announced = match (node.contact.has_valkey_extensions(), extensions.shard) {
+        (true, Some(_)) => &extensions.announced,
+        // A sender that has just started leaves them out, along with its shard.
+        (true, None) => return,
+        (false, _) => &Announced::default(),
+    };
+    if node.announced != *announced {
+        node.announced.clone_from(announced);
+        machine.outbox.changed();
+    }
+}

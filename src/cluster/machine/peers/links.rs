@@ -1,0 +1,327 @@
+//! Connections to the other nodes, pings, and what becomes of nodes that do not answer.
+
+use bytes::Bytes;
+
+use super::{Link, Peers, failure, gossip, meetings, sending};
+use crate::cluster::health::Doubt;
+use crate::cluster::machine::{Action, BusBytes, Ends, LinkId, Machine, Now, ownership};
+use crate::cluster::message::Body;
+use crate::cluster::node::{NodeFlags, NodeIndex};
+use crate::cluster::state::ClusterState;
+
+/// One of so many nodes, drawn at random, is pinged each second: the one that was heard longest ago.
+const PING_DRAWS: usize = 5;
+/// A tick that is late by less is late, whatever the node timeout.
+const STANDSTILL_MIN_MS: u64 = 500;
+/// `tick` is called ten times a second.
+const TICKS_PER_SECOND: u64 = 10;
+
+/// Who stood still for so long may have been replaced. That takes the node timeout from a ping that was sent just before; the rest
+/// is for what this node's own clock has missed.
+pub const fn standstill_ms(node_timeout_ms: u64) -> u64 {
+    let part_ms = node_timeout_ms / 4 * 3;
+    if part_ms > STANDSTILL_MIN_MS { part_ms } else { STANDSTILL_MIN_MS }
+}
+
+impl Peers {
+    /// Whether this node has sent signs of life since its last tick, with no gap that counts as a standstill.
+    fn has_shown_life(&self, state: &ClusterState, now: Now) -> bool {
+        now.ms.saturating_sub(self.ticked_ms.max(self.shown_life_ms)) <= standstill_ms(state.timeout_ms())
+    }
+
+    fn next_link(&mut self, now: Now, node: Option<NodeIndex>, ends: Ends) -> LinkId {
+        self.last_link += 1;
+        let id = LinkId(self.last_link);
+        let is_inbound = node.is_none();
+        let link = Link {
+            node,
+            stranger: None,
+            is_heard: false,
+            pings_count: 0,
+            is_inbound,
+            is_up: is_inbound,
+            created_ms: now.ms,
+            created: now.unix,
+            ends,
+        };
+        self.links.insert(id, link);
+        id
+    }
+
+    /// Counts the bytes of packets that have come.
+    pub fn count_received(&mut self, bytes: BusBytes) {
+        let sums = &mut self.stats.received_bytes;
+        sums.all += bytes.all;
+        sums.pubsub += bytes.pubsub;
+        sums.module += bytes.module;
+    }
+
+    /// How much earlier than after `interval_ms` a quiet node is pinged: a millisecond for each node of the cluster at most,
+    /// and less than a quarter of the interval. Without it, the nodes of a large cluster all ping each other in one tick.
+    /// With it, gossip about the first pongs makes most other pings needless.
+    fn ping_lead_ms(&self, state: &ClusterState, index: NodeIndex, interval_ms: u64) -> u64 {
+        let span_ms = (state.nodes().len() as u64).min(interval_ms / 4).max(1);
+        (u64::from(index.0) + self.ping_phase) % span_ms
+    }
+}
+
+impl Machine {
+    /// Returns a PONG for every node, with its link. A node that cannot read the bus for a while sends these, so that the
+    /// others do not take it for failed.
+    pub fn signs_of_life(&mut self, now: Now) -> Vec<(LinkId, Bytes)> {
+        if self.peers.has_shown_life(&self.state, now) {
+            self.peers.shown_life_ms = now.ms;
+        }
+        let earlier = self.outbox.actions.len();
+        sending::broadcast_pong(self, |_, _| true);
+        let packet = |action| if let Action::Send { link, packet } = action { Some((link, packet)) } else { None };
+        self.outbox.actions.drain(earlier..).filter_map(packet).collect()
+    }
+
+    /// Another node has opened a connection.
+    pub fn accepted(&mut self, now: Now, ends: Ends) -> LinkId {
+        self.peers.next_link(now, None, ends)
+    }
+}
+
+/// Looks whether this process stood still for longer than the others wait. They did not fail, as far as anybody here knows; but they
+/// may well have found this node failing, and what it serves may be another's by now: it waits until it has heard. To be called
+/// before what clients have sent meanwhile is looked at.
+pub fn notice_standstill(machine: &mut Machine, now: Now) {
+    let slept_ms = now.ms.saturating_sub(machine.peers.ticked_ms);
+    if machine.peers.ticks > 0 && slept_ms > standstill_ms(machine.state.timeout_ms()) {
+        let has_shown_life = machine.state.is_in_group() && machine.peers.has_shown_life(&machine.state, now);
+        machine.peers.ticked_ms = now.ms;
+        // Nobody has taken it for failed, unless it is cut off. The node timeout is early enough to find that out.
+        if !has_shown_life || slept_ms > machine.state.timeout_ms() {
+            wake_up(machine, now, slept_ms, if has_shown_life { Doubt::UntilAnswered } else { Doubt::UntilRejoined });
+        }
+    }
+}
+
+fn wake_up(machine: &mut Machine, now: Now, slept_ms: u64, doubt: Doubt) {
+    tracing::warn!("The node stood still for {slept_ms} ms, longer than the node timeout");
+    for index in machine.state.indexes().skip(1) {
+        machine.state.node_mut(index).contact.hear_anew(now.ms);
+        ping_anew(machine, now, index);
+    }
+    machine.outbox.is_unpublished |= machine.state.doubt(now.ms, doubt);
+    machine.in_sync.excuse_followers(now);
+    // Its votes may be too old: others may have won since.
+    machine.failover.forget_election();
+}
+
+/// Pings a node over a new connection: in the old one may be answers from before.
+pub fn ping_anew(machine: &mut Machine, now: Now, index: NodeIndex) {
+    let node = machine.state.node(index);
+    if let Some(link) = node.contact.link.filter(|_| node.is_connected && !node.is_in_handshake()) {
+        close(machine, link);
+        connect_if_needed(machine, now, index);
+    }
+}
+
+/// Opens the connection to a node that has an address and no connection.
+pub(super) fn connect_if_needed(machine: &mut Machine, now: Now, index: NodeIndex) {
+    let node = machine.state.node(index);
+    let address = &node.address;
+    let is_known = !node.flags.has(NodeFlags::NO_ADDRESS) && !address.ip.is_empty() && address.bus_port != 0;
+    if !is_known || node.contact.link.is_some() || machine.peers.faults.is_reconnection_disabled {
+        return;
+    }
+    let link = machine.peers.next_link(now, Some(index), Ends::default());
+    let node = machine.state.node_mut(index);
+    node.contact.link = Some(link);
+    // A node that cannot be connected does not answer: its time runs from here.
+    node.note_ping(now);
+    let (ip, port) = (node.address.ip.clone(), node.address.bus_port);
+    machine.outbox.actions.push(Action::Connect { link, ip, port });
+}
+
+/// A connection that was asked for is open. The first packet is a ping, or what introduces this node.
+pub fn link_up(machine: &mut Machine, now: Now, id: LinkId, ends: Ends) {
+    let Some(link) = machine.peers.links.get_mut(&id) else { return };
+    (link.is_up, link.ends, link.created_ms, link.created) = (true, ends, now.ms, now.unix);
+    let Some(index) = link.node else { return };
+    let node = machine.state.node_mut(index);
+    node.is_connected = true;
+    let introduces = node.flags.has(NodeFlags::MEET);
+    node.end_greeting();
+    let gossip = gossip::gossip_for(machine, index);
+    sending::send_to(machine, index, if introduces { Body::Meet(gossip) } else { Body::Ping(gossip) });
+}
+
+/// A connection was lost, or could not be opened.
+pub fn link_down(machine: &mut Machine, now: Now, id: LinkId) {
+    let Some(link) = machine.peers.links.remove(&id) else { return };
+    unlink(&mut machine.state, &link, id);
+    if let Some(index) = link.node
+        && !link.is_inbound
+    {
+        machine.state.node_mut(index).note_ping(now);
+        machine.state.node_mut(index).end_greeting();
+        meetings::note_interruption(&mut machine.state, index);
+        // A process that has ended refuses at once; one whose connection broke is there again at once. A peer that
+        // closes new links without an answer gets only one with each tick.
+        if link.is_heard {
+            connect_if_needed(machine, now, index);
+        }
+    }
+}
+
+/// Takes a connection out of its node's entry.
+fn unlink(state: &mut ClusterState, link: &Link, id: LinkId) {
+    let Some(index) = link.node else { return };
+    let node = state.node_mut(index);
+    if node.contact.inbound == Some(id) {
+        node.contact.inbound = None;
+    }
+    if node.contact.link == Some(id) {
+        (node.contact.link, node.is_connected) = (None, false);
+    }
+}
+
+/// Closes a connection; to whom this node had opened it, it opens another with the next tick.
+pub(super) fn close(machine: &mut Machine, id: LinkId) {
+    let Some(link) = machine.peers.links.remove(&id) else { return };
+    unlink(&mut machine.state, &link, id);
+    machine.outbox.actions.push(Action::Close(id));
+}
+
+/// More waits in a connection than cluster-link-sendbuf-limit allows.
+pub fn link_overran(machine: &mut Machine, id: LinkId) {
+    machine.peers.stats.overrun += 1;
+    close(machine, id);
+}
+
+/// A packet could not be read; a connection on which nothing more can be read is closed.
+pub fn link_damaged(machine: &mut Machine, id: LinkId, is_lost: bool) {
+    machine.peers.stats.damaged += 1;
+    if is_lost {
+        close(machine, id);
+    }
+}
+
+/// Forgets a node with all its connections.
+pub fn remove_node(machine: &mut Machine, index: NodeIndex) {
+    let contact = &machine.state.node(index).contact;
+    let links: Vec<LinkId> = contact.link.into_iter().chain(contact.inbound).collect();
+    links.into_iter().for_each(|link| close(machine, link));
+    let last = NodeIndex(machine.state.nodes().len() as u16 - 1);
+    let was_real = !machine.state.node(index).is_in_handshake();
+    machine.state.remove(index);
+    for link in machine.peers.links.values_mut() {
+        link.node = match link.node {
+            Some(node) if node == index => None,
+            Some(node) if node == last => Some(index),
+            node => node,
+        };
+    }
+    if was_real {
+        machine.outbox.has_removed_node = true;
+        machine.outbox.changed();
+    }
+}
+
+/// After the nodes have been put back as they were: which connection belongs to whom.
+pub fn relink(machine: &mut Machine) {
+    machine.peers.links.values_mut().for_each(|link| link.node = None);
+    for (place, node) in machine.state.nodes.iter_mut().enumerate() {
+        let index = NodeIndex(place as u16);
+        for slot in [&mut node.contact.link, &mut node.contact.inbound] {
+            match slot.and_then(|id| machine.peers.links.get_mut(&id)) {
+                Some(link) => link.node = Some(index),
+                None => *slot = None,
+            }
+        }
+        node.is_connected = node.contact.link.is_some_and(|id| machine.peers.links[&id].is_up);
+    }
+    let lost: Vec<LinkId> = machine
+        .peers
+        .links
+        .iter()
+        .filter(|(_, link)| link.node.is_none() && !link.is_inbound)
+        .map(|(id, _)| *id)
+        .collect();
+    lost.into_iter().for_each(|id| close(machine, id));
+}
+
+/// Periodic work: opens links, pings, and suspects the nodes that do not answer.
+pub fn tick_links(machine: &mut Machine, now: Now) {
+    machine.state.indexes().skip(1).for_each(|node| connect_if_needed(machine, now, node));
+    if machine.peers.ticks.is_multiple_of(TICKS_PER_SECOND) && !machine.peers.faults.is_random_ping_disabled {
+        ping_a_quiet_one(machine, now);
+    }
+    machine.state.indexes().skip(1).for_each(|node| watch(machine, now, node));
+}
+
+pub fn close_all_links(machine: &mut Machine) {
+    let links: Vec<LinkId> = machine.peers.links.keys().copied().collect();
+    links.into_iter().for_each(|link| close(machine, link));
+}
+
+/// Pings one of a few nodes drawn at random.
+fn ping_a_quiet_one(machine: &mut Machine, now: Now) {
+    let count = machine.state.nodes().len() as u64;
+    let drawn = (0..PING_DRAWS).map(|_| NodeIndex(machine.random.below(count) as u16));
+    let quietest = drawn
+        .filter(|index| {
+            let node = machine.state.node(*index);
+            node.is_connected && node.contact.ping_sent_ms.is_none() && !node.is_in_handshake()
+        })
+        .min_by_key(|index| machine.state.node(*index).contact.pong_ms);
+    if let Some(index) = quietest {
+        ping(machine, now, index);
+    }
+}
+
+pub fn ping(machine: &mut Machine, now: Now, index: NodeIndex) {
+    if !machine.state.node(index).is_connected || machine.storing.is_unstored_member(&machine.state, index) {
+        return;
+    }
+    machine.state.node_mut(index).note_ping(now);
+    ownership::ask_for_granted(machine, index);
+    let gossip = gossip::gossip_for(machine, index);
+    sending::send_to(machine, index, Body::Ping(gossip));
+}
+
+/// Is a node heard often enough, and does it answer?
+fn watch(machine: &mut Machine, now: Now, index: NodeIndex) {
+    let timeout_ms = machine.state.timeout_ms();
+    let node = machine.state.node(index);
+    if node.is_in_handshake() {
+        return;
+    }
+    let contact = &node.contact;
+    let waited_ms = contact.ping_sent_ms.map(|sent_ms| now.ms.saturating_sub(sent_ms));
+    let silent_ms = now.ms.saturating_sub(contact.data_ms);
+    if let Some(link) = contact.link
+        && now.ms.saturating_sub(machine.peers.links[&link].created_ms) > timeout_ms
+        && waited_ms.is_some_and(|waited_ms| waited_ms > timeout_ms / 2)
+        && (silent_ms > timeout_ms / 2 || !machine.peers.links[&link].is_up)
+    {
+        // It may be the connection, not the node. One that never opens may lead to an address that the node has left.
+        close(machine, link);
+    }
+    let node = machine.state.node(index);
+    let interval_ms = match machine.state.settings.ping_interval_ms {
+        0 => timeout_ms / 2,
+        interval_ms => interval_ms,
+    };
+    let is_quiet = now.ms.saturating_sub(node.contact.pong_ms)
+        > interval_ms - machine.peers.ping_lead_ms(&machine.state, index, interval_ms);
+    // A ping that came to nothing although the node is heard is repeated: the answer may have been lost with a connection.
+    let is_heard = silent_ms <= timeout_ms / 2;
+    let is_overdue = is_heard && waited_ms.is_some() && now.ms.saturating_sub(node.contact.pinged_ms) > timeout_ms;
+    let is_due = waited_ms.is_none() && is_quiet || is_overdue;
+    if node.is_connected && (is_due || machine.failover.is_handing_over_to(&node.id)) {
+        ping(machine, now, index);
+    }
+    // Whatever it sends shows that it lives: under much traffic a pong may be late.
+    let node = machine.state.node(index);
+    // A node whose address another one has taken cannot be pinged. It fails like any other, unless it reports back.
+    let is_awaited = node.flags.has(NodeFlags::NO_ADDRESS) || waited_ms.is_some_and(|waited_ms| waited_ms > timeout_ms);
+    if is_awaited && silent_ms > timeout_ms && !node.is_unreachable() {
+        failure::suspect(machine, now, index);
+    }
+    failure::fail_if_unused(machine, now, index);
+}

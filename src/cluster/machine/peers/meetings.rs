@@ -1,0 +1,235 @@
+//! How two nodes become members of one cluster.
+//!
+//! ```text
+//! CLUSTER MEET -> a node in handshake, MEET as the first packet of each link -> its PONG tells its id
+//! MEET arrives -> a node in handshake, PING over a link of our own           -> its PONG tells its id
+//! ```
+//!
+//! Each half has its own time limit, so one of them can fail. The node whose half has succeeded then repeats the MEET
+//! until the other node shows that it knows it. After that it never does so again: a member that no longer knows this
+//! node has been told to forget it, or has been reset. A node that may have been reset since the meeting may also have joined
+//! another cluster. So that the two never merge, a cluster repeats a MEET to such a node only while it is alone.
+//!
+//! Both halves fail if the node that has sent MEET dies, or hears nothing. So a node that is alone also takes the members
+//! that the MEET names, and meets one of them instead, unless a handshake succeeds. And the half that has succeeded may
+//! restart or die. So a new node also meets a stranger that keeps pinging it.
+
+use std::net::IpAddr;
+
+use super::{gossip, links, packets};
+use crate::base::hex::HexId;
+use crate::cluster::machine::{LinkId, Machine, Now, storing};
+use crate::cluster::message::{Gossip, Header};
+use crate::cluster::node::{Acquaintance, ClusterNode, Epoch, Meeting, NodeAddress, NodeFlags, NodeIndex};
+use crate::cluster::queries::is_up;
+use crate::cluster::state::ClusterState;
+
+/// A handshake may take the node timeout, and at least this long.
+const HANDSHAKE_MIN_MS: u64 = 1000;
+/// How often a one-sided meeting is repeated.
+const REPEATS_MAX: u8 = 5;
+/// The most handshakes that other nodes can begin at one time.
+const HANDSHAKES_MAX: usize = 1024;
+
+/// Why CLUSTER MEET is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MeetRefusal {
+    /// Not an IP address, or not a port.
+    Address,
+    /// No more nodes fit.
+    Full,
+}
+
+impl Machine {
+    /// CLUSTER MEET: asks the node at this address to be a member, or to take this node in.
+    ///
+    /// # Errors
+    /// The address is invalid, or there is no room for another node.
+    pub fn meet(&mut self, now: Now, ip: &str, port: i64, bus_port: i64) -> Result<(), MeetRefusal> {
+        let ip: IpAddr = ip.parse().map_err(|_| MeetRefusal::Address)?;
+        let is_port = |number: i64| u16::try_from(number).ok().filter(|port| *port != 0).ok_or(MeetRefusal::Address);
+        let (port, bus_port) = (is_port(port)?, is_port(bus_port)?);
+        let (port, tls_port) = if self.state.settings.tls_cluster { (0, port) } else { (port, 0) };
+        begin_handshake(self, now, NodeAddress { ip: ip.to_string(), port, tls_port, bus_port }, NodeFlags::MEET)
+    }
+}
+
+/// A stranger has sent MEET. It is asked for its id, over a link to the address that it gives.
+pub(super) fn handle_meet(machine: &mut Machine, now: Now, link: LinkId, header: &Header) {
+    let address = gossip::address_of(&machine.state, header, &machine.peers.links[&link].ends.peer_ip);
+    let handshakes = machine.state.nodes().iter().filter(|node| node.is_in_handshake()).count();
+    if !address.ip.is_empty() && handshakes < HANDSHAKES_MAX {
+        _ = begin_handshake(machine, now, address, NodeFlags::NONE);
+    }
+}
+
+/// A stranger has sent PING. If its link has outlasted a handshake, it has this node as a member. A new node then
+/// completes its own half. A node that was reset, or has forgotten the stranger, has an epoch and does not.
+pub(super) fn handle_stranger_ping(machine: &mut Machine, now: Now, id: LinkId, header: &Header) {
+    let link = &machine.peers.links[&id];
+    let is_member_there = link.pings_count > 1 && now.ms.saturating_sub(link.created_ms) > handshake_ms(&machine.state);
+    let is_new = machine.state.current_epoch == Epoch(0)
+        && machine.state.myself().slots_count() == 0
+        && is_alone(&machine.state);
+    if is_member_there && is_new && !machine.peers.banned.contains_key(&header.sender) {
+        handle_meet(machine, now, id, header);
+    }
+}
+
+fn handshake_ms(state: &ClusterState) -> u64 {
+    state.timeout_ms().max(HANDSHAKE_MIN_MS)
+}
+
+/// Whether this node knows no other member.
+pub(super) fn is_alone(state: &ClusterState) -> bool {
+    state.nodes().iter().skip(1).all(ClusterNode::is_in_handshake)
+}
+
+/// Picks the member that this node meets if the handshake with the sender of a MEET fails.
+pub(super) fn choose_fallback(state: &mut ClusterState, now: Now) {
+    if let Some(index) = state.indexes().skip(1).find(|index| !state.node(*index).is_in_handshake()) {
+        let meeting = Meeting { since_ms: now.ms, ..Meeting::default() };
+        state.node_mut(index).contact.acquaintance = Acquaintance::Met(meeting);
+    }
+}
+
+/// A handshake has succeeded, and that node introduces this one to the others, unless they are told to forget it.
+fn drop_fallback(state: &mut ClusterState) {
+    for index in state.indexes().skip(1) {
+        let contact = &mut state.node_mut(index).contact;
+        if matches!(contact.acquaintance, Acquaintance::Met(_)) && contact.let_in_ms.is_none() {
+            contact.acquaintance = Acquaintance::Heard;
+        }
+    }
+}
+
+pub fn begin_handshake(
+    machine: &mut Machine,
+    now: Now,
+    address: NodeAddress,
+    flags: NodeFlags,
+) -> Result<(), MeetRefusal> {
+    if machine.state.nodes().iter().any(|node| node.is_in_handshake() && node.address == address) {
+        return Ok(());
+    }
+    let id = HexId::random(&mut machine.random);
+    let mut node = ClusterNode::new(id, HexId::random(&mut machine.random), flags.and(NodeFlags::HANDSHAKE));
+    node.address = address;
+    node.contact.begin(now.ms);
+    let index = machine.state.add(node).ok_or(MeetRefusal::Full)?;
+    links::connect_if_needed(machine, now, index);
+    Ok(())
+}
+
+/// A node in handshake has answered with an id that is not known yet. It is a member from now on.
+pub(super) fn complete_handshake(machine: &mut Machine, now: Now, index: NodeIndex, header: &Header) {
+    // A node that forgot this in a loss of power would take the cluster's pings for a stranger's, and never return.
+    storing::pledge_member(machine, header.sender);
+    drop_fallback(&mut machine.state);
+    machine.state.rename(index, header.sender);
+    let node = machine.state.node_mut(index);
+    let role = NodeFlags(header.flags.0 & NodeFlags::PRIMARY.and(NodeFlags::REPLICA).0);
+    node.flags = node.flags.without(NodeFlags::HANDSHAKE.and(NodeFlags::MEET)).and(role);
+    let meeting =
+        Meeting { since_ms: now.ms, repeats_count: 0, lone_epoch: Some(header.current_epoch), is_unbroken: true };
+    node.contact.acquaintance = Acquaintance::Met(meeting);
+    node.contact.note_server(header);
+    tracing::debug!("Handshake with node {} completed.", header.sender);
+    // An operator has ordered the meeting, so an earlier ban no longer counts.
+    node.contact.let_in_ms = Some(now.ms);
+    machine.peers.banned.remove(&header.sender);
+    machine.outbox.changed();
+    let inbound =
+        machine.peers.links.iter().rev().find(|(_, link)| link.is_inbound && link.stranger == Some(header.sender));
+    if let Some(link) = inbound.map(|(id, _)| *id) {
+        packets::note_inbound(machine, link, index);
+    }
+}
+
+/// Periodic work: ends handshakes that have timed out, and repeats meetings that have stayed one-sided.
+pub fn tick_meetings(machine: &mut Machine, now: Now) {
+    let limit_ms = handshake_ms(&machine.state);
+    // In reverse, because the last node takes the index of one that is removed.
+    for index in machine.state.indexes().skip(1).rev() {
+        let node = machine.state.node(index);
+        let is_over = |since_ms: u64| now.ms.saturating_sub(since_ms) > limit_ms;
+        if node.is_in_handshake() && is_over(node.contact.created_ms) {
+            // A group tries again for as long as an address is listed.
+            if !machine.state.is_in_group() {
+                tracing::warn!("The handshake with {}:{} has timed out", node.address.ip, node.address.bus_port);
+            }
+            links::remove_node(machine, index);
+        } else if let Acquaintance::Met(meeting) = node.contact.acquaintance
+            && is_over(meeting.since_ms)
+        {
+            repeat_meeting(machine, now, index, meeting);
+        }
+    }
+}
+
+/// Notes whether a node that was met is still alone.
+pub(super) fn note_company(state: &mut ClusterState, sender: NodeIndex, header: &Header, gossip: &Gossip) {
+    if let Acquaintance::Met(meeting) = &mut state.node_mut(sender).contact.acquaintance {
+        meeting.lone_epoch.take_if(|epoch| *epoch != header.current_epoch || !gossip.nodes.is_empty());
+    }
+}
+
+/// The link to a node has broken, or cannot be made. If it was met, it may have been reset since.
+pub(super) fn note_interruption(state: &mut ClusterState, index: NodeIndex) {
+    if let Acquaintance::Met(meeting) = &mut state.node_mut(index).contact.acquaintance {
+        meeting.is_unbroken = false;
+    }
+}
+
+/// Whether this node and the members that know it serve slots.
+fn is_in_cluster(state: &ClusterState) -> bool {
+    let has_slots = |index| state.leader_of(index).is_some_and(|leader| state.node(leader).slots_count() > 0);
+    mutual_members(state).any(|index| has_slots(index) || has_slots(NodeIndex::MYSELF))
+}
+
+fn mutual_members(state: &ClusterState) -> impl Iterator<Item = NodeIndex> + '_ {
+    state.indexes().skip(1).filter(|index| {
+        let node = state.node(*index);
+        !node.is_in_handshake() && node.contact.acquaintance == Acquaintance::Mutual
+    })
+}
+
+/// A node that was met has not shown within the handshake's time that it knows this one.
+fn repeat_meeting(machine: &mut Machine, now: Now, index: NodeIndex, meeting: Meeting) {
+    let node = machine.state.node(index);
+    if node.contact.inbound.is_some() && is_up(node) {
+        // Its handshake may take longer than this node's.
+        return;
+    }
+    let may_merge_clusters = !meeting.is_unbroken && meeting.lone_epoch.is_none() && is_in_cluster(&machine.state);
+    if meeting.repeats_count == REPEATS_MAX || may_merge_clusters {
+        tracing::warn!("Node {} ({}) has not completed the meeting. Repeat CLUSTER MEET", node.id, node.log_name());
+        machine.state.node_mut(index).contact.acquaintance = Acquaintance::Heard;
+        return;
+    }
+    let receiver = Some(index).filter(|_| is_up(node)).or_else(|| substitute(&machine.state));
+    let repeats_count = meeting.repeats_count + u8::from(receiver.is_some());
+    let meeting = Meeting { since_ms: now.ms, repeats_count, ..meeting };
+    machine.state.node_mut(index).contact.acquaintance = Acquaintance::Met(meeting);
+    let Some(index) = receiver else { return };
+    let node = machine.state.node_mut(index);
+    tracing::info!(
+        "Sending MEET packet to node {} ({}) because there is no inbound link for it",
+        node.id,
+        node.log_name()
+    );
+    node.flags = node.flags.and(NodeFlags::MEET);
+    // Some servers accept MEET only as the first packet of a link.
+    links::ping_anew(machine, now, index);
+}
+
+/// A primary that can take this node in, if the node that was met is down and no member has ever known this node.
+fn substitute(state: &ClusterState) -> Option<NodeIndex> {
+    let is_fit = |index: &NodeIndex| is_up(state.node(*index)) && state.node(*index).slots_count() > 0;
+    state.indexes().skip(1).find(is_fit).filter(|_| mutual_members(state).next().is_none())
+}
+
+/// The node with this id, unless it is in handshake: such an id is made up, and is about to go.
+pub fn find_member(state: &ClusterState, id: &HexId) -> Option<NodeIndex> {
+    state.find(id).filter(|index| !state.node(*index).is_in_handshake())
+}

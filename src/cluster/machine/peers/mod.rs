@@ -1,0 +1,167 @@
+//! The part `peers`: the other nodes, and the bus that leads to them.
+//!
+//! `packets` takes each packet apart and hands its pieces to the parts that they concern. `links` opens connections
+//! and pings, and `sending` makes the packets. `meetings` and `gossip` add and remove members, and `failure` finds out
+//! which of them are down.
+
+mod failure;
+mod faults;
+mod gossip;
+mod inquiries;
+mod links;
+mod meetings;
+mod packets;
+mod presence;
+mod sending;
+
+pub use faults::{BusFaults, PacketFilter};
+pub use links::standstill_ms;
+pub use meetings::MeetRefusal;
+
+pub(super) use gossip::{gossip_for, oldest_extensions};
+pub(super) use inquiries::{ask_since, have_others_answered};
+pub(super) use links::{
+    close_all_links, link_damaged, link_down, link_overran, link_up, notice_standstill, ping, ping_anew, relink,
+    remove_node, tick_links,
+};
+pub(super) use meetings::{begin_handshake, find_member, tick_meetings};
+pub(super) use packets::{lose_address, received};
+pub(super) use presence::{is_rejoining, tick_presence};
+pub(super) use sending::{broadcast, broadcast_pong, header, publish, send, send_message, send_to};
+
+#[cfg(test)]
+pub(super) use failure::hear_failure;
+#[cfg(test)]
+pub(super) use gossip::hear_extensions;
+
+use std::collections::BTreeMap;
+
+use super::{BusStats, Ends, LinkId, Now};
+use crate::base::clock::UnixMillis;
+use crate::base::hex::HexId;
+use crate::base::random::Random;
+use crate::cluster::node::NodeIndex;
+use crate::cluster::state::ClusterState;
+use presence::Presence;
+
+/// The links, and what this node keeps about the bus as a whole. What it knows of one node is in that node's `Contact`.
+#[derive(Clone)]
+pub(super) struct Peers {
+    /// In order, like all that is walked here: the same events must give the same actions.
+    links: BTreeMap<LinkId, Link>,
+    last_link: u64,
+    /// Forgotten nodes that must not come back yet (CLUSTER FORGET).
+    banned: BTreeMap<HexId, Ban>,
+    presence: Presence,
+    ticks: u64,
+    ticked_ms: u64,
+    /// Until when this node has sent signs of life without a long gap since its last tick, in monotonic milliseconds.
+    shown_life_ms: u64,
+    /// Counts pings, so that no ping names the same node twice.
+    pings: u64,
+    /// Random, so that the nodes of a cluster ping different nodes first.
+    ping_phase: u64,
+    stats: BusStats,
+    faults: BusFaults,
+}
+
+/// A connection of the cluster bus, as the machine knows it.
+#[derive(Clone, Debug)]
+pub struct Link {
+    /// The node at the other end, if it is known.
+    pub node: Option<NodeIndex>,
+    /// The id that the other end gave when it was not a member.
+    stranger: Option<HexId>,
+    /// Whether a packet has arrived.
+    is_heard: bool,
+    /// How many PINGs and MEETs have arrived, at most 255. A node sends the second one after an answer from the node that
+    /// it expects. Other packets prove nothing: they also go to the former owner of this node's address.
+    pings_count: u8,
+    /// Whether the other end has opened the connection.
+    pub is_inbound: bool,
+    /// Whether it is possible to write to the connection.
+    pub is_up: bool,
+    pub created_ms: u64,
+    pub created: UnixMillis,
+    /// The addresses of both ends. For an outgoing connection, they are known when it is up.
+    pub ends: Ends,
+}
+
+/// The ban of a forgotten node.
+#[derive(Clone, Copy, Debug)]
+struct Ban {
+    /// When the ban ends, in monotonic milliseconds.
+    until_ms: u64,
+    /// Only nodes on links up to this one are told of the ban. A node that has been restarted since then has a newer
+    /// link. It may have been ordered to accept the banned node again, and would not remember that. `None`: the node
+    /// that got the order tells the others.
+    told_up_to: Option<LinkId>,
+}
+
+impl Peers {
+    pub(super) fn new(now: Now, random: &mut Random) -> Peers {
+        let first_ping = random.next_u64() >> 32;
+        Peers {
+            links: BTreeMap::new(),
+            last_link: 0,
+            banned: BTreeMap::new(),
+            presence: Presence::default(),
+            ticks: 0,
+            ticked_ms: now.ms,
+            shown_life_ms: 0,
+            pings: first_ping,
+            ping_phase: first_ping,
+            stats: BusStats::default(),
+            faults: BusFaults::default(),
+        }
+    }
+
+    /// The id that the next link will get.
+    pub(super) fn next_link_id(&self) -> LinkId {
+        LinkId(self.last_link + 1)
+    }
+
+    pub(super) fn is_banned(&self, id: &HexId) -> bool {
+        self.banned.contains_key(id)
+    }
+
+    /// Bans a node at an operator's order. The nodes on the present links are told.
+    pub(super) fn ban(&mut self, state: &ClusterState, now: Now, id: HexId) {
+        let until_ms = now.ms + state.settings.ban_ms;
+        self.banned.insert(id, Ban { until_ms, told_up_to: Some(LinkId(self.last_link)) });
+    }
+
+    pub(super) fn lift_bans(&mut self) {
+        self.banned.clear();
+    }
+
+    /// Counts a tick, and ends the bans whose time is over.
+    pub(super) fn note_tick(&mut self, now: Now) {
+        self.ticked_ms = now.ms;
+        self.ticks += 1;
+        self.banned.retain(|_, ban| ban.until_ms > now.ms);
+    }
+
+    /// All connections, in no particular order.
+    pub(super) fn links(&self) -> impl Iterator<Item = (LinkId, &Link)> {
+        self.links.iter().map(|(id, link)| (*id, link))
+    }
+
+    pub(super) fn link(&self, id: LinkId) -> Option<&Link> {
+        self.links.get(&id)
+    }
+
+    pub(super) fn stats(&self) -> &BusStats {
+        &self.stats
+    }
+
+    /// CONFIG RESETSTAT: the counters of CLUSTER INFO begin at 0 again.
+    pub(super) fn reset_stats(&mut self) {
+        self.stats = BusStats::default();
+    }
+}
+
+/// Whether the other end is a member, as far as its packets have told.
+pub(super) fn knows(state: &ClusterState, link: &Link) -> bool {
+    link.node.is_some() || link.stranger.is_some_and(|id| state.find(&id).is_some())
+}

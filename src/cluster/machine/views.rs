@@ -1,0 +1,240 @@
+//! What the outside may ask the machine, by part. A view changes nothing.
+//!
+//! Each method calls the query of the same name, whose comment says what the answer means.
+
+use super::consensus::SyncObstacle;
+use super::failover::Heir;
+use super::in_sync::{LeaveRefusal, SyncStatus};
+use super::ownership::SetSlot;
+use super::peers::Link;
+use super::{BusStats, LinkId, Machine, Now, consensus, data, failover, group, in_sync, ownership, peers, storing};
+use crate::base::hex::HexId;
+use crate::base::leadership::Condition;
+use crate::base::member::{CopyId, Member};
+use crate::base::slot::{Slot, SlotSet};
+use crate::base::verdict::Reason;
+use crate::cluster::group::{GroupStatus, Route};
+
+impl Machine {
+    pub fn peers(&self) -> PeersView<'_> {
+        PeersView(self)
+    }
+
+    pub fn failover(&self) -> FailoverView<'_> {
+        FailoverView(self)
+    }
+
+    pub fn ownership(&self) -> OwnershipView<'_> {
+        OwnershipView(self)
+    }
+
+    pub fn in_sync(&self) -> InSyncView<'_> {
+        InSyncView(self)
+    }
+
+    pub fn data(&self) -> DataView<'_> {
+        DataView(self)
+    }
+
+    pub fn group(&self) -> GroupView<'_> {
+        GroupView(self)
+    }
+
+    pub fn storing(&self) -> StoringView<'_> {
+        StoringView(self)
+    }
+}
+
+/// The links, and how the other nodes see this one.
+#[derive(Clone, Copy)]
+pub struct PeersView<'m>(&'m Machine);
+
+impl<'m> PeersView<'m> {
+    pub fn stats(self) -> &'m BusStats {
+        self.0.peers.stats()
+    }
+
+    pub fn links(self) -> impl Iterator<Item = (LinkId, &'m Link)> + use<'m> {
+        self.0.peers.links()
+    }
+
+    pub fn link(self, id: LinkId) -> Option<&'m Link> {
+        self.0.peers.link(id)
+    }
+
+    pub fn knows(self, link: &Link) -> bool {
+        peers::knows(&self.0.state, link)
+    }
+
+    pub fn is_known_to_cluster(self) -> bool {
+        self.0.peers.is_known_to_cluster(&self.0.state)
+    }
+
+    pub fn is_rejoining(self, now_ms: u64) -> bool {
+        peers::is_rejoining(self.0, now_ms)
+    }
+
+    pub fn is_cold_start(self) -> bool {
+        self.0.peers.is_cold_start(&self.0.state)
+    }
+}
+
+/// Failovers under way, and who could take over.
+#[derive(Clone, Copy)]
+pub struct FailoverView<'m>(&'m Machine);
+
+impl FailoverView<'_> {
+    pub fn is_handing_over(self) -> bool {
+        self.0.failover.is_handing_over()
+    }
+
+    pub fn is_asked_to_stand_still(self) -> bool {
+        self.0.failover.is_asked_to_stand_still()
+    }
+
+    pub fn heir(self, id: Option<HexId>) -> Option<Heir> {
+        failover::heir(&self.0.state, id)
+    }
+
+    pub fn is_successor_known(self) -> bool {
+        self.0.failover.is_successor_known(&self.0.state)
+    }
+
+    pub fn reason_against_replicas(self) -> Option<&'static str> {
+        failover::reason_against_replicas(self.0)
+    }
+
+    pub fn has_data_of_shard(self) -> bool {
+        failover::has_data_of_shard(self.0)
+    }
+}
+
+/// Slots that move, and the primary that this node follows.
+#[derive(Clone, Copy)]
+pub struct OwnershipView<'m>(&'m Machine);
+
+impl OwnershipView<'_> {
+    pub fn follows(self, host: &str, port: u16) -> bool {
+        self.0.ownership.follows(host, port)
+    }
+
+    pub fn open_slots(self) -> Vec<(Slot, SetSlot)> {
+        ownership::open_slots(&self.0.state)
+    }
+
+    pub fn may_order_slots(self, slots: &SlotSet) -> bool {
+        ownership::may_order_slots(&self.0.state, slots)
+    }
+
+    pub fn may_lack_keys(self, now: Now) -> bool {
+        ownership::may_lack_keys(self.0, now)
+    }
+
+    pub fn knows_own_epoch(self, id: &HexId) -> bool {
+        ownership::knows_own_epoch(&self.0.state, id)
+    }
+}
+
+/// `replication-mode sync`.
+#[derive(Clone, Copy)]
+pub struct InSyncView<'m>(&'m Machine);
+
+impl<'m> InSyncView<'m> {
+    pub fn sync_status(self) -> SyncStatus {
+        in_sync::sync_status(self.0)
+    }
+
+    pub fn sync_obstacle(self) -> Option<SyncObstacle> {
+        consensus::sync_obstacle(&self.0.state)
+    }
+
+    pub fn awaited_members(self) -> impl Iterator<Item = Member> + use<'m> {
+        self.0.in_sync.awaited_members()
+    }
+
+    pub fn lease_until_ms(self, now_ms: u64) -> u64 {
+        in_sync::lease_until_ms(self.0, now_ms)
+    }
+
+    pub fn copy_to_acknowledge(self) -> Option<CopyId> {
+        in_sync::copy_to_acknowledge(self.0)
+    }
+
+    pub fn has_rebooted(self) -> Option<bool> {
+        self.0.in_sync.has_rebooted(&self.0.state)
+    }
+
+    pub fn must_store_fsync_policy(self, fsyncs_always: bool) -> bool {
+        in_sync::must_store_fsync_policy(self.0, fsyncs_always)
+    }
+
+    pub fn may_leave_shard(self) -> Result<(), LeaveRefusal> {
+        self.0.in_sync.may_leave_shard(&self.0.state)
+    }
+
+    pub fn may_reset(self, is_hard: bool) -> Result<(), LeaveRefusal> {
+        in_sync::may_reset(self.0, is_hard)
+    }
+}
+
+/// What this node has of its shard's data.
+#[derive(Clone, Copy)]
+pub struct DataView<'m>(&'m Machine);
+
+impl DataView<'_> {
+    pub fn condition(self) -> Condition {
+        self.0.data.condition(&self.0.state)
+    }
+
+    pub fn holds_acknowledgements(self) -> bool {
+        data::holds_acknowledgements(&self.0.state)
+    }
+
+    pub fn has_started_empty(self) -> bool {
+        self.0.data.has_started_empty()
+    }
+
+    pub fn reason_against_election(self) -> Option<Reason> {
+        data::reason_against_election(self.0)
+    }
+}
+
+/// The failover group.
+#[derive(Clone, Copy)]
+pub struct GroupView<'m>(&'m Machine);
+
+impl GroupView<'_> {
+    pub fn group_status(self) -> Option<GroupStatus> {
+        group::group_status(self.0)
+    }
+
+    pub fn group_route(self) -> Route {
+        group::group_route(self.0)
+    }
+
+    pub fn takes_replicaof(self) -> bool {
+        group::takes_replicaof(&self.0.state)
+    }
+}
+
+/// What waits for nodes.conf.
+#[derive(Clone, Copy)]
+pub struct StoringView<'m>(&'m Machine);
+
+impl StoringView<'_> {
+    pub fn must_save(self) -> bool {
+        self.0.storing.must_save()
+    }
+
+    pub fn must_sync(self) -> bool {
+        storing::must_sync(self.0)
+    }
+
+    pub fn awaits_disk(self) -> bool {
+        self.0.storing.awaits_disk()
+    }
+
+    pub fn has_unstored_pledge(self) -> bool {
+        self.0.storing.has_unstored_pledge()
+    }
+}

@@ -1,0 +1,62 @@
+//! Questions about this node and its shard that the state alone answers, and that many rules ask.
+
+use crate::base::hex::HexId;
+use crate::base::member::Member;
+use crate::base::slot::SlotSet;
+use crate::cluster::node::{ClusterNode, NodeIndex};
+use crate::cluster::state::ClusterState;
+
+impl ClusterState {
+    pub(super) fn timeout_ms(&self) -> u64 {
+        self.settings.node_timeout_ms
+    }
+
+    /// Whether this node is one of those whose majority decides.
+    pub(super) fn votes(&self) -> bool {
+        self.is_voter(self.myself())
+    }
+
+    /// Whether a majority of the voters is connected, so that an election can be won.
+    pub fn reaches_majority(&self) -> bool {
+        let voters = self.nodes().iter().filter(|node| self.is_voter(node));
+        voters.filter(|node| node.is_myself() || is_up(node)).count() >= self.quorum()
+    }
+
+    /// Whether one of the two nodes may have taken over from the other.
+    pub(super) fn is_one_shard(&self, one: NodeIndex, other: NodeIndex) -> bool {
+        self.node(one).shard == self.node(other).shard
+    }
+
+    /// The node that this one should copy, if it is a replica.
+    pub fn primary_id(&self) -> Option<HexId> {
+        self.myself().primary.map(|primary| self.node(primary).id)
+    }
+
+    pub(super) fn leader_slots_count(&self) -> usize {
+        self.leader_of(NodeIndex::MYSELF).map_or(0, |leader| self.node(leader).slots_count())
+    }
+
+    pub fn own_member(&self) -> Member {
+        Member { node: self.myself().id, copy: self.sync.copy }
+    }
+
+    /// Whether this node is in the set of its shard. `None` if the shard has none.
+    pub fn is_in_sync(&self) -> Option<bool> {
+        self.shard_set().map(|shard| shard.members.contains(&self.own_member()))
+    }
+
+    /// How many replicas this primary's set has. `None` without a set.
+    pub fn in_sync_replicas_count(&self) -> Option<usize> {
+        self.own_set().map(|shard| shard.members.len() - 1)
+    }
+
+    /// Whether the map decides on one of these slots.
+    pub fn governs_any(&self, slots: &SlotSet) -> bool {
+        self.map().with_sets().any(|shard| shard.slots.overlaps(slots))
+    }
+}
+
+/// Whether another node is connected, and answers.
+pub(super) fn is_up(node: &ClusterNode) -> bool {
+    node.is_connected && !node.is_unreachable() && !node.is_in_handshake()
+}

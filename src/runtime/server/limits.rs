@@ -23,6 +23,8 @@ pub struct Limits {
     allowance_bytes: Option<i64>,
     /// The sum of this core's clients.
     charged: Charge,
+    /// No client of this core that may be closed takes more. Other cores compare their clients with it.
+    largest_bytes: u64,
     /// What the core had allocated when it last applied `maxmemory-clients`.
     checked_bytes: i64,
 }
@@ -57,9 +59,14 @@ impl Limits {
             (0..core.clients.capacity()).for_each(|index| self.account_one(core, connections, index));
         }
         if self.clients_limit_bytes.is_some() {
-            core.ledger.offer_client(closable_clients(core).map(|(bytes, _)| bytes).max().unwrap_or(0));
+            self.offer_largest(core, closable_clients(core).map(|(bytes, _)| bytes).max().unwrap_or(0));
             core.ledger.settle_clients(self.charged.limited_bytes);
         }
+    }
+
+    fn offer_largest(&mut self, core: &mut Core, bytes: u64) {
+        self.largest_bytes = bytes;
+        core.ledger.offer_client(bytes);
     }
 
     /// A client has left this core, and its memory with it.
@@ -84,6 +91,11 @@ impl Limits {
         // The node keeps this room by its own choice, so it is no reason to close the client.
         charge.buffers.ordinary_bytes += connection.pending.spare_bytes() as i64;
         self.replace(std::mem::replace(&mut client.charge, charge), charge);
+        // Before the sum of the node grows. Otherwise another core would close a smaller client for this one.
+        let closable_bytes = if client.no_evict { 0 } else { charge.limited_bytes.unsigned_abs() };
+        if self.clients_limit_bytes.is_some() && closable_bytes > self.largest_bytes {
+            self.offer_largest(core, closable_bytes);
+        }
     }
 
     fn replace(&mut self, old: Charge, new: Charge) {
@@ -173,8 +185,8 @@ fn evict_largest(server: &mut CoreServer, limit_bytes: i64) {
     let mut clients: Vec<(u64, ClientRef)> = closable_clients(&server.core).collect();
     clients.sort_unstable_by_key(|(bytes, client)| (*bytes, client.index));
     loop {
+        server.limits.offer_largest(&mut server.core, clients.last().map_or(0, |(bytes, _)| *bytes));
         let ledger = &mut server.core.ledger;
-        ledger.offer_client(clients.last().map_or(0, |(bytes, _)| *bytes));
         let total_bytes = ledger.settle_clients(server.limits.charged.limited_bytes);
         let (elsewhere_bytes, elsewhere) = ledger.largest_client_elsewhere();
         let Some((bytes, client)) = clients.pop().filter(|_| total_bytes >= limit_bytes) else { return };

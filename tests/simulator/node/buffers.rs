@@ -266,3 +266,17 @@ fn unread_replies_that_share_a_value_make_no_room_for_keys() {
     cache.connect(20, "CLIENT TRACKING ON\nGET large");
     assert!(cache.info("mem_not_counted_for_evict") < MIB);
 }
+
+#[test]
+fn the_largest_client_is_closed_although_another_core_passes_the_limit() {
+    let mut node = TestNode::new(2, &format!("{DIRECTIVES}\nmaxmemory-clients 1500000"));
+    let (large, small) = (node.client(0), node.client(1));
+    // Both requests lack their last byte, so they stay in the input.
+    for (client, bytes) in [(large, 1_000_000), (small, 600_000)] {
+        let request = encode(&["ECHO", &"x".repeat(bytes)]);
+        node.send_bytes(client, &request[..request.len() - 1]);
+        (0..200).for_each(|_| _ = node.step_all());
+    }
+    node.send_bytes(small, b"\n");
+    assert_eq!(node.reply(small).text().len(), 600_000);
+}

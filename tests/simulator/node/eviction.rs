@@ -156,6 +156,8 @@ fn a_random_policy_gives_large_and_small_keys_of_all_cores_the_same_chance() {
         let mut cache = Cache::new("volatile-random", 0);
         cache.set(1, 0..600, 100, &["EX", "600"]);
         cache.set(2, 0..300, 3000, &["EX", "600"]);
+        // Buffers are only told apart from data while there is a limit.
+        cache.limit(1 << 30);
         let spared_bytes = cache.info("mem_not_counted_for_evict");
         cache.limit(if is_limit_lowered { -500_000 } else { 0 } - spared_bytes);
         if !is_limit_lowered {

@@ -42,12 +42,18 @@ fn is_target_known(state: &ClusterState, job: &Job) -> bool {
 
 /// Who owns the slots of a job.
 fn owner(state: &ClusterState, job: &Job) -> Owner {
-    let mut owners = job.slots.iter().map(|slot| state.owner(slot));
-    let Some(first) = owners.next().flatten() else { return Owner::Other };
-    match Some(state.node(first).id) {
-        _ if owners.any(|owner| owner != Some(first)) => Owner::Other,
+    let owner_of = |slot| match state.owner(slot).map(|owner| state.node(owner).id) {
+        None => Owner::Other,
         id if id == job.source => Owner::Source,
         id if id == job.target => Owner::Target,
         _ => Owner::Other,
-    }
+    };
+    // The source may believe the target's claim of some slots only after it has asked again. It must hold all writes until then.
+    let is_granted = job.end == End::Export && job.state == State::FailoverGranted;
+    let join = |one, other| match (one, other) {
+        _ if one == other => one,
+        (Owner::Source, Owner::Target) | (Owner::Target, Owner::Source) if is_granted => Owner::Source,
+        _ => Owner::Other,
+    };
+    job.slots.iter().map(owner_of).reduce(join).unwrap_or(Owner::Other)
 }

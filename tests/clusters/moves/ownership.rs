@@ -79,6 +79,21 @@ fn with_replica_of_source(options: &str) -> (Cluster, [Node; 3]) {
 }
 
 #[test]
+fn slots_that_have_come_key_by_key_move_back_as_a_whole() {
+    simulate(6, |seed| {
+        let [first, second] = Cluster::joined(2, &[], &with_cores(seed, PATIENT)).first();
+        fill(&first);
+        for _ in 0..3 {
+            for (from, to, way) in [(&first, &second, "--cluster-key-by-key"), (&second, &first, "")] {
+                let ends = format!("--cluster-from {} --cluster-to {}", from.id(), to.id());
+                tool(&format!("reshard {} {ends} --cluster-slots 20 --cluster-yes {way}", first.address())).unwrap();
+            }
+        }
+        assert_eq!(keys_count(&first), KEYS_COUNT);
+    });
+}
+
+#[test]
 fn a_replica_that_has_missed_the_removal_of_a_slot_drops_its_keys_when_it_takes_over() {
     simulate(3, |seed| {
         let (cluster, [source, target, replica]) = with_replica_of_source(&with_cores(seed, ""));

@@ -6,11 +6,13 @@ use super::arguments::{NewRole, Settings};
 use super::check::must_be_in_order;
 use super::client::{HostPort, Trouble};
 use super::members::{Cluster, Member};
+use super::monitor::Info;
 use super::output::{Output, count};
 use super::reply::Reply;
 use super::turns;
 use crate::base::hex::HexId;
 use crate::base::slot::Slot;
+use crate::base::verdict::Reason;
 
 /// Lets the empty node `new` join the cluster of `existing`, and waits until all know it and it serves clients.
 ///
@@ -115,7 +117,7 @@ pub fn delete(entry: &HostPort, id: &str, settings: &Settings, output: &mut Outp
     let slots = views.map(|node| node.slots_count()).max().unwrap_or(0);
     must_serve_nothing(&name, slots)?;
     must_hold_nothing(&mut cluster, id, &name)?;
-    must_not_be_last_member(&mut cluster, id, &name)?;
+    must_not_be_last_copy(&mut cluster, id, &name)?;
     move_replicas(&mut cluster, id, output)?;
     // It goes first: a node with keys refuses, and nobody has forgotten it then. With another id it can be added again at once, while
     // others do not let the old one in.
@@ -149,21 +151,35 @@ fn reset(member: &mut Member) -> Result<(), Trouble> {
     }
 }
 
-/// Fails for a member of an in-sync set whose primary is down or has lost its data.
-fn must_not_be_last_member(cluster: &mut Cluster, id: HexId, name: &str) -> Result<(), Failure> {
+/// Fails for a replica with data whose primary is down or has lost its data.
+fn must_not_be_last_copy(cluster: &mut Cluster, id: HexId, name: &str) -> Result<(), Failure> {
     let Some(replica) = cluster.members.iter_mut().find(|member| member.id() == id) else { return Ok(()) };
     let Some(primary_id) = replica.myself().primary else { return Ok(()) };
-    if !replica.replication()?.is_set("sync_member") {
+    let replication = replica.replication()?;
+    let is_member = replication.is_set("sync_member");
+    let has_slots = replica.view.get(primary_id).is_some_and(|primary| primary.slots_count() > 0);
+    let is_linked = replication.text("master_link_status") == "up";
+    if !(is_member || has_slots && replica.keys_count()? > 0) {
         return Ok(());
     }
     if let Some(primary) = cluster.members.iter_mut().find(|member| member.id() == primary_id)
-        && primary.replication()?.is_set("sync_member")
+        && (is_linked && !is_member || has_its_data(primary, is_member)?)
     {
         return Ok(());
     }
     Err(Failure::line(format!(
         "{name} may have the last copy of its shard, because its primary is down; wait for the failover"
     )))
+}
+
+/// Whether a primary has its shard's data. `has_set`: the shard has an in-sync set.
+fn has_its_data(primary: &mut Member, has_set: bool) -> Result<bool, Trouble> {
+    if has_set {
+        return Ok(primary.replication()?.is_set("sync_member"));
+    }
+    // So says a primary that has restarted and waits for a replica with newer data.
+    let server = Info::parse(primary.client.raw(&[b"INFO", b"server"])?.bytes());
+    Ok(server.text("serves_reads_reason") != Reason::ClusterDown.code())
 }
 
 fn must_serve_nothing(name: &str, slots: usize) -> Result<(), Failure> {

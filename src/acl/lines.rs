@@ -41,7 +41,8 @@ pub fn write_line(name: &[u8], user: &User, notation: Notation) -> Vec<u8> {
     quoted
 }
 
-fn user_in(words: &[Vec<u8>]) -> Option<(&[u8], User)> {
+/// The name and the user that the words of a line describe. The commands in its rules are not checked.
+pub fn user_in(words: &[Vec<u8>]) -> Option<(&[u8], User)> {
     let [keyword, name, rules @ ..] = words else { return None };
     let user = User::new(Dialect::TRUSTING).with_rules(rules, Dialect::TRUSTING).ok();
     Some((name, user.filter(|_| keyword.eq_ignore_ascii_case(b"user") && super::is_valid_name(name))?))

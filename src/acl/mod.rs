@@ -10,7 +10,7 @@ mod user;
 
 use std::collections::BTreeMap;
 
-pub use lines::{Notation, read_line, write_line};
+pub use lines::{Notation, read_line, user_in, write_line};
 pub use password::PasswordDigest;
 pub use selector::{CommandRule, KeyPattern, KeyUse, Selector};
 pub use user::{User, is_valid_name};

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 
 use super::announced::ClientKind;
 use super::node::{Epoch, NodeAddress};
+use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::base::member::CopyId;
 use crate::config::{Config, Discovery};
@@ -20,6 +21,8 @@ pub struct GroupSettings {
     /// How many members the group is meant to have, at least 3.
     pub size: usize,
     pub is_witness: bool,
+    /// `replica-announced`.
+    pub is_announced: bool,
     /// `group-port` and `group-sentinel-port`. 0 for none.
     pub port: u16,
     pub sentinel_port: u16,
@@ -36,6 +39,7 @@ impl GroupSettings {
             name: config.group_name.clone(),
             size: hosts_count().max(config.group_size as usize),
             is_witness: config.group_witness,
+            is_announced: config.replica_announced,
             port: config.group_port,
             sentinel_port: config.group_sentinel_port,
         })
@@ -79,13 +83,17 @@ pub struct GroupContact {
     pub sentinel_port: u16,
     /// The primary that it knows, with that node's config epoch.
     pub primary: Option<(HexId, Epoch)>,
+    /// As a replica, it may be offered to clients. Earlier releases do not say.
+    pub is_announced: bool,
+    /// When the files were last written from which it has started. `None` if it had no data, or does not say.
+    pub files_written: Option<UnixMillis>,
 }
 
 impl GroupContact {
     /// Reads what `Display` writes, and passes over the words that later releases add. `None` if the text is damaged.
     pub fn parse(text: &str) -> Option<GroupContact> {
-        let words: Vec<&str> = text.split(' ').take(8).collect();
-        let [name, origin, role, is_serving, port, sentinel_port, primary, epoch] = words[..] else { return None };
+        let words: Vec<&str> = text.split(' ').take(10).collect();
+        let [name, origin, role, is_serving, port, sentinel_port, primary, epoch, ..] = words[..] else { return None };
         Some(GroupContact {
             name: name.to_owned(),
             origin: CopyId::parse(origin)?,
@@ -94,6 +102,8 @@ impl GroupContact {
             port: port.parse().ok()?,
             sentinel_port: sentinel_port.parse().ok()?,
             primary: HexId::parse(primary.as_bytes()).zip(epoch.parse().ok().map(Epoch)),
+            is_announced: words.get(8) != Some(&"0"),
+            files_written: words.get(9).and_then(|word| word.parse().ok()).filter(|ms| *ms > 0).map(UnixMillis),
         })
     }
 }
@@ -104,9 +114,10 @@ impl fmt::Display for GroupContact {
         let role = StartingRole::NAMES.iter().find(|(role, _)| *role == self.starting_role).map_or("", |row| row.1);
         write!(out, "{name} {origin} {role} {} {port} {sentinel_port} ", u8::from(self.is_serving))?;
         match self.primary {
-            Some((id, epoch)) => write!(out, "{id} {epoch}"),
-            None => write!(out, "- 0"),
+            Some((id, epoch)) => write!(out, "{id} {epoch}")?,
+            None => write!(out, "- 0")?,
         }
+        write!(out, " {} {}", u8::from(self.is_announced), self.files_written.map_or(0, UnixMillis::get))
     }
 }
 
@@ -204,6 +215,8 @@ pub struct MemberStatus {
     pub has_data: bool,
     /// It is a replica that would stand for election.
     pub is_electable: bool,
+    /// As a replica, it may be offered to clients.
+    pub is_announced: bool,
 }
 
 impl MemberStatus {
@@ -293,10 +306,13 @@ mod tests {
                     port: 6380,
                     sentinel_port: 26379,
                     primary,
+                    is_announced: primary.is_none(),
+                    files_written: primary.map(|_| UnixMillis(5)),
                 };
                 assert_eq!(GroupContact::parse(&format!("{contact} later")), Some(contact));
             }
         }
+        assert!(GroupContact::parse("jobs 0 empty 0 6380 0 - 0").is_some_and(|older| older.is_announced));
         assert_eq!(GroupContact::parse("jobs 0 empty 0 70000 0 - 0"), None);
         assert_eq!(GroupContact::parse("jobs 0 empty"), None);
     }

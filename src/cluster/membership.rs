@@ -24,7 +24,7 @@ use super::settings::ClusterSettings;
 use super::state::{ClusterState, Health, Outage};
 use super::store::{Save, SaveTask, Store};
 use super::view::{ClusterView, GroupRole};
-use crate::base::clock::Clock;
+use crate::base::clock::{Clock, UnixMillis};
 use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::base::slot::SlotSet;
@@ -239,9 +239,15 @@ impl Membership {
         self.machine.note(Fact::ListedAddresses { addresses, are_names_resolved });
     }
 
-    /// Says what the data are like, and whether there are any. True when a manual failover has waited for them: a step goes on
-    /// with it.
-    pub fn note_data(&mut self, data: DataFacts, lacks_data: bool) -> bool {
+    /// As [`Fact::FilesWritten`].
+    pub fn note_files_written(&mut self, time: Option<UnixMillis>) {
+        self.machine.note(Fact::FilesWritten(time));
+    }
+
+    /// Says what the data are like, whether there are any, and whether they can be stored. True when a manual failover has
+    /// waited for them: a step goes on with it.
+    pub fn note_data(&mut self, data: DataFacts, lacks_data: bool, is_disk_failing: bool) -> bool {
+        self.machine.note(Fact::DiskFails(is_disk_failing));
         self.machine.note(Fact::LacksData(lacks_data));
         self.machine.note_data(data)
     }

@@ -50,6 +50,16 @@ impl ClusterState {
         self.own_set().map(|shard| shard.members.len() - 1)
     }
 
+    /// Whether this node is the newest voter of a group that has too many, and that would lose its majority with the next
+    /// member. The voter that it replaces has not been removed yet.
+    pub fn is_replacement_incomplete(&self) -> bool {
+        let (voters, Some(settings)) = (&self.map().group, &self.settings.group) else { return false };
+        let up_count =
+            self.nodes().iter().filter(|node| self.is_voter(node) && (node.is_myself() || is_up(node))).count();
+        let is_newest = voters.last() == Some(&self.myself().id) && self.myself().slots_count() == 0;
+        is_newest && voters.len() > settings.size && up_count <= self.quorum()
+    }
+
     /// Whether the map decides on one of these slots.
     pub fn governs_any(&self, slots: &SlotSet) -> bool {
         self.map().with_sets().any(|shard| shard.slots.overlaps(slots))

@@ -40,6 +40,24 @@ impl fmt::Display for Endpoint {
     }
 }
 
+/// Which kind of port a client has come to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientPort {
+    /// `port`, `tls-port` or `unixsocket`.
+    Node,
+    /// The port of the core that serves the client.
+    Core,
+    /// `group-port` of any member.
+    Group,
+}
+
+impl ClientPort {
+    #[inline]
+    pub fn is_of_core(self) -> bool {
+        self == ClientPort::Core
+    }
+}
+
 /// How a client wants replicas to treat it. One byte, because each request carries a copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RoutingOptions(u8);
@@ -99,8 +117,7 @@ pub struct Caller {
     pub is_import: bool,
     /// CLIENT IMPORT-SOURCE: in `import-mode`, the command also finds expired keys.
     pub is_import_source: bool,
-    /// The client has come to the port of the core that serves it.
-    pub is_on_core_port: bool,
+    pub port: ClientPort,
     /// Which addresses and ports of nodes the client is given.
     pub kind: ClientKind,
     /// A script asks that neither files nor replicas have what this call changes (`redis.set_repl`).
@@ -133,7 +150,7 @@ impl Caller {
             wants_reply: false,
             is_import: false,
             is_import_source: false,
-            is_on_core_port: false,
+            port: ClientPort::Node,
             kind: ClientKind::default(),
             is_muted: false,
             needs_all_keys: false,
@@ -239,8 +256,7 @@ pub struct Client {
     pub authenticated: bool,
     /// It was authenticated before a RESET. Replies from that time may still wait.
     pub was_authenticated: bool,
-    /// It has come to the port of the core that serves it.
-    pub is_on_core_port: bool,
+    pub port: ClientPort,
     pub is_tls: bool,
     pub is_ipv6: bool,
     pub routing: RoutingOptions,
@@ -341,7 +357,7 @@ impl Client {
             authenticated: false,
             was_authenticated: false,
             routing: RoutingOptions::default(),
-            is_on_core_port: false,
+            port: ClientPort::Node,
             is_tls: false,
             asking: false,
             no_evict: false,
@@ -429,7 +445,7 @@ impl Client {
             wants_reply: true,
             is_import: false,
             is_import_source: self.is_import_source,
-            is_on_core_port: self.is_on_core_port,
+            port: self.port,
             kind: self.kind(),
             is_muted: false,
             needs_all_keys: false,

@@ -3,7 +3,7 @@
 
 use super::arguments::is_word;
 use super::attention;
-use super::client::Caller;
+use super::client::{Caller, ClientPort};
 use super::command_log::{LogEntry, LogKind};
 use super::context::Context;
 use super::core::{Core, Effect};
@@ -51,7 +51,7 @@ impl Call<'_> {
 
     /// Whether the command concerns only the keys of the core whose own port the client has connected to.
     pub fn is_for_own_core(&self) -> bool {
-        self.caller.is_on_core_port && self.command.spec().flags.has(Flags::BY_CORE)
+        self.caller.port.is_of_core() && self.command.spec().flags.has(Flags::BY_CORE)
     }
 }
 
@@ -246,7 +246,7 @@ pub fn merge(core: &mut Core, call: &Call<'_>, shares: Vec<Share>, output: &mut 
 /// Runs a command of every core without the other cores: in a script or a transaction, or with their keys on loan. If
 /// it is about keys, this core must have them all.
 pub fn run_alone(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
-    let (spec, caller) = (call.command.spec(), Caller { needs_all_keys: true, is_on_core_port: false, ..call.caller });
+    let (spec, caller) = (call.command.spec(), Caller { needs_all_keys: true, port: ClientPort::Node, ..call.caller });
     let call = &Call { caller, ..*call };
     let mut shares = vec![run_part(core, call)];
     if spec.is_about_keyspace() || spec.group == Group::Cluster {

@@ -52,6 +52,8 @@ pub struct Node {
     pub readiness: Readiness,
     /// The connections of `group-port` and `group-sentinel-port`. The runtime keeps this up to date.
     pub group_ports: PortFigures,
+    /// The names of the users that were changed or deleted through `group-port`.
+    pub group_users: BTreeSet<Vec<u8>>,
 }
 
 /// Keeps the cluster from replacing this node while a script keeps core 0 from its turns.

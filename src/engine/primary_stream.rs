@@ -10,6 +10,7 @@ use std::ops::{Deref, Range};
 
 use bytes::BytesMut;
 
+use super::accounts;
 use super::arguments::is_word;
 use super::flush;
 use super::replay::{Destination, Routes};
@@ -39,6 +40,8 @@ pub enum Action {
     SlotState,
     /// The same in the form that other servers ignore: REPLCONF capa.
     SlotChanges(Box<SlotChanges>),
+    /// REPLCONF capa with the users of a failover group.
+    Users,
     /// REPLCONF GETACK: the primary wants to know how far the replica is.
     Acknowledge,
     /// CLUSTER FAILOVER FORCE REPLICAID: a primary of Valkey ends, and the replica with this id is to take over.
@@ -334,6 +337,9 @@ fn action(args: &Args<'_>, routes: &Routes) -> Option<Action> {
                 Some(changes) => Action::SlotChanges(Box::new(changes)),
                 None => Action::Wrong("the list of open slots is damaged".to_owned()),
             });
+        }
+        if args.get(2).is_some_and(accounts::group::is_list) {
+            return Some(Action::Users);
         }
         return args.get(1).is_some_and(|word| is_word(word, "GETACK")).then_some(Action::Acknowledge);
     }

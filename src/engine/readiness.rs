@@ -28,6 +28,7 @@ pub enum ProbeFailure {
     NoCluster,
     NoGroup,
     NoMajority,
+    Replacing,
     Rejoining,
     UnknownToCluster,
     NotLinked,
@@ -46,6 +47,7 @@ impl fmt::Display for ProbeFailure {
             Self::NoCluster => write!(out, "the node is not part of a cluster that has slots"),
             Self::NoGroup => write!(out, "the node is no voter of its group yet"),
             Self::NoMajority => write!(out, "no majority of the group answers"),
+            Self::Replacing => write!(out, "the member that this one replaces still counts as a voter"),
             Self::Rejoining => write!(out, "the node is rejoining its cluster"),
             Self::UnknownToCluster => write!(out, "a primary has not reached the node yet or takes it for failed"),
             Self::NotLinked => write!(out, "the replica is not synchronised with its primary"),
@@ -136,6 +138,9 @@ pub fn check(core: &Core, node: &Node, verdict: Verdict) -> Result<(), ProbeFail
         Err(ProbeFailure::NoGroup)
     } else if state.is_in_group() && !machine.state().reaches_majority() {
         Err(ProbeFailure::NoMajority)
+    } else if state.is_replacement_incomplete() {
+        // The other members stay ready, so that they keep their clients.
+        Err(ProbeFailure::Replacing)
     } else if state.group_role() == GroupRole::Fenced && !core.config.group_witness {
         Err(ProbeFailure::Rejoining)
     } else if state.nodes().iter().all(|node| node.slots_count() == 0) {

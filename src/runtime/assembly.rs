@@ -241,6 +241,7 @@ fn new_node(
         lifeline: None,
         readiness: Default::default(),
         group_ports: Default::default(),
+        group_users: Default::default(),
     })
 }
 

@@ -32,6 +32,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use assembly::{FirstCoreSetup, NodeSetup};
 use core_threads::{CoreBackend, CoreThreads, Work};
 use cores::mesh::Mesh;
+use features::aof::completeness::LastRun;
 use features::aof::marker::{Gap, Marker};
 use features::aof::{Folder, Loaded};
 use features::bus::links::Bus;
@@ -169,6 +170,9 @@ fn run(
         Some(folder) if plan.is_none() => (None, Some(begin_append_only(folder, config, cores_count)?)),
         folder => (folder.map(|folder| (folder, writers_count(config, cores_count))), None),
     };
+    if let Some(membership) = first.membership.as_deref_mut().filter(|_| config.is_in_group()) {
+        membership.note_files_written(plan.as_ref().and_then(Plan::last_written));
+    }
     setup.loads = plan.is_some();
     setup.loads_much = plan.as_ref().is_some_and(|plan| plan.total_bytes >= PARALLEL_LOAD_MIN_BYTES);
     first.append_only = append_only;
@@ -220,9 +224,13 @@ fn run_cores(
     core_threads: CoreThreads,
 ) -> Result<(), String> {
     let cores_count = setup.facts.cores_count;
-    let has_rebooted = first.membership.as_deref().and_then(|membership| membership.machine().in_sync().has_rebooted());
+    let in_sync = first.membership.as_deref().map(|membership| membership.machine().in_sync());
+    let last_run = in_sync.map_or_else(LastRun::default, |in_sync| LastRun {
+        has_rebooted: in_sync.has_rebooted(),
+        has_stopped_beside_others: in_sync.has_stopped_beside_others(),
+    });
     let mut load = load.map(|(plan, folder)| {
-        Prepared::new(plan, folder, &setup.config, setup.slot_owners(), wakers.clone(), cores_count, has_rebooted)
+        Prepared::new(plan, folder, &setup.config, setup.slot_owners(), wakers.clone(), cores_count, last_run)
     });
     first.reading = load.as_ref().map(Prepared::reading);
     let mut parts = load.as_mut().map(Prepared::take_parts).into_iter().flatten();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::cluster::group::{GROUP_PORT, NAME, SENTINEL_PORT, member_options};
 use crate::cluster::script::{DURABLE, sleep_ms, with_cores};
 use crate::cluster::{Client, Cluster, Node, PORT, Value, finish_tool, start_tool, tool, wait_until};
-use crate::linux::{self, Exit, Link};
+use crate::linux::{self, Disk, Exit, Link};
 use crate::run::simulate;
 use crate::slow_scripts::SPIN;
 
@@ -143,7 +143,9 @@ fn a_primary_without_a_majority_closes_its_clients_and_serves_nothing() {
             assert!(client.ask("PUBLISH channel a").to_string().starts_with("-READONLY"));
             assert_closed(client);
             wait_until("group-port refuses connections", || primary.client_at(GROUP_PORT, LIMIT).is_err());
-            assert_eq!(sentinel(primary).ask(&format!("SENTINEL GET-MASTER-ADDR-BY-NAME {NAME}")), Value::NullArray);
+            let mut asker = sentinel(primary);
+            asker.send(&[format!("SENTINEL GET-MASTER-ADDR-BY-NAME {NAME}")]).unwrap();
+            assert_closed(asker);
             assert!(
                 sentinel(primary).ask(&format!("SENTINEL CKQUORUM {NAME}")).to_string().starts_with("-NOQUORUM 1 ")
             );
@@ -161,12 +163,140 @@ fn a_primary_without_a_majority_closes_its_clients_and_serves_nothing() {
 }
 
 #[test]
-fn the_commands_of_a_client_that_has_given_up_waiting_do_not_run() {
-    on_three_members("", |group, primary, [replica, _]| {
+fn a_client_that_comes_just_after_a_crash_waits_for_the_next_primary() {
+    in_both_modes(|_, primary, [replica, _]| {
         primary.kill();
-        assert!(to_primary(&replica).ask("PING").to_string().starts_with("-MASTERDOWN This member cannot connect"));
+        assert_eq!(to_primary(&replica).ask("INCR a"), ":1");
+    });
+}
+
+#[test]
+fn users_that_were_changed_through_the_group_port_stay_changed() {
+    on_three_members("--user old on >word +@all", |_, primary, [present, away]| {
+        away.kill();
+        to_primary(&present).check(&[("ACL DELUSER old", ":1"), ("ACL SETUSER new on >secret ~a* +get", "+OK")]);
+        let wanted = primary.ask("ACL LIST");
+        primary.must("ACL SETUSER local on");
+        away.restart();
+        for member in [&present, &away] {
+            wait_until("a replica has the users", || member.ask("ACL LIST") == wanted);
+        }
+        // The next primary passes them on.
+        primary.shut_down();
+        primary.restart();
+        wait_until("the former primary has the users", || primary.ask("ACL LIST") == wanted);
+        to_primary(&primary).check(&[("AUTH new secret", "+OK")]);
+    });
+}
+
+#[test]
+fn a_replica_closes_a_client_that_takes_it_for_the_primary() {
+    on_three_members("", |_, _, [replica, _]| {
+        let mut client = replica.client();
+        assert!(client.ask("SET a 1").to_string().starts_with("-READONLY"));
+        assert_closed(client);
+    });
+}
+
+#[test]
+fn a_member_that_stops_lets_the_replies_to_its_clients_arrive() {
+    in_both_modes(|_, primary, [replica, _]| {
+        let mut client = to_primary(&replica);
+        client.check(&[("RPUSH jobs a b", ":2")]);
+        primary.host.set_link_to(replica.host, Link { is_down: true, ..Link::default() });
+        client.send(&["LPOP jobs"]).unwrap();
+        sleep_ms(20);
+        replica.process().terminate();
+        sleep_ms(200);
+        assert!(replica.client_at(GROUP_PORT, LIMIT).is_err(), "new clients try the next member");
+        primary.host.set_link_to(replica.host, Link::default());
+        assert_eq!(client.receive().unwrap(), "'a'");
+        assert_closed(client);
+        replica.wait_until_stopped();
+    });
+}
+
+#[test]
+fn a_replica_that_is_not_announced_is_offered_to_no_client() {
+    on_three_members("", |_, primary, [hidden, _]| {
+        hidden.must("CONFIG SET replica-announced no");
+        let listed = || sentinel(primary).ask(&format!("SENTINEL REPLICAS {NAME}"));
+        wait_until("one replica is listed", || listed().items().len() == 1);
+        assert_ne!(field(&listed().items()[0], "ip"), hidden.host.ip().to_string());
+    });
+}
+
+#[test]
+fn a_primary_that_has_stood_still_for_less_than_the_node_timeout_serves_again_at_once() {
+    on_three_members("--cluster-node-timeout 5000", |_, primary, _| {
+        primary.process().pause();
+        sleep_ms(3900);
+        primary.process().resume();
+        let began = linux::now();
+        wait_until("it takes writes", || primary.client().try_ask("SET a 1").is_ok_and(|reply| reply == "+OK"));
+        assert!(linux::now() - began < Duration::from_millis(500));
+    });
+}
+
+#[test]
+fn a_primary_with_an_old_snapshot_that_starts_first_gives_way_to_newer_replicas() {
+    on_three_members("--save \"3600 1\"", |group, primary, others| {
+        primary.client().check(&[("SET old 1", "+OK"), ("SAVE", "+OK"), ("SET new 1", "+OK"), ("WAIT 2 0", ":2")]);
+        primary.kill();
+        others.iter().for_each(|other| other.process().terminate());
+        others.iter().for_each(Node::wait_until_stopped);
         primary.start();
-        group.wait_for_group();
+        sleep_ms(5000);
+        others.iter().for_each(Node::start);
+        assert_eq!(group.wait_for_group().ask("GET new"), "'1'");
+    });
+}
+
+#[test]
+fn replicas_that_restart_without_their_primary_elect_the_one_with_the_latest_files() {
+    on_three_members(DURABLE, |_, primary, [early, late]| {
+        primary.client().check(&[("SET a 1", "+OK"), ("WAIT 2 0", ":2")]);
+        sleep_ms(100);
+        early.kill();
+        sleep_ms(3000);
+        primary.client().check(&[("SET a 2", "+OK"), ("WAITAOF 0 1 0", "[:1, :1]")]);
+        [primary, &late].into_iter().for_each(Node::kill);
+        [&early, &late].into_iter().for_each(Node::start);
+        wait_for(&late, "takes_writes", "1");
+        assert_eq!(late.ask("GET a"), "'2'");
+    });
+}
+
+#[test]
+fn a_primary_whose_disk_is_full_is_replaced() {
+    simulate(2, |seed| {
+        let mode = ["async", "sync"][seed as usize % 2];
+        let group = Cluster::group(3, 0, &format!("--appendonly yes --replication-mode {mode}"));
+        let primary = group.wait_for_group();
+        let [member, _] = others_of(&group, &primary);
+        primary.must("SET a 1");
+        primary.host.set_disk(Disk { free_bytes: Some(0), ..Disk::default() });
+        primary.client().send(&["SET b 1"]).unwrap();
+        sleep_ms(100);
+        wait_until("a replica takes writes", || to_primary(&member).try_ask("INCR a").is_ok_and(|reply| reply == ":2"));
+    });
+}
+
+#[test]
+fn members_can_be_replaced_in_turn_as_soon_as_all_are_ready() {
+    on_three_members("", |_, primary, others| {
+        primary.must("SET a 1");
+        for member in &others {
+            member.replace();
+            wait_for(member, "readiness", "ready");
+        }
+        assert_eq!((primary.ask("INCR a").to_string(), primary.info("group_voters")), (":2".into(), "3".into()));
+    });
+}
+
+#[test]
+fn the_commands_of_a_client_that_has_given_up_waiting_do_not_run() {
+    on_three_members("", |group, _, _| {
         // A new member that has not met its group knows no primary, so its clients wait.
         let fresh = group.start_node_with("");
         isolate(group, &fresh, true);

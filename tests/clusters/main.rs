@@ -36,6 +36,7 @@ mod slow_disks;
 mod slow_replicas;
 mod slow_scripts;
 mod standalone;
+mod sync_availability;
 mod sync_mode;
 mod units;
 mod waits;

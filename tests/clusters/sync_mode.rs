@@ -15,7 +15,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 const TAGS: [&str; 3] = ["{b}", "{c}", "{a}"];
 
 /// `test` gets 3+3 nodes, and the primary and the replica of the key `b`.
-fn on_six_nodes(options: &'static str, test: fn(&Cluster, &Node, &Node)) {
+pub fn on_six_nodes(options: &'static str, test: fn(&Cluster, &Node, &Node)) {
     on_six_nodes_with_each(&[options], test);
 }
 
@@ -40,7 +40,7 @@ fn isolate(cluster: &Cluster, node: &Node, is_down: bool) {
     cluster.nodes().iter().filter(|other| *other != node).for_each(|other| set_link(node, other, is_down));
 }
 
-fn wait_for(node: &Node, field: &str, value: &str) {
+pub fn wait_for(node: &Node, field: &str, value: &str) {
     wait_until(&format!("{node} says {field}:{value}"), || node.info(field) == value);
 }
 

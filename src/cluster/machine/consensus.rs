@@ -420,8 +420,8 @@ pub(super) fn handle_sync_message(
         SyncMessage::GrantLease { asked_ms, for_ms, copy } => {
             machine.in_sync.take_lease(Member { node: header.sender, copy }, asked_ms.min(now.ms), for_ms);
         }
-        SyncMessage::TakeOver if machine.state.is_in_group() => _ = group::take_over_by_order(machine, now),
-        SyncMessage::Map(_) | SyncMessage::Version | SyncMessage::TakeOver => {}
+        SyncMessage::TakeOver => failover::handle_takeover_order(machine, now, sender),
+        SyncMessage::Map(_) | SyncMessage::Version => {}
         _ if !is_same_version => {}
         SyncMessage::Prepare(_) | SyncMessage::Accept(_) => {
             if let Some(answer) = vote_on_map(machine, now, sender, message) {

@@ -11,6 +11,7 @@ use crate::base::leadership::{
 use crate::base::slot::SlotSet;
 use crate::base::verdict::Reason;
 use crate::cluster::node::NodeIndex;
+use crate::cluster::queries::is_up;
 use crate::cluster::standing::{Kin, Lifecycle, SYNC_REVISION, Standing};
 use crate::cluster::state::ClusterState;
 
@@ -121,7 +122,8 @@ impl OwnData {
             place: self.own_place(state),
             primary_offset: self.place_in_step(state).map_or(0, |place| place.offset),
         };
-        copy.may_replace(Predecessor::Down { accepts_old_data: state.settings.validity_factor == 0 })
+        let is_latest = copy.condition == Condition::Unsynchronised && has_latest_files_of_group(state, copy.place);
+        copy.may_replace(Predecessor::Down { accepts_old_data: is_latest || state.settings.validity_factor == 0 })
     }
 
     /// The state of this replica's data.
@@ -297,4 +299,31 @@ fn is_too_old(state: &ClusterState, age_ms: u64) -> bool {
         replica_ping_ms: settings.replica_ping_ms,
     };
     validity.is_exceeded_by(age_ms)
+}
+
+/// Whether the replicas of a group have restarted without their primary, and this one, at `place`, has the latest files.
+///
+/// The replicas with files that are up must be a majority. One of them has then run as long as the primary has taken writes.
+fn has_latest_files_of_group(state: &ClusterState, place: Option<HistoryPlace>) -> bool {
+    let (myself, Some(own_time)) = (state.myself(), state.outlook.files_written) else { return false };
+    // A primary that is loading its files accepts connections.
+    let is_away = |index| state.node(index).has_failed() && !state.node(index).is_connected;
+    let Some(primary) = myself.primary.filter(|primary| state.is_in_group() && is_away(*primary)) else { return false };
+    let siblings = state.replicas_of(primary).map(|index| state.node(index));
+    let mut copies_count = usize::from(state.is_voter(myself));
+    for sibling in siblings.filter(|node| !node.is_myself() && is_up(node) && state.is_voter(node)) {
+        if sibling.contact.lifecycle.has_synchronised {
+            return false;
+        }
+        let Some(time) = sibling.contact.group.as_ref().and_then(|told| told.files_written) else { continue };
+        let is_later = match place.zip(sibling.contact.standing.place) {
+            Some((own, other)) if own.history == other.history => other.offset > own.offset,
+            _ => time > own_time,
+        };
+        if is_later {
+            return false;
+        }
+        copies_count += 1;
+    }
+    copies_count >= state.quorum()
 }

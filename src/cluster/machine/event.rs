@@ -6,6 +6,7 @@ use super::in_sync::ReplicaFacts;
 use super::ownership::Grant;
 use super::storing::Draft;
 use super::{BusBytes, Ends, LinkId, Machine, Now, data, failover, in_sync, orders, ownership, peers, step, storing};
+use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::base::leadership::Files;
 use crate::base::slot::SlotSet;
@@ -96,6 +97,10 @@ pub enum Fact<'a> {
     LoadedLibraries,
     /// Whether this replica is without data for now, as while it loads its primary's.
     LacksData(bool),
+    /// Whether this node refuses writes because it cannot write its files.
+    DiskFails(bool),
+    /// When the files from which this node has started were last written.
+    FilesWritten(Option<UnixMillis>),
     /// The node ends. On a primary, `data_end` is the replication offset without its last pings.
     Stop { data_end: Option<u64> },
     /// A draft is on the disk, but the present state is about to replace it.
@@ -154,6 +159,8 @@ impl Machine {
             Fact::LoadedKeys(slots) => data::note_start(self, slots),
             Fact::LoadedLibraries => self.group.note_loaded_libraries(),
             Fact::LacksData(is_lacking) => self.data.note_lack_of_data(is_lacking),
+            Fact::DiskFails(is_failing) => self.failover.note_disk(is_failing),
+            Fact::FilesWritten(time) => self.state.outlook.files_written = time,
             Fact::Stop { data_end } => in_sync::note_stop(self, data_end),
             Fact::DraftOvertaken(draft) => storing::draft_overtaken(self, draft),
             Fact::FileAhead => storing::pledge(self),

@@ -144,6 +144,14 @@ impl<'m> InSyncView<'m> {
         in_sync::sync_status(self.0)
     }
 
+    pub fn awaits_members(self, now_ms: u64) -> bool {
+        self.0.in_sync.awaits_members(&self.0.state, now_ms)
+    }
+
+    pub fn has_stopped_beside_others(self) -> bool {
+        in_sync::has_stopped_beside_others(&self.0.state)
+    }
+
     pub fn sync_obstacle(self) -> Option<SyncObstacle> {
         consensus::sync_obstacle(&self.0.state)
     }

@@ -13,7 +13,7 @@ const HELP: &[&str] = &[
     "FAILOVER <master-name>",
     "    Let the best replica take over.",
     "GET-MASTER-ADDR-BY-NAME <master-name>",
-    "    Show the address of the master, or nil while no majority answers.",
+    "    Show the address of the master. Closes the connection while no majority answers.",
     "MASTER <master-name>",
     "    Describe the master.",
     "MASTERS",
@@ -53,13 +53,12 @@ pub(super) fn sentinel(
             known(name)?;
             list(reply, other_sentinels(status).map(|member| view.sentinel_fields(member)));
         }
-        // A member that is cut off must not send clients to a primary that may have been replaced.
-        // During an election it names the old one, as Sentinel does. ioredis can stop for good after a nil.
+        // A member that is cut off must not send clients to a primary that may have been replaced. It closes, so that they ask
+        // the next one: Predis takes a nil for final, and ioredis can stop for good. During an election it names the old
+        // primary, as Sentinel does.
         ("get-master-addr-by-name" | "get-primary-addr-by-name", [name]) => {
-            match primary(name)
-                .filter(|_| status.progress != GroupProgress::NoMajority)
-                .map(|primary| view.endpoint(primary))
-            {
+            match primary(name).map(|primary| view.endpoint(primary)) {
+                Some(_) if status.progress == GroupProgress::NoMajority => return Ok(Next::Close),
                 Some((host, port)) => texts(reply, &[host, &port.to_string()]),
                 None => reply.null_array(),
             }
@@ -120,7 +119,8 @@ pub(super) fn info(cx: &Context<'_>, kind: ClientKind, asked: &[&[u8]]) -> Strin
 }
 
 fn replicas(status: &GroupStatus) -> impl Iterator<Item = &MemberStatus> {
-    status.members.iter().filter(|member| member.role == MemberRole::Replica && !member.address.ip.is_empty())
+    let is_listed = |member: &&MemberStatus| member.is_announced && !member.address.ip.is_empty();
+    status.members.iter().filter(|member| member.role == MemberRole::Replica).filter(is_listed)
 }
 
 fn other_sentinels(status: &GroupStatus) -> impl Iterator<Item = &MemberStatus> {

@@ -2,7 +2,8 @@
 
 use crate::acl::{self, DEFAULT_USER, Notation, RuleError, RuleFault, Selector, User};
 use crate::base::whole_file;
-use crate::engine::accounts::{self, check_rule};
+use crate::engine::accounts::check_rule;
+use crate::engine::accounts::group::change_for;
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
@@ -30,7 +31,7 @@ pub(super) fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         _ => CommandError::quoting("ERR Error in ACL SETUSER modifier '", &rule, &format!("': {}", fault.text())),
     })?;
     let ends_requirepass = name == DEFAULT_USER && user.passwords.is_none() && !cx.core.config.requirepass.is_empty();
-    accounts::change(&mut cx.core, vec![(name.to_vec(), Some(user))], cx.caller.client)?;
+    change_for(&mut cx.core, vec![(name.to_vec(), Some(user))], &cx.caller)?;
     if ends_requirepass {
         // It would win over `nopass` at the next start.
         cx.core.node_mut().config.requirepass.clear();
@@ -46,7 +47,7 @@ pub(super) fn delete(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResul
         return Err(CommandError::text_static("ERR The 'default' user cannot be removed"));
     }
     let count_before = cx.core.accounts.all().len();
-    accounts::change(&mut cx.core, args.iter().skip(2).map(|name| (name.to_vec(), None)).collect(), cx.caller.client)?;
+    change_for(&mut cx.core, args.iter().skip(2).map(|name| (name.to_vec(), None)).collect(), &cx.caller)?;
     cx.reply.integer((count_before - cx.core.accounts.all().len()) as i64);
     Ok(())
 }
@@ -140,7 +141,7 @@ pub(super) fn load(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
         }
     }
     changes.extend(loaded.into_iter().map(|(name, user)| (name, Some(user))));
-    accounts::change(&mut cx.core, changes, cx.caller.client)?;
+    change_for(&mut cx.core, changes, &cx.caller)?;
     cx.reply.ok();
     Ok(())
 }

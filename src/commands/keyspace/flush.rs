@@ -42,7 +42,7 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
     let in_background = in_background(args)?.unwrap_or(cx.core.config.lazyfree_lazy_user_flush);
     let disposal = if in_background { Disposal::Background } else { Disposal::Now };
     let client = cx.caller.client;
-    if cx.caller.is_on_core_port && cx.core.facts.cores_count > 1 {
+    if cx.caller.port.is_of_core() && cx.core.facts.cores_count > 1 {
         flush_own_slots(cx.core, db, disposal);
         cx.core.effects.extend(db.is_none().then_some(Effect::FlushSnapshot { client, is_partial: true }));
         return Ok(Part::done());

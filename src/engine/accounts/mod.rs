@@ -5,6 +5,7 @@
 //! a wait. Core 0 keeps the log of refusals (`log`).
 
 mod commands;
+pub mod group;
 pub mod log;
 mod patterns;
 pub mod rights;

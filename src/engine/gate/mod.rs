@@ -118,7 +118,7 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
                     // do not matter either.
                     if !transaction.failed {
                         let flags = core.scripting.flags_of(command.spec(), args);
-                        let flushes = flush::drops_all_keys(command.spec()) && !client.is_on_core_port;
+                        let flushes = flush::drops_all_keys(command.spec()) && !client.port.is_of_core();
                         let needs_all_keys = *place == Place::AllKeys || flushes;
                         let queued =
                             Queued { command: *command, flags, slot: *slot, needs_all_keys, args: ArgsBuf::from(args) };
@@ -173,7 +173,7 @@ fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
     let needs_barrier = core.facts.cores_count > 1
         && !core.pause.is_at_barrier
         && (command.spec().flags.has(Flags::AT_BARRIER)
-            || flush::is_flush_shared(core) && !client.is_on_core_port && flush::drops_all_keys(command.spec())
+            || flush::is_flush_shared(core) && !client.port.is_of_core() && flush::drops_all_keys(command.spec())
             || is_exec(command.spec()) && transactions::needs_barrier(core, queue));
     if needs_barrier { Verdict::Wait(Awaited::Barrier) } else { verdict }
 }

@@ -130,7 +130,12 @@ fn is_fenced(core: &Core) -> bool {
 /// Whether a client is closed after this refusal. Some libraries look for a group's primary only when they reconnect.
 #[cold]
 pub(super) fn ends_connection(core: &Core, refusal: &CommandError) -> bool {
-    core.cluster.group == GroupRole::Fenced && [FENCED_WRITE, FENCED_READ].contains(refusal)
+    match core.cluster.group {
+        GroupRole::Fenced => [FENCED_WRITE, FENCED_READ].contains(refusal),
+        // Another member may have named this one before it heard of the failover.
+        GroupRole::Replica => *refusal == CommandError::ReadOnly,
+        _ => false,
+    }
 }
 
 /// Keeps clients from data that may be outdated, or absent. Loading has an error of its own.

@@ -508,6 +508,7 @@ mod tests {
             cores_count: 1,
             has_files: false,
             holds_acks: false,
+            awaits_members: false,
             copy: None,
             actions,
         };

@@ -61,8 +61,8 @@ pub enum Action {
     AdoptReplica(ClientRef),
     /// Replicas have come, gone, or got their data.
     ReplicasChanged,
-    /// A replica reads the log from now on. Tell it which slots are open.
-    TellOpenSlots,
+    /// A replica reads the log from now on. Tell it which slots are open, and the users of the group.
+    TellState,
     /// Call [`Waits::new_receipts`] in this turn.
     RenewReceipts,
 
@@ -105,6 +105,8 @@ pub struct Context<'a> {
     /// This replica must acknowledge nothing for now. Its primary has failed, and a sibling may take over without what
     /// still comes.
     pub holds_acks: bool,
+    /// This primary has restarted, and waits for the members of its in-sync set. They get their snapshot without a delay.
+    pub awaits_members: bool,
     /// In `replication-mode sync`: the name of this node's data.
     pub copy: Option<CopyId>,
     pub actions: Vec<Action>,

@@ -93,7 +93,7 @@ impl Serving {
         cx.books.replicas.add(replica);
         cx.actions.push(answer(&format!("+CONTINUE{id}\r\n")));
         replicas_changed(cx);
-        cx.actions.push(Action::TellOpenSlots);
+        cx.actions.push(Action::TellState);
     }
 
     /// Lets a replica wait for the file that is being written for another of its kind, if there is one. Returns the answer
@@ -115,7 +115,7 @@ impl Serving {
     pub fn acked(&mut self, cx: &mut Context<'_>, client_id: u64, has_snapshot: bool, is_stream_at_end: bool) {
         if has_snapshot && let Some(replica) = cx.books.replicas.get_mut(client_id) {
             go_online(replica);
-            cx.actions.push(Action::TellOpenSlots);
+            cx.actions.push(Action::TellState);
         } else if is_stream_at_end {
             // Only from here on, because some tools send acknowledgements all the time.
             self.confirmed.insert(client_id);
@@ -159,7 +159,7 @@ impl Serving {
         let config = cx.config;
         let has_all = (1..=waiting.len()).contains(&(config.repl_diskless_sync_max_replicas as usize));
         let has_waited = longest_ms >= i64::from(config.repl_diskless_sync_delay) * 1000;
-        let is_due = !self.is_file_ready && (!config.repl_diskless_sync || has_all || has_waited);
+        let is_due = !self.is_file_ready && (!config.repl_diskless_sync || has_all || has_waited || cx.awaits_members);
         let is_streamed = config.repl_diskless_sync && waiting.iter().all(|replica| replica.facts.eof);
         is_due.then_some(if is_streamed { Delivery::Stream } else { Delivery::File })
     }
@@ -248,7 +248,7 @@ impl Serving {
         } else {
             replica.heard = cx.clock.monotonic();
             go_online(replica);
-            cx.actions.push(Action::TellOpenSlots);
+            cx.actions.push(Action::TellState);
         }
         replicas_changed(cx);
     }
@@ -319,7 +319,7 @@ impl Serving {
                 go_online(replica);
             }
         }
-        cx.actions.extend((!confirmed.is_empty()).then_some(Action::TellOpenSlots));
+        cx.actions.extend((!confirmed.is_empty()).then_some(Action::TellState));
         replicas_changed(cx);
     }
 }

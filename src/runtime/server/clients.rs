@@ -9,7 +9,7 @@ use super::message::{Departure, Message};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::accounts::UserId;
-use crate::engine::client::{Client, CloseReason, Endpoint};
+use crate::engine::client::{Client, ClientPort, CloseReason, Endpoint};
 use crate::engine::core::Core;
 use crate::runtime::features;
 use crate::runtime::features::replication;
@@ -25,6 +25,11 @@ impl CoreServer {
             return self.mesh.send(core, Message::Connection(Box::new(accepted)));
         }
         let (now, is_open) = (self.core.clock.monotonic(), self.core.accounts.is_open());
+        let port = match &accepted.local {
+            _ if accepted.port_of.is_some() => ClientPort::Core,
+            Endpoint::Tcp(local) if local.port() == self.core.config.group_port => ClientPort::Group,
+            _ => ClientPort::Node,
+        };
         let mut connection = match accepted.is_tls {
             true => {
                 let session = self.core.credentials().accept(Peer::Client);
@@ -35,7 +40,7 @@ impl CoreServer {
         accepted.refusal.inspect(|text| connection.push(text.as_bytes()));
         let client = add_client(&mut self.core, &mut self.connections, connection, |index, descriptor| {
             let mut client = Client::new(accepted.id, index, descriptor, accepted.peer, accepted.local, now);
-            (client.authenticated, client.is_on_core_port) = (is_open, accepted.port_of.is_some());
+            (client.authenticated, client.port) = (is_open, port);
             client
         });
         match accepted.refusal {

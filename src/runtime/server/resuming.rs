@@ -83,7 +83,8 @@ impl CoreServer {
         let has_share = |wait: &&Wait| matches!(wait.work.front(), Some(Work::Share { .. }));
         let clients: Vec<ClientRef> = self.waits.with_work().filter(has_share).map(|wait| wait.client).collect();
         for client in clients {
-            let shares = self.waits.get_mut(client.id).map_or_else(VecDeque::new, |wait| std::mem::take(&mut wait.work));
+            let shares =
+                self.waits.get_mut(client.id).map_or_else(VecDeque::new, |wait| std::mem::take(&mut wait.work));
             self.waiting().remove(client);
             // A client of this core goes on when its request has run.
             if self.connections.of(&self.core, client).is_some() {

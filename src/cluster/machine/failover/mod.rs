@@ -4,6 +4,7 @@
 //! data (`recovery`). This part only decides. `ownership` changes the roles and the owners.
 
 mod election;
+mod failing_disk;
 mod handover;
 mod manual_failover;
 mod orders;
@@ -13,6 +14,7 @@ pub use handover::Heir;
 pub use manual_failover::FailoverKind;
 
 pub(super) use election::{consider_vote, rivals, tend_election};
+pub(super) use failing_disk::{handle_takeover_order, tick_failing_disk};
 pub(super) use handover::{
     announce_successor, ask_to_take_over, handle_takeover_request, heir, may_take_over, set_leaving, tick_handover,
 };
@@ -28,6 +30,7 @@ pub(super) use recovery::{
 pub(super) use manual_failover::begin_manual_failover;
 
 use election::Election;
+use failing_disk::FailingDisk;
 use handover::Handover;
 use manual_failover::ManualFailover;
 use recovery::Recovery;
@@ -46,6 +49,7 @@ pub(super) struct Failover {
     asked_again_ms: Option<u64>,
     handover: Handover,
     recovery: Option<Recovery>,
+    disk: FailingDisk,
 }
 
 /// What is restored if nodes.conf cannot be written.

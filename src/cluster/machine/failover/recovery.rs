@@ -27,6 +27,8 @@ const LOADING_WAIT_MS: u64 = 60_000;
 pub(super) struct Recovery {
     own_data: Predecessor,
     begun_ms: u64,
+    /// Since when this node could serve, because it reaches a majority. Only from then on does waiting cost anything.
+    waits_since_ms: u64,
     /// The replica that is asked, and since when. It stays the same, so that no two replicas are elected.
     asked: Option<(HexId, u64)>,
 }
@@ -54,7 +56,7 @@ pub fn look_for_newer_data(machine: &mut Machine, now: Now, files: Files) {
     if machine.state.leads_data() && own_replicas(&machine.state).next().is_some() {
         let has_keys = !machine.data.has_started_empty();
         let own_data = Predecessor::Restarted { files, has_keys, last_history: machine.state.last_history };
-        machine.failover.recovery = Some(Recovery { own_data, begun_ms: now.ms, asked: None });
+        machine.failover.recovery = Some(Recovery { own_data, begun_ms: now.ms, waits_since_ms: now.ms, asked: None });
         (machine.state.outlook.has_lost_data, machine.outbox.is_unpublished) = (true, true);
     }
 }
@@ -104,22 +106,25 @@ pub fn tick_recovery(machine: &mut Machine, now: Now) {
 
 /// Asks the best replica to take over, goes on waiting for answers, or ends the recovery.
 fn choose_successor(machine: &mut Machine, now: Now, recovery: Recovery) {
+    if !machine.state.reaches_majority() {
+        // The cluster is down in any case. A replica keeps its data until it can be elected.
+        machine.failover.recovery = Some(Recovery { waits_since_ms: now.ms, ..recovery });
+        return;
+    }
     let silent = || own_replicas(&machine.state).filter(|node| node.contact.answered_ms < recovery.begun_ms);
-    if silent().next().is_some() && now.ms < recovery.begun_ms + RETURN_DELAY_MS {
+    if silent().next().is_some() && now.ms < recovery.waits_since_ms + RETURN_DELAY_MS {
         return;
     }
     let is_loading = |node: &ClusterNode| may_take_over(node) && node.contact.lifecycle.is_loading;
     match successor(&machine.state, recovery) {
-        // The cluster is down in any case. The replica keeps its data until it can be elected.
-        Some(_) if !machine.state.reaches_majority() => {}
         Some(replica) => {
             tracing::warn!("This master has started without its latest data. Asking replica {replica} to take over.");
             machine.failover.recovery = Some(Recovery { asked: Some((replica, now.ms)), ..recovery });
             tick_recovery(machine, now);
         }
-        None if now.ms < recovery.begun_ms + machine.state.timeout_ms()
+        None if now.ms < recovery.waits_since_ms + machine.state.timeout_ms()
             && silent().any(|node| may_run(machine, now, node)) => {}
-        None if now.ms < recovery.begun_ms + LOADING_WAIT_MS && own_replicas(&machine.state).any(is_loading) => {}
+        None if now.ms < recovery.waits_since_ms + LOADING_WAIT_MS && own_replicas(&machine.state).any(is_loading) => {}
         None => end_recovery(machine),
     }
 }

@@ -140,5 +140,7 @@ pub fn own_group_contact(state: &ClusterState) -> Option<GroupContact> {
         port: settings.port,
         sentinel_port: settings.sentinel_port,
         primary: primary.map(|primary| (primary.id, primary.config_epoch)),
+        is_announced: settings.is_announced,
+        files_written: state.outlook.files_written,
     })
 }

@@ -85,7 +85,11 @@ pub fn group_status(machine: &Machine) -> Option<GroupStatus> {
     let (settings, primary) = (machine.state.settings.group.as_ref()?, voters::primary_of_group(&machine.state));
     let known = machine.state.indexes().filter(|index| !machine.state.node(*index).is_in_handshake());
     let members: Vec<MemberStatus> = known.map(|index| member_status(machine, index)).collect();
-    let reachable_count = members.iter().filter(|one| one.is_voter && one.health == MemberHealth::Up).count();
+    // A member that is still loading has no links, and knows the others only from nodes.conf.
+    let has_started = machine.data.files().is_some();
+    let answers =
+        |(place, one): &(usize, &MemberStatus)| one.health == MemberHealth::Up && (has_started || *place == 0);
+    let reachable_count = members.iter().enumerate().filter(answers).filter(|(_, one)| one.is_voter).count();
     let progress = match () {
         () if !machine.state.map().is_group() => {
             GroupProgress::Forming(machine.group.reason_for_forming(&machine.state))
@@ -138,6 +142,7 @@ fn member_status(machine: &Machine, index: NodeIndex) -> MemberStatus {
         address: node.address.clone(),
         ip: ip_of(machine, node),
         endpoints: ClientKind::ALL.map(endpoint),
+        is_announced: told.as_ref().is_none_or(|told| told.is_announced),
         sentinel_port: told.map_or(0, |told| told.sentinel_port),
         offset: standing.offset,
         has_data: matches!(standing.copy(lifecycle).condition, Condition::Current | Condition::Outdated),

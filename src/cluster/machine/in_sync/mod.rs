@@ -10,6 +10,7 @@
 //! So a primary always waits for every replica that could be elected. `leases` lets it answer reads, and `map_moves` moves
 //! slots between sets. This part never changes the shard map: `consensus` asks it what to propose.
 
+mod candidates;
 mod leases;
 mod map_moves;
 mod status;
@@ -19,18 +20,24 @@ pub use status::{SyncProgress, SyncStatus};
 pub(super) use leases::{copy_to_acknowledge, grant_lease, lease_until_ms};
 pub(super) use status::sync_status;
 
+use std::ops::Range;
+
 use super::{Machine, Now, consensus, ownership, storing};
 use crate::base::hex::HexId;
 use crate::base::leadership::{Files, HistoryPlace};
 use crate::base::member::{CopyId, Member};
 use crate::cluster::node::{ClusterNode, NodeIndex};
+use crate::cluster::queries::is_up;
 use crate::cluster::state::ClusterState;
 use crate::cluster::sync::map::{Shard, ShardMap, Version};
+use candidates::Candidates;
 use leases::Promises;
 use map_moves::Moves;
 
 /// A replica that has not joined although it keeps up is tried again after so many node timeouts.
 const REJOIN_TIMEOUTS: u64 = 1;
+/// A member that is shutting down, or whose connections have all closed, may hold writes back for so long.
+const DEPARTURE_WAIT_MS: u64 = 200;
 
 /// What this node knows of the mode beside nodes.conf.
 #[derive(Clone, Debug, Default)]
@@ -50,8 +57,7 @@ pub(super) struct SyncState {
     last_end: u64,
     /// Since when this primary could have entered its first set, in monotonic milliseconds.
     ready_since_ms: Option<u64>,
-    /// Replicas that were too slow, each with the monotonic time from which it may join again.
-    barred: Vec<(HexId, u64)>,
+    candidates: Candidates,
 }
 
 /// What is restored with the map if nodes.conf cannot be written.
@@ -65,6 +71,11 @@ impl SyncState {
     /// `proposed` is the latest version of the map that the last process may have proposed.
     pub(super) fn new(state: &ClusterState, proposed: Version) -> SyncState {
         SyncState { fence: state.own_set().map(|_| proposed), ..SyncState::default() }
+    }
+
+    /// Whether this primary has just restarted with its set, and does not serve yet. Its members can copy it meanwhile.
+    pub(super) fn awaits_members(&self, state: &ClusterState, now_ms: u64) -> bool {
+        state.own_set().is_some() && !self.is_serving && state.has_just_returned(now_ms)
     }
 
     pub(super) fn undo(&self) -> Undo {
@@ -143,6 +154,9 @@ struct Follower {
     granted_ms: u64,
     /// The offset that it must acknowledge next, and since when the stream has that.
     target: (u64, u64),
+    /// The last offset that it has acknowledged, and since when it has not advanced although the stream has more.
+    offset: u64,
+    behind_since_ms: Option<u64>,
     /// It is to leave the set.
     is_failing: bool,
 }
@@ -160,7 +174,25 @@ enum Stage {
 impl Follower {
     fn new(member: Member, stage: Stage, now: Now) -> Follower {
         let target = (0, now.ms);
-        Follower { member, stage, lease_until_ms: 0, asked_ms: 0, granted_ms: now.ms, target, is_failing: false }
+        Follower {
+            member,
+            stage,
+            lease_until_ms: 0,
+            asked_ms: 0,
+            granted_ms: now.ms,
+            target,
+            offset: 0,
+            behind_since_ms: None,
+            is_failing: false,
+        }
+    }
+
+    /// `offset` is `None` without a link. The stream ends at `end`.
+    fn note_offset(&mut self, now: Now, offset: Option<u64>, end: u64) {
+        if let Some(offset) = offset.filter(|offset| *offset != self.offset) {
+            (self.offset, self.behind_since_ms) = (offset, None);
+        }
+        self.behind_since_ms = (self.offset < end).then(|| self.behind_since_ms.unwrap_or(now.ms));
     }
 
     fn may_be_elected(&self) -> bool {
@@ -298,16 +330,7 @@ pub(super) fn note_replicas(machine: &mut Machine, now: Now, end: u64, links: &[
     if !may_have_followers(machine) {
         return;
     }
-    machine.in_sync.barred.retain(|(_, until_ms)| now.ms < *until_ms);
-    for link in links {
-        let Some((copy, offset)) = link.safe else { continue };
-        let is_known = machine.in_sync.awaited_members().any(|member| member.node == link.node);
-        let is_barred = machine.in_sync.barred.iter().any(|(node, _)| *node == link.node);
-        if !is_known && !is_barred && offset >= last_end && is_available(&machine.state, &link.node) {
-            let member = Member { node: link.node, copy };
-            machine.in_sync.followers.push(Follower::new(member, Stage::Joining(end), now));
-        }
-    }
+    add_followers(machine, now, last_end..end, links);
     let (patience_ms, timeout_ms) = (leases::patience_ms(&machine.state), machine.state.timeout_ms());
     let own_shard = machine.state.myself().shard;
     for follower in &mut machine.in_sync.followers {
@@ -324,13 +347,48 @@ pub(super) fn note_replicas(machine: &mut Machine, now: Now, end: u64, links: &[
         let has_other_data = safe.is_some() && offset.is_none() || link.is_some_and(|link| link.needs_snapshot);
         let is_late = now.ms.saturating_sub(follower.target.1.min(follower.granted_ms)) > patience_ms;
         if is_late && !follower.is_failing && safe.is_some() {
-            machine.in_sync.barred.push((follower.member.node, now.ms + timeout_ms * REJOIN_TIMEOUTS));
+            machine.in_sync.candidates.bar(follower.member.node, now.ms + timeout_ms * REJOIN_TIMEOUTS);
         }
         let node = machine.state.find(&follower.member.node).map(|index| machine.state.node(index));
         let is_leaving = |node: &ClusterNode| node.contact.lifecycle.is_leaving || node.shard != own_shard;
         let has_left = link.is_none() && node.is_some_and(is_leaving);
-        follower.is_failing |= has_other_data || is_late || has_left;
+        follower.note_offset(now, offset, end);
+        // While nothing is written, such a replica has all writes and stays electable.
+        let has_died = |node: &ClusterNode| link.is_none() && !node.is_connected && machine.in_sync.is_serving;
+        let is_departing = node.is_some_and(|node| is_leaving(node) || has_died(node));
+        let holds_writes = follower.behind_since_ms.is_some_and(|since_ms| now.ms >= since_ms + DEPARTURE_WAIT_MS);
+        follower.is_failing |= has_other_data || is_late || has_left || is_departing && holds_writes;
     }
+}
+
+/// Begins to wait for the replicas that keep up. `written` is the part of the stream since the last call.
+fn add_followers(machine: &mut Machine, now: Now, written: Range<u64>, links: &[ReplicaFacts]) {
+    let Machine { in_sync: SyncState { followers, candidates, .. }, state, .. } = machine;
+    let is_awaited = |followers: &[Follower], member| followers.iter().any(|follower| follower.member == member);
+    let member_of = |link: &ReplicaFacts| link.safe.map(|(copy, _)| Member { node: link.node, copy });
+    candidates.expire(now.ms, |node| {
+        links.iter().filter_map(member_of).any(|member| member.node == node && !is_awaited(followers, member))
+    });
+    // An older link of the same replica has outdated facts.
+    let is_latest =
+        |(place, link): &(usize, &ReplicaFacts)| links[place + 1..].iter().all(|later| later.node != link.node);
+    for (_, link) in links.iter().enumerate().filter(is_latest) {
+        let (Some(member), Some((_, offset))) = (member_of(link), link.safe) else { continue };
+        let is_leaving = state.find(&link.node).is_some_and(|index| state.node(index).contact.lifecycle.is_leaving);
+        if is_awaited(followers, member) || candidates.is_barred(link.node) || is_leaving {
+            continue;
+        }
+        let delay_ms = candidates.steady_delay_ms(now.ms, link.node, offset, written.end);
+        let keeps_up = offset >= written.start || delay_ms.is_some_and(|ms| ms <= leases::patience_ms(state) / 2);
+        if keeps_up && is_available(state, &link.node) {
+            followers.push(Follower::new(member, Stage::Joining(written.end), now));
+        }
+    }
+}
+
+/// Whether nodes.conf says that this node has stopped normally, as one of several members of its set.
+pub(super) fn has_stopped_beside_others(state: &ClusterState) -> bool {
+    state.sync.stopped_at.is_some() && state.shard_set().is_some_and(|shard| shard.members.len() > 1)
 }
 
 fn may_have_followers(machine: &Machine) -> bool {
@@ -401,6 +459,16 @@ pub(super) fn wanted_set(machine: &Machine, now: Now, version: Version) -> Optio
             .filter(|_| is_due)
             .map(|shard| Shard { members, ..shard });
     };
+    // After a crash, the members must copy this node anew. If it served before they are back, its next crash would leave no
+    // member. It takes no writes so soon after its start anyway.
+    let is_coming_back = |old: &Member| {
+        let node = machine.state.find(&old.node).map(|index| machine.state.node(index));
+        members.iter().all(|new| new.node != old.node)
+            && node.is_some_and(|node| is_up(node) && !node.contact.lifecycle.is_leaving)
+    };
+    if machine.in_sync.awaits_members(&machine.state, now.ms) && shard.members.iter().any(is_coming_back) {
+        return None;
+    }
     let is_same = members.len() == shard.members.len() && members.iter().all(|one| shard.members.contains(one));
     // Only a later version ends a proposal.
     let is_in_doubt = followers().any(|follower| matches!(follower.stage, Stage::Proposed(_)));

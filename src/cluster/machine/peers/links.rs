@@ -94,7 +94,9 @@ pub fn notice_standstill(machine: &mut Machine, now: Now) {
         machine.peers.ticked_ms = now.ms;
         // Nobody has taken it for failed, unless it is cut off. The node timeout is early enough to find that out.
         if !has_shown_life || slept_ms > machine.state.timeout_ms() {
-            wake_up(machine, now, slept_ms, if has_shown_life { Doubt::UntilAnswered } else { Doubt::UntilRejoined });
+            // Without a gap of nearly the whole timeout no election has begun, so the first answers settle the doubt.
+            let was_not_missed = has_shown_life || slept_ms <= machine.state.timeout_ms() / 10 * 9;
+            wake_up(machine, now, slept_ms, if was_not_missed { Doubt::UntilAnswered } else { Doubt::UntilRejoined });
         }
     }
 }

@@ -11,8 +11,10 @@ use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{ErrorKind, Read};
 use std::path::Path;
 
+use super::completeness::PAGE_BYTES;
 use super::folder::replace_manifest;
 use super::lock::FilesLock;
+use super::marker::{Gap, Marker};
 use crate::base::folder::reason;
 use crate::base::number::parse_i64;
 use crate::config::{Config, RdbVersionCheck};
@@ -109,6 +111,13 @@ fn cannot_open(path: &Path, error: &std::io::Error) -> String {
     format!("Cannot open {}: {}", path.display(), reason(error))
 }
 
+/// Keeps a primary that starts from these files from leading if a replica has what they have lost.
+fn mark_as_incomplete(path: &Path) -> Result<(), String> {
+    let (folder, _) = locate(path)?;
+    Marker::read(folder.to_owned(), &appendfilename_of(path)).set(Gap::LastWrites);
+    Ok(())
+}
+
 /// Shortens a file durably.
 fn truncate(path: &Path, bytes: u64) -> Result<(), String> {
     let file = OpenOptions::new().write(true).open(path).map_err(|error| cannot_open(path, &error))?;
@@ -157,6 +166,7 @@ fn check_file(
         said(format!("{title} {name} is valid"));
         return Ok(());
     }
+    let is_damaged = matches!(end, End::Damage(_));
     match end {
         End::InTransaction => said("Reached EOF before reading EXEC for MULTI".to_owned()),
         End::Damage(line) => said(line),
@@ -172,6 +182,10 @@ fn check_file(
     }
     if !fix {
         return Err(format!("AOF {name} is not valid. Use the --fix option to try fixing it."));
+    }
+    // A kill within a write leaves an unfinished command at the end of a page. Anything else may have been acknowledged.
+    if is_damaged || !size.is_multiple_of(PAGE_BYTES) {
+        mark_as_incomplete(path)?;
     }
     truncate(path, whole_bytes)?;
     said(format!("Successfully truncated AOF {name} from {size} to {whole_bytes} bytes"));

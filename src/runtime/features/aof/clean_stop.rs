@@ -34,12 +34,36 @@ pub fn write_in(path: &Path, file_name: &str, increments: &[FileEntry]) -> io::R
     Ok(file)
 }
 
-/// Deletes the note, and returns whether it was right. The caller must sync the folder before anything is appended.
-pub fn take(files: &Folder) -> bool {
+/// What the note has said about the files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Note {
+    Absent,
+    Right,
+    /// A file is smaller than noted, so somebody has cut it since.
+    Shortened,
+    /// More has been appended, or the note is damaged.
+    Void,
+}
+
+/// Deletes the note, and judges it. The caller must sync the folder before anything is appended.
+pub fn take(files: &Folder) -> Note {
     let path = path_of(files.path(), files.file_name());
-    let Ok(noted) = fs::read(&path) else { return false };
-    fs::remove_file(path).is_ok()
-        && text_of(files.path(), &files.manifest().increments).is_ok_and(|text| text.as_bytes() == noted)
+    let Ok(noted) = fs::read_to_string(&path) else { return Note::Absent };
+    let is_removed = fs::remove_file(path).is_ok();
+    match text_of(files.path(), &files.manifest().increments) {
+        Ok(found) if found == noted && is_removed => Note::Right,
+        Ok(found) if is_shortened(&noted, &found) => Note::Shortened,
+        _ => Note::Void,
+    }
+}
+
+/// Whether a file has fewer bytes in the text `found` than in `noted`.
+fn is_shortened(noted: &str, found: &str) -> bool {
+    fn sizes(text: &str) -> impl Iterator<Item = (&str, u64)> {
+        text.lines()
+            .filter_map(|line| line.rsplit_once(' ').and_then(|(name, bytes)| Some((name, bytes.parse().ok()?))))
+    }
+    sizes(noted).any(|(name, noted_bytes)| sizes(found).any(|(other, bytes)| other == name && bytes < noted_bytes))
 }
 
 fn path_of(folder: &Path, file_name: &str) -> PathBuf {

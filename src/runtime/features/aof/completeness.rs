@@ -2,7 +2,7 @@
 //! primary whose files may lack some looks for a replica that has them (`base::leadership`).
 //!
 //! The files name no replication offset, but a write is in the kernel before its reply leaves. So they are complete
-//! unless the machine has restarted without a `clean_stop`, something other than the node has shortened them, or they
+//! unless the machine has restarted without a `clean_stop`, something other than the node has shortened or replaced them, or they
 //! have a `marker`.
 
 use std::fs;
@@ -11,13 +11,24 @@ use std::time::{Duration, SystemTime};
 
 use nix::time::{ClockId, clock_gettime};
 
+use super::clean_stop::Note;
 use super::marker::{Gap, Marker};
 use super::{Folder, Loaded, clean_stop};
 use crate::base::leadership::Files;
 use crate::config::{AppendFsync, Config};
 
 /// When a process is killed within a `write`, Linux stops at a multiple of this size.
-const PAGE_BYTES: u64 = 4096;
+pub(super) const PAGE_BYTES: u64 = 4096;
+
+/// What nodes.conf tells of the node's last run.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LastRun {
+    /// The machine has restarted since. `None` if that is not known.
+    pub has_rebooted: Option<bool>,
+    /// It has stopped normally as one of several members of an in-sync set. Files without a `clean_stop` are then not those
+    /// that it has left, and another member has the data.
+    pub has_stopped_beside_others: bool,
+}
 
 /// What is known of the files before the loading changes them.
 pub struct Inspection {
@@ -27,6 +38,7 @@ pub struct Inspection {
     is_from_earlier_boot: bool,
     /// Each write was on the disk before its reply left, or before the node ended.
     is_synced: bool,
+    expects_note: bool,
     marker: Option<Marker>,
 }
 
@@ -36,15 +48,16 @@ impl Inspection {
     pub fn new<'a>(
         files: impl Iterator<Item = (&'a Path, Option<u64>)>,
         config: &Config,
-        has_rebooted: Option<bool>,
+        last_run: LastRun,
     ) -> Inspection {
         let files: Vec<_> = files.filter_map(|(path, sequence)| Some((fs::metadata(path).ok()?, sequence))).collect();
         let modified = files.iter().filter_map(|(file, _)| file.modified().ok()).max();
         let is_older = || modified.zip(boot_time()).is_some_and(|(modified, boot)| modified < boot);
         Inspection {
             increments: files.iter().filter_map(|(file, sequence)| Some(((*sequence)?, file.len()))).collect(),
-            is_from_earlier_boot: has_rebooted.unwrap_or_else(is_older),
+            is_from_earlier_boot: last_run.has_rebooted.unwrap_or_else(is_older),
             is_synced: config.appendfsync == AppendFsync::Always && !config.no_appendfsync_on_rewrite,
+            expects_note: last_run.has_stopped_beside_others,
             marker: Marker::of(config),
         }
     }
@@ -52,11 +65,13 @@ impl Inspection {
     /// Judges the files after they have been loaded. If they may lack writes, marks them, because the evidence is gone
     /// once the node has cut their ends off or written to them.
     pub fn judge(mut self, folder: &Folder, loaded: &Loaded) -> Files {
-        self.is_synced |= clean_stop::take(folder);
+        let note = clean_stop::take(folder);
+        self.is_synced |= note == Note::Right;
+        let is_changed = note == Note::Shortened || note == Note::Absent && self.expects_note;
         let gap = self.marker.as_ref().and_then(Marker::gap);
         match gap {
             Some(Gap::Everything) => Files::Absent { are_expected: true },
-            None if self.seem_complete(loaded) => Files::Complete,
+            None if !is_changed && self.seem_complete(loaded) => Files::Complete,
             Some(Gap::LastWrites) | None => {
                 self.marker.iter_mut().for_each(|marker| marker.set(Gap::LastWrites));
                 Files::Incomplete

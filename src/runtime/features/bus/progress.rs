@@ -12,6 +12,7 @@ pub fn report(core: &mut FirstCore<'_>) -> bool {
     // The node lacks its data from when the primary's are loaded until they are there. Data that only wait for the end
     // of a pause are there: a promotion swaps them in.
     let lacks_data = core.disk.replaces_files && !core.disk.is_swap_held;
+    let is_disk_failing = core.disk.refusal.is_some();
     let node = core.node_mut();
     let Some(cluster) = &mut node.cluster else { return false };
     let replication = &node.replication;
@@ -36,7 +37,7 @@ pub fn report(core: &mut FirstCore<'_>) -> bool {
             }
         }
     };
-    cluster.note_data(data, lacks_data)
+    cluster.note_data(data, lacks_data, is_disk_failing)
 }
 
 /// Describes the files from which the node has started. `loaded` is what they say, or `None` if there were none.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::acl::{DEFAULT_USER, PasswordDigest, User};
 use crate::base::hex::HexId;
-use crate::cluster::group::{GroupStatus, Route};
+use crate::cluster::group::{GroupProgress, GroupStatus, Route};
 use crate::cluster::machine::Machine;
 use crate::cluster::sentinel::{Access, Authority};
 use crate::engine::accounts::Account;
@@ -20,6 +20,8 @@ use crate::tls::Credentials;
 pub struct Facts {
     pub route: Route,
     pub status: GroupStatus,
+    /// The node is about to end.
+    pub is_stopping: bool,
     pub logins: Arc<Logins>,
     /// `None` if the node has no `tls-port`, and so takes no clients with TLS.
     pub tls: Option<Credentials>,
@@ -41,11 +43,12 @@ pub struct Facts {
 
 impl Facts {
     /// `None` if the node is in no group.
-    pub fn of(core: &Core, machine: &Machine, logins: Arc<Logins>) -> Option<Facts> {
+    pub fn of(core: &Core, machine: &Machine, logins: Arc<Logins>, is_stopping: bool) -> Option<Facts> {
         let config = &core.config;
         Some(Facts {
             route: machine.group().group_route(),
             status: machine.group().group_status()?,
+            is_stopping,
             logins,
             tls: core.tls.clone().filter(|_| config.tls_port != 0),
             takes_plain: config.port != 0,
@@ -62,6 +65,18 @@ impl Facts {
     /// This node's id.
     pub fn own_id(&self) -> HexId {
         self.status.members[0].id
+    }
+
+    /// Whether `group-port` can lead to a primary, now or soon. Otherwise its clients must try another member.
+    pub fn takes_clients(&self) -> bool {
+        !self.is_stopping && self.status.progress != GroupProgress::NoMajority
+    }
+
+    /// `tcp-keepalive` for a client that another member passes on. It is closed about a node timeout after that member's
+    /// machine has failed, so that a blocking command takes no element for it.
+    pub fn member_keepalive_s(&self) -> u32 {
+        let keepalive_s = u32::try_from(self.status.node_timeout_ms / 2000).unwrap_or(u32::MAX).max(1);
+        if self.keepalive_s == 0 { keepalive_s } else { keepalive_s.min(self.keepalive_s) }
     }
 
     /// Whether `timeout` closes a client that has sent nothing since then. Times are monotonic milliseconds.

@@ -1,6 +1,6 @@
 //! The listening sockets of a group's two ports.
 //!
-//! A member without a majority does not listen on `group-port`. A client that knows several addresses, as from DNS,
+//! A member that stops or has no majority does not listen on `group-port`. A client that knows several addresses, as from DNS,
 //! tries the next one only if the connection is refused.
 
 use std::io::{self, ErrorKind};
@@ -10,7 +10,6 @@ use nix::sys::epoll::{Epoll, EpollEvent, EpollFlags};
 use socket2::SockRef;
 
 use super::facts::Facts;
-use crate::cluster::group::GroupProgress;
 use crate::config::Config;
 use crate::runtime::net::listen::{backlog_of, listen_for_group};
 
@@ -50,7 +49,7 @@ impl GroupListeners {
     /// A socket cannot listen or be watched. A later call tries again.
     pub(super) fn update(&mut self, epoll: &Epoll, facts: &Facts) -> io::Result<()> {
         for (token, socket) in (FIRST_TOKEN..).zip(&mut self.sockets) {
-            let must_listen = socket.is_sentinel || facts.status.progress != GroupProgress::NoMajority;
+            let must_listen = socket.is_sentinel || facts.takes_clients();
             match (socket.is_listening, must_listen) {
                 (true, false) => {
                     socket.unwatch(epoll);

@@ -47,6 +47,16 @@ enum Request {
     Admit(Accepted),
     /// The Sentinel client with this id has sent SENTINEL FAILOVER.
     FailOver(u64),
+    /// No client is passed on any more, since the facts have said that the node stops.
+    Drained,
+}
+
+/// How far the ports are with the end of the node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stop {
+    NotAsked,
+    Draining,
+    Drained,
 }
 
 /// What both sides use.
@@ -75,6 +85,7 @@ pub struct GroupPorts {
     /// The generation of the cluster's view of which the thread has been told.
     generation: u64,
     logins: Option<Arc<Logins>>,
+    stop: Stop,
 }
 
 impl GroupPorts {
@@ -99,7 +110,15 @@ impl GroupPorts {
             ports::FirstCoreLink { notices: notices_end, requests: requests_end, waker, shared: shared.clone() };
         let epoll = watched::new_epoll().map_err(cannot)?;
         threads::spawn("group-ports", move || Ports::run(epoll, listeners, first)).map_err(cannot)?;
-        Ok(GroupPorts { notices, requests, shared, counted_bytes: 0, generation: 0, logins: None })
+        Ok(GroupPorts {
+            notices,
+            requests,
+            shared,
+            counted_bytes: 0,
+            generation: 0,
+            logins: None,
+            stop: Stop::NotAsked,
+        })
     }
 
     fn tell(&self, notice: Notice) {
@@ -157,6 +176,10 @@ fn poll(host: &mut impl FirstHost) -> bool {
                     ports.tell(notice);
                 }
             }
+            Ok(Request::Drained) => {
+                let ports = host.split::<GroupDriver>().1.ports.iter_mut();
+                ports.filter(|ports| ports.stop == Stop::Draining).for_each(|ports| ports.stop = Stop::Drained);
+            }
             Err(_) => {
                 if host.node().cluster.as_deref().is_some_and(|group| group.generation() != ports.generation) {
                     publish_facts(host);
@@ -169,6 +192,19 @@ fn poll(host: &mut impl FirstHost) -> bool {
     has_worked
 }
 
+/// The node is about to end, or that is cancelled. Meanwhile `group-port` takes no clients, and passes no more requests on.
+pub fn set_stopping(host: &mut impl FirstHost, is_stopping: bool) {
+    if let Some(ports) = &mut host.split::<GroupDriver>().1.ports {
+        ports.stop = if is_stopping { Stop::Draining } else { Stop::NotAsked };
+        publish_facts(host);
+    }
+}
+
+/// Whether the node must not end yet, because its clients wait for replies of the primary. That lasts a second at most.
+pub fn awaits_replies(host: &impl Host) -> bool {
+    host.state::<GroupDriver>().ports.as_ref().is_some_and(|ports| ports.stop == Stop::Draining)
+}
+
 /// Gives the thread the present facts, and takes its figures. Does nothing without the thread.
 pub fn publish_facts(host: &mut impl FirstHost) {
     let (mut core, GroupDriver { ports: Some(ports) }) = host.split_first() else { return };
@@ -176,7 +212,7 @@ pub fn publish_facts(host: &mut impl FirstHost) {
     ports.generation = group.generation();
     let logins = ports.logins.take().filter(|logins| logins.are_of(&core));
     let logins = ports.logins.insert(logins.unwrap_or_else(|| Arc::new(Logins::of(&core)))).clone();
-    if let Some(facts) = Facts::of(&core, group.machine(), logins) {
+    if let Some(facts) = Facts::of(&core, group.machine(), logins, ports.stop != Stop::NotAsked) {
         ports.tell(Notice::Facts(Box::new(facts)));
     }
     let shared = &ports.shared;

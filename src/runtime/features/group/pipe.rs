@@ -27,7 +27,7 @@ pub struct Pipe {
     has_input_ended: [bool; 2],
     /// The member at the other end.
     pub primary: HexId,
-    /// When the pipe is closed because that member is no longer the primary, in monotonic milliseconds.
+    /// When the pipe is closed because that member is no longer the primary or this node stops, in monotonic milliseconds.
     pub closes_ms: Option<u64>,
     /// `None` once the primary has taken the connection.
     pub opening: Option<Opening>,
@@ -65,6 +65,15 @@ impl Pipe {
     pub fn into_client(self) -> Watched {
         let [client, _] = self.sockets;
         client
+    }
+
+    /// Passes no more requests on. The primary answers those that it has and closes, by `closes_ms` at the latest.
+    pub fn end_requests(&mut self, closes_ms: u64) {
+        self.closes_ms.get_or_insert(closes_ms);
+        let primary = &self.sockets[Side::Primary as usize];
+        if !primary.has_output() && !std::mem::replace(&mut self.has_input_ended[Side::Client as usize], true) {
+            _ = primary.stream.shutdown(Shutdown::Write);
+        }
     }
 
     /// Handles what the epoll has reported for one side. Returns false when the pipe has ended.

@@ -23,7 +23,7 @@ use super::watched::Watched;
 use super::{Notice, Request, Shared};
 use crate::base::clock::monotonic_us;
 use crate::base::repeats::Repeats;
-use crate::cluster::group::{GroupProgress, Route};
+use crate::cluster::group::Route;
 use crate::cluster::sentinel::Watcher;
 use crate::engine::client::Endpoint;
 use crate::runtime::io::wake::Waker;
@@ -38,10 +38,10 @@ const EVENTS_MAX: usize = 256;
 const ACCEPTS_MAX: usize = 64;
 /// The last replies of a former primary may still pass for so long.
 const DRAIN_MS: u64 = 50;
-/// A client waits for a primary for the node timeout, and so much longer. Then it may try another member.
+/// When this node stops, the replies to requests that it has passed on may take so long.
+const LAST_REPLIES_MS: u64 = 1000;
+/// A client waits for a primary for two node timeouts, and so much longer. Then it may try another member.
 const WAIT_MARGIN_MS: u64 = 1000;
-const NO_PRIMARY: &str = "-MASTERDOWN This member knows no confirmed master of its group.\r\n";
-const UNREACHABLE: &str = "-MASTERDOWN This member cannot connect to the master of its group.\r\n";
 
 /// Tokens of the epoll. That of a connection is twice its key, plus its [`Side`].
 const WAKE_TOKEN: u64 = u64::MAX;
@@ -82,6 +82,8 @@ pub struct Ports {
     last_id: u64,
     /// When the next pipes to a former primary are closed, in monotonic milliseconds.
     drained_ms: Option<u64>,
+    /// The node stops, and core 0 waits for [`Request::Drained`].
+    is_drain_awaited: bool,
     repeats: Repeats,
 }
 
@@ -99,6 +101,7 @@ impl Ports {
             buffer: vec![0; READ_BYTES].into_boxed_slice(),
             last_id: 0,
             drained_ms: None,
+            is_drain_awaited: false,
             repeats: Repeats::default(),
         };
         ports.review();
@@ -125,6 +128,16 @@ impl Ports {
                     }
                 }
             }
+            self.report_drain();
+        }
+    }
+
+    /// Tells core 0 of a node that stops when the last pipe has ended.
+    fn report_drain(&mut self) {
+        let is_pipe = |(_, connection): (usize, &Connection)| matches!(connection, Connection::Forwarded(_));
+        if self.is_drain_awaited && !self.connections.iter().any(is_pipe) {
+            self.is_drain_awaited = false;
+            self.first.ask(Request::Drained);
         }
     }
 
@@ -132,6 +145,7 @@ impl Ports {
     fn run_timer(&mut self) -> EpollTimeout {
         if self.drained_ms.is_some_and(|at_ms| at_ms <= now_ms()) {
             self.review();
+            self.report_drain();
         }
         self.drained_ms.map(|at_ms| u16::try_from(at_ms.saturating_sub(now_ms())).unwrap_or(u16::MAX)).into()
     }
@@ -181,6 +195,7 @@ impl Ports {
 
     fn take_facts(&mut self, facts: Box<Facts>) {
         let events = self.watcher.events(&self.facts.status, &facts.status);
+        self.is_drain_awaited = facts.is_stopping && (self.is_drain_awaited || !self.facts.is_stopping);
         self.facts = facts;
         self.review();
         if !events.is_empty() {
@@ -207,8 +222,15 @@ impl Ports {
                 ports.end_pipe(key, ErrorKind::TimedOut.into())
             }
             Connection::Forwarded(pipe) => {
-                if matches!(ports.facts.route, Route::Member(id, _) if id == pipe.primary) && pipe.closes_ms.is_none() {
+                if ports.facts.is_stopping {
+                    pipe.end_requests(now_ms + LAST_REPLIES_MS);
+                }
+                let is_to_primary = matches!(ports.facts.route, Route::Member(id, _) if id == pipe.primary);
+                if is_to_primary && pipe.closes_ms.is_none() {
                     return Ok(true);
+                }
+                if pipe.opening.is_some() {
+                    return Ok(ports.wait_again(key) && ports.dispatch(key, now_ms)?);
                 }
                 let closes_ms = *pipe.closes_ms.get_or_insert(now_ms + DRAIN_MS);
                 if closes_ms <= now_ms {
@@ -296,9 +318,17 @@ impl Ports {
         let Connection::Waiting(_, origin, until_ms) = self.connections[key] else { return Ok(true) };
         let route = self.facts.route;
         match route {
+            _ if !self.facts.takes_clients() || now_ms >= until_ms && route != Route::Here => {
+                // No error reply: libraries reconnect after a closed connection, but take an error for final.
+                self.take_socket(key).discard_input(&mut self.buffer);
+                Ok(false)
+            }
             Route::Here => {
                 let stream = self.take_socket(key).stream;
                 let local = stream.local_addr()?;
+                if origin.is_forwarded {
+                    tcp::set_options(&stream, self.facts.member_keepalive_s())?;
+                }
                 self.first.shared.admitting_count.fetch_add(1, Relaxed);
                 self.first.ask(Request::Admit(Accepted {
                     descriptor: OwnedFd::from(stream).into(),
@@ -313,45 +343,51 @@ impl Ports {
             }
             Route::Member(..) if origin.is_forwarded => Ok(false),
             Route::Member(id, Some(address)) => {
-                let mut client = self.take_socket(key);
-                let opening = Opening { address, origin, until_ms: self.deadline_ms(now_ms) };
-                let mut pipe = match opening.connect(id, &self.facts) {
-                    Ok(primary) => Pipe::new([client, primary], id, opening),
-                    Err(error) => return Ok(self.give_up(&mut client, opening, &error)),
+                let opening = Opening { address, origin, until_ms };
+                let primary = match opening.connect(id, &self.facts) {
+                    Ok(primary) => primary,
+                    Err(error) => {
+                        self.warn_of_primary(address, &error);
+                        return Ok(true);
+                    }
                 };
+                let mut pipe = Pipe::new([self.take_socket(key), primary], id, opening);
                 let entry = self.connections.vacant_entry();
                 pipe.watch(&self.epoll, |side| token(entry.key(), side))?;
                 entry.insert(Connection::Forwarded(pipe));
                 Ok(true)
             }
-            _ if now_ms < until_ms && self.facts.status.progress != GroupProgress::NoMajority => Ok(true),
-            Route::Member(_, None) | Route::Nowhere => {
-                self.take_socket(key).refuse(origin.is_tls, NO_PRIMARY, &mut self.buffer);
-                Ok(false)
-            }
+            Route::Member(_, None) | Route::Nowhere => Ok(true),
         }
     }
 
-    /// Until when a client waits for a primary, or for the connection to it.
+    /// Until when a client waits for a primary, and for the connection to it.
     fn deadline_ms(&self, now_ms: u64) -> u64 {
-        now_ms + self.facts.status.node_timeout_ms + WAIT_MARGIN_MS
+        now_ms + 2 * self.facts.status.node_timeout_ms + WAIT_MARGIN_MS
     }
 
-    /// Closes a pipe that is broken. Its client is told if the primary was never reached.
+    /// Handles a pipe that is broken. If the primary was never reached, the client waits for the next facts.
     fn end_pipe(&mut self, key: usize, error: io::Error) -> io::Result<bool> {
-        match self.connections.remove(key) {
-            Connection::Forwarded(pipe @ Pipe { opening: Some(opening), .. }) => {
-                Ok(self.give_up(&mut pipe.into_client(), opening, &error))
-            }
-            _ => Err(error),
-        }
+        let Connection::Forwarded(Pipe { opening: Some(opening), .. }) = self.connections[key] else {
+            return Err(error);
+        };
+        self.warn_of_primary(opening.address, &error);
+        Ok(self.wait_again(key))
     }
 
-    /// Tells the log and the client that the primary cannot be reached. Returns false, since the client must be closed.
-    fn give_up(&mut self, client: &mut Watched, opening: Opening, error: &io::Error) -> bool {
-        self.repeats.warn(now_ms(), &format!("Can't pass a client on to the master at {}: {error}", opening.address));
-        client.refuse(opening.origin.is_tls, UNREACHABLE, &mut self.buffer);
-        false
+    /// Turns a pipe that has passed nothing on into a waiting client with the same key. Returns false if it has.
+    fn wait_again(&mut self, key: usize) -> bool {
+        let Connection::Forwarded(pipe @ Pipe { opening: Some(opening), .. }) = self.connections.remove(key) else {
+            return false;
+        };
+        let mut client = pipe.into_client();
+        let is_unwatched = client.watch(&self.epoll, 0, false).is_ok();
+        self.connections.insert(Connection::Waiting(client, opening.origin, opening.until_ms));
+        is_unwatched
+    }
+
+    fn warn_of_primary(&mut self, address: SocketAddr, error: &io::Error) {
+        self.repeats.warn(now_ms(), &format!("Can't pass a client on to the master at {address}: {error}"));
     }
 
     /// Removes a client of `group-port` that goes nowhere yet. The next connection that is added gets its key.

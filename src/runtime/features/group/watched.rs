@@ -98,11 +98,9 @@ impl Watched {
         (KERNEL_SOCKETS.has_ended)(self.stream.as_raw_fd())
     }
 
-    /// Sends an error to a client that will be closed, unless it uses TLS.
-    pub fn refuse(&mut self, is_tls: bool, error: &str, buffer: &mut [u8]) {
-        // With unread input, the close would be a reset.
+    /// Reads what a client has sent that will be closed. With unread input, the close would be a reset.
+    pub fn discard_input(&mut self, buffer: &mut [u8]) {
         _ = self.receive(buffer);
-        _ = self.send(if is_tls { "" } else { error }.as_bytes());
     }
 
     pub fn has_output(&self) -> bool {

@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::engine::replay::Routes;
 use crate::keyspace::Disposal;
 use crate::persistence::loading::Progress;
-use crate::runtime::features::aof::completeness::Inspection;
+use crate::runtime::features::aof::completeness::{Inspection, LastRun};
 use crate::runtime::features::aof::{Folder, Loaded};
 use crate::runtime::io::wake::Wakers;
 use crate::runtime::process;
@@ -36,7 +36,7 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    /// Lays the queues out. `has_rebooted` says whether the machine has restarted since the files were written, if known.
+    /// Lays the queues out.
     pub fn new(
         plan: Plan,
         folder: Option<(Folder, usize)>,
@@ -44,7 +44,7 @@ impl Prepared {
         owners: SlotOwners,
         wakers: Wakers,
         cores_count: usize,
-        has_rebooted: Option<bool>,
+        last_run: LastRun,
     ) -> Prepared {
         let shared = Arc::new(Shared::new(plan.total_bytes, config.key_load_delay));
         let (dealer, inboxes) = parcel::connect(cores_count, &shared, wakers);
@@ -58,7 +58,7 @@ impl Prepared {
         };
         let source = plan.source;
         let files = plan.files.iter().filter_map(|file| Some((file.location.path()?, file.sequence)));
-        let inspection = (source == Source::AppendOnly).then(|| Inspection::new(files, config, has_rebooted));
+        let inspection = (source == Source::AppendOnly).then(|| Inspection::new(files, config, last_run));
         // A replica leaves it to its primary to say what has expired.
         let drops_expired = source == Source::Snapshot && config.replicaof.is_none();
         let rules = KeyRules { drops_expired, replaces: false };

@@ -26,6 +26,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use super::aof::Folder;
+use super::aof::completeness::LastRun;
 use super::aof::manager;
 use super::events::{Condition, Event, NodeEvent, emit, emit_on_first};
 use super::host::Pending;
@@ -426,8 +427,15 @@ fn prepare(
     old_data: OldData,
 ) -> Result<Started, String> {
     let (core, wakers) = (host.core(), host.wakers());
-    let mut prepared =
-        Prepared::new(plan, None, &core.config, core.owners.clone(), wakers, core.facts.cores_count, None);
+    let mut prepared = Prepared::new(
+        plan,
+        None,
+        &core.config,
+        core.owners.clone(),
+        wakers,
+        core.facts.cores_count,
+        LastRun::default(),
+    );
     prepared.rules.replaces = replaces;
     if becomes_base {
         prepared.make_base(&core.config, core.writers_count());

@@ -4,7 +4,9 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
+use crate::base::clock::UnixMillis;
 use crate::base::folder::reason;
 use crate::config::Config;
 use crate::persistence::aof::format::{FileEntry, Manifest, number_in_name};
@@ -105,6 +107,13 @@ impl Plan {
         let location = Location::Path(PathBuf::from(&name));
         let file = PlannedFile { location, name, bytes, sequence: None, writer: None, may_be_cut: false };
         Ok(Some(Plan { source: Source::Snapshot, files: vec![file], total_bytes: bytes, afterwards: None }))
+    }
+
+    /// When the files were last written, by the file system's clock. `None` if they are empty or do not say.
+    pub fn last_written(&self) -> Option<UnixMillis> {
+        let paths = self.files.iter().filter(|file| file.bytes > 0).filter_map(|file| file.location.path());
+        let latest = paths.filter_map(|path| fs::metadata(path).ok()?.modified().ok()).max()?;
+        i64::try_from(latest.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok().map(UnixMillis)
     }
 
     /// Logs that a start with `appendonly yes` does not read `dbfilename`, if that file exists. `append_only` is what it

@@ -38,7 +38,7 @@ impl Parking {
 /// Whether a client would be idle in a moment if nothing more were received from it. Other nodes, monitors and clients of
 /// a core's own port never move.
 pub fn can_move(client: &Client, connection: &Connection) -> bool {
-    let is_bound = client.is_node() || client.monitor || client.is_on_core_port || client.closing.is_some();
+    let is_bound = client.is_node() || client.monitor || client.port.is_of_core() || client.closing.is_some();
     let waits = client.shows_as_blocked() || connection.is_stalled || connection.pending.is_last_passed();
     // Core 0 answers the source of a key move later, at this address.
     let awaits_answer = client.last_command.is_some_and(|spec| spec.name == "cluster|syncslots");

@@ -5,6 +5,7 @@ use crate::base::core_id::CoreId;
 use crate::base::stamp::FileBatch;
 use crate::cluster::machine::{Event as ClusterEvent, ReplicaFacts};
 use crate::cluster::view::SyncRole;
+use crate::persistence::state::WriteRefusal;
 use crate::replication::machine::{CommitPoint, CommitStage, CommitTerm, common_offset};
 use crate::replication::replicas::{Replica, ReplicaState};
 use crate::replication::state::Hold;
@@ -109,8 +110,12 @@ pub(super) fn after_poll(host: &mut impl Host) {
 
 #[inline]
 pub(super) fn has_news(host: &impl Host) -> bool {
-    is_active(host)
-        && (state(host).is_term_new || state(host).machines.commit.delays_handover && is_all_committed(host))
+    is_active(host) && (state(host).is_term_new || state(host).machines.commit.delays_handover && may_hand_over(host))
+}
+
+/// Replies that wait for a failing append-only file would never let the replica take over.
+fn may_hand_over(host: &impl Host) -> bool {
+    is_all_committed(host) || matches!(host.core().disk.refusal, Some(WriteRefusal::AppendOnly(_)))
 }
 
 fn is_all_committed(host: &impl Host) -> bool {
@@ -122,7 +127,7 @@ fn tell_cluster(host: &mut impl FirstHost) {
     if std::mem::take(&mut state_mut(host).is_term_new) {
         bus::step(host, ClusterEvent::Serving);
     }
-    if is_all_committed(host) && std::mem::take(&mut state_mut(host).machines.commit.delays_handover) {
+    if may_hand_over(host) && std::mem::take(&mut state_mut(host).machines.commit.delays_handover) {
         let is_held = host.node().replication.are_writes_held_for(Hold::Cluster);
         if is_held && !state(host).machines.holds.is_awaited(Hold::Cluster) {
             bus::step(host, ClusterEvent::WritesHeld);

@@ -266,13 +266,24 @@ fn step<T>(host: &mut impl FirstHost, event: impl FnOnce(&mut Machines, &mut Con
     let cores_count = host.core().facts.cores_count;
     let (mut core, own) = host.split_first::<ReplicationDriver>();
     let (node, config, random) = core.split();
-    let holds_acks = node.cluster.as_deref().is_some_and(|cluster| cluster.machine().data().holds_acknowledgements());
-    node.replication.replicas.refusal =
-        node.cluster.as_deref().and_then(|own| own.machine().failover().reason_against_replicas());
-    let copy = node.cluster.as_deref().and_then(|cluster| cluster.machine().in_sync().copy_to_acknowledge());
+    let machine = node.cluster.as_deref().map(|cluster| cluster.machine());
+    let holds_acks = machine.is_some_and(|machine| machine.data().holds_acknowledgements());
+    node.replication.replicas.refusal = machine.and_then(|machine| machine.failover().reason_against_replicas());
+    let copy = machine.and_then(|machine| machine.in_sync().copy_to_acknowledge());
+    let awaits_members = machine.is_some_and(|machine| machine.in_sync().awaits_members(clock.monotonic_us() / 1000));
     let books = &mut node.replication;
-    let mut cx =
-        Context { books, config, clock, random, cores_count, has_files, holds_acks, copy, actions: Vec::new() };
+    let mut cx = Context {
+        books,
+        config,
+        clock,
+        random,
+        cores_count,
+        has_files,
+        holds_acks,
+        awaits_members,
+        copy,
+        actions: Vec::new(),
+    };
     let outcome = event(&mut own.machines, &mut cx);
     cx.actions.into_iter().for_each(|action| carry_out(host, action));
     outcome
@@ -298,7 +309,10 @@ fn carry_out(host: &mut impl FirstHost, action: Action) {
         Action::PublishRole => publish_role(host),
         Action::AdoptReplica(client) => replicas::adopt(host, client),
         Action::ReplicasChanged => bus::beat(host),
-        Action::TellOpenSlots => cluster::tell_open_slots(host),
+        Action::TellState => {
+            cluster::tell_open_slots(host);
+            crate::engine::accounts::group::tell_replicas(&mut host.first_core());
+        }
         Action::RenewReceipts => state_mut(host).machines.waits.are_receipts_stale = true,
         Action::Connect { known } => primary::connect(host, known),
         Action::CancelAttempt => primary::cancel_attempt(host),

@@ -7,7 +7,8 @@
 //! `Leaving`   keys that MIGRATE moves arrive, and replicas get everything, for `shutdown-timeout` at most
 //! `Ending`    with save points or SAVE: a snapshot, unless data are being loaded. Otherwise a running SAVE ends first
 //!             a node with append-only files saves its replication offset (`last_offset`)
-//!             then, when no core waits for an append-only file, every core stops after its turn
+//!             then, when no core waits for an append-only file and no client for a reply over `group-port`, every core
+//!             stops after its turn
 //! ```
 //!
 //! SHUTDOWN ABORT calls it off, and so does a snapshot that cannot be written. Clients that wait get an error, and the
@@ -21,7 +22,7 @@ use super::aof::manager;
 use super::host::Requests;
 use super::replies::error_reply;
 use super::snapshots::Waiting;
-use super::{Driver, Feature, FirstHost, Host, bus, loading, replication, snapshots};
+use super::{Driver, Feature, FirstHost, Host, bus, group, loading, replication, snapshots};
 use crate::base::core_id::CoreId;
 use crate::cluster::machine::Event as ClusterEvent;
 use crate::commands::server::shutdown;
@@ -287,6 +288,7 @@ pub fn cancel(host: &mut impl Host) {
     let Some(ending) = state_mut(host).ending.take() else { return };
     host.node_mut().persistence.saving.set_shutting_down(false);
     manager::release_node(host);
+    group::set_stopping(host, false);
     let is_last = |purpose| matches!(purpose, SaveFor::Shutdown(_));
     if snapshots::current(host).is_some_and(is_last) {
         snapshots::cancel(host, Outcome::GivenUp);
@@ -432,6 +434,7 @@ fn begin_ending(host: &mut impl FirstHost, options: ShutdownOptions, waiting: Op
     snapshots::take_back(host, |purpose| saves || purpose != SaveFor::Foreground);
     host.node_mut().persistence.saving.set_shutting_down(true);
     state_mut(host).ending = Some(Ending { options, saves, waiting: waiting.into_iter().collect(), last_offset: None });
+    group::set_stopping(host, true);
     match saves && snapshots::current(host).is_some() {
         true => snapshots::cancel(host, Outcome::GivenUp),
         false => resume(host),
@@ -492,10 +495,10 @@ fn set_last_offset(host: &mut impl Host, last_offset: LastOffset) {
 
 /// Stops every core after its turn, if none waits for a file any more.
 fn stop_if_files_are_done(host: &mut impl FirstHost) {
-    let Some(Ending { options, last_offset: Some(last_offset), .. }) = state_mut(host).ending else { return };
+    let Some(Ending { options, saves, last_offset: Some(last_offset), .. }) = state_mut(host).ending else { return };
     let last_offset = last_offset.advance(host);
     set_last_offset(host, last_offset);
-    if host.is_stopping() || last_offset.is_pending() || !manager::lets_node_end(host) {
+    if host.is_stopping() || last_offset.is_pending() || group::awaits_replies(host) || !manager::lets_node_end(host) {
         return;
     }
     // Append-only files may have been switched on meanwhile.
@@ -513,7 +516,9 @@ fn stop_if_files_are_done(host: &mut impl FirstHost) {
     manager::release_node(host);
     snapshots::remove_unfinished_file(host);
     let books = &host.node().replication;
-    let data_end = books.upstream.is_none().then(|| books.place_of_data());
+    // Writes go on during the final snapshot, but their replies never leave.
+    let acknowledged_end = snapshots::last_offset(host).filter(|_| saves).unwrap_or(u64::MAX);
+    let data_end = books.upstream.is_none().then(|| books.place_of_data().min(acknowledged_end));
     if let Some(cluster) = host.node_mut().membership() {
         cluster.end(data_end);
     }

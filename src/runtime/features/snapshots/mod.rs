@@ -81,6 +81,8 @@ pub struct SnapshotsDriver {
     /// Replies to BGSAVE, until its cut has begun.
     starting: Vec<Waiting>,
     flushes: flush::Flushes,
+    /// The replication offset of the latest snapshot, if that is for a shutdown.
+    last_offset: Option<u64>,
 }
 
 impl Feature for SnapshotsDriver {
@@ -301,6 +303,11 @@ pub fn cancel_background(host: &mut impl Host) {
     if current(host) == Some(SaveFor::Background) {
         cancel(host, Outcome::GivenUp);
     }
+}
+
+/// The replication offset of the node's final snapshot, once that has begun. No later write has been acknowledged.
+pub fn last_offset(host: &impl Host) -> Option<u64> {
+    state(host).last_offset
 }
 
 /// Lets all cores send their output again.
@@ -544,6 +551,7 @@ fn write_header(host: &mut impl FirstHost, purpose: SaveFor, at_cut: &AtCut) {
     emit_on_first(host, NodeEvent::CutComplete);
     let books = &mut host.node_mut().replication;
     let place = books.intake.end_cut(&mut books.log);
+    state_mut(host).last_offset = matches!(purpose, SaveFor::Shutdown(_)).then_some(place);
     let front = std::mem::take(&mut state_mut(host).front);
     let kind = if purpose == SaveFor::Rewrite { header::Kind::Base } else { header::Kind::AtOffset(place) };
     let header = front.header(&mut host.first_core(), kind, at_cut);

@@ -31,9 +31,13 @@ replace! {
         }))
     }
 
-    // Simulated files have no times.
-    fn futimens(_descriptor: c_int, _times: *const libc::timespec) -> c_int {
-        0
+    fn futimens(descriptor: c_int, times: *const libc::timespec) -> c_int {
+        let modified = unsafe { *times.add(1) };
+        number(call(|kernel| {
+            let inode = kernel.open_file(descriptor)?.inode;
+            kernel.files().file(inode)?.modified_ns = modified.tv_sec * 1_000_000_000 + modified.tv_nsec;
+            Ok(0)
+        }))
     }
 
     fn pread64(descriptor: c_int, into: *mut c_void, count: usize, offset: i64) -> isize {

@@ -13,7 +13,7 @@ use crate::engine::execute::Call;
 use crate::engine::primary_stream::{Action, Item, Stream};
 use crate::engine::replay::Destination;
 use crate::engine::table::table;
-use crate::engine::{flush, monitor};
+use crate::engine::{accounts, flush, monitor};
 use crate::replication::chunks::divide_for_log;
 use crate::replication::log::{Block, Piece};
 use crate::replication::upstream::Halt;
@@ -202,6 +202,10 @@ fn run_item(
         }
         Action::SlotState => cluster::follow_set_slot(host, args),
         Action::SlotChanges(changes) => bus::apply_slot_changes(host, changes),
+        Action::Users => {
+            accounts::group::follow(&mut host.first_core(), &args[2], client);
+            host.publish_effects();
+        }
         // As in Redis, what is acknowledged ends where the question begins.
         Action::Acknowledge => state_mut(host).machines.following.ack_is_wanted(begin + item.start as u64),
         Action::TakeOver(id) => {

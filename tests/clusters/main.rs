@@ -3,6 +3,7 @@
 #[path = "../blackbox/history/checker.rs"]
 #[allow(dead_code, reason = "the black-box tests use the rest")]
 mod checker;
+mod availability;
 mod clocks;
 mod cluster;
 mod defragmentation;

@@ -84,6 +84,27 @@ fn restart_with_older_files(cluster: &Cluster, primary: &Node, replica: &Node, h
 }
 
 #[test]
+fn members_that_are_killed_while_they_sync_their_files_at_a_stop_serve_again() {
+    on_six_nodes("--appendonly yes", |cluster, primary, replica| {
+        primary.must("SET b kept");
+        cluster.nodes().iter().filter(|node| *node != primary && *node != replica).for_each(Node::kill);
+        for node in [primary, replica] {
+            node.host.set_disk(Disk { sync_delay_max: Duration::from_secs(1), ..Disk::default() });
+            node.process().terminate();
+            let has_recorded_stop =
+                || fs::read_to_string("/data/nodes.conf").is_ok_and(|text| text.contains("sync-stopped-at"));
+            wait_until("nodes.conf has the stop", || node.host.run(has_recorded_stop));
+            if node.is_running() {
+                node.kill();
+            }
+            node.host.set_disk(Disk::default());
+        }
+        cluster.nodes().iter().for_each(Node::restart);
+        wait_until("the shard serves", || [primary, replica].iter().any(|node| node.ask("GET b") == "'kept'"));
+    });
+}
+
+#[test]
 fn a_replica_replaces_a_primary_that_crashes_again_after_its_restart() {
     on_six_nodes("--appendonly yes --cluster-node-timeout 5000 --repl-diskless-sync-delay 5", |_, primary, replica| {
         primary.must("SET b kept");

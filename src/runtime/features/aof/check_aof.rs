@@ -11,7 +11,7 @@ use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{ErrorKind, Read};
 use std::path::Path;
 
-use super::completeness::PAGE_BYTES;
+use super::completeness::may_be_shortened;
 use super::folder::replace_manifest;
 use super::lock::FilesLock;
 use super::marker::{Gap, Marker};
@@ -183,8 +183,8 @@ fn check_file(
     if !fix {
         return Err(format!("AOF {name} is not valid. Use the --fix option to try fixing it."));
     }
-    // A kill within a write leaves an unfinished command at the end of a page. Anything else may have been acknowledged.
-    if is_damaged || !size.is_multiple_of(PAGE_BYTES) {
+    // The unfinished command that a crash leaves was never acknowledged. The next start judges what a crash may have lost.
+    if is_damaged || std::fs::metadata(path).is_ok_and(|file| may_be_shortened(&file)) {
         mark_as_incomplete(path)?;
     }
     truncate(path, whole_bytes)?;

@@ -13,6 +13,15 @@ use super::Folder;
 use crate::base::folder;
 use crate::persistence::aof::format::FileEntry;
 
+/// Creates a void note. If the node is killed before [`write`] has ended, its files then do not look as if they were replaced.
+///
+/// # Errors
+/// The file cannot be created.
+pub fn announce(files: &Folder) -> io::Result<()> {
+    File::create(path_of(files.path(), files.file_name()))?;
+    folder::sync(files.path())
+}
+
 /// Syncs the incremental files, and notes their sizes. What a core appends later makes the note void.
 ///
 /// # Errors

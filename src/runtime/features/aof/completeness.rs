@@ -18,7 +18,7 @@ use crate::base::leadership::Files;
 use crate::config::{AppendFsync, Config};
 
 /// When a process is killed within a `write`, Linux stops at a multiple of this size.
-pub(super) const PAGE_BYTES: u64 = 4096;
+const PAGE_BYTES: u64 = 4096;
 
 /// What nodes.conf tells of the node's last run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -85,6 +85,12 @@ impl Inspection {
         };
         if self.is_from_earlier_boot { self.is_synced } else { !self.increments.iter().any(is_shortened) }
     }
+}
+
+/// Whether something other than a kill or a loss of power may have cut this file within a command.
+pub(super) fn may_be_shortened(file: &fs::Metadata) -> bool {
+    let is_from_earlier_boot = file.modified().ok().zip(boot_time()).is_some_and(|(modified, boot)| modified < boot);
+    !is_from_earlier_boot && !file.len().is_multiple_of(PAGE_BYTES)
 }
 
 fn boot_time() -> Option<SystemTime> {

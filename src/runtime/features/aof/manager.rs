@@ -193,6 +193,14 @@ pub fn release_node(host: &mut impl Host) {
     state_mut(host).files.release_node();
 }
 
+/// The node is about to record a normal stop in nodes.conf, after which the next start expects a `clean_stop`.
+pub fn announce_stop(host: &impl Host) {
+    let is_needed = host.core().config.has_bus() && files(host).are_on();
+    if let Some(Err(error)) = open_folder(host).filter(|_| is_needed).map(clean_stop::announce) {
+        tracing::warn!("Can't note the stop beside the append-only files: {error}");
+    }
+}
+
 // ---- questions -------------------------------------------------------------------------------------------------------
 
 /// The folder, if it is open and no job is under way.

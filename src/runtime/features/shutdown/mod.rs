@@ -294,6 +294,7 @@ pub fn cancel(host: &mut impl Host) {
         snapshots::cancel(host, Outcome::GivenUp);
     }
     snapshots::take_back(host, is_last);
+    snapshots::forget_last_offset(host);
     if ending.waiting.is_empty() {
         tracing::warn!(
             "SIGTERM received but errors trying to shut down the server, check the logs for more information"
@@ -519,6 +520,7 @@ fn stop_if_files_are_done(host: &mut impl FirstHost) {
     // Writes go on during the final snapshot, but their replies never leave.
     let acknowledged_end = snapshots::last_offset(host).filter(|_| saves).unwrap_or(u64::MAX);
     let data_end = books.upstream.is_none().then(|| books.place_of_data().min(acknowledged_end));
+    manager::announce_stop(host);
     if let Some(cluster) = host.node_mut().membership() {
         cluster.end(data_end);
     }

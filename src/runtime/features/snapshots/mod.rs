@@ -310,6 +310,11 @@ pub fn last_offset(host: &impl Host) -> Option<u64> {
     state(host).last_offset
 }
 
+/// The shutdown is called off, so writes are acknowledged again.
+pub fn forget_last_offset(host: &mut impl Host) {
+    state_mut(host).last_offset = None;
+}
+
 /// Lets all cores send their output again.
 pub fn release_output(host: &mut impl Host) {
     if host.is_output_held() {

@@ -150,11 +150,6 @@ impl Life {
             Event::FullDisk => {
                 let full = || primary.host.set_disk(Disk { free_bytes: Some(0), ..Disk::default() });
                 last(&full, &|| primary.host.set_disk(Disk::default()));
-                // It exits if it has become a replica before it could write again.
-                sleep_ms(1000);
-                if !primary.is_running() {
-                    primary.start();
-                }
             }
             Event::StopAll => {
                 self.shuffled().iter().for_each(Node::shut_down);

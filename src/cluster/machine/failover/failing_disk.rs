@@ -8,6 +8,7 @@
 
 use super::Failover;
 use super::handover::may_take_over;
+use super::manual_failover::{FailoverKind, begin_manual_failover};
 use crate::cluster::machine::{Machine, Now, group, peers};
 use crate::cluster::message::Body;
 use crate::cluster::node::NodeIndex;
@@ -57,8 +58,13 @@ pub fn tick_failing_disk(machine: &mut Machine, now: Now) {
 
 /// Handles TAKEOVER. In a group any member may pass an operator's order on, and in a cluster only the primary sends it.
 pub fn handle_takeover_order(machine: &mut Machine, now: Now, sender: NodeIndex) {
-    let may_order = machine.state.is_in_group() || machine.state.myself().primary == Some(sender);
-    if may_order && !machine.failover.disk.is_failing {
+    if machine.failover.disk.is_failing || machine.failover.is_in_manual_failover() {
+        return;
+    }
+    if machine.state.myself().primary == Some(sender) {
+        // The primary is up, also if this node has not cleared the flag of an earlier failure yet.
+        begin_manual_failover(machine, now, FailoverKind::Ordered);
+    } else if machine.state.is_in_group() {
         _ = group::take_over_by_order(machine, now);
     }
 }

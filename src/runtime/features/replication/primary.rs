@@ -101,7 +101,7 @@ fn poll_now(host: &mut impl FirstHost) -> bool {
     }
     // When all cores have the new role, the log has what they have recorded as those of a primary.
     let may_connect = || !host.core().disk.loading && !host.is_publishing() && !Condition::ShuttingDown.holds(host);
-    if following(host).awaits_attempt() && may_connect() {
+    if following(host).awaits_attempt() && may_connect() && !awaits_disk(host) {
         step(host, |machines, cx| machines.following.begin_if_due(cx));
     }
     worked |= stream::apply_if_due(host);
@@ -118,6 +118,12 @@ fn poll_now(host: &mut impl FirstHost) -> bool {
         step(host, |machines, cx| machines.following.acknowledge_safely(cx));
     }
     worked
+}
+
+/// Whether the first write of a primary would end this node. A cluster may have demoted it just because its disk fails.
+fn awaits_disk(host: &impl Host) -> bool {
+    let core = host.core();
+    core.disk.refusal.is_some() && core.config.has_bus() && !core.config.replica_ignore_disk_write_errors
 }
 
 pub(super) fn tick(host: &mut impl FirstHost) {

@@ -3,7 +3,8 @@
 use crate::acl::{self, DEFAULT_USER, Notation, RuleError, RuleFault, Selector, User};
 use crate::base::whole_file;
 use crate::engine::accounts::check_rule;
-use crate::engine::accounts::group::change_for;
+use crate::engine::accounts::group::{change_for, end_needless_requirepass};
+use crate::engine::client::ClientPort;
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
@@ -30,12 +31,9 @@ pub(super) fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         }
         _ => CommandError::quoting("ERR Error in ACL SETUSER modifier '", &rule, &format!("': {}", fault.text())),
     })?;
-    let ends_requirepass = name == DEFAULT_USER && user.passwords.is_none() && !cx.core.config.requirepass.is_empty();
     change_for(&mut cx.core, vec![(name.to_vec(), Some(user))], &cx.caller)?;
-    if ends_requirepass {
-        // It would win over `nopass` at the next start.
-        cx.core.node_mut().config.requirepass.clear();
-        cx.core.publish_settings(&["requirepass"]);
+    if name == DEFAULT_USER {
+        end_needless_requirepass(&mut cx.core);
     }
     cx.reply.ok();
     Ok(())
@@ -136,7 +134,8 @@ pub(super) fn load(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     let mut changes = Vec::new();
     for account in cx.core.accounts.all() {
         let new = loaded.remove(&account.name);
-        if new.as_ref() != Some(&account.user) {
+        // Other members of a group may have another version.
+        if new.as_ref() != Some(&account.user) || cx.caller.port == ClientPort::Group {
             changes.push((account.name.clone(), new));
         }
     }

@@ -80,10 +80,22 @@ pub fn follow(core: &mut FirstCore<'_>, text: &[u8], link: ClientRef) {
             changes.push((name, user));
         }
     }
-    if !changes.is_empty()
-        && let Err(error) = super::change(core, changes, link)
-    {
-        tracing::warn!("Can't apply the users of the master: {}", error.text());
+    if changes.is_empty() {
+        return;
+    }
+    let changes_default = changes.iter().any(|(name, _)| name == DEFAULT_USER);
+    match super::change(core, changes, link) {
+        Ok(()) if changes_default => end_needless_requirepass(core),
+        Ok(()) => {}
+        Err(error) => tracing::warn!("Can't apply the users of the master: {}", error.text()),
+    }
+}
+
+/// Clears `requirepass` after the default user has got `nopass`. The setting would win at the next start.
+pub fn end_needless_requirepass(core: &mut FirstCore<'_>) {
+    if core.accounts.default_user().passwords.is_none() && !core.config.requirepass.is_empty() {
+        core.node_mut().config.requirepass.clear();
+        core.publish_settings(&["requirepass"]);
     }
 }
 

@@ -190,6 +190,16 @@ fn users_that_were_changed_through_the_group_port_stay_changed() {
 }
 
 #[test]
+fn nopass_through_the_group_port_ends_requirepass_on_all_members() {
+    on_three_members("", |_, primary, [replica, _]| {
+        let (mut client, mut local) = (to_primary(primary), replica.client());
+        local.check(&[("CONFIG SET requirepass secret", "+OK")]);
+        client.check(&[("ACL SETUSER default nopass", "+OK")]);
+        wait_until("the replica has no password", || local.ask("CONFIG GET requirepass") == "['requirepass', '']");
+    });
+}
+
+#[test]
 fn a_replica_closes_a_client_that_takes_it_for_the_primary() {
     on_three_members("", |_, _, [replica, _]| {
         let mut client = replica.client();
@@ -258,12 +268,30 @@ fn replicas_that_restart_without_their_primary_elect_the_one_with_the_latest_fil
         primary.client().check(&[("SET a 1", "+OK"), ("WAIT 2 0", ":2")]);
         sleep_ms(100);
         early.kill();
-        sleep_ms(3000);
+        sleep_ms(100);
         primary.client().check(&[("SET a 2", "+OK"), ("WAITAOF 0 1 0", "[:1, :1]")]);
         [primary, &late].into_iter().for_each(Node::kill);
         [&early, &late].into_iter().for_each(Node::start);
         wait_for(&late, "takes_writes", "1");
         assert_eq!(late.ask("GET a"), "'2'");
+    });
+}
+
+#[test]
+fn a_replica_whose_old_data_were_rewritten_later_is_not_elected() {
+    on_three_members(DURABLE, |group, primary, [stale, current]| {
+        primary.client().check(&[("SET a 1", "+OK"), ("WAIT 2 0", ":2")]);
+        stale.kill();
+        primary.client().check(&[("SET a 2", "+OK"), ("WAITAOF 0 1 0", "[:1, :1]")]);
+        [primary, &current].into_iter().for_each(Node::kill);
+        sleep_ms(2000);
+        stale.restart();
+        stale.must("BGREWRITEAOF");
+        stale.wait_for_log("Background AOF rewrite finished successfully");
+        [&stale, &current].into_iter().for_each(Node::restart);
+        sleep_ms(5000);
+        primary.start();
+        assert_eq!(group.wait_for_group().ask("GET a"), "'2'");
     });
 }
 
@@ -279,6 +307,9 @@ fn a_primary_whose_disk_is_full_is_replaced() {
         primary.client().send(&["SET b 1"]).unwrap();
         sleep_ms(100);
         wait_until("a replica takes writes", || to_primary(&member).try_ask("INCR a").is_ok_and(|reply| reply == ":2"));
+        // The former primary follows as soon as it can write.
+        primary.host.set_disk(Disk::default());
+        assert_eq!(group.wait_for_group().ask("GET a"), "'2'");
     });
 }
 

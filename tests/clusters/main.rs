@@ -1,9 +1,9 @@
 //! Whole clusters on a simulated Linux. docs/simulation.md says how to run, replay and shrink a seed.
 
+mod availability;
 #[path = "../blackbox/history/checker.rs"]
 #[allow(dead_code, reason = "the black-box tests use the rest")]
 mod checker;
-mod availability;
 mod clocks;
 mod cluster;
 mod defragmentation;

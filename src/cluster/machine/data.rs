@@ -304,7 +304,11 @@ fn is_too_old(state: &ClusterState, age_ms: u64) -> bool {
 /// Whether the replicas of a group have restarted without their primary, and this one, at `place`, has the latest files.
 ///
 /// The replicas with files that are up must be a majority. One of them has then run as long as the primary has taken writes.
+///
+/// Files without an offset only count if all replicas have last written theirs together. A much later time proves nothing,
+/// because a rewrite, a repair or a copy gives old data a new time.
 fn has_latest_files_of_group(state: &ClusterState, place: Option<HistoryPlace>) -> bool {
+    const SAME_WRITE_MS: i64 = 1000;
     let (myself, Some(own_time)) = (state.myself(), state.outlook.files_written) else { return false };
     // A primary that is loading its files accepts connections.
     let is_away = |index| state.node(index).has_failed() && !state.node(index).is_connected;
@@ -316,11 +320,14 @@ fn has_latest_files_of_group(state: &ClusterState, place: Option<HistoryPlace>) 
             return false;
         }
         let Some(time) = sibling.contact.group.as_ref().and_then(|told| told.files_written) else { continue };
-        let is_later = match place.zip(sibling.contact.standing.place) {
-            Some((own, other)) if own.history == other.history => other.offset > own.offset,
-            _ => time > own_time,
+        // A node whose files name no offset begins a history of its own.
+        let places =
+            place.zip(sibling.contact.standing.place).filter(|(own, other)| own.offset > 0 && other.offset > 0);
+        let has_as_much = match places {
+            Some((own, other)) => own.history == other.history && own.offset >= other.offset,
+            None => (0..=SAME_WRITE_MS).contains(&(own_time.get() - time.get())),
         };
-        if is_later {
+        if !has_as_much {
             return false;
         }
         copies_count += 1;

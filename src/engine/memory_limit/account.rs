@@ -129,10 +129,10 @@ pub fn enter_spared(core: &mut Core) {
 }
 
 /// With many databases, their tables could fill a small cache. So they count only up to a quarter of `maxmemory`, and at least
-/// those of four databases do.
+/// those of one database do.
 #[inline]
 fn spared_tables_bytes(core: &Core) -> u64 {
-    const COUNTED_BYTES_MIN: u64 = 4 * (520 << 10);
+    const COUNTED_BYTES_MIN: u64 = 520 << 10;
     if core.config.maxmemory.bytes == 0 {
         return 0;
     }

@@ -2,6 +2,9 @@
 //!
 //! With it, the append-only files are complete even after a restart of the machine. It has a line `<name> <bytes>` for each
 //! incremental file, and counts only while these are right. The next start deletes it. Other servers do not read it.
+//!
+//! A member of an in-sync set then creates the empty file `<appenddirname>.stopped` beside the folder. If the next start finds
+//! that without the note, the folder has been replaced.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -13,21 +16,26 @@ use super::Folder;
 use crate::base::folder;
 use crate::persistence::aof::format::FileEntry;
 
-/// Creates a void note. If the node is killed before [`write`] has ended, its files then do not look as if they were replaced.
-///
-/// # Errors
-/// The file cannot be created.
-pub fn announce(files: &Folder) -> io::Result<()> {
-    File::create(path_of(files.path(), files.file_name()))?;
-    folder::sync(files.path())
-}
-
 /// Syncs the incremental files, and notes their sizes. What a core appends later makes the note void.
 ///
 /// # Errors
 /// A file cannot be synced or written. What is left of the note counts for nothing.
 pub fn write(files: &Folder) -> io::Result<()> {
     write_in(files.path(), files.file_name(), &files.manifest().increments).map(drop)
+}
+
+/// Makes the next start expect the note, which must be on the disk.
+///
+/// # Errors
+/// The file cannot be created.
+pub fn expect(files: &Folder) -> io::Result<()> {
+    File::create(marker_of(files)).map(drop)
+}
+
+fn marker_of(files: &Folder) -> PathBuf {
+    let mut path = files.path().components().as_path().as_os_str().to_owned();
+    path.push(".stopped");
+    path.into()
 }
 
 /// Like [`write`], for a tool that has no [`Folder`]. `file_name` is `appendfilename`. Returns the note.
@@ -47,6 +55,8 @@ pub fn write_in(path: &Path, file_name: &str, increments: &[FileEntry]) -> io::R
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Note {
     Absent,
+    /// It is absent, although the node has written it.
+    Missing,
     Right,
     /// A file is smaller than noted, so somebody has cut it since.
     Shortened,
@@ -57,7 +67,8 @@ pub enum Note {
 /// Deletes the note, and judges it. The caller must sync the folder before anything is appended.
 pub fn take(files: &Folder) -> Note {
     let path = path_of(files.path(), files.file_name());
-    let Ok(noted) = fs::read_to_string(&path) else { return Note::Absent };
+    let was_written = fs::remove_file(marker_of(files)).is_ok();
+    let Ok(noted) = fs::read_to_string(&path) else { return if was_written { Note::Missing } else { Note::Absent } };
     let is_removed = fs::remove_file(path).is_ok();
     match text_of(files.path(), &files.manifest().increments) {
         Ok(found) if found == noted && is_removed => Note::Right,

@@ -98,7 +98,12 @@ impl Feature for ManagerDriver {
     /// Notes the clean stop. Keeps the lock on the folder until the process has ended, because other cores may still write.
     fn after_stop(host: &mut impl Host) {
         let is_needed = host.core().config.has_bus() && files(host).are_on() && !are_pending(host);
-        if let Some(Err(error)) = open_folder(host).filter(|_| is_needed).map(clean_stop::write) {
+        let cluster = host.core().node.as_ref().and_then(|node| node.cluster.as_deref());
+        let is_member = cluster.is_some_and(|cluster| cluster.machine().in_sync().has_stopped_beside_others());
+        let write = |folder| {
+            clean_stop::write(folder).and_then(|()| if is_member { clean_stop::expect(folder) } else { Ok(()) })
+        };
+        if let Some(Err(error)) = open_folder(host).filter(|_| is_needed).map(write) {
             tracing::warn!("Can't note that the append-only files are synced: {error}");
         }
         std::mem::forget(state_mut(host).folder.take());
@@ -191,14 +196,6 @@ pub fn end_with_node(host: &mut impl FirstHost) {
 /// The node does not wait for its end any more.
 pub fn release_node(host: &mut impl Host) {
     state_mut(host).files.release_node();
-}
-
-/// The node is about to record a normal stop in nodes.conf, after which the next start expects a `clean_stop`.
-pub fn announce_stop(host: &impl Host) {
-    let is_needed = host.core().config.has_bus() && files(host).are_on();
-    if let Some(Err(error)) = open_folder(host).filter(|_| is_needed).map(clean_stop::announce) {
-        tracing::warn!("Can't note the stop beside the append-only files: {error}");
-    }
 }
 
 // ---- questions -------------------------------------------------------------------------------------------------------

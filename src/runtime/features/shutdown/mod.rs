@@ -520,7 +520,6 @@ fn stop_if_files_are_done(host: &mut impl FirstHost) {
     // Writes go on during the final snapshot, but their replies never leave.
     let acknowledged_end = snapshots::last_offset(host).filter(|_| saves).unwrap_or(u64::MAX);
     let data_end = books.upstream.is_none().then(|| books.place_of_data().min(acknowledged_end));
-    manager::announce_stop(host);
     if let Some(cluster) = host.node_mut().membership() {
         cluster.end(data_end);
     }

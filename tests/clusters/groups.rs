@@ -185,7 +185,7 @@ fn users_that_were_changed_through_the_group_port_stay_changed() {
         primary.shut_down();
         primary.restart();
         wait_until("the former primary has the users", || primary.ask("ACL LIST") == wanted);
-        to_primary(&primary).check(&[("AUTH new secret", "+OK")]);
+        to_primary(primary).check(&[("AUTH new secret", "+OK")]);
     });
 }
 

@@ -165,25 +165,25 @@ fn data_that_are_received_in_memory_leave_the_disk_alone() {
 #[test]
 fn a_replica_killed_while_it_loads_begins_anew() {
     const ROUNDS: u64 = 2;
-    const LOAD_LIMIT: Duration = Duration::from_secs(15);
     for (primary, replica) in PAIRS {
         let mut random = Random::new(seed("killed"));
         let primary = node(*primary, &[]);
         fill(&primary, KEYS, VALUE_BYTES);
         let port = primary.port.to_string();
-        let load = Load::start(&primary, random.next());
         let mut replica = node(*replica, &[SLOW_LOAD, &["--replicaof", "127.0.0.1", &port]].concat());
-        let mut met = 0;
         for _ in 0..ROUNDS {
-            // The load may flush everything, so that there is nothing to be long at.
-            fill(&primary, KEYS, VALUE_BYTES);
-            met += u64::from(holds_within(LOAD_LIMIT, || Info::of(&replica).is("loading", "1")));
+            let is_loading = || Info::of(&replica).is("loading", "1");
+            assert!(holds_within(SYNC_LIMIT, is_loading), "never loading: {}", Info::of(&replica).replication());
+            // The writers start only now: a flush before the snapshot would leave the replica nothing to load.
+            let load = Load::start(&primary, random.next());
             std::thread::sleep(Duration::from_millis(random.below(300)));
             replica.signal(Signal::SIGKILL);
             replica.wait_for_exit();
+            load.finish();
+            fill(&primary, KEYS, VALUE_BYTES);
             replica.restart();
         }
-        assert!(met > 0, "never loading: {}", Info::of(&replica).replication());
+        let load = Load::start(&primary, random.next());
         let mut client = replica.connect();
         assert!(holds_within(SYNC_LIMIT, || !client.line("CONFIG SET key-load-delay 0").is_error()));
         assert!(holds_within(SYNC_LIMIT, || is_up(&replica)));

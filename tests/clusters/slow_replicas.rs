@@ -143,3 +143,21 @@ fn the_source_of_a_key_move_gets_its_answer_while_the_active_cores_change() {
         }
     });
 }
+
+/// Small writes are copied into the replica's connection, which keeps them once its socket is full.
+#[test]
+fn a_replica_that_reads_nothing_evicts_no_keys() {
+    simulate(2, |seed| {
+        let (primary, _link) = primary_and_link(seed, "--maxmemory-policy allkeys-random --latency-tracking no");
+        primary.must("CONFIG SET client-output-buffer-limit \"replica 0 0 0\"");
+        let (mut client, write) = (primary.client(), format!("SET key {}", "x".repeat(3000)));
+        (0..20).for_each(|number| assert_eq!(client.ask(&format!("SETRANGE {number} 100000 x")), ":100001"));
+        (0..10).for_each(|_| assert_eq!(client.ask(&write), "+OK"));
+        let bytes = |field| primary.info(field).parse::<u64>().unwrap();
+        let limit_bytes = bytes("used_memory") - bytes("mem_not_counted_for_evict") + (200 << 10);
+        primary.must(&format!("CONFIG SET maxmemory {limit_bytes}"));
+        (0..2000).for_each(|_| assert_eq!(client.ask(&write), "+OK"));
+        assert!(bytes("mem_clients_slaves") > 1 << 20, "the socket is not full");
+        assert_eq!(bytes("evicted_keys"), 0);
+    });
+}

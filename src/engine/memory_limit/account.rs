@@ -108,7 +108,7 @@ pub fn enter_spared(core: &mut Core) {
     let backlog_bytes = core.config.repl_backlog_size;
     let log_bytes = core.node.as_ref().map_or(0, |node| {
         let replication = &node.replication;
-        (replication.log.memory_bytes() + replication.intake.memory_bytes()) as u64
+        (replication.log.memory_bytes() + replication.intake.memory_bytes()) as u64 + replication.replicas.copied_bytes
     });
     let spared_bytes = log_bytes.saturating_sub(backlog_bytes)
         + core.memory.unread_bytes

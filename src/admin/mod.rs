@@ -46,6 +46,7 @@ mod arguments;
 mod backup;
 mod check;
 mod client;
+mod copies;
 mod create;
 mod dashboard;
 mod databases;

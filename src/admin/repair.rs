@@ -267,7 +267,7 @@ impl Work<'_> {
     }
 }
 
-/// Fails when a primary does not answer that still has a replica.
+/// Fails when a shard needs an operator to choose its primary, or a primary does not answer that still has a replica.
 fn must_have_no_heir(cluster: &mut Cluster) -> Result<(), Failure> {
     let lines = successor::advice(cluster);
     if lines.is_empty() { Ok(()) } else { Err(Failure::Failed(lines)) }

@@ -2,6 +2,7 @@
 //! the advice of `check`, `fix`, the dashboard and `top`.
 
 use super::client::Client;
+use super::copies;
 use super::members::{Cluster, Member};
 use super::monitor::Info;
 use crate::base::hex::HexId;
@@ -49,10 +50,13 @@ pub fn best<T>(replicas: impl Iterator<Item = (T, DataCopy)>) -> Option<(T, Resu
     Some((replica, copy.may_replace(Predecessor::Down { accepts_old_data: false })))
 }
 
-/// Returns one line for each primary that has slots and does not answer, and whose replicas do: what to do about it.
+/// Returns what to do about each shard whose in-sync set has no member left, and about each primary that has slots and does
+/// not answer, and whose replicas do.
 pub fn advice(cluster: &mut Cluster) -> Vec<String> {
+    let reports = copies::reports(cluster);
     let Cluster { members, missing, .. } = cluster;
-    let lost = missing.iter().filter(|missing| !missing.node.slots.is_empty());
+    let lost =
+        missing.iter().filter(|missing| !missing.node.slots.is_empty() && !reports.contains_key(&missing.node.id));
     lost.filter_map(|primary| {
         let is_its_replica = |member: &&mut Member| member.myself().primary == Some(primary.node.id);
         let has_set = |info: Info| info.number("sync_set_version").is_some_and(|version| version > 0);
@@ -81,6 +85,7 @@ pub fn advice(cluster: &mut Cluster) -> Vec<String> {
             ),
         })
     })
+    .chain(reports.values().flatten().cloned())
     .collect()
 }
 

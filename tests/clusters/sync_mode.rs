@@ -221,6 +221,12 @@ fn a_shard_without_a_member_stays_down_until_the_loss_is_accepted() {
         assert_eq!(primary.info("serves_reads_reason"), "not-in-sync");
         set_link(primary, replica, false);
         assert!(tool(&format!("check {}", primary.address())).unwrap_err().contains("ACCEPT-DATA-LOSS"));
+        let report = tool(&format!("fix {}", primary.address())).unwrap_err();
+        for copy in
+            [format!("primary {} has 0 keys", primary.address()), format!("replica {} has 1 key", replica.address())]
+        {
+            assert!(report.contains(&copy), "{report}");
+        }
         for option in ["FORCE", "TAKEOVER"] {
             let reply = replica.ask(&format!("CLUSTER FAILOVER {option}"));
             assert!(reply.is_error() && reply.to_string().contains("ACCEPT-DATA-LOSS"), "{reply}");

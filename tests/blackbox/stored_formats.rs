@@ -154,6 +154,29 @@ fn the_nodes_conf_of_format_8_opens_whole() {
     fs::remove_dir_all(&dir).expect("the folder can be removed");
 }
 
+/// Format 10 adds the length of the node's leases to nodes.conf. A node with a longer node timeout raises it.
+#[test]
+fn the_nodes_conf_of_format_10_opens_whole() {
+    for kind in [Kind::Slotcore, Kind::Redis] {
+        let dir = dir_with("format-6");
+        fs::write(dir.join("nodes.conf"), include_str!("../fixtures/format-10/nodes.conf")).expect("a copy");
+        let sync = ["--replication-mode", "sync", "--appendfsync", "always", "--cluster-node-timeout", "4000"];
+        let mode: &[&str] = if kind == Kind::Slotcore { &sync } else { &[] };
+        let server =
+            node(kind, &[&["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"], mode].concat());
+        wait_until_loaded(&server);
+        check(&mut server.connect(), &[("CLUSTER MYID", &format!("'{}'", "a".repeat(40)))]);
+        if kind == Kind::Slotcore {
+            assert_eq!(server.connect().info("sync_since").as_deref(), Some("1798600000"));
+            let is_raised =
+                || fs::read_to_string(dir.join("nodes.conf")).is_ok_and(|text| text.contains("sync-lease 4000"));
+            assert!(holds_within(Duration::from_secs(20), is_raised));
+        }
+        drop(server);
+        fs::remove_dir_all(&dir).expect("the folder can be removed");
+    }
+}
+
 /// Format 9 adds the values and commands of JSON and the filters. Redis 8.8 wrote the second folder, with its modules for
 /// JSON, filters and search. So equal digests also show that the hashes of the filters are Redis's.
 #[test]

@@ -19,6 +19,7 @@ const ACCEPTOR: &str = "sync-acceptor";
 const COPY: &str = "sync-copy";
 const FSYNC: &str = "sync-fsync";
 const BOOT: &str = "sync-boot";
+const LEASE: &str = "sync-lease";
 const STOPPED_AT: &str = "sync-stopped-at";
 
 /// What a node keeps in nodes.conf for this mode.
@@ -34,6 +35,8 @@ pub struct StoredSync {
     pub delays_fsync: bool,
     /// The kernel's id of the boot in which the node has last run.
     pub boot_id: Option<u128>,
+    /// No lease that the node has granted, and that may still hold, is longer. In milliseconds.
+    pub lease_ms: u64,
     /// Where the data were when the node was shut down. A snapshot from there has all of them.
     pub stopped_at: Option<HistoryPlace>,
 }
@@ -46,6 +49,7 @@ impl StoredSync {
             let fsync = if self.delays_fsync { "delayed" } else { "always" };
             text += &format!(" {MAP} {} {COPY} {} {FSYNC} {fsync}", self.map, self.copy);
             text.extend(self.boot_id.map(|id| format!(" {BOOT} {id:032x}")));
+            text.extend((self.lease_ms > 0).then(|| format!(" {LEASE} {}", self.lease_ms)));
         }
         if self.acceptor != Acceptor::default() {
             text += &format!(" {ACCEPTOR} {}", self.acceptor);
@@ -65,6 +69,7 @@ impl StoredSync {
             COPY => self.copy = CopyId::parse(text()?)?,
             FSYNC => self.delays_fsync = value != b"always",
             BOOT => self.boot_id = Some(u128::from_str_radix(text()?, 16).ok()?),
+            LEASE => self.lease_ms = text()?.parse::<u32>().ok()?.into(),
             STOPPED_AT => {
                 let (history, offset) = text()?.split_once(':')?;
                 let history = HistoryMark(u64::from_str_radix(history, 16).ok()?);

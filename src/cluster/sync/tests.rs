@@ -52,7 +52,7 @@ fn damaged_maps_are_refused() {
 fn variables_of_nodes_conf_read_as_they_were_written() {
     assert_eq!(StoredSync::default().variables(), "");
     let text = with_ids(
-        " sync-map 1.e;A,1,0,A:1,0-1 sync-copy 1 sync-fsync delayed sync-boot 000000000000000000000000000000b0 sync-acceptor 2/2/2.e sync-stopped-at 00000000000000ff:9",
+        " sync-map 1.e;A,1,0,A:1,0-1 sync-copy 1 sync-fsync delayed sync-boot 000000000000000000000000000000b0 sync-lease 500 sync-acceptor 2/2/2.e sync-stopped-at 00000000000000ff:9",
     );
     let mut stored = StoredSync::default();
     for pair in text.split_whitespace().collect::<Vec<_>>().chunks(2) {

@@ -3,11 +3,13 @@
 //! Only a member of the in-sync set can take over. So the primary asks each member for a promise: if the member takes
 //! over, it answers nothing until a node timeout after the request. The primary counts from before it has asked, and
 //! trusts nine tenths of that time. So the monotonic clocks of two nodes may run at rates that differ by a tenth.
+//!
+//! A promise outlasts a restart, also one with a shorter node timeout: nodes.conf has its length before it is given.
 
 use super::SyncState;
 use crate::base::hex::HexId;
 use crate::base::member::{CopyId, Member};
-use crate::cluster::machine::{LinkId, Machine, Now, peers};
+use crate::cluster::machine::{LinkId, Machine, Now, peers, storing};
 use crate::cluster::message::Body;
 use crate::cluster::node::NodeIndex;
 use crate::cluster::state::ClusterState;
@@ -20,26 +22,30 @@ const TIMEOUT_MIN_MS: u64 = 500;
 
 /// To whom this node has promised not to serve, and until which monotonic time.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Promises(Vec<(Option<HexId>, u64)>);
+pub(super) struct Promises {
+    given: Vec<(Option<HexId>, u64)>,
+    /// The length of leases that is known to be in nodes.conf, in milliseconds. No longer one is granted.
+    stored_ms: u64,
+}
 
 impl Promises {
     /// `None` stands for a primary that is not known.
     fn add(&mut self, primary: Option<HexId>, until_ms: u64) {
-        match self.0.iter_mut().find(|(other, _)| *other == primary) {
+        match self.given.iter_mut().find(|(other, _)| *other == primary) {
             Some((_, earlier_ms)) => *earlier_ms = until_ms.max(*earlier_ms),
-            None => self.0.push((primary, until_ms)),
+            None => self.given.push((primary, until_ms)),
         }
     }
 
     pub fn until_ms(&self) -> u64 {
-        self.0.iter().map(|(_, until_ms)| *until_ms).max().unwrap_or(0)
+        self.given.iter().map(|(_, until_ms)| *until_ms).max().unwrap_or(0)
     }
 }
 
 impl SyncState {
     /// This process has started. Its predecessor may have given a lease, also to a primary that it has replaced since.
     pub fn assume_promise(&mut self, state: &ClusterState, now: Now) {
-        let until_ms = now.ms + promise_ms(state);
+        let until_ms = now.ms + promise_ms(state).max(state.sync.lease_ms);
         if state.map().is_on() && state.myself().is_replica() {
             self.promises.add(state.primary_id(), until_ms);
         }
@@ -61,7 +67,7 @@ impl SyncState {
         let node = state.node(sender);
         let Some((shard, sync)) = state.shard_set().zip(node.contact.sync) else { return };
         if shard.primary().node != node.id && sync.version >= shard.version && sync.version <= state.map().version {
-            self.promises.0.retain(|(primary, _)| *primary != Some(node.id));
+            self.promises.given.retain(|(primary, _)| *primary != Some(node.id));
         }
     }
 }
@@ -90,6 +96,21 @@ pub fn lease_until_ms(machine: &Machine, now_ms: u64) -> u64 {
     electable.map(|follower| follower.lease_until_ms).min().unwrap_or(u64::MAX)
 }
 
+/// Keeps the length of leases in nodes.conf in line with the node timeout. It shrinks only when all longer promises have ended.
+pub(super) fn store_lease_length(machine: &mut Machine, now: Now) {
+    let (wanted_ms, promises) = (promise_ms(&machine.state), &mut machine.in_sync.promises);
+    let lease_ms = &mut machine.state.sync.lease_ms;
+    if wanted_ms > *lease_ms {
+        *lease_ms = wanted_ms;
+        return storing::pledge(machine);
+    }
+    if wanted_ms < *lease_ms && promises.until_ms() <= now.ms + wanted_ms + 1 {
+        (*lease_ms, machine.outbox.is_unsaved) = (wanted_ms, true);
+    }
+    promises.stored_ms =
+        if machine.storing.has_unstored_pledge() { promises.stored_ms.min(*lease_ms) } else { *lease_ms };
+}
+
 pub(super) fn ask_for_leases(machine: &mut Machine, now: Now) {
     let for_ms = promise_ms(&machine.state);
     for place in 0..machine.in_sync.followers.len() {
@@ -107,9 +128,9 @@ pub(super) fn ask_for_leases(machine: &mut Machine, now: Now) {
 
 /// Answers this node's primary. Any other node gets no lease.
 pub fn grant_lease(machine: &mut Machine, now: Now, (link, sender): (LinkId, NodeIndex), asked_ms: u64, for_ms: u64) {
-    if machine.state.myself().primary == Some(sender) && machine.state.map().is_on() {
-        // After a restart this node assumes its own node timeout, so it promises no more than that.
-        let (for_ms, copy) = (for_ms.min(promise_ms(&machine.state)), machine.state.sync.copy);
+    let for_ms = for_ms.min(promise_ms(&machine.state)).min(machine.in_sync.promises.stored_ms);
+    if machine.state.myself().primary == Some(sender) && machine.state.map().is_on() && for_ms > 0 {
+        let copy = machine.state.sync.copy;
         machine.in_sync.promises.add(machine.state.primary_id(), now.ms + for_ms + 1);
         peers::send(machine, link, Body::Sync(Box::new(SyncMessage::GrantLease { asked_ms, for_ms, copy })));
     }

@@ -161,7 +161,8 @@ impl ClusterState {
         if health == self.outlook.health {
             return false;
         }
-        if careful && (self.has_just_returned(now_ms) || self.is_rejoining(now_ms)) {
+        // The primary of an in-sync set answers only under a lease, so it need not wait for news of a successor.
+        if careful && (self.has_just_returned(now_ms) || self.is_rejoining(now_ms) && self.own_set().is_none()) {
             return false;
         }
         self.outlook.health = health;

@@ -32,6 +32,8 @@ pub(super) struct Consensus {
     proposer: Proposer,
     /// Until when this node tries to lead at an operator's order, whatever is lost. In monotonic milliseconds.
     override_until_ms: u64,
+    /// When this node last answered a request as a voter. In monotonic milliseconds.
+    voted_ms: u64,
     /// A map has been learned in this step.
     is_map_new: bool,
 }
@@ -267,7 +269,7 @@ pub(super) fn tend_map(machine: &mut Machine, now: Now) {
         return;
     }
     machine.consensus.proposer.give_up_round();
-    let Some(wanted) = wanted_map(machine, now) else { return };
+    let Some(wanted) = wanted_map(machine, now).or_else(|| abandoned_map(machine, now)) else { return };
     // No earlier version names the voters of the first. Two proposers may see other ones, so all must agree.
     let is_first = machine.state.map().voters().next().is_none();
     let voters: Vec<HexId> = if is_first { &wanted } else { machine.state.map() }.voters().collect();
@@ -279,6 +281,15 @@ pub(super) fn tend_map(machine: &mut Machine, now: Now) {
     let ballot = proposer.ballot;
     proposer.round = Some(Round::new(ballot, voters, quorum));
     ask_voters(machine, now, SyncMessage::Prepare(ballot));
+}
+
+/// The map that this voter has accepted, if it has a new member and its proposer has gone silent. It may be chosen
+/// already. If nobody finished the round, that member would never learn that it can take over.
+fn abandoned_map(machine: &Machine, now: Now) -> Option<ShardMap> {
+    let (own, accepted) = (machine.state.map(), &machine.state.sync.acceptor.accepted.as_ref()?.map);
+    let is_silent = now.ms >= machine.consensus.voted_ms + (machine.state.timeout_ms() / 2).max(2 * ROUND_MIN_MS);
+    let has_new_member = || accepted.members().any(|new| own.members().all(|old| old != new));
+    (own.is_on() && is_silent && has_new_member()).then(|| accepted.clone())
 }
 
 /// Sends a request to the voters of the round. This node answers it last, if it is one of them.
@@ -301,6 +312,7 @@ fn ask_voters(machine: &mut Machine, now: Now, request: SyncMessage) {
 
 /// Answers a request of a proposer that has the same version as this node.
 fn vote_on_map(machine: &mut Machine, now: Now, proposer: NodeIndex, request: SyncMessage) -> Option<SyncMessage> {
+    machine.consensus.voted_ms = now.ms;
     let acceptor = &machine.state.sync.acceptor;
     match request {
         SyncMessage::Prepare(_) if may_be_replaced_without_map(&machine.state, now, proposer) => None,

@@ -78,6 +78,7 @@ pub(super) fn tick(machine: &mut Machine, now: Now) {
     failover::tick_recovery(machine, now);
     failover::tick_handover(machine, now);
     failover::tick_failing_disk(machine, now);
+    failover::tick_step_down(machine, now);
     peers::tick_presence(machine, now);
     ownership::leave_sub_replica(machine, now);
     ownership::leave_shared_shard(machine, now);

@@ -502,8 +502,12 @@ fn back(state: &mut ClusterState, now: Now, candidate: NodeIndex, is_ordered: bo
     }
 }
 
-/// How long the siblings of a replica may still take over with this node's vote.
+/// How long the siblings of a replica may still take over with this node's vote. With an in-sync set the map lets only
+/// one of them take over, so a candidate that cannot win holds nobody up.
 fn siblings_backed_ms(state: &ClusterState, now: Now, candidate: NodeIndex) -> u64 {
+    if state.map().shard(&state.node(candidate).shard).is_some() {
+        return 0;
+    }
     let primary = state.node(candidate).primary;
     let is_sibling = |node: &ClusterNode| node.is_replica() && node.primary == primary;
     let siblings = state.indexes().filter(|index| *index != candidate && is_sibling(state.node(*index)));

@@ -22,6 +22,12 @@ pub(super) struct FailingDisk {
     asked_count: usize,
 }
 
+impl FailingDisk {
+    pub(super) fn is_failing(self) -> bool {
+        self.is_failing
+    }
+}
+
 impl Failover {
     /// Notes whether this node refuses writes because it cannot write its files.
     pub fn note_disk(&mut self, is_failing: bool) {
@@ -45,7 +51,12 @@ pub fn tick_failing_disk(machine: &mut Machine, now: Now) {
         let node = state.node(*index);
         may_take_over(node) && node.contact.sync.is_some() && !node.contact.standing.stands_back
     };
-    let replicas: Vec<NodeIndex> = state.replicas_of(NodeIndex::MYSELF).filter(is_fit).collect();
+    let mut replicas: Vec<NodeIndex> = state.replicas_of(NodeIndex::MYSELF).filter(is_fit).collect();
+    // A replica that has just been cut off is not suspected yet.
+    let is_heard = |index: &NodeIndex| now.ms < state.node(*index).contact.data_ms + state.timeout_ms() / 4;
+    if replicas.iter().any(is_heard) {
+        replicas.retain(is_heard);
+    }
     if let Some(place) = disk.asked_count.checked_rem(replicas.len()) {
         disk.asked_count += 1;
         tracing::warn!(

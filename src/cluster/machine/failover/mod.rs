@@ -1,7 +1,7 @@
 //! The part `failover`: when a replica takes its primary's place.
 //!
-//! That follows a failure (`election`), an order (`manual_failover`), a shutdown (`handover`), or a restart without the latest
-//! data (`recovery`). This part only decides. `ownership` changes the roles and the owners.
+//! That follows a failure (`election`), an order (`manual_failover`), a shutdown (`handover`), a restart without the latest
+//! data (`recovery`), or a primary that cannot serve (`failing_disk`, `step_down`). This part only decides. `ownership` changes the roles and the owners.
 
 mod election;
 mod failing_disk;
@@ -9,6 +9,7 @@ mod handover;
 mod manual_failover;
 mod orders;
 mod recovery;
+mod step_down;
 
 pub use handover::Heir;
 pub use manual_failover::FailoverKind;
@@ -25,6 +26,7 @@ pub(super) use manual_failover::{
 pub(super) use recovery::{
     begin_recovery, end_recovery, has_data_of_shard, look_for_newer_data, reason_against_replicas, tick_recovery,
 };
+pub(super) use step_down::tick_step_down;
 
 #[cfg(test)]
 pub(super) use manual_failover::begin_manual_failover;
@@ -50,6 +52,8 @@ pub(super) struct Failover {
     handover: Handover,
     recovery: Option<Recovery>,
     disk: FailingDisk,
+    /// When this primary declares itself failed, if its obstacle lasts. In monotonic milliseconds.
+    steps_down_at_ms: Option<u64>,
 }
 
 /// What is restored if nodes.conf cannot be written.

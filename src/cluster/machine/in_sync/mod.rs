@@ -271,9 +271,10 @@ pub(super) fn pledge_to_leave_set(machine: &mut Machine) {
 pub(super) fn judge_copy(machine: &mut Machine, files: Files) {
     let stopped_at = machine.state.sync.stopped_at.take();
     let is_whole = match files {
-        // The files were judged by today's `appendfsync`, which may be stricter than that of the last run.
+        // After a reboot the files were judged by today's `appendfsync`, which may be stricter than that of the last run.
         Files::Complete => {
-            stopped_at.is_some() || !(machine.state.sync.delays_fsync && machine.state.settings.fsyncs_always)
+            let is_stricter = machine.state.sync.delays_fsync && machine.state.settings.fsyncs_always;
+            stopped_at.is_some() || !is_stricter || machine.in_sync.has_rebooted(&machine.state) == Some(false)
         }
         Files::Snapshot(Some(saved)) => stopped_at.is_some_and(|stopped_at| saved.covers(&stopped_at)),
         _ => false,
@@ -303,7 +304,8 @@ pub(super) fn must_store_fsync_policy(machine: &Machine, fsyncs_always: bool) ->
 /// The node ends. Notes where its data are, so that it stays a member if it starts from a snapshot of them.
 /// On a primary, `data_end` is the replication offset without its last pings.
 pub(super) fn note_stop(machine: &mut Machine, data_end: Option<u64>) {
-    if machine.state.is_in_sync() == Some(true) && machine.data.files().is_some() {
+    // It may be a member in a version that it has not heard of.
+    if machine.state.is_in_sync().is_some() && machine.data.files().is_some() {
         machine.state.sync.stopped_at = machine
             .data
             .own_place(&machine.state)
@@ -512,6 +514,9 @@ pub(super) fn tend_sync(machine: &mut Machine, now: Now) {
     let is_ready =
         may_have_followers(machine) && !has_unsettled_slots(machine) && !ownership::may_lack_keys(machine, now);
     machine.in_sync.ready_since_ms = is_ready.then(|| machine.in_sync.ready_since_ms.unwrap_or(now.ms));
+    if machine.state.map().is_on() {
+        leases::store_lease_length(machine, now);
+    }
     follow_own_set(machine, now);
     consensus::tend_map(machine, now);
     // A single voter has chosen at once.

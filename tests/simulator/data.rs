@@ -34,13 +34,20 @@ impl Data {
         self.0.iter().any(|end| end.covers(place))
     }
 
+    /// The same histories, cut at `offset`.
+    pub fn up_to(&self, offset: u64) -> Data {
+        let count = self.0.iter().take_while(|end| end.offset <= offset).count() + 1;
+        let cut = |end: &HistoryPlace| HistoryPlace { offset: end.offset.min(offset), ..*end };
+        Data(self.0.iter().take(count).map(cut).collect())
+    }
+
     /// Whether the two have anything in common.
     pub fn is_related_to(&self, other: &Data) -> bool {
         self.0.iter().any(|place| other.0.iter().any(|theirs| theirs.history == place.history))
     }
 
     /// Whether whoever has these can go on with the stream of whoever has the others.
-    fn is_beginning_of(&self, other: &Data) -> bool {
+    pub fn is_beginning_of(&self, other: &Data) -> bool {
         let Some((last, before)) = self.0.split_last() else { return false };
         other.0.starts_with(before) && other.0.get(before.len()).is_some_and(|theirs| theirs.covers(last))
     }
@@ -115,9 +122,10 @@ impl World {
             self.nodes[index].replica.data.write(bytes);
         }
         let Some(primary) = self.nodes[index].replica.following else { return };
-        let is_reached = !self.cut.contains(&(index, primary)) && !self.cut.contains(&(primary, index));
-        let is_running = self.is_up(primary) && self.nodes[primary].stopped_until_ms <= self.now_ms;
-        if !is_reached || !is_running || !self.state(primary).myself().is_primary() {
+        if !self.are_connected(index, primary)
+            || !self.is_running(primary)
+            || !self.state(primary).myself().is_primary()
+        {
             self.nodes[index].replica.link = Link::Down;
             return;
         }

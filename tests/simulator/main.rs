@@ -14,6 +14,7 @@ mod checks;
 mod claims;
 mod data;
 mod granted;
+mod in_sync;
 mod large;
 mod loss;
 mod mending;
@@ -84,27 +85,31 @@ fn for_each_seed(count: u64, name: &str, live: impl Fn(u64) + std::panic::RefUnw
     }
 }
 
-#[test]
-fn faults_never_break_the_rules_and_peace_brings_agreement() {
-    let seeds = seeds(SEEDS_DEFAULT);
-    let next = AtomicU64::new(seeds.start);
-    let (failed, longest_ms) = (Mutex::new(Vec::new()), AtomicU64::new(0));
+/// Runs `live` with so many seeds on all CPUs, and returns their number. Prints the command that repeats each one that fails.
+fn for_all_seeds(count: u64, name: &str, live: impl Fn(u64) + Sync) -> u64 {
+    let seeds = seeds(count);
+    let (next, failed) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
     let live_all = || {
         while let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| seeds.contains(seed)) {
-            match catch_unwind(AssertUnwindSafe(|| live(seed))) {
-                Ok((_, took_ms)) => _ = longest_ms.fetch_max(took_ms, Ordering::Relaxed),
-                Err(_) => {
-                    println!("SLOTCORE_SIM_SEED={seed} cargo test --release --test simulator faults");
-                    failed.lock().expect("nobody panics with it").push(seed);
-                }
+            if catch_unwind(AssertUnwindSafe(|| live(seed))).is_err() {
+                println!("SLOTCORE_SIM_SEED={seed} cargo test --release --test simulator {name}");
+                failed.lock().expect("nobody panics with it").push(seed);
             }
         }
     };
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| (0..threads).for_each(|_| _ = scope.spawn(live_all)));
-    println!("seeds {seeds:?}: the longest agreement took {longest_ms:?} ms");
+    println!("seeds {seeds:?}");
     let failed = failed.into_inner().expect("nobody panics with it");
     assert!(failed.is_empty(), "seeds that failed: {failed:?}");
+    seeds.end - seeds.start
+}
+
+#[test]
+fn faults_never_break_the_rules_and_peace_brings_agreement() {
+    let longest_ms = AtomicU64::new(0);
+    for_all_seeds(SEEDS_DEFAULT, "faults", |seed| _ = longest_ms.fetch_max(live(seed).1, Ordering::Relaxed));
+    println!("the longest agreement took {longest_ms:?} ms");
 }
 
 /// What a cluster of this plan has after its first primaries are killed together: how long until others serve all their slots.

@@ -2,7 +2,7 @@
 //!
 //! What is real: the state machine, the packets (encoded and decoded), nodes.conf (written and read back after a restart). What is
 //! modelled: connections (delay, loss, duplication, reordering, one-way and full partitions), processes (killed, stopped,
-//! restarted), clocks, the disk of nodes.conf, and replication (`data`).
+//! restarted), clocks, the disk of nodes.conf, and replication (`data`, or `in_sync::replication`).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -63,13 +63,17 @@ enum Event {
     },
     Packet {
         to: End,
-        from: usize,
+        from: End,
         packet: Bytes,
     },
     Closed {
         at: End,
     },
     Held {
+        node: usize,
+        boot: u64,
+    },
+    FilesSynced {
         node: usize,
         boot: u64,
     },
@@ -178,6 +182,8 @@ pub struct World {
     pub sync_max_ms: u64,
     /// What replicas have confirmed must be with whoever takes over.
     pub checks_confirmed: bool,
+    /// Whether each tick moves the data on. Otherwise the test does.
+    pub replicates: bool,
     /// If set, it keeps a pong without gossip of each node, and two nodes exchange these in place of a ping and its answer.
     /// That opens the millions of links of a large cluster in a fraction of the time.
     pub plain_pongs: Option<BTreeMap<usize, Bytes>>,
@@ -189,8 +195,12 @@ pub struct World {
 
 impl World {
     pub fn new(seed: u64, count: usize, node_timeout_ms: u64) -> World {
+        World::with_config(seed, count, &Config { cluster_node_timeout: node_timeout_ms, ..Config::default() })
+    }
+
+    pub fn with_config(seed: u64, count: usize, config: &Config) -> World {
         let mut random = Random::new(seed);
-        let nodes = (0..count).map(|index| Node::new(index, node_timeout_ms, &mut random)).collect();
+        let nodes = (0..count).map(|index| Node::new(index, config, &mut random)).collect();
         let mut world = World {
             now_ms: 0,
             nodes,
@@ -203,6 +213,7 @@ impl World {
             reported: Vec::new(),
             sync_max_ms: 0,
             checks_confirmed: false,
+            replicates: true,
             plain_pongs: None,
             queue: BinaryHeap::new(),
             sequence: 0,
@@ -216,12 +227,26 @@ impl World {
         self.nodes[node].machine.is_some()
     }
 
+    /// Whether the process is up and does not stand still.
+    pub fn is_running(&self, node: usize) -> bool {
+        self.is_up(node) && self.nodes[node].stopped_until_ms <= self.now_ms
+    }
+
+    /// Whether packets arrive in both directions.
+    pub fn are_connected(&self, one: usize, other: usize) -> bool {
+        !self.cut.contains(&(one, other)) && !self.cut.contains(&(other, one))
+    }
+
+    pub fn machine(&self, node: usize) -> &Machine {
+        self.nodes[node].machine.as_ref().expect("a node that is up")
+    }
+
     pub fn state(&self, node: usize) -> &ClusterState {
-        self.nodes[node].machine.as_ref().expect("a node that is up").state()
+        self.machine(node).state()
     }
 
     pub fn open_slots(&self, node: usize) -> Vec<(Slot, SetSlot)> {
-        self.nodes[node].machine.as_ref().expect("a node that is up").ownership().open_slots()
+        self.machine(node).ownership().open_slots()
     }
 
     pub fn id(&self, node: usize) -> HexId {
@@ -296,15 +321,20 @@ impl World {
     /// Lets the world go on for so long.
     pub fn run(&mut self, for_ms: u64) {
         let until_ms = self.now_ms + for_ms;
-        while let Some(Reverse(queued)) = self.queue.peek() {
-            if queued.at_ms > until_ms {
-                break;
-            }
-            let Some(Reverse(queued)) = self.queue.pop() else { break };
-            self.now_ms = self.now_ms.max(queued.at_ms);
-            self.happen(queued.event);
+        while self.advance(until_ms).is_some() {}
+    }
+
+    /// Handles the next event, and returns the node that it was for. `None` if the time is `until_ms` before there is one.
+    pub fn advance(&mut self, until_ms: u64) -> Option<usize> {
+        if self.queue.peek().is_none_or(|Reverse(queued)| queued.at_ms > until_ms) {
+            self.now_ms = until_ms;
+            return None;
         }
-        self.now_ms = until_ms;
+        let Reverse(queued) = self.queue.pop()?;
+        self.now_ms = self.now_ms.max(queued.at_ms);
+        let (node, _) = World::whom(&queued.event);
+        self.happen(queued.event);
+        Some(node)
     }
 
     /// Lets the world go on until this holds; how long that took, or `None` when it took longer than allowed.
@@ -339,7 +369,9 @@ impl World {
     /// The node that an event happens to, with the start of the process that it is meant for.
     fn whom(event: &Event) -> (usize, Option<u64>) {
         match event {
-            Event::Tick { node, boot } | Event::Held { node, boot } => (*node, Some(*boot)),
+            Event::Tick { node, boot } | Event::Held { node, boot } | Event::FilesSynced { node, boot } => {
+                (*node, Some(*boot))
+            }
             Event::Connect { to, .. } => (*to, None),
             Event::Connected { from, .. } | Event::Refused { from } => (from.node, Some(from.boot)),
             Event::Packet { to, .. } => (to.node, Some(to.boot)),
@@ -351,6 +383,15 @@ impl World {
     fn happen(&mut self, event: Event) {
         let (index, boot) = World::whom(&event);
         let node = &self.nodes[index];
+        if let Event::Packet { to, from, .. } = &event
+            && (to.boot != node.boot || !node.peers.contains_key(&to.link))
+        {
+            // The kernel answers with a reset. The sender may have missed the end of the connection in a partition.
+            if self.are_connected(index, from.node) {
+                self.push(0, Event::Closed { at: *from });
+            }
+            return;
+        }
         if boot.is_some_and(|boot| boot != node.boot || node.machine.is_none()) {
             return;
         }
@@ -361,7 +402,9 @@ impl World {
         }
         match event {
             Event::Tick { node, boot } => {
-                self.replicate(node);
+                if self.replicates {
+                    self.replicate(node);
+                }
                 self.step(node, ClusterEvent::Tick);
                 self.push(TICK_MS, Event::Tick { node, boot });
             }
@@ -374,13 +417,14 @@ impl World {
                 self.nodes[from.node].peers.remove(&from.link);
                 self.step(from.node, ClusterEvent::LinkDown(from.link));
             }
-            Event::Packet { to, from, packet } => self.deliver(to, from, &packet),
+            Event::Packet { to, from, packet } => self.deliver(to, from.node, &packet),
             Event::Closed { at } => {
                 if self.nodes[at.node].peers.remove(&at.link).is_some() {
                     self.step(at.node, ClusterEvent::LinkDown(at.link));
                 }
             }
             Event::Held { node, .. } => self.step(node, ClusterEvent::WritesHeld),
+            Event::FilesSynced { node, .. } => self.step(node, ClusterEvent::FilesSynced),
             Event::Order { node, order } => self.carry_out(node, &order),
         }
     }
@@ -390,8 +434,7 @@ impl World {
         if asker.boot != from.boot || asker.machine.is_none() {
             return;
         }
-        let is_cut = self.cut.contains(&(from.node, to)) || self.cut.contains(&(to, from.node));
-        if is_cut || self.nodes[to].stopped_until_ms > self.now_ms {
+        if !self.are_connected(from.node, to) || self.nodes[to].stopped_until_ms > self.now_ms {
             // The kernel asks again and again. (A stopped process' kernel would accept: it is as if its queue were full.)
             return match self.now_ms < gives_up_ms {
                 true => self.push(TICK_MS, Event::Connect { from, to, gives_up_ms }),
@@ -413,9 +456,6 @@ impl World {
     }
 
     fn deliver(&mut self, to: End, from: usize, packet: &Bytes) {
-        if !self.nodes[to.node].peers.contains_key(&to.link) {
-            return;
-        }
         let message = message::decode(packet).unwrap_or_else(|damage| panic!("a packet of node {from}: {damage}"));
         self.step(to.node, ClusterEvent::Packet { link: to.link, message });
     }
@@ -494,7 +534,7 @@ impl World {
         actions.extend(machine.ready().actions);
         self.checks.stepped(index, machine.state());
         let leads = machine.state().myself().is_primary() && machine.state().myself().slots_count() > 0;
-        if let Some(primary) = primary.filter(|_| leads) {
+        if let Some(primary) = primary.filter(|_| leads && self.replicates) {
             self.check_heir(index, &primary);
         }
         for action in actions {
@@ -524,9 +564,10 @@ impl World {
             }
             Action::Send { link, packet } => self.send(index, link, packet),
             Action::Follow { ip, port, is_heir } => {
-                assert_eq!(port, 7000, "the port of clients");
-                let world_ms = self.now_ms;
-                self.nodes[index].replica.follow(node_at(&ip), is_heir.then_some(world_ms));
+                assert!(port == 7000 || ip.is_empty(), "the port of clients is {port}");
+                // A node that follows itself copies nothing, like one that does not know its primary's address.
+                let (primary, world_ms) = (node_at(&ip).unwrap_or(index), self.now_ms);
+                self.nodes[index].replica.follow(Some(primary), is_heir.then_some(world_ms));
             }
             Action::Lead => {
                 let history = self.random.next_u64();
@@ -537,12 +578,14 @@ impl World {
                 let delay_ms = self.random.below(3);
                 self.push(delay_ms, Event::Held { node: index, boot });
             }
-            Action::SyncFiles => unreachable!("these nodes have no append-only files"),
-            Action::MapChanged => unreachable!("these nodes replicate asynchronously"),
+            Action::SyncFiles => {
+                let delay_ms = self.random.below(20);
+                self.push(delay_ms, Event::FilesSynced { node: index, boot });
+            }
             Action::ReleaseWrites => self.nodes[index].holds_writes = false,
             Action::DropKeys(slots) if self.state(index).myself().is_primary() => self.dropped.push((index, *slots)),
             Action::ReportSlots(changes) => self.reported.push((index, changes)),
-            Action::DropKeys(_) | Action::Publish { .. } => {}
+            Action::DropKeys(_) | Action::Publish { .. } | Action::MapChanged => {}
         }
     }
 
@@ -563,8 +606,8 @@ impl World {
         let from = End { node: index, boot: self.nodes[index].boot, link };
         let Some(to) = self.nodes[index].peers.get(&link).copied() else { return };
         if let Some([own, answer]) = self.plain_pongs_for(index, to.node, &packet) {
-            self.push(0, Event::Packet { to, from: index, packet: own });
-            return self.push(0, Event::Packet { to: from, from: to.node, packet: answer });
+            self.push(0, Event::Packet { to, from, packet: own });
+            return self.push(0, Event::Packet { to: from, from: to, packet: answer });
         }
         self.traffic.packets += 1;
         self.traffic.bytes += packet.len() as u64;
@@ -587,7 +630,7 @@ impl World {
                 at_ms = at_ms.max(*last_ms);
                 *last_ms = at_ms;
             }
-            let event = Event::Packet { to, from: index, packet: packet.clone() };
+            let event = Event::Packet { to, from, packet: packet.clone() };
             self.push(at_ms - self.now_ms, event);
         }
     }
@@ -614,8 +657,8 @@ impl World {
 }
 
 impl Node {
-    fn new(index: usize, node_timeout_ms: u64, random: &mut Random) -> Node {
-        let config = Config { port: 7000, cluster_node_timeout: node_timeout_ms, ..Config::default() };
+    fn new(index: usize, config: &Config, random: &mut Random) -> Node {
+        let config = Config { port: 7000, ..config.clone() };
         Node {
             machine: None,
             settings: ClusterSettings { announce_ip: ip(index), ..ClusterSettings::of(&config) },
@@ -633,7 +676,7 @@ impl Node {
         }
     }
 
-    fn now(&self, world_ms: u64) -> Now {
+    pub fn now(&self, world_ms: u64) -> Now {
         let unix = EPOCH_UNIX_MS + world_ms as i64 + self.unix_ahead_ms;
         Now { ms: world_ms + self.mono_ahead_ms, unix: UnixMillis(unix) }
     }

@@ -1,0 +1,42 @@
+//! Clusters with `replication-mode sync`, and failover groups in both modes, under random events.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `life` | Founds the nodes, runs the world, and has each step checked |
+//! | `replication` | Models the stream, the commit point and the files |
+//! | `events` | What happens to the nodes |
+//! | `invariants` | Checks the invariants of docs/sync-protocol.md |
+//! | `availability` | Checks that shards serve whenever they can |
+
+mod availability;
+mod events;
+mod invariants;
+mod life;
+mod replication;
+mod scripts;
+
+use std::sync::Mutex;
+
+use availability::Coverage;
+use life::{Life, Plan};
+
+/// The least shares of a run's writes and of its shards' time that must have been checked, in percent.
+const CHECKED_WRITES_MIN: u64 = 90;
+const CHECKED_TIME_MIN: u64 = 30;
+/// Fewer seeds say too little about these shares.
+const SEEDS_FOR_SHARES_MIN: u64 = 20;
+const EPISODES_COUNT: usize = 4;
+
+#[test]
+fn shards_keep_their_writes_and_serve_whenever_they_can() {
+    let sum = Mutex::new(Coverage::default());
+    let seeds_count = crate::for_all_seeds(30, "in_sync", |seed| {
+        let mut life = Life::found(seed, Plan::drawn(seed));
+        (0..EPISODES_COUNT).for_each(|_| life.play_episode());
+        sum.lock().unwrap().add(&life.coverage);
+    });
+    let sum = sum.into_inner().unwrap();
+    println!("{sum}");
+    let is_enough = sum.writes_percent() >= CHECKED_WRITES_MIN && sum.time_percent() >= CHECKED_TIME_MIN;
+    assert!(is_enough || seeds_count < SEEDS_FOR_SHARES_MIN, "too little was checked");
+}

@@ -1,0 +1,104 @@
+//! Orders of events that random lives meet too rarely.
+
+use slotcore::cluster::machine::FailoverKind;
+
+use super::life::{Life, Persistence, Plan};
+use crate::world::Order;
+
+/// Runs `script` with the primary and a replica of a cluster's shard, and of a group.
+fn in_cluster_and_group(script: impl Fn(&mut Life, usize, usize)) {
+    for (seed, is_group) in (0..6).zip([false, true].into_iter().cycle()) {
+        let shard_size = if is_group { 3 } else { 2 };
+        let plan = Plan { is_group, is_sync: true, shard_size, persistence: Persistence::Everysec, timeout_ms: 5000 };
+        let mut life = Life::found(seed, plan);
+        let primary = life.records[0].primary;
+        let replica = life.nodes_of(0).into_iter().find(|node| *node != primary).unwrap();
+        script(&mut life, primary, replica);
+    }
+}
+
+#[test]
+fn a_lease_holds_after_a_restart_with_a_shorter_timeout() {
+    in_cluster_and_group(|life, primary, replica| {
+        life.isolate(primary);
+        life.crash(replica, false);
+        life.world.nodes[replica].settings.node_timeout_ms = 500;
+        life.start(replica);
+        life.run(300);
+        life.world.order(replica, Order::FailOver(FailoverKind::Force));
+        assert!(life.run_until(10_000, |life| life.records[0].primary != primary));
+    });
+}
+
+#[test]
+fn a_restarted_primary_answers_only_when_its_last_proposal_is_decided() {
+    in_cluster_and_group(|life, _, replica| {
+        life.crash_primary_while_replica_joins(replica);
+        assert!(!life.world.cut.is_empty(), "the replica has not joined");
+        life.run(20_000);
+    });
+}
+
+#[test]
+fn a_distant_replica_joins_only_with_all_earlier_writes() {
+    in_cluster_and_group(|life, _, replica| {
+        life.crash(replica, false);
+        life.run(2000);
+        life.hosts[replica].lag_ms = 800;
+        life.start(replica);
+        assert!(life.run_until(20_000, |life| life.is_whole(0)));
+    });
+}
+
+#[test]
+fn a_primary_that_was_not_replaced_serves_right_after_a_standstill() {
+    in_cluster_and_group(|life, primary, _| {
+        life.world.nodes[primary].stopped_until_ms = life.world.now_ms + 4800;
+        life.run(4800);
+        let resumed_ms = life.world.now_ms;
+        assert!(life.run_until(1000, |life| life.records[0].acknowledged_ms > resumed_ms));
+    });
+}
+
+#[test]
+fn a_replica_takes_over_although_no_node_has_heard_that_it_is_a_member() {
+    in_cluster_and_group(|life, primary, replica| {
+        life.crash_primary_while_replica_joins(replica);
+        life.crash(primary, true);
+        life.world.cut.clear();
+        assert!(life.run_until(10_000, |life| life.records[0].primary != primary));
+    });
+}
+
+#[test]
+fn a_primary_with_a_full_disk_is_replaced_by_a_replica_that_it_cannot_reach() {
+    in_cluster_and_group(|life, primary, replica| {
+        life.world.nodes[primary].disk_fails = true;
+        life.world.cut.extend([(primary, replica), (replica, primary)]);
+        assert!(life.run_until(10_000, |life| life.records[0].primary != primary));
+    });
+}
+
+#[test]
+fn a_primary_without_its_data_is_replaced_by_a_replica_that_it_cannot_reach() {
+    in_cluster_and_group(|life, primary, replica| {
+        life.world.cut.extend([(primary, replica), (replica, primary)]);
+        life.crash(primary, true);
+        life.start(primary);
+        assert!(life.run_until(10_000, |life| life.records[0].primary != primary));
+    });
+}
+
+#[test]
+fn a_primary_in_a_minority_is_replaced_although_a_voter_still_reaches_it() {
+    for is_sync in [false, true] {
+        let plan =
+            Plan { is_group: true, is_sync, shard_size: 5, persistence: Persistence::Everysec, timeout_ms: 5000 };
+        let mut life = Life::found(1, plan);
+        let primary = life.records[0].primary;
+        let [dead, cut @ ..] = [1, 2, 3].map(|distance| (primary + distance) % 5);
+        life.crash(dead, false);
+        life.world.cut.extend(cut.into_iter().flat_map(|other| [(primary, other), (other, primary)]));
+        assert!(life.run_until(10_000, |life| life.records[0].primary != primary));
+    }
+}

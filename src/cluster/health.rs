@@ -161,8 +161,9 @@ impl ClusterState {
         if health == self.outlook.health {
             return false;
         }
-        // The primary of an in-sync set answers only under a lease, so it need not wait for news of a successor.
-        if careful && (self.has_just_returned(now_ms) || self.is_rejoining(now_ms) && self.own_set().is_none()) {
+        // A primary with replicas in its set answers only under their leases, so it need not wait for news of a successor.
+        let needs_leases = self.in_sync_replicas_count().is_some_and(|count| count > 0);
+        if careful && (self.has_just_returned(now_ms) || self.is_rejoining(now_ms) && !needs_leases) {
             return false;
         }
         self.outlook.health = health;

@@ -228,6 +228,8 @@ pub struct Contact {
     pub pong_ms: u64,
     /// When anything last came from it.
     pub data_ms: u64,
+    /// When gossip last said that it has answered all pings of another node.
+    pub vouched_ms: u64,
     /// When it was first heard to be a primary, after it was a replica.
     pub leads_since_ms: Option<u64>,
     /// When it was found failing.

@@ -283,12 +283,13 @@ pub(super) fn tend_map(machine: &mut Machine, now: Now) {
     ask_voters(machine, now, SyncMessage::Prepare(ballot));
 }
 
-/// The map that this voter has accepted, if it has a new member and its proposer has gone silent. It may be chosen
+/// The map that this voter has accepted, if it adds a replica to a set and its proposer has gone silent. It may be chosen
 /// already. If nobody finished the round, that member would never learn that it can take over.
 fn abandoned_map(machine: &Machine, now: Now) -> Option<ShardMap> {
     let (own, accepted) = (machine.state.map(), &machine.state.sync.acceptor.accepted.as_ref()?.map);
     let is_silent = now.ms >= machine.consensus.voted_ms + (machine.state.timeout_ms() / 2).max(2 * ROUND_MIN_MS);
-    let has_new_member = || accepted.members().any(|new| own.members().all(|old| old != new));
+    let mut replicas = accepted.shards.iter().flat_map(|shard| &shard.members[1..]);
+    let mut has_new_member = || replicas.any(|new| own.members().all(|old| old != new));
     (own.is_on() && is_silent && has_new_member()).then(|| accepted.clone())
 }
 

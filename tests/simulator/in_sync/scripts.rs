@@ -102,3 +102,21 @@ fn a_primary_in_a_minority_is_replaced_although_a_voter_still_reaches_it() {
         assert!(life.run_until(10_000, |life| life.records[0].primary != primary));
     }
 }
+
+/// No node reaches the silent ones, so the primary must keep its place.
+#[test]
+fn a_primary_does_not_step_down_when_a_majority_stands_still() {
+    for (is_sync, shard_size, for_ms) in [(false, 3, 1500), (false, 3, 12_000), (true, 3, 12_000), (false, 5, 12_000)] {
+        let plan = Plan { is_group: true, is_sync, shard_size, persistence: Persistence::Always, timeout_ms: 5000 };
+        let mut life = Life::found(1, plan);
+        let primary = life.records[0].primary;
+        life.crash(primary, false);
+        life.start(primary);
+        for replica in (1..=shard_size / 2 + 1).map(|distance| (primary + distance) % shard_size) {
+            life.world.nodes[replica].stopped_until_ms = life.world.now_ms + for_ms;
+        }
+        life.disturbed_ms = u64::MAX;
+        assert!(!life.run_until(for_ms + 10_000, |life| life.records[0].primary != primary), "{plan:?}");
+        assert!(life.is_whole(0), "{plan:?}");
+    }
+}

@@ -52,8 +52,8 @@ pub(super) struct Failover {
     handover: Handover,
     recovery: Option<Recovery>,
     disk: FailingDisk,
-    /// When this primary declares itself failed, if its obstacle lasts. In monotonic milliseconds.
-    steps_down_at_ms: Option<u64>,
+    /// From when on this primary may declare itself failed again. In monotonic milliseconds.
+    may_step_down_ms: u64,
 }
 
 /// What is restored if nodes.conf cannot be written.

@@ -11,7 +11,7 @@
 use super::sending;
 use crate::cluster::machine::{Machine, Now};
 use crate::cluster::message::{Body, Message};
-use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
+use crate::cluster::node::{NodeFlags, NodeIndex};
 use crate::cluster::state::ClusterState;
 
 /// Reports count for so many node timeouts.
@@ -82,7 +82,7 @@ fn fail_if_agreed(machine: &mut Machine, now: Now, index: NodeIndex) {
     if !node.flags.has(NodeFlags::PFAIL) || node.has_failed() {
         return;
     }
-    if count_failures(&machine.state, now, node) + usize::from(machine.state.votes()) < machine.state.quorum() {
+    if count_failures(&machine.state, now, index) + usize::from(machine.state.votes()) < machine.state.quorum() {
         return;
     }
     let id = node.id;
@@ -103,20 +103,15 @@ pub(super) fn fail_if_unused(machine: &mut Machine, now: Now, index: NodeIndex) 
     }
 }
 
-/// Whether another voter says that a node does not answer.
-pub fn is_reported(state: &ClusterState, now: Now, node: &ClusterNode) -> bool {
-    count_failures(state, now, node) > 0
-}
-
 /// How many others of those who decide say that a node does not answer.
-fn count_failures(state: &ClusterState, now: Now, node: &ClusterNode) -> usize {
+fn count_failures(state: &ClusterState, now: Now, index: NodeIndex) -> usize {
     let validity_ms = report_validity_ms(state);
     let counts = |(id, at_ms): &&(crate::base::hex::HexId, u64)| {
         let is_fresh = now.ms.saturating_sub(*at_ms) <= validity_ms;
         let reporter = state.find(id).map(|index| state.node(index));
         is_fresh && reporter.is_some_and(|node| state.is_voter(node))
     };
-    node.contact.reports.iter().filter(counts).count()
+    state.node(index).contact.reports.iter().filter(counts).count()
 }
 
 fn set_failed(machine: &mut Machine, now: Now, index: NodeIndex) {
@@ -163,7 +158,7 @@ fn undo_failure_if_due(machine: &mut Machine, now: Now, index: NodeIndex) {
     // Its replicas may reach a primary that is cut off from the others. They are needed as long as a majority says so; and nobody
     // counts what they say themselves, so that this ends.
     if machine.state.myself().primary == Some(index)
-        && count_failures(&machine.state, now, machine.state.node(index)) >= machine.state.quorum()
+        && count_failures(&machine.state, now, index) >= machine.state.quorum()
     {
         return;
     }

@@ -146,6 +146,9 @@ fn hear_of_known(machine: &mut Machine, now: Now, sender: Option<NodeIndex>, ind
     }
     let validity_ms = failure::report_validity_ms(&machine.state);
     let node = machine.state.node_mut(index);
+    if !is_bad && told.ping_sent_s == 0 && told.pong_received_s != 0 {
+        node.contact.vouched_ms = now.ms;
+    }
     if !is_bad && node.contact.ping_sent_ms.is_none() && node.reports_count(now.ms, validity_ms) == 0 {
         // Another has heard it more lately than this node has, which need not ask so soon then.
         let heard_unix = i64::from(told.pong_received_s) * 1000;

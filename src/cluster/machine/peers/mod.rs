@@ -18,7 +18,6 @@ pub use faults::{BusFaults, PacketFilter};
 pub use links::standstill_ms;
 pub use meetings::MeetRefusal;
 
-pub(super) use failure::is_reported;
 pub(super) use gossip::{gossip_for, oldest_extensions};
 pub(super) use inquiries::{ask_since, have_others_answered};
 pub(super) use links::{

@@ -48,8 +48,7 @@ fn verdicts(name: &'static str, problems: impl IntoIterator<Item = String>, good
 pub fn check(entry: &HostPort, search_owners: bool, settings: &Settings, output: &mut Output) -> Result<(), Failure> {
     let mut cluster = Cluster::load(entry, settings, output)?;
     output.line(&nodes_table(&cluster.members));
-    let mut findings = findings(&cluster.members);
-    findings.extend(sync_sets(&mut cluster.members));
+    let mut findings = findings_with_sets(&mut cluster);
     if search_owners {
         findings.extend(owners(&mut cluster)?);
     }
@@ -104,7 +103,7 @@ pub fn info(entry: &HostPort, settings: &Settings, output: &mut Output) -> Resul
 /// # Errors
 /// One line for each bad verdict.
 pub fn must_be_in_order(cluster: &Cluster) -> Result<(), Failure> {
-    let lines = bad(&findings(&cluster.members));
+    let lines = bad(&findings(&cluster.members, false));
     if lines.is_empty() { Ok(()) } else { Err(Failure::Failed(lines)) }
 }
 
@@ -142,8 +141,16 @@ fn overview(cluster: &mut Cluster, output: &mut Output) -> Vec<Trouble> {
     troubles
 }
 
+/// All verdicts, those on `replication-mode sync` included.
+fn findings_with_sets(cluster: &mut Cluster) -> Vec<Finding> {
+    let sets = sync_sets(cluster);
+    let mut findings = findings(&cluster.members, !sets.is_empty());
+    findings.extend(sets);
+    findings
+}
+
 /// The verdicts on what the members said last.
-fn findings(members: &[Member]) -> Vec<Finding> {
+fn findings(members: &[Member], is_sync: bool) -> Vec<Finding> {
     let mut findings = verdicts("agreement", disagreements(members), "All nodes agree about slots configuration.");
     findings.extend(verdicts("open_slots", members.iter().flat_map(open_slots), "No slot is migrating or importing."));
     let mut served = SlotSet::new();
@@ -152,14 +159,25 @@ fn findings(members: &[Member]) -> Vec<Finding> {
     }
     let is_there = |id: HexId| members.iter().any(|member| member.id() == id);
     let has_heir = members.iter().filter_map(|member| member.myself().primary).any(|primary| !is_there(primary));
-    findings.extend(verdicts("coverage", uncovered(&served, has_heir), &format!("All {SLOTS_COUNT} slots covered.")));
+    let remedy = match (is_sync, has_heir) {
+        (true, _) => {
+            "only a member of their in-sync set can take over: start one; 'slotcore cluster fix' names the other choices"
+        }
+        (false, true) => {
+            "a replica takes over from a primary that has failed: look again in a moment; if it does not, start the primary again"
+        }
+        (false, false) => "start their node; if it is lost for good, 'slotcore cluster fix' gives them to others",
+    };
+    findings.extend(verdicts("coverage", uncovered(&served, remedy), &format!("All {SLOTS_COUNT} slots covered.")));
     findings
 }
 
 /// With `replication-mode sync`: whether each primary with slots leads an in-sync set. No verdict without that mode.
-fn sync_sets(members: &mut [Member]) -> Vec<Finding> {
-    let (mut problems, mut is_used) = (Vec::new(), false);
-    for member in members.iter_mut().filter(|member| member.myself().slots_count() > 0) {
+fn sync_sets(cluster: &mut Cluster) -> Vec<Finding> {
+    let silent = cluster.missing.iter().filter(|missing| !missing.node.slots.is_empty());
+    let mut problems = Vec::from_iter(silent.map(|primary| format!("the primary {} does not answer", primary.name())));
+    let mut is_used = false;
+    for member in cluster.members.iter_mut().filter(|member| member.myself().slots_count() > 0) {
         let info = member.replication().unwrap_or_default();
         let (name, reason) = (member.name(), info.text("sync_reason"));
         is_used |= !info.text("sync_state").is_empty();
@@ -201,18 +219,12 @@ fn open_slots(member: &Member) -> Vec<String> {
     .collect()
 }
 
-/// Names the slots that are not served, if there are any. `has_heir`: a replica is there whose primary is not.
-fn uncovered(served: &SlotSet, has_heir: bool) -> Option<String> {
+/// Names the slots that are not served, if there are any.
+fn uncovered(served: &SlotSet, remedy: &str) -> Option<String> {
     let lost: SlotSet = Slot::all().filter(|slot| !served.contains(*slot)).collect();
     match lost.count() {
         0 => None,
         number => {
-            let remedy = match has_heir {
-                true => {
-                    "a replica takes over from a primary that has failed: look again in a moment; if it does not, start the primary again"
-                }
-                false => "start their node; if it is lost for good, 'slotcore cluster fix' gives them to others",
-            };
             let ranges = show_ranges(lost.ranges());
             Some(format!("{number} of {SLOTS_COUNT} slots are served by no node that answers: {ranges}; {remedy}"))
         }
@@ -248,12 +260,12 @@ mod tests {
 
     #[test]
     fn slots_that_nobody_serves_are_named() {
-        assert_eq!(uncovered(&SlotSet::full(), false), None);
+        assert_eq!(uncovered(&SlotSet::full(), "start their node"), None);
         let mut served = SlotSet::full();
         for slot in [7, 100, 101, 102] {
             served.remove(Slot::new(slot));
         }
-        let line = uncovered(&served, false).unwrap();
+        let line = uncovered(&served, "start their node").unwrap();
         assert!(line.starts_with("4 of 16384 slots") && line.contains(": 7,100-102;"), "{line}");
     }
 }

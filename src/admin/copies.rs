@@ -44,7 +44,7 @@ impl Copy {
     /// What the copy has, and what is lost if it leads.
     fn describe(&self, all: &[Copy]) -> String {
         let (role, lost) = match self.is_primary {
-            true => ("primary", "the writes that its files lacked at its start"),
+            true => ("primary", "the writes that it has not loaded from files at its start"),
             false => ("replica", "the writes that were acknowledged since it left the set"),
         };
         let keys = count(usize::try_from(self.keys_count).unwrap_or(usize::MAX), "key");
@@ -91,7 +91,8 @@ fn lines(silent: impl Iterator<Item = String>, copies: &[Copy]) -> Vec<String> {
          replaces the data of the others:",
         names.join(" and ")
     );
-    let start = |name| format!("  the member {name} does not answer: starting it with all its files loses nothing");
+    let start =
+        |name| format!("  the member {name} does not answer: if it has kept all its data, starting it loses nothing");
     std::iter::once(heading).chain(silent.map(start)).chain(copies.iter().map(|copy| copy.describe(copies))).collect()
 }
 

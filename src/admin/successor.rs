@@ -51,15 +51,23 @@ pub fn best<T>(replicas: impl Iterator<Item = (T, DataCopy)>) -> Option<(T, Resu
 }
 
 /// Returns what to do about each shard whose in-sync set has no member left, and about each primary that has slots and does
-/// not answer, and whose replicas do.
+/// not answer, and whose replicas do. With `replication-mode sync`, also about one without such replicas.
 pub fn advice(cluster: &mut Cluster) -> Vec<String> {
     let reports = copies::reports(cluster);
     let Cluster { members, missing, .. } = cluster;
+    let is_sync = !missing.is_empty() && has_sync_sets(members);
     let lost =
         missing.iter().filter(|missing| !missing.node.slots.is_empty() && !reports.contains_key(&missing.node.id));
     lost.filter_map(|primary| {
         let is_its_replica = |member: &&mut Member| member.myself().primary == Some(primary.node.id);
-        let has_set = |info: Info| info.number("sync_set_version").is_some_and(|version| version > 0);
+        if is_sync && members.iter().all(|member| member.myself().primary != Some(primary.node.id)) {
+            return Some(format!(
+                "no node of the shard of {} answers: start one; only if all are gone for good, add an empty node, and send it \
+                 CLUSTER REPLICATE {} and then CLUSTER FAILOVER FORCE ACCEPT-DATA-LOSS",
+                primary.name(),
+                primary.node.id
+            ));
+        }
         if members.iter_mut().filter(is_its_replica).any(|replica| replica.replication().is_ok_and(has_set)) {
             return Some(format!(
                 "{} does not answer: wait until a member of its in-sync set takes over, or start it again; only if all \
@@ -87,6 +95,15 @@ pub fn advice(cluster: &mut Cluster) -> Vec<String> {
     })
     .chain(reports.values().flatten().cloned())
     .collect()
+}
+
+/// Whether any of these nodes has an in-sync set.
+fn has_sync_sets(members: &mut [Member]) -> bool {
+    members.iter_mut().any(|member| member.replication().is_ok_and(has_set))
+}
+
+fn has_set(info: Info) -> bool {
+    info.number("sync_set_version").is_some_and(|version| version > 0)
 }
 
 /// Returns the data of a replica in cluster mode as its elections judge them. `None` if it does not answer.

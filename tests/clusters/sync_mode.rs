@@ -240,6 +240,18 @@ fn a_shard_without_a_member_stays_down_until_the_loss_is_accepted() {
 }
 
 #[test]
+fn the_tools_name_the_way_back_for_a_shard_whose_nodes_are_all_gone() {
+    on_six_nodes("", |cluster, primary, replica| {
+        let (other, order) = (cluster.primary_of(slot_of("c")), format!("CLUSTER REPLICATE {}", primary.id()));
+        [replica, primary].into_iter().for_each(Node::kill);
+        for command in ["check", "fix"] {
+            let report = tool(&format!("{command} {}", other.address())).unwrap_err();
+            assert!(report.contains(&order) && !report.contains("All shards replicate"), "{report}");
+        }
+    });
+}
+
+#[test]
 fn without_a_majority_only_a_takeover_that_accepts_the_loss_brings_a_shard_back() {
     on_six_nodes("", |cluster, primary, replica| {
         let other = cluster.primary_of(slot_of("c"));

@@ -5,7 +5,7 @@
 
 use miniserde::Serialize;
 
-use super::{Finding, findings, outcome, owners};
+use super::{Finding, findings_with_sets, outcome, owners};
 use crate::admin::Failure;
 use crate::admin::arguments::Settings;
 use crate::admin::client::HostPort;
@@ -65,8 +65,7 @@ impl Node {
 /// The entry does not answer, or a verdict is bad.
 pub fn check(entry: &HostPort, search_owners: bool, settings: &Settings, output: &mut Output) -> Result<(), Failure> {
     let document = print(entry, settings, output, |cluster, document| {
-        document.checks = findings(&cluster.members);
-        document.checks.extend(super::sync_sets(&mut cluster.members));
+        document.checks = findings_with_sets(cluster);
         if search_owners {
             document.checks.extend(owners(cluster)?);
         }

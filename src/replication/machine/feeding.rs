@@ -61,6 +61,7 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
     let throttles = config.repl_throttle_writes && upstream.is_none();
     let mut write_rate = None;
     let mut gaps = Vec::new();
+    let mut least_unsent = None;
     for replica in replicas.list.iter_mut().filter(|replica| replica.state != ReplicaState::WaitsForSnapshot) {
         let Some(mut unsent_bytes) = outputs.unsent_bytes(replica.client) else { continue };
         if replica.state == ReplicaState::Online {
@@ -88,11 +89,13 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
                 gaps.push(Gap { kind, command, history: history.id, end, found: now });
             }
             unsent_bytes += (replica.place - begin) as usize;
+            least_unsent = least_unsent.into_iter().chain([replica.place.saturating_sub(unsent_bytes as u64)]).min();
         }
         outputs.note_waiting(replica, log.end() - replica.place + unsent_bytes as u64);
     }
     gaps.into_iter().for_each(|gap| replicas.note_gap(gap));
-    log.trim(config.repl_backlog_size, replicas.least_place());
+    // A connection keeps the blocks allocated of which it has unsent slices. So the log keeps them too, and counts them.
+    log.trim(config.repl_backlog_size, replicas.least_place().into_iter().chain(least_unsent).min());
     replicas.write_limit.update(now, write_rate)
 }
 

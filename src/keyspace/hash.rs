@@ -52,6 +52,18 @@ impl HashLimits {
     }
 }
 
+/// What [`Hash::edit_fields`] does to one field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FieldEdit {
+    Keep,
+    /// Sets or removes its expiry.
+    Expire(Option<UnixMillis>),
+    Remove,
+}
+
+/// Gets the value and the expiry of the next field, if that exists.
+type Decide<'d> = &'d mut dyn FnMut(Option<(Element<'_>, Option<UnixMillis>)>) -> FieldEdit;
+
 /// A hash.
 #[derive(Clone, Debug, Default)]
 pub struct Hash {
@@ -419,6 +431,32 @@ impl Hash {
         if let Some(value) = self.get(field).map(|value| value.to_vec()) {
             self.store(field, &value, expiry);
             self.compact_if_tiny();
+        }
+    }
+
+    /// Edits these fields one after the other, as `decide` says. Its answer for a field that does not exist is ignored.
+    pub fn edit_fields(&mut self, fields: &[&[u8]], decide: Decide<'_>) {
+        /// For fewer fields, a listpack is not worth a copy in another form.
+        const COPIED_FIELDS_MIN: usize = 4;
+        match &self.form {
+            Form::SmallExpiring(_) => _ = self.edit_small_expiring(|small| small.edit_fields(fields, decide)),
+            Form::Small(pairs) if fields.len() >= COPIED_FIELDS_MIN => {
+                let mut small = SmallExpiring::of_pairs(pairs);
+                if small.edit_fields(fields, decide) {
+                    self.form = if small.earliest().is_some() {
+                        Form::SmallExpiring(small)
+                    } else {
+                        Form::Small(small.to_pairs())
+                    };
+                }
+            }
+            _ => {
+                fields.iter().for_each(|field| match decide(self.get(field).map(|value| (value, self.expiry(field)))) {
+                    FieldEdit::Keep => {}
+                    FieldEdit::Expire(expiry) => self.set_expiry(field, expiry),
+                    FieldEdit::Remove => _ = self.remove(field),
+                })
+            }
         }
     }
 

@@ -13,9 +13,10 @@
 use std::ops::Range;
 
 use super::expiring::{EXPIRY_BYTES, clamped};
+use super::{Decide, FieldEdit};
 use crate::base::clock::UnixMillis;
 use crate::keyspace::defragmentation::Mover;
-use crate::keyspace::listpack::{Digits, Listpack, Needle};
+use crate::keyspace::listpack::{Digits, Element, Listpack, Needle};
 
 const HEADER_BYTES: usize = size_of::<u32>();
 const MORE_BIT: u8 = 0x80;
@@ -106,6 +107,41 @@ impl SmallExpiring {
         self.copy_except(place..self.0.len(), &old, &mut bytes);
         self.0 = bytes.into();
         is_new
+    }
+
+    /// See `Hash::edit_fields`. The records are read and written once, however many fields there are. Returns whether any
+    /// has changed.
+    pub fn edit_fields(&mut self, fields: &[&[u8]], decide: Decide<'_>) -> bool {
+        // Each record with its place among those of the same expiry. A changed one goes behind the others.
+        let mut records = Vec::with_capacity(self.len());
+        records.extend(self.iter().zip(0..).map(Some));
+        let (count, mut next, mut changes_count) = (records.len(), 0, 0);
+        for field in fields {
+            // Clients tend to name fields in the order in which they have set them.
+            let is_named = |place: &usize| records[*place].is_some_and(|((other, ..), _)| other == *field);
+            let found = (next..count).chain(0..next).find(is_named).and_then(|place| Some((place, records[place]?.0)));
+            let edit = decide(found.map(|(_, (_, value, expiry))| (Element::Bytes(value), expiry)));
+            let Some((place, (name, value, expiry))) = found else { continue };
+            next = place + 1;
+            records[place] = match edit {
+                FieldEdit::Expire(new) if new.map(clamped) != expiry => {
+                    Some(((name, value, new.map(clamped)), count + changes_count))
+                }
+                FieldEdit::Keep | FieldEdit::Expire(_) => continue,
+                FieldEdit::Remove => None,
+            };
+            changes_count += 1;
+        }
+        if changes_count > 0 {
+            records.retain(Option::is_some);
+            records.sort_unstable_by_key(|kept| kept.map(|((.., expiry), place)| (rank(expiry), place)));
+            let kept = || records.iter().flatten().map(|(record, _)| *record);
+            let mut bytes = Vec::with_capacity(HEADER_BYTES + kept().map(record_bytes).sum::<usize>());
+            bytes.extend(header(records.len(), self.has_outgrown()));
+            kept().for_each(|record| write_record(record, &mut bytes));
+            self.0 = bytes.into();
+        }
+        changes_count > 0
     }
 
     /// Removes a field, and returns whether it was there.

@@ -45,6 +45,15 @@ fn any_text() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
+/// The encoding, the length, and the fields with their expiries. Only a small hash has an order.
+fn contents(hash: &Hash) -> String {
+    let mut all: Vec<_> = pairs(hash).into_iter().map(|pair| (hash.expiry(&pair.0), pair)).collect();
+    if hash.encoding_name() == "hashtable" {
+        all.sort();
+    }
+    format!("{} {} {all:?}", hash.encoding_name(), hash.len())
+}
+
 proptest! {
     #[test]
     fn a_hash_that_is_built_at_once_equals_one_that_is_built_field_by_field(
@@ -68,14 +77,40 @@ proptest! {
         let has_duplicates = unique.len() < records.len();
         prop_assert_eq!(Hash::from_records(records, limits).is_none(), has_duplicates);
         let built = Hash::from_records(unique, limits).unwrap();
-        let contents = |hash: &Hash| {
-            let mut all: Vec<_> = pairs(hash).into_iter().map(|pair| (hash.expiry(&pair.0), pair)).collect();
-            if hash.encoding_name() == "hashtable" {
-                all.sort();
-            }
-            (hash.encoding_name(), hash.len(), all)
-        };
         prop_assert_eq!(contents(&built), contents(&expected));
+    }
+
+    #[test]
+    fn fields_that_are_edited_at_once_end_as_after_single_edits(
+        fields in proptest::collection::vec((any_text(), any_text(), proptest::option::of(1i64..4)), 0..20),
+        edits in proptest::collection::vec((any_text(), 0i64..6), 0..12),
+        entries in 0u64..24,
+    ) {
+        let (limits, mut singly) = (HashLimits { entries, value_bytes: 9 }, Hash::default());
+        for (field, value, expiry) in &fields {
+            singly.set(field, value, limits);
+            singly.set_expiry(field, expiry.map(UnixMillis));
+        }
+        let edit_of = |kind: i64| match kind {
+            0 => FieldEdit::Keep,
+            4 => FieldEdit::Expire(None),
+            5 => FieldEdit::Remove,
+            time => FieldEdit::Expire(Some(UnixMillis(time))),
+        };
+        let (mut at_once, mut seen, mut kinds) = (singly.clone(), Vec::new(), edits.iter().map(|(_, kind)| *kind));
+        at_once.edit_fields(&Vec::from_iter(edits.iter().map(|(field, _)| &field[..])), &mut |found| {
+            seen.push(found.map(|(value, expiry)| (value.to_vec(), expiry)));
+            edit_of(kinds.next().unwrap())
+        });
+        for ((field, kind), seen) in edits.iter().zip(seen) {
+            prop_assert_eq!(seen, singly.get(field).map(|value| (value.to_vec(), singly.expiry(field))));
+            match edit_of(*kind) {
+                FieldEdit::Keep => {}
+                FieldEdit::Expire(expiry) => singly.set_expiry(field, expiry),
+                FieldEdit::Remove => _ = singly.remove(field),
+            }
+        }
+        prop_assert_eq!(contents(&at_once), contents(&singly));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::hash::Hash;
+use crate::keyspace::hash::{FieldEdit, Hash};
 use crate::keyspace::listpack::Digits;
 use crate::resp::Args;
 
@@ -43,30 +43,17 @@ impl Change {
         }
     }
 
-    /// Returns the number that tells what has become of the field.
-    fn apply(self, hash: &mut Hash, field: &[u8]) -> i64 {
-        if !hash.contains(field) {
-            return NO_FIELD;
-        }
-        let current = hash.expiry(field);
+    /// What becomes of a field with this expiry, and the number that tells the client.
+    fn of_field(self, current: Option<UnixMillis>) -> (FieldEdit, i64) {
         match self {
-            Change::Nothing => REFUSED,
-            Change::Persist if current.is_none() => NO_EXPIRY,
+            Change::Nothing => (FieldEdit::Keep, REFUSED),
+            Change::Persist if current.is_none() => (FieldEdit::Keep, NO_EXPIRY),
             Change::Expire(new, conditions) | Change::ExpireNow(new, conditions) if !conditions.allow(current, new) => {
-                REFUSED
+                (FieldEdit::Keep, REFUSED)
             }
-            Change::Persist => {
-                hash.set_expiry(field, None);
-                CHANGED
-            }
-            Change::Expire(new, _) => {
-                hash.set_expiry(field, Some(new));
-                CHANGED
-            }
-            Change::ExpireNow(..) | Change::Delete => {
-                hash.remove(field);
-                DELETED
-            }
+            Change::Persist => (FieldEdit::Expire(None), CHANGED),
+            Change::Expire(new, _) => (FieldEdit::Expire(Some(new)), CHANGED),
+            Change::ExpireNow(..) | Change::Delete => (FieldEdit::Remove, DELETED),
         }
     }
 }
@@ -97,18 +84,17 @@ fn change_fields(
     entry.collection::<Hash>()?;
     entry.expire_fields(fields.iter().copied());
     cx.reply.array(fields.len());
-    let mut changed = Vec::new();
+    let (mut changed, mut names) = (Vec::with_capacity(fields.len()), fields.iter().copied());
     let mut change_all = |hash: &mut Hash| {
-        for field in fields {
-            if replies_values {
-                reply_element_or_null(&mut cx.reply, hash.get(field));
+        hash.edit_fields(fields, &mut |found| {
+            let (edit, outcome) = found.map_or((FieldEdit::Keep, NO_FIELD), |(_, expiry)| change.of_field(expiry));
+            match replies_values {
+                true => reply_element_or_null(&mut cx.reply, found.map(|(value, _)| value)),
+                false => cx.reply.integer(outcome),
             }
-            let outcome = change.apply(hash, field);
-            if !replies_values {
-                cx.reply.integer(outcome);
-            }
-            changed.extend((outcome > REFUSED).then_some(*field));
-        }
+            changed.extend(names.next().filter(|_| outcome > REFUSED));
+            edit
+        });
     };
     if entry.edit_hash(&mut change_all).is_none() {
         change_all(&mut Hash::default());

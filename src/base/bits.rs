@@ -3,7 +3,7 @@
 //! Bit 0 is the highest bit of the first byte, as SETBIT counts. Whole strings are worked on in words of 64 bits.
 //! Called by the bitmap commands; knows nothing of keys or replies.
 
-use super::vectors::Vectors;
+use super::vectors::{Vectors, prefetch};
 
 /// What a string of bits is combined with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +26,8 @@ pub enum Operation {
 const WORD_BYTES: usize = 8;
 /// Bytes that are combined at a time, so that the result stays in the nearest cache while all sources pass.
 const BLOCK_BYTES: usize = 16 << 10;
+/// How far ahead a count asks for bytes.
+const PREFETCHED_BYTES: usize = 2048;
 /// Bytes that a search compares without a branch.
 const SEARCHED_BYTES: usize = 128;
 /// The widest integer, and the bytes over which it may lie.
@@ -51,6 +53,8 @@ fn count_by_vectors(bytes: &[u8]) -> u64 {
     let (mut ones, mut twos, mut fours) = (Lanes::default(), Lanes::default(), Lanes::default());
     let mut eights_count = 0;
     for block in blocks {
+        // The CPU's own prefetching stops at the end of each page.
+        (0..block.len()).step_by(64).for_each(|line| prefetch(block.as_ptr().wrapping_add(PREFETCHED_BYTES + line)));
         let (vectors, _) = block.as_chunks::<LANES_BYTES>();
         let mut carries_of_two = [Lanes::default(); 4];
         for (carry, pair) in carries_of_two.iter_mut().zip(vectors.as_chunks::<2>().0) {

@@ -1,4 +1,4 @@
-//! Elements of collections in replies. Called by the families whose collections have small forms.
+//! Elements of collections, in replies and as keys of tables. Called by the families whose collections have small forms.
 
 use crate::keyspace::listpack::Element;
 use crate::resp::Reply;
@@ -18,5 +18,31 @@ pub fn reply_element_or_null(reply: &mut Reply<'_>, element: Option<Element<'_>>
     match element {
         Some(element) => reply_element(reply, element),
         None => reply.null(),
+    }
+}
+
+/// A member where it lies. The same bytes are always the same value, whichever form of which collection has them.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Member<'a> {
+    Integer(i64),
+    Bytes(&'a [u8]),
+}
+
+impl<'a> Member<'a> {
+    pub fn of(element: Element<'a>) -> Member<'a> {
+        match element.integer() {
+            Some(integer) => Member::Integer(integer),
+            None => match element {
+                Element::Integer(integer) => Member::Integer(integer),
+                Element::Bytes(bytes) => Member::Bytes(bytes),
+            },
+        }
+    }
+
+    pub fn as_element(self) -> Element<'a> {
+        match self {
+            Member::Integer(integer) => Element::Integer(integer),
+            Member::Bytes(bytes) => Element::Bytes(bytes),
+        }
     }
 }

@@ -4,7 +4,8 @@
 //! are its steps: where they begin with an intset, so do these.
 
 use super::{limits, reply_members};
-use crate::commands::data::elements::reply_element;
+use crate::base::hash::HashSet;
+use crate::commands::data::elements::{Member, reply_element};
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
@@ -14,6 +15,9 @@ use crate::keyspace::listpack::Element;
 use crate::keyspace::set::{Set, SetForm, SetLimits};
 use crate::keyspace::{Key, Keyspace, Value};
 use crate::resp::Args;
+
+/// So many searches in a listpack cost about as much as hashing its members.
+const SEARCHES_MAX: usize = 4;
 
 /// SINTER key [key ...].
 fn sinter(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
@@ -91,12 +95,30 @@ fn sunion(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let limits = limits(cx.config);
     let keys = keys_from(cx, args, 1);
     let sets = sources(cx.keyspace, cx.db(), &keys)?;
-    let there: Vec<&Set> = sets.into_iter().flatten().collect();
-    match there[..] {
-        // Nothing to compare it with: what is big is not copied.
-        [only] if matches!(only.form(), SetForm::Large(_)) => reply_members(&mut cx.reply, only),
-        _ => reply_members(&mut cx.reply, &union_of(&there, limits)),
+    let mut there: Vec<&Set> = sets.into_iter().flatten().collect();
+    if let Some(union) = Set::union_of_integers(&there, limits) {
+        reply_members(&mut cx.reply, &union);
+        return Ok(());
     }
+    // The members of the largest set are known to differ, so they are only hashed if a search in it is slow.
+    let largest = (0..there.len()).max_by_key(|index| there[*index].len()).map(|index| there.remove(index));
+    let others_count: usize = there.iter().map(|set| set.len()).sum();
+    let is_searched =
+        largest.is_some_and(|set| !matches!(set.form(), SetForm::Small(_)) || others_count <= SEARCHES_MAX);
+    let mut seen: HashSet<Member<'_>> = HashSet::default();
+    if let Some(set) = largest.filter(|_| !is_searched) {
+        seen.reserve(2 * set.len());
+        seen.extend(set.iter().map(Member::of));
+    }
+    let is_new = |member: &Element<'_>| !(is_searched && largest.is_some_and(|set| set.contains(*member)));
+    let others =
+        there.iter().flat_map(|set| set.iter()).filter(is_new).filter(|member| seen.insert(Member::of(*member)));
+    let (deferred, mut count) = (cx.reply.begin_set(), 0);
+    for member in largest.into_iter().flat_map(Set::iter).chain(others) {
+        reply_element(&mut cx.reply, member);
+        count += 1;
+    }
+    cx.reply.finish(deferred, count);
     Ok(())
 }
 

@@ -5,9 +5,10 @@
 
 use hashbrown::HashMap;
 
-use super::source::{Member, Source, look_up};
+use super::source::{Source, look_up};
 use super::{limits, reply_entries, store, store_and_journal_members};
 use crate::base::number::{parse_f64, parse_i64};
+use crate::commands::data::elements::Member;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;

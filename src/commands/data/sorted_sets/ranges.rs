@@ -173,13 +173,18 @@ fn zrangestore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut result = SortedSet::default();
     if let Some(set) = cx.keyspace.read_as::<SortedSet>(db, key)? {
         let ranks = query.ranks(set);
-        if matches!(query.ends, Ends::Ranks(..)) {
-            result.expect(ranks.len(), 0, limits);
-        }
-        // One after the other, as Redis does: what comes before the result has become large loses the sign of a zero.
-        let mut digits = Digits::new();
-        for (member, score) in set.walk(ranks, query.reverse) {
-            result.add(score, member.as_bytes(&mut digits), AddRules::default(), limits).expect("scores are numbers");
+        let entries = set.walk(ranks.clone(), false);
+        let has_negative_zero = || entries.clone().any(|(_, score)| score == 0.0 && score.is_sign_negative());
+        if ranks.len() as u64 > limits.entries && (matches!(query.ends, Ends::Ranks(..)) || !has_negative_zero()) {
+            result = SortedSet::from_sorted(entries, limits);
+        } else {
+            // One after the other, as Redis does: what comes before the result has become large loses the sign of a zero.
+            let mut digits = Digits::new();
+            for (member, score) in set.walk(ranks, query.reverse) {
+                result
+                    .add(score, member.as_bytes(&mut digits), AddRules::default(), limits)
+                    .expect("scores are numbers");
+            }
         }
     }
     store(cx, &args[1], result, "zrangestore", 1);

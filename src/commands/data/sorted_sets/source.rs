@@ -1,7 +1,8 @@
 //! What unions, intersections and differences are made from: sorted sets, and sets, whose members all count 1.
 
+use crate::commands::data::elements::Member;
 use crate::engine::error::CommandError;
-use crate::keyspace::listpack::{Digits, Element};
+use crate::keyspace::listpack::Digits;
 use crate::keyspace::set::{Set, SetForm, SetIter};
 use crate::keyspace::sorted_set::{self, SortedSet};
 use crate::keyspace::{Key, Keyspace, Value};
@@ -71,32 +72,6 @@ impl<'a> Source<'a> {
             Source::Missing => Members::Missing,
             Source::Plain(set) => Members::Plain(set.iter()),
             Source::Sorted(set) => Members::Sorted(set.iter()),
-        }
-    }
-}
-
-/// A member where it lies. The same bytes are always the same value, whichever form of which collection has them.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Member<'a> {
-    Integer(i64),
-    Bytes(&'a [u8]),
-}
-
-impl<'a> Member<'a> {
-    fn of(element: Element<'a>) -> Member<'a> {
-        match element.integer() {
-            Some(integer) => Member::Integer(integer),
-            None => match element {
-                Element::Integer(integer) => Member::Integer(integer),
-                Element::Bytes(bytes) => Member::Bytes(bytes),
-            },
-        }
-    }
-
-    pub fn as_element(self) -> Element<'a> {
-        match self {
-            Member::Integer(integer) => Element::Integer(integer),
-            Member::Bytes(bytes) => Element::Bytes(bytes),
         }
     }
 }

@@ -76,14 +76,16 @@ pub fn pop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         results.push(length_of(value).map(|_| None));
         Ok(length_of(value).is_some_and(|length| length > 0))
     })?;
-    update.apply_to_document(cx, "json.arrpop", |document, location, number| {
-        results[number] = document.edit(location, |array| {
-            let last = length_of(array.view())?.checked_sub(1)?;
-            let step = Step::Index(from_start(index, last + 1).clamp(0, last as i64) as usize);
-            let element = array.view().child(step)?.to_text();
-            array.remove(step);
-            Some(element)
-        });
+    let take_element = |array: &mut Document| {
+        let last = length_of(array.view())?.checked_sub(1)?;
+        let step = Step::Index(from_start(index, last + 1).clamp(0, last as i64) as usize);
+        let element = array.view().child(step)?.to_text();
+        array.remove(step);
+        Some(element)
+    };
+    update.apply_by_number(cx, "json.arrpop", |array, number| {
+        results[number] = Some(take_element(array));
+        true
     });
     let write = |reply: &mut Reply<'_>, element: Option<Vec<u8>>| match element {
         Some(element) => reply_text(reply, element),

@@ -71,8 +71,9 @@ pub fn calculate(cx: &mut DataContext<'_>, args: &Args<'_>, operation: Operation
         Ok(true)
     })?;
     let is_portable = std::mem::replace(&mut update.targets.is_portable, true) && is_like_redis;
-    update.apply_to_document(cx, operation.event(), |document, location, number| {
-        results[number].and_then(|result| document.edit(location, |target| *target = result.into()));
+    update.apply_by_number(cx, operation.event(), |target, number| {
+        results[number].into_iter().for_each(|result| *target = result.into());
+        true
     });
     if !is_portable {
         const NUMBER_BYTES: usize = 24;

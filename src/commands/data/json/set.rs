@@ -124,24 +124,23 @@ impl Placement {
     }
 
     fn apply(&self, document: &mut Document, value: Document, mode: Mode) {
-        if mode == Mode::Merge && !self.is_new {
-            return self
-                .targets
-                .iter()
-                .for_each(|(location, _)| _ = document.edit(location, |target| target.merge(value.view())));
+        if let Some((location, _)) = self.targets.iter().next().filter(|_| self.is_new) {
+            return match location.split_last() {
+                Some((parent, Step::Name(name))) => _ = document.edit(parent, |object| object.insert(name, value)),
+                _ => *document = value,
+            };
+        }
+        if mode == Mode::Merge {
+            return self.targets.edit(document, |target, _| {
+                target.merge(value.view());
+                true
+            });
         }
         let mut next_value = copies(value, self.targets.len());
-        for (location, _) in self.targets.iter() {
-            match location.split_last() {
-                None => *document = next_value(),
-                Some((parent, Step::Name(name))) => {
-                    _ = document.edit(parent, |object| object.insert(name, next_value()))
-                }
-                Some((parent, Step::Index(index))) => {
-                    document.edit(parent, |array| array.splice(index..index + 1, vec![next_value()]));
-                }
-            }
-        }
+        self.targets.edit(document, |target, _| {
+            *target = next_value();
+            true
+        });
     }
 
     fn store(&self, cx: &mut DataContext<'_>, key: &[u8], value: Document, mode: Mode, event: &'static str) {
@@ -324,9 +323,7 @@ pub fn delete(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         cx.notify(NotifyFlags::MODULE, "json.del", key.bytes);
         cx.journal_as(&[b"JSON.DEL", key.bytes]);
     } else {
-        update.apply_to_document(cx, "json.del", |document, location, _| {
-            location.split_last().and_then(|(parent, step)| document.edit(parent, |parent| parent.remove(step)));
-        });
+        update.apply_by_number(cx, "json.del", |_, _| false);
     }
     reply_length(&mut cx.reply, update.targets.len());
     Ok(())

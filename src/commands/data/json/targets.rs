@@ -94,6 +94,14 @@ impl Targets {
         self.list.iter().map(|(range, number)| (Location(&self.locations[range.clone()]), *number))
     }
 
+    /// Lets `change` edit each target, as [`Document::edit_each`] does.
+    pub fn edit(&self, document: &mut Document, change: impl FnMut(&mut Document, usize) -> bool) {
+        match &self.list[..] {
+            [(range, number)] => document.edit_each(&[(Location(&self.locations[range.clone()]), *number)], change),
+            _ => document.edit_each(&Vec::from_iter(self.iter()), change),
+        }
+    }
+
     /// Leaves out the targets that are within another one, or that come twice.
     pub fn keep_outermost(&mut self) {
         let locations = &self.locations;
@@ -203,19 +211,17 @@ impl<'a> Update<'a> {
         Ok(Update { args: *args, targets, is_legacy })
     }
 
-    /// Lets `change` edit the document once for each target, with its location and its number, and records the write.
-    pub fn apply_to_document(
+    /// Lets `change` edit each target, as [`Document::edit_each`] does, and records the write.
+    pub fn apply_by_number(
         &self,
         cx: &mut DataContext<'_>,
         event: &'static str,
-        mut change: impl FnMut(&mut Document, Location<'_>, usize),
+        change: impl FnMut(&mut Document, usize) -> bool,
     ) {
         if self.targets.is_empty() {
             return;
         }
-        write(cx, &self.args[1], event, |document| {
-            self.targets.iter().for_each(|(location, number)| change(document, location, number));
-        });
+        write(cx, &self.args[1], event, |document| self.targets.edit(document, change));
         if !self.targets.is_portable {
             self.targets.journal_each(cx, &self.args.iter().collect::<Vec<_>>());
         }
@@ -229,8 +235,9 @@ impl<'a> Update<'a> {
         mut change: impl FnMut(&mut Document) -> T,
     ) -> Vec<Option<T>> {
         let mut results: Vec<Option<T>> = (0..self.targets.selected_count).map(|_| None).collect();
-        self.apply_to_document(cx, event, |document, location, number| {
-            results[number] = document.edit(location, &mut change)
+        self.apply_by_number(cx, event, |target, number| {
+            results[number] = Some(change(target));
+            true
         });
         results
     }

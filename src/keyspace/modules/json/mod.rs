@@ -5,8 +5,10 @@
 //! the size of the document.
 //!
 //! Strings and numbers are kept as the text that Redis prints for them. `view` reads values, `parser` makes them from
-//! text, and `printer` makes text. `path` selects values, and gives their `location` for an edit.
+//! text, and `printer` makes text. `path` selects values, and gives their `location` for an edit. `batch` makes
+//! many edits at once.
 
+mod batch;
 mod container;
 mod location;
 mod number;

@@ -140,6 +140,58 @@ fn edits_change_a_document_like_a_tree_and_leave_its_copies_alone() {
 }
 
 #[test]
+fn many_edits_at_once_equal_single_ones() {
+    for seed in 0..60 {
+        let random = &mut Random::new(seed);
+        let original =
+            parsed(&Tree::Array((0..6).map(|_| Tree::random(random, 1 + seed as usize % 3)).collect()).text());
+        let (mut locations, mut budget) = (Vec::new(), Budget::BASE);
+        let mut choose = |_, location: Location<'_>| {
+            locations.extend(std::iter::repeat_n(location.0.to_vec(), [0, 1, 1, 1, 1, 2][index_below(random, 6)]));
+            true
+        };
+        Path::parse(b"$..*").unwrap().locate(original.view(), &mut budget, &mut choose).unwrap();
+        locations.sort_unstable_by(|one, other| other.cmp(one));
+        let is_kept =
+            |number: usize| number % 5 > 0 || locations.iter().filter(|other| **other == locations[number]).count() > 1;
+        let change = |value: &mut Document, number: usize| {
+            if !matches!(value.view(), Json::Array(_) | Json::Object(_)) {
+                *value = parsed(&format!("\"{}\"", "x".repeat(number * 7 % 90)));
+            }
+        };
+        let targets: Vec<_> = locations.iter().map(|bytes| Location(bytes)).zip(0..).collect();
+        let (mut at_once, mut singly) = (original.clone(), original);
+        at_once.edit_each(&targets, |value, number| {
+            change(value, number);
+            is_kept(number)
+        });
+        for (location, number) in targets {
+            let (parent, step) = location.split_last().unwrap();
+            singly.edit(location, |value| change(value, number));
+            singly.edit(parent, |parent| (!is_kept(number)).then(|| parent.remove(step)));
+        }
+        assert_eq!(
+            (text_of(&at_once), at_once.view().text_bytes()),
+            (text_of(&singly), text_of(&singly).len()),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn ordinary_patterns_are_within_the_budget() {
+    let ids = Vec::from_iter((0..2000_u128).map(|number| format!("{:032x}", number.wrapping_mul(u128::MAX / 7919))));
+    let chosen = selected(&format!("$[?(@=~'^({})$')]", ids[..50].join("|")), &parsed(&format!("{ids:?}")));
+    assert_eq!(chosen.unwrap().split(' ').count(), 50);
+    // Several documents share one compilation.
+    let (path, mut budget, document) =
+        (Path::parse(b"$[?(@=~'(?i)^[a-r]')]").unwrap(), Budget::BASE, parsed(r#"["Red","yellow"]"#));
+    (0..100).for_each(|_| assert_eq!(path.values(document.view(), &mut budget).unwrap().len(), 1));
+    // The fast engine gives up at a word boundary in other text than ASCII.
+    assert_eq!(selected(r"$[?(@=~'\\bé\\b')]", &parsed(r#"["a é b","aéb"]"#)).unwrap(), "\"a é b\"");
+}
+
+#[test]
 fn text_is_kept_as_redis_prints_it() {
     for (text, expected) in [
         (

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::select::{Budget, Exhausted, Walk};
-use super::{Dialect, Operand, Operator, Query, Test};
+use super::{Dialect, Operand, Operator, Query, Test, pattern};
 use crate::keyspace::modules::json::{Json, Number, Step};
 
 /// Comparing or copying so many bytes of a string takes one step.
@@ -98,7 +98,7 @@ impl<'d> Walk<'_, 'd> {
         let order = match (left, right) {
             (Term::Other(Json::String(left)), Term::Other(Json::String(right))) => {
                 if let Operator::Matches(flavor) = operator {
-                    return self.patterns.is_match(right, flavor, left, self.budget);
+                    return pattern::is_match(right, flavor, left, self.budget);
                 }
                 self.budget.spend((left.0.len() + right.0.len()) / BYTES_PER_STEP)?;
                 Some(left.unescaped().cmp(&right.unescaped()))

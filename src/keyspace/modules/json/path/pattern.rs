@@ -2,15 +2,18 @@
 //! A pattern that is invalid matches nothing.
 
 use memchr::memmem;
-use regex_automata::nfa::thompson::pikevm::{Cache, PikeVM};
+use regex_automata::hybrid::dfa::{self, DFA};
+use regex_automata::nfa::thompson::pikevm::{self, PikeVM};
 use regex_automata::nfa::thompson::{Compiler, Config, WhichCaptures};
+use regex_automata::util::prefilter::Prefilter;
+use regex_automata::{Input, MatchKind};
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Hir, HirKind, Look};
 
 use super::select::{Budget, Exhausted};
 use crate::keyspace::modules::json::Text;
 
-/// How many compiled patterns one walk keeps. Patterns can come from the document, and be different for each value.
+/// How many compiled patterns one command keeps. Patterns can come from the document, and be different for each value.
 const KEPT_MAX: usize = 8;
 /// The most memory of a compiled pattern, and how deeply its groups may be nested. Redis has the same limits.
 const COMPILED_BYTES_MAX: usize = 10 << 20;
@@ -21,6 +24,8 @@ const COMPILED_BYTES_PER_STEP: usize = 4;
 const STEPS_PER_FOLDED_CLASS: usize = 100_000;
 /// Reading one byte of a pattern can take so many steps, because a few bytes can name a large class of Unicode.
 const STEPS_PER_PATTERN_BYTE: usize = 512;
+/// The fast engine gives up when its states have filled its memory so often.
+const CACHE_CLEARS_MAX: usize = 3;
 /// A search follows so many places of a pattern in one step.
 const PLACES_PER_STEP: usize = 16;
 
@@ -34,35 +39,54 @@ pub(super) enum Flavor {
     Whole,
 }
 
+#[derive(Debug)]
 struct Compiled {
-    engine: PikeVM,
-    cache: Cache,
+    /// Takes a few instructions for each byte, but gives up on some patterns and texts.
+    fast: Option<(DFA, dfa::Cache)>,
+    /// Always gets through. A search is charged with its cost.
+    general: (PikeVM, pikevm::Cache),
     steps_per_byte: usize,
 }
 
+impl Compiled {
+    fn is_match(&mut self, subject: &[u8]) -> bool {
+        let input = Input::new(subject).earliest(true);
+        match self.fast.as_mut().map(|(engine, cache)| engine.try_search_fwd(cache, &input)) {
+            Some(Ok(found)) => found.is_some(),
+            _ => self.general.0.is_match(&mut self.general.1, input),
+        }
+    }
+}
+
 /// The patterns that were used last. `None` stands for an invalid one.
-#[derive(Default)]
+#[derive(Debug)]
 pub(super) struct Patterns(Vec<(Vec<u8>, Flavor, Option<Compiled>)>);
 
 impl Patterns {
-    pub fn is_match(
-        &mut self,
-        pattern: Text<'_>,
-        flavor: Flavor,
-        subject: Text<'_>,
-        budget: &mut Budget,
-    ) -> Result<bool, Exhausted> {
-        budget.spend(pattern.0.len() / 32)?;
-        let known = self.0.iter().position(|(text, own, _)| text == pattern.0 && *own == flavor);
-        if known.is_none() {
-            self.0.truncate(KEPT_MAX - 1);
-            self.0.push((pattern.0.to_vec(), flavor, compile(&pattern.unescaped(), flavor, budget)?));
-        }
-        let index = known.unwrap_or(self.0.len() - 1);
-        let Some(compiled) = &mut self.0[index].2 else { return Ok(false) };
-        budget.spend((subject.0.len() + 1).saturating_mul(compiled.steps_per_byte))?;
-        Ok(compiled.engine.is_match(&mut compiled.cache, &*subject.unescaped()))
+    pub const NONE: Patterns = Patterns(Vec::new());
+}
+
+/// Whether a text matches a pattern.
+///
+/// # Errors
+/// The compilation or the search takes more work than `budget` has.
+pub(super) fn is_match(
+    pattern: Text<'_>,
+    flavor: Flavor,
+    subject: Text<'_>,
+    budget: &mut Budget,
+) -> Result<bool, Exhausted> {
+    budget.spend(pattern.0.len() / 32)?;
+    let known = budget.patterns.0.iter().position(|(text, own, _)| text == pattern.0 && *own == flavor);
+    if known.is_none() {
+        let compiled = compile(&pattern.unescaped(), flavor, budget)?;
+        budget.patterns.0.truncate(KEPT_MAX - 1);
+        budget.patterns.0.push((pattern.0.to_vec(), flavor, compiled));
     }
+    let index = known.unwrap_or(budget.patterns.0.len() - 1);
+    let steps_per_byte = budget.patterns.0[index].2.as_ref().map_or(0, |compiled| compiled.steps_per_byte);
+    budget.spend((subject.0.len() + 1).saturating_mul(steps_per_byte))?;
+    Ok(budget.patterns.0[index].2.as_mut().is_some_and(|compiled| compiled.is_match(&subject.unescaped())))
 }
 
 fn compile(pattern: &[u8], flavor: Flavor, budget: &mut Budget) -> Result<Option<Compiled>, Exhausted> {
@@ -78,8 +102,21 @@ fn compile(pattern: &[u8], flavor: Flavor, budget: &mut Budget) -> Result<Option
     let config = Config::new().which_captures(WhichCaptures::Implicit).nfa_size_limit(Some(COMPILED_BYTES_MAX));
     let automaton = Compiler::new().configure(config).build_from_hir(&tree).map_err(|_| Exhausted)?;
     budget.spend(automaton.memory_usage() / COMPILED_BYTES_PER_STEP)?;
-    let Ok(engine) = PikeVM::new_from_nfa(automaton) else { return Ok(None) };
-    Ok(Some(Compiled { cache: engine.create_cache(), engine, steps_per_byte: 1 + places(&tree) / PLACES_PER_STEP }))
+    let fast = DFA::config()
+        .prefilter(Prefilter::from_hir_prefix(MatchKind::LeftmostFirst, &tree).filter(Prefilter::is_fast))
+        .unicode_word_boundary(true)
+        .minimum_cache_clear_count(Some(CACHE_CLEARS_MAX));
+    let fast = DFA::builder().configure(fast).build_from_nfa(automaton.clone()).ok();
+    let Ok(general) = PikeVM::new_from_nfa(automaton) else { return Ok(None) };
+    let is_anchored = tree.properties().look_set_prefix().contains(Look::Start);
+    Ok(Some(Compiled {
+        fast: fast.map(|engine| {
+            let cache = engine.create_cache();
+            (engine, cache)
+        }),
+        general: (general.clone(), general.create_cache()),
+        steps_per_byte: 1 + places(&tree, is_anchored) / PLACES_PER_STEP,
+    }))
 }
 
 /// At most how many classes of a pattern ignore case: all that begin with `[`, `\p` or `\P`, if a group has the flag `i`.
@@ -91,15 +128,26 @@ fn folded_classes_count(pattern: &[u8]) -> usize {
     pattern.array_windows().filter(|pair| matches!(pair, [b'[', _] | [b'\\', b'p' | b'P'])).count()
 }
 
-/// At how many places of a pattern a search can be at the same time.
-fn places(tree: &Hir) -> usize {
+/// At how many places of a pattern a search can be at the same time. With `has_one_start`, it enters the pattern at only one
+/// position of the text.
+fn places(tree: &Hir, has_one_start: bool) -> usize {
     match tree.kind() {
         HirKind::Empty | HirKind::Class(_) | HirKind::Look(_) => 1,
+        HirKind::Literal(_) if has_one_start => 1,
         HirKind::Literal(literal) => literal.0.len(),
-        HirKind::Capture(group) => places(&group.sub),
+        HirKind::Capture(group) => places(&group.sub, has_one_start),
         HirKind::Repetition(repeated) => {
-            places(&repeated.sub).saturating_mul(repeated.max.unwrap_or(repeated.min).max(1) as usize)
+            places(&repeated.sub, false).saturating_mul(repeated.max.unwrap_or(repeated.min).max(1) as usize)
         }
-        HirKind::Concat(parts) | HirKind::Alternation(parts) => parts.iter().map(places).fold(0, usize::saturating_add),
+        HirKind::Alternation(parts) => {
+            parts.iter().map(|part| places(part, has_one_start)).fold(0, usize::saturating_add)
+        }
+        HirKind::Concat(parts) => {
+            let add = |(sum, has_one_start): (usize, bool), part: &Hir| {
+                let has_one_length = part.properties().minimum_len() == part.properties().maximum_len();
+                (sum.saturating_add(places(part, has_one_start)), has_one_start && has_one_length)
+            };
+            parts.iter().fold((0, has_one_start), add).0
+        }
     }
 }

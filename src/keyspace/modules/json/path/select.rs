@@ -6,7 +6,11 @@ use crate::keyspace::modules::json::{Entries, Json, Location, Step, Text};
 
 /// The work that one command may spend on its paths, in steps. A step is about the visit of one value.
 #[derive(Debug)]
-pub struct Budget(usize);
+pub struct Budget {
+    steps: usize,
+    /// The regular expressions whose compilation it has paid for.
+    pub(super) patterns: Patterns,
+}
 
 /// A command has used up its [`Budget`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,22 +18,22 @@ pub struct Exhausted;
 
 impl Budget {
     /// For commands that have passed the limit before, in a file or on a primary.
-    pub const UNLIMITED: Budget = Budget(usize::MAX);
+    pub const UNLIMITED: Budget = Budget { steps: usize::MAX, patterns: Patterns::NONE };
 
     /// The budget before any document is known.
-    pub const BASE: Budget = Budget(4_000_000);
+    pub const BASE: Budget = Budget { steps: 4_000_000, patterns: Patterns::NONE };
 
     /// Adds what a document is worth, so that a path can go through all of it several times.
     pub fn allow_for(&mut self, document: Json<'_>) {
         const STEPS_PER_BYTE: usize = 8;
-        self.0 = self.0.saturating_add(document.size_bytes() * STEPS_PER_BYTE);
+        self.steps = self.steps.saturating_add(document.size_bytes() * STEPS_PER_BYTE);
     }
 
     /// # Errors
     /// Not so many steps are left.
     #[inline]
     pub fn spend(&mut self, steps: usize) -> Result<(), Exhausted> {
-        self.0 = self.0.checked_sub(steps).ok_or(Exhausted)?;
+        self.steps = self.steps.checked_sub(steps).ok_or(Exhausted)?;
         Ok(())
     }
 
@@ -77,7 +81,6 @@ pub(super) struct Walk<'b, 'd> {
     pub root: Json<'d>,
     pub dialect: Dialect,
     pub budget: &'b mut Budget,
-    pub patterns: Patterns,
     /// The location of the current value, if the visitor wants locations.
     pub location: Option<Vec<u8>>,
     /// How many values are being visited within each other. Each filter can go down the whole document again.
@@ -140,12 +143,7 @@ impl Path<'_> {
         location: Option<Vec<u8>>,
         visit: Visitor<'_, 'd>,
     ) -> Result<(), Exhausted> {
-        Walk { root, dialect: self.dialect, budget, patterns: Patterns::default(), location, depth: 0 }.run(
-            segments,
-            root,
-            STEPS_PER_MATCH,
-            visit,
-        )
+        Walk { root, dialect: self.dialect, budget, location, depth: 0 }.run(segments, root, STEPS_PER_MATCH, visit)
     }
 }
 

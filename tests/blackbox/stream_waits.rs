@@ -129,3 +129,21 @@ fn a_plain_reader_waits_on_when_its_key_goes() {
         assert_eq!(read(&mut waiter), "[['s', [['6-0', ['a', '6']]]]]");
     });
 }
+
+#[test]
+fn an_entry_reaches_one_consumer_of_each_group() {
+    on_both(|server| {
+        let mut writer = server.connect();
+        ["a", "b"].into_iter().for_each(|group| _ = writer.must(&format!("XGROUP CREATE s {group} $ MKSTREAM")));
+        let mut waiters = ["a", "a", "a", "b"].map(|group| (group, server.connect()));
+        for (count, (group, waiter)) in (1..).zip(&mut waiters) {
+            wait_with(server, waiter, &format!("XREADGROUP GROUP {group} c{count} COUNT 1 BLOCK 0 STREAMS s >"), count);
+        }
+        for (id, served) in [(1, &[0, 3][..]), (2, &[1]), (3, &[2])] {
+            writer.must(&format!("XADD s {id} f v"));
+            for place in served {
+                assert_eq!(read(&mut waiters[*place].1), format!("[['s', [['{id}-0', ['f', 'v']]]]]"));
+            }
+        }
+    });
+}

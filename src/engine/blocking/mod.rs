@@ -26,6 +26,7 @@ use super::{accounts, loans};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::Clock;
 use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::hash::HashSet;
 use crate::base::slot::key_slot;
 use crate::keyspace::Key;
 use crate::resp::{ArgsBuf, Reply, ReplyBuffer};
@@ -111,21 +112,44 @@ pub fn serve(core: &mut Core) {
         }
         let line = loans::users_of(core, owner).blocked.take_line(&place);
         if !core.disk.loading {
-            line.into_iter().for_each(|index| offer_key(core, At { owner, index }, &place));
+            let mut exhausted = HashSet::default();
+            line.into_iter().for_each(|index| offer_key(core, At { owner, index }, &place, &mut exhausted));
         }
     }
 }
 
-/// Serves a waiter of the ready key at `place`, if that has what it waits for.
-fn offer_key(core: &mut Core, copy: At, place: &KeyInDb) {
+/// Serves a waiter of the ready key at `place`, if that has what it waits for. `exhausted` are the values of
+/// [`Wait::group`] for which the key has been found to have nothing more.
+fn offer_key(core: &mut Core, copy: At, place: &KeyInDb, exhausted: &mut HashSet<Box<[u8]>>) {
     let Some(home) = home_of(core, copy) else { return };
+    let is_exhausted = home.get(core).wait.group.as_ref().is_some_and(|group| exhausted.contains(group));
+    // Only while slots move can the same key send one waiter away, and not the one before it.
+    if is_exhausted
+        && home.get(core).slot.is_none_or(|slot| !core.cluster.enabled || core.cluster.is_settled_here(slot))
+    {
+        return;
+    }
     let kind = core.keyspace.glance(place.0, Key::new(&place.1)).map(|value| value.kind());
     let waiter = home.get(core);
     if let Some(redirection) = redirection(core, waiter, kind.is_none()) {
         refuse(core, home, &redirection);
-    } else if (kind == Some(waiter.wait.kind) || waiter.wait.or_removed) && !serve_one(core, home) {
-        copy.table(core).put_off.insert(place.clone());
+    } else if kind == Some(waiter.wait.kind) || waiter.wait.or_removed {
+        match serve_one(core, home) {
+            Turn::Over => {}
+            Turn::FoundNothing => exhausted.extend(home.get(core).wait.group.clone()),
+            Turn::Locked => _ = copy.table(core).put_off.insert(place.clone()),
+        }
     }
+}
+
+/// What has become of a waiter whose key was ready.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Turn {
+    /// Its wait has ended, or its client is about to be closed.
+    Over,
+    FoundNothing,
+    /// MIGRATE or RESTORE has locked one of its keys.
+    Locked,
 }
 
 /// The home of the waiter that has this copy. `None` if the wait has ended.
@@ -154,25 +178,29 @@ fn redirection(core: &Core, waiter: &Waiter, is_key_gone: bool) -> Option<Comman
     (needs_all_keys || matches!(error, CommandError::Ask { .. } | CommandError::Moved { .. })).then_some(error)
 }
 
-/// Runs a waiter's request again. Returns false if MIGRATE or RESTORE has locked one of its keys.
-fn serve_one(core: &mut Core, home: At) -> bool {
+/// Runs a waiter's request again.
+fn serve_one(core: &mut Core, home: At) -> Turn {
     let waiter = &mut home.table(core).waiters[home.index];
     let args = std::mem::take(&mut waiter.args);
     let call = Call { command: waiter.command, caller: waiter.caller, slot: waiter.slot, args: args.as_args() };
     let is_locked = core.active_key_moves().any(|moves| moves.holds(&call));
-    if is_locked || !run_again(core, home, &call) {
-        home.table(core).waiters[home.index].args = args;
-    }
-    !is_locked
+    // What is taken for a client that has gone would be lost.
+    let turn = if is_locked {
+        Turn::Locked
+    } else if (core.facts.has_gone)(call.caller.descriptor) {
+        core.effects.push(Effect::Gone(call.caller.client));
+        Turn::Over
+    } else if run_again(core, home, &call) {
+        return Turn::Over;
+    } else {
+        Turn::FoundNothing
+    };
+    home.table(core).waiters[home.index].args = args;
+    turn
 }
 
 /// Returns true if the wait has ended.
 fn run_again(core: &mut Core, home: At, call: &Call<'_>) -> bool {
-    // What is taken for a client that has gone would be lost.
-    if (core.facts.has_gone)(call.caller.descriptor) {
-        core.effects.push(Effect::Gone(call.caller.client));
-        return false;
-    }
     let mut reply = Box::new(ReplyBuffer::new());
     if let Err(error) = accounts::admit_again(core, call) {
         execute::refuse(core, Some(call.command), &error, &mut reply);

@@ -17,6 +17,8 @@ pub struct Wait {
     pub kind: ValueKind,
     /// The handler is run again also when a key goes away or changes its kind (XREADGROUP).
     pub or_removed: bool,
+    /// Waiters with the same name here take turns at the same entries. If one finds none, so would the others.
+    pub group: Option<Box<[u8]>>,
     pub timeout: Timeout,
     /// The handler is run again after so many milliseconds, although no key has changed (XREADGROUP CLAIM).
     pub retry_ms: Option<u64>,
@@ -145,6 +147,7 @@ pub fn waits(timeout: Timeout, nothing: Nothing) -> Wait {
         keys: Vec::new(),
         kind: ValueKind::String,
         or_removed: false,
+        group: None,
         timeout,
         retry_ms: None,
         nothing,

@@ -45,12 +45,22 @@ pub struct Idempotency {
 pub struct Producer {
     oldest_first: VecDeque<Box<[u8]>>,
     entries: BTreeMap<Box<[u8]>, StreamId>,
+    /// An id was recorded for an earlier entry than the one before it, as `XIDMPRECORD` allows.
+    is_unordered: bool,
 }
 
 impl Producer {
     /// Each idempotent id with its entry, the oldest first.
     pub fn ids(&self) -> impl ExactSizeIterator<Item = (&[u8], StreamId)> {
         self.oldest_first.iter().map(|id| (&**id, self.entries[id]))
+    }
+
+    /// How many ids have not expired at `now_ms`.
+    fn live_count(&self, retention: Retention, now_ms: i64) -> usize {
+        if self.is_unordered {
+            return self.entries.values().filter(|entry| !retention.has_expired(**entry, now_ms)).count();
+        }
+        self.entries.len() - self.oldest_first.partition_point(|id| retention.has_expired(self.entries[id], now_ms))
     }
 
     /// Removes the oldest ids until at most `ids_max` are left and the oldest has not expired at `now_ms`.
@@ -98,8 +108,7 @@ impl Idempotency {
 
     /// How many producers have ids that have not expired, and how many such ids there are.
     pub fn tracked(&self, now_ms: i64) -> (usize, usize) {
-        let is_live = |entry: &&StreamId| !self.retention.has_expired(**entry, now_ms);
-        let counts = self.producers.values().map(|producer| producer.entries.values().filter(is_live).count());
+        let counts = self.producers.values().map(|producer| producer.live_count(self.retention, now_ms));
         counts.fold((0, 0), |(producers, ids), count| (producers + usize::from(count > 0), ids + count))
     }
 
@@ -128,6 +137,7 @@ impl Idempotency {
         if producer.entries.insert(id.into(), entry).is_some() {
             producer.oldest_first.retain(|other| **other != *id);
         }
+        producer.is_unordered |= producer.oldest_first.back().is_some_and(|last| producer.entries[last].ms > entry.ms);
         producer.oldest_first.push_back(id.into());
         producer.prune(self.retention, 0);
     }
@@ -199,6 +209,15 @@ mod tests {
         state.record(b"q", b"a", StreamId::new(5000, 0), 5000);
         assert_eq!(state.producers().map(|(name, _)| name).collect::<Vec<_>>(), [b"q"]);
         assert_eq!(state.added_count, 4);
+    }
+
+    #[test]
+    fn live_ids_are_counted_in_any_order_of_their_entries() {
+        for times_ms in [[1000, 1100, 5000, 5100], [5000, 1000, 5100, 1100]] {
+            let mut state = Idempotency::new(Retention { duration_s: 1, ids_max: 10 });
+            times_ms.into_iter().for_each(|ms: u64| state.insert(b"p", &ms.to_le_bytes(), StreamId::new(ms, 0)));
+            assert_eq!([1000, 2001, 6001, 7000].map(|now_ms| state.tracked(now_ms)), [(1, 4), (1, 3), (1, 1), (0, 0)]);
+        }
     }
 
     #[test]

@@ -57,7 +57,16 @@ fn move_or_wait(
         return Ok(());
     }
     let (keys, nothing) = (vec![args[1].to_vec()], Nothing::Null);
-    cx.wait(Wait { keys, kind: ValueKind::List, or_removed: false, timeout, retry_ms: None, nothing, request: None })
+    cx.wait(Wait {
+        keys,
+        kind: ValueKind::List,
+        or_removed: false,
+        group: None,
+        timeout,
+        retry_ms: None,
+        nothing,
+        request: None,
+    })
 }
 
 /// Moves an element and replies with it; false without the source, and then nothing is written.

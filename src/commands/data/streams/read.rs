@@ -79,7 +79,11 @@ fn xreadgroup(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         return Ok(());
     }
     match request.block {
-        Some(timeout) => cx.wait(Wait { or_removed: true, retry_ms, ..request.wait(args, timeout, None) }),
+        Some(timeout) => {
+            // What CLAIM finds depends on its own argument.
+            let group = request.min_idle_ms.is_none().then(|| group.into());
+            cx.wait(Wait { or_removed: true, group, retry_ms, ..request.wait(args, timeout, None) })
+        }
         None => {
             cx.reply.null_array();
             Ok(())
@@ -159,6 +163,7 @@ impl Request {
             keys: self.streams(args).map(|(key, _)| key.to_vec()).collect(),
             kind: ValueKind::Stream,
             or_removed: false,
+            group: None,
             timeout,
             retry_ms: None,
             nothing: Nothing::NullArray,

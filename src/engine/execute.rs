@@ -7,6 +7,7 @@ use super::client::{Caller, ClientPort};
 use super::command_log::{LogEntry, LogKind};
 use super::context::Context;
 use super::core::{Core, Effect};
+use super::emptied_documents;
 use super::error::CommandError;
 use super::hot_keys;
 use super::key_moves;
@@ -263,6 +264,7 @@ pub fn run_alone(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
 pub fn replay(core: &mut Core, call: &Call<'_>, scratch: &mut ReplyBuffer) -> CommandResult {
     let mark = scratch.mark();
     core.running.client_id = call.caller.client.id;
+    emptied_documents::make_way(core, call);
     let reply = Reply::new(scratch, call.caller.resp);
     let mut cx = Context::new(core, call.caller, call.slot, reply);
     let outcome = match call.command.spec().run {

@@ -310,6 +310,13 @@ impl Keyspace {
         used.flat_map(|database| database.module_kinds().iter()).collect()
     }
 
+    /// Whether the core that has a slot has values of module types in this database.
+    #[inline]
+    pub fn has_module_values(&self, db: usize, slot: Slot) -> bool {
+        let database = &self.holder(slot).databases[db];
+        database.has_rare_values() && database.module_kinds() != modules::ModuleKinds::NONE
+    }
+
     /// Those of `slots` that have keys, each with the database that has them. A slot comes once for each database.
     pub fn used_slots(&self, slots: &SlotSet) -> Vec<(usize, Slot)> {
         let of_database =

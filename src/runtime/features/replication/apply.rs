@@ -15,6 +15,7 @@ use crate::base::timestamp::Timestamp;
 use crate::base::user_data;
 use crate::config::PropagationErrorBehavior;
 use crate::engine::client::{Caller, Endpoint};
+use crate::engine::emptied_documents;
 use crate::engine::execute::{self, Call};
 use crate::engine::monitor;
 use crate::engine::primary_stream::Action;
@@ -247,6 +248,7 @@ pub(super) fn call(
         }
         false => {
             let mark = scratch.mark();
+            emptied_documents::make_way(host.core_mut(), call);
             match is_for_all {
                 true => execute::run_alone(host.core_mut(), call, scratch),
                 false => execute::run(host.core_mut(), call, scratch),

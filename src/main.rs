@@ -9,9 +9,7 @@ use slotcore::acl::DEFAULT_USER;
 use slotcore::admin;
 use slotcore::base::version::REDIS_VERSION;
 use slotcore::commands::FAMILIES;
-use slotcore::config::{
-    Applies, Arguments, Environment, Loaded, Sources, check_ignored_passwords, load, process_variables,
-};
+use slotcore::config::{Arguments, Environment, Loaded, Sources, check_ignored_passwords, load, process_variables};
 use slotcore::engine::accounts::check_rule;
 use slotcore::engine::table;
 use slotcore::runtime;
@@ -124,13 +122,7 @@ fn main() -> ExitCode {
         return fail(&line);
     }
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    for (name, applies) in config.not_in_effect() {
-        match applies {
-            Applies::Now | Applies::Refused(_) => {}
-            Applies::Later(what) => tracing::warn!("'{name}' is accepted and not in effect yet: it waits for {what}"),
-            Applies::Never(why) => tracing::info!("'{name}' is accepted and has no effect: {why}"),
-        }
-    }
+    config.log_settings_without_effect(|_| true);
     let discoverer = admin::Discoverer::new(&mut config);
     let companion = discoverer.map(|discoverer| Box::new(|| discoverer.run()) as runtime::Companion);
     let prepared = || {

@@ -18,6 +18,8 @@ pub mod scripting;
 pub mod server;
 mod transactions;
 
+use crate::engine::client_figures;
+use crate::engine::core::Core;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::resp::Args;
 
@@ -51,9 +53,9 @@ impl Reach {
 
 /// Whether a command of all cores shows the buffers of clients. The runtime must bring their sizes up to date first,
 /// which takes a look at each connection.
-pub fn shows_client_buffers(spec: &CommandSpec, args: &Args<'_>) -> bool {
+pub fn shows_client_buffers(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
     match spec.name {
-        "info" => server::info::shows_memory(args),
+        "info" => client_figures::recent(core).is_none() && server::info::shows_memory(args),
         name => matches!(name, "client|list" | "memory|stats" | "memory|doctor"),
     }
 }

@@ -186,6 +186,7 @@ fn read(sources: Sources<'_>) -> Result<(Config, Vec<Vec<u8>>), ConfigError> {
         // As it replaces the requirepass of a file. Redis leaves a line of a user behind wherever it rewrites one.
         reader.config.give_requirepass_to_lines(rows_of_files_count);
     }
+    reader.apply_arguments_of_bloom_module();
     reader.config.options = sources.options.to_vec();
     reader.config.option_password = reader.passwords[said_before..].last().cloned();
     Ok((reader.config, reader.passwords))
@@ -403,6 +404,27 @@ impl ConfigReader {
         Some(parsed)
     }
 
+    /// Takes the arguments behind `loadmodule` of Redis's Bloom module for the directives that have replaced them. A
+    /// directive wins. An invalid value is ignored, like the rest of the line.
+    fn apply_arguments_of_bloom_module(&mut self) {
+        const DIRECTIVES: [(&str, &str); 3] = [
+            ("ERROR_RATE", "bf-error-rate"),
+            ("INITIAL_SIZE", "bf-initial-size"),
+            ("CF_MAX_EXPANSIONS", "cf-max-expansions"),
+        ];
+        let is_bloom = |row: &&FileRow| {
+            row.kind() == "loadmodule" && String::from_utf8_lossy(&row.words[1]).to_ascii_lowercase().contains("bloom")
+        };
+        let arguments: Vec<Vec<u8>> =
+            self.config.file_rows.iter().filter(is_bloom).flat_map(|row| row.words[2..].to_vec()).collect();
+        for [name, value] in arguments.as_chunks::<2>().0 {
+            let directive = DIRECTIVES.iter().find(|(argument, _)| name.eq_ignore_ascii_case(argument.as_bytes()));
+            if let Some((_, directive)) = directive.filter(|(_, directive)| !self.seen.contains(directive)) {
+                self.directive(&[directive.as_bytes().to_vec(), value.clone()]);
+            }
+        }
+    }
+
     fn only_in_files(&mut self, words: Vec<Vec<u8>>, place: LineOrigin, depth: usize) -> Result<(), ConfigError> {
         let Some((name, values)) = words.split_first() else {
             return Ok(());
@@ -443,6 +465,13 @@ mod tests {
 
     fn read(text: &str) -> Result<Loaded, ConfigError> {
         load(Sources { stdin: Some(text.as_bytes()), ..Sources::default() })
+    }
+
+    #[test]
+    fn arguments_of_the_bloom_module_stand_for_directives() {
+        let text = "loadmodule redisbloom.so error_rate 0.001 INITIAL_SIZE 7 CF_MAX_EXPANSIONS x\nbf-initial-size 9\n";
+        let config = read(text).unwrap().config;
+        assert_eq!((config.bf_error_rate, config.bf_initial_size, config.cf_max_expansions), (0.001, 9, 32));
     }
 
     fn reason(text: &str) -> String {

@@ -323,10 +323,25 @@ impl Config {
         if self.port != 0 { self.port } else { self.tls_port }
     }
 
-    /// The directives that are set but do nothing (yet), each once, with the reason: for one line each in the log.
-    pub fn not_in_effect(&self) -> Vec<(&'static str, Applies)> {
-        let default = Config::default();
-        let idle = |directive: &&Directive| directive.applies != Applies::Now && (directive.differs)(self, &default);
+    /// Logs one line for each of the chosen directives that is set, but does nothing.
+    pub fn log_settings_without_effect(&self, is_chosen: impl Fn(&str) -> bool) {
+        for (name, applies) in self.not_in_effect(is_chosen) {
+            match applies {
+                Applies::Now | Applies::Refused(_) => {}
+                Applies::Later(what) => {
+                    tracing::warn!("'{name}' is accepted and not in effect yet: it waits for {what}")
+                }
+                Applies::Never(why) => tracing::info!("'{name}' is accepted and has no effect: {why}"),
+            }
+        }
+    }
+
+    /// Those directives, each once, with the reason.
+    pub fn not_in_effect(&self, is_chosen: impl Fn(&str) -> bool) -> Vec<(&'static str, Applies)> {
+        let default = std::cell::LazyCell::new(Config::default);
+        let idle = |directive: &&Directive| {
+            directive.applies != Applies::Now && is_chosen(directive.name) && (directive.differs)(self, &default)
+        };
         let mut list: Vec<_> = DIRECTIVES.iter().filter(idle).map(|one| (one.name, one.applies)).collect();
         for (name, applies) in [
             ("loadmodule", Applies::Never("JSON and the filters are built in, and other modules cannot be loaded")),
@@ -335,7 +350,7 @@ impl Config {
                 Applies::Never("JSON and the filters are built in, and other modules cannot be loaded"),
             ),
         ] {
-            if self.file_rows.iter().any(|row| row.kind() == name) {
+            if is_chosen(name) && self.file_rows.iter().any(|row| row.kind() == name) {
                 list.push((name, applies));
             }
         }
@@ -463,16 +478,16 @@ mod tests {
     fn what_is_not_in_effect_is_listed_once() {
         let text = b"io-threads 4\nio-threads 2\nport 1\nloadmodule a\nloadmodule b\nmaxmemory-samples 5\n";
         let config = load(Sources { stdin: Some(text), ..Sources::default() }).unwrap().config;
-        let listed: Vec<_> = config.not_in_effect().into_iter().map(|(name, _)| name).collect();
+        let listed: Vec<_> = config.not_in_effect(|_| true).into_iter().map(|(name, _)| name).collect();
         assert_eq!(listed, ["io-threads", "loadmodule"]);
-        assert_eq!(Config::default().not_in_effect(), []);
+        assert_eq!(Config::default().not_in_effect(|_| true), []);
     }
 
     #[test]
     fn the_sample_file_is_read() {
         let text = include_bytes!("../../conf/slotcore.conf");
         let loaded = load(Sources { stdin: Some(text), ..Sources::default() }).unwrap();
-        assert_eq!((loaded.config.not_in_effect(), loaded.warnings), (Vec::new(), Vec::new()));
+        assert_eq!((loaded.config.not_in_effect(|_| true), loaded.warnings), (Vec::new(), Vec::new()));
     }
 
     #[test]

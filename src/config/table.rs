@@ -171,8 +171,8 @@ directives! {
     use_exit_on_panic: bool = false; "use-exit-on-panic", YesNo, [HIDDEN], CRASH;
     watchdog_period: u32 = 0; "watchdog-period", integer(0, INT), [HIDDEN], Later("the watchdog");
     ignore_warnings: String = String::new(); "ignore-warnings", text_or_empty(), [], Never("no warning stops the start");
-    oom_score_adj: OomScoreAdj = OomScoreAdj::No; "oom-score-adj", choice(), [], Later("the score of the OOM killer");
-    oom_score_adj_values: [i32; 3] = [0, 200, 800]; "oom-score-adj-values", OomScoreAdjValuesKind, [MULTI], Later("the score of the OOM killer");
+    oom_score_adj: OomScoreAdj = OomScoreAdj::No; "oom-score-adj", choice(), [], Now;
+    oom_score_adj_values: [i32; 3] = [0, 200, 800]; "oom-score-adj-values", OomScoreAdjValuesKind, [MULTI], Now;
     disable_thp: bool = true; "disable-thp", YesNo, [IMMUTABLE], Now;
     shutdown_on_sigint: ShutdownOptions = ShutdownOptions::default(); "shutdown-on-sigint", ShutdownKind, [MULTI], Now;
     shutdown_on_sigterm: ShutdownOptions = ShutdownOptions::default(); "shutdown-on-sigterm", ShutdownKind, [MULTI], Now;
@@ -316,7 +316,7 @@ directives! {
     auto_aof_rewrite_percentage: u32 = 100; "auto-aof-rewrite-percentage", integer(0, INT), [], Now;
     auto_aof_rewrite_min_size: u64 = 64 << 20; "auto-aof-rewrite-min-size", memory(0, LONG), [], Now;
     aof_load_truncated: bool = true; "aof-load-truncated", YesNo, [], Now;
-    aof_load_corrupt_tail_max_size: u64 = 0; "aof-load-corrupt-tail-max-size", integer(0, LONG), [], Never("a damaged append-only file always stops the start, until slotcore check-aof --fix has cut it");
+    aof_load_corrupt_tail_max_size: u64 = 0; "aof-load-corrupt-tail-max-size", integer(0, LONG), [], Now;
     aof_use_rdb_preamble: bool = true; "aof-use-rdb-preamble", YesNo, [], Never("the base that a rewrite makes is always an RDB file");
     aof_timestamp_enabled: bool = false; "aof-timestamp-enabled", YesNo, [], Now;
     aof_rewrite_incremental_fsync: bool = true; "aof-rewrite-incremental-fsync", YesNo, [], Now;

@@ -4,6 +4,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::hash::HashMap;
 use crate::engine::blocking::Wait;
 use crate::engine::client::Client;
+use crate::engine::client_figures::TickSums;
 use crate::engine::command_log::CommandLogs;
 use crate::engine::hot_keys::Session;
 use crate::engine::latency::LatencyEvents;
@@ -49,6 +50,8 @@ pub struct CoreMemory {
     pub buffers: Option<BufferGauge>,
     /// What this turn has charged against `maxmemory-clients`.
     pub replies: Option<Box<TurnReplies>>,
+    /// What the clients took at the last tick, if they were many.
+    pub client_sums: Option<Box<TickSums>>,
     /// Whether this core has ever lent or borrowed keys.
     pub has_shared_keys: bool,
     /// Memory that other cores have allocated and sent here, minus the reverse, as reported by the runtime.
@@ -130,6 +133,7 @@ impl CoreMemory {
             gained_bytes: 0,
             relocated_bytes: 0,
             unread_bytes: 0,
+            client_sums: None,
             system_bytes,
         }
     }

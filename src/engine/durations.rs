@@ -67,7 +67,8 @@ impl Durations {
     /// Without any call.
     #[cold]
     pub fn new() -> Box<Durations> {
-        let long = Histogram::new_with_bounds(1, MAX_NS, DIGITS).expect("constant bounds are valid");
+        // It grows with the longest call, so that INFO has little to copy.
+        let long = Histogram::new(DIGITS).expect("the precision is valid");
         Box::new(Durations { short: [0; STEPS_COUNT], long, sum_ns: 0 })
     }
 
@@ -77,14 +78,38 @@ impl Durations {
         self.sum_ns = self.sum_ns.wrapping_add(duration_ns);
         match self.short.get_mut((duration_ns / STEP_NS) as usize) {
             Some(count) => *count += 1,
-            None => self.long.saturating_record(duration_ns),
+            None => self.record_long(duration_ns),
         }
+    }
+
+    #[inline(never)]
+    fn record_long(&mut self, duration_ns: u64) {
+        self.long.record(duration_ns.min(MAX_NS)).expect("the histogram grows");
+    }
+
+    /// For each of `percentiles` from 0 to 100, the duration in nanoseconds that so many calls have not exceeded.
+    pub fn percentiles_ns<'a>(&'a self, percentiles: &'a [f64]) -> impl Iterator<Item = u64> + 'a {
+        let short_count: u64 = self.short.iter().sum();
+        percentiles.iter().map(move |percentile| {
+            let rank = ((percentile / 100.0 * (short_count + self.long.len()) as f64).ceil() as u64).max(1);
+            if rank > short_count {
+                return self
+                    .long
+                    .value_at_quantile(((rank - short_count) as f64 - 0.5) / self.long.len().max(1) as f64);
+            }
+            let mut passed = 0;
+            let earlier = self.short.iter().take_while(|count| {
+                passed += **count;
+                passed < rank
+            });
+            self.long.highest_equivalent((earlier.count() as u64 + 1) * STEP_NS - 1)
+        })
     }
 
     /// Adds the calls of another core.
     pub fn add(&mut self, other: &Durations) {
         self.short.iter_mut().zip(other.short).for_each(|(ours, theirs)| *ours += theirs);
-        self.long.add(&other.long).expect("both have the same bounds");
+        self.long.add(&other.long).expect("the histogram grows");
         self.sum_ns = self.sum_ns.wrapping_add(other.sum_ns);
     }
 
@@ -92,7 +117,7 @@ impl Durations {
     pub fn histogram(&self) -> Histogram<u64> {
         let mut all = self.long.clone();
         for (step, count) in (1..).zip(self.short).filter(|(_, count)| *count > 0) {
-            all.saturating_record_n(step * STEP_NS - 1, count);
+            all.record_n(step * STEP_NS - 1, count).expect("the histogram grows");
         }
         all
     }
@@ -130,6 +155,17 @@ mod tests {
         assert_eq!((all.len(), all.min(), all.value_at_quantile(0.5)), (6, 3, 103));
         assert_eq!([all.count_between(1024, 2047), all.count_between(2048, 2100)], [1, 1]);
         assert!(all.max() >= MAX_NS);
+    }
+
+    #[test]
+    fn percentiles_are_those_of_the_histogram() {
+        let (mut durations, percentiles) = (Durations::new(), [0.0, 1.0, 25.0, 50.0, 99.0, 99.9, 100.0]);
+        for number in 0..400_u64 {
+            durations.record(number * number * (1 + number / 100 * 900) % (2 * MAX_NS));
+            let expected =
+                percentiles.map(|percentile| durations.histogram().value_at_percentile(percentile.max(1e-9)));
+            assert_eq!(Vec::from_iter(durations.percentiles_ns(&percentiles)), expected, "{number}");
+        }
     }
 
     #[test]

@@ -53,6 +53,12 @@ pub trait Host {
     /// Shows in `ps` what the settings say now.
     fn show_title(&self, config: &Config);
 
+    /// Applies `oom-score-adj` for a node with this role. It costs nothing unless the result has changed.
+    ///
+    /// # Errors
+    /// The system's reason.
+    fn adjust_oom_score(&self, config: &Config, is_replica: bool) -> io::Result<()>;
+
     /// Makes `folder` the working directory.
     ///
     /// # Errors

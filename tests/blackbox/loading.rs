@@ -509,6 +509,45 @@ fn few_commands(lines: &[&str]) -> Dir {
 }
 
 #[test]
+fn a_corrupt_tail_is_dropped_only_up_to_the_allowed_size() {
+    let dir = few_commands(&["SET a 1"]);
+    let whole = fs::read(dir.path(INCREMENT)).expect("a file");
+    let tail = [encode(&["MULTI"]), encode(&["SET", "b", "2"]), b"\0\0\0damage".to_vec()].concat();
+    fs::write(dir.path(INCREMENT), [&whole[..], &tail].concat()).expect("a damaged file");
+    let (too_few, enough) = ((tail.len() - 1).to_string(), tail.len().to_string());
+    let args = |bytes| ["--appendonly", "yes", "--aof-load-truncated", "no", "--aof-load-corrupt-tail-max-size", bytes];
+    assert!(refused(Kind::Slotcore, &dir, &args(&too_few)).contains("Bad file format"));
+    let server = start_in(Kind::Slotcore, &dir, &args(&enough));
+    assert_eq!(server.connect().must("KEYS *").to_string(), "['a']");
+    assert_eq!(fs::read(dir.path(INCREMENT)).expect("a file"), whole);
+}
+
+/// The writer of the file may have removed the key with its last member, or may have kept it.
+#[test]
+fn commands_behind_an_emptied_document_load_with_their_data() {
+    let rows = [
+        ("JSON.SET KEY $ [2] NX", "JSON.GET KEY", "'[2]'"),
+        ("JSON.SET KEY $.b 2", "JSON.GET KEY $.b", "'[2]'"),
+        ("HSET KEY b 2", "HGET KEY b", "'2'"),
+        ("SET KEY 2 NX", "GET KEY", "'2'"),
+        ("SET KEY 2 XX", "GET KEY", "'2'"),
+        ("RENAME KEY {KEY}new", "JSON.GET {KEY}new", "'{}'"),
+        ("SET {KEY}old 2;RENAMENX {KEY}old KEY", "GET KEY", "'2'"),
+    ];
+    let dir = few_commands(&["SET a 1"]);
+    let mut file = fs::read(dir.path(INCREMENT)).expect("a file");
+    for (key, (later, ..)) in rows.iter().enumerate() {
+        let lines = format!(r#"JSON.SET KEY $ {{"a":1}};JSON.DEL KEY $.a;{later}"#).replace("KEY", &key.to_string());
+        lines.split(';').for_each(|line| file.extend(encode(&Vec::from_iter(line.split(' ')))));
+    }
+    fs::write(dir.path(INCREMENT), file).expect("a longer file");
+    let server = start_in(Kind::Slotcore, &dir, &["--appendonly", "yes"]);
+    for (key, (later, question, expected)) in rows.iter().enumerate() {
+        assert_eq!(server.connect().line(&question.replace("KEY", &key.to_string())).to_string(), *expected, "{later}");
+    }
+}
+
+#[test]
 fn a_file_cut_anywhere_in_its_last_command_is_used_up_to_there() {
     let dir = few_commands(&["SET a 1", "SET b 2"]);
     let whole = fs::read(dir.path(INCREMENT)).expect("a file");

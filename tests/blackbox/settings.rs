@@ -85,3 +85,28 @@ fn a_limit_below_what_is_in_use_is_warned_of_once() {
     let log = server.log();
     assert_eq!(log.lines().filter(|line| line.contains("maxmemory")).count(), 1, "{log}");
 }
+
+#[test]
+fn the_oom_score_follows_the_setting_and_the_role() {
+    let own: i32 = fs::read_to_string("/proc/self/oom_score_adj").expect("the score").trim().parse().expect("a number");
+    let server = Server::slotcore(&["--oom-score-adj", "yes", "--oom-score-adj-values", "10 20 30"]);
+    let path = format!("/proc/{}/oom_score_adj", server.pid());
+    let has_score = |score: i32| fs::read_to_string(&path).is_ok_and(|text| text.trim() == score.min(1000).to_string());
+    assert!(holds_within(Duration::from_secs(20), || has_score(own + 10)));
+    let mut client = server.connect();
+    client.must(&format!("REPLICAOF 127.0.0.1 {}", free_port()));
+    assert!(holds_within(Duration::from_secs(20), || has_score(own + 20)));
+    client.must("CONFIG SET oom-score-adj absolute oom-score-adj-values '0 2000 0'");
+    assert!(has_score(1000));
+    client.must("CONFIG SET oom-score-adj no");
+    assert!(has_score(own));
+}
+
+#[test]
+fn the_log_names_a_changed_setting_that_has_no_effect() {
+    let server = Server::slotcore(&[]);
+    server.connect().must("CONFIG SET dynamic-hz no");
+    assert!(holds_within(Duration::from_secs(20), || server
+        .log()
+        .contains("'dynamic-hz' is accepted and has no effect")));
+}

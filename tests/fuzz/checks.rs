@@ -257,7 +257,7 @@ pub fn config(text: &[u8]) {
         }
         Ok(loaded) => (loaded.config, loaded.users),
     };
-    let _ = config.not_in_effect();
+    let _ = config.not_in_effect(|_| true);
     // Neither a new file nor the old one changed may mean anything else. The folder is not ours to look at.
     for old in [&b""[..], text] {
         let written = config.rewrite(old, &users).expect("only an aclfile can stand against it");

@@ -135,8 +135,15 @@ fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let opens_folder = config.appendonly && !requester.loading && !node.persistence.append_only.has_folder;
     let credentials = load_credentials(node, &config, &changed)?;
     store_fsync_policy(&mut cx.core, &config)?;
+    let is_replica = cx.core.replication.role.is_replica();
     let node = cx.core.node_mut();
-    apply(&*node.host, &node.config, &config, &changed, opens_folder).map_err(refusal)?;
+    let applied = adjust_oom_score(&*node.host, &config, &changed, is_replica)
+        .and_then(|()| apply(&*node.host, &node.config, &config, &changed, opens_folder));
+    if let Err(error) = applied {
+        _ = node.host.adjust_oom_score(&node.config, is_replica);
+        return Err(refusal(error));
+    }
+    config.log_settings_without_effect(|name| changed.contains(&name));
     node.config = config;
     if let Some(credentials) = credentials {
         cx.core.tls = Some(credentials.clone());
@@ -197,6 +204,14 @@ fn store_fsync_policy(core: &mut FirstCore<'_>, new: &Config) -> CommandResult {
         // The setting changes even if the disk fails.
         _ => Ok(()),
     }
+}
+
+fn adjust_oom_score(host: &dyn Host, new: &Config, changed: &[&'static str], is_replica: bool) -> Result<(), SetError> {
+    let Some(name) = changed.iter().find(|name| name.starts_with("oom-score-adj")) else { return Ok(()) };
+    host.adjust_oom_score(new, is_replica).map_err(|error| {
+        tracing::warn!("Unable to write oom_score_adj: {error}");
+        SetError::failed(name, "Failed to set current oom_score_adj. Check server logs.")
+    })
 }
 
 /// Applies what the process itself must do. What may fail comes first, and what was done before a failure is undone.
@@ -376,6 +391,9 @@ mod tests {
             self.asked.borrow_mut().push(format!("{:?}", config.loglevel));
         }
         fn show_title(&self, _: &Config) {}
+        fn adjust_oom_score(&self, _: &Config, _: bool) -> io::Result<()> {
+            Ok(())
+        }
         fn change_folder(&self, folder: &str) -> io::Result<()> {
             self.asked.borrow_mut().push(folder.to_owned());
             Ok(())

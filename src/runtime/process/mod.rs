@@ -3,6 +3,7 @@
 pub mod allocator;
 pub mod forbidden;
 pub mod log;
+pub mod oom_score;
 pub mod open_files;
 pub mod pages;
 pub mod placement;

@@ -17,6 +17,7 @@ use crate::runtime::features::aof::Folder;
 use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::process;
 use crate::runtime::process::log;
+use crate::runtime::process::oom_score::OomScore;
 use crate::runtime::process::open_files;
 
 /// A container or a machine can be resized, but reading their sizes takes several files.
@@ -28,11 +29,12 @@ pub struct Process {
     acceptor: Rc<RefCell<dyn Acceptor>>,
     /// The limit of the container, the memory of the machine, and when both are read again, in monotonic microseconds.
     sizes: Cell<(Option<u64>, u64, u64)>,
+    oom_score: OomScore,
 }
 
 impl Process {
     pub fn new(census: Arc<Census>, acceptor: Rc<RefCell<dyn Acceptor>>) -> Process {
-        Process { census, acceptor, sizes: Cell::default() }
+        Process { census, acceptor, sizes: Cell::default(), oom_score: OomScore::default() }
     }
 }
 
@@ -72,6 +74,10 @@ impl Host for Process {
         if let Err(error) = process::show_title(config, "") {
             tracing::warn!("Can't change the title of the process: {error}");
         }
+    }
+
+    fn adjust_oom_score(&self, config: &Config, is_replica: bool) -> io::Result<()> {
+        self.oom_score.apply(config, is_replica)
     }
 
     fn change_folder(&self, folder: &str) -> io::Result<()> {

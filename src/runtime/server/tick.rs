@@ -4,8 +4,8 @@ use super::CoreServer;
 use super::waits::Until;
 use crate::base::clock::thread_cpu_ns;
 use crate::base::core_id::CoreId;
-use crate::commands::server::info::ClientFigures;
 use crate::engine::client::{Client, CloseReason};
+use crate::engine::client_figures::{ClientFigures, MANY_CLIENTS, TickSums};
 use crate::engine::core::Core;
 use crate::engine::hot_keys;
 use crate::engine::own_expiries::{self, OwnExpiries};
@@ -58,8 +58,9 @@ impl CoreServer {
         // What clients have sent since the last tick may not have been read: this core may have been busy.
         let idle_ms = timeout_ms.saturating_add_unsigned(unheard_ms);
         let mut idle = Vec::new();
-        // The sums for the metrics are made here, so that they need no walk of their own through the clients.
-        let mut sums = metrics::is_due(self).then(ClientFigures::default);
+        // The sums for the metrics and for INFO are made here, so that they need no walk of their own through the clients.
+        let (are_metrics_due, clients_count) = (metrics::is_due(self), self.core.clients.len());
+        let mut sums = (are_metrics_due || clients_count >= MANY_CLIENTS).then(ClientFigures::default);
         for (index, client) in &mut self.core.clients {
             let connection = self.connections.at(index as u32);
             report(client, connection);
@@ -85,6 +86,8 @@ impl CoreServer {
                 idle.push(index as u32);
             }
         }
+        let kept = |sums| Box::new(TickSums { sums, clients_count, made_us: self.core.clock.monotonic_us() });
+        self.core.memory.client_sums = sums.filter(|_| clients_count >= MANY_CLIENTS).map(kept);
         self.limits.account_all(&mut self.core, &self.connections);
         self.mesh.release_spares();
         self.core.journal.trim(self.core.config.hz.clamp(1, 500) as usize);
@@ -96,12 +99,21 @@ impl CoreServer {
         if self.core.id == CoreId::FIRST {
             self.census.set_links_count(features::sockets_count(self));
             readiness::observe(&mut self.core);
+            follow_role_with_oom_score(&self.core);
             self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));
         }
-        if let Some(sums) = sums {
+        if let Some(sums) = sums.filter(|_| are_metrics_due) {
             metrics::publish(self, sums);
         }
         self.core.stats.ticks_ns += self.core.nanos.now_ns().saturating_sub(begun_ns);
+    }
+}
+
+/// Applies `oom-score-adj` at the start, and after each change of the node's role.
+fn follow_role_with_oom_score(core: &Core) {
+    let is_replica = core.replication.role.is_replica();
+    if let Some(Err(error)) = core.node.as_ref().map(|node| node.host.adjust_oom_score(&node.config, is_replica)) {
+        tracing::warn!("Unable to write oom_score_adj: {error}");
     }
 }
 

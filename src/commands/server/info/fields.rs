@@ -698,14 +698,11 @@ fn latency_stats(f: &Figures<'_>) -> Vec<String> {
         return Vec::new();
     }
     let percentiles = &f.config.latency_tracking_info_percentiles;
+    let labels: Vec<String> = percentiles.iter().map(|percentile| trimmed(*percentile)).collect();
     let tracked = table().rows().filter_map(|(id, row)| {
-        let latency = f.stats.commands.get(id.index())?.latency.as_ref()?.histogram();
-        let values: Vec<String> = percentiles
-            .iter()
-            .map(|percentile| {
-                format!("p{}={:.3}", trimmed(*percentile), latency.value_at_percentile(*percentile) as f64 / 1000.0)
-            })
-            .collect();
+        let latency = f.stats.commands.get(id.index())?.latency.as_ref()?;
+        let value = |(label, ns): (&String, u64)| format!("p{label}={}.{:03}", ns / 1000, ns % 1000);
+        let values: Vec<String> = labels.iter().zip(latency.percentiles_ns(percentiles)).map(value).collect();
         Some(format!("latency_percentiles_usec_{}:{}", row.name, values.join(",")))
     });
     tracked.collect()

@@ -8,7 +8,7 @@ use crate::cluster::group::{GroupStatus, PortFigures};
 use crate::cluster::machine::SyncStatus;
 use crate::config::Config;
 use crate::engine::blocking::WaitFigures;
-use crate::engine::client::{Client, MigrationEnd};
+use crate::engine::client_figures::ClientFigures;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, NodeFacts};
 use crate::engine::host::{CpuTimes, ProcessMemory};
@@ -40,7 +40,7 @@ pub struct Wanted {
     pub latencies: bool,
     /// The exact size of the tables: visits every bucket.
     pub tables: bool,
-    /// The sums over all clients: visits each of them.
+    /// The sums over all clients: may visit each of them.
     pub clients: bool,
     /// The memory of the process: reads files of the kernel.
     pub memory: bool,
@@ -118,28 +118,6 @@ pub struct CoreFigures {
     /// CPU time that the thread has used.
     pub cpu_ns: u64,
     pub clients: u64,
-}
-
-/// All clients together.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClientFigures {
-    pub count: u64,
-    /// Those whose next request waits.
-    pub blocked_count: u64,
-    /// Those that are told of changes of what they have read.
-    pub tracking_count: u64,
-    pub subscribers_count: u64,
-    /// Those that watch keys, and the different keys that they watch.
-    pub watching_count: u64,
-    pub watched_keys_count: u64,
-    pub memory_bytes: u64,
-    /// The part of it that the connections of slot migrations take: those from sources, and those to targets.
-    pub import_bytes: u64,
-    pub export_bytes: u64,
-    /// Memory of replicas, which are not counted among the clients.
-    pub replicas_memory_bytes: u64,
-    pub largest_input_bytes: u64,
-    pub largest_output_bytes: u64,
 }
 
 /// One database of one core, or of the node.
@@ -297,57 +275,6 @@ impl Share {
     /// The share as a part of a command of every core.
     pub fn part(self) -> Part {
         Part::new(self)
-    }
-}
-
-impl ClientFigures {
-    fn of(core: &Core) -> ClientFigures {
-        let mut figures = ClientFigures::default();
-        core.clients.iter().for_each(|(_, client)| figures.count_in(client));
-        figures
-    }
-
-    /// Adds one client to the sums.
-    #[inline]
-    pub fn count_in(&mut self, client: &Client) {
-        if client.is_replica {
-            self.replicas_memory_bytes += client.memory_bytes() as u64;
-            return;
-        }
-        let (import_bytes, export_bytes) = match client.migration.as_deref() {
-            None => (0, 0),
-            Some(MigrationEnd::Import { .. }) => (client.memory_bytes() as u64, 0),
-            Some(MigrationEnd::Export { .. }) => (0, client.memory_bytes() as u64),
-        };
-        self.add(ClientFigures {
-            count: 1,
-            subscribers_count: u64::from(client.is_listening()),
-            watching_count: u64::from(client.watched_keys.count() > 0),
-            watched_keys_count: 0,
-            import_bytes,
-            export_bytes,
-            replicas_memory_bytes: 0,
-            blocked_count: u64::from(client.shows_as_blocked()),
-            tracking_count: u64::from(client.tracking.is_some()),
-            memory_bytes: client.memory_bytes() as u64,
-            largest_input_bytes: client.traffic.largest_query_buffer_bytes as u64,
-            largest_output_bytes: client.traffic.largest_output_bytes as u64,
-        });
-    }
-
-    fn add(&mut self, other: ClientFigures) {
-        self.count += other.count;
-        self.blocked_count += other.blocked_count;
-        self.tracking_count += other.tracking_count;
-        self.subscribers_count += other.subscribers_count;
-        self.watching_count += other.watching_count;
-        self.watched_keys_count += other.watched_keys_count;
-        self.import_bytes += other.import_bytes;
-        self.export_bytes += other.export_bytes;
-        self.memory_bytes += other.memory_bytes;
-        self.replicas_memory_bytes += other.replicas_memory_bytes;
-        self.largest_input_bytes = self.largest_input_bytes.max(other.largest_input_bytes);
-        self.largest_output_bytes = self.largest_output_bytes.max(other.largest_output_bytes);
     }
 }
 

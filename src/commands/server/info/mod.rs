@@ -9,7 +9,7 @@ mod figures;
 
 pub use common::CommonFigures;
 pub use fields::{FIELDS, Field, Section, Show};
-pub use figures::{ClientFigures, CoreFigures, DatabaseFigures, Figures, Share, Wanted, human, ratio};
+pub use figures::{CoreFigures, DatabaseFigures, Figures, Share, Wanted, human, ratio};
 
 use crate::commands::Reach;
 use crate::engine::context::Context;

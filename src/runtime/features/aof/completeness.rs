@@ -67,7 +67,8 @@ impl Inspection {
     pub fn judge(mut self, folder: &Folder, loaded: &Loaded) -> Files {
         let note = clean_stop::take(folder);
         self.is_synced |= note == Note::Right;
-        let is_changed = note == Note::Shortened || note == Note::Missing && self.expects_note;
+        let is_changed =
+            note == Note::Shortened || note == Note::Missing && self.expects_note || loaded.had_corrupt_tail;
         let gap = self.marker.as_ref().and_then(Marker::gap);
         match gap {
             Some(Gap::Everything) => Files::Absent { are_expected: true },

@@ -65,6 +65,8 @@ pub struct Loaded {
     pub may_continue: bool,
     /// In some core's last file, a timestamp would apply to the next command.
     pub is_stamping: bool,
+    /// Damage was dropped from the end of a file. It may have held acknowledged writes.
+    pub had_corrupt_tail: bool,
 }
 
 impl Folder {

@@ -20,6 +20,8 @@ pub struct CommandCutter<'r> {
     /// The database of that command, and the one behind the last whole unit.
     db: u16,
     whole_db: u16,
+    /// `aof-load-corrupt-tail-max-size`.
+    corrupt_bytes_max: u64,
     findings: Findings,
 }
 
@@ -31,14 +33,26 @@ pub struct Findings {
     pub imports: Vec<String>,
     /// If it ends in the middle of a command or a transaction: how many of its bytes are whole.
     pub whole_bytes: Option<u64>,
+    /// What follows these is damaged, and short enough to be dropped.
+    pub has_corrupt_tail: bool,
 }
 
 impl<'r> CommandCutter<'r> {
-    /// The commands begin where the window does.
-    pub fn new(window: Window, routes: &'r Routes) -> CommandCutter<'r> {
+    /// The commands begin where the window does. Damage ends the file if at most `corrupt_bytes_max` are lost by that.
+    pub fn new(window: Window, routes: &'r Routes, corrupt_bytes_max: u64) -> CommandCutter<'r> {
         let units = Units { whole_bytes: window.offset, is_open: false };
         let reader = CommandReader::default();
-        CommandCutter { window, routes, reader, units, at: 0, db: 0, whole_db: 0, findings: Findings::default() }
+        CommandCutter {
+            window,
+            routes,
+            reader,
+            units,
+            at: 0,
+            db: 0,
+            whole_db: 0,
+            corrupt_bytes_max,
+            findings: Findings::default(),
+        }
     }
 
     /// The next section, or `None` at the end. The window goes on in `buffer`. `visit` sees each command once, with its
@@ -59,7 +73,7 @@ impl<'r> CommandCutter<'r> {
                 self.at -= length;
                 return Ok(Some(self.window.cut(length, Content::Commands { db }, buffer)));
             }
-            if self.window.is_at_end {
+            if self.window.is_at_end || self.findings.has_corrupt_tail {
                 return Ok(None);
             }
             self.window.fill(0)?;
@@ -81,7 +95,7 @@ impl<'r> CommandCutter<'r> {
 
     /// Goes on to the end of the last whole command in the window.
     fn pass_window(&mut self, visit: &mut impl FnMut(u64, &Args<'_>) -> Result<(), String>) -> Result<(), String> {
-        loop {
+        while !self.findings.has_corrupt_tail {
             let data = &self.window.bytes[self.at..];
             let offset = self.window.offset + self.at as u64;
             match self.reader.next(data) {
@@ -109,9 +123,16 @@ impl<'r> CommandCutter<'r> {
                     self.at += bytes;
                 }
                 Ok(Step::Incomplete) => return Ok(()),
+                Err(_) if self.may_drop_tail() => self.findings.has_corrupt_tail = true,
                 Err(damage) => return Err(report_damage(&self.window.file.name, offset, damage)),
             }
         }
+        Ok(())
+    }
+
+    fn may_drop_tail(&self) -> bool {
+        let file = &self.window.file;
+        file.may_be_cut && file.bytes.saturating_sub(self.units.whole_bytes) <= self.corrupt_bytes_max
     }
 }
 

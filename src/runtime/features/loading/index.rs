@@ -31,12 +31,17 @@ impl Index {
     ///
     /// # Errors
     /// A line for the operator.
-    pub fn of(file: Arc<PlannedFile>, routes: &Routes, shared: &Shared) -> Result<Option<Index>, String> {
+    pub fn of(
+        file: Arc<PlannedFile>,
+        routes: &Routes,
+        shared: &Shared,
+        corrupt_bytes_max: u64,
+    ) -> Result<Option<Index>, String> {
         let window = Window::open(&file, FILE_KIND)?;
         if window.has_records() {
             return Ok(None);
         }
-        let mut cutter = CommandCutter::new(window, routes);
+        let mut cutter = CommandCutter::new(window, routes, corrupt_bytes_max);
         let mut reach = Reach::default();
         let mut sections = Vec::new();
         let mut buffer = Vec::new();

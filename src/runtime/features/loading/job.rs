@@ -54,6 +54,7 @@ impl Prepared {
             checksum: config.rdbchecksum,
             version_check: config.rdb_version_check,
             takes_truncated: config.aof_load_truncated,
+            corrupt_bytes_max: config.aof_load_corrupt_tail_max_size,
             defers_libraries: false,
         };
         let source = plan.source;

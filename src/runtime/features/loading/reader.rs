@@ -32,6 +32,8 @@ pub struct ReaderSettings {
     pub version_check: RdbVersionCheck,
     /// `aof-load-truncated`.
     pub takes_truncated: bool,
+    /// `aof-load-corrupt-tail-max-size`.
+    pub corrupt_bytes_max: u64,
     /// The libraries of a snapshot are left in `Shared`, and not given to core 0 with the keys.
     pub defers_libraries: bool,
 }
@@ -173,8 +175,9 @@ impl FileReader {
         for file in files {
             let file = Index::pays(file, increments_bytes, &self.routes).then(|| file.clone());
             let routes = self.routes.clone();
-            let shared = self.dealer.shared.clone();
-            indexes.submit(0, move || file.map_or(Ok(None), |file| Index::of(file, &routes, &shared)));
+            let (shared, corrupt_bytes_max) = (self.dealer.shared.clone(), self.settings.corrupt_bytes_max);
+            indexes
+                .submit(0, move || file.map_or(Ok(None), |file| Index::of(file, &routes, &shared, corrupt_bytes_max)));
         }
         let mut indexed = Vec::new();
         for (file, index) in files.iter().zip(&mut indexes) {
@@ -219,7 +222,7 @@ impl FileReader {
             }
         }
         let routes = self.routes.clone();
-        let mut cutter = CommandCutter::new(window, &routes);
+        let mut cutter = CommandCutter::new(window, &routes, self.settings.corrupt_bytes_max);
         while let Some(section) = cutter.next_section(self.dealer.buffer(), |_, _| Ok(()))? {
             self.deal(sorters, section)?;
         }
@@ -246,8 +249,10 @@ impl FileReader {
     fn conclude(&mut self, file: &PlannedFile, findings: Findings, begun: Instant) -> Result<(), Failure> {
         findings.imports.into_iter().for_each(|fact| self.dealer.shared.note_import(fact));
         self.found.is_stamping |= file.writer.is_some() && findings.coverage.is_stamping;
-        if let Some(whole_bytes) = findings.whole_bytes {
-            self.cut_short(file, whole_bytes)?;
+        match findings.whole_bytes {
+            Some(whole_bytes) if findings.has_corrupt_tail => self.drop_corrupt_tail(file, whole_bytes)?,
+            Some(whole_bytes) => self.cut_short(file, whole_bytes)?,
+            None => {}
         }
         let kind = if file.sequence.is_some() { "incr" } else { "base" };
         tracing::info!("DB loaded from {kind} file {}: {:.3} seconds", file.name, begun.elapsed().as_secs_f64());
@@ -270,13 +275,31 @@ impl FileReader {
                 "Fatal error: the truncated file is not the last file: {name} has whole commands up to offset {whole_bytes}"
             ));
         }
-        tracing::warn!("!!! Truncating the AOF {name} at offset {whole_bytes} !!!");
+        self.truncate(file, whole_bytes)?;
+        tracing::warn!("AOF {name} loaded anyway because aof-load-truncated is enabled");
+        Ok(())
+    }
+
+    fn drop_corrupt_tail(&mut self, file: &PlannedFile, whole_bytes: u64) -> Result<(), Failure> {
+        let (name, lost_bytes) = (&file.name, file.bytes - whole_bytes);
+        if self.folder.is_none() {
+            return fatal(format!("Bad file format reading the append only file {name}, offset {whole_bytes}"));
+        }
+        self.truncate(file, whole_bytes)?;
+        self.found.had_corrupt_tail = true;
+        tracing::warn!(
+            "AOF {name} loaded without its last {lost_bytes} bytes, as aof-load-corrupt-tail-max-size allows"
+        );
+        Ok(())
+    }
+
+    fn truncate(&mut self, file: &PlannedFile, whole_bytes: u64) -> Result<(), Failure> {
+        tracing::warn!("!!! Truncating the AOF {} at offset {whole_bytes} !!!", file.name);
         match file.sequence {
             // Done when the folder is taken up.
             Some(sequence) => self.found.valid_bytes.push((sequence, whole_bytes)),
             None => trim(file, whole_bytes)?,
         }
-        tracing::warn!("AOF {name} loaded anyway because aof-load-truncated is enabled");
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub use port::serve;
 
 use super::{Feature, Host};
-use crate::commands::server::info::ClientFigures;
+use crate::engine::client_figures::ClientFigures;
 use crate::metrics::{Collector, Snapshot};
 use crate::runtime::process::allocator;
 

@@ -1,0 +1,105 @@
+//! The sums over a core's clients that INFO and the metrics show.
+
+use super::client::{Client, MigrationEnd};
+use super::core::Core;
+
+/// From so many clients on a core, INFO does not visit them. The tick does that in any case.
+pub const MANY_CLIENTS: usize = 1000;
+/// For so long the sums of a tick are used, in microseconds.
+const RECENT_US: u64 = 250_000;
+
+/// The sums that a tick has made.
+#[derive(Clone, Copy, Debug)]
+pub struct TickSums {
+    pub sums: ClientFigures,
+    /// All connections at that time, those of replicas included.
+    pub clients_count: usize,
+    /// Monotonic microseconds.
+    pub made_us: u64,
+}
+
+/// The sums of the last tick, if INFO shows these.
+pub fn recent(core: &Core) -> Option<&TickSums> {
+    let is_usable =
+        |last: &&TickSums| core.clients.len() >= MANY_CLIENTS && core.clock.monotonic_us() < last.made_us + RECENT_US;
+    core.memory.client_sums.as_deref().filter(is_usable)
+}
+
+/// All clients together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClientFigures {
+    pub count: u64,
+    /// Those whose next request waits.
+    pub blocked_count: u64,
+    /// Those that are told of changes of what they have read.
+    pub tracking_count: u64,
+    pub subscribers_count: u64,
+    /// Those that watch keys, and the different keys that they watch.
+    pub watching_count: u64,
+    pub watched_keys_count: u64,
+    pub memory_bytes: u64,
+    /// The part of it that the connections of slot migrations take: those from sources, and those to targets.
+    pub import_bytes: u64,
+    pub export_bytes: u64,
+    /// Memory of replicas, which are not counted among the clients.
+    pub replicas_memory_bytes: u64,
+    pub largest_input_bytes: u64,
+    pub largest_output_bytes: u64,
+}
+
+impl ClientFigures {
+    /// The sums of a core. With many clients, they are those of its last tick, except for the number of clients.
+    pub fn of(core: &Core) -> ClientFigures {
+        if let Some(recent) = recent(core) {
+            let count = (recent.sums.count + core.clients.len() as u64).saturating_sub(recent.clients_count as u64);
+            return ClientFigures { count, ..recent.sums };
+        }
+        let mut figures = ClientFigures::default();
+        core.clients.iter().for_each(|(_, client)| figures.count_in(client));
+        figures
+    }
+
+    /// Adds one client to the sums.
+    #[inline]
+    pub fn count_in(&mut self, client: &Client) {
+        if client.is_replica {
+            self.replicas_memory_bytes += client.memory_bytes() as u64;
+            return;
+        }
+        let (import_bytes, export_bytes) = match client.migration.as_deref() {
+            None => (0, 0),
+            Some(MigrationEnd::Import { .. }) => (client.memory_bytes() as u64, 0),
+            Some(MigrationEnd::Export { .. }) => (0, client.memory_bytes() as u64),
+        };
+        self.add(ClientFigures {
+            count: 1,
+            subscribers_count: u64::from(client.is_listening()),
+            watching_count: u64::from(client.watched_keys.count() > 0),
+            watched_keys_count: 0,
+            import_bytes,
+            export_bytes,
+            replicas_memory_bytes: 0,
+            blocked_count: u64::from(client.shows_as_blocked()),
+            tracking_count: u64::from(client.tracking.is_some()),
+            memory_bytes: client.memory_bytes() as u64,
+            largest_input_bytes: client.traffic.largest_query_buffer_bytes as u64,
+            largest_output_bytes: client.traffic.largest_output_bytes as u64,
+        });
+    }
+
+    /// Adds the clients of another core.
+    pub fn add(&mut self, other: ClientFigures) {
+        self.count += other.count;
+        self.blocked_count += other.blocked_count;
+        self.tracking_count += other.tracking_count;
+        self.subscribers_count += other.subscribers_count;
+        self.watching_count += other.watching_count;
+        self.watched_keys_count += other.watched_keys_count;
+        self.import_bytes += other.import_bytes;
+        self.export_bytes += other.export_bytes;
+        self.memory_bytes += other.memory_bytes;
+        self.replicas_memory_bytes += other.replicas_memory_bytes;
+        self.largest_input_bytes = self.largest_input_bytes.max(other.largest_input_bytes);
+        self.largest_output_bytes = self.largest_output_bytes.max(other.largest_output_bytes);
+    }
+}

@@ -163,7 +163,7 @@ mod tests {
         for number in 0..400_u64 {
             durations.record(number * number * (1 + number / 100 * 900) % (2 * MAX_NS));
             let expected =
-                percentiles.map(|percentile| durations.histogram().value_at_percentile(percentile.max(1e-9)));
+                percentiles.map(|percentile| durations.histogram().value_at_percentile(f64::max(percentile, 1e-9)));
             assert_eq!(Vec::from_iter(durations.percentiles_ns(&percentiles)), expected, "{number}");
         }
     }

@@ -28,6 +28,13 @@ pub struct Wait {
     pub request: Option<ArgsBuf>,
 }
 
+impl Wait {
+    /// A wait until one of `keys` has a value of this kind. The request is then run again unchanged.
+    pub fn for_keys(keys: Vec<Vec<u8>>, kind: ValueKind, timeout: Timeout, nothing: Nothing) -> Wait {
+        Wait { keys, kind, or_removed: false, group: None, timeout, retry_ms: None, nothing, request: None }
+    }
+}
+
 /// The reply that says: nothing came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Nothing {
@@ -143,14 +150,5 @@ pub fn no_files() -> CommandError {
 
 /// A wait that no key ends.
 pub fn waits(timeout: Timeout, nothing: Nothing) -> Wait {
-    Wait {
-        keys: Vec::new(),
-        kind: ValueKind::String,
-        or_removed: false,
-        group: None,
-        timeout,
-        retry_ms: None,
-        nothing,
-        request: None,
-    }
+    Wait::for_keys(Vec::new(), ValueKind::String, timeout, nothing)
 }

@@ -56,17 +56,7 @@ fn move_or_wait(
         cx.journal_as(recorded);
         return Ok(());
     }
-    let (keys, nothing) = (vec![args[1].to_vec()], Nothing::Null);
-    cx.wait(Wait {
-        keys,
-        kind: ValueKind::List,
-        or_removed: false,
-        group: None,
-        timeout,
-        retry_ms: None,
-        nothing,
-        request: None,
-    })
+    cx.wait(Wait::for_keys(vec![args[1].to_vec()], ValueKind::List, timeout, Nothing::Null))
 }
 
 /// Moves an element and replies with it; false without the source, and then nothing is written.

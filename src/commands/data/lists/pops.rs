@@ -223,17 +223,7 @@ fn blmpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// Waits until one of the keys holds a list.
 fn wait(cx: &mut DataContext<'_>, args: &Args<'_>, first: usize, count: usize, timeout: Timeout) -> CommandResult {
     let keys = args.iter().skip(first).take(count).map(<[u8]>::to_vec).collect();
-    let nothing = Nothing::NullArray;
-    cx.wait(Wait {
-        keys,
-        kind: ValueKind::List,
-        or_removed: false,
-        group: None,
-        timeout,
-        retry_ms: None,
-        nothing,
-        request: None,
-    })
+    cx.wait(Wait::for_keys(keys, ValueKind::List, timeout, Nothing::NullArray))
 }
 
 pub const COMMANDS: &[CommandSpec] = &[

@@ -154,17 +154,7 @@ fn pop_or_wait(cx: &mut DataContext<'_>, args: &Args<'_>, end: End) -> CommandRe
 
 fn wait_for<'a>(cx: &mut DataContext<'_>, keys: impl Iterator<Item = &'a [u8]>, timeout: Timeout) -> CommandResult {
     let keys = keys.map(<[u8]>::to_vec).collect();
-    let nothing = Nothing::NullArray;
-    cx.wait(Wait {
-        keys,
-        kind: ValueKind::SortedSet,
-        or_removed: false,
-        group: None,
-        timeout,
-        retry_ms: None,
-        nothing,
-        request: None,
-    })
+    cx.wait(Wait::for_keys(keys, ValueKind::SortedSet, timeout, Nothing::NullArray))
 }
 
 /// The arguments that ZMPOP and BZMPOP have in common.

@@ -152,8 +152,9 @@ fn many_edits_at_once_equal_single_ones() {
         };
         Path::parse(b"$..*").unwrap().locate(original.view(), &mut budget, &mut choose).unwrap();
         locations.sort_unstable_by(|one, other| other.cmp(one));
-        let is_kept =
-            |number: usize| number % 5 > 0 || locations.iter().filter(|other| **other == locations[number]).count() > 1;
+        let is_kept = |number: usize| {
+            !number.is_multiple_of(5) || locations.iter().filter(|other| **other == locations[number]).count() > 1
+        };
         let change = |value: &mut Document, number: usize| {
             if !matches!(value.view(), Json::Array(_) | Json::Object(_)) {
                 *value = parsed(&format!("\"{}\"", "x".repeat(number * 7 % 90)));

@@ -13,7 +13,7 @@ import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "tools"))
-import certificates
+from lib import certificates
 
 HOST = "127.0.0.1"
 PATIENCE_S = 120

@@ -10,9 +10,12 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from benchmark import chart, comparison, hit_rates, projection, shards
+from benchmark import chart
+from benchmark.cores import projection
+from benchmark.memory import hit_rates
 from benchmark.rounds import Report
 from benchmark.server import Failure
+from benchmark.speed import comparison, shards
 
 TABLES = ("shards", "mixes", "commands", "memory", "hit-rates", "projection", "bare-projection", "projection-error")
 

@@ -13,15 +13,15 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import ClassVar, Self
 
-import resp_client
-import secured_bench
+from benchmark import resp
+from benchmark.speed import tls_and_users
 
 VALUE = b"v" * 16
 START_LIMIT_S = 20
 START_ATTEMPTS = 5
-PLAIN_ACCESS = secured_bench.Access(server=None, client=None, context=None, password=None)
+PLAIN_ACCESS = tls_and_users.Access(server=None, client=None, context=None, password=None)
 
-request: Callable[..., bytes] = resp_client.request
+request: Callable[..., bytes] = resp.request
 
 
 class Failure(Exception):
@@ -69,7 +69,7 @@ class Server:
         template: str,
         cluster: bool = False,
         pin: str | None = None,
-        access: secured_bench.Access = PLAIN_ACCESS,
+        access: tls_and_users.Access = PLAIN_ACCESS,
     ) -> None:
         """`template` is a command line with {port} and {dir}. `cluster` makes a cluster of one node with all slots."""
         self.name, self.cluster, self.access = name, cluster, access

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from certificates import Authority
+from lib.certificates import Authority
 
 FOLDER = pathlib.Path(__file__).resolve().parent
 CHART = FOLDER.parent.parent / "conf/kubernetes"

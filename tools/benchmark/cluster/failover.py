@@ -16,8 +16,8 @@ import statistics
 import threading
 import time
 
-from persistence import ask, info, resident_bytes
-from scaling import request
+from benchmark.files.persistence import ask, info, resident_bytes
+from benchmark.costs.complexity import request
 
 NODES, PRIMARIES, SLOTS = 6, 3, 16384
 TIMEOUTS_MS = (1000, 5000)

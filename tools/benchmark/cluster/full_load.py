@@ -19,9 +19,8 @@ import tempfile
 import time
 from collections.abc import Iterator
 
-from resp_client import Connection
-
 from benchmark import programs
+from benchmark.resp import Connection
 from benchmark.rounds import Report
 from benchmark.server import Failure, wait_until
 

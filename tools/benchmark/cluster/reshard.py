@@ -17,10 +17,10 @@ import subprocess
 import threading
 import time
 
-from persistence import ask, resident_bytes
-from scaling import request
+from benchmark.files.persistence import ask, resident_bytes
+from benchmark.costs.complexity import request
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 SLOTS, MOVED_SLOTS = 16384, 8192
 VALUE = "v" * 1000
 BIG_ELEMENTS, BIG_KEYS = 100_000, 4

@@ -15,8 +15,8 @@ import socket
 import threading
 import time
 
-from persistence import ask
-from scaling import request
+from benchmark.files.persistence import ask
+from benchmark.costs.complexity import request
 
 KEYS = int(os.environ.get("SLOTS_KEYS", "20000"))
 BIG = int(os.environ.get("SLOTS_BIG", "1"))

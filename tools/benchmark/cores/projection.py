@@ -11,12 +11,12 @@ import statistics
 import subprocess
 from collections.abc import Iterator, Sequence
 
-import certificates
+from lib import certificates
 
-from benchmark import comparison, shards
 from benchmark.programs import CPUS, ROOT
 from benchmark.rounds import Report, median_and_range
 from benchmark.server import Failure
+from benchmark.speed import comparison, shards
 from benchmark.workload import Workload, data_file, folder, load_file
 from benchmark.workloads import MIXES, SHARD_MIXES
 

@@ -10,7 +10,7 @@ import select
 import socket
 import time
 
-from scaling import request
+from benchmark.costs.complexity import request
 
 KEYS = int(os.environ.get("HANDOVER_KEYS", "1000000"))
 HOPS = int(os.environ.get("HANDOVER_HOPS", "50"))

@@ -14,7 +14,7 @@ import random
 import socket
 import time
 
-from scaling import request
+from benchmark.costs.complexity import request
 
 SECONDS = int(os.environ.get("REBALANCE_SECONDS", "10"))
 MEASURED_S = 6

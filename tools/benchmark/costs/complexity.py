@@ -7,7 +7,7 @@ growth      The same commands at three sizes, with small and with large elements
             redis-server, or are much slower.
 stalls      GETs are paced on one connection while another repeats a long command on a value of 1,000,000 elements.
 
-The commands and their values are in scaling_rows.py.
+The commands and their values are in complexity_rows.py.
 """
 
 import os
@@ -18,8 +18,8 @@ import socket
 import statistics
 import time
 
-from resp_client import Connection, request
-from scaling_rows import ROWS, WITHOUT_ROW, element_of, sizes, values
+from benchmark.resp import Connection, request
+from benchmark.costs.complexity_rows import ROWS, WITHOUT_ROW, element_of, sizes, values
 
 SMALL, BIG = 1_000, 1_000_000
 ALLOWED = {"1": 3.0, "log": 6.0, "n": 3000.0}
@@ -32,7 +32,7 @@ SWEEP_SAMPLES_MIN, SWEEP_ROW_LIMIT_S = 3, 0.01
 GROWTH_RATIO_MAX, TIME_RATIO_MAX = 2.0, 3.0
 # The share by which a shared value may differ from its first size.
 SIZE_CHANGE_MAX = 0.1
-# scaling_rows.py says what they mean.
+# complexity_rows.py says what they mean.
 PLACEHOLDERS = {
     "n": lambda maker: maker.n,
     "half": lambda maker: maker.n // 2,
@@ -171,7 +171,7 @@ def check_rows(start, baseline):
     lines = [row.line.lstrip("@").lower().split() for row in ROWS]
     timed = {"|".join(words[:count]) for words in lines for count in (1, 2)}
     if missing := commands - timed - set(WITHOUT_ROW):
-        raise ValueError(f"scaling_rows.py has no row for {', '.join(sorted(missing))}")
+        raise ValueError(f"complexity_rows.py has no row for {', '.join(sorted(missing))}")
     if needless := timed & set(WITHOUT_ROW):
         raise ValueError(f"WITHOUT_ROW names commands that have a row: {', '.join(sorted(needless))}")
 

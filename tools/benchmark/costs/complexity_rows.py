@@ -1,4 +1,4 @@
-"""The commands that scaling.py times, and the values that they run on.
+"""The commands that complexity.py times, and the values that they run on.
 
 A request is a line of words. A line that starts with @ runs in database 1. These placeholders are filled in:
 
@@ -18,7 +18,7 @@ import collections
 import math
 import random
 
-from resp_client import request
+from benchmark.resp import request
 
 # growth  The documented complexity: "1", "log" or "n".
 # line    The request that is timed.

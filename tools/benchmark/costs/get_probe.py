@@ -6,12 +6,13 @@ that sleep. The client ends when its standard input is closed.
 """
 
 import gc
+import pathlib
 import select
 import subprocess
 import sys
 import time
 
-from resp_client import Connection, request
+from benchmark.resp import Connection, request
 
 PACE_S = 0.0005
 WARM_GETS_COUNT = 100
@@ -22,8 +23,9 @@ class Probe:
     """The client's process. GETs are counted from the start of the `with` block."""
 
     def __init__(self, port):
-        command = [sys.executable, "-B", __file__, str(port)]
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        command = [sys.executable, "-B", "-m", __name__, str(port)]
+        tools = pathlib.Path(__file__).resolve().parents[2]
+        self.process = subprocess.Popen(command, cwd=tools, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def __enter__(self):
         if self.process.stdout.readline() != "ready\n":

@@ -17,9 +17,9 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-import get_probe
-from resp_client import Connection, request
-from scaling_rows import element_of, grouped
+from benchmark.costs import get_probe
+from benchmark.resp import Connection, request
+from benchmark.costs.complexity_rows import element_of, grouped
 
 BIG = 1_000_000
 WAITERS, KEYS_OF_WAITER = 50, 400

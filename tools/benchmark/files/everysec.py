@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-import persistence
+from benchmark.files import persistence
 
 SETTINGS = "--appendonly yes --appendfsync everysec --auto-aof-rewrite-percentage 0"
 KEYS = 100_000

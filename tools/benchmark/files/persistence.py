@@ -21,7 +21,7 @@ import statistics
 import subprocess
 import time
 
-from scaling import Connection, request
+from benchmark.costs.complexity import Connection, request
 
 READS_S = 4
 WRITERS = 8

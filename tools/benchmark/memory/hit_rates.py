@@ -12,7 +12,8 @@ import statistics
 import time
 from collections.abc import Iterator
 
-from benchmark import programs, traces
+from benchmark import programs
+from benchmark.memory import traces
 from benchmark.rounds import Report
 from benchmark.server import Failure, Server, request
 

@@ -9,7 +9,7 @@ import collections
 import itertools
 import random
 
-from benchmark import traces
+from benchmark.memory import traces
 from benchmark.rounds import Report
 
 CACHE_MIB = 16

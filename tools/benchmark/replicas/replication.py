@@ -14,8 +14,8 @@ import socket
 import statistics
 import time
 
-from persistence import LOOK_S, MEMORY_LOOK_S, READS_S, SET_CLIENTS, Reader, ask, at, benchmark, info, resident_bytes, write_steadily
-from scaling import request
+from benchmark.files.persistence import LOOK_S, MEMORY_LOOK_S, READS_S, SET_CLIENTS, Reader, ask, at, benchmark, info, resident_bytes, write_steadily
+from benchmark.costs.complexity import request
 
 PROMPT = "--repl-diskless-sync yes --repl-diskless-sync-delay 0"
 BACKLOG_BYTES = 1 << 20

@@ -12,10 +12,9 @@ import statistics
 import subprocess
 from collections.abc import Iterator
 
-from resp_client import Connection
-
 from benchmark import programs
-from benchmark.full_load import info
+from benchmark.cluster.full_load import info
+from benchmark.resp import Connection
 from benchmark.rounds import Report, in_order, median_and_range, ratios
 from benchmark.server import Server, wait_until
 

@@ -8,10 +8,10 @@ import json
 import statistics
 from random import randrange
 
-from benchmark import comparison
 from benchmark.programs import WITH_IO_THREADS
 from benchmark.rounds import Report
 from benchmark.server import Server, request
+from benchmark.speed import comparison
 from benchmark.workload import Workload
 from benchmark.workloads import key, keys_of, one
 

@@ -1,4 +1,4 @@
-"""What secured_bench.py needs to send the same batches to servers that run at the same time.
+"""What tls_and_users.py needs to send the same batches to servers that run at the same time.
 
 On a shared machine, runs that follow each other differ by 10 % and more. If one client sends each batch of requests to one server after
 the other, a slow moment of the machine hits all of them.

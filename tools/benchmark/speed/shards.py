@@ -6,12 +6,12 @@ import statistics
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from benchmark import comparison
-from benchmark.comparison import SUBJECT, Figures
 from benchmark.load import SPREAD_S
 from benchmark.programs import BASELINE
 from benchmark.rounds import Report, in_order, ratios
 from benchmark.server import Server, replica_of, wait_until
+from benchmark.speed import comparison
+from benchmark.speed.comparison import SUBJECT, Figures
 from benchmark.workload import Workload
 from benchmark.workloads import SHARD_MIXES
 

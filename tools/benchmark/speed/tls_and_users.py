@@ -16,8 +16,8 @@ import statistics
 import subprocess
 import time
 
-import certificates
-import paired
+from lib import certificates
+from benchmark.speed import paired
 
 HOST = "127.0.0.1"
 TESTS = ("get", "set")

@@ -1,0 +1,1 @@
+"""Measurements of clusters with several nodes."""

@@ -1,0 +1,1 @@
+"""Measurements of a node with several cores."""

@@ -1,0 +1,1 @@
+"""Measurements of snapshots, append-only files and backups."""

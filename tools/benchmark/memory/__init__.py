@@ -1,0 +1,1 @@
+"""Measurements of memory and of hit rates."""

@@ -1,0 +1,1 @@
+"""Measurements of throughput, latency and CPU time per request."""

@@ -1,0 +1,1 @@
+"""Helpers that several tools share. They are not commands."""

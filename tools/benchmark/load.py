@@ -15,7 +15,8 @@ from collections.abc import Sequence
 from typing import NamedTuple, Self
 
 from benchmark.programs import CPUS, ROOT, TARGET
-from benchmark.server import VALUE, Failure, Server, request, wait_until
+from benchmark.resp import request
+from benchmark.server import VALUE, Failure, Server, wait_until
 from benchmark.workload import Command, Workload, load_file
 
 COUNT_TO_8000 = "local sum = 0 for i = 1, 8000 do sum = sum + 1 end"

@@ -11,17 +11,15 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import ClassVar, Self
+from typing import Any, ClassVar, Self
 
-from benchmark import resp
+from benchmark.resp import Connection, Refused, request
 from benchmark.speed import tls_and_users
 
 VALUE = b"v" * 16
 START_LIMIT_S = 20
 START_ATTEMPTS = 5
 PLAIN_ACCESS = tls_and_users.Access(server=None, client=None, context=None, password=None)
-
-request: Callable[..., bytes] = resp.request
 
 
 class Failure(Exception):
@@ -73,7 +71,7 @@ class Server:
     ) -> None:
         """`template` is a command line with {port} and {dir}. `cluster` makes a cluster of one node with all slots."""
         self.name, self.cluster, self.access = name, cluster, access
-        self.filler: socket.socket | None = None
+        self.filler: Connection | None = None
         for attempt in range(1, START_ATTEMPTS + 1):
             self.dir = tempfile.mkdtemp(prefix="slotcore-bench-")
             Server.not_stopped.add(self)
@@ -132,29 +130,31 @@ class Server:
             self.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
             wait_until(lambda: b"cluster_state:ok" in self.ask("CLUSTER", "INFO"), f"{self.name} takes no slots")
 
-    def connect(self, timeout_s: float = 60) -> socket.socket:
-        connection: socket.socket = self.access.connect(self.port, timeout_s)
-        return connection
+    def connect(self, timeout_s: float = 60) -> Connection:
+        """A connection of the default user."""
+        return Connection(self.port, timeout_s, self.access.context)
+
+    @contextlib.contextmanager
+    def explained(self) -> Iterator[None]:
+        """Turns an error reply or a closed connection into a Failure with the name and the log of this server."""
+        try:
+            yield
+        except (Refused, ConnectionError) as error:
+            raise Failure(f"{self.name}: {error}\n{self.log()}") from error
 
     def ask(self, *words: object) -> bytes:
-        """One request on a connection of its own. The raw reply, which must be a string or come in one piece."""
+        """One request on a new connection. Returns the raw reply, which may be an error."""
         with self.connect(START_LIMIT_S) as connection:
-            connection.sendall(request(*words))
-            reply = connection.recv(1 << 20)
-            if reply[:1] == b"$":
-                header = reply[: reply.index(b"\r\n")]
-                while len(reply) < len(header) + int(header[1:]) + 2:
-                    reply += self.receive(connection)
-            return reply
+            return connection.ask(*words)
 
-    def receive(self, connection: socket.socket) -> bytes:
-        part = connection.recv(1 << 16)
-        if not part:
-            raise Failure(f"{self.name} closed the connection\n{self.log()}")
-        return part
+    def call(self, *words: object) -> Any:
+        """One request on a new connection. Returns the parsed reply. An error reply raises Failure."""
+        with self.explained(), self.connect(START_LIMIT_S) as connection:
+            return connection.call(*words)
 
     def info_section(self, section: str) -> dict[str, str]:
-        return dict(line.split(":", 1) for line in self.ask("INFO", section).decode().splitlines() if ":" in line)
+        with self.connect(START_LIMIT_S) as connection:
+            return connection.info(section)
 
     def info(self, field: str) -> int:
         """A number of INFO memory."""
@@ -186,30 +186,29 @@ class Server:
                     return int(line.split()[1]) * 1024
         raise Failure(f"no {field} in /proc")
 
+    def resident_with_children_bytes(self) -> int:
+        """Resident memory of the process and its children. A page that they share counts once."""
+        pid, total = self.process.pid, 0
+        for one in [pid, *pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]:
+            with contextlib.suppress(OSError), open(f"/proc/{one}/smaps_rollup") as file:  # A child may have ended.
+                total += sum(int(line.split()[1]) for line in file if line.startswith("Pss:")) * 1024
+        return total
+
     def load(self, count: int, value: bytes = VALUE) -> None:
         """Sets keys 0 to count - 1 over one connection."""
-        head, tail = b"*3\r\n$3\r\nSET\r\n$16\r\n", b"\r\n$%d\r\n%s\r\n" % (len(value), value)
-        with self.connect() as connection:
+        head, tail = request("SET", key(0), value).split(key(0), 1)
+        with self.explained(), self.connect() as connection:
             for start in range(0, count, 5000):
                 numbers = range(start, min(start + 5000, count))
-                connection.sendall(b"".join(head + key(number) + tail for number in numbers))
-                expected, got = b"+OK\r\n" * len(numbers), b""
-                while len(got) < len(expected):
-                    got += self.receive(connection)
-                if got != expected:
-                    raise Failure(f"{self.name} refused a SET: {got[:100]!r}")
+                connection.must(b"".join(head + key(number) + tail for number in numbers))
 
     def send_all(self, requests: Sequence[bytes]) -> None:
         """Sends requests over the connection kept for it and waits until all are answered; none may be an error."""
         if self.filler is None:
             self.filler = self.connect()
-        for start in range(0, len(requests), 1000):
-            self.filler.sendall(b"".join(requests[start : start + 1000]) + request("ECHO", "end"))
-            got = b""
-            while not got.endswith(b"$3\r\nend\r\n"):
-                got += self.receive(self.filler)
-            if got.startswith(b"-") or b"\r\n-" in got:
-                raise Failure(f"{self.name} refused a request: {got[:200]!r}")
+        with self.explained():
+            for start in range(0, len(requests), 1000):
+                self.filler.must(b"".join(requests[start : start + 1000]))
 
     def stop(self) -> None:
         if self.filler is not None:
@@ -251,7 +250,7 @@ def replica_of(primary: Server, template: str) -> Iterator[Server]:
         ]
     )
     with Server(f"replica of {primary.name}", f"{template} --cluster-enabled yes") as replica:
-        primary_id = primary.ask("CLUSTER", "MYID").split()[1]
+        primary_id = primary.call("CLUSTER", "MYID")
         replica.send_all([request("CLUSTER", "MEET", "127.0.0.1", primary.port)])
         wait_until(lambda: replica.ask("CLUSTER", "REPLICATE", primary_id) == b"+OK\r\n", f"no {replica.name}")
         wait_until(is_linked, f"no link to the {replica.name}")

@@ -11,7 +11,7 @@ import struct
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from benchmark.server import request
+from benchmark.resp import request
 
 Command = Sequence[object]
 # A file has about this many requests, unless they are large.

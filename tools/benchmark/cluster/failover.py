@@ -11,13 +11,11 @@ before the next round. Rounds of the servers alternate.
 import contextlib
 import os
 import signal
-import socket
 import statistics
 import threading
 import time
 
-from benchmark.files.persistence import ask, info, resident_bytes
-from benchmark.costs.complexity import request
+from benchmark.resp import Connection, info
 
 NODES, PRIMARIES, SLOTS = 6, 3, 16384
 TIMEOUTS_MS = (1000, 5000)
@@ -25,7 +23,6 @@ TIMEOUTS_MS = (1000, 5000)
 KEY = "{06S}"
 LIMIT_S = 60
 IDLE_S = 20
-TICKS = os.sysconf("SC_CLK_TCK")
 
 
 class Cluster:
@@ -46,7 +43,7 @@ class Cluster:
             if number:
                 node.ask("CLUSTER", "MEET", "127.0.0.1", first.port)
         self.wait("all nodes known", lambda node: field(node, "cluster_known_nodes") == str(NODES))
-        ids = [node.ask("CLUSTER", "MYID").split(b"\r\n")[1].decode() for node in self.nodes]
+        ids = [node.call("CLUSTER", "MYID").decode() for node in self.nodes]
         for number in range(PRIMARIES, NODES):
             node = self.nodes[number]
             while not node.ask("CLUSTER", "REPLICATE", ids[number - PRIMARIES]).startswith(b"+OK"):
@@ -92,12 +89,12 @@ def killed(cluster):
     primary, replica = cluster.roles()
     # Anywhere between two pings.
     time.sleep(0.3 + (time.monotonic_ns() % 1000) / 1000)
-    with socket.create_connection(("127.0.0.1", replica.port), timeout=LIMIT_S) as connection:
+    with Connection(replica.port, LIMIT_S) as connection:
         os.kill(primary.process.pid, signal.SIGKILL)
         begun = time.perf_counter()
         took = None
         while time.perf_counter() - begun < LIMIT_S / 2:
-            if ask(connection, "SET", KEY, "v").startswith(b"+OK"):
+            if connection.ask("SET", KEY, "v").startswith(b"+OK"):
                 took = (time.perf_counter() - begun) * 1000
                 break
             time.sleep(0.002)
@@ -116,9 +113,9 @@ def handed_over(cluster):
     def write():
         nonlocal longest
         ports, last = [primary.port], time.perf_counter()
-        links = {node.port: socket.create_connection(("127.0.0.1", node.port), timeout=LIMIT_S) for node in (primary, replica)}
+        links = {node.port: Connection(node.port, LIMIT_S) for node in (primary, replica)}
         while not stop.is_set():
-            reply = ask(links[ports[-1]], "SET", KEY, "v")
+            reply = links[ports[-1]].ask("SET", KEY, "v")
             if reply.startswith(b"-MOVED"):
                 ports.append(int(reply.rsplit(b":", 1)[1]))
                 continue
@@ -138,12 +135,6 @@ def handed_over(cluster):
     writer.join()
     cluster.settle()
     return longest * 1000
-
-
-def spent_s(node):
-    with open(f"/proc/{node.process.pid}/stat") as file:
-        fields = file.read().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / TICKS
 
 
 def plain(servers):
@@ -200,10 +191,10 @@ def idle(start, servers):
         with contextlib.ExitStack() as stack:
             cluster = Cluster(start, name, template, 5000, stack)
             time.sleep(1)
-            before = [spent_s(node) for node in cluster.nodes]
+            before = [node.cpu_ns() for node in cluster.nodes]
             time.sleep(IDLE_S)
-            cpu = max((spent_s(node) - spent) / IDLE_S for node, spent in zip(cluster.nodes, before))
-            memory = max(resident_bytes(node.process.pid) for node in cluster.nodes) / 1e6
+            cpu = max((node.cpu_ns() - spent) / 1e9 / IDLE_S for node, spent in zip(cluster.nodes, before))
+            memory = max(node.resident_with_children_bytes() for node in cluster.nodes) / 1e6
         verdicts = [("<= 1 %", cpu <= 0.01), ("<= 40 MB", memory <= 40)]
         promised = "" if name == servers[0][0] else ", ".join(f"{what} {'ok' if held else 'OVER'}" for what, held in verdicts)
         table.append((name, f"{cpu:.2%}", f"{memory:.1f}", promised))

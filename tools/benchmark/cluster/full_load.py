@@ -20,7 +20,7 @@ import time
 from collections.abc import Iterator
 
 from benchmark import programs
-from benchmark.resp import Connection
+from benchmark.resp import Connection, info
 from benchmark.rounds import Report
 from benchmark.server import Failure, wait_until
 
@@ -38,12 +38,6 @@ BEFORE_SIGNAL_S, PROBE_LIMIT_S = 4, 30
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group("--only full-load")
     group.add_argument("--load-seconds", type=float, default=60, help="the length of the load (default 60)")
-
-
-def info(port: int) -> dict[str, str]:
-    with contextlib.closing(Connection(port)) as connection:
-        fields: dict[str, str] = connection.info()
-    return fields
 
 
 class Cluster:
@@ -73,7 +67,7 @@ class Cluster:
 
         wait_until(is_whole, "the replicas do not synchronise")
         for port in self.ports:
-            with contextlib.closing(Connection(port)) as connection, contextlib.suppress(ValueError):
+            with Connection(port) as connection, contextlib.suppress(ValueError):
                 connection.call("INCRBY", COUNTER, 0)
                 return port, int(info(port)["slave0"].split("port=")[1].split(",")[0])
         raise Failure("no node takes writes")
@@ -94,10 +88,7 @@ class Cluster:
 def lags_ms(primary_port: int, replica_port: int, seconds: float) -> list[float]:
     """For many writes, the time from the reply until a read on the replica shows the write."""
     lags, end = [], time.monotonic() + seconds
-    with (
-        contextlib.closing(Connection(primary_port)) as primary,
-        contextlib.closing(Connection(replica_port)) as replica,
-    ):
+    with Connection(primary_port) as primary, Connection(replica_port) as replica:
         replica.call("READONLY")
         while time.monotonic() < end:
             count = primary.call("INCR", COUNTER)
@@ -122,7 +113,7 @@ def lost_ms(cluster: Cluster, benchmark: str, number: signal.Signals) -> float:
     primary_port, replica_port = cluster.shard_of_counter()
     process_id = int(info(primary_port)["process_id"])
     acknowledged: dict[int, float] = {}
-    with cluster.under_load(benchmark), contextlib.closing(Connection(primary_port)) as primary:
+    with cluster.under_load(benchmark), Connection(primary_port) as primary:
         with contextlib.suppress(ValueError):  # Redis has no hand-over.
             primary.call("CONFIG", "SET", "shutdown-on-sigterm", "failover")
         begun, is_signalled = time.monotonic(), False
@@ -134,7 +125,7 @@ def lost_ms(cluster: Cluster, benchmark: str, number: signal.Signals) -> float:
                     os.kill(process_id, number)
                     is_signalled = True
                 time.sleep(PROBE_PAUSE_S)
-    with contextlib.closing(Connection(replica_port)) as replica:
+    with Connection(replica_port) as replica:
         wait_until(lambda: read_counter(replica) >= 0, "the replica does not take over")
         kept = read_counter(replica)
     cluster.tool("restart", str(primary_port))

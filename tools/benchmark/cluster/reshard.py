@@ -11,14 +11,12 @@ import contextlib
 import os
 import pathlib
 import random
-import socket
 import statistics
 import subprocess
 import threading
 import time
 
-from benchmark.files.persistence import ask, resident_bytes
-from benchmark.costs.complexity import request
+from benchmark.resp import Connection, request
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 SLOTS, MOVED_SLOTS = 16384, 8192
@@ -49,25 +47,17 @@ class Pair:
             time.sleep(0.05)
 
     def ids(self):
-        return [node.ask("CLUSTER", "MYID").split(b"\r\n")[1].decode() for node in (self.source, self.target)]
+        return [node.call("CLUSTER", "MYID").decode() for node in (self.source, self.target)]
 
     def fill(self, keys, big_keys=BIG_KEYS):
-        with socket.create_connection(("127.0.0.1", self.source.port), timeout=LIMIT_S) as connection:
+        with Connection(self.source.port, LIMIT_S) as connection:
             for first in range(0, keys, BATCH):
                 count = min(BATCH, keys - first)
-                connection.sendall(b"".join(request("SET", f"key:{first + number}", VALUE) for number in range(count)))
-                drain(connection, count)
+                connection.must(b"".join(request("SET", f"key:{first + number}", VALUE) for number in range(count)))
             for number in range(big_keys):
                 for first in range(0, BIG_ELEMENTS, BATCH):
                     pairs = [word for field in range(first, first + BATCH) for word in (f"field:{field}", f"value:{field}")]
-                    connection.sendall(request("HSET", f"big:{number}", *pairs))
-                    drain(connection, 1)
-
-
-def drain(connection, replies):
-    got = b""
-    while got.count(b"\r\n") < replies:
-        got += connection.recv(1 << 16)
+                    connection.must(request("HSET", f"big:{number}", *pairs))
 
 
 class Client(threading.Thread):
@@ -75,9 +65,7 @@ class Client(threading.Thread):
 
     def __init__(self, ports, keys):
         super().__init__(daemon=True)
-        self.links = {port: socket.create_connection(("127.0.0.1", port), timeout=LIMIT_S) for port in ports}
-        for link in self.links.values():
-            link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.links = {port: Connection(port, LIMIT_S) for port in ports}
         self.first, self.keys, self.stopped, self.times = ports[0], keys, threading.Event(), []
 
     def run(self):
@@ -88,22 +76,20 @@ class Client(threading.Thread):
             words = ("GET", f"key:{number}") if rng.random() < 0.8 else ("SET", f"key:{number}", VALUE)
             begun = time.perf_counter()
             port = places.get(number, self.first)
-            reply = ask(self.links[port], *words)
+            reply = self.links[port].ask(*words)
             while reply.startswith((b"-MOVED", b"-ASK", b"-TRYAGAIN", b"-CLUSTERDOWN")):
                 if reply.startswith(b"-MOVED"):
                     port = places[number] = int(reply.rsplit(b":", 1)[1])
-                    reply = ask(self.links[port], *words)
+                    reply = self.links[port].ask(*words)
                 elif reply.startswith(b"-ASK"):
                     link = self.links[int(reply.rsplit(b":", 1)[1])]
-                    ask(link, "ASKING")
-                    reply = ask(link, *words)
+                    link.ask("ASKING")
+                    reply = link.ask(*words)
                 else:
-                    reply = ask(self.links[port], *words)
+                    reply = self.links[port].ask(*words)
             if reply.startswith(b"-"):
                 raise ValueError(reply.decode())
             self.times.append((time.perf_counter() - begun) * 1000)
-            while reply.startswith(b"$") and len(reply) < int(reply[1 : reply.index(b"\r\n")]):
-                reply += self.links[port].recv(1 << 16)
 
     def stop(self):
         self.stopped.set()
@@ -122,7 +108,7 @@ def moved(pair, tool, options, keys):
     client.start()
     time.sleep(QUIET_S)
     quiet = client.stop()
-    resident = peak = resident_bytes(pair.source.process.pid)
+    resident = peak = pair.source.resident_with_children_bytes()
     client = Client(ports, keys)
     client.start()
     from_id, to_id = pair.ids()
@@ -130,14 +116,14 @@ def moved(pair, tool, options, keys):
     begun = time.perf_counter()
     process = subprocess.Popen([*tool, "reshard", f"127.0.0.1:{ports[0]}", *words], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
     while process.poll() is None and time.perf_counter() - begun < MOVE_LIMIT_S:
-        peak = max(peak, resident_bytes(pair.source.process.pid))
+        peak = max(peak, pair.source.resident_with_children_bytes())
         time.sleep(0.02)
     took = time.perf_counter() - begun
     busy = client.stop()
     if process.returncode != 0:
         process.kill()
         raise ValueError(f"reshard: {process.stderr.read().decode()}")
-    there = int(pair.target.ask("DBSIZE")[1:].split(b"\r\n")[0])
+    there = pair.target.call("DBSIZE")
     return {
         "seconds": took,
         "keys_per_s": there / took,
@@ -162,7 +148,7 @@ def take_over(start, source, target, keys):
         begun = time.perf_counter()
         done = subprocess.run(["redis-cli", "--cluster", "reshard", f"127.0.0.1:{pair.source.port}", *words], capture_output=True, timeout=MOVE_LIMIT_S)
         took = time.perf_counter() - begun
-        if done.returncode != 0 or not client.is_alive() or pair.target.ask("DBSIZE") != b":%d\r\n" % keys:
+        if done.returncode != 0 or not client.is_alive() or pair.target.call("DBSIZE") != keys:
             raise ValueError(f"reshard to {target[0]} has failed: {done.stdout[-500:]!r} {done.stderr!r}")
         return took
 

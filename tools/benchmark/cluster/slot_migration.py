@@ -11,12 +11,10 @@ requests before and meanwhile. `SLOTS_KEYS` is the number of keys (20000 by defa
 
 import contextlib
 import os
-import socket
 import threading
 import time
 
-from benchmark.files.persistence import ask
-from benchmark.costs.complexity import request
+from benchmark.resp import request
 
 KEYS = int(os.environ.get("SLOTS_KEYS", "20000"))
 BIG = int(os.environ.get("SLOTS_BIG", "1"))
@@ -26,14 +24,6 @@ BIG_EVERY = 32
 QUIET_S = 2
 LIMIT_S = 900
 MOVED_SLOTS = 8192
-
-
-def connect(node):
-    return socket.create_connection(("127.0.0.1", node.port), timeout=60)
-
-
-def text(reply):
-    return reply.split(b"\r\n")[1].decode()
 
 
 class Pair:
@@ -53,29 +43,17 @@ class Pair:
             time.sleep(0.05)
 
     def fill(self):
-        with connect(self.source) as link:
+        with self.source.connect() as link:
             for begin in range(0, KEYS, 200):
                 batch = range(begin, min(begin + 200, KEYS))
-                link.sendall(b"".join(request("SET", f"key:{number}", VALUE) for number in batch))
-                read_lines(link, len(batch))
+                link.must(b"".join(request("SET", f"key:{number}", VALUE) for number in batch))
             for number in range(BIG):
                 for begin in range(0, 100_000, 500):
                     words = [word for at in range(begin, begin + 500) for word in (f"field:{at}", f"value:{at}")]
-                    link.sendall(request("HSET", f"big:{number}", *words))
-                    read_lines(link, 1)
+                    link.must(request("HSET", f"big:{number}", *words))
 
     def ids(self):
-        return text(self.source.ask("CLUSTER", "MYID")), text(self.target.ask("CLUSTER", "MYID"))
-
-
-def read_lines(link, count):
-    received = b""
-    while received.count(b"\r\n") < count:
-        part = link.recv(1 << 16)
-        if not part:
-            raise ValueError("a node has gone")
-        received += part
-    return received
+        return self.source.call("CLUSTER", "MYID"), self.target.call("CLUSTER", "MYID")
 
 
 class Load(threading.Thread):
@@ -87,7 +65,7 @@ class Load(threading.Thread):
 
     def run(self):
         with contextlib.ExitStack() as stack:
-            links = {node.port: stack.enter_context(connect(node)) for node in (self.pair.source, self.pair.target)}
+            links = {node.port: stack.enter_context(node.connect()) for node in (self.pair.source, self.pair.target)}
             at, number = self.pair.source.port, 0
             while not self.stops:
                 number += 1
@@ -98,8 +76,10 @@ class Load(threading.Thread):
                 begun = time.perf_counter()
                 asking = b""
                 while True:
-                    links[at].sendall(asking + request(*words))
-                    reply = read_lines(links[at], 2 if asking else 1).split(b"\r\n")[1 if asking else 0]
+                    links[at].socket.sendall(asking + request(*words))
+                    if asking:
+                        links[at].raw_reply()
+                    reply = links[at].raw_reply()
                     asking = b""
                     if reply.startswith((b"-MOVED", b"-ASK")):
                         at = int(reply.rsplit(b":", 1)[1])
@@ -126,19 +106,14 @@ def move_at_once(pair):
 
 def move_key_by_key(pair):
     source_id, target_id = pair.ids()
-    with connect(pair.source) as source, connect(pair.target) as target:
+    with pair.source.connect() as source, pair.target.connect() as target:
         for slot in range(MOVED_SLOTS):
-            ask(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source_id)
-            ask(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", target_id)
-            while keys := ask(source, "CLUSTER", "GETKEYSINSLOT", slot, 100).split(b"\r\n")[2::2]:
-                keys = [key.decode() for key in keys if key]
-                if not keys:
-                    break
-                said = ask(source, "MIGRATE", "127.0.0.1", pair.target.port, "", 0, 60000, "KEYS", *keys)
-                if said.startswith(b"-"):
-                    raise ValueError(f"MIGRATE: {said!r}")
+            target.ask("CLUSTER", "SETSLOT", slot, "IMPORTING", source_id)
+            source.ask("CLUSTER", "SETSLOT", slot, "MIGRATING", target_id)
+            while keys := source.call("CLUSTER", "GETKEYSINSLOT", slot, 100):
+                source.call("MIGRATE", "127.0.0.1", pair.target.port, "", 0, 60000, "KEYS", *keys)
             for link in (target, source):
-                ask(link, "CLUSTER", "SETSLOT", slot, "NODE", target_id)
+                link.ask("CLUSTER", "SETSLOT", slot, "NODE", target_id)
 
 
 def measure(start, name, template):
@@ -159,7 +134,7 @@ def measure(start, name, template):
         load.join(10)
         quiet = percentiles([entry for entry in load.times if entry[0] < begun])
         meanwhile = percentiles([entry for entry in load.times if begun <= entry[0] < ended])
-        moved = int(pair.target.ask("DBSIZE")[1:])
+        moved = pair.target.call("DBSIZE")
         seconds = ended - begun
         return seconds, moved / seconds, (peak - used) * 100 / used, quiet, meanwhile
 

@@ -44,8 +44,7 @@ def drive(servers, ports, pipeline):
 def wait_until_connected(servers, runs):
     """One after the other, or the connections of a run might lie all on the core with its keys, or all on the other one."""
     while runs[-1].poll() is None:
-        clients = [server.ask("INFO", "clients").decode() for server in servers]
-        if sum(int(text.split("connected_clients:")[1].split()[0]) for text in clients) > CONNECTIONS * len(runs):
+        if sum(int(server.info_section("clients")["connected_clients"]) for server in servers) > CONNECTIONS * len(runs):
             return
         time.sleep(0.005)
 
@@ -55,8 +54,8 @@ def cpu_ns(servers):
 
 
 def hops(servers):
-    lines = [line for server in servers for line in server.ask("INFO", "cores").decode().splitlines() if line.startswith("core")]
-    fields = [field.split("=") for line in lines for field in line.split(":", 1)[1].split(",")]
+    lines = [line for server in servers for name, line in server.info_section("cores").items() if name.startswith("core")]
+    fields = [field.split("=") for line in lines for field in line.split(",")]
     return sum(int(value) for name, value in fields if name == "hops_out")
 
 

@@ -7,10 +7,9 @@ and at most, beside the longest of as many reads where nothing hops. A redis-ser
 
 import os
 import select
-import socket
 import time
 
-from benchmark.costs.complexity import request
+from benchmark.resp import receive, request
 
 KEYS = int(os.environ.get("HANDOVER_KEYS", "1000000"))
 HOPS = int(os.environ.get("HANDOVER_HOPS", "50"))
@@ -19,19 +18,19 @@ READS = 5
 
 def read(link, key):
     begun = time.perf_counter()
-    link.sendall(request("GET", key))
-    if not link.recv(1 << 16).startswith(b"$"):
+    link.socket.sendall(request("GET", key))
+    if not receive(link.socket).startswith(b"$"):
         raise ValueError(f"GET {key} fails")
     return time.perf_counter() - begun
 
 
 def hop(control, link, key, slot, to):
     """The longest read from the order to its answer, and of the two that follow."""
-    control.sendall(request("DEBUG", "SLOT-CORE", slot, to))
+    control.socket.sendall(request("DEBUG", "SLOT-CORE", slot, to))
     longest = 0.0
-    while not select.select([control], [], [], 0)[0]:
+    while not select.select([control.socket], [], [], 0)[0]:
         longest = max(longest, read(link, key))
-    if (answer := control.recv(1 << 16)) != b"+OK\r\n":
+    if (answer := control.raw_reply()) != b"+OK\r\n":
         raise ValueError(f"the slot does not change its core: {answer!r}")
     return max(longest, read(link, key), read(link, key))
 
@@ -40,10 +39,10 @@ def measure(server, keys):
     """Milliseconds: the median and the longest around a hop, and where nothing hops."""
     prefix = f"{{slot{keys}}}"
     server.ask("DEBUG", "POPULATE", keys, prefix)
-    slot = int(server.ask("CLUSTER", "KEYSLOT", prefix)[1:])
-    address, key = ("127.0.0.1", server.port), f"{prefix}:0"
-    with socket.create_connection(address, timeout=60) as control, socket.create_connection(address, timeout=60) as link:
-        at = int(server.ask("DEBUG", "SLOT-CORE", slot)[1:])
+    slot = server.call("CLUSTER", "KEYSLOT", prefix)
+    key = f"{prefix}:0"
+    with server.connect() as control, server.connect() as link:
+        at = server.call("DEBUG", "SLOT-CORE", slot)
         hops, quiet = [], []
         for number in range(HOPS):
             hops.append(hop(control, link, key, slot, (at + number + 1) % 2) * 1000)

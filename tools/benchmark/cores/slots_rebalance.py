@@ -11,10 +11,9 @@ import binascii
 import itertools
 import os
 import random
-import socket
 import time
 
-from benchmark.costs.complexity import request
+from benchmark.resp import receive, request
 
 SECONDS = int(os.environ.get("REBALANCE_SECONDS", "10"))
 MEASURED_S = 6
@@ -65,11 +64,11 @@ def drive(links, sent, reply_bytes, seconds):
     turn = itertools.cycle(sent)
     while time.monotonic() < end:
         for link in links:
-            link.sendall(next(turn))
+            link.socket.sendall(next(turn))
         for link in links:
             waited = PIPELINE * reply_bytes
             while waited > 0:
-                waited -= len(link.recv(1 << 20))
+                waited -= len(receive(link.socket, 1 << 20))
             if waited:
                 raise ValueError("a reply is not what it should be")
         count += len(links) * PIPELINE
@@ -78,8 +77,7 @@ def drive(links, sent, reply_bytes, seconds):
 
 def cores(server):
     """By core: the percentage of the last second or two in which it was busy; and how many slots have changed their core."""
-    info = server.ask("INFO", "cores").decode()
-    fields = dict(line.split(":", 1) for line in info.split("\r\n") if ":" in line)
+    fields = server.info_section("cores")
     busy = [float(fields[f"core{core}"].rsplit("busy=", 1)[1]) for core in (0, 1)]
     return busy, int(fields["slots_relocated"])
 
@@ -103,7 +101,7 @@ def slots_rebalance(start, servers):
         for command in COMMANDS:
             with start(name, f"{template} --enable-debug-command yes", cluster) as server:
                 first = [slot for slot in range(SLOTS) if server.ask("DEBUG", "SLOT-CORE", slot) == b":0\r\n"]
-                links = [socket.create_connection(("127.0.0.1", server.port), timeout=60) for _ in range(CONNECTIONS)]
+                links = [server.connect() for _ in range(CONNECTIONS)]
                 (writes, value), words = COMMANDS[command]
                 server.send_all([request(writes, key, *value) for key in keys.values()])
                 reply_bytes = len(server.ask(command, keys[0], *words))

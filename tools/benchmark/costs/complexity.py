@@ -14,11 +14,10 @@ import os
 import random
 import re
 import signal
-import socket
 import statistics
 import time
 
-from benchmark.resp import Connection, request
+from benchmark.resp import Connection, receive, request
 from benchmark.costs.complexity_rows import ROWS, WITHOUT_ROW, element_of, sizes, values
 
 SMALL, BIG = 1_000, 1_000_000
@@ -244,8 +243,7 @@ def repeat(port, line, pause):
 
 def paced_gets(port, seconds):
     """Latencies of GETs in ms; one that is late because the one before it waited counts from its turn."""
-    connection = socket.create_connection(("127.0.0.1", port), timeout=60)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    connection = Connection(port, 60).socket
     payload, latencies = request("GET", "probe"), []
     start = time.perf_counter()
     for number in range(int(seconds / PACE_S)):
@@ -258,7 +256,7 @@ def paced_gets(port, seconds):
             time.sleep(wait)
             due = time.perf_counter()
         connection.sendall(payload)
-        if not connection.recv(4096).startswith(b"$"):
+        if not receive(connection).startswith(b"$"):
             raise ValueError("a GET was not answered")
         latencies.append((time.perf_counter() - due) * 1000)
     return sorted(latencies)

@@ -12,7 +12,7 @@ import subprocess
 import sys
 import time
 
-from benchmark.resp import Connection, request
+from benchmark.resp import Connection, receive, request
 
 PACE_S = 0.0005
 WARM_GETS_COUNT = 100
@@ -48,7 +48,7 @@ class Probe:
 def get_s(link, payload):
     begun = time.perf_counter()
     link.sendall(payload)
-    reply = link.recv(256)
+    reply = receive(link)
     took_s = time.perf_counter() - begun
     if reply != b"$-1\r\n":
         sys.exit(f"a GET was answered with {reply!r}")

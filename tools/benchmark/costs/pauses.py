@@ -41,7 +41,7 @@ class Scene:
         self.main = self.connect()
 
     def connect(self):
-        return self.stack.enter_context(contextlib.closing(Connection(self.port)))
+        return self.stack.enter_context(Connection(self.port))
 
     def send(self, requests):
         for first in range(0, len(requests), 500):

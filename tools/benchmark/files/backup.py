@@ -21,8 +21,9 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from benchmark.resp import request
 from benchmark.rounds import Report
-from benchmark.server import Failure, Server, request, wait_until
+from benchmark.server import Failure, Server, wait_until
 
 KEYS, QUICK_KEYS = 2_000_000, 20_000
 KEYS_PER_S_MIN = 200_000
@@ -55,7 +56,7 @@ def creation(number: int) -> bytes:
         4: ("XADD", key, "1-1", *pairs),
         5: ("SET", key, value, "EX", 100_000),
     }.get(number % 10, ("SET", key, value))
-    return bytes(request(*words))
+    return request(*words)
 
 
 def fill(server: Server, keys: int) -> None:
@@ -77,16 +78,15 @@ def change(generator: random.Random, keys: int) -> bytes:
         6: ("DEL", key, f"new:{word}"),
         7: ("MSET", key, word, f"new:{word}", word),
     }.get(number % 10, ("APPEND", key, word))
-    return bytes(request(*words))
+    return request(*words)
 
 
 def digest(primaries: Sequence[Server]) -> int:
     """A digest of all keys that does not depend on their nodes. It covers whether a key expires, but not when."""
     digests = []
     for server in primaries:
-        with server.connect(COMMAND_LIMIT_S) as connection, connection.makefile("rb") as replies:
-            connection.sendall(request("DEBUG", "DIGEST"))
-            digests.append(int(replies.readline()[1:], 16))
+        with server.connect(COMMAND_LIMIT_S) as connection:
+            digests.append(int(connection.call("DEBUG", "DIGEST"), 16))
     return functools.reduce(operator.xor, (value ^ DATABASE_DIGEST for value in digests if value), 0)
 
 
@@ -129,7 +129,7 @@ def cluster(template: str, count: int, has_replicas: bool = False) -> Iterator[l
 
         wait_until(lambda: all(map(knows_all, nodes)), "the cluster does not form")
         for primary, replica in zip(nodes, nodes[count:], strict=False):
-            replica.ask("CLUSTER", "REPLICATE", primary.ask("CLUSTER", "MYID").split()[-1])
+            replica.ask("CLUSTER", "REPLICATE", primary.call("CLUSTER", "MYID"))
         wait_until(are_linked, "the replicas do not link")
         yield nodes[:count]
 

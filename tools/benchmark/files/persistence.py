@@ -16,12 +16,11 @@ import json
 import os
 import select
 import signal
-import socket
 import statistics
 import subprocess
 import time
 
-from benchmark.costs.complexity import Connection, request
+from benchmark.resp import Connection, info, receive, request
 
 READS_S = 4
 WRITERS = 8
@@ -45,27 +44,10 @@ def benchmark(port, *words):
     return rows[0]
 
 
-def ask(connection, *words):
-    """A short reply."""
-    connection.sendall(request(*words))
-    return connection.recv(1 << 16)
-
-
-def info(port, section):
-    with socket.create_connection(("127.0.0.1", port), timeout=60) as connection:
-        reply = b""
-        connection.sendall(request("INFO", section))
-        while b"\r\n" not in reply or len(reply) < int(reply[1 : reply.index(b"\r\n")]):
-            reply += connection.recv(1 << 16)
-    lines = (line.split(":", 1) for line in reply.decode().splitlines() if ":" in line)
-    return dict(lines)
-
-
 def timed_gets(port, seconds, until=None):
     """(when it was due, latency in ms) of GETs, one every PACE_S, for so long or `until` says so; what came late counts from
     its turn."""
-    connection = socket.create_connection(("127.0.0.1", port), timeout=60)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    connection = Connection(port, 60).socket
     payload, taken = request("GET", "key:000000000001"), []
     start = due = time.perf_counter()
     while time.perf_counter() - start < seconds and not (until and until()):
@@ -74,7 +56,7 @@ def timed_gets(port, seconds, until=None):
             time.sleep(wait)
             due = time.perf_counter()
         connection.sendall(payload)
-        if connection.recv(4096)[:1] != b"$":
+        if receive(connection)[:1] != b"$":
             raise ValueError("a GET was not answered")
         taken.append((due, (time.perf_counter() - due) * 1000))
         due += PACE_S
@@ -144,20 +126,6 @@ def fsync(start, servers, rounds):
     return table, rows
 
 
-def resident_bytes(pid):
-    """Resident memory of a process and its children; what they share counts once."""
-    total = 0
-    with open(f"/proc/{pid}/task/{pid}/children") as file:
-        children = file.read().split()
-    for one in [str(pid), *children]:
-        try:
-            with open(f"/proc/{one}/smaps_rollup") as file:
-                total += next(int(line.split()[1]) for line in file if line.startswith("Pss:")) * 1024
-        except (OSError, StopIteration):
-            pass
-    return total
-
-
 class Reader:
     """Another process that sends GETs until it is asked for what they took."""
 
@@ -196,7 +164,7 @@ def write_steadily(port, keys):
 
 def saved(server, keys, word, is_done):
     """Time, growth of memory, and GET p99.9 while the server saves; GET p99.9 beside the same writes when it does not."""
-    port, pid = server.port, server.process.pid
+    port = server.port
     child = os.fork()
     if child == 0:
         try:
@@ -211,7 +179,7 @@ def saved(server, keys, word, is_done):
         time.sleep(LOOK_S)
         if time.perf_counter() - looked > MEMORY_LOOK_S:
             looked = time.perf_counter()
-            most = max(most, resident_bytes(pid))
+            most = max(most, server.resident_with_children_bytes())
         return not is_done(info(port, "persistence"))
 
     try:
@@ -221,10 +189,10 @@ def saved(server, keys, word, is_done):
         quiet = sorted(latency for _, latency in reader.taken())
         before, most = most, 0
         reader, times = Reader(port), []
-        with socket.create_connection(("127.0.0.1", port), timeout=60) as connection:
+        with Connection(port, 60) as connection:
             while sum(end - begun for begun, end in times) < READS_S:
                 begun = time.perf_counter()
-                if ask(connection, word)[:1] != b"+":
+                if connection.ask(word)[:1] != b"+":
                     raise ValueError(f"{server.name} refused {word}")
                 while is_saving():
                     if time.perf_counter() - begun > SAVE_LIMIT_S:
@@ -277,8 +245,8 @@ def load(start, servers, rounds, keys):
             for kind, words in (("RDB", ""), ("AOF", f"{AOF} no --auto-aof-rewrite-percentage 0")):
                 with start(name, f"{template} {words}", cluster) as server:
                     server.load(keys)
-                    with socket.create_connection(("127.0.0.1", server.port), timeout=SAVE_LIMIT_S) as connection:
-                        if kind == "RDB" and ask(connection, "SAVE")[:1] != b"+":
+                    with Connection(server.port, SAVE_LIMIT_S) as connection:
+                        if kind == "RDB" and connection.ask("SAVE")[:1] != b"+":
                             raise ValueError(f"{name} refused SAVE")
                     begun = time.perf_counter()
                     server.again()

@@ -7,15 +7,15 @@ and LFU clocks see the same trace. The first half of a trace fills the caches, a
 import argparse
 import contextlib
 import itertools
-import socket
 import statistics
 import time
 from collections.abc import Iterator
 
 from benchmark import programs
 from benchmark.memory import traces
+from benchmark.resp import PING, PONG, Connection, request
 from benchmark.rounds import Report
-from benchmark.server import Failure, Server, request
+from benchmark.server import Failure, Server
 
 MIB = 1 << 20
 POLICIES = {"LRU": "allkeys-lru", "LFU": "allkeys-lfu"}
@@ -24,9 +24,11 @@ PIPELINE = 500
 TRACE_S_MIN = 60
 # How often in a trace the resident size is read.
 LOOKS_COUNT = 200
-GET = b"*2\r\n$3\r\nGET\r\n$16\r\nkey:%012d\r\n"
-SET = b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n%s"
-VALUES = {size: b"$%d\r\n%s\r\n" % (size, b"v" * size) for size in traces.VALUE_BYTES}
+# Encoded requests with a place for the number of the key. To fill them in is faster than to encode each one.
+GET = request("GET", "key:" + "0" * 12).replace(b"0" * 12, b"%012d")
+SETS = {
+    size: request("SET", "key:" + "0" * 12, b"v" * size).replace(b"0" * 12, b"%012d") for size in traces.VALUE_BYTES
+}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -36,7 +38,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 class Cache:
     """A server and its client."""
 
-    def __init__(self, server: Server, connection: socket.socket, goal_bytes: int) -> None:
+    def __init__(self, server: Server, connection: Connection, goal_bytes: int) -> None:
         self.server, self.connection, self.goal_bytes = server, connection, goal_bytes
         self.limit_bytes = self.evicted_count = self.misses_count = 0
         self.resident_mib: list[float] = []
@@ -58,20 +60,19 @@ class Cache:
         self.evicted_count = evicted_count
 
     def send(self, reads: bytes) -> None:
-        self.connection.sendall(self.writes + reads + b"PING\r\n")
+        self.connection.socket.sendall(self.writes + reads + PING)
 
     def receive(self, keys: list[int]) -> None:
         """Counts the misses, and prepares their writes."""
-        replies = bytearray()
-        while not replies.endswith(b"+PONG\r\n"):
-            replies += self.server.receive(self.connection)
+        with self.server.explained():
+            replies = self.connection.receive_until(PONG)
         marks = replies.translate(None, b"v0123456789\r\n").removesuffix(b"+PONG").lstrip(b"+OK")
         are_missing = marks.replace(b"$-", b"\1").replace(b"$", b"\0")
         if len(are_missing) != len(keys):
             raise Failure(f"{self.server.name} refused a request: {bytes(marks[:200])!r}")
         missing = dict.fromkeys(itertools.compress(keys, are_missing))
         self.misses_count += len(missing)
-        self.writes = b"".join([SET % (key, VALUES[traces.value_bytes(key)]) for key in missing])
+        self.writes = b"".join([SETS[traces.value_bytes(key)] % key for key in missing])
 
 
 def play(caches: list[Cache], trace: Iterator[int], length: int) -> None:

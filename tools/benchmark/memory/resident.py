@@ -12,8 +12,9 @@ import random
 import time
 from collections.abc import Callable, Iterable, Iterator
 
+from benchmark.resp import receive, request
 from benchmark.rounds import Report
-from benchmark.server import Failure, Server, key, request
+from benchmark.server import Failure, Server, key
 
 MIB = 1 << 20
 BATCH_BYTES = 200_000
@@ -44,7 +45,7 @@ def send(servers: list[Server], requests: Iterable[bytes], is_checked: bool = Tr
 
 
 def put(name: bytes, value_bytes: int) -> bytes:
-    return b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n" % (len(name), name, value_bytes, b"v" * value_bytes)
+    return request("SET", name, b"v" * value_bytes)
 
 
 def sizes(servers: list[Server], unit_mib: int = 1) -> list[float]:
@@ -81,15 +82,15 @@ def latency(templates: Templates) -> Rows:
 def gets_while_defragmenting(server: Server) -> list[float]:
     """Sorted latencies in ms, of one GET after the other, until the resident size has fallen to 40 %."""
     goal_bytes, deadline, latencies = server.resident_bytes() * 0.4, time.monotonic() + 60, []
-    with server.connect() as connection:
+    with server.explained(), server.connect() as connection:
         server.ask("CONFIG", "SET", "activedefrag", "yes")
         while server.resident_bytes() > goal_bytes:
             if time.monotonic() > deadline:
                 raise Failure(f"{server.name} has not defragmented within a minute")
             for number in range(500):
                 begun = time.perf_counter()
-                connection.sendall(b"GET %s\r\n" % key(number))
-                server.receive(connection)
+                connection.socket.sendall(request("GET", key(number)))
+                receive(connection.socket)
                 latencies.append((time.perf_counter() - begun) * 1000)
     server.ask("CONFIG", "SET", "activedefrag", "no")
     return sorted(latencies)

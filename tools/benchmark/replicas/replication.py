@@ -10,12 +10,11 @@ Standalone nodes, because a cluster node takes no REPLICAOF. Ratios are taken wi
 
 import os
 import signal
-import socket
 import statistics
 import time
 
-from benchmark.files.persistence import LOOK_S, MEMORY_LOOK_S, READS_S, SET_CLIENTS, Reader, ask, at, benchmark, info, resident_bytes, write_steadily
-from benchmark.costs.complexity import request
+from benchmark.files.persistence import LOOK_S, MEMORY_LOOK_S, READS_S, SET_CLIENTS, Reader, at, benchmark, write_steadily
+from benchmark.resp import Connection, info, request
 
 PROMPT = "--repl-diskless-sync yes --repl-diskless-sync-delay 0"
 BACKLOG_BYTES = 1 << 20
@@ -46,9 +45,9 @@ class Sink:
 
     @staticmethod
     def read(port):
-        link = socket.create_connection(("127.0.0.1", port), timeout=60)
-        link.sendall(request("REPLCONF", "listening-port", 1, "capa", "eof", "capa", "psync2"))
-        link.recv(64)
+        connection = Connection(port, 60)
+        connection.ask("REPLCONF", "listening-port", 1, "capa", "eof", "capa", "psync2")
+        link = connection.socket
         link.sendall(request("PSYNC", "?", "-1"))
         said, room = 0.0, bytearray(1 << 20)
         while link.recv_into(room):
@@ -94,7 +93,7 @@ def replica(start, servers, rounds):
             with start(name, template, False) as server, Sink(server.port):
                 reading = steady(server)
             with start(name, template, False) as server, start(name, template, False) as other:
-                ask_once(other.port, "REPLICAOF", "127.0.0.1", server.port)
+                other.call("REPLICAOF", "127.0.0.1", server.port)
                 copying = steady(server)
             for pipeline in PIPELINES:
                 found = (alone[pipeline], reading[pipeline], copying[pipeline])
@@ -110,13 +109,6 @@ def replica(start, servers, rounds):
             table.append((f"P={pipeline}", name, f"{alone:,.0f}", f"{reading:,.0f} ({reads:.2f}x)", f"{copying:,.0f} ({copies:.2f}x)", promised))
             rows.append({"test": f"replica P={pipeline}", "server": name, "alone": alone, "reading": reading, "copying": copying, "reads": reads, "copies": copies})
     return table, rows
-
-
-def ask_once(port, *words):
-    with socket.create_connection(("127.0.0.1", port), timeout=60) as connection:
-        reply = ask(connection, *words)
-        if reply[:1] == b"-":
-            raise ValueError(f"{words}: {reply}")
 
 
 def synchronised(server, other, keys):
@@ -135,7 +127,7 @@ def synchronised(server, other, keys):
         time.sleep(LOOK_S)
         if time.perf_counter() - looked > MEMORY_LOOK_S:
             looked = time.perf_counter()
-            most = max(most, resident_bytes(server.process.pid))
+            most = max(most, server.resident_with_children_bytes())
         return info(other.port, "replication")["role"] == "slave" and info(other.port, "replication")["master_link_status"] == "up"
 
     # GETs come from a process of their own: what the looks take would count as time that a GET waits.
@@ -146,7 +138,7 @@ def synchronised(server, other, keys):
         quiet = at(sorted(latency for _, latency in reader.taken()), 0.999)
         before, most = most, 0
         reader, begun = Reader(server.port), time.perf_counter()
-        ask_once(other.port, "REPLICAOF", "127.0.0.1", server.port)
+        other.call("REPLICAOF", "127.0.0.1", server.port)
         while not is_up():
             if time.perf_counter() - begun > SYNC_LIMIT_S:
                 raise ValueError(f"{server.name}: no link within {SYNC_LIMIT_S} s")

@@ -9,8 +9,9 @@ import random
 import socket
 import time
 
+from benchmark.resp import PONG, receive, request
 from benchmark.rounds import Report, median_and_range
-from benchmark.server import Failure, Server, key, request, wait_until
+from benchmark.server import Server, key, wait_until
 
 CORES_COUNT = 16
 KEYS_COUNT = 100_000
@@ -28,10 +29,9 @@ def synchronise(replica: Server) -> socket.socket:
         replica.ask("REPLICAOF", "127.0.0.1", listener.getsockname()[1])
         link, _ = listener.accept()
     link.settimeout(TIMEOUT_S)
-    while b"PSYNC" not in (asked := link.recv(1 << 16)):
-        if not asked:
-            raise Failure(f"the replica has closed its link\n{replica.log()}")
-        link.sendall(b"+PONG\r\n" * asked.count(b"PING") + b"+OK\r\n" * asked.count(b"REPLCONF"))
+    with replica.explained():
+        while b"PSYNC" not in (asked := receive(link)):
+            link.sendall(PONG * asked.count(b"PING") + b"+OK\r\n" * asked.count(b"REPLCONF"))
     link.sendall(b"+FULLRESYNC %s 0\r\n$%d\r\n%s" % (b"a" * 40, len(EMPTY_SNAPSHOT), EMPTY_SNAPSHOT))
     wait_until(lambda: replica.info_section("replication")["master_link_status"] == "up", "the link is not up")
     return link

@@ -13,8 +13,7 @@ import subprocess
 from collections.abc import Iterator
 
 from benchmark import programs
-from benchmark.cluster.full_load import info
-from benchmark.resp import Connection
+from benchmark.resp import info
 from benchmark.rounds import Report, in_order, median_and_range, ratios
 from benchmark.server import Server, wait_until
 
@@ -31,8 +30,7 @@ def shard(name: str, template: str) -> Iterator[Server]:
     template += " --repl-diskless-sync-delay 0"
     with Server(name, template, cluster=True) as primary, Server(name, f"{template} --cluster-enabled yes") as replica:
         primary.ask("CLUSTER", "MEET", "127.0.0.1", replica.port)
-        with contextlib.closing(Connection(primary.port)) as connection:
-            primary_id = connection.call("CLUSTER", "MYID")
+        primary_id = primary.call("CLUSTER", "MYID")
         wait_until(lambda: replica.ask("CLUSTER", "REPLICATE", primary_id) == b"+OK\r\n", "the nodes do not meet")
 
         def is_replicating() -> bool:

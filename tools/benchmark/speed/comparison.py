@@ -12,8 +12,9 @@ from typing import NamedTuple
 
 from benchmark.load import SPREAD_S, Generator
 from benchmark.programs import WITH_IO_THREADS
+from benchmark.resp import request
 from benchmark.rounds import Item, Report, in_order
-from benchmark.server import Failure, Server, request, wait_until
+from benchmark.server import Failure, Server, wait_until
 from benchmark.workload import Workload, data_requests
 from benchmark.workloads import COMMANDS, MIXES
 

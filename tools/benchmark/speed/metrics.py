@@ -12,8 +12,9 @@ import statistics
 import subprocess
 import time
 
+from benchmark.resp import request
 from benchmark.rounds import Report, median_and_range
-from benchmark.server import Failure, Server, free_port, request, wait_until
+from benchmark.server import Failure, Server, free_port, wait_until
 
 CLIENTS = 10_000
 ROUND_S, QUICK_ROUND_S = 20, 5

@@ -9,8 +9,9 @@ import statistics
 from random import randrange
 
 from benchmark.programs import WITH_IO_THREADS
+from benchmark.resp import request
 from benchmark.rounds import Report
-from benchmark.server import Server, request
+from benchmark.server import Server
 from benchmark.speed import comparison
 from benchmark.workload import Workload
 from benchmark.workloads import key, keys_of, one

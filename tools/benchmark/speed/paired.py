@@ -7,21 +7,16 @@ the other, a slow moment of the machine hits all of them.
 import contextlib
 import os
 
+from benchmark.resp import PING, PONG
+
 BATCHES_COUNT = 50
 # One measurement ends after so many seconds.
 LIMIT_S = 0.4
-PING, PONG = b"*1\r\n$4\r\nPING\r\n", b"+PONG\r\n"
 
 
 def exchange(connection, batch):
     """Sends the requests, and reads their replies."""
-    connection.sendall(batch + PING)
-    tail = b""
-    while not tail.endswith(PONG):
-        piece = connection.recv(1 << 18)
-        if not piece or not tail and piece.startswith(b"-"):
-            raise ConnectionError(f"the server does not run the requests: {piece[:100]!r}")
-        tail = tail[-len(PONG) :] + piece
+    connection.must(batch, PING, PONG)
 
 
 @contextlib.contextmanager

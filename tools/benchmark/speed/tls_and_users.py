@@ -9,17 +9,15 @@ Use --pin for them: processes on different CPUs do not compare.
 import collections
 import contextlib
 import random
-import re
 import secrets
-import socket
 import statistics
 import subprocess
 import time
 
 from lib import certificates
+from benchmark.resp import request
 from benchmark.speed import paired
 
-HOST = "127.0.0.1"
 TESTS = ("get", "set")
 PIPELINES = [1, 16]
 # The rows with big values, at P=1: name -> test.
@@ -57,15 +55,6 @@ class Access(collections.namedtuple("Access", "server client context password", 
     def benchmark_flags(self):
         return (self.client.flags() if self.client else []) + (["--user", USER, "-a", self.password] if self.password else [])
 
-    def connect(self, port, timeout_s):
-        """A connection of the default user."""
-        connection = socket.create_connection((HOST, port), timeout_s)
-        if not self.context:
-            return connection
-        # Or a request waits until the end of the handshake is acknowledged.
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        return self.context.wrap_socket(connection, server_hostname=HOST)
-
 
 def add_arguments(parser):
     parser.add_argument("--tls", action="store_true", help="get and set over TLS, also with 1 KB values; full handshakes")
@@ -83,16 +72,15 @@ def prepare(options, folder):
         options.access = options.access._replace(server=options.certificates[certificates.ECDSA], client=client, context=client.context())
 
 
-def run_past_handshakes(server, command, in_flight, encode):
+def run_past_handshakes(server, command, in_flight):
     """Runs redis-benchmark, which keeps `in_flight` requests on their way. Returns its result, the server's CPU time in ns, and the requests.
 
     The last two count from when all connections stand: one handshake costs as much as thousands of pipelined requests.
     """
-    with server.connect() as connection, connection.makefile("rb") as stream:
+    with server.connect() as connection:
 
         def commands_count():
-            connection.sendall(encode("INFO", "stats"))
-            return int(re.search(rb"total_commands_processed:(\d+)", stream.read(int(stream.readline()[1:]) + 2))[1])
+            return int(connection.info("stats")["total_commands_processed"])
 
         warm = commands_count() + WARM_BATCHES_COUNT * in_flight
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
@@ -127,8 +115,8 @@ def handshakes(start, servers, options):
     def turn(index, _):
         with running[index].connect() as connection:
             paired.exchange(connection, b"")
-            assert not connection.session_reused
-            agreed[kind, running[index].name] = f"{connection.version()} {connection.cipher()[0]}"
+            assert not connection.socket.session_reused
+            agreed[kind, running[index].name] = f"{connection.socket.version()} {connection.socket.cipher()[0]}"
 
     for number in range(options.rounds):
         for kind, identity in options.certificates.items():
@@ -148,14 +136,14 @@ def handshakes(start, servers, options):
     return table, rows
 
 
-def user_ratios(start, server, user_index, options, batches, encode):
+def user_ratios(start, server, user_index, options, batches):
     """CPU of USER over CPU of the default user, for each key of `batches`. Each user has a process of its own."""
     with contextlib.ExitStack() as stack:
         running = [stack.enter_context(start(*server)) for _ in range(2)]
         for one in running:
             one.load(options.keyspace)
         connections = [stack.enter_context(one.connect()) for one in running]
-        paired.exchange(connections[user_index], encode("AUTH", USER, options.access.password))
+        paired.exchange(connections[user_index], request("AUTH", USER, options.access.password))
 
         def turn(index, number):
             paired.exchange(connections[index], its_batches[number % len(its_batches)])
@@ -167,20 +155,20 @@ def user_ratios(start, server, user_index, options, batches, encode):
         return ratios
 
 
-def user_cost(start, servers, options, encode, key, value):
+def user_cost(start, servers, options, key, value):
     """The table and its rows: each program with USER, against itself with the default user."""
     numbers, ratios = random.Random(1), collections.defaultdict(list)
 
     def batch(test, pipeline):
         names = [key(numbers.randrange(options.keyspace)) for _ in range(pipeline)]
-        return b"".join(encode("SET", name, value) if test == "set" else encode("GET", name) for name in names)
+        return b"".join(request("SET", name, value) if test == "set" else request("GET", name) for name in names)
 
     wanted = [(test, pipeline) for test in TESTS if test in options.only for pipeline in options.pipelines]
     batches = {row: [batch(*row) for _ in range(paired.BATCHES_COUNT)] for row in wanted}
     for number in range(options.rounds):
         for server in servers:
             # No user is always the first to get a batch.
-            for row, ratio in user_ratios(start, server, number % 2, options, batches, encode).items():
+            for row, ratio in user_ratios(start, server, number % 2, options, batches).items():
                 ratios[row, server[0]].append(ratio)
     table, rows = [("", "server", "CPU per request, ratio to its default user", "lowest", "highest", "limit")], []
     for test, pipeline in wanted:

@@ -22,6 +22,11 @@ impl ClusterState {
         voters.filter(|node| node.is_myself() || is_up(node)).count() >= self.quorum()
     }
 
+    /// Whether so many voters are suspected or have failed that the rest is no majority.
+    pub(super) fn is_in_minority(&self) -> bool {
+        self.nodes().iter().filter(|node| self.is_voter(node) && !node.is_unreachable()).count() < self.quorum()
+    }
+
     /// Whether one of the two nodes may have taken over from the other.
     pub(super) fn is_one_shard(&self, one: NodeIndex, other: NodeIndex) -> bool {
         self.node(one).shard == self.node(other).shard

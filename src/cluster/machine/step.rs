@@ -74,6 +74,7 @@ pub(super) fn tick(machine: &mut Machine, now: Now) {
     ownership::find_partners(machine, now);
     ownership::reapply_map(machine, now);
     peers::tick_links(machine, now);
+    peers::tick_grace(machine, now);
     failover::ask_to_hand_over(machine);
     failover::tick_recovery(machine, now);
     failover::tick_handover(machine, now);

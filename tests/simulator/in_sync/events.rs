@@ -4,7 +4,7 @@ use slotcore::base::leadership::Files;
 use slotcore::cluster::machine::{Event, Fact, FailoverKind, ReplicaFacts};
 use slotcore::cluster::nodes_conf;
 
-use super::life::{Life, Persistence};
+use super::life::{Life, Persistence, ROUND_MS};
 use super::replication::Process;
 use crate::data::{Data, Link};
 use crate::world::Order;
@@ -14,6 +14,8 @@ const PLANNED_PAUSE_MS: u64 = 1000;
 /// `shutdown-timeout`, for the handover and for the last wait for replicas each.
 const SHUTDOWN_WAIT_MS: u64 = 5000;
 const LAG_MAX_MS: u64 = 800;
+/// A primary measures a replica's lag in reports, each of which may add so much.
+const LAG_ERROR_MS: u64 = 3 * ROUND_MS;
 
 impl Life {
     pub fn play_episode(&mut self) {
@@ -128,13 +130,15 @@ impl Life {
         }
     }
 
-    /// Ends all faults.
+    /// Ends all faults. A lag above 0.4 times the shortest node timeout is one, because it keeps a replica out of its set.
     fn repair(&mut self) {
         self.note(format_args!("all faults end"));
         self.world.cut.clear();
+        let timeout_ms = self.world.nodes.iter().map(|node| node.settings.node_timeout_ms).min().unwrap();
+        let lag_max_ms = (timeout_ms * 4 / 10).saturating_sub(LAG_ERROR_MS);
         for node in 0..self.hosts.len() {
             self.world.nodes[node].disk_fails = false;
-            (self.hosts[node].lag_ms, self.hosts[node].load_ms) = (self.hosts[node].lag_ms / 2, 0);
+            (self.hosts[node].lag_ms, self.hosts[node].load_ms) = (lag_max_ms.min(self.hosts[node].lag_ms / 2), 0);
         }
         (0..self.hosts.len()).for_each(|node| self.start(node));
     }

@@ -120,3 +120,24 @@ fn a_primary_does_not_step_down_when_a_majority_stands_still() {
         assert!(life.is_whole(0), "{plan:?}");
     }
 }
+
+#[test]
+fn two_primaries_that_were_cut_off_declare_no_healthy_node_failed() {
+    for (seed, is_sync) in (0..12).zip([false, true].into_iter().cycle()) {
+        let plan = Plan { is_group: false, is_sync, shard_size: 2, persistence: Persistence::Always, timeout_ms: 5000 };
+        let mut life = Life::found(seed, plan);
+        let cut_off = [life.records[1].primary, life.records[2].primary];
+        cut_off.into_iter().for_each(|node| life.isolate(node));
+        life.disturbed_ms = u64::MAX;
+        life.run(20_000 + 400 * seed);
+        // The two meet first.
+        life.world.cut.retain(|(from, to)| !(cut_off.contains(from) && cut_off.contains(to)));
+        let have_met = |life: &Life| cut_off.iter().all(|node| life.world.state(*node).reaches_majority());
+        assert!(life.run_until(10_000, have_met), "seed {seed}");
+        life.run(100);
+        life.world.cut.clear();
+        let sees_failure =
+            |life: &Life| cut_off.iter().any(|node| life.world.state(*node).nodes().iter().any(|one| one.has_failed()));
+        assert!(!life.run_until(10_000, sees_failure), "seed {seed}");
+    }
+}

@@ -12,6 +12,7 @@ use crate::cluster::state::ClusterState;
 /// Periodic work: tells all nodes that this primary has failed, and repeats that after each node timeout.
 pub fn tick_step_down(machine: &mut Machine, now: Now) {
     if now.ms >= machine.failover.may_step_down_ms
+        && !peers::is_checking_suspicions(machine)
         && let Some(obstacle) = obstacle(machine, now)
     {
         machine.failover.may_step_down_ms = now.ms + machine.state.timeout_ms();
@@ -37,10 +38,10 @@ fn obstacle(machine: &Machine, now: Now) -> Option<&'static str> {
         return Some("cannot write its files, and does not reach a replica that can take over");
     }
     let voters = || state.nodes().iter().filter(|node| state.is_voter(node));
-    let is_in_minority = voters().filter(|node| !node.is_unreachable()).count() < state.quorum();
     let others_count =
         || voters().filter(|node| !node.is_myself() && (is_up(node) || is_only_cut_off(state, now, node))).count();
-    (is_in_minority && others_count() >= state.quorum()).then_some("does not reach a majority that other nodes reach")
+    (state.is_in_minority() && others_count() >= state.quorum())
+        .then_some("does not reach a majority that other nodes reach")
 }
 
 /// Whether a node is silent towards this one, but still answers another.

@@ -8,7 +8,7 @@
 //! Redis gossips suspicions with the next pings, which takes up to half the node timeout. Here whoever suspects a primary tells its
 //! replicas at once: they count the reports themselves, and they are the ones who act on it.
 
-use super::sending;
+use super::{grace, sending};
 use crate::cluster::machine::{Machine, Now};
 use crate::cluster::message::{Body, Message};
 use crate::cluster::node::{NodeFlags, NodeIndex};
@@ -77,9 +77,9 @@ pub(super) fn suspect(machine: &mut Machine, now: Now, index: NodeIndex) {
 }
 
 /// Declares a node failing that this one and a majority do not reach.
-fn fail_if_agreed(machine: &mut Machine, now: Now, index: NodeIndex) {
+pub(super) fn fail_if_agreed(machine: &mut Machine, now: Now, index: NodeIndex) {
     let node = machine.state.node(index);
-    if !node.flags.has(NodeFlags::PFAIL) || node.has_failed() {
+    if !node.flags.has(NodeFlags::PFAIL) || node.has_failed() || grace::is_checking_suspicions(machine) {
         return;
     }
     if count_failures(&machine.state, now, index) + usize::from(machine.state.votes()) < machine.state.quorum() {

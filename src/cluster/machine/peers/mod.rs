@@ -2,11 +2,12 @@
 //!
 //! `packets` takes each packet apart and hands its pieces to the parts that they concern. `links` opens connections
 //! and pings, and `sending` makes the packets. `meetings` and `gossip` add and remove members, and `failure` finds out
-//! which of them are down.
+//! which of them are down. `grace` delays that after a partition.
 
 mod failure;
 mod faults;
 mod gossip;
+mod grace;
 mod inquiries;
 mod links;
 mod meetings;
@@ -19,6 +20,7 @@ pub use links::standstill_ms;
 pub use meetings::MeetRefusal;
 
 pub(super) use gossip::{gossip_for, oldest_extensions};
+pub(super) use grace::{is_checking_suspicions, tick_grace};
 pub(super) use inquiries::{ask_since, have_others_answered};
 pub(super) use links::{
     close_all_links, link_damaged, link_down, link_overran, link_up, notice_standstill, ping, ping_anew, relink,
@@ -57,6 +59,8 @@ pub(super) struct Peers {
     ticked_ms: u64,
     /// Until when this node has sent signs of life without a long gap since its last tick, in monotonic milliseconds.
     shown_life_ms: u64,
+    /// When the grace period after a partition ends, in monotonic milliseconds.
+    grace_until_ms: Option<u64>,
     /// Counts pings, so that no ping names the same node twice.
     pings: u64,
     /// Random, so that the nodes of a cluster ping different nodes first.
@@ -109,6 +113,7 @@ impl Peers {
             ticks: 0,
             ticked_ms: now.ms,
             shown_life_ms: 0,
+            grace_until_ms: None,
             pings: first_ping,
             ping_phase: first_ping,
             stats: BusStats::default(),

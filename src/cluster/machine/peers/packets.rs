@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use super::{failure, faults, gossip, links, meetings, presence, sending};
+use super::{failure, faults, gossip, grace, links, meetings, presence, sending};
 use crate::cluster::machine::{Action, LinkId, Machine, Now, consensus, failover, group, ownership, storing};
 use crate::cluster::message::{Body, Gossip, Header, Message};
 use crate::cluster::node::{Acquaintance, NodeFlags, NodeIndex};
@@ -35,6 +35,7 @@ pub fn received(machine: &mut Machine, now: Now, link: LinkId, message: Message)
         link.pings_count = link.pings_count.saturating_add(u8::from(matches!(body, Body::Ping(_) | Body::Meet(_))));
     });
     if let Some(sender) = sender {
+        grace::note_packet(machine, now, sender);
         hear_header(machine, now, link, sender, &header);
         note_inbound(machine, link, sender);
     } else if let Some(link) = machine.peers.links.get_mut(&link) {

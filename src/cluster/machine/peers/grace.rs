@@ -1,0 +1,42 @@
+//! A node that was in a minority checks its suspicions again before it acts on them.
+//!
+//! Its connections come back one by one after a partition. Two primaries that were both cut off would otherwise meet first,
+//! agree that all others are silent, and declare healthy nodes failed. That stops the cluster for two node timeouts.
+
+use super::{failure, links};
+use crate::cluster::machine::{Machine, Now};
+use crate::cluster::node::NodeIndex;
+
+/// The suspected nodes have this part of the node timeout to answer.
+const GRACE_DIVISOR: u64 = 4;
+
+/// Called for each packet of a member, before the packet is read. If it ends a long silence while this node is in a
+/// minority, the connections that are still being opened start again, and the grace period begins.
+pub(super) fn note_packet(machine: &mut Machine, now: Now, sender: NodeIndex) {
+    let (state, node) = (&machine.state, machine.state.node(sender));
+    let was_silent = node.is_unreachable() && now.ms.saturating_sub(node.contact.data_ms) > state.timeout_ms();
+    if !was_silent || !state.is_in_minority() || is_checking_suspicions(machine) {
+        return;
+    }
+    machine.peers.grace_until_ms = Some(now.ms + state.timeout_ms() / GRACE_DIVISOR);
+    for index in machine.state.indexes().skip(1) {
+        let node = machine.state.node(index);
+        // TCP waits longer and longer between its attempts to connect.
+        if let Some(link) = node.contact.link.filter(|_| node.is_unreachable() && !node.is_connected) {
+            links::close(machine, link);
+            links::connect_if_needed(machine, now, index);
+        }
+    }
+}
+
+/// Whether the grace period runs. Meanwhile this node declares no node failed, not even itself.
+pub fn is_checking_suspicions(machine: &Machine) -> bool {
+    machine.peers.grace_until_ms.is_some()
+}
+
+/// Periodic work: ends the grace period, and judges the nodes that are still silent.
+pub fn tick_grace(machine: &mut Machine, now: Now) {
+    if machine.peers.grace_until_ms.take_if(|until_ms| *until_ms <= now.ms).is_some() {
+        machine.state.indexes().skip(1).for_each(|index| failure::fail_if_agreed(machine, now, index));
+    }
+}

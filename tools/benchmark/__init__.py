@@ -1,1 +1,1 @@
-"""The parts of tools/bench: servers, peers, the load generator, and the measurements of several cores."""
+"""The code of tools/bench. measurements.py lists all measurements. They are in the sub-packages, by topic."""

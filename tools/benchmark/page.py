@@ -4,20 +4,13 @@ It replaces the table below each line `<!-- NAME -->` of the page, and draws the
 """
 
 import argparse
-import functools
 import pathlib
 import re
-from collections.abc import Callable, Iterator
 from typing import Any
 
 from benchmark import chart
-from benchmark.cores import projection
-from benchmark.memory import hit_rates
 from benchmark.rounds import Report
 from benchmark.server import Failure
-from benchmark.speed import comparison, shards
-
-TABLES = ("shards", "mixes", "commands", "memory", "hit-rates", "projection", "bare-projection", "projection-error")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -33,32 +26,11 @@ def by_load(report: Report, figure: str) -> dict[str, Any]:
     return {str(row["parameter"]): row[figure] for row in report[1]}
 
 
-def measure(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Iterator[Report]:
-    """Yields each table of `--only`. With `--page`, it writes it to the page first."""
-    costs = functools.cache(lambda: projection.measure_costs(options))
-    measurements: dict[str, Callable[[], Report]] = {
-        "shards": lambda: shards.table(options, slotcore, peers),
-        "mixes": lambda: comparison.mixes_table(options, slotcore, peers),
-        "commands": lambda: comparison.commands_table(options, slotcore, peers),
-        "memory": lambda: comparison.memory_table(options, slotcore, peers),
-        "hit-rates": lambda: hit_rates.table(options, slotcore, peers),
-        "projection": lambda: projection.curves_table(options, costs(), projection.SHARDS),
-        "bare-projection": lambda: projection.curves_table(options, costs(), projection.BARE_NODES),
-        "projection-error": lambda: projection.errors_table(options, costs(), slotcore),
-        "costs": lambda: ([tuple(costs()), tuple(f"{value:,g}" for value in costs().values())], []),
-    }
-    # `--only memory` is another measurement.
-    names = [name for name in TABLES if "page" in options.only or (name in options.only and name != "memory")]
-    names += ["costs"] * ("projection" in names)
-    page: pathlib.Path | None = options.page
+def check(page: pathlib.Path, names: list[str]) -> None:
+    """Fails unless the page has a place for each of these tables."""
     for name in names:
-        if page and (not page.is_file() or f"<!-- {name} -->\n" not in page.read_text()):
+        if not page.is_file() or f"<!-- {name} -->\n" not in page.read_text():
             raise Failure(f"{page} has no line <!-- {name} -->")
-    for name in names:
-        report = measurements[name]()
-        if page:
-            rewrite(page, name, report, list(options.projected_cores))
-        yield report
 
 
 def rewrite(page: pathlib.Path, name: str, report: Report, core_counts: list[int]) -> None:

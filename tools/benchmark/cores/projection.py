@@ -218,6 +218,10 @@ def curves_table(options: argparse.Namespace, costs: dict[str, float], variants:
     return lines, rows
 
 
+def costs_table(costs: dict[str, float]) -> Report:
+    return [tuple(costs), tuple(f"{value:,g}" for value in costs.values())], []
+
+
 def errors_table(options: argparse.Namespace, costs: dict[str, float], slotcore: str) -> Report:
     """Projected CPU time per request, as a ratio to that of a real primary with the same cores and connections."""
     counts = [count for count in CORE_COUNTS if count <= len(CPUS)]

@@ -6,7 +6,7 @@ connections write and another process keeps the same disk busy.
 
 import statistics
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from benchmark.files import persistence
@@ -44,7 +44,7 @@ def longest_get_ms(server: Any) -> float:
 
 
 def measure(
-    start: Callable[..., Any], servers: list[tuple[str, str, bool]], rounds: int
+    start: Callable[..., Any], servers: Sequence[tuple[str, str, bool]], rounds: int
 ) -> tuple[list[tuple[str, ...]], list[dict[str, object]]]:
     """Returns the table, and its rows for JSON. Ratios are taken within a round, against the first server."""
     measured: dict[tuple[str, str], list[float]] = {}

@@ -24,7 +24,7 @@ PIPELINES = [1, 16]
 BIG_TESTS = {"get 1 kb": "get", "set 1 kb": "set"}
 BIG_VALUE = b"v" * 1024
 
-# What the project promises with TLS, in the form of LIMITS in tools/bench.
+# What the project promises with TLS, in the form of LIMITS in summary.py.
 TLS_LIMITS = {("slotcore", "cpu", test, pipeline): limit for test in TESTS for pipeline, limit in ((1, 0.9), (16, 0.7))}
 TLS_LIMITS |= {("slotcore", "cpu", test, 1): 0.9 for test in BIG_TESTS}
 HANDSHAKES_RATIO_MIN = 1.0

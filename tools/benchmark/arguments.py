@@ -1,0 +1,133 @@
+"""The command line of tools/bench."""
+
+import argparse
+import math
+import os
+
+from benchmark import load, page, programs
+from benchmark.cluster import full_load
+from benchmark.cores import curve, projection, scaling, steps
+from benchmark.files import backup
+from benchmark.measurements import PEERS, TABLE
+from benchmark.memory import hit_rates
+from benchmark.speed import tls_and_users
+
+DEFAULT = "get,set,latency,memory"
+# The modules that have options of their own.
+WITH_OPTIONS = (tls_and_users, programs, load, scaling, steps, full_load, backup, hit_rates, projection, page)
+POSITIVE = "rounds seconds clients keyspace io_threads load_threads cycles steady_seconds cache_mib".split()
+DESCRIPTION = """\
+Measures slotcore beside Redis and Valkey: throughput, latency, CPU per request, memory per key.
+
+All servers (see --peers and --server) run on loopback of this machine in turn, round after round in one run, so that
+what else the machine does hits all of them. A ratio is taken within a round, against redis-server in that round; the
+table shows medians over the rounds. Ratios matter, absolute values belong to the machine.
+
+    tools/bench                               the whole run, about ten minutes with --peers redis
+    tools/bench --quick                       a look, about two minutes
+    tools/bench --page docs/performance.md    rewrites the page's tables and charts
+    tools/bench --only curve --chart curve.svg
+    tools/bench --only get --pipelines 16 --rounds 5 --json out.json
+    tools/bench --only get,set --cores 1 --epoll --rounds 5
+    tools/bench --only get,set --tls --acl
+    tools/bench --only commands --peers redis --redis 'old/slotcore --port {port} --dir {dir} --cores 1'
+    tools/bench --server 'other=other-server --port {port} --dir {dir} --save ""'
+
+slotcore is target/release/slotcore (built when missing). Its two-core run is a one-node cluster that owns all slots, so
+that half of the requests reach a core that does not own their key. Needs redis-server and redis-benchmark.
+The variables REDIS8 and VALKEY9 name the peers' programs; the first lines of the output have all versions.
+Every command line without `--bind` gets `--bind 127.0.0.1`.
+
+The measurements of --only (those with * use the peers):
+"""
+
+
+def number_list(text: str) -> list[int]:
+    return [int(part) for part in text.split(",")]
+
+
+def core_counts(text: str) -> list[int | str]:
+    return [part if part == "auto" else int(part) for part in text.split(",")]
+
+
+def make_parser() -> argparse.ArgumentParser:
+    listing = "".join(f"\n  {'*' if one.beside == PEERS else ' '} {one.name:<18}{one.help}" for one in TABLE)
+    parser = argparse.ArgumentParser(
+        description=DESCRIPTION + listing, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--quick", action="store_true", help="fewer requests, shorter pacing, one memory round")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--only", help=f"the measurements above, with commas between them (default: {DEFAULT})")
+    parser.add_argument(
+        "--command",
+        help="only rows that contain this: of commands, shards, mixes, projection, scaling, defaults, "
+        "complexity, growth and pauses",
+    )
+    parser.add_argument("--pipelines", type=number_list, help="default 1,16,64; with --tls 1,16")
+    parser.add_argument(
+        "--cores",
+        type=core_counts,
+        default=[1, 2],
+        help="core counts of slotcore, or auto for default settings (default 1,2)",
+    )
+    parser.add_argument("--epoll", action="store_true", help="measure each slotcore with io-backend epoll, too")
+    parser.add_argument("--clients", type=int, default=50)
+    parser.add_argument("--requests", type=int, help="requests of each run (default: by pipeline depth)")
+    parser.add_argument("--keyspace", type=int, default=100_000)
+    parser.add_argument("--memory-keys", type=int, default=1_000_000)
+    parser.add_argument(
+        "--save-keys",
+        type=int,
+        default=1_000_000,
+        help="keys that are saved, loaded and synchronised (default 1,000,000)",
+    )
+    parser.add_argument("--rate", type=int, default=10_000, help="requests per second of the latency run")
+    parser.add_argument("--server", action="append", default=[], metavar="NAME=COMMAND", help="one more server")
+    parser.add_argument("--pin", action="store_true", help="one-core servers on CPU 0, the client on the last CPU")
+    parser.add_argument("--json", metavar="FILE", help="every round and the summary")
+    for module in WITH_OPTIONS:
+        module.add_arguments(parser)
+    return parser
+
+
+def implied(options: argparse.Namespace) -> set[str]:
+    """The names of `--only`, with the measurements that they stand for."""
+    names = set(options.only)
+    if "page" in names:
+        names |= {one.name for one in TABLE if one.page}
+    if "projection" in names:
+        names.add("projection-costs")
+    if "scaling" in names and curve.is_wanted(options):
+        names.add("curve")
+    if options.rows == ["curve"]:
+        names.discard("scaling")
+    return names
+
+
+def parse() -> argparse.Namespace:
+    """Ends the program if the command line is wrong. `only` becomes the set of all measurements to run."""
+    parser = make_parser()
+    options = parser.parse_args()
+    if options.seconds is None:
+        options.seconds = 0.5 if options.quick else 2
+    for name in POSITIVE:
+        if not 0 < getattr(options, name) < math.inf:
+            parser.error(f"--{name.replace('_', '-')} needs a number above 0")
+    is_secured = options.tls or options.acl
+    default = "page" if options.page else "get,set" if is_secured else DEFAULT
+    options.only = (options.only or default).split(",")
+    options.pipelines = options.pipelines or (tls_and_users.PIPELINES if options.tls else [1, 16, 64])
+    if is_secured and not set(options.only) <= set(tls_and_users.TESTS):
+        parser.error("--tls and --acl go with --only get,set")
+    if (options.rows or options.before) and "scaling" not in options.only:
+        parser.error("--rows and --before go with --only scaling")
+    if options.chart and not {"scaling", "curve"} & set(options.only):
+        parser.error("--chart goes with --only curve or --only scaling")
+    for path in filter(None, (options.chart, options.json)):
+        if not os.path.isdir(os.path.dirname(path) or "."):
+            parser.error(f"the folder of {path} does not exist")
+    unknown = set(options.only) - {*(one.name for one in TABLE), *(["page"] if options.page else [])}
+    if unknown:
+        parser.error(f"--only does not know {', '.join(sorted(unknown))}")
+    options.only = implied(options)
+    return options

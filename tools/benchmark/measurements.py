@@ -1,0 +1,142 @@
+"""The table of all measurements. A new measurement is one more row."""
+
+import dataclasses
+import enum
+from collections.abc import Callable
+
+from benchmark.cluster import failover, full_load, reshard, slot_migration
+from benchmark.cores import core_ports, curve, projection, scaling, slot_handover, slots_rebalance, steps
+from benchmark.costs import complexity, pauses
+from benchmark.files import backup, everysec, persistence
+from benchmark.memory import hit_rates, policy_model, resident, sizes
+from benchmark.replicas import group_port, replication, stream, sync_mode
+from benchmark.rounds import Report
+from benchmark.run import Run
+from benchmark.speed import comparison, defaults, get_set, latency, metrics, modules, shards
+
+# What a measurement compares with. REDIS is the redis-server on PATH: some need the commands and formats of Redis 7.
+Beside = enum.Enum("Beside", ["PEERS", "REDIS", "NOTHING"])
+PEERS, REDIS, NOTHING = Beside.PEERS, Beside.REDIS, Beside.NOTHING
+
+
+class When(enum.Enum):
+    # It is called in each round, and records figures for the summary.
+    EACH_ROUND = enum.auto()
+    # It is called in the first round and makes its own rounds. Its table follows the summary.
+    FIRST_ROUND = enum.auto()
+    # It is called after the rounds and makes its own. Its table is printed at once, so a later failure cannot lose it.
+    AFTER_ROUNDS = enum.auto()
+
+
+EACH_ROUND, FIRST_ROUND, AFTER_ROUNDS = When
+
+
+@dataclasses.dataclass(frozen=True)
+class Measurement:
+    name: str
+    help: str
+    beside: Beside
+    function: Callable[[Run], Report | None]
+    when: When = AFTER_ROUNDS
+    # `--page` writes its table below the line `<!-- NAME -->` with this name.
+    page: str | None = None
+
+
+# The rows run in this order. The formatter would give each field a line.
+# fmt: off
+TABLE = (
+    Measurement("get", "throughput, latency and CPU time of GET, at each of --pipelines", PEERS,
+                lambda run: get_set.measure(run, "get"), EACH_ROUND),
+    Measurement("set", "the same for SET", PEERS,
+                lambda run: get_set.measure(run, "set"), EACH_ROUND),
+    Measurement("latency", "latency of GET and SET at a fixed --rate", PEERS,
+                latency.measure, EACH_ROUND),
+    Measurement("elements", "memory per element of each type, small and big", PEERS,
+                sizes.of_elements, FIRST_ROUND),
+    Measurement("complexity", "how every command grows with its data", REDIS,
+                lambda run: complexity.complexity(run.start, run.standalone(), run.options.command), FIRST_ROUND),
+    Measurement("growth", "what grows faster than in redis-server: three sizes, small and large elements", REDIS,
+                lambda run: complexity.growth(run.start, run.standalone(), run.options.command), FIRST_ROUND),
+    Measurement("stalls", "GETs beside long commands", REDIS,
+                lambda run: complexity.stalls(run.start, run.standalone()), FIRST_ROUND),
+    Measurement("pauses", "the known pauses of docs/costs.md (use --cores 1)", REDIS,
+                lambda run: pauses.pauses(run.start, run.standalone(), run.rounds, run.options.command), FIRST_ROUND),
+    Measurement("fsync", "GETs and SETs under each appendfsync policy", REDIS,
+                lambda run: persistence.fsync(run.start, run.servers, run.rounds), FIRST_ROUND),
+    Measurement("everysec", "CPU per SET with appendfsync everysec, and the longest GET beside a busy disk", REDIS,
+                lambda run: everysec.measure(run.start, run.servers, run.rounds), FIRST_ROUND),
+    Measurement("save", "BGSAVE and BGREWRITEAOF under writes (full size: --save-keys 5000000)", REDIS,
+                lambda run: persistence.save(run.start, run.servers, run.rounds, run.options.save_keys), FIRST_ROUND),
+    Measurement("load", "the start with data (full size: --save-keys 5000000)", REDIS,
+                lambda run: persistence.load(run.start, run.servers, run.rounds, run.options.save_keys), FIRST_ROUND),
+    Measurement("replica", "SETs with a replica and without", REDIS,
+                lambda run: replication.replica(run.start, run.servers, run.rounds), FIRST_ROUND),
+    Measurement("sync", "a full synchronisation under writes (full size: --save-keys 5000000)", REDIS,
+                lambda run: replication.sync(run.start, run.servers, run.rounds, run.options.save_keys), FIRST_ROUND),
+    Measurement("failover", "six nodes: kill -9 of a primary (full size: --rounds 20)", REDIS,
+                lambda run: failover.failover(run.start, run.servers, run.rounds), FIRST_ROUND),
+    Measurement("handover", "six nodes: CLUSTER FAILOVER under writes (full size: --rounds 20)", REDIS,
+                lambda run: failover.handover(run.start, run.servers, run.rounds), FIRST_ROUND),
+    Measurement("idle", "six nodes: CPU time and memory at rest", REDIS,
+                lambda run: failover.idle(run.start, run.servers), FIRST_ROUND),
+    Measurement("reshard", "the reshard commands under load (full size: --save-keys 2000000)", REDIS,
+                lambda run: reshard.reshard(run.start, run.servers, run.rounds, run.options.save_keys), FIRST_ROUND),
+    Measurement("core-ports", "CPU per request with a port for each core", REDIS,
+                lambda run: core_ports.core_ports(run.start, run.servers, run.rounds), FIRST_ROUND),
+    Measurement("migrate-slots", "slots that move under load (full size: SLOTS_KEYS=2000000 SLOTS_BIG=20)", REDIS,
+                lambda run: slot_migration.migrate_slots(run.start, run.servers), FIRST_ROUND),
+    Measurement("slot-handover", "slots that change their core (HANDOVER_KEYS=1000000)", REDIS,
+                lambda run: slot_handover.slot_handover(run.start, run.all_cores_active()), FIRST_ROUND),
+    Measurement("slots-rebalance", "slots that change their core by themselves (REBALANCE_SECONDS=10)", REDIS,
+                lambda run: slots_rebalance.slots_rebalance(run.start, run.all_cores_active()), FIRST_ROUND),
+    Measurement("memory", "memory per key (--memory-keys)", PEERS,
+                sizes.of_keys, EACH_ROUND),
+    Measurement("shards", "a cluster node with append-only files and a replica", PEERS,
+                lambda run: shards.table(run.options, run.slotcore, run.peers), page="shards"),
+    Measurement("mixes", "throughput of what applications send, without files and replicas", PEERS,
+                lambda run: comparison.mixes_table(run.options, run.slotcore, run.peers), page="mixes"),
+    Measurement("commands", "CPU time of every command family (--command 'ZADD|INFO')", PEERS,
+                lambda run: comparison.commands_table(run.options, run.slotcore, run.peers), page="commands"),
+    Measurement("memory-table", "memory per key, as docs/performance.md shows it", PEERS,
+                lambda run: comparison.memory_table(run.options, run.slotcore, run.peers), page="memory"),
+    Measurement("hit-rates", "full caches with the same resident size (--cache-mib)", PEERS,
+                lambda run: hit_rates.table(run.options, run.slotcore, run.peers), page="hit-rates"),
+    Measurement("projection", "projected throughput of a shard on 1 to 64 cores, with projection-costs", PEERS,
+                lambda run: projection.curves_table(run.options, run.projection_costs, projection.SHARDS),
+                page="projection"),
+    Measurement("bare-projection", "the same without files and replica", PEERS,
+                lambda run: projection.curves_table(run.options, run.projection_costs, projection.BARE_NODES),
+                page="bare-projection"),
+    Measurement("projection-error", "the error of the projection against real nodes", PEERS,
+                lambda run: projection.errors_table(run.options, run.projection_costs, run.slotcore),
+                page="projection-error"),
+    Measurement("projection-costs", "the costs that the projection uses", NOTHING,
+                lambda run: projection.costs_table(run.projection_costs), page="costs"),
+    Measurement("modules", "JSON documents and Bloom filters, beside the peers that have them", PEERS,
+                lambda run: modules.table(run.options, run.slotcore, run.peers)),
+    Measurement("scaling", "what more cores cost and gain (--rounds 5, --rows, --before OLDER_BUILD)", PEERS,
+                lambda run: scaling.table(run.options, run.slotcore, run.peers)),
+    Measurement("curve", "throughput on 1, 2, 4, ... CPUs (--chart FILE.svg); short for scaling --rows curve", PEERS,
+                lambda run: curve.table(run.options, run.slotcore, run.peers)),
+    Measurement("defaults", "redis-benchmark's default list with default settings (use --rounds 5)", PEERS,
+                lambda run: defaults.table(run.options, run.slotcore, run.peers)),
+    Measurement("resident", "resident size after deletes, of caches and of collections", PEERS,
+                lambda run: resident.table(run.options, run.slotcore, run.peers)),
+    Measurement("policy-model", "LRU, LFU, S3-FIFO and TinyLFU on the same traces, in a model", NOTHING,
+                lambda _: policy_model.table()),
+    Measurement("steps", "from idle to saturation and back, with append-only files and a replica", NOTHING,
+                lambda run: steps.table(run.options, run.slotcore)),
+    Measurement("full-load", "the README's cluster under redis-benchmark: lag, and what a failover loses", PEERS,
+                lambda run: full_load.table(run.options, run.slotcore, run.peers)),
+    Measurement("group-port", "a member of a failover group that passes bytes on, beside HAProxy", NOTHING,
+                lambda run: group_port.table(run.options, run.slotcore)),
+    Measurement("sync-mode", "replication-mode sync beside async and Redis, each with a replica", PEERS,
+                lambda run: sync_mode.table(run.options, run.slotcore, run.peers)),
+    Measurement("stream", "how many cores a saturated replica can fill", NOTHING,
+                lambda run: stream.table(run.options, run.slotcore)),
+    Measurement("metrics", "what a scrape each second costs, with 10,000 clients", NOTHING,
+                lambda run: metrics.table(run.options, run.slotcore)),
+    Measurement("backup", "backup, restore and import of two million keys (--backup-keys)", REDIS,
+                lambda run: backup.table(run.options, run.slotcore, run.redis)),
+)
+# fmt: on

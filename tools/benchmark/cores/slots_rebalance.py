@@ -78,7 +78,7 @@ def drive(links, sent, reply_bytes, seconds):
 def cores(server):
     """By core: the percentage of the last second or two in which it was busy; and how many slots have changed their core."""
     fields = server.info_section("cores")
-    busy = [float(fields[f"core{core}"].rsplit("busy=", 1)[1]) for core in (0, 1)]
+    busy = [float(fields[f"core{core}"].rsplit("busy=", 1)[1].split(",")[0]) for core in (0, 1)]
     return busy, int(fields["slots_relocated"])
 
 

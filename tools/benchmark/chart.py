@@ -10,6 +10,8 @@ STYLES = (("#2f81f7", "none"), ("#d9622b", "6 3"), ("#2a9d6f", "2 3"))
 PANEL_WIDTH, PLOT_WIDTH, PLOT_LEFT = 260, 190, 50
 PLOT_TOP, PLOT_BOTTOM, HEIGHT = 56, 226, 290
 LEGEND_STEP = 130
+# A number of CPUs gets no label if it is closer than this to the label before.
+LABEL_WIDTH = 22
 COLOURS = ("#2f81f7", "#d9622b", "#e3a008", "#2a9d6f", "#8957e5", "#db61a2", "#1b9aaa", "#9e6a03", "#6e7781", "#cf222e")
 WIDTH = 780
 
@@ -42,9 +44,9 @@ def short(value: float) -> str:
 
 
 def panel(left: int, title: str, series: dict[str, list[float]], counts: list[int], own_cpus_max: int) -> Iterator[str]:
-    """The chart of one load. Throughput is linear. Each doubling of the CPUs is one step to the right."""
+    """The chart of one load. Both axes are linear, so throughput in proportion to the CPUs is a straight line."""
     levels = ticks(max(map(max, series.values())))
-    xs = [left + 10 + (PLOT_WIDTH - 20) * math.log2(count) / max(1, math.log2(counts[-1])) for count in counts]
+    xs = [left + 10 + (PLOT_WIDTH - 20) * (count - 1) / max(1, counts[-1] - 1) for count in counts]
 
     def y_of(value: float) -> float:
         return PLOT_BOTTOM - (PLOT_BOTTOM - PLOT_TOP) * value / levels[-1]
@@ -53,8 +55,11 @@ def panel(left: int, title: str, series: dict[str, list[float]], counts: list[in
     for level in levels:
         yield f'<path d="M{left} {y_of(level):.1f}h{PLOT_WIDTH}" stroke="{GREY}" stroke-opacity="0.3"/>'
         yield text(left - 6, y_of(level) + 4, short(level), "end")
+    free_from = 0.0
     for x, count in zip(xs, counts, strict=True):
-        yield text(x, PLOT_BOTTOM + 16, str(count))
+        if x >= free_from:
+            yield text(x, PLOT_BOTTOM + 16, str(count))
+            free_from = x + LABEL_WIDTH
     yield text(left + PLOT_WIDTH / 2, PLOT_BOTTOM + 32, "CPUs")
     for values, (colour, dashes) in zip(series.values(), STYLES, strict=False):
         points = [(x, y_of(value)) for x, value in zip(xs, values, strict=True)]

@@ -1,4 +1,4 @@
-"""Throughput on 1, 2, 4, ... CPUs: the curve of `tools/bench --only scaling`.
+"""Throughput on 1, 2, 4, ... CPUs: `tools/bench --only curve`.
 
 slotcore is a cluster of one node with as many cores as CPUs. The peers have as many `io-threads`. Up to half of the
 machine, the load generator has the other half. At the points beyond that, it shares the server's CPUs.
@@ -7,18 +7,25 @@ machine, the load generator has the other half. At the points beyond that, it sh
 import argparse
 import itertools
 import pathlib
+import resource
 import statistics
 
 from benchmark import chart, programs
 from benchmark.load import Load, measure
 from benchmark.programs import CPUS, WITH_IO_THREADS
 from benchmark.rounds import Report, in_order, median_and_range, ratios
-from benchmark.server import Server, cpu_list
+from benchmark.server import Failure, Server, cpu_list
 
 # With fewer CPUs, the curve is measured only on request.
 CPUS_MIN = 4
 LOADS = (("GET", 1), ("GET", 64), ("script", 8))
 CONNECTIONS_PER_CPU = 16
+# Without a pipeline, a request costs the generator about as much as the server. One thread could be the limit.
+LOAD_THREADS_PER_CPU = 2
+# slotcore and the peers take no more threads.
+CPUS_MAX = 128
+# Open files of a process besides its connections, for each CPU and in all.
+FILES_PER_CPU, OTHER_FILES = 8, 128
 
 
 def is_wanted(options: argparse.Namespace) -> bool:
@@ -39,9 +46,23 @@ def halves() -> tuple[list[int], list[int]]:
     return spread(cores[: len(cores) // 2]), spread(cores[len(cores) // 2 :])
 
 
+def cpu_counts(own_cpus_max: int) -> list[int]:
+    """The powers of two, the most CPUs that the server has for itself, and all CPUs."""
+    wanted = {*(1 << exponent for exponent in range(CPUS_MAX.bit_length())), max(1, own_cpus_max)}
+    return sorted({min(count, len(CPUS), CPUS_MAX) for count in wanted})
+
+
+def allow_open_files(count: int) -> None:
+    """Raises the limit that the generator and the servers inherit. The usual 1024 is too low for 64 CPUs."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hard < count:
+        raise Failure(f"the curve needs {count} open files, but `ulimit -Hn` is {hard}")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, count), hard))
+
+
 def throughput(name: str, template: str, load: Load, cpus_count: int, seconds: float) -> float:
     server_cpus, load_cpus = halves()
-    threads = max(1, min(cpus_count, len(load_cpus)))
+    threads = max(1, min(LOAD_THREADS_PER_CPU * cpus_count, len(load_cpus)))
     if cpus_count > len(server_cpus):
         server_cpus, load_cpus = server_cpus + load_cpus, CPUS
     is_peer = name != "slotcore"
@@ -52,13 +73,15 @@ def throughput(name: str, template: str, load: Load, cpus_count: int, seconds: f
 
 def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
     """Measures the curve, and draws it if `--chart` names a file."""
-    # slotcore and the peers take at most 128 threads.
-    counts = sorted({min(1 << exponent, len(CPUS)) for exponent in range(8)})
     own_cpus_max = len(halves()[0])
+    counts = cpu_counts(own_cpus_max)
     templates = {"slotcore": slotcore}
-    templates |= {name + WITH_IO_THREADS: line for name, line in peers.items() if not name.endswith(WITH_IO_THREADS)}
+    for name, template in peers.items():
+        # If `--peers` names only the variant with io-threads, the later directive of each point overrules its number.
+        templates.setdefault(name.removesuffix(WITH_IO_THREADS) + WITH_IO_THREADS, template)
     # All points have the same load, which is enough for the largest one.
     connections = max(options.clients, CONNECTIONS_PER_CPU * counts[-1])
+    allow_open_files(connections + FILES_PER_CPU * counts[-1] + OTHER_FILES)
     loads = [Load(kind, pipeline, connections, keys=options.keyspace) for kind, pipeline in LOADS]
     runs = list(itertools.product(loads, templates, counts))
     results: dict[tuple[Load, str, int], list[float]] = {run: [] for run in runs}

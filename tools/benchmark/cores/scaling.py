@@ -132,7 +132,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             raise argparse.ArgumentTypeError(f"there are no rows {', '.join(sorted(unknown))}")
         return text.split(",")
 
-    group = parser.add_argument_group("--only scaling")
+    group = parser.add_argument_group("--only scaling and curve")
     group.add_argument(
         "--rows",
         type=groups,

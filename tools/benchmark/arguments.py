@@ -10,11 +10,11 @@ from benchmark.cores import curve, projection, scaling, steps
 from benchmark.files import backup
 from benchmark.measurements import PEERS, TABLE
 from benchmark.memory import hit_rates
-from benchmark.speed import tls_and_users
+from benchmark.speed import floor, tls_and_users
 
 DEFAULT = "get,set,latency,memory"
 # The modules that have options of their own.
-WITH_OPTIONS = (tls_and_users, programs, load, scaling, steps, full_load, backup, hit_rates, projection, page)
+WITH_OPTIONS = (tls_and_users, programs, load, scaling, steps, full_load, backup, hit_rates, projection, floor, page)
 POSITIVE = "rounds seconds clients keyspace io_threads load_threads cycles steady_seconds cache_mib".split()
 DESCRIPTION = """\
 Measures slotcore beside Redis and Valkey: throughput, latency, CPU per request, memory per key.

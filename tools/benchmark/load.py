@@ -121,7 +121,7 @@ def collection_requests(kind: str) -> list[bytes]:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    group = parser.add_argument_group("the load of --only scaling, steps, commands and mixes")
+    group = parser.add_argument_group("the load of --only scaling, curve, steps, floor, commands and mixes")
     group.add_argument("--seconds", type=float, help="of one measurement, after its warm-up (default 2; --quick 0.5)")
     group.add_argument(
         "--load-threads",

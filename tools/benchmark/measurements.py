@@ -12,7 +12,7 @@ from benchmark.memory import hit_rates, policy_model, resident, sizes
 from benchmark.replicas import group_port, replication, stream, sync_mode
 from benchmark.rounds import Report
 from benchmark.run import Run
-from benchmark.speed import comparison, defaults, get_set, latency, metrics, modules, shards
+from benchmark.speed import comparison, defaults, floor, get_set, latency, metrics, modules, shards
 
 # What a measurement compares with. REDIS is the redis-server on PATH: some need the commands and formats of Redis 7.
 Beside = enum.Enum("Beside", ["PEERS", "REDIS", "NOTHING"])
@@ -112,6 +112,8 @@ TABLE = (
                 page="projection-error"),
     Measurement("projection-costs", "the costs that the projection uses", NOTHING,
                 lambda run: projection.costs_table(run.projection_costs), page="costs"),
+    Measurement("floor", "CPU per GET without a pipeline, beside a bare io_uring echo server (--floor)", PEERS,
+                floor.table),
     Measurement("modules", "JSON documents and Bloom filters, beside the peers that have them", PEERS,
                 lambda run: modules.table(run.options, run.slotcore, run.peers)),
     Measurement("scaling", "what more cores cost and gain (--rounds 5, --rows, --before OLDER_BUILD)", PEERS,

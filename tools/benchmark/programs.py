@@ -71,16 +71,21 @@ def command_line(program: str | pathlib.Path) -> str:
     return on_loopback(f"{shlex.quote(os.path.abspath(found))} --port {{port}} --dir {{dir}} --save ''")
 
 
+def built(path: str, *cargo_options: str) -> pathlib.Path:
+    """A program below target/release. It is built if it is missing."""
+    program, command = TARGET / "release" / path, ["cargo", "build", "--release", *cargo_options]
+    if not program.exists():
+        print(f"building {program.name} ({' '.join(command)})", file=sys.stderr)
+        if subprocess.run(command, cwd=ROOT).returncode != 0:
+            raise Failure(f"{' '.join(command)} failed")
+    return program
+
+
 def slotcore(options: argparse.Namespace) -> str:
     """The command line of `--slotcore`, or that of the release build, which is built if it is missing."""
     if options.slotcore:
         return on_loopback(options.slotcore)
-    program = TARGET / "release" / "slotcore"
-    if not program.exists():
-        print("building slotcore (cargo build --release)", file=sys.stderr)
-        if subprocess.run(["cargo", "build", "--release"], cwd=ROOT).returncode != 0:
-            raise Failure("cargo build --release failed")
-    return command_line(program)
+    return command_line(built("slotcore"))
 
 
 def with_all_cores_active(template: str) -> str:

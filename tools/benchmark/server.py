@@ -114,12 +114,16 @@ class Server:
         except OSError:
             return ""
 
+    def greet(self) -> bool:
+        """True if the server is ready. Raises OSError while its port is closed."""
+        return self.ask("PING").startswith((b"+PONG", b"-LOADING"))
+
     def wait(self) -> None:
         def answers() -> bool:
             if self.process.poll() is not None:
                 raise Failure(f"{self.name} ended with status {self.process.returncode}")
             try:
-                return self.ask("PING").startswith((b"+PONG", b"-LOADING"))
+                return self.greet()
             except OSError:
                 return False
 

@@ -43,8 +43,10 @@ def fill(server: Server, workload: Workload) -> None:
     server.send_all([request("FLUSHALL", "SYNC"), *data_requests(workload.data)])
 
 
-def measure(server: Server, workload: Workload, seconds: float, warm_up_s: float = WARM_UP_S) -> Figures:
-    with Generator([server], workload, warm_up_s + seconds) as generator:
+def measure(
+    server: Server, workload: Workload, seconds: float, warm_up_s: float = WARM_UP_S, pin: str | None = None
+) -> Figures:
+    with Generator([server], workload, warm_up_s + seconds, pin=pin) as generator:
         time.sleep(warm_up_s)
         wait_until(lambda: generator.sample().replies >= workload.connections, f"{generator.title}: no replies")
         first, before_ns = generator.sample(), server.cpu_ns()

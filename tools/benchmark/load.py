@@ -194,6 +194,17 @@ class Generator:
         replies, longest_us = map(int, self.read_line().split())
         return Sample(time.monotonic(), replies, longest_us / 1000)
 
+    def sample_at_next_reply(self) -> Sample:
+        """Waits for more replies. A slow server answers many connections in bursts, and a span must have whole ones."""
+        samples = [self.sample()]
+
+        def has_more() -> bool:
+            samples.append(self.sample())
+            return samples[-1].replies > samples[0].replies
+
+        wait_until(has_more, f"{self.title}: no more replies")
+        return samples[-1]._replace(longest_ms=max(sample.longest_ms for sample in samples))
+
     def __enter__(self) -> Self:
         return self
 
@@ -237,9 +248,9 @@ def measure(
         time.sleep(warm_up_s)
         warm_replies = WARM_PIPELINES_COUNT * load.connections * load.pipeline
         wait_until(lambda: generator.sample().replies >= warm_replies, f"{generator.title}: no end of the warm-up")
-        first, before = generator.sample(), cpu_ns()
+        first, before = generator.sample_at_next_reply(), cpu_ns()
         time.sleep(seconds)
-        last, after = generator.sample(), cpu_ns()
+        last, after = generator.sample_at_next_reply(), cpu_ns()
     replies, used = last.replies - first.replies, {what: after[what] - before[what] for what in after}
     if not replies or not all(used.values()):
         raise Failure(f"{generator.title}: {replies} replies in {seconds} s, CPU time in ns: {used}")

@@ -18,8 +18,9 @@ from benchmark.server import Failure, Server, cpu_list
 
 # With fewer CPUs, the curve is measured only on request.
 CPUS_MIN = 4
-LOADS = (("GET", 1), ("GET", 64), ("script", 8))
-CONNECTIONS_PER_CPU = 16
+# The kind, the pipeline, and the connections for each CPU. With more scripts under way, a server that runs them in one
+# thread would need seconds to answer each connection once.
+LOADS = (("GET", 1, 16), ("GET", 64, 16), ("script", 8, 4))
 # Without a pipeline, a request costs the generator about as much as the server. One thread could be the limit.
 LOAD_THREADS_PER_CPU = 2
 # slotcore and the peers take no more threads.
@@ -80,9 +81,11 @@ def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> 
         # If `--peers` names only the variant with io-threads, the later directive of each point overrules its number.
         templates.setdefault(name.removesuffix(WITH_IO_THREADS) + WITH_IO_THREADS, template)
     # All points have the same load, which is enough for the largest one.
-    connections = max(options.clients, CONNECTIONS_PER_CPU * counts[-1])
-    allow_open_files(connections + FILES_PER_CPU * counts[-1] + OTHER_FILES)
-    loads = [Load(kind, pipeline, connections, keys=options.keyspace) for kind, pipeline in LOADS]
+    loads = [
+        Load(kind, pipeline, max(options.clients, per_cpu * counts[-1]), keys=options.keyspace)
+        for kind, pipeline, per_cpu in LOADS
+    ]
+    allow_open_files(max(load.connections for load in loads) + FILES_PER_CPU * counts[-1] + OTHER_FILES)
     runs = list(itertools.product(loads, templates, counts))
     results: dict[tuple[Load, str, int], list[float]] = {run: [] for run in runs}
     for number in range(options.rounds):

@@ -22,6 +22,8 @@ const PIPELINE: usize = 64;
 const BATCHES_COUNT: usize = 16;
 const SHARD_BATCHES_COUNT: usize = 8;
 const KEYS_COUNT: usize = 256;
+/// Each node draws the secret of its hash tables, and a bad one adds collisions. So up to so many nodes are counted.
+const NODES_MAX: usize = 3;
 
 /// Whether this is a build that the figures are for. `tools/test` has its own settings, which decide what is inlined.
 fn has_figures() -> bool {
@@ -34,9 +36,44 @@ fn request(line: &str, number: usize) -> String {
     line.replace('#', &format!("{:012}", number * 7 % KEYS_COUNT)).replace('%', &(number * 7919 % 1009).to_string())
 }
 
-/// A figure that is far too high guards nothing.
-fn fits(counted: u64, figure: u64) -> bool {
-    counted * 100 <= figure * ALLOWED_PERCENT && counted >= figure / 2
+/// Checks the instructions that `count` finds for each request. A dearer code path adds to the count of every node,
+/// so the least count of a request is the one to compare.
+fn assert_fit(count: impl Fn() -> Option<Vec<u64>>, figures: &[(&str, u64)]) {
+    let mut least = vec![u64::MAX; figures.len()];
+    let is_too_high = |(counted, (_, figure)): (&u64, &(&str, u64))| *counted > figure * ALLOWED_PERCENT / 100;
+    for _ in 0..NODES_MAX {
+        let Some(counts) = count() else { return };
+        assert_eq!(counts.len(), figures.len());
+        least.iter_mut().zip(counts).for_each(|(least, counted)| *least = counted.min(*least));
+        if !least.iter().zip(figures).any(is_too_high) {
+            break;
+        }
+    }
+    let mut wrong = Vec::new();
+    for pair @ (counted, (line, figure)) in least.iter().zip(figures) {
+        println!("{line}: {counted} instructions, its figure is {figure}");
+        // A figure that is far too high guards nothing.
+        if is_too_high(pair) || *counted < figure / 2 {
+            wrong.push(format!("{line}: {counted} instructions, its figure is {figure}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// The instructions of each request on a standalone node. `None` without valgrind.
+fn count_alone(test: &str) -> Option<Vec<u64>> {
+    let mut node = Counted::start(test, &["--hash-max-listpack-entries", "0"])?;
+    all(&mut node.client, FIGURES.iter().flat_map(|(line, ..)| (0..KEYS_COUNT).map(|number| request(line, number))));
+    let count = |line: &str| {
+        let turns = node.turns(|client| {
+            for first in (0..BATCHES_COUNT).map(|batch| batch * PIPELINE) {
+                all(client, (first..first + PIPELINE).map(|number| request(line, number)));
+            }
+        });
+        // Each batch takes one turn. The other turns are idle, and their number depends on the time.
+        turns.iter().take(BATCHES_COUNT).sum::<u64>() / (BATCHES_COUNT * PIPELINE) as u64
+    };
+    Some(FIGURES.iter().map(|(line, ..)| *line).map(count).collect())
 }
 
 #[test]
@@ -45,24 +82,8 @@ fn requests_take_no_more_instructions_than_their_figures() {
     if !has_figures() {
         return skip(TEST, &format!("its figures are for x86-64, {RUSTC}x, and tools/test or --release"));
     }
-    let Some(mut node) = Counted::start(TEST, &["--hash-max-listpack-entries", "0"]) else { return };
-    all(&mut node.client, FIGURES.iter().flat_map(|(line, ..)| (0..KEYS_COUNT).map(|number| request(line, number))));
-    let mut wrong = Vec::new();
-    for (line, of_tests, of_release) in FIGURES {
-        let turns = node.turns(|client| {
-            for first in (0..BATCHES_COUNT).map(|batch| batch * PIPELINE) {
-                all(client, (first..first + PIPELINE).map(|number| request(line, number)));
-            }
-        });
-        // Each batch takes one turn. The other turns are idle, and their number depends on the time.
-        let counted = turns.iter().take(BATCHES_COUNT).sum::<u64>() / (BATCHES_COUNT * PIPELINE) as u64;
-        let figure = if cfg!(test_build) { of_tests } else { of_release };
-        println!("{line}: {counted} instructions, its figure is {figure}");
-        if !fits(counted, *figure) {
-            wrong.push(format!("{line}: {counted} instructions, its figure is {figure}"));
-        }
-    }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    let of_build = |&(line, of_tests, of_release)| (line, if cfg!(test_build) { of_tests } else { of_release });
+    assert_fit(|| count_alone(TEST), &FIGURES.iter().map(of_build).collect::<Vec<_>>());
 }
 
 /// The instructions of each request on a cluster node with append-only files and a replica. `None` without valgrind.
@@ -106,8 +127,7 @@ fn requests_of_a_shard_take_no_more_instructions_than_their_figures() {
     let Some(figures) = fs::read_to_string(path).ok().filter(|_| has_figures()) else {
         return skip(TEST, "it has no figures for this build");
     };
-    let Some(counts) = count_in_shard(TEST) else { return };
-    let figure = |line: &str| figures.lines().find_map(|row| row.strip_suffix(line)?.trim().parse().ok());
-    let all_fit = counts.iter().all(|(line, counted)| figure(line).is_some_and(|figure| fits(*counted, figure)));
-    assert!(all_fit, "counted: {counts:?}\nfigures:\n{figures}");
+    let rows = figures.lines().map(|row| row.split_once(' ').expect("a figure and its request"));
+    let figures: Vec<(&str, u64)> = rows.map(|(figure, line)| (line, figure.parse().expect("a number"))).collect();
+    assert_fit(|| Some(count_in_shard(TEST)?.into_iter().map(|(_, counted)| counted).collect()), &figures);
 }

@@ -121,6 +121,20 @@ fn the_document_is_recorded_if_that_is_shorter_or_a_name_needs_an_escape() {
 }
 
 #[test]
+fn a_change_below_a_name_with_an_escape_records_only_the_value_around_it() {
+    let server = Server::slotcore(&["--appendonly", "yes", "--cores", "1"]);
+    let document = r#"JSON.SET k $ {"large":"text","list":[{"n":0},{"b\\":{"n":1}},{"n":2}]}"#;
+    write(
+        &server,
+        &[document, r#"JSON.NUMINCRBY k $.list[1]["b\\"].n 4"#, "JSON.NUMINCRBY k $..[?(@>0)] 1", "SET end 1"],
+    );
+    let commands = aof::commands_up_to(&server, &["SET", "end", "1"]);
+    let recorded = commands.iter().filter(|words| words[0] == b"JSON.SET").map(|words| words[2..].join(&b' '));
+    let expected = [r#"$["list"][1] {"b\\":{"n":5}}"#, r#"$["list"] [{"n":0},{"b\\":{"n":6}},{"n":3}]"#];
+    assert_eq!(Vec::from_iter(recorded.skip(1)), expected.map(str::as_bytes));
+}
+
+#[test]
 fn values_arrive_whole_by_migrate_by_backup_and_in_chunks() {
     let [source, target] = [(); 2].map(|()| node(Kind::Slotcore, &[]));
     write_all(&source);

@@ -3,7 +3,7 @@
 //!
 //! Later and inner targets are edited first, which keeps the locations of the others valid. Redis would get another
 //! result where targets overlap and for some paths, and refuses others. Such a write is recorded once for each target
-//! with a plain path, or as the whole new document.
+//! with a plain path, or as the new value around all targets.
 
 use std::ops::Range;
 
@@ -139,8 +139,8 @@ impl Targets {
         });
     }
 
-    /// Lets `record` record about `record_bytes` for each target, with its location and its path. Records the whole
-    /// document instead if that is shorter, or if a path needs escapes, which Redis gets wrong in writes.
+    /// Lets `record` record about `record_bytes` for each target, with its location and its path. Records the value
+    /// around all targets instead if that is shorter, or if a path needs escapes, which Redis gets wrong in writes.
     pub fn journal_each_by(
         &self,
         cx: &mut DataContext<'_>,
@@ -149,19 +149,27 @@ impl Targets {
         mut record: impl FnMut(&mut DataContext<'_>, Location<'_>, &[u8]),
     ) {
         const FRAMING_BYTES: usize = 32;
-        /// So few bytes of records are never worth the text of the document.
+        /// So few bytes of records are never worth the text of their ancestor.
         const SHORT_BYTES_MAX: usize = 1024;
         if !cx.journals() {
             return;
         }
         let records_bytes = self.len().saturating_mul(record_bytes + FRAMING_BYTES) + self.locations.len();
-        let is_better = |root: &Json<'_>| {
-            self.len() > 1 && records_bytes > root.size_bytes().max(SHORT_BYTES_MAX)
-                || self.iter().any(|(location, _)| location.to_path().contains(&b'\\'))
-        };
-        match before_write(cx, key, |root| Ok(root.filter(is_better).map(Json::to_text))) {
-            Ok(Some(text)) => cx.journal_as(&[b"JSON.SET", key, b"$", &text]),
-            _ => self.iter().for_each(|(location, _)| record(cx, location, &location.to_path())),
+        let locations = || self.iter().map(|(location, _)| location);
+        let needs_escapes = locations().any(Location::needs_escapes);
+        let may_be_long = self.len() > 1 && records_bytes > SHORT_BYTES_MAX;
+        let ancestor = locations().next().filter(|_| needs_escapes || may_be_long).and_then(|first| {
+            let ancestor = first.plain_ancestor(locations());
+            let is_better = |value: &Json<'_>| needs_escapes || records_bytes > value.size_bytes();
+            let text = before_write(cx, key, |root| {
+                let value = root.and_then(|root| ancestor.steps().try_fold(root, Json::child));
+                Ok(value.filter(is_better).map(Json::to_text))
+            });
+            Some((ancestor, text.ok()??))
+        });
+        match ancestor {
+            Some((location, text)) => cx.journal_as(&[b"JSON.SET", key, &location.to_path(), &text]),
+            None => self.iter().for_each(|(location, _)| record(cx, location, &location.to_path())),
         }
     }
 }

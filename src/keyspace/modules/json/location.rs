@@ -43,7 +43,8 @@ impl<'a> Location<'a> {
         Some(if tag == 0 { Step::Index(number) } else { Step::Name(Text(name)) })
     }
 
-    fn steps(mut self) -> impl Iterator<Item = Step<'a>> {
+    /// The steps, from the root on.
+    pub fn steps(mut self) -> impl Iterator<Item = Step<'a>> {
         std::iter::from_fn(move || self.next())
     }
 
@@ -67,6 +68,28 @@ impl<'a> Location<'a> {
                 return Some((parent, step));
             }
         }
+    }
+
+    /// The location of the innermost array or object around this value that has a path without escapes and encloses
+    /// all of `others` too. The root, if there is none.
+    pub fn plain_ancestor<'o>(self, others: impl Iterator<Item = Location<'o>>) -> Location<'a> {
+        let parent = |location: Location<'a>| location.split_last().map_or(location, |(parent, _)| parent);
+        let mut ancestor = parent(self);
+        while ancestor.needs_escapes() {
+            ancestor = parent(ancestor);
+        }
+        for other in others {
+            while !ancestor.0.is_empty() && (ancestor.0 == other.0 || !ancestor.contains(other)) {
+                ancestor = parent(ancestor);
+            }
+        }
+        ancestor
+    }
+
+    /// Whether a name has a backslash, or both kinds of quotes.
+    pub fn needs_escapes(self) -> bool {
+        let needs_escape = |name: &[u8]| name.contains(&b'\\') || name.contains(&b'"') && name.contains(&b'\'');
+        self.steps().any(|step| matches!(step, Step::Name(name) if needs_escape(&name.unescaped())))
     }
 
     /// A path that selects only this value. It has escapes only where no choice of quotes avoids them.

@@ -106,6 +106,8 @@ pub(super) fn scan_table(
             left = left.saturating_sub(1);
             visit(entry);
         };
+        // Each entry is read, at least for its hash. This way their cache misses overlap.
+        (0..bucket.len()).for_each(|index| bucket.prefetch_at(index));
         let is_at_first_hash = from << bucket.depth() == 0;
         if is_at_first_hash && bucket.len() <= wanted {
             bucket.entries().for_each(visit);

@@ -48,6 +48,7 @@ const UNSAFE_FILES: &[&str] = &[
     "admin/backup/follow.rs",
     "base/folder.rs",
     "base/hyperloglog/dense_avx2.rs",
+    "base/byte_window.rs",
     "base/vectors.rs",
     "keyspace/bucket.rs",
     "keyspace/entry.rs",

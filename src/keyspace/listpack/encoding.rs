@@ -65,14 +65,9 @@ pub(super) fn encode_length(length: usize, out: &mut [u8; SCRATCH_BYTES]) -> usi
 }
 
 /// The element that `bytes` begin with, of a listpack of ours.
-#[inline]
+#[inline(always)]
 pub(super) fn decode(bytes: &[u8]) -> Element<'_> {
     let first = bytes[0];
-    let sign_extended = |count: usize| {
-        let mut little = [if bytes[count] & 0x80 == 0 { 0 } else { 0xff }; 8];
-        little[..count].copy_from_slice(&bytes[1..=count]);
-        Element::Integer(i64::from_le_bytes(little))
-    };
     match first >> 4 {
         0..=7 => Element::Integer(i64::from(first)),
         8..=11 => {
@@ -92,14 +87,43 @@ pub(super) fn decode(bytes: &[u8]) -> Element<'_> {
                 let length = u32::from_le_bytes([bytes[1], bytes[2], bytes[3], bytes[4]]) as usize;
                 Element::Bytes(&bytes[5..5 + length])
             }
-            1 => sign_extended(2),
-            2 => sign_extended(3),
-            3 => sign_extended(4),
-            4 => sign_extended(8),
+            1 => Element::Integer(integer_of::<2>(bytes)),
+            2 => Element::Integer(integer_of::<3>(bytes)),
+            3 => Element::Integer(integer_of::<4>(bytes)),
+            4 => Element::Integer(integer_of::<8>(bytes)),
             _ => unreachable!("listpacks are checked when they come in"),
         },
     }
 }
+
+/// The signed integer of `BYTES` bytes behind the first byte.
+#[inline(always)]
+fn integer_of<const BYTES: usize>(bytes: &[u8]) -> i64 {
+    let mut little = [0; 8];
+    little[..BYTES].copy_from_slice(&bytes[1..=BYTES]);
+    let unused_bits = 64 - 8 * BYTES as u32;
+    (i64::from_le_bytes(little) << unused_bits) >> unused_bits
+}
+
+/// The bytes of an element with its backward length, by its first byte. 0 if more bytes are needed to tell.
+pub(super) static ENTRY_BYTES: [u8; 256] = {
+    let mut table = [0; 256];
+    let mut first = 0;
+    while first < table.len() {
+        table[first] = match first {
+            0..0x80 => 2,
+            0x80..0xc0 => (first as u8 & 0x3f) + 2,
+            0xc0..0xe0 => 3,
+            0xf1 => 4,
+            0xf2 => 5,
+            0xf3 => 6,
+            0xf4 => 10,
+            _ => 0,
+        };
+        first += 1;
+    }
+    table
+};
 
 /// Bytes of the encoding and data that `bytes` begin with; None when they are cut off or no element.
 #[inline]

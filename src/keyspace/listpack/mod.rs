@@ -29,7 +29,8 @@ mod tests;
 use std::cmp::Ordering;
 
 use encoding::{
-    Encoded, SCRATCH_BYTES, backlen_size, checked_size, decode, decode_backlen, encode_backlen, encode_integer, encoded,
+    ENTRY_BYTES, Encoded, SCRATCH_BYTES, backlen_size, checked_size, decode, decode_backlen, encode_backlen,
+    encode_integer, encoded,
 };
 
 use crate::base::number::parse_i64;
@@ -285,7 +286,15 @@ impl Listpack {
 
     #[inline(always)]
     pub fn get(&self, at: At) -> Element<'_> {
-        self.short_string(at).map_or_else(|| decode(&self.bytes[at.0..]), Element::Bytes)
+        match self.short_string(at) {
+            Some(bytes) => Element::Bytes(bytes),
+            None => self.other_element(at),
+        }
+    }
+
+    #[inline(never)]
+    fn other_element(&self, at: At) -> Element<'_> {
+        decode(&self.bytes[at.0..])
     }
 
     /// The element if it is a short string, as most are. It takes two bytes more than its length.
@@ -327,7 +336,7 @@ impl Listpack {
                 }
                 at += length + 2;
             } else {
-                if is_wanted && self.get(At(at)) == needle.element {
+                if is_wanted && needle.is(decode(&bytes[at..])) {
                     return Some(At(at));
                 }
                 at += self.entry_bytes(At(at));
@@ -472,9 +481,11 @@ impl Listpack {
     #[inline(always)]
     fn entry_bytes(&self, at: At) -> usize {
         match self.bytes[at.0] {
-            0..SHORT_STRING => 2,
             first if first & SHORT_STRING_MASK == SHORT_STRING => usize::from(first & !SHORT_STRING_MASK) + 2,
-            _ => self.other_entry_bytes(at),
+            first => match ENTRY_BYTES[usize::from(first)] {
+                0 => self.other_entry_bytes(at),
+                bytes => bytes.into(),
+            },
         }
     }
 

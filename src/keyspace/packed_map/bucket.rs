@@ -14,6 +14,7 @@
 
 use std::mem::take;
 
+use crate::base::byte_window::{WINDOW_BYTES, Window};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::{room_for, size_class};
 
@@ -89,14 +90,31 @@ impl Bucket {
     /// Where the key stands.
     #[inline]
     pub fn find(&self, tag: u8, key: &[u8]) -> Option<PairPlace> {
-        memchr::memchr_iter(tag, self.tags()).find_map(|index| match self.key_lengths()[index] {
+        let mut first = 0;
+        while first < self.len() {
+            let mut positions = Window::of(&self.bytes[first..]).positions(tag, self.len() - first);
+            while positions != 0 {
+                if let Some(place) = self.place_if_key(first + positions.trailing_zeros() as usize, key) {
+                    return Some(place);
+                }
+                positions &= positions - 1;
+            }
+            first += WINDOW_BYTES;
+        }
+        None
+    }
+
+    /// The place of the entry at `index`, if it has this key.
+    #[inline(always)]
+    fn place_if_key(&self, index: usize, key: &[u8]) -> Option<PairPlace> {
+        match self.key_lengths()[index] {
             LARGE => (split_large(self.large_entry(index)).0 == key).then_some(PairPlace { index, offset: 0 }),
             length if usize::from(length) == key.len() => {
                 let offset = self.offset_of(index);
                 (self.bytes[offset..offset + key.len()] == *key).then_some(PairPlace { index, offset })
             }
             _ => None,
-        })
+        }
     }
 
     /// The value of the entry at a place, whose key has this length.
@@ -415,8 +433,18 @@ impl Bucket {
     }
 
     /// Where the data of an entry begins that is not large.
-    #[inline]
+    #[inline(always)]
     fn offset_of(&self, index: usize) -> usize {
+        if index > WINDOW_BYTES || self.large.is_some() {
+            return self.offset_by_loops(index);
+        }
+        let sum_of_array = |array: usize| Window::of(&self.bytes[array * usize::from(self.slots)..]).sum(index);
+        self.data_start() + sum_of_array(1) + if self.has_values() { sum_of_array(2) } else { 0 }
+    }
+
+    /// [`Bucket::offset_of`] for any bucket.
+    #[inline(never)]
+    fn offset_by_loops(&self, index: usize) -> usize {
         let (keys, values) = (self.key_lengths(), self.value_lengths());
         let values = &values[..index.min(values.len())];
         let keys = keys[..index].iter().map(|length| inline_length(*length) as u32).sum::<u32>();

@@ -417,6 +417,31 @@ impl Hash {
         self.set_within(field, value, Some(expiry), limits)
     }
 
+    /// [`Hash::set_expiring`] for each pair of a field and a value. A hash that stays small is rewritten only once.
+    pub fn set_all_expiring(&mut self, pairs: &[[&[u8]; 2]], expiry: UnixMillis, limits: HashLimits) {
+        /// Fewer fields are inserted faster one by one.
+        const PAIRS_MIN: usize = 3;
+        let lengths = || pairs.as_flattened().iter().map(|text| text.len());
+        let may_fit = |old_bytes: usize| {
+            (PAIRS_MIN as u64..=limits.entries).contains(&(pairs.len() as u64))
+                && lengths().all(|length| length as u64 <= limits.value_bytes)
+                && old_bytes + lengths().sum::<usize>() <= LISTPACK_MAX_BYTES / 2
+        };
+        let changed = match &self.form {
+            Form::Small(old) if may_fit(old.total_bytes()) => {
+                Some(SmallExpiring::of_pairs(old).with_all(pairs, expiry))
+            }
+            Form::SmallExpiring(old) if !old.has_outgrown() && may_fit(old.memory_bytes()) => {
+                Some(old.with_all(pairs, expiry))
+            }
+            _ => None,
+        };
+        match changed.filter(|small| small.len() as u64 <= limits.entries) {
+            Some(small) => self.form = Form::SmallExpiring(small),
+            None => pairs.iter().for_each(|[field, value]| _ = self.set_expiring(field, value, expiry, limits)),
+        }
+    }
+
     /// As [`Hash::set`], but the field keeps its expiry.
     #[inline]
     pub fn update(&mut self, field: &[u8], value: &[u8], limits: HashLimits) -> bool {

@@ -109,6 +109,39 @@ impl SmallExpiring {
         is_new
     }
 
+    /// These records after [`SmallExpiring::insert`] of each pair of a field and a value. They are read and written once.
+    pub fn with_all(&self, pairs: &[[&[u8]; 2]], expiry: UnixMillis) -> SmallExpiring {
+        let expiry = Some(clamped(expiry));
+        let mut records = Vec::with_capacity(self.len() + pairs.len());
+        records.extend(self.iter().zip(0..));
+        let mut names = NameFilter::default();
+        records.iter().for_each(|((name, ..), _)| _ = names.insert(name));
+        let mut next = 0;
+        for (&[field, value], behind_all) in pairs.iter().zip(self.len()..) {
+            // Clients tend to name fields in the order in which they have set them.
+            let search = || (next..records.len()).chain(0..next).find(|at| records[*at].0.0 == field);
+            match names.insert(field).then(search).flatten() {
+                Some(at) => {
+                    let ((.., old_expiry), place) = records[at];
+                    records[at] = ((field, value, expiry), if old_expiry == expiry { place } else { behind_all });
+                    next = at + 1;
+                }
+                None => records.push(((field, value, expiry), behind_all)),
+            }
+        }
+        self.rewritten(records)
+    }
+
+    /// A hash like this one of other records. Each comes with its place among those of the same expiry.
+    fn rewritten(&self, mut records: Vec<(Record<'_>, usize)>) -> SmallExpiring {
+        records.sort_unstable_by_key(|((.., expiry), place)| (rank(*expiry), *place));
+        let records = records.iter().map(|(record, _)| *record);
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + records.clone().map(record_bytes).sum::<usize>());
+        bytes.extend(header(records.len(), self.has_outgrown()));
+        records.for_each(|record| write_record(record, &mut bytes));
+        SmallExpiring(bytes.into())
+    }
+
     /// See `Hash::edit_fields`. The records are read and written once, however many fields there are. Returns whether any
     /// has changed.
     pub fn edit_fields(&mut self, fields: &[&[u8]], decide: Decide<'_>) -> bool {
@@ -133,13 +166,7 @@ impl SmallExpiring {
             changes_count += 1;
         }
         if changes_count > 0 {
-            records.retain(Option::is_some);
-            records.sort_unstable_by_key(|kept| kept.map(|((.., expiry), place)| (rank(expiry), place)));
-            let kept = || records.iter().flatten().map(|(record, _)| *record);
-            let mut bytes = Vec::with_capacity(HEADER_BYTES + kept().map(record_bytes).sum::<usize>());
-            bytes.extend(header(records.len(), self.has_outgrown()));
-            kept().for_each(|record| write_record(record, &mut bytes));
-            self.0 = bytes.into();
+            *self = self.rewritten(records.into_iter().flatten().collect());
         }
         changes_count > 0
     }
@@ -173,6 +200,21 @@ impl SmallExpiring {
         let [gap_start, gap_end] = [except.start, except.end].map(|at| at.clamp(range.start, range.end));
         out.extend_from_slice(&self.0[range.start..gap_start]);
         out.extend_from_slice(&self.0[gap_end..range.end]);
+    }
+}
+
+/// A bit for each name, by its length and its last bytes. It tells of most new names that no search is needed.
+#[derive(Default)]
+struct NameFilter([u64; 32]);
+
+impl NameFilter {
+    /// Adds a name, and returns whether it may have been added before.
+    fn insert(&mut self, name: &[u8]) -> bool {
+        let mixed =
+            name.iter().rev().take(8).fold(name.len() as u64, |mixed, byte| mixed.rotate_left(8) ^ u64::from(*byte));
+        let bit = (mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 53) as usize;
+        let word = &mut self.0[bit / 64];
+        std::mem::replace(word, *word | 1 << (bit % 64)) & 1 << (bit % 64) != 0
     }
 }
 

@@ -81,6 +81,31 @@ proptest! {
     }
 
     #[test]
+    fn fields_that_are_set_at_once_end_as_after_single_sets(
+        calls in proptest::collection::vec((proptest::collection::vec((any_text(), any_text()), 0..8), 0i64..4), 0..6),
+        entries in 0u64..24,
+        value_bytes in prop_oneof![Just(9), Just(1000)],
+    ) {
+        let limits = HashLimits { entries, value_bytes };
+        let (mut singly, mut at_once) = (Hash::default(), Hash::default());
+        for (pairs, time) in &calls {
+            let pairs = Vec::from_iter(pairs.iter().map(|(field, value)| [&field[..], &value[..]]));
+            for [field, value] in &pairs {
+                if *time == 0 {
+                    at_once.set(field, value, limits);
+                    singly.set(field, value, limits);
+                } else {
+                    singly.set_expiring(field, value, UnixMillis(*time), limits);
+                }
+            }
+            if *time > 0 {
+                at_once.set_all_expiring(&pairs, UnixMillis(*time), limits);
+            }
+            prop_assert_eq!(contents(&at_once), contents(&singly));
+        }
+    }
+
+    #[test]
     fn fields_that_are_edited_at_once_end_as_after_single_edits(
         fields in proptest::collection::vec((any_text(), any_text(), proptest::option::of(1i64..4)), 0..20),
         edits in proptest::collection::vec((any_text(), 0i64..6), 0..12),

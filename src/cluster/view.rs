@@ -348,6 +348,24 @@ impl ClusterView {
         matches!(self.serving(slot), Serving::Here | Serving::Elsewhere { is_primary: true, .. })
     }
 
+    /// For each of `cores_count` cores, how many slots of this node or of its primary it owns.
+    pub fn count_own_slots(&self, owners: &SlotOwners, cores_count: usize) -> Vec<u32> {
+        /// Most runs of so many slots have one node and one core, which the CPU sees in a few instructions.
+        const RUN: usize = 64;
+        fn is_uniform<T: PartialEq>(run: &[T; RUN]) -> bool {
+            run.iter().fold(true, |is_uniform, item| is_uniform & (*item == run[0]))
+        }
+        let mut counts = vec![0; cores_count];
+        let runs = self.nodes.as_chunks::<RUN>().0.iter().zip(owners.owner.as_chunks::<RUN>().0);
+        for ((nodes, cores), first) in runs.zip((0..).step_by(RUN)) {
+            let step = if nodes[0] != ViewNode::OPEN && is_uniform(nodes) && is_uniform(cores) { RUN } else { 1 };
+            for at in (0..RUN).step_by(step).filter(|at| self.is_of_own_shard(Slot::new((first + at) as u16))) {
+                counts[cores[at].index()] += step as u32;
+            }
+        }
+        counts
+    }
+
     /// How the slot is moving from or to this node. Always `None` on a replica.
     pub fn open(&self, slot: Slot) -> Option<Open<'_>> {
         self.open_in_shard(slot).filter(|_| !self.is_replica)

@@ -32,10 +32,30 @@ pub enum Endpoint {
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Endpoint::Tcp(SocketAddr::V4(address)) => write!(f, "{address}"),
             // Redis prints IPv6 addresses in brackets, as std does.
             Endpoint::Tcp(address) => write!(f, "{address}"),
             Endpoint::Unix(path) => write!(f, "{path}:0"),
+        }
+    }
+}
+
+impl Endpoint {
+    /// The endpoint that is shown as exactly this text, if there is one.
+    pub fn shown_as(text: &[u8]) -> Option<Endpoint> {
+        let text = str::from_utf8(text).ok()?;
+        match text.parse() {
+            Ok(address) => Some(Endpoint::Tcp(address)).filter(|endpoint| endpoint.to_string() == text),
+            Err(_) => Some(Endpoint::Unix(text.strip_suffix(":0")?.to_owned())),
+        }
+    }
+
+    /// Whether both are shown as the same text. The flow label of an IPv6 address is not shown.
+    pub fn is_shown_like(&self, other: &Endpoint) -> bool {
+        match (self, other) {
+            (Endpoint::Tcp(SocketAddr::V6(one)), Endpoint::Tcp(SocketAddr::V6(other))) => {
+                (one.ip(), one.port(), one.scope_id()) == (other.ip(), other.port(), other.scope_id())
+            }
+            _ => self == other,
         }
     }
 }

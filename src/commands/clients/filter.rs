@@ -3,7 +3,7 @@
 use crate::base::clock::MonotonicMillis;
 use crate::base::number::parse_i64;
 use crate::engine::accounts::{Accounts, UserId};
-use crate::engine::client::Client;
+use crate::engine::client::{Client, Endpoint};
 use crate::engine::error::CommandError;
 use crate::resp::Args;
 
@@ -55,8 +55,9 @@ enum Condition<'a> {
     Ids(Vec<i64>, Vec<i64>),
     Type(ClientType),
     User(UserId),
-    Address(&'a [u8]),
-    LocalAddress(&'a [u8]),
+    /// `None` if the text is no address, and so matches no client.
+    Address(Option<Endpoint>),
+    LocalAddress(Option<Endpoint>),
     Ip(&'a [u8]),
     Name(&'a [u8]),
     LibraryName(&'a [u8]),
@@ -78,8 +79,8 @@ impl Condition<'_> {
             Condition::Ids(_, sorted) => sorted.binary_search(&client.id.cast_signed()).is_ok(),
             Condition::Type(kind) => *kind == ClientType::of(client),
             Condition::User(user) => *user == client.user,
-            Condition::Address(address) => client.peer.to_string().as_bytes() == *address,
-            Condition::LocalAddress(address) => client.local.to_string().as_bytes() == *address,
+            Condition::Address(address) => address.as_ref().is_some_and(|one| one.is_shown_like(&client.peer)),
+            Condition::LocalAddress(address) => address.as_ref().is_some_and(|one| one.is_shown_like(&client.local)),
             Condition::Ip(ip) => client.host().as_bytes() == *ip,
             Condition::Name(name) => is_set_to(&client.name, name),
             Condition::LibraryName(name) => is_set_to(&client.library_name, name),
@@ -110,7 +111,8 @@ impl<'a> Filter<'a> {
     ) -> Result<Filter<'a>, CommandError> {
         if let (Purpose::Kill, 3, Some(address)) = (purpose, args.len(), args.get(2)) {
             // The old form, an address alone, may close the caller too.
-            return Ok(Filter { conditions: vec![(Condition::Address(address), false)], skips_caller: false });
+            let condition = Condition::Address(Endpoint::shown_as(address));
+            return Ok(Filter { conditions: vec![(condition, false)], skips_caller: false });
         }
         let mut filter = Filter { conditions: Vec::new(), skips_caller: purpose == Purpose::Kill };
         let mut at = 2;
@@ -137,8 +139,8 @@ impl<'a> Filter<'a> {
                     let unknown = || CommandError::quoting("ERR No such user '", value, "'");
                     Condition::User(accounts.find(value).ok_or_else(unknown)?)
                 }
-                (b"ADDR", _) => Condition::Address(value),
-                (b"LADDR", _) => Condition::LocalAddress(value),
+                (b"ADDR", _) => Condition::Address(Endpoint::shown_as(value)),
+                (b"LADDR", _) => Condition::LocalAddress(Endpoint::shown_as(value)),
                 (b"IP", _) => {
                     Condition::Ip(value.strip_prefix(b"[").and_then(|ip| ip.strip_suffix(b"]")).unwrap_or(value))
                 }
@@ -221,7 +223,6 @@ fn letters<'a>(value: &'a [u8], known: &[u8], name: &str, is_negated: bool) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::client::Endpoint;
     use crate::resp::ArgsBuf;
 
     /// Whether the request means client 7, which is 10 seconds old and has been idle for 5.

@@ -66,6 +66,7 @@ pub fn describe(
     out: &mut Vec<u8>,
 ) {
     let figures = Figures::of(client, request);
+    let mut digits = itoa::Buffer::new();
     let mut field = |name: &str, value: &[u8]| {
         if !out.is_empty() {
             out.push(b' ');
@@ -74,28 +75,28 @@ pub fn describe(
         out.push(b'=');
         out.extend_from_slice(value);
     };
-    field("id", client.id.to_string().as_bytes());
+    field("id", digits.format(client.id).as_bytes());
     field("addr", client.peer.to_string().as_bytes());
     field("laddr", client.local.to_string().as_bytes());
-    field("fd", client.descriptor.to_string().as_bytes());
+    field("fd", digits.format(client.descriptor).as_bytes());
     field("name", &client.name);
-    field("age", (now.seconds() - client.created.seconds()).to_string().as_bytes());
-    field("idle", (now.seconds() - client.last_interaction.seconds()).to_string().as_bytes());
+    field("age", digits.format(now.seconds() - client.created.seconds()).as_bytes());
+    field("idle", digits.format(now.seconds() - client.last_interaction.seconds()).as_bytes());
     field("flags", client.flags_text().as_bytes());
-    field("db", client.db.to_string().as_bytes());
+    field("db", digits.format(client.db).as_bytes());
     for (name, count) in ["sub", "psub", "ssub"].into_iter().zip(client.subscriptions) {
-        field(name, count.to_string().as_bytes());
+        field(name, digits.format(count).as_bytes());
     }
     let queued = client.transaction.as_ref().map_or(-1, |transaction| transaction.queue.len() as i64);
-    field("multi", queued.to_string().as_bytes());
-    field("watch", client.watched_keys.count().to_string().as_bytes());
+    field("multi", digits.format(queued).as_bytes());
+    field("watch", digits.format(client.watched_keys.count()).as_bytes());
     for (name, value) in figures.fields() {
-        field(name, value.to_string().as_bytes());
+        field(name, digits.format(value).as_bytes());
     }
     field("events", if figures.is_sending { b"rw" } else { b"r" });
     field("cmd", client.last_command.map_or("NULL", |row| row.name).as_bytes());
     field("user", user);
-    field("redir", tracking::redirection(client).to_string().as_bytes());
+    field("redir", digits.format(tracking::redirection(client)).as_bytes());
     field("resp", if client.resp == RespVersion::V3 { b"3" } else { b"2" });
     field("lib-name", &client.library_name);
     field("lib-ver", &client.library_version);
@@ -114,7 +115,7 @@ pub fn describe(
         ("avg-pipeline-len-sum", traffic.requests_count),
         ("avg-pipeline-len-cnt", traffic.reads_count),
     ] {
-        field(name, value.to_string().as_bytes());
+        field(name, digits.format(value).as_bytes());
     }
     out.push(b'\n');
 }
@@ -178,7 +179,7 @@ impl Figures {
 
 /// The size of a request as an array of bulk strings.
 fn request_bytes(args: &Args<'_>) -> usize {
-    let header = |number: usize| number.to_string().len() + 3;
+    let header = |number: usize| itoa::Buffer::new().format(number).len() + 3;
     header(args.len()) + args.iter().map(|argument| header(argument.len()) + argument.len() + 2).sum::<usize>()
 }
 

@@ -149,7 +149,9 @@ fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         cx.core.tls = Some(credentials.clone());
         cx.core.effects.push(Effect::Publish(StateUpdate::Tls(credentials)));
     }
-    cx.core.publish_settings(&changed);
+    if !changed.is_empty() {
+        cx.core.publish_settings(&changed);
+    }
     if changed.contains(&"requirepass") {
         let user = cx.core.accounts.default_user().with_requirepass(&cx.core.config.requirepass);
         accounts::change(&mut cx.core, vec![(DEFAULT_USER.to_vec(), Some(user))], cx.caller.client)?;

@@ -1,6 +1,5 @@
 //! The figures of INFO that are the same on all cores, so that one core can give them.
 
-use crate::base::slot::Slot;
 use crate::engine::core::Core;
 use crate::engine::pause::Pause;
 use crate::engine::pubsub::Kind;
@@ -57,9 +56,6 @@ impl CommonFigures {
 
     /// Fills `slots_by_core`. This visits every slot.
     pub fn count_slots(&mut self, core: &Core) {
-        self.slots_by_core = vec![0; core.facts.cores_count];
-        for slot in Slot::all().filter(|slot| core.cluster.is_of_own_shard(*slot)) {
-            self.slots_by_core[core.owners.owner(slot).index()] += 1;
-        }
+        self.slots_by_core = core.cluster.count_own_slots(&core.owners, core.facts.cores_count);
     }
 }

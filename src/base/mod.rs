@@ -6,6 +6,7 @@
 pub mod assertions;
 pub mod bits;
 pub mod block_size;
+pub mod byte_window;
 pub mod checkpoints;
 pub mod client_ref;
 pub mod clock;
@@ -19,6 +20,7 @@ pub mod hex;
 pub mod hyperloglog;
 pub mod leadership;
 pub mod long_double;
+pub mod lzf;
 pub mod member;
 pub mod murmur;
 pub mod number;

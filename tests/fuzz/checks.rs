@@ -508,7 +508,7 @@ fn borrowed<'a>(value: &'a LoadedValue<'_>) -> Value<'a> {
 fn content(value: Value<'_>) -> Vec<Vec<u8>> {
     let mut parts: Vec<Vec<u8>> = match value {
         Value::String(string) => vec![string.to_vec()],
-        Value::Object(Object::List(list)) => list.iter().map(|item| item.to_vec()).collect(),
+        Value::Object(Object::List(list)) => list.to_vecs(),
         Value::Object(Object::Set(set)) => set.iter().map(|member| member.to_vec()).collect(),
         Value::Object(Object::SortedSet(set)) => {
             set.iter().map(|(member, score)| [&score.to_bits().to_be_bytes()[..], &member.to_vec()].concat()).collect()

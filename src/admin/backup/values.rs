@@ -1,12 +1,15 @@
 //! The two cases in which a serialized value is decoded: to compare it with the target's, and to send it in pieces. No
 //! I/O.
 
+use std::ops::ControlFlow;
+
 use sha2::{Digest, Sha256};
 
 use super::CHUNK_BYTES;
 use crate::admin::Failure;
 use crate::base::number::format_double;
 use crate::config::{Config, RdbVersionCheck};
+use crate::keyspace::list::End;
 use crate::keyspace::{Digits, LoadedValue, Object, Value};
 use crate::persistence::rdb::{Encoder, LoadLimits, payload};
 
@@ -61,7 +64,14 @@ pub fn for_each_element(
         LoadedValue::Object(object) => object,
     };
     match object {
-        Object::List(list) => list.iter().try_for_each(|item| each(&[item.as_bytes(&mut first)])),
+        Object::List(list) => {
+            let mut outcome = Ok(());
+            list.walk(0, list.len(), End::Front, |item| {
+                outcome = each(&[item.as_bytes(&mut first)]);
+                if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            });
+            outcome
+        }
         Object::Set(set) => set.iter().try_for_each(|member| each(&[member.as_bytes(&mut first)])),
         Object::SortedSet(set) => set.iter().try_for_each(|(member, score)| {
             bytes.clear();

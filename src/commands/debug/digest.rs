@@ -5,6 +5,7 @@ use sha1::{Digest as _, Sha1};
 
 use crate::base::clock::UnixMillis;
 use crate::base::number::format_double_by_digits;
+use crate::keyspace::list::End;
 use crate::keyspace::modules::{BlobPlace, Field, ModuleValue};
 use crate::keyspace::stream::{Log, StreamId};
 use crate::keyspace::{Digits, Object, Value};
@@ -59,7 +60,7 @@ impl Digest {
         match object {
             Object::List(list) => {
                 self.mix_number(1);
-                list.iter().for_each(|item| self.mix(item.as_bytes(&mut Digits::new())));
+                list.for_each(0, list.len(), End::Front, |item| self.mix(item.as_bytes(&mut Digits::new())));
             }
             Object::Set(set) => {
                 self.mix_number(2);

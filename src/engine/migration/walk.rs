@@ -444,7 +444,7 @@ mod tests {
                 entry.commit(1);
             };
             let push = |list: &mut List, end, element: &str| {
-                list.grow_for(1, element.len(), -2);
+                list.grow_for(1, element.len(), Default::default());
                 list.push(end, Incoming::copied(element.as_bytes()));
             };
             change(&mut keyspace, &mut |list| model.iter().for_each(|element| push(list, End::Back, element)));

@@ -1,22 +1,24 @@
 //! Lists: one listpack while small (OBJECT ENCODING "listpack"), then a deque of listpacks ("quicklist").
 //!
 //! Called by the handlers of lists, SORT and whoever walks over values; knows no keys, replies or events. The caller tells each
-//! change what `list-max-listpack-size` says now, and when to look at the encoding: [`List::grow_for`] before something is
+//! change the present [`ListLimits`], and when to look at the encoding: [`List::grow_for`] before something is
 //! added, [`List::shrunk`] after something was removed, [`List::built`] when all is there. Both ways and with the same sizes
 //! as Redis 7.2, so that the encodings agree.
 //!
-//! `quicklist` owns the large form, `node` one part of it, `index` the way to an element, `iter` the walk over both forms, `fill` the limits.
-//!
-//! `list-compress-depth` is accepted and without effect: nothing is ever compressed.
+//! `quicklist` owns the large form, `node` one part of it, `index` the way to an element, `fill` the limits. The inner
+//! nodes may be `compressed`. A reader expands one at a time, so elements are lent to a closure and not to an iterator.
 
+mod compressed;
 mod fill;
 mod index;
-mod iter;
 mod node;
 mod quicklist;
+mod walk;
 
 #[cfg(test)]
 mod tests;
+
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
@@ -26,10 +28,23 @@ use crate::keyspace::sharing::Share;
 use fill::Fill;
 use quicklist::Quicklist;
 
-pub use iter::Iter;
+pub use compressed::Compressed;
 
-/// The default of `list-max-listpack-size`: 8 KiB.
-pub const DEFAULT_SETTING: i32 = -2;
+/// The settings of lists. A list keeps those that it had when it became large.
+#[derive(Clone, Copy, Debug)]
+pub struct ListLimits {
+    /// `list-max-listpack-size`: the elements of a listpack, or a level of bytes if negative.
+    pub size: i32,
+    /// `list-compress-depth`: how many nodes at each end are not compressed. 0 compresses none.
+    pub compress_depth: u32,
+}
+
+impl Default for ListLimits {
+    /// Listpacks of 8 KiB, without compression.
+    fn default() -> ListLimits {
+        ListLimits { size: -2, compress_depth: 0 }
+    }
+}
 
 /// A list.
 #[derive(Clone, Debug, Default)]
@@ -85,6 +100,8 @@ impl<'a> Incoming<'a> {
 pub enum Part<'a> {
     /// Elements.
     Packed(&'a Listpack),
+    /// Elements, compressed.
+    Compressed(&'a Compressed),
     /// One large element.
     Plain(&'a Bytes),
 }
@@ -175,26 +192,26 @@ impl List {
 
     // ---- encodings ----------------------------------------------------------------------------------------------------
 
-    /// Makes the list large if it is not to stay small with so many elements and bytes more. `setting` is
-    /// `list-max-listpack-size` here and below. Of what is added only the text counts, as in Redis.
-    pub fn grow_for(&mut self, added_count: usize, added_bytes: usize, setting: i32) {
+    /// Makes the list large if it is not to stay small with so many elements and bytes more.
+    /// Of what is added only the text counts, as in Redis.
+    pub fn grow_for(&mut self, added_count: usize, added_bytes: usize, limits: ListLimits) {
         let Form::Small(listpack) = &mut self.form else { return };
-        let fill = Fill::new(setting);
+        let fill = Fill::new(limits.size);
         let bytes = listpack.total_bytes().saturating_add(added_bytes);
         if fill.is_exceeded(bytes, listpack.len().saturating_add(added_count)) {
             let listpack = std::mem::take(listpack);
-            self.form = Form::Large(Box::new(Quicklist::new(fill, listpack)));
+            self.form = Form::Large(Box::new(Quicklist::new(limits, listpack)));
         }
     }
 
     /// Makes the list small again once it is down to half of the limit: it does not change forth and back at once.
-    pub fn shrunk(&mut self, setting: i32) {
-        self.become_small(Fill::new(setting).half());
+    pub fn shrunk(&mut self, limits: ListLimits) {
+        self.become_small(Fill::new(limits.size).half());
     }
 
     /// An empty list in the large form, for elements of which nobody knows yet how many they are; [`List::built`] follows.
-    pub fn large(setting: i32) -> List {
-        List { form: Form::Large(Box::new(Quicklist::new(Fill::new(setting), Listpack::new()))) }
+    pub fn large(limits: ListLimits) -> List {
+        List { form: Form::Large(Box::new(Quicklist::new(limits, Listpack::new()))) }
     }
 
     /// Adds the elements of a listpack at the end of a list in the large form, as they are: a node that was stored.
@@ -220,9 +237,9 @@ impl List {
     }
 
     /// Chooses the encoding of a list whose elements are all there.
-    pub fn built(&mut self, setting: i32) {
-        self.grow_for(0, 0, setting);
-        self.become_small(Fill::new(setting));
+    pub fn built(&mut self, limits: ListLimits) {
+        self.grow_for(0, 0, limits);
+        self.become_small(Fill::new(limits.size));
     }
 
     fn become_small(&mut self, fill: Fill) {
@@ -260,25 +277,43 @@ impl List {
         }
     }
 
-    /// The element at `index`, from the end when negative (-1 is the last).
-    pub fn get(&self, index: i64) -> Option<Item<'_>> {
+    /// The element at an end. That one is never compressed.
+    #[inline]
+    pub fn end(&self, end: End) -> Option<Item<'_>> {
         match &self.form {
-            Form::Small(listpack) => listpack.seek(index).map(|at| Item::Packed(listpack.get(at))),
-            Form::Large(quicklist) => quicklist.get(position(index, quicklist.len())?),
+            Form::Small(listpack) => node::end_of_listpack(listpack, end),
+            Form::Large(quicklist) => quicklist.end(end),
         }
     }
 
-    /// Elements in order, from either end.
-    pub fn iter(&self) -> Iter<'_> {
-        self.range(0, self.len())
+    /// Visits up to `count` elements from index `start` on, until `visit` breaks. `from` is the end of that range to
+    /// begin with.
+    #[inline]
+    pub fn walk(&self, start: usize, count: usize, from: End, mut visit: impl FnMut(Item<'_>) -> ControlFlow<()>) {
+        let indexes = start..start.saturating_add(count).min(self.len());
+        if indexes.is_empty() {
+            return;
+        }
+        let _ = match &self.form {
+            Form::Small(listpack) => walk::walk_listpack(listpack, indexes, from, &mut visit),
+            Form::Large(quicklist) => quicklist.walk(indexes, from, &mut visit),
+        };
     }
 
-    /// Up to `count` elements from index `start` on, in order, from either end.
-    pub fn range(&self, start: usize, count: usize) -> Iter<'_> {
-        match &self.form {
-            Form::Small(listpack) => Iter::of_listpack(listpack, start, count),
-            Form::Large(quicklist) => quicklist.range(start, count),
-        }
+    /// Like [`List::walk`], for a visitor that never stops early.
+    #[inline]
+    pub fn for_each(&self, start: usize, count: usize, from: End, mut visit: impl FnMut(Item<'_>)) {
+        self.walk(start, count, from, |item| {
+            visit(item);
+            ControlFlow::Continue(())
+        });
+    }
+
+    /// Copies of all elements, in order.
+    pub fn to_vecs(&self) -> Vec<Vec<u8>> {
+        let mut elements = Vec::with_capacity(self.len());
+        self.for_each(0, self.len(), End::Front, |item| elements.push(item.to_vec()));
+        elements
     }
 
     // ---- changing -----------------------------------------------------------------------------------------------------
@@ -392,7 +427,7 @@ impl Share for List {
 }
 
 /// The index from the front of an index that counts from the end when negative, if it is one of `len` elements.
-fn position(index: i64, len: usize) -> Option<usize> {
+pub fn position(index: i64, len: usize) -> Option<usize> {
     let distance = usize::try_from(index.unsigned_abs()).ok()?;
     let position = if index < 0 { len.checked_sub(distance)? } else { distance };
     (position < len).then_some(position)

@@ -2,10 +2,14 @@
 //!
 //! Used by `quicklist` only, which decides what goes into which node.
 
+use std::ops::{ControlFlow, Range};
+
 use bytes::Bytes;
 
 use super::super::listpack::{At, Listpack, Needle};
+use super::compressed::Compressed;
 use super::fill::Fill;
+use super::walk::walk_listpack;
 use super::{End, Incoming, Item, Part};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::sharing::{CopyOnWrite, Share};
@@ -27,11 +31,14 @@ const FRAME_BYTES: usize = 7;
 pub(super) struct Node {
     body: Body,
     count: u32,
+    /// Compression has saved too little, and the elements have not changed since.
+    is_incompressible: bool,
 }
 
 #[derive(Clone, Debug)]
 enum Body {
     Packed(CopyOnWrite<Listpack>),
+    Compressed(Box<Compressed>),
     Plain(Box<Bytes>),
 }
 
@@ -42,18 +49,16 @@ impl Node {
     /// A node of one element.
     pub fn of(new: Incoming<'_>) -> Node {
         if new.bytes.len() < PLAIN_MIN_BYTES {
-            let mut listpack = Listpack::new();
-            listpack.push_back(new.bytes);
-            return Node { body: Body::Packed(listpack.into()), count: 1 };
+            return Node::packed(listpack_of(new.bytes));
         }
         let bytes = new.shared.unwrap_or_else(|| Bytes::copy_from_slice(new.bytes));
-        Node { body: Body::Plain(Box::new(bytes)), count: 1 }
+        Node { body: Body::Plain(Box::new(bytes)), count: 1, is_incompressible: false }
     }
 
     /// A node of the elements of a listpack.
     pub fn packed(listpack: Listpack) -> Node {
         let count = count_of(listpack.len());
-        Node { body: Body::Packed(listpack.into()), count }
+        Node { body: Body::Packed(listpack.into()), count, is_incompressible: false }
     }
 
     /// Elements.
@@ -67,6 +72,7 @@ impl Node {
     fn packed_bytes(&self) -> usize {
         match &self.body {
             Body::Packed(listpack) => listpack.total_bytes(),
+            Body::Compressed(compressed) => compressed.packed_bytes(),
             Body::Plain(bytes) => bytes.len() + OVERHEAD_BYTES + FRAME_BYTES,
         }
     }
@@ -75,8 +81,47 @@ impl Node {
     pub fn memory_bytes(&self) -> usize {
         match &self.body {
             Body::Packed(listpack) => listpack.memory_bytes(),
+            Body::Compressed(compressed) => size_of::<Compressed>() + compressed.as_bytes().len(),
             Body::Plain(bytes) => size_of::<Bytes>() + bytes.len(),
         }
+    }
+
+    fn is_plain(&self) -> bool {
+        matches!(self.body, Body::Plain(_))
+    }
+
+    // ---- compression --------------------------------------------------------------------------------------------------
+
+    /// Compresses the node if that saves memory. A very large element stays as it is, because it would stall the core.
+    pub fn compress(&mut self) {
+        if self.is_incompressible || self.count == 0 {
+            return;
+        }
+        let compressed = match &self.body {
+            Body::Compressed(_) => return,
+            Body::Packed(listpack) => Compressed::of(listpack),
+            Body::Plain(bytes) if bytes.len() > JOINED_MAX_BYTES => None,
+            Body::Plain(bytes) => Compressed::of(&listpack_of(bytes)),
+        };
+        match compressed {
+            Some(compressed) => self.body = Body::Compressed(Box::new(compressed)),
+            None => self.is_incompressible = true,
+        }
+    }
+
+    /// Undoes [`Node::compress`].
+    #[inline]
+    pub fn expand(&mut self) {
+        if let Body::Compressed(compressed) = &self.body {
+            std::hint::cold_path();
+            self.body = Body::Packed(compressed.expand().into());
+        }
+    }
+
+    /// Whether [`Node::compress`] has nothing left to do.
+    #[cfg(test)]
+    pub fn is_compacted(&self) -> bool {
+        self.is_incompressible || matches!(self.body, Body::Compressed(_))
     }
 
     // ---- limits -------------------------------------------------------------------------------------------------------
@@ -85,20 +130,19 @@ impl Node {
     #[inline]
     pub fn admits(&self, fill: Fill, bytes: usize) -> bool {
         let together = self.packed_bytes().saturating_add(bytes).saturating_add(OVERHEAD_BYTES);
-        matches!(self.body, Body::Packed(_)) && !fill.is_exceeded(together, self.len() + 1)
+        !self.is_plain() && !fill.is_exceeded(together, self.len() + 1)
     }
 
     /// Whether an element of so many bytes may join where Redis would let it join whatever the limit is.
     pub fn can_join(&self, bytes: usize) -> bool {
         let together = self.packed_bytes().saturating_add(bytes);
-        matches!(self.body, Body::Packed(_)) && together <= JOINED_MAX_BYTES
+        !self.is_plain() && together <= JOINED_MAX_BYTES
     }
 
     /// Whether two nodes side by side may become one.
     pub fn may_merge(&self, other: &Node, fill: Fill) -> bool {
         let together = (self.packed_bytes() - FRAME_BYTES).saturating_add(other.packed_bytes());
-        let packed = matches!((&self.body, &other.body), (Body::Packed(_), Body::Packed(_)));
-        packed && !fill.is_exceeded(together, self.len() + other.len())
+        !self.is_plain() && !other.is_plain() && !fill.is_exceeded(together, self.len() + other.len())
     }
 
     /// The elements as one listpack, if it is within the limit; the node is empty then.
@@ -108,12 +152,9 @@ impl Node {
         }
         let listpack = match &mut self.body {
             Body::Packed(listpack) => std::mem::take(&mut **listpack),
+            Body::Compressed(compressed) => compressed.expand(),
             Body::Plain(bytes) if bytes.len() >= HUGE_MIN_BYTES => return None,
-            Body::Plain(bytes) => {
-                let mut listpack = Listpack::new();
-                listpack.push_back(bytes);
-                listpack
-            }
+            Body::Plain(bytes) => listpack_of(bytes),
         };
         self.count = 0;
         Some(listpack)
@@ -125,22 +166,47 @@ impl Node {
     pub fn part(&self) -> Part<'_> {
         match &self.body {
             Body::Packed(listpack) => Part::Packed(listpack),
+            Body::Compressed(compressed) => Part::Compressed(compressed),
             Body::Plain(bytes) => Part::Plain(bytes),
         }
     }
 
-    /// The element at `offset`.
-    pub fn get(&self, offset: usize) -> Option<Item<'_>> {
+    /// The element at an end of the list's first or last node.
+    #[inline]
+    pub fn end(&self, end: End) -> Option<Item<'_>> {
         match &self.body {
-            Body::Packed(listpack) => listpack.seek(offset as i64).map(|at| Item::Packed(listpack.get(at))),
-            Body::Plain(bytes) => (offset == 0).then_some(Item::Plain(bytes)),
+            Body::Packed(listpack) => end_of_listpack(listpack, end),
+            Body::Compressed(_) => unreachable!("the ends of a list are not compressed"),
+            Body::Plain(bytes) => Some(Item::Plain(bytes)),
         }
+    }
+
+    /// Visits the elements at `offsets`, at least one, beginning at the end `from`.
+    #[inline]
+    pub fn walk(
+        &self,
+        offsets: Range<usize>,
+        from: End,
+        visit: &mut impl FnMut(Item<'_>) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let expanded;
+        let listpack = match &self.body {
+            Body::Packed(listpack) => &**listpack,
+            Body::Compressed(compressed) => {
+                expanded = compressed.expand();
+                &expanded
+            }
+            Body::Plain(bytes) => return visit(Item::Plain(bytes)),
+        };
+        walk_listpack(listpack, offsets, from, visit)
     }
 
     /// The offset of the first element that is the needle.
     pub fn find(&self, needle: Needle<'_>) -> Option<usize> {
+        let position = |listpack: &Listpack| listpack.iter().position(|element| needle.is(element));
         match &self.body {
-            Body::Packed(listpack) => listpack.iter().position(|element| needle.is(element)),
+            Body::Packed(listpack) => position(listpack),
+            Body::Compressed(compressed) => position(&compressed.expand()),
             Body::Plain(bytes) => needle.is(super::Element::Bytes(bytes)).then_some(0),
         }
     }
@@ -216,16 +282,26 @@ impl Node {
 
     /// Removes up to `max` elements that are the needle, those nearest to an end; returns how many it removed.
     pub fn remove_matching(&mut self, needle: Needle<'_>, nearest: End, max: usize) -> usize {
-        let removed = match &mut self.body {
-            Body::Packed(CopyOnWrite::Shared(listpack)) if !listpack.iter().any(|element| needle.is(element)) => 0,
-            Body::Packed(listpack) => remove_from_listpack(listpack, needle, nearest, max),
-            Body::Plain(bytes) => usize::from(max > 0 && needle.is(super::Element::Bytes(bytes))),
-        };
-        self.count -= count_of(removed);
-        if removed > 0
-            && let Body::Packed(listpack) = &mut self.body
-        {
+        let was_compressed = matches!(self.body, Body::Compressed(_));
+        // Only a node that has a match is copied or expanded for good.
+        if max == 0 || !matches!(self.body, Body::Packed(CopyOnWrite::Own(_))) && self.find(needle).is_none() {
+            return 0;
+        }
+        if self.is_plain() {
+            self.count = 0;
+            return 1;
+        }
+        let was_incompressible = self.is_incompressible;
+        let listpack = self.listpack_mut();
+        let removed = remove_from_listpack(listpack, needle, nearest, max);
+        if removed > 0 {
             listpack.trim();
+        }
+        self.count -= count_of(removed);
+        self.is_incompressible = was_incompressible && removed == 0;
+        // At once, so that a removal from all nodes does not expand the whole list.
+        if was_compressed {
+            self.compress();
         }
         removed
     }
@@ -243,8 +319,9 @@ impl Node {
     }
 
     /// Appends the elements of a node with which it may merge.
-    pub fn append(&mut self, other: &Node) {
+    pub fn append(&mut self, mut other: Node) {
         let count = self.count + other.count;
+        other.expand();
         if let Part::Packed(more) = other.part() {
             let listpack = self.listpack_mut();
             listpack.append(more);
@@ -260,10 +337,13 @@ impl Node {
         }
     }
 
+    #[inline]
     fn listpack_mut(&mut self) -> &mut Listpack {
+        self.expand();
+        self.is_incompressible = false;
         match &mut self.body {
             Body::Packed(listpack) => listpack,
-            Body::Plain(_) => unreachable!("a plain element is alone: whoever asks has checked"),
+            _ => unreachable!("a plain element is alone: whoever asks has checked"),
         }
     }
 
@@ -271,6 +351,10 @@ impl Node {
     pub(in crate::keyspace) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
         match &mut self.body {
             Body::Packed(listpack) => listpack.unshared().map_or((), |listpack| listpack.move_blocks(mover)),
+            Body::Compressed(compressed) => {
+                mover.boxed(compressed);
+                compressed.move_blocks(mover);
+            }
             Body::Plain(bytes) => {
                 mover.boxed(bytes);
                 mover.shared(bytes);
@@ -282,10 +366,24 @@ impl Node {
 impl Share for Node {
     fn share(&mut self) -> Self {
         match &mut self.body {
-            Body::Packed(listpack) => Node { body: Body::Packed(listpack.share()), count: self.count },
-            Body::Plain(_) => self.clone(),
+            Body::Packed(listpack) => Node { body: Body::Packed(listpack.share()), ..*self },
+            Body::Compressed(_) | Body::Plain(_) => self.clone(),
         }
     }
+}
+
+/// A listpack of one element.
+fn listpack_of(bytes: &[u8]) -> Listpack {
+    let mut listpack = Listpack::new();
+    listpack.push_back(bytes);
+    listpack
+}
+
+/// The first or the last element.
+#[inline]
+pub(super) fn end_of_listpack(listpack: &Listpack, end: End) -> Option<Item<'_>> {
+    let at = if end == End::Front { listpack.first() } else { listpack.last() };
+    at.map(|at| Item::Packed(listpack.get(at)))
 }
 
 /// Removes up to `max` elements that are the needle, those nearest to an end; returns how many it removed.

@@ -4,13 +4,13 @@
 //! decides when the list becomes small again. Beyond that, lists of very many nodes are kept from staying in pieces.
 
 use std::collections::VecDeque;
+use std::ops::{ControlFlow, Range};
 
 use super::super::listpack::{Listpack, Needle};
 use super::fill::Fill;
 use super::index::Index;
-use super::iter::{Iter, NodeIter};
 use super::node::Node;
-use super::{End, Incoming, Item, Part, Side};
+use super::{End, Incoming, Item, ListLimits, Part, Side};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::object::extrapolate;
 use crate::keyspace::sharing::Share;
@@ -19,7 +19,7 @@ use crate::keyspace::sharing::Share;
 /// list that is about to become small.
 const MERGED_MIN_NODES: usize = 64;
 
-/// No node is empty.
+/// No node is empty. The nodes within `compress_depth` of an end are not compressed, and the others are if that pays.
 #[derive(Clone, Debug)]
 pub(super) struct Quicklist {
     nodes: VecDeque<Node>,
@@ -27,6 +27,8 @@ pub(super) struct Quicklist {
     len: usize,
     /// The limit when the list became large; it keeps it.
     fill: Fill,
+    /// 0 compresses no node.
+    compress_depth: usize,
 }
 
 impl Quicklist {
@@ -40,8 +42,10 @@ impl Quicklist {
     }
 
     /// The elements of a listpack as they are, whatever the limit.
-    pub fn new(fill: Fill, listpack: Listpack) -> Quicklist {
-        let mut list = Quicklist { nodes: VecDeque::new(), index: Index::default(), len: 0, fill: fill.for_nodes() };
+    pub fn new(limits: ListLimits, listpack: Listpack) -> Quicklist {
+        let fill = Fill::new(limits.size).for_nodes();
+        let compress_depth = limits.compress_depth as usize;
+        let mut list = Quicklist { nodes: VecDeque::new(), index: Index::default(), len: 0, fill, compress_depth };
         list.append(listpack);
         list
     }
@@ -65,6 +69,7 @@ impl Quicklist {
     fn push_last(&mut self, node: Node) {
         self.nodes.push_back(node);
         self.index.renew_last(self.nodes.len() - 1, &self.nodes);
+        self.compress(0..0);
     }
 
     /// Elements.
@@ -108,26 +113,35 @@ impl Quicklist {
         self.nodes.get(node).map(Node::part)
     }
 
-    /// The element at `index`.
-    pub fn get(&self, index: usize) -> Option<Item<'_>> {
-        let (node, offset) = self.locate(index)?;
-        self.nodes[node].get(offset)
+    /// The element at an end.
+    #[inline]
+    pub fn end(&self, end: End) -> Option<Item<'_>> {
+        let node = if end == End::Front { self.nodes.front() } else { self.nodes.back() };
+        node?.end(end)
     }
 
-    /// Up to `count` elements from `start` on.
-    pub fn range(&self, start: usize, count: usize) -> Iter<'_> {
-        let count = count.min(self.len.saturating_sub(start));
-        let last = start.saturating_add(count).saturating_sub(1);
-        let (Some(first), Some(last), 1..) = (self.locate(start), self.locate(last), count) else {
-            return Iter::of_nodes(NodeIter::Empty, self.nodes.range(0..0), NodeIter::Empty, 0);
-        };
-        if first.0 == last.0 {
-            let front = NodeIter::part_of(&self.nodes[first.0], first.1, count);
-            return Iter::of_nodes(front, self.nodes.range(0..0), NodeIter::Empty, count);
+    /// Visits the elements at `indexes`, which all exist, beginning at the end `from`.
+    pub fn walk(
+        &self,
+        indexes: Range<usize>,
+        from: End,
+        visit: &mut impl FnMut(Item<'_>) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let first = if from == End::Front { indexes.start } else { indexes.end - 1 };
+        let Some((mut at, offset)) = self.locate(first) else { return ControlFlow::Continue(()) };
+        // How many elements of the node are passed over, counted from the end `from`.
+        let mut skipped = if from == End::Front { offset } else { self.nodes[at].len() - 1 - offset };
+        let mut left = indexes.len();
+        while left > 0 {
+            let node = &self.nodes[at];
+            let count = left.min(node.len() - skipped);
+            let start = if from == End::Front { skipped } else { node.len() - skipped - count };
+            node.walk(start..start + count, from, visit)?;
+            at = if from == End::Front { at + 1 } else { at.saturating_sub(1) };
+            skipped = 0;
+            left -= count;
         }
-        let front = NodeIter::part_of(&self.nodes[first.0], first.1, self.nodes[first.0].len() - first.1);
-        let back = NodeIter::part_of(&self.nodes[last.0], 0, last.1 + 1);
-        Iter::of_nodes(front, self.nodes.range(first.0 + 1..last.0), back, count)
+        ControlFlow::Continue(())
     }
 
     /// The node of an element and its offset there.
@@ -173,6 +187,7 @@ impl Quicklist {
                 let before = (self.nodes.len(), self.len - 1);
                 self.nodes.push_front(Node::of(new));
                 self.index.renew(0..1, &self.nodes, before, self.len);
+                self.compress(0..0);
             }
             End::Back => self.push_last(Node::of(new)),
         }
@@ -189,6 +204,8 @@ impl Quicklist {
                 }
                 if self.nodes.len() < before {
                     self.renew_around(node, (before, self.len));
+                } else {
+                    self.compress(node..node + 1);
                 }
             }
             Some(new) => self.replace_apart(node, offset, new),
@@ -219,7 +236,8 @@ impl Quicklist {
     /// After a change of at most three nodes from `node` on, and of what was merged around them.
     fn renew_around(&mut self, node: usize, before: (usize, usize)) {
         let changed = node.saturating_sub(2)..self.nodes.len().min(node + 5);
-        self.index.renew(changed, &self.nodes, before, self.len);
+        self.index.renew(changed.clone(), &self.nodes, before, self.len);
+        self.compress(changed);
     }
 
     /// Inserts an element beside the first one that is `pivot`; false when there is none.
@@ -332,6 +350,7 @@ impl Quicklist {
             self.index.renew_last(changed, &self.nodes);
         }
         self.len -= count;
+        self.compress(changed..changed + 2);
         self.trim();
     }
 
@@ -368,10 +387,31 @@ impl Quicklist {
                 self.nodes.retain(|node| node.len() > 0);
                 self.defragment();
                 self.index.renew_last(0, &self.nodes);
+                self.compress(0..self.nodes.len());
             }
         }
         self.trim();
         removed
+    }
+
+    // ---- compression --------------------------------------------------------------------------------------------------
+
+    /// Compresses and expands nodes as the depth demands, after the nodes `changed` have changed, or some have come or gone.
+    fn compress(&mut self, changed: Range<usize>) {
+        /// One change adds at most so many nodes, which pushes as many from an end into the inner part.
+        const ADDED_MAX: usize = 2;
+        let (depth, len) = (self.compress_depth, self.nodes.len());
+        if depth == 0 {
+            return;
+        }
+        let edge = len.min(depth + ADDED_MAX);
+        for at in (0..edge).chain(len - edge..len).chain(changed.start..changed.end.min(len)) {
+            if at < depth || len - at <= depth {
+                self.nodes[at].expand();
+            } else {
+                self.nodes[at].compress();
+            }
+        }
     }
 
     // ---- merging ------------------------------------------------------------------------------------------------------
@@ -397,7 +437,7 @@ impl Quicklist {
             return false;
         }
         if let Some(right) = self.nodes.remove(node + 1) {
-            self.nodes[node].append(&right);
+            self.nodes[node].append(right);
         }
         true
     }
@@ -412,7 +452,7 @@ impl Quicklist {
         for node in old {
             match self.nodes.back_mut() {
                 Some(last) if surplus > 0 && last.may_merge(&node, self.fill) => {
-                    last.append(&node);
+                    last.append(node);
                     surplus -= 1;
                 }
                 _ => self.nodes.push_back(node),
@@ -434,7 +474,12 @@ impl Quicklist {
         let total: usize = self.nodes.iter().map(Node::len).sum();
         assert_eq!(total, self.len, "the counts add up to the length");
         self.index.check(&self.nodes);
-        for node in &self.nodes {
+        for (at, node) in self.nodes.iter().enumerate() {
+            if self.compress_depth > 0 && at.min(self.nodes.len() - 1 - at) >= self.compress_depth {
+                assert!(node.is_compacted(), "the inner node {at} is compressed");
+            } else {
+                assert!(!matches!(node.part(), Part::Compressed(_)), "the outer node {at} is not compressed");
+            }
             assert!(node.len() > 0, "no node is empty");
             if let Part::Packed(listpack) = node.part() {
                 assert_eq!(listpack.len(), node.len(), "a node's count is its listpack's");

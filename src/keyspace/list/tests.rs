@@ -6,21 +6,31 @@ use proptest::prelude::*;
 
 use super::*;
 
-const EIGHT_KIB: i32 = -2;
+const EIGHT_KIB: ListLimits = sized(-2);
 
-fn push(list: &mut List, end: End, bytes: &[u8], setting: i32) {
+const fn sized(size: i32) -> ListLimits {
+    ListLimits { size, compress_depth: 0 }
+}
+
+fn range(list: &List, start: usize, count: usize, from: End) -> Vec<Vec<u8>> {
+    let mut elements = Vec::new();
+    list.for_each(start, count, from, |item| elements.push(item.to_vec()));
+    elements
+}
+
+fn get(list: &List, index: i64) -> Option<Vec<u8>> {
+    range(list, position(index, list.len())?, 1, End::Front).pop()
+}
+
+fn push(list: &mut List, end: End, bytes: &[u8], setting: ListLimits) {
     list.grow_for(1, bytes.len(), setting);
     list.push(end, Incoming::copied(bytes));
 }
 
-fn of(texts: &[&str], setting: i32) -> List {
+fn of(texts: &[&str], setting: ListLimits) -> List {
     let mut list = List::default();
     texts.iter().for_each(|text| push(&mut list, End::Back, text.as_bytes(), setting));
     list
-}
-
-fn texts(list: &List) -> Vec<Vec<u8>> {
-    list.iter().map(Item::to_vec).collect()
 }
 
 fn nodes_len(list: &List) -> usize {
@@ -36,43 +46,45 @@ fn check(list: &List, model: &VecDeque<Vec<u8>>) {
     }
     assert_eq!(list.len(), model.len());
     assert_eq!(list.is_empty(), model.is_empty());
-    assert!(list.iter().map(Item::to_vec).eq(model.iter().cloned()), "forwards");
-    assert!(list.iter().rev().map(Item::to_vec).eq(model.iter().rev().cloned()), "backwards");
+    assert!(list.to_vecs().iter().eq(model), "forwards");
+    assert!(range(list, 0, usize::MAX, End::Back).iter().eq(model.iter().rev()), "backwards");
+    assert_eq!(list.end(End::Front).map(Item::to_vec).as_ref(), model.front());
+    assert_eq!(list.end(End::Back).map(Item::to_vec).as_ref(), model.back());
 }
 
 #[test]
 fn a_list_grows_large_past_the_limit_and_small_again_at_half_of_it() {
-    let mut list = of(&["a", "b", "c", "d"], 4);
+    let mut list = of(&["a", "b", "c", "d"], sized(4));
     assert_eq!(list.encoding_name(), "listpack");
-    push(&mut list, End::Front, b"e", 4);
+    push(&mut list, End::Front, b"e", sized(4));
     assert_eq!((list.encoding_name(), nodes_len(&list)), ("quicklist", 2));
     for (len, encoding) in [(4, "quicklist"), (3, "quicklist"), (2, "listpack"), (1, "listpack")] {
         list.remove_end(End::Front, 1);
-        list.shrunk(4);
+        list.shrunk(sized(4));
         assert_eq!((list.len(), list.encoding_name()), (len, encoding));
     }
 }
 
 #[test]
 fn only_a_single_node_becomes_small() {
-    let mut list = of(&["a", "b", "c", "d", "e", "f"], 3);
+    let mut list = of(&["a", "b", "c", "d", "e", "f"], sized(3));
     assert_eq!(nodes_len(&list), 2);
     // One element of each node stays.
     list.remove_range(1, 4);
-    list.shrunk(3);
-    assert_eq!((list.encoding_name(), texts(&list)), ("quicklist", vec![b"a".to_vec(), b"f".to_vec()]));
+    list.shrunk(sized(3));
+    assert_eq!((list.encoding_name(), list.to_vecs()), ("quicklist", vec![b"a".to_vec(), b"f".to_vec()]));
     list.remove_end(End::Back, 1);
-    list.shrunk(3);
+    list.shrunk(sized(3));
     assert_eq!(list.encoding_name(), "listpack");
 }
 
 #[test]
 fn a_limit_of_one_element_never_makes_a_large_list_small() {
-    let mut list = of(&["a", "b"], 1);
+    let mut list = of(&["a", "b"], sized(1));
     list.remove_end(End::Front, 1);
-    list.shrunk(1);
+    list.shrunk(sized(1));
     assert_eq!(list.encoding_name(), "quicklist");
-    list.built(1);
+    list.built(sized(1));
     assert_eq!(list.encoding_name(), "listpack");
 }
 
@@ -84,11 +96,11 @@ fn an_element_over_the_limit_has_a_node_of_its_own() {
         push(&mut list, End::Back, &big, EIGHT_KIB);
         push(&mut list, End::Back, b"c", EIGHT_KIB);
         assert_eq!((list.encoding_name(), nodes_len(&list)), ("quicklist", 3), "{len}");
-        assert_eq!(texts(&list), [b"a".to_vec(), b"b".to_vec(), big.clone(), b"c".to_vec()]);
-        assert_eq!(list.get(2).map(Item::to_vec), Some(big.clone()));
-        assert_eq!(list.get(-2).map(Item::to_vec), Some(big.clone()));
+        assert_eq!(list.to_vecs(), [b"a".to_vec(), b"b".to_vec(), big.clone(), b"c".to_vec()]);
+        assert_eq!(get(&list, 2), Some(big.clone()));
+        assert_eq!(get(&list, -2), Some(big.clone()));
         assert_eq!(list.remove_matching(&big, End::Back, 5), 1);
-        assert_eq!(list.get(-1).map(Item::to_vec), Some(b"c".to_vec()));
+        assert_eq!(get(&list, -1), Some(b"c".to_vec()));
     }
 }
 
@@ -103,7 +115,7 @@ fn a_large_element_that_replaces_another_returns_to_a_listpack_when_replaced() {
         assert_eq!((list.encoding_name(), list.len()), ("quicklist", 3), "{len}");
         assert!(list.set(-2, Incoming::copied(b"B")));
         list.shrunk(EIGHT_KIB);
-        assert_eq!(texts(&list), [b"a", b"B", b"c"]);
+        assert_eq!(list.to_vecs(), [b"a", b"B", b"c"]);
         if len < 1 << 20 {
             assert_eq!(list.encoding_name(), "listpack", "{len}");
         }
@@ -113,30 +125,33 @@ fn a_large_element_that_replaces_another_returns_to_a_listpack_when_replaced() {
 #[test]
 fn a_list_is_put_together_again_from_its_parts() {
     let big = "x".repeat(70_000);
-    for (elements, setting) in [(&["a", "b"][..], 4), (&["a", "b", "c", "d", "e", &big, "f"], 4), (&["a", &big], -2)] {
+    for (elements, setting) in
+        [(&["a", "b"][..], sized(4)), (&["a", "b", "c", "d", "e", &big, "f"], sized(4)), (&["a", &big], EIGHT_KIB)]
+    {
         let list = of(elements, setting);
         let mut again = List::large(setting);
         for part in list.parts() {
             match part {
                 Part::Packed(listpack) => again.append_part(listpack.clone()),
+                Part::Compressed(_) => panic!("the depth is 0"),
                 Part::Plain(bytes) => again.push(End::Back, Incoming { bytes, shared: Some(bytes.clone()) }),
             }
         }
         again.built(setting);
-        assert_eq!(texts(&again), texts(&list));
+        assert_eq!(again.to_vecs(), list.to_vecs());
         assert_eq!((again.encoding_name(), nodes_len(&again)), (list.encoding_name(), nodes_len(&list)));
     }
 }
 
 #[test]
 fn inserting_into_a_full_node_splits_it() {
-    let mut list = of(&["a", "b", "c", "d", "e"], 4);
+    let mut list = of(&["a", "b", "c", "d", "e"], sized(4));
     assert_eq!(nodes_len(&list), 2);
     assert!(list.insert(b"b", Side::After, Incoming::copied(b"x")));
-    assert_eq!(texts(&list).concat(), b"abxcde");
+    assert_eq!(list.to_vecs().concat(), b"abxcde");
     assert!(list.insert(b"a", Side::Before, Incoming::copied(b"y")));
     assert!(list.insert(b"e", Side::After, Incoming::copied(b"z")));
-    assert_eq!(texts(&list).concat(), b"yabxcdez");
+    assert_eq!(list.to_vecs().concat(), b"yabxcdez");
     assert!(!list.insert(b"q", Side::After, Incoming::copied(b"z")));
 }
 
@@ -145,14 +160,14 @@ fn a_list_that_lost_most_elements_is_not_left_in_pieces() {
     let mut list = List::default();
     for number in 0..40_000 {
         let text = if number % 50 == 0 { format!("keep{number}") } else { "gone".to_owned() };
-        push(&mut list, End::Back, text.as_bytes(), 100);
+        push(&mut list, End::Back, text.as_bytes(), sized(100));
     }
     assert_eq!(nodes_len(&list), 400);
     assert_eq!(list.remove_matching(b"gone", End::Front, usize::MAX), 40_000 - 800);
     assert!(nodes_len(&list) <= 70, "{}", nodes_len(&list));
-    assert_eq!(list.get(17).map(Item::to_vec), Some(b"keep850".to_vec()));
+    assert_eq!(get(&list, 17), Some(b"keep850".to_vec()));
     for index in 0..800 {
-        assert_eq!(list.get(index).map(Item::to_vec), Some(format!("keep{}", index * 50).into_bytes()));
+        assert_eq!(get(&list, index), Some(format!("keep{}", index * 50).into_bytes()));
     }
 }
 
@@ -167,6 +182,19 @@ fn nodes_that_are_full_keep_no_slack() {
     assert!(memory < data + data / 50, "{memory} bytes for {data}");
     list.remove_range(10, 99_900);
     assert!(list.memory_bytes(usize::MAX) < 40_000, "{}", list.memory_bytes(usize::MAX));
+}
+
+#[test]
+fn inner_nodes_are_compressed_and_stay_so_when_read() {
+    let limits = ListLimits { size: -2, compress_depth: 1 };
+    let mut list = List::default();
+    let elements: Vec<Vec<u8>> = (0..20_000).map(|number| format!("a line of a log: {number:08}").into()).collect();
+    elements.iter().for_each(|element| push(&mut list, End::Back, element, limits));
+    let memory = list.memory_bytes(usize::MAX);
+    assert!(memory < 20_000 * 27 / 3, "{memory}");
+    assert_eq!(list.to_vecs(), elements);
+    assert_eq!(list.remove_matching(b"missing", End::Back, 1), 0);
+    assert_eq!(list.memory_bytes(usize::MAX), memory);
 }
 
 #[derive(Clone, Debug)]
@@ -207,7 +235,7 @@ fn any_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn take(list: &mut List, model: &mut VecDeque<Vec<u8>>, step: Step, setting: i32) {
+fn take(list: &mut List, model: &mut VecDeque<Vec<u8>>, step: Step, setting: ListLimits) {
     let place = |index: usize| index % model.len().max(1);
     match step {
         Step::Push(end, bytes) => {
@@ -260,10 +288,9 @@ fn take(list: &mut List, model: &mut VecDeque<Vec<u8>>, step: Step, setting: i32
             let start = place(start);
             let count = count % 40;
             let expected: Vec<Vec<u8>> = model.iter().skip(start).take(count).cloned().collect();
-            assert!(list.range(start, count).map(Item::to_vec).eq(expected.iter().cloned()));
-            assert!(list.range(start, count).rev().map(Item::to_vec).eq(expected.iter().rev().cloned()));
-            assert_eq!(list.range(start, count).len(), expected.len());
-            assert_eq!(list.get(start as i64).map(Item::to_vec), model.get(start).cloned());
+            assert_eq!(range(list, start, count, End::Front), expected);
+            assert!(range(list, start, count, End::Back).iter().eq(expected.iter().rev()));
+            assert_eq!(get(list, start as i64), model.get(start).cloned());
         }
         _ => {}
     }
@@ -275,14 +302,16 @@ proptest! {
     #[test]
     fn does_what_a_vector_of_strings_does(
         steps in proptest::collection::vec(any_step(), 1..80),
-        setting in prop_oneof![Just(-2), Just(-1), Just(-5), Just(0), Just(2), Just(3), Just(5), Just(128)],
+        compress_depth in 0u32..4,
+        size in prop_oneof![Just(-2), Just(-1), Just(-5), Just(0), Just(2), Just(3), Just(5), Just(128)],
         // Long lists are kept from staying in pieces.
         len in prop_oneof![3 => Just(0), 1 => Just(400usize)],
     ) {
+        let setting = ListLimits { size, compress_depth };
         let mut list = List::default();
         let mut model = VecDeque::new();
         for number in 0..len {
-            take(&mut list, &mut model, Step::Push(End::Back, vec![b'a' + number as u8 % 50]), setting);
+            take(&mut list, &mut model, Step::Push(End::Back, vec![b'a' + number as u8 % 50; 1 + number % 2 * 200]), setting);
         }
         for step in steps {
             take(&mut list, &mut model, step, setting);

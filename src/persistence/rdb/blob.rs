@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use super::encode::{put_compressed_head, put_length};
-use super::lzf::Compressor;
+use crate::base::lzf::Compressor;
 use crate::keyspace::modules::{BlobPlace, ModuleValue};
 
 /// Bytes that are compressed at once.

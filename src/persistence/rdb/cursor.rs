@@ -17,8 +17,8 @@
 use std::borrow::Cow;
 
 use super::error::RdbError;
-use super::lzf;
 use super::types::{ENCODED_INT8, ENCODED_INT16, ENCODED_INT32, ENCODED_LZF, STRING};
+use crate::base::lzf;
 
 /// Why a scan cannot go on.
 #[derive(Clone, PartialEq, Eq, Debug)]

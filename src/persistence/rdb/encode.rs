@@ -7,10 +7,10 @@ use std::ops::Bound;
 
 use super::active_times::{self, ActiveTimes};
 use super::dialect::{Dialect, written_version};
-use super::lzf::Compressor;
 use super::stream_state;
 use super::types::*;
 use crate::base::clock::UnixMillis;
+use crate::base::lzf::Compressor;
 use crate::base::number::parse_i64;
 use crate::keyspace::hash::Hash;
 use crate::keyspace::list::{List, Part};
@@ -191,6 +191,11 @@ impl Encoder {
             Part::Packed(listpack) => {
                 put_length(NODE_PACKED, out);
                 self.listpack(listpack, out);
+            }
+            Part::Compressed(compressed) => {
+                put_length(NODE_PACKED, out);
+                put_compressed_head(compressed.as_bytes().len(), compressed.packed_bytes(), out);
+                out.extend_from_slice(compressed.as_bytes());
             }
             Part::Plain(bytes) if bytes.len() >= APART_MIN => {
                 put_length(NODE_PLAIN, out);

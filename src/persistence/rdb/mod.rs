@@ -25,7 +25,6 @@ mod encode;
 mod error;
 pub mod file;
 mod grammar;
-mod lzf;
 mod module;
 mod parts;
 pub mod payload;

@@ -11,7 +11,7 @@ use super::blob::BlobWriter;
 use super::cursor::{Cursor, Stop, StoredString, length, string_end};
 use super::encode::{Encoder, put_length};
 use super::error::RdbError;
-use super::lzf::{self, Compressor};
+use crate::base::lzf::{self, Compressor};
 use crate::keyspace::Object;
 use crate::keyspace::modules::{BlobPlace, Field, Loader, ModuleKind, ModuleValue};
 

@@ -212,7 +212,7 @@ impl Encoder {
 mod tests {
     use super::*;
     use crate::keyspace::hash::Hash;
-    use crate::keyspace::list::{End, Incoming, List};
+    use crate::keyspace::list::{End, Incoming, List, ListLimits};
     use crate::keyspace::set::{Set, SetLimits};
     use crate::keyspace::sorted_set::{Limits, SortedSet};
     use crate::keyspace::stream::{Group, NodeLimits, Pending};
@@ -222,7 +222,7 @@ mod tests {
         hash: crate::keyspace::hash::HashLimits { entries: 5, value_bytes: 20 },
         set: SetLimits { intset_entries: 6, listpack_entries: 4, listpack_value_bytes: 20 },
         sorted_set: Limits { entries: 4, value_bytes: 20 },
-        list_setting: 4,
+        list: ListLimits { size: 4, compress_depth: 1 },
     };
 
     fn word(number: usize) -> Vec<u8> {
@@ -230,7 +230,7 @@ mod tests {
     }
 
     fn objects(count: usize) -> Vec<Object> {
-        let (mut hash, mut set, mut list) = (Hash::large(), Set::large(), List::large(-2));
+        let (mut hash, mut set, mut list) = (Hash::large(), Set::large(), List::large(Default::default()));
         for number in 0..count {
             hash.set(&word(number), &[b'v'; 30], LIMITS.hash);
             set.add(crate::keyspace::listpack::Element::Bytes(&word(number)), LIMITS.set);
@@ -268,7 +268,7 @@ mod tests {
             Object::SortedSet(set) => {
                 set.iter().map(|(member, score)| [member.to_vec(), score.to_string().into_bytes()].concat()).collect()
             }
-            Object::List(list) => return list.iter().map(|item| item.to_vec()).collect(),
+            Object::List(list) => return list.to_vecs(),
             Object::Stream(_) | Object::Module(_) => {
                 let mut bytes = Vec::new();
                 Encoder::new(true).value(Value::Object(object), &mut bytes);

@@ -9,7 +9,7 @@ use super::file::{self, FileFacts};
 use super::*;
 use crate::base::clock::UnixMillis;
 use crate::keyspace::hash::{Hash, HashLimits};
-use crate::keyspace::list::{End, Incoming, List};
+use crate::keyspace::list::{End, Incoming, List, ListLimits};
 use crate::keyspace::listpack::{Element, Needle};
 use crate::keyspace::set::{Set, SetLimits};
 use crate::keyspace::sorted_set::{AddRules, Limits as SortedSetLimits, SortedSet};
@@ -22,7 +22,7 @@ const LIMITS: LoadLimits = LoadLimits {
     hash: HashLimits { entries: 5, value_bytes: 20 },
     set: SetLimits { intset_entries: 6, listpack_entries: 4, listpack_value_bytes: 20 },
     sorted_set: SortedSetLimits { entries: 4, value_bytes: 20 },
-    list_setting: 4,
+    list: ListLimits { size: 4, compress_depth: 1 },
 };
 
 /// An owned value for tests.
@@ -55,7 +55,7 @@ impl Owned {
 fn content(value: Value<'_>) -> Vec<Vec<u8>> {
     let mut parts: Vec<Vec<u8>> = match value {
         Value::String(string) => vec![string.to_vec()],
-        Value::Object(Object::List(list)) => list.iter().map(|item| item.to_vec()).collect(),
+        Value::Object(Object::List(list)) => list.to_vecs(),
         Value::Object(Object::Set(set)) => set.iter().map(|member| member.to_vec()).collect(),
         Value::Object(Object::SortedSet(set)) => {
             set.iter().map(|(member, score)| [&score.to_bits().to_be_bytes()[..], &member.to_vec()].concat()).collect()
@@ -97,7 +97,7 @@ fn any_score() -> impl Strategy<Value = f64> {
 fn list_of(words: Vec<Vec<u8>>) -> List {
     let mut list = List::default();
     for word in words {
-        list.grow_for(1, word.len(), LIMITS.list_setting);
+        list.grow_for(1, word.len(), LIMITS.list);
         list.push(End::Back, Incoming::copied(&word));
     }
     list

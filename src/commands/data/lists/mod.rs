@@ -11,11 +11,17 @@ use crate::engine::arguments::{integer, is_word, negatable};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::list::span;
-use crate::keyspace::list::{End, Incoming, Item, List, Side};
+use crate::keyspace::list::{End, Incoming, Item, List, ListLimits, Side};
+use crate::keyspace::list::{position, span};
 use crate::resp::{Args, Reply};
 
 // ---- what the families share --------------------------------------------------------------------------------------------
+
+/// The limits that a list gets when it becomes large.
+#[inline]
+pub(super) fn limits(cx: &DataContext<'_>) -> ListLimits {
+    ListLimits { size: cx.config.list_max_listpack_size, compress_depth: cx.config.list_compress_depth }
+}
 
 /// Writes an element as a bulk string.
 #[inline]
@@ -69,7 +75,7 @@ fn rpushx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn push(cx: &mut DataContext<'_>, args: &Args<'_>, end: End, create: bool) -> CommandResult {
-    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.config.list_max_listpack_size);
+    let (db, key, limits) = (cx.db(), cx.key(&args[1]), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
     if !create && !entry.exists() {
         cx.reply.integer(0);
@@ -78,7 +84,7 @@ fn push(cx: &mut DataContext<'_>, args: &Args<'_>, end: End, create: bool) -> Co
     let list = entry.collection_or_new::<List>()?;
     let added = args.len() - 2;
     let bytes = args.iter().skip(2).map(<[u8]>::len).fold(0, usize::saturating_add);
-    list.grow_for(added, bytes, setting);
+    list.grow_for(added, bytes, limits);
     (2..args.len()).for_each(|index| list.push(end, incoming(args, index)));
     cx.reply.integer(list.len() as i64);
     entry.commit(added as u64);
@@ -93,14 +99,14 @@ fn linsert(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         word if is_word(word, "BEFORE") => Side::Before,
         _ => return Err(CommandError::Syntax),
     };
-    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.config.list_max_listpack_size);
+    let (db, key, limits) = (cx.db(), cx.key(&args[1]), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
     let Some(list) = entry.collection_mut::<List>()? else {
         cx.reply.integer(0);
         return Ok(());
     };
     // Before the pivot is found: the encoding changes even if it is not, as in Redis.
-    list.grow_for(1, args[4].len(), setting);
+    list.grow_for(1, args[4].len(), limits);
     if !list.insert(&args[3], side, incoming(args, 4)) {
         cx.reply.integer(-1);
         return Ok(());
@@ -124,12 +130,12 @@ fn llen(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// LINDEX key index: null when there is no such element. A missing key is answered before the index is looked at.
 fn lindex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let item = match cx.keyspace.read_as::<List>(db, key)? {
-        None => None,
-        Some(list) => list.get(integer(&args[2])?),
+    let Some(list) = cx.keyspace.read_as::<List>(db, key)? else {
+        cx.reply.null();
+        return Ok(());
     };
-    match item {
-        Some(item) => write_item(&mut cx.reply, item),
+    match position(integer(&args[2])?, list.len()) {
+        Some(index) => list.for_each(index, 1, End::Front, |item| write_item(&mut cx.reply, item)),
         None => cx.reply.null(),
     }
     Ok(())
@@ -145,7 +151,7 @@ fn lrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     };
     let (first, count) = span(start, stop, list.len());
     cx.reply.array(count);
-    list.range(first, count).for_each(|item| write_item(&mut cx.reply, item));
+    list.for_each(first, count, End::Front, |item| write_item(&mut cx.reply, item));
     Ok(())
 }
 
@@ -153,15 +159,15 @@ fn lrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// LSET key index element. Of the errors, a missing key comes first.
 fn lset(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.config.list_max_listpack_size);
+    let (db, key, limits) = (cx.db(), cx.key(&args[1]), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
     let list = entry.collection_mut::<List>()?.ok_or(CommandError::NoSuchKey)?;
     let index = integer(&args[2])?;
-    list.grow_for(1, args[3].len(), setting);
+    list.grow_for(1, args[3].len(), limits);
     if !list.set(index, incoming(args, 3)) {
         return Err(CommandError::IndexOutOfRange);
     }
-    list.shrunk(setting);
+    list.shrunk(limits);
     entry.commit(1);
     cx.reply.ok();
     cx.notify(NotifyFlags::LIST, "lset", &args[1]);
@@ -177,7 +183,7 @@ fn lrem(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         max if count < 0 => (End::Back, max),
         max => (End::Front, max),
     };
-    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.config.list_max_listpack_size);
+    let (db, key, limits) = (cx.db(), cx.key(&args[1]), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
     let Some(list) = entry.collection_mut::<List>()? else {
         cx.reply.integer(0);
@@ -186,7 +192,7 @@ fn lrem(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let removed = list.remove_matching(&args[3], nearest, max);
     cx.reply.integer(removed as i64);
     if removed > 0 {
-        list.shrunk(setting);
+        list.shrunk(limits);
         let gone = entry.commit(removed as u64);
         cx.notify(NotifyFlags::LIST, "lrem", &args[1]);
         if gone {
@@ -199,7 +205,7 @@ fn lrem(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// LTRIM key start stop: keeps that part only.
 fn ltrim(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (start, stop) = (integer(&args[2])?, integer(&args[3])?);
-    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.config.list_max_listpack_size);
+    let (db, key, limits) = (cx.db(), cx.key(&args[1]), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
     let Some(list) = entry.collection_mut::<List>()? else {
         cx.reply.ok();
@@ -209,7 +215,7 @@ fn ltrim(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (first, kept) = span(start, stop, before);
     list.remove_range(first + kept, before - first - kept);
     list.remove_range(0, first);
-    list.shrunk(setting);
+    list.shrunk(limits);
     let removed = before - kept;
     // The key is touched even when nothing is cut off.
     let gone = entry.commit(removed.max(1) as u64);

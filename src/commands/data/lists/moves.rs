@@ -2,7 +2,7 @@
 //! an element.
 
 use super::pops::{end_of, pop_event};
-use super::{push_event, uncount_one};
+use super::{limits, push_event, uncount_one};
 use crate::config::NotifyFlags;
 use crate::engine::blocking::{Nothing, Timeout, Wait};
 use crate::engine::context::DataContext;
@@ -70,7 +70,7 @@ fn move_one(
     from: End,
     to: End,
 ) -> Result<bool, CommandError> {
-    let (db, setting) = (cx.db(), cx.config.list_max_listpack_size);
+    let (db, limits) = (cx.db(), limits(cx));
     if source == destination {
         return rotate(cx, source, from, to);
     }
@@ -82,11 +82,11 @@ fn move_one(
         return Err(CommandError::WrongType);
     }
     let element = Taken::from(list, from);
-    list.shrunk(setting);
+    list.shrunk(limits);
     let gone = entry.commit(1);
     let mut entry = cx.keyspace.write(db, destination_key);
     let list = entry.collection_or_new::<List>()?;
-    list.grow_for(1, element.incoming().bytes.len(), setting);
+    list.grow_for(1, element.incoming().bytes.len(), limits);
     list.push(to, element.incoming());
     entry.commit(1);
     // One change in two keys.
@@ -102,13 +102,13 @@ fn move_one(
 
 /// Moves an element within one list.
 fn rotate(cx: &mut DataContext<'_>, name: &[u8], from: End, to: End) -> Result<bool, CommandError> {
-    let (db, key, setting) = (cx.db(), cx.key(name), cx.config.list_max_listpack_size);
+    let (db, key, limits) = (cx.db(), cx.key(name), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
     let Some(list) = entry.collection_mut::<List>()? else { return Ok(false) };
     let element = Taken::from(list, from);
-    list.grow_for(1, element.incoming().bytes.len(), setting);
+    list.grow_for(1, element.incoming().bytes.len(), limits);
     list.push(to, element.incoming());
-    list.shrunk(setting);
+    list.shrunk(limits);
     entry.commit(1);
     cx.reply.bulk(element.incoming().bytes);
     cx.notify(NotifyFlags::LIST, push_event(to), name);
@@ -125,7 +125,7 @@ enum Taken {
 impl Taken {
     /// Takes the element at an end of a list that has one.
     fn from(list: &mut List, end: End) -> Taken {
-        let taken = match list.get(if end == End::Front { 0 } else { -1 }) {
+        let taken = match list.end(end) {
             Some(Item::Plain(bytes)) => Taken::Shared(bytes.clone()),
             Some(item) => Taken::Copied(item.to_vec()),
             None => unreachable!("a list that is there has elements"),

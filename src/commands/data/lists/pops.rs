@@ -1,6 +1,6 @@
 //! Taking elements from the ends of lists: LPOP, RPOP, LMPOP, and the same waiting for an element.
 
-use super::write_item;
+use super::{limits, write_item};
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::blocking::{Nothing, Timeout, Wait};
@@ -63,7 +63,7 @@ fn take(
     count: usize,
     write: impl FnOnce(&mut Reply<'_>, &List, End, usize),
 ) -> Result<Option<usize>, CommandError> {
-    let (db, key, setting) = (cx.db(), cx.key(name), cx.config.list_max_listpack_size);
+    let (db, key, limits) = (cx.db(), cx.key(name), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
     let Some(list) = entry.collection_mut::<List>()? else { return Ok(None) };
     let count = count.min(list.len());
@@ -72,7 +72,7 @@ fn take(
         return Ok(Some(0));
     }
     list.remove_end(end, count);
-    list.shrunk(setting);
+    list.shrunk(limits);
     let gone = entry.commit(count as u64);
     cx.notify(NotifyFlags::LIST, pop_event(end), name);
     if gone {
@@ -99,7 +99,7 @@ pub(super) fn pop_event(end: End) -> &'static str {
 
 /// The element at an end.
 fn write_one(reply: &mut Reply<'_>, list: &List, end: End, _count: usize) {
-    match list.get(if end == End::Front { 0 } else { -1 }) {
+    match list.end(end) {
         Some(item) => write_item(reply, item),
         None => reply.null(),
     }
@@ -108,10 +108,8 @@ fn write_one(reply: &mut Reply<'_>, list: &List, end: End, _count: usize) {
 /// Elements in the order in which they are taken.
 fn write_some(reply: &mut Reply<'_>, list: &List, end: End, count: usize) {
     reply.array(count);
-    match end {
-        End::Front => list.range(0, count).for_each(|item| write_item(reply, item)),
-        End::Back => list.range(list.len() - count, count).rev().for_each(|item| write_item(reply, item)),
-    }
+    let start = if end == End::Front { 0 } else { list.len() - count };
+    list.for_each(start, count, end, |item| write_item(reply, item));
 }
 
 // ---- several keys -------------------------------------------------------------------------------------------------------

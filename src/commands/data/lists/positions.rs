@@ -1,10 +1,12 @@
 //! Searching a list: LPOS.
 
+use std::ops::ControlFlow;
+
 use crate::engine::arguments::{integer, is_word, negatable};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::list::{Item, List};
+use crate::keyspace::list::{End, List};
 use crate::keyspace::listpack::Needle;
 use crate::resp::Args;
 
@@ -44,25 +46,29 @@ impl Search {
         Ok(search)
     }
 
-    /// Indexes from the front of the matches, in the order of the search.
-    fn run<'a>(&self, list: &'a List, needle: Needle<'a>) -> impl Iterator<Item = usize> {
-        let (len, backwards) = (list.len(), self.backwards);
-        let mut items = list.iter();
-        let next = move || if backwards { items.next_back() } else { items.next() };
-        let compared = if self.max_len == 0 { len } else { self.max_len };
+    /// Calls `found` with the index of each wanted match, in the order of the search. Returns their number.
+    fn run(&self, list: &List, needle: Needle<'_>, mut found: impl FnMut(usize)) -> usize {
+        let len = list.len();
+        let compared = if self.max_len == 0 { len } else { self.max_len.min(len) };
         let wanted = match self.count {
             None => 1,
             Some(0) => usize::MAX,
             Some(count) => count,
         };
-        std::iter::from_fn(next)
-            .take(compared)
-            .map(Item::element)
-            .enumerate()
-            .filter(move |(_, element)| needle.is(*element))
-            .map(move |(distance, _)| if backwards { len - 1 - distance } else { distance })
-            .skip(self.skip)
-            .take(wanted)
+        let (start, from) = if self.backwards { (len - compared, End::Back) } else { (0, End::Front) };
+        let (mut seen, mut matches) = (0, 0usize);
+        list.walk(start, compared, from, |item| {
+            seen += 1;
+            if !needle.is(item.element()) {
+                return ControlFlow::Continue(());
+            }
+            matches += 1;
+            if matches > self.skip {
+                found(if self.backwards { len - seen } else { seen - 1 });
+            }
+            if matches.saturating_sub(self.skip) < wanted { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        matches.saturating_sub(self.skip)
     }
 }
 
@@ -87,21 +93,13 @@ fn lpos(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let search = Search::parse(args)?;
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let list = cx.keyspace.read_as::<List>(db, key)?;
-    let mut found = list.into_iter().flat_map(|list| search.run(list, Needle::new(&args[2])));
-    match search.count {
-        None => match found.next() {
-            Some(index) => cx.reply.integer(index as i64),
-            None => cx.reply.null(),
-        },
-        Some(_) => {
-            let array = cx.reply.begin_array();
-            let mut count = 0;
-            for index in found {
-                cx.reply.integer(index as i64);
-                count += 1;
-            }
-            cx.reply.finish(array, count);
-        }
+    let array = search.count.map(|_| cx.reply.begin_array());
+    let write = |index: usize| cx.reply.integer(index as i64);
+    let count = list.map_or(0, |list| search.run(list, Needle::new(&args[2]), write));
+    match array {
+        Some(array) => cx.reply.finish(array, count),
+        None if count == 0 => cx.reply.null(),
+        None => {}
     }
     Ok(())
 }
@@ -122,14 +120,17 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::list::{End, Incoming};
+    use crate::keyspace::list::Incoming;
     use crate::resp::ArgsBuf;
 
     fn found(options: &str) -> Vec<usize> {
         let mut list = List::default();
         "abcabca".bytes().for_each(|byte| list.push(End::Back, Incoming::copied(&[byte])));
         let args: ArgsBuf = format!("lpos k a {options}").split_ascii_whitespace().collect();
-        Search::parse(&args.as_args()).unwrap().run(&list, Needle::new(b"a")).collect()
+        let mut found = Vec::new();
+        let count = Search::parse(&args.as_args()).unwrap().run(&list, Needle::new(b"a"), |index| found.push(index));
+        assert_eq!(count, found.len());
+        found
     }
 
     #[test]

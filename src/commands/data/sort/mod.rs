@@ -115,12 +115,9 @@ fn gather(
     match object {
         Object::List(list) if options.unsorted => {
             let wanted = options.range(list.len());
-            let items = match options.descending {
-                false => list.range(wanted.start, wanted.len()),
-                true => list.range(list.len() - wanted.end, wanted.len()),
-            };
-            let mut push = |item: crate::keyspace::list::Item<'_>| texts.push(item.as_bytes(&mut digits));
-            if options.descending { items.rev().for_each(&mut push) } else { items.for_each(&mut push) }
+            let (start, from) =
+                if options.descending { (list.len() - wanted.end, End::Back) } else { (wanted.start, End::Front) };
+            list.for_each(start, wanted.len(), from, |item| texts.push(item.as_bytes(&mut digits)));
         }
         Object::SortedSet(set) if options.unsorted => {
             let (len, wanted) = (set.len(), options.range(set.len()));
@@ -128,7 +125,7 @@ fn gather(
             let members = set.walk(ranks, options.descending);
             members.for_each(|(member, _)| texts.push(member.as_bytes(&mut digits)));
         }
-        Object::List(list) => list.iter().for_each(|item| texts.push(item.as_bytes(&mut digits))),
+        Object::List(list) => list.for_each(0, list.len(), End::Front, |item| texts.push(item.as_bytes(&mut digits))),
         Object::SortedSet(set) => set.iter().for_each(|(member, _)| texts.push(member.as_bytes(&mut digits))),
         Object::Set(set) => {
             // What is stored must not depend on the order in which this set happens to have its members.
@@ -305,8 +302,8 @@ fn store<'e>(
     destination: &[u8],
 ) {
     let (db, mut name, mut digits) = (cx.db(), Vec::new(), Digits::new());
-    let setting = cx.config.list_max_listpack_size;
-    let mut list = List::large(setting);
+    let limits = super::lists::limits(cx);
+    let mut list = List::large(limits);
     for element in chosen {
         if get.is_empty() {
             list.push(End::Back, Incoming::copied(element));
@@ -321,7 +318,7 @@ fn store<'e>(
             list.push(End::Back, Incoming { bytes, shared });
         }
     }
-    list.built(setting);
+    list.built(limits);
     let count = list.len();
     let key = cx.key(destination);
     let mut entry = cx.keyspace.write(db, key);
@@ -344,7 +341,7 @@ fn journal_stored(cx: &mut DataContext<'_>, destination: &[u8]) {
     let mut elements = Texts::default();
     if let Some(Value::Object(Object::List(list))) = cx.keyspace.glance(cx.db(), cx.key(destination)) {
         let mut digits = Digits::new();
-        list.iter().for_each(|item| elements.push(item.as_bytes(&mut digits)));
+        list.for_each(0, list.len(), End::Front, |item| elements.push(item.as_bytes(&mut digits)));
     }
     cx.journal_as_removal(destination, true);
     for first in (0..elements.len()).step_by(ELEMENTS_PER_COMMAND) {

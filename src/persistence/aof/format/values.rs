@@ -8,8 +8,11 @@
 //!
 //! Called by the runtime's part of `cluster::migration`; no I/O.
 
+use std::ops::ControlFlow;
+
 use crate::base::clock::UnixMillis;
 use crate::base::number::format_double;
+use crate::keyspace::list::End;
 use crate::keyspace::listpack::{Digits, Element};
 use crate::keyspace::{Object, SnapshotEntry, StringValue, Value};
 use crate::persistence::rdb::payload::{self, Partial};
@@ -187,13 +190,11 @@ impl ValueWriter {
             }
             Value::Object(Object::List(list)) => {
                 let begin = usize::try_from(piece.place).unwrap_or(usize::MAX);
-                for item in list.range(begin, LIST_ELEMENTS_MAX) {
+                list.walk(begin, LIST_ELEMENTS_MAX, End::Front, |item| {
                     piece.place += 1;
                     self.word(item.as_bytes(&mut digits));
-                    if self.words.len() >= COMMAND_BYTES {
-                        break;
-                    }
-                }
+                    if self.words.len() < COMMAND_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                });
                 (&b"RPUSH"[..], piece.place < list.len() as u64)
             }
             Value::Object(Object::Stream(_) | Object::Module(_)) => {

@@ -22,7 +22,7 @@ use crate::base::number::parse_f64;
 use crate::config::Config;
 use crate::keyspace::hash::{Hash, HashLimits};
 use crate::keyspace::intset::IntSet;
-use crate::keyspace::list::{End, Incoming, List};
+use crate::keyspace::list::{End, Incoming, List, ListLimits};
 use crate::keyspace::listpack::{Digits, Element, Listpack};
 use crate::keyspace::set::{Set, SetLimits};
 use crate::keyspace::sorted_set::{Limits as SortedSetLimits, SortedSet};
@@ -36,8 +36,7 @@ pub struct LoadLimits {
     pub hash: HashLimits,
     pub set: SetLimits,
     pub sorted_set: SortedSetLimits,
-    /// `list-max-listpack-size`.
-    pub list_setting: i32,
+    pub list: ListLimits,
 }
 
 impl LoadLimits {
@@ -53,7 +52,7 @@ impl LoadLimits {
                 entries: config.zset_max_listpack_entries,
                 value_bytes: config.zset_max_listpack_value,
             },
-            list_setting: config.list_max_listpack_size,
+            list: ListLimits { size: config.list_max_listpack_size, compress_depth: config.list_compress_depth },
         }
     }
 }
@@ -113,11 +112,11 @@ fn collection(
 
 fn list(cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<Option<List>, RdbError> {
     let count = cursor.count(1)?;
-    let mut list = List::large(limits.list_setting);
+    let mut list = List::large(limits.list);
     for _ in 0..count {
         list.push(End::Back, Incoming::copied(&cursor.string()?));
     }
-    list.built(limits.list_setting);
+    list.built(limits.list);
     Ok((count > 0).then_some(list))
 }
 
@@ -292,7 +291,7 @@ fn hash_of_zipmap(cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<Option
 /// A list that was one ziplist. It is large at first, however short it is: so Redis has it.
 fn list_of_ziplist(cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<Option<List>, RdbError> {
     let listpack = listpack_of_ziplist(cursor)?;
-    let mut list = List::large(limits.list_setting);
+    let mut list = List::large(limits.list);
     for element in listpack.iter() {
         list.push(End::Back, Incoming::copied(element.as_bytes(&mut Digits::new())));
     }
@@ -306,7 +305,7 @@ fn quicklist(
     mut packed: impl FnMut(&mut Cursor<'_>) -> Result<Listpack, RdbError>,
 ) -> Result<Option<List>, RdbError> {
     let count = cursor.count(1)?;
-    let mut list = List::large(limits.list_setting);
+    let mut list = List::large(limits.list);
     for _ in 0..count {
         let start = cursor.clone();
         match container(cursor)? {
@@ -323,6 +322,6 @@ fn quicklist(
             _ => return Err(start.error("a node of a list is neither packed nor plain")),
         }
     }
-    list.built(limits.list_setting);
+    list.built(limits.list);
     Ok((!list.is_empty()).then_some(list))
 }

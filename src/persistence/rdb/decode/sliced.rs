@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::hashes::Layout;
 use super::stream;
 use super::{LoadLimits, MEMBER_TWICE, listpack};
+use crate::base::lzf;
 use crate::keyspace::hash::Hash;
 use crate::keyspace::list::{Incoming, List};
 use crate::keyspace::modules::{Damage, LARGE_BYTES_MIN, Loader};
@@ -21,7 +22,6 @@ use crate::keyspace::stream::Stream;
 use crate::keyspace::{Collection, LoadedValue, Object};
 use crate::persistence::rdb::cursor::{Cursor, StoredString};
 use crate::persistence::rdb::error::RdbError;
-use crate::persistence::rdb::lzf;
 use crate::persistence::rdb::module::{self, Opened};
 use crate::persistence::rdb::types::{
     HASH, HASH_METADATA, HASH_WITH_EXPIRIES, LIST_QUICKLIST_2, MODULE, NODE_PACKED, NODE_PLAIN, SET, SORTED_SET_2,
@@ -188,7 +188,7 @@ impl SlicedElements {
                 set.expect(left, 0, limits.sorted_set);
                 Made::SortedSet(set)
             }
-            LIST_QUICKLIST_2 => Made::List(List::large(limits.list_setting)),
+            LIST_QUICKLIST_2 => Made::List(List::large(limits.list)),
             STREAM | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => Made::Stream(kind, Stream::default()),
             _ => return None,
         };
@@ -228,7 +228,7 @@ impl SlicedElements {
             Made::Set(builder) => Set::from_map(builder.finish().ok_or(twice)?).into_object(),
             Made::SortedSet(set) => set.into_object(),
             Made::List(mut list) => {
-                list.built(self.limits.list_setting);
+                list.built(self.limits.list);
                 list.into_object()
             }
             Made::Stream(_, stream) => stream.into_object(),
@@ -293,7 +293,7 @@ mod tests {
 
     fn objects(count: usize) -> Vec<Object> {
         let limits = limits();
-        let (mut hash, mut set, mut list) = (Hash::large(), Set::large(), List::large(-2));
+        let (mut hash, mut set, mut list) = (Hash::large(), Set::large(), List::large(Default::default()));
         let word = |number: usize| format!("word {number}").into_bytes();
         for number in 0..count {
             hash.set(&word(number), b"value", limits.hash);

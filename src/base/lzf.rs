@@ -1,4 +1,4 @@
-//! LZF: the compression of strings in RDB files.
+//! LZF: the compression of strings in RDB files, and of the inner nodes of lists.
 //!
 //! ```text
 //! 000lllll                      l + 1 bytes as they are follow
@@ -7,7 +7,7 @@
 //! ```
 
 /// Why compressed bytes are refused.
-pub(super) const DAMAGED: &str = "a compressed string is damaged";
+pub const DAMAGED: &str = "a compressed string is damaged";
 
 /// The longest run of bytes as they are.
 const LITERALS_MAX: usize = 32;
@@ -23,7 +23,7 @@ const PATIENCE_BITS: u32 = 6;
 
 /// Compresses one string after another; the same string always to the same bytes.
 #[derive(Default)]
-pub(super) struct Compressor {
+pub struct Compressor {
     /// By hash of three bytes: where they stood, plus one.
     table: Vec<u32>,
     out: Vec<u8>,
@@ -91,12 +91,12 @@ fn match_length(input: &[u8], from: usize, at: usize) -> Option<usize> {
 }
 
 /// The most bytes that so many compressed ones can stand for.
-pub(super) fn expanded_max(compressed_bytes: usize) -> usize {
+pub fn expanded_max(compressed_bytes: usize) -> usize {
     compressed_bytes.div_ceil(3).saturating_mul(MATCH_MAX)
 }
 
 /// The string of `length` bytes that `compressed` stands for; `None` when it stands for none.
-pub(super) fn decompress(compressed: &[u8], length: usize) -> Option<Vec<u8>> {
+pub fn decompress(compressed: &[u8], length: usize) -> Option<Vec<u8>> {
     if length > expanded_max(compressed.len()) {
         return None;
     }
@@ -107,12 +107,7 @@ pub(super) fn decompress(compressed: &[u8], length: usize) -> Option<Vec<u8>> {
 /// Goes on with a string of `length` bytes until `out` has about `end` of them. Returns what is left of `compressed`, which
 /// is nothing when the string is complete. `None` if it is damaged.
 #[inline]
-pub(super) fn decompress_part<'c>(
-    compressed: &'c [u8],
-    length: usize,
-    end: usize,
-    out: &mut Vec<u8>,
-) -> Option<&'c [u8]> {
+pub fn decompress_part<'c>(compressed: &'c [u8], length: usize, end: usize, out: &mut Vec<u8>) -> Option<&'c [u8]> {
     let mut rest = compressed;
     while let [control, behind @ ..] = rest {
         if out.len() >= end {

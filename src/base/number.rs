@@ -89,6 +89,10 @@ pub fn format_i64(value: i64, out: &mut Vec<u8>) {
 /// That is decimal or hexadecimal with an optional sign, fraction and exponent, `inf` and `infinity` in any case.
 /// `None` for `nan`, for what overflows, and for what is not zero but too small to be anything else.
 pub fn parse_f64(text: &[u8]) -> Option<f64> {
+    // Up to 15 digits are exact as a double.
+    if (1..=15).contains(&text.len()) && text.iter().all(u8::is_ascii_digit) {
+        return Some(text.iter().fold(0, |number, digit| number * 10 + i64::from(digit - b'0')) as f64);
+    }
     // Of a text that begins with a digit, the standard library accepts only what `strtod` reads as a decimal number.
     if let [b'0'..=b'9', ..] | [b'-', b'0'..=b'9', ..] = text
         && let Some(value) = std::str::from_utf8(text).ok()?.parse().ok().filter(|value: &f64| value.is_normal())

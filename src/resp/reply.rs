@@ -138,8 +138,16 @@ impl<'a> Reply<'a> {
 
     /// An integer as a bulk string.
     pub fn bulk_integer(&mut self, value: i64) {
-        let mut digits = itoa::Buffer::new();
-        self.bulk(digits.format(value).as_bytes());
+        let digit = |power: i64| b'0' + (value / power % 10) as u8;
+        // Copies of a fixed length need no call.
+        self.buffer.append(|out| match value {
+            0..10 => out.extend_from_slice(&[b'$', b'1', b'\r', b'\n', digit(1), b'\r', b'\n']),
+            10..100 => out.extend_from_slice(&[b'$', b'2', b'\r', b'\n', digit(10), digit(1), b'\r', b'\n']),
+            100..1000 => {
+                out.extend_from_slice(&[b'$', b'3', b'\r', b'\n', digit(100), digit(10), digit(1), b'\r', b'\n'])
+            }
+            _ => Reply::append_bulk(out, itoa::Buffer::new().format(value).as_bytes()),
+        });
     }
 
     pub fn null(&mut self) {
@@ -303,6 +311,14 @@ mod tests {
         let mut buffer = ReplyBuffer::new();
         write(&mut Reply::new(&mut buffer, version));
         String::from_utf8(buffer.to_vec()).unwrap()
+    }
+
+    #[test]
+    fn an_integer_as_a_bulk_is_its_text() {
+        for value in -11..1100 {
+            let expected = format!("${}\r\n{value}\r\n", value.to_string().len());
+            assert_eq!(written(RespVersion::V2, |reply| reply.bulk_integer(value)), expected);
+        }
     }
 
     #[test]

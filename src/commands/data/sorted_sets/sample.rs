@@ -108,22 +108,27 @@ fn zscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// Appends a score as C's `%.17g` does, which is how Redis shows the scores of the large form here: the shortest of
 /// plain and scientific, 17 digits less the zeros at their end.
 fn format_17_digits(score: f64, out: &mut Vec<u8>) {
-    if !score.is_finite() {
+    // Both print such an integer with all its digits, but the exact method is slow for it.
+    if !score.is_finite() || score.fract() == 0.0 && score.abs() < 1e17 {
         return format_double(score, out);
     }
-    let text = format!("{score:.16e}");
+    let text = format!("{:.16e}", score.abs());
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
-    let text = if (-4..17).contains(&exponent) {
-        format!("{score:.*}", (16 - exponent) as usize)
+    let mut digits = mantissa.bytes().filter(u8::is_ascii_digit);
+    let is_plain = (-4..17).contains(&exponent);
+    out.extend(score.is_sign_negative().then_some(b'-'));
+    if is_plain && exponent < 0 {
+        out.extend_from_slice(&b"0.000"[..1 + exponent.unsigned_abs() as usize]);
     } else {
-        mantissa.to_owned()
-    };
-    let shown = if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
-    out.extend_from_slice(shown.as_bytes());
-    if !(-4..17).contains(&exponent) {
-        let sign = if exponent < 0 { '-' } else { '+' };
-        out.extend_from_slice(format!("e{sign}{:02}", exponent.abs()).as_bytes());
+        out.extend(digits.by_ref().take(if is_plain { 1 + exponent as usize } else { 1 }));
+        out.push(b'.');
+    }
+    out.extend(digits);
+    while out.pop_if(|last| *last == b'0').is_some() {}
+    out.pop_if(|last| *last == b'.');
+    if !is_plain {
+        out.extend_from_slice(format!("e{exponent:+03}").as_bytes());
     }
 }
 

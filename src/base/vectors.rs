@@ -61,26 +61,6 @@ pub fn prefetch(pointer: *const u8) {
     let _ = pointer;
 }
 
-/// A hint that more will soon be appended behind these items. Another core has written that memory last, or has a copy
-/// of it, so a store would wait for that core.
-#[inline(always)]
-pub fn prefetch_room<T>(items: &[T]) {
-    const AHEAD_BYTES: usize = 256;
-    let pointer = items.as_ptr_range().end.cast::<u8>().wrapping_add(AHEAD_BYTES);
-    #[cfg(all(target_arch = "x86_64", not(miri)))]
-    // SAFETY: a prefetch never faults, and changes nothing. CPUs that do not know this one ignore it.
-    unsafe {
-        std::arch::asm!("prefetchw [{0}]", in(reg) pointer, options(nostack, readonly, preserves_flags));
-    }
-    #[cfg(all(target_arch = "aarch64", not(miri)))]
-    // SAFETY: a prefetch never faults, and changes nothing.
-    unsafe {
-        std::arch::asm!("prfm pstl1keep, [{0}]", in(reg) pointer, options(nostack, readonly, preserves_flags));
-    }
-    #[cfg(any(miri, not(any(target_arch = "x86_64", target_arch = "aarch64"))))]
-    let _ = pointer;
-}
-
 /// A hint that the beginning of these items will be needed. The CPU follows a longer run by itself.
 #[inline]
 pub fn prefetch_beginning<T>(items: &[T]) {

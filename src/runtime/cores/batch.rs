@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::base::client_ref::ClientRef;
 use crate::base::slot::Slot;
 use crate::base::timestamp::PartOf;
-use crate::base::vectors::{prefetch_beginning, prefetch_room};
+use crate::base::vectors::prefetch_beginning;
 use crate::engine::client::Caller;
 use crate::engine::execute::Call;
 use crate::engine::keys::likely_key;
@@ -103,9 +103,6 @@ impl RequestBatch {
             spans_end: self.spans.len() as u32,
             large_end: self.large.len() as u32,
         });
-        prefetch_room(&self.heads);
-        prefetch_room(&self.spans);
-        prefetch_room(&self.data);
         let large_bytes: usize = self.large[large_before..].iter().map(Bytes::len).sum();
         size_of::<(RequestHead, Caller)>() + self.data.len() - data_before + large_bytes
     }
@@ -250,8 +247,6 @@ impl ReplyBatch {
             client_id: target.client.id,
             length,
         });
-        prefetch_room(&self.heads);
-        prefetch_room(self.buffer.as_slice().unwrap_or_default());
         size_of::<ReplyHead>() + length
     }
 

@@ -4,8 +4,7 @@
 //! has arrived. All functions take the connection's `output`, to which they append what may be sent.
 
 use std::collections::VecDeque;
-
-use slab::Slab;
+use std::ops::Range;
 
 use crate::base::number::parse_i64;
 use crate::engine::split::Join;
@@ -15,7 +14,6 @@ use crate::resp::{Reply, ReplyBuffer, RespVersion};
 const PACKED_BYTES_MAX: usize = 64 * 1024;
 
 /// What has become of a request whose reply has a place.
-#[derive(Clone, Copy)]
 enum Stage {
     Running,
     /// The request waits, so that pushes may pass its reply.
@@ -29,17 +27,13 @@ enum Stage {
 }
 
 /// Where a reply is kept until the earlier ones have arrived.
-#[derive(Clone, Copy)]
 enum Early {
-    /// From `start` to `end` in `PendingReplies::early`.
-    Packed { start: u32, end: u32 },
-    /// Under this key in `PendingReplies::apart`.
-    Apart(usize),
+    /// In these bytes of `PendingReplies::early`.
+    Packed(Range<u32>),
+    Apart(Box<ReplyBuffer>),
 }
 
-/// The place of one reply. It owns no memory, so that it is written in place. A copy through the stack would make the CPU
-/// wait for all earlier stores, and those to a batch for another core are slow.
-#[derive(Clone, Copy)]
+/// The place of one reply.
 struct Place {
     stage: Stage,
     /// How many bytes of `PendingReplies::queued` follow this reply.
@@ -62,8 +56,6 @@ pub struct PendingReplies {
     /// The replies that are `Early::Packed`, and how many these are. The buffer is emptied when none is left.
     early: Vec<u8>,
     packed_count: usize,
-    /// The replies that are `Early::Apart`.
-    apart: Option<Box<Slab<ReplyBuffer>>>,
     /// If the first place is `Split`: how many of its parts are known to have arrived, from the first one on.
     arrived_parts_count: usize,
     /// While replies and pushes come through a merge: the sequence number behind the last request that has taken effect.
@@ -200,8 +192,7 @@ impl PendingReplies {
     #[inline]
     pub fn reserve(&mut self, is_wanted: bool) -> u32 {
         let sequence = self.next_sequence();
-        const RUNNING: Place = Place { stage: Stage::Running, following_bytes: 0, is_wanted: true, is_fixed: false };
-        self.places.push_back_mut(RUNNING).is_wanted = is_wanted;
+        self.places.push_back(Place { stage: Stage::Running, following_bytes: 0, is_wanted, is_fixed: false });
         self.running_count += 1;
         sequence
     }
@@ -301,16 +292,19 @@ impl PendingReplies {
             self.release_first(output);
         } else {
             let start = self.early.len();
-            if let Some(bytes) = from.as_slice().filter(|_| start + kept <= PACKED_BYTES_MAX) {
-                place.stage = Stage::Arrived(Early::Packed { start: start as u32, end: (start + kept) as u32 });
-                self.early.extend_from_slice(&bytes[..kept]);
-                from.advance(kept);
-                self.packed_count += 1;
-            } else {
-                let mut reply = ReplyBuffer::new();
-                from.drain_into(&mut reply, kept);
-                place.stage = Stage::Arrived(Early::Apart(self.apart.get_or_insert_default().insert(reply)));
-            }
+            place.stage = Stage::Arrived(match from.as_slice().filter(|_| start + kept <= PACKED_BYTES_MAX) {
+                Some(bytes) => {
+                    self.early.extend_from_slice(&bytes[..kept]);
+                    from.advance(kept);
+                    self.packed_count += 1;
+                    Early::Packed(start as u32..(start + kept) as u32)
+                }
+                None => {
+                    let mut reply = Box::new(ReplyBuffer::new());
+                    from.drain_into(&mut reply, kept);
+                    Early::Apart(reply)
+                }
+            });
             self.made_bytes += kept;
             self.note_effect(position);
             if self.join_first(output) {
@@ -341,20 +335,18 @@ impl PendingReplies {
     /// Moves the reply that has arrived at this position to `output`, without its first `skipped_bytes`, or drops it.
     #[inline]
     fn take_early(&mut self, position: usize, skipped_bytes: usize, output: Option<&mut ReplyBuffer>) {
-        match self.places[position].stage {
-            Stage::Arrived(Early::Packed { start, end }) => {
+        match &mut self.places[position].stage {
+            Stage::Arrived(Early::Packed(range)) => {
                 if let Some(output) = output {
-                    output.extend(&self.early[start as usize + skipped_bytes..end as usize]);
+                    output.extend(&self.early[range.start as usize + skipped_bytes..range.end as usize]);
                 }
-                self.made_bytes -= (end - start) as usize;
+                self.made_bytes -= range.len();
                 self.packed_count -= 1;
                 if self.packed_count == 0 {
                     self.early.clear();
                 }
             }
-            Stage::Arrived(Early::Apart(key)) => {
-                let mut reply = self.apart.as_mut().expect("the reply was put there").remove(key);
-                self.apart.take_if(|apart| apart.is_empty());
+            Stage::Arrived(Early::Apart(reply)) => {
                 let length = reply.len_bytes();
                 if let Some(output) = output {
                     reply.advance(skipped_bytes);
@@ -368,9 +360,9 @@ impl PendingReplies {
 
     /// The first line of the reply that has arrived at this position, with its end. Empty for an empty reply.
     fn first_line(&self, position: usize) -> &[u8] {
-        let bytes = match (self.places[position].stage, &self.apart) {
-            (Stage::Arrived(Early::Packed { start, end }), _) => &self.early[start as usize..end as usize],
-            (Stage::Arrived(Early::Apart(key)), Some(apart)) => apart[key].slices(1).next().unwrap_or_default(),
+        let bytes = match &self.places[position].stage {
+            Stage::Arrived(Early::Packed(range)) => &self.early[range.start as usize..range.end as usize],
+            Stage::Arrived(Early::Apart(reply)) => reply.slices(1).next().unwrap_or_default(),
             _ => &[],
         };
         bytes.split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default()

@@ -533,6 +533,13 @@ fn commands_behind_an_emptied_document_load_with_their_data() {
         ("SET KEY 2 XX", "GET KEY", "'2'"),
         ("RENAME KEY {KEY}new", "JSON.GET {KEY}new", "'{}'"),
         ("SET {KEY}old 2;RENAMENX {KEY}old KEY", "GET KEY", "'2'"),
+        ("SET KEY 2 NX KEEPTTL", "GET KEY", "'2'"),
+        ("MSETNX KEY 2 {KEY}other xx", "GET KEY", "'2'"),
+        ("COPY KEY KEY DB 1;JSON.SET KEY $.b 2", "JSON.GET KEY $.b", "'[2]'"),
+        ("SET {KEY}old 2;COPY {KEY}old KEY DB 1", "JSON.GET KEY", "'{}'"),
+        ("MOVE KEY 1;SELECT 1;MOVE KEY 0;SELECT 0", "JSON.GET KEY", "'{}'"),
+        ("SELECT 1;SET KEY 2;MOVE KEY 0;SELECT 0", "GET KEY", "'2'"),
+        ("SELECT 1;SET KEY 2;COPY KEY KEY DB 0;SELECT 0", "GET KEY", "'2'"),
     ];
     let dir = few_commands(&["SET a 1"]);
     let mut file = fs::read(dir.path(INCREMENT)).expect("a file");

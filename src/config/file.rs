@@ -407,20 +407,9 @@ impl ConfigReader {
     /// Takes the arguments behind `loadmodule` of Redis's Bloom module for the directives that have replaced them. A
     /// directive wins. An invalid value is ignored, like the rest of the line.
     fn apply_arguments_of_bloom_module(&mut self) {
-        const DIRECTIVES: [(&str, &str); 3] = [
-            ("ERROR_RATE", "bf-error-rate"),
-            ("INITIAL_SIZE", "bf-initial-size"),
-            ("CF_MAX_EXPANSIONS", "cf-max-expansions"),
-        ];
-        let is_bloom = |row: &&FileRow| {
-            row.kind() == "loadmodule" && String::from_utf8_lossy(&row.words[1]).to_ascii_lowercase().contains("bloom")
-        };
-        let arguments: Vec<Vec<u8>> =
-            self.config.file_rows.iter().filter(is_bloom).flat_map(|row| row.words[2..].to_vec()).collect();
-        for [name, value] in arguments.as_chunks::<2>().0 {
-            let directive = DIRECTIVES.iter().find(|(argument, _)| name.eq_ignore_ascii_case(argument.as_bytes()));
-            if let Some((_, directive)) = directive.filter(|(_, directive)| !self.seen.contains(directive)) {
-                self.directive(&[directive.as_bytes().to_vec(), value.clone()]);
+        for (directive, value) in self.config.arguments_of_bloom_module() {
+            if !self.seen.contains(directive) {
+                self.directive(&[directive.as_bytes().to_vec(), value]);
             }
         }
     }
@@ -455,6 +444,24 @@ impl ConfigReader {
             (b"sentinel", _) => Err(ConfigError::at(place, "sentinel directive while not in sentinel mode")),
             _ => Err(ConfigError::at(place, &bad_directive(name))),
         }
+    }
+}
+
+impl Config {
+    /// The arguments behind `loadmodule` of Redis's Bloom module, each with the directive that has replaced it.
+    pub(super) fn arguments_of_bloom_module(&self) -> Vec<(&'static str, Vec<u8>)> {
+        const DIRECTIVES: [(&str, &str); 3] = [
+            ("ERROR_RATE", "bf-error-rate"),
+            ("INITIAL_SIZE", "bf-initial-size"),
+            ("CF_MAX_EXPANSIONS", "cf-max-expansions"),
+        ];
+        let is_bloom = |row: &&FileRow| {
+            row.kind() == "loadmodule" && String::from_utf8_lossy(&row.words[1]).to_ascii_lowercase().contains("bloom")
+        };
+        let pairs = self.file_rows.iter().filter(is_bloom).flat_map(|row| row.words[2..].as_chunks::<2>().0);
+        let directive =
+            |name: &[u8]| DIRECTIVES.iter().find(|(argument, _)| name.eq_ignore_ascii_case(argument.as_bytes()));
+        pairs.filter_map(|[name, value]| Some((directive(name)?.1, value.clone()))).collect()
     }
 }
 

@@ -4,7 +4,7 @@
 //! agree that all others are silent, and declare healthy nodes failed. That stops the cluster for two node timeouts.
 
 use super::{failure, links};
-use crate::cluster::machine::{Machine, Now};
+use crate::cluster::machine::{LinkId, Machine, Now};
 use crate::cluster::node::NodeIndex;
 
 /// The suspected nodes have this part of the node timeout to answer.
@@ -22,7 +22,8 @@ pub(super) fn note_packet(machine: &mut Machine, now: Now, sender: NodeIndex) {
     for index in machine.state.indexes().skip(1) {
         let node = machine.state.node(index);
         // TCP waits longer and longer between its attempts to connect.
-        if let Some(link) = node.contact.link.filter(|_| node.is_unreachable() && !node.is_connected) {
+        let is_opening = |link: &LinkId| !node.is_connected && !machine.peers.links[link].is_heard;
+        if let Some(link) = node.contact.link.filter(|link| node.is_unreachable() && is_opening(link)) {
             links::close(machine, link);
             links::connect_if_needed(machine, now, index);
         }

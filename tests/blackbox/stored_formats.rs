@@ -53,6 +53,38 @@ fn large_documents_and_filters_open_compressed_and_are_saved_so() {
     fs::remove_dir_all(&dir).expect("the folder can be removed");
 }
 
+/// An element of 16,378 bytes has a backward length of three bytes up to format 9 and in Redis 7. From format 10 on it
+/// has two, as in Redis 8.8, which wrote the second file.
+#[test]
+fn listpacks_open_with_either_backward_length_and_redis_8_reads_what_is_saved() {
+    const TEST: &str = "listpacks_open_with_either_backward_length_and_redis_8_reads_what_is_saved";
+    let long = "x".repeat(16_378);
+    let (list, stream) = (format!("['a', '{long}', 'b']"), format!("[['2-1', ['f', 'b']], ['1-1', ['f', '{long}']]]"));
+    for width in ["wide", "narrow"] {
+        let dir = fresh_dir();
+        let fixture = format!("{}/tests/fixtures/backward-length-{width}/dump.rdb", env!("CARGO_MANIFEST_DIR"));
+        fs::copy(fixture, dir.join("dump.rdb")).expect("a copy");
+        for kind in [Kind::Slotcore, Kind::Redis8].into_iter().filter(|kind| kind.is_there(TEST)) {
+            let server = Server::start(kind, &["--dir", dir.to_str().expect("a path of text")]);
+            wait_until_loaded(&server);
+            let table = [("LRANGE list 0 -1", &list[..]), ("XREVRANGE stream + -", &stream), ("SAVE", "+OK")];
+            check(&mut server.connect(), &table);
+        }
+        fs::remove_dir_all(&dir).expect("the folder can be removed");
+    }
+}
+
+#[test]
+fn redis_7_restores_a_list_element_whose_backward_length_differs() {
+    let [source, target] = [Kind::Slotcore, Kind::Redis].map(|kind| Server::start(kind, &[]));
+    for length in [16_378, 2_097_146] {
+        source.connect().must(&format!("RPUSH list {} b", "x".repeat(length)));
+        source.connect().must(&format!("MIGRATE 127.0.0.1 {} list 0 20000 REPLACE", target.port));
+        assert_eq!(target.connect().must("LPOS list b").integer(), 1);
+        assert_eq!(target.connect().must("LINDEX list 0").text().len(), length);
+    }
+}
+
 /// Format 4 adds the offset file, which a replica writes when it shuts down. It counts only for the files that it lists.
 #[test]
 fn the_append_only_files_of_format_4_open_whole_with_their_offset() {

@@ -154,11 +154,17 @@ pub(super) fn checked_size(bytes: &[u8]) -> Option<usize> {
 pub(super) fn backlen_size(size: usize) -> usize {
     match size {
         0..=127 => 1,
-        128..16383 => 2,
-        16383..2_097_151 => 3,
-        2_097_151..268_435_455 => 4,
+        128..=16_383 => 2,
+        16_384..=2_097_151 => 3,
+        2_097_152..=268_435_455 => 4,
         _ => 5,
     }
+}
+
+/// Whether servers disagree on the backward length of `size`. Redis 7 and slotcore 0.1 begin it with one more byte, a
+/// zero. Redis 8.8 and Valkey 9.1 do not.
+pub(super) fn has_two_backlens(size: usize) -> bool {
+    matches!(size, 16_383 | 2_097_151 | 268_435_455)
 }
 
 pub(super) fn encode_backlen(size: usize, out: &mut [u8]) {

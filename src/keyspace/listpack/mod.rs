@@ -30,7 +30,7 @@ use std::cmp::Ordering;
 
 use encoding::{
     ENTRY_BYTES, Encoded, SCRATCH_BYTES, backlen_size, checked_size, decode, decode_backlen, encode_backlen,
-    encode_integer, encoded,
+    encode_integer, encoded, has_two_backlens,
 };
 
 use crate::base::number::parse_i64;
@@ -173,21 +173,57 @@ impl Listpack {
             return Err(Damaged);
         }
         let (mut at, mut count) = (HEADER_BYTES, 0usize);
-        let end = bytes.len() - 1;
+        let (end, mut wide) = (bytes.len() - 1, Vec::new());
         while at < end {
             let size = checked_size(&bytes[at..end]).ok_or(Damaged)?;
-            let (backlen, backlen_bytes) = decode_backlen(&bytes[..at + size + backlen_size(size)]).ok_or(Damaged)?;
-            if backlen != size || backlen_bytes != backlen_size(size) {
+            let is_wide = has_two_backlens(size) && bytes[at + size] == 0;
+            let backlen_bytes = backlen_size(size) + usize::from(is_wide);
+            let behind = at + size + backlen_bytes;
+            if behind > end || decode_backlen(&bytes[..behind]) != Some((size, backlen_bytes)) {
                 return Err(Damaged);
             }
-            at += size + backlen_bytes;
+            if is_wide {
+                wide.push((at + size, size));
+            }
+            at = behind;
             count += 1;
         }
         let kept = u16::from_le_bytes([bytes[4], bytes[5]]);
         if at != end || (kept != COUNT_UNKNOWN && usize::from(kept) != count) {
             return Err(Damaged);
         }
-        Ok(Listpack { bytes: bytes.into() })
+        Ok(if wide.is_empty() { Listpack { bytes: bytes.into() } } else { Listpack::narrowed(&bytes, &wide) })
+    }
+
+    /// The listpack of `bytes` with its wide backward lengths shortened. `wide` has the offset and the value of each.
+    #[cold]
+    fn narrowed(bytes: &[u8], wide: &[(usize, usize)]) -> Listpack {
+        let (mut narrow, mut from) = (Vec::with_capacity(bytes.len() - wide.len()), 0);
+        for &(offset, size) in wide {
+            narrow.extend_from_slice(&bytes[from..offset]);
+            let start = narrow.len();
+            narrow.resize(start + backlen_size(size), 0);
+            encode_backlen(size, &mut narrow[start..]);
+            from = offset + backlen_size(size) + 1;
+        }
+        narrow.extend_from_slice(&bytes[from..]);
+        let mut listpack = Listpack { bytes: narrow.into() };
+        listpack.finish_length();
+        listpack
+    }
+
+    /// Whether Redis 7 and Redis 8.8 read a string of this length alike in a listpack.
+    pub fn is_portable_length(length: usize) -> bool {
+        const LONG_HEAD_BYTES: usize = 5;
+        !has_two_backlens(length + LONG_HEAD_BYTES)
+    }
+
+    /// The only element, if there is just one, and it is a string that servers store in different ways.
+    pub fn unportable_single(&self) -> Option<&[u8]> {
+        match self.get(self.first().filter(|_| self.len() == 1)?) {
+            Element::Bytes(bytes) if !Listpack::is_portable_length(bytes.len()) => Some(bytes),
+            _ => None,
+        }
     }
 
     /// Writes the bytes of a listpack of one string over what is in `out`.

@@ -184,10 +184,11 @@ impl Encoder {
     }
 
     /// A node of a list. A large element of its own becomes a listpack of one, which is what Redis makes of it, unless it is so
-    /// large that Redis keeps it apart as well.
+    /// large that Redis keeps it apart as well, or servers disagree on its listpack.
     pub(super) fn node(&mut self, part: Part<'_>, out: &mut Vec<u8>) {
         const APART_MIN: usize = 1 << 30;
         match part {
+            Part::Packed(listpack) if let Some(bytes) = listpack.unportable_single() => self.plain_node(bytes, out),
             Part::Packed(listpack) => {
                 put_length(NODE_PACKED, out);
                 self.listpack(listpack, out);
@@ -197,9 +198,8 @@ impl Encoder {
                 put_compressed_head(compressed.as_bytes().len(), compressed.packed_bytes(), out);
                 out.extend_from_slice(compressed.as_bytes());
             }
-            Part::Plain(bytes) if bytes.len() >= APART_MIN => {
-                put_length(NODE_PLAIN, out);
-                self.string(bytes, out);
+            Part::Plain(bytes) if bytes.len() >= APART_MIN || !Listpack::is_portable_length(bytes.len()) => {
+                self.plain_node(bytes, out)
             }
             Part::Plain(bytes) => {
                 put_length(NODE_PACKED, out);
@@ -211,6 +211,11 @@ impl Encoder {
                 self.scratch = scratch;
             }
         }
+    }
+
+    fn plain_node(&mut self, element: &[u8], out: &mut Vec<u8>) {
+        put_length(NODE_PLAIN, out);
+        self.string(element, out);
     }
 
     fn set(&mut self, set: &Set, out: &mut Vec<u8>) {

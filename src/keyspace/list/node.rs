@@ -99,8 +99,10 @@ impl Node {
         }
         let compressed = match &self.body {
             Body::Compressed(_) => return,
+            _ if self.packed_bytes() > JOINED_MAX_BYTES => None,
+            // Files get a compressed node as it is.
+            Body::Packed(listpack) if listpack.unportable_single().is_some() => None,
             Body::Packed(listpack) => Compressed::of(listpack),
-            Body::Plain(bytes) if bytes.len() > JOINED_MAX_BYTES => None,
             Body::Plain(bytes) => Compressed::of(&listpack_of(bytes)),
         };
         match compressed {

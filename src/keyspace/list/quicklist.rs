@@ -29,6 +29,8 @@ pub(super) struct Quicklist {
     fill: Fill,
     /// 0 compresses no node.
     compress_depth: usize,
+    /// The number of nodes at the last call of `compress`.
+    compressed_len: usize,
 }
 
 impl Quicklist {
@@ -45,7 +47,14 @@ impl Quicklist {
     pub fn new(limits: ListLimits, listpack: Listpack) -> Quicklist {
         let fill = Fill::new(limits.size).for_nodes();
         let compress_depth = limits.compress_depth as usize;
-        let mut list = Quicklist { nodes: VecDeque::new(), index: Index::default(), len: 0, fill, compress_depth };
+        let mut list = Quicklist {
+            nodes: VecDeque::new(),
+            index: Index::default(),
+            len: 0,
+            fill,
+            compress_depth,
+            compressed_len: 0,
+        };
         list.append(listpack);
         list
     }
@@ -84,9 +93,17 @@ impl Quicklist {
 
     /// Bytes allocated; see `Object::memory_bytes`.
     pub fn memory_bytes(&self, samples: usize) -> usize {
-        let nodes = self.nodes.iter().map(|node| (node.len(), node.memory_bytes()));
         let index = self.nodes.capacity() * size_of::<Node>() + self.index.memory_bytes();
-        extrapolate(nodes, self.len(), samples) + index
+        let (depth, len) = (self.compress_depth, self.nodes.len());
+        if depth == 0 || len / 2 < depth {
+            let nodes = self.nodes.iter().map(|node| (node.len(), node.memory_bytes()));
+            return extrapolate(nodes, self.len(), samples) + index;
+        }
+        // The nodes at the ends say nothing of the compressed ones.
+        let bytes_of = |range: Range<usize>| {
+            extrapolate(self.nodes.range(range.clone()).map(|node| (1, node.memory_bytes())), range.len(), samples)
+        };
+        [0..depth, depth..len - depth, len - depth..len].into_iter().map(bytes_of).sum::<usize>() + index
     }
 
     /// The elements as one listpack, if there is one node and it is within the limit. The list is empty then.
@@ -398,14 +415,14 @@ impl Quicklist {
 
     /// Compresses and expands nodes as the depth demands, after the nodes `changed` have changed, or some have come or gone.
     fn compress(&mut self, changed: Range<usize>) {
-        /// One change adds at most so many nodes, which pushes as many from an end into the inner part.
-        const ADDED_MAX: usize = 2;
         let (depth, len) = (self.compress_depth, self.nodes.len());
         if depth == 0 {
             return;
         }
-        let edge = len.min(depth + ADDED_MAX);
-        for at in (0..edge).chain(len - edge..len).chain(changed.start..changed.end.min(len)) {
+        // The other nodes have moved by at most so many places, so only those near the depth can have crossed it.
+        let moved = len.abs_diff(std::mem::replace(&mut self.compressed_len, len));
+        let near = depth.saturating_sub(moved)..len.min(depth + moved);
+        for at in near.clone().chain(near.map(|at| len - 1 - at)).chain(changed.start..changed.end.min(len)) {
             if at < depth || len - at <= depth {
                 self.nodes[at].expand();
             } else {
@@ -455,7 +472,11 @@ impl Quicklist {
                     last.append(node);
                     surplus -= 1;
                 }
-                _ => self.nodes.push_back(node),
+                last => {
+                    // At once, so that the whole list is never expanded.
+                    last.filter(|_| self.compress_depth > 0).into_iter().for_each(Node::compress);
+                    self.nodes.push_back(node);
+                }
             }
         }
     }

@@ -192,6 +192,7 @@ fn inner_nodes_are_compressed_and_stay_so_when_read() {
     elements.iter().for_each(|element| push(&mut list, End::Back, element, limits));
     let memory = list.memory_bytes(usize::MAX);
     assert!(memory < 20_000 * 27 / 3, "{memory}");
+    assert!(list.memory_bytes(5).abs_diff(memory) < memory / 10, "{}", list.memory_bytes(5));
     assert_eq!(list.to_vecs(), elements);
     assert_eq!(list.remove_matching(b"missing", End::Back, 1), 0);
     assert_eq!(list.memory_bytes(usize::MAX), memory);

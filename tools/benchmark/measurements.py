@@ -12,7 +12,7 @@ from benchmark.memory import hit_rates, policy_model, resident, sizes
 from benchmark.replicas import group_port, replication, stream, sync_mode
 from benchmark.rounds import Report
 from benchmark.run import Run
-from benchmark.speed import comparison, defaults, floor, get_set, latency, metrics, modules, shards
+from benchmark.speed import comparison, defaults, floor, get_set, latency, metrics, modules, shards, snapshot_latency
 
 # What a measurement compares with. REDIS is the redis-server on PATH: some need the commands and formats of Redis 7.
 Beside = enum.Enum("Beside", ["PEERS", "REDIS", "NOTHING"])
@@ -93,6 +93,8 @@ TABLE = (
                 sizes.of_keys, EACH_ROUND),
     Measurement("shards", "a cluster node with append-only files and a replica", PEERS,
                 lambda run: shards.table(run.options, run.slotcore, run.peers), page="shards"),
+    Measurement("snapshot-latency", "latency of that node at a fixed --rate, during snapshots of --save-keys", PEERS,
+                snapshot_latency.table, page="snapshot-latency"),
     Measurement("mixes", "throughput of what applications send, without files and replicas", PEERS,
                 lambda run: comparison.mixes_table(run.options, run.slotcore, run.peers), page="mixes"),
     Measurement("commands", "CPU time of every command family (--command 'ZADD|INFO')", PEERS,

@@ -126,7 +126,7 @@ fn a_change_below_a_name_with_an_escape_records_only_the_value_around_it() {
     let document = r#"JSON.SET k $ {"large":"text","list":[{"n":0},{"b\\":{"n":1}},{"n":2}]}"#;
     write(
         &server,
-        &[document, r#"JSON.NUMINCRBY k $.list[1]["b\\"].n 4"#, "JSON.NUMINCRBY k $..[?(@>0)] 1", "SET end 1"],
+        &[document, r#"JSON.NUMINCRBY k $.list[1]["b\\"].n 4"#, "JSON.NUMINCRBY k $..[?(@.n>0)].n 1", "SET end 1"],
     );
     let commands = aof::commands_up_to(&server, &["SET", "end", "1"]);
     let recorded = commands.iter().filter(|words| words[0] == b"JSON.SET").map(|words| words[2..].join(&b' '));

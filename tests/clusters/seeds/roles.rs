@@ -64,6 +64,8 @@ pub struct Roles {
     /// The replicas that are in an orderly failover, and those in a forced one.
     caught_up: BTreeSet<usize>,
     forced: BTreeSet<usize>,
+    /// The takeovers of replicas that are saving their new role. One that is killed then may start as the primary.
+    unlogged: BTreeMap<usize, Takeover>,
     read_lines_count: usize,
 }
 
@@ -81,7 +83,7 @@ impl Roles {
     fn read_line(&mut self, at: Duration, node: usize, line: &str) {
         let says = |texts: &[&str]| texts.iter().any(|text| line.contains(text));
         if let Some((_, address)) = line.split_once("Connecting to MASTER ") {
-            self.upstreams.push((at, node, address.trim().parse().ok().map(Node::index_at)));
+            self.follow(at, node, address.trim().parse().ok().map(Node::index_at));
         } else if let Some(import) = Import::parse(at, node, line) {
             self.imports.push(import);
         } else if says(&["Loading DB in memory"]) {
@@ -101,12 +103,35 @@ impl Roles {
         } else if says(&["Manual failover timed out", "Forced failover", "Ready to accept"]) {
             self.caught_up.remove(&node);
             _ = if says(&["Forced failover"]) { self.forced.insert(node) } else { self.forced.remove(&node) };
+        } else if says(&["Saving the new role"]) {
+            self.unlogged.insert(node, self.takeover(at, node, true));
         } else if says(&["Failover election won", "Taking over the master"]) {
-            let is_orderly = self.caught_up.remove(&node) && says(&["election"]);
-            let is_forced = self.forced.remove(&node) || !says(&["election"]);
-            self.takeovers.push(Takeover { at, from: self.primary_of(node, at), to: node, is_orderly, is_forced });
-            self.upstreams.push((at, node, None));
+            self.add_takeover(self.takeover(at, node, says(&["election"])));
         }
+    }
+
+    /// Notes a node's new primary. If the two have swapped roles, a takeover has happened that was not logged.
+    fn follow(&mut self, at: Duration, node: usize, primary: Option<usize>) {
+        self.unlogged.remove(&node);
+        let unlogged = primary.and_then(|primary| self.unlogged.get(&primary)).copied();
+        if let Some(takeover) = unlogged.filter(|takeover| takeover.from == Some(node)) {
+            self.add_takeover(takeover);
+        }
+        self.upstreams.push((at, node, primary));
+    }
+
+    fn takeover(&self, at: Duration, node: usize, is_elected: bool) -> Takeover {
+        let is_orderly = self.caught_up.contains(&node) && is_elected;
+        let is_forced = self.forced.contains(&node) || !is_elected;
+        Takeover { at, from: self.primary_of(node, at), to: node, is_orderly, is_forced }
+    }
+
+    fn add_takeover(&mut self, takeover: Takeover) {
+        self.caught_up.remove(&takeover.to);
+        self.forced.remove(&takeover.to);
+        self.unlogged.remove(&takeover.to);
+        self.takeovers.push(takeover);
+        self.upstreams.push((takeover.at, takeover.to, None));
     }
 
     /// Whether the old primary has gone on after this takeover, without having followed anybody.

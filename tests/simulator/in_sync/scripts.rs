@@ -141,3 +141,12 @@ fn two_primaries_that_were_cut_off_declare_no_healthy_node_failed() {
         assert!(!life.run_until(10_000, sees_failure), "seed {seed}");
     }
 }
+
+/// In these lives, a primary stops while it is cut off, and starts with its suspicions when the partition ends.
+#[test]
+fn suspicions_from_before_a_restart_declare_no_healthy_node_failed() {
+    for seed in [2536, 2625] {
+        let mut life = Life::found(seed, Plan::drawn(seed));
+        (0..super::EPISODES_COUNT).for_each(|_| life.play_episode());
+    }
+}

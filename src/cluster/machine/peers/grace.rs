@@ -14,7 +14,10 @@ const GRACE_DIVISOR: u64 = 4;
 /// minority, the connections that are still being opened start again, and the grace period begins.
 pub(super) fn note_packet(machine: &mut Machine, now: Now, sender: NodeIndex) {
     let (state, node) = (&machine.state, machine.state.node(sender));
-    let was_silent = node.is_unreachable() && now.ms.saturating_sub(node.contact.data_ms) > state.timeout_ms();
+    // Suspicions from nodes.conf are as old as those from before a long silence.
+    let is_first_since_start = node.contact.data_ms == node.contact.created_ms;
+    let is_after_silence = now.ms.saturating_sub(node.contact.data_ms) > state.timeout_ms();
+    let was_silent = node.is_unreachable() && (is_first_since_start || is_after_silence);
     if !was_silent || !state.is_in_minority() || is_checking_suspicions(machine) {
         return;
     }

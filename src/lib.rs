@@ -1,8 +1,8 @@
 //! slotcore: one Linux process that is one node of a Redis Cluster.
 //!
 //! A module imports only from modules further right: `main` -> `runtime` -> `metrics` -> `commands` -> `engine` ->
-//! `cluster`, `replication`, `persistence`, `script` -> `keyspace` -> `resp`, `tls` -> `config` -> `acl` -> `base`.
-//! `main` also uses `admin`, which uses `resp` and the modules right of it.
+//! `cluster`, `replication`, `persistence`, `script` -> `keyspace` -> `search` -> `resp`, `tls` -> `config` -> `acl` ->
+//! `base`. `main` also uses `admin`, which uses `resp` and the modules right of it.
 //!
 //! - `admin`: `slotcore cluster`, `health` and `announce`, which are clients of running nodes
 //! - `runtime`: threads, rings, sockets, signals, data files, and the turn loop that drives everything else
@@ -14,6 +14,7 @@
 //! - `replication`: the node's role, its replicas and its primary, and what replicas read
 //! - `persistence`: the state and the formats of snapshots and append-only files
 //! - `keyspace`: keys and values, with one table per slot; expiry and scans
+//! - `search`: indexes over hashes and JSON documents, their queries, and vectors
 //! - `http`: the HTTP server under the dashboard and the metrics port
 //! - `tls`: certificates and TLS sessions, without I/O
 //! - `config`: the table of directives
@@ -36,4 +37,5 @@ pub mod replication;
 pub mod resp;
 pub mod runtime;
 pub mod script;
+pub mod search;
 pub mod tls;

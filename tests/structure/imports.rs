@@ -13,7 +13,8 @@ const MAY_NAME: &[(&str, &[&str])] = &[
     ("config", &["base", "acl"]),
     ("tls", &["base", "config"]),
     ("resp", &["base"]),
-    ("keyspace", &["base", "config", "resp"]),
+    ("search", &["base", "resp"]),
+    ("keyspace", &["base", "config", "resp", "search"]),
     ("persistence", &["base", "config", "resp", "keyspace"]),
     // A replica gets its snapshot in the dialect of RDB that it can load.
     ("replication", &["base", "config", "resp", "keyspace", "persistence"]),
@@ -21,7 +22,7 @@ const MAY_NAME: &[(&str, &[&str])] = &[
     ("script", &["base", "resp"]),
     (
         "engine",
-        &["base", "acl", "config", "tls", "resp", "keyspace", "persistence", "replication", "cluster", "script"],
+        &["base", "acl", "config", "tls", "resp", "search", "keyspace", "persistence", "replication", "cluster", "script"],
     ),
     (
         "commands",
@@ -31,6 +32,7 @@ const MAY_NAME: &[(&str, &[&str])] = &[
             "config",
             "tls",
             "resp",
+            "search",
             "keyspace",
             "persistence",
             "replication",
@@ -51,6 +53,7 @@ const MAY_NAME: &[(&str, &[&str])] = &[
             "config",
             "tls",
             "resp",
+            "search",
             "keyspace",
             "persistence",
             "replication",

@@ -26,6 +26,7 @@ pub mod murmur;
 pub mod number;
 pub mod random;
 pub mod repeats;
+pub mod sharing;
 pub mod simulated;
 pub mod slot;
 pub mod sorting;

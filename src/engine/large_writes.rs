@@ -4,7 +4,7 @@
 //! waits, and the snapshot takes the value in slices while the core serves other clients (`keyspace::snapshot`).
 //!
 //! Waiting is never needed for correctness. A write that is not seen here, or must not wait, copies the parts that it
-//! changes (`keyspace::sharing`).
+//! changes (`base::sharing`).
 
 use super::client::Caller;
 use super::core::Core;

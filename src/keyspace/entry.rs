@@ -30,10 +30,10 @@ use bytes::Bytes;
 use super::defragmentation::Mover;
 use super::hash::Hash;
 use super::object::Object;
-use super::sharing::Share;
 use super::value::{StringValue, Value};
 use crate::base::assertions::test_assert;
 use crate::base::block_size::block_bytes;
+use crate::base::sharing::Share;
 
 /// Bytes of the header, which every entry begins with.
 const HEADER_BYTES: usize = size_of::<Header>();

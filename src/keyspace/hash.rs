@@ -24,9 +24,9 @@ use small_expiring::{Record, SmallExpiring};
 use super::defragmentation::Mover;
 use super::listpack::{self, At, Element, Listpack, Needle};
 use super::packed_map::{self, PackedMap};
-use super::sharing::Share;
 use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
+use crate::base::sharing::Share;
 
 /// A listpack does not grow beyond this, whatever the settings say.
 pub(super) const LISTPACK_MAX_BYTES: usize = 1 << 30;

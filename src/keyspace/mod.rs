@@ -54,7 +54,6 @@ mod readers;
 mod relocation;
 mod scan;
 pub mod set;
-mod sharing;
 mod slot_tables;
 mod snapshot;
 pub mod sorted_set;

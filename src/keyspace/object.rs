@@ -5,10 +5,10 @@ use super::hash::Hash;
 use super::list::List;
 use super::modules::ModuleValue;
 use super::set::Set;
-use super::sharing::Share;
 use super::sorted_set::SortedSet;
 use super::stream::Stream;
 use super::value::ValueKind;
+use crate::base::sharing::Share;
 
 /// A collection. Each kind chooses by itself between its compact and its large form.
 #[derive(Clone, Debug)]

@@ -8,9 +8,9 @@ use super::hash::LISTPACK_MAX_BYTES;
 use super::intset::{INTSET_MAX_LEN, IntSet};
 use super::listpack::{self, Digits, Element, Listpack, Needle};
 use super::packed_map::{self, PackedMap};
-use super::sharing::Share;
 use crate::base::number::parse_i64;
 use crate::base::random::Random;
+use crate::base::sharing::Share;
 
 /// When a set leaves its small forms.
 #[derive(Clone, Copy, Debug)]

@@ -112,7 +112,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("base/simulated.rs", "thread_local", "a simulation replaces the clocks of its own thread only"),
     ("base/simulated.rs", "AtomicBool", "a simulation of whole clusters replaces the clocks of all threads"),
     ("base/user_data.rs", "AtomicBool", "the process has one log, and every thread words messages for it"),
-    ("keyspace/sharing.rs", "Arc", "a slot may move to another core while a snapshot still reads parts of its values"),
+    ("base/sharing.rs", "Arc", "a slot may move to another core while a snapshot still reads parts of its values"),
     ("tls/", "Arc", "rustls shares its settings between sessions, and they never change"),
     ("engine/table.rs", "OnceLock", "the table of commands is built once and never changes"),
 ];

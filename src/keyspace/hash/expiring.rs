@@ -9,9 +9,9 @@
 
 use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
+use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::packed_map::{self, PackedMap};
-use crate::keyspace::sharing::{CopyOnWrite, Share};
 
 /// The latest expiry of a field, in the year 4199. Redis has the same limit.
 pub const FIELD_EXPIRY_MAX: UnixMillis = UnixMillis((1 << (u64::BITS - HASH_BITS)) - 1);

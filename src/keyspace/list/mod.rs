@@ -23,8 +23,8 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::listpack::{Digits, Element, Listpack, Needle};
+use crate::base::sharing::Share;
 use crate::keyspace::defragmentation::Mover;
-use crate::keyspace::sharing::Share;
 use fill::Fill;
 use quicklist::Quicklist;
 

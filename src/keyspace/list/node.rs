@@ -11,8 +11,8 @@ use super::compressed::Compressed;
 use super::fill::Fill;
 use super::walk::walk_listpack;
 use super::{End, Incoming, Item, Part};
+use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
-use crate::keyspace::sharing::{CopyOnWrite, Share};
 
 /// An element of so many bytes that has a node of its own is kept as it came: coming and going, it is not copied.
 pub(super) const PLAIN_MIN_BYTES: usize = 64 << 10;

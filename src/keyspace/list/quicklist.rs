@@ -11,9 +11,9 @@ use super::fill::Fill;
 use super::index::Index;
 use super::node::Node;
 use super::{End, Incoming, Item, ListLimits, Part, Side};
+use crate::base::sharing::Share;
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::object::extrapolate;
-use crate::keyspace::sharing::Share;
 
 /// Only above so many nodes are neighbours merged where Redis would leave them apart: it must not show in the encoding of a
 /// list that is about to become small.

@@ -6,9 +6,9 @@ use std::mem::take;
 
 use super::stored::Fields;
 use super::{BlobPlace, Damage, Field, Loader, ModuleType, TypeInfo};
+use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
-use crate::keyspace::sharing::{CopyOnWrite, Share};
 use crate::keyspace::{Collection, Object};
 
 const PAGE_BYTES: usize = if cfg!(test) { 64 } else { 256 << 10 };

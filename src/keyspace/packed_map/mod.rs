@@ -22,8 +22,8 @@ use std::hash::{BuildHasher, Hasher};
 use super::object::extrapolate;
 use crate::base::hash::SeededState;
 use crate::base::random::Random;
+use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
-use crate::keyspace::sharing::{CopyOnWrite, Share};
 use bucket::{Bucket, LargeFigures};
 pub use builder::MapBuilder;
 

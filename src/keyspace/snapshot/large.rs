@@ -4,17 +4,17 @@
 //! - A write waits for one ([`Keyspace::hurry_snapshot`]): it is handed out ahead of the walk, in a lane of its own. So
 //!   the write does not wait for another large value that the walk has open.
 //! - One is removed, expires, is evicted or flushed: the walk takes the entry over, and frees it when it has all of it.
-//! - A write has not waited: the walk takes over a copy that shares the value's parts (`sharing`). It is handed out
+//! - A write has not waited: the walk takes over a copy that shares the value's parts (`base::sharing`). It is handed out
 //!   ahead too, so that few writes have to copy parts.
 
 use std::collections::VecDeque;
 
 use super::{VISIT_BYTES, Walk, facts};
+use crate::base::sharing::Share;
 use crate::base::slot::Slot;
 use crate::keyspace::access::AccessClock;
 use crate::keyspace::entry::{EntryBox, EntryRef};
 use crate::keyspace::garbage::{Disposal, entry_bytes};
-use crate::keyspace::sharing::Share;
 use crate::keyspace::table::{EntryPlace, KeyHash, SlotTable};
 use crate::keyspace::{Key, Keyspace, Object, Value};
 

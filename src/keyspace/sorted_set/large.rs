@@ -3,10 +3,10 @@
 
 use std::ops::Range;
 
+use crate::base::sharing::Share;
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::listpack::{Digits, Element};
 use crate::keyspace::packed_map::{MapBuilder, PackedMap};
-use crate::keyspace::sharing::Share;
 
 use super::leaf::{LEAF_MAX, Leaf, order};
 use super::range::LexRange;

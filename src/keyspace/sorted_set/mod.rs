@@ -15,8 +15,8 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::listpack::{Digits, Element, Listpack};
+use crate::base::sharing::Share;
 use crate::keyspace::defragmentation::Mover;
-use crate::keyspace::sharing::Share;
 
 pub use range::{LexBound, LexRange, ScoreRange};
 

@@ -6,8 +6,8 @@
 //! twice.
 
 use super::leaf::{LEAF_MAX, Leaf, order};
+use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
-use crate::keyspace::sharing::{CopyOnWrite, Share};
 
 /// Children that an inner node has at most.
 const INNER_MAX: usize = 32;

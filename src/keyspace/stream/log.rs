@@ -7,10 +7,10 @@ use super::id::StreamId;
 use super::idempotency::{Idempotency, Retention};
 use super::node::{Backward, Fields, Forward, Head, Node};
 use super::nodes::{NodePlace, Nodes};
+use crate::base::sharing::Share;
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::listpack::{Damaged, Listpack};
 use crate::keyspace::object::extrapolate;
-use crate::keyspace::sharing::Share;
 
 /// The most bytes of a node, and of an entry's names and values together, whatever the configuration allows
 /// (Redis: STREAM_LISTPACK_MAX_SIZE).

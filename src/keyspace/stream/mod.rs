@@ -13,8 +13,8 @@ mod node;
 mod nodes;
 mod references;
 
+use crate::base::sharing::Share;
 use crate::keyspace::defragmentation::Mover;
-use crate::keyspace::sharing::Share;
 
 #[cfg(test)]
 mod tests;

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 
 use super::id::StreamId;
 use super::node::Node;
+use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
-use crate::keyspace::sharing::{CopyOnWrite, Share};
 
 /// Nodes that stand together.
 const RUN_MAX: usize = if cfg!(test) { 4 } else { 64 };

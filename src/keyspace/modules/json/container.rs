@@ -9,11 +9,11 @@ use std::ops::Range;
 
 use super::view::{Entries, Json};
 use super::{Document, PACKED_BYTES_MAX, Span, Step, packed};
+use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
 use crate::keyspace::modules::ModuleType;
 use crate::keyspace::packed_map::PackedMap;
-use crate::keyspace::sharing::{CopyOnWrite, Share};
 
 /// A run with several entries has at most so many bytes.
 const RUN_BYTES_MAX: usize = PACKED_BYTES_MAX / 4;

@@ -26,9 +26,9 @@ use std::ops::Range;
 
 use super::stored::Fields;
 use super::{BlobPlace, Damage, Field, Loader, ModuleType, TypeInfo};
+use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
-use crate::keyspace::sharing::{CopyOnWrite, Share};
 use container::{Container, Weight};
 pub use location::{Location, Step};
 pub use number::{Number, Precision};

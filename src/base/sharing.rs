@@ -8,7 +8,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 /// A value that can be copied without its elements.
-pub(super) trait Share {
+pub trait Share {
     /// Returns an equal value, with the same order and cursors. Later changes of either do not show in the other.
     fn share(&mut self) -> Self;
 }
@@ -21,7 +21,7 @@ impl<T: Share> Share for Box<T> {
 
 /// A part of a collection. Mutable access copies it if it is shared.
 #[derive(Debug)]
-pub(super) enum CopyOnWrite<T> {
+pub enum CopyOnWrite<T> {
     Own(T),
     Shared(Arc<T>),
 }

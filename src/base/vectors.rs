@@ -3,6 +3,9 @@
 //! The program is built for the oldest CPUs of its architecture, whose vectors have 128 bits: SSE2 or NEON. A loop in
 //! [`Vectors::run`] is compiled a second time for AVX2.
 
+const LINE_BYTES: usize = 64;
+const BEGINNING_BYTES_MAX: usize = 8 * LINE_BYTES;
+
 /// The vector instructions that code may use. Only a CPU that has them can make a value that allows them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vectors {
@@ -64,9 +67,23 @@ pub fn prefetch(pointer: *const u8) {
 /// A hint that the beginning of these items will be needed. The CPU follows a longer run by itself.
 #[inline]
 pub fn prefetch_beginning<T>(items: &[T]) {
-    const LINE_BYTES: usize = 64;
-    const BYTES_MAX: usize = 8 * LINE_BYTES;
-    for offset in (0..size_of_val(items).min(BYTES_MAX)).step_by(LINE_BYTES) {
+    for offset in (0..size_of_val(items).min(BEGINNING_BYTES_MAX)).step_by(LINE_BYTES) {
         prefetch(items.as_ptr().cast::<u8>().wrapping_add(offset));
+    }
+}
+
+/// A hint that these bytes are read next, after [`prefetch_beginning`]. It loads up to 8 KiB into the second-level cache,
+/// which can wait for more lines at once than the first.
+#[inline]
+pub fn prefetch_rest(bytes: &[u8]) {
+    for offset in (BEGINNING_BYTES_MAX..bytes.len().min(8 << 10)).step_by(LINE_BYTES) {
+        let pointer = bytes.as_ptr().wrapping_add(offset);
+        #[cfg(all(target_arch = "x86_64", not(miri)))]
+        // SAFETY: SSE is part of x86-64, and a prefetch never faults.
+        unsafe {
+            std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T1 }>(pointer.cast());
+        }
+        #[cfg(any(miri, not(target_arch = "x86_64")))]
+        prefetch(pointer);
     }
 }

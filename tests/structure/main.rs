@@ -52,6 +52,7 @@ const UNSAFE_FILES: &[&str] = &[
     "base/vectors.rs",
     "keyspace/bucket.rs",
     "keyspace/entry.rs",
+    "search/vectors/avx2.rs",
     "runtime/cores/mailbox.rs",
     "runtime/process/allocator.rs",
     "runtime/process/pages.rs",

@@ -1,86 +1,69 @@
-//! A hierarchical navigable small world graph (Malkov and Yashunin, 2016) over numbered vectors.
+//! The links of a hierarchical navigable small world graph (Malkov and Yashunin, 2016) over numbered vectors.
 //!
-//! The graph holds only links. Its owner has the vectors, and gives the distances. A removed node is still passed through
-//! until a [`Graph::repair`] of every other node has replaced the links to it.
-
-use std::cmp::{Ordering, Reverse};
-use std::collections::{BTreeMap, BinaryHeap};
+//! Unlike in the paper, every link goes both ways. So a node can be removed without a pass over the graph, and Redis can
+//! load the graph of a vector set. The owner has the vectors, and gives the distances. `walk` searches the graph, and
+//! `linking` decides which nodes to link.
+//!
+//! ```text
+//! list   links + (levels of the node << 16), the row in `upper` of the node's next list, the links in ascending order
+//! ```
 
 use super::pages::Pages;
-use crate::base::hash::HashSet;
+use crate::base::sharing::Share;
+use crate::base::vectors::prefetch_beginning;
 
 /// The highest level of a node.
-const LEVEL_MAX: usize = 15;
+pub const LEVEL_MAX: usize = 16;
+/// A greater `M` acts as this one. It bounds the memory of a node and the time of a change.
+pub const LINKS_COUNT_MAX: usize = 128;
 
-/// How a graph is built.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GraphOptions {
-    /// `M`: the links of a node on each level, at least 2. The lowest level has twice as many.
-    pub links_count: usize,
-    /// `EF_CONSTRUCTION`: the candidates among which a new node's links are chosen.
-    pub candidates_count: usize,
-}
+const COUNTS: usize = 0;
+const NEXT: usize = 1;
+const LINKS: usize = 2;
+const LEVELS_SHIFT: u32 = 16;
+const NO_ROW: u32 = u32::MAX;
 
 /// What a graph needs to know about its nodes.
 pub trait Space {
+    /// Must be the same in both directions, and never NaN.
     fn distance(&self, one: u32, other: u32) -> f64;
-    fn is_removed(&self, node: u32) -> bool;
     /// A hint that the node's distance is about to be asked for.
     fn prefetch(&self, node: u32);
-}
+    /// The node's vector, which a search loads into the CPU's cache while it measures the node before.
+    fn bytes(&self, node: u32) -> &[u8];
 
-/// A node with its distance from some vector. The nearer one is less.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Neighbor {
-    pub distance: f64,
-    pub node: u32,
-}
-
-impl Eq for Neighbor {}
-
-impl Ord for Neighbor {
-    fn cmp(&self, other: &Neighbor) -> Ordering {
-        self.distance.total_cmp(&other.distance).then(self.node.cmp(&other.node))
+    /// Whether two nodes have the same vector, as far as distances tell.
+    fn are_copies(&self, one: u32, other: u32) -> bool {
+        let distance = self.distance(one, other);
+        distance == self.distance(one, one) && distance == self.distance(other, other)
     }
 }
 
-impl PartialOrd for Neighbor {
-    fn partial_cmp(&self, other: &Neighbor) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-/// One search for the nodes that are nearest to some vector.
-pub struct Walk<'a> {
-    pub distance: &'a dyn Fn(u32) -> f64,
-    /// Whether a node may be in the result. The walk passes through the others too.
-    pub accepts: &'a dyn Fn(u32) -> bool,
-    /// `EF`: how many nodes it keeps.
-    pub width: usize,
-    /// It gives up after so many distances.
-    pub visits_max: usize,
-}
-
-/// The links between the nodes. A list of links is their number, followed by room for the most that its level allows.
+/// The links between the nodes. Each node number has a row, also while that node is not in the graph.
 #[derive(Clone, Debug)]
 pub struct Graph {
-    options: GraphOptions,
+    /// `M`: the most links of a node on each level. The lowest level has twice as many.
+    links_count: usize,
     lowest: Pages<u32>,
-    /// For the few nodes with a level above 0: their lists from level 1 on.
-    upper: BTreeMap<u32, Box<[u32]>>,
-    /// A node of the highest level.
+    upper: Pages<u32>,
+    /// The first unused row of `upper`. Each leads to the next.
+    free_upper: u32,
+    /// Where searches begin: a node of the highest level.
     entry: Option<u32>,
-    inserted_count: u64,
+    nodes_count: usize,
 }
 
 impl Graph {
-    pub fn new(options: GraphOptions) -> Graph {
+    /// `links_count` is `M`. It is brought into the range from 2 to [`LINKS_COUNT_MAX`].
+    pub fn new(links_count: usize) -> Graph {
+        let links_count = links_count.clamp(2, LINKS_COUNT_MAX);
         Graph {
-            options,
-            lowest: Pages::new(2 * options.links_count + 1),
-            upper: BTreeMap::new(),
+            links_count,
+            lowest: Pages::new(LINKS + 2 * links_count),
+            upper: Pages::new(LINKS + links_count),
+            free_upper: NO_ROW,
             entry: None,
-            inserted_count: 0,
+            nodes_count: 0,
         }
     }
 
@@ -89,212 +72,182 @@ impl Graph {
         self.lowest.push();
     }
 
-    /// Links a node that has no links.
-    pub fn insert(&mut self, node: u32, space: &impl Space) {
-        let level = self.draw_level();
-        if level > 0 {
-            self.upper.insert(node, vec![0; level * (self.options.links_count + 1)].into());
+    /// Gives up the number of a node that is not in the graph. The node with the highest number takes it.
+    pub fn swap_remove(&mut self, unused: u32) {
+        assert!(!self.contains(unused));
+        let last = self.rows_count() - 1;
+        for level in 0..self.levels_count(last) {
+            for other in self.links(last, level).to_vec() {
+                self.drop_link(other, level, last);
+                self.add_link(other, level, unused);
+            }
         }
-        let Some(entry) = self.entry else { return self.entry = Some(node) };
-        let walk = Walk {
-            distance: &|other| space.distance(node, other),
-            accepts: &|other| other != node && !space.is_removed(other),
-            width: self.options.candidates_count.max(self.options.links_count),
-            visits_max: usize::MAX,
-        };
-        let top = self.level(entry);
-        let mut start = self.descend(entry, level, &walk);
-        for level in (0..=level.min(top)).rev() {
-            let found = self.search_level(start, level, &walk, space).unwrap_or_default();
-            // If all nodes nearby are removed, the new one must still be reachable.
-            let chosen =
-                if found.is_empty() { vec![start.node] } else { choose(&found, self.options.links_count, space) };
-            start = found.first().copied().unwrap_or(start);
-            self.set_links(node, level, &chosen);
-            chosen.into_iter().for_each(|other| self.add_link(other, level, node, space));
+        self.lowest.swap_remove(unused);
+        self.entry = self.entry.map(|entry| if entry == last { unused } else { entry });
+    }
+
+    /// All node numbers are below this.
+    pub fn rows_count(&self) -> u32 {
+        self.lowest.rows_count()
+    }
+
+    pub fn entry(&self) -> Option<u32> {
+        self.entry
+    }
+
+    pub fn contains(&self, node: u32) -> bool {
+        self.levels_count(node) > 0
+    }
+
+    /// On how many levels the node is: 0 if it is not in the graph.
+    pub fn levels_count(&self, node: u32) -> usize {
+        (self.lowest.row(node)[COUNTS] >> LEVELS_SHIFT) as usize
+    }
+
+    /// The most links of a node on this level.
+    pub fn links_max(&self, level: usize) -> usize {
+        if level == 0 { 2 * self.links_count } else { self.links_count }
+    }
+
+    /// The neighbors of a node on one of its levels, in ascending order.
+    #[inline]
+    pub fn links(&self, node: u32, level: usize) -> &[u32] {
+        let list = if level == 0 { self.lowest.row(node) } else { self.upper.row(self.upper_row(node, level)) };
+        &list[LINKS..][..usize::from(list[COUNTS] as u16)]
+    }
+
+    /// Whether two nodes of this level are linked on it.
+    pub fn are_linked(&self, one: u32, other: u32, level: usize) -> bool {
+        self.links(one, level).contains(&other)
+    }
+
+    /// Adds a node without links. `levels_count` is 1 to [`LEVEL_MAX`] + 1.
+    pub fn add_node(&mut self, node: u32, levels_count: usize) {
+        assert!(!self.contains(node) && (1..=LEVEL_MAX + 1).contains(&levels_count));
+        let mut next = NO_ROW;
+        for _ in 1..levels_count {
+            let row = self.take_upper_row();
+            self.upper.row_mut(row)[..LINKS].copy_from_slice(&[0, next]);
+            next = row;
         }
-        if level > top || space.is_removed(entry) && level == top {
+        self.lowest.row_mut(node)[..LINKS].copy_from_slice(&[(levels_count as u32) << LEVELS_SHIFT, next]);
+        self.nodes_count += 1;
+        if self.entry.is_none_or(|entry| self.levels_count(entry) < levels_count) {
             self.entry = Some(node);
         }
     }
 
-    /// Returns up to `walk.width` accepted nodes, the nearest first. `None` if the walk has given up.
-    pub fn search(&self, walk: &Walk<'_>, space: &impl Space) -> Option<Vec<Neighbor>> {
-        let Some(entry) = self.entry else { return Some(Vec::new()) };
-        self.search_level(self.descend(entry, 0, walk), 0, walk, space)
-    }
-
-    /// Replaces a node's links to removed nodes with links to the best of their neighbors.
-    pub fn repair(&mut self, node: u32, space: &impl Space) {
-        for level in 0..=self.level(node) {
-            if self.links(node, level).iter().any(|other| space.is_removed(*other)) {
-                let candidates = self.nodes_behind_removed(node, level, space);
-                let chosen = choose(&by_distance(node, candidates, space), self.links_max(level), space);
-                self.set_links(node, level, &chosen);
-                // Links from the removed nodes are lost too, so this node may have none that lead to it.
-                chosen.first().into_iter().for_each(|other| self.add_link(*other, level, node, space));
+    /// Takes a node out with its links. [`Graph::remove`] also closes the gap.
+    pub(super) fn drop_node(&mut self, node: u32) {
+        let mut highest_neighbor = None;
+        for level in (0..self.levels_count(node)).rev() {
+            for other in self.links(node, level).to_vec() {
+                self.drop_link(other, level, node);
+                highest_neighbor.get_or_insert(other);
+            }
+            if level > 0 {
+                let row = self.upper_row(node, level);
+                self.upper.row_mut(row)[NEXT] = std::mem::replace(&mut self.free_upper, row);
             }
         }
-    }
-
-    /// Like [`Graph::repair`], without new links.
-    pub fn drop_links_to_removed(&mut self, node: u32, space: &impl Space) {
-        for level in 0..=self.level(node) {
-            let kept: Vec<u32> =
-                self.links(node, level).iter().copied().filter(|other| !space.is_removed(*other)).collect();
-            self.set_links(node, level, &kept);
+        self.lowest.row_mut(node)[COUNTS] = 0;
+        self.nodes_count -= 1;
+        if self.entry == Some(node) {
+            let any = || (0..self.rows_count()).find(|other| self.contains(*other));
+            self.entry = if self.nodes_count == 0 { None } else { highest_neighbor.or_else(any) };
         }
     }
 
-    /// If the entry is removed, makes the highest remaining node the entry. `remaining` lists them all.
-    pub fn replace_removed_entry(&mut self, mut remaining: impl Iterator<Item = u32>, space: &impl Space) {
-        if self.entry.is_some_and(|entry| space.is_removed(entry)) {
-            let highest =
-                self.upper.iter().filter(|(node, _)| !space.is_removed(**node)).max_by_key(|(_, lists)| lists.len());
-            self.entry = highest.map(|(node, _)| *node).or_else(|| remaining.next());
+    /// Links two nodes, if both are on this level and have room. Returns whether they are linked afterwards.
+    pub fn connect(&mut self, one: u32, other: u32, level: usize) -> bool {
+        if !self.may_link(one, other, level) {
+            return false;
         }
+        if !self.are_linked(one, other, level) {
+            if self.room(one, level) == 0 || self.room(other, level) == 0 {
+                return false;
+            }
+            self.add_link(one, level, other);
+            self.add_link(other, level, one);
+        }
+        true
     }
 
-    /// Drops the links of a removed node. No other node may have a link to it.
-    pub fn forget(&mut self, node: u32) {
-        self.set_links(node, 0, &[]);
-        self.upper.remove(&node);
+    /// The nodes must be linked.
+    pub(super) fn disconnect(&mut self, one: u32, other: u32, level: usize) {
+        self.drop_link(one, level, other);
+        self.drop_link(other, level, one);
     }
 
-    /// Frees a little of the graph, which must not be used afterwards. Returns false if nothing is left.
+    pub(super) fn may_link(&self, one: u32, other: u32, level: usize) -> bool {
+        one != other && level < self.levels_count(one) && level < self.levels_count(other)
+    }
+
+    /// How many more links the node can have.
+    pub(super) fn room(&self, node: u32, level: usize) -> usize {
+        self.links_max(level) - self.links(node, level).len()
+    }
+
+    /// On how many levels a node is, for a number that is spread evenly. Each level has `1 / M` of the nodes below.
+    pub(super) fn draw_levels_count(&self, chance: u64) -> usize {
+        let bounds = std::iter::successors(Some(u64::MAX), |bound| Some(bound / self.links_count as u64));
+        bounds.take(LEVEL_MAX + 1).take_while(|bound| chance <= *bound).count()
+    }
+
+    /// A hint that the node's links on the lowest level are about to be read.
+    #[inline]
+    pub(super) fn prefetch_links(&self, node: u32) {
+        prefetch_beginning(self.lowest.row(node));
+    }
+
+    /// Frees a page of the graph, which must not be used afterwards. Returns false if nothing was left.
     pub fn free_some(&mut self) -> bool {
-        self.lowest.free_page() | ((0..64).filter_map(|_| self.upper.pop_last()).count() > 0)
+        self.lowest.free_page() > 0 || self.upper.free_page() > 0
     }
 
-    /// Allocated bytes, about.
+    /// Allocated bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.lowest.memory_bytes() + self.upper.len() * (32 + 4 * (self.options.links_count + 1))
+        self.lowest.memory_bytes() + self.upper.memory_bytes()
     }
 
-    /// Each level has `1 / M` of the nodes of the one below. The levels do not depend on chance, so tests repeat.
-    fn draw_level(&mut self) -> usize {
-        self.inserted_count += 1;
-        let unit = (self.inserted_count.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 11) as f64 / (1u64 << 53) as f64;
-        ((-unit.ln() / (self.options.links_count as f64).ln()) as usize).min(LEVEL_MAX)
-    }
-
-    fn level(&self, node: u32) -> usize {
-        self.upper.get(&node).map_or(0, |lists| lists.len() / (self.options.links_count + 1))
-    }
-
-    fn links_max(&self, level: usize) -> usize {
-        if level == 0 { 2 * self.options.links_count } else { self.options.links_count }
-    }
-
-    fn links(&self, node: u32, level: usize) -> &[u32] {
-        let list = match level {
-            0 => self.lowest.row(node),
-            _ => &self.upper[&node][(level - 1) * (self.options.links_count + 1)..],
-        };
-        &list[1..=list[0] as usize]
-    }
-
-    fn set_links(&mut self, node: u32, level: usize, links: &[u32]) {
-        let list = match level {
-            0 => self.lowest.row_mut(node),
-            _ => &mut self.upper.get_mut(&node).expect("the node has this level")
-                [(level - 1) * (self.options.links_count + 1)..],
-        };
-        list[0] = links.len() as u32;
-        list[1..=links.len()].copy_from_slice(links);
-    }
-
-    fn add_link(&mut self, node: u32, level: usize, new: u32, space: &impl Space) {
-        let mut links = self.links(node, level).to_vec();
-        if links.contains(&new) {
-            return;
+    fn take_upper_row(&mut self) -> u32 {
+        if self.free_upper == NO_ROW {
+            return self.upper.push();
         }
-        links.push(new);
-        if links.len() > self.links_max(level) {
-            links = choose(&by_distance(node, links, space), self.links_max(level), space);
-        }
-        self.set_links(node, level, &links);
+        let next = self.upper.row(self.free_upper)[NEXT];
+        std::mem::replace(&mut self.free_upper, next)
     }
 
-    /// The neighbors of a node that are not removed, and those that its removed neighbors lead to.
-    fn nodes_behind_removed(&self, node: u32, level: usize, space: &impl Space) -> Vec<u32> {
-        let wanted_count = 3 * self.links_max(level);
-        let mut seen: HashSet<u32> = [node].into_iter().collect();
-        let mut open = std::collections::VecDeque::from([node]);
-        let mut found = Vec::new();
-        while let Some(next) = open.pop_front().filter(|_| found.len() < wanted_count && seen.len() < 64 * wanted_count)
-        {
-            for other in self.links(next, level).iter().copied().filter(|other| seen.insert(*other)) {
-                if space.is_removed(other) { open.push_back(other) } else { found.push(other) }
-            }
-        }
-        found
+    fn upper_row(&self, node: u32, level: usize) -> u32 {
+        (1..level).fold(self.lowest.row(node)[NEXT], |row, _| self.upper.row(row)[NEXT])
     }
 
-    /// Goes greedily from the entry down to `level`, and returns where it arrives.
-    fn descend(&self, entry: u32, level: usize, walk: &Walk<'_>) -> Neighbor {
-        let measure = |node: &u32| Neighbor { distance: (walk.distance)(*node), node: *node };
-        let mut best = measure(&entry);
-        for level in (level + 1..=self.level(entry)).rev() {
-            while let Some(nearer) = self.links(best.node, level).iter().map(measure).min().filter(|next| *next < best)
-            {
-                best = nearer;
-            }
-        }
-        best
+    fn list_mut(&mut self, node: u32, level: usize) -> &mut [u32] {
+        if level == 0 { self.lowest.row_mut(node) } else { self.upper.row_mut(self.upper_row(node, level)) }
     }
 
-    fn search_level(
-        &self,
-        start: Neighbor,
-        level: usize,
-        walk: &Walk<'_>,
-        space: &impl Space,
-    ) -> Option<Vec<Neighbor>> {
-        let mut visited = HashSet::with_capacity_and_hasher(16 * walk.width, Default::default());
-        visited.insert(start.node);
-        let mut open = BinaryHeap::from([Reverse(start)]);
-        let mut kept: BinaryHeap<Neighbor> = (walk.accepts)(start.node).then_some(start).into_iter().collect();
-        let is_useful = |kept: &BinaryHeap<Neighbor>, next: &Neighbor| {
-            kept.len() < walk.width || kept.peek().is_some_and(|last| next <= last)
-        };
-        let mut fresh = Vec::new();
-        while let Some(Reverse(nearest)) = open.pop().filter(|next| is_useful(&kept, &next.0)) {
-            fresh.extend(self.links(nearest.node, level).iter().filter(|node| visited.insert(**node)));
-            if visited.len() > walk.visits_max {
-                return None;
-            }
-            fresh.iter().for_each(|node| space.prefetch(*node));
-            for node in fresh.drain(..) {
-                let next = Neighbor { distance: (walk.distance)(node), node };
-                if is_useful(&kept, &next) {
-                    open.push(Reverse(next));
-                    kept.extend((walk.accepts)(node).then_some(next));
-                    if kept.len() > walk.width {
-                        kept.pop();
-                    }
-                }
-            }
-        }
-        Some(kept.into_sorted_vec())
+    fn add_link(&mut self, node: u32, level: usize, other: u32) {
+        let links = self.links(node, level);
+        let place = LINKS + links.partition_point(|link| *link < other);
+        let end = LINKS + links.len();
+        let list = self.list_mut(node, level);
+        list.copy_within(place..end, place + 1);
+        list[place] = other;
+        list[COUNTS] += 1;
+    }
+
+    fn drop_link(&mut self, node: u32, level: usize, other: u32) {
+        let links = self.links(node, level);
+        let place = LINKS + links.binary_search(&other).expect("each link goes both ways");
+        let end = LINKS + links.len();
+        let list = self.list_mut(node, level);
+        list.copy_within(place + 1..end, place);
+        list[COUNTS] -= 1;
     }
 }
 
-fn by_distance(node: u32, others: Vec<u32>, space: &impl Space) -> Vec<Neighbor> {
-    let measure = |other| Neighbor { distance: space.distance(node, other), node: other };
-    others.into_iter().map(measure).collect::<BinaryHeap<_>>().into_sorted_vec()
-}
-
-/// Chooses up to `count` links from sorted candidates. A candidate is passed over if a chosen one is nearer to it than the
-/// node is, so that the links lead in different directions.
-fn choose(candidates: &[Neighbor], count: usize, space: &impl Space) -> Vec<u32> {
-    let mut chosen = Vec::with_capacity(count);
-    for candidate in candidates {
-        if chosen.len() < count
-            && chosen.iter().all(|other| space.distance(candidate.node, *other) >= candidate.distance)
-        {
-            chosen.push(candidate.node);
-        }
+impl Share for Graph {
+    fn share(&mut self) -> Self {
+        Graph { lowest: self.lowest.share(), upper: self.upper.share(), ..*self }
     }
-    chosen
 }

@@ -1,26 +1,46 @@
 //! Vectors, and the search for the nearest ones.
 //!
 //! A [`VectorIndex`] stores vectors in numbered rows. A new vector is there at once, and enters the `graph` later, when
-//! its owner gives time for that. Until then a search must compare it directly. `format` has the types and metrics, and
-//! `distance` the arithmetic.
+//! its owner gives time for that. Until then a search must compare it directly. `format` has the types and metrics,
+//! and `distance` the arithmetic. Vector sets use the [`Graph`] without an index.
 
+#[cfg(target_arch = "x86_64")]
+mod avx2;
 mod distance;
 mod format;
 mod graph;
+mod linking;
 mod pages;
+mod walk;
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
 
-pub use distance::Vector;
+pub use distance::{Vector, inner_product};
 pub use format::{DIMENSIONS_MAX, ElementType, Metric, VectorFormat};
-pub use graph::GraphOptions;
-use graph::{Graph, Space, Walk};
-use pages::Pages;
+pub use graph::{Graph, LEVEL_MAX, LINKS_COUNT_MAX, Space};
+use linking::Insertion;
+pub use pages::Pages;
+pub use walk::{Neighbor, Walk};
 
 use crate::base::vectors::prefetch_beginning;
 
-/// A repair of the graph begins when one of so many of its nodes is removed.
-const NODES_PER_REMOVED: usize = 10;
+/// One step of an insertion reads about so many bytes of vectors.
+const STEP_BYTES: usize = 3 << 20;
+/// Beside its bytes, each vector costs as much as reading so many.
+const VISIT_BYTES: usize = 1 << 10;
+
+/// How a graph is built.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GraphOptions {
+    /// `M`: the links of a node on each level. The lowest level has twice as many. It acts as at least 2, and as at most
+    /// [`LINKS_COUNT_MAX`].
+    pub links_count: usize,
+    /// `EF_CONSTRUCTION`: the candidates among which a new node's links are chosen.
+    pub candidates_count: usize,
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
@@ -31,7 +51,7 @@ enum State {
     /// The vector was removed before it had entered the graph. The row is still in the queue.
     Cancelled,
     Linked,
-    /// The vector was removed, and other nodes may have links to it.
+    /// The vector was removed, and its node is still in the graph.
     Removed,
 }
 
@@ -48,17 +68,6 @@ struct Rows {
     format: VectorFormat,
     bytes: Pages<u8>,
     facts: Pages<RowFacts>,
-    count: u32,
-}
-
-/// A pass over all nodes that replaces the links to removed ones.
-#[derive(Clone, Debug)]
-struct Repair {
-    next_row: u32,
-    /// Nodes that were removed since it began are still passed through. So many of them have lost their links to removed ones.
-    cleared_count: usize,
-    /// The rows that were removed when it began. They are free at its end.
-    removed: Vec<u32>,
 }
 
 /// A vector that a search has found.
@@ -73,25 +82,31 @@ pub struct Found {
 pub struct VectorIndex {
     rows: Rows,
     graph: Option<Graph>,
+    options: GraphOptions,
     /// The rows that wait to enter the graph, the oldest first.
     unlinked: VecDeque<u32>,
+    /// How far the first of them has come.
+    insertion: Option<Box<Insertion>>,
     linked_count: usize,
+    /// The rows that wait to leave the graph.
     removed: Vec<u32>,
-    repair: Option<Repair>,
     free: Vec<u32>,
+    insertions_count: u64,
 }
 
 impl VectorIndex {
     /// Without `graph`, the index only stores the vectors.
     pub fn new(format: VectorFormat, graph: Option<GraphOptions>) -> VectorIndex {
         VectorIndex {
-            rows: Rows { format, bytes: Pages::new(format.bytes()), facts: Pages::new(1), count: 0 },
-            graph: graph.map(Graph::new),
+            rows: Rows { format, bytes: Pages::new(format.bytes()), facts: Pages::new(1) },
+            graph: graph.map(|options| Graph::new(options.links_count)),
+            options: graph.unwrap_or_default(),
             unlinked: VecDeque::new(),
+            insertion: None,
             linked_count: 0,
             removed: Vec::new(),
-            repair: None,
             free: Vec::new(),
+            insertions_count: 0,
         }
     }
 
@@ -105,7 +120,7 @@ impl VectorIndex {
         row
     }
 
-    /// Removes the vector in this row. No search finds it from now on.
+    /// Removes the vector in this row, which must have one. No search finds it from now on.
     pub fn remove(&mut self, row: u32) {
         self.rows.facts_mut(row).state = match self.rows.facts(row).state {
             State::Linked => {
@@ -160,32 +175,41 @@ impl VectorIndex {
         visits_max: usize,
         accepts: &dyn Fn(u32) -> bool,
     ) -> Option<Vec<Found>> {
+        let graph = self.graph.as_ref()?;
+        if self.linked_count == 0 {
+            return Some(Vec::new());
+        }
         let walk = Walk {
             distance: &|row| self.distance(query, row),
             accepts: &|row| self.rows.facts(row).state == State::Linked && accepts(self.rows.facts(row).label),
             width,
             visits_max,
+            steps_max: usize::MAX,
         };
-        let found = self.graph.as_ref()?.search(&walk, &self.rows)?;
-        Some(found.iter().map(|one| Found { label: self.rows.facts(one.node).label, distance: one.distance }).collect())
+        let (found, is_complete) = graph.search(&walk, &self.rows);
+        let labeled = |one: &Neighbor| Found { label: self.rows.facts(one.node).label, distance: one.distance };
+        is_complete.then(|| found.iter().take(width).map(labeled).collect())
     }
 
     /// Whether [`VectorIndex::work`] has anything to do.
     pub fn has_work(&self) -> bool {
-        !self.unlinked.is_empty() || self.repair.is_some() || self.removed.len() * NODES_PER_REMOVED > self.linked_count
+        !self.unlinked.is_empty() || !self.removed.is_empty()
     }
 
-    /// Does one step: links a vector, or repairs a node. That takes up to a few thousand distances.
+    /// Does one step of unlinking a removed vector, or of linking a new one. With the usual options
+    /// that takes less than a millisecond.
     pub fn work(&mut self) {
-        if self.repair.is_none() && self.removed.len() * NODES_PER_REMOVED > self.linked_count {
-            self.begin_repair();
+        if self.insertion.is_some() || self.removed.is_empty() {
+            self.link_next();
+        } else {
+            self.unlink_next();
         }
-        if self.repair.is_some() { self.repair_next() } else { self.link_next() }
     }
 
     /// Frees a little of the index, which must not be used afterwards. Returns false if nothing is left.
     pub fn free_some(&mut self) -> bool {
-        self.rows.bytes.free_page() | self.rows.facts.free_page() | self.graph.as_mut().is_some_and(Graph::free_some)
+        let rows_count = self.rows.bytes.free_page() + self.rows.facts.free_page();
+        self.graph.as_mut().is_some_and(Graph::free_some) || rows_count > 0
     }
 
     /// Allocated bytes, about.
@@ -193,57 +217,54 @@ impl VectorIndex {
         self.rows.bytes.memory_bytes()
             + self.rows.facts.memory_bytes()
             + self.graph.as_ref().map_or(0, Graph::memory_bytes)
+            + (self.unlinked.capacity() + self.removed.capacity() + self.free.capacity()) * size_of::<u32>()
     }
 
     fn grow(&mut self) -> u32 {
-        self.rows.bytes.push();
-        self.rows.facts.push();
         self.graph.iter_mut().for_each(Graph::grow);
-        self.rows.count += 1;
-        self.rows.count - 1
+        self.rows.facts.push();
+        self.rows.bytes.push()
     }
 
     fn link_next(&mut self) {
-        let (Some(graph), Some(row)) = (&mut self.graph, self.unlinked.pop_front()) else { return };
+        let (Some(graph), Some(&row)) = (&mut self.graph, self.unlinked.front()) else { return };
+        let begun = self.insertion.take();
         if self.rows.facts(row).state == State::Cancelled {
-            self.rows.facts_mut(row).state = State::Free;
-            return self.free.push(row);
+            self.unlinked.pop_front();
+            return self.release(row);
         }
+        // The golden ratio spreads the levels evenly, and tests repeat.
+        let chance = (self.insertions_count + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mut insertion = begun
+            .unwrap_or_else(|| Box::new(graph.begin_insertion(row, chance, self.options.candidates_count, &self.rows)));
+        if !graph.go_on_inserting(&mut insertion, STEP_BYTES / (self.rows.format.bytes() + VISIT_BYTES), &self.rows) {
+            return self.insertion = Some(insertion);
+        }
+        self.unlinked.pop_front();
         self.rows.facts_mut(row).state = State::Linked;
         self.linked_count += 1;
-        graph.insert(row, &self.rows);
+        self.insertions_count += 1;
     }
 
-    /// Nothing is linked during a repair, so no new link leads to a row that it frees.
-    fn repair_next(&mut self) {
-        let (Some(graph), Some(repair)) = (&mut self.graph, &mut self.repair) else { return };
-        if repair.next_row < self.rows.count {
-            if self.rows.facts(repair.next_row).state == State::Linked {
-                graph.repair(repair.next_row, &self.rows);
-            }
-            repair.next_row += 1;
-        } else if let Some(row) = self.removed.get(repair.cleared_count) {
-            graph.drop_links_to_removed(*row, &self.rows);
-            repair.cleared_count += 1;
-        } else if let Some(row) = repair.removed.pop() {
-            graph.forget(row);
-            self.rows.facts_mut(row).state = State::Free;
-            self.free.push(row);
+    fn unlink_next(&mut self) {
+        let (Some(graph), Some(row)) = (&mut self.graph, self.removed.pop()) else { return };
+        // If all nodes go, their links need no repair.
+        if self.linked_count == 0 {
+            graph.drop_node(row)
         } else {
-            self.repair = None;
+            graph.remove(row, &self.rows)
         }
+        self.release(row);
     }
 
-    fn begin_repair(&mut self) {
-        let linked = (0..self.rows.count).filter(|row| self.rows.facts(*row).state == State::Linked);
-        if let Some(graph) = &mut self.graph {
-            graph.replace_removed_entry(linked, &self.rows);
-        }
-        self.repair = Some(Repair { next_row: 0, cleared_count: 0, removed: std::mem::take(&mut self.removed) });
+    fn release(&mut self, row: u32) {
+        self.rows.facts_mut(row).state = State::Free;
+        self.free.push(row);
     }
 }
 
 impl Rows {
+    #[inline(always)]
     fn facts(&self, row: u32) -> &RowFacts {
         &self.facts.row(row)[0]
     }
@@ -252,6 +273,7 @@ impl Rows {
         &mut self.facts.row_mut(row)[0]
     }
 
+    #[inline(always)]
     fn vector(&self, row: u32) -> Vector<'_> {
         let squared_norm = if self.format.metric == Metric::Cosine { self.facts(row).squared_norm } else { 0.0 };
         Vector { bytes: self.bytes.row(row), squared_norm }
@@ -263,11 +285,12 @@ impl Space for Rows {
         self.vector(one).distance(self.vector(other), self.format)
     }
 
-    fn is_removed(&self, node: u32) -> bool {
-        self.facts(node).state != State::Linked
+    fn bytes(&self, node: u32) -> &[u8] {
+        self.bytes.row(node)
     }
 
     fn prefetch(&self, node: u32) {
         prefetch_beginning(self.bytes.row(node));
+        prefetch_beginning(self.facts.row(node));
     }
 }

@@ -1,35 +1,68 @@
-//! A table of rows of one length that grows without a large copy.
+//! A table of rows of one length that grows without a large copy, and that a snapshot can share.
 
-/// A page has about so many bytes, or one row.
-const PAGE_BYTES: usize = 256 << 10;
+use crate::base::sharing::{CopyOnWrite, Share};
+
+/// A page has about so many bytes, or one row. A write during a snapshot copies one page.
+const PAGE_BYTES: usize = 64 << 10;
+/// Rows of so many bytes get pages of four times the size, so that the list of pages stays in the CPU's cache.
+const LONG_ROW_BYTES: usize = 512;
 
 /// Rows of `width` items each, in pages.
 #[derive(Clone, Debug)]
 pub struct Pages<T> {
-    pages: Vec<Vec<T>>,
+    pages: Vec<CopyOnWrite<Vec<T>>>,
     width: usize,
     /// A page has 2 to this power rows.
     page_bits: u32,
+    rows_count: u32,
 }
 
-impl<T: Copy + Default> Pages<T> {
+impl<T: Clone + Default> Pages<T> {
     /// `width` must be at least 1.
     pub fn new(width: usize) -> Pages<T> {
-        Pages { pages: Vec::new(), width, page_bits: (PAGE_BYTES / (width * size_of::<T>())).max(1).ilog2() }
+        let row_bytes = width * size_of::<T>();
+        let page_bytes = if row_bytes < LONG_ROW_BYTES { PAGE_BYTES } else { 4 * PAGE_BYTES };
+        Pages { pages: Vec::new(), width, page_bits: (page_bytes / row_bytes).max(1).ilog2(), rows_count: 0 }
     }
 
-    /// Appends a row of default items.
-    pub fn push(&mut self) {
+    pub fn rows_count(&self) -> u32 {
+        self.rows_count
+    }
+
+    pub fn pages_count(&self) -> usize {
+        self.pages.len()
+    }
+
+    /// Appends a row of default items, and returns its number.
+    pub fn push(&mut self) -> u32 {
         let page_len = self.width << self.page_bits;
         if self.pages.last().is_none_or(|page| page.len() == page_len) {
             // Only the first page grows, so that a small table is small.
-            self.pages.push(Vec::with_capacity(if self.pages.is_empty() { self.width } else { page_len }));
+            self.pages.push(Vec::with_capacity(if self.pages.is_empty() { self.width } else { page_len }).into());
         }
-        let page = self.pages.last_mut().expect("a page has room");
+        let page = &mut **self.pages.last_mut().expect("a page has room");
+        if page.capacity() < page.len() + self.width {
+            page.reserve_exact(page.len().min(page_len - page.len()));
+        }
         page.resize(page.len() + self.width, T::default());
+        self.rows_count += 1;
+        self.rows_count - 1
     }
 
-    #[inline]
+    /// Removes a row, and gives its number to the last one.
+    pub fn swap_remove(&mut self, row: u32) {
+        let page = &mut **self.pages.last_mut().expect("the row exists");
+        let mut last: Vec<T> = page.drain(page.len() - self.width..).collect();
+        if page.is_empty() {
+            self.pages.pop();
+        }
+        self.rows_count -= 1;
+        if row != self.rows_count {
+            self.row_mut(row).swap_with_slice(&mut last);
+        }
+    }
+
+    #[inline(always)]
     pub fn row(&self, row: u32) -> &[T] {
         &self.pages[(row >> self.page_bits) as usize][self.offset(row)..][..self.width]
     }
@@ -40,18 +73,32 @@ impl<T: Copy + Default> Pages<T> {
         &mut self.pages[(row >> self.page_bits) as usize][offset..][..self.width]
     }
 
+    /// Like [`Pages::row_mut`], but `None` while a snapshot shares the row.
+    pub fn unshared_row(&mut self, row: u32) -> Option<&mut [T]> {
+        let offset = self.offset(row);
+        Some(&mut self.pages[(row >> self.page_bits) as usize].unshared()?[offset..][..self.width])
+    }
+
     #[inline]
     fn offset(&self, row: u32) -> usize {
         (row as usize & ((1 << self.page_bits) - 1)) * self.width
     }
 
-    /// Frees the last page. Returns false if there was none.
-    pub fn free_page(&mut self) -> bool {
-        self.pages.pop().is_some()
+    /// Frees the last page, and returns how many rows it had. That is 0 if there was none.
+    pub fn free_page(&mut self) -> usize {
+        let count = self.pages.pop().map_or(0, |page| page.len() / self.width);
+        self.rows_count -= count as u32;
+        count
     }
 
-    /// Allocated bytes.
+    /// Allocated bytes, without what the items point to.
     pub fn memory_bytes(&self) -> usize {
-        self.pages.len() * self.pages.first().map_or(0, Vec::capacity) * size_of::<T>()
+        self.pages.len() * self.pages.first().map_or(0, |page| page.capacity()) * size_of::<T>()
+    }
+}
+
+impl<T> Share for Pages<T> {
+    fn share(&mut self) -> Self {
+        Pages { pages: self.pages.iter_mut().map(Share::share).collect(), ..*self }
     }
 }

@@ -1,0 +1,238 @@
+//! Distances against plain arithmetic, and the graph against exact searches.
+
+use std::collections::BTreeMap;
+
+use super::distance::sum_with;
+use super::*;
+use crate::base::random::Random;
+use crate::base::vectors::Vectors;
+
+const FORMAT: VectorFormat = VectorFormat { element: ElementType::Float32, dimensions: 6, metric: Metric::L2 };
+const OPTIONS: GraphOptions = GraphOptions { links_count: 6, candidates_count: 40 };
+
+fn encode(element: ElementType, numbers: &[f64]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    assert!(numbers.iter().all(|number| element.encode(*number, &mut bytes)));
+    bytes
+}
+
+/// An index, and the row of each label in it.
+struct Model {
+    index: VectorIndex,
+    rows: BTreeMap<u32, u32>,
+    next_label: u32,
+    random: Random,
+}
+
+impl Model {
+    fn new(options: GraphOptions) -> Model {
+        let index = VectorIndex::new(FORMAT, Some(options));
+        Model { index, rows: BTreeMap::new(), next_label: 0, random: Random::new(1) }
+    }
+
+    fn linked(count: usize) -> Model {
+        let mut model = Model::new(OPTIONS);
+        model.add_random(count);
+        model.settle();
+        model
+    }
+
+    /// A model with the same vectors in other rows, of which none is linked.
+    fn reloaded(&self, options: GraphOptions) -> Model {
+        let mut model = Model::new(options);
+        self.rows.values().rev().for_each(|row| model.add(self.index.bytes(*row)));
+        model.random = self.random.clone();
+        model
+    }
+
+    fn vector(&mut self) -> Vec<u8> {
+        encode(FORMAT.element, &[(); FORMAT.dimensions].map(|()| self.random.unit()))
+    }
+
+    fn add(&mut self, bytes: &[u8]) {
+        self.rows.insert(self.next_label, self.index.insert(bytes, self.next_label));
+        self.next_label += 1;
+    }
+
+    fn add_random(&mut self, count: usize) {
+        for _ in 0..count {
+            let vector = self.vector();
+            self.add(&vector);
+        }
+    }
+
+    fn remove_random(&mut self, count: usize) {
+        for _ in 0..count.min(self.rows.len()) {
+            let label = *self.rows.keys().nth(self.random.below(self.rows.len() as u64) as usize).unwrap();
+            self.index.remove(self.rows.remove(&label).unwrap());
+        }
+    }
+
+    /// Does all work, and checks that each link goes both ways.
+    fn settle(&mut self) {
+        while self.index.has_work() {
+            self.index.work();
+        }
+        assert_eq!(self.index.linked_count(), self.rows.len());
+        let graph = self.index.graph.as_ref().unwrap();
+        assert_eq!((0..graph.rows_count()).filter(|row| graph.contains(*row)).count(), self.rows.len());
+        for row in self.rows.values().copied() {
+            for level in 0..graph.levels_count(row) {
+                let links = graph.links(row, level);
+                assert!(links.is_sorted_by(|one, other| one < other));
+                assert!(
+                    links.iter().all(|link| graph.may_link(row, *link, level) && graph.are_linked(*link, row, level))
+                );
+            }
+        }
+    }
+
+    fn search(&self, query: &[u8], width: usize) -> Vec<Found> {
+        self.index.search(Vector::new(FORMAT, query), width, usize::MAX, &|_| true).unwrap()
+    }
+
+    /// Checks that all vectors can be reached, and that searches find nearly all of the ten nearest.
+    fn assert_sound(&mut self) {
+        self.settle();
+        assert_eq!(self.search(&[0; 24], usize::MAX).len(), self.rows.len());
+        let mut hits_count = 0;
+        for _ in 0..30 {
+            let query = self.vector();
+            let mut exact: Vec<f64> =
+                self.rows.values().map(|row| self.index.distance(Vector::new(FORMAT, &query), *row)).collect();
+            exact.sort_by(f64::total_cmp);
+            hits_count += self.search(&query, 30).iter().take(10).filter(|found| found.distance <= exact[9]).count();
+        }
+        assert!(hits_count >= 291, "{hits_count} of 300");
+    }
+}
+
+#[test]
+fn distances_are_those_of_plain_arithmetic() {
+    let mut random = Random::new(1);
+    for (_, element) in ElementType::NAMED {
+        for dimensions in [1, 7, 32, 45, 129, 300] {
+            let lowest = if element == ElementType::Uint8 { 0.0 } else { -100.0 };
+            let [one, other]: [Vec<f64>; 2] =
+                [(); 2].map(|()| (0..dimensions).map(|_| lowest + random.below(200) as f64).collect());
+            let product = |one: &[f64], other: &[f64]| one.iter().zip(other).map(|(a, b)| a * b).sum::<f64>();
+            let [ones, mixed, others] = [product(&one, &one), product(&one, &other), product(&other, &other)];
+            let expected = [ones - 2.0 * mixed + others, 1.0 - mixed, 1.0 - mixed / (ones * others).sqrt()];
+            for ((_, metric), expected) in Metric::NAMED.into_iter().zip(expected) {
+                let format = VectorFormat { element, dimensions, metric };
+                let [one, other] = [&one, &other].map(|numbers| encode(element, numbers));
+                let distance = Vector::new(format, &one).distance(Vector::new(format, &other), format);
+                assert!((distance - expected).abs() <= 1e-6 * expected.abs().max(1.0), "{format:?}: {distance}");
+            }
+        }
+    }
+}
+
+#[test]
+fn distances_do_not_depend_on_the_instructions() {
+    let mut random = Random::new(1);
+    for (_, element) in ElementType::NAMED {
+        let mut number = || if element.bytes() == 1 { random.below(128) as f64 } else { random.unit() - 0.5 };
+        let [one, other] = [(); 2].map(|()| encode(element, &[(); 333].map(|()| number())));
+        let sums = |vectors| [sum_with::<true>, sum_with::<false>].map(|sum| sum(vectors, element, &one, &other));
+        assert_eq!(sums(Vectors::widest()), sums(Vectors::BASELINE));
+    }
+}
+
+#[test]
+fn the_longest_integer_vectors_do_not_overflow() {
+    let format = VectorFormat { element: ElementType::Uint8, dimensions: DIMENSIONS_MAX, metric: Metric::L2 };
+    let [low, high] = [0, 255].map(|byte| vec![byte; DIMENSIONS_MAX]);
+    assert_eq!(Vector::new(format, &low).distance(Vector::new(format, &high), format), 255.0 * 255.0 * 32_768.0);
+}
+
+#[test]
+fn a_search_keeps_to_its_filter_and_its_limit() {
+    let mut model = Model::linked(300);
+    let query = model.vector();
+    let search =
+        |visits_max| model.index.search(Vector::new(FORMAT, &query), 10, visits_max, &|label| label % 100 == 0);
+    assert_eq!(search(usize::MAX).map(|found| found.len()), Some(3));
+    assert_eq!(search(50), None);
+}
+
+#[test]
+fn updates_keep_the_recall_and_reuse_the_rows() {
+    let mut model = Model::linked(600);
+    model.assert_sound();
+    for _ in 0..20 {
+        model.remove_random(100);
+        model.settle();
+        model.add_random(100);
+    }
+    model.assert_sound();
+    assert_eq!(model.index.rows.facts.rows_count(), 600);
+}
+
+#[test]
+fn most_or_all_vectors_can_be_removed() {
+    let mut model = Model::linked(1000);
+    model.remove_random(900);
+    model.assert_sound();
+    model.remove_random(100);
+    assert_eq!(model.search(&[0; 24], 10), []);
+    model.add_random(200);
+    model.assert_sound();
+}
+
+#[test]
+fn many_copies_of_a_vector_hide_no_others() {
+    let mut model = Model::new(OPTIONS);
+    let copied = model.vector();
+    for _ in 0..400 {
+        model.add(&copied);
+        model.add_random(1);
+    }
+    model.assert_sound();
+    model.remove_random(400);
+    model.assert_sound();
+    assert!(model.search(&copied, 30).iter().all(|found| found.distance == 0.0));
+}
+
+#[test]
+fn each_vector_is_linked_or_waits_after_any_operations() {
+    for links_count in [0, 3, 1000] {
+        let options = GraphOptions { links_count, candidates_count: links_count };
+        let mut model = Model::new(options);
+        for _ in 0..30 {
+            for _ in 0..100 {
+                match model.random.below(12) {
+                    0 => model.add_random(1),
+                    1 => {
+                        let odd = [0.0, 1.0, f64::NAN, f64::INFINITY][model.random.below(4) as usize];
+                        model.add(&encode(FORMAT.element, &[odd; 6]));
+                    }
+                    2 | 3 => model.remove_random(1),
+                    _ => model.index.work(),
+                }
+                assert_eq!(model.index.linked_count() + model.index.unlinked_labels().count(), model.rows.len());
+            }
+            assert!(model.search(&[0; 24], 5).iter().all(|found| model.rows.contains_key(&found.label)));
+            model.settle();
+            model = model.reloaded(options);
+        }
+    }
+}
+
+#[test]
+fn an_insertion_of_a_long_vector_takes_several_steps_and_can_be_cancelled() {
+    let format = VectorFormat { element: ElementType::Float64, dimensions: DIMENSIONS_MAX, metric: Metric::L2 };
+    let mut index = VectorIndex::new(format, Some(OPTIONS));
+    for label in 0..16 {
+        index.insert(&vec![label as u8; format.bytes()], label);
+    }
+    while index.insertion.is_none() {
+        assert!(index.has_work());
+        index.work();
+    }
+    index.remove(index.unlinked[0]);
+    while index.has_work() {
+        index.work();
+    }
+    assert_eq!(index.linked_count(), 15);
+}

@@ -2,7 +2,7 @@
 //!
 //! A [`VectorIndex`] stores vectors in numbered rows. A new vector is there at once, and enters the `graph` later, when
 //! its owner gives time for that. Until then a search must compare it directly. `format` has the types and metrics,
-//! and `distance` the arithmetic. Vector sets use the [`Graph`] without an index.
+//! `distance` the arithmetic, and `stored` the graph as bytes. Vector sets use the [`Graph`] without an index.
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
@@ -11,6 +11,7 @@ mod format;
 mod graph;
 mod linking;
 mod pages;
+mod stored;
 mod walk;
 
 #[cfg(test)]
@@ -23,6 +24,8 @@ pub use format::{DIMENSIONS_MAX, ElementType, Metric, VectorFormat};
 pub use graph::{Graph, LEVEL_MAX, LINKS_COUNT_MAX, Space};
 use linking::Insertion;
 pub use pages::Pages;
+use stored::Adoption;
+pub use stored::GraphWriter;
 pub use walk::{Neighbor, Walk};
 
 use crate::base::vectors::prefetch_beginning;
@@ -87,11 +90,13 @@ pub struct VectorIndex {
     unlinked: VecDeque<u32>,
     /// How far the first of them has come.
     insertion: Option<Box<Insertion>>,
+    adoption: Option<Box<Adoption>>,
     linked_count: usize,
     /// The rows that wait to leave the graph.
     removed: Vec<u32>,
     free: Vec<u32>,
     insertions_count: u64,
+    removals_count: u64,
 }
 
 impl VectorIndex {
@@ -103,10 +108,12 @@ impl VectorIndex {
             options: graph.unwrap_or_default(),
             unlinked: VecDeque::new(),
             insertion: None,
+            adoption: None,
             linked_count: 0,
             removed: Vec::new(),
             free: Vec::new(),
             insertions_count: 0,
+            removals_count: 0,
         }
     }
 
@@ -191,15 +198,32 @@ impl VectorIndex {
         is_complete.then(|| found.iter().take(width).map(labeled).collect())
     }
 
-    /// Whether [`VectorIndex::work`] has anything to do.
-    pub fn has_work(&self) -> bool {
-        !self.unlinked.is_empty() || !self.removed.is_empty()
+    /// Lets [`VectorIndex::work`] take the links of the present vectors from what a [`GraphWriter`] has written. Other
+    /// vectors are linked as usual, and so are all if the bytes are damaged or for other options. The index may change
+    /// meanwhile. Does nothing if the index has linked a vector already.
+    pub fn adopt(&mut self, bytes: Vec<u8>) {
+        if self.adoption.is_none() && self.graph.as_ref().is_some_and(|graph| graph.entry().is_none()) {
+            self.insertion = None;
+            self.adoption = Some(Box::new(Adoption::new(self, bytes)));
+        }
     }
 
-    /// Does one step of unlinking a removed vector, or of linking a new one. With the usual options
+    /// How often a vector has entered or left the graph. Adopted vectors do not count.
+    pub fn graph_changes(&self) -> u64 {
+        self.insertions_count + self.removals_count
+    }
+
+    /// Whether [`VectorIndex::work`] has anything to do.
+    pub fn has_work(&self) -> bool {
+        !self.unlinked.is_empty() || !self.removed.is_empty() || self.adoption.is_some()
+    }
+
+    /// Does one step of adopting a graph, of unlinking a removed vector, or of linking a new one. With the usual options
     /// that takes less than a millisecond.
     pub fn work(&mut self) {
-        if self.insertion.is_some() || self.removed.is_empty() {
+        if let Some(mut adoption) = self.adoption.take() {
+            self.adoption = (!adoption.step(self)).then_some(adoption);
+        } else if self.insertion.is_some() || self.removed.is_empty() {
             self.link_next();
         } else {
             self.unlink_next();
@@ -217,6 +241,7 @@ impl VectorIndex {
         self.rows.bytes.memory_bytes()
             + self.rows.facts.memory_bytes()
             + self.graph.as_ref().map_or(0, Graph::memory_bytes)
+            + self.adoption.as_ref().map_or(0, |adoption| adoption.memory_bytes())
             + (self.unlinked.capacity() + self.removed.capacity() + self.free.capacity()) * size_of::<u32>()
     }
 
@@ -254,6 +279,7 @@ impl VectorIndex {
         } else {
             graph.remove(row, &self.rows)
         }
+        self.removals_count += 1;
         self.release(row);
     }
 

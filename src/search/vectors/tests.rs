@@ -68,6 +68,13 @@ impl Model {
         }
     }
 
+    fn stored(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let mut writer = GraphWriter::new();
+        while !writer.step(&self.index, &mut bytes) {}
+        bytes
+    }
+
     /// Does all work, and checks that each link goes both ways.
     fn settle(&mut self) {
         while self.index.has_work() {
@@ -200,6 +207,8 @@ fn each_vector_is_linked_or_waits_after_any_operations() {
         let options = GraphOptions { links_count, candidates_count: links_count };
         let mut model = Model::new(options);
         for _ in 0..30 {
+            let mut bytes = Vec::new();
+            let mut writer = GraphWriter::new();
             for _ in 0..100 {
                 match model.random.below(12) {
                     0 => model.add_random(1),
@@ -208,6 +217,7 @@ fn each_vector_is_linked_or_waits_after_any_operations() {
                         model.add(&encode(FORMAT.element, &[odd; 6]));
                     }
                     2 | 3 => model.remove_random(1),
+                    4 => drop(writer.step(&model.index, &mut bytes)),
                     _ => model.index.work(),
                 }
                 assert_eq!(model.index.linked_count() + model.index.unlinked_labels().count(), model.rows.len());
@@ -215,6 +225,7 @@ fn each_vector_is_linked_or_waits_after_any_operations() {
             assert!(model.search(&[0; 24], 5).iter().all(|found| model.rows.contains_key(&found.label)));
             model.settle();
             model = model.reloaded(options);
+            model.index.adopt(bytes);
         }
     }
 }
@@ -235,4 +246,47 @@ fn an_insertion_of_a_long_vector_takes_several_steps_and_can_be_cancelled() {
         index.work();
     }
     assert_eq!(index.linked_count(), 15);
+}
+
+#[test]
+fn a_stored_graph_is_adopted_without_an_insertion() {
+    let mut model = Model::linked(600);
+    (0..20).for_each(|_| model.add(&[0; 24]));
+    model.remove_random(50);
+    model.settle();
+    let mut reloaded = model.reloaded(OPTIONS);
+    reloaded.index.adopt(model.stored());
+    reloaded.assert_sound();
+    assert_eq!(reloaded.index.graph_changes(), 0);
+}
+
+#[test]
+fn a_stored_graph_serves_an_index_with_some_other_vectors() {
+    let mut model = Model::linked(600);
+    let stored = model.stored();
+    model.remove_random(60);
+    model.add_random(60);
+    let mut reloaded = model.reloaded(OPTIONS);
+    reloaded.index.adopt(stored);
+    reloaded.assert_sound();
+    assert!((60..150).contains(&reloaded.index.graph_changes()), "{}", reloaded.index.graph_changes());
+}
+
+#[test]
+fn a_damaged_graph_or_other_options_give_an_ordinary_build() {
+    let model = Model::linked(400);
+    let stored = model.stored();
+    let damaged = |offset: usize| [&stored[..offset], &[!stored[offset]], &stored[offset + 1..]].concat();
+    let other = GraphOptions { links_count: 7, ..OPTIONS };
+    for (options, bytes, insertions_min) in [
+        (other, stored.clone(), 400),
+        (OPTIONS, damaged(2), 400),
+        (OPTIONS, damaged(stored.len() - 1), 1),
+        (OPTIONS, stored[..100].to_vec(), 400),
+    ] {
+        let mut reloaded = model.reloaded(options);
+        reloaded.index.adopt(bytes);
+        reloaded.assert_sound();
+        assert!(reloaded.index.graph_changes() >= insertions_min);
+    }
 }

@@ -281,6 +281,18 @@ impl SlotSet {
         self.words.iter().all(|&word| word == 0)
     }
 
+    /// The slots of this set and those of the other.
+    pub fn with(&self, other: &SlotSet) -> SlotSet {
+        let mut both = self.clone();
+        both.words.iter_mut().zip(&other.words).for_each(|(word, other)| *word |= other);
+        both
+    }
+
+    /// Adds the 64 slots from `first` on, which must be a multiple of 64.
+    pub fn insert_word(&mut self, first: Slot) {
+        self.words[first.index() / 64] = u64::MAX;
+    }
+
     /// The slots of this set that are not in the other.
     pub fn without(&self, other: &SlotSet) -> SlotSet {
         let mut left = self.clone();

@@ -11,6 +11,9 @@ use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 /// and a slot map that names cores stays small (256 ranges).
 pub const STRIPE_SLOTS: usize = 64;
 
+/// Most runs of so many slots have one node and one core, which the CPU sees in a few instructions.
+const RUN_SLOTS: usize = 64;
+
 /// From so many cores on, core 0 has enough to do with what exists once per node, and gets no slots.
 const MANY_CORES: usize = 8;
 
@@ -350,20 +353,41 @@ impl ClusterView {
 
     /// For each of `cores_count` cores, how many slots of this node or of its primary it owns.
     pub fn count_own_slots(&self, owners: &SlotOwners, cores_count: usize) -> Vec<u32> {
-        /// Most runs of so many slots have one node and one core, which the CPU sees in a few instructions.
-        const RUN: usize = 64;
-        fn is_uniform<T: PartialEq>(run: &[T; RUN]) -> bool {
-            run.iter().fold(true, |is_uniform, item| is_uniform & (*item == run[0]))
-        }
         let mut counts = vec![0; cores_count];
-        let runs = self.nodes.as_chunks::<RUN>().0.iter().zip(owners.owner.as_chunks::<RUN>().0);
-        for ((nodes, cores), first) in runs.zip((0..).step_by(RUN)) {
-            let step = if nodes[0] != ViewNode::OPEN && is_uniform(nodes) && is_uniform(cores) { RUN } else { 1 };
-            for at in (0..RUN).step_by(step).filter(|at| self.is_of_own_shard(Slot::new((first + at) as u16))) {
-                counts[cores[at].index()] += step as u32;
+        self.runs(owners)
+            .filter(|(first, _)| self.is_of_own_shard(*first))
+            .for_each(|(first, length)| counts[owners.owner(first).index()] += length as u32);
+        counts
+    }
+
+    /// The slots of this node or of its primary that a core owns.
+    pub fn own_slots(&self, owners: &SlotOwners, core: CoreId) -> SlotSet {
+        let mut slots = SlotSet::new();
+        for (first, step) in self.runs(owners) {
+            match owners.owner(first) == core && self.is_of_own_shard(first) {
+                true if step == RUN_SLOTS => slots.insert_word(first),
+                true => _ = slots.insert(first),
+                false => {}
             }
         }
-        counts
+        slots
+    }
+
+    /// The first slot and the length of each run of slots with one node and one core: [`RUN_SLOTS`], or 1.
+    fn runs(&self, owners: &SlotOwners) -> impl Iterator<Item = (Slot, usize)> {
+        fn is_uniform<T: PartialEq>(run: &[T; RUN_SLOTS]) -> bool {
+            run.iter().fold(true, |is_uniform, item| is_uniform & (*item == run[0]))
+        }
+        let runs = self.nodes.as_chunks::<RUN_SLOTS>().0.iter().zip(owners.owner.as_chunks::<RUN_SLOTS>().0);
+        runs.zip((0..).step_by(RUN_SLOTS)).flat_map(|((nodes, cores), first)| {
+            let step = if nodes[0] != ViewNode::OPEN && is_uniform(nodes) && is_uniform(cores) { RUN_SLOTS } else { 1 };
+            (first..first + RUN_SLOTS).step_by(step).map(move |slot| (Slot::new(slot as u16), step))
+        })
+    }
+
+    /// The slots that are moving from or to this shard key by key.
+    pub fn open_slots(&self) -> impl Iterator<Item = (Slot, Open<'_>)> {
+        self.open.keys().filter_map(|slot| Some((*slot, self.open_in_shard(*slot)?)))
     }
 
     /// How the slot is moving from or to this node. Always `None` on a replica.

@@ -15,6 +15,7 @@ mod persistence;
 mod pubsub;
 pub mod replication;
 pub mod scripting;
+mod search;
 pub mod server;
 mod transactions;
 
@@ -147,6 +148,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     data::streams::references::COMMANDS,
     data::streams::release::COMMANDS,
     data::streams::idempotent::COMMANDS,
+    search::COMMANDS,
     data::json::COMMANDS,
     data::filters::bloom::COMMANDS,
     data::filters::cuckoo::COMMANDS,

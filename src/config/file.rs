@@ -273,13 +273,13 @@ fn is_setting_of_module(name: &[u8]) -> bool {
 fn is_setting_of_bundled_module(name: &[u8]) -> bool {
     match name.strip_prefix(b"ts-") {
         Some(rest) => lookup(&[b"tls-", rest].concat()).is_none(),
-        None => name.starts_with(b"search-") || is_setting_of_filters(name),
+        None => is_setting_of_built_in_module(name),
     }
 }
 
-/// Whether a name belongs to the Bloom and cuckoo filters.
-fn is_setting_of_filters(name: &[u8]) -> bool {
-    name.starts_with(b"bf-") || name.starts_with(b"cf-")
+/// Whether a name belongs to search, or to the Bloom and cuckoo filters.
+fn is_setting_of_built_in_module(name: &[u8]) -> bool {
+    name.starts_with(b"search-") || name.starts_with(b"bf-") || name.starts_with(b"cf-")
 }
 
 /// The reason for a line that begins with `name` and is no directive, with the likely cause.
@@ -388,8 +388,8 @@ impl ConfigReader {
         }
         match self.directive(&words) {
             Some(Ok(())) => Ok(()),
-            // Releases without filters ignored these lines, so a file that worked with them must still start.
-            Some(Err(reason)) if is_setting_of_filters(&words[0]) => {
+            // Releases without these features ignored these lines, so a file that worked with them must still start.
+            Some(Err(reason)) if is_setting_of_built_in_module(&words[0]) => {
                 self.warnings.push(format!("'{}' is ignored: {reason}", place.text.escape_debug()));
                 Ok(())
             }

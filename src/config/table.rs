@@ -252,6 +252,8 @@ directives! {
     stream_idmp_duration: u64 = 100; "stream-idmp-duration", integer(1, 86_400), [], Now;
     stream_idmp_maxsize: u64 = 100; "stream-idmp-maxsize", integer(1, 10_000), [], Now;
     stream_node_max_entries: u64 = 100; "stream-node-max-entries", integer(0, LONG), [], Now;
+    search_default_dialect: u32 = 1; "search-default-dialect", integer(1, 4), [], Now;
+    search_timeout: u64 = 60_000; "search-timeout", integer(0, LONG), [], Now;
     bf_error_rate: f64 = 0.01; "bf-error-rate", Fraction, [], Now;
     bf_initial_size: u64 = 100; "bf-initial-size", integer(1, 1 << 30), [], Now;
     bf_expansion_factor: u32 = 2; "bf-expansion-factor", integer(0, 32768), [], Now;

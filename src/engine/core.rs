@@ -187,6 +187,9 @@ impl Core {
                     // A primary's data take the place of this node's.
                     stamps::forget_writes(self);
                 }
+                if view.loading != self.disk.loading {
+                    super::search::note_loading(self);
+                }
                 self.disk = view;
                 self.note_end_of_files();
                 if has_loaded {
@@ -257,6 +260,7 @@ impl Core {
             false => Route::AllMerged,
         });
         self.order_time = None;
+        self.node.iter_mut().for_each(|node| node.search.layouts_count += 1);
         self.blocked.follow_owners(&self.owners);
     }
 

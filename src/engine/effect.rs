@@ -176,6 +176,8 @@ pub enum Effect {
     Script(Box<ScriptMessage>),
     /// Simulate this fault of the disk from now on. For tests only.
     DiskFault(DiskFault),
+    /// Give every core the search indexes that the catalog has now (core 0 only).
+    IndexesChanged,
     /// Return free memory of this core's thread to the system.
     PurgeMemory,
 }

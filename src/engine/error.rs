@@ -45,6 +45,8 @@ pub enum CommandError {
     ClusterDisabled,
     /// No reply: the request runs again when the disk has done its work (`disk_waits`).
     AwaitsDisk,
+    /// No reply: the driver of search goes on with the command.
+    Deferred,
     InvalidSlot,
     Loading,
     ReadOnly,
@@ -125,6 +127,7 @@ impl CommandError {
             Redirect(address) => format!("REDIRECT {address}").into(),
             ClusterDisabled => "ERR This instance has cluster support disabled".into(),
             AwaitsDisk => "TRYAGAIN The request waits for the disk".into(),
+            Deferred => "TRYAGAIN The request waits for other cores".into(),
             InvalidSlot => "ERR Invalid or out of range slot".into(),
             Loading => "LOADING Redis is loading the dataset in memory".into(),
             NoReplicas => "NOREPLICAS Not enough good replicas to write.".into(),

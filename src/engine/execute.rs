@@ -341,7 +341,7 @@ fn timed_with(
     let failed = outcome.is_err();
     if let Err(error) = outcome {
         output.truncate_to(mark);
-        if matches!(error, CommandError::AwaitsDisk) {
+        if matches!(error, CommandError::AwaitsDisk | CommandError::Deferred) {
             return; // counted when it runs for the last time
         }
         write_error(core, &error, is_error_counted, output);

@@ -50,6 +50,7 @@ pub mod relocation;
 pub mod replay;
 pub mod routing;
 pub mod scripting;
+pub mod search;
 pub mod settings;
 pub mod slot_usage;
 pub mod spec;

@@ -54,6 +54,7 @@ pub struct Node {
     pub group_ports: PortFigures,
     /// The names of the users that were changed or deleted through `group-port`.
     pub group_users: BTreeSet<Vec<u8>>,
+    pub search: super::search::NodeSearch,
 }
 
 /// Keeps the cluster from replacing this node while a script keeps core 0 from its turns.

@@ -421,6 +421,7 @@ pub enum Group {
     Module,
     PubSub,
     Scripting,
+    Search,
     Sentinel,
     Server,
     Set,
@@ -444,6 +445,7 @@ impl Group {
             Group::Module => "module",
             Group::PubSub => "pubsub",
             Group::Scripting => "scripting",
+            Group::Search => "search",
             Group::Sentinel => "sentinel",
             Group::Server => "server",
             Group::Set => "set",
@@ -465,6 +467,7 @@ impl Group {
             Group::HyperLogLog => Some("@hyperloglog"),
             Group::List => Some("@list"),
             Group::Scripting => Some("@scripting"),
+            Group::Search => Some("@search"),
             Group::Set => Some("@set"),
             Group::SortedSet => Some("@sortedset"),
             Group::Stream => Some("@stream"),
@@ -500,6 +503,7 @@ const CATEGORIES: &[&str] = &[
     "@connection",
     "@transaction",
     "@scripting",
+    "@search",
 ];
 
 /// All ACL categories, in the order in which Redis lists them.

@@ -10,6 +10,7 @@ use super::migration::bundle;
 use super::spec::{CommandSpec, categories};
 use crate::config::{Config, ConfigError};
 use crate::resp::Args;
+use crate::search::catalog;
 
 /// A command: its row, and the row's place in the table. Stable for the life of the process.
 #[derive(Clone, Copy)]
@@ -252,8 +253,11 @@ impl CommandTable {
         (sub.spec().name == "cluster|syncslots").then_some(command)
     }
 
-    /// The row of a command, or sub-command, that a file or another node's stream has, its name first.
+    /// The row of a command, or sub-command, that a file or another node's stream has, its name first. These have the
+    /// definitions of search indexes as PING, which other servers can run.
     pub fn find_recorded(&self, name: &[u8], sub: Option<&[u8]>) -> Option<CommandId> {
+        let is_update = |argument: &[u8]| argument.starts_with(catalog::MARKER) && name == b"PING";
+        let name = if sub.is_some_and(is_update) { b"ft._define" } else { name };
         let command = self.find(name).or_else(|| self.own_names.as_ref()?.find(name))?;
         match sub {
             Some(sub) if command.spec().run.is_container() => self.find_sub(command, sub),

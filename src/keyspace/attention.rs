@@ -9,8 +9,10 @@ use hashbrown::HashTable;
 
 use super::Key;
 use super::readers::Readers;
+use crate::base::clock::UnixMillis;
 use crate::base::slot::Slot;
 use crate::base::sparse;
+use crate::search::index::Indexes;
 
 /// Something that happened to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,9 +63,11 @@ pub(super) struct Attention {
     marks: HashTable<Mark>,
     readers: Readers,
     wanted: NotesWanted,
-    /// Something is marked or has readers, or every change is wanted.
+    /// Something is marked or has readers, or every change is wanted, or there are search indexes.
     notes_changes: bool,
     notes: Vec<Note>,
+    /// The search indexes, which hear of every change in database 0.
+    pub indexes: Option<Box<Indexes>>,
 }
 
 /// A key that was marked so and so often.
@@ -108,7 +112,15 @@ impl Attention {
     }
 
     fn renew_flag(&mut self) {
-        self.notes_changes = self.wanted.changed || !self.marks.is_empty() || self.readers.keys_count() > 0;
+        let has_indexes = self.indexes.as_ref().is_some_and(|indexes| !indexes.is_empty());
+        self.notes_changes =
+            self.wanted.changed || !self.marks.is_empty() || self.readers.keys_count() > 0 || has_indexes;
+    }
+
+    /// Puts the indexes back after any of them may have been created or dropped.
+    pub fn set_indexes(&mut self, indexes: Box<Indexes>) {
+        self.indexes = Some(indexes);
+        self.renew_flag();
     }
 
     #[inline]
@@ -144,7 +156,10 @@ impl Attention {
     }
 
     #[cold]
-    pub fn note_change(&mut self, db: usize, key: Key<'_>, hash: u64) {
+    pub fn note_change(&mut self, db: usize, key: Key<'_>, hash: u64, now: UnixMillis) {
+        if let Some(indexes) = self.indexes.as_mut().filter(|_| db == 0) {
+            indexes.note_change(key.bytes, key.slot, now);
+        }
         let is_marked = || self.marks.find(hash, |mark| mark.is(db, key.bytes)).is_some();
         if self.wanted.changed || is_marked() || self.readers.contains(db, key, hash) {
             self.note(db, key.bytes, Happening::Changed);

@@ -204,6 +204,9 @@ impl Keyspace {
         if db.is_none() || self.databases.len() == 1 {
             self.forget_leavers(disposal);
         }
+        if db.is_none_or(|db| db == 0) {
+            self.attention.indexes.iter_mut().for_each(|indexes| indexes.restart());
+        }
         self.stats.dirty += removed;
         removed
     }
@@ -218,6 +221,7 @@ impl Keyspace {
     pub fn flush_slot(&mut self, db: usize, slot: Slot, disposal: Disposal) -> u64 {
         self.note_marked(db, Some(slot));
         let table = self.databases[db].edit(slot.index(), std::mem::take);
+        super::search::note_replaced_slot(self, db, slot);
         let removed = table.len();
         let number = self.databases[db].cut_number;
         if let Some(tables) = self.snapshot.keep_tables(number, slot.index(), vec![table], &self.hasher) {
@@ -236,6 +240,9 @@ impl Keyspace {
         // What was under a name and what is there now: both may matter to whoever watches it.
         [a, b].into_iter().for_each(|db| self.note_marked(db, None));
         self.databases.swap(a, b);
+        if a == 0 || b == 0 {
+            self.attention.indexes.iter_mut().for_each(|indexes| indexes.restart());
+        }
         [a, b].into_iter().for_each(|db| self.note_marked(db, None));
     }
 
@@ -246,7 +253,9 @@ impl Keyspace {
             return SlotTable::new();
         }
         self.keep_slot(db, slot);
-        self.databases[db].edit(slot.index(), std::mem::take)
+        let table = self.databases[db].edit(slot.index(), std::mem::take);
+        super::search::note_replaced_slot(self, db, slot);
+        table
     }
 
     /// Puts a slot in that another core with the same hash seeds gave; the slot must be empty here.
@@ -255,6 +264,7 @@ impl Keyspace {
         if !table.is_empty() {
             self.snapshot.adopt(&mut table);
             self.databases[db].edit(slot.index(), |place| *place = table);
+            super::search::note_replaced_slot(self, db, slot);
         }
     }
 
@@ -274,7 +284,8 @@ impl Keyspace {
 
     /// Memory that waits to be freed, about; that of slots that were set aside, too.
     pub fn garbage_bytes(&self) -> u64 {
-        self.garbage.bytes() + self.dropped.bytes() + self.snapshot.unmeasured_bytes().unwrap_or(0)
+        let of_indexes = self.attention.indexes.as_ref().map_or(0, |indexes| indexes.garbage_bytes() as u64);
+        of_indexes + self.garbage.bytes() + self.dropped.bytes() + self.snapshot.unmeasured_bytes().unwrap_or(0)
     }
 
     /// Entries that wait to be freed.

@@ -23,7 +23,7 @@
 //! use a `listpack` while they are small.
 //! `garbage` decides whether a value is freed in the background. `dropped` has the keys of slots that
 //! have left this node. `attention` and `readers` know who must hear of changes. `borrowed` leads to the keys of other cores.
-//! `staging` takes a snapshot in beside the keys that are served.
+//! `staging` takes a snapshot in beside the keys that are served. `search` connects the keys with their indexes.
 
 mod access;
 mod attention;
@@ -53,6 +53,7 @@ mod rare;
 mod readers;
 mod relocation;
 mod scan;
+pub mod search;
 pub mod set;
 mod slot_tables;
 mod snapshot;
@@ -700,7 +701,7 @@ impl Keyspace {
         }
         if self.attention.notes_changes() {
             let hash = self.mark_of(db, key.bytes);
-            self.attention.note_change(db, key, hash);
+            self.attention.note_change(db, key, hash, self.request_time);
         }
     }
 

@@ -4,17 +4,20 @@
 //! snapshot is under way a slot stays until the walk has been through it ([`Keyspace::walk_first`]): from then on all its entries are
 //! behind that snapshot, on whichever core, and no core's walk sees one of them twice or never.
 //!
-//! The readers of keys go along. What others keep about keys (marks) is theirs to take along. Called by `engine::relocation`.
+//! The readers of keys and the search indexes go along. What others keep about keys (marks) is theirs to take along. Called by `engine::relocation`.
 
 use super::readers::SlotReaders;
 use super::table::SlotTable;
 use super::{Keyspace, Readers};
 use crate::base::slot::{Slot, SlotSet};
+use crate::search::index::MovedIndexes;
 
 /// The tables of some slots, on their way between two keyspaces.
 pub struct MovedTables {
     tables: Vec<MovedTable>,
     readers: Vec<(Slot, SlotReaders)>,
+    slots: Box<SlotSet>,
+    indexes: MovedIndexes,
 }
 
 struct MovedTable {
@@ -28,6 +31,7 @@ impl MovedTables {
     pub fn estimate_bytes(&self) -> u64 {
         super::garbage::estimate_bytes(self.tables.iter().map(|moved| &moved.table))
             + self.keys_count() * size_of::<usize>() as u64
+            + self.indexes.memory_bytes() as u64
     }
 
     /// Keys in all of them.
@@ -63,7 +67,13 @@ impl Keyspace {
         }
         let take =
             |readers: &mut Readers| slots.iter().filter_map(|slot| Some((slot, readers.take_slot(slot)?))).collect();
-        MovedTables { tables: moved, readers: self.attention.change_readers(take) }
+        let indexes = self.attention.indexes.as_mut().map(|indexes| indexes.take_slots(slots)).unwrap_or_default();
+        MovedTables {
+            tables: moved,
+            readers: self.attention.change_readers(take),
+            slots: Box::new(slots.clone()),
+            indexes,
+        }
     }
 
     /// Puts tables of another core in.
@@ -71,6 +81,9 @@ impl Keyspace {
     /// # Panics
     /// When there are keys of one of the slots here already: a slot is on one core.
     pub fn put_slots(&mut self, moved: MovedTables) {
+        if let Some(indexes) = &mut self.attention.indexes {
+            indexes.put_slots(&moved.slots, moved.indexes);
+        }
         for (slot, of_slot) in moved.readers {
             self.attention.change_readers(|readers| readers.put_slot(slot, of_slot));
         }

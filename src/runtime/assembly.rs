@@ -242,6 +242,7 @@ fn new_node(
         readiness: Default::default(),
         group_ports: Default::default(),
         group_users: Default::default(),
+        search: Default::default(),
     })
 }
 

@@ -22,7 +22,19 @@ const MAY_NAME: &[(&str, &[&str])] = &[
     ("script", &["base", "resp"]),
     (
         "engine",
-        &["base", "acl", "config", "tls", "resp", "search", "keyspace", "persistence", "replication", "cluster", "script"],
+        &[
+            "base",
+            "acl",
+            "config",
+            "tls",
+            "resp",
+            "search",
+            "keyspace",
+            "persistence",
+            "replication",
+            "cluster",
+            "script",
+        ],
     ),
     (
         "commands",

@@ -9,6 +9,7 @@ use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::flush::{RECORDED_KEYS_MAX, is_flush_shared, tell_removals};
 use crate::engine::journal::JournalReader;
+use crate::engine::search;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::engine::tracking;
 use crate::keyspace::Disposal;
@@ -49,6 +50,9 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
     }
     record_flush(cx, args, db);
     if cx.core.keys_owner() == CoreId::FIRST {
+        if db.is_none_or(|db| db == 0) {
+            search::note_flush(cx.core);
+        }
         tell_node(cx.core, client, db);
     }
     tracking::flushed(cx.core, cx.caller.needs_all_keys);

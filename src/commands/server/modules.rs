@@ -57,9 +57,14 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
+/// Those with value types, and search.
+fn listed_names() -> Vec<&'static str> {
+    module_names().into_iter().chain(["search"]).collect()
+}
+
 /// Writes the list of MODULE LIST and HELLO.
 pub fn write_list(reply: &mut Reply<'_>) {
-    let names = module_names();
+    let names = listed_names();
     reply.array(names.len());
     for name in names {
         reply.map(4);
@@ -73,7 +78,7 @@ pub fn write_list(reply: &mut Reply<'_>) {
 /// The lines of INFO modules.
 pub fn info_lines() -> Vec<String> {
     let line = |name| format!("module:name={name},ver={MODULE_VERSION},api=1,filters=0,usedby=[],using=[],options=[]");
-    module_names().into_iter().map(line).collect()
+    listed_names().into_iter().map(line).collect()
 }
 
 fn list(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {

@@ -44,6 +44,16 @@ impl KeyPatterns {
         candidates.any(|(_, pattern)| pattern.allows.covers(wanted) && pattern.matches(key))
     }
 
+    /// Whether one pattern allows this use of every key that begins with `prefix`.
+    pub fn allow_prefix(&self, prefix: &[u8], wanted: KeyUse) -> bool {
+        // A star in a class, or behind a backslash, stands for itself.
+        let ends_with_star = |glob: &[u8]| glob.ends_with(b"*") && !glob.ends_with(b"\\*") && !glob.contains(&b'[');
+        let covers = |pattern: &Compiled| {
+            pattern.allows.covers(wanted) && ends_with_star(&pattern.glob) && pattern.matches(prefix)
+        };
+        self.allow_every_key(wanted) || self.patterns.iter().any(covers)
+    }
+
     /// Whether the pattern `*` allows this use.
     pub fn allow_every_key(&self, wanted: KeyUse) -> bool {
         self.patterns.iter().any(|pattern| pattern.glob == b"*" && pattern.allows.covers(wanted))

@@ -80,6 +80,12 @@ impl Rights {
         self.grants().any(|grant| reads_all(grant) && grant.check(request).is_ok())
     }
 
+    /// Whether a selector allows the request, and this use of every key that begins with one of the prefixes.
+    pub fn allows_prefixes(&self, request: &Request<'_>, prefixes: &[Box<[u8]>], wanted: KeyUse) -> bool {
+        let covers = |keys: &KeyPatterns| prefixes.iter().all(|prefix| keys.allow_prefix(prefix, wanted));
+        self.grants().any(|grant| grant.keys.as_ref().is_none_or(covers) && grant.check(request).is_ok())
+    }
+
     /// Whether a client may stay subscribed to a channel or pattern.
     pub fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         self.grants().any(|grant| grant.allows_channel(name, is_pattern))

@@ -31,6 +31,7 @@ pub mod replication;
 pub mod replies;
 mod retired;
 mod scaling;
+pub mod search;
 pub mod shutdown;
 pub mod snapshots;
 pub mod tls;
@@ -363,6 +364,7 @@ features! {
     group: group::GroupDriver,
     migration: migration::MigrationDriver,
     key_moves: key_moves::KeyMovesDriver,
+    search: search::SearchDriver,
     scaling: scaling::ScalingDriver,
     relocation: relocation::RelocationDriver,
     tracking: tracking::TrackingDriver,

@@ -45,6 +45,9 @@ pub enum Operation {
     /// This connection to a target of MIGRATE is readable, or writable.
     MoveRead(u32),
     MoveWrite(u32),
+    /// The same for a connection over which search asks another shard.
+    SearchRead(u32),
+    SearchWrite(u32),
 }
 
 /// The timers of a core.

@@ -294,6 +294,8 @@ const fn encode(operation: Operation) -> u64 {
         Operation::MoveRead(index) => (13, index),
         Operation::MoveWrite(index) => (14, index),
         Operation::Timer(timer) => (15, timer as u32),
+        Operation::SearchRead(index) => (16, index),
+        Operation::SearchWrite(index) => (17, index),
     };
     kind << 32 | index as u64
 }
@@ -317,6 +319,8 @@ fn decode(bits: u64) -> Operation {
         13 => Operation::MoveRead(index),
         14 => Operation::MoveWrite(index),
         15 => Operation::Timer(TIMERS[index as usize]),
+        16 => Operation::SearchRead(index),
+        17 => Operation::SearchWrite(index),
         kind => unreachable!("a completion of a kind this ring never submits: {kind}"),
     }
 }

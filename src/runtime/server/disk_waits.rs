@@ -20,6 +20,7 @@ use crate::runtime::features::bus;
 use crate::runtime::features::disk::{self, Queue, Task};
 use crate::runtime::features::host::{Cores, FirstHost, Host};
 use crate::runtime::features::replies::ReplyScope;
+use crate::runtime::features::search;
 
 /// A request that waits.
 pub struct DiskWait {
@@ -46,6 +47,9 @@ impl CoreServer {
         let mut reply = Box::new(ReplyBuffer::new());
         handle(&mut self.core, &mut reply);
         let attempt = self.core.node.as_mut().and_then(|node| node.disk_waits.attempt.take());
+        if self.first().is_some_and(|mut host| search::take_deferred(&mut host, call, target)) {
+            return self.replies().report(target, Progress::Delayed);
+        }
         let Some(Attempt { is_put_off: true, job, .. }) = attempt else {
             self.on_first(|host| bus::end_orders(host, requester));
             return self.finish_for_node(scope, target, reply);

@@ -21,7 +21,9 @@ use crate::replication::state::Hold;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::aof::{manager, writer};
+use crate::runtime::features::host::Host;
 use crate::runtime::features::replies::ReplyScope;
+use crate::runtime::features::search;
 use crate::runtime::features::{bus, busy_script, migration, relocation, replication, shutdown, snapshots};
 
 impl CoreServer {
@@ -119,6 +121,7 @@ impl CoreServer {
             },
             Effect::AwaitDurable(client) => writer::await_durable(self, Waiter::Client(client.id)),
             Effect::DiskFault(fault) => writer::add_fault(self, fault),
+            Effect::IndexesChanged => self.on_first(|host| search::follow_catalog(host)),
             Effect::PurgeMemory => crate::runtime::process::pages::purge(),
             Effect::Follow(order) => replication::primary::follow(self, order),
             Effect::Cluster(actions) => bus::act(self, actions),

@@ -8,7 +8,7 @@ const SHORT_ESCAPES: [(u8, u8); 5] = [(8, b'b'), (12, b'f'), (b'\n', b'n'), (b'\
 
 /// A string or the name of a member: escaped, without its quotes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Text<'a>(pub(super) &'a [u8]);
+pub struct Text<'a>(pub(in crate::keyspace) &'a [u8]);
 
 impl<'a> Text<'a> {
     pub fn unescaped(self) -> Cow<'a, [u8]> {

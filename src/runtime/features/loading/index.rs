@@ -67,7 +67,11 @@ fn subject_of(destination: Destination) -> Option<Subject> {
     Some(match destination {
         Destination::Select(_) | Destination::Nowhere => return None,
         Destination::Core { command, slot: Some(slot), .. } if !command.spec().runs_script() => Subject::Slot(slot),
-        Destination::Core { command, .. } if command.spec().name.starts_with("function|") => Subject::Libraries,
+        Destination::Core { command, .. }
+            if command.spec().name.starts_with("function|") || command.spec().name == "ft._define" =>
+        {
+            Subject::Libraries
+        }
         Destination::Core { .. } | Destination::EveryCore(_) => Subject::Everything,
     })
 }

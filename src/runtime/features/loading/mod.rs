@@ -41,6 +41,7 @@ use crate::config::{Config, DisklessLoad};
 use crate::engine::core::{Core, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::scripting::libraries;
+use crate::engine::search;
 use crate::engine::tracking;
 use crate::keyspace::{Disposal, Keyspace};
 use crate::persistence::loading::Reload;
@@ -50,6 +51,7 @@ use crate::persistence::state::DiskView;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::{self, log, supervisor};
+use crate::search::catalog::Update;
 use job::{LoadOrder, OldData};
 use part::{Part, Slice};
 use plan::Source;
@@ -196,6 +198,7 @@ fn take_order(host: &mut impl Host, order: LoadOrder) {
         tracking::flushed(core, false);
         if core.id == CoreId::FIRST {
             libraries::forget_all(core);
+            core.first().iter_mut().for_each(|core| _ = search::apply(core, Update::clearing()));
         }
         core.keyspace.flush(None, disposal);
     }
@@ -499,7 +502,9 @@ fn finish(host: &mut impl FirstHost, purpose: LoadFor<ReplyTarget>, slots: &Slot
     let failure = shared.failure();
     host.node_mut().persistence.loading.progress = None;
     if state(host).staging.is_some()
-        && let Err(line) = failure.clone().map_or_else(|| swap_all(host, &shared.take_deferred_libraries()), Err)
+        && let Err(line) = failure
+            .clone()
+            .map_or_else(|| swap_all(host, &shared.take_deferred_libraries(), shared.take_deferred_indexes()), Err)
     {
         // Nothing has changed, so `end_vain_loading` follows.
         LoadingDriver::send_to_all(host, || LoadingMessage::Discard);
@@ -551,14 +556,18 @@ fn count_unsaved_changes(core: &mut Core, reading: &Reading) {
     }
 }
 
-/// Replaces the libraries and the keys of all cores with those that were loaded beside them.
+/// Replaces the libraries, the search indexes and the keys of all cores with those that were loaded beside them.
 ///
 /// # Errors
 /// A line for the log. The old data are untouched.
-fn swap_all(host: &mut impl FirstHost, codes: &[Vec<u8>]) -> Result<(), String> {
+fn swap_all(host: &mut impl FirstHost, codes: &[Vec<u8>], indexes: Option<Update>) -> Result<(), String> {
     host.abort_script();
     libraries::restore(host.core_mut(), codes, libraries::RestorePolicy::Flush)
         .map_err(|text| format!("Failed creating the library: {}", user_data::command_error(&text)))?;
+    [Update::clearing()]
+        .into_iter()
+        .chain(indexes)
+        .for_each(|update| _ = search::apply(&mut host.first_core(), update));
     LoadingDriver::send_to_all(host, || LoadingMessage::Swap);
     host.publish_effects();
     Ok(())

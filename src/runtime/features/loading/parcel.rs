@@ -24,6 +24,7 @@ use crate::replication::history::HistoryFacts;
 use crate::resp::Span;
 use crate::runtime::features::aof::Folder;
 use crate::runtime::io::wake::Wakers;
+use crate::search::catalog::Update;
 
 /// Parcels that one core has at most, those that it has not given back included: both its queues have room for so many.
 const PARCELS_MAX: usize = 16;
@@ -51,6 +52,8 @@ pub struct Shared {
     imports: Mutex<Vec<String>>,
     /// The code of the libraries, if core 0 must not take them over before the load has succeeded.
     libraries: Mutex<Vec<Vec<u8>>>,
+    /// The same for the definitions of search indexes.
+    indexes: Mutex<Option<Update>>,
     /// What the snapshot says of the history that it belongs to, left for core 0.
     history: Mutex<HistoryFacts>,
     /// The slots that were open when the snapshot was made, if there were any.
@@ -82,6 +85,7 @@ impl Shared {
             folder: Mutex::new(None),
             imports: Mutex::new(Vec::new()),
             libraries: Mutex::new(Vec::new()),
+            indexes: Mutex::new(None),
             history: Mutex::new(HistoryFacts::default()),
             open_slots: OnceLock::new(),
             reader: OnceLock::new(),
@@ -113,6 +117,14 @@ impl Shared {
 
     pub fn defer_library(&self, code: Vec<u8>) {
         self.libraries.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(code);
+    }
+
+    pub fn defer_indexes(&self, update: Update) {
+        *self.indexes.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(update);
+    }
+
+    pub fn take_deferred_indexes(&self) -> Option<Update> {
+        self.indexes.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
     }
 
     pub fn take_deferred_libraries(&self) -> Vec<Vec<u8>> {
@@ -189,6 +201,8 @@ pub struct Parcel {
     pub commands: Vec<CommandItem>,
     /// Libraries of functions, for core 0; they come before the rest.
     pub libraries: Vec<Vec<u8>>,
+    /// The same for the definitions of search indexes.
+    pub indexes: Option<Update>,
     pub spans: Vec<Span>,
     /// The last one.
     pub is_end: bool,
@@ -196,7 +210,11 @@ pub struct Parcel {
 
 impl Parcel {
     pub fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.commands.is_empty() && self.libraries.is_empty() && !self.is_end
+        self.keys.is_empty()
+            && self.commands.is_empty()
+            && self.libraries.is_empty()
+            && self.indexes.is_none()
+            && !self.is_end
     }
 }
 

@@ -14,6 +14,7 @@ use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
 use crate::engine::scripting::libraries;
 use crate::engine::scripting::replayed::{self, Replayed, ReplayedScript};
+use crate::engine::search;
 use crate::keyspace::{Disposal, Key, LoadedValue, Object};
 use crate::persistence::rdb::{LoadLimits, Sliced, active_times, decode_value, form_name};
 use crate::resp::{Args, ReplyBuffer};
@@ -130,6 +131,9 @@ impl Part {
         {
             self.failed(format!("Failed creating the library: {}", user_data::command_error(&text)));
             return 0;
+        }
+        if let Some((update, mut core)) = current.parcel.indexes.take().zip(core.first()) {
+            search::apply(&mut core, update);
         }
         let items = current.parcel.keys.len().max(current.parcel.commands.len());
         if current.next >= items {

@@ -11,8 +11,9 @@ use super::section::{Content, Records, Section, damage};
 use super::window::Window;
 use crate::base::hex::HexId;
 use crate::cluster::slot_changes::SlotChanges;
-use crate::persistence::rdb::file::{OPEN_SLOTS_FACT, SLOT_IMPORT_FACT};
+use crate::persistence::rdb::file::{INDEXES_FACT, OPEN_SLOTS_FACT, SLOT_IMPORT_FACT};
 use crate::persistence::rdb::{ChecksumVerdict, RdbError, ReaderOptions, Record, RecordReader, active_times};
+use crate::search::catalog::Update;
 
 /// Where the cutting of a file stands.
 pub struct RecordCutter<'a> {
@@ -46,8 +47,12 @@ impl<'a> RecordCutter<'a> {
         let file = self.window.file.clone();
         let damaged = |error: RdbError| damage(&file, error.offset, &error.reason);
         while !self.reader.is_finished() {
-            let mut records =
-                Records { reader: self.reader.fork(), active_times: BTreeMap::new(), libraries: Vec::new() };
+            let mut records = Records {
+                reader: self.reader.fork(),
+                active_times: BTreeMap::new(),
+                libraries: Vec::new(),
+                indexes: None,
+            };
             let mut batch = self.reader.batch(&self.window.bytes);
             while let Some(record) = batch.next_unless_flat().map_err(damaged)? {
                 self.notes.record(record, &mut records, &file)?;
@@ -72,6 +77,10 @@ impl Notes<'_> {
         match record {
             Record::Key(key) => {
                 records.active_times.extend(self.active_times.take().map(|fact| (key.value_offset, fact)))
+            }
+            Record::Aux { name, value } if *name == *INDEXES_FACT.as_bytes() => {
+                let update = Update::decode(&value).map_err(|error| damage(file, 0, &error.0))?;
+                if self.defers_libraries { self.shared.defer_indexes(update) } else { records.indexes = Some(update) }
             }
             Record::Aux { name, value } => self.fact(&name, &value),
             Record::Function(source) if self.defers_libraries => self.shared.defer_library(source.into_owned()),

@@ -12,6 +12,7 @@ use crate::engine::replay::{Destination, Routes};
 use crate::persistence::aof::format::{CommandReader, Step};
 use crate::persistence::rdb::{KeyRecord, Record, RecordReader};
 use crate::resp::{Args, Span};
+use crate::search::catalog::Update;
 
 /// Whole records, or whole commands and transactions.
 pub struct Section {
@@ -43,6 +44,8 @@ pub struct Records {
     pub active_times: BTreeMap<u64, String>,
     /// The libraries among them that core 0 must load.
     pub libraries: Vec<Vec<u8>>,
+    /// The definitions of search indexes among them.
+    pub indexes: Option<Update>,
 }
 
 /// A section that is ready for the cores.
@@ -84,6 +87,7 @@ impl Sorted {
     fn add_records(&mut self, mut records: Records, routes: &Routes) -> Result<(), String> {
         self.chunk.active_times = records.active_times;
         self.parcels[CoreId::FIRST.index()].libraries = records.libraries;
+        self.parcels[CoreId::FIRST.index()].indexes = records.indexes;
         let mut batch = records.reader.batch(&self.chunk.bytes);
         while let Some(record) = batch.next_record().map_err(|error| damage(&self.file, error.offset, &error.reason))? {
             if let Record::Key(key) = record {

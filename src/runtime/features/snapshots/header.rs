@@ -11,6 +11,7 @@ use crate::engine::node::FirstCore;
 use crate::persistence::rdb::file::{self, FileFacts, ReplicationFacts};
 use crate::persistence::rdb::{Checksum, Dialect, Encoder};
 use crate::persistence::snapshots::cut::AtCut;
+use crate::search::catalog::Catalog;
 
 /// What a snapshot is, as far as its header tells.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,6 +33,8 @@ pub struct Front {
     stream_db: u16,
     /// The code of all libraries.
     functions: Vec<Bytes>,
+    /// The encoded catalog of search, unless it is empty.
+    indexes: Option<Vec<u8>>,
     slot_imports: Vec<String>,
     open_slots: Vec<(Slot, SetSlot)>,
 }
@@ -42,6 +45,7 @@ impl Front {
             dialect,
             stream_db: core.node().replication.stream_db,
             functions: core.scripting.libraries().iter().map(|library| library.code.clone()).collect(),
+            indexes: Some(&core.node().search.catalog).filter(|catalog| !catalog.is_empty()).map(Catalog::encode),
             slot_imports: core.node().migrations.open(End::Import).map(Job::fact).collect(),
             open_slots: core
                 .node()
@@ -76,6 +80,9 @@ impl Front {
         if !self.open_slots.is_empty() {
             let text = SlotChanges::whole_set(self.open_slots).to_string();
             file::auxiliary(file::OPEN_SLOTS_FACT.as_bytes(), text.as_bytes(), &mut header);
+        }
+        if let Some(indexes) = &self.indexes {
+            file::auxiliary(file::INDEXES_FACT.as_bytes(), indexes, &mut header);
         }
         let mut encoder = Encoder::new(core.config.rdbcompression);
         for code in &self.functions {

@@ -1,0 +1,141 @@
+//! FT.CREATE, FT.ALTER, FT.DROPINDEX, the aliases, and the lists of names.
+//!
+//! In a cluster each first gets the catalogs of the other shards, so that it sees what was created or dropped there.
+
+use super::SearchCall;
+use crate::acl::KeyUse;
+use crate::engine::arguments::is_word;
+use crate::engine::context::FirstContext;
+use crate::engine::error::CommandError;
+use crate::engine::search;
+use crate::engine::spec::CommandResult;
+use crate::keyspace::search::is_json_path;
+use crate::resp::Args;
+use crate::search::catalog::{Catalog, Update, Version};
+use crate::search::error::{Quoted, SearchResult};
+use crate::search::job::Job;
+use crate::search::words::{Words, unknown_option};
+
+/// FT.CREATE index [option ...] SCHEMA field ....
+pub fn create(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
+    if cx.db() != 0 {
+        return Err(CommandError::text_static("Cannot create index on db != 0"));
+    }
+    change(cx, args, &[], |catalog, version| catalog.create(&args[1], args.skip(2), version))
+}
+
+/// FT.ALTER index SCHEMA ADD field ....
+pub fn alter(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
+    let mut words = Words(args.skip(2));
+    if !words.take("SCHEMA") {
+        return Err(unknown_option(&args[2], &["SKIPINITIALSCAN"]).into());
+    }
+    if !words.take("ADD") {
+        return Err(CommandError::text_static("Unknown action passed to ALTER SCHEMA"));
+    }
+    change(cx, args, &[], |catalog, version| catalog.alter(&args[1], words.0, version))
+}
+
+/// FT.ALIASADD alias index.
+pub fn add_alias(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
+    change(cx, args, &[&args[2]], |catalog, version| catalog.alias(&args[1], &args[2], false, version))
+}
+
+/// FT.ALIASUPDATE alias index.
+pub fn update_alias(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
+    change(cx, args, &[&args[1], &args[2]], |catalog, version| catalog.alias(&args[1], &args[2], true, version))
+}
+
+/// FT.ALIASDEL alias.
+pub fn drop_alias(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
+    change(cx, args, &[&args[1]], |catalog, version| catalog.drop_alias(&args[1], version))
+}
+
+/// FT.DROPINDEX index [DD].
+pub fn drop_index(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
+    let call = SearchCall::new(cx, args);
+    let deletes = match args.get(2) {
+        _ if args.len() > 3 => return Err(CommandError::WrongArity("ft.dropindex".into())),
+        Some(option) if !is_word(option, "DD") => return Err(unknown_option(option, &[]).into()),
+        option => option.is_some(),
+    };
+    call.exchange_first(cx)?;
+    let listed = cx.core.node().search.catalog.find(&args[1])?;
+    call.check_rights(cx, listed.definition, KeyUse::READ)?;
+    let name = listed.name.to_vec();
+    // Where the command has run before, the deletions were recorded by themselves.
+    if deletes && !call.attempt.has_deleted && !cx.core.obeys() {
+        call.check_rights(cx, listed.definition, KeyUse { reads: false, writes: true })?;
+        let job = Job::delete(call.subject(cx, listed.version));
+        call.run(cx, job, None)?;
+    }
+    let version = search::next_version(&mut cx.core);
+    let update = cx.core.node().search.catalog.drop_index(&name, version);
+    commit(cx, update);
+    Ok(())
+}
+
+/// FT._LIST: the indexes that the user may query.
+pub fn list(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
+    let call = SearchCall::new(cx, args);
+    call.exchange_first(cx)?;
+    let allowed =
+        cx.core.node().search.catalog.indexes().filter(|listed| call.may_use(cx, listed.definition, KeyUse::READ));
+    let names: Vec<Vec<u8>> = allowed.map(|listed| listed.name.to_vec()).collect();
+    write_names(cx, &names);
+    Ok(())
+}
+
+/// FT.ALIASLIST index.
+pub fn list_aliases(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
+    let call = SearchCall::new(cx, args);
+    call.exchange_first(cx)?;
+    let catalog = &cx.core.node().search.catalog;
+    let listed = catalog.find(&args[1])?;
+    call.check_rights(cx, listed.definition, KeyUse::READ)?;
+    let names: Vec<Vec<u8>> = catalog.aliases_of(listed.name).map(<[u8]>::to_vec).collect();
+    write_names(cx, &names);
+    Ok(())
+}
+
+fn write_names(cx: &mut FirstContext<'_>, names: &[Vec<u8>]) {
+    cx.reply.set(names.len());
+    names.iter().for_each(|name| cx.reply.bulk(name));
+}
+
+/// Makes the change that `prepare` returns. The user needs the rights for its definition, and for the indexes with these names.
+fn change(
+    cx: &mut FirstContext<'_>,
+    args: &Args<'_>,
+    names: &[&[u8]],
+    prepare: impl FnOnce(&Catalog, Version) -> SearchResult<Update>,
+) -> CommandResult {
+    let call = SearchCall::new(cx, args);
+    call.exchange_first(cx)?;
+    let version = search::next_version(&mut cx.core);
+    let catalog = &cx.core.node().search.catalog;
+    let update = prepare(catalog, version)?;
+    for definition in
+        names.iter().filter_map(|name| Some(catalog.find(name).ok()?.definition)).chain(update.definitions())
+    {
+        call.check_rights(cx, definition, KeyUse::READ)?;
+        if let Some(path) = definition.json_paths().find(|path| !is_json_path(path)) {
+            return Err(CommandError::formatted(format!("Invalid JSONPath '{}'", Quoted(path))));
+        }
+    }
+    commit(cx, update);
+    Ok(())
+}
+
+fn commit(cx: &mut FirstContext<'_>, update: Update) {
+    apply_and_record(cx, update);
+    cx.core.node_mut().search.has_news = true;
+    cx.reply.ok();
+}
+
+/// Changes the catalog, and records that in a form which other servers pass over.
+pub fn apply_and_record(cx: &mut FirstContext<'_>, update: Update) {
+    if let Some(news) = search::apply(&mut cx.core, update) {
+        cx.data().journal_as(&[b"PING", &news]);
+    }
+}

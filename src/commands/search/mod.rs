@@ -1,0 +1,235 @@
+//! The FT commands. All run on core 0, which has the catalog. `definitions` changes that, `queries` starts jobs, and `shards`
+//! has the two commands that nodes send each other.
+
+mod definitions;
+mod queries;
+mod shards;
+
+use crate::acl::KeyUse;
+use crate::engine::accounts::UserId;
+use crate::engine::accounts::rights::Request;
+use crate::engine::context::FirstContext;
+use crate::engine::error::CommandError;
+use crate::engine::search::{self, Attempt, Errand};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::table::table;
+use crate::resp::{Args, RespVersion};
+use crate::search::catalog::Version;
+use crate::search::job::{Asker, ClusterCall, Job, Subject};
+use crate::search::plan::Defaults;
+use crate::search::schema::Definition;
+
+/// A search command, and whom it runs for.
+struct SearchCall<'a> {
+    args: Args<'a>,
+    user: UserId,
+    resp: RespVersion,
+    defaults: Defaults,
+    attempt: Attempt,
+    /// A replica has sent it for its client.
+    is_forwarded: bool,
+}
+
+impl<'a> SearchCall<'a> {
+    /// The running command, for its own client.
+    fn new(cx: &mut FirstContext<'_>, args: &Args<'a>) -> SearchCall<'a> {
+        let mut attempt = std::mem::take(&mut cx.core.node_mut().search.attempt);
+        if attempt.earlier_count == 0 {
+            attempt.begun_ns = cx.core.stats.last_instant_ns;
+        }
+        let defaults = Defaults { dialect: cx.core.config.search_default_dialect as usize };
+        SearchCall { args: *args, user: cx.caller.user, resp: cx.caller.resp, defaults, attempt, is_forwarded: false }
+    }
+
+    /// Whether the user may run this command, and use every key that an index can have.
+    fn may_use(&self, cx: &FirstContext<'_>, definition: &Definition, key_use: KeyUse) -> bool {
+        let accounts = &cx.core.accounts;
+        let allows = |command| {
+            let request = Request::new(command, self.args, 0, &cx.core.config);
+            accounts.get(self.user).rights.allows_prefixes(&request, &definition.prefixes, key_use)
+        };
+        cx.core.obeys() || accounts.trusts(self.user) || table().find_recorded(&self.args[0], None).is_some_and(allows)
+    }
+
+    /// Like [`SearchCall::may_use`], with the error.
+    fn check_rights(&self, cx: &FirstContext<'_>, definition: &Definition, key_use: KeyUse) -> CommandResult {
+        const DENIED: CommandError =
+            CommandError::text_static("NOPERM User does not have the required permissions to query the index");
+        if self.may_use(cx, definition, key_use) { Ok(()) } else { Err(DENIED) }
+    }
+
+    /// In a cluster, puts the command off until the primaries have exchanged their catalogs, unless they just have.
+    fn exchange_first(&self, cx: &mut FirstContext<'_>) -> CommandResult {
+        let is_due = cx.core.cluster.enabled && !cx.core.replication.role.is_replica() && !self.attempt.has_exchanged;
+        if is_due && search::may_defer(&cx.core) { self.run(cx, Job::exchange(None), None).map(drop) } else { Ok(()) }
+    }
+
+    /// As [`search::begin`].
+    fn run(&self, cx: &mut FirstContext<'_>, job: Job, timeout_ms: Option<u64>) -> Result<bool, CommandError> {
+        search::begin(
+            cx,
+            Errand { job, timeout_ms, forwarded_in: self.is_forwarded.then_some(self.resp) },
+            self.attempt,
+        )
+    }
+
+    /// What other nodes are told of this command.
+    fn for_cluster(&self, cx: &FirstContext<'_>) -> ClusterCall {
+        let user = cx.core.accounts.get(self.user).name[..].into();
+        let asker =
+            Asker { user, resp: self.resp, defaults: self.defaults, digest: cx.core.node().search.catalog.digest() };
+        ClusterCall { asker, command: (&self.args).into(), reads_replica: cx.core.replication.role.is_replica() }
+    }
+
+    fn subject(&self, cx: &FirstContext<'_>, index: Version) -> Subject {
+        let cluster = cx.core.cluster.enabled.then(|| self.for_cluster(cx));
+        Subject { index, resp: self.resp, is_on_one_core: cluster.is_none() && !cx.core.are_slots_spread(), cluster }
+    }
+}
+
+/// The time limit of a command without TIMEOUT.
+fn default_timeout_ms(cx: &FirstContext<'_>) -> Option<u64> {
+    Some(cx.core.config.search_timeout).filter(|timeout_ms| *timeout_ms > 0)
+}
+
+const READ: CommandSpec = CommandSpec {
+    name: "ft.search",
+    arity: Arity::AtLeast(3),
+    flags: Flags::READONLY.and(Flags::MODULE).and(Flags::NO_ASYNC_LOADING),
+    keys: Keys::None,
+    group: Group::Search,
+    since: "8.0.0",
+    summary: "Returns the documents of an index that match a query.",
+    complexity: "O(N) in the number of documents that have the terms of the query",
+    syntax: "index query [option [option ...]]",
+    run: Run::OnFirstCore(queries::run),
+};
+
+const WRITE: CommandSpec =
+    CommandSpec { flags: Flags::WRITE.and(Flags::MODULE).and(Flags::NO_ASYNC_LOADING), complexity: "O(1)", ..READ };
+const GROWS: Flags = WRITE.flags.and(Flags::DENYOOM);
+const BETWEEN_NODES: Flags = Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_MULTI).and(Flags::SKIP_MONITOR);
+
+/// The rows of this family.
+pub const COMMANDS: &[CommandSpec] = &[
+    READ,
+    CommandSpec {
+        name: "ft.aggregate",
+        summary: "Computes, groups and sorts the documents that match a query.",
+        ..READ
+    },
+    CommandSpec {
+        name: "ft.hybrid",
+        arity: Arity::AtLeast(7),
+        since: "8.4.0",
+        summary: "Ranks documents by a text query and by a vector together.",
+        syntax: "index SEARCH query VSIM field vector [option [option ...]]",
+        ..READ
+    },
+    CommandSpec {
+        name: "ft.cursor",
+        arity: Arity::AtLeast(4),
+        summary: "Reads or deletes the cursor of an aggregation.",
+        complexity: "O(N) in the number of rows that it returns",
+        syntax: "<READ | DEL> index cursor [COUNT count]",
+        ..READ
+    },
+    CommandSpec {
+        name: "ft.info",
+        arity: Arity::Exactly(2),
+        summary: "Returns the definition and the figures of an index.",
+        complexity: "O(1)",
+        syntax: "index",
+        ..READ
+    },
+    CommandSpec {
+        name: "ft._list",
+        arity: Arity::Exactly(1),
+        summary: "Returns the names of all indexes.",
+        complexity: "O(N) in the number of indexes",
+        syntax: "",
+        run: Run::OnFirstCore(definitions::list),
+        ..READ
+    },
+    CommandSpec {
+        name: "ft.aliaslist",
+        arity: Arity::Exactly(2),
+        summary: "Returns the aliases of an index.",
+        complexity: "O(N) in the number of aliases",
+        syntax: "index",
+        run: Run::OnFirstCore(definitions::list_aliases),
+        ..READ
+    },
+    CommandSpec {
+        name: "ft.create",
+        arity: Arity::AtLeast(5),
+        flags: GROWS,
+        summary: "Creates an index. Existing keys are indexed in the background.",
+        syntax: "index [option [option ...]] SCHEMA field [field ...]",
+        run: Run::OnFirstCore(definitions::create),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "ft.alter",
+        arity: Arity::AtLeast(5),
+        flags: GROWS,
+        summary: "Adds fields to an index, and builds it again.",
+        syntax: "index SCHEMA ADD field [field ...]",
+        run: Run::OnFirstCore(definitions::alter),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "ft.dropindex",
+        arity: Arity::AtLeast(2),
+        flags: WRITE.flags.and(Flags::DANGEROUS),
+        summary: "Removes an index, and with DD the keys of its documents.",
+        complexity: "O(1), or O(N) in the number of documents with DD",
+        syntax: "index [DD]",
+        run: Run::OnFirstCore(definitions::drop_index),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "ft.aliasadd",
+        arity: Arity::Exactly(3),
+        flags: GROWS,
+        summary: "Gives an index another name.",
+        syntax: "alias index",
+        run: Run::OnFirstCore(definitions::add_alias),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "ft.aliasupdate",
+        arity: Arity::Exactly(3),
+        flags: GROWS,
+        summary: "Gives an index another name, which another index may have had.",
+        syntax: "alias index",
+        run: Run::OnFirstCore(definitions::update_alias),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "ft.aliasdel",
+        arity: Arity::Exactly(2),
+        summary: "Removes an alias.",
+        syntax: "alias",
+        run: Run::OnFirstCore(definitions::drop_alias),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "ft._shard",
+        flags: READ.flags.and(BETWEEN_NODES),
+        summary: "Internal: answers a search command of another node for this shard.",
+        syntax: "question command [arg [arg ...]]",
+        run: Run::OnFirstCore(shards::answer),
+        ..READ
+    },
+    CommandSpec {
+        name: "ft._define",
+        arity: Arity::Exactly(2),
+        flags: WRITE.flags.and(BETWEEN_NODES),
+        summary: "Internal: takes the definitions of indexes from another node.",
+        complexity: "O(N) in the number of indexes",
+        syntax: "update",
+        run: Run::OnFirstCore(shards::define),
+        ..WRITE
+    },
+];

@@ -1,0 +1,82 @@
+//! FT._SHARD and FT._DEFINE, which nodes send each other as the user of `masteruser`. `search::job` has their arguments.
+
+use super::SearchCall;
+use super::definitions::apply_and_record;
+use super::queries::{self, Kind};
+use crate::acl::KeyUse;
+use crate::engine::context::FirstContext;
+use crate::engine::error::CommandError;
+use crate::engine::search;
+use crate::engine::spec::CommandResult;
+use crate::engine::table::table;
+use crate::resp::Args;
+use crate::search::catalog::Update;
+use crate::search::error::{Quoted, SearchError};
+use crate::search::job::{Job, Part, Question, reply_to_exchange};
+use crate::search::scan::{Order, Work};
+
+/// FT._SHARD question command [arg ...]. The command runs with the rights that its user has on this node.
+pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
+    let own_call = SearchCall::new(cx, args);
+    let Question { asker, part, scope } = Question::decode(&args[1])?;
+    let command = args.skip(2);
+    let spec = table().find_recorded(&command[0], None).map(|found| found.spec());
+    let spec = spec
+        .filter(|spec| spec.group == super::READ.group && command.len() > 1 && spec.arity.accepts(command.len()))
+        .ok_or(CommandError::Syntax)?;
+    if !cx.core.cluster.enabled {
+        return Err(CommandError::ClusterDisabled);
+    }
+    let accounts = &cx.core.accounts;
+    let Some(user) = accounts.find(&asker.user).filter(|user| accounts.get(*user).user.is_on) else {
+        return Err(CommandError::formatted(format!("NOPERM it does not have the user '{}'", Quoted(&asker.user))));
+    };
+    let mut call =
+        SearchCall { args: command, user, resp: asker.resp, defaults: asker.defaults, is_forwarded: true, ..own_call };
+    if let Part::Whole = part {
+        match queries::run_for(cx, &call, Kind::of(&command[0]).ok_or(CommandError::Syntax)?) {
+            Err(error) if error != CommandError::Deferred => cx.reply.append(&mut search::wrapped(Err(error))),
+            outcome => return outcome,
+        }
+        return Ok(());
+    }
+    if cx.core.replication.role.is_replica() {
+        return Err(CommandError::text_static("TRYAGAIN it is a replica"));
+    }
+    call.is_forwarded = false;
+    let catalog = &cx.core.node().search.catalog;
+    let order = (asker.digest == catalog.digest()).then(|| {
+        let listed = catalog.find(&command[1])?;
+        call.check_rights(cx, listed.definition, KeyUse::READ)?;
+        let plan = |index| {
+            let Some(Kind::Query(kind)) = Kind::of(&command[0]) else { return Err(CommandError::Syntax) };
+            queries::parse(&call, kind, listed.definition)?.plans.into_iter().nth(index).ok_or(CommandError::Syntax)
+        };
+        let work = match part {
+            Part::Count(index) => Work::Count(plan(index)?.query),
+            Part::Rows(index, statistics) => Work::Rows(Box::new(plan(index)?), Some(statistics)),
+            Part::Delete if spec.name == "ft.dropindex" => call
+                .check_rights(cx, listed.definition, KeyUse { reads: false, writes: true })
+                .map(|()| Work::Delete)?,
+            Part::Figures => Work::Figures,
+            Part::Delete | Part::Whole => return Err(CommandError::Syntax),
+        };
+        Ok(Order { index: listed.version, work, scope: Some(Box::new(scope)) })
+    });
+    let order = order.transpose().map_err(|error| SearchError(error.text().into_owned()));
+    // The coordinator closes the connection when its time is over.
+    call.run(cx, Job::answer(order), None).map(drop)
+}
+
+/// FT._DEFINE update. Files and replicas have it as PING with that argument.
+pub fn define(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
+    // Mostly the catalogs are equal, and no definition needs to be read.
+    if cx.core.obeys() || cx.core.node().search.catalog.encode() != args[1] {
+        apply_and_record(cx, Update::decode(&args[1])?);
+    }
+    let own = &cx.core.node().search;
+    let catalog = Some(own.catalog.encode()).filter(|catalog| *catalog != args[1] && !cx.core.obeys());
+    let reply = reply_to_exchange(own.flushed_until_ms(cx.core.clock.monotonic_us() / 1000), catalog.as_deref());
+    cx.reply.bulk(&reply);
+    Ok(())
+}

@@ -1,0 +1,338 @@
+//! Search on a core: the node's catalog and cursors, the tasks of a core, and the start of a command's job.
+//!
+//! A job runs in its handler for as long as core 0 has all keys and the slice lasts. In a transaction or a script it runs to
+//! its end there. Otherwise the handler leaves it to the driver, which may run the handler again, as another *attempt*.
+
+use super::context::FirstContext;
+use super::core::{Core, Effect};
+use super::error::CommandError;
+use super::execute::{self, Call};
+use super::node::FirstCore;
+use super::{loans, routing};
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::base::slot::SlotSet;
+use crate::cluster::view::{Open, STRIPE_SLOTS};
+use crate::config::NotifyFlags;
+use crate::keyspace::search::{indexes, with_indexes};
+use crate::keyspace::{Disposal, Key};
+use crate::resp::{Reply, ReplyBuffer, RespVersion};
+use crate::search::catalog::{Catalog, Update, Version};
+use crate::search::error::SearchError;
+use crate::search::index::{Definitions, Homes};
+use crate::search::job::{Answers, Cursors, Job, Need, Outcome, Stand, Stop, Supply};
+use crate::search::scan::{Failure, Order, Progress, Share, Slice, SlotView, Task};
+
+/// How long a job runs in its handler, if it need not end there.
+const HANDLER_SLICE_NS: u64 = 250_000;
+/// For so long after a flush of this shard, flushes of all others drop the indexes.
+const FLUSH_MEMORY_MS: u64 = 60_000;
+
+/// What exists once per node.
+#[derive(Default)]
+pub struct NodeSearch {
+    pub catalog: Catalog,
+    pub cursors: Cursors,
+    /// In a cluster: the time of the catalog's latest entry at the last flush, and the monotonic time of that, both in milliseconds.
+    pub flush: Option<(u64, u64)>,
+    /// The catalog has changes that no other shard has told this one.
+    pub has_news: bool,
+    /// How often the slots have changed their cores.
+    pub layouts_count: u64,
+    /// That of the command whose handler is about to run.
+    pub attempt: Attempt,
+    /// What that handler has left for the driver.
+    pub deferred: Option<Box<Deferred>>,
+}
+
+/// What the earlier runs of a command's handler have done.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Attempt {
+    pub earlier_count: u32,
+    /// When the first one began, by `Core::nanos`.
+    pub begun_ns: u64,
+    pub has_exchanged: bool,
+    pub has_deleted: bool,
+}
+
+/// A job, and how its command ends.
+pub struct Errand {
+    pub job: Job,
+    /// `None` for no limit.
+    pub timeout_ms: Option<u64>,
+    /// A replica has forwarded the command. It gets the reply in this version, within a bulk string.
+    pub forwarded_in: Option<RespVersion>,
+}
+
+/// A job that its handler has not ended.
+pub struct Deferred {
+    pub errand: Errand,
+    pub attempt: Attempt,
+    pub stand: Halt,
+}
+
+/// Where a handler has left a job.
+pub enum Halt {
+    At(Stand),
+    /// In a round whose only task is this one of core 0.
+    InTask(Box<Task>),
+}
+
+impl From<SearchError> for CommandError {
+    fn from(error: SearchError) -> CommandError {
+        CommandError::formatted(error.0)
+    }
+}
+
+impl NodeSearch {
+    /// The time up to which a recent flush of this shard asks to drop the catalog's entries.
+    pub fn flushed_until_ms(&self, now_ms: u64) -> Option<u64> {
+        self.flush.filter(|(_, at_ms)| now_ms < at_ms + FLUSH_MEMORY_MS).map(|(until_ms, _)| until_ms)
+    }
+}
+
+/// The error for a command that has taken too long.
+pub fn timed_out() -> SearchError {
+    SearchError("Timeout limit was reached".to_owned())
+}
+
+/// Whether the running handler may leave its job to the driver.
+pub fn may_defer(core: &FirstCore<'_>) -> bool {
+    core.node().disk_waits.attempt.is_some()
+}
+
+fn has_all_documents(core: &Core) -> bool {
+    !core.cluster.enabled && core.has_all_keys()
+}
+
+/// # Errors
+/// A job could neither end in the running handler, nor be left to the driver.
+pub fn check_place(core: &FirstCore<'_>) -> Result<(), CommandError> {
+    const REFUSAL: CommandError =
+        CommandError::text_static("ERR in a cluster, this search command is not allowed in a transaction or a script");
+    if may_defer(core) || has_all_documents(core) { Ok(()) } else { Err(REFUSAL) }
+}
+
+/// The version for a change of the catalog.
+pub fn next_version(core: &mut FirstCore<'_>) -> Version {
+    let time_ms = core.clock.unix().get().unsigned_abs().max(core.node().search.catalog.latest_ms() + 1);
+    Version { time_ms, random: core.random.next_u32() }
+}
+
+/// Changes the catalog. Returns what the journal must record as the argument of PING, unless nothing has changed.
+pub fn apply(core: &mut FirstCore<'_>, update: Update) -> Option<Vec<u8>> {
+    let keeps_dropped = core.cluster.enabled;
+    let news = core.node_mut().search.catalog.apply(update, keeps_dropped)?;
+    core.keyspace.stats.dirty += 1;
+    core.effects.push(Effect::IndexesChanged);
+    Some(news)
+}
+
+/// Drops the indexes after a flush of database 0. In a cluster that waits for the flushes of the other shards.
+pub fn note_flush(core: &mut Core) {
+    let Some(mut core) = core.first().filter(|core| !core.node().search.catalog.is_empty()) else { return };
+    if !core.cluster.enabled {
+        apply(&mut core, Update::clearing());
+    } else if !core.obeys() {
+        let now_ms = core.clock.monotonic_us() / 1000;
+        let search = &mut core.node_mut().search;
+        search.flush = Some((search.catalog.latest_ms(), now_ms));
+        search.has_news = true;
+    }
+}
+
+/// Drops this core's indexes when a load begins or ends, because loaded keys are not announced. Core 0 then sends the
+/// definitions again.
+pub fn note_loading(core: &mut Core) {
+    if indexes(&core.keyspace).is_some() {
+        with_indexes(&mut core.keyspace, |indexes, _| indexes.forget());
+    }
+    if core.node.as_ref().is_some_and(|node| !node.search.catalog.is_empty()) {
+        core.effects.push(Effect::IndexesChanged);
+    }
+}
+
+/// The indexes that the cores must have.
+pub fn definitions(core: &FirstCore<'_>) -> Definitions {
+    let catalog = &core.node().search.catalog;
+    Definitions {
+        revision: catalog.revision(),
+        homes: Homes { count: core.facts.cores_count, stripe_slots: STRIPE_SLOTS },
+        indexes: catalog.indexes().map(|listed| (listed.version, listed.definition.clone())).collect(),
+    }
+}
+
+/// Runs a task over the keys of `owner`, which is this core or a lender, until `Core::nanos` reads `end_ns`. `None` if the
+/// task has not ended. Keys are deleted in the name of `client`.
+pub fn run_task(
+    core: &mut Core,
+    owner: CoreId,
+    task: &mut Task,
+    client: ClientRef,
+    end_ns: u64,
+) -> Option<Result<Share, Failure>> {
+    loop {
+        let is_down = routing::is_down_for(core, false);
+        let Core { keyspace, cluster, owners, migration, nanos, .. } = core;
+        let slots = || {
+            let mut view = SlotView::default();
+            if !is_down {
+                let unsure = [&migration.hidden, &migration.unverified]
+                    .into_iter()
+                    .flatten()
+                    .fold(SlotSet::new(), |all, slots| all.with(slots));
+                view.served = cluster.own_slots(owners, owner).without(&unsure);
+            }
+            for (slot, open) in cluster.open_slots().filter(|(slot, _)| owners.owner(*slot) == owner) {
+                (if open == Open::Importing { &mut view.arriving } else { &mut view.leaving }).insert(slot);
+            }
+            view
+        };
+        let is_over = || nanos.now_ns() >= end_ns;
+        match with_indexes(keyspace.keyspace_of(owner), |indexes, documents| {
+            task.run(Slice { indexes, documents, slots: &slots, is_over: &is_over })
+        }) {
+            Progress::Done(result) => return Some(result),
+            Progress::Paused => return None,
+            Progress::Delete(keys) => delete(core, &keys, client),
+        }
+        if core.nanos.now_ns() >= end_ns {
+            return None;
+        }
+    }
+}
+
+fn delete(core: &mut Core, keys: &[Box<[u8]>], client: ClientRef) {
+    for key in keys {
+        if core.keyspace.remove(0, Key::new(key), Disposal::Background) {
+            if core.journal.is_on() {
+                core.journal.record(0, [b"UNLINK", &key[..]].into_iter());
+            }
+            core.notify(NotifyFlags::GENERIC, "del", 0, key);
+            core.note_write(client, None);
+            core.journal.close_unit();
+        }
+    }
+    core.note_file_change(None);
+}
+
+/// Notes that the reply to this client shows keys of this core.
+pub fn note_shown(core: &mut Core, client: ClientRef) {
+    core.note_read(client, None);
+}
+
+/// Runs a job as far as its handler can. Returns true if it has deleted the documents of an index, and has no reply.
+///
+/// # Errors
+/// Those of the job, or [`CommandError::Deferred`] if the driver goes on with it.
+pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) -> Result<bool, CommandError> {
+    let may_defer = may_defer(&cx.core);
+    let has_keys = has_all_documents(&cx.core);
+    check_place(&cx.core)?;
+    let end_ns = match errand.timeout_ms {
+        _ if may_defer => cx.core.stats.last_instant_ns + HANDLER_SLICE_NS,
+        timeout_ms => attempt.begun_ns.saturating_add(timeout_ms.unwrap_or(u64::MAX).saturating_mul(1_000_000)),
+    };
+    let mut supply = Supply::Nothing;
+    let stand = loop {
+        supply = match errand.job.resume(supply) {
+            Stand::Needs(Need::Pause) if cx.core.nanos.now_ns() < end_ns => Supply::Nothing,
+            Stand::Needs(Need::Round(round)) if has_keys => match run_round(cx, round.own, end_ns) {
+                Ok(answers) => Supply::Answers(answers),
+                Err(task) => break Halt::InTask(task),
+            },
+            Stand::Ended(Ok(Outcome::Deleted)) if !may_defer => return Ok(true),
+            Stand::Ended(
+                result @ (Ok(Outcome::Reply(_) | Outcome::TimedReply(_) | Outcome::Page(..)) | Err(Stop::Refused(_))),
+            ) => {
+                cx.reply.append(&mut reply_of(&mut cx.core, result, attempt, cx.caller.resp, errand.forwarded_in)?);
+                return Ok(false);
+            }
+            stand => break Halt::At(stand),
+        };
+    };
+    if !may_defer {
+        return Err(timed_out().into());
+    }
+    cx.core.node_mut().search.deferred = Some(Box::new(Deferred { errand, attempt, stand }));
+    Err(CommandError::Deferred)
+}
+
+/// Runs an order over all keyspaces, which this core has. Fails with the task that has not ended by `end_ns`.
+fn run_round(cx: &mut FirstContext<'_>, order: Option<Order>, end_ns: u64) -> Result<Answers, Box<Task>> {
+    let mut answers = Answers::default();
+    let owners = loans::here(&cx.core).common(cx.core.slot_cores());
+    let revision = cx.core.node().search.catalog.revision();
+    cx.core.memory.stop_buffering();
+    for (owner, order) in
+        owners.iter().zip(order.into_iter().flat_map(|order| std::iter::repeat_n(order, owners.iter().count())))
+    {
+        // A transaction may use an index before its definition has been sent to the cores.
+        if indexes(cx.core.keyspace.keyspace_of(owner)).and_then(|indexes| indexes.revision()) != Some(revision) {
+            let definitions = definitions(&cx.core);
+            with_indexes(cx.core.keyspace.keyspace_of(owner), |indexes, _| indexes.follow(definitions));
+        }
+        let mut task = Task::new(order);
+        match run_task(&mut cx.core, owner, &mut task, cx.caller.client, end_ns) {
+            Some(result) => answers.own.push(result),
+            None => return Err(Box::new(task)),
+        }
+    }
+    Ok(answers)
+}
+
+/// The reply to a command whose job has ended with one, or has failed. It keeps the job's cursor.
+///
+/// # Errors
+/// That of the job, unless the command was forwarded.
+pub fn reply_of(
+    core: &mut FirstCore<'_>,
+    result: Result<Outcome, Stop>,
+    attempt: Attempt,
+    resp: RespVersion,
+    forwarded_in: Option<RespVersion>,
+) -> Result<ReplyBuffer, CommandError> {
+    let reply = match result {
+        Ok(Outcome::Reply(reply)) => Ok(reply),
+        Ok(Outcome::TimedReply(mut reply)) => {
+            let duration_us = core.nanos.now_ns().saturating_sub(attempt.begun_ns) / 1000;
+            Reply::new(&mut reply, forwarded_in.unwrap_or(resp)).double(duration_us as f64 / 1000.0);
+            Ok(reply)
+        }
+        Ok(Outcome::Page(reply, cursor)) => {
+            let now_ms = core.clock.monotonic_us() / 1000;
+            core.node_mut().search.cursors.keep(cursor, now_ms);
+            Ok(reply)
+        }
+        Err(Stop::Refused(error)) => Err(error.into()),
+        _ => unreachable!("the command runs again after these"),
+    };
+    if forwarded_in.is_some() { Ok(wrapped(reply)) } else { reply }
+}
+
+/// A reply or an error as a bulk string, for the replica that has forwarded its command.
+pub fn wrapped(reply: Result<ReplyBuffer, CommandError>) -> ReplyBuffer {
+    let inner = reply.unwrap_or_else(|error| {
+        let mut reply = ReplyBuffer::new();
+        Reply::new(&mut reply, RespVersion::V2).error(error.line());
+        reply
+    });
+    let mut outer = ReplyBuffer::new();
+    Reply::new(&mut outer, RespVersion::V2).bulk_shared(&inner.into_vec().into());
+    outer
+}
+
+/// Counts a command that the driver has ended, and returns its reply.
+pub fn count_call(
+    core: &mut Core,
+    call: &Call<'_>,
+    attempt: Attempt,
+    reply: Result<ReplyBuffer, CommandError>,
+) -> Box<ReplyBuffer> {
+    execute::count_late(core, call, core.nanos.now_ns().saturating_sub(attempt.begun_ns), reply.is_err());
+    Box::new(reply.unwrap_or_else(|error| {
+        let mut reply = ReplyBuffer::new();
+        execute::refuse(core, None, &error, &mut reply);
+        reply
+    }))
+}

@@ -1,0 +1,325 @@
+//! Core 0 runs the jobs of search commands, supplies what they need, and replies to their clients.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+
+use super::links::{Ask, Login};
+use super::{SLICE_NS, SearchDriver, SearchMessage, cluster, follow_catalog, state, state_mut};
+use crate::base::core_id::CoreId;
+use crate::engine::core::Core;
+use crate::engine::execute::Call;
+use crate::engine::search::{self, Attempt, Deferred, Errand, Halt};
+use crate::persistence::aof::changed_slots::KeyScope;
+use crate::resp::RespVersion;
+use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
+use crate::runtime::features::Driver;
+use crate::runtime::features::host::FirstHost;
+use crate::runtime::features::replies::ReplyScope;
+use crate::search::job::{Answers, Job, Need, Outcome, Round, Stand, Stop, Supply};
+use crate::search::scan::{Failure, Share};
+
+/// The longest pause before a command runs again.
+const RETRY_PAUSE_MAX_MS: u64 = 50;
+
+/// The command that a job is for.
+struct Requester {
+    call: OwnedCall,
+    target: ReplyTarget,
+    attempt: Attempt,
+    forwarded_in: Option<RespVersion>,
+}
+
+enum State {
+    /// The job is in the line of those that can go on.
+    Ready(Supply),
+    /// Until this monotonic time, in milliseconds.
+    Asleep(u64),
+    /// So many answers are missing. The slots must stay on their cores meanwhile, which the last number tells.
+    InRound(Answers, usize, u64),
+    /// The command runs again from this time on.
+    Retry(u64),
+}
+
+struct Running {
+    job: Job,
+    /// `None` for an exchange that the node makes by itself.
+    requester: Option<Requester>,
+    /// In monotonic milliseconds.
+    deadline_ms: Option<u64>,
+    state: State,
+}
+
+/// The jobs of a node, by their numbers.
+#[derive(Default)]
+pub struct Jobs {
+    running: BTreeMap<u64, Running>,
+    ready: VecDeque<u64>,
+    /// Some job waits for a time, or has a deadline. This is at most the earliest of these.
+    next_ms: Option<u64>,
+    last_number: u64,
+}
+
+impl Jobs {
+    pub fn has_work(&self, core: &Core) -> bool {
+        !self.ready.is_empty()
+            || self.next_ms.is_some_and(|next_ms| next_ms <= core.clock.monotonic_us() / 1000)
+            || core.node.as_ref().is_some_and(|node| node.search.cursors.has_garbage())
+    }
+
+    /// Whether some job waits for a time.
+    pub fn waits(&self) -> bool {
+        !self.running.is_empty() && self.next_ms.is_some()
+    }
+
+    /// Whether an exchange without a command is under way.
+    pub fn is_exchanging(&self) -> bool {
+        self.running.values().any(|running| running.requester.is_none())
+    }
+
+    /// Begins a job without a command.
+    pub fn add_own(&mut self, job: Job) {
+        let number =
+            self.add(Running { job, requester: None, deadline_ms: None, state: State::Ready(Supply::Nothing) });
+        self.ready.push_back(number);
+    }
+
+    pub fn take_share(&mut self, job: u64, share: Result<Share, Failure>) {
+        self.take_answer(job, |answers| answers.own.push(share));
+    }
+
+    /// Ends the queries of a client that has gone. Its other commands go on.
+    pub fn abandon(&mut self, client_id: u64) {
+        let is_own = |requester: &Requester| {
+            requester.target.client.id == client_id && !requester.call.command.spec().may_write()
+        };
+        for running in self.running.values_mut().filter(|running| running.requester.as_ref().is_some_and(is_own)) {
+            running.deadline_ms = Some(0);
+            self.next_ms = Some(0);
+        }
+    }
+
+    fn add(&mut self, running: Running) -> u64 {
+        self.last_number += 1;
+        self.note_time(running.deadline_ms);
+        self.running.insert(self.last_number, running);
+        self.last_number
+    }
+
+    fn note_time(&mut self, time_ms: Option<u64>) {
+        self.next_ms = self.next_ms.into_iter().chain(time_ms).min();
+    }
+
+    fn set_state(&mut self, job: u64, state: State) {
+        match state {
+            State::Ready(_) | State::InRound(_, 0, _) => self.ready.push_back(job),
+            State::Asleep(time_ms) | State::Retry(time_ms) => self.note_time(Some(time_ms)),
+            State::InRound(..) => {}
+        }
+        self.running.get_mut(&job).expect("the job runs").state = state;
+    }
+
+    fn take_answer(&mut self, job: u64, add: impl FnOnce(&mut Answers)) {
+        if let Some(Running { state: State::InRound(answers, missing_count, _), .. }) = self.running.get_mut(&job) {
+            add(answers);
+            *missing_count -= 1;
+            self.ready.extend((*missing_count == 0).then_some(job));
+        }
+    }
+}
+
+/// Takes over the job that the handler of this call has left. Returns false if it has left none.
+pub fn take_deferred(host: &mut impl FirstHost, call: &Call<'_>, target: ReplyTarget) -> bool {
+    let Some(deferred) = host.node_mut().search.deferred.take() else { return false };
+    let Deferred { errand: Errand { job, timeout_ms, forwarded_in }, attempt, stand } = *deferred;
+    let spent_ms = host.core().nanos.now_ns().saturating_sub(attempt.begun_ns) / 1_000_000;
+    let deadline_ms =
+        timeout_ms.map(|timeout_ms| (host.now_ms() + 1).saturating_add(timeout_ms.saturating_sub(spent_ms)));
+    let requester = Some(Requester { call: OwnedCall::new(call), target, attempt, forwarded_in });
+    let in_round = State::InRound(Answers::default(), 1, host.node().search.layouts_count);
+    let own = state_mut(host);
+    own.is_used = true;
+    let number = own.jobs.add(Running { job, requester, deadline_ms, state: in_round });
+    match stand {
+        Halt::InTask(task) => own.tasks.add(number, *task, target.client),
+        Halt::At(stand) => follow(host, number, stand),
+    }
+    true
+}
+
+/// Runs the jobs that can go on, for a slice. Returns true if there were any.
+pub fn run(host: &mut impl FirstHost) -> bool {
+    let now_ms = host.now_ms();
+    let SearchDriver { jobs, links, .. } = state_mut(host);
+    for (job, index, answer) in links.take_answers() {
+        jobs.take_answer(job, |answers| answers.members[index] = answer);
+    }
+    let has_woken = jobs.next_ms.is_some_and(|next_ms| next_ms <= now_ms) && wake(host, now_ms);
+    host.node_mut().search.cursors.free_some();
+    if state(host).jobs.ready.is_empty() {
+        return has_woken;
+    }
+    let end_ns = host.core().nanos.now_ns() + SLICE_NS;
+    while let Some(number) = state_mut(host).jobs.ready.pop_front() {
+        resume(host, number);
+        if host.core().nanos.now_ns() >= end_ns {
+            break;
+        }
+    }
+    true
+}
+
+/// Ends the cursors that are due.
+pub fn tick(host: &mut impl FirstHost) {
+    let now_ms = host.now_ms();
+    let search::NodeSearch { catalog, cursors, .. } = &mut host.node_mut().search;
+    cursors.expire(now_ms, |index| catalog.indexes().any(|listed| listed.version == index));
+}
+
+/// Handles the jobs whose pause or time limit is over. Returns true if there were any.
+fn wake(host: &mut impl FirstHost, now_ms: u64) -> bool {
+    let may_write = !host.core().holds_late_writes();
+    let jobs = &mut state_mut(host).jobs;
+    jobs.next_ms = None;
+    let mut has_woken = false;
+    for number in jobs.running.keys().copied().collect::<Vec<_>>() {
+        let jobs = &mut state_mut(host).jobs;
+        let Running { deadline_ms, ref state, ref requester, .. } = jobs.running[&number];
+        let writes = requester.as_ref().is_some_and(|requester| requester.call.command.spec().may_write());
+        match *state {
+            _ if deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms) => {
+                end(host, number, Err(search::timed_out().into()))
+            }
+            State::Retry(time_ms) if time_ms <= now_ms && (may_write || !writes) => retry(host, number),
+            State::Asleep(time_ms) if time_ms <= now_ms => {
+                jobs.note_time(deadline_ms);
+                jobs.set_state(number, State::Ready(Supply::Nothing));
+            }
+            State::Asleep(time_ms) | State::Retry(time_ms) => {
+                jobs.note_time(deadline_ms.into_iter().chain([time_ms.max(now_ms + 1)]).min());
+                continue;
+            }
+            _ => {
+                jobs.note_time(deadline_ms);
+                continue;
+            }
+        }
+        has_woken = true;
+    }
+    has_woken
+}
+
+fn resume(host: &mut impl FirstHost, number: u64) {
+    let layouts_count = host.node().search.layouts_count;
+    let Some(running) = state_mut(host).jobs.running.get_mut(&number) else { return };
+    let supply = match std::mem::replace(&mut running.state, State::Ready(Supply::Nothing)) {
+        State::Ready(supply) => supply,
+        State::InRound(mut answers, _, layout) => {
+            // Slots may have been searched on two cores, or on none.
+            answers
+                .own
+                .extend((layout != layouts_count && !answers.own.is_empty()).then_some(Err(Failure::Interrupted)));
+            Supply::Answers(answers)
+        }
+        State::Asleep(_) | State::Retry(_) => unreachable!("such a job is not in the line"),
+    };
+    let stand = running.job.resume(supply);
+    follow(host, number, stand);
+}
+
+/// Gets a job what it needs, or handles its end.
+fn follow(host: &mut impl FirstHost, number: u64, stand: Stand) {
+    let state = match stand {
+        Stand::Needs(Need::Pause) => State::Ready(Supply::Nothing),
+        Stand::Needs(Need::Sleep { duration_ms }) => State::Asleep(host.now_ms() + duration_ms),
+        Stand::Needs(Need::Topology) => State::Ready(Supply::Topology(Box::new(cluster::topology(host)))),
+        Stand::Needs(Need::Catalog) => State::Ready(Supply::Catalog(host.node().search.catalog.encode())),
+        Stand::Needs(Need::Round(round)) => return begin_round(host, number, *round),
+        Stand::Ended(Ok(Outcome::Exchanged(exchanged))) => {
+            cluster::take_exchanged(host, exchanged);
+            return run_again(host, number, |attempt| attempt.has_exchanged = true);
+        }
+        Stand::Ended(Ok(Outcome::Deleted)) => return run_again(host, number, |attempt| attempt.has_deleted = true),
+        Stand::Ended(Err(Stop::CatalogsDiffer)) if !host.core().replication.role.is_replica() => {
+            state_mut(host).jobs.running.get_mut(&number).expect("the job runs").job = Job::exchange(None);
+            State::Ready(Supply::Nothing)
+        }
+        Stand::Ended(Err(Stop::Interrupted | Stop::CatalogsDiffer)) => {
+            // A core may lack an index that was created a moment ago.
+            follow_catalog(host);
+            return run_again(host, number, |_| {});
+        }
+        Stand::Ended(result) => return end(host, number, result),
+    };
+    state_mut(host).jobs.set_state(number, state);
+}
+
+fn begin_round(host: &mut impl FirstHost, number: u64, Round { own, members, request, patience_ms }: Round) {
+    let cores_count = if own.is_some() { host.core().owners.cores_count() } else { 0 };
+    let answers = Answers { own: Vec::new(), members: vec![Err(String::new()); members.len()] };
+    let in_round = State::InRound(answers, cores_count + members.len(), host.node().search.layouts_count);
+    let deadline_ms = patience_ms.map(|patience_ms| host.now_ms() + patience_ms);
+    let (core, SearchDriver { jobs, links, .. }) = host.split();
+    jobs.set_state(number, in_round);
+    let request = Bytes::from(request);
+    for (index, member) in members.into_iter().enumerate() {
+        links.ask(
+            Ask {
+                job: number,
+                index,
+                member: member.id,
+                address: (member.host, member.port),
+                request: request.clone(),
+                deadline_ms,
+            },
+            || Login::of(core),
+        );
+    }
+    let client = jobs.running[&number].requester.as_ref().map(|requester| requester.target.client);
+    if let Some((order, client)) = own.zip(client) {
+        for (index, order) in std::iter::repeat_n(order, cores_count).enumerate() {
+            SearchDriver::send(host, CoreId::new(index), SearchMessage::Order(number, Box::new(order), client));
+        }
+    }
+}
+
+/// Lets the command of a job run again. `note` says what the job has achieved.
+fn run_again(host: &mut impl FirstHost, number: u64, note: impl FnOnce(&mut Attempt)) {
+    let now_ms = host.now_ms();
+    let jobs = &mut state_mut(host).jobs;
+    let Some(Requester { attempt, .. }) = jobs.running.get_mut(&number).and_then(|running| running.requester.as_mut())
+    else {
+        return drop(jobs.running.remove(&number));
+    };
+    note(attempt);
+    let pause_ms = u64::from(attempt.earlier_count.saturating_sub(1)).min(RETRY_PAUSE_MAX_MS);
+    attempt.earlier_count = attempt.earlier_count.saturating_add(1);
+    jobs.set_state(number, State::Retry(now_ms + pause_ms));
+}
+
+fn retry(host: &mut impl FirstHost, number: u64) {
+    let Some(Requester { call, target, attempt, .. }) =
+        state_mut(host).jobs.running.remove(&number).and_then(|running| running.requester)
+    else {
+        return;
+    };
+    host.node_mut().search.attempt = attempt;
+    host.core_mut().stats.last_instant_ns = host.core().nanos.now_ns();
+    host.run_call(&call.as_call(), target.sequence);
+    host.node_mut().search.attempt = Attempt::default();
+    host.carry_out_effects();
+}
+
+/// Ends a job with a reply or an error.
+fn end(host: &mut impl FirstHost, number: u64, result: Result<Outcome, Stop>) {
+    let Running { requester, state, .. } = state_mut(host).jobs.running.remove(&number).expect("the job runs");
+    if matches!(state, State::InRound(_, 1.., _)) {
+        state_mut(host).links.cancel(|ask| ask.job == number, "");
+        SearchDriver::send_to_all(host, || SearchMessage::Cancel(number));
+    }
+    let Some(Requester { call, target, attempt, forwarded_in }) = requester else { return };
+    let reply = search::reply_of(&mut host.first_core(), result, attempt, call.caller.resp, forwarded_in);
+    let reply = search::count_call(host.core_mut(), &call.as_call(), attempt, reply);
+    host.finish_request(ReplyScope::new(host.core(), KeyScope::None), target, reply);
+    host.carry_out_effects();
+}

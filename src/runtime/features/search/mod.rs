@@ -1,0 +1,147 @@
+//! The driver of search. Every core indexes its writes and runs `tasks`. Core 0 runs the `jobs` of commands, has the `links` to
+//! other shards, and keeps their catalogs equal (`cluster`). A node that never has an index only tests one flag.
+
+mod cluster;
+mod jobs;
+mod links;
+mod tasks;
+
+use cluster::Gossip;
+use jobs::Jobs;
+pub use jobs::take_deferred;
+use links::Links;
+use tasks::Tasks;
+
+use super::host::{FirstHost, Host};
+use super::{Driver, Feature};
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::engine::client::Client;
+use crate::engine::search;
+use crate::engine::spec::Group;
+use crate::keyspace::search::with_indexes;
+use crate::runtime::io::backend::{Backend, Operation};
+use crate::search::index::Definitions;
+use crate::search::scan::{Failure, Order, Share, Task};
+
+/// How long a core runs tasks or jobs in one turn.
+const SLICE_NS: u64 = 400_000;
+
+/// What the cores tell each other about search. A number is that of a job.
+pub enum SearchMessage {
+    Follow(Box<Definitions>),
+    /// With the client whose reply will show the result.
+    Order(u64, Box<Order>, ClientRef),
+    Cancel(u64),
+    Share(u64, Box<Result<Share, Failure>>),
+    /// The client with this id has gone.
+    Left(u64),
+}
+
+/// One core's state.
+#[derive(Default)]
+pub struct SearchDriver {
+    /// The node has had an index or a job.
+    is_used: bool,
+    tasks: Tasks,
+    /// Core 0 only.
+    jobs: Jobs,
+    links: Links,
+    gossip: Gossip,
+}
+
+impl Feature for SearchDriver {
+    type Message = SearchMessage;
+
+    fn receive(host: &mut impl Host, _: CoreId, message: SearchMessage) {
+        let (core, own) = host.split::<Self>();
+        own.is_used = true;
+        match message {
+            SearchMessage::Follow(definitions) => {
+                with_indexes(&mut core.keyspace, |indexes, _| indexes.follow(*definitions))
+            }
+            SearchMessage::Order(job, order, client) => own.tasks.add(job, Task::new(*order), client),
+            SearchMessage::Cancel(job) => own.tasks.cancel(job),
+            SearchMessage::Share(job, share) => own.jobs.take_share(job, *share),
+            SearchMessage::Left(client_id) => own.jobs.abandon(client_id),
+        }
+    }
+
+    fn on_completion(host: &mut impl Host, _: &mut dyn Backend, operation: Operation, result: i32) {
+        match operation {
+            Operation::SearchRead(link) if result != -libc::ECANCELED => state_mut(host).links.on_readable(link),
+            Operation::SearchWrite(link) if result != -libc::ECANCELED => state_mut(host).links.on_writable(link),
+            _ => {}
+        }
+    }
+
+    fn tick(host: &mut impl Host) {
+        if let Some(host) = &mut state(host).is_used.then(|| host.first()).flatten() {
+            cluster::tick(host);
+            jobs::tick(host);
+        }
+    }
+
+    #[inline]
+    fn poll(host: &mut impl Host) -> bool {
+        state(host).is_used && poll_used(host)
+    }
+
+    fn submit(host: &mut impl Host, backend: &mut dyn Backend) {
+        if state(host).is_used {
+            state_mut(host).links.orders.drain(..).for_each(|order| order.give_to(backend));
+        }
+    }
+
+    #[inline]
+    fn has_work(host: &impl Host) -> bool {
+        let own = state(host);
+        own.is_used && (own.tasks.has_work(host.core()) || own.jobs.has_work(host.core()) || own.links.has_work())
+    }
+
+    #[inline]
+    fn needs_short_timer(host: &impl Host) -> bool {
+        let own = state(host);
+        own.is_used && (own.tasks.waits(host.core()) || own.jobs.waits())
+    }
+
+    #[inline]
+    fn work_between_turns(host: &mut impl Host, is_asked: bool) {
+        let (core, own) = host.split::<Self>();
+        if own.is_used {
+            own.tasks.index(core, is_asked);
+        }
+    }
+
+    fn client_left(host: &mut impl Host, client: &Client) {
+        if state(host).is_used && client.last_command.is_some_and(|spec| spec.group == Group::Search) {
+            Self::send(host, CoreId::FIRST, SearchMessage::Left(client.id));
+        }
+    }
+}
+
+fn state(host: &impl Host) -> &SearchDriver {
+    host.state()
+}
+
+fn state_mut(host: &mut impl Host) -> &mut SearchDriver {
+    host.split().1
+}
+
+/// Jobs run before and after the tasks, so that a command whose keys are all on core 0 ends in one turn.
+#[inline(never)]
+fn poll_used(host: &mut impl Host) -> bool {
+    let run_jobs = |host: &mut _| Host::first(host).is_some_and(|mut host| jobs::run(&mut host));
+    let has_run_jobs = run_jobs(host);
+    let has_run_tasks = tasks::run(host);
+    (has_run_tasks && run_jobs(host)) | has_run_tasks | has_run_jobs
+}
+
+/// Gives all cores the definitions of the catalog. While data are loaded, the cores have no indexes.
+pub fn follow_catalog(host: &mut impl FirstHost) {
+    state_mut(host).is_used = true;
+    if !host.core().disk.loading {
+        let definitions = search::definitions(&host.first_core());
+        SearchDriver::send_to_all(host, || SearchMessage::Follow(Box::new(definitions.clone())));
+    }
+}

@@ -1,0 +1,137 @@
+//! Every core's time for its indexes and for the tasks of commands.
+
+use std::collections::VecDeque;
+
+use super::{SLICE_NS, SearchDriver, SearchMessage, state_mut};
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::engine::core::Core;
+use crate::engine::search;
+use crate::keyspace::search::{indexes, with_indexes};
+use crate::persistence::aof::changed_slots::KeyScope;
+use crate::runtime::features::Driver;
+use crate::runtime::features::host::Host;
+use crate::runtime::features::pace::Pace;
+use crate::search::index::Indexes;
+use crate::search::scan::{Failure, Task};
+
+/// How long the queued writes are indexed between two turns, unless they are too many.
+const INDEXING_NS: u64 = 500_000;
+/// With more queued writes, the core indexes until they are so few again. That slows the writers down.
+const BACKLOG_MAX: usize = 16_384;
+/// A slice of the work that nobody waits for.
+const UPKEEP_NS: u64 = 200_000;
+
+struct Assigned {
+    job: u64,
+    task: Task,
+    client: ClientRef,
+}
+
+/// The tasks of one core. They take turns, so a long one does not hold up short ones.
+#[derive(Default)]
+pub struct Tasks {
+    queue: VecDeque<Assigned>,
+    pace: Option<Pace>,
+}
+
+impl Tasks {
+    pub fn add(&mut self, job: u64, task: Task, client: ClientRef) {
+        self.queue.push_back(Assigned { job, task, client });
+    }
+
+    pub fn cancel(&mut self, job: u64) {
+        self.queue.retain(|assigned| assigned.job != job);
+    }
+
+    /// Whether the core has something to do at once.
+    pub fn has_work(&self, core: &Core) -> bool {
+        self.queue.iter().any(|assigned| may_run(core, &assigned.task))
+            || indexes(&core.keyspace).is_some_and(|indexes| {
+                indexes.backlog() > 0 || indexes.has_upkeep() && self.pace.is_none_or(|pace| pace.has_time())
+            })
+    }
+
+    /// Whether it has something to do soon.
+    pub fn waits(&self, core: &Core) -> bool {
+        !self.queue.is_empty() || indexes(&core.keyspace).is_some_and(Indexes::has_upkeep)
+    }
+
+    /// Indexes the queued writes, and gives the other work its share of the time. `is_asked` is true if requests wait.
+    pub fn index(&mut self, core: &mut Core, is_asked: bool) {
+        if !indexes(&core.keyspace).is_some_and(|indexes| indexes.backlog() > 0 || indexes.has_upkeep()) {
+            return;
+        }
+        core.memory.stop_buffering();
+        let pace = self.pace.get_or_insert_with(|| Pace::begin(core));
+        let oldest_query = self.queue.iter().filter_map(|assigned| assigned.task.query_number()).min();
+        let Core { keyspace, nanos, stats, .. } = core;
+        let begun_ns = nanos.now_ns();
+        with_indexes(keyspace, |indexes, documents| {
+            while indexes.index_next(documents)
+                && (indexes.backlog() > BACKLOG_MAX || nanos.now_ns() < begun_ns + INDEXING_NS)
+            {}
+            let upkeep_begun_ns = nanos.now_ns();
+            pace.earn(upkeep_begun_ns, stats.commands_processed);
+            if pace.has_time() && (!is_asked || pace.is_behind()) {
+                let end_ns = upkeep_begun_ns + UPKEEP_NS;
+                // Segments that a query still reads are work that no step can do, and a simulated clock stands still.
+                for _ in (0..1024).take_while(|_| nanos.now_ns() < end_ns) {
+                    if !indexes.has_upkeep() {
+                        break;
+                    }
+                    indexes.keep_up(documents, oldest_query);
+                }
+                pace.spend(nanos.now_ns().saturating_sub(upkeep_begun_ns));
+            }
+        });
+        let spent_ns = core.nanos.now_ns().saturating_sub(begun_ns);
+        core.note_latency("search-indexing", spent_ns);
+    }
+}
+
+/// No task sees half of a script, and none deletes while writes are held.
+fn may_run(core: &Core, task: &Task) -> bool {
+    !core.is_busy() && !(task.deletes() && core.holds_late_writes())
+}
+
+/// Runs tasks for a slice. Returns true if there were any.
+pub fn run(host: &mut impl Host) -> bool {
+    let count = state_mut(host).tasks.queue.len();
+    if count == 0 {
+        return false;
+    }
+    host.core_mut().memory.stop_buffering();
+    let end_ns = host.core().nanos.now_ns() + SLICE_NS;
+    for _ in 0..count {
+        let (core, own) = host.split::<SearchDriver>();
+        let Some(mut assigned) = own.tasks.queue.pop_front() else { break };
+        let Assigned { job, ref mut task, client } = assigned;
+        let deletes = task.deletes();
+        let result = match () {
+            () if deletes && core.replication.role.is_replica() => Some(Err(Failure::Interrupted)),
+            () if may_run(core, task) => search::run_task(core, core.id, task, client, end_ns),
+            () => None,
+        };
+        if deletes {
+            core.settle();
+        }
+        match result {
+            None => own.tasks.queue.push_back(assigned),
+            Some(result) => {
+                search::note_shown(core, client);
+                core.depend_on_file(
+                    client,
+                    if deletes { KeyScope::Write(None) } else { KeyScope::Read(None) },
+                    deletes,
+                );
+                SearchDriver::send(host, CoreId::FIRST, SearchMessage::Share(job, Box::new(result)));
+            }
+        }
+        if host.core().nanos.now_ns() >= end_ns {
+            break;
+        }
+    }
+    host.carry_out_effects();
+    true
+}

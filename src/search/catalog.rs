@@ -1,0 +1,388 @@
+//! The names of all indexes and aliases of a node. Core 0 has them.
+//!
+//! Each name has an entry with a version. Of two entries for one name, the later version wins, so nodes that exchange
+//! their entries in any order end with the same ones. In a cluster, a name that was dropped keeps an empty entry.
+//!
+//! Files, replicas and other shards get entries as an *update*, in the terms of `codec`:
+//!
+//! ```text
+//! update    MARKER, 0 to merge or 1 to replace all entries, entry ...
+//! entry     0 for an index or 1 for an alias, name, time in milliseconds, random number, content
+//! content   of an alias: the name of its index
+//!           of an index: the list of FT.CREATE's arguments, and one list for each FT.ALTER
+//! ```
+
+use std::collections::BTreeMap;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::codec::{Reader, put_bytes, put_list, put_number};
+use super::error::{SearchError, SearchResult, refuse};
+use super::schema::Definition;
+use super::words::Words;
+use crate::base::sorting::CompactSort;
+use crate::resp::{Args, ArgsBuf};
+
+/// How an update begins. The journal has it as the argument of PING, which other servers ignore.
+pub const MARKER: &[u8] = b"slotcore-search-1:";
+
+/// The most indexes, and the most aliases.
+const NAMES_MAX: usize = 4096;
+/// The most empty entries of each kind. Older ones are forgotten.
+const DROPPED_MAX: usize = 1024;
+/// The most bytes of a name and its content together.
+const ENTRY_BYTES_MAX: usize = 256 << 10;
+
+/// When an entry was made. It also identifies an index on the cores.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Version {
+    pub time_ms: u64,
+    /// Tells apart the entries of different nodes.
+    pub random: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Index,
+    Alias,
+}
+
+#[derive(Clone, Debug)]
+struct Entry {
+    version: Version,
+    /// Empty if the name was dropped.
+    content: Vec<u8>,
+    /// What the content of an index says.
+    definition: Option<Definition>,
+}
+
+/// An index in the catalog.
+#[derive(Clone, Copy)]
+pub struct Listed<'a> {
+    pub name: &'a [u8],
+    pub version: Version,
+    pub definition: &'a Definition,
+}
+
+/// Entries on their way into a catalog.
+#[derive(Debug, Default)]
+pub struct Update {
+    replaces_all: bool,
+    entries: Vec<(Kind, Box<[u8]>, Entry)>,
+}
+
+/// All entries of a node. The methods that prepare a change take the version that it is to have, and leave the catalog as it is.
+#[derive(Debug, Default)]
+pub struct Catalog {
+    /// By kind and name.
+    entries: [BTreeMap<Box<[u8]>, Entry>; 2],
+    revision: u64,
+    digest: u64,
+}
+
+impl Catalog {
+    /// Counts the changes.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Equal on nodes that have the same indexes and aliases. 0 without any.
+    pub fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    /// Whether there is no entry, not even an empty one.
+    pub fn is_empty(&self) -> bool {
+        self.entries.iter().all(BTreeMap::is_empty)
+    }
+
+    /// All indexes, in the order of their names.
+    pub fn indexes(&self) -> impl Iterator<Item = Listed<'_>> {
+        self.entries[Kind::Index as usize].iter().filter_map(|(name, entry)| entry.listed(name))
+    }
+
+    /// The index with this name or alias.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn find(&self, name: &[u8]) -> SearchResult<Listed<'_>> {
+        let found = self.index(name).or_else(|| self.index(self.content(Kind::Alias, name)?));
+        found.ok_or_else(|| SearchError::unknown_index(name))
+    }
+
+    /// The names of the aliases of an index.
+    pub fn aliases_of<'a>(&'a self, index: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+        self.entries[Kind::Alias as usize]
+            .iter()
+            .filter(move |(_, entry)| entry.content == index)
+            .map(|(name, _)| &**name)
+    }
+
+    /// The time of the latest entry, in milliseconds. 0 without any.
+    pub fn latest_ms(&self) -> u64 {
+        self.all().map(|(_, _, entry)| entry.version.time_ms).max().unwrap_or(0)
+    }
+
+    /// Prepares FT.CREATE, whose arguments follow the name.
+    ///
+    /// # Errors
+    /// The name is taken, or the arguments are wrong.
+    pub fn create(&self, name: &[u8], arguments: Args<'_>, version: Version) -> SearchResult<Update> {
+        if self.index(name).is_some() {
+            refuse!("Index already exists");
+        }
+        let mut content = Vec::new();
+        put_list(arguments.iter(), &mut content);
+        self.prepare(Kind::Index, name, content, version)
+    }
+
+    /// Prepares FT.ALTER with the arguments behind `SCHEMA ADD`.
+    ///
+    /// # Errors
+    /// There is no such index, or the arguments are wrong.
+    pub fn alter(&self, name: &[u8], arguments: Args<'_>, version: Version) -> SearchResult<Update> {
+        let name = self.find(name)?.name;
+        let mut content = self.content(Kind::Index, name).unwrap_or_default().to_vec();
+        put_list(arguments.iter(), &mut content);
+        self.prepare(Kind::Index, name, content, version)
+    }
+
+    /// Prepares FT.ALIASADD, or with `may_replace` FT.ALIASUPDATE.
+    ///
+    /// # Errors
+    /// There is no such index, or the name is taken.
+    pub fn alias(&self, alias: &[u8], index: &[u8], may_replace: bool, version: Version) -> SearchResult<Update> {
+        if self.index(index).is_none() {
+            refuse!("Unknown index name (or name is an alias itself)");
+        }
+        if self.index(alias).is_some() {
+            refuse!("Alias conflicts with an existing index name");
+        }
+        if !may_replace && self.alias_target(alias).is_some() {
+            refuse!("Alias already exists");
+        }
+        self.prepare(Kind::Alias, alias, index.to_vec(), version)
+    }
+
+    /// The index of an alias.
+    fn alias_target(&self, alias: &[u8]) -> Option<Listed<'_>> {
+        self.index(self.content(Kind::Alias, alias)?)
+    }
+
+    /// Prepares the end of an alias.
+    ///
+    /// # Errors
+    /// There is no such alias.
+    pub fn drop_alias(&self, alias: &[u8], version: Version) -> SearchResult<Update> {
+        if self.content(Kind::Alias, alias).is_none() {
+            refuse!("Alias does not exist");
+        }
+        Ok(Update::dropping([(Kind::Alias, alias)].into_iter(), version))
+    }
+
+    /// Prepares the end of an index and of its aliases.
+    pub fn drop_index(&self, name: &[u8], version: Version) -> Update {
+        Update::dropping(self.aliases_of(name).map(|alias| (Kind::Alias, alias)).chain([(Kind::Index, name)]), version)
+    }
+
+    /// Prepares the end of all names whose entries are not later than `time_ms`.
+    pub fn drop_until(&self, time_ms: u64, version: Version) -> Update {
+        let old = self.all().filter(|(_, _, entry)| entry.version.time_ms <= time_ms && !entry.content.is_empty());
+        Update::dropping(old.map(|(kind, name, _)| (kind, name)), version)
+    }
+
+    /// Takes the entries of an update that are later than the own ones. Returns an encoded update with just these, or `None`
+    /// if nothing has changed. Without `keeps_dropped`, no empty entry stays.
+    pub fn apply(&mut self, update: Update, keeps_dropped: bool) -> Option<Vec<u8>> {
+        let mut news = header(update.replaces_all);
+        let mut has_changed = update.replaces_all && !self.is_empty();
+        if update.replaces_all {
+            self.entries = Default::default();
+        }
+        for (kind, name, entry) in update.entries {
+            if self.entries[kind as usize].get(&name).is_none_or(|own| own.version < entry.version) {
+                entry.encode(kind, &name, &mut news);
+                self.entries[kind as usize].insert(name, entry);
+                has_changed = true;
+            }
+        }
+        has_changed.then(|| self.note_change(if keeps_dropped { DROPPED_MAX } else { 0 })).map(|()| news)
+    }
+
+    /// All entries, as an update that merges.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = header(false);
+        self.all().for_each(|(kind, name, entry)| entry.encode(kind, name, &mut out));
+        out
+    }
+
+    fn all(&self) -> impl Iterator<Item = (Kind, &[u8], &Entry)> {
+        [Kind::Index, Kind::Alias]
+            .into_iter()
+            .flat_map(|kind| self.entries[kind as usize].iter().map(move |(name, entry)| (kind, &**name, entry)))
+    }
+
+    fn index(&self, name: &[u8]) -> Option<Listed<'_>> {
+        let (name, entry) = self.entries[Kind::Index as usize].get_key_value(name)?;
+        entry.listed(name)
+    }
+
+    fn content(&self, kind: Kind, name: &[u8]) -> Option<&[u8]> {
+        Some(&self.entries[kind as usize].get(name)?.content[..]).filter(|content| !content.is_empty())
+    }
+
+    fn prepare(&self, kind: Kind, name: &[u8], content: Vec<u8>, version: Version) -> SearchResult<Update> {
+        let names_count = self.entries[kind as usize].values().filter(|entry| !entry.content.is_empty()).count();
+        if self.content(kind, name).is_none() && names_count >= NAMES_MAX {
+            return Err(SearchError::too_many(if kind == Kind::Index { "indexes" } else { "aliases" }, NAMES_MAX));
+        }
+        if name.len() + content.len() > ENTRY_BYTES_MAX {
+            return Err(SearchError::too_many("bytes in the definition", ENTRY_BYTES_MAX));
+        }
+        if name.is_empty() {
+            refuse!("ERR the name must not be empty");
+        }
+        Ok(Update { replaces_all: false, entries: vec![(kind, name.into(), Entry::new(kind, version, content)?)] })
+    }
+
+    fn note_change(&mut self, dropped_max: usize) {
+        for entries in &mut self.entries {
+            let mut dropped: Vec<Version> =
+                entries.values().filter(|entry| entry.content.is_empty()).map(|entry| entry.version).collect();
+            if dropped.len() > dropped_max {
+                dropped.compact_sort();
+                let last_forgotten = dropped[dropped.len() - dropped_max - 1];
+                entries.retain(|_, entry| !entry.content.is_empty() || entry.version > last_forgotten);
+            }
+        }
+        let live = self.all().filter(|(_, _, entry)| !entry.content.is_empty());
+        self.digest = live
+            .map(|(_, name, entry)| {
+                xxh3_64(name) ^ entry.version.time_ms.rotate_left(32) ^ u64::from(entry.version.random)
+            })
+            .fold(0, u64::wrapping_add);
+        self.revision += 1;
+    }
+}
+
+impl Update {
+    /// An update that removes all entries.
+    pub fn clearing() -> Update {
+        Update { replaces_all: true, entries: Vec::new() }
+    }
+
+    /// Reads an update.
+    ///
+    /// # Errors
+    /// The bytes are damaged, or have a definition that this release cannot read.
+    pub fn decode(bytes: &[u8]) -> SearchResult<Update> {
+        let mut reader = Reader(bytes.strip_prefix(MARKER).ok_or_else(damaged)?);
+        let mut update = Update { replaces_all: reader.number().ok_or_else(damaged)? == 1, entries: Vec::new() };
+        while !reader.0.is_empty() {
+            let (kind, name, version, content) = read_entry(&mut reader).ok_or_else(damaged)?;
+            update.entries.push((kind, name.into(), Entry::new(kind, version, content.to_vec())?));
+        }
+        Ok(update)
+    }
+
+    /// The definitions that the update brings.
+    pub fn definitions(&self) -> impl Iterator<Item = &Definition> {
+        self.entries.iter().filter_map(|(_, _, entry)| entry.definition.as_ref())
+    }
+
+    fn dropping<'a>(names: impl Iterator<Item = (Kind, &'a [u8])>, version: Version) -> Update {
+        let entries =
+            names.map(|(kind, name)| (kind, name.into(), Entry { version, content: Vec::new(), definition: None }));
+        Update { replaces_all: false, entries: entries.collect() }
+    }
+}
+
+impl Entry {
+    fn new(kind: Kind, version: Version, content: Vec<u8>) -> SearchResult<Entry> {
+        let mut definition: Option<Definition> = None;
+        let mut reader = Reader(&content);
+        while kind == Kind::Index && !reader.0.is_empty() {
+            let arguments: ArgsBuf = reader.list().ok_or_else(damaged)?.into_iter().collect();
+            match &mut definition {
+                None => definition = Some(Definition::parse(Words(arguments.as_args()))?),
+                Some(definition) => definition.add_fields(Words(arguments.as_args()))?,
+            }
+        }
+        Ok(Entry { version, content, definition })
+    }
+
+    fn listed<'a>(&'a self, name: &'a [u8]) -> Option<Listed<'a>> {
+        Some(Listed { name, version: self.version, definition: self.definition.as_ref()? })
+    }
+
+    fn encode(&self, kind: Kind, name: &[u8], out: &mut Vec<u8>) {
+        put_number(kind as u64, out);
+        put_bytes(name, out);
+        put_number(self.version.time_ms, out);
+        put_number(self.version.random.into(), out);
+        put_bytes(&self.content, out);
+    }
+}
+
+fn header(replaces_all: bool) -> Vec<u8> {
+    [MARKER, &[u8::from(replaces_all)]].concat()
+}
+
+fn read_entry<'a>(reader: &mut Reader<'a>) -> Option<(Kind, &'a [u8], Version, &'a [u8])> {
+    let kind = *[Kind::Index, Kind::Alias].get(usize::try_from(reader.number()?).ok()?)?;
+    let name = reader.bytes()?;
+    let time_ms = reader.number().filter(|time_ms| i64::try_from(*time_ms).is_ok())?;
+    Some((kind, name, Version { time_ms, random: reader.number()?.try_into().ok()? }, reader.bytes()?))
+}
+
+fn damaged() -> SearchError {
+    SearchError("ERR the definitions of search indexes are damaged".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(time_ms: u64) -> Version {
+        Version { time_ms, random: 7 }
+    }
+
+    fn create(catalog: &mut Catalog, name: &str, field: &str, time_ms: u64) {
+        let arguments: ArgsBuf = ["SCHEMA", field, "TAG"].into_iter().collect();
+        let update = catalog.create(name.as_bytes(), arguments.as_args(), at(time_ms)).unwrap();
+        catalog.apply(update, true).unwrap();
+    }
+
+    fn exchange(one: &mut Catalog, other: &mut Catalog) {
+        other.apply(Update::decode(&one.encode()).unwrap(), true);
+        one.apply(Update::decode(&other.encode()).unwrap(), true);
+        assert_eq!((one.digest(), one.encode()), (other.digest(), other.encode()));
+    }
+
+    #[test]
+    fn the_later_entry_wins_and_a_dropped_index_does_not_return() {
+        let mut one = Catalog::default();
+        let mut other = Catalog::default();
+        create(&mut one, "index", "early", 1);
+        create(&mut other, "index", "late", 2);
+        exchange(&mut one, &mut other);
+        assert!(one.find(b"index").unwrap().definition.field_named(b"late").is_some());
+
+        other.apply(other.alias(b"alias", b"index", false, at(3)).unwrap(), true);
+        exchange(&mut one, &mut other);
+        assert_eq!(one.find(b"alias").unwrap().name, b"index");
+
+        one.apply(one.drop_index(b"index", at(4)), true);
+        exchange(&mut other, &mut one);
+        assert_eq!((other.indexes().count(), other.digest()), (0, 0));
+        assert!(other.apply(Update::decode(&one.encode()).unwrap(), true).is_none());
+    }
+
+    #[test]
+    fn a_standalone_node_keeps_nothing_of_a_dropped_index() {
+        let mut catalog = Catalog::default();
+        create(&mut catalog, "index", "field", 1);
+        catalog.apply(catalog.drop_index(b"index", at(2)), false).unwrap();
+        assert!(catalog.is_empty());
+    }
+}

@@ -1,0 +1,47 @@
+//! The error of a search command.
+
+use std::fmt;
+
+/// The most bytes of a client's text that an error quotes.
+const QUOTED_BYTES_MAX: usize = 128;
+
+/// The line of an error reply. As in Redis's search module, most have no code in front.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SearchError(pub String);
+
+/// The result of a function that may refuse a search command.
+pub type SearchResult<T> = Result<T, SearchError>;
+
+/// Returns a [`SearchError`] with a formatted text from the enclosing function.
+macro_rules! refuse {
+    ($($text:tt)*) => {
+        return Err($crate::search::error::SearchError(format!($($text)*)))
+    };
+}
+pub(super) use refuse;
+
+impl SearchError {
+    /// Libraries look for one or the other half of this text.
+    pub fn unknown_index(name: &[u8]) -> SearchError {
+        SearchError(format!("Unknown index name: no such index '{}'", Quoted(name)))
+    }
+
+    /// For a feature of Redis that this node lacks.
+    pub fn unsupported(name: impl fmt::Display) -> SearchError {
+        SearchError(format!("ERR {name} is not supported"))
+    }
+
+    /// For a request that exceeds a limit.
+    pub fn too_many(what: &str, limit: usize) -> SearchError {
+        SearchError(format!("ERR too many {what}: the limit is {limit}"))
+    }
+}
+
+/// Shows the beginning of a client's text.
+pub struct Quoted<'a>(pub &'a [u8]);
+
+impl fmt::Display for Quoted<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&String::from_utf8_lossy(&self.0[..self.0.len().min(QUOTED_BYTES_MAX)]))
+    }
+}

@@ -1,0 +1,323 @@
+//! Up to [`DOCS_MAX`] documents with all their fields.
+//!
+//! Documents are only appended. One that changes is marked as removed, and appended anew. So a query that has noted which
+//! documents were live can go on later, and a segment is the most that a query looks at in one step.
+
+use super::dictionary::Dictionary;
+use super::doc_set::{Doc, DocSet};
+use super::numbers::Numbers;
+use super::record::{Piece, Record};
+use crate::base::clock::UnixMillis;
+use crate::base::slot::Slot;
+use crate::search::schema::{Definition, Field, FieldKind};
+use crate::search::text::{for_each_word, make_lowercase};
+
+/// The most documents of a segment.
+pub const DOCS_MAX: usize = if cfg!(test) { 64 } else { 1 << 15 };
+/// A segment takes no more documents when it has so many bytes, or so many terms.
+const BYTES_MAX: usize = 16 << 20;
+const TERMS_MAX: usize = 100_000;
+/// The positions that are left out between two texts of a document, so that no phrase spans them.
+const GAP: u32 = 100;
+
+const NEVER: UnixMillis = UnixMillis(i64::MAX);
+
+/// What is known of a document beside its fields.
+#[derive(Clone, Copy, Debug)]
+pub struct DocFacts {
+    /// Grows with the time of the write. It orders results that are otherwise equal.
+    pub sequence: u64,
+    pub fingerprint: u64,
+}
+
+/// What the score of a document depends on.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Weights {
+    /// The sum of the weights of its words, and the highest such sum of one word.
+    pub length: f32,
+    pub frequency_max: f32,
+}
+
+/// The values of one field.
+#[derive(Debug)]
+pub enum Column {
+    Terms(Dictionary),
+    Numbers(Numbers),
+    /// Rows of the part's vectors, with their documents, in the order of these.
+    Vectors(Vec<(Doc, u32)>),
+    Unindexed,
+}
+
+/// Documents and their fields.
+#[derive(Debug, Default)]
+pub struct Segment {
+    keys: Vec<u8>,
+    key_ends: Vec<u32>,
+    slots: Vec<Slot>,
+    facts: Vec<DocFacts>,
+    /// These three end with the last document that needs them.
+    weights: Vec<Weights>,
+    scores: Vec<f64>,
+    expiries: Vec<UnixMillis>,
+    /// No document expires before this.
+    earliest_expiry: Option<UnixMillis>,
+    /// By field, with the documents that have it if INDEXMISSING needs them.
+    columns: Vec<(Column, DocSet)>,
+    live: DocSet,
+    live_count: usize,
+    /// The sum of the lengths of the live documents.
+    live_length: f64,
+    /// Some document has a lower sequence number than the one before it.
+    is_shuffled: bool,
+}
+
+impl Segment {
+    pub fn new(definition: &Definition) -> Segment {
+        let column = |field: &Field| match field.kind {
+            _ if !field.is_indexed => Column::Unindexed,
+            FieldKind::Text { .. } | FieldKind::Tag { .. } => Column::Terms(Dictionary::default()),
+            FieldKind::Numeric | FieldKind::Geo => Column::Numbers(Numbers::default()),
+            FieldKind::Vector(_) => Column::Vectors(Vec::new()),
+        };
+        Segment {
+            columns: definition.fields.iter().map(|field| (column(field), DocSet::default())).collect(),
+            ..Segment::default()
+        }
+    }
+
+    /// Appends a document. `store_vector` returns the row for a vector of the field with this index.
+    pub fn add(
+        &mut self,
+        definition: &Definition,
+        (key, slot): (&[u8], Slot),
+        facts: DocFacts,
+        record: &Record,
+        store_vector: &mut dyn FnMut(usize, &[u8]) -> u32,
+    ) {
+        let doc = self.len() as Doc;
+        self.keys.extend_from_slice(key);
+        self.key_ends.push(self.keys.len() as u32);
+        self.slots.push(slot);
+        self.is_shuffled |= self.facts.last().is_some_and(|last| last.sequence > facts.sequence);
+        self.facts.push(facts);
+        self.live.insert(doc);
+        self.live_count += 1;
+        self.set_expiry(doc, record.expiry);
+        if definition.score_path.is_some() {
+            self.scores.push(record.score);
+        }
+        let mut terms = TermWriter { definition, doc, position: 0, weights: Weights::default(), buffer: Vec::new() };
+        for (index, piece) in &record.pieces {
+            let field = &definition.fields[*index];
+            let (column, present) = &mut self.columns[*index];
+            present.extend(field.indexes_missing.then_some(doc));
+            match (column, piece) {
+                (Column::Terms(dictionary), Piece::Bytes(range)) => {
+                    terms.add(field, &record.bytes[range.clone()], dictionary)
+                }
+                (Column::Numbers(numbers), Piece::Number(number)) => numbers.add(*number, doc),
+                (Column::Vectors(rows), Piece::Bytes(range)) => {
+                    rows.push((doc, store_vector(*index, &record.bytes[range.clone()])))
+                }
+                _ => {}
+            }
+        }
+        if terms.weights.length > 0.0 {
+            self.weights.resize(doc.into(), Weights::default());
+            self.weights.push(terms.weights);
+            self.live_length += f64::from(terms.weights.length);
+        }
+    }
+
+    /// Marks a live document as removed.
+    pub fn remove(&mut self, doc: Doc) {
+        self.live.remove(doc);
+        self.live_count -= 1;
+        self.live_length -= f64::from(self.weights(doc).length);
+        self.set_expiry(doc, None);
+    }
+
+    pub fn set_expiry(&mut self, doc: Doc, expiry: Option<UnixMillis>) {
+        if let Some(expiry) = expiry {
+            self.expiries.resize(self.expiries.len().max(usize::from(doc) + 1), NEVER);
+            self.earliest_expiry = Some(expiry.min(self.earliest_expiry.unwrap_or(NEVER)));
+        }
+        if let Some(own) = self.expiries.get_mut(usize::from(doc)) {
+            *own = expiry.unwrap_or(NEVER);
+        }
+    }
+
+    /// Returns the documents with an expiry before `now`, and forgets these expiries.
+    pub fn take_expired(&mut self, now: UnixMillis) -> Vec<Doc> {
+        let mut expired = Vec::new();
+        if self.earliest_expiry.is_some_and(|earliest| earliest < now) {
+            for (expiry, doc) in self.expiries.iter_mut().zip(0..).filter(|(expiry, _)| **expiry < now) {
+                *expiry = NEVER;
+                expired.push(doc);
+            }
+            self.earliest_expiry = self.expiries.iter().min().copied();
+        }
+        expired
+    }
+
+    /// How many documents it has, removed ones included.
+    pub fn len(&self) -> usize {
+        self.facts.len()
+    }
+
+    /// Whether the next document must go into a new segment.
+    pub fn is_full(&self) -> bool {
+        self.len() == DOCS_MAX || self.terms_count() >= TERMS_MAX || self.memory_bytes() >= BYTES_MAX
+    }
+
+    pub fn live(&self) -> &DocSet {
+        &self.live
+    }
+
+    pub fn live_count(&self) -> usize {
+        self.live_count
+    }
+
+    /// The sum of the lengths of the live documents.
+    pub fn live_length(&self) -> f64 {
+        self.live_length
+    }
+
+    /// Whether the sequence numbers grow with the documents' numbers.
+    pub fn is_in_sequence(&self) -> bool {
+        !self.is_shuffled
+    }
+
+    pub fn key(&self, doc: Doc) -> &[u8] {
+        let start = doc.checked_sub(1).map_or(0, |before| self.key_ends[usize::from(before)]);
+        &self.keys[start as usize..self.key_ends[usize::from(doc)] as usize]
+    }
+
+    pub fn slot(&self, doc: Doc) -> Slot {
+        self.slots[usize::from(doc)]
+    }
+
+    pub fn facts(&self, doc: Doc) -> DocFacts {
+        self.facts[usize::from(doc)]
+    }
+
+    pub fn weights(&self, doc: Doc) -> Weights {
+        self.weights.get(usize::from(doc)).copied().unwrap_or_default()
+    }
+
+    /// The score of a document, if the index has SCORE_FIELD.
+    pub fn score(&self, doc: Doc) -> Option<f64> {
+        self.scores.get(usize::from(doc)).copied()
+    }
+
+    /// The documents that have a field with INDEXMISSING.
+    pub fn having(&self, field: usize) -> &DocSet {
+        &self.columns[field].1
+    }
+
+    /// `None` unless the field is an indexed text or tag.
+    pub fn dictionary(&self, field: usize) -> Option<&Dictionary> {
+        if let Column::Terms(dictionary) = &self.columns[field].0 { Some(dictionary) } else { None }
+    }
+
+    /// `None` unless the field is an indexed number or place.
+    pub fn numbers(&self, field: usize) -> Option<&Numbers> {
+        if let Column::Numbers(numbers) = &self.columns[field].0 { Some(numbers) } else { None }
+    }
+
+    /// The rows of a live document's vectors in a field.
+    pub fn vector_rows(&self, field: usize, doc: Doc) -> impl Iterator<Item = u32> {
+        let rows = if let Column::Vectors(rows) = &self.columns[field].0 { &rows[..] } else { &[] };
+        // Mostly each document has one vector.
+        let at = usize::from(doc);
+        let is_first_at = rows.get(at).is_some_and(|row| row.0 == doc) && (at == 0 || rows[at - 1].0 < doc);
+        let first = if is_first_at { at } else { rows.partition_point(|row| row.0 < doc) };
+        rows[first..].iter().take_while(move |row| row.0 == doc).map(|row| row.1)
+    }
+
+    pub fn terms_count(&self) -> usize {
+        (0..self.columns.len()).filter_map(|field| self.dictionary(field)).map(Dictionary::terms_count).sum()
+    }
+
+    /// Allocated bytes, about.
+    pub fn memory_bytes(&self) -> usize {
+        let of_column = |(column, _): &(Column, DocSet)| match column {
+            Column::Terms(dictionary) => dictionary.memory_bytes(),
+            Column::Numbers(numbers) => numbers.memory_bytes(),
+            Column::Vectors(rows) => rows.capacity() * size_of::<(Doc, u32)>(),
+            Column::Unindexed => 0,
+        };
+        self.keys.capacity()
+            + self.facts.capacity() * (size_of::<DocFacts>() + size_of::<u32>() + size_of::<Slot>())
+            + 8 * (self.weights.capacity() + self.scores.capacity() + self.expiries.capacity())
+            + self.columns.iter().map(of_column).sum::<usize>()
+    }
+
+    /// Gives back the room for more documents.
+    pub fn shrink(&mut self) {
+        self.keys.shrink_to_fit();
+        for (column, _) in &mut self.columns {
+            match column {
+                Column::Terms(dictionary) => dictionary.shrink(),
+                Column::Numbers(numbers) => numbers.shrink(),
+                Column::Vectors(_) | Column::Unindexed => {}
+            }
+        }
+    }
+
+    /// Frees a little of the segment, which must not be used afterwards. Returns false if the rest is quick to free.
+    pub fn free_some(&mut self) -> bool {
+        self.columns
+            .iter_mut()
+            .any(|(column, _)| if let Column::Terms(dictionary) = column { dictionary.free_some() } else { false })
+    }
+}
+
+/// Puts the texts and tags of one document into dictionaries.
+struct TermWriter<'a> {
+    definition: &'a Definition,
+    doc: Doc,
+    /// That of the next word. It counts through all text fields.
+    position: u32,
+    weights: Weights,
+    buffer: Vec<u8>,
+}
+
+impl TermWriter<'_> {
+    fn add(&mut self, field: &Field, text: &[u8], dictionary: &mut Dictionary) {
+        let TermWriter { definition, doc, position, weights, buffer } = self;
+        match field.kind {
+            FieldKind::Text { weight, has_stems } => {
+                let mut add_word = |word: &[u8]| {
+                    let frequency =
+                        dictionary.add_word(word, *doc, *position, has_stems.then_some(definition.language));
+                    *position = position.saturating_add(1);
+                    weights.length += weight as f32;
+                    weights.frequency_max = weights.frequency_max.max(frequency as f32 * weight as f32);
+                };
+                if text.is_empty() && field.indexes_empty {
+                    add_word(b"");
+                }
+                for_each_word(text, buffer, &mut |word| {
+                    if !definition.stop_words.contain(word) {
+                        add_word(word);
+                    }
+                });
+                *position = position.saturating_add(GAP);
+            }
+            FieldKind::Tag { separator, is_case_sensitive } => {
+                for piece in text.split(|byte| Some(*byte) == separator) {
+                    buffer.clear();
+                    buffer.extend_from_slice(if separator.is_some() { piece.trim_ascii() } else { piece });
+                    if !is_case_sensitive {
+                        make_lowercase(buffer);
+                    }
+                    if !buffer.is_empty() || field.indexes_empty {
+                        dictionary.add_tag(buffer, *doc);
+                    }
+                }
+            }
+            _ => unreachable!("only texts and tags have dictionaries"),
+        }
+    }
+}

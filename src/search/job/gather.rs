@@ -1,0 +1,190 @@
+//! Gets the shares for one order, so that each document of the cluster is in exactly one of them.
+//!
+//! All primaries are asked for all slots that have no share yet. Two answers that claim the same slot are both dropped,
+//! because one of the nodes has not learned of a move or a failover. The remaining slots are asked for again.
+
+use super::Stop;
+use super::port::{Member, Port, Round, Topology};
+use super::wire::{Answer, Asker, Part, Question};
+use crate::base::hex::HexId;
+use crate::base::slot::SlotSet;
+use crate::resp::ArgsBuf;
+use crate::search::catalog::Version;
+use crate::search::error::SearchError;
+use crate::search::scan::{Coverage, Failure, Order, Scope, Share, Work};
+
+/// How long slots are asked for again, and the longest pause between two rounds.
+const PATIENCE_MS: u64 = 5000;
+const PAUSE_MAX_MS: u64 = 50;
+
+/// What a coordinator in a cluster tells the other shards.
+#[derive(Debug)]
+pub struct ClusterCall {
+    pub asker: Asker,
+    pub command: ArgsBuf,
+    /// This node is a replica that answers for its primary.
+    pub reads_replica: bool,
+}
+
+/// One order for all documents of an index.
+pub(super) struct Gather<'a> {
+    pub port: &'a Port,
+    pub index: Version,
+    pub work: Work,
+    pub part: Part,
+    pub cluster: Option<&'a ClusterCall>,
+}
+
+/// The answer of one node. `None` stands for this one.
+struct NodeShares {
+    node: Option<HexId>,
+    shares: Vec<Share>,
+    coverage: Coverage,
+}
+
+/// The nodes that have given no answer in a round, with the reasons.
+type Silent = Vec<(HexId, String)>;
+
+impl Gather<'_> {
+    pub async fn run(self) -> Result<Vec<Share>, Stop> {
+        let Some(call) = self.cluster else {
+            return own_shares(self.port, Order { index: self.index, work: self.work, scope: None }).await;
+        };
+        let mut topology = self.port.topology().await;
+        let mut remaining =
+            topology.members.iter().fold(topology.own_slots.clone(), |slots, member| slots.with(&member.slots));
+        let mut shares = Vec::new();
+        let mut waited_ms = 0;
+        loop {
+            if topology.is_down {
+                return Err(missing_shard(&topology, &remaining, &Vec::new()).into());
+            }
+            let scope = Scope { slots: remaining.clone(), moved: None };
+            let (answers, mut silent) = self.ask(call, &topology, scope, |_| true).await?;
+            for answer in without_overlaps(answers) {
+                let searched = answer.coverage.searched.clone();
+                // The figures of FT.INFO need not count the keys that are on their way.
+                let follow_up =
+                    answer.coverage.into_follow_up().filter(|_| matches!(self.work, Work::Rows(..) | Work::Delete));
+                if let Some(scope) = follow_up {
+                    let (moved, missing) = self.ask(call, &topology, scope, |node| node != answer.node).await?;
+                    if !missing.is_empty() {
+                        silent.extend(missing);
+                        continue;
+                    }
+                    shares.extend(moved.into_iter().flat_map(|answer| answer.shares));
+                }
+                remaining = remaining.without(&searched);
+                shares.extend(answer.shares);
+            }
+            if remaining.is_empty() {
+                return Ok(shares);
+            }
+            let is_needed = |id: &HexId| {
+                topology.members.iter().any(|member| member.id == *id && member.slots.overlaps(&remaining))
+            };
+            if waited_ms >= PATIENCE_MS || silent.iter().any(|(id, reason)| is_needed(id) && is_lasting(reason)) {
+                return Err(missing_shard(&topology, &remaining, &silent).into());
+            }
+            let pause_ms = waited_ms.clamp(1, PAUSE_MAX_MS);
+            self.port.sleep(pause_ms).await;
+            waited_ms += pause_ms;
+            topology = self.port.topology().await;
+        }
+    }
+
+    /// Asks the nodes for which `is_asked` is true. One that has failed is not waited for.
+    async fn ask(
+        &self,
+        call: &ClusterCall,
+        topology: &Topology,
+        scope: Scope,
+        is_asked: impl Fn(Option<HexId>) -> bool,
+    ) -> Result<(Vec<NodeShares>, Silent), Stop> {
+        let is_wanted = |member: &&Member| {
+            !(member.is_failing || call.reads_replica && member.is_own_primary) && is_asked(Some(member.id))
+        };
+        let members: Vec<Member> = topology.members.iter().filter(is_wanted).cloned().collect();
+        let ids: Vec<HexId> = members.iter().map(|member| member.id).collect();
+        let question = Question { asker: call.asker.clone(), part: self.part.clone(), scope };
+        let request = if members.is_empty() { Vec::new() } else { question.to_request(call.command.as_args()) };
+        let own = is_asked(None).then(|| Order {
+            index: self.index,
+            work: self.work.clone(),
+            scope: Some(Box::new(question.scope)),
+        });
+        let answers = self.port.round(Round { own, members, request, patience_ms: None }).await;
+        let mut all = vec![NodeShares::new(None, accept(answers.own)?)];
+        let mut silent = Vec::new();
+        for (id, answer) in ids.into_iter().zip(answers.members) {
+            match answer {
+                Err(reason) => silent.push((id, reason)),
+                Ok(bytes) => match Answer::decode(&bytes, self.port).await {
+                    Some(Answer::Share(share)) => all.push(NodeShares::new(Some(id), vec![share])),
+                    Some(Answer::CatalogsDiffer) => return Err(Stop::CatalogsDiffer),
+                    Some(Answer::Refused(error)) => return Err(error.into()),
+                    None => silent.push((id, "ERR its answer is damaged".to_owned())),
+                },
+            }
+        }
+        Ok((all, silent))
+    }
+}
+
+impl NodeShares {
+    fn new(node: Option<HexId>, mut shares: Vec<Share>) -> NodeShares {
+        NodeShares { node, coverage: take_coverage(&mut shares), shares }
+    }
+}
+
+/// Has this node's cores carry out an order.
+pub(super) async fn own_shares(port: &Port, order: Order) -> Result<Vec<Share>, Stop> {
+    accept(port.round(Round { own: Some(order), ..Round::default() }).await.own)
+}
+
+/// What the cores of one node have searched together.
+pub(super) fn take_coverage(shares: &mut [Share]) -> Coverage {
+    let mut coverage = Coverage::default();
+    shares.iter_mut().filter_map(|share| share.coverage.take()).for_each(|other| coverage.add(*other));
+    coverage
+}
+
+fn accept(results: Vec<Result<Share, Failure>>) -> Result<Vec<Share>, Stop> {
+    let stop = |failure| if let Failure::Refused(error) = failure { Stop::Refused(error) } else { Stop::Interrupted };
+    results.into_iter().map(|result| result.map_err(stop)).collect()
+}
+
+fn without_overlaps(mut answers: Vec<NodeShares>) -> Vec<NodeShares> {
+    let mut claimed = SlotSet::new();
+    let mut disputed = SlotSet::new();
+    for NodeShares { coverage, .. } in &answers {
+        disputed = disputed.with(&claimed.common(&coverage.searched));
+        claimed = claimed.with(&coverage.searched);
+    }
+    answers.retain(|answer| !answer.coverage.searched.is_empty() && !answer.coverage.searched.overlaps(&disputed));
+    answers
+}
+
+/// Whether a node will refuse again.
+fn is_lasting(reason: &str) -> bool {
+    ["ERR", "NOAUTH", "NOPERM", "WRONGPASS"].iter().any(|code| reason.starts_with(code))
+}
+
+/// The error for slots that have no share. It names the node that is most likely the cause.
+fn missing_shard(topology: &Topology, remaining: &SlotSet, silent: &Silent) -> SearchError {
+    let reason_of = |member: &Member| match silent.iter().find(|(id, _)| *id == member.id) {
+        Some((_, reason)) => Some(reason.as_str()),
+        None => member.is_failing.then_some("it has failed"),
+    };
+    let mut owners = topology.members.iter().filter(|member| member.slots.overlaps(remaining));
+    let blamed = owners.clone().chain(&topology.members).find_map(|member| Some((member, reason_of(member)?)));
+    let blamed = blamed
+        .or_else(|| owners.next().filter(|_| !topology.is_down).map(|member| (member, "it does not serve its slots")));
+    SearchError(match blamed {
+        Some((Member { id, host, port, .. }, reason)) => {
+            let code = if is_lasting(reason) { "ERR" } else { "CLUSTERDOWN" };
+            format!("{code} The shard of {host}:{port} ({}) gives no answer: {reason}", id.as_str())
+        }
+        None => "CLUSTERDOWN The cluster is down".to_owned(),
+    })
+}

@@ -1,0 +1,132 @@
+//! Writes the replies that have rows.
+
+use std::collections::VecDeque;
+
+use super::port::Port;
+use crate::resp::{Reply, RespVersion};
+use crate::search::load::unpack;
+use crate::search::plan::{Layout, Output, SEARCH_COLUMNS};
+use crate::search::rows::Row;
+use crate::search::value::{Value, format_exactly, format_number};
+
+/// Writes the first `count` rows and removes them. `total` is the number of rows before the last limit.
+pub(super) async fn write_rows(
+    port: &Port,
+    reply: &mut Reply<'_>,
+    output: &Output,
+    total: u64,
+    rows: &mut VecDeque<Row>,
+    count: usize,
+) {
+    let count = count.min(rows.len());
+    let is_v3 = reply.version() == RespVersion::V3;
+    let total = total.cast_signed();
+    match output {
+        Output::Hybrid { .. } => {
+            reply.map(4);
+            reply.simple("total_results");
+            reply.integer(total);
+            reply.simple("results");
+            reply.array(count);
+        }
+        _ if is_v3 => {
+            reply.raw(b"%5\r\n+attributes\r\n*0\r\n+total_results\r\n");
+            reply.integer(total);
+            reply.raw(b"+format\r\n+STRING\r\n+results\r\n");
+            reply.array(count);
+        }
+        _ => {
+            reply.array(1 + count * items_per_row(output));
+            reply.integer(total);
+        }
+    }
+    for row in std::iter::from_fn(|| rows.pop_front()).take(count) {
+        write_row(reply, output, &row);
+        port.pace().await;
+    }
+    match output {
+        Output::Hybrid { .. } => reply.raw(b"+warnings\r\n*0\r\n+execution_time\r\n"),
+        _ if is_v3 => reply.raw(b"+warning\r\n*0\r\n"),
+        _ => {}
+    }
+}
+
+fn items_per_row(output: &Output) -> usize {
+    match output {
+        Output::Search { layout, with_scores, with_payloads, with_sort_keys } => {
+            [true, *with_scores, *with_payloads, *with_sort_keys, layout.is_some()].into_iter().map(usize::from).sum()
+        }
+        _ => 1,
+    }
+}
+
+/// In RESP3 a row is a map. In RESP2 its items follow each other without their names.
+fn write_row(reply: &mut Reply<'_>, output: &Output, row: &Row) {
+    let has_names = reply.version() == RespVersion::V3 && !matches!(output, Output::Hybrid { .. });
+    let name = |reply: &mut Reply<'_>, name| has_names.then(|| reply.simple(name));
+    has_names.then(|| reply.map(items_per_row(output) + 1));
+    let layout = match output {
+        Output::Aggregate { layout, .. } | Output::Hybrid { layout } => Some(layout),
+        Output::Search { layout, with_scores, with_payloads, with_sort_keys } => {
+            name(reply, "id");
+            reply.bulk(&row.key);
+            if *with_scores {
+                name(reply, "score");
+                reply.double(row.get(SEARCH_COLUMNS.score).number().unwrap_or(0.0));
+            }
+            if *with_payloads {
+                name(reply, "payload");
+                write_value(reply, row.get(SEARCH_COLUMNS.payload));
+            }
+            if *with_sort_keys {
+                name(reply, "sortkey");
+                match row.get(SEARCH_COLUMNS.sort_key) {
+                    Value::Number(number) => reply.bulk(format!("#{}", format_exactly(*number)).as_bytes()),
+                    Value::Text(text) => reply.bulk(&[b"$", &text[..]].concat()),
+                    _ => reply.null(),
+                }
+            }
+            layout.as_ref()
+        }
+    };
+    if let Some(layout) = layout {
+        name(reply, "extra_attributes");
+        write_fields(reply, layout, row);
+    }
+    has_names.then(|| reply.raw(b"+values\r\n*0\r\n"));
+}
+
+/// A column takes the place of a packed field with the same name.
+fn write_fields(reply: &mut Reply<'_>, layout: &Layout, row: &Row) {
+    let columns = layout
+        .columns
+        .iter()
+        .map(|(name, column)| (name, row.get(*column)))
+        .filter(|(_, value)| **value != Value::Missing);
+    let packed = unpack(layout.content.map_or(&Value::Missing, |column| row.get(column)));
+    let packed = packed.filter(|(name, _)| columns.clone().all(|(other, _)| **other != **name));
+    reply.map(columns.clone().count() + packed.clone().count());
+    for (name, value) in columns.clone() {
+        reply.bulk(name);
+        write_value(reply, value);
+    }
+    for (name, value) in packed {
+        reply.bulk(name);
+        match value {
+            Some(value) => reply.bulk(value),
+            None => reply.null(),
+        }
+    }
+}
+
+fn write_value(reply: &mut Reply<'_>, value: &Value) {
+    match value {
+        Value::Missing | Value::Null => reply.null(),
+        Value::Number(number) => reply.bulk(format_number(*number).as_bytes()),
+        Value::Text(text) => reply.bulk(text),
+        Value::List(items) => {
+            reply.array(items.len());
+            items.iter().for_each(|item| write_value(reply, item));
+        }
+    }
+}

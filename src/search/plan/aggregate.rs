@@ -1,0 +1,99 @@
+//! Reads FT.AGGREGATE.
+
+use super::options::{Defaults, Options};
+use super::pipeline::{Pipeline, Stages};
+use super::{CursorOptions, Output, Plan, Request, Source};
+use crate::search::error::SearchResult;
+use crate::search::rows::{Collect, SortKey, Sorting};
+use crate::search::schema::Definition;
+use crate::search::words::{Words, unknown_option};
+
+const UNSUPPORTED: &[&str] = &["FORMAT", "EXPANDER", "NOSTOPWORDS", "WITHSCHEMA"];
+const CURSOR_DEFAULT: CursorOptions = CursorOptions { count: 1000, idle_max_ms: 300_000 };
+
+pub fn parse(mut words: Words<'_>, definition: &Definition, defaults: Defaults) -> SearchResult<Request> {
+    let text = words.value("the query")?;
+    let mut options = Options::new(defaults);
+    let mut has_scores = false;
+    let mut cursor = None;
+    // The steps may name the distances of the query, which needs the parameters behind them. So they are read afterwards.
+    let mut steps = Vec::new();
+    while let Some(option) = words.next_option() {
+        match &option[..] {
+            b"ADDSCORES" => has_scores = true,
+            b"WITHCURSOR" => cursor = Some(read_cursor(&mut words)?),
+            _ if options.read(&option, &mut words)? => {}
+            _ => {
+                let arguments = words;
+                skip_step(&option, &mut words, UNSUPPORTED)?;
+                steps.push((option, arguments));
+            }
+        }
+    }
+    let query = options.parse_query(text, definition)?;
+    let mut pipeline = Pipeline::new(definition);
+    for (index, clause) in query.vectors.iter().enumerate() {
+        let Some(name) = &clause.name else { continue };
+        let column = pipeline.add_column(name, Some(Source::Distance(index)), true)?;
+        if clause.count.is_some() {
+            // The nearest documents are chosen first, among those of all cores.
+            let keys = vec![SortKey { column, is_descending: false }];
+            pipeline.close_stage(Collect::Sort(Sorting { keys, kept_count: clause.count, ..Sorting::default() }));
+        }
+    }
+    if has_scores {
+        pipeline.add_column(b"__score", Some(Source::Score), true)?;
+    }
+    for (option, mut arguments) in steps {
+        pipeline.read(&option, &mut arguments)?;
+    }
+    let Stages { early, late, mut stages, layout } = pipeline.finish(true);
+    let plan = Plan { query, scorer: has_scores.then_some(options.scorer), early, stage: stages.remove(0), late };
+    Ok(Request {
+        plans: vec![plan],
+        fusion: None,
+        stages,
+        output: Output::Aggregate { layout, cursor },
+        timeout_ms: options.timeout_ms,
+    })
+}
+
+/// Passes over the arguments of a step of the pipeline.
+///
+/// # Errors
+/// Some are missing, or the option in upper case is no step.
+pub fn skip_step(option: &[u8], words: &mut Words<'_>, unsupported: &[&str]) -> SearchResult<()> {
+    let skip_if =
+        |words: &mut Words<'_>, keyword| words.take(keyword).then(|| words.value(keyword)).transpose().map(drop);
+    match option {
+        b"LOAD" if words.take("*") => Ok(()),
+        b"LOAD" => words.list("LOAD").map(drop),
+        b"APPLY" => words.value("APPLY").and_then(|_| skip_if(words, "AS")),
+        b"FILTER" => words.value("FILTER").map(drop),
+        b"SORTBY" => words.list("SORTBY").and_then(|_| skip_if(words, "MAX")),
+        b"LIMIT" => words.value("LIMIT").and_then(|_| words.value("LIMIT")).map(drop),
+        b"GROUPBY" => {
+            words.list("GROUPBY")?;
+            while words.take("REDUCE") {
+                words.value("REDUCE")?;
+                words.list("REDUCE")?;
+                skip_if(words, "AS")?;
+            }
+            Ok(())
+        }
+        _ => Err(unknown_option(option, unsupported)),
+    }
+}
+
+fn read_cursor(words: &mut Words<'_>) -> SearchResult<CursorOptions> {
+    let mut cursor = CURSOR_DEFAULT;
+    loop {
+        if words.take("COUNT") {
+            cursor.count = words.within("COUNT", 1, u32::MAX as usize)?;
+        } else if words.take("MAXIDLE") {
+            cursor.idle_max_ms = CURSOR_DEFAULT.idle_max_ms.min(words.within("MAXIDLE", 1, usize::MAX >> 1)? as u64);
+        } else {
+            return Ok(cursor);
+        }
+    }
+}

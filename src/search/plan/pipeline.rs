@@ -1,0 +1,332 @@
+//! Reads LOAD, APPLY, FILTER, GROUPBY, SORTBY and LIMIT, and makes stages of them.
+
+use super::{Layout, Source};
+use crate::search::document::KeyType;
+use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
+use crate::search::expression::{self, Expression};
+use crate::search::load::{Content, Load};
+use crate::search::rows::{Collect, Grouping, Reducer, Reduction, SortKey, Sorting, Stage, Step};
+use crate::search::schema::Definition;
+use crate::search::words::{Words, bad_arguments, unknown_option};
+
+const COLUMNS_MAX: usize = 1024;
+const STEPS_MAX: usize = 256;
+/// Each GROUPBY can put lists into lists, whose depth is limited.
+const GROUPINGS_MAX: usize = 16;
+const SAMPLE_MAX: usize = 1000;
+/// The rows of SORTBY without MAX or LIMIT, as in Redis.
+const SORTED_ROWS_DEFAULT: usize = 10;
+
+struct Column {
+    name: Box<[u8]>,
+    is_shown: bool,
+}
+
+/// A column that a document has from the start.
+struct Loaded {
+    column: usize,
+    source: Source,
+    /// The first stage needs it.
+    is_early: bool,
+}
+
+/// The stages so far, and the columns of the rows at their end.
+pub struct Pipeline<'d> {
+    definition: &'d Definition,
+    columns: Vec<Column>,
+    loaded: Vec<Loaded>,
+    /// The column of `LOAD *`, until the rows are grouped.
+    content: Option<usize>,
+    stages: Vec<Stage>,
+    /// Those of the stage that is not complete yet.
+    steps: Vec<Step>,
+    steps_count: usize,
+    groupings_count: usize,
+    /// The stage of a SORTBY that has no limit yet.
+    unlimited_sort: Option<usize>,
+    /// How many stages there were after the last SORTBY or LIMIT.
+    open_sort: Option<usize>,
+}
+
+/// What a pipeline has become.
+pub struct Stages {
+    /// The sources of columns, as in a plan.
+    pub early: Vec<(usize, Source)>,
+    pub late: Vec<(usize, Source)>,
+    /// At least one.
+    pub stages: Vec<Stage>,
+    pub layout: Layout,
+}
+
+impl<'d> Pipeline<'d> {
+    pub fn new(definition: &'d Definition) -> Pipeline<'d> {
+        Pipeline {
+            definition,
+            columns: Vec::new(),
+            loaded: Vec::new(),
+            content: None,
+            stages: Vec::new(),
+            steps: Vec::new(),
+            steps_count: 0,
+            groupings_count: 0,
+            unlimited_sort: None,
+            open_sort: None,
+        }
+    }
+
+    /// Adds a column, and returns its index. Without a source, a step or the caller must fill it.
+    pub fn add_column(&mut self, name: &[u8], source: Option<Source>, is_shown: bool) -> SearchResult<usize> {
+        let column = self.columns.len();
+        if column == COLUMNS_MAX {
+            return Err(SearchError::too_many("properties", COLUMNS_MAX));
+        }
+        self.columns.push(Column { name: name.into(), is_shown });
+        let is_early = source.as_ref().is_some_and(|source| !source.needs_document());
+        self.loaded.extend(source.map(|source| Loaded { column, source, is_early }));
+        Ok(column)
+    }
+
+    /// Ends the current stage.
+    pub fn close_stage(&mut self, collect: Collect) {
+        self.stages.push(Stage { steps: std::mem::take(&mut self.steps), collect });
+    }
+
+    /// Reads the arguments of a step, whose name is in upper case.
+    pub fn read(&mut self, option: &[u8], words: &mut Words<'_>) -> SearchResult<()> {
+        self.steps_count += 1;
+        if self.steps_count > STEPS_MAX {
+            return Err(SearchError::too_many("steps", STEPS_MAX));
+        }
+        match option {
+            b"LOAD" => self.read_load(words)?,
+            b"APPLY" => {
+                let text = words.value("APPLY")?;
+                let expression = self.expression(text)?;
+                let name = if words.take("AS") { words.value("AS")? } else { text };
+                let column = self.existing(name).map_or_else(|| self.add_column(name, None, true), Ok)?;
+                self.columns[column].is_shown = true;
+                // A late load must not overwrite the result.
+                self.loaded
+                    .iter_mut()
+                    .filter(|loaded| loaded.column == column)
+                    .for_each(|loaded| loaded.is_early |= self.stages.is_empty());
+                self.steps.push(Step::Apply(column, expression));
+            }
+            b"FILTER" => {
+                let expression = self.expression(words.value("FILTER")?)?;
+                self.steps.push(Step::Filter(expression));
+            }
+            b"GROUPBY" => self.read_grouping(words)?,
+            b"SORTBY" => self.read_sorting(words)?,
+            b"LIMIT" => self.limit(words.unsigned("LIMIT")?, words.unsigned("LIMIT")?),
+            _ => return Err(unknown_option(option, &[])),
+        }
+        Ok(())
+    }
+
+    /// Keeps `count` rows from the one with the index `first` on.
+    pub fn limit(&mut self, first: usize, count: usize) {
+        self.unlimited_sort = None;
+        self.open_sorting().limit(first, count);
+    }
+
+    /// Shows the column with this index.
+    fn show(&mut self, column: usize) {
+        self.columns[column].is_shown = true;
+    }
+
+    /// Completes the last stage. With `limits_sorting`, a SORTBY without any limit gets the default one.
+    pub fn finish(mut self, limits_sorting: bool) -> Stages {
+        if self.stages.is_empty() || !self.steps.is_empty() {
+            self.close_stage(Collect::Sort(Sorting::default()));
+        }
+        if let Some(Collect::Sort(sorting)) =
+            self.unlimited_sort.filter(|_| limits_sorting).map(|stage| &mut self.stages[stage].collect)
+        {
+            sorting.limit(0, SORTED_ROWS_DEFAULT);
+        }
+        let (early, mut late): (Vec<_>, Vec<_>) = self.loaded.into_iter().partition(|loaded| loaded.is_early);
+        if matches!(self.stages[0].collect, Collect::Group(_)) {
+            late.clear();
+        }
+        let sources = |all: Vec<Loaded>| all.into_iter().map(|loaded| (loaded.column, loaded.source)).collect();
+        let columns = self
+            .columns
+            .into_iter()
+            .zip(0..)
+            .filter(|(column, _)| column.is_shown)
+            .map(|(column, index)| (column.name, index));
+        Stages {
+            early: sources(early),
+            late: sources(late),
+            stages: self.stages,
+            layout: Layout { columns: columns.collect(), content: self.content },
+        }
+    }
+
+    fn existing(&self, name: &[u8]) -> Option<usize> {
+        self.columns.iter().position(|column| *column.name == *name)
+    }
+
+    /// The column that a step reads. A field of the index needs no LOAD, and after `LOAD *` no field of a hash does.
+    fn column(&mut self, name: &[u8]) -> SearchResult<usize> {
+        let definition = self.definition;
+        let column = match (self.existing(name), definition.field_named(name)) {
+            (Some(column), _) => column,
+            _ if self.groupings_count > 0 => refuse!("Property `{}` not loaded nor in pipeline", Quoted(name)),
+            (None, Some(_)) if self.content.is_some() => self.add_column(
+                name,
+                Some(Source::Field(Load::named(definition, name))),
+                definition.key_type == KeyType::Json,
+            )?,
+            (None, Some(field)) => self.add_column(name, Some(Source::of_field(definition, field)), true)?,
+            (None, None) if name == b"__key" => self.add_column(name, Some(Source::Key), true)?,
+            (None, None) if self.content.is_some() => {
+                self.add_column(name, Some(Source::Field(Load::of_path(name))), false)?
+            }
+            (None, None) => refuse!("Property `{}` not loaded nor in schema", Quoted(name)),
+        };
+        if self.stages.is_empty() || self.stages.len() == 1 && self.steps.is_empty() && self.is_sorting_open() {
+            self.loaded.iter_mut().filter(|loaded| loaded.column == column).for_each(|loaded| loaded.is_early = true);
+        }
+        Ok(column)
+    }
+
+    /// The column for an argument such as `@name`. `option` is for the error.
+    fn property(&mut self, word: &[u8], option: &str) -> SearchResult<usize> {
+        match word.strip_prefix(b"@") {
+            Some(name) => self.column(name),
+            None => Err(bad_arguments(option, &format!("Unknown property `{0}`. Did you mean `@{0}`?", Quoted(word)))),
+        }
+    }
+
+    fn expression(&mut self, text: &[u8]) -> SearchResult<Expression> {
+        expression::parse(text, &mut |name| self.column(name))
+    }
+
+    fn read_load(&mut self, words: &mut Words<'_>) -> SearchResult<()> {
+        if self.groupings_count > 0 {
+            refuse!("LOAD cannot be applied after projectors or reducers");
+        }
+        if words.take("*") {
+            let source = Source::Content(Content::whole(self.definition.key_type, false));
+            self.content = Some(self.add_column(b"", Some(source), false)?);
+            return Ok(());
+        }
+        let mut list = words.list("LOAD")?;
+        while let Some(word) = list.next_word() {
+            let name = word.strip_prefix(b"@").unwrap_or(word);
+            let shown = if list.take("AS") { list.value("LOAD path AS name")? } else { name };
+            let source = if name == b"__key" { Source::Key } else { Source::Field(Load::named(self.definition, name)) };
+            match self.existing(shown) {
+                Some(column) => self.show(column),
+                None => _ = self.add_column(shown, Some(source), true)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the last stage is a SORTBY or a LIMIT that the other one of these can complete.
+    fn is_sorting_open(&self) -> bool {
+        self.steps.is_empty() && self.open_sort == Some(self.stages.len())
+    }
+
+    /// As in Redis, a SORTBY and a LIMIT next to each other are one step, whichever comes first.
+    fn open_sorting(&mut self) -> &mut Sorting {
+        if !self.is_sorting_open() {
+            self.close_stage(Collect::Sort(Sorting::default()));
+            self.open_sort = Some(self.stages.len());
+        }
+        let Some(Stage { collect: Collect::Sort(sorting), .. }) = self.stages.last_mut() else {
+            unreachable!("it sorts")
+        };
+        sorting
+    }
+
+    fn read_sorting(&mut self, words: &mut Words<'_>) -> SearchResult<()> {
+        let mut list = words.list("SORTBY")?;
+        let mut keys = Vec::new();
+        while let Some(word) = list.next_word() {
+            let column = self.property(word, "SORTBY")?;
+            keys.push(SortKey { column, is_descending: !list.take("ASC") && list.take("DESC") });
+        }
+        let max = words.take("MAX").then(|| words.unsigned("MAX")).transpose()?.filter(|max| *max > 0);
+        let sorting = self.open_sorting();
+        if !sorting.keys.is_empty() {
+            refuse!("Multiple SORTBY steps are not allowed. Sort multiple fields in a single step");
+        }
+        sorting.is_newest_first = keys.last().is_some_and(|key| key.is_descending);
+        sorting.keys = keys;
+        max.inspect(|max| sorting.limit(sorting.skipped_count, *max));
+        self.unlimited_sort = sorting.kept_count.is_none().then(|| self.stages.len() - 1);
+        Ok(())
+    }
+
+    fn read_grouping(&mut self, words: &mut Words<'_>) -> SearchResult<()> {
+        if self.groupings_count == GROUPINGS_MAX {
+            return Err(SearchError::too_many("GROUPBY steps", GROUPINGS_MAX));
+        }
+        let Words(properties) = words.list("GROUPBY")?;
+        let columns = properties.iter().map(|word| self.property(word, "GROUPBY")).collect::<SearchResult<_>>()?;
+        let mut names: Vec<Vec<u8>> = properties.iter().map(|word| word[1..].to_vec()).collect();
+        let mut reducers = Vec::new();
+        while words.take("REDUCE") {
+            let function = words.value("REDUCE")?;
+            let arguments = words.list("REDUCE")?;
+            reducers.push(self.read_reducer(function, arguments)?);
+            let plain: Vec<&[u8]> = arguments.0.iter().map(|word| word.strip_prefix(b"@").unwrap_or(word)).collect();
+            let generated = || [b"__generated_alias", function, &plain.join(&b',')].concat().to_ascii_lowercase();
+            names.push(if words.take("AS") { words.value("AS")?.to_vec() } else { generated() });
+        }
+        self.close_stage(Collect::Group(Grouping { columns, reducers }));
+        self.groupings_count += 1;
+        self.content = None;
+        self.columns.clear();
+        for name in names {
+            if self.existing(&name).is_some() {
+                refuse!("Property `{}` specified more than once", Quoted(&name));
+            }
+            self.add_column(&name, None, true)?;
+        }
+        Ok(())
+    }
+
+    fn read_reducer(&mut self, function: &[u8], mut arguments: Words<'_>) -> SearchResult<Reducer> {
+        let name = Quoted(function).to_string().to_ascii_uppercase();
+        let mut column = |arguments: &mut Words<'_>| {
+            arguments.value(&name).and_then(|word| self.column(word.strip_prefix(b"@").unwrap_or(word)))
+        };
+        let mut of = |reduction| column(&mut arguments).map(|column| Reducer { reduction, column });
+        let mut reducer = match name.as_str() {
+            "COUNT" => Reducer { reduction: Reduction::Count, column: 0 },
+            // The estimate may as well be exact.
+            "COUNT_DISTINCT" | "COUNT_DISTINCTISH" => of(Reduction::CountDistinct)?,
+            "SUM" => of(Reduction::Sum)?,
+            "MIN" => of(Reduction::Min)?,
+            "MAX" => of(Reduction::Max)?,
+            "AVG" => of(Reduction::Average)?,
+            "STDDEV" => of(Reduction::StandardDeviation)?,
+            "QUANTILE" => of(Reduction::Quantile(0.0))?,
+            "TOLIST" => of(Reduction::List)?,
+            "FIRST_VALUE" => of(Reduction::First(None))?,
+            "RANDOM_SAMPLE" => of(Reduction::Sample(0))?,
+            "HLL" | "HLL_SUM" | "COLLECT" => return Err(SearchError::unsupported(format_args!("REDUCE {name}"))),
+            _ => refuse!("No such reducer: {}", Quoted(function)),
+        };
+        match &mut reducer.reduction {
+            Reduction::Quantile(share) => match arguments.magnitude(&name) {
+                Ok(number @ ..=1.0) => *share = number,
+                _ => refuse!("Percentage must be between 0.0 and 1.0"),
+            },
+            Reduction::Sample(count) => *count = arguments.within(&name, 0, SAMPLE_MAX)?,
+            Reduction::First(key) if arguments.take("BY") => {
+                *key = Some(SortKey {
+                    column: column(&mut arguments)?,
+                    is_descending: !arguments.take("ASC") && arguments.take("DESC"),
+                });
+            }
+            _ => {}
+        }
+        if arguments.is_empty() { Ok(reducer) } else { Err(bad_arguments(&name, "Too many arguments")) }
+    }
+}

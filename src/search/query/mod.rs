@@ -1,0 +1,168 @@
+//! A query: which documents it matches. `parser` reads its text, with `fields` and `vectors` for those clauses.
+
+mod cursor;
+mod fields;
+mod parser;
+mod pattern;
+mod vectors;
+
+pub use fields::{read_area, read_range};
+pub use parser::parse;
+pub use pattern::Pattern;
+pub use vectors::VectorClause;
+
+use super::error::{Quoted, SearchError, SearchResult};
+use super::text::Language;
+use crate::base::geo::Shape;
+use crate::base::hash::HashSet;
+
+/// The most leaves of a query.
+const LEAVES_MAX: usize = 4096;
+
+/// A query whose fields and parameters are resolved.
+#[derive(Clone, Debug, Default)]
+pub struct Query {
+    pub root: Node,
+    pub leaves: Vec<Leaf>,
+    /// The clauses with a radius, and last the one of KNN if there is one. That applies to what `root` matches.
+    pub vectors: Vec<VectorClause>,
+}
+
+/// A condition on documents.
+#[derive(Clone, Debug, Default)]
+pub enum Node {
+    #[default]
+    Nothing,
+    All,
+    /// The index of a leaf.
+    Leaf(usize),
+    And(Vec<Node>, Proximity),
+    Or(Vec<Node>),
+    Not(Box<Node>),
+    /// Matches all documents, and adds to the scores of some.
+    Optional(Box<Node>),
+    Weighted(f64, Box<Node>),
+}
+
+/// Where the words of the operands of [`Node::And`] must stand. By default they may stand anywhere.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Proximity {
+    /// The most other words between them.
+    pub slop: Option<u32>,
+    pub is_ordered: bool,
+    /// Each stands right behind the one before.
+    pub is_phrase: bool,
+}
+
+/// A condition on one kind of field. Fields are named by their indexes in the definition.
+#[derive(Clone, Debug)]
+pub enum Leaf {
+    Text {
+        fields: Vec<usize>,
+        pattern: Pattern,
+    },
+    Tags {
+        field: usize,
+        patterns: Vec<Pattern>,
+    },
+    /// Both bounds are included.
+    Numbers {
+        field: usize,
+        min: f64,
+        max: f64,
+    },
+    Area {
+        field: usize,
+        shape: Shape,
+    },
+    Missing {
+        field: usize,
+    },
+    /// The index of a clause with a radius.
+    Near(usize),
+    /// INKEYS.
+    Keys(HashSet<Box<[u8]>>),
+}
+
+/// The options of a command that decide what the text of a query means.
+#[derive(Clone, Debug, Default)]
+pub struct QueryOptions<'a> {
+    /// 1 to 4. The later ones have the syntax of 2.
+    pub dialect: usize,
+    pub parameters: Vec<(&'a [u8], &'a [u8])>,
+    /// Words are not stemmed.
+    pub is_verbatim: bool,
+    pub language: Option<Language>,
+    /// For every sequence of words.
+    pub proximity: Proximity,
+    /// INFIELDS.
+    pub text_fields: Option<Vec<&'a [u8]>>,
+}
+
+impl<'a> QueryOptions<'a> {
+    /// The value of the parameter with this name.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn parameter(&self, name: &[u8]) -> SearchResult<&'a [u8]> {
+        let found = self.parameters.iter().find(|(known, _)| *known == name);
+        found.map(|(_, value)| *value).ok_or_else(|| SearchError(format!("No such parameter `{}`", Quoted(name))))
+    }
+
+    /// The value of the parameter that a word such as `$name` stands for. Any other word stands for itself.
+    ///
+    /// # Errors
+    /// As [`QueryOptions::parameter`].
+    pub fn resolve(&self, word: &'a [u8]) -> SearchResult<&'a [u8]> {
+        word.strip_prefix(b"$").map_or(Ok(word), |name| self.parameter(name))
+    }
+}
+
+impl Query {
+    /// Adds a leaf, and returns its node.
+    ///
+    /// # Errors
+    /// The query has too many.
+    pub fn add_leaf(&mut self, leaf: Leaf) -> SearchResult<Node> {
+        if self.leaves.len() == LEAVES_MAX {
+            return Err(SearchError::too_many("clauses in the query", LEAVES_MAX));
+        }
+        self.leaves.push(leaf);
+        Ok(Node::Leaf(self.leaves.len() - 1))
+    }
+
+    /// Lets the query match only documents that meet this condition too.
+    ///
+    /// # Errors
+    /// As [`Query::add_leaf`].
+    pub fn require(&mut self, leaf: Leaf) -> SearchResult<()> {
+        let node = self.add_leaf(leaf)?;
+        match &mut self.root {
+            Node::And(nodes, _) => nodes.push(node),
+            root => *root = Node::And(vec![std::mem::take(root), node], Proximity::default()),
+        }
+        Ok(())
+    }
+
+    /// The index of the clause of KNN.
+    pub fn nearest(&self) -> Option<usize> {
+        self.vectors.last()?.count.map(|_| self.vectors.len() - 1)
+    }
+
+    /// Whether the query has words, which give documents different scores.
+    pub fn has_text(&self) -> bool {
+        self.leaves.iter().any(|leaf| matches!(leaf, Leaf::Text { .. }))
+    }
+}
+
+impl Node {
+    /// Whether no document matches unless it meets the leaf with this index.
+    pub fn requires(&self, leaf: usize) -> bool {
+        match self {
+            Node::Leaf(own) => *own == leaf,
+            Node::And(nodes, _) => nodes.iter().any(|node| node.requires(leaf)),
+            Node::Weighted(_, node) => node.requires(leaf),
+            _ => false,
+        }
+    }
+}

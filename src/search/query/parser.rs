@@ -1,0 +1,331 @@
+//! Reads the operators and the words of a query.
+//!
+//! | | Dialect 1 | Dialect 2 |
+//! |---|---|---|
+//! | `a b \| c @n:[1 2]` | `((a b) \| c) @n:[1 2]` | `(a b) \| (c @n:[1 2])` |
+//! | `-a b` | `-(a b)` | `(-a) b` |
+//! | `@t:a b` | `@t:(a b)` | `(@t:a) b` |
+
+use super::cursor::{Cursor, begins_word};
+use super::pattern::FUZZY_CHARACTERS_MAX;
+use super::{Leaf, Node, Pattern, Proximity, Query, QueryOptions};
+use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
+use crate::search::schema::{Definition, FieldKind};
+use crate::search::text::{for_each_word, lowercase};
+use crate::search::value::parse_number;
+use crate::search::words::{named, parse_unsigned};
+
+const TEXT_BYTES_MAX: usize = 4 << 20;
+/// The most parentheses and operators within each other.
+const DEPTH_MAX: usize = 256;
+/// The most prefixes, wildcards and fuzzy words. Each is compared with all terms.
+const SCANS_MAX: usize = 256;
+const SCANNED_PATTERN_BYTES_MAX: usize = 1024;
+
+/// Reads a query.
+///
+/// # Errors
+/// Its syntax is wrong, it names an unknown field or parameter, or it exceeds a limit.
+pub fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -> SearchResult<Query> {
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(SearchError::too_many("bytes in the query", TEXT_BYTES_MAX));
+    }
+    let is_searched = |field: &usize| {
+        let field = &definition.fields[*field];
+        matches!(field.kind, FieldKind::Text { .. })
+            && options.text_fields.as_ref().is_none_or(|names| names.contains(&&*field.name))
+    };
+    let text_fields = (0..definition.fields.len()).filter(is_searched).collect();
+    let mut parser = Parser {
+        cursor: Cursor::new(text),
+        definition,
+        options,
+        query: Query::default(),
+        text_fields,
+        depth: 0,
+        scans_count: 0,
+    };
+    if !parser.peek().is_empty() {
+        parser.query.root = parser.union()?.unwrap_or_default();
+    }
+    if parser.cursor.take_arrow("[") {
+        parser.nearest()?;
+    }
+    if parser.peek().is_empty() { Ok(parser.query) } else { Err(parser.cursor.error("Syntax error")) }
+}
+
+/// Its methods return `None` for a clause that has only stop words, which counts as if it were not there.
+pub(super) struct Parser<'a> {
+    pub cursor: Cursor<'a>,
+    pub definition: &'a Definition,
+    pub options: &'a QueryOptions<'a>,
+    pub query: Query,
+    /// The fields in which words are searched for at this place.
+    pub text_fields: Vec<usize>,
+    depth: usize,
+    scans_count: usize,
+}
+
+/// The name and the value of each attribute in `=>{$name: value; ...}`.
+pub(super) type Attributes<'a> = Vec<(Vec<u8>, &'a [u8])>;
+
+impl<'a> Parser<'a> {
+    pub fn is_first_dialect(&self) -> bool {
+        self.options.dialect == 1
+    }
+
+    fn peek(&mut self) -> &'a [u8] {
+        self.cursor.skip_separators(!self.is_first_dialect())
+    }
+
+    fn is_at_end_of_sequence(&mut self) -> bool {
+        matches!(self.peek(), [] | [b')' | b'|' | b'=', ..])
+    }
+
+    fn take_bar(&mut self) -> bool {
+        self.peek();
+        self.cursor.take_here("|")
+    }
+
+    /// The lowest level of the grammar. In dialect 1, the operands of the sequence have taken all bars.
+    fn union(&mut self) -> SearchResult<Option<Node>> {
+        let mut nodes = Vec::from_iter(self.sequence(&|_| true)?);
+        while self.take_bar() {
+            nodes.extend(self.sequence(&|_| true)?);
+        }
+        Ok(join(nodes, Node::Or))
+    }
+
+    /// Reads one operand, and more for as long as `goes_on` is true for the text that follows.
+    fn sequence(&mut self, goes_on: &dyn Fn(&[u8]) -> bool) -> SearchResult<Option<Node>> {
+        let mut nodes = Vec::new();
+        loop {
+            nodes.extend(if self.is_first_dialect() { self.tight_union()? } else { self.operand()? });
+            if self.is_at_end_of_sequence() || !goes_on(self.cursor.rest()) {
+                return Ok(self.all_of(nodes));
+            }
+        }
+    }
+
+    /// In dialect 1 a bar binds tighter than a blank, except one between two words.
+    fn tight_union(&mut self) -> SearchResult<Option<Node>> {
+        let mut choices = Vec::new();
+        loop {
+            let begins_with_word = begins_word(self.peek());
+            let mut words = Vec::from_iter(self.operand()?);
+            while begins_with_word && begins_word(self.peek()) {
+                words.extend(self.operand()?);
+            }
+            choices.extend(self.all_of(words));
+            if !self.take_bar() {
+                return Ok(join(choices, Node::Or));
+            }
+        }
+    }
+
+    fn all_of(&self, nodes: Vec<Node>) -> Option<Node> {
+        join(nodes, |nodes| Node::And(nodes, self.options.proximity))
+    }
+
+    /// Reads what `-` or `~` applies to.
+    fn prefixed(&mut self) -> SearchResult<Option<Box<Node>>> {
+        let node = if self.is_first_dialect() {
+            self.sequence(&|rest| !matches!(rest[0], b'-' | b'~'))?
+        } else {
+            self.operand()?
+        };
+        Ok(node.map(Box::new))
+    }
+
+    /// Reads what `@field:` applies to, for text fields.
+    pub fn scoped(&mut self) -> SearchResult<Option<Node>> {
+        match self.peek() {
+            [b'*', rest @ ..] if !begins_word(rest) => Err(self.cursor.error("Syntax error")),
+            _ if self.is_first_dialect() => self.sequence(&|rest| !matches!(rest[0], b'@' | b'(' | b'-' | b'~')),
+            _ => self.operand(),
+        }
+    }
+
+    fn operand(&mut self) -> SearchResult<Option<Node>> {
+        self.depth += 1;
+        if self.depth > DEPTH_MAX {
+            return Err(SearchError::too_many("levels in the query", DEPTH_MAX));
+        }
+        self.peek();
+        let node = match () {
+            () if self.cursor.take_here("(") => {
+                let node = self.union()?;
+                self.cursor.expect(")").map(|()| node)?
+            }
+            () if self.cursor.take_here("-") => self.prefixed()?.map(Node::Not),
+            () if self.cursor.take_here("~") => self.prefixed()?.map(Node::Optional),
+            () if self.cursor.take_here("@") => self.field_clause()?,
+            () => self.term()?,
+        };
+        self.depth -= 1;
+        self.with_attributes(node)
+    }
+
+    fn term(&mut self) -> SearchResult<Option<Node>> {
+        if !self.is_first_dialect() {
+            if self.cursor.take_here("ismissing(") {
+                return self.missing().map(Some);
+            }
+            if let Some(pattern) = self.cursor.wildcard()? {
+                return self.text_leaf(Pattern::Wildcard(lowercase(self.options.resolve(pattern)?))).map(Some);
+            }
+        }
+        if let Some(text) = self.cursor.quoted()? {
+            return self.phrase(text);
+        }
+        let edits_max = (0..3).take_while(|_| self.cursor.take_here("%")).count();
+        if edits_max > 0 {
+            return self.fuzzy(edits_max).map(Some);
+        }
+        let has_star_before = self.cursor.take_here("*");
+        if has_star_before && !begins_word(self.cursor.rest()) && !self.cursor.rest().starts_with(b"$") {
+            return Ok(Some(Node::All));
+        }
+        let word = self.word()?;
+        let pattern = match (has_star_before, self.cursor.take_here("*")) {
+            _ if word.is_empty() => return self.phrase(b""),
+            (true, true) => Pattern::Infix(word),
+            (true, false) => Pattern::Suffix(word),
+            (false, true) => Pattern::Prefix(word),
+            _ if self.definition.stop_words.contain(&word) => return Ok(None),
+            _ if self.options.is_verbatim => Pattern::Exact(word),
+            _ => {
+                let stem = self.options.language.unwrap_or(self.definition.language).stem(&word);
+                Pattern::Stemmed { stem: stem.unwrap_or_else(|| word.clone()), word }
+            }
+        };
+        self.text_leaf(pattern).map(Some)
+    }
+
+    /// Reads a word or a parameter, and returns its text in lower case.
+    fn word(&mut self) -> SearchResult<Vec<u8>> {
+        let is_parameter = self.cursor.take_here("$");
+        let word = self.cursor.word()?;
+        Ok(lowercase(if is_parameter { self.options.parameter(&word)? } else { &word }))
+    }
+
+    fn fuzzy(&mut self, edits_max: usize) -> SearchResult<Node> {
+        self.cursor.skip_blanks();
+        let word: Vec<char> = String::from_utf8_lossy(&self.word()?).chars().collect();
+        if word.len() > FUZZY_CHARACTERS_MAX {
+            return Err(SearchError::too_many("characters in a fuzzy word", FUZZY_CHARACTERS_MAX));
+        }
+        (0..edits_max).try_for_each(|_| self.cursor.expect("%"))?;
+        self.text_leaf(Pattern::Fuzzy(word, edits_max))
+    }
+
+    /// A phrase is split as the texts of documents are.
+    fn phrase(&mut self, text: &[u8]) -> SearchResult<Option<Node>> {
+        let definition = self.definition;
+        if text.is_empty() {
+            self.check_empty(self.text_fields.iter().any(|field| definition.fields[*field].indexes_empty))?;
+            return self.text_leaf(Pattern::Exact(Vec::new())).map(Some);
+        }
+        let mut nodes = Ok(Vec::new());
+        for_each_word(text, &mut Vec::new(), &mut |word| {
+            if let Ok(found) = &mut nodes
+                && !definition.stop_words.contain(word)
+                && let Err(error) = self.text_leaf(Pattern::Exact(word.to_vec())).map(|node| found.push(node))
+            {
+                nodes = Err(error);
+            }
+        });
+        Ok(join(nodes?, |nodes| Node::And(nodes, Proximity { slop: Some(0), is_ordered: true, is_phrase: true })))
+    }
+
+    /// Refuses a search for the empty text in a field that does not index it.
+    pub fn check_empty(&self, is_indexed: bool) -> SearchResult<()> {
+        if !is_indexed {
+            refuse!("Use `INDEXEMPTY` in field creation in order to index and query for empty strings");
+        }
+        Ok(())
+    }
+
+    /// Counts a pattern against the limits.
+    pub fn admit(&mut self, pattern: &Pattern) -> SearchResult<()> {
+        self.scans_count += usize::from(pattern.needs_scan());
+        match pattern {
+            Pattern::Wildcard(text) if text.len() > SCANNED_PATTERN_BYTES_MAX => {
+                Err(SearchError::too_many("bytes in a wildcard", SCANNED_PATTERN_BYTES_MAX))
+            }
+            _ if self.scans_count > SCANS_MAX => {
+                Err(SearchError::too_many("prefixes, wildcards and fuzzy words", SCANS_MAX))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn text_leaf(&mut self, pattern: Pattern) -> SearchResult<Node> {
+        self.admit(&pattern)?;
+        self.query.add_leaf(Leaf::Text { fields: self.text_fields.clone(), pattern })
+    }
+
+    /// Reads `=>{...}` if it is next.
+    pub fn attributes(&mut self) -> SearchResult<Attributes<'a>> {
+        let mut attributes = Vec::new();
+        if self.cursor.take_arrow("{") {
+            while !self.cursor.take("}") {
+                self.cursor.expect("$")?;
+                let name = self.cursor.word()?.to_ascii_uppercase();
+                self.cursor.expect(":")?;
+                attributes.push((name, self.options.resolve(self.cursor.until(b";}").trim_ascii())?));
+                self.cursor.take(";");
+            }
+        }
+        Ok(attributes)
+    }
+
+    fn with_attributes(&mut self, mut node: Option<Node>) -> SearchResult<Option<Node>> {
+        let mut weight = None;
+        for (name, value) in self.attributes()? {
+            let invalid = || {
+                SearchError(format!("Invalid value ({}) for `{}`", Quoted(value), Quoted(&name.to_ascii_lowercase())))
+            };
+            // A single word has no proximity.
+            let mut unused = Proximity::default();
+            let proximity = match &mut node {
+                Some(Node::And(_, proximity)) if !proximity.is_phrase => proximity,
+                _ => &mut unused,
+            };
+            match &name[..] {
+                b"WEIGHT" => {
+                    weight = Some(
+                        parse_number(value)
+                            .filter(|weight| weight.is_finite() && *weight >= 0.0)
+                            .ok_or_else(invalid)?,
+                    )
+                }
+                b"SLOP" if value == b"-1" => proximity.slop = None,
+                b"SLOP" => {
+                    proximity.slop =
+                        Some(parse_unsigned(value).and_then(|slop| slop.try_into().ok()).ok_or_else(invalid)?)
+                }
+                b"INORDER" => {
+                    proximity.is_ordered = named(value, &[("true", true), ("1", true), ("false", false), ("0", false)])
+                        .ok_or_else(invalid)?
+                }
+                b"PHONETIC" => return Err(SearchError::unsupported("$phonetic")),
+                _ => match node {
+                    Some(Node::Leaf(leaf)) if let Leaf::Near(clause) = self.query.leaves[leaf] => {
+                        self.query.vectors[clause].set(&name, value)?
+                    }
+                    _ => refuse!("Invalid attribute {}", Quoted(&name.to_ascii_lowercase())),
+                },
+            }
+        }
+        Ok(match weight {
+            Some(weight) => node.map(|node| Node::Weighted(weight, Box::new(node))),
+            None => node,
+        })
+    }
+}
+
+/// Combines nodes if there are several.
+fn join(mut nodes: Vec<Node>, combine: impl FnOnce(Vec<Node>) -> Node) -> Option<Node> {
+    if nodes.len() > 1 { Some(combine(nodes)) } else { nodes.pop() }
+}

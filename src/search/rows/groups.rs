@@ -1,0 +1,104 @@
+//! GROUPBY: one row for all rows with the same values in some columns.
+
+use std::collections::BTreeMap;
+
+use super::Row;
+use super::reducers::{Reducer, State};
+use crate::search::error::{SearchError, SearchResult};
+use crate::search::value::Value;
+
+/// The most groups that one row counts for.
+const GROUPS_PER_ROW_MAX: usize = 65_536;
+
+/// The row of a group has the values of `columns`, and then one for each reducer.
+#[derive(Clone, Debug)]
+pub struct Grouping {
+    pub columns: Vec<usize>,
+    pub reducers: Vec<Reducer>,
+}
+
+#[derive(Debug)]
+struct Group {
+    /// The lowest of its rows.
+    sequence: u64,
+    values: Vec<Value>,
+    states: Vec<State>,
+}
+
+/// Groups by their encoded values. A tree grows without a pause, and has the same order everywhere.
+#[derive(Debug, Default)]
+pub struct Groups {
+    groups: BTreeMap<Box<[u8]>, Group>,
+    name: Vec<u8>,
+    pub memory_bytes: usize,
+}
+
+impl Groups {
+    /// Adds a row to its group. A row with lists counts for each combination of their items.
+    pub fn add(&mut self, grouping: &Grouping, row: &Row) -> SearchResult<()> {
+        let choices = |column: &usize| match row.get(*column) {
+            Value::List(items) if !items.is_empty() => &items[..],
+            Value::List(_) | Value::Missing => &[Value::Null],
+            value => std::slice::from_ref(value),
+        };
+        let count = grouping.columns.iter().map(|column| choices(column).len()).fold(1, usize::saturating_mul);
+        if count > GROUPS_PER_ROW_MAX {
+            return Err(SearchError::too_many("groups for one row", GROUPS_PER_ROW_MAX));
+        }
+        for combination in 0..count {
+            let values = grouping.columns.iter().map(choices).scan(combination, |rest, items| {
+                let item = &items[*rest % items.len()];
+                *rest /= items.len();
+                Some(item)
+            });
+            self.change(grouping, values, row.sequence, &mut |index, state| state.add(&grouping.reducers[index], row));
+        }
+        Ok(())
+    }
+
+    /// Adds a partial row.
+    pub fn merge(&mut self, grouping: &Grouping, mut row: Row) {
+        row.values.resize(grouping.columns.len() + grouping.reducers.len(), Value::Missing);
+        let (values, partials) = row.values.split_at_mut(grouping.columns.len());
+        self.change(grouping, values.iter(), row.sequence, &mut |index, state| {
+            state.merge(&grouping.reducers[index], std::mem::take(&mut partials[index]))
+        });
+    }
+
+    /// Removes a group, and returns its row.
+    pub fn pop_last(&mut self, grouping: &Grouping, is_final: bool) -> Option<Row> {
+        let (_, Group { sequence, mut values, states }) = self.groups.pop_last()?;
+        let results = states.into_iter().zip(&grouping.reducers);
+        values.extend(
+            results.map(|(state, reducer)| if is_final { state.finish(reducer) } else { state.into_partial() }),
+        );
+        Some(Row { sequence, values, ..Row::default() })
+    }
+
+    /// Lets `update` change each state of the group with these values. It returns by how many bytes the state has grown.
+    fn change<'a>(
+        &mut self,
+        grouping: &Grouping,
+        values: impl Iterator<Item = &'a Value> + Clone,
+        sequence: u64,
+        update: &mut dyn FnMut(usize, &mut State) -> usize,
+    ) {
+        self.name.clear();
+        values.clone().for_each(|value| value.encode(&mut self.name));
+        let group = match self.groups.get_mut(&self.name[..]) {
+            Some(group) => group,
+            None => {
+                let states: Vec<State> = grouping.reducers.iter().map(State::new).collect();
+                self.memory_bytes += 2 * (self.name.len() + size_of::<Group>()) + size_of_val(&states[..]);
+                self.groups.entry(self.name[..].into()).or_insert(Group {
+                    sequence,
+                    values: values.cloned().collect(),
+                    states,
+                })
+            }
+        };
+        group.sequence = group.sequence.min(sequence);
+        self.memory_bytes +=
+            group.states.iter_mut().enumerate().map(|(index, state)| update(index, state)).sum::<usize>();
+    }
+}

@@ -8,6 +8,7 @@
 mod dictionary;
 mod doc_set;
 mod garbage;
+mod graph_files;
 mod key_map;
 mod moves;
 mod numbers;
@@ -22,6 +23,8 @@ use std::collections::{BTreeMap, VecDeque};
 pub use dictionary::{Dictionary, TermId};
 pub use doc_set::{Doc, DocSet};
 use garbage::Garbage;
+use graph_files::GraphFiles;
+pub use graph_files::{GraphName, GraphRequest};
 pub use key_map::DocRef;
 pub use moves::MovedIndexes;
 use one::Change;
@@ -96,6 +99,7 @@ pub struct Indexes {
     /// The parts that have upkeep, or work on their graphs, by index and home.
     busy_parts: VecDeque<(Version, usize)>,
     garbage: Garbage,
+    graph_files: GraphFiles,
     counters: Counters,
     record: Record,
 }
@@ -111,6 +115,7 @@ impl Default for Indexes {
             walk: Walk::default(),
             busy_parts: VecDeque::new(),
             garbage: Garbage::default(),
+            graph_files: GraphFiles::default(),
             counters: Counters::default(),
             record: Record::default(),
         }
@@ -265,7 +270,10 @@ impl Indexes {
 
     /// Whether [`Indexes::keep_up`] has anything to do.
     pub fn has_upkeep(&self) -> bool {
-        self.walk.place.is_some() || !self.busy_parts.is_empty() || !self.garbage.is_empty()
+        self.walk.place.is_some()
+            || !self.busy_parts.is_empty()
+            || !self.garbage.is_empty()
+            || self.graph_files.has_work()
     }
 
     /// Takes a step of the work that no query waits for. `oldest_query` is the number of the oldest query that has begun and
@@ -273,9 +281,10 @@ impl Indexes {
     pub fn keep_up(&mut self, documents: &dyn Documents, oldest_query: Option<u64>) {
         self.garbage.free_some();
         self.walk_some(documents);
+        self.write_graph_some();
         let Some((version, home)) = self.busy_parts.pop_front() else { return };
         self.tidy(version, home, documents);
-        let Some(Index { parts, is_building, .. }) = self.all.get_mut(&version) else { return };
+        let Some(Index { definition, parts, is_building, .. }) = self.all.get_mut(&version) else { return };
         // The rows of removed vectors are only used again, so this is when their memory goes back.
         parts[home]
             .take_if(|part| oldest_query.is_none() && part.is_empty())
@@ -284,8 +293,8 @@ impl Indexes {
         let Some(part) = &mut parts[home] else { return };
         part.free_retired(self.counters.queries, oldest_query, &mut self.garbage);
         // Queries wait for the walk, and not for graphs.
-        if !*is_building && let Some((_, vectors)) = part.vectors_mut().find(|(_, vectors)| vectors.has_work()) {
-            vectors.work();
+        if !*is_building {
+            self.graph_files.work_on(part, |field| GraphName::new(definition, field, home, self.homes.count));
         }
         part.is_listed = false;
         list_if_busy(part, (version, home), &mut self.busy_parts);
@@ -370,7 +379,9 @@ fn repack_one(index: &mut Index, home: usize, documents: &dyn Documents, record:
 }
 
 fn list_if_busy(part: &mut Part, place: (Version, usize), busy_parts: &mut VecDeque<(Version, usize)>) {
-    if !part.is_listed && (part.has_upkeep() || part.vectors_mut().any(|(_, vectors)| vectors.has_work())) {
+    if !part.is_listed
+        && (part.has_upkeep() || part.graphs_mut().any(|(_, vectors, file)| vectors.has_work() && !file.is_awaited()))
+    {
         part.is_listed = true;
         busy_parts.push_back(place);
     }

@@ -7,6 +7,7 @@ use std::hash::BuildHasher;
 
 use super::doc_set::Doc;
 use super::garbage::Garbage;
+use super::graph_files::GraphFile;
 use super::key_map::{DocRef, KeyMap};
 use super::record::Record;
 use super::segment::{DOCS_MAX, DocFacts, Segment};
@@ -35,6 +36,7 @@ pub struct Part {
     open: Option<usize>,
     /// By field.
     vectors: Vec<Option<VectorIndex>>,
+    graph_files: Vec<GraphFile>,
     /// At least the slots of all documents.
     slots: SlotSet,
     /// Slots whose keys have gone without a change of each. They wait for the next sweep.
@@ -61,6 +63,7 @@ impl Part {
             segments: Vec::new(),
             open: None,
             vectors: definition.fields.iter().map(vectors).collect(),
+            graph_files: vec![GraphFile::default(); definition.fields.len()],
             slots: SlotSet::new(),
             stale: None,
             sweep: None,
@@ -94,9 +97,10 @@ impl Part {
         self.vectors[field].as_ref()
     }
 
-    /// The vectors of all fields that have some, with the indexes of these.
-    pub fn vectors_mut(&mut self) -> impl Iterator<Item = (usize, &mut VectorIndex)> {
-        self.vectors.iter_mut().enumerate().filter_map(|(field, vectors)| Some((field, vectors.as_mut()?)))
+    /// The vectors of all fields that have some, with the indexes of these and the state of their files.
+    pub(super) fn graphs_mut(&mut self) -> impl Iterator<Item = (usize, &mut VectorIndex, &mut GraphFile)> {
+        let fields = self.vectors.iter_mut().zip(&mut self.graph_files).enumerate();
+        fields.filter_map(|(field, (vectors, file))| Some((field, vectors.as_mut()?, file)))
     }
 
     /// At least the slots of all documents.
@@ -226,6 +230,7 @@ impl Part {
     /// Forgets the numbers of queries, because the part moves to another core.
     pub fn leave_core(&mut self) {
         self.retired.iter_mut().for_each(|(_, last_reader)| *last_reader = None);
+        self.graph_files.iter_mut().for_each(GraphFile::leave_core);
         self.is_listed = false;
     }
 

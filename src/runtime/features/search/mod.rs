@@ -1,12 +1,15 @@
 //! The driver of search. Every core indexes its writes and runs `tasks`. Core 0 runs the `jobs` of commands, has the `links` to
-//! other shards, and keeps their catalogs equal (`cluster`). A node that never has an index only tests one flag.
+//! other shards, and keeps their catalogs equal (`cluster`). It also reads and writes the `graph_files`. A node that never has
+//! an index only tests one flag.
 
 mod cluster;
+mod graph_files;
 mod jobs;
 mod links;
 mod tasks;
 
 use cluster::Gossip;
+use graph_files::GraphFiles;
 use jobs::Jobs;
 pub use jobs::take_deferred;
 use links::Links;
@@ -21,7 +24,7 @@ use crate::engine::search;
 use crate::engine::spec::Group;
 use crate::keyspace::search::with_indexes;
 use crate::runtime::io::backend::{Backend, Operation};
-use crate::search::index::Definitions;
+use crate::search::index::{Definitions, GraphName, GraphRequest};
 use crate::search::scan::{Failure, Order, Share, Task};
 
 /// How long a core runs tasks or jobs in one turn.
@@ -36,6 +39,9 @@ pub enum SearchMessage {
     Share(u64, Box<Result<Share, Failure>>),
     /// The client with this id has gone.
     Left(u64),
+    GraphFile(Box<GraphRequest>),
+    /// The content of a graph's file.
+    Graph(GraphName, Box<[u8]>),
 }
 
 /// One core's state.
@@ -44,6 +50,7 @@ pub struct SearchDriver {
     /// The node has had an index or a job.
     is_used: bool,
     tasks: Tasks,
+    graph_files: GraphFiles,
     /// Core 0 only.
     jobs: Jobs,
     links: Links,
@@ -53,7 +60,7 @@ pub struct SearchDriver {
 impl Feature for SearchDriver {
     type Message = SearchMessage;
 
-    fn receive(host: &mut impl Host, _: CoreId, message: SearchMessage) {
+    fn receive(host: &mut impl Host, from: CoreId, message: SearchMessage) {
         let (core, own) = host.split::<Self>();
         own.is_used = true;
         match message {
@@ -64,6 +71,10 @@ impl Feature for SearchDriver {
             SearchMessage::Cancel(job) => own.tasks.cancel(job),
             SearchMessage::Share(job, share) => own.jobs.take_share(job, *share),
             SearchMessage::Left(client_id) => own.jobs.abandon(client_id),
+            SearchMessage::GraphFile(request) => host.on_first(|host| graph_files::carry_out(host, from, *request)),
+            SearchMessage::Graph(name, bytes) => {
+                with_indexes(&mut core.keyspace, |indexes, _| indexes.adopt_graph(name, bytes.into()))
+            }
         }
     }
 
@@ -76,7 +87,11 @@ impl Feature for SearchDriver {
     }
 
     fn tick(host: &mut impl Host) {
-        if let Some(host) = &mut state(host).is_used.then(|| host.first()).flatten() {
+        if !state(host).is_used {
+            return;
+        }
+        graph_files::tick(host);
+        if let Some(host) = &mut host.first() {
             cluster::tick(host);
             jobs::tick(host);
         }
@@ -107,9 +122,8 @@ impl Feature for SearchDriver {
 
     #[inline]
     fn work_between_turns(host: &mut impl Host, is_asked: bool) {
-        let (core, own) = host.split::<Self>();
-        if own.is_used {
-            own.tasks.index(core, is_asked);
+        if state(host).is_used {
+            index(host, is_asked);
         }
     }
 
@@ -128,13 +142,21 @@ fn state_mut(host: &mut impl Host) -> &mut SearchDriver {
     host.split().1
 }
 
+#[inline(never)]
+fn index(host: &mut impl Host, is_asked: bool) {
+    let (core, own) = host.split::<SearchDriver>();
+    for request in own.tasks.index(core, is_asked) {
+        SearchDriver::send(host, CoreId::FIRST, SearchMessage::GraphFile(Box::new(request)));
+    }
+}
+
 /// Jobs run before and after the tasks, so that a command whose keys are all on core 0 ends in one turn.
 #[inline(never)]
 fn poll_used(host: &mut impl Host) -> bool {
     let run_jobs = |host: &mut _| Host::first(host).is_some_and(|mut host| jobs::run(&mut host));
     let has_run_jobs = run_jobs(host);
     let has_run_tasks = tasks::run(host);
-    (has_run_tasks && run_jobs(host)) | has_run_tasks | has_run_jobs
+    (has_run_tasks && run_jobs(host)) | has_run_tasks | has_run_jobs | graph_files::poll(host)
 }
 
 /// Gives all cores the definitions of the catalog. While data are loaded, the cores have no indexes.
@@ -142,6 +164,7 @@ pub fn follow_catalog(host: &mut impl FirstHost) {
     state_mut(host).is_used = true;
     if !host.core().disk.loading {
         let definitions = search::definitions(&host.first_core());
+        graph_files::remove_unused(host, &definitions);
         SearchDriver::send_to_all(host, || SearchMessage::Follow(Box::new(definitions.clone())));
     }
 }

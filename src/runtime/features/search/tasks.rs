@@ -12,7 +12,7 @@ use crate::persistence::aof::changed_slots::KeyScope;
 use crate::runtime::features::Driver;
 use crate::runtime::features::host::Host;
 use crate::runtime::features::pace::Pace;
-use crate::search::index::Indexes;
+use crate::search::index::{GraphRequest, Indexes};
 use crate::search::scan::{Failure, Task};
 
 /// How long the queued writes are indexed between two turns, unless they are too many.
@@ -58,16 +58,17 @@ impl Tasks {
     }
 
     /// Indexes the queued writes, and gives the other work its share of the time. `is_asked` is true if requests wait.
-    pub fn index(&mut self, core: &mut Core, is_asked: bool) {
+    /// Returns what the indexes want done with the files of their graphs.
+    pub fn index(&mut self, core: &mut Core, is_asked: bool) -> Vec<GraphRequest> {
         if !indexes(&core.keyspace).is_some_and(|indexes| indexes.backlog() > 0 || indexes.has_upkeep()) {
-            return;
+            return Vec::new();
         }
         core.memory.stop_buffering();
         let pace = self.pace.get_or_insert_with(|| Pace::begin(core));
         let oldest_query = self.queue.iter().filter_map(|assigned| assigned.task.query_number()).min();
         let Core { keyspace, nanos, stats, .. } = core;
         let begun_ns = nanos.now_ns();
-        with_indexes(keyspace, |indexes, documents| {
+        let requests = with_indexes(keyspace, |indexes, documents| {
             while indexes.index_next(documents)
                 && (indexes.backlog() > BACKLOG_MAX || nanos.now_ns() < begun_ns + INDEXING_NS)
             {}
@@ -84,9 +85,11 @@ impl Tasks {
                 }
                 pace.spend(nanos.now_ns().saturating_sub(upkeep_begun_ns));
             }
+            indexes.take_graph_requests()
         });
         let spent_ns = core.nanos.now_ns().saturating_sub(begun_ns);
         core.note_latency("search-indexing", spent_ns);
+        requests
     }
 }
 

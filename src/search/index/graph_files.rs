@@ -1,0 +1,225 @@
+//! When the graphs of vector fields are written to files, and read from them. The runtime makes the file calls.
+//!
+//! A graph that begins with many vectors asks for its file before it links any. A file is only a hint (see
+//! `vectors::stored`), so it need not match a snapshot, and may be old, damaged or missing.
+
+use super::part::Part;
+use super::{Definitions, Indexes, list_if_busy};
+use crate::base::murmur::murmur64a;
+use crate::search::catalog::Version;
+use crate::search::codec::{put_bytes, put_list, put_number};
+use crate::search::schema::{Definition, FieldKind};
+use crate::search::vectors::{GraphWriter, VectorIndex};
+
+/// A graph with fewer vectors is built again in a fraction of a second.
+const STORED_VECTORS_MIN: usize = 1000;
+/// A graph is written when one vector in so many has changed, or fewer if no more changes come.
+const CHANGED_ONE_IN: u64 = 10;
+const CHANGED_ONE_IN_AT_REST: u64 = 100;
+/// A piece of a file is handed over when it has so many bytes.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// Names the file of a graph. It follows from what decides the graph's vectors, so FT.ALTER does not change it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct GraphName(pub u64);
+
+/// What a core wants done with a file.
+#[derive(Debug)]
+pub enum GraphRequest {
+    /// The answer goes to [`Indexes::adopt_graph`].
+    Read(GraphName),
+    /// A core writes one file at a time, and may give it up for another.
+    Write {
+        bytes: Vec<u8>,
+        is_first: bool,
+        /// With the last piece, the name that the file gets.
+        completes: Option<GraphName>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Reading {
+    #[default]
+    Undecided,
+    Asked,
+    Done,
+}
+
+/// What a part knows of the file of one graph.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct GraphFile {
+    reading: Reading,
+    /// [`VectorIndex::graph_changes`] when the file was begun, and at the last look for graphs to write.
+    stored_changes: u64,
+    seen_changes: u64,
+}
+
+impl GraphFile {
+    /// Whether the graph must wait for its file.
+    pub fn is_awaited(&self) -> bool {
+        self.reading == Reading::Asked
+    }
+
+    /// Forgets an open request, whose answer will go to another core.
+    pub fn leave_core(&mut self) {
+        if self.is_awaited() {
+            self.reading = Reading::Undecided;
+        }
+    }
+
+    fn is_outdated(&mut self, vectors: &VectorIndex) -> bool {
+        let changes = vectors.graph_changes();
+        let is_at_rest = std::mem::replace(&mut self.seen_changes, changes) == changes;
+        let one_in = if is_at_rest { CHANGED_ONE_IN_AT_REST } else { CHANGED_ONE_IN };
+        let count = vectors.linked_count();
+        count >= STORED_VECTORS_MIN && (changes - self.stored_changes) * one_in >= count as u64
+    }
+}
+
+/// The index, the home and the field of a graph.
+type Place = (Version, usize, usize);
+
+/// One core's work on files.
+#[derive(Debug, Default)]
+pub struct GraphFiles {
+    requests: Vec<GraphRequest>,
+    /// The graphs that are to be written. The last one is first.
+    outdated: Vec<Place>,
+    writing: Option<Writing>,
+}
+
+#[derive(Debug)]
+struct Writing {
+    place: Place,
+    writer: GraphWriter,
+    changes: u64,
+    bytes: Vec<u8>,
+    is_first: bool,
+    /// That of the core's indexes. If it changes, the place may have another graph.
+    generation: u64,
+}
+
+impl GraphFiles {
+    pub fn has_work(&self) -> bool {
+        self.writing.is_some() || !self.outdated.is_empty()
+    }
+
+    /// Takes a step of work on one of a part's graphs, or asks for its file first.
+    pub fn work_on(&mut self, part: &mut Part, name: impl Fn(usize) -> GraphName) {
+        let busy = part.graphs_mut().find(|(_, vectors, file)| vectors.has_work() && !file.is_awaited());
+        let Some((field, vectors, file)) = busy else { return };
+        if file.reading == Reading::Undecided && vectors.unlinked_count() >= STORED_VECTORS_MIN {
+            file.reading = Reading::Asked;
+            return self.requests.push(GraphRequest::Read(name(field)));
+        }
+        file.reading = Reading::Done;
+        vectors.work();
+    }
+}
+
+impl Indexes {
+    /// What the core wants done with files, in this order.
+    pub fn take_graph_requests(&mut self) -> Vec<GraphRequest> {
+        std::mem::take(&mut self.graph_files.requests)
+    }
+
+    /// Answers one [`GraphRequest::Read`]. `bytes` is empty if there is no file.
+    pub fn adopt_graph(&mut self, name: GraphName, bytes: Vec<u8>) {
+        for (version, index) in &mut self.all {
+            for (home, part) in index.parts.iter_mut().enumerate() {
+                let Some(part) = part else { continue };
+                let is_named = |field| GraphName::new(&index.definition, field, home, self.homes.count) == name;
+                let asking = part.graphs_mut().find(|(field, _, file)| file.is_awaited() && is_named(*field));
+                let Some((_, vectors, file)) = asking else { continue };
+                file.reading = Reading::Done;
+                if !bytes.is_empty() {
+                    vectors.adopt(bytes);
+                }
+                return list_if_busy(part, (*version, home), &mut self.busy_parts);
+            }
+        }
+    }
+
+    /// Finds the graphs whose files are outdated, unless some are still being written. To be called every few seconds.
+    pub fn find_graphs_to_write(&mut self) {
+        if self.graph_files.has_work() {
+            return;
+        }
+        for (version, index) in &mut self.all {
+            for (home, part) in index.parts.iter_mut().enumerate() {
+                for (field, vectors, file) in part.iter_mut().flat_map(|part| part.graphs_mut()) {
+                    if file.is_outdated(vectors) {
+                        self.graph_files.outdated.push((*version, home, field));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Takes a step of writing a graph.
+    pub(super) fn write_graph_some(&mut self) {
+        let GraphFiles { requests, outdated, writing } = &mut self.graph_files;
+        let generation = self.counters.generation;
+        let begun = writing.take().filter(|begun| begun.generation == generation);
+        let Some(place) = begun.as_ref().map(|begun| begun.place).or_else(|| outdated.pop()) else { return };
+        let (version, home, field) = place;
+        let Some(index) = self.all.get_mut(&version) else { return };
+        let graph = index.parts[home].as_mut().and_then(|part| part.graphs_mut().find(|graph| graph.0 == field));
+        let Some((_, vectors, file)) = graph else { return };
+        let mut current = begun.unwrap_or_else(|| Writing {
+            place,
+            writer: GraphWriter::new(),
+            changes: vectors.graph_changes(),
+            bytes: Vec::new(),
+            is_first: true,
+            generation,
+        });
+        // The part was emptied and made anew meanwhile, or is a new one on this core.
+        if vectors.graph_changes() < current.changes || vectors.linked_count() < STORED_VECTORS_MIN {
+            return;
+        }
+        let is_complete = current.writer.step(vectors, &mut current.bytes);
+        if is_complete || current.bytes.len() >= PIECE_BYTES {
+            requests.push(GraphRequest::Write {
+                bytes: std::mem::take(&mut current.bytes),
+                is_first: std::mem::take(&mut current.is_first),
+                completes: is_complete.then(|| GraphName::new(&index.definition, field, home, self.homes.count)),
+            });
+        }
+        match is_complete {
+            true => file.stored_changes = current.changes,
+            false => *writing = Some(current),
+        }
+    }
+}
+
+impl GraphName {
+    pub(super) fn new(definition: &Definition, field: usize, home: usize, homes_count: usize) -> GraphName {
+        let mut bytes = Vec::new();
+        put_list(definition.prefixes.iter().map(|prefix| &**prefix), &mut bytes);
+        put_bytes(definition.filter.as_ref().map_or(&[], |filter| &filter.text), &mut bytes);
+        put_bytes(&definition.fields[field].path, &mut bytes);
+        let mut numbers = vec![definition.key_type as usize, home, homes_count];
+        if let FieldKind::Vector(vector) = definition.fields[field].kind {
+            let (format, options) = (vector.format, vector.graph.unwrap_or_default());
+            numbers.extend([format.element as usize, format.dimensions, format.metric as usize]);
+            numbers.extend([options.links_count, options.candidates_count]);
+        }
+        numbers.into_iter().for_each(|number| put_number(number as u64, &mut bytes));
+        GraphName(murmur64a(&bytes, 0))
+    }
+}
+
+impl Definitions {
+    /// The names of all graphs that the indexes can have.
+    pub fn graph_names(&self) -> impl Iterator<Item = GraphName> {
+        let count = self.homes.count;
+        self.indexes.iter().flat_map(move |(_, definition)| {
+            let has_graph = |field: &usize| {
+                matches!(definition.fields[*field].kind, FieldKind::Vector(vector) if vector.graph.is_some())
+            };
+            let fields = (0..definition.fields.len()).filter(has_graph);
+            fields.flat_map(move |field| (0..count).map(move |home| GraphName::new(definition, field, home, count)))
+        })
+    }
+}

@@ -28,6 +28,35 @@ const HANDLER_SLICE_NS: u64 = 250_000;
 /// For so long after a flush of this shard, flushes of all others drop the indexes.
 const FLUSH_MEMORY_MS: u64 = 60_000;
 
+/// What INFO shows of search, for one core or summed over all.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SearchFigures {
+    pub indexes_count: usize,
+    pub cursors_count: usize,
+    pub memory_bytes: usize,
+    /// Written keys that are not indexed yet.
+    pub backlog: usize,
+}
+
+impl SearchFigures {
+    pub fn of(core: &Core) -> SearchFigures {
+        let (node, indexes) = (core.node.as_ref().map(|node| &node.search), indexes(&core.keyspace));
+        SearchFigures {
+            indexes_count: node.map_or(0, |node| node.catalog.indexes().count()),
+            cursors_count: node.map_or(0, |node| node.cursors.count(None)),
+            memory_bytes: indexes.map_or(0, |indexes| indexes.memory_bytes()),
+            backlog: indexes.map_or(0, |indexes| indexes.backlog()),
+        }
+    }
+
+    pub fn add(&mut self, other: SearchFigures) {
+        self.indexes_count += other.indexes_count;
+        self.cursors_count += other.cursors_count;
+        self.memory_bytes += other.memory_bytes;
+        self.backlog += other.backlog;
+    }
+}
+
 /// What exists once per node.
 #[derive(Default)]
 pub struct NodeSearch {

@@ -149,6 +149,12 @@ impl Indexes {
         self.walk.slots.count()
     }
 
+    /// The allocated bytes of all indexes, about. It visits all segments.
+    pub fn memory_bytes(&self) -> usize {
+        let parts = self.all.values().flat_map(Index::parts).map(|(_, part)| part.memory_bytes());
+        parts.map(|(segments, vectors)| segments + vectors).sum()
+    }
+
     /// The allocated bytes that wait to be freed, about.
     pub fn garbage_bytes(&self) -> usize {
         self.garbage.memory_bytes

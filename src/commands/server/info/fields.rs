@@ -11,7 +11,7 @@ use crate::engine::accounts::log::Reason;
 use Coming::Persistence;
 use Section::{
     Clients, Cluster, ClusterInfo, Commandstats, Cores, Cpu, Debug as Debugging, Errorstats, Group, Keyspace,
-    Latencystats, Memory, Modules, Persistence as Saved, Replication as Replicas, Server, Stats,
+    Latencystats, Memory, Modules, Persistence as Saved, Replication as Replicas, Search, Server, Stats,
 };
 
 use super::figures::{DatabaseFigures, Figures, human, ratio};
@@ -41,12 +41,13 @@ pub enum Section {
     Group,
     Keyspace,
     Cores,
+    Search,
     Debug,
 }
 
 impl Section {
     /// In the order of the reply.
-    pub const ALL: [Section; 17] = [
+    pub const ALL: [Section; 18] = [
         Section::Server,
         Section::Clients,
         Section::Memory,
@@ -63,6 +64,7 @@ impl Section {
         Section::Group,
         Section::Keyspace,
         Section::Cores,
+        Section::Search,
         Section::Debug,
     ];
 
@@ -84,21 +86,20 @@ impl Section {
             Section::Group => "Group",
             Section::Keyspace => "Keyspace",
             Section::Cores => "Cores",
+            Section::Search => "Search",
             Section::Debug => "Debug",
         }
     }
 
     /// Shown by INFO without arguments: what Redis shows then, and `Group` on a member of a failover group.
     pub const fn is_default(self) -> bool {
-        !matches!(
-            self,
-            Section::Commandstats | Section::Latencystats | Section::ClusterInfo | Section::Cores | Section::Debug
-        )
+        self.is_in_all()
+            && !matches!(self, Section::Commandstats | Section::Latencystats | Section::ClusterInfo | Section::Cores)
     }
 
     /// Shown by `all` and `everything`.
     pub const fn is_in_all(self) -> bool {
-        !matches!(self, Section::Debug)
+        !matches!(self, Section::Search | Section::Debug)
     }
 
     /// Does the argument name this section?
@@ -580,6 +581,12 @@ pub const FIELDS: &[Field] = &[
     is(Cores, "key_loans", |f| f.stats.loans.to_string()),
     is(Cores, "active_cores_changes", |f| f.stats.active_cores_changes.to_string()),
     is(Cores, "active_cores_reason", |f| f.common.active_cores_reason.to_owned()),
+    //
+    is(Search, "search_number_of_indexes", |f| f.search.indexes_count.to_string()),
+    is(Search, "search_used_memory_indexes", |f| f.search.memory_bytes.to_string()),
+    is(Search, "search_used_memory_indexes_human", |f| human(f.search.memory_bytes as u64)),
+    is(Search, "search_queued_writes", |f| f.search.backlog.to_string()),
+    is(Search, "search_open_cursors", |f| f.search.cursors_count.to_string()),
     //
     until(Debugging, "eventloop_duration_aof_sum", "0", Persistence),
     is(Debugging, "eventloop_duration_cron_sum", |f| (f.stats.ticks_ns / 1000).to_string()),

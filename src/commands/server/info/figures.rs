@@ -15,6 +15,7 @@ use crate::engine::host::{CpuTimes, ProcessMemory};
 use crate::engine::memory_limit::HeldMemory;
 use crate::engine::readiness::{self, ProbeFailure};
 use crate::engine::scripting::ScriptFigures;
+use crate::engine::search::SearchFigures;
 use crate::engine::spec::Part;
 use crate::engine::stats::CoreStats;
 use crate::engine::table::table;
@@ -46,6 +47,8 @@ pub struct Wanted {
     pub memory: bool,
     /// The text of CLUSTER INFO: visits every node.
     pub cluster: bool,
+    /// The memory of the search indexes: visits all their segments.
+    pub search: bool,
 }
 
 /// One core's memory.
@@ -74,6 +77,7 @@ pub struct Share {
     migrate_sockets: usize,
     append: AppendFigures,
     scripts: ScriptFigures,
+    search: SearchFigures,
     databases: Vec<DatabaseFigures>,
     node: Option<NodeShare>,
 }
@@ -155,6 +159,7 @@ pub struct Figures<'a> {
     pub append: AppendFigures,
     /// The scripts of all cores.
     pub scripts: ScriptFigures,
+    pub search: SearchFigures,
     pub rewrite: RewriteFigures,
     /// By the number of the database.
     pub databases: Vec<DatabaseFigures>,
@@ -228,6 +233,7 @@ impl Share {
         });
         Share {
             verdict,
+            search: if wanted.search { SearchFigures::of(core) } else { SearchFigures::default() },
             stats: core.stats.copy(wanted.commands || wanted.latencies, wanted.latencies),
             keyspace: core.keyspace.stats,
             lazyfree_pending: core.keyspace.lazyfree_pending(),
@@ -342,6 +348,7 @@ impl<'a> Figures<'a> {
             migrate_sockets: 0,
             append: AppendFigures::default(),
             scripts: ScriptFigures::default(),
+            search: SearchFigures::default(),
             rewrite: RewriteFigures::default(),
             databases: Vec::new(),
             memory: ProcessMemory::default(),
@@ -391,6 +398,7 @@ impl<'a> Figures<'a> {
         self.migrate_sockets += share.migrate_sockets;
         self.append.add(share.append);
         self.scripts.add(share.scripts);
+        self.search.add(share.search);
         self.databases.resize(share.databases.len(), DatabaseFigures::default());
         for (ours, theirs) in self.databases.iter_mut().zip(&share.databases) {
             ours.add(*theirs);

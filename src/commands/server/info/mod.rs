@@ -87,6 +87,7 @@ pub fn wanted(args: &Args<'_>) -> Wanted {
         clients: [Section::Clients, Section::Memory, Section::Cores].iter().any(|section| sections.contains(section)),
         memory: sections.contains(&Section::Memory),
         cluster: sections.contains(&Section::ClusterInfo),
+        search: sections.contains(&Section::Search),
     }
 }
 

@@ -23,7 +23,7 @@ use crate::persistence::rdb::{LoadLimits, payload};
 /// The newest releases whose files and replication stream are known, as major and minor version.
 const NEWEST_KNOWN: [(&str, (u64, u64)); 2] = [("Redis", (8, 8)), ("Valkey", (9, 1))];
 /// Modules that are part of their server.
-const BUILT_IN_MODULES: [&str; 2] = ["vectorset", "lua"];
+const BUILT_IN_MODULES: [&str; 1] = ["lua"];
 const SCAN_COUNT: &str = "1000";
 
 /// The verdicts so far. Each is printed at once, because the look at the keys can take long.

@@ -153,4 +153,5 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     data::filters::bloom::COMMANDS,
     data::filters::cuckoo::COMMANDS,
     data::filters::count_min::COMMANDS,
+    data::vector_sets::COMMANDS,
 ];

@@ -28,7 +28,8 @@ const LONG: i128 = i64::MAX as i128;
 
 /// What a group of directives waits for.
 const CRASH: Applies = Later("crash reports");
-const ARRAYS: Applies = Never("there are no arrays and no vector sets");
+const ARRAYS: Applies = Never("there are no arrays");
+const VECTOR_THREADS: Applies = Never("a vector set is always searched on the core of its key");
 const RDMA: Applies = Never("there is no RDMA");
 const MPTCP: Applies = Never("connections use plain TCP, to which the other end falls back");
 const LOOKAHEAD: Applies = Never("a core always reads up to 16 requests ahead");
@@ -265,7 +266,7 @@ directives! {
     array_slice_size: u32 = 4096; "array-slice-size", integer(256, 65536), [], ARRAYS;
     array_sparse_kmax: u32 = 10; "array-sparse-kmax", integer(0, 256), [], ARRAYS;
     array_sparse_kmin: u32 = 5; "array-sparse-kmin", integer(0, 256), [], ARRAYS;
-    vset_force_single_threaded_execution: bool = false; "vset-force-single-threaded-execution", YesNo, [], ARRAYS;
+    vset_force_single_threaded_execution: bool = false; "vset-force-single-threaded-execution", YesNo, [], VECTOR_THREADS;
 
     // What is measured and told.
     /// Microseconds; 0 logs everything, -1 nothing.

@@ -73,11 +73,10 @@ struct Names {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct NameKey(u64, u64, u64);
 
-/// The commands of Redis 8 for arrays and vector sets, which are not here. `rename-command` and the rules of users may
+/// The commands of Redis 8 for arrays, which are not here. `rename-command` and the rules of users may
 /// name them, because files that harden a node turn commands off.
 pub const ABSENT: &str = "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset \
-    arnext arop arring arscan arseek arset vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem \
-    vsetattr vsim";
+    arnext arop arring arscan arseek arset";
 
 /// No row has a longer name; `rename-command` may give some. One byte of the key is the length, so that a NUL is not padding.
 const NAME_BYTES_MAX: usize = 23;
@@ -421,10 +420,10 @@ mod tests {
     #[test]
     fn commands_of_redis_that_are_not_here_may_be_renamed() {
         let mut table = CommandTable::new(crate::commands::FAMILIES);
-        table.rename(&[(b"VADD", b"users"), (b"Users", b"")]).unwrap();
-        assert_eq!((table.find(b"vadd"), table.find(b"users")), (None, None));
+        table.rename(&[(b"ARSET", b"users"), (b"Users", b"")]).unwrap();
+        assert_eq!((table.find(b"arset"), table.find(b"users")), (None, None));
         assert_eq!(table.top_level().count(), CommandTable::new(crate::commands::FAMILIES).top_level().count());
-        assert_eq!(table.rename(&[(b"get", b"vadd")]), Err((0, "Target command name already exists")));
+        assert_eq!(table.rename(&[(b"get", b"arset")]), Err((0, "Target command name already exists")));
     }
 
     #[test]

@@ -209,6 +209,24 @@ fn the_nodes_conf_of_format_10_opens_whole() {
     }
 }
 
+/// Redis 8.8 wrote this folder: a snapshot with a vector set of each form, and commands for the first.
+#[test]
+fn the_vector_sets_of_redis_open_whole() {
+    let dir = dir_with("redis-8.8-vector-sets");
+    let server = Server::slotcore(&["--appendonly", "yes", "--dir", dir.to_str().expect("a path of text")]);
+    wait_until_loaded(&server);
+    let table = [
+        ("VRANGE int8 - +", "['w', 'x', 'z']"),
+        ("VSIM int8 ELE x FILTER .n>1", "['w', 'z']"),
+        ("VEMB f32 x", "['3', '4']"),
+        ("VLINKS bin 7 WITHSCORES", "[['8', '0.5'], ['8', '0.5']]"),
+        ("VSIM reduced VALUES 3 1 2 -3", "['x', 'y']"),
+    ];
+    crate::support::check(&mut server.connect(), &table);
+    drop(server);
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
+}
+
 /// Format 9 adds the values and commands of JSON and the filters. Redis 8.8 wrote the second folder, with its modules for
 /// JSON, filters and search. So equal digests also show that the hashes of the filters are Redis's.
 #[test]

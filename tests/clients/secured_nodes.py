@@ -20,7 +20,8 @@ PATIENCE_S = 120
 USERS = ("application", "replica", "sentinel", "exporter", "administrator", "backup", "restore")
 # Redis 7.0 does not load a file that names a subcommand which it lacks.
 NOT_IN_REDIS_7_0 = ("+client|setinfo", "+cluster|syncslots")
-NOT_IN_EVERY_PEER = ("+cluster|getslotmigrations", "+commandlog", "+hotkeys", "+@json", "+@bloom", "+@cuckoo", "+@cms")
+NOT_IN_EVERY_PEER = ("+cluster|getslotmigrations", "+commandlog", "+hotkeys", "+@json", "+@bloom", "+@cuckoo", "+@cms",
+                     "+@vectorset")
 
 
 class Refused(Exception):

@@ -50,6 +50,8 @@ pub const CHECKS: &[Check] = &[
     ("json_document", modules::json_document),
     ("json_path", modules::json_path),
     ("module_value", modules::module_value),
+    ("vector_filter", modules::vector_filter),
+    ("vector_graph", modules::vector_graph),
 ];
 
 // ---- request ---------------------------------------------------------------------------------------------------

@@ -1,11 +1,14 @@
-//! The checks of JSON documents, their paths, and the stored values of modules.
+//! The checks of JSON documents, their paths, the stored values of modules, and vectors.
 
+use slotcore::base::murmur::murmur64a;
 use slotcore::config::Config;
 use slotcore::keyspace::modules::ModuleValue;
 use slotcore::keyspace::modules::json::path::{Budget, Path};
 use slotcore::keyspace::modules::json::{Document, Json, Location, Strictness, parse};
+use slotcore::keyspace::modules::vector_set::{Filter, Search, VectorSet};
 use slotcore::keyspace::{LoadedValue, Object, Value};
 use slotcore::persistence::rdb::{Encoder, LoadLimits, decode_value};
+use slotcore::search::vectors::{ElementType, GraphOptions, GraphWriter, Metric, Vector, VectorFormat, VectorIndex};
 
 /// The type byte of a module's value in RDB.
 const MODULE_VALUE: u8 = 7;
@@ -103,7 +106,75 @@ pub fn module_value(input: &[u8]) {
                 }
             }
             ModuleValue::CountMin(sketch) => assert_eq!(sketch.increment(item, 3), sketch.count(item)),
+            ModuleValue::VectorSet(set) => change_vector_set(set, item),
         }
     }
     check_stored_form(&value);
+}
+
+/// Adds an element with this name, searches for it, and removes another one.
+fn change_vector_set(set: &mut VectorSet, name: &[u8]) {
+    let count = set.input_dimensions().unwrap_or(set.shape().dimensions);
+    let numbers = name.iter().cycle().take(count).map(|byte| f32::from(byte.cast_signed())).collect();
+    let vector = set.shape().encode(&set.project(numbers));
+    let (row, _) = set.put(name, &vector, 8);
+    assert_eq!(set.find(name), Some(row));
+    assert!(!set.nearest(&vector, &Search { count: 1, width: Some(1), filter: None }).is_empty());
+    if set.rows_count() > 1 {
+        set.remove(0);
+    }
+}
+
+/// An expression of VSIM is refused, or means the same in parentheses. The input is it, a line end, and attributes.
+pub fn vector_filter(input: &[u8]) {
+    let (text, attributes) = input.split_at(input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len()));
+    let Ok(filter) = Filter::parse(text) else { return };
+    let negated = [b"!(", text, b")"].concat();
+    let is_negation_true = Filter::parse(&negated).expect("an expression in parentheses").matches(attributes);
+    assert!(!(filter.matches(attributes) && is_negation_true));
+}
+
+/// An index links all its vectors, whatever graph it is given. Each three bytes of the input are an offset and a mask that
+/// change a stored graph. Its checksum is made to fit.
+pub fn vector_graph(input: &[u8]) {
+    const FORMAT: VectorFormat = VectorFormat { element: ElementType::Uint8, dimensions: 2, metric: Metric::L2 };
+    const COUNT: u8 = 24;
+    let filled = |count: u8| {
+        let mut index = VectorIndex::new(FORMAT, Some(GraphOptions { links_count: 3, candidates_count: 8 }));
+        for label in 0..count {
+            index.insert(&[label % 5, label % 4], label.into());
+        }
+        index
+    };
+    let finish = |index: &mut VectorIndex| {
+        while index.has_work() {
+            index.work();
+        }
+    };
+    // The first frame has only a vector that is in no graph. The changed records follow as a second frame.
+    let mut bytes = Vec::new();
+    GraphWriter::new().step(&filled(1), &mut bytes);
+    let seed = u64::from_le_bytes(bytes[4..12].try_into().expect("a checksum"));
+    let mut index = filled(COUNT);
+    index.remove(0);
+    finish(&mut index);
+    let mut whole = Vec::new();
+    assert!(GraphWriter::new().step(&index, &mut whole));
+    let mut records = whole.split_off(bytes.len());
+    for [low, high, mask] in input.as_chunks().0 {
+        let offset = usize::from(u16::from_le_bytes([*low, *high])) % records.len();
+        records[offset] ^= mask;
+    }
+    bytes.extend((records.len() as u32).to_le_bytes().into_iter().chain(murmur64a(&records, seed).to_le_bytes()));
+    bytes.extend(records);
+    let mut index = filled(COUNT);
+    index.adopt(bytes);
+    finish(&mut index);
+    assert_eq!(index.linked_count(), usize::from(COUNT));
+    assert!(!input.is_empty() || index.graph_changes() < 4);
+    (0..COUNT / 2).for_each(|row| index.remove(row.into()));
+    finish(&mut index);
+    assert!(
+        index.search(Vector::new(FORMAT, &[1, 1]), 4, usize::MAX, &|_| true).is_some_and(|found| !found.is_empty())
+    );
 }

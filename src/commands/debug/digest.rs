@@ -6,6 +6,7 @@ use sha1::{Digest as _, Sha1};
 use crate::base::clock::UnixMillis;
 use crate::base::number::format_double_by_digits;
 use crate::keyspace::list::End;
+use crate::keyspace::modules::vector_set::VectorSet;
 use crate::keyspace::modules::{BlobPlace, Field, ModuleValue};
 use crate::keyspace::stream::{Log, StreamId};
 use crate::keyspace::{Digits, Object, Value};
@@ -96,8 +97,31 @@ impl Digest {
             }
             Object::Module(value) => {
                 self.mix_number(5);
-                self.mix_stored_form(value);
+                if let ModuleValue::VectorSet(set) = value {
+                    self.mix_vector_set(set)
+                } else {
+                    self.mix_stored_form(value)
+                }
             }
+        }
+    }
+
+    /// Mixes in the options and the elements. The graph does not count: it depends on the way on which they have come.
+    fn mix_vector_set(&mut self, set: &VectorSet) {
+        let shape = set.shape();
+        self.mix(shape.quantization.name().as_bytes());
+        for number in [shape.dimensions, shape.links_count, set.input_dimensions().unwrap_or(0)] {
+            self.mix_number(number as u32);
+        }
+        for row in 0..set.rows_count() {
+            let element = set.element(row);
+            let (raw, range) = set.raw_vector(row);
+            let sizes = [element.norm(), range.unwrap_or(0.0)].map(f32::to_le_bytes);
+            let mut parts = Digest::default();
+            for part in [element.name(), element.attributes().unwrap_or_default(), raw, sizes.as_flattened()] {
+                parts.mix(part);
+            }
+            self.add_digest(parts);
         }
     }
 

@@ -3,7 +3,7 @@
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::modules::{MODULE_VERSION, module_names};
+use crate::keyspace::modules::{module_names, module_version};
 use crate::resp::{Args, Reply};
 
 const ROW: CommandSpec = CommandSpec {
@@ -69,7 +69,7 @@ pub fn write_list(reply: &mut Reply<'_>) {
     for name in names {
         reply.map(4);
         [&b"name"[..], name.as_bytes(), b"ver"].into_iter().for_each(|word| reply.bulk(word));
-        reply.integer(MODULE_VERSION);
+        reply.integer(module_version(name));
         [&b"path"[..], b"", b"args"].into_iter().for_each(|word| reply.bulk(word));
         reply.array(0);
     }
@@ -77,7 +77,8 @@ pub fn write_list(reply: &mut Reply<'_>) {
 
 /// The lines of INFO modules.
 pub fn info_lines() -> Vec<String> {
-    let line = |name| format!("module:name={name},ver={MODULE_VERSION},api=1,filters=0,usedby=[],using=[],options=[]");
+    let line =
+        |name| format!("module:name={name},ver={},api=1,filters=0,usedby=[],using=[],options=[]", module_version(name));
     listed_names().into_iter().map(line).collect()
 }
 

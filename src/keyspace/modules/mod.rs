@@ -10,6 +10,7 @@ pub mod cuckoo;
 pub mod json;
 mod pages;
 mod stored;
+pub mod vector_set;
 
 #[cfg(test)]
 mod tests;
@@ -21,10 +22,8 @@ use count_min::CountMinSketch;
 use cuckoo::CuckooFilter;
 use json::Document;
 pub use pages::{ChunkError, Dumped, FilterError, HasRoom};
-pub use stored::{BlobPlace, Damage, Field, Loader};
-
-/// The version that MODULE LIST gives for every module: 8.8.0, as in the Redis that this node reports.
-pub const MODULE_VERSION: i64 = 80800;
+pub use stored::{BlobPlace, Damage, Field, FieldSource, Loader, RecordLoader};
+use vector_set::{VECTOR_SET_MODULE, VectorSet};
 
 /// A value with so many stored bytes is encoded, decoded and moved in parts.
 pub const LARGE_BYTES_MIN: usize = 64 << 10;
@@ -68,8 +67,13 @@ trait ModuleType: Clone + Send {
     /// The size of the stored form in bytes, about. Must not visit all parts of a large value.
     fn stored_bytes(&self) -> usize;
 
-    /// The stored form, from which the digest follows too.
+    /// See [`ModuleValue::fields`].
     fn fields(&self) -> Vec<Field>;
+
+    /// See [`ModuleValue::record`].
+    fn record(&self, _number: usize) -> Option<Vec<Field>> {
+        None
+    }
 
     /// Appends more of the blob with this number, until `out` has about `end` bytes. Returns true at the blob's end.
     fn write_blob(&self, number: usize, place: &mut BlobPlace, end: usize, out: &mut Vec<u8>) -> bool;
@@ -77,8 +81,16 @@ trait ModuleType: Clone + Send {
     /// See [`ModuleValue::next_chunk`].
     fn next_chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)>;
 
-    /// Checks the fields of a stored value, and returns the loader that takes its blobs.
-    fn loader(fields: &[Field]) -> Result<Box<dyn Loader>, Damage>;
+    /// Checks the fields of a stored value, and returns the loader that takes its blobs. A type has either this or
+    /// a [`ModuleType::record_loader`].
+    fn loader(_fields: &[Field]) -> Result<Box<dyn Loader>, Damage> {
+        Err("a value with records cannot be loaded from a list of its fields")
+    }
+
+    /// See [`ModuleKind::record_loader`].
+    fn record_loader() -> Option<Box<dyn RecordLoader>> {
+        None
+    }
 }
 
 /// Declares the types. A row is `Variant(what the entry holds) for what handlers get`.
@@ -106,6 +118,11 @@ macro_rules! module_types {
             pub fn loader(self, fields: &[Field]) -> Result<Box<dyn Loader>, Damage> {
                 match self { $(ModuleKind::$variant => <$held>::loader(fields),)+ }
             }
+
+            /// The loader of a type whose values have [records](ModuleValue::record). Other types have `loader`.
+            pub fn record_loader(self) -> Option<Box<dyn RecordLoader>> {
+                match self { $(ModuleKind::$variant => <$held>::record_loader(),)+ }
+            }
         }
 
         impl ModuleValue {
@@ -113,9 +130,15 @@ macro_rules! module_types {
                 match self { $(ModuleValue::$variant(_) => ModuleKind::$variant,)+ }
             }
 
-            /// The stored form. [`ModuleValue::write_blob`] gives the content of its blobs.
+            /// The stored form up to its records. [`ModuleValue::write_blob`] gives the content of its blobs.
             pub fn fields(&self) -> Vec<Field> {
                 match self { $(ModuleValue::$variant(value) => ModuleType::fields(value),)+ }
+            }
+
+            /// Further fields of a type that has too many for one list. The records are numbered from 0, and their blobs
+            /// go on counting. `None` behind the last one.
+            pub fn record(&self, number: usize) -> Option<Vec<Field>> {
+                match self { $(ModuleValue::$variant(value) => value.record(number),)+ }
             }
 
             /// Appends more of the blob with this number, until `out` has about `end` bytes. Returns true at the
@@ -178,6 +201,7 @@ module_types! {
     Bloom(Box<BloomFilter>) for BloomFilter,
     Cuckoo(Box<CuckooFilter>) for CuckooFilter,
     CountMin(Box<CountMinSketch>) for CountMinSketch,
+    VectorSet(Box<VectorSet>) for VectorSet,
 }
 
 impl ModuleKind {
@@ -199,6 +223,11 @@ impl ModuleValue {
     pub fn is_large(&self) -> bool {
         self.stored_bytes() >= LARGE_BYTES_MIN
     }
+}
+
+/// The version that MODULE LIST gives for a module: that of Redis 8.8.0, which this node reports.
+pub fn module_version(module: &str) -> i64 {
+    if module == VECTOR_SET_MODULE { 1 } else { 80800 }
 }
 
 /// The names of the modules, each once.

@@ -1,6 +1,8 @@
 //! The stored form of a module's value, as its type sees it: a list of numbers and blobs. `persistence::rdb` has the
 //! bytes.
 
+use std::borrow::Cow;
+
 use crate::keyspace::Object;
 
 /// One field of a stored value.
@@ -26,6 +28,29 @@ pub trait Loader: Send + std::fmt::Debug {
     /// # Errors
     /// The content of a blob is not sound.
     fn go_on(&mut self, blobs: &[&[u8]], budget_bytes: usize) -> Result<Option<Object>, Damage>;
+}
+
+/// The fields of a stored value that have not been read yet. Each method fails if the next field is of another kind.
+pub trait FieldSource {
+    fn unsigned(&mut self) -> Result<u64, Damage>;
+
+    fn blob(&mut self) -> Result<Cow<'_, [u8]>, Damage>;
+
+    /// Reads the end of the value.
+    fn end(&mut self) -> Result<(), Damage>;
+
+    /// The fields that are left have at most so many stored bytes.
+    fn rest_bytes(&self) -> usize;
+}
+
+/// A value that is being built from its fields, one by one.
+pub trait RecordLoader: Send + std::fmt::Debug {
+    /// Reads on, for about as long as it takes to copy `budget_bytes`. Returns the value when it is complete. Must not be
+    /// called after that, or after an error.
+    ///
+    /// # Errors
+    /// The fields are not those of a sound value.
+    fn go_on(&mut self, source: &mut dyn FieldSource, budget_bytes: usize) -> Result<Option<Object>, Damage>;
 }
 
 /// Reads fields in their order.

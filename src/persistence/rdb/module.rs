@@ -7,13 +7,15 @@
 //! field    1 or 2, length  |  3, float (4 bytes)  |  4, double (8 bytes)  |  5, string
 //! ```
 
+use std::borrow::Cow;
+
 use super::blob::BlobWriter;
 use super::cursor::{Cursor, Stop, StoredString, length, string_end};
 use super::encode::{Encoder, put_length};
 use super::error::RdbError;
 use crate::base::lzf::{self, Compressor};
 use crate::keyspace::Object;
-use crate::keyspace::modules::{BlobPlace, Field, Loader, ModuleKind, ModuleValue};
+use crate::keyspace::modules::{BlobPlace, Damage, Field, FieldSource, Loader, ModuleKind, ModuleValue, RecordLoader};
 
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 const VERSION_BITS: u32 = 10;
@@ -26,6 +28,10 @@ const DOUBLE: u8 = 4;
 const STRING: u8 = 5;
 
 const UNKNOWN_FIELD: &str = "a field of a module has an unknown form";
+const UNEXPECTED_FIELD: &str = "a field of a module is damaged, or not the one that its type has there";
+
+/// A shorter blob of a large value is not worth compressing.
+const COMPRESSED_BYTES_MIN: usize = 32;
 
 /// The name and the version of a module's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,15 +121,51 @@ pub(super) fn open<'a>(cursor: &mut Cursor<'a>) -> Result<Opened<'a>, RdbError> 
     Ok(Opened { loader: kind.loader(&fields).map_err(|reason| start.error(reason))?, blobs })
 }
 
+/// Reads the id of a value whose type has records, and returns its loader. Reads nothing of any other value.
+pub(super) fn open_records(cursor: &mut Cursor<'_>) -> Option<Box<dyn RecordLoader>> {
+    let mut behind = cursor.clone();
+    let loader = TypeId(behind.length().ok()?).kind()?.record_loader()?;
+    *cursor = behind;
+    Some(loader)
+}
+
+fn expect_tag(cursor: &mut Cursor<'_>, tag: u8) -> Result<(), Damage> {
+    if cursor.byte().is_ok_and(|own| own == tag) { Ok(()) } else { Err(UNEXPECTED_FIELD) }
+}
+
+impl FieldSource for Cursor<'_> {
+    fn unsigned(&mut self) -> Result<u64, Damage> {
+        expect_tag(self, UNSIGNED)?;
+        self.length().map_err(|_| UNEXPECTED_FIELD)
+    }
+
+    fn blob(&mut self) -> Result<Cow<'_, [u8]>, Damage> {
+        expect_tag(self, STRING)?;
+        self.string().map_err(|_| UNEXPECTED_FIELD)
+    }
+
+    fn end(&mut self) -> Result<(), Damage> {
+        expect_tag(self, END)
+    }
+
+    fn rest_bytes(&self) -> usize {
+        self.rest().len()
+    }
+}
+
 /// Reads a value at once.
 pub(super) fn decode(cursor: &mut Cursor<'_>) -> Result<Object, RdbError> {
+    const COMPLETES: &str = "a loader without a limit completes its value";
     let start = cursor.clone();
+    if let Some(mut loader) = open_records(cursor) {
+        return Ok(loader.go_on(cursor, usize::MAX).map_err(|reason| cursor.error(reason))?.expect(COMPLETES));
+    }
     let Opened { mut loader, blobs } = open(cursor)?;
     let blobs: Option<Vec<_>> = blobs.into_iter().map(StoredString::into_bytes).collect();
     let blobs = blobs.ok_or_else(|| start.error(lzf::DAMAGED))?;
     let blobs: Vec<&[u8]> = blobs.iter().map(|blob| &**blob).collect();
     let object = loader.go_on(&blobs, usize::MAX).map_err(|reason| start.error(reason))?;
-    Ok(object.expect("a loader without a limit completes its value"))
+    Ok(object.expect(COMPLETES))
 }
 
 /// Appends a field, of a blob without its length and content.
@@ -146,7 +188,7 @@ impl Encoder {
     pub(super) fn module_value(&mut self, value: &ModuleValue, out: &mut Vec<u8>) {
         put_length(TypeId::of(value.kind()).0, out);
         let mut blobs_count = 0;
-        for field in value.fields() {
+        for field in value.fields().into_iter().chain((0..).map_while(|number| value.record(number)).flatten()) {
             put_field(field, out);
             if let Field::Blob(length) = field {
                 let mut blob = Vec::with_capacity(length);
@@ -163,6 +205,7 @@ impl Encoder {
 #[derive(Clone, Debug)]
 pub struct ModuleParts {
     fields: std::vec::IntoIter<Field>,
+    records_count: usize,
     blobs_count: usize,
     /// The last blob, unless that is complete.
     blob: Option<Box<BlobWriter>>,
@@ -177,6 +220,7 @@ impl ModuleParts {
         put_length(TypeId::of(value.kind()).0, out);
         ModuleParts {
             fields: value.fields().into_iter(),
+            records_count: 0,
             blobs_count: 0,
             blob: None,
             compresses,
@@ -209,12 +253,18 @@ impl ModuleParts {
                 continue;
             }
             let Some(field) = self.fields.next() else {
-                out.push(END);
-                return false;
+                let Some(record) = value.record(self.records_count) else {
+                    out.push(END);
+                    return false;
+                };
+                self.fields = record.into_iter();
+                self.records_count += 1;
+                continue;
             };
             put_field(field, out);
             if let Field::Blob(length) = field {
-                self.blob = Some(Box::new(BlobWriter::begin(self.blobs_count, length, self.compresses, out)));
+                let compresses = self.compresses && length >= COMPRESSED_BYTES_MIN;
+                self.blob = Some(Box::new(BlobWriter::begin(self.blobs_count, length, compresses, out)));
                 self.blobs_count += 1;
             }
         }

@@ -6,8 +6,6 @@ use super::types::{ARRAY, MODULE, MODULE_PRE_GA};
 use crate::base::user_data;
 use crate::keyspace::modules::ModuleKind;
 
-/// The module type of the vector sets that are built into Redis 8.
-const VECTOR_SET: &str = "vectorset";
 const SHOWN_KEY_BYTES: usize = 256;
 
 /// Data that a module keeps beside the keys, and that a node cannot hold.
@@ -49,7 +47,6 @@ pub fn describe(kind: u8, bytes: &[u8]) -> Option<String> {
         ARRAY => Some("an array".to_owned()),
         MODULE => match Cursor::new(bytes).length().map(TypeId) {
             Ok(id) if id.kind().is_some() => None,
-            Ok(id) if id.name() == VECTOR_SET => Some("a vector set".to_owned()),
             Ok(id) if ModuleKind::named(id.name().as_bytes()).is_some() => {
                 Some(format!("a value of the module type {} in version {}", id.name(), id.version()))
             }
@@ -65,7 +62,6 @@ pub fn describe(kind: u8, bytes: &[u8]) -> Option<String> {
 pub fn describe_written_by(command: &[u8]) -> Option<&'static str> {
     match command.to_ascii_uppercase().as_slice() {
         b"ARDEL" | b"ARDELRANGE" | b"ARINSERT" | b"ARMSET" | b"ARRING" | b"ARSEEK" | b"ARSET" => Some("an array"),
-        b"VADD" | b"VREM" | b"VSETATTR" => Some("a vector set"),
         _ => None,
     }
 }

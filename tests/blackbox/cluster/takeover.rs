@@ -50,17 +50,14 @@ fn what_a_node_cannot_hold_is_refused_by_name_and_stays_at_its_source() {
     old.connect().must("SET plain 1");
     check_old().must(0, &["runs Redis 8.", "supported types: string (1)", "Nothing was found"]);
     new.connect().must("SET own 1");
-    for (write, key, what) in [("ARSET a 0 x", "a", "an array"), ("VADD v VALUES 2 1 2 e", "v", "a vector set")] {
-        old.connect().must(write);
-        let refusal = format!("the key '{key}' is {what}, which is not supported");
-        let reply = old.connect().line(&format!("MIGRATE 127.0.0.1 {} {key} 0 30000", new.port)).to_string();
-        assert!(reply.contains(&refusal), "{reply}");
-        check_old().must(1, &["commands that slotcore lacks", &format!("such as '{key}'")]);
-        new.connect().must(&format!("REPLICAOF 127.0.0.1 {}", old.port));
-        assert!(holds_within(LIMIT, || new.log().contains(&refusal)), "{}", new.log());
-        check(&mut new.connect(), &[("REPLICAOF NO ONE", "+OK"), ("KEYS *", "['own']")]);
-        check(&mut old.connect(), &[(&format!("DEL {key}"), ":1")]);
-    }
+    old.connect().must("ARSET a 0 x");
+    let refusal = "the key 'a' is an array, which is not supported";
+    let reply = old.connect().line(&format!("MIGRATE 127.0.0.1 {} a 0 30000", new.port)).to_string();
+    assert!(reply.contains(refusal), "{reply}");
+    check_old().must(1, &["commands that slotcore lacks", "such as 'a'"]);
+    new.connect().must(&format!("REPLICAOF 127.0.0.1 {}", old.port));
+    assert!(holds_within(LIMIT, || new.log().contains(refusal)), "{}", new.log());
+    check(&mut new.connect(), &[("REPLICAOF NO ONE", "+OK"), ("KEYS *", "['own']")]);
 }
 
 #[test]

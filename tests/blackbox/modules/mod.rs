@@ -1,10 +1,11 @@
-//! JSON documents and filters. No peer of the tests has them, so what Redis answers and stores is recorded in files.
+//! JSON documents, filters and vector sets. No peer has the first two, so what Redis answers and stores is recorded in files.
 
 mod as_keys;
 mod limits;
 mod moves;
 mod replicas;
 mod replies;
+mod vector_sets;
 
 use crate::support::Server;
 

@@ -1,4 +1,4 @@
-//! One page of a JSON document or a filter.
+//! One page of a JSON document, a filter or a vector set.
 
 use serde::{Deserialize, Serialize};
 
@@ -44,14 +44,16 @@ pub fn read(
         ModuleKind::Bloom => ("BF.INFO", "Number of items inserted"),
         ModuleKind::Cuckoo => ("CF.INFO", "Number of items inserted"),
         ModuleKind::CountMin => ("CMS.INFO", "count"),
+        ModuleKind::VectorSet => ("VINFO", "size"),
     };
     let reply = nodes.ask(key, &[command.as_bytes(), key])?;
     for [name, number] in reply.items().as_chunks().0 {
         if name.status() == length_field.as_bytes() {
             value.length = number.count();
         }
-        let shown = number.count().map_or_else(|| "none".to_owned(), |number| number.to_string());
-        value.rows.push(Row::new(Text::whole(name.status()), vec![Text::whole(shown.as_bytes())]));
+        let word = Some(number.status()).filter(|word| !word.is_empty()).unwrap_or(b"none");
+        let shown = number.count().map_or_else(|| word.to_vec(), |number| number.to_string().into_bytes());
+        value.rows.push(Row::new(Text::whole(name.status()), vec![Text::whole(&shown)]));
     }
     Ok(())
 }

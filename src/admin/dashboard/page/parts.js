@@ -15,6 +15,7 @@ const KIND_NAMES = new Map([
   ["MBbloom--", "Bloom filter"],
   ["MBbloomCF", "cuckoo filter"],
   ["CMSk-TYPE", "count-min sketch"],
+  ["vectorset", "vector set"],
 ]);
 export const KINDS = [...KIND_NAMES.keys()];
 

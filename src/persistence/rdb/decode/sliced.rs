@@ -1,7 +1,7 @@
 //! A large collection out of a payload, some elements at a time: RESTORE of a million elements would stop its core for a quarter of
 //! a second otherwise.
 //!
-//! Only what is stored element by element, node by node, or as the blobs of a module, is worth it.
+//! Only what is stored element by element, node by node, or as the blobs or records of a module, is worth it.
 //! The elements are checked as they come, as everywhere.
 
 use std::borrow::Cow;
@@ -14,7 +14,7 @@ use super::{LoadLimits, MEMBER_TWICE, listpack};
 use crate::base::lzf;
 use crate::keyspace::hash::Hash;
 use crate::keyspace::list::{Incoming, List};
-use crate::keyspace::modules::{Damage, LARGE_BYTES_MIN, Loader};
+use crate::keyspace::modules::{Damage, LARGE_BYTES_MIN, Loader, RecordLoader};
 use crate::keyspace::packed_map::MapBuilder;
 use crate::keyspace::set::Set;
 use crate::keyspace::sorted_set::{AddRules, Added, SortedSet};
@@ -40,6 +40,8 @@ const BYTES_PER_ELEMENT: usize = 256;
 pub enum Sliced {
     Elements(Box<SlicedElements>),
     Module(SlicedModule),
+    /// A module's value with records, and the bytes that are left of it.
+    Records(Box<dyn RecordLoader>, Bytes),
     Complete(Object),
 }
 
@@ -54,6 +56,10 @@ impl Sliced {
     pub fn begin(kind: u8, bytes: Bytes, limits: &LoadLimits) -> Option<Sliced> {
         if kind != MODULE {
             return SlicedElements::begin(kind, bytes, limits).map(Box::new).map(Sliced::Elements);
+        }
+        let mut cursor = Cursor::new(&bytes);
+        if let Some(loader) = module::open_records(&mut cursor) {
+            return Some(Sliced::Records(loader, bytes.slice_ref(cursor.rest())));
         }
         SlicedModule::begin(&bytes).map(Sliced::Module)
     }
@@ -74,6 +80,16 @@ impl Sliced {
                     None => return Ok(true),
                 }
             }
+            Sliced::Records(loader, rest) => {
+                let mut cursor = Cursor::new(rest);
+                let loaded = loader.go_on(&mut cursor, count.saturating_mul(BYTES_PER_ELEMENT));
+                let Some(object) = loaded.map_err(|reason| RdbError::new(0, reason))? else {
+                    *rest = rest.slice_ref(cursor.rest());
+                    return Ok(true);
+                };
+                cursor.finish()?;
+                *self = Sliced::Complete(object);
+            }
             Sliced::Complete(_) => {}
         }
         Ok(false)
@@ -86,7 +102,7 @@ impl Sliced {
     pub fn finish(self) -> Result<LoadedValue<'static>, RdbError> {
         match self {
             Sliced::Elements(elements) => elements.finish(),
-            Sliced::Module(_) => Err(RdbError::new(0, "the value is not complete")),
+            Sliced::Module(_) | Sliced::Records(..) => Err(RdbError::new(0, "the value is not complete")),
             Sliced::Complete(object) => Ok(LoadedValue::Object(object)),
         }
     }

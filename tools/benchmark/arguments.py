@@ -10,12 +10,27 @@ from benchmark.cores import curve, projection, scaling, steps
 from benchmark.files import backup
 from benchmark.measurements import PEERS, TABLE
 from benchmark.memory import hit_rates
+from benchmark.search import parts as search
 from benchmark.speed import floor, tls_and_users
 
 DEFAULT = "get,set,latency,memory"
 # The modules that have options of their own.
-WITH_OPTIONS = (tls_and_users, programs, load, scaling, steps, full_load, backup, hit_rates, projection, floor, page)
+WITH_OPTIONS = (
+    tls_and_users,
+    programs,
+    load,
+    scaling,
+    steps,
+    full_load,
+    backup,
+    hit_rates,
+    projection,
+    floor,
+    search,
+    page,
+)
 POSITIVE = "rounds seconds clients keyspace io_threads load_threads cycles steady_seconds cache_mib".split()
+POSITIVE += "search_cores search_documents search_wait_documents".split()
 DESCRIPTION = """\
 Measures slotcore beside Redis and Valkey: throughput, latency, CPU per request, memory per key.
 

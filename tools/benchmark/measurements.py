@@ -12,6 +12,7 @@ from benchmark.memory import hit_rates, policy_model, resident, sizes
 from benchmark.replicas import group_port, replication, stream, sync_mode
 from benchmark.rounds import Report
 from benchmark.run import Run
+from benchmark.search import parts as search
 from benchmark.speed import comparison, defaults, floor, get_set, latency, metrics, modules, shards, snapshot_latency
 
 # What a measurement compares with. REDIS is the redis-server on PATH: some need the commands and formats of Redis 7.
@@ -118,6 +119,8 @@ TABLE = (
                 floor.table),
     Measurement("modules", "JSON documents and Bloom filters, beside the peers that have them", PEERS,
                 lambda run: modules.table(run.options, run.slotcore, run.peers)),
+    Measurement("search", "indexes of documents and vectors, and GETs beside them (--search-reference)", NOTHING,
+                search.tables),
     Measurement("scaling", "what more cores cost and gain (--rounds 5, --rows, --before OLDER_BUILD)", PEERS,
                 lambda run: scaling.table(run.options, run.slotcore, run.peers)),
     Measurement("curve", "throughput on 1, 2, 4, ... CPUs (--chart FILE.svg); short for scaling --rows curve", PEERS,

@@ -1,0 +1,1 @@
+"""Measurements of search indexes: documents, vectors, and the wait of other clients."""

@@ -205,12 +205,16 @@ impl<'a> Hybrid<'a> {
         let mut clause = VectorClause::new(definition, self.field, vector)?;
         let is_range = self.search.is_some_and(|(is_range, _)| is_range);
         clause.count = (!is_range).then_some(10);
+        let mut has_radius = false;
         for mut list in self.search.map(|(_, list)| list).into_iter().chain(self.filter_options) {
             while let Some(option) = list.next_option() {
                 let value = options.query.resolve(list.value("VSIM")?)?;
                 match &option[..] {
                     b"K" if !is_range => clause.set_count(value)?,
-                    b"RADIUS" if is_range => clause.set_radius(value)?,
+                    b"RADIUS" if is_range => {
+                        clause.set_radius(value)?;
+                        has_radius = true;
+                    }
                     b"YIELD_SCORE_AS" => self.vector_name = Some(value),
                     b"POLICY" => clause.set(
                         b"HYBRID_POLICY",
@@ -219,6 +223,9 @@ impl<'a> Hybrid<'a> {
                     _ => clause.set(&option, value)?,
                 }
             }
+        }
+        if is_range && !has_radius {
+            refuse!("Missing required argument RADIUS");
         }
         let mut query = options.parse_query(self.filter, definition)?;
         query.vectors.push(clause.clone());

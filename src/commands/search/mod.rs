@@ -87,6 +87,21 @@ impl<'a> SearchCall<'a> {
     }
 }
 
+/// The commands between nodes act for any user and on any index, and `+@read` or `+@write` grants one of them. So their
+/// sender needs the right to FT._DEFINE, and to read and write all keys.
+fn check_sender(cx: &FirstContext<'_>, args: &Args<'_>) -> CommandResult {
+    const DENIED: CommandError =
+        CommandError::text_static("NOPERM The user of a node needs +ft._shard +ft._define and all keys");
+    let accounts = &cx.core.accounts;
+    let allows = |command| {
+        let request = Request::new(command, *args, 0, &cx.core.config);
+        let rights = &accounts.get(cx.caller.user).rights;
+        rights.allows_prefixes(&request, &[Box::default()], KeyUse { reads: true, writes: true })
+    };
+    let is_trusted = cx.core.obeys() || accounts.trusts(cx.caller.user);
+    if is_trusted || table().find_by_own_name(b"ft._define").is_some_and(allows) { Ok(()) } else { Err(DENIED) }
+}
+
 /// The time limit of a command without TIMEOUT.
 fn default_timeout_ms(cx: &FirstContext<'_>) -> Option<u64> {
     Some(cx.core.config.search_timeout).filter(|timeout_ms| *timeout_ms > 0)
@@ -219,7 +234,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         flags: READ.flags.and(BETWEEN_NODES),
         summary: "Internal: answers a search command of another node for this shard.",
         syntax: "question command [arg [arg ...]]",
-        run: Run::OnFirstCore(shards::answer),
+        run: Run::OnFirstCore(|cx, args| check_sender(cx, args).and_then(|()| shards::answer(cx, args))),
         ..READ
     },
     CommandSpec {
@@ -229,7 +244,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Internal: takes the definitions of indexes from another node.",
         complexity: "O(N) in the number of indexes",
         syntax: "update",
-        run: Run::OnFirstCore(shards::define),
+        run: Run::OnFirstCore(|cx, args| check_sender(cx, args).and_then(|()| shards::define(cx, args))),
         ..WRITE
     },
 ];

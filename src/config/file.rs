@@ -602,6 +602,13 @@ mod tests {
     }
 
     #[test]
+    fn settings_of_search_are_read_and_an_invalid_one_is_a_warning() {
+        let loaded = read("search-timeout 500\nsearch-default-dialect 9\n").unwrap();
+        assert_eq!((loaded.config.search_timeout, loaded.config.search_default_dialect), (500, 1));
+        assert!(loaded.warnings[0].starts_with("'search-default-dialect 9' is ignored: "), "{:?}", loaded.warnings);
+    }
+
+    #[test]
     fn newer_values_are_read_or_refused_with_their_reason() {
         let config = read("cluster-slot-stats-enabled cpu net\nrepl-diskless-load flush-before-load\n").unwrap().config;
         assert!(config.cluster_slot_stats_enabled);

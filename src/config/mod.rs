@@ -223,6 +223,8 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("repl-throttle-writes", "ours: whether a slow replica slows the writers down"),
     ("replication-mode", "ours: whether a write is answered only when the in-sync replicas have it"),
     ("replica-modules", "ours: which module types the replicas of Redis and Valkey can hold"),
+    ("search-default-dialect", "of the search module of Redis 8"),
+    ("search-timeout", "of the search module of Redis 8"),
     ("bf-error-rate", "of the filter module of Redis 8"),
     ("bf-initial-size", "of the filter module of Redis 8"),
     ("bf-expansion-factor", "of the filter module of Redis 8"),

@@ -73,7 +73,7 @@ fn the_node_names_the_modules_that_it_replaces() {
     let mut client = server.connect();
     let modules = client.must("MODULE LIST");
     let names = modules.items().iter().map(|module| module.field("name").expect("a name").text());
-    assert_eq!(Vec::from_iter(names), ["ReJSON", "bf", "vectorset"]);
+    assert_eq!(Vec::from_iter(names), ["ReJSON", "bf", "vectorset", "search"]);
     assert!(client.must("INFO modules").text().contains("module:name=ReJSON,ver=80800"));
     check(
         &mut client,

@@ -244,6 +244,27 @@ fn documents_and_filters_open_whole_from_slotcore_and_from_redis() {
     }
 }
 
+/// Format 11 adds the definitions of search indexes: the auxiliary field `slotcore-search`, and PING with an update. The
+/// snapshot has the indexes `books` and `gone` and the alias `shelf`. The commands add a field to the first, drop the
+/// second, and create `notes` with the alias `pad`.
+#[test]
+fn the_indexes_and_aliases_of_format_11_open_whole() {
+    let dir = dir_with("format-11");
+    let server = Server::slotcore(&["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"]);
+    wait_until_loaded(&server);
+    let nearest = "FT.SEARCH books '*=>[KNN 1 @v $q AS d]' RETURN 1 d PARAMS 2 q dd DIALECT 2";
+    let table = [
+        ("FT._LIST", "['books', 'notes']"),
+        ("FT.SEARCH shelf run SORTBY year NOCONTENT", "[:2, 'book:2', 'book:1']"),
+        ("FT.SEARCH books @kind:{novel} NOCONTENT", "[:1, 'book:1']"),
+        (nearest, "[:1, 'book:2', ['d', '2']]"),
+        ("FT.SEARCH pad @tags:{b} NOCONTENT", "[:1, 'note:1']"),
+    ];
+    check(&mut server.connect(), &table);
+    drop(server);
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
+}
+
 /// Each folder has the stream of `streams::newer::STATE`. In `stream-state`, which slotcore wrote, the snapshot has the
 /// auxiliary field `slotcore-stream-state`. Redis 8.8 wrote the others, with a snapshot and with commands as the base.
 #[test]

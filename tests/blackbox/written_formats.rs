@@ -8,7 +8,8 @@ use std::fs;
 
 use crate::cluster::nodes::node;
 use crate::cluster_one_node::own_all_slots;
-use crate::support::Kind;
+use crate::support::client::encode;
+use crate::support::{Kind, aof};
 
 /// Each makes or changes the key that is its second word. `LONG` is a text that forces the large encoding. No value has
 /// more than one element in a hash table, whose order is random.
@@ -48,11 +49,25 @@ fn header_of(file: &[u8]) -> String {
     while let [AUXILIARY, name_length, after @ ..] = rest {
         let (name, value) = after.split_at(usize::from(*name_length));
         words.push(name.escape_ascii().to_string());
-        // A short string, or an integer of 1, 2 or 4 bytes.
-        let value_length = if value[0] >= 0xc0 { 1 << (value[0] - 0xc0) } else { usize::from(value[0]) };
+        // A string with a length of one or two bytes, or an integer of 1, 2 or 4 bytes.
+        let value_length = match value[0] {
+            ..0x40 => usize::from(value[0]),
+            0x40..0x80 => 1 + usize::from(u16::from_be_bytes([value[0] - 0x40, value[1]])),
+            first => 1 << (first - 0xc0),
+        };
         rest = &value[1 + value_length..];
     }
     words.join(" ")
+}
+
+/// An update of the search indexes with one entry, without the time and the random number behind its name.
+fn without_version(update: &[u8]) -> Vec<u8> {
+    let name_length_at = "slotcore-search-1:".len() + 2;
+    let (head, mut rest) = update.split_at(name_length_at + 1 + usize::from(update[name_length_at]));
+    for _ in 0..2 {
+        rest = &rest[1 + rest.iter().take_while(|byte| **byte >= 0x80).count()..];
+    }
+    [head, rest].concat()
 }
 
 /// What a node writes for [`COMMANDS`], without times, ids and ports.
@@ -66,6 +81,8 @@ fn describe_files() -> String {
         let dump = client.must(&format!("DUMP {}", command.split(' ').nth(1).unwrap()));
         writeln!(text, "{command}: {}", dump.bytes().escape_ascii()).unwrap();
     }
+    client.must("FT.CREATE index PREFIX 1 hash SCHEMA f TAG");
+    client.must("FT.ALIASADD alias index");
     client.pipeline(&["SAVE", "CLUSTER SAVECONFIG"]);
     writeln!(text, "dump.rdb: {}", header_of(&fs::read(server.dir.join("dump.rdb")).unwrap())).unwrap();
     let nodes = fs::read_to_string(server.dir.join("nodes.conf")).unwrap();
@@ -76,7 +93,14 @@ fn describe_files() -> String {
     let manifest = fs::read_to_string(folder.join("appendonly.aof.manifest")).unwrap();
     write!(text, "appendonly.aof.manifest:\n{manifest}").unwrap();
     for name in manifest.split_whitespace().filter(|word| word.ends_with(".incr.aof")) {
-        let file = fs::read(folder.join(name)).unwrap();
+        let mut file = fs::read(folder.join(name)).unwrap();
+        let updates = aof::parse(&file).into_iter().filter(|words| words[0] == b"PING");
+        for mut words in updates {
+            let record = encode(&words);
+            let start = file.windows(record.len()).position(|bytes| bytes == record).unwrap();
+            words[1] = without_version(&words[1]);
+            file.splice(start..start + record.len(), encode(&words));
+        }
         for record in file.escape_ascii().to_string().split(r"\r\n*") {
             writeln!(text, "{}", record.replace(r"\r\n", " ")).unwrap();
         }

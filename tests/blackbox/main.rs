@@ -63,6 +63,7 @@ mod replication;
 mod resident_memory;
 mod rewind;
 mod scripting;
+mod search;
 mod server;
 mod service;
 mod sets;

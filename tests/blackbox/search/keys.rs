@@ -1,0 +1,149 @@
+//! An index follows its keys, whatever changes them and whichever core has them.
+
+use std::time::Duration;
+
+use super::{CREATE, assert_complete, hits, sorted, write, write_all};
+use crate::cluster::cores::{alone, hop, set_active};
+use crate::support::{Client, Server, Value, check, holds_within, server};
+
+#[test]
+fn a_write_is_found_at_once() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    client.must(CREATE);
+    for number in 0..20 {
+        let search = format!("FT.SEARCH i w{number} NOCONTENT");
+        let replies = client.pipeline(&[&write(number), &search, &format!("HSET app:{number} t other"), &search]);
+        assert_eq!([1, 3].map(|at| replies[at].to_string()), [format!("[:1, 'app:{number}']"), "[:0]".to_owned()]);
+    }
+}
+
+#[test]
+fn transactions_and_scripts_find_their_own_writes() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    write_all(client, 0..8);
+    let count = "FT.SEARCH i word LIMIT 0 0";
+    client.pipeline(&["MULTI", CREATE, count, &write(8), count, "DEL app:0 app:1", count]);
+    let script = "redis.call('HSET', KEYS[1], 't', 'new') return redis.call('FT.SEARCH', 'i', 'new|w2', 'SORTBY', 'n', 'NOCONTENT')";
+    let table = [
+        ("EXEC", "[+OK, [:8], :4, [:9], :2, [:7]]"),
+        (&format!(r#"EVAL "{script}" 1 app:3"#), "[:2, 'app:2', 'app:3']"),
+    ];
+    check(client, &table);
+}
+
+#[test]
+fn commands_on_whole_keys_change_the_hits() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    client.must(CREATE);
+    write_all(client, 0..2);
+    let dump = client.must("DUMP app:0");
+    assert!(!client.cmd(&[b"RESTORE", &b"app:restored"[..], b"0", dump.bytes()]).is_error());
+    for (request, keys) in [
+        ("RENAME app:0 app:renamed", "app:1 app:renamed app:restored"),
+        ("RENAME app:renamed outside", "app:1 app:restored"),
+        ("COPY outside app:copy", "app:1 app:copy app:restored"),
+        ("SET app:restored text", "app:1 app:copy"),
+        ("MOVE app:copy 1", "app:1"),
+        ("SWAPDB 0 1", "app:copy"),
+        ("SWAPDB 0 1", "app:1"),
+        ("RENAME outside app:restored", "app:1 app:restored"),
+        ("UNLINK app:1", "app:restored"),
+        ("HDEL app:restored t c n v", ""),
+    ] {
+        client.must(request);
+        assert_eq!(hits(client, "FT.SEARCH i word"), keys, "{request}");
+    }
+}
+
+#[test]
+fn a_flush_of_database_0_drops_the_indexes() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    for flush in ["FLUSHALL", "FLUSHALL ASYNC", "FLUSHDB"] {
+        check(client, &[(CREATE, "+OK"), ("FT.SEARCH i *", "[:0]"), ("FT.ALIASADD alias i", "+OK")]);
+        write_all(client, 0..8);
+        client.pipeline(&["SELECT 1", "FLUSHDB", "SELECT 0"]);
+        assert_complete(client, "alias", 8);
+        check(client, &[(flush, "+OK"), ("FT._LIST", "[]")]);
+    }
+}
+
+#[test]
+fn expired_keys_and_fields_are_not_found() {
+    for is_active in [0, 1] {
+        let server = Server::slotcore(&["--enable-debug-command", "yes"]);
+        let client = &mut server.connect();
+        client.must(&format!("DEBUG SET-ACTIVE-EXPIRE {is_active}"));
+        client.must(CREATE);
+        write_all(client, 0..3);
+        assert_complete(client, "i", 3);
+        client.pipeline(&["PEXPIRE app:0 1", "HPEXPIRE app:1 1 FIELDS 1 t", "SET clock 1 PX 2"]);
+        assert!(holds_within(Duration::from_secs(20), || client.must("GET clock").is_nil()));
+        assert_eq!(hits(client, "FT.SEARCH i word"), "app:2");
+        assert_eq!(hits(client, "FT.SEARCH i *"), "app:1 app:2");
+    }
+}
+
+/// Writes 500 documents with 40 words each that no other one has.
+fn write_many_words(client: &mut Client) {
+    let words = |number| String::from_iter((0..40).map(|word| format!(" w{number}x{word}")));
+    let lines = Vec::from_iter((0..500).map(|number| format!("HSET app:{number} t 'word{}'", words(number))));
+    assert!(client.pipeline(&lines).iter().all(|reply| !reply.is_error()));
+}
+
+#[test]
+fn an_index_counts_for_maxmemory_and_loses_evicted_keys() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    write_many_words(client);
+    let without_bytes = client.info_number("used_memory");
+    check(client, &[(CREATE, "+OK"), ("FT.SEARCH i word LIMIT 0 0", "[:500]")]);
+    let info = client.must("FT.INFO i");
+    let index_mb: f64 = info.field("total_index_memory_sz_mb").expect("a size").text().parse().expect("a number");
+    let index_bytes = (index_mb * 1024.0 * 1024.0) as i64;
+    assert!(index_bytes > 200_000, "{index_bytes}");
+
+    // The keys alone fit.
+    client.must(&format!("CONFIG SET maxmemory {}", without_bytes + index_bytes / 2));
+    let table = [
+        ("HSET app:new t word", "-OOM..."),
+        ("FT.CREATE other SCHEMA t TEXT", "-OOM..."),
+        ("FT.SEARCH i word LIMIT 0 0", "[:500]"),
+        ("CONFIG SET maxmemory-policy allkeys-random", "+OK"),
+    ];
+    check(client, &table);
+    assert!(holds_within(Duration::from_secs(20), || client.info_number("evicted_keys") > 0));
+    client.must("CONFIG SET maxmemory 0");
+    let keys = sorted(client.must("KEYS *").items().iter().map(Value::text));
+    assert_eq!(hits(client, "FT.SEARCH i word"), keys);
+}
+
+#[test]
+fn all_hits_stay_when_keys_change_their_cores() {
+    for server in [Server::slotcore(&["--active-cores", "1"]), alone(&["--active-cores", "1"])] {
+        let client = &mut server.connect();
+        client.must(CREATE);
+        for round in 0..4 {
+            write_all(client, 20 * round..20 * (round + 1));
+            set_active(client, if round % 2 == 0 { server::cores() } else { 1 });
+            assert_complete(client, "i", 20 * (round + 1));
+        }
+    }
+}
+
+#[test]
+fn all_hits_stay_when_single_slots_change_their_cores() {
+    let server = alone(&[]);
+    let client = &mut server.connect();
+    client.must(CREATE);
+    write_all(client, 0..20);
+    for number in 20..28 {
+        let slot = client.must(&format!("CLUSTER KEYSLOT app:{number}")).integer();
+        client.must(&write(number));
+        hop(client, u16::try_from(slot).expect("a slot"));
+        assert_complete(client, "i", number + 1);
+    }
+}

@@ -122,6 +122,21 @@ fn an_index_counts_for_maxmemory_and_loses_evicted_keys() {
 }
 
 #[test]
+fn eviction_of_a_fifth_of_the_memory_leaves_many_documents() {
+    let server = Server::slotcore(&["--maxmemory-policy", "allkeys-random"]);
+    let client = &mut server.connect();
+    let empty_bytes = client.info_number("used_memory");
+    client.must(CREATE);
+    write_many_words(client);
+    check(client, &[("FT.SEARCH i word LIMIT 0 0", "[:500]")]);
+    let limit_bytes = empty_bytes + (client.info_number("used_memory") - empty_bytes) * 4 / 5;
+    client.must(&format!("CONFIG SET maxmemory {limit_bytes}"));
+    assert!(holds_within(Duration::from_secs(20), || client.info_number("used_memory") <= limit_bytes));
+    let keys_count = client.must("DBSIZE").integer();
+    assert!(keys_count >= 200, "{keys_count} of 500 keys are left");
+}
+
+#[test]
 fn all_hits_stay_when_keys_change_their_cores() {
     for server in [Server::slotcore(&["--active-cores", "1"]), alone(&["--active-cores", "1"])] {
         let client = &mut server.connect();

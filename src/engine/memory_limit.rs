@@ -40,6 +40,7 @@ use crate::base::core_id::CoreId;
 use crate::base::slot::key_slot;
 use crate::base::system_memory::{MAXMEMORY_ADVISED_PERCENT, is_maxmemory_unsafe};
 use crate::config::{Config, NotifyFlags};
+use crate::keyspace::search;
 use crate::keyspace::{Disposal, EvictionRule, NoVictim};
 
 /// A core that is asked for this much is woken; for less it waits until it does something anyway.
@@ -330,9 +331,12 @@ fn free_one(core: &mut Core, rule: EvictionRule, excess_bytes: i64, known_thresh
     }
 }
 
-/// Does some work, and also returns the bytes that it has freed or left to a snapshot.
+/// Does some work, and also returns the bytes that it has freed, or left to a snapshot or to the upkeep of indexes.
 fn freed_by<T>(core: &mut Core, work: impl FnOnce(&mut Core) -> T) -> (T, i64) {
-    let counted_bytes = |core: &Core| core.allocated_bytes() - core.keyspace.kept_for_snapshot_bytes().cast_signed();
+    let counted_bytes = |core: &Core| {
+        let spared_bytes = core.keyspace.kept_for_snapshot_bytes() + search::waste_bytes(&core.keyspace);
+        core.allocated_bytes() - spared_bytes.cast_signed()
+    };
     let before_bytes = counted_bytes(core);
     let result = work(core);
     (result, before_bytes - counted_bytes(core))
@@ -342,8 +346,10 @@ fn freed_by<T>(core: &mut Core, work: impl FnOnce(&mut Core) -> T) -> (T, i64) {
 fn evict_one(core: &mut Core, rule: EvictionRule, threshold: u64) -> Result<i64, NoVictim> {
     let disposal = if core.config.lazyfree_lazy_eviction { Disposal::Background } else { Disposal::Now };
     let begun_ns = if core.config.latency_monitor_threshold > 0 { core.nanos.now_ns() } else { 0 };
-    let (evicted, mut freed_bytes) =
-        freed_by(core, |core| core.keyspace.evict(rule, core.config.maxmemory_samples, threshold, disposal));
+    let (evicted, mut freed_bytes) = freed_by(core, |core| {
+        let evicted = core.keyspace.evict(rule, core.config.maxmemory_samples, threshold, disposal);
+        evicted.inspect(|evicted| search::remove_evicted(&mut core.keyspace, evicted.db, &evicted.key))
+    });
     let evicted = evicted?;
     if begun_ns > 0 {
         core.note_latency("eviction-del", core.nanos.now_ns().saturating_sub(begun_ns));

@@ -284,8 +284,7 @@ impl Keyspace {
 
     /// Memory that waits to be freed, about; that of slots that were set aside, too.
     pub fn garbage_bytes(&self) -> u64 {
-        let of_indexes = self.attention.indexes.as_ref().map_or(0, |indexes| indexes.garbage_bytes() as u64);
-        of_indexes + self.garbage.bytes() + self.dropped.bytes() + self.snapshot.unmeasured_bytes().unwrap_or(0)
+        self.garbage.bytes() + self.dropped.bytes() + self.snapshot.unmeasured_bytes().unwrap_or(0)
     }
 
     /// Entries that wait to be freed.

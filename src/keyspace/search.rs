@@ -7,7 +7,7 @@ use super::scan::scan_table;
 use super::table::KeyHash;
 use super::{Digits, Keyspace};
 use crate::base::clock::UnixMillis;
-use crate::base::slot::{Slot, SlotSet};
+use crate::base::slot::{Slot, SlotSet, key_slot};
 use crate::search::document::{Composite, Document, Documents, Item, KeyType};
 use crate::search::index::Indexes;
 
@@ -25,6 +25,19 @@ pub fn with_indexes<R>(keyspace: &mut Keyspace, work: impl FnOnce(&mut Indexes, 
     let result = work(&mut indexes, &Keys(keyspace));
     keyspace.attention.set_indexes(indexes);
     result
+}
+
+/// The bytes that the indexes will free by themselves, about.
+#[inline]
+pub fn waste_bytes(keyspace: &Keyspace) -> u64 {
+    indexes(keyspace).map_or(0, |indexes| indexes.waste_bytes() as u64)
+}
+
+/// Takes a key that has just been evicted out of the indexes.
+pub fn remove_evicted(keyspace: &mut Keyspace, db: usize, key: &[u8]) {
+    if db == 0 && indexes(keyspace).is_some_and(|indexes| !indexes.is_empty()) {
+        with_indexes(keyspace, |indexes, documents| indexes.evict(key, key_slot(key), documents));
+    }
 }
 
 /// Tells the indexes that a slot has lost or got its keys as a whole.

@@ -30,6 +30,7 @@ pub use moves::MovedIndexes;
 use one::Change;
 pub use one::Index;
 pub use part::Part;
+use part::REPACKED_PER_EVICTION;
 use prefixes::Prefixes;
 pub use record::Record;
 pub use segment::{DocFacts, Segment};
@@ -155,9 +156,10 @@ impl Indexes {
         parts.map(|(segments, vectors)| segments + vectors).sum()
     }
 
-    /// The allocated bytes that wait to be freed, about.
-    pub fn garbage_bytes(&self) -> usize {
-        self.garbage.memory_bytes
+    /// The allocated bytes that upkeep will free, about.
+    pub fn waste_bytes(&self) -> usize {
+        let busy = self.busy_parts.iter().filter_map(|(version, home)| self.all.get(version)?.parts[*home].as_ref());
+        self.garbage.memory_bytes + busy.map(|part| part.waste_bytes()).sum::<usize>()
     }
 
     /// Drops the indexes that are gone and begins the new ones, unless the core has a later revision.
@@ -231,6 +233,17 @@ impl Indexes {
         let sequence = self.counters.next_sequence(now);
         self.queue.push_back(Change { key: key.into(), slot, sequence });
         self.counters.queued += 1;
+    }
+
+    /// Removes the documents of an evicted key at once, so that eviction sees what it has freed.
+    pub fn evict(&mut self, key: &[u8], slot: Slot, documents: &dyn Documents) {
+        let home = self.homes.of(slot);
+        for version in self.prefixes.indexes_of(key) {
+            let Some(index) = self.all.get_mut(&version) else { continue };
+            index.parts[home].iter_mut().for_each(|part| part.evict(key));
+            (0..REPACKED_PER_EVICTION).for_each(|_| repack_one(index, home, documents, &mut self.record));
+            index.parts[home].iter_mut().for_each(|part| list_if_busy(part, (version, home), &mut self.busy_parts));
+        }
     }
 
     /// Queues the keys of an index that have expired, or have an expired field. The keyspace may not have removed them yet.
@@ -332,7 +345,7 @@ impl Indexes {
             });
             wanted.drain(..).for_each(|change| self.apply(&change, true, documents));
             if self.walk.place.is_none() {
-                self.all.values_mut().for_each(|index| index.is_building = false);
+                self.all.values_mut().for_each(Index::end_building);
             }
         }
     }
@@ -343,6 +356,9 @@ impl Indexes {
             let Some(index) = self.all.get_mut(&version).filter(|index| index.is_building || !is_of_walk) else {
                 continue;
             };
+            if is_of_walk && index.has_just_failed(&change.key) {
+                continue;
+            }
             index.update(home, change, false, documents, &mut self.record);
             // Each write pays for the repacking that it causes, so that no load outgrows it.
             repack_one(index, home, documents, &mut self.record);

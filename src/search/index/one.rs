@@ -3,9 +3,13 @@
 use super::garbage::Garbage;
 use super::part::Part;
 use super::record::{Record, Rejection};
+use crate::base::hash::HashSet;
 use crate::base::slot::Slot;
 use crate::search::document::Documents;
 use crate::search::schema::Definition;
+
+/// Beyond so many failed keys, a walk may count one that a write has counted.
+const FAILED_KEYS_MAX: usize = 1024;
 
 /// The writes that left a document out of an index, because a field had a value that does not fit its type.
 #[derive(Clone, Debug, Default)]
@@ -34,12 +38,25 @@ pub struct Index {
     pub failures: Vec<Failures>,
     /// The walk over the keys that existed before has not ended.
     pub is_building: bool,
+    /// Keys that could not be indexed during the walk, so that the walk does not count them again.
+    failed_keys: HashSet<Box<[u8]>>,
 }
 
 impl Index {
     pub(super) fn new(definition: Definition, homes_count: usize) -> Index {
         let failures = vec![Failures::default(); definition.fields.len()];
-        Index { definition, parts: (0..homes_count).map(|_| None).collect(), failures, is_building: true }
+        let parts = (0..homes_count).map(|_| None).collect();
+        Index { definition, parts, failures, is_building: true, failed_keys: HashSet::default() }
+    }
+
+    /// Whether a failure of this key has been counted since the walk began. Later writes to it are indexed from the queue.
+    pub(super) fn has_just_failed(&self, key: &[u8]) -> bool {
+        self.failed_keys.contains(key)
+    }
+
+    pub(super) fn end_building(&mut self) {
+        self.is_building = false;
+        self.failed_keys = HashSet::default();
     }
 
     /// The parts with their homes.
@@ -72,6 +89,9 @@ impl Index {
         };
         self.parts[home].iter_mut().for_each(|part| part.remove(key));
         if let Rejection::Invalid(field, last_reason) = rejection {
+            if self.is_building && self.failed_keys.len() < FAILED_KEYS_MAX {
+                self.failed_keys.insert(key.clone());
+            }
             let count = self.failures[field].count + 1;
             self.failures[field] = Failures { count, last_reason, last_key: key.clone(), last_sequence: *sequence };
         }

@@ -18,6 +18,10 @@ use crate::search::vectors::VectorIndex;
 
 /// An open segment with fewer documents is not worth repacking.
 const REPACKED_DOCS_MIN: usize = DOCS_MAX / 32;
+/// During eviction, a segment is repacked when it has at most so many live documents for each removed one.
+pub(super) const REPACKED_PER_EVICTION: usize = 3;
+/// With so many retired segments, eviction leaves small segments as they are.
+const RETIRED_SMALL_SEGMENTS_MAX: usize = 16;
 
 /// A pass over all documents, which looks again at the keys of some slots.
 #[derive(Debug)]
@@ -164,6 +168,28 @@ impl Part {
         }
     }
 
+    /// Like [`Part::remove`], for a key that was evicted. Its segment is repacked sooner than usual, because each byte that
+    /// removed documents keep costs other keys their place.
+    pub fn evict(&mut self, key: &[u8]) {
+        let Some(number) = self.find(key).map(DocRef::segment) else { return };
+        self.remove(key);
+        let segment = self.segment(number);
+        let (live_count, removed_count) = (segment.live_count(), segment.len() - segment.live_count());
+        // A long query keeps the retired segments, so small ones must not become many.
+        let is_worth_it = segment.len() >= REPACKED_DOCS_MIN || self.retired.len() < RETIRED_SMALL_SEGMENTS_MAX;
+        if is_worth_it && live_count > 0 && live_count <= REPACKED_PER_EVICTION * removed_count {
+            self.make_sparse(number);
+        }
+    }
+
+    /// The bytes of removed documents that will be freed without further removals, about.
+    pub fn waste_bytes(&self) -> usize {
+        let numbers = self.sparse.iter().chain(self.retired.iter().map(|(number, _)| number));
+        let of_removed =
+            |segment: &Segment| segment.memory_bytes() / segment.len().max(1) * (segment.len() - segment.live_count());
+        numbers.map(|number| of_removed(self.segment(*number))).sum()
+    }
+
     /// Notes that the keys of these slots may have gone.
     pub fn invalidate(&mut self, slots: &SlotSet) {
         if self.slots.overlaps(slots) {
@@ -267,11 +293,17 @@ impl Part {
         {
             return;
         }
+        if live_count > 0 {
+            return self.make_sparse(number);
+        }
         self.open.take_if(|open| *open == number);
-        if live_count == 0 {
-            self.sparse.retain(|other| *other != number);
-            self.retired.push((number, None));
-        } else if !self.sparse.contains(&number) {
+        self.sparse.retain(|other| *other != number);
+        self.retired.push((number, None));
+    }
+
+    fn make_sparse(&mut self, number: usize) {
+        self.open.take_if(|open| *open == number);
+        if !self.sparse.contains(&number) {
             self.sparse.push(number);
         }
     }

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod copies;
+mod graph_files;
 mod keys;
 mod replies;
 mod rights;

@@ -1,0 +1,49 @@
+//! The graphs of vector fields are stored beside the snapshot, as hints.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::cluster::nodes::wait_until_loaded;
+use crate::support::{Server, check, holds_within};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn files(server: &Server) -> Vec<PathBuf> {
+    let entries = fs::read_dir(server.dir.join("dump.rdb.graphs")).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|last| last == "graph")).collect()
+}
+
+/// Waits until the graph has all vectors, and asks it for the nearest one.
+fn assert_linked(server: &Server) {
+    wait_until_loaded(server);
+    let client = &mut server.connect();
+    check(client, &[("FT.SEARCH i * LIMIT 0 0", "[:1200]")]);
+    let is_linked = || client.must("FT.INFO i").field("vectors_awaiting_graph").expect("a count").integer() == 0;
+    assert!(holds_within(PATIENCE, is_linked));
+    let nearest = r#"FT.SEARCH i '*=>[KNN 1 @v $q EF_RUNTIME 100]' NOCONTENT PARAMS 2 q "\x07\x09" DIALECT 2"#;
+    check(client, &[(nearest, "[:1, '{a}7:9']")]);
+}
+
+#[test]
+fn a_graph_is_stored_and_may_be_damaged_and_goes_with_its_index() {
+    let mut server = Server::slotcore(&["--appendonly", "yes"]);
+    let client = &mut server.connect();
+    client.must("FT.CREATE i SCHEMA v VECTOR HNSW 8 TYPE UINT8 DIM 2 DISTANCE_METRIC L2 EF_CONSTRUCTION 32");
+    let points = (0..40).flat_map(|x| (0..30).map(move |y| (x, y)));
+    client.pipeline(&Vec::from_iter(points.map(|(x, y)| format!(r#"HSET {{a}}{x}:{y} v "\x{x:02x}\x{y:02x}""#))));
+    assert!(holds_within(PATIENCE, || files(&server).len() == 1));
+    server.restart();
+    assert_linked(&server);
+
+    let file = files(&server).remove(0);
+    let mut bytes = fs::read(&file).unwrap();
+    bytes[20] ^= 1;
+    fs::write(&file, &bytes).unwrap();
+    server.restart();
+    assert_linked(&server);
+    assert!(holds_within(PATIENCE, || fs::read(&file).unwrap() != bytes), "the new graph is stored");
+
+    server.connect().must("FT.DROPINDEX i");
+    assert!(holds_within(PATIENCE, || !server.dir.join("dump.rdb.graphs").exists()));
+}

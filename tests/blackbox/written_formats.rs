@@ -39,6 +39,7 @@ const COMMANDS: &[&str] = &[
     "CF.RESERVE cuckoo 4",
     "CF.ADD cuckoo a",
     "CMS.INITBYDIM sketch 2 2",
+    "VADD vectors VALUES 2 1 0 a SETATTR {}",
 ];
 
 /// The header of an RDB file, and the names of the fields that follow it.

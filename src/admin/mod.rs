@@ -28,6 +28,7 @@
 //! | `transfer` | slots moved with CLUSTER SETSLOT and MIGRATE |
 //! | `turns` | one administrator at a time for each node |
 //! | `backup` | `backup`, `restore` and `import` |
+//! | `indexes` | the definitions of search indexes, between servers |
 //! | `everywhere` | `call` and `set-timeout` |
 //! | `announce` | `slotcore announce`: the ports of containers, told to their nodes |
 //! | `health` | whether a node is ready, for those who watch over containers |
@@ -54,6 +55,7 @@ mod diagnosis;
 mod discovery;
 mod everywhere;
 mod health;
+mod indexes;
 mod json_api;
 mod leave;
 mod members;

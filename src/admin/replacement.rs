@@ -9,6 +9,7 @@ use super::Failure;
 use super::arguments::Settings;
 use super::client::{Client, HostPort, Trouble};
 use super::databases;
+use super::indexes::peer::{self, Listing};
 use super::members::Cluster;
 use super::monitor::Info;
 use super::monitor::text::printable;
@@ -81,12 +82,11 @@ fn check_node(client: &mut Client, commands: &[&str], report: &mut Report<'_>) -
     let remark = if is_known { "." } else { ", whose formats this release of slotcore does not know" };
     report.verdict(is_known, &format!("{name} runs {program} {}{remark}", printable(version.as_bytes())));
 
-    check_modules(client, report)?;
+    check_modules(client, &facts, report)?;
 
-    // An earlier run of this check has called these.
-    let is_listing =
-        |command: &str| MODULE_RECORDS.iter().any(|record| record.listing[0].eq_ignore_ascii_case(command));
-    let lacking = facts.called_commands().filter(|(command, _)| !commands.contains(command) && !is_listing(command));
+    // Modules may spell their commands in upper case.
+    let is_lacking = |command: &str| !commands.contains(&command) && !is_not_of_clients(command);
+    let lacking = facts.called_commands().filter(|(command, _)| is_lacking(&command.to_ascii_lowercase()));
     let lacking: Vec<String> = lacking
         .map(|(command, calls)| format!("{} ({calls})", printable(command.to_uppercase().replace('|', " ").as_bytes())))
         .collect();
@@ -107,12 +107,21 @@ fn check_node(client: &mut Client, commands: &[&str], report: &mut Report<'_>) -
     Ok(())
 }
 
+/// Whether a command in lower case comes from an earlier run of this check, or from the search module of another node.
+fn is_not_of_clients(command: &str) -> bool {
+    let mut of_check = MODULE_RECORDS.iter().map(|record| record.listing[0]).chain(peer::COMMANDS);
+    of_check.any(|own| own.eq_ignore_ascii_case(command))
+        || ["_ft.", "ft._", "ft.internal_update"].iter().any(|start| command.starts_with(start))
+}
+
 /// Looks for data that modules keep beside the keys. A server that refuses MODULE shows its modules only through their
 /// commands and types.
-fn check_modules(client: &mut Client, report: &mut Report<'_>) -> Result<(), Trouble> {
+fn check_modules(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> Result<(), Trouble> {
     let (name, modules) = (client.name().to_owned(), client.raw(&[b"MODULE", b"LIST"])?);
     let modules = modules.items().iter().filter_map(|module| module.field("name")).map(|name| printable(name.bytes()));
-    let is_covered = |module: &str| BUILT_IN_MODULES.contains(&module) || module_names().contains(&module);
+    let program = facts.server().0;
+    let is_covered =
+        |module: &str| program == "slotcore" || BUILT_IN_MODULES.contains(&module) || module_names().contains(&module);
     for module in modules.filter(|module| !is_covered(module)) {
         let Some(record) = MODULE_RECORDS.iter().find(|record| record.module == module) else {
             report.output.warning(&format!(
@@ -124,12 +133,28 @@ fn check_modules(client: &mut Client, report: &mut Report<'_>) -> Result<(), Tro
         let (noun, found_count) = (record.noun, client.ask(record.listing)?.items().len());
         match found_count {
             0 => report.verdict(true, &format!("{name} has loaded the module {module}, and has no {noun}.")),
+            _ if module == "search" => check_indexes(client, report)?,
             _ => report.verdict(false, &format!("{name} has {noun} ({found_count}), which slotcore does not support")),
         }
-        if let Some((_, noun)) = record.unlisted {
+        if let Some((_, noun)) = record.unlisted.filter(|_| program == "Redis") {
             report.output.warning(&format!("{name} cannot list its {noun}; slotcore refuses a snapshot that has one"));
         }
     }
+    Ok(())
+}
+
+/// Says how search indexes come over, and names those that cannot.
+fn check_indexes(client: &mut Client, report: &mut Report<'_>) -> Result<(), Trouble> {
+    let mut listing = Listing::default();
+    listing.add_indexes(client)?;
+    let name = client.name();
+    let verdict = format!(
+        "{name} has search indexes ({}), so a node refuses its files and cannot be its replica; 'slotcore cluster \
+         import' copies the keys with the indexes",
+        listing.names.len()
+    );
+    report.verdict(false, &verdict);
+    listing.problems.iter().for_each(|problem| report.verdict(false, &format!("On {name}, {problem}")));
     Ok(())
 }
 

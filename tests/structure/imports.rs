@@ -54,8 +54,8 @@ const MAY_NAME: &[(&str, &[&str])] = &[
         ],
     ),
     ("metrics", &["base", "config", "replication", "cluster", "engine", "commands"]),
-    // Of the last three it needs the formats, for backups.
-    ("admin", &["base", "acl", "config", "tls", "resp", "http", "keyspace", "persistence", "replication"]),
+    // Of the last four it needs the formats, for backups.
+    ("admin", &["base", "acl", "config", "tls", "resp", "http", "search", "keyspace", "persistence", "replication"]),
     (
         "runtime",
         &[

@@ -20,10 +20,12 @@ pub enum Job {
 /// How keys are written to the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoadOptions {
-    /// Overwrite keys and libraries that the target has with other contents.
+    /// Overwrite keys, libraries and search indexes that the target has with other contents.
     pub replace: bool,
     /// Copy only this database, into database 0.
     pub only_db: Option<u64>,
+    /// Leave the search indexes out.
+    pub skips_indexes: bool,
 }
 
 impl LoadOptions {
@@ -93,5 +95,9 @@ impl Job {
 }
 
 fn load_options(given: &ArgMatches) -> LoadOptions {
-    LoadOptions { replace: given.get_flag("replace"), only_db: given.get_one("db").copied() }
+    LoadOptions {
+        replace: given.get_flag("replace"),
+        only_db: given.get_one("db").copied(),
+        skips_indexes: given.get_flag("no-indexes"),
+    }
 }

@@ -130,7 +130,8 @@ fn import() -> Command {
 /// Options of the subcommands that write a data set to the cluster.
 fn loading(subcommand: Command) -> Command {
     subcommand
-        .arg(flag("cluster-replace", "Overwrite keys and libraries that the target has with other contents"))
+        .arg(flag("cluster-replace", "Overwrite keys, libraries and indexes that the target has with other contents"))
+        .arg(flag("cluster-no-indexes", "Leave the search indexes out"))
         .arg(number("cluster-db", "number", 0..=i32::MAX as u64, "Copy only this database, into database 0"))
         .arg(wait().help("How long a node may be unavailable (default 60)"))
 }

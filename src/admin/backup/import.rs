@@ -10,6 +10,7 @@ use std::time::Duration;
 use ratatui::termion::input::TermRead;
 
 use super::follow::{self, Interrupt};
+use super::indexes::Indexes;
 use super::layout::{Layout, Shard, read_info};
 use super::loader::{Loader, count_keys};
 use super::pipeline::Pipeline;
@@ -95,8 +96,12 @@ pub fn import(
         let text = text.replace("leave -a and REDISCLI_AUTH away", "leave --cluster-from-pass away");
         Failure::line(format!("the source: {text}"))
     })?;
-    let mut loader = Loader::new(Pipeline::open(entry, &target_credentials, settings.wait)?, options, follows)?;
+    let pipeline = Pipeline::open(entry, &target_credentials, settings.wait)?;
+    let mut loader = Loader::new(pipeline, options, Indexes::new(options, source.is_cluster), follows)?;
     check_source(&source, &credentials, &mut loader)?;
+    let primaries: Vec<HostPort> = source.shards.iter().map(|shard| shard.primary.clone()).collect();
+    loader.shared.indexes.read_peers(&primaries, &credentials)?;
+    loader.copy_indexes()?;
     if !follows {
         // A killed `--follow` leaves suspended expiries, also on keys that the source no longer has.
         expiries::resume_all(&mut loader)?;
@@ -214,7 +219,18 @@ impl Import {
             self.loader.watch()?;
             output.progress(&self.loader.progress());
         }
+        self.loader.shared.indexes.note_copied();
+        self.refresh_indexes()?;
         self.loader.report(output)
+    }
+
+    /// Asks the source for its search indexes, if they may have changed in a way that the streams do not tell.
+    fn refresh_indexes(&mut self) -> Result<(), Failure> {
+        if self.loader.shared.indexes.is_stale() {
+            let nodes: Vec<HostPort> = self.feeds.iter().map(|feed| feed.node.clone()).collect();
+            self.loader.shared.indexes.read_peers(&nodes, &self.credentials)?;
+        }
+        self.loader.copy_indexes()
     }
 
     /// Checks that all keys of the target came from the source, and lets the writes in. A write that creates a key in
@@ -285,7 +301,8 @@ impl Import {
             }
             Event::Failed(failure) => return Err(failure),
         }
-        loader.poll().map(|()| true)
+        self.refresh_indexes()?;
+        self.loader.poll().map(|()| true)
     }
 }
 

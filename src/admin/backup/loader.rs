@@ -1,4 +1,4 @@
-//! Writes the keys and libraries of snapshots to the target, and verifies the target's count at the end.
+//! Writes the keys, libraries and search indexes of snapshots to the target, and verifies its count at the end.
 //!
 //! A key is first sent without REPLACE. If the target has it already, it is replaced where the user allows that.
 //! Otherwise it must have the same contents and expiry, as it has after an interrupted run.
@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::history::History;
+use super::index_copies::IndexCopies;
+use super::indexes::Indexes;
 use super::libraries::Libraries;
 use super::pieces;
 use super::pipeline::{Pipeline, Purpose, Refusal};
@@ -69,11 +71,18 @@ struct SlotKeys {
     most_in_a_file: u64,
 }
 
+/// What is no key, and goes to all primaries.
+pub struct Shared {
+    pub libraries: Libraries,
+    pub indexes: Indexes,
+    index_copies: IndexCopies,
+}
+
 pub struct Loader {
     pub pipeline: Pipeline,
     pub options: LoadOptions,
     pub tally: Tally,
-    pub libraries: Libraries,
+    pub shared: Shared,
     pub history: History,
     /// For each slot.
     slot_keys: Vec<SlotKeys>,
@@ -96,7 +105,12 @@ impl Loader {
     ///
     /// # Errors
     /// A primary is gone or refuses.
-    pub fn new(mut pipeline: Pipeline, options: LoadOptions, suspends_expiries: bool) -> Result<Loader, Failure> {
+    pub fn new(
+        mut pipeline: Pipeline,
+        options: LoadOptions,
+        indexes: Indexes,
+        suspends_expiries: bool,
+    ) -> Result<Loader, Failure> {
         Ok(Loader {
             limits: Limits::read(&mut pipeline)?,
             clock: TargetClock::read(&mut pipeline)?,
@@ -104,7 +118,11 @@ impl Loader {
             history: History::begin(&mut pipeline)?,
             pipeline,
             options,
-            libraries: Libraries::new(options.replace),
+            shared: Shared {
+                libraries: Libraries::new(options.replace),
+                indexes,
+                index_copies: IndexCopies::new(options.replace),
+            },
             slot_keys: vec![SlotKeys::default(); SLOTS_COUNT],
             tally: Tally::default(),
             suspends_expiries,
@@ -156,8 +174,20 @@ impl Loader {
     pub fn load(&mut self, item: &Item<'_>, slots: &SlotSet) -> Result<(), Failure> {
         match item {
             Item::Key(record, format) => self.load_key(record, *format, slots),
-            Item::Library(code) => self.libraries.load(code, &mut self.pipeline),
+            Item::Library(code) => self.shared.libraries.load(code, &mut self.pipeline),
+            Item::Indexes(update) => self.shared.indexes.merge(update).and_then(|()| self.copy_indexes()),
+            Item::PeerIndexes(strings) => self.shared.indexes.note_record(strings),
         }
+    }
+
+    /// Gives the target the changes of the source's search indexes, after all earlier requests.
+    ///
+    /// # Errors
+    /// Those of `settle`, or the target has another index of that name.
+    pub fn copy_indexes(&mut self) -> Result<(), Failure> {
+        let Some(wanted) = self.shared.indexes.take_news() else { return Ok(()) };
+        self.select(0)?;
+        self.shared.index_copies.follow(&wanted, &mut self.pipeline)
     }
 
     /// Settles at the end of a file. If the next one has the same key, it then finds that in the target.
@@ -212,7 +242,7 @@ impl Loader {
         self.settle()?;
         let seconds = self.begun.elapsed().as_secs_f64();
         let Tally { sent, equal, replaced, expired, other_db, stray } = self.tally;
-        let count = self.libraries.count();
+        let count = self.shared.libraries.count();
         let libraries = format!("{count} {}", if count == 1 { "library" } else { "libraries" });
         let rate = sent as f64 / seconds;
         output.line(&format!(
@@ -220,6 +250,9 @@ impl Loader {
             keys(sent),
             duration(seconds)
         ));
+        if let Some(summary) = self.shared.index_copies.summary() {
+            output.line(&format!("Copied {summary}."));
+        }
         for (number, what) in [
             (equal, "Already there with the same contents"),
             (replaced, "Replaced"),
@@ -473,7 +506,7 @@ pub fn count_keys(pipeline: &mut Pipeline) -> Result<KeyCount, Failure> {
     Ok(count)
 }
 
-/// The error for a key or a library that the target has with other contents.
+/// The error for a key, a library or an index that the target has with other contents.
 pub fn conflict(noun: &str, name: &[u8]) -> Failure {
     let name = printable(name);
     Failure::line(format!("the target has the {noun} '{name}' with other contents; --cluster-replace overwrites it"))

@@ -8,13 +8,14 @@
 //! |---|---|
 //! | `layout` | the shards of a cluster or of a standalone server |
 //! | `source` | the replication link: a snapshot, and the writes that follow it |
-//! | `splitter` | RDB bytes into keys and libraries |
+//! | `splitter` | RDB bytes into keys, libraries and search indexes |
 //! | `streams` | replicated XADD and XTRIM as a client must send them |
 //! | `pipeline`, `batch` | requests to the owners of slots, with redirects and retries |
 //! | `loader` | keys into the target: conflicts, the count |
 //! | `target` | the target's limits and time |
 //! | `pieces` | values that are too large for one request |
 //! | `libraries` | libraries of functions into the target |
+//! | `indexes`, `index_copies` | the search indexes of the source, and their copies in the target |
 //! | `history` | whether the target has lost writes in a restart or a failover, or has evicted keys |
 //! | `values` | the two cases in which a value is decoded |
 //! | `fields` | hashes whose fields expire |
@@ -29,6 +30,8 @@ mod fields;
 mod follow;
 mod history;
 mod import;
+mod index_copies;
+mod indexes;
 mod json;
 mod key_positions;
 mod layout;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
+use super::indexes::Indexes;
 use super::loader::Loader;
 use super::manifest::{MARKER_FILE, Manifest, ShardFile, digest_text, is_shard_file, missing_primary, rdb_files};
 use super::pipeline::Pipeline;
@@ -18,6 +19,7 @@ use crate::admin::arguments::copy::LoadOptions;
 use crate::admin::client::HostPort;
 use crate::admin::output::{Output, count};
 use crate::base::slot::{SlotSet, key_slot};
+use crate::persistence::rdb::unsupported::INDEXES_ADVICE;
 
 /// One RDB file to load.
 struct Input {
@@ -27,6 +29,30 @@ struct Input {
     slots: SlotSet,
     /// What the manifest says, for a file of a backup.
     listed: Option<ShardFile>,
+}
+
+/// What the check has found in the files.
+#[derive(Default)]
+struct Contents {
+    databases: BTreeSet<u64>,
+    /// The different updates with search indexes.
+    updates: BTreeSet<Vec<u8>>,
+    /// A file that has the search indexes of Redis or Valkey.
+    with_peer_indexes: Option<PathBuf>,
+}
+
+impl Contents {
+    /// The latest version of each index. The shards of a backup may have had different ones.
+    fn indexes(&self, options: LoadOptions) -> Result<Indexes, Failure> {
+        if let Some(path) = self.with_peer_indexes.as_ref().filter(|_| !options.skips_indexes) {
+            let path = path.display();
+            return Err(Failure::line(format!(
+                "{path}: {INDEXES_ADVICE}; --cluster-no-indexes restores only the keys"
+            )));
+        }
+        let mut indexes = Indexes::new(options, true);
+        self.updates.iter().try_for_each(|update| indexes.merge(update)).map(|()| indexes)
+    }
 }
 
 /// Loads backup folders, folders of RDB files, and RDB files into the cluster or server behind `entry`.
@@ -48,22 +74,23 @@ pub fn restore(
     let total_bytes = inputs.iter().map(|input| input.bytes).sum::<u64>().max(1);
 
     output.begin(&format!("Checking {}, {}", count(inputs.len(), "file"), megabytes(total_bytes)));
-    let (mut databases, mut done_bytes) = (BTreeSet::new(), 0);
+    let mut contents = Contents::default();
+    let mut done_bytes = 0;
     for input in &inputs {
-        input.check(&mut databases, |bytes| {
+        input.check(&mut contents, |bytes| {
             done_bytes += bytes;
             output.bar(done_bytes as f64 / total_bytes as f64, &format!("{} checked", megabytes(done_bytes)));
         })?;
     }
-    let mut loader = Loader::new(pipeline, options, false)?;
-    loader.check_databases(databases.into_iter())?;
+    let mut loader = Loader::new(pipeline, options, contents.indexes(options)?, false)?;
+    loader.check_databases(contents.databases.iter().copied())?;
 
     output.begin(&format!("Restoring into {entry}"));
     load(&inputs, total_bytes, &mut loader, output)?;
     if let Some(node) = loader.history.doubted() {
         // A second pass compares every key that the target has, and adds the others.
         output.warning(&format!("{node} has restarted or was replaced, and may have lost keys; going over all again"));
-        loader = Loader::new(loader.pipeline, options, false)?;
+        loader = Loader::new(loader.pipeline, options, contents.indexes(options)?, false)?;
         load(&inputs, total_bytes, &mut loader, output)?;
     }
     let found = loader.verify_count()?;
@@ -73,6 +100,7 @@ pub fn restore(
 
 /// Sends all items of the files to the target, and reports what became of them.
 fn load(inputs: &[Input], total_bytes: u64, loader: &mut Loader, output: &mut Output) -> Result<(), Failure> {
+    loader.copy_indexes()?;
     let mut done_bytes = 0;
     for input in inputs {
         let mut splitter = input.splitter();
@@ -145,8 +173,8 @@ impl Input {
         }
     }
 
-    /// Checks the file's structure and checksum, and compares it with the manifest. Adds the databases that it uses.
-    fn check(&self, databases: &mut BTreeSet<u64>, mut progress: impl FnMut(u64)) -> Result<(), Failure> {
+    /// Checks the file's structure and checksum, and compares it with the manifest. Adds what it has to `contents`.
+    fn check(&self, contents: &mut Contents, mut progress: impl FnMut(u64)) -> Result<(), Failure> {
         let differs =
             |what| Failure::line(format!("{} is damaged: its {what} is not the manifest's", self.path.display()));
         if self.listed.as_ref().is_some_and(|listed| listed.bytes != self.bytes) {
@@ -159,11 +187,14 @@ impl Input {
             }
             progress(chunk.len() as u64);
             splitter.take(chunk, |item| {
-                if let Item::Key(record, _) = item
-                    && self.slots.contains(key_slot(&record.key))
-                {
-                    own_keys += 1;
-                    databases.insert(record.db);
+                match item {
+                    Item::Key(record, _) if self.slots.contains(key_slot(&record.key)) => {
+                        own_keys += 1;
+                        contents.databases.insert(record.db);
+                    }
+                    Item::Indexes(update) => _ = contents.updates.insert(update.to_vec()),
+                    Item::PeerIndexes(_) => contents.with_peer_indexes = Some(self.path.clone()),
+                    Item::Key(..) | Item::Library(_) => {}
                 }
                 Ok(())
             })

@@ -23,6 +23,7 @@ use crate::base::clock::Clock;
 use crate::base::folder;
 use crate::base::slot::key_slot;
 use crate::persistence::rdb::Checksum;
+use crate::persistence::rdb::unsupported::INDEXES_ADVICE;
 
 /// The files have all data, so other users may not read them.
 const FILE_MODE: u32 = 0o640;
@@ -176,6 +177,7 @@ fn download(mut link: Link, shard: &Shard, path: &Path, events: &SyncSender<Even
     let mut splitter = Splitter::new(source.clone(), None);
     let (mut hash, mut crc, mut bytes) = (Sha256::new(), Checksum::new(), 0);
     let (mut own_keys, mut stray_keys, mut unreadable) = (0, 0, None);
+    let mut has_peer_indexes = false;
     link.read_snapshot(|chunk| {
         file.write_all(chunk).map_err(disk_failure)?;
         hash.update(chunk);
@@ -184,6 +186,7 @@ fn download(mut link: Link, shard: &Shard, path: &Path, events: &SyncSender<Even
         let _ = events.send(Event::Received { bytes: chunk.len() as u64 });
         if unreadable.is_none() {
             let count_key = |item: Item<'_>| {
+                has_peer_indexes |= matches!(item, Item::PeerIndexes(_));
                 if let Item::Key(record, _) = item {
                     *(if shard.slots.contains(key_slot(&record.key)) { &mut own_keys } else { &mut stray_keys }) += 1;
                 }
@@ -203,6 +206,11 @@ fn download(mut link: Link, shard: &Shard, path: &Path, events: &SyncSender<Even
         }
         Some(failure) => return Err(failure),
     };
+    if has_peer_indexes {
+        let line =
+            format!("the snapshot of {source} is saved, but a restore needs --cluster-no-indexes: {INDEXES_ADVICE}");
+        let _ = events.send(Event::Warning(line));
+    }
     if stray_keys > 0 {
         let line = format!("{source} has {} in slots of other shards, which a restore will skip", keys(stray_keys));
         let _ = events.send(Event::Warning(line));

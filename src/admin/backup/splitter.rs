@@ -1,4 +1,4 @@
-//! Cuts RDB bytes into keys and libraries, as the bytes arrive. Values are not decoded. No I/O.
+//! Cuts RDB bytes into keys, libraries and search indexes, as the bytes arrive. Values are not decoded. No I/O.
 //!
 //! Later RDB versions are tried too, and fail at the first type or record that is unknown.
 
@@ -6,7 +6,8 @@ use super::{CHUNK_BYTES, keys, reserve};
 use crate::admin::Failure;
 use crate::base::number::parse_u64;
 use crate::config::RdbVersionCheck;
-use crate::persistence::rdb::file::SLOT_IMPORT_FACT;
+use crate::persistence::rdb::file::{INDEXES_FACT, SLOT_IMPORT_FACT};
+use crate::persistence::rdb::unsupported::PEER_INDEXES_FACT;
 use crate::persistence::rdb::{ChecksumVerdict, Format, IMPORT_REASON, KeyRecord, ReaderOptions, Record, RecordReader};
 
 /// The most room that is made for a string before its bytes have arrived, since its length may be damaged.
@@ -17,6 +18,10 @@ pub enum Item<'a> {
     Key(&'a KeyRecord<'a>, Format),
     /// The code of a library of functions.
     Library(&'a [u8]),
+    /// The search indexes of slotcore, as an update of `search::catalog`.
+    Indexes(&'a [u8]),
+    /// The search indexes of Redis or Valkey, as [`PEER_INDEXES_FACT`] has them.
+    PeerIndexes(&'a [u8]),
 }
 
 pub struct Splitter {
@@ -41,7 +46,8 @@ impl Splitter {
         Splitter {
             name,
             reader: RecordReader::new(ReaderOptions { checksum: true, total_bytes })
-                .with_version_check(RdbVersionCheck::Relaxed),
+                .with_version_check(RdbVersionCheck::Relaxed)
+                .passing_peer_indexes(),
             format: Format::Redis(0),
             window: Vec::new(),
             wanted_bytes: 0,
@@ -81,6 +87,10 @@ impl Splitter {
                     each(Item::Key(&key, self.format))?;
                 }
                 Record::Function(code) => each(Item::Library(&code))?,
+                Record::Aux { name, value } if *name == *PEER_INDEXES_FACT.as_bytes() => {
+                    each(Item::PeerIndexes(&value))?
+                }
+                Record::Aux { name, value } if *name == *INDEXES_FACT.as_bytes() => each(Item::Indexes(&value))?,
                 Record::Aux { name, .. } if *name == *SLOT_IMPORT_FACT.as_bytes() => {
                     self.has_import = true;
                     return Err(failure("slots were being imported when it was written, so their keys are incomplete"));

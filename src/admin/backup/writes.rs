@@ -2,6 +2,7 @@
 //!
 //! A command that cannot have the same effect in the target is an error. Skipping it would let the copy drift.
 
+use super::indexes::Indexes;
 use super::key_positions::KeyPositions;
 use super::loader::{Loader, count_keys, show_command};
 use super::pipeline::{Pipeline, Purpose};
@@ -39,6 +40,10 @@ impl Applier {
                 let slots = origin.slots.common(&flushed_slot(&words)?);
                 flush_all(&slots, loader)?;
             }
+            _ if Indexes::is_concerned_by(&words) => {
+                loader.shared.indexes.apply(&words, origin.db).map_err(|why| cannot(&words, &why))?;
+                loader.copy_indexes()?;
+            }
             // These change no data. The link hands a transaction over only when it is complete.
             b"PING" | b"REPLCONF" | b"CLUSTER" | b"PUBLISH" | b"SPUBLISH" | b"MULTI" | b"EXEC" => return Ok(()),
             b"SELECT" => {
@@ -46,13 +51,19 @@ impl Applier {
                     words.get(1).and_then(|db| parse_u64(db)).ok_or_else(|| cannot(&words, "it names no database"))?;
                 return Ok(());
             }
-            b"FUNCTION" => loader.libraries.apply(&words, &mut loader.pipeline)?,
+            b"FUNCTION" => loader.shared.libraries.apply(&words, &mut loader.pipeline)?,
             b"SCRIPT" => broadcast_script(&words, &mut loader.pipeline)?,
-            b"FLUSHALL" => flush_all(&origin.slots, loader)?,
+            b"FLUSHALL" => {
+                loader.shared.indexes.note_flush(None);
+                flush_all(&origin.slots, loader)?;
+            }
             _ if loader.options.only_db.is_some() && crosses_databases(&name, &words) => {
                 return Err(cannot(&words, "it concerns two databases, and --cluster-db copies one"));
             }
             _ => {
+                if name == b"FLUSHDB" {
+                    loader.shared.indexes.note_flush(Some(origin.db));
+                }
                 let Some(db) = loader.options.target_db(origin.db) else { return Ok(()) };
                 loader.select(db)?;
                 // Each database has its own connections. Servers before Redis 7 send scripts, which may select others.

@@ -13,6 +13,7 @@ use super::blob::BlobWriter;
 use super::cursor::{Cursor, Stop, StoredString, length, string_end};
 use super::encode::{Encoder, put_length};
 use super::error::RdbError;
+use super::unsupported;
 use crate::base::lzf::{self, Compressor};
 use crate::keyspace::Object;
 use crate::keyspace::modules::{BlobPlace, Damage, Field, FieldSource, Loader, ModuleKind, ModuleValue, RecordLoader};
@@ -94,14 +95,23 @@ fn read_fields<'a>(cursor: &mut Cursor<'a>) -> Result<(Vec<Field>, Blobs<'a>), R
 
 /// Reads an auxiliary record. A module without data writes only zeros, such as its number of search indexes.
 ///
+/// With `passes_indexes`, a record with search indexes is no error. Then the result is the value of
+/// [`unsupported::PEER_INDEXES_FACT`].
+///
 /// # Errors
-/// The record is damaged, or has data.
-pub(super) fn skip_empty_record(cursor: &mut Cursor<'_>) -> Result<(), RdbError> {
-    let id = TypeId(cursor.length()?);
-    let (fields, _) = read_fields(cursor)?;
-    match fields.iter().skip(1).all(|field| matches!(field, Field::Unsigned(0) | Field::Blob(0))) {
-        true => Ok(()),
-        false => Err(RdbError::new(0, super::unsupported::refusal_of_record(&id.name()))),
+/// The record is damaged, or has other data.
+pub(super) fn read_record(cursor: &mut Cursor<'_>, passes_indexes: bool) -> Result<Option<Vec<u8>>, RdbError> {
+    const NAME_BYTES_MAX: usize = 4096;
+    let name = TypeId(cursor.length()?).name();
+    let (fields, blobs) = read_fields(cursor)?;
+    match name.as_str() {
+        _ if fields.iter().skip(1).all(|field| matches!(field, Field::Unsigned(0) | Field::Blob(0))) => Ok(None),
+        unsupported::REDIS_INDEXES if passes_indexes => {
+            let short = blobs.into_iter().filter(|blob| blob.length() <= NAME_BYTES_MAX);
+            Ok(Some(short.filter_map(StoredString::into_bytes).collect::<Vec<_>>().join(&0)))
+        }
+        unsupported::VALKEY_INDEXES if passes_indexes => Ok(Some(Vec::new())),
+        _ => Err(RdbError::new(0, unsupported::refusal_of_record(&name))),
     }
 }
 

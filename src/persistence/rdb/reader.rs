@@ -105,6 +105,7 @@ pub struct Progress {
 pub struct RecordReader {
     options: ReaderOptions,
     version_check: RdbVersionCheck,
+    passes_peer_indexes: bool,
     format: Option<Format>,
     /// Where in the file the window begins.
     offset: u64,
@@ -135,6 +136,7 @@ impl RecordReader {
         RecordReader {
             options,
             version_check: RdbVersionCheck::Strict,
+            passes_peer_indexes: false,
             format: None,
             offset: 0,
             at: 0,
@@ -152,6 +154,12 @@ impl RecordReader {
     #[must_use]
     pub fn with_version_check(self, check: RdbVersionCheck) -> RecordReader {
         RecordReader { version_check: check, ..self }
+    }
+
+    /// Such a reader returns [`unsupported::PEER_INDEXES_FACT`], where others refuse the file.
+    #[must_use]
+    pub fn passing_peer_indexes(self) -> RecordReader {
+        RecordReader { passes_peer_indexes: true, ..self }
     }
 
     /// A second reader that finds the same records in the next window, for another thread. It checks no checksum.
@@ -454,7 +462,11 @@ impl<'w> Batch<'_, 'w> {
                 let (slot, keys, volatile) = (cursor.length()?, cursor.length()?, cursor.length()?);
                 return Ok(Some(Record::SlotInfo { slot, keys, volatile }));
             }
-            OP_MODULE_AUX => module::skip_empty_record(cursor)?,
+            OP_MODULE_AUX => {
+                let names = module::read_record(cursor, reader.passes_peer_indexes)?;
+                let name = unsupported::PEER_INDEXES_FACT.as_bytes().into();
+                return Ok(names.map(|names| Record::Aux { name, value: names.into() }));
+            }
             OP_SLOT_IMPORT => return Err(RdbError::new(0, IMPORT_REASON)),
             OP_EOF => return self.verdict(cursor, format).map(|verdict| Some(Record::End(verdict))),
             _ => {}

@@ -8,7 +8,16 @@ use crate::keyspace::modules::ModuleKind;
 
 const SHOWN_KEY_BYTES: usize = 256;
 
-/// Data that a module keeps beside the keys, and that a node cannot hold.
+/// The auxiliary records in which Redis and Valkey keep their search indexes. A node cannot read them.
+pub(super) const REDIS_INDEXES: &str = "ft_index0";
+pub(super) const VALKEY_INDEXES: &str = "Vk-Search";
+/// The fact that stands for such a record. Its value has the strings in it that may be names, with zeros between them.
+pub const PEER_INDEXES_FACT: &str = "peer-search";
+/// What to do about a snapshot with such a record.
+pub const INDEXES_ADVICE: &str = "the search indexes of another server cannot be read from its snapshot; \
+    'slotcore cluster import' copies them from the running server";
+
+/// Data that a module keeps beside the keys, and that a node cannot load.
 pub struct ModuleRecord {
     /// As MODULE LIST names it.
     pub module: &'static str,
@@ -26,7 +35,7 @@ pub struct ModuleRecord {
 pub const MODULE_RECORDS: &[ModuleRecord] = &[
     ModuleRecord {
         module: "search",
-        record: "ft_index0",
+        record: REDIS_INDEXES,
         noun: "search indexes",
         listing: &["FT._LIST"],
         unlisted: Some(("scdtype00", "spelling dictionaries")),
@@ -74,6 +83,9 @@ pub fn refusal(key: &[u8], what: &str) -> String {
 
 /// The sentence that refuses an auxiliary record with this name.
 pub(super) fn refusal_of_record(name: &str) -> String {
+    if [REDIS_INDEXES, VALKEY_INDEXES].contains(&name) {
+        return format!("data of the module {name}: {INDEXES_ADVICE}");
+    }
     let mut nouns =
         MODULE_RECORDS.iter().flat_map(|known| known.unlisted.into_iter().chain([(known.record, known.noun)]));
     let noun = nouns.find(|(record, _)| *record == name).map_or("modules", |(_, noun)| noun);

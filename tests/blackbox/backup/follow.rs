@@ -13,28 +13,32 @@ use crate::admin::{Ended, program};
 use crate::support::check;
 
 /// A running import, with its output in a file.
-struct Follower {
+pub struct Follower {
     child: Child,
     folder: Folder,
 }
 
 impl Follower {
     fn start(target: &Server, source: &Server) -> Follower {
+        Follower::start_from(target, &source.address())
+    }
+
+    pub fn start_from(target: &Server, source: &str) -> Follower {
         Follower::start_with("--default-signal=HUP,QUIT", target, source, &[])
     }
 
     /// `signals` is an option of `env`.
-    fn start_with(signals: &str, target: &Server, source: &Server, options: &[&str]) -> Follower {
+    fn start_with(signals: &str, target: &Server, source: &str, options: &[&str]) -> Follower {
         let folder = Folder::new();
         let log = File::create(folder.path("log")).expect("a file");
         let mut command = Command::new("env");
         command.args([signals, &program()]);
-        command.args(["cluster", "import", &target.address(), "--cluster-from", &source.address(), "--follow"]);
+        command.args(["cluster", "import", &target.address(), "--cluster-from", source, "--follow"]);
         command.args(options).env_remove("REDISCLI_AUTH").stdout(log.try_clone().expect("a second handle")).stderr(log);
         Follower { child: command.spawn().expect("the program starts"), folder }
     }
 
-    fn in_step(target: &Server, source: &Server) -> Follower {
+    pub fn in_step(target: &Server, source: &Server) -> Follower {
         let follower = Follower::start(target, source);
         follower.wait_for("The lag is zero");
         follower
@@ -44,7 +48,7 @@ impl Follower {
         fs::read_to_string(self.folder.path("log")).expect("the output")
     }
 
-    fn wait_for(&self, text: &str) {
+    pub fn wait_for(&self, text: &str) {
         holds_within(LIMIT, || [text, "error: "].iter().any(|text| self.log().contains(text)));
         assert!(self.log().contains(text), "no '{text}' in: {}", self.log());
     }
@@ -53,13 +57,13 @@ impl Follower {
         kill(Pid::from_raw(self.child.id().cast_signed()), signal).expect("the import runs");
     }
 
-    fn ended(mut self) -> Ended {
+    pub fn ended(mut self) -> Ended {
         let has_ended = holds_within(LIMIT, || self.child.try_wait().expect("a status").is_some());
         assert!(has_ended, "the import runs on: {}", self.log());
         Ended { code: self.child.wait().expect("a status").code().unwrap_or(-1), out: self.log(), err: String::new() }
     }
 
-    fn finish(self) {
+    pub fn finish(self) {
         self.signal(Signal::SIGINT);
         self.ended().must(0, &["[OK] The count is verified"]);
     }
@@ -347,7 +351,7 @@ fn a_failover_of_the_target_is_followed_only_if_it_loses_nothing() {
 fn keys_that_only_the_target_has_are_refused_also_with_replace() {
     let (source, target) = (standalone(Kind::Redis, &[]), standalone(Kind::Slotcore, &[]));
     target.connect().must("RPUSH queue old");
-    let follower = Follower::start_with("--", &target, &source, &["--cluster-replace"]);
+    let follower = Follower::start_with("--", &target, &source.address(), &["--cluster-replace"]);
     follower.ended().must(1, &["1 key that the source does not have"]);
 }
 
@@ -383,7 +387,7 @@ fn expiries_are_restored_after_any_signal() {
         follower.ended().must(1, &[&format!("stopped by {signal}")]);
         assert_eq!(contents(from_ref(&target)), expected);
     }
-    let follower = Follower::start_with("--ignore-signal=HUP", &target, &source, &[]);
+    let follower = Follower::start_with("--ignore-signal=HUP", &target, &source.address(), &[]);
     follower.wait_for("The lag is zero");
     follower.signal(Signal::SIGHUP);
     follower.finish();

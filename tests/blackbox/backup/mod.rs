@@ -3,6 +3,8 @@
 mod files;
 mod folders;
 mod follow;
+mod indexes;
+mod peer;
 mod targets;
 
 use std::collections::BTreeMap;

@@ -24,6 +24,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/dom.js", SCRIPT, include_str!("page/dom.js")),
     ("/format.js", SCRIPT, include_str!("page/format.js")),
     ("/heat.js", SCRIPT, include_str!("page/heat.js")),
+    ("/indexes.js", SCRIPT, include_str!("page/indexes.js")),
     ("/key-dialogs.js", SCRIPT, include_str!("page/key-dialogs.js")),
     ("/keys.js", SCRIPT, include_str!("page/keys.js")),
     ("/memory.js", SCRIPT, include_str!("page/memory.js")),

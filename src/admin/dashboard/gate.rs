@@ -105,7 +105,7 @@ mod tests {
                 ["plan" | "move-slots" | "rebalance" | "failover" | "remove-node"] => "401 403 own 403 reader default",
                 ["add-node"] => "401 403 default 403 default default",
                 ["data", "login" | "logout"] => "401 403 403 default default default",
-                ["data", "slow-log" | "keys" | "value" | "memory" | "help" | "console"] => {
+                ["data", "slow-log" | "keys" | "value" | "memory" | "indexes" | "query" | "help" | "console"] => {
                     "401 403 403 reader reader 401"
                 }
                 ["data", "edit" | "delete-keys"] => "401 403 403 403 reader 401",

@@ -55,6 +55,8 @@ pub enum Action {
     Edit,
     DeleteKeys,
     Memory,
+    Indexes,
+    Query,
     Console,
     Help,
 }
@@ -86,6 +88,8 @@ pub const ROUTES: &[(&str, &str, Right, Action)] = &[
     ("POST", "data/DATABASE/keys", Right::ReadData, Action::Keys),
     ("POST", "data/DATABASE/value", Right::ReadData, Action::Value),
     ("POST", "data/DATABASE/memory", Right::ReadData, Action::Memory),
+    ("POST", "data/DATABASE/indexes", Right::ReadData, Action::Indexes),
+    ("POST", "data/DATABASE/query", Right::ReadData, Action::Query),
     ("POST", "data/DATABASE/help", Right::ReadData, Action::Help),
     // Only the node can tell whether a line writes, so `data::limits` checks `--allow-changes` for it.
     ("POST", "data/DATABASE/console", Right::ReadData, Action::Console),

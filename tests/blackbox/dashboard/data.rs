@@ -443,3 +443,60 @@ fn edits_change_what_was_shown_and_nothing_else() {
     assert_eq!(user.run("DBSIZE", false), "reply: (integer) 5");
     assert_eq!(user.run("FLUSHALL", true), "reply: OK");
 }
+
+#[test]
+fn a_user_sees_and_queries_only_the_indexes_of_its_keys() {
+    let servers = form_cluster(&[Kind::Slotcore; 3], "0");
+    let mut client = servers[0].connect();
+    client.must("FT.CREATE app PREFIX 1 app: SCHEMA n NUMERIC t AS text TEXT v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2");
+    client.must("FT.CREATE secret PREFIX 1 secret: SCHEMA n NUMERIC");
+    let mut lines: Vec<String> = (0..25).map(|n| format!("HSET app:{n} n {n} v abcd")).collect();
+    lines.push(format!("HSET app:7 t {}", "é".repeat(300)));
+    lines.extend(["HSET app:bad n many", "ACL SETUSER app on >word ~app:* +@read +@connection"].map(str::to_owned));
+    servers.iter().for_each(|server| drop(server.connect().pipeline(&lines)));
+    let dashboard = start(&servers[0], &["--allow-changes"], 3);
+    let user = dashboard.log_in("app", "word");
+
+    let listed = user.post("0/indexes", "").json().items();
+    assert_eq!(listed.iter().map(|index| index.at("name").text()).collect::<Vec<_>>(), ["app"]);
+    let facts = listed[0].at("facts");
+    assert_eq!(["documents", "failures"].map(|name| facts.at(name).number()), [Some(25.0), Some(1.0)]);
+    assert_eq!(facts.at("last_failure").items()[0].text(), "app:bad");
+    let field = |field: &Json| ["name", "path", "kind"].map(|part| field.at(part).text()).join(" ");
+    assert_eq!(
+        facts.at("fields").items().iter().map(field).collect::<Vec<_>>(),
+        ["n n NUMERIC", "text t TEXT", "v v VECTOR"]
+    );
+
+    let query = |index: &str, query: &str, offset: u64| {
+        user.post("0/query", &format!(r#"{{"index":"{index}","query":"{query}","offset":{offset}}}"#))
+    };
+    let pages = [0, 20].map(|offset| query("app", "*", offset).json());
+    let places = |page: &Json| ["total", "previous", "next"].map(|name| page.at(name).number());
+    assert_eq!(pages.each_ref().map(places), [[Some(25.0), None, Some(20.0)], [Some(25.0), Some(0.0), None]]);
+    let keys = pages.iter().flat_map(|page| page.at("rows").items()).map(|row| row.at("key").text());
+    assert_eq!(keys.collect::<BTreeSet<_>>(), (0..25).map(|n| format!("app:{n}")).collect());
+    let one = query("app", "@n:[7 7]", 0).json();
+    assert_eq!([one.at("columns").text(), one.at("left_out").text()], [r#"["n","text"]"#, r#"["v"]"#]);
+    let cells: Vec<String> = one.at("rows").items()[0].at("cells").items().iter().map(Json::text).collect();
+    assert_eq!(cells, ["7".to_owned(), "é".repeat(200) + "…"]);
+    for (response, reason) in [
+        (query("app", "@n:[", 0), "Syntax error"),
+        (query("secret", "*", 0), "NOPERM"),
+        (query("app", "*", 10_000), "Narrow"),
+    ] {
+        assert!(response.body.contains(reason), "{}", response.body);
+    }
+
+    let owner = dashboard.log_in("", "");
+    for (line, outcome) in [
+        ("FT.SEARCH app * LIMIT 0 0", "reply: 1) (integer) 25"),
+        ("FT.SEARCH app * LIMIT 0 10001", "refused: So many elements"),
+        ("FT._SHARD question FT.SEARCH app *", "refused: FT._SHARD is only for the nodes"),
+        ("FT._DEFINE update", "refused: FT._DEFINE is only for the nodes"),
+        ("FT.DROPINDEX app DD", "confirm: FT.DROPINDEX can lose data"),
+    ] {
+        let found = owner.run(line, false);
+        assert!(found.starts_with(outcome), "{line}: {found}");
+    }
+}

@@ -216,3 +216,35 @@ fn a_user_browses_edits_and_runs_commands_and_markup_in_data_stays_text() {
     assert_eq!(client.line("DBSIZE").raw, b":3\r\n");
     assert_eq!(browser.errors(), [""; 0]);
 }
+
+#[test]
+fn a_user_queries_an_index_and_markup_in_it_stays_text() {
+    let server = Server::slotcore(&[]);
+    let mut client = server.connect();
+    client.must("FT.CREATE numbers PREFIX 1 n: SCHEMA n NUMERIC v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2");
+    client.pipeline(&(0..25).map(|n| format!("HSET n:{n} n {n} v abcd")).collect::<Vec<_>>());
+    client.cmd(&["FT.CREATE", MARKUP, "PREFIX", "1", MARKUP, "SCHEMA", MARKUP, "TAG"]);
+    client.cmd(&["HSET", MARKUP, MARKUP, &format!("value{MARKUP}")]);
+    let dashboard = Dashboard::start(&server, &["--allow-data"]);
+    let browser = Browser::start();
+    browser.open(&format!("http://{}/#search", dashboard.address));
+    browser.click("#account button");
+    browser.wait_for_text("#index-fields", MARKUP);
+    browser.click("#query-panel .primary");
+    browser.wait_for_text("#results td", &format!("value{MARKUP}"));
+    browser.wait_for_text("#results th", &format!("@{MARKUP}"));
+    assert_eq!(browser.evaluate("[all('main img').length, window.ran]").text(), "[0,null]");
+    assert_fits_a_phone(&browser);
+
+    browser.click("#indexes tr:last-child button");
+    browser.wait_for("all('#query-panel select')[0].value === 'numbers' && all('#results').length === 0");
+    browser.click("#query");
+    browser.press(&format!("@n:[2 +inf]{ENTER}"));
+    browser.wait_for_text("#results", "1–20 of 23 results. Not shown: v.");
+    browser.click("#next");
+    browser.wait_for_text("#results", "21–23 of 23 results.");
+    browser.click("#query");
+    browser.press(&format!(" @n:[{ENTER}"));
+    browser.wait_for_text("#query-panel .problem", "Syntax error");
+    assert_eq!(browser.errors(), [""; 0]);
+}

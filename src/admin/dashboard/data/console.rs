@@ -61,7 +61,7 @@ pub fn run(nodes: &mut Nodes, line: Line, allows_changes: bool) -> Result<Outcom
     };
     let keys = if spec.has_keys { keys_of(client, &spec, &request)? } else { Reply::Nil };
     let mut sizes = Sizes::default();
-    if spec.name == "keys" {
+    if spec.name == "keys" || spec.name == "ft.aggregate" {
         sizes.keys_count = client.raw(&[b"DBSIZE"])?.count().unwrap_or(u64::MAX);
     }
     if let Some(key) = keys.items().first() {
@@ -243,7 +243,7 @@ fn syntax(parent: &Reply, separator: &str) -> String {
 
 impl Nodes {
     /// The first primary with keys that takes the connection, or else any node.
-    fn first_answering(&mut self) -> Result<usize, Error> {
+    pub(super) fn first_answering(&mut self) -> Result<usize, Error> {
         let mut last: Option<Trouble> = None;
         for member in self.primaries().into_iter().chain(0..self.members.len()) {
             match self.client(member) {

@@ -47,6 +47,13 @@ const WITH_LIMIT: &str =
     "xrange xrevrange xread xreadgroup zrange zrangebyscore zrevrangebyscore zrangebylex zrevrangebylex";
 /// These take a number of elements behind their key.
 const WITH_COUNT: &str = "hrandfield srandmember zrandmember vrandmember spop lpop rpop zpopmin zpopmax";
+/// These take an index and a query, and then LIMIT with an offset and a count, or the COUNT of a cursor.
+const QUERIES: &str = "ft.search ft.aggregate ft.hybrid ft.cursor ft.profile";
+/// The other search commands that change nothing. Redis also gives the flag `readonly` to some that do.
+const SEARCH_REPORTS: &str = "ft.info ft._list ft.aliaslist ft.explain ft.explaincli ft.tagvals ft.spellcheck ft.syndump \
+    ft.dictdump ft.sugget ft.suglen";
+/// Nodes send these to each other. They name their own user, or carry definitions that no client could make.
+const BETWEEN_NODES: &str = "ft._shard ft._define";
 
 /// What the console does with a line.
 #[derive(Debug, PartialEq, Eq)]
@@ -151,8 +158,14 @@ pub fn judge(spec: &Spec, words: &[Vec<u8>], sizes: Sizes, allows_changes: bool)
     if spec.is_in(NEED_A_CONNECTION) || waits {
         return Permission::Refuse(format!("{name} needs a connection that lasts. Use redis-cli for it."));
     }
-    let only_reads =
-        spec.has("readonly") && !spec.has("write") || spec.is_in(ONLY_REPORT) || spec.name.ends_with("|help");
+    if spec.is_in(BETWEEN_NODES) {
+        return Permission::Refuse(format!("{name} is only for the nodes of a cluster."));
+    }
+    let is_search = spec.name.trim_start_matches('_').starts_with("ft.");
+    let may_hide_writes = is_search && !spec.is_in(QUERIES) && !spec.is_in(SEARCH_REPORTS);
+    let only_reads = spec.has("readonly") && !spec.has("write") && !may_hide_writes
+        || spec.is_in(ONLY_REPORT)
+        || spec.name.ends_with("|help");
     if !only_reads && !allows_changes {
         return Permission::Refuse(format!("The dashboard only reads. For {name}, start it with --allow-changes."));
     }
@@ -160,6 +173,8 @@ pub fn judge(spec: &Spec, words: &[Vec<u8>], sizes: Sizes, allows_changes: bool)
         Some(format!("{name} can block the node for any time."))
     } else if spec.name == "keys" && sizes.keys_count > ELEMENTS_MAX.unsigned_abs() {
         Some("KEYS would block the node. Use SCAN, or the key browser.".to_owned())
+    } else if returns_all_documents(spec, words) && sizes.keys_count > ELEMENTS_MAX.unsigned_abs() {
+        Some("FT.AGGREGATE would return a row for each document. Add LIMIT.".to_owned())
     } else if counts(spec, words).any(|count| count > ELEMENTS_MAX.unsigned_abs()) {
         Some(format!("So many elements would block the node. Ask for at most {ELEMENTS_MAX}."))
     } else if has_long_format(spec, words) {
@@ -186,6 +201,13 @@ pub fn judge(spec: &Spec, words: &[Vec<u8>], sizes: Sizes, allows_changes: bool)
     }
 }
 
+/// Whether the line is an aggregation in which nothing reduces the number of rows.
+fn returns_all_documents(spec: &Spec, words: &[Vec<u8>]) -> bool {
+    let reduces =
+        |word: &Vec<u8>| matches!(&word.to_ascii_uppercase()[..], b"LIMIT" | b"GROUPBY" | b"SORTBY" | b"WITHCURSOR");
+    spec.name == "ft.aggregate" && !words.iter().skip(3).any(reduces)
+}
+
 /// Whether the line has a text for the layout of JSON that is longer than a few bytes.
 fn has_long_format(spec: &Spec, words: &[Vec<u8>]) -> bool {
     let is_option = |word: &[u8]| matches!(&word.to_ascii_uppercase()[..], b"INDENT" | b"NEWLINE" | b"SPACE");
@@ -205,10 +227,15 @@ fn repetitions(spec: &Spec, words: &[Vec<u8>]) -> u64 {
 
 /// The numbers of elements that the line asks for.
 fn counts(spec: &Spec, words: &[Vec<u8>]) -> impl Iterator<Item = u64> {
-    let has_options = spec.is_in(WITH_LIMIT) || spec.name.ends_with("scan");
+    let has_options = spec.is_in(WITH_LIMIT) || spec.is_in(QUERIES) || spec.name.ends_with("scan");
     let of_options =
         (1..words.len()).filter(move |_| has_options).filter_map(|at| match &words[at].to_ascii_uppercase()[..] {
             b"COUNT" => integer(words.get(at + 1)?),
+            b"MAX" if spec.is_in(QUERIES) => integer(words.get(at + 1)?),
+            // A query keeps the rows that it skips, too.
+            b"LIMIT" if spec.is_in(QUERIES) => {
+                Some(integer(words.get(at + 1)?)?.saturating_add(integer(words.get(at + 2)?)?))
+            }
             // A negative count means all.
             b"LIMIT" => integer(words.get(at + 2)?).filter(|count| *count > 0),
             _ => None,
@@ -294,6 +321,16 @@ mod tests {
             ("FLUSHALL", "flushall", "write @dangerous", "n?n?"),
             ("BLPOP k 0", "blpop", "write blocking", "nnnn"),
             ("XREAD BLOCK 0 STREAMS s $", "xread", "readonly blocking", "nnnn"),
+            ("FT.SEARCH i * LIMIT 0 10000", "ft.search", "readonly", "yyyy"),
+            ("FT.SEARCH i * LIMIT 10000 1", "ft.search", "readonly", "nnnn"),
+            ("FT.AGGREGATE i * LOAD *", "ft.aggregate", "readonly", "yynn"),
+            ("FT.AGGREGATE i * GROUPBY 1 @f", "ft.aggregate", "readonly", "yyyy"),
+            ("FT.AGGREGATE i * SORTBY 1 @f MAX 99999", "ft.aggregate", "readonly", "nnnn"),
+            ("FT.CURSOR READ i 1 COUNT 99999", "ft.cursor", "readonly", "nnnn"),
+            ("FT.ALIASADD a i", "ft.aliasadd", "readonly", "nyny"),
+            ("FT.DROPINDEX i DD", "ft.dropindex", "write @dangerous", "n?n?"),
+            ("FT._SHARD q FT.SEARCH i *", "ft._shard", "readonly admin", "nnnn"),
+            ("FT._DEFINE u", "ft._define", "write admin", "nnnn"),
             ("MONITOR", "monitor", "admin", "nnnn"),
         ] {
             assert_eq!(judged(line, name, flags), expected, "{line}");

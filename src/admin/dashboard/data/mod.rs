@@ -9,11 +9,13 @@
 //! | `keys` | The search for keys, and the deletion of what it finds |
 //! | `values`, `edits` | A page of a value, and changes to it |
 //! | `memory`, `families` | Memory by prefix and type |
+//! | `indexes` | Search indexes, and queries on them |
 //! | `console`, `limits` | Commands that the user types, and which of them may run |
 
 pub mod console;
 pub mod edits;
 mod families;
+pub mod indexes;
 pub mod keys;
 mod limits;
 pub mod memory;

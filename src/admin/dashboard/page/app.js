@@ -8,6 +8,7 @@ import { ConsolePage } from "./console.js";
 import { drawDialog } from "./dialog.js";
 import { h, onRedraw, redraw, render } from "./dom.js";
 import { count } from "./format.js";
+import { IndexesPage } from "./indexes.js";
 import { KeysPage } from "./keys.js";
 import { MemoryPage } from "./memory.js";
 import { NodePage } from "./node.js";
@@ -32,6 +33,7 @@ const PAGES = new Map(
     ["#", ["Overview", { view: overview }]],
     ["#activity", ["Activity", new ActivityPage()]],
     ["#keys", ["Keys", keys]],
+    ["#search", ["Search", new IndexesPage()]],
     ["#memory", ["Memory", new MemoryPage()]],
     ["#console", ["Console", new ConsolePage()]],
   ]),

@@ -63,7 +63,7 @@ export function bar(share, label) {
  */
 export function table(label, heads, rows) {
   const kind = (/** @type {number} */ column) => (heads[column]?.startsWith(">") ? ".number" : "");
-  const head = heads.map((text, column) => h(`th${kind(column)}`, { scope: "col" }, text.replace(">", "")));
+  const head = heads.map((text, column) => h(`th${kind(column)}`, { scope: "col" }, text.replace(/^>/, "")));
   const row = (/** @type {Child[]} */ cells) =>
     h(
       "tr",

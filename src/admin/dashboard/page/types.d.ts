@@ -264,6 +264,31 @@ interface MemoryGroup {
   memory_bytes: number;
 }
 
+interface SearchIndex {
+  name: string;
+  facts: {
+    key_type: string;
+    prefixes: string[];
+    documents: number | null;
+    memory_bytes: number | null;
+    indexed_share: number | null;
+    failures: number | null;
+    last_failure: [key: string, reason: string] | null;
+    fields: { name: string; path: string; kind: string }[];
+  } | null;
+  problem: string | null;
+}
+
+interface SearchResults {
+  total: number;
+  offset: number;
+  previous: number | null;
+  next: number | null;
+  columns: string[];
+  left_out: string[];
+  rows: { key: string; cells: (string | null)[] }[];
+}
+
 interface ConsoleOutcome {
   kind: "reply" | "error" | "refused" | "confirm";
   text: string;

@@ -166,6 +166,9 @@ fn find(args: &Args<'_>) -> Result<CommandId, String> {
             Some((what, key)) => {
                 format!("Unknown command '{}': {}", shown(), unsupported::refusal(key, what))
             }
+            None if name.starts_with(b"FT.") => {
+                format!("Unknown command '{}': {}", shown(), unsupported::INDEXES_ADVICE)
+            }
             None => format!("Unknown command '{}'", shown()),
         },
     };

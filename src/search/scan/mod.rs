@@ -199,7 +199,7 @@ impl Task {
         }
         self.begun = Some((indexes.begin_query(), indexes.counters().done));
         let index = indexes.get(self.index).expect("catching up drops no index");
-        let parts = || index.parts().map(|(home, part)| PartScan::new(home, part)).collect();
+        let parts = || index.parts().map(|(home, part)| PartScan::new(home, part, self.scope.as_deref())).collect();
         self.state = match order.work {
             Work::Rows(plan, statistics) => {
                 let statistics = statistics.or_else(|| plan.needs_statistics().then(|| count(index, &plan.query)));

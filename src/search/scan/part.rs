@@ -21,6 +21,8 @@ pub struct Candidates {
 #[derive(Debug)]
 pub struct PartScan {
     pub home: usize,
+    /// The scope must look at each document. The part forgets a slot that leaves, so this is decided at the start.
+    is_scoped: bool,
     /// The segments that have not been searched, and those with matches.
     unsearched: Vec<Candidates>,
     pub matched: Vec<Candidates>,
@@ -31,14 +33,21 @@ pub struct PartScan {
 
 impl PartScan {
     /// Notes which documents the part has now.
-    pub fn new(home: usize, part: &Part) -> PartScan {
+    pub fn new(home: usize, part: &Part, scope: Option<&CoreScope>) -> PartScan {
         let used = part.segments().filter(|(_, segment)| segment.live_count() > 0);
         let unsearched = used.map(|(number, segment)| Candidates {
             segment: number,
             docs: segment.live().clone(),
             leaves: Leaves::default(),
         });
-        PartScan { home, unsearched: unsearched.collect(), matched: Vec::new(), nearest: None, distances: Vec::new() }
+        PartScan {
+            home,
+            is_scoped: scope.is_some_and(|scope| scope.concerns(part)),
+            unsearched: unsearched.collect(),
+            matched: Vec::new(),
+            nearest: None,
+            distances: Vec::new(),
+        }
     }
 
     /// Takes a step. Returns true if `matched` is complete.
@@ -82,10 +91,7 @@ impl PartScan {
         }
         if leaves.count() == query.leaves.len() {
             leaves.narrow(query, segment, docs);
-            scope
-                .filter(|scope| !docs.is_empty() && scope.concerns(part))
-                .into_iter()
-                .for_each(|scope| scope.narrow(segment, docs));
+            scope.filter(|_| self.is_scoped).into_iter().for_each(|scope| scope.narrow(segment, docs));
             self.matched.extend(self.unsearched.pop().filter(|candidates| !candidates.docs.is_empty()));
         }
     }

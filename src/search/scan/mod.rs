@@ -251,7 +251,7 @@ fn list(
     scope: Option<&mut CoreScope>,
 ) -> (Progress, bool) {
     let part = data.index.parts[scan.home].as_deref().expect("a part stays within a generation");
-    if !scan.step(&Query { root: Node::All, ..Query::default() }, &data.index.definition, part, scope) {
+    if !scan.step(&Query { root: Node::All, ..Query::default() }, data, part, scope) {
         return (Progress::Paused, false);
     }
     let (Work::Delete, Some(matched)) = (work, scan.matched.last_mut()) else {

@@ -27,6 +27,8 @@ pub struct Nearest {
     next_doc: Doc,
     /// The documents found so far, with their distances.
     pub found: BTreeMap<DocRef, f64>,
+    /// The documents whose keys have gone before they were compared.
+    pub gone: Vec<DocRef>,
     /// For KNN: the same, by distance and then by sequence number.
     farthest: BinaryHeap<(i64, u64, DocRef)>,
 }
@@ -57,6 +59,7 @@ impl Nearest {
             let own = DocRef::new(number, doc);
             let Some(current) = (if segment.live().contains(doc) { Some(own) } else { part.find(segment.key(doc)) })
             else {
+                self.gone.push(own);
                 continue;
             };
             let rows = part.segment(current.segment()).vector_rows(clause.field, current.doc());

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::matching::Leaves;
 use super::nearest::Nearest;
+use super::rows::Data;
 use super::scope::CoreScope;
 use crate::search::index::{DocRef, DocSet, Part};
 use crate::search::query::{Leaf, Query};
@@ -51,23 +52,41 @@ impl PartScan {
     }
 
     /// Takes a step. Returns true if `matched` is complete.
-    pub fn step(&mut self, query: &Query, definition: &Definition, part: &Part, scope: Option<&mut CoreScope>) -> bool {
+    pub fn step(&mut self, query: &Query, data: &Data<'_>, part: &Part, scope: Option<&mut CoreScope>) -> bool {
         let next_clause = query.vectors.get(self.distances.len());
         let Some(clause) = next_clause.filter(|clause| clause.count.is_none() || self.unsearched.is_empty()) else {
             let is_complete = self.unsearched.is_empty();
-            self.search_segment(query, definition, part, scope);
+            self.search_segment(query, &data.index.definition, part, scope);
             return is_complete;
         };
         let nearest = self.nearest.get_or_insert_with(|| {
             let all = self.unsearched.iter().chain(&self.matched);
             Nearest::begin(clause, part, all.map(|candidates| (candidates.segment, candidates.docs.clone())).collect())
         });
-        if nearest.step(clause, part) {
+        let is_complete = nearest.step(clause, part);
+        let gone = std::mem::take(&mut nearest.gone);
+        if is_complete {
             let found = self.distances.push_mut(std::mem::take(&mut nearest.found));
             self.nearest = None;
             self.matched.iter_mut().for_each(|candidates| candidates.docs = docs_in(found, candidates.segment));
         }
+        if !gone.is_empty() {
+            self.leave_out(&gone, data, part, scope);
+        }
         false
+    }
+
+    /// Drops documents whose distances are not known, because their keys have gone. Another node may have them now.
+    fn leave_out(&mut self, gone: &[DocRef], data: &Data<'_>, part: &Part, scope: Option<&mut CoreScope>) {
+        for Candidates { segment, docs, .. } in self.unsearched.iter_mut().chain(&mut self.matched) {
+            gone.iter().filter(|one| one.segment() == *segment).for_each(|one| docs.remove(one.doc()));
+        }
+        let Some(scope) = scope else { return };
+        let now = (data.slots)();
+        for one in gone {
+            let segment = part.segment(one.segment());
+            scope.note_gone(segment.key(one.doc()), segment.slot(one.doc()), &now);
+        }
     }
 
     /// Looks up one leaf in a segment, and combines them after the last.

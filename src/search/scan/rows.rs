@@ -76,7 +76,7 @@ impl RowScan {
         if let Some(hit) = self.hits.1.pop() {
             return self.add_row(hit, part.segment(self.hits.0), data, scope).map(|()| false);
         }
-        if !scan.step(&self.plan.query, definition, part, scope) {
+        if !scan.step(&self.plan.query, data, part, scope) {
             return Ok(false);
         }
         let Some(matched) = scan.matched.pop() else {

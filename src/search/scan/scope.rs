@@ -75,24 +75,29 @@ impl CoreScope {
 
     /// Keeps the matching documents that are in the scope, and notes those that may be about to leave.
     pub fn narrow(&mut self, segment: &Segment, docs: &mut DocSet) {
-        let Coverage { searched, leaving, keys } = &mut self.coverage;
         docs.retain(|doc| {
             let (slot, key) = (segment.slot(doc), segment.key(doc));
-            if leaving.contains(slot) {
-                keys.counted.insert(key.into());
+            if self.coverage.leaving.contains(slot) {
+                self.coverage.keys.counted.insert(key.into());
             }
-            let has_moved = |moved: &MovedKeys| {
-                moved.missed.contains(key) || self.scope.slots.contains(slot) && !moved.counted.contains(key)
-            };
-            searched.contains(slot) && self.scope.moved.as_ref().is_none_or(has_moved)
+            self.includes(key, slot)
         });
     }
 
-    /// Notes that a matching key is gone. It may be on another node if its slot is not simply here any more.
+    /// Notes that a key is gone which may have matched. It may be on another node if its slot is not simply here any more.
     pub fn note_gone(&mut self, key: &[u8], slot: Slot, now: &SlotView) {
-        if !now.served.contains(slot) || now.leaving.contains(slot) || self.coverage.leaving.contains(slot) {
+        let is_here = now.served.contains(slot) || self.scope.moved.is_some() && now.arriving.contains(slot);
+        let may_have_left = !is_here || now.leaving.contains(slot) || self.coverage.leaving.contains(slot);
+        if may_have_left && self.includes(key, slot) {
             self.coverage.keys.missed.insert(key.into());
         }
+    }
+
+    fn includes(&self, key: &[u8], slot: Slot) -> bool {
+        let has_moved = |moved: &MovedKeys| {
+            moved.missed.contains(key) || self.scope.slots.contains(slot) && !moved.counted.contains(key)
+        };
+        self.coverage.searched.contains(slot) && self.scope.moved.as_ref().is_none_or(has_moved)
     }
 }
 

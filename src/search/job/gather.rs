@@ -7,7 +7,7 @@ use super::Stop;
 use super::port::{Member, Port, Round, Topology};
 use super::wire::{Answer, Asker, Part, Question};
 use crate::base::hex::HexId;
-use crate::base::slot::SlotSet;
+use crate::base::slot::{SlotSet, key_slot};
 use crate::resp::ArgsBuf;
 use crate::search::catalog::Version;
 use crate::search::error::SearchError;
@@ -67,12 +67,10 @@ impl Gather<'_> {
                 let follow_up =
                     answer.coverage.into_follow_up().filter(|_| matches!(self.work, Work::Rows(..) | Work::Delete));
                 if let Some(scope) = follow_up {
-                    let (moved, missing) = self.ask(call, &topology, scope, |node| node != answer.node).await?;
-                    if !missing.is_empty() {
-                        silent.extend(missing);
+                    let Some(moved) = self.follow_up(call, &topology, scope, answer.node, &mut silent).await? else {
                         continue;
-                    }
-                    shares.extend(moved.into_iter().flat_map(|answer| answer.shares));
+                    };
+                    shares.extend(moved);
                 }
                 remaining = remaining.without(&searched);
                 shares.extend(answer.shares);
@@ -91,6 +89,29 @@ impl Gather<'_> {
             waited_ms += pause_ms;
             topology = self.port.topology().await;
         }
+    }
+
+    /// Gets the shares for the keys that have left `source`. `None` if some may be in none of them.
+    async fn follow_up(
+        &self,
+        call: &ClusterCall,
+        topology: &Topology,
+        scope: Scope,
+        source: Option<HexId>,
+        silent: &mut Silent,
+    ) -> Result<Option<Vec<Share>>, Stop> {
+        let open = scope.slots.clone();
+        let missed: SlotSet = scope.moved.iter().flat_map(|keys| &keys.missed).map(|key| key_slot(key)).collect();
+        let (answers, missing) = self.ask(call, topology, scope, |node| node != source).await?;
+        let searched = answers.iter().fold(SlotSet::new(), |all, answer| all.with(&answer.coverage.searched));
+        // A slot may be left open without a node that imports it. But a node that has failed may be that node.
+        let has_failing = topology.members.iter().any(|member| member.is_failing);
+        let needed = if has_failing { missed.with(&open) } else { missed.without(&open) };
+        let is_complete = missing.is_empty()
+            && needed.without(&searched).is_empty()
+            && answers.iter().all(|answer| answer.coverage.keys.missed.is_empty());
+        silent.extend(missing);
+        Ok(is_complete.then(|| answers.into_iter().flat_map(|answer| answer.shares).collect()))
     }
 
     /// Asks the nodes for which `is_asked` is true. One that has failed is not waited for.

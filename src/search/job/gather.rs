@@ -96,10 +96,14 @@ impl Gather<'_> {
         &self,
         call: &ClusterCall,
         topology: &Topology,
-        scope: Scope,
+        mut scope: Scope,
         source: Option<HexId>,
         silent: &mut Silent,
     ) -> Result<Option<Vec<Share>>, Stop> {
+        if let (Work::Delete, Some(keys)) = (&self.work, &mut scope.moved) {
+            // While MIGRATE runs, a key is on both nodes.
+            keys.counted.clear();
+        }
         let open = scope.slots.clone();
         let missed: SlotSet = scope.moved.iter().flat_map(|keys| &keys.missed).map(|key| key_slot(key)).collect();
         let (answers, missing) = self.ask(call, topology, scope, |node| node != source).await?;

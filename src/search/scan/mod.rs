@@ -248,10 +248,10 @@ fn list(
     scan: &mut PartScan,
     docs_count: &mut usize,
     data: &Data<'_>,
-    scope: Option<&mut CoreScope>,
+    mut scope: Option<&mut CoreScope>,
 ) -> (Progress, bool) {
     let part = data.index.parts[scan.home].as_deref().expect("a part stays within a generation");
-    if !scan.step(&Query { root: Node::All, ..Query::default() }, data, part, scope) {
+    if !scan.step(&Query { root: Node::All, ..Query::default() }, data, part, scope.as_deref_mut()) {
         return (Progress::Paused, false);
     }
     let (Work::Delete, Some(matched)) = (work, scan.matched.last_mut()) else {
@@ -260,8 +260,11 @@ fn list(
     };
     let segment = part.segment(matched.segment);
     let mut keys = Vec::new();
+    let mut scope = scope.map(|scope| (scope, (data.slots)()));
     for doc in matched.docs.iter().take(DELETED_KEYS_PER_STEP).collect::<Vec<_>>() {
         matched.docs.remove(doc);
+        // Whether the key is still here or not, another node may have it by now.
+        scope.iter_mut().for_each(|(scope, now)| scope.note_gone(segment.key(doc), segment.slot(doc), now));
         // The key may have another type by now.
         data.documents.read(segment.key(doc), segment.slot(doc), data.index.definition.key_type, &mut |_| {
             keys.push(segment.key(doc).into())

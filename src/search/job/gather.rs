@@ -84,9 +84,7 @@ impl Gather<'_> {
             if waited_ms >= PATIENCE_MS || silent.iter().any(|(id, reason)| is_needed(id) && is_lasting(reason)) {
                 return Err(missing_shard(&topology, &remaining, &silent).into());
             }
-            let pause_ms = waited_ms.clamp(1, PAUSE_MAX_MS);
-            self.port.sleep(pause_ms).await;
-            waited_ms += pause_ms;
+            waited_ms += pause(self.port, waited_ms).await;
             topology = self.port.topology().await;
         }
     }
@@ -133,7 +131,9 @@ impl Gather<'_> {
         let ids: Vec<HexId> = members.iter().map(|member| member.id).collect();
         let question = Question { asker: call.asker.clone(), part: self.part.clone(), scope };
         let request = if members.is_empty() { Vec::new() } else { question.to_request(call.command.as_args()) };
-        let own = is_asked(None).then(|| Order {
+        // A primary that has become a replica meanwhile would claim the slots of its successor.
+        let is_replaced = !call.reads_replica && topology.members.iter().any(|member| member.is_own_primary);
+        let own = (is_asked(None) && !is_replaced).then(|| Order {
             index: self.index,
             work: self.work.clone(),
             scope: Some(Box::new(question.scope)),
@@ -160,6 +160,40 @@ impl NodeShares {
     fn new(node: Option<HexId>, mut shares: Vec<Share>) -> NodeShares {
         NodeShares { node, coverage: take_coverage(&mut shares), shares }
     }
+}
+
+/// Has the primary of this replica answer a command, and returns the reply. Waits for the end of a handover.
+pub(super) async fn forward(port: &Port, call: ClusterCall) -> Result<Vec<u8>, Stop> {
+    let question = Question { asker: call.asker, part: Part::Whole, scope: Scope::default() };
+    let mut waited_ms = 0;
+    loop {
+        let Topology { own_slots, mut members, .. } = *port.topology().await;
+        if !own_slots.is_empty() {
+            return Err(Stop::Interrupted);
+        }
+        members.retain(|member| member.is_own_primary);
+        let place = members.first().map_or("its primary".to_owned(), |member| {
+            format!("{}:{} ({})", member.host, member.port, member.id.as_str())
+        });
+        let request = question.to_request(call.command.as_args());
+        let answer = port.round(Round { members, request, ..Round::default() }).await.members.pop();
+        // Only a command that has not run is sent again, because FT.CURSOR READ must not run twice.
+        let has_not_run =
+            answer.as_ref().is_none_or(|it| it.as_ref().is_ok_and(|reply| reply.starts_with(b"-TRYAGAIN")));
+        if !has_not_run || waited_ms >= PATIENCE_MS {
+            return answer.unwrap_or(Err("it is not known".to_owned())).map_err(|reason| {
+                SearchError(format!("CLUSTERDOWN The shard of {place} gives no answer: {reason}")).into()
+            });
+        }
+        waited_ms += pause(port, waited_ms).await;
+    }
+}
+
+/// Sleeps before another round, and returns for how many milliseconds.
+async fn pause(port: &Port, waited_ms: u64) -> u64 {
+    let pause_ms = waited_ms.clamp(1, PAUSE_MAX_MS);
+    port.sleep(pause_ms).await;
+    pause_ms
 }
 
 /// Has this node's cores carry out an order.

@@ -27,7 +27,7 @@ use super::catalog::Version;
 use super::error::SearchError;
 use super::plan::{Output, Plan, Request};
 use super::rows::{Collect, Collector, Row, Stage};
-use super::scan::{Figures, Order, Scope, Share, Statistics, Work};
+use super::scan::{Figures, Order, Share, Statistics, Work};
 use crate::base::hex::HexId;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 
@@ -172,20 +172,8 @@ impl Job {
     /// A replica's job for a command that its primary must answer.
     pub fn forward(call: ClusterCall) -> Job {
         Job::new(async move |port| {
-            let mut members = port.topology().await.members;
-            members.retain(|member| member.is_own_primary);
-            let place = members.first().map_or("its primary".to_owned(), |member| {
-                format!("{}:{} ({})", member.host, member.port, member.id.as_str())
-            });
-            let question = Question { asker: call.asker, part: Part::Whole, scope: Scope::default() };
-            let mut answers = port
-                .round(Round { members, request: question.to_request(call.command.as_args()), ..Round::default() })
-                .await;
-            let bytes = answers.members.pop().unwrap_or(Err("it is not known".to_owned()));
-            let bytes = bytes
-                .map_err(|reason| SearchError(format!("CLUSTERDOWN The shard of {place} gives no answer: {reason}")))?;
             let mut reply = ReplyBuffer::new();
-            reply.push_shared(bytes.into());
+            reply.push_shared(gather::forward(&port, call).await?.into());
             Ok(Outcome::Reply(reply))
         })
     }

@@ -22,6 +22,8 @@ mod query;
 mod rows;
 pub mod scan;
 pub mod schema;
+#[cfg(test)]
+mod tests;
 mod text;
 mod value;
 pub mod vectors;

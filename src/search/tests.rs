@@ -1,0 +1,102 @@
+//! Compares random queries with a plain scan, while keys are written, expire and move. Tasks pause after every step.
+
+mod documents;
+mod queries;
+mod world;
+
+use queries::Query;
+use world::{INDEX, World};
+
+use crate::base::assertions::repetitions;
+
+const KEYS_COUNT: usize = 240;
+const QUERIES_COUNT: usize = 40;
+
+/// Asks queries, with random events before each.
+fn check_queries(mut world: World, unrest_percent: u64, has_writers: bool) {
+    for _ in 0..QUERIES_COUNT {
+        world.has_writers = true;
+        (0..1 << world.pick(9)).for_each(|_| world.act());
+        world.has_writers = has_writers;
+        world.unrest_percent = unrest_percent;
+        Query::any(&mut world.random, !has_writers).check(&mut world);
+    }
+}
+
+fn seeds(count: u32) -> std::ops::Range<u64> {
+    0..repetitions(count).into()
+}
+
+#[test]
+fn queries_find_what_a_plain_scan_finds() {
+    seeds(60).for_each(|seed| check_queries(World::new(seed, 1 + seed as usize % 3, KEYS_COUNT, false), 5, false));
+}
+
+#[test]
+fn a_document_that_matches_throughout_comes_once_while_keys_change() {
+    seeds(60).for_each(|seed| check_queries(World::new(seed, 1 + seed as usize % 3, KEYS_COUNT, false), 15, true));
+}
+
+#[test]
+fn queries_find_what_a_plain_scan_finds_while_slots_move_between_nodes() {
+    seeds(40).for_each(|seed| check_queries(World::new(seed, 3, KEYS_COUNT / 2, true), 40, false));
+}
+
+#[test]
+fn a_document_that_matches_throughout_comes_once_while_keys_change_and_move_between_nodes() {
+    seeds(40).for_each(|seed| check_queries(World::new(seed, 3, KEYS_COUNT / 2, true), 25, true));
+}
+
+#[test]
+fn deleting_the_documents_leaves_none_while_slots_move_between_nodes() {
+    for seed in seeds(200) {
+        let mut world = World::new(seed, 3, KEYS_COUNT / 2, true);
+        world.has_writers = false;
+        world.cores.iter_mut().for_each(world::Core::settle);
+        (0..world.pick(100)).for_each(|_| world.act());
+        world.unrest_percent = 80;
+        world.delete_documents();
+        let left: Vec<_> = world.cores.iter().flat_map(|core| core.keys.hashes.keys()).collect();
+        assert!(left.is_empty(), "{left:?}");
+    }
+}
+
+/// The segments and the bytes of the only core.
+fn size_of_index(world: &World) -> (usize, usize) {
+    let indexes = &world.cores[0].indexes;
+    let parts = || indexes.get(INDEX).unwrap().parts().map(|(_, part)| part);
+    let bytes: usize = parts().map(|part| part.memory_bytes()).map(|(segments, vectors)| segments + vectors).sum();
+    (parts().map(|part| part.segments().count()).sum(), bytes + indexes.garbage_bytes())
+}
+
+#[test]
+fn endless_updates_keep_the_segments_and_the_memory_bounded() {
+    const COUNT: usize = 900;
+    for seed in 0..2 {
+        let mut world = World::new(seed, 1, COUNT, false);
+        world.cores[0].settle();
+        let (segments_count, bytes) = size_of_index(&world);
+        for round in 0..repetitions(100) as usize {
+            for _ in 0..COUNT {
+                // In every other round, a few keys get all writes.
+                let id = world.pick(if round % 2 == 0 { COUNT } else { 5 });
+                if world.pick(10) == 0 {
+                    world.set(id, None)
+                } else {
+                    world.write(id)
+                }
+                let world::Core { keys, indexes, .. } = &mut world.cores[0];
+                indexes.index_next(keys);
+                indexes.keep_up(keys, None);
+            }
+            let size = size_of_index(&world);
+            assert!(
+                size.0 <= 2 * segments_count + 6 && size.1 <= 3 * bytes,
+                "{size:?} after {segments_count}, {bytes}"
+            );
+        }
+        (0..COUNT).for_each(|id| world.set(id, None));
+        world.cores[0].settle();
+        assert_eq!(size_of_index(&world), (0, 0));
+    }
+}

@@ -55,11 +55,9 @@ pub fn tick(host: &mut impl FirstHost) {
     }
     let now_ms = host.now_ms();
     let members = topology(host).members;
+    let reachable = reachable_nodes(host);
     let links = &mut state_mut(host).links;
-    links.cancel(
-        |ask| !members.iter().any(|member| member.id == ask.member && !member.is_failing),
-        "it has failed, or is no primary any more",
-    );
+    links.cancel(|ask| !reachable.contains(&ask.member), "it has failed, or has left the cluster");
     links.cancel(|ask| ask.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms), "it takes too long");
     links.close_idle(now_ms);
     let core = host.core();
@@ -82,6 +80,13 @@ pub fn tick(host: &mut impl FirstHost) {
     if has_news || !due.is_empty() {
         jobs.add_own(Job::exchange(Some(due)));
     }
+}
+
+/// The nodes that will answer. Replicas are among them, because a primary that is replaced ends what it has begun.
+fn reachable_nodes(host: &impl FirstHost) -> BTreeSet<HexId> {
+    let Some(state) = host.node().in_cluster().map(|cluster| cluster.state()) else { return BTreeSet::new() };
+    let nodes = state.indexes().map(|index| state.node(index));
+    nodes.filter(|node| !node.is_unreachable() && node.has_address()).map(|node| node.id).collect()
 }
 
 /// Takes the entries of other primaries, and drops the indexes if all shards were flushed. While this node may not write,

@@ -179,6 +179,8 @@ pub fn tick(host: &mut impl FirstHost) {
 /// Handles the jobs whose pause or time limit is over. Returns true if there were any.
 fn wake(host: &mut impl FirstHost, now_ms: u64) -> bool {
     let may_write = !host.core().holds_late_writes();
+    // A handler may search at once, and must not see half of a script.
+    let may_read = !host.core().is_busy();
     let jobs = &mut state_mut(host).jobs;
     jobs.next_ms = None;
     let mut has_woken = false;
@@ -190,7 +192,9 @@ fn wake(host: &mut impl FirstHost, now_ms: u64) -> bool {
             _ if deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms) => {
                 end(host, number, Err(search::timed_out().into()))
             }
-            State::Retry(time_ms) if time_ms <= now_ms && (may_write || !writes) => retry(host, number),
+            State::Retry(time_ms) if time_ms <= now_ms && (if writes { may_write } else { may_read }) => {
+                retry(host, number)
+            }
             State::Asleep(time_ms) if time_ms <= now_ms => {
                 jobs.note_time(deadline_ms);
                 jobs.set_state(number, State::Ready(Supply::Nothing));

@@ -9,6 +9,8 @@ pub mod access;
 pub mod modules;
 #[path = "scripts.rs"]
 pub mod scripts;
+#[path = "search.rs"]
+pub mod search;
 
 use slotcore::base::clock::UnixMillis;
 use slotcore::base::long_double::LongDouble;
@@ -52,6 +54,9 @@ pub const CHECKS: &[Check] = &[
     ("module_value", modules::module_value),
     ("vector_filter", modules::vector_filter),
     ("vector_graph", modules::vector_graph),
+    ("search_command", search::search_command),
+    ("search_expression", search::search_expression),
+    ("search_wire", search::search_wire),
 ];
 
 // ---- request ---------------------------------------------------------------------------------------------------

@@ -1,0 +1,4 @@
+//! libFuzzer's entry to the check `search_command`.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| slotcore_fuzz::search::search_command(data));

@@ -8,6 +8,7 @@ use queries::Query;
 use world::{INDEX, World};
 
 use crate::base::assertions::repetitions;
+use crate::search::index::GraphRequest;
 
 const KEYS_COUNT: usize = 240;
 const QUERIES_COUNT: usize = 40;
@@ -66,7 +67,7 @@ fn size_of_index(world: &World) -> (usize, usize) {
     let indexes = &world.cores[0].indexes;
     let parts = || indexes.get(INDEX).unwrap().parts().map(|(_, part)| part);
     let bytes: usize = parts().map(|part| part.memory_bytes()).map(|(segments, vectors)| segments + vectors).sum();
-    (parts().map(|part| part.segments().count()).sum(), bytes + indexes.garbage_bytes())
+    (parts().map(|part| part.segments().count()).sum(), bytes + indexes.waste_bytes())
 }
 
 #[test]
@@ -99,4 +100,40 @@ fn endless_updates_keep_the_segments_and_the_memory_bounded() {
         world.cores[0].settle();
         assert_eq!(size_of_index(&world), (0, 0));
     }
+}
+
+#[test]
+fn a_rebuilt_index_takes_its_links_from_the_stored_graphs() {
+    let mut world = World::new(1, 1, 3600, false);
+    let core = &mut world.cores[0];
+    let mut files = Vec::new();
+    let mut open_file = Vec::new();
+    // Returns the vectors that were linked one by one, and all linked ones, in the graphs that are large enough for a file.
+    let mut build = |core: &mut world::Core| {
+        for _ in 0..3 {
+            core.settle();
+            for request in core.indexes.take_graph_requests() {
+                match request {
+                    GraphRequest::Read(name) => {
+                        let file = files.iter().find(|(other, _)| *other == name);
+                        core.indexes.adopt_graph(name, file.map_or(Vec::new(), |(_, bytes)| Vec::clone(bytes)));
+                    }
+                    GraphRequest::Write { bytes, is_first, completes } => {
+                        assert_eq!(is_first, open_file.is_empty());
+                        open_file.extend(bytes);
+                        files.extend(completes.map(|name| (name, std::mem::take(&mut open_file))));
+                    }
+                }
+            }
+            core.indexes.find_graphs_to_write();
+        }
+        let graphs = core.indexes.get(INDEX).unwrap().parts().filter_map(|(_, part)| part.vectors(5));
+        let large = graphs.filter(|graph| graph.linked_count() >= 1000);
+        large.fold((0, 0), |sum, graph| (sum.0 + graph.graph_changes() as usize, sum.1 + graph.linked_count()))
+    };
+    let (linked_anew, count) = build(core);
+    assert!(count >= 1000 && linked_anew == count, "{linked_anew} of {count}");
+    core.indexes.restart();
+    let (linked_anew, count_again) = build(core);
+    assert!(count_again == count && linked_anew < count / 20, "{linked_anew} of {count_again}");
 }

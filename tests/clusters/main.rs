@@ -32,6 +32,7 @@ mod resharding;
 mod restarts;
 mod routing;
 mod run;
+mod search;
 mod seeds;
 mod slow_disks;
 mod slow_replicas;

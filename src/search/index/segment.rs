@@ -161,7 +161,7 @@ impl Segment {
     }
 
     /// How many documents it has, removed ones included.
-    pub fn len(&self) -> usize {
+    pub(in crate::search) fn len(&self) -> usize {
         self.facts.len()
     }
 

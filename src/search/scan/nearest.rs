@@ -22,7 +22,7 @@ const FIRST_WIDTH: usize = 32;
 #[derive(Debug, Default)]
 pub struct Nearest {
     /// The documents that are still to be compared, by the number of their segment.
-    pending: Vec<(usize, DocSet)>,
+    pending: Candidates,
     /// The first of these in the last segment.
     next_doc: Doc,
     /// The documents found so far, with their distances.
@@ -35,7 +35,7 @@ pub struct Nearest {
 
 impl Nearest {
     /// Begins a search among these documents. They were live when the query began.
-    pub fn begin(clause: &VectorClause, part: &Part, candidates: Vec<(usize, DocSet)>) -> Nearest {
+    pub fn begin(clause: &VectorClause, part: &Part, candidates: Candidates) -> Nearest {
         let mut nearest = Nearest::default();
         let Some(vectors) = part.vectors(clause.field).filter(|_| clause.count != Some(0)) else { return nearest };
         nearest.pending = match search_graph(clause, part, vectors, &candidates) {
@@ -97,6 +97,9 @@ pub fn ordered(number: f64) -> i64 {
     bits ^ ((bits >> 63).cast_unsigned() >> 1).cast_signed()
 }
 
+/// Documents of a part, with the numbers of their segments.
+type Candidates = Vec<(usize, DocSet)>;
+
 /// Returns what the graph has, and the candidates that it cannot find: those that are not linked yet, or have changed.
 /// `None` if all must be compared one by one.
 fn search_graph(
@@ -104,7 +107,7 @@ fn search_graph(
     part: &Part,
     vectors: &VectorIndex,
     candidates: &[(usize, DocSet)],
-) -> Option<(Vec<Found>, Vec<(usize, DocSet)>)> {
+) -> Option<(Vec<Found>, Candidates)> {
     let candidates_count: usize = candidates.iter().map(|(_, docs)| docs.count()).sum();
     let visits_max = candidates_count.min(VISITS_MAX).min(VISITED_ELEMENTS_MAX / clause.options.format.dimensions);
     // A filter makes the search pass through so many more vectors.
@@ -114,7 +117,7 @@ fn search_graph(
     if clause.is_exact || !is_quicker(width) || vectors.unlinked_count() > UNLINKED_MAX.min(vectors.linked_count()) {
         return None;
     }
-    let mut rest: Vec<(usize, DocSet)> = candidates.to_vec();
+    let mut rest: Candidates = candidates.to_vec();
     rest.iter_mut().for_each(|(number, docs)| docs.subtract(part.segment(*number).live()));
     let mut places = vec![None; candidates.iter().map(|(number, _)| number + 1).max()?];
     candidates.iter().enumerate().for_each(|(at, (number, _))| places[*number] = Some(at));

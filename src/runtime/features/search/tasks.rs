@@ -95,7 +95,7 @@ impl Tasks {
 
 /// No task sees half of a script, and none deletes while writes are held.
 fn may_run(core: &Core, task: &Task) -> bool {
-    !core.is_busy() && !(task.deletes() && core.holds_late_writes())
+    !(core.is_busy() || task.deletes() && core.holds_late_writes())
 }
 
 /// Runs tasks for a slice. Returns true if there were any.

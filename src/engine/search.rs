@@ -62,9 +62,9 @@ impl SearchFigures {
 pub struct NodeSearch {
     pub catalog: Catalog,
     pub cursors: Cursors,
-    /// In a cluster: the time of the catalog's latest entry at the last flush, and the monotonic time of that, both in milliseconds.
+    /// In a cluster: the time up to which the last flush asks to drop entries, and its monotonic time, both in milliseconds.
     pub flush: Option<(u64, u64)>,
-    /// The catalog has changes that no other shard has told this one.
+    /// The catalog has changes that no other shard has told this one, or a query has shown that the catalogs differ.
     pub has_news: bool,
     /// How often the slots have changed their cores.
     pub layouts_count: u64,
@@ -144,7 +144,9 @@ pub fn check_place(core: &FirstCore<'_>) -> Result<(), CommandError> {
 
 /// The version for a change of the catalog.
 pub fn next_version(core: &mut FirstCore<'_>) -> Version {
-    let time_ms = core.clock.unix().get().unsigned_abs().max(core.node().search.catalog.latest_ms() + 1);
+    let search = &core.node().search;
+    let latest_ms = search.catalog.latest_ms().max(search.flush.map_or(0, |(until_ms, _)| until_ms));
+    let time_ms = core.clock.unix().get().unsigned_abs().max(latest_ms + 1);
     Version { time_ms, random: core.random.next_u32() }
 }
 
@@ -159,14 +161,18 @@ pub fn apply(core: &mut FirstCore<'_>, update: Update) -> Option<Vec<u8>> {
 
 /// Drops the indexes after a flush of database 0. In a cluster that waits for the flushes of the other shards.
 pub fn note_flush(core: &mut Core) {
-    let Some(mut core) = core.first().filter(|core| !core.node().search.catalog.is_empty()) else { return };
+    let Some(mut core) = core.first() else { return };
     if !core.cluster.enabled {
-        apply(&mut core, Update::clearing());
+        if !core.node().search.catalog.is_empty() {
+            apply(&mut core, Update::clearing());
+        }
     } else if !core.obeys() {
         let now_ms = core.clock.monotonic_us() / 1000;
+        // An index that another shard has created a moment ago may not be in this catalog yet.
+        let unix_ms = core.clock.unix().get().unsigned_abs();
         let search = &mut core.node_mut().search;
-        search.flush = Some((search.catalog.latest_ms(), now_ms));
-        search.has_news = true;
+        search.flush = Some((search.catalog.latest_ms().max(unix_ms), now_ms));
+        search.has_news |= !search.catalog.is_empty();
     }
 }
 
@@ -202,14 +208,15 @@ pub fn run_task(
 ) -> Option<Result<Share, Failure>> {
     loop {
         let is_down = routing::is_down_for(core, false);
+        let is_replica = core.replication.role.is_replica();
         let Core { keyspace, cluster, owners, migration, nanos, .. } = core;
         let slots = || {
             let mut view = SlotView::default();
             if !is_down {
-                let unsure = [&migration.hidden, &migration.unverified]
-                    .into_iter()
-                    .flatten()
-                    .fold(SlotSet::new(), |all, slots| all.with(slots));
+                // As for keys, only a primary waits until its open slots are verified.
+                let unverified = migration.unverified.iter().filter(|_| !is_replica);
+                let unsure =
+                    migration.hidden.iter().chain(unverified).fold(SlotSet::new(), |all, slots| all.with(slots));
                 view.served = cluster.own_slots(owners, owner).without(&unsure);
             }
             for (slot, open) in cluster.open_slots().filter(|(slot, _)| owners.owner(*slot) == owner) {

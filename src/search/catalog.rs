@@ -251,8 +251,11 @@ impl Catalog {
                 entries.values().filter(|entry| entry.content.is_empty()).map(|entry| entry.version).collect();
             if dropped.len() > dropped_max {
                 dropped.compact_sort();
-                let last_forgotten = dropped[dropped.len() - dropped_max - 1];
-                entries.retain(|_, entry| !entry.content.is_empty() || entry.version > last_forgotten);
+                // Names that were dropped together have one version, and stay together.
+                let first_kept = dropped.get(dropped.len() - dropped_max).copied();
+                entries.retain(|_, entry| {
+                    !entry.content.is_empty() || first_kept.is_some_and(|first| entry.version >= first)
+                });
             }
         }
         let live = self.all().filter(|(_, _, entry)| !entry.content.is_empty());

@@ -137,3 +137,20 @@ fn a_rebuilt_index_takes_its_links_from_the_stored_graphs() {
     let (linked_anew, count_again) = build(core);
     assert!(count_again == count && linked_anew < count / 20, "{linked_anew} of {count_again}");
 }
+
+#[test]
+fn writes_that_outrun_the_graph_and_the_queue_need_no_more_memory() {
+    let mut world = World::new(1, 1, 60, false);
+    world.cores[0].settle();
+    (0..5000).for_each(|number| world.write(number % 60));
+    assert!(world.cores[0].indexes.backlog() <= 1024 + 60);
+    for number in 0..5000 {
+        world.write(number % 60);
+        let world::Core { keys, indexes, .. } = &mut world.cores[0];
+        while indexes.index_next(keys) {}
+    }
+    let graphs = world.cores[0].indexes.get(INDEX).unwrap().parts().filter_map(|(_, part)| part.vectors(5));
+    let waiting_count: usize = graphs.map(|graph| graph.unlinked_count()).sum();
+    assert!(waiting_count <= 2 * 60, "{waiting_count}");
+    check_queries(world, 5, false);
+}

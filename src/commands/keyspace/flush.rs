@@ -45,6 +45,10 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
     let client = cx.caller.client;
     if cx.caller.port.is_of_core() && cx.core.facts.cores_count > 1 {
         flush_own_slots(cx.core, db, disposal);
+        if db.is_none_or(|db| db == 0) {
+            // The port of core 0 speaks for the shard.
+            search::note_flush(cx.core);
+        }
         cx.core.effects.extend(db.is_none().then_some(Effect::FlushSnapshot { client, is_partial: true }));
         return Ok(Part::done());
     }

@@ -21,7 +21,8 @@ pub fn create(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if cx.db() != 0 {
         return Err(CommandError::text_static("Cannot create index on db != 0"));
     }
-    change(cx, args, &[], |catalog, version| catalog.create(&args[1], args.skip(2), version))
+    // The name may be an alias, which the new index hides.
+    change(cx, args, &[&args[1]], |catalog, version| catalog.create(&args[1], args.skip(2), version))
 }
 
 /// FT.ALTER index SCHEMA ADD field ....

@@ -5,6 +5,7 @@ use super::definitions::apply_and_record;
 use super::queries::{self, Kind};
 use crate::acl::KeyUse;
 use crate::engine::context::FirstContext;
+use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::search;
 use crate::engine::spec::CommandResult;
@@ -45,12 +46,15 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     call.is_forwarded = false;
     let catalog = &cx.core.node().search.catalog;
+    let mut timeout_ms = super::default_timeout_ms(cx).filter(|_| !matches!(part, Part::Delete));
     let order = (asker.digest == catalog.digest()).then(|| {
         let listed = catalog.find(&command[1])?;
         call.check_rights(cx, listed.definition, KeyUse::READ)?;
-        let plan = |index| {
+        let mut plan = |index| {
             let Some(Kind::Query(kind)) = Kind::of(&command[0]) else { return Err(CommandError::Syntax) };
-            queries::parse(&call, kind, listed.definition)?.plans.into_iter().nth(index).ok_or(CommandError::Syntax)
+            let request = queries::parse(&call, kind, listed.definition)?;
+            timeout_ms = request.timeout_ms.or(timeout_ms);
+            request.plans.into_iter().nth(index).ok_or(CommandError::Syntax)
         };
         let work = match part {
             Part::Count(index) => Work::Count(plan(index)?.query),
@@ -63,9 +67,13 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         };
         Ok(Order { index: listed.version, work, scope: Some(Box::new(scope)) })
     });
+    if order.is_none() {
+        // This node asks for the other catalog itself, because it may refuse FT._DEFINE as it does other writes.
+        cx.core.node_mut().search.has_news = true;
+        cx.core.effects.push(Effect::IndexesChanged);
+    }
     let order = order.transpose().map_err(|error| SearchError(error.text().into_owned()));
-    // The coordinator closes the connection when its time is over.
-    call.run(cx, Job::answer(order), None).map(drop)
+    call.run(cx, Job::answer(order), timeout_ms).map(drop)
 }
 
 /// FT._DEFINE update. Files and replicas have it as PING with that argument.

@@ -72,7 +72,7 @@ pub fn is_bundle(call: &Call<'_>) -> bool {
 /// Runs the commands of a bundle, up to the first one that is refused. The import fails then, which drops their keys.
 fn run(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let data = &args[COMMANDS_AT];
-    let limits = RequestLimits { bulk_bytes_max: cx.core.config.proto_max_bulk_len, authenticated: true };
+    let limits = RequestLimits { bulk_bytes_max: data.len() as u64, authenticated: true };
     let mut parser = RequestParser::new();
     let mut ahead = Lookahead::default();
     let mut scratch = ReplyBuffer::new();

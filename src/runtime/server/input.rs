@@ -7,7 +7,7 @@ use super::limits;
 use super::message::Departure;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
-use crate::engine::client::{CloseReason, WaitState};
+use crate::engine::client::{Client, CloseReason, WaitState};
 use crate::engine::command_log;
 use crate::engine::core::Core;
 use crate::resp::{
@@ -132,7 +132,10 @@ impl CoreServer {
             self.waiting().begin(client, Until::RepliesHaveArrived);
         }
         if input_bytes > 0 {
-            if input_bytes as u64 > self.core.config.client_query_buffer_limit.min(REQUEST_BYTES_MAX) {
+            if input_bytes as u64
+                > request_limit(&self.core.clients[index as usize], self.core.config.client_query_buffer_limit)
+                    .min(REQUEST_BYTES_MAX)
+            {
                 self.core.stats.client_query_buffer_limit_disconnections += 1;
                 self.departures().close(index, CloseReason::QueryBufferLimit);
             } else if !self.connections.may_receive(&self.core, index) {
@@ -186,10 +189,14 @@ impl CoreServer {
         let mut parser = std::mem::take(&mut self.connections.at(index).input.parser);
         let mut ahead = std::mem::take(&mut self.ahead);
         let end = loop {
-            let authenticated = self.core.clients[index as usize].authenticated;
+            let client = &self.core.clients[index as usize];
+            let authenticated = client.authenticated;
             // The limits for requests depend on AUTH. Before it, requests are parsed one at a time.
             let count = if authenticated { LOOKAHEAD_MAX } else { 1 };
-            let limits = RequestLimits { bulk_bytes_max: self.core.config.proto_max_bulk_len, authenticated };
+            let limits = RequestLimits {
+                bulk_bytes_max: request_limit(client, self.core.config.proto_max_bulk_len),
+                authenticated,
+            };
             let batch_start = at;
             let stopped = ahead.fill(&mut parser, data, &mut at, &limits, count);
             let begun_count = self.run_ahead(run, &ahead, data);
@@ -307,4 +314,10 @@ fn count_input(core: &mut Core, index: u32, length: usize) -> Option<ClientRef> 
     own.traffic.received_bytes += length as u64;
     own.traffic.reads_count += 1;
     Some(ClientRef { core: core.id, index, id: own.id })
+}
+
+/// A limit for the requests of a client. A slot that moves here may have a value that was built from many requests.
+#[inline]
+fn request_limit(client: &Client, configured_bytes: u64) -> u64 {
+    if client.migration.is_some() { REQUEST_BYTES_MAX } else { configured_bytes }
 }

@@ -39,7 +39,11 @@ use super::catalog::Version;
 use super::document::Documents;
 use super::schema::Definition;
 use crate::base::clock::UnixMillis;
+use crate::base::hash::HashSet;
 use crate::base::slot::{Slot, SlotSet};
+
+/// From this length on, the queue takes each key only once. A script may write a few large documents very often.
+const LONG_QUEUE: usize = 1024;
 
 /// Which part a slot belongs to. That is its home when the node starts, so that parts move whole as the load changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +100,8 @@ pub struct Indexes {
     all: BTreeMap<Version, Index>,
     prefixes: Prefixes,
     queue: VecDeque<Change>,
+    /// Some of the keys in the queue: those that came when it was long.
+    queued_keys: HashSet<Box<[u8]>>,
     walk: Walk,
     /// The parts that have upkeep, or work on their graphs, by index and home.
     busy_parts: VecDeque<(Version, usize)>,
@@ -113,6 +119,7 @@ impl Default for Indexes {
             all: BTreeMap::new(),
             prefixes: Prefixes::default(),
             queue: VecDeque::new(),
+            queued_keys: HashSet::default(),
             walk: Walk::default(),
             busy_parts: VecDeque::new(),
             garbage: Garbage::default(),
@@ -201,6 +208,7 @@ impl Indexes {
         self.counters.generation += 1;
         self.counters.done = self.counters.queued;
         self.queue.clear();
+        self.queued_keys.clear();
         self.busy_parts.clear();
         self.add_slots(&SlotSet::full());
     }
@@ -228,6 +236,9 @@ impl Indexes {
     /// Notes that a key has been written or removed.
     pub fn note_change(&mut self, key: &[u8], slot: Slot, now: UnixMillis) {
         if self.prefixes.indexes_of(key).next().is_none() || self.queue.back().is_some_and(|last| *last.key == *key) {
+            return;
+        }
+        if self.queue.len() >= LONG_QUEUE && !self.queued_keys.insert(key.into()) {
             return;
         }
         let sequence = self.counters.next_sequence(now);
@@ -272,9 +283,13 @@ impl Indexes {
     pub fn index_next(&mut self, documents: &dyn Documents) -> bool {
         let Some(change) = self.queue.pop_front() else { return false };
         self.counters.done += 1;
+        if !self.queued_keys.is_empty() {
+            self.queued_keys.remove(&change.key);
+        }
         self.apply(&change, false, documents);
         if self.queue.is_empty() {
-            self.queue.shrink_to(1024);
+            self.queue.shrink_to(LONG_QUEUE);
+            self.queued_keys.shrink_to_fit();
         }
         true
     }
@@ -356,10 +371,9 @@ impl Indexes {
             let Some(index) = self.all.get_mut(&version).filter(|index| index.is_building || !is_of_walk) else {
                 continue;
             };
-            if is_of_walk && index.has_just_failed(&change.key) {
-                continue;
-            }
+            let counted = (is_of_walk && index.has_just_failed(&change.key)).then(|| index.failures.clone());
             index.update(home, change, false, documents, &mut self.record);
+            counted.into_iter().for_each(|failures| index.failures = failures);
             // Each write pays for the repacking that it causes, so that no load outgrows it.
             repack_one(index, home, documents, &mut self.record);
             index.parts[home].iter_mut().for_each(|part| list_if_busy(part, (version, home), &mut self.busy_parts));

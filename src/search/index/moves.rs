@@ -46,6 +46,7 @@ impl Indexes {
         self.counters.done += leaving.len() as u64;
         self.counters.generation += 1;
         self.queue = staying.into();
+        self.queued_keys.clear();
         moved.changes = leaving;
         self.remove_slots(slots);
         moved

@@ -49,7 +49,7 @@ impl Index {
         Index { definition, parts, failures, is_building: true, failed_keys: HashSet::default() }
     }
 
-    /// Whether a failure of this key has been counted since the walk began. Later writes to it are indexed from the queue.
+    /// Whether a failure of this key has been counted since the walk began.
     pub(super) fn has_just_failed(&self, key: &[u8]) -> bool {
         self.failed_keys.contains(key)
     }

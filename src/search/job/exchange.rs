@@ -7,7 +7,7 @@
 //!
 //! FLUSHALL drops indexes, but in a cluster it reaches one shard at a time. They are dropped when every shard was flushed.
 
-use super::port::{Member, Port, Round};
+use super::port::{Member, Port, Round, Topology};
 use crate::base::hex::HexId;
 use crate::resp::write_request;
 use crate::search::catalog::Update;
@@ -36,7 +36,7 @@ pub fn reply_to_exchange(flushed_until_ms: Option<u64>, own: Option<&[u8]>) -> V
 
 /// Exchanges with these primaries, or with all. Those that do not answer get the entries later.
 pub(super) async fn exchange(port: &Port, only: Option<Vec<HexId>>) -> Exchanged {
-    let members = port.topology().await.members;
+    let Topology { own_slots, members, .. } = *port.topology().await;
     let is_asked = |member: &&Member| !member.is_failing && only.as_ref().is_none_or(|ids| ids.contains(&member.id));
     let asked: Vec<Member> = members.iter().filter(is_asked).cloned().collect();
     let mut request = Vec::new();
@@ -54,5 +54,9 @@ pub(super) async fn exchange(port: &Port, only: Option<Vec<HexId>>) -> Exchanged
     let flush_of = |member: &Member| flushes.iter().find(|(id, _)| *id == member.id).map(|(_, time_ms)| *time_ms);
     let mut shards = members.iter().filter(|member| !member.slots.is_empty());
     exchanged.flushed_until_ms = shards.try_fold(u64::MAX, |earliest, member| Some(earliest.min(flush_of(member)?)));
+    // A node that is joining does not know the shards yet.
+    if !exchanged.is_alone && own_slots.is_empty() && members.iter().all(|member| member.slots.is_empty()) {
+        exchanged.flushed_until_ms = None;
+    }
     exchanged
 }

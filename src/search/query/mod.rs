@@ -156,6 +156,29 @@ impl Query {
 }
 
 impl Node {
+    /// How often the positions of a leaf are read to match this node, and how often to list where its words stand.
+    fn position_reads(&self) -> (usize, usize) {
+        let sum = |nodes: &[Node]| {
+            let add =
+                |sum: (usize, usize), one: (usize, usize)| (sum.0.saturating_add(one.0), sum.1.saturating_add(one.1));
+            nodes.iter().map(Node::position_reads).fold((0, 0), add)
+        };
+        match self {
+            Node::Nothing | Node::All | Node::Optional(_) => (0, 0),
+            Node::Leaf(_) => (0, 1),
+            Node::Weighted(_, node) => node.position_reads(),
+            Node::Not(node) => (node.position_reads().0, 0),
+            Node::And(nodes, proximity) => {
+                let (to_match, to_list) = sum(nodes);
+                (to_match.saturating_add(if *proximity == Proximity::default() { 0 } else { to_list }), to_list)
+            }
+            Node::Or(nodes) => {
+                let (to_match, to_list) = sum(nodes);
+                (to_match, to_list.saturating_add(to_match))
+            }
+        }
+    }
+
     /// Whether no document matches unless it meets the leaf with this index.
     pub fn requires(&self, leaf: usize) -> bool {
         match self {

@@ -21,6 +21,8 @@ const DEPTH_MAX: usize = 256;
 /// The most prefixes, wildcards and fuzzy words. Each is compared with all terms.
 const SCANS_MAX: usize = 256;
 const SCANNED_PATTERN_BYTES_MAX: usize = 1024;
+/// How many lists of positions a query may read. A core reads and holds them for a whole segment in one step.
+const POSITION_READS_MAX: usize = 64;
 
 /// Reads a query.
 ///
@@ -50,6 +52,9 @@ pub fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -
     }
     if parser.cursor.take_arrow("[") {
         parser.nearest()?;
+    }
+    if parser.query.root.position_reads().0 > POSITION_READS_MAX {
+        return Err(SearchError::too_many("words in phrases, or with SLOP or INORDER", POSITION_READS_MAX));
     }
     if parser.peek().is_empty() { Ok(parser.query) } else { Err(parser.cursor.error("Syntax error")) }
 }

@@ -95,6 +95,8 @@ pub struct VectorIndex {
     /// The rows that wait to leave the graph.
     removed: Vec<u32>,
     free: Vec<u32>,
+    /// Rows that were [`State::Cancelled`], and may still be.
+    cancelled: Vec<u32>,
     insertions_count: u64,
     removals_count: u64,
 }
@@ -112,6 +114,7 @@ impl VectorIndex {
             linked_count: 0,
             removed: Vec::new(),
             free: Vec::new(),
+            cancelled: Vec::new(),
             insertions_count: 0,
             removals_count: 0,
         }
@@ -119,11 +122,14 @@ impl VectorIndex {
 
     /// Stores a vector, and returns its row. `bytes` must have the length that the format says.
     pub fn insert(&mut self, bytes: &[u8], label: u32) -> u32 {
-        let row = self.free.pop().unwrap_or_else(|| self.grow());
+        let row = self.take_cancelled().unwrap_or_else(|| {
+            let row = self.free.pop().unwrap_or_else(|| self.grow());
+            self.unlinked.extend(self.graph.is_some().then_some(row));
+            row
+        });
         self.rows.bytes.row_mut(row).copy_from_slice(bytes);
         let squared_norm = Vector::new(self.rows.format, bytes).squared_norm;
         *self.rows.facts_mut(row) = RowFacts { squared_norm, label, state: State::Unlinked };
-        self.unlinked.extend(self.graph.is_some().then_some(row));
         row
     }
 
@@ -135,7 +141,10 @@ impl VectorIndex {
                 self.removed.push(row);
                 State::Removed
             }
-            _ if self.graph.is_some() => State::Cancelled,
+            _ if self.graph.is_some() => {
+                self.cancelled.push(row);
+                State::Cancelled
+            }
             _ => {
                 self.free.push(row);
                 State::Free
@@ -242,7 +251,21 @@ impl VectorIndex {
             + self.rows.facts.memory_bytes()
             + self.graph.as_ref().map_or(0, Graph::memory_bytes)
             + self.adoption.as_ref().map_or(0, |adoption| adoption.memory_bytes())
-            + (self.unlinked.capacity() + self.removed.capacity() + self.free.capacity()) * size_of::<u32>()
+            + (self.unlinked.capacity() + self.removed.capacity()) * size_of::<u32>()
+            + (self.free.capacity() + self.cancelled.capacity()) * size_of::<u32>()
+    }
+
+    /// Takes a cancelled row with its place in the queue, so that writes which outrun the graph need no more rows.
+    fn take_cancelled(&mut self) -> Option<u32> {
+        if self.adoption.is_some() {
+            return None;
+        }
+        let row =
+            std::iter::from_fn(|| self.cancelled.pop()).find(|row| self.rows.facts(*row).state == State::Cancelled)?;
+        if self.unlinked.front() == Some(&row) {
+            self.insertion = None;
+        }
+        Some(row)
     }
 
     fn grow(&mut self) -> u32 {

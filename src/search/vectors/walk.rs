@@ -138,6 +138,20 @@ impl LevelSearch {
         false
     }
 
+    /// Follows the copies that still wait when the walk is out of steps, the nearest first, for as many steps again.
+    fn run_copies(&mut self, graph: &Graph, walk: &Walk<'_>, space: &dyn Space) {
+        self.open.clear();
+        std::mem::take(&mut self.copies).into_iter().for_each(|copy| self.offer(copy, walk));
+        for _ in 0..walk.steps_max {
+            let Some(Reverse(copy)) = self.open.pop() else { return };
+            for node in graph.links(copy.node, self.level) {
+                if space.are_copies(*node, copy.node) && self.visited.insert(*node) {
+                    self.offer(Neighbor { distance: (walk.distance)(*node), node: *node }, walk);
+                }
+            }
+        }
+    }
+
     /// Takes the accepted nodes, the nearest first.
     pub fn take_found(&mut self) -> Vec<Neighbor> {
         std::mem::take(&mut self.kept).into_sorted_vec()
@@ -183,6 +197,9 @@ impl Graph {
         let Some(entry) = self.entry() else { return (Vec::new(), true) };
         let mut search = LevelSearch::new(self, self.descend(entry, 0, walk, space), 0, walk);
         let is_complete = search.run(self, walk, space);
+        if !is_complete && search.visits_count <= walk.visits_max {
+            search.run_copies(self, walk, space);
+        }
         (search.take_found(), is_complete)
     }
 

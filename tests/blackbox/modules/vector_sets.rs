@@ -170,6 +170,38 @@ fn sets_that_change_during_a_move_arrive_with_every_change() {
 }
 
 #[test]
+fn a_set_that_is_larger_than_any_request_moves() {
+    let limits = ["--proto-max-bulk-len", "1mb", "--client-query-buffer-limit", "1mb"];
+    let nodes = [(); 2].map(|()| patient_node(&limits));
+    join(&[&nodes[0], &nodes[1]]);
+    let [target, source] = &nodes;
+    let add = |number| {
+        format!("VADD {{t}}0 {} {number} SETATTR '{{\"a\":\"{}\"}}'", values(number), values(number).repeat(2000))
+    };
+    source.connect().pipeline(&Vec::from_iter((0..20).map(add)));
+    source.connect().must("CONFIG SET rdbcompression no");
+    assert!(source.connect().must("DUMP {t}0").bytes().len() > 2 << 20);
+    begin_move(source, target, 15891, 15891);
+    assert!(holds_within(LIMIT, || is_over(&last_job(source, "state"))));
+    assert_eq!(last_job(source, "state"), "success", "{}", last_job(source, "message"));
+    check(&mut target.connect(), &[("VCARD {t}0", ":20")]);
+}
+
+#[test]
+fn a_filter_finds_the_copy_of_a_vector_and_has_a_limited_depth() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    let add = |name: &str, seed, tenant| format!(r#"VADD s {} {name} EF 32 SETATTR '{{"t":{tenant}}}'"#, values(seed));
+    client.pipeline(&Vec::from_iter((0..400).map(|seed| add(&format!("e{seed}"), seed, seed % 20))));
+    client.must(&add("copy", 0, 1));
+    check(client, &[(&format!("VSIM s {} COUNT 1 FILTER '.t == 1' FILTER-EF 50", values(0)), "['copy']")]);
+    for (depth, is_refused) in [(256, false), (257, true)] {
+        let filter = vec![".t"; depth].join("**");
+        assert_eq!(client.line(&format!("VSIM s ELE copy FILTER {filter}")).is_error(), is_refused);
+    }
+}
+
+#[test]
 fn rights_limits_and_random_members() {
     let server = Server::slotcore(&[]);
     let mut client = server.connect();

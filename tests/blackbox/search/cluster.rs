@@ -139,6 +139,37 @@ fn a_flush_of_all_shards_drops_the_indexes_and_that_of_one_does_not() {
 }
 
 #[test]
+fn flushes_in_any_order_drop_an_index_that_was_just_created() {
+    let shards = Shards::start();
+    let mut clients = shards.clients("root");
+    for order in [[0, 1], [1, 0], [1, 0], [0, 1]] {
+        order.into_iter().for_each(|shard| _ = clients[shard].must("FLUSHALL"));
+        check(&mut clients[order[1]], &[(CREATE, "+OK")]);
+    }
+}
+
+#[test]
+fn a_shard_that_refuses_writes_learns_a_new_index() {
+    let shards = Shards::start();
+    let [mut first, mut second, _] = shards.clients("root");
+    second.must("CONFIG SET min-replicas-to-write 1");
+    first.must(&CREATE.replace(" i ", " new "));
+    assert_complete(&mut first, "new", DOCUMENTS_COUNT);
+}
+
+#[test]
+fn a_replica_answers_while_a_slot_of_its_shard_is_migrating() {
+    let shards = Shards::start();
+    let [mut first, mut second, mut replica] = shards.clients("root");
+    let (source, target) = (first.must("CLUSTER MYID").text(), second.must("CLUSTER MYID").text());
+    second.must(&format!("CLUSTER SETSLOT 0 IMPORTING {source}"));
+    first.must(&format!("CLUSTER SETSLOT 0 MIGRATING {target}"));
+    assert!(holds_within(LIMIT, || replica.must("CLUSTER NODES").text().contains("[0->-")));
+    replica.must("READONLY");
+    assert_complete(&mut replica, "i", DOCUMENTS_COUNT);
+}
+
+#[test]
 fn the_error_names_a_shard_that_does_not_answer() {
     let mut shards = Shards::start();
     let [mut first, mut second, _] = shards.clients("root");

@@ -61,6 +61,8 @@ fn a_request_beyond_a_limit_is_refused_with_the_limit() {
         (format!("FT.SEARCH i {}", nested(257)), "levels in the query", 256),
         (format!("FT.SEARCH i '{}'", many(4097, "w# ")), "clauses in the query", 4096),
         (format!("FT.SEARCH i '{}'", many(257, "w#* ")), "prefixes, wildcards and fuzzy words", 256),
+        (format!("FT.SEARCH i '\"{}\"'", many(65, "w# ")), "words in phrases, or with SLOP or INORDER", 64),
+        (format!("FT.SEARCH i '{}' SLOP 1", many(65, "w# ")), "words in phrases, or with SLOP or INORDER", 64),
         (format!("FT.SEARCH i * RETURN 1025 {}", many(1025, "f# ")), "fields for RETURN", 1024),
         (format!("FT.AGGREGATE i * FILTER {}", nested(33)), "levels in the expression", 32),
         (format!("FT.AGGREGATE i * {}", many(257, "FILTER 1 ")), "steps", 256),

@@ -27,6 +27,7 @@ fn a_user_reaches_only_the_indexes_within_its_prefixes() {
         ("FT.ALIASADD own all", DENIED),
         ("FT.ALIASUPDATE alias i", DENIED),
         ("FT.ALIASDEL alias", DENIED),
+        ("FT.CREATE alias PREFIX 1 app: SCHEMA t TEXT", DENIED),
         ("FT.CREATE wide PREFIX 1 app SCHEMA t TEXT", DENIED),
         ("FT.CREATE wide PREFIX 2 app: other: SCHEMA t TEXT", DENIED),
         ("FT.CREATE narrow PREFIX 1 app:1 SCHEMA t TEXT", "+OK"),

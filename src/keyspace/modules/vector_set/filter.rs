@@ -32,6 +32,9 @@ enum Operator {
 
 use Operator::*;
 
+/// How many operands may wait for their operators. Each can be a copy of a long attribute.
+const WAITING_OPERANDS_MAX: usize = 256;
+
 /// Each spelling with its precedence. A longer one stands before those that it begins with.
 const OPERATORS: [(&str, Operator, u8); 19] = [
     ("or", Or, 0),
@@ -155,7 +158,7 @@ impl<'a> Filter<'a> {
             match token {
                 Token::Operand(step) => {
                     self.steps.push(step);
-                    self.depth += 1;
+                    self.depth = Some(self.depth + 1).filter(|depth| *depth <= WAITING_OPERANDS_MAX)?;
                 }
                 Token::Open => waiting.push(None),
                 Token::Close => {

@@ -63,7 +63,7 @@ pub fn tick(host: &mut impl FirstHost) {
     let core = host.core();
     if core.replication.role.is_replica()
         || core.disk.loading
-        || host.node().search.catalog.is_empty()
+        || host.node().search.catalog.is_empty() && !host.node().search.has_news
         || state(host).jobs.is_exchanging()
     {
         return;
@@ -102,13 +102,19 @@ pub fn take_exchanged(host: &mut impl FirstHost, exchanged: Exchanged) {
     {
         let version = search::next_version(&mut host.first_core());
         let own = &mut host.node_mut().search;
-        own.flush = None;
-        own.has_news = true;
+        // The others may have told of an earlier flush, and be about to get this one.
+        let awaits_others = |time_ms| others_ms < time_ms && time_ms <= own_ms;
+        if !own.catalog.indexes().any(|listed| awaits_others(listed.version.time_ms)) {
+            own.flush = None;
+        }
         // A node that has left its cluster must not bring the end of the indexes into the next one.
         let is_cleared = exchanged.is_alone && own.catalog.latest_ms() <= own_ms;
         let update =
             if is_cleared { Update::clearing() } else { own.catalog.drop_until(own_ms.min(others_ms), version) };
+        let revision = own.catalog.revision();
         apply_and_record(host, update);
+        let own = &mut host.node_mut().search;
+        own.has_news |= own.catalog.revision() != revision;
     }
     host.carry_out_effects();
 }

@@ -9,6 +9,7 @@
 use std::hash::BuildHasher;
 
 use hashbrown::HashTable;
+use memchr::memmem;
 
 use super::doc_set::{Doc, DocSet};
 use crate::base::hash::SeededState;
@@ -93,6 +94,19 @@ impl Dictionary {
             let text = &self.texts[std::mem::replace(&mut start, term.text_end as usize)..term.text_end as usize];
             (term.docs_count > 0).then_some((id, text))
         })
+    }
+
+    /// Those of [`Dictionary::terms`] that contain `part`, and perhaps some more. It skips the others many bytes at a time.
+    pub fn terms_with<'a>(&'a self, part: &'a [u8]) -> impl Iterator<Item = (TermId, &'a [u8])> {
+        let finder = memmem::Finder::new(part);
+        let mut from = 0;
+        let found = std::iter::from_fn(move || {
+            let at = from + finder.find(&self.texts[from..])?;
+            let id = self.terms.partition_point(|term| term.text_end as usize <= at);
+            from = self.terms.get(id)?.text_end as usize;
+            Some(id as TermId)
+        });
+        found.filter(|id| self.docs_count(*id) > 0).map(|id| (id, text_of(&self.terms, &self.texts, id)))
     }
 
     /// The words that have this term as their stem.

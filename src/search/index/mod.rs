@@ -17,6 +17,7 @@ mod part;
 mod prefixes;
 mod record;
 mod segment;
+mod sort_texts;
 
 use std::collections::{BTreeMap, VecDeque};
 

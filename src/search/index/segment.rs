@@ -7,6 +7,7 @@ use super::dictionary::Dictionary;
 use super::doc_set::{Doc, DocSet};
 use super::numbers::Numbers;
 use super::record::{Piece, Record};
+use super::sort_texts::SortTexts;
 use crate::base::clock::UnixMillis;
 use crate::base::slot::Slot;
 use crate::search::schema::{Definition, Field, FieldKind};
@@ -63,6 +64,8 @@ pub struct Segment {
     earliest_expiry: Option<UnixMillis>,
     /// By field, with the documents that have it if INDEXMISSING needs them.
     columns: Vec<(Column, DocSet)>,
+    /// With the indexes of their fields.
+    sort_texts: Vec<(usize, SortTexts)>,
     live: DocSet,
     live_count: usize,
     /// The sum of the lengths of the live documents.
@@ -79,8 +82,10 @@ impl Segment {
             FieldKind::Numeric | FieldKind::Geo => Column::Numbers(Numbers::default()),
             FieldKind::Vector(_) => Column::Vectors(Vec::new()),
         };
+        let sortable = (0..definition.fields.len()).filter(|field| definition.has_sort_texts(*field));
         Segment {
             columns: definition.fields.iter().map(|field| (column(field), DocSet::default())).collect(),
+            sort_texts: sortable.map(|field| (field, SortTexts::default())).collect(),
             ..Segment::default()
         }
     }
@@ -111,6 +116,11 @@ impl Segment {
             let field = &definition.fields[*index];
             let (column, present) = &mut self.columns[*index];
             present.extend(field.indexes_missing.then_some(doc));
+            if let Piece::Bytes(range) = piece
+                && let Some((_, texts)) = self.sort_texts.iter_mut().find(|(own, _)| own == index)
+            {
+                texts.add(doc, &record.bytes[range.clone()], field.is_normalized());
+            }
             match (column, piece) {
                 (Column::Terms(dictionary), Piece::Bytes(range)) => {
                     terms.add(field, &record.bytes[range.clone()], dictionary)
@@ -225,6 +235,11 @@ impl Segment {
         if let Column::Numbers(numbers) = &self.columns[field].0 { Some(numbers) } else { None }
     }
 
+    /// What a document is sorted by in a field for which [`Definition::has_sort_texts`] holds.
+    pub fn sort_text(&self, field: usize, doc: Doc) -> Option<&[u8]> {
+        self.sort_texts.iter().find(|(own, _)| *own == field)?.1.get(doc)
+    }
+
     /// The rows of a live document's vectors in a field.
     pub fn vector_rows(&self, field: usize, doc: Doc) -> impl Iterator<Item = u32> {
         let rows = if let Column::Vectors(rows) = &self.columns[field].0 { &rows[..] } else { &[] };
@@ -250,6 +265,7 @@ impl Segment {
         self.keys.capacity()
             + self.facts.capacity() * (size_of::<DocFacts>() + size_of::<u32>() + size_of::<Slot>())
             + 8 * (self.weights.capacity() + self.scores.capacity() + self.expiries.capacity())
+            + self.sort_texts.iter().map(|(_, texts)| texts.memory_bytes()).sum::<usize>()
             + self.columns.iter().map(of_column).sum::<usize>()
     }
 

@@ -62,6 +62,8 @@ pub enum Source {
     Distance(usize),
     /// The first number that the index has for the field with this index.
     Number(usize),
+    /// The copy that the index has of the SORTABLE field with this index.
+    SortText(usize),
     Field(Load),
     Content(Content),
 }
@@ -151,6 +153,7 @@ impl Source {
         let field = &definition.fields[index];
         match Load::named(definition, &field.name) {
             load if load.is_numeric && field.is_indexed => Source::Number(index),
+            _ if definition.has_sort_texts(index) => Source::SortText(index),
             load => Source::Field(Load { is_lowercased: field.is_normalized(), ..load }),
         }
     }

@@ -131,6 +131,10 @@ impl RowScan {
                     row.set(*column, key.into());
                     continue;
                 }
+                Source::SortText(field) => {
+                    row.set(*column, segment.sort_text(*field, doc).map_or(Value::Missing, Value::from));
+                    continue;
+                }
                 Source::Score => Some(score),
                 Source::Distance(clause) => distances[*clause].get(&DocRef::new(self.hits.0, doc)).copied(),
                 Source::Number(field) => segment.numbers(*field).and_then(|numbers| numbers.first(doc)),

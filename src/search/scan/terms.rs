@@ -85,6 +85,10 @@ pub fn find_docs(leaf: &Leaf, words: &[FoundTerm], segment: &Segment) -> DocSet 
 fn for_each_match(pattern: &Pattern, dictionary: &Dictionary, visit: &mut dyn FnMut(TermId)) {
     match pattern {
         Pattern::Exact(text) => dictionary.find(text).into_iter().for_each(visit),
+        // A single letter is in so many terms that it is quicker to look at all.
+        Pattern::Prefix(part) | Pattern::Suffix(part) | Pattern::Infix(part) if part.len() > 1 => {
+            dictionary.terms_with(part).filter(|(_, text)| pattern.matches(text)).for_each(|(id, _)| visit(id))
+        }
         _ => dictionary.terms().filter(|(_, text)| pattern.matches(text)).for_each(|(id, _)| visit(id)),
     }
 }

@@ -91,6 +91,12 @@ impl Definition {
         self.fields.iter().position(|field| *field.name == *name)
     }
 
+    /// Whether the index keeps a copy of the field with this index to sort and group by. A hash has one text for a field.
+    pub fn has_sort_texts(&self, field: usize) -> bool {
+        let Field { kind, is_sortable, .. } = self.fields[field];
+        is_sortable && self.key_type == KeyType::Hash && matches!(kind, FieldKind::Tag { .. } | FieldKind::Text { .. })
+    }
+
     /// The JSON paths that the definition has. None for an index of hashes.
     pub fn json_paths(&self) -> impl Iterator<Item = &[u8]> {
         let paths = self.fields.iter().map(|field| &*field.path);

@@ -18,7 +18,7 @@ pub const SLOTS_COUNT: usize = 12;
 /// The arguments of FT.CREATE, with this algorithm for the vectors.
 pub fn schema(algorithm: &str) -> String {
     format!(
-        "PREFIX 1 doc: SCHEMA bucket TAG tag TAG number NUMERIC place GEO text TEXT NOSTEM \
+        "PREFIX 1 doc: SCHEMA bucket TAG SORTABLE tag TAG number NUMERIC place GEO text TEXT NOSTEM \
          vector VECTOR {algorithm} 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2"
     )
 }

@@ -4,7 +4,7 @@ use std::net::Shutdown;
 use std::time::Duration;
 
 use crate::cluster_one_node::own_all_slots;
-use crate::support::{Client, Server, Value, check, on_both, on_both_with};
+use crate::support::{Client, Server, Value, check, holds_within, on_both, on_both_with};
 
 fn table(rows: &[(&str, &str)]) {
     on_both(|server| check(&mut server.connect(), rows));
@@ -225,6 +225,8 @@ fn client_kill_ends_the_connections_it_names() {
         let address = line.split(' ').find_map(|word| word.strip_prefix("addr=")).expect("an address");
         assert_eq!(client.line(&format!("CLIENT KILL {address}")).to_string(), "+OK");
         assert!(victims[1].is_closed());
+        // The server may not have seen the end of the connection that waited for its start.
+        assert!(holds_within(Duration::from_secs(20), || client.must("CLIENT LIST").text().lines().count() == 3));
         assert_eq!(client.line("CLIENT KILL TYPE normal SKIPME yes").to_string(), ":2");
         assert!(victims[2].is_closed() && victims[3].is_closed());
         check(

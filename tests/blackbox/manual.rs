@@ -61,8 +61,10 @@ fn examples_print_what_the_manual_shows() {
     for path in pages.filter(|path| path.extension().is_some_and(|end| end == "md")) {
         let text = fs::read_to_string(&path).expect("a page");
         for (command, expected) in examples(&text) {
-            // Quotes keep a shell from reading `>` and `*`.
-            let mut words = command.split_whitespace().map(|word| word.trim_matches('\''));
+            // As in a shell, what stands between two quotes is one word.
+            let parts = command.split('\'').enumerate();
+            let pieces = parts.flat_map(|(at, part)| part.split(move |one| one == ' ' && at % 2 == 0));
+            let mut words = pieces.filter(|word| !word.is_empty());
             let name = words.next().expect("a program");
             let name = if name == "slotcore" { program() } else { name.to_owned() };
             // With FAKETTY redis-cli prints what it prints in a terminal.

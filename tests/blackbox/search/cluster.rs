@@ -31,6 +31,7 @@ impl Shards {
         shards.join();
         let [mut first, mut second, _] = shards.clients("application");
         second.must(CREATE);
+        wait_for(&mut first, "FT._LIST", "['i']");
         for line in (0..DOCUMENTS_COUNT).map(write) {
             if first.line(&line).is_error() {
                 second.must(&line);

@@ -71,8 +71,8 @@ pub struct Share {
     memory: CoreMemory,
     clients: ClientFigures,
     waits: WaitFigures,
-    tracked_keys: usize,
-    tracked_items: usize,
+    /// Keys of which clients keep copies, and pairs of such a key and a client.
+    tracked: (usize, usize),
     own_expiries: usize,
     migrate_sockets: usize,
     append: AppendFigures,
@@ -244,8 +244,7 @@ impl Share {
             },
             clients: ClientFigures { watched_keys_count: core.watches.keys_count() as u64, ..clients },
             waits: core.blocked.figures(),
-            tracked_keys: core.keyspace.readers().keys_count(),
-            tracked_items: core.keyspace.readers().pairs_count(),
+            tracked: (core.keyspace.readers().keys_count(), core.keyspace.readers().pairs_count()),
             own_expiries: core.own_expiries.len(),
             migrate_sockets: core.key_moves.sockets_count,
             append: AppendFigures {
@@ -392,8 +391,8 @@ impl<'a> Figures<'a> {
         self.lazyfree_pending += share.lazyfree_pending;
         self.clients.add(share.clients);
         self.waits.add(share.waits);
-        self.tracked_keys += share.tracked_keys;
-        self.tracked_items += share.tracked_items;
+        self.tracked_keys += share.tracked.0;
+        self.tracked_items += share.tracked.1;
         self.own_expiries += share.own_expiries;
         self.migrate_sockets += share.migrate_sockets;
         self.append.add(share.append);

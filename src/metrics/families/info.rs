@@ -287,6 +287,11 @@ pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
          allocator_active allocator_resident allocator_frag_ratio used_memory_lua used_memory_vm_eval \
          mem_total_replication_buffers aof_buffer_length multiplexing_api expired_subkeys expired_subkeys_active",
     ),
+    (
+        "INFO shows it only when asked by name, because a core visits all segments of its indexes for it",
+        "search_number_of_indexes search_used_memory_indexes search_used_memory_indexes_human search_queued_writes \
+         search_open_cursors",
+    ),
     ("it is text, for which the probe and the orchestrator have their own labels", "readiness availability_zone"),
     ("it is text, and the other metrics of the in-sync set have its figures", "sync_reason sync_set"),
     ("it is text, and the other metrics of the group have its figures", "group_name group_reason member"),

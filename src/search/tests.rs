@@ -154,3 +154,20 @@ fn writes_that_outrun_the_graph_and_the_queue_need_no_more_memory() {
     assert!(waiting_count <= 2 * 60, "{waiting_count}");
     check_queries(world, 5, false);
 }
+
+#[test]
+fn writes_to_the_only_document_share_segments_while_a_query_runs() {
+    let mut world = World::new(1, 1, 1, false);
+    world.cores[0].settle();
+    let query = world.cores[0].indexes.begin_query();
+    for _ in 0..400 {
+        let hash = documents::Hash::any(0, world.cores[0].keys.now, &mut world.random);
+        world.set(0, Some(hash));
+        let world::Core { keys, indexes, .. } = &mut world.cores[0];
+        indexes.index_next(keys);
+        indexes.keep_up(keys, Some(query));
+    }
+    // In tests, a segment is small with fewer than two documents.
+    let (segments_count, _) = size_of_index(&world);
+    assert!(segments_count < 250, "{segments_count}");
+}

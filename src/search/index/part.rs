@@ -20,7 +20,7 @@ use crate::search::vectors::VectorIndex;
 const REPACKED_DOCS_MIN: usize = DOCS_MAX / 32;
 /// During eviction, a segment is repacked when it has at most so many live documents for each removed one.
 pub(super) const REPACKED_PER_EVICTION: usize = 3;
-/// With so many retired segments, eviction leaves small segments as they are.
+/// With so many retired segments, small segments stay as they are.
 const RETIRED_SMALL_SEGMENTS_MAX: usize = 16;
 
 /// A pass over all documents, which looks again at the keys of some slots.
@@ -289,8 +289,10 @@ impl Part {
     fn review(&mut self, number: usize) {
         let segment = self.segment(number);
         let (live_count, docs_count) = (segment.live_count(), segment.len());
-        if live_count * 2 >= docs_count || self.open == Some(number) && docs_count < REPACKED_DOCS_MIN && live_count > 0
-        {
+        let is_small_and_open = self.open == Some(number) && docs_count < REPACKED_DOCS_MIN;
+        // Otherwise each write to a part's only document would retire a segment, and a long query would keep them all.
+        let stays = live_count > 0 || self.retired.len() >= RETIRED_SMALL_SEGMENTS_MAX;
+        if live_count * 2 >= docs_count || is_small_and_open && stays {
             return;
         }
         if live_count > 0 {

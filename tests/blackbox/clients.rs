@@ -150,5 +150,5 @@ fn real_clients_work_with_tls_and_a_user_for_each_job() {
     for line in text.lines().filter(|line| line.starts_with("SKIPPED")) {
         writeln!(std::io::stderr(), "{line}").expect("stderr");
     }
-    assert!(text.trim_end().ends_with("all passed"), "{text}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(text.trim_end().ends_with("all passed"), "{}{text}", String::from_utf8_lossy(&output.stderr));
 }

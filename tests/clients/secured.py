@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 import time
+import traceback
 
 sys.dont_write_bytecode = True
 from redis.crc import key_slot
@@ -235,6 +236,8 @@ def main():
         try:
             run(site)
         except Exception:
+            # Before the long logs, so that an excerpt of the output has the cause.
+            traceback.print_exc(limit=-3)
             for node in site.nodes:
                 print(f"== {node.name}, port {node.port}\n{node.log()[-1500:]}", file=sys.stderr)
             raise

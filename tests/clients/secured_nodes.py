@@ -61,7 +61,10 @@ def read_reply(stream):
         return number
     if number < 0:
         return None
-    return stream.read(number + 2)[:-2].decode() if kind == b"$" else [read_reply(stream) for _ in range(number)]
+    if kind == b"$":
+        # The slow log may have the binary payload of a RESTORE.
+        return stream.read(number + 2)[:-2].decode(errors="backslashreplace")
+    return [read_reply(stream) for _ in range(number)]
 
 
 def exchange(port, context, requests):

@@ -227,7 +227,12 @@ fn what_a_busy_core_has_still_to_give_to_replicas_costs_no_key() {
     let mut caller = server.connect();
     caller.send(&encode(&["EVAL", "while true do end", "1", &busy]));
     // Clients of other cores write until the queue to core 0 is full. Then they get BUSY, or wait for the script's end.
-    let write = |writer: &mut Client| (0..60).take_while(|_| fill(writer, &free, BATCH) == 0).count();
+    // The queue may be full before any client has written a whole batch.
+    let write = |writer: &mut Client| {
+        let refused_counts = (0..60).map(|_| fill(writer, &free, BATCH));
+        let last = refused_counts.enumerate().find(|(_, refused_count)| *refused_count > 0);
+        last.map_or(60 * BATCH, |(batches_count, refused_count)| (batches_count + 1) * BATCH - refused_count)
+    };
     std::thread::scope(|scope| {
         let writers: Vec<_> = clients.iter_mut().map(|writer| scope.spawn(|| write(writer))).collect();
         assert!(holds_within(SOON, || server.log().contains("Slow script")));

@@ -8,5 +8,7 @@ use std::thread::Builder;
 /// # Errors
 /// The system allows no more threads.
 pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    // Boxed, so that the code which starts a thread is not compiled again for each caller.
+    let work: Box<dyn FnOnce() + Send> = Box::new(work);
     Builder::new().name(name.to_owned()).spawn(work).map(drop)
 }

@@ -3,6 +3,8 @@
 //! Core 0 has one thread for each [`Queue`], from the queue's first job on. It runs the jobs in their order. The node
 //! ends only when all jobs are done. If the system allows no more threads, core 0 runs a job itself.
 
+use std::any::Any;
+use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -96,17 +98,25 @@ impl DiskThread {
 }
 
 /// The result of a job, to be taken once. The job runs even if this is dropped.
-pub struct Task<T>(Receiver<T>);
+pub struct Task<T> {
+    /// A channel of its own for each type of result would make the build of the program longer by some percent.
+    result: Receiver<Box<dyn Any + Send>>,
+    kind: PhantomData<fn() -> T>,
+}
 
-impl<T> Task<T> {
+impl<T: 'static> Task<T> {
     /// The result, if the job has ended.
     pub fn poll(&self) -> Option<T> {
-        self.0.try_recv().ok()
+        self.result.try_recv().ok().map(Self::unpack)
     }
 
     /// Blocks the core until the job has ended. Only for a transaction, and for the start and the end of the node.
     pub fn wait(&self) -> T {
-        self.0.recv().expect("a job returns, or its panic ends the process")
+        Self::unpack(self.result.recv().expect("a job returns, or its panic ends the process"))
+    }
+
+    fn unpack(result: Box<dyn Any + Send>) -> T {
+        *result.downcast().expect("a task has the type of its job")
     }
 }
 
@@ -116,14 +126,14 @@ pub fn run<T: Send + 'static>(
     queue: Queue,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Task<T> {
-    let (sender, result) = sync_channel(1);
+    let (sender, result) = sync_channel::<Box<dyn Any + Send>>(1);
     let waker = host.waker();
     let job = move || {
-        _ = sender.send(work());
+        _ = sender.send(Box::new(work()));
         waker.wake();
     };
     host.split::<DiskDriver>().1.push(queue, Box::new(job));
-    Task(result)
+    Task { result, kind: PhantomData }
 }
 
 /// Drops a value that has open files. The last close of a removed file frees its blocks.

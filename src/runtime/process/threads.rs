@@ -17,7 +17,7 @@ pub use pool::Pool;
 /// # Errors
 /// The system allows no more threads.
 pub fn spawn<T: Send + 'static>(name: &str, work: impl FnOnce() -> T + Send + 'static) -> io::Result<JoinHandle<T>> {
-    start(Builder::new(), name, work)
+    start(Builder::new(), name, Box::new(work))
 }
 
 /// Like [`spawn`], with a stack of `stack_bytes`.
@@ -29,13 +29,14 @@ pub fn spawn_with_stack<T: Send + 'static>(
     stack_bytes: usize,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
-    start(Builder::new().stack_size(stack_bytes), name, work)
+    start(Builder::new().stack_size(stack_bytes), name, Box::new(work))
 }
 
+/// The work is boxed, so that the code which starts a thread is not compiled again for each caller.
 fn start<T: Send + 'static>(
     builder: Builder,
     name: &str,
-    work: impl FnOnce() -> T + Send + 'static,
+    work: Box<dyn FnOnce() -> T + Send>,
 ) -> io::Result<JoinHandle<T>> {
     builder.name(name.to_owned()).spawn(move || {
         placement::unpin();

@@ -472,6 +472,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(crate::base::assertions::repetitions(256)))]
+
         #[test]
         fn every_slot_has_one_primary_and_every_node_one_role(count in 1usize..2000) {
             let ranges = slot_ranges(count);

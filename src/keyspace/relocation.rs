@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn slots_that_move_during_a_walk_are_in_it_once() {
         let names = ["a", "b", "c", "d", "e", "f", "g"];
-        for seed in 0..200 {
+        for seed in 0..u64::from(crate::base::assertions::repetitions(200)) {
             let mut random = crate::base::random::Random::new(seed);
             let mut cores = [keyspace(), keyspace()];
             let mut owner = [0, 1, 0, 1, 0, 1, 0];

@@ -37,7 +37,7 @@ use world::{FAIR, Order, Weather, World};
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-const SEEDS_DEFAULT: u64 = 60;
+const SEEDS_DEFAULT: u32 = 60;
 
 fn number_from_env(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
@@ -108,7 +108,8 @@ fn for_all_seeds(count: u64, name: &str, live: impl Fn(u64) + Sync) -> u64 {
 #[test]
 fn faults_never_break_the_rules_and_peace_brings_agreement() {
     let longest_ms = AtomicU64::new(0);
-    for_all_seeds(SEEDS_DEFAULT, "faults", |seed| _ = longest_ms.fetch_max(live(seed).1, Ordering::Relaxed));
+    let seeds_count = slotcore::base::assertions::repetitions(SEEDS_DEFAULT).into();
+    for_all_seeds(seeds_count, "faults", |seed| _ = longest_ms.fetch_max(live(seed).1, Ordering::Relaxed));
     println!("the longest agreement took {longest_ms:?} ms");
 }
 

@@ -16,7 +16,7 @@ use crate::cluster::state::{ClusterState, SlotOrder};
 use crate::config::Config;
 
 const IDS: usize = 8;
-const SEEDS: u64 = 300;
+const SEEDS: u32 = 300;
 const STEPS: usize = 300;
 
 struct Rogue {
@@ -158,7 +158,7 @@ fn live(seed: u64) {
 
 #[test]
 fn no_packets_end_the_node() {
-    (0..SEEDS).for_each(live);
+    (0..crate::base::assertions::repetitions(SEEDS).into()).for_each(live);
 }
 
 #[test]

@@ -203,7 +203,7 @@ fn three_nodes_must_stay() {
 
 #[test]
 fn any_sequence_of_sizes_ends_in_complete_and_even_shards() {
-    for seed in 0..60 {
+    for seed in 0..u64::from(crate::base::assertions::repetitions(60)) {
         eprintln!("seed {seed}");
         let mut random = Random::new(seed);
         let mut below = |end: usize| usize::try_from(random.below(end as u64)).unwrap();

@@ -1,33 +1,23 @@
 //! The words or tags of one field in one segment, each with the documents that have it.
 //!
-//! ```text
-//! postings   for each document: 2 * (its number - that of the one before) + 1, and then 2 * position for each position
-//! ```
-//!
-//! These are numbers of `codec`. Tags have no positions. Only whole words have postings; a stem leads to its words.
+//! Only whole words have `postings`; a stem leads to its words.
 
 use std::hash::BuildHasher;
 
 use hashbrown::HashTable;
 use memchr::memmem;
 
-use super::doc_set::{Doc, DocSet};
+use super::doc_set::Doc;
+use super::postings::Postings;
 use crate::base::hash::SeededState;
-use crate::search::codec::{Reader, put_number};
 use crate::search::text::Language;
 
 /// The number of a term in its dictionary.
 pub type TermId = u32;
 
 const NO_TERM: TermId = TermId::MAX;
-const INLINE_BYTES: usize = 15;
-
-/// Most terms are rare, and need no allocation.
-#[derive(Debug)]
-enum Postings {
-    Inline { length: u8, bytes: [u8; INLINE_BYTES] },
-    Heap(Vec<u8>),
-}
+/// A search for a prefix compares the beginnings of so many terms at once.
+const BLOCK_TERMS: usize = 32;
 
 #[derive(Debug)]
 struct Term {
@@ -44,8 +34,6 @@ struct Word {
     /// The first word whose stem this term is, and the next word with the stem of this one.
     first_variant: TermId,
     next_variant: TermId,
-    /// How often the last document has it.
-    frequency: u32,
 }
 
 /// The terms of one field.
@@ -55,8 +43,12 @@ pub struct Dictionary {
     by_text: HashTable<TermId>,
     terms: Vec<Term>,
     texts: Vec<u8>,
+    /// For each term, what [`beginning_of`] returns.
+    beginnings: Vec<u32>,
     /// For each term of a text field.
     words: Vec<Word>,
+    /// For each term of a text field, while documents are added: how often the last one has it.
+    frequencies: Vec<u32>,
     heap_bytes: usize,
 }
 
@@ -77,8 +69,8 @@ impl Dictionary {
             self.words[id as usize].next_variant = std::mem::replace(&mut self.words[stem].first_variant, id);
         }
         let is_first = self.add_doc(id, doc);
-        self.heap_bytes += self.terms[id as usize].postings.push(u64::from(position) << 1);
-        let frequency = &mut self.words[id as usize].frequency;
+        self.heap_bytes += self.terms[id as usize].postings.push_position(position);
+        let frequency = &mut self.frequencies[id as usize];
         *frequency = if is_first { 1 } else { *frequency + 1 };
         *frequency
     }
@@ -109,6 +101,20 @@ impl Dictionary {
         found.filter(|id| self.docs_count(*id) > 0).map(|id| (id, text_of(&self.terms, &self.texts, id)))
     }
 
+    /// Those of [`Dictionary::terms`] that begin with `prefix`, and perhaps some more.
+    pub fn terms_beginning_with(&self, prefix: &[u8]) -> impl Iterator<Item = (TermId, &[u8])> {
+        let wanted = beginning_of(prefix);
+        let mask = beginning_of(&[u8::MAX; 4][..prefix.len().min(4)]);
+        let is_wanted = move |beginning: &u32| beginning & mask == wanted;
+        // Without an early exit, the compiler uses vector instructions for a block.
+        let has_wanted = move |block: &[u32]| block.iter().fold(false, |has, beginning| has | is_wanted(beginning));
+        let blocks = self.beginnings.chunks(BLOCK_TERMS).enumerate().filter(move |(_, block)| has_wanted(block));
+        let found = blocks.flat_map(|(number, block)| block.iter().zip((number * BLOCK_TERMS) as TermId..));
+        found
+            .filter(move |(beginning, id)| is_wanted(beginning) && self.docs_count(*id) > 0)
+            .map(|(_, id)| (id, text_of(&self.terms, &self.texts, id)))
+    }
+
     /// The words that have this term as their stem.
     pub fn variants(&self, stem: TermId) -> impl Iterator<Item = TermId> {
         let existing = |id: TermId| (id != NO_TERM).then_some(id);
@@ -122,25 +128,8 @@ impl Dictionary {
         self.terms[id as usize].docs_count.into()
     }
 
-    /// Adds the documents that have a term to a set.
-    pub fn add_docs_to(&self, id: TermId, docs: &mut DocSet) {
-        let mut reader = Reader(self.terms[id as usize].postings.bytes());
-        let mut doc = 0;
-        while let Some(number) = reader.number() {
-            // Without a branch: a position adds nothing, and sets the same bit again.
-            doc += (number >> 1) as Doc & ((number & 1) as Doc).wrapping_neg();
-            docs.insert(doc);
-        }
-    }
-
-    /// Visits the document and the position of each occurrence of a word, in ascending order.
-    #[inline]
-    pub fn for_each_occurrence(&self, id: TermId, mut visit: impl FnMut(Doc, u32)) {
-        let mut reader = Reader(self.terms[id as usize].postings.bytes());
-        let mut doc = 0;
-        while let Some(number) = reader.number() {
-            if number & 1 == 1 { doc += (number >> 1) as Doc } else { visit(doc, (number >> 1) as u32) }
-        }
+    pub fn postings(&self, id: TermId) -> &Postings {
+        &self.terms[id as usize].postings
     }
 
     pub fn terms_count(&self) -> usize {
@@ -152,15 +141,18 @@ impl Dictionary {
         self.by_text.allocation_size()
             + self.terms.capacity() * size_of::<Term>()
             + self.words.capacity() * size_of::<Word>()
+            + (self.beginnings.capacity() + self.frequencies.capacity()) * size_of::<u32>()
             + self.texts.capacity()
             + self.heap_bytes
     }
 
-    /// Gives back the room for more terms.
+    /// Gives back the room for more terms. No document may be added afterwards.
     pub fn shrink(&mut self) {
         self.terms.shrink_to_fit();
         self.words.shrink_to_fit();
         self.texts.shrink_to_fit();
+        self.beginnings.shrink_to_fit();
+        self.frequencies = Vec::new();
     }
 
     /// Frees some postings. The dictionary must not be used afterwards. Returns false if none were left.
@@ -172,19 +164,26 @@ impl Dictionary {
 
     fn intern(&mut self, text: &[u8]) -> TermId {
         self.find(text).unwrap_or_else(|| {
-            let Dictionary { hasher, by_text, terms, texts, .. } = self;
-            let id = terms.len() as TermId;
-            texts.extend_from_slice(text);
-            let postings = Postings::Inline { length: 0, bytes: [0; INLINE_BYTES] };
-            terms.push(Term { postings, text_end: texts.len() as u32, last_doc: 0, docs_count: 0 });
-            by_text.insert_unique(hasher.hash_one(text), id, |id| hasher.hash_one(text_of(terms, texts, *id)));
+            let id = self.terms.len() as TermId;
+            self.texts.extend_from_slice(text);
+            let text_end = self.texts.len() as u32;
+            self.terms.push(Term { postings: Postings::EMPTY, text_end, last_doc: 0, docs_count: 0 });
+            self.beginnings.push(beginning_of(text));
+            // The table would grow by itself too, but it would read the texts in random order, which is slow.
+            let is_full = self.by_text.len() == self.by_text.capacity();
+            if is_full {
+                self.by_text = HashTable::with_capacity(self.terms.len());
+            }
+            let hash = |id: &TermId| self.hasher.hash_one(text_of(&self.terms, &self.texts, *id));
+            (if is_full { 0 } else { id }..=id).for_each(|id| _ = self.by_text.insert_unique(hash(&id), id, hash));
             id
         })
     }
 
     fn intern_word(&mut self, text: &[u8]) -> TermId {
         let id = self.intern(text);
-        self.words.resize(self.terms.len(), Word { first_variant: NO_TERM, next_variant: NO_TERM, frequency: 0 });
+        self.words.resize(self.terms.len(), Word { first_variant: NO_TERM, next_variant: NO_TERM });
+        self.frequencies.resize(self.terms.len(), 0);
         id
     }
 
@@ -193,7 +192,7 @@ impl Dictionary {
         let term = &mut self.terms[id as usize];
         let is_new = term.docs_count == 0 || term.last_doc != doc;
         if is_new {
-            self.heap_bytes += term.postings.push(u64::from(doc - term.last_doc) << 1 | 1);
+            self.heap_bytes += term.postings.push_doc(doc);
             term.last_doc = doc;
             term.docs_count += 1;
         }
@@ -207,42 +206,7 @@ fn text_of<'a>(terms: &[Term], texts: &'a [u8], id: TermId) -> &'a [u8] {
     &texts[start as usize..terms[id as usize].text_end as usize]
 }
 
-impl Postings {
-    fn bytes(&self) -> &[u8] {
-        match self {
-            Postings::Inline { length, bytes } => &bytes[..usize::from(*length)],
-            Postings::Heap(bytes) => bytes,
-        }
-    }
-
-    /// Appends a number below 2^35. Returns by how many bytes the allocation has grown.
-    #[inline]
-    fn push(&mut self, mut number: u64) -> usize {
-        const NUMBER_BYTES_MAX: usize = 5;
-        let number_bytes = (number | 1).ilog2() as usize / 7 + 1;
-        match self {
-            Postings::Inline { length, bytes } if usize::from(*length) + number_bytes <= INLINE_BYTES => {
-                for left in (0..number_bytes).rev() {
-                    bytes[usize::from(*length)] = number as u8 & 0x7f | u8::from(left > 0) << 7;
-                    *length += 1;
-                    number >>= 7;
-                }
-                0
-            }
-            Postings::Heap(bytes) if bytes.capacity() - bytes.len() >= NUMBER_BYTES_MAX => {
-                put_number(number, bytes);
-                0
-            }
-            _ => {
-                let old_bytes = if let Postings::Heap(bytes) = self { bytes.capacity() } else { 0 };
-                // Growth by a quarter wastes less than doubling.
-                let capacity = (self.bytes().len() * 5 / 4 + 2 * NUMBER_BYTES_MAX).next_multiple_of(16);
-                let mut bytes = Vec::with_capacity(capacity);
-                bytes.extend_from_slice(self.bytes());
-                put_number(number, &mut bytes);
-                *self = Postings::Heap(bytes);
-                capacity.saturating_sub(old_bytes)
-            }
-        }
-    }
+/// The first bytes of a text as a number. Missing bytes count as 0.
+fn beginning_of(text: &[u8]) -> u32 {
+    u32::from_le_bytes(std::array::from_fn(|at| text.get(at).copied().unwrap_or(0)))
 }

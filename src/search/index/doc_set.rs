@@ -1,5 +1,7 @@
 //! A set of the documents of one segment.
 
+use crate::base::vectors::Vectors;
+
 /// The number of a document in its segment.
 pub type Doc = u16;
 
@@ -54,23 +56,39 @@ impl DocSet {
     }
 
     pub fn count(&self) -> usize {
-        self.words.iter().map(|word| word.count_ones() as usize).sum()
+        Vectors::widest().run(
+            #[inline(always)]
+            || {
+                let mut count = 0;
+                for word in &self.words {
+                    count += word.count_ones() as usize;
+                }
+                count
+            },
+        )
     }
 
     /// What [`DocSet::rank`] needs. It is valid until the set changes.
     pub fn ranks(&self) -> Vec<u16> {
-        self.words
-            .iter()
-            .scan(0, |count: &mut u16, word| Some(std::mem::replace(count, *count + word.count_ones() as u16)))
-            .collect()
+        let mut ranks = vec![0; self.words.len()];
+        Vectors::widest().run(
+            #[inline(always)]
+            || {
+                let mut count = 0;
+                for (rank, word) in ranks.iter_mut().zip(&self.words) {
+                    *rank = count;
+                    count += word.count_ones() as u16;
+                }
+            },
+        );
+        ranks
     }
 
-    /// How many documents come before this one. `None` if it is not in the set.
+    /// How many documents come before this one, which must be in the set.
     #[inline]
-    pub fn rank(&self, ranks: &[u16], doc: Doc) -> Option<usize> {
+    pub fn rank(&self, ranks: &[u16], doc: Doc) -> usize {
         let at = usize::from(doc / 64);
-        self.contains(doc)
-            .then(|| usize::from(ranks[at]) + (self.words[at] & ((1 << (doc % 64)) - 1)).count_ones() as usize)
+        usize::from(ranks[at]) + (self.words[at] & ((1 << (doc % 64)) - 1)).count_ones() as usize
     }
 
     /// Keeps the documents that `other` has too.
@@ -106,8 +124,17 @@ impl DocSet {
 
     /// The documents from `first` on, in ascending order.
     pub fn iter_from(&self, first: Doc) -> impl Iterator<Item = Doc> {
-        let words = self.words.iter().enumerate().skip(usize::from(first / 64));
-        words.flat_map(|(at, word)| bits(*word).map(move |bit| at as Doc * 64 + bit)).filter(move |doc| *doc >= first)
+        let mut at = usize::from(first / 64);
+        let mut word = self.words.get(at).map_or(0, |word| word >> (first % 64) << (first % 64));
+        std::iter::from_fn(move || {
+            if word == 0 {
+                at += 1 + self.words.get(at + 1..)?.iter().position(|word| *word != 0)?;
+                word = self.words[at];
+            }
+            let bit = word.trailing_zeros() as Doc;
+            word &= word - 1;
+            Some(at as Doc * 64 + bit)
+        })
     }
 }
 

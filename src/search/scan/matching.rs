@@ -1,12 +1,9 @@
 //! Combines the leaves of a query into the documents of one segment that match it.
 
 use super::terms::{FoundTerm, find_docs, find_words};
-use crate::search::index::{Doc, DocSet, Segment};
+use crate::search::index::{DocSet, Occurrence, Segment, doc_of};
 use crate::search::query::{Leaf, Node, Proximity, Query};
 use crate::search::schema::Definition;
-
-/// A word's document and position, as one number that sorts by these.
-type Occurrence = u64;
 
 /// What the leaves of a query are in one segment, as far as they have been looked up.
 #[derive(Debug, Default)]
@@ -67,7 +64,8 @@ impl Leaves {
         let of_node = |node| {
             let mut occurrences = Vec::new();
             self.add_occurrences(node, segment, docs, &mut occurrences);
-            occurrences.sort_unstable();
+            // This sort merges the runs of the words and fields, which are sorted already.
+            occurrences.sort();
             occurrences
         };
         let all: Vec<Vec<Occurrence>> = nodes.iter().map(of_node).collect();
@@ -76,7 +74,7 @@ impl Leaves {
         docs.retain(|doc| {
             lists.clear();
             for rest in &mut rests {
-                let count = rest.iter().take_while(|occurrence| (**occurrence >> 32) as Doc == doc).count();
+                let count = rest.iter().take_while(|occurrence| doc_of(**occurrence) == doc).count();
                 lists.extend(rest.split_off(..count).filter(|list| !list.is_empty()));
             }
             lists.len() < 2
@@ -90,11 +88,9 @@ impl Leaves {
 
     fn add_occurrences(&self, node: &Node, segment: &Segment, docs: &DocSet, occurrences: &mut Vec<Occurrence>) {
         match node {
-            Node::Leaf(leaf) => self.words[*leaf].iter().for_each(|word| {
-                word.dictionary(segment).for_each_occurrence(word.id, |doc, position| {
-                    occurrences.extend(docs.contains(doc).then_some(u64::from(doc) << 32 | u64::from(position)));
-                });
-            }),
+            Node::Leaf(leaf) => {
+                self.words[*leaf].iter().for_each(|word| word.postings(segment).add_occurrences_to(docs, occurrences))
+            }
             Node::And(nodes, _) => nodes.iter().for_each(|node| self.add_occurrences(node, segment, docs, occurrences)),
             Node::Or(nodes) => {
                 for node in nodes {

@@ -4,7 +4,7 @@
 //! as one word of average rarity, however many it matches.
 
 use super::terms::{FoundTerm, find_words};
-use crate::search::index::{Doc, DocSet, Segment};
+use crate::search::index::{Doc, DocSet, Segment, doc_of};
 use crate::search::plan::Scorer;
 use crate::search::query::{Leaf, Node, Query};
 use crate::search::rows::Row;
@@ -97,7 +97,7 @@ impl Scoring<'_> {
     }
 
     /// `rank` returns the index of a document among `docs`.
-    fn add(&self, node: &Node, weight: f64, rank: &impl Fn(Doc) -> Option<usize>, sums: &mut [f64]) {
+    fn add(&self, node: &Node, weight: f64, rank: &impl Fn(Doc) -> usize, sums: &mut [f64]) {
         match node {
             Node::Leaf(leaf) => {
                 [false, true].into_iter().for_each(|is_by_stem| self.add_word(*leaf, is_by_stem, weight, rank, sums))
@@ -118,14 +118,7 @@ impl Scoring<'_> {
     }
 
     /// Adds the share of a leaf's word as it is written, or with `is_by_stem` that of its other forms.
-    fn add_word(
-        &self,
-        leaf: usize,
-        is_by_stem: bool,
-        weight: f64,
-        rank: &impl Fn(Doc) -> Option<usize>,
-        sums: &mut [f64],
-    ) {
+    fn add_word(&self, leaf: usize, is_by_stem: bool, weight: f64, rank: &impl Fn(Doc) -> usize, sums: &mut [f64]) {
         let is_counted = |word: &&FoundTerm| {
             if is_by_stem {
                 word.is_by_stem && !(word.is_literal && self.scorer == Scorer::DisMax)
@@ -134,14 +127,16 @@ impl Scoring<'_> {
             }
         };
         let mut frequencies: Vec<(f32, Doc)> = Vec::new();
+        let mut occurrences = Vec::new();
         for word in self.words[leaf].iter().filter(is_counted) {
             frequencies.resize(sums.len(), (0.0, 0));
             let FieldKind::Text { weight, .. } = self.definition.fields[word.field].kind else { continue };
-            word.dictionary(self.segment).for_each_occurrence(word.id, |doc, _| {
-                if let Some(at) = rank(doc) {
-                    frequencies[at] = (frequencies[at].0 + weight as f32, doc);
-                }
-            });
+            word.postings(self.segment).add_occurrences_to(self.docs, &mut occurrences);
+            for doc in occurrences.drain(..).map(doc_of) {
+                let (frequency, own) = &mut frequencies[rank(doc)];
+                *frequency += weight as f32;
+                *own = doc;
+            }
         }
         let all_count = self.statistics.count(0).max(1.0);
         let average_length = (self.statistics.count(1) / all_count).max(f64::MIN_POSITIVE);

@@ -1,7 +1,7 @@
 //! Looks up the leaves of a query in one segment.
 
 use crate::base::geo::Position;
-use crate::search::index::{Dictionary, DocSet, Segment, TermId};
+use crate::search::index::{Dictionary, DocSet, Postings, Segment, TermId};
 use crate::search::query::{Leaf, Pattern};
 use crate::search::schema::{Definition, FieldKind};
 
@@ -19,6 +19,10 @@ pub struct FoundTerm {
 impl FoundTerm {
     pub fn dictionary(self, segment: &Segment) -> &Dictionary {
         segment.dictionary(self.field).expect("the term was found there")
+    }
+
+    pub fn postings(self, segment: &Segment) -> &Postings {
+        self.dictionary(segment).postings(self.id)
     }
 }
 
@@ -52,12 +56,12 @@ pub fn find_docs(leaf: &Leaf, words: &[FoundTerm], segment: &Segment) -> DocSet 
     let mut docs = DocSet::default();
     match leaf {
         Leaf::Text { .. } => {
-            words.iter().for_each(|word| word.dictionary(segment).add_docs_to(word.id, docs.with_room(segment.len())))
+            words.iter().for_each(|word| word.postings(segment).add_docs_to(docs.with_room(segment.len())))
         }
         Leaf::Tags { field, patterns } if let Some(dictionary) = segment.dictionary(*field) => {
             for pattern in patterns {
                 for_each_match(pattern, dictionary, &mut |id| {
-                    dictionary.add_docs_to(id, docs.with_room(segment.len()))
+                    dictionary.postings(id).add_docs_to(docs.with_room(segment.len()))
                 });
             }
         }
@@ -83,12 +87,16 @@ pub fn find_docs(leaf: &Leaf, words: &[FoundTerm], segment: &Segment) -> DocSet 
 }
 
 fn for_each_match(pattern: &Pattern, dictionary: &Dictionary, visit: &mut dyn FnMut(TermId)) {
+    let check = |(id, text): (TermId, &[u8])| {
+        if pattern.matches(text) {
+            visit(id);
+        }
+    };
     match pattern {
         Pattern::Exact(text) => dictionary.find(text).into_iter().for_each(visit),
+        Pattern::Prefix(prefix) => dictionary.terms_beginning_with(prefix).for_each(check),
         // A single letter is in so many terms that it is quicker to look at all.
-        Pattern::Prefix(part) | Pattern::Suffix(part) | Pattern::Infix(part) if part.len() > 1 => {
-            dictionary.terms_with(part).filter(|(_, text)| pattern.matches(text)).for_each(|(id, _)| visit(id))
-        }
-        _ => dictionary.terms().filter(|(_, text)| pattern.matches(text)).for_each(|(id, _)| visit(id)),
+        Pattern::Suffix(part) | Pattern::Infix(part) if part.len() > 1 => dictionary.terms_with(part).for_each(check),
+        _ => dictionary.terms().for_each(check),
     }
 }

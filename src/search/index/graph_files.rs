@@ -113,7 +113,7 @@ impl GraphFiles {
             return self.requests.push(GraphRequest::Read(name(field)));
         }
         file.reading = Reading::Done;
-        vectors.work();
+        vectors.work().into_iter().for_each(|moved| part.note_moved(field, moved));
     }
 }
 

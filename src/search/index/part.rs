@@ -14,7 +14,7 @@ use super::segment::{DOCS_MAX, DocFacts, Segment};
 use crate::base::hash::SeededState;
 use crate::base::slot::{Slot, SlotSet};
 use crate::search::schema::{Definition, Field, FieldKind};
-use crate::search::vectors::VectorIndex;
+use crate::search::vectors::{Moved, VectorIndex};
 
 /// An open segment with fewer documents is not worth repacking.
 const REPACKED_DOCS_MIN: usize = DOCS_MAX / 32;
@@ -107,6 +107,12 @@ impl Part {
         fields.filter_map(|(field, (vectors, file))| Some((field, vectors.as_mut()?, file)))
     }
 
+    /// Tells a document that one of its vectors in this field has another row.
+    pub(super) fn note_moved(&mut self, field: usize, moved: Moved) {
+        let owner = DocRef(moved.label);
+        self.segment_mut(owner.segment()).replace_vector_row(field, owner.doc(), moved.old_row, moved.new_row);
+    }
+
     /// At least the slots of all documents.
     pub fn slots(&self) -> &SlotSet {
         &self.slots
@@ -187,7 +193,8 @@ impl Part {
         let numbers = self.sparse.iter().chain(self.retired.iter().map(|(number, _)| number));
         let of_removed =
             |segment: &Segment| segment.memory_bytes() / segment.len().max(1) * (segment.len() - segment.live_count());
-        numbers.map(|number| of_removed(self.segment(*number))).sum()
+        let of_vectors = self.vectors.iter().flatten().map(VectorIndex::waste_bytes);
+        numbers.map(|number| of_removed(self.segment(*number))).chain(of_vectors).sum()
     }
 
     /// Notes that the keys of these slots may have gone.

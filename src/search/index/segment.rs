@@ -250,6 +250,14 @@ impl Segment {
         rows[first..].iter().take_while(move |row| row.0 == doc).map(|row| row.1)
     }
 
+    /// Notes that a vector of a live document has another row.
+    pub fn replace_vector_row(&mut self, field: usize, doc: Doc, old_row: u32, new_row: u32) {
+        let Column::Vectors(rows) = &mut self.columns[field].0 else { unreachable!("the field has vectors") };
+        let first = rows.partition_point(|row| row.0 < doc);
+        rows[first..].iter_mut().find(|row| **row == (doc, old_row)).expect("a row's label is its document").1 =
+            new_row;
+    }
+
     pub fn terms_count(&self) -> usize {
         (0..self.columns.len()).filter_map(|field| self.dictionary(field)).map(Dictionary::terms_count).sum()
     }

@@ -29,7 +29,7 @@ pub trait Space {
     fn distance(&self, one: u32, other: u32) -> f64;
     /// A hint that the node's distance is about to be asked for.
     fn prefetch(&self, node: u32);
-    /// The node's vector, which a search loads into the CPU's cache while it measures the node before.
+    /// What [`Space::distance`] reads of the node. A search loads it into the CPU's cache while it measures the node before.
     fn bytes(&self, node: u32) -> &[u8];
 
     /// Whether two nodes have the same vector, as far as distances tell.

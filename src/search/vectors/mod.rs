@@ -2,7 +2,8 @@
 //!
 //! A [`VectorIndex`] stores vectors in numbered rows. A new vector is there at once, and enters the `graph` later, when
 //! its owner gives time for that. Until then a search must compare it directly. `format` has the types and metrics,
-//! `distance` the arithmetic, and `stored` the graph as bytes. Vector sets use the [`Graph`] without an index.
+//! `distance` the arithmetic, `sketch` the estimates that guide a search, and `stored` the graph as bytes. Vector sets use
+//! the [`Graph`] without an index.
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
@@ -11,29 +12,32 @@ mod format;
 mod graph;
 mod linking;
 mod pages;
+mod rows;
+mod sketch;
 mod stored;
 mod walk;
 
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 pub use distance::{Vector, inner_product};
 pub use format::{DIMENSIONS_MAX, ElementType, Metric, VectorFormat};
 pub use graph::{Graph, LEVEL_MAX, LINKS_COUNT_MAX, Space};
 use linking::Insertion;
 pub use pages::Pages;
+use rows::{Rows, State};
 use stored::Adoption;
 pub use stored::GraphWriter;
 pub use walk::{Neighbor, Walk};
-
-use crate::base::vectors::prefetch_beginning;
 
 /// One step of an insertion reads about so many bytes of vectors.
 const STEP_BYTES: usize = 3 << 20;
 /// Beside its bytes, each vector costs as much as reading so many.
 const VISIT_BYTES: usize = 1 << 10;
+/// If one row in so many waits to leave the graph, a new vector takes such a row, and pays for the work.
+const REMOVED_ONE_IN_MAX: usize = 16;
 
 /// How a graph is built.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,32 +49,12 @@ pub struct GraphOptions {
     pub candidates_count: usize,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum State {
-    #[default]
-    Free,
-    /// The vector is not in the graph yet, or there is no graph.
-    Unlinked,
-    /// The vector was removed before it had entered the graph. The row is still in the queue.
-    Cancelled,
-    Linked,
-    /// The vector was removed, and its node is still in the graph.
-    Removed,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct RowFacts {
-    squared_norm: f64,
-    label: u32,
-    state: State,
-}
-
-/// The vectors without their graph.
-#[derive(Clone, Debug)]
-struct Rows {
-    format: VectorFormat,
-    bytes: Pages<u8>,
-    facts: Pages<RowFacts>,
+/// A vector that has got another row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Moved {
+    pub label: u32,
+    pub old_row: u32,
+    pub new_row: u32,
 }
 
 /// A vector that a search has found.
@@ -91,10 +75,11 @@ pub struct VectorIndex {
     /// How far the first of them has come.
     insertion: Option<Box<Insertion>>,
     adoption: Option<Box<Adoption>>,
+    vectors_count: usize,
     linked_count: usize,
     /// The rows that wait to leave the graph.
     removed: Vec<u32>,
-    free: Vec<u32>,
+    free: BTreeSet<u32>,
     /// Rows that were [`State::Cancelled`], and may still be.
     cancelled: Vec<u32>,
     insertions_count: u64,
@@ -105,15 +90,16 @@ impl VectorIndex {
     /// Without `graph`, the index only stores the vectors.
     pub fn new(format: VectorFormat, graph: Option<GraphOptions>) -> VectorIndex {
         VectorIndex {
-            rows: Rows { format, bytes: Pages::new(format.bytes()), facts: Pages::new(1) },
+            rows: Rows::new(format, graph.is_some()),
             graph: graph.map(|options| Graph::new(options.links_count)),
             options: graph.unwrap_or_default(),
             unlinked: VecDeque::new(),
             insertion: None,
             adoption: None,
+            vectors_count: 0,
             linked_count: 0,
             removed: Vec::new(),
-            free: Vec::new(),
+            free: BTreeSet::new(),
             cancelled: Vec::new(),
             insertions_count: 0,
             removals_count: 0,
@@ -123,18 +109,18 @@ impl VectorIndex {
     /// Stores a vector, and returns its row. `bytes` must have the length that the format says.
     pub fn insert(&mut self, bytes: &[u8], label: u32) -> u32 {
         let row = self.take_cancelled().unwrap_or_else(|| {
-            let row = self.free.pop().unwrap_or_else(|| self.grow());
+            let row = self.take_free().unwrap_or_else(|| self.grow());
             self.unlinked.extend(self.graph.is_some().then_some(row));
             row
         });
-        self.rows.bytes.row_mut(row).copy_from_slice(bytes);
-        let squared_norm = Vector::new(self.rows.format, bytes).squared_norm;
-        *self.rows.facts_mut(row) = RowFacts { squared_norm, label, state: State::Unlinked };
+        self.rows.fill(row, bytes, label);
+        self.vectors_count += 1;
         row
     }
 
     /// Removes the vector in this row, which must have one. No search finds it from now on.
     pub fn remove(&mut self, row: u32) {
+        self.vectors_count -= 1;
         self.rows.facts_mut(row).state = match self.rows.facts(row).state {
             State::Linked => {
                 self.linked_count -= 1;
@@ -146,7 +132,7 @@ impl VectorIndex {
                 State::Cancelled
             }
             _ => {
-                self.free.push(row);
+                self.free.insert(row);
                 State::Free
             }
         };
@@ -154,7 +140,7 @@ impl VectorIndex {
 
     /// The vector in this row.
     pub fn bytes(&self, row: u32) -> &[u8] {
-        self.rows.bytes.row(row)
+        self.rows.vector(row).bytes
     }
 
     pub fn set_label(&mut self, row: u32, label: u32) {
@@ -182,7 +168,8 @@ impl VectorIndex {
         facts.filter(|facts| facts.state == State::Unlinked).map(|facts| facts.label)
     }
 
-    /// Searches the graph for up to `width` vectors whose labels are accepted, and returns them, the nearest first.
+    /// Searches the graph for up to `width` vectors whose labels are accepted, and returns them with their exact distances,
+    /// the nearest first.
     /// `None` if there is no graph, or the search would compute more than `visits_max` distances.
     pub fn search(
         &self,
@@ -195,14 +182,19 @@ impl VectorIndex {
         if self.linked_count == 0 {
             return Some(Vec::new());
         }
+        let sketch = self.rows.sketch_of(query.bytes);
+        let estimate = |row| self.rows.estimate(sketch.as_ref()?, row);
         let walk = Walk {
-            distance: &|row| self.distance(query, row),
+            distance: &|row| estimate(row).unwrap_or_else(|| self.distance(query, row)),
             accepts: &|row| self.rows.facts(row).state == State::Linked && accepts(self.rows.facts(row).label),
             width,
             visits_max,
             steps_max: usize::MAX,
         };
-        let (found, is_complete) = graph.search(&walk, &self.rows);
+        let (mut found, is_complete) = graph.search(&walk, &self.rows);
+        if is_complete && sketch.is_some() {
+            self.rows.measure_exactly(query, &mut found);
+        }
         let labeled = |one: &Neighbor| Found { label: self.rows.facts(one.node).label, distance: one.distance };
         is_complete.then(|| found.iter().take(width).map(labeled).collect())
     }
@@ -224,35 +216,45 @@ impl VectorIndex {
 
     /// Whether [`VectorIndex::work`] has anything to do.
     pub fn has_work(&self) -> bool {
-        !self.unlinked.is_empty() || !self.removed.is_empty() || self.adoption.is_some()
+        !self.unlinked.is_empty() || !self.removed.is_empty() || !self.free.is_empty() || self.adoption.is_some()
     }
 
-    /// Does one step of adopting a graph, of unlinking a removed vector, or of linking a new one. With the usual options
-    /// that takes less than a millisecond.
-    pub fn work(&mut self) {
+    /// Does one step of adopting a graph, of unlinking a removed vector, of linking a new one, or of freeing a row. With the
+    /// usual options that takes less than a millisecond. Returns the vector that it has moved, if any.
+    pub fn work(&mut self) -> Option<Moved> {
         if let Some(mut adoption) = self.adoption.take() {
             self.adoption = (!adoption.step(self)).then_some(adoption);
-        } else if self.insertion.is_some() || self.removed.is_empty() {
+        } else if self.insertion.is_none() && !self.removed.is_empty() {
+            self.unlink_next();
+        } else if !self.unlinked.is_empty() {
             self.link_next();
         } else {
-            self.unlink_next();
+            return self.free_row();
         }
+        None
+    }
+
+    /// The bytes of removed vectors, about. [`VectorIndex::work`] frees them, unless new vectors take their rows.
+    pub fn waste_bytes(&self) -> usize {
+        let rows_count = self.rows.count() as usize;
+        self.rows_bytes() / rows_count.max(1) * (rows_count - self.vectors_count)
     }
 
     /// Frees a little of the index, which must not be used afterwards. Returns false if nothing is left.
     pub fn free_some(&mut self) -> bool {
-        let rows_count = self.rows.bytes.free_page() + self.rows.facts.free_page();
-        self.graph.as_mut().is_some_and(Graph::free_some) || rows_count > 0
+        self.rows.free_some() | self.graph.as_mut().is_some_and(Graph::free_some)
     }
 
     /// Allocated bytes, about.
     pub fn memory_bytes(&self) -> usize {
-        self.rows.bytes.memory_bytes()
-            + self.rows.facts.memory_bytes()
-            + self.graph.as_ref().map_or(0, Graph::memory_bytes)
+        self.rows_bytes()
             + self.adoption.as_ref().map_or(0, |adoption| adoption.memory_bytes())
             + (self.unlinked.capacity() + self.removed.capacity()) * size_of::<u32>()
-            + (self.free.capacity() + self.cancelled.capacity()) * size_of::<u32>()
+            + (self.free.len() + self.cancelled.capacity()) * size_of::<u32>()
+    }
+
+    fn rows_bytes(&self) -> usize {
+        self.rows.memory_bytes() + self.graph.as_ref().map_or(0, Graph::memory_bytes)
     }
 
     /// Takes a cancelled row with its place in the queue, so that writes which outrun the graph need no more rows.
@@ -268,10 +270,31 @@ impl VectorIndex {
         Some(row)
     }
 
+    /// Takes the lowest free row. Eviction counts removed vectors as freed, so writes must not outrun their removal by far.
+    fn take_free(&mut self) -> Option<u32> {
+        let is_behind = self.removed.len() * REMOVED_ONE_IN_MAX > self.rows.count() as usize;
+        if is_behind && self.free.is_empty() && self.adoption.is_none() {
+            self.insertion = None;
+            self.unlink_next();
+        }
+        self.free.pop_first()
+    }
+
     fn grow(&mut self) -> u32 {
         self.graph.iter_mut().for_each(Graph::grow);
-        self.rows.facts.push();
-        self.rows.bytes.push()
+        self.rows.push()
+    }
+
+    /// Frees the last row. If it has a vector, that moves into a free row. No row may wait to enter or leave the graph.
+    fn free_row(&mut self) -> Option<Moved> {
+        let last = self.rows.count().checked_sub(1)?;
+        let row = self.free.take(&last).or_else(|| self.free.pop_first())?;
+        self.cancelled = Vec::new();
+        self.removed = Vec::new();
+        self.unlinked = VecDeque::new();
+        self.graph.iter_mut().for_each(|graph| graph.swap_remove(row));
+        self.rows.swap_remove(row);
+        (row != last).then(|| Moved { label: self.rows.facts(row).label, old_row: last, new_row: row })
     }
 
     fn link_next(&mut self) {
@@ -308,38 +331,6 @@ impl VectorIndex {
 
     fn release(&mut self, row: u32) {
         self.rows.facts_mut(row).state = State::Free;
-        self.free.push(row);
-    }
-}
-
-impl Rows {
-    #[inline(always)]
-    fn facts(&self, row: u32) -> &RowFacts {
-        &self.facts.row(row)[0]
-    }
-
-    fn facts_mut(&mut self, row: u32) -> &mut RowFacts {
-        &mut self.facts.row_mut(row)[0]
-    }
-
-    #[inline(always)]
-    fn vector(&self, row: u32) -> Vector<'_> {
-        let squared_norm = if self.format.metric == Metric::Cosine { self.facts(row).squared_norm } else { 0.0 };
-        Vector { bytes: self.bytes.row(row), squared_norm }
-    }
-}
-
-impl Space for Rows {
-    fn distance(&self, one: u32, other: u32) -> f64 {
-        self.vector(one).distance(self.vector(other), self.format)
-    }
-
-    fn bytes(&self, node: u32) -> &[u8] {
-        self.bytes.row(node)
-    }
-
-    fn prefetch(&self, node: u32) {
-        prefetch_beginning(self.bytes.row(node));
-        prefetch_beginning(self.facts.row(node));
+        self.free.insert(row);
     }
 }

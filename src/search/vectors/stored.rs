@@ -12,8 +12,9 @@
 //!
 //! The seed of a checksum is the checksum before it. The first seed follows from the format and the options.
 
+use super::VectorIndex;
 use super::graph::{Graph, LEVEL_MAX};
-use super::{Rows, State, VectorIndex};
+use super::rows::{Rows, State};
 use crate::base::hash::HashMap;
 use crate::base::murmur::murmur64a;
 
@@ -74,7 +75,7 @@ fn write_record(graph: &Graph, rows: &Rows, row: u32, out: &mut Vec<u8>) {
 }
 
 fn hash(rows: &Rows, row: u32) -> u64 {
-    murmur64a(rows.bytes.row(row), 0)
+    murmur64a(rows.vector(row).bytes, 0)
 }
 
 fn hashed_rows_max(rows: &Rows) -> u32 {
@@ -128,7 +129,7 @@ struct Note {
 
 impl Adoption {
     pub fn new(index: &VectorIndex, bytes: Vec<u8>) -> Adoption {
-        let count = index.rows.facts.rows_count() as usize;
+        let count = index.rows.count() as usize;
         Adoption {
             stage: Stage::Hashing(0),
             bytes,
@@ -161,7 +162,7 @@ impl Adoption {
     }
 
     fn hash_rows(&mut self, first: u32, rows: &Rows) -> Stage {
-        let count = rows.facts.rows_count();
+        let count = rows.count();
         let end = count.min(first.saturating_add(hashed_rows_max(rows)));
         for row in first..end {
             let is_there = rows.facts(row).state == State::Unlinked;

@@ -75,12 +75,19 @@ impl Model {
         bytes
     }
 
+    fn work(&mut self) {
+        if let Some(Moved { label, old_row, new_row }) = self.index.work() {
+            assert_eq!(self.rows.insert(label, new_row), Some(old_row));
+        }
+    }
+
     /// Does all work, and checks that each link goes both ways.
     fn settle(&mut self) {
         while self.index.has_work() {
-            self.index.work();
+            self.work();
         }
         assert_eq!(self.index.linked_count(), self.rows.len());
+        assert_eq!((self.index.rows.count() as usize, self.index.waste_bytes()), (self.rows.len(), 0));
         let graph = self.index.graph.as_ref().unwrap();
         assert_eq!((0..graph.rows_count()).filter(|row| graph.contains(*row)).count(), self.rows.len());
         for row in self.rows.values().copied() {
@@ -164,7 +171,7 @@ fn a_search_keeps_to_its_filter_and_its_limit() {
 }
 
 #[test]
-fn updates_keep_the_recall_and_reuse_the_rows() {
+fn updates_keep_the_recall() {
     let mut model = Model::linked(600);
     model.assert_sound();
     for _ in 0..20 {
@@ -173,7 +180,68 @@ fn updates_keep_the_recall_and_reuse_the_rows() {
         model.add_random(100);
     }
     model.assert_sound();
-    assert_eq!(model.index.rows.facts.rows_count(), 600);
+}
+
+#[test]
+fn updates_that_outrun_the_graph_reuse_the_rows() {
+    let mut model = Model::linked(640);
+    for _ in 0..2000 {
+        model.remove_random(1);
+        model.add_random(1);
+    }
+    assert!(model.index.rows.count() <= 690, "{}", model.index.rows.count());
+    model.assert_sound();
+}
+
+#[test]
+fn sketches_cost_no_recall_and_no_precision() {
+    // The offset and the one large element leave nothing of the differences in the sketches.
+    let shapes: [fn(usize, f64) -> f64; 3] =
+        [|_, number| number, |_, number| 1000.0 + 10.0 * number, |at, number| if at == 0 { 300.0 } else { number }];
+    let mut random = Random::new(1);
+    for (shape, (_, metric)) in shapes.into_iter().flat_map(|shape| Metric::NAMED.map(|metric| (shape, metric))) {
+        let format = VectorFormat { element: ElementType::Float32, dimensions: 64, metric };
+        let mut vector = || {
+            let seeds = [(); 5].map(|()| random.unit() - 0.5);
+            let numbers = (0..64).map(|at| shape(at, seeds[at % 5] + seeds[at % 3] * (at as f64 / 64.0)));
+            encode(format.element, &numbers.collect::<Vec<_>>())
+        };
+        let vectors: Vec<Vec<u8>> = (0..160).map(|_| vector()).collect();
+        let (queries, vectors) = vectors.split_at(10);
+        let hits_count = |has_sketches| {
+            let mut index = VectorIndex::new(format, Some(OPTIONS));
+            index.rows = Rows::new(format, has_sketches);
+            let rows: Vec<u32> = vectors.iter().zip(0..).map(|(vector, label)| index.insert(vector, label)).collect();
+            while index.has_work() {
+                index.work();
+            }
+            let of_query = |query| {
+                let mut exact: Vec<f64> = rows.iter().map(|row| index.distance(query, *row)).collect();
+                let found = index.search(query, 15, usize::MAX, &|_| true).unwrap();
+                assert!(found.iter().all(|one| one.distance == exact[one.label as usize]));
+                exact.sort_by(f64::total_cmp);
+                found.iter().take(10).filter(|one| one.distance <= exact[9]).count()
+            };
+            queries.iter().map(|query| Vector::new(format, query)).map(of_query).sum::<usize>()
+        };
+        let [with, without] = [true, false].map(hits_count);
+        assert!(with + 2 >= without, "{metric:?}: {with} instead of {without}");
+    }
+}
+
+#[test]
+fn only_vectors_that_sketches_tell_apart_get_an_estimate() {
+    let format = VectorFormat { element: ElementType::Float64, dimensions: 100, metric: Metric::L2 };
+    let mut random = Random::new(1);
+    let [one, other] = [(); 2].map(|()| [(); 100].map(|()| random.unit() - 0.5));
+    let rows = Rows::new(format, true);
+    let sketch = |numbers: &[f64]| rows.sketch_of(&encode(format.element, numbers)).unwrap();
+    let estimate = |numbers: &[f64]| sketch::estimate(&sketch(&one), &sketch(numbers), format.metric);
+    let exact: f64 = one.iter().zip(other).map(|(one, other)| (one - other).powi(2)).sum();
+    assert!((estimate(&other).unwrap() / exact - 1.0).abs() < 0.01);
+    for numbers in [one, one.map(|number| number + 0.001), [0.0; 100], [f64::NAN; 100], [1e300; 100], [1e-44; 100]] {
+        assert_eq!(estimate(&numbers), None, "{}", numbers[0]);
+    }
 }
 
 #[test]
@@ -218,7 +286,7 @@ fn each_vector_is_linked_or_waits_after_any_operations() {
                     }
                     2 | 3 => model.remove_random(1),
                     4 => drop(writer.step(&model.index, &mut bytes)),
-                    _ => model.index.work(),
+                    _ => model.work(),
                 }
                 assert_eq!(model.index.linked_count() + model.index.unlinked_labels().count(), model.rows.len());
             }

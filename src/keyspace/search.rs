@@ -33,6 +33,18 @@ pub fn waste_bytes(keyspace: &Keyspace) -> u64 {
     indexes(keyspace).map_or(0, |indexes| indexes.waste_bytes() as u64)
 }
 
+/// Whether each write must be followed by [`slows_writer`].
+#[inline]
+pub fn is_behind(keyspace: &Keyspace) -> bool {
+    indexes(keyspace).is_some_and(Indexes::is_behind)
+}
+
+/// Whether the request that has just run has added to the work of indexes that are behind.
+#[inline]
+pub fn slows_writer(keyspace: &mut Keyspace) -> bool {
+    keyspace.attention.indexes.as_mut().is_some_and(|indexes| indexes.take_is_outrun())
+}
+
 /// Takes a key that has just been evicted out of the indexes.
 pub fn remove_evicted(keyspace: &mut Keyspace, db: usize, key: &[u8]) {
     if db == 0 && indexes(keyspace).is_some_and(|indexes| !indexes.is_empty()) {

@@ -24,7 +24,7 @@ use crate::engine::keys::likely_key;
 use crate::engine::spec::Run;
 use crate::engine::spec::{Flags, Group};
 use crate::engine::{monitor, split, time};
-use crate::keyspace::Key;
+use crate::keyspace::{Key, search};
 use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::cores::batch::{Origin, OwnedCall, ReplyTarget};
 use crate::runtime::cores::mesh::Mesh;
@@ -114,7 +114,8 @@ impl CoreServer {
 
     /// The step after every request, on the core that has run it: serves blocked clients, carries out the effects,
     /// such as messages, invalidations and lines for monitors, and advances the clock. If that has filled a queue to
-    /// another core, or used up what a slow replica lets this core write, the client's next request here waits.
+    /// another core, used up what a slow replica lets this core write, or outrun the search indexes, the client's next
+    /// request here waits.
     #[inline]
     pub(super) fn after_request(&mut self, caller: &Caller, may_write: bool) {
         self.carry_out_effects();
@@ -129,7 +130,8 @@ impl CoreServer {
             };
         }
         let full = self.mesh.take_filled().map(Until::QueueHasRoom);
-        if let Some(until) = for_writers.or(full)
+        let for_indexes = (may_write && search::slows_writer(&mut self.core.keyspace)).then_some(Until::NextTurn);
+        if let Some(until) = for_writers.or(full).or(for_indexes)
             && !self.core.pause.is_at_barrier
             // The steps of a migration count on its writes having run. Its source is slowed down instead.
             && (caller.client.core == self.core.id || !caller.is_import)
@@ -143,6 +145,7 @@ impl CoreServer {
     pub(super) fn may_slow_writers(&self) -> bool {
         self.core.journal.feeds_first_core()
             && (self.mesh.is_full(CoreId::FIRST) || self.mesh.records.is_merge_behind || throttle::is_on(self))
+            || search::is_behind(&self.core.keyspace)
     }
 
     /// Like `after_request`, on the client's core. Also ends a run that has made much output.

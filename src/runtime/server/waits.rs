@@ -48,7 +48,7 @@ pub enum Until {
     WritesAreAllowed,
     /// Some of the client's output that has waited for files or for the in-sync set is released.
     OutputIsReleased,
-    /// The next turn. The output limits are applied before it.
+    /// The next turn. The output limits are applied before it, and queued writes are indexed.
     NextTurn,
     NextTick,
 }

@@ -47,6 +47,8 @@ use crate::base::slot::{Slot, SlotSet};
 
 /// From this length on, the queue takes each key only once. A script may write a few large documents very often.
 const LONG_QUEUE: usize = 1024;
+/// With more queued changes, writers are slowed down. A query waits for all of them.
+const BEHIND_CHANGES: usize = 4096;
 
 /// Which part a slot belongs to. That is its home when the node starts, so that parts move whole as the load changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +107,8 @@ pub struct Indexes {
     queue: VecDeque<Change>,
     /// Some of the keys in the queue: those that came when it was long.
     queued_keys: HashSet<Box<[u8]>>,
+    /// A change was queued while the indexes were behind.
+    is_outrun: bool,
     walk: Walk,
     /// The parts that have upkeep, or work on their graphs, by index and home.
     busy_parts: VecDeque<(Version, usize)>,
@@ -123,6 +127,7 @@ impl Default for Indexes {
             prefixes: Prefixes::default(),
             queue: VecDeque::new(),
             queued_keys: HashSet::default(),
+            is_outrun: false,
             walk: Walk::default(),
             busy_parts: VecDeque::new(),
             garbage: Garbage::default(),
@@ -247,6 +252,19 @@ impl Indexes {
         let sequence = self.counters.next_sequence(now);
         self.queue.push_back(Change { key: key.into(), slot, sequence });
         self.counters.queued += 1;
+        self.is_outrun = self.is_behind();
+    }
+
+    /// Whether so many changes are queued that their writers must be slowed down.
+    #[inline]
+    pub fn is_behind(&self) -> bool {
+        self.queue.len() > BEHIND_CHANGES
+    }
+
+    /// Whether a change was queued since the last call, while the indexes were behind.
+    #[inline]
+    pub fn take_is_outrun(&mut self) -> bool {
+        std::mem::take(&mut self.is_outrun)
     }
 
     /// Removes the documents of an evicted key at once, so that eviction sees what it has freed.
@@ -322,7 +340,6 @@ impl Indexes {
         let Some((version, home)) = self.busy_parts.pop_front() else { return };
         self.tidy(version, home, documents);
         let Some(Index { definition, parts, is_building, .. }) = self.all.get_mut(&version) else { return };
-        // The rows of removed vectors are only used again, so this is when their memory goes back.
         parts[home]
             .take_if(|part| oldest_query.is_none() && part.is_empty())
             .into_iter()

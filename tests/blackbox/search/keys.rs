@@ -137,6 +137,45 @@ fn eviction_of_a_fifth_of_the_memory_leaves_many_documents() {
 }
 
 #[test]
+fn a_writer_that_outruns_the_index_is_slowed_down() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    client.must(CREATE);
+    // Short words take long to index for their bytes.
+    let text = String::from_iter((0..100).map(|word| format!(" {word}")));
+    let writes = (0..10_000).map(|number| format!("HSET app:{{a}}{number} t '{text}'"));
+    let replies = client.pipeline(&Vec::from_iter(writes.chain(["INFO search".to_owned()])));
+    let info = replies.last().expect("INFO has a reply").text();
+    let queued = info.lines().find_map(|line| line.strip_prefix("search_queued_writes:")).expect("the field");
+    assert!(queued.trim().parse::<usize>().expect("a number") <= 4200, "{info}");
+    check(client, &[("FT.SEARCH i 99 LIMIT 0 0", "[:10000]")]);
+}
+
+#[test]
+fn eviction_frees_the_memory_of_vectors() {
+    for algorithm in ["FLAT 6", "HNSW 8 EF_CONSTRUCTION 10"] {
+        let server = Server::slotcore(&["--maxmemory-policy", "allkeys-random"]);
+        let client = &mut server.connect();
+        let empty_bytes = client.info_number("used_memory");
+        client.must(&format!("FT.CREATE i SCHEMA v VECTOR {algorithm} TYPE FLOAT32 DIM 1024 DISTANCE_METRIC L2"));
+        let vector = |number: usize| format!("{:04}", number * 7919 % 10_000).repeat(1024);
+        client.pipeline(&Vec::from_iter((0..2000).map(|number| format!("HSET {number} v {}", vector(number)))));
+        check(client, &[("FT.SEARCH i * LIMIT 0 0", "[:2000]")]);
+        let limit_bytes = empty_bytes + (client.info_number("used_memory") - empty_bytes) / 2;
+        client.must(&format!("CONFIG SET maxmemory {limit_bytes}"));
+        assert!(holds_within(Duration::from_secs(60), || client.info_number("used_memory") <= limit_bytes));
+        client.must("CONFIG SET maxmemory 0");
+        let keys = client.must("KEYS *");
+        assert!(keys.items().len() >= 600, "{algorithm}: {} of 2,000 keys are left", keys.items().len());
+        for key in keys.items().iter().take(50).map(Value::text) {
+            let query = vector(key.parse().expect("a number"));
+            let request = format!("FT.SEARCH i '*=>[KNN 1 @v $q]' NOCONTENT PARAMS 2 q {query} DIALECT 2");
+            assert_eq!(client.must(&request).items()[1].text(), key, "{algorithm}");
+        }
+    }
+}
+
+#[test]
 fn all_hits_stay_when_keys_change_their_cores() {
     for server in [Server::slotcore(&["--active-cores", "1"]), alone(&["--active-cores", "1"])] {
         let client = &mut server.connect();

@@ -9,6 +9,7 @@ use world::{INDEX, World};
 
 use crate::base::assertions::repetitions;
 use crate::search::index::GraphRequest;
+use crate::search::scan::{Order, Progress, Slice, SlotView, Task, Work};
 
 const KEYS_COUNT: usize = 240;
 const QUERIES_COUNT: usize = 40;
@@ -170,4 +171,23 @@ fn writes_to_the_only_document_share_segments_while_a_query_runs() {
     // In tests, a segment is small with fewer than two documents.
     let (segments_count, _) = size_of_index(&world);
     assert!(segments_count < 250, "{segments_count}");
+}
+
+#[test]
+fn deleting_the_documents_spares_keys_that_have_just_left_the_index() {
+    let mut world = World::new(1, 1, KEYS_COUNT, false);
+    world.cores[0].settle();
+    let mut task = Task::new(Order { index: INDEX, work: Work::Delete, scope: None });
+    let mut step = |world: &mut World| {
+        let world::Core { keys, indexes, .. } = &mut world.cores[0];
+        task.run(Slice { indexes, documents: keys, slots: &SlotView::default, is_over: &|| false })
+    };
+    assert!(matches!(step(&mut world), Progress::Delete(keys) if !keys.is_empty()));
+    for id in 0..KEYS_COUNT {
+        let hash = world.versions[id].last().cloned().flatten();
+        world.set(id, hash.map(|hash| documents::Hash { longitude: 999, ..hash }));
+    }
+    while let Progress::Delete(keys) = step(&mut world) {
+        assert_eq!(keys, []);
+    }
 }

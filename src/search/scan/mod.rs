@@ -26,7 +26,7 @@ pub use scoring::Statistics;
 use super::catalog::Version;
 use super::document::Documents;
 use super::error::SearchError;
-use super::index::{Index, Indexes};
+use super::index::{Index, Indexes, Record};
 use super::plan::Plan;
 use super::query::{Node, Query};
 use super::rows::Row;
@@ -265,9 +265,11 @@ fn list(
         matched.docs.remove(doc);
         // Whether the key is still here or not, another node may have it by now.
         scope.iter_mut().for_each(|(scope, now)| scope.note_gone(segment.key(doc), segment.slot(doc), now));
-        // The key may have another type by now.
-        data.documents.read(segment.key(doc), segment.slot(doc), data.index.definition.key_type, &mut |_| {
-            keys.push(segment.key(doc).into())
+        // By now the key may have another type, or values that the index does not take.
+        let (key, definition) = (segment.key(doc), &data.index.definition);
+        data.documents.read(key, segment.slot(doc), definition.key_type, &mut |document| {
+            let is_taken = !data.may_be_stale || Record::default().read(definition, key, document).is_ok();
+            keys.extend(is_taken.then(|| key.into()));
         });
     }
     scan.matched.pop_if(|matched| matched.docs.is_empty());

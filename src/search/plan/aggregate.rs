@@ -31,7 +31,7 @@ pub fn parse(mut words: Words<'_>, definition: &Definition, defaults: Defaults) 
         }
     }
     let query = options.parse_query(text, definition)?;
-    let mut pipeline = Pipeline::new(definition);
+    let mut pipeline = Pipeline::new(definition, options.selects_all(definition));
     for (index, clause) in query.vectors.iter().enumerate() {
         let Some(name) = &clause.name else { continue };
         let column = pipeline.add_column(name, Some(Source::Distance(index)), true)?;

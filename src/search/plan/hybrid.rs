@@ -238,7 +238,7 @@ impl<'a> Hybrid<'a> {
     fn pipeline(&self, definition: &Definition, steps: Vec<(Vec<u8>, Words<'_>)>) -> SearchResult<Stages> {
         let has_step = |name: &[u8]| steps.iter().any(|(option, _)| option == name);
         let (has_load, has_limit) = (has_step(b"LOAD"), has_step(b"LIMIT"));
-        let mut pipeline = Pipeline::new(definition);
+        let mut pipeline = Pipeline::new(definition, false);
         pipeline.add_column(b"__key", Some(Source::Key), !has_load)?;
         pipeline.add_column(b"__score", None, !has_load)?;
         for name in [self.text_name, self.vector_name] {

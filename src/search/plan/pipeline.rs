@@ -20,6 +20,8 @@ const SORTED_ROWS_DEFAULT: usize = 10;
 struct Column {
     name: Box<[u8]>,
     is_shown: bool,
+    /// Dialect 3: the reply shows this array of all values, although the steps see only the first one.
+    array: Option<Load>,
 }
 
 /// A column that a document has from the start.
@@ -33,6 +35,8 @@ struct Loaded {
 /// The stages so far, and the columns of the rows at their end.
 pub struct Pipeline<'d> {
     definition: &'d Definition,
+    /// That of [`Load`], for what LOAD names.
+    selects_all: bool,
     columns: Vec<Column>,
     loaded: Vec<Loaded>,
     /// The column of `LOAD *`, until the rows are grouped.
@@ -59,9 +63,10 @@ pub struct Stages {
 }
 
 impl<'d> Pipeline<'d> {
-    pub fn new(definition: &'d Definition) -> Pipeline<'d> {
+    pub fn new(definition: &'d Definition, selects_all: bool) -> Pipeline<'d> {
         Pipeline {
             definition,
+            selects_all,
             columns: Vec::new(),
             loaded: Vec::new(),
             content: None,
@@ -80,7 +85,7 @@ impl<'d> Pipeline<'d> {
         if column == COLUMNS_MAX {
             return Err(SearchError::too_many("properties", COLUMNS_MAX));
         }
-        self.columns.push(Column { name: name.into(), is_shown });
+        self.columns.push(Column { name: name.into(), is_shown, array: None });
         let is_early = source.as_ref().is_some_and(|source| !source.needs_document());
         self.loaded.extend(source.map(|source| Loaded { column, source, is_early }));
         Ok(column)
@@ -104,7 +109,8 @@ impl<'d> Pipeline<'d> {
                 let expression = self.expression(text)?;
                 let name = if words.take("AS") { words.value("AS")? } else { text };
                 let column = self.existing(name).map_or_else(|| self.add_column(name, None, true), Ok)?;
-                self.columns[column].is_shown = true;
+                self.show(column);
+                self.columns[column].array = None;
                 // A late load must not overwrite the result.
                 self.loaded
                     .iter_mut()
@@ -150,17 +156,18 @@ impl<'d> Pipeline<'d> {
             late.clear();
         }
         let sources = |all: Vec<Loaded>| all.into_iter().map(|loaded| (loaded.column, loaded.source)).collect();
-        let columns = self
-            .columns
-            .into_iter()
-            .zip(0..)
-            .filter(|(column, _)| column.is_shown)
-            .map(|(column, index)| (column.name, index));
+        let columns_count = self.columns.len();
+        let mut columns = Vec::new();
+        for (index, Column { name, array, .. }) in self.columns.into_iter().enumerate().filter(|(_, it)| it.is_shown) {
+            let column = if array.is_some() { columns_count + index } else { index };
+            late.extend(array.map(|load| Loaded { column, source: Source::Field(load), is_early: false }));
+            columns.push((name, column));
+        }
         Stages {
             early: sources(early),
             late: sources(late),
             stages: self.stages,
-            layout: Layout { columns: columns.collect(), content: self.content },
+            layout: Layout { columns, content: self.content },
         }
     }
 
@@ -209,7 +216,7 @@ impl<'d> Pipeline<'d> {
             refuse!("LOAD cannot be applied after projectors or reducers");
         }
         if words.take("*") {
-            let source = Source::Content(Content::whole(self.definition.key_type, false));
+            let source = Source::Content(Content::whole(self.definition.key_type, self.selects_all));
             self.content = Some(self.add_column(b"", Some(source), false)?);
             return Ok(());
         }
@@ -217,10 +224,15 @@ impl<'d> Pipeline<'d> {
         while let Some(word) = list.next_word() {
             let name = word.strip_prefix(b"@").unwrap_or(word);
             let shown = if list.take("AS") { list.value("LOAD path AS name")? } else { name };
-            let source = if name == b"__key" { Source::Key } else { Source::Field(Load::named(self.definition, name)) };
-            match self.existing(shown) {
-                Some(column) => self.show(column),
-                None => _ = self.add_column(shown, Some(source), true)?,
+            if let Some(column) = self.existing(shown) {
+                self.show(column);
+            } else if name == b"__key" {
+                self.add_column(shown, Some(Source::Key), true)?;
+            } else {
+                let load = Load::named(self.definition, name);
+                let array = self.selects_all.then(|| Load { selects_all: true, ..load.clone() });
+                let column = self.add_column(shown, Some(Source::Field(load)), true)?;
+                self.columns[column].array = array;
             }
         }
         Ok(())

@@ -61,14 +61,14 @@ pub fn drop_index(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         option => option.is_some(),
     };
     call.exchange_first(cx)?;
+    call.check_rights(cx, &args[1], KeyUse::READ)?;
     let listed = cx.core.node().search.catalog.find(&args[1])?;
-    call.check_rights(cx, listed.definition, KeyUse::READ)?;
     let name = listed.name.to_vec();
+    let subject = call.subject(cx, listed.version);
     // Where the command has run before, the deletions were recorded by themselves.
     if deletes && !call.attempt.has_deleted && !cx.core.obeys() {
-        call.check_rights(cx, listed.definition, KeyUse { reads: false, writes: true })?;
-        let job = Job::delete(call.subject(cx, listed.version));
-        call.run(cx, job, None)?;
+        call.check_rights(cx, &name, KeyUse { reads: false, writes: true })?;
+        call.run(cx, Job::delete(subject), None)?;
     }
     let version = search::next_version(&mut cx.core);
     let update = cx.core.node().search.catalog.drop_index(&name, version);
@@ -91,9 +91,9 @@ pub fn list(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
 pub fn list_aliases(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let call = SearchCall::new(cx, args);
     call.exchange_first(cx)?;
+    call.check_rights(cx, &args[1], KeyUse::READ)?;
     let catalog = &cx.core.node().search.catalog;
     let listed = catalog.find(&args[1])?;
-    call.check_rights(cx, listed.definition, KeyUse::READ)?;
     let names: Vec<Vec<u8>> = catalog.aliases_of(listed.name).map(<[u8]>::to_vec).collect();
     write_names(cx, &names);
     Ok(())
@@ -114,12 +114,16 @@ fn change(
     let call = SearchCall::new(cx, args);
     call.exchange_first(cx)?;
     let version = search::next_version(&mut cx.core);
-    let catalog = &cx.core.node().search.catalog;
-    let update = prepare(catalog, version)?;
-    for definition in
-        names.iter().filter_map(|name| Some(catalog.find(name).ok()?.definition)).chain(update.definitions())
-    {
-        call.check_rights(cx, definition, KeyUse::READ)?;
+    let update = prepare(&cx.core.node().search.catalog, version)?;
+    for name in names {
+        if cx.core.node().search.catalog.find(name).is_ok() {
+            call.check_rights(cx, name, KeyUse::READ)?;
+        }
+    }
+    for definition in update.definitions() {
+        if !call.may_use(cx, definition, KeyUse::READ) {
+            return Err(call.deny(cx, &definition.prefixes));
+        }
         if let Some(path) = definition.json_paths().find(|path| !is_json_path(path)) {
             return Err(CommandError::formatted(format!("Invalid JSONPath '{}'", Quoted(path))));
         }

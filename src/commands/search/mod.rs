@@ -6,8 +6,8 @@ mod queries;
 mod shards;
 
 use crate::acl::KeyUse;
-use crate::engine::accounts::UserId;
 use crate::engine::accounts::rights::Request;
+use crate::engine::accounts::{self, UserId};
 use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
 use crate::engine::search::{self, Attempt, Errand};
@@ -51,11 +51,21 @@ impl<'a> SearchCall<'a> {
         cx.core.obeys() || accounts.trusts(self.user) || table().find_recorded(&self.args[0], None).is_some_and(allows)
     }
 
-    /// Like [`SearchCall::may_use`], with the error.
-    fn check_rights(&self, cx: &FirstContext<'_>, definition: &Definition, key_use: KeyUse) -> CommandResult {
-        const DENIED: CommandError =
-            CommandError::text_static("NOPERM User does not have the required permissions to query the index");
-        if self.may_use(cx, definition, key_use) { Ok(()) } else { Err(DENIED) }
+    /// Fails unless there is an index or alias with this name, and [`SearchCall::may_use`] allows it.
+    fn check_rights(&self, cx: &mut FirstContext<'_>, name: &[u8], key_use: KeyUse) -> CommandResult {
+        let definition = cx.core.node().search.catalog.find(name)?.definition;
+        if self.may_use(cx, definition, key_use) {
+            return Ok(());
+        }
+        let prefixes = definition.prefixes.clone();
+        Err(self.deny(cx, &prefixes))
+    }
+
+    /// Returns the error for an index with these prefixes that the user may not use. ACL LOG gets them as patterns.
+    fn deny(&self, cx: &mut FirstContext<'_>, prefixes: &[Box<[u8]>]) -> CommandError {
+        let patterns: Vec<Vec<u8>> = prefixes.iter().map(|prefix| [prefix, &b"*"[..]].concat()).collect();
+        accounts::report_keys(&mut cx.core, self.user, cx.caller.client, patterns.join(&b' '));
+        CommandError::text_static("NOPERM User does not have the required permissions to query the index")
     }
 
     /// In a cluster, puts the command off until the primaries have exchanged their catalogs, unless they just have.

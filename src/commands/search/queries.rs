@@ -69,9 +69,9 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
         call.exchange_first(cx)?;
     }
     let cursor_id = 1 + (cx.core.random.next_u64() >> 11);
+    call.check_rights(cx, name, KeyUse::READ)?;
     let own = &cx.core.node().search;
     let listed = own.catalog.find(name)?;
-    call.check_rights(cx, listed.definition, KeyUse::READ)?;
     let mut timeout_ms = default_timeout_ms(cx);
     let job = match kind {
         Kind::Query(command) => {

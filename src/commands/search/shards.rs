@@ -45,11 +45,13 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::text_static("TRYAGAIN it is a replica"));
     }
     call.is_forwarded = false;
-    let catalog = &cx.core.node().search.catalog;
     let mut timeout_ms = super::default_timeout_ms(cx).filter(|_| !matches!(part, Part::Delete));
-    let order = (asker.digest == catalog.digest()).then(|| {
-        let listed = catalog.find(&command[1])?;
-        call.check_rights(cx, listed.definition, KeyUse::READ)?;
+    let order = (asker.digest == cx.core.node().search.catalog.digest()).then(|| {
+        call.check_rights(cx, &command[1], KeyUse::READ)?;
+        if matches!(part, Part::Delete) {
+            call.check_rights(cx, &command[1], KeyUse { reads: false, writes: true })?;
+        }
+        let listed = cx.core.node().search.catalog.find(&command[1])?;
         let mut plan = |index| {
             let Some(Kind::Query(kind)) = Kind::of(&command[0]) else { return Err(CommandError::Syntax) };
             let request = queries::parse(&call, kind, listed.definition)?;
@@ -59,9 +61,7 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         let work = match part {
             Part::Count(index) => Work::Count(plan(index)?.query),
             Part::Rows(index, statistics) => Work::Rows(Box::new(plan(index)?), Some(statistics)),
-            Part::Delete if spec.name == "ft.dropindex" => call
-                .check_rights(cx, listed.definition, KeyUse { reads: false, writes: true })
-                .map(|()| Work::Delete)?,
+            Part::Delete if spec.name == "ft.dropindex" => Work::Delete,
             Part::Figures => Work::Figures,
             Part::Delete | Part::Whole => return Err(CommandError::Syntax),
         };

@@ -248,6 +248,13 @@ pub fn report_denial(
     report(core, client, Refusal { reason: denial.reason(), place, object, username });
 }
 
+/// Counts and logs a request that was refused for keys which it does not name. `object` describes these keys.
+#[cold]
+pub fn report_keys(core: &mut Core, user: UserId, client: ClientRef, object: Vec<u8>) {
+    let username = core.accounts.get(user).name.clone();
+    report(core, client, Refusal { reason: Reason::Key, place: Place::Alone, object, username });
+}
+
 /// Logs a new client in as the first user that is on among the `names` of its verified certificate. If there is none, the
 /// client goes on like one without a certificate.
 pub fn log_in_by_certificate(core: &mut Core, index: u32, names: &[Vec<u8>]) {

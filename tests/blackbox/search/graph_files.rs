@@ -25,13 +25,26 @@ fn assert_linked(server: &Server) {
     check(client, &[(nearest, "[:1, '{a}7:9']")]);
 }
 
-#[test]
-fn a_graph_is_stored_and_may_be_damaged_and_goes_with_its_index() {
-    let mut server = Server::slotcore(&["--appendonly", "yes"]);
+fn fill(server: &Server) {
     let client = &mut server.connect();
     client.must("FT.CREATE i SCHEMA v VECTOR HNSW 8 TYPE UINT8 DIM 2 DISTANCE_METRIC L2 EF_CONSTRUCTION 32");
     let points = (0..40).flat_map(|x| (0..30).map(move |y| (x, y)));
     client.pipeline(&Vec::from_iter(points.map(|(x, y)| format!(r#"HSET {{a}}{x}:{y} v "\x{x:02x}\x{y:02x}""#))));
+}
+
+#[test]
+fn a_graph_that_cannot_be_stored_is_logged() {
+    let server = Server::slotcore(&["--appendonly", "yes"]);
+    fs::write(server.dir.join("dump.rdb.graphs"), "no folder").unwrap();
+    fill(&server);
+    assert!(holds_within(PATIENCE, || server.log().contains("Can't write a vector graph")));
+    assert_linked(&server);
+}
+
+#[test]
+fn a_graph_is_stored_and_may_be_damaged_and_goes_with_its_index() {
+    let mut server = Server::slotcore(&["--appendonly", "yes"]);
+    fill(&server);
     assert!(holds_within(PATIENCE, || files(&server).len() == 1));
     server.restart();
     assert_linked(&server);

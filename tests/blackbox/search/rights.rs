@@ -35,6 +35,9 @@ fn a_user_reaches_only_the_indexes_within_its_prefixes() {
         ("FT.DROPINDEX narrow", "+OK"),
     ];
     check(client, &table);
+    let log = server.connect().must("ACL LOG");
+    let objects = Vec::from_iter(log.items().iter().map(|entry| entry.field("object").expect("an object").text()));
+    assert_eq!(objects, ["app:1*", "app:* other:*", "app*", "*"]);
 }
 
 #[test]

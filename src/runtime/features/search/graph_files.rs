@@ -55,7 +55,13 @@ pub fn carry_out(host: &mut impl FirstHost, from: CoreId, request: GraphRequest)
                 let written = write(&temporary, &bytes, is_first)
                     .and_then(|()| completes.map_or(Ok(()), |name| fs::rename(&temporary, file(&folder, name))));
                 // Without the file, the later pieces fail too, and the last complete graph stays.
-                if written.is_err() {
+                if let Err(error) = written {
+                    if is_first || error.kind() != io::ErrorKind::NotFound {
+                        let folder = folder.display();
+                        tracing::warn!(
+                            "Can't write a vector graph to '{folder}', a restart will build it again: {error}"
+                        );
+                    }
                     _ = fs::remove_file(temporary);
                 }
             });

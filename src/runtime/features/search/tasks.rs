@@ -17,7 +17,8 @@ use crate::search::scan::{Failure, Task};
 
 /// How long the queued writes are indexed between two turns, unless they are too many.
 const INDEXING_NS: u64 = 500_000;
-/// With more queued writes, the core indexes until they are so few again. That slows the writers down.
+/// With more queued writes, the core indexes until they are so few again. Clients are slowed down long before, but a
+/// script, a primary or very many clients can still write more in a turn than a slice indexes.
 const BACKLOG_MAX: usize = 16_384;
 /// A slice of the work that nobody waits for.
 const UPKEEP_NS: u64 = 200_000;

@@ -104,7 +104,7 @@ impl GraphFiles {
         self.writing.is_some() || !self.outdated.is_empty()
     }
 
-    /// Takes a step of work on one of a part's graphs, or asks for its file first.
+    /// Takes a step of linking the vectors of a part, or asks for their file first. None of its fields may have waste.
     pub fn work_on(&mut self, part: &mut Part, name: impl Fn(usize) -> GraphName) {
         let busy = part.graphs_mut().find(|(_, vectors, file)| vectors.has_work() && !file.is_awaited());
         let Some((field, vectors, file)) = busy else { return };
@@ -113,7 +113,7 @@ impl GraphFiles {
             return self.requests.push(GraphRequest::Read(name(field)));
         }
         file.reading = Reading::Done;
-        vectors.work().into_iter().for_each(|moved| part.note_moved(field, moved));
+        assert!(vectors.work().is_none(), "only freeing moves vectors");
     }
 }
 

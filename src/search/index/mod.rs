@@ -346,8 +346,8 @@ impl Indexes {
             .for_each(|part| part.discard(&mut self.garbage));
         let Some(part) = &mut parts[home] else { return };
         part.free_retired(self.counters.queries, oldest_query, &mut self.garbage);
-        // Queries wait for the walk, and not for graphs.
-        if !*is_building {
+        // Eviction counts on waste being freed. Queries wait for the walk, and not for graphs.
+        if !part.free_vectors_some() && !*is_building {
             self.graph_files.work_on(part, |field| GraphName::new(definition, field, home, self.homes.count));
         }
         part.is_listed = false;

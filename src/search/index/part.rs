@@ -107,8 +107,17 @@ impl Part {
         fields.filter_map(|(field, (vectors, file))| Some((field, vectors.as_mut()?, file)))
     }
 
+    /// Takes a step of freeing the rows of removed vectors. Returns false if there are none.
+    pub(super) fn free_vectors_some(&mut self) -> bool {
+        let Some((field, vectors, _)) = self.graphs_mut().find(|(_, vectors, _)| vectors.has_waste()) else {
+            return false;
+        };
+        vectors.work().into_iter().for_each(|moved| self.note_moved(field, moved));
+        true
+    }
+
     /// Tells a document that one of its vectors in this field has another row.
-    pub(super) fn note_moved(&mut self, field: usize, moved: Moved) {
+    fn note_moved(&mut self, field: usize, moved: Moved) {
         let owner = DocRef(moved.label);
         self.segment_mut(owner.segment()).replace_vector_row(field, owner.doc(), moved.old_row, moved.new_row);
     }

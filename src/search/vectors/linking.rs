@@ -14,7 +14,7 @@ const GROUP_NODES_MAX: usize = 33;
 /// A node on its way into the graph. No link may change until it is complete or dropped.
 #[derive(Clone, Debug)]
 pub(super) struct Insertion {
-    node: u32,
+    pub node: u32,
     levels_count: usize,
     width: usize,
     search: Option<LevelSearch>,

@@ -20,14 +20,14 @@ mod walk;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
 pub use distance::{Vector, inner_product};
 pub use format::{DIMENSIONS_MAX, ElementType, Metric, VectorFormat};
 pub use graph::{Graph, LEVEL_MAX, LINKS_COUNT_MAX, Space};
 use linking::Insertion;
 pub use pages::Pages;
-use rows::{Rows, State};
+use rows::{CHECKED_ESTIMATES_MIN, RowFacts, Rows, State};
 use stored::Adoption;
 pub use stored::GraphWriter;
 pub use walk::{Neighbor, Walk};
@@ -70,18 +70,14 @@ pub struct VectorIndex {
     rows: Rows,
     graph: Option<Graph>,
     options: GraphOptions,
-    /// The rows that wait to enter the graph, the oldest first.
-    unlinked: VecDeque<u32>,
-    /// How far the first of them has come.
+    /// The rows that wait to enter the graph, and how far one of them has come.
+    unlinked: BTreeSet<u32>,
     insertion: Option<Box<Insertion>>,
     adoption: Option<Box<Adoption>>,
-    vectors_count: usize,
     linked_count: usize,
     /// The rows that wait to leave the graph.
-    removed: Vec<u32>,
+    removed: BTreeSet<u32>,
     free: BTreeSet<u32>,
-    /// Rows that were [`State::Cancelled`], and may still be.
-    cancelled: Vec<u32>,
     insertions_count: u64,
     removals_count: u64,
 }
@@ -93,14 +89,12 @@ impl VectorIndex {
             rows: Rows::new(format, graph.is_some()),
             graph: graph.map(|options| Graph::new(options.links_count)),
             options: graph.unwrap_or_default(),
-            unlinked: VecDeque::new(),
+            unlinked: BTreeSet::new(),
             insertion: None,
             adoption: None,
-            vectors_count: 0,
             linked_count: 0,
-            removed: Vec::new(),
+            removed: BTreeSet::new(),
             free: BTreeSet::new(),
-            cancelled: Vec::new(),
             insertions_count: 0,
             removals_count: 0,
         }
@@ -108,34 +102,25 @@ impl VectorIndex {
 
     /// Stores a vector, and returns its row. `bytes` must have the length that the format says.
     pub fn insert(&mut self, bytes: &[u8], label: u32) -> u32 {
-        let row = self.take_cancelled().unwrap_or_else(|| {
-            let row = self.take_free().unwrap_or_else(|| self.grow());
-            self.unlinked.extend(self.graph.is_some().then_some(row));
-            row
-        });
+        let row = self.take_free().unwrap_or_else(|| self.grow());
+        self.unlinked.extend(self.graph.is_some().then_some(row));
         self.rows.fill(row, bytes, label);
-        self.vectors_count += 1;
         row
     }
 
     /// Removes the vector in this row, which must have one. No search finds it from now on.
     pub fn remove(&mut self, row: u32) {
-        self.vectors_count -= 1;
-        self.rows.facts_mut(row).state = match self.rows.facts(row).state {
-            State::Linked => {
-                self.linked_count -= 1;
-                self.removed.push(row);
-                State::Removed
-            }
-            _ if self.graph.is_some() => {
-                self.cancelled.push(row);
-                State::Cancelled
-            }
-            _ => {
-                self.free.insert(row);
-                State::Free
-            }
-        };
+        let is_linked = self.rows.facts(row).state == State::Linked;
+        self.linked_count -= usize::from(is_linked);
+        self.unlinked.remove(&row);
+        self.insertion.take_if(|insertion| insertion.node == row);
+        // An adoption may have linked the row, or be about to.
+        if is_linked || self.adoption.is_some() {
+            self.rows.facts_mut(row).state = State::Removed;
+            self.removed.insert(row);
+        } else {
+            self.release(row);
+        }
     }
 
     /// The vector in this row.
@@ -157,20 +142,18 @@ impl VectorIndex {
         self.linked_count
     }
 
-    /// At most so many vectors wait to enter the graph.
+    /// How many vectors wait to enter the graph.
     pub fn unlinked_count(&self) -> usize {
         self.unlinked.len()
     }
 
     /// The labels of the vectors that wait to enter the graph.
     pub fn unlinked_labels(&self) -> impl Iterator<Item = u32> {
-        let facts = self.unlinked.iter().map(|row| self.rows.facts(*row));
-        facts.filter(|facts| facts.state == State::Unlinked).map(|facts| facts.label)
+        self.unlinked.iter().map(|row| self.rows.facts(*row).label)
     }
 
     /// Searches the graph for up to `width` vectors whose labels are accepted, and returns them with their exact distances,
-    /// the nearest first.
-    /// `None` if there is no graph, or the search would compute more than `visits_max` distances.
+    /// the nearest first. `None` if there is no graph, or a walk would compute more than `visits_max` distances.
     pub fn search(
         &self,
         query: Vector<'_>,
@@ -182,21 +165,20 @@ impl VectorIndex {
         if self.linked_count == 0 {
             return Some(Vec::new());
         }
-        let sketch = self.rows.sketch_of(query.bytes);
-        let estimate = |row| self.rows.estimate(sketch.as_ref()?, row);
-        let walk = Walk {
-            distance: &|row| estimate(row).unwrap_or_else(|| self.distance(query, row)),
-            accepts: &|row| self.rows.facts(row).state == State::Linked && accepts(self.rows.facts(row).label),
-            width,
-            visits_max,
-            steps_max: usize::MAX,
+        let accepts = &|row| self.rows.facts(row).state == State::Linked && accepts(self.rows.facts(row).label);
+        let walk = |distance: &dyn Fn(u32) -> f64| {
+            let walk = Walk { distance, accepts, width, visits_max, steps_max: usize::MAX };
+            let (found, is_complete) = graph.search(&walk, &self.rows);
+            is_complete.then_some(found)
         };
-        let (mut found, is_complete) = graph.search(&walk, &self.rows);
-        if is_complete && sketch.is_some() {
-            self.rows.measure_exactly(query, &mut found);
+        let exact = |row| self.distance(query, row);
+        let mut found = None;
+        if let Some(sketch) = self.rows.sketch_of(query.bytes).filter(|_| width >= CHECKED_ESTIMATES_MIN) {
+            let estimated = walk(&|row| self.rows.estimate(&sketch, row).unwrap_or_else(|| exact(row)))?;
+            found = self.rows.check_estimates(query, &estimated);
         }
         let labeled = |one: &Neighbor| Found { label: self.rows.facts(one.node).label, distance: one.distance };
-        is_complete.then(|| found.iter().take(width).map(labeled).collect())
+        Some(found.or_else(|| walk(&exact))?.iter().take(width).map(labeled).collect())
     }
 
     /// Lets [`VectorIndex::work`] take the links of the present vectors from what a [`GraphWriter`] has written. Other
@@ -216,18 +198,23 @@ impl VectorIndex {
 
     /// Whether [`VectorIndex::work`] has anything to do.
     pub fn has_work(&self) -> bool {
-        !self.unlinked.is_empty() || !self.removed.is_empty() || !self.free.is_empty() || self.adoption.is_some()
+        !self.unlinked.is_empty() || self.has_waste() || self.adoption.is_some()
     }
 
-    /// Does one step of adopting a graph, of unlinking a removed vector, of linking a new one, or of freeing a row. With the
+    /// Whether there are rows of removed vectors. Until they are freed, [`VectorIndex::work`] begins to link no vector.
+    pub fn has_waste(&self) -> bool {
+        !self.removed.is_empty() || !self.free.is_empty()
+    }
+
+    /// Does one step of adopting a graph, of freeing a row, of unlinking a removed vector, or of linking a new one. With the
     /// usual options that takes less than a millisecond. Returns the vector that it has moved, if any.
     pub fn work(&mut self) -> Option<Moved> {
         if let Some(mut adoption) = self.adoption.take() {
             self.adoption = (!adoption.step(self)).then_some(adoption);
-        } else if self.insertion.is_none() && !self.removed.is_empty() {
-            self.unlink_next();
-        } else if !self.unlinked.is_empty() {
+        } else if self.insertion.is_some() || !self.has_waste() {
             self.link_next();
+        } else if self.free.is_empty() {
+            self.unlink_next();
         } else {
             return self.free_row();
         }
@@ -236,8 +223,7 @@ impl VectorIndex {
 
     /// The bytes of removed vectors, about. [`VectorIndex::work`] frees them, unless new vectors take their rows.
     pub fn waste_bytes(&self) -> usize {
-        let rows_count = self.rows.count() as usize;
-        self.rows_bytes() / rows_count.max(1) * (rows_count - self.vectors_count)
+        self.rows_bytes() / (self.rows.count() as usize).max(1) * (self.removed.len() + self.free.len())
     }
 
     /// Frees a little of the index, which must not be used afterwards. Returns false if nothing is left.
@@ -249,25 +235,11 @@ impl VectorIndex {
     pub fn memory_bytes(&self) -> usize {
         self.rows_bytes()
             + self.adoption.as_ref().map_or(0, |adoption| adoption.memory_bytes())
-            + (self.unlinked.capacity() + self.removed.capacity()) * size_of::<u32>()
-            + (self.free.len() + self.cancelled.capacity()) * size_of::<u32>()
+            + (self.unlinked.len() + self.removed.len() + self.free.len()) * 2 * size_of::<u32>()
     }
 
     fn rows_bytes(&self) -> usize {
         self.rows.memory_bytes() + self.graph.as_ref().map_or(0, Graph::memory_bytes)
-    }
-
-    /// Takes a cancelled row with its place in the queue, so that writes which outrun the graph need no more rows.
-    fn take_cancelled(&mut self) -> Option<u32> {
-        if self.adoption.is_some() {
-            return None;
-        }
-        let row =
-            std::iter::from_fn(|| self.cancelled.pop()).find(|row| self.rows.facts(*row).state == State::Cancelled)?;
-        if self.unlinked.front() == Some(&row) {
-            self.insertion = None;
-        }
-        Some(row)
     }
 
     /// Takes the lowest free row. Eviction counts removed vectors as freed, so writes must not outrun their removal by far.
@@ -285,25 +257,25 @@ impl VectorIndex {
         self.rows.push()
     }
 
-    /// Frees the last row. If it has a vector, that moves into a free row. No row may wait to enter or leave the graph.
+    /// Frees the last row. Unless it is free itself, its content moves into a free row.
     fn free_row(&mut self) -> Option<Moved> {
         let last = self.rows.count().checked_sub(1)?;
         let row = self.free.take(&last).or_else(|| self.free.pop_first())?;
-        self.cancelled = Vec::new();
-        self.removed = Vec::new();
-        self.unlinked = VecDeque::new();
+        let RowFacts { label, state, .. } = *self.rows.facts(last);
+        for waiting in [&mut self.unlinked, &mut self.removed] {
+            if waiting.remove(&last) {
+                waiting.insert(row);
+            }
+        }
         self.graph.iter_mut().for_each(|graph| graph.swap_remove(row));
         self.rows.swap_remove(row);
-        (row != last).then(|| Moved { label: self.rows.facts(row).label, old_row: last, new_row: row })
+        matches!(state, State::Unlinked | State::Linked).then_some(Moved { label, old_row: last, new_row: row })
     }
 
     fn link_next(&mut self) {
-        let (Some(graph), Some(&row)) = (&mut self.graph, self.unlinked.front()) else { return };
         let begun = self.insertion.take();
-        if self.rows.facts(row).state == State::Cancelled {
-            self.unlinked.pop_front();
-            return self.release(row);
-        }
+        let row = begun.as_ref().map(|begun| begun.node).or_else(|| self.unlinked.first().copied());
+        let (Some(graph), Some(row)) = (&mut self.graph, row) else { return };
         // The golden ratio spreads the levels evenly, and tests repeat.
         let chance = (self.insertions_count + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mut insertion = begun
@@ -311,21 +283,27 @@ impl VectorIndex {
         if !graph.go_on_inserting(&mut insertion, STEP_BYTES / (self.rows.format.bytes() + VISIT_BYTES), &self.rows) {
             return self.insertion = Some(insertion);
         }
-        self.unlinked.pop_front();
-        self.rows.facts_mut(row).state = State::Linked;
-        self.linked_count += 1;
+        self.note_linked(row);
         self.insertions_count += 1;
     }
 
+    fn note_linked(&mut self, row: u32) {
+        self.unlinked.remove(&row);
+        self.rows.facts_mut(row).state = State::Linked;
+        self.linked_count += 1;
+    }
+
     fn unlink_next(&mut self) {
-        let (Some(graph), Some(row)) = (&mut self.graph, self.removed.pop()) else { return };
-        // If all nodes go, their links need no repair.
-        if self.linked_count == 0 {
-            graph.drop_node(row)
-        } else {
-            graph.remove(row, &self.rows)
+        let (Some(graph), Some(row)) = (&mut self.graph, self.removed.pop_last()) else { return };
+        if graph.contains(row) {
+            // If all nodes go, their links need no repair.
+            if self.linked_count == 0 {
+                graph.drop_node(row)
+            } else {
+                graph.remove(row, &self.rows)
+            }
+            self.removals_count += 1;
         }
-        self.removals_count += 1;
         self.release(row);
     }
 

@@ -8,6 +8,11 @@ use super::sketch::{estimate, sketch_bytes, write_sketch};
 use super::walk::Neighbor;
 use crate::base::vectors::{prefetch_beginning, prefetch_rest};
 
+/// Fewer estimates do not show whether they are good.
+pub const CHECKED_ESTIMATES_MIN: usize = 8;
+/// Estimates are good if their errors differ by at most this share of what the distances differ by.
+const ERROR_SPREAD_MAX: f64 = 0.25;
+
 /// What a row is used for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
@@ -15,10 +20,8 @@ pub enum State {
     Free,
     /// The vector is not in the graph yet, or there is no graph.
     Unlinked,
-    /// The vector was removed before it had entered the graph. The row is still in the queue.
-    Cancelled,
     Linked,
-    /// The vector was removed, and its node is still in the graph.
+    /// The vector was removed, and its node may still be in the graph.
     Removed,
 }
 
@@ -100,16 +103,21 @@ impl Rows {
         estimate(sketch, self.sketches.as_ref()?.row(row), self.format.metric)
     }
 
-    /// Replaces estimates by the exact distances from `query`, and sorts by these.
-    pub fn measure_exactly(&self, query: Vector<'_>, found: &mut [Neighbor]) {
-        for index in 0..found.len() {
-            if let Some(next) = found.get(index + 1) {
+    /// Returns these nodes with their exact distances from `query`, the nearest first. `None` if the estimates have told them
+    /// apart too poorly to guide a walk. That happens where the query is far from vectors that are near each other.
+    pub fn check_estimates(&self, query: Vector<'_>, estimated: &[Neighbor]) -> Option<Vec<Neighbor>> {
+        let measure = |(index, one): (usize, &Neighbor)| {
+            if let Some(next) = estimated.get(index + 1) {
                 prefetch_beginning(self.bytes.row(next.node));
                 prefetch_rest(self.bytes.row(next.node));
             }
-            found[index].distance = query.distance(self.vector(found[index].node), self.format);
-        }
-        found.sort_unstable();
+            Neighbor { distance: query.distance(self.vector(one.node), self.format), node: one.node }
+        };
+        let mut exact: Vec<Neighbor> = estimated.iter().enumerate().map(measure).collect();
+        let errors = exact.iter().zip(estimated).map(|(exact, estimated)| exact.distance - estimated.distance);
+        let are_good = spread(errors) <= ERROR_SPREAD_MAX * spread(exact.iter().map(|one| one.distance));
+        exact.sort_unstable();
+        are_good.then_some(exact)
     }
 
     /// Frees a page, after which the rows must not be used. Returns false if nothing was left.
@@ -137,4 +145,11 @@ impl Space for Rows {
         prefetch_beginning(self.bytes(node));
         prefetch_beginning(self.facts.row(node));
     }
+}
+
+/// The mean distance of numbers from their mean.
+fn spread(numbers: impl ExactSizeIterator<Item = f64> + Clone) -> f64 {
+    let count = numbers.len().max(1) as f64;
+    let mean = numbers.clone().sum::<f64>() / count;
+    numbers.map(|number| (number - mean).abs()).sum::<f64>() / count
 }

@@ -99,8 +99,8 @@ enum Stage {
     Reaching,
     /// Takes the nodes out again that are badly linked, from this row on.
     Weeding(u32),
-    /// Counts the nodes as linked. So many rows of the queue are left.
-    Finishing(usize),
+    /// Counts the nodes as linked, from this row on.
+    Finishing(u32),
 }
 
 /// A stored graph on its way into an index. Until it ends, no row is freed and nothing else changes the graph.
@@ -148,13 +148,13 @@ impl Adoption {
             Stage::Hashing(row) => self.hash_rows(row, &index.rows),
             Stage::Reading(offset) => self.read_frame(offset, graph).map_or(Stage::Reaching, Stage::Reading),
             Stage::Reaching => self.reach(graph),
-            Stage::Weeding(row) => self.weed(row, graph, &index.rows).unwrap_or(Stage::Finishing(index.unlinked.len())),
-            Stage::Finishing(count) => {
-                (0..count.min(STEP_NODES_MAX)).for_each(|_| finish_row(index));
-                Stage::Finishing(count.saturating_sub(STEP_NODES_MAX))
-            }
+            Stage::Weeding(row) => self.weed(row, graph, &index.rows).unwrap_or(Stage::Finishing(0)),
+            Stage::Finishing(row) => match finish_rows(index, row, self.notes.len()) {
+                Some(next) => next,
+                None => return true,
+            },
         };
-        self.stage == Stage::Finishing(0)
+        false
     }
 
     pub fn memory_bytes(&self) -> usize {
@@ -244,20 +244,15 @@ impl Adoption {
     }
 }
 
-/// Takes the first row of the queue. It goes to the end if it is not in the graph.
-fn finish_row(index: &mut VectorIndex) {
-    let Some(row) = index.unlinked.pop_front() else { return };
-    if !index.graph.as_ref().is_some_and(|graph| graph.contains(row)) {
-        return index.unlinked.push_back(row);
+/// Counts some adopted vectors as linked. `None` behind the last row.
+fn finish_rows(index: &mut VectorIndex, first: u32, rows_count: usize) -> Option<Stage> {
+    let end = first.saturating_add(STEP_NODES_MAX as u32).min(rows_count as u32);
+    for row in first..end {
+        if index.rows.facts(row).state == State::Unlinked && index.graph.as_ref()?.contains(row) {
+            index.note_linked(row);
+        }
     }
-    let state = &mut index.rows.facts_mut(row).state;
-    if *state == State::Unlinked {
-        *state = State::Linked;
-        index.linked_count += 1;
-    } else {
-        *state = State::Removed;
-        index.removed.push(row);
-    }
+    (first < end).then_some(Stage::Finishing(end))
 }
 
 fn take<const BYTES: usize>(bytes: &mut &[u8]) -> Option<[u8; BYTES]> {

@@ -194,19 +194,35 @@ fn updates_that_outrun_the_graph_reuse_the_rows() {
 }
 
 #[test]
+fn rows_are_freed_before_further_vectors_are_linked() {
+    let mut model = Model::linked(200);
+    model.add_random(400);
+    model.remove_random(300);
+    while model.index.has_waste() {
+        model.work();
+    }
+    assert!(model.index.rows.count() == 300 && model.index.unlinked_count() > 150);
+    model.assert_sound();
+}
+
+#[test]
 fn sketches_cost_no_recall_and_no_precision() {
-    // The offset and the one large element leave nothing of the differences in the sketches.
-    let shapes: [fn(usize, f64) -> f64; 3] =
-        [|_, number| number, |_, number| 1000.0 + 10.0 * number, |at, number| if at == 0 { 300.0 } else { number }];
+    // An offset or one large element leaves nothing of the differences in the sketches. The last queries lack that element.
+    let shapes: [fn(bool, usize, f64) -> f64; 4] = [
+        |_, _, number| number,
+        |_, _, number| 1000.0 + 10.0 * number,
+        |_, at, number| if at == 0 { 300.0 } else { number },
+        |is_query, at, number| if at == 0 && !is_query { 300.0 } else { number },
+    ];
     let mut random = Random::new(1);
     for (shape, (_, metric)) in shapes.into_iter().flat_map(|shape| Metric::NAMED.map(|metric| (shape, metric))) {
         let format = VectorFormat { element: ElementType::Float32, dimensions: 64, metric };
-        let mut vector = || {
+        let mut vector = |is_query| {
             let seeds = [(); 5].map(|()| random.unit() - 0.5);
-            let numbers = (0..64).map(|at| shape(at, seeds[at % 5] + seeds[at % 3] * (at as f64 / 64.0)));
+            let numbers = (0..64).map(|at| shape(is_query, at, seeds[at % 5] + seeds[at % 3] * (at as f64 / 64.0)));
             encode(format.element, &numbers.collect::<Vec<_>>())
         };
-        let vectors: Vec<Vec<u8>> = (0..160).map(|_| vector()).collect();
+        let vectors: Vec<Vec<u8>> = (0..160).map(|number| vector(number < 10)).collect();
         let (queries, vectors) = vectors.split_at(10);
         let hits_count = |has_sketches| {
             let mut index = VectorIndex::new(format, Some(OPTIONS));
@@ -309,7 +325,7 @@ fn an_insertion_of_a_long_vector_takes_several_steps_and_can_be_cancelled() {
         assert!(index.has_work());
         index.work();
     }
-    index.remove(index.unlinked[0]);
+    index.remove(index.insertion.as_ref().unwrap().node);
     while index.has_work() {
         index.work();
     }

@@ -262,6 +262,20 @@ fn definitions_that_nodes_change_at_once_become_the_same() {
 }
 
 #[test]
+fn every_node_knows_a_field_as_soon_as_it_was_added() {
+    simulate(2, |seed| {
+        let cluster = Cluster::joined(3, &[1], &with_cores(seed, ""));
+        cluster.node(0).must("FT.CREATE i SCHEMA old TAG");
+        for (number, node) in cluster.nodes().iter().enumerate() {
+            assert_eq!(node.ask("FT.SEARCH i *"), "[:0]");
+            cluster.node(0).must(&format!("FT.ALTER i SCHEMA ADD new{number} TAG"));
+            assert_eq!(node.ask(&format!("FT.SEARCH i @new{number}:{{a}} DIALECT 2")), "[:0]");
+            assert!(node.ask("FT.SEARCH i @none:{a} DIALECT 2").to_string().starts_with("-Unknown field"));
+        }
+    });
+}
+
+#[test]
 fn definitions_become_the_same_after_a_partition_and_restarts() {
     simulate(2, |seed| {
         let cluster = Cluster::joined(3, &[1], &with_cores(seed, &format!("{DURABLE} {PATIENT}")));

@@ -75,7 +75,11 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
     let mut timeout_ms = default_timeout_ms(cx);
     let job = match kind {
         Kind::Query(command) => {
-            let request = parse(call, command, listed.definition)?;
+            let request = match parse(call, command, listed.definition) {
+                Ok(request) => request,
+                // Another shard may have added a field a moment ago.
+                Err(error) => return call.exchange_first(cx).and(Err(error.into())),
+            };
             if matches!(request.output, Output::Aggregate { cursor: Some(_), .. }) {
                 own.cursors.check_room()?;
             }

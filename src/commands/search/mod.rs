@@ -64,7 +64,7 @@ impl<'a> SearchCall<'a> {
     /// Returns the error for an index with these prefixes that the user may not use. ACL LOG gets them as patterns.
     fn deny(&self, cx: &mut FirstContext<'_>, prefixes: &[Box<[u8]>]) -> CommandError {
         let patterns: Vec<Vec<u8>> = prefixes.iter().map(|prefix| [prefix, &b"*"[..]].concat()).collect();
-        accounts::report_keys(&mut cx.core, self.user, cx.caller.client, patterns.join(&b' '));
+        accounts::report_keys(&mut cx.core, self.user, &cx.caller, patterns.join(&b' '));
         CommandError::text_static("NOPERM User does not have the required permissions to query the index")
     }
 

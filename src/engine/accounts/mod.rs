@@ -250,9 +250,10 @@ pub fn report_denial(
 
 /// Counts and logs a request that was refused for keys which it does not name. `object` describes these keys.
 #[cold]
-pub fn report_keys(core: &mut Core, user: UserId, client: ClientRef, object: Vec<u8>) {
+pub fn report_keys(core: &mut Core, user: UserId, caller: &Caller, object: Vec<u8>) {
+    let place = if caller.must_not_wait { Place::Transaction } else { Place::Alone };
     let username = core.accounts.get(user).name.clone();
-    report(core, client, Refusal { reason: Reason::Key, place: Place::Alone, object, username });
+    report(core, caller.client, Refusal { reason: Reason::Key, place, object, username });
 }
 
 /// Logs a new client in as the first user that is on among the `names` of its verified certificate. If there is none, the

@@ -22,6 +22,8 @@ struct Column {
     is_shown: bool,
     /// Dialect 3: the reply shows this array of all values, although the steps see only the first one.
     array: Option<Load>,
+    /// APPLY has given it a value.
+    is_computed: bool,
 }
 
 /// A column that a document has from the start.
@@ -85,7 +87,7 @@ impl<'d> Pipeline<'d> {
         if column == COLUMNS_MAX {
             return Err(SearchError::too_many("properties", COLUMNS_MAX));
         }
-        self.columns.push(Column { name: name.into(), is_shown, array: None });
+        self.columns.push(Column { name: name.into(), is_shown, array: None, is_computed: false });
         let is_early = source.as_ref().is_some_and(|source| !source.needs_document());
         self.loaded.extend(source.map(|source| Loaded { column, source, is_early }));
         Ok(column)
@@ -110,7 +112,7 @@ impl<'d> Pipeline<'d> {
                 let name = if words.take("AS") { words.value("AS")? } else { text };
                 let column = self.existing(name).map_or_else(|| self.add_column(name, None, true), Ok)?;
                 self.show(column);
-                self.columns[column].array = None;
+                self.columns[column].is_computed = true;
                 // A late load must not overwrite the result.
                 self.loaded
                     .iter_mut()
@@ -158,7 +160,10 @@ impl<'d> Pipeline<'d> {
         let sources = |all: Vec<Loaded>| all.into_iter().map(|loaded| (loaded.column, loaded.source)).collect();
         let columns_count = self.columns.len();
         let mut columns = Vec::new();
-        for (index, Column { name, array, .. }) in self.columns.into_iter().enumerate().filter(|(_, it)| it.is_shown) {
+        for (index, Column { name, array, is_computed, .. }) in
+            self.columns.into_iter().enumerate().filter(|(_, it)| it.is_shown)
+        {
+            let array = array.filter(|_| !is_computed);
             let column = if array.is_some() { columns_count + index } else { index };
             late.extend(array.map(|load| Loaded { column, source: Source::Field(load), is_early: false }));
             columns.push((name, column));
@@ -224,16 +229,12 @@ impl<'d> Pipeline<'d> {
         while let Some(word) = list.next_word() {
             let name = word.strip_prefix(b"@").unwrap_or(word);
             let shown = if list.take("AS") { list.value("LOAD path AS name")? } else { name };
-            if let Some(column) = self.existing(shown) {
-                self.show(column);
-            } else if name == b"__key" {
-                self.add_column(shown, Some(Source::Key), true)?;
-            } else {
-                let load = Load::named(self.definition, name);
-                let array = self.selects_all.then(|| Load { selects_all: true, ..load.clone() });
-                let column = self.add_column(shown, Some(Source::Field(load)), true)?;
-                self.columns[column].array = array;
-            }
+            let load = Load::named(self.definition, name);
+            let array = (self.selects_all && !load.path.is_empty()).then(|| Load { selects_all: true, ..load.clone() });
+            let source = if name == b"__key" { Source::Key } else { Source::Field(load) };
+            let column = self.existing(shown).map_or_else(|| self.add_column(shown, Some(source), true), Ok)?;
+            self.show(column);
+            self.columns[column].array = self.columns[column].array.take().or(array);
         }
         Ok(())
     }

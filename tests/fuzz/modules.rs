@@ -156,8 +156,10 @@ pub fn vector_graph(input: &[u8]) {
     GraphWriter::new().step(&filled(1), &mut bytes);
     let seed = u64::from_le_bytes(bytes[4..12].try_into().expect("a checksum"));
     let mut index = filled(COUNT);
-    index.remove(0);
     finish(&mut index);
+    index.remove(0);
+    // One step takes the vector out of the graph. The next one would give its row to another.
+    index.work();
     let mut whole = Vec::new();
     assert!(GraphWriter::new().step(&index, &mut whole));
     let mut records = whole.split_off(bytes.len());

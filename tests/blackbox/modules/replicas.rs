@@ -1,6 +1,7 @@
 //! Replicas with and without the modules.
 
 use super::{WRITES, digests, write};
+use crate::replication::fake::Link;
 use crate::replication::nodes::{SYNC_LIMIT, follow, node, pair, settle};
 use crate::support::{Kind, check, holds_within};
 
@@ -41,19 +42,26 @@ fn a_replica_without_the_module_keeps_its_data_and_follows_again_when_the_keys_a
 fn a_server_without_a_port_is_refused_and_another_user_does_not_learn_the_password() {
     let primary = node(Kind::Slotcore, &["--masterauth", "secret", "--repl-diskless-sync", "no"]);
     write(&primary, &["JSON.SET doc $ 1", "ACL SETUSER other on nopass +@all"]);
-    let refused = [("PSYNC ? -1", "-NOMASTERLINK Can't SYNC: keys have the type ReJSON-RL here...")];
     // A snapshot for replicas makes the node note its types at once.
     let replica = node(Kind::Slotcore, &[]);
     follow(&replica, primary.port);
     settle(&primary, &replica);
-    let mut client = primary.connect();
-    client.must("REPLCONF listening-port 0");
-    check(&mut client, &refused);
+    // Unlike a client, a link passes over the empty lines that a primary sends while a replica waits.
+    let mut link = Link::to(&primary);
+    let mut check_sync = |requests: &[&str], reply_start: &str| {
+        for request in requests {
+            link.send(format!("{request}\r\n").as_bytes());
+            assert_eq!(link.line(), "+OK");
+        }
+        link.send(b"PSYNC ? -1\r\n");
+        let reply = link.line();
+        assert!(reply.starts_with(reply_start), "{reply}");
+    };
+    let refused = "-NOMASTERLINK Can't SYNC: keys have the type ReJSON-RL here";
+    check_sync(&["REPLCONF listening-port 0"], refused);
 
     replica.connect().must("CONFIG SET requirepass secret");
     let introduction = format!("REPLCONF listening-port {}", replica.port);
-    client.pipeline(&["AUTH other any", &introduction]);
-    check(&mut client, &refused);
-    client.pipeline(&["AUTH default any", &introduction]);
-    check(&mut client, &[("PSYNC ? -1", "+FULLRESYNC...")]);
+    check_sync(&["AUTH other any", &introduction], refused);
+    check_sync(&["AUTH default any", &introduction], "+FULLRESYNC");
 }

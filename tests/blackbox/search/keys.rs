@@ -138,7 +138,8 @@ fn eviction_of_a_fifth_of_the_memory_leaves_many_documents() {
 
 #[test]
 fn a_writer_that_outruns_the_index_is_slowed_down() {
-    let server = Server::slotcore(&[]);
+    // Writes that are on their way from another core would come on top of the limit.
+    let server = Server::slotcore(&["--cores", "1"]);
     let client = &mut server.connect();
     client.must(CREATE);
     // Short words take long to index for their bytes.

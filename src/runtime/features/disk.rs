@@ -99,7 +99,7 @@ impl DiskThread {
 
 /// The result of a job, to be taken once. The job runs even if this is dropped.
 pub struct Task<T> {
-    /// A channel of its own for each type of result would make the build of the program longer by some percent.
+    /// The result is boxed, so that the code of a channel is not compiled again for each type of result.
     result: Receiver<Box<dyn Any + Send>>,
     kind: PhantomData<fn() -> T>,
 }

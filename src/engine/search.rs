@@ -62,7 +62,8 @@ impl SearchFigures {
 pub struct NodeSearch {
     pub catalog: Catalog,
     pub cursors: Cursors,
-    /// In a cluster: the time up to which the last flush asks to drop entries, and its monotonic time, both in milliseconds.
+    /// In a cluster: the time of the catalog's latest entry at the last flush, and the monotonic time of that flush, both in
+    /// milliseconds.
     pub flush: Option<(u64, u64)>,
     /// The catalog has changes that no other shard has told this one, or a query has shown that the catalogs differ.
     pub has_news: bool,
@@ -159,6 +160,14 @@ pub fn apply(core: &mut FirstCore<'_>, update: Update) -> Option<Vec<u8>> {
     Some(news)
 }
 
+/// Like [`apply`], and records the change as a unit of its own.
+pub fn apply_as_unit(core: &mut FirstCore<'_>, update: Update) {
+    if let Some(news) = apply(core, update).filter(|_| core.journal.is_on()) {
+        core.journal.record(0, [b"PING", &news[..]].into_iter());
+        core.journal.close_unit();
+    }
+}
+
 /// Drops the indexes after a flush of database 0. In a cluster that waits for the flushes of the other shards.
 pub fn note_flush(core: &mut Core) {
     let Some(mut core) = core.first() else { return };
@@ -168,10 +177,8 @@ pub fn note_flush(core: &mut Core) {
         }
     } else if !core.obeys() {
         let now_ms = core.clock.monotonic_us() / 1000;
-        // An index that another shard has created a moment ago may not be in this catalog yet.
-        let unix_ms = core.clock.unix().get().unsigned_abs();
         let search = &mut core.node_mut().search;
-        search.flush = Some((search.catalog.latest_ms().max(unix_ms), now_ms));
+        search.flush = Some((search.catalog.latest_ms(), now_ms));
         search.has_news |= !search.catalog.is_empty();
     }
 }

@@ -186,7 +186,9 @@ impl Catalog {
     }
 
     /// Prepares the end of all names whose entries are not later than `time_ms`.
-    pub fn drop_until(&self, time_ms: u64, version: Version) -> Update {
+    pub fn drop_until(&self, time_ms: u64) -> Update {
+        // Not the present time: another shard may have created one of these names again since the flush.
+        let version = Version { time_ms: time_ms + 1, random: 0 };
         let old = self.all().filter(|(_, _, entry)| entry.version.time_ms <= time_ms && !entry.content.is_empty());
         Update::dropping(old.map(|(kind, name, _)| (kind, name)), version)
     }

@@ -340,3 +340,24 @@ fn the_next_primary_of_a_group_has_the_index_and_all_documents() {
         assert_eq!(next.ask("FT.SEARCH docs * LIMIT 0 0").items()[0].integer(), DOCS_COUNT as i64 - 1);
     });
 }
+
+#[test]
+fn flushes_of_all_shards_drop_exactly_the_earlier_indexes_whatever_the_clocks_say() {
+    simulate(6, |seed| {
+        let cluster = Cluster::joined(3, &[], &with_cores(seed, PATIENT));
+        cluster.node(1).host.shift_clock([0, 60_000][seed as usize % 2]);
+        let mut clients: Vec<_> = cluster.nodes().iter().map(Node::client).collect();
+        let mut random = Random::new(seed);
+        for round in 0..40 {
+            assert_eq!(clients[random.index(3)].ask(CREATE), "+OK", "round {round}");
+            clients.rotate_left(random.index(3));
+            for place in 0..3 {
+                if random.chance(20) {
+                    sleep_ms(random.below(120));
+                    assert_ne!(clients[random.index(3)].ask("FT._LIST"), "[]", "round {round}");
+                }
+                assert_eq!(clients[place].ask("FLUSHALL"), "+OK");
+            }
+        }
+    });
+}

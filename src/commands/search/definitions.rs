@@ -10,6 +10,7 @@ use crate::engine::error::CommandError;
 use crate::engine::search;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::search::is_json_path;
+use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::Args;
 use crate::search::catalog::{Catalog, Update, Version};
 use crate::search::error::{Quoted, SearchResult};
@@ -72,8 +73,7 @@ pub fn drop_index(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     let version = search::next_version(&mut cx.core);
     let update = cx.core.node().search.catalog.drop_index(&name, version);
-    commit(cx, update);
-    Ok(())
+    commit(cx, &call, update)
 }
 
 /// FT._LIST: the indexes that the user may query.
@@ -128,14 +128,22 @@ fn change(
             return Err(CommandError::formatted(format!("Invalid JSONPath '{}'", Quoted(path))));
         }
     }
-    commit(cx, update);
-    Ok(())
+    commit(cx, &call, update)
 }
 
-fn commit(cx: &mut FirstContext<'_>, update: Update) {
+/// Makes a change and replies. In a cluster the other primaries get it before the reply, so that a flush or a query which
+/// the client then sends to one of them finds it there.
+fn commit(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, update: Update) -> CommandResult {
+    if call.attempt.has_exchanged && search::may_defer(&cx.core) {
+        search::apply_as_unit(&mut cx.core, update);
+        cx.core.note_write(cx.caller.client, None);
+        cx.core.depend_on_file(cx.caller.client, KeyScope::Write(None), true);
+        return call.run(cx, Job::announce(), None).map(drop);
+    }
     apply_and_record(cx, update);
     cx.core.node_mut().search.has_news = true;
     cx.reply.ok();
+    Ok(())
 }
 
 /// Changes the catalog, and records that in a form which other servers pass over.

@@ -52,7 +52,8 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
     let name = &call.args[if kind == Kind::Cursor { 2 } else { 1 }];
     let now_ms = cx.core.clock.monotonic_us() / 1000;
     let own = &cx.core.node().search;
-    let is_known = own.catalog.find(name).is_ok();
+    let created_ms = own.catalog.find(name).ok().map(|listed| listed.version.time_ms);
+    let is_known = created_ms.is_some();
     if cx.core.cluster.enabled && cx.core.replication.role.is_replica() {
         // After an earlier attempt, the catalog of this replica was behind.
         let is_answered_here = cx.caller.routing.is_readonly()
@@ -65,7 +66,8 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
             let job = Job::forward(call.for_cluster(cx));
             return call.run(cx, job, None).map(drop);
         }
-    } else if !is_known || own.flushed_until_ms(now_ms).is_some() {
+    } else if !is_known || created_ms <= own.flushed_until_ms(now_ms) {
+        // The index may be new, or all shards may have been flushed since its creation.
         call.exchange_first(cx)?;
     }
     let cursor_id = 1 + (cx.core.random.next_u64() >> 11);

@@ -169,6 +169,16 @@ impl Job {
         Job::new(async move |port| Ok(Outcome::Exchanged(exchange::exchange(&port, only).await)))
     }
 
+    /// Sends the catalog to all primaries, and then replies OK.
+    pub fn announce() -> Job {
+        Job::new(async move |port| {
+            exchange::exchange(&port, None).await;
+            let mut reply = ReplyBuffer::new();
+            Reply::new(&mut reply, RespVersion::V2).ok();
+            Ok(Outcome::Reply(reply))
+        })
+    }
+
     /// A replica's job for a command that its primary must answer.
     pub fn forward(call: ClusterCall) -> Job {
         Job::new(async move |port| {

@@ -96,33 +96,18 @@ pub fn take_exchanged(host: &mut impl FirstHost, exchanged: Exchanged) {
     if core.replication.role.is_replica() || core.disk.loading || core.holds_late_writes() {
         return;
     }
-    exchanged.updates.into_iter().for_each(|update| apply_and_record(host, update));
+    exchanged.updates.into_iter().for_each(|update| search::apply_as_unit(&mut host.first_core(), update));
     if let Some((own_ms, others_ms)) =
         host.node().search.flushed_until_ms(host.now_ms()).zip(exchanged.flushed_until_ms)
     {
-        let version = search::next_version(&mut host.first_core());
-        let own = &mut host.node_mut().search;
-        // The others may have told of an earlier flush, and be about to get this one.
-        let awaits_others = |time_ms| others_ms < time_ms && time_ms <= own_ms;
-        if !own.catalog.indexes().any(|listed| awaits_others(listed.version.time_ms)) {
-            own.flush = None;
-        }
+        let own = &host.node().search;
         // A node that has left its cluster must not bring the end of the indexes into the next one.
         let is_cleared = exchanged.is_alone && own.catalog.latest_ms() <= own_ms;
-        let update =
-            if is_cleared { Update::clearing() } else { own.catalog.drop_until(own_ms.min(others_ms), version) };
+        let update = if is_cleared { Update::clearing() } else { own.catalog.drop_until(own_ms.min(others_ms)) };
         let revision = own.catalog.revision();
-        apply_and_record(host, update);
+        search::apply_as_unit(&mut host.first_core(), update);
         let own = &mut host.node_mut().search;
         own.has_news |= own.catalog.revision() != revision;
     }
     host.carry_out_effects();
-}
-
-fn apply_and_record(host: &mut impl FirstHost, update: Update) {
-    let mut core = host.first_core();
-    if let Some(news) = search::apply(&mut core, update).filter(|_| core.journal.is_on()) {
-        core.journal.record(0, [b"PING", &news[..]].into_iter());
-        core.journal.close_unit();
-    }
 }

@@ -74,6 +74,8 @@ pub enum TroubleKind {
     Tls(io::Error),
     /// What came back is no reply.
     NotRedis,
+    /// It is a Sentinel, or the Sentinel port of a group's member.
+    Sentinel,
     /// The reply is longer than [`Client::limit_replies`] allows.
     TooLong,
     /// What CLUSTER NODES says makes no sense.
@@ -145,6 +147,9 @@ impl fmt::Display for Trouble {
             }
             TroubleKind::NotRedis => {
                 write!(out, "{node} does not speak RESP; is the port the one for clients, without TLS?")
+            }
+            TroubleKind::Sentinel => {
+                write!(out, "{node} is a Sentinel port, which serves no data; name the port of a node")
             }
             TroubleKind::TooLong => write!(out, "{node} sends a reply that is too long to show"),
             TroubleKind::Unclear(why) => write!(out, "{node} answers CLUSTER NODES with what is {why}"),

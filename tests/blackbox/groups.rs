@@ -102,3 +102,25 @@ fn redis_py_follows_a_failover_by_sentinels_protocol() {
     let output = Command::new(crate::clients::python()).args(["-c", REDIS_PY]).args(ports).output().expect("python");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
+
+#[test]
+fn no_tool_takes_a_sentinel_port_for_a_healthy_node() {
+    let port = free_port().to_string();
+    let options = ["--group-name", "jobs", "--group-members", "dns:127.0.0.1", "--group-sentinel-port", &port];
+    let _member = Server::slotcore(&options);
+    let address = format!("127.0.0.1:{port}");
+    assert!(holds_within(LIMIT, || Client::connect(&address).is_ok()));
+    for (words, said) in [
+        ("health --writes", "is a Sentinel port"),
+        ("health --reads", "is a Sentinel port"),
+        ("health --ready", "whether it is ready"),
+        ("health", "is not ready"),
+        ("dashboard --listen 127.0.0.1:0", "is a Sentinel port"),
+    ] {
+        let mut tool = Command::new("timeout");
+        tool.arg("60").args(Kind::Slotcore.command_line()).args(words.split(' ')).arg(&address);
+        let output = tool.output().expect("the program runs");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(1) && error.contains(said), "{words}: {error}");
+    }
+}

@@ -3,7 +3,7 @@
 
 use super::info::Info;
 use super::model::Judgement;
-use crate::admin::client::{Client, Trouble};
+use crate::admin::client::{Client, Trouble, TroubleKind};
 use crate::admin::reply::Reply;
 use crate::admin::successor::copy_of;
 use crate::admin::topology::View;
@@ -12,7 +12,7 @@ use crate::base::verdict::{Question, Reason, Verdict};
 /// Asks a node for its verdict.
 ///
 /// # Errors
-/// The node does not answer, or refuses INFO for another reason than a slow script.
+/// The node does not answer, is a Sentinel, or refuses INFO for another reason than a slow script.
 pub fn ask(client: &mut Client) -> Result<Verdict, Trouble> {
     let info = match client.ask(&["INFO"]) {
         Ok(info) => Info::parse(info.bytes()),
@@ -56,7 +56,7 @@ impl Judge {
     /// The verdict of a node with these replies to PING, INFO and CLUSTER NODES.
     ///
     /// # Errors
-    /// The node does not answer.
+    /// The node does not answer, or is a Sentinel.
     pub fn judge(
         &mut self,
         client: &mut Client,
@@ -66,6 +66,10 @@ impl Judge {
     ) -> Result<Judgement, Trouble> {
         if let Some(verdict) = stated(info) {
             return Ok(Judgement { verdict, is_inferred: false });
+        }
+        // A Sentinel shows none of the reasons below, so it would pass for a healthy primary.
+        if ["redis_mode", "server_mode"].into_iter().any(|name| info.text(name) == "sentinel") {
+            return Err(Trouble { node: client.name().to_owned(), kind: TroubleKind::Sentinel });
         }
         let has_no_slots = !info.is_replica() && view.is_some_and(|view| view.myself().slots.is_empty());
         let mut facts = Facts { has_no_slots, ..Facts::default() };

@@ -271,7 +271,7 @@ fn a_reader_changes_no_cluster_and_sees_no_value_in_the_slow_log() {
     let servers = form_cluster(&[Kind::Slotcore; 3], "0");
     for server in &servers {
         server.connect().pipeline(&[
-            "ACL SETUSER reader on >word ~app:* +@read +@connection",
+            "ACL SETUSER reader on >word ~app:* +@read +@connection -@dangerous",
             "CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 100000",
             "SET b private",
             "CONFIG SET slowlog-log-slower-than -1 requirepass all masterauth all",
@@ -301,7 +301,7 @@ fn a_user_gets_only_what_the_nodes_allow_and_nothing_changes_without_the_option(
     client.pipeline(&[
         "AUTH all",
         "MSET app:1 mine secret:1 hidden",
-        "ACL SETUSER reader on >word ~app:* +@read +@connection",
+        "ACL SETUSER reader on >word ~app:* +@read +@connection -@dangerous",
     ]);
     let dashboard = start(&server, &["-a", "all"], 1);
     let stranger = User { dashboard: &dashboard, token: "guess".to_owned() };
@@ -452,7 +452,9 @@ fn a_user_sees_and_queries_only_the_indexes_of_its_keys() {
     client.must("FT.CREATE secret PREFIX 1 secret: SCHEMA n NUMERIC");
     let mut lines: Vec<String> = (0..25).map(|n| format!("HSET app:{n} n {n} v abcd")).collect();
     lines.push(format!("HSET app:7 t {}", "é".repeat(300)));
-    lines.extend(["HSET app:bad n many", "ACL SETUSER app on >word ~app:* +@read +@connection"].map(str::to_owned));
+    lines.extend(
+        ["HSET app:bad n many", "ACL SETUSER app on >word ~app:* +@read +@connection -@dangerous"].map(str::to_owned),
+    );
     servers.iter().for_each(|server| drop(server.connect().pipeline(&lines)));
     let dashboard = start(&servers[0], &["--allow-changes"], 3);
     let user = dashboard.log_in("app", "word");

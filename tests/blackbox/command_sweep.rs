@@ -12,6 +12,14 @@ use crate::support::{Client, Kind, Server, Value, holds_within, number_from_env,
 
 const EXCEPTIONS: &str = "tests/blackbox/command_exceptions.txt";
 const PAGE: &str = "docs/reference/commands.md";
+/// The last rows of the page. The peers run without modules, so they cannot be asked for these.
+const MISSING_OF_MODULES: &str = "\
+| Redis 8.8 with its modules | All that begin with `TS.`, `TOPK.` or `TDIGEST.` | \
+    Time series, top-k and t-digest are not supported |
+| Redis 8.8 with its modules | Those of search that are not listed above, such as \
+    `FT.SUGADD`, `FT.SYNUPDATE`, `FT.SPELLCHECK`, `FT.DICTADD`, `FT.CONFIG`, `FT.TAGVALS`, `FT.EXPLAIN` and \
+    `FT.PROFILE` | [Search](../guides/search.md) lacks them |
+";
 const PAGE_HEAD: &str = "# Commands
 
 All commands of slotcore by family, with the other servers that have them. `COMMAND DOCS name` shows the arguments of a
@@ -154,6 +162,7 @@ fn the_manual_lists_all_commands() {
         (true, true) => (0, "Both"),
         (true, false) => (1, "Redis 8.8"),
         (false, true) => (2, "Valkey 9.1"),
+        (false, false) if matches!(&name[..], "ft._define" | "ft._shard") => (5, "Neither: for slotcore's nodes"),
         (false, false) if name.contains('.') => (3, "Redis 8.8 with its modules"),
         (false, false) => (4, "Neither"),
     };
@@ -188,6 +197,7 @@ fn the_manual_lists_all_commands() {
     page.extend(
         missing.iter().map(|(((_, peers), why), names)| format!("| {peers} | {} | {why} |\n", names.join(", "))),
     );
+    page += MISSING_OF_MODULES;
 
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE);
     if number_from_env("SLOTCORE_WRITE_DOCS", 0) > 0 {

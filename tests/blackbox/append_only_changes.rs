@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use crate::append_only::{LONG, check_aof, expect, manifest, read_by_redis, rewrites, send, server, waits};
 use crate::cluster_one_node::own_all_slots;
 use crate::support::random::Random;
-use crate::support::{Client, Server, check, holds_within};
+use crate::support::{Client, Server, check, holds_within, uninterrupted};
 
 const CLUSTER: &[&str] = &["--cluster-enabled", "yes"];
 /// No key comes out of a snapshot until this is taken back.
@@ -335,7 +335,7 @@ fn a_flush_that_waits_for_earlier_writes_runs_although_its_client_has_gone() {
     let (mut client, mut other) = (server.connect(), server.connect());
     other.must("DEBUG DISK-FAULT FSYNC HOLD");
     client.send(b"PING\r\n");
-    client.writer().peek(&mut [0]).expect("the first reply");
+    uninterrupted(|| client.writer().peek(&mut [0])).expect("the first reply");
     client.send(b"SET before 1\r\nCONFIG SET hz 10\r\nFLUSHALL\r\nRPUSH behind job\r\nBLPOP behind 0\r\n");
     assert!(holds_within(LONG, || other.info_number("rdb_changes_since_last_save") == 1));
     drop(client);

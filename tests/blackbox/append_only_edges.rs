@@ -14,7 +14,7 @@ use crate::append_only::{LONG, check_aof, expect, manifest, read_by_redis, refus
 use crate::cluster::moving::tags;
 use crate::cluster_one_node::own_all_slots;
 use crate::support::server::fresh_dir;
-use crate::support::{Client, Kind, Server, check, holds_within};
+use crate::support::{Client, Kind, Server, check, holds_within, uninterrupted};
 
 const NO_END: &str = "-ERR Errors trying to SHUTDOWN. Check logs.";
 /// No key comes out of a snapshot until this is taken back.
@@ -326,7 +326,7 @@ fn write_until_full(client: &Client, request: &[u8], bytes_max: usize) -> (usize
     let mut sent = 0;
     let full = |error: &std::io::Error| matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut);
     while sent < bytes_max {
-        match writer.write(&many[sent % request.len()..]) {
+        match uninterrupted(|| writer.write(&many[sent % request.len()..])) {
             Ok(count) => sent += count,
             Err(error) if full(&error) => break,
             Err(error) => panic!("the server does not take the bytes: {error}"),

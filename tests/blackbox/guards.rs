@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::support::ports::free_port;
 use crate::support::server::fresh_dir;
-use crate::support::{Client, Kind, Server, check, holds_within};
+use crate::support::{Client, Kind, Server, check, holds_within, uninterrupted};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -247,7 +247,7 @@ fn answer_as_engine(engine: &UnixListener, own: Option<&str>, node_port: u16, la
     for _ in 0..2 {
         let (mut stream, _) = engine.accept().expect("a request");
         let mut request = [0; 512];
-        let length = stream.read(&mut request).expect("a request");
+        let length = uninterrupted(|| stream.read(&mut request)).expect("a request");
         let answer = match (request[..length].starts_with(b"GET /containers/json "), own) {
             (false, None) => "HTTP/1.0 404 Not Found\r\n\r\n{}".to_owned(),
             (false, Some(own)) => format!("HTTP/1.0 200 OK\r\n\r\n{own}"),

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::replication::fake::HISTORY;
 use crate::support::client::{encode, split_line};
-use crate::support::{Value, reply};
+use crate::support::{Value, reply, uninterrupted};
 
 pub struct Peer {
     pub address: String,
@@ -98,7 +98,7 @@ fn bulk(text: &str) -> Vec<u8> {
 fn serve(mut stream: TcpStream, state: &Mutex<State>) {
     let mut received = Vec::new();
     let mut chunk = [0; 4096];
-    while let Ok(length @ 1..) = stream.read(&mut chunk) {
+    while let Ok(length @ 1..) = uninterrupted(|| stream.read(&mut chunk)) {
         received.extend(&chunk[..length]);
         while let Some((request, length)) = reply::parse(&received).unwrap() {
             received.drain(..length);

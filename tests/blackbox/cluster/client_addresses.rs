@@ -8,7 +8,7 @@ use std::thread;
 use super::nodes::{LIMIT, PATIENT, id_of, lines, meet, node, patient_node, state, wait_until_linked};
 use crate::admin::cluster;
 use crate::support::server::fresh_dir;
-use crate::support::{Client, Kind, Server, check, holds_within};
+use crate::support::{Client, Kind, Server, check, holds_within, uninterrupted};
 
 /// Addresses at which nothing listens.
 const ANNOUNCED: &str = "availability-zone z1 cluster-announce-client-ipv4 127.0.0.9 cluster-announce-client-ipv6 ::9 \
@@ -101,7 +101,7 @@ fn forward_to(server: &Server) -> u16 {
     let port = listener.local_addr().expect("an address").port();
     let copy = |mut from: TcpStream, mut to: TcpStream| {
         let mut buffer = [0; 16 << 10];
-        while let Ok(count @ 1..) = from.read(&mut buffer) {
+        while let Ok(count @ 1..) = uninterrupted(|| from.read(&mut buffer)) {
             let text = String::from_utf8_lossy(&buffer[..count]);
             let is_of_node =
                 ["PSYNC\r\n", "RESTORE-ASKING\r\n", "ESTABLISH\r\n"].iter().any(|word| text.contains(word));

@@ -11,7 +11,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use super::nodes::{id_of, node};
-use crate::support::{Kind, Server};
+use crate::support::{Kind, Server, uninterrupted};
 
 /// A packet's beginning, up to the id of its sender and with it (`clusterMsg` in Redis's cluster.h).
 const SENDER_AT: usize = 40;
@@ -205,7 +205,7 @@ fn copy(mut from: TcpStream, mut to: TcpStream, start: &[u8], shared: &Shared, p
     let mut count = start.len();
     piece[..count].copy_from_slice(start);
     while shared.wait(&passes) && to.write_all(&piece[..count]).is_ok() {
-        match from.read(&mut piece) {
+        match uninterrupted(|| from.read(&mut piece)) {
             Ok(read) if read > 0 => count = read,
             _ => break,
         }

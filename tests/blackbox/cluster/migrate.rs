@@ -9,7 +9,7 @@ use super::moving::tags;
 use super::nodes::{LIMIT, id_of, is_primary, join, meet, node, patient_node, replicate};
 use crate::migrate::target::Target;
 use crate::support::client::{encode, split_line};
-use crate::support::{Client, Kind, Server, holds_within};
+use crate::support::{Client, Kind, Server, holds_within, uninterrupted};
 
 /// Two nodes of which the first serves the slot of `{06S}`, which is slot 0.
 fn pair(source: Kind, target: Kind) -> (Server, Server) {
@@ -89,7 +89,7 @@ fn read_key(target: &TcpListener) -> TcpStream {
     let mut seen = Vec::new();
     let mut bytes = [0; 4096];
     while !seen.windows(14).any(|word| word == b"RESTORE-ASKING") {
-        let count = link.read(&mut bytes).expect("a request");
+        let count = uninterrupted(|| link.read(&mut bytes)).expect("a request");
         seen.extend_from_slice(&bytes[..count]);
     }
     link

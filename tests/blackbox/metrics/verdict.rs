@@ -19,7 +19,7 @@ use crate::dashboard::browser::Browser;
 use crate::replication::fake::FakePrimary;
 use crate::support::client::encode;
 use crate::support::server::fresh_dir;
-use crate::support::{Server, holds_within};
+use crate::support::{Server, holds_within, uninterrupted};
 
 const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
 const SYNC: &[&str] = &["--replication-mode", "sync"];
@@ -198,7 +198,7 @@ fn enter(reason: Reason) -> Option<State> {
             replica.write_all(b"SYNC\r\n").unwrap();
             // Both threads end with the node.
             std::thread::spawn(move || {
-                while replica.read(&mut [0; 32 << 10]).is_ok_and(|count| count > 0) {
+                while uninterrupted(|| replica.read(&mut [0; 32 << 10])).is_ok_and(|count| count > 0) {
                     std::thread::sleep(Duration::from_millis(20));
                 }
             });

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::support::holds_within;
 use crate::support::reply;
+use crate::support::uninterrupted;
 
 pub const LIMIT: Duration = Duration::from_secs(20);
 
@@ -57,7 +58,7 @@ impl Link {
                 return value.items().iter().map(|word| word.text()).collect();
             }
             let mut bytes = [0; 64 << 10];
-            let count = self.stream.read(&mut bytes).expect("a request");
+            let count = uninterrupted(|| self.stream.read(&mut bytes)).expect("a request");
             assert!(count > 0, "the connection was closed");
             self.buffer.extend_from_slice(&bytes[..count]);
         }
@@ -76,6 +77,6 @@ impl Link {
     /// Whether the node has closed it.
     pub fn is_closed(&mut self) -> bool {
         let mut bytes = [0; 1024];
-        matches!(self.stream.read(&mut bytes), Ok(0) | Err(_))
+        matches!(uninterrupted(|| self.stream.read(&mut bytes)), Ok(0) | Err(_))
     }
 }

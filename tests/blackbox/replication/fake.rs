@@ -9,6 +9,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 use crate::support::Server;
 use crate::support::aof::Words;
 use crate::support::reply::{self, Value};
+use crate::support::uninterrupted;
 
 const LIMIT: Duration = Duration::from_secs(30);
 pub const HISTORY: &str = "0123456789abcdef0123456789abcdef01234567";
@@ -107,7 +108,7 @@ impl Link {
 
     fn fill(&mut self) -> usize {
         let mut piece = [0; 64 << 10];
-        let count = match self.stream.read(&mut piece) {
+        let count = match uninterrupted(|| self.stream.read(&mut piece)) {
             Ok(count) => count,
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => 0,
             Err(error) => panic!("nothing came: {error}; there is {:?}", self.buffer.escape_ascii().to_string()),

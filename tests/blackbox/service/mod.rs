@@ -17,7 +17,7 @@ use nix::unistd::{Pid, getsid};
 use crate::support::confine::end_at_system_calls;
 use crate::support::ports::free_port;
 use crate::support::server::fresh_dir;
-use crate::support::{Client, Kind, Server, check, holds_within, kinds};
+use crate::support::{Client, Kind, Server, check, holds_within, kinds, uninterrupted};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -68,7 +68,8 @@ impl Systemd {
     fn hears(&mut self, line: &str) {
         let mut message = [0; 4096];
         while !self.heard.lines().any(|heard| heard == line) {
-            let length = self.socket.recv(&mut message).unwrap_or_else(|_| panic!("no {line} in: {}", self.heard));
+            let length = uninterrupted(|| self.socket.recv(&mut message))
+                .unwrap_or_else(|_| panic!("no {line} in: {}", self.heard));
             self.heard += str::from_utf8(&message[..length]).expect("text");
             self.heard += "\n";
         }

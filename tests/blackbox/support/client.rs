@@ -144,17 +144,11 @@ impl Client {
             larger[..self.end].copy_from_slice(&self.buffer[..self.end]);
             self.buffer = larger;
         }
-        let got = loop {
-            let got = match &mut self.stream {
-                Stream::Tcp(stream) => stream.read(&mut self.buffer[self.end..]),
-                Stream::Unix(stream) => stream.read(&mut self.buffer[self.end..]),
-                Stream::Tls(stream) => stream.read(&mut self.buffer[self.end..]),
-            };
-            // A read with a timeout is interrupted when the process is stopped and goes on.
-            if !got.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::Interrupted) {
-                break got;
-            }
-        };
+        let got = super::uninterrupted(|| match &mut self.stream {
+            Stream::Tcp(stream) => stream.read(&mut self.buffer[self.end..]),
+            Stream::Unix(stream) => stream.read(&mut self.buffer[self.end..]),
+            Stream::Tls(stream) => stream.read(&mut self.buffer[self.end..]),
+        });
         self.end += got.as_ref().unwrap_or(&0);
         got
     }

@@ -81,3 +81,13 @@ pub fn number_from_env(name: &str, default: u64) -> u64 {
         _ => default,
     }
 }
+
+/// Repeats a system call that was interrupted. On a socket with a time limit, the end of any child process can do that.
+pub fn uninterrupted<T>(mut call: impl FnMut() -> std::io::Result<T>) -> std::io::Result<T> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}

@@ -1,5 +1,6 @@
 //! A proxy that stops a move of slots at a word of its protocol. tests/clusters uses this file, too.
 
+use crate::support::uninterrupted;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
@@ -70,7 +71,7 @@ impl WordProxy {
 
 fn forward(mut from: &TcpStream, mut to: &TcpStream, rule: &Mutex<Rule>) {
     let mut buffer = vec![0; 64 << 10];
-    while let Ok(count) = from.read(&mut buffer) {
+    while let Ok(count) = uninterrupted(|| from.read(&mut buffer)) {
         if count == 0 {
             break;
         }

@@ -123,7 +123,7 @@ services:
   dashboard:
     <<: *image
     restart: unless-stopped
-    command: [dashboard, "${SLOTCORE_NETWORK:-172.30.0}.11:6379", --listen, "0.0.0.0:8379", --wait]
+    command: dashboard ${SLOTCORE_NETWORK:-172.30.0}.11:6379 --listen 0.0.0.0:8379 --wait ${DASHBOARD_OPTIONS:-}
     environment: {REDISCLI_AUTH: "${SLOTCORE_PASSWORD:-}", DASHBOARD_PASSWORD: "${SLOTCORE_PASSWORD:-}"}
     # `up --wait` takes a container that has ended for a failure, unless another one waits for that end.
     depends_on:

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::support::ports::free_port;
 use crate::support::server::fresh_dir;
-use crate::support::{Client, Kind, Server, holds_within};
+use crate::support::{Client, Kind, Server, holds_within, uninterrupted};
 
 const START_LIMIT: Duration = Duration::from_secs(20);
 
@@ -205,7 +205,7 @@ fn a_node_that_loads_is_alive_and_not_ready() {
     let answer = std::thread::spawn(move || {
         for _ in 0..2 {
             let (mut stream, _) = listener.accept().expect("a connection");
-            let _ = stream.read(&mut [0; 512]).expect("a request");
+            let _ = uninterrupted(|| stream.read(&mut [0; 512])).expect("a request");
             stream.write_all(b"-LOADING Redis is loading the dataset in memory\r\n").expect("bytes are taken");
         }
     });
@@ -223,4 +223,23 @@ fn health_asks_a_node_without_a_port_at_its_unix_socket() {
     let path = server.dir.join("socket").display().to_string();
     let variables = [("SLOTCORE_PORT", "0"), ("SLOTCORE_UNIXSOCKET", path.as_str())];
     assert_eq!(health(&program, &variables, &[]), (0, format!("{path} is ready, not in cluster mode\n")));
+}
+
+#[test]
+fn the_entrypoint_takes_the_command_and_the_options_of_redis_stack() {
+    let Some(program) = program() else { return };
+    let dir = fresh_dir();
+    let entrypoint = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/docker/entrypoint");
+    std::os::unix::fs::symlink(program, dir.join("slotcore")).expect("a link");
+    std::os::unix::fs::symlink(entrypoint, dir.join("redis-stack-server")).expect("a link");
+    let path = format!("{}:/usr/bin:/bin", dir.display());
+    for words in [&[entrypoint][..], &[entrypoint, "redis-stack-server", "--hz", "7"], &["./redis-stack-server"]] {
+        let port = free_port();
+        let options = format!("--port {port} --bind 127.0.0.1 --requirepass * --appendonly yes");
+        let variables = [("PATH", &*path), ("SKIP_DROP_PRIVS", "1"), ("REDIS_ARGS", &*options)];
+        let (_node, mut client) = start(command("sh", &dir, &variables, words), port, Some("*"));
+        let found = settings(&mut client, &["appendonly", "hz"]);
+        assert_eq!([&found["appendonly"], &found["hz"]], ["yes", words.get(3).unwrap_or(&"10")], "{words:?}");
+    }
+    fs::remove_dir_all(dir).expect("the folder can be removed");
 }

@@ -4,8 +4,8 @@
 #
 # BUILD_IMAGE has cargo and a C compiler, BASE_IMAGE the glibc that the program was linked with (or a newer one). PREBUILT
 # is a program below target/image that was built already, for machines whose containers reach no registry of crates; then
-# BUILD_IMAGE only needs a shell. GUIDED=no leaves out profile-guided optimisation (tools/guided-build), which doubles the
-# time of the build and installs Python and rustup's llvm-tools in BUILD_IMAGE. SLOTCORE_COMMIT is the commit that
+# BUILD_IMAGE only needs a shell. The build is profile-guided (tools/guided-build), and installs Python and rustup's llvm-tools
+# in BUILD_IMAGE. GUIDED=no builds the profile `local` instead, in less time and memory. SLOTCORE_COMMIT is the commit that
 # the program shows.
 #
 # The container starts as root, gives /data to user 10001, and the node runs as that user without capabilities (tools/docker/entrypoint).
@@ -28,7 +28,7 @@ COPY .cargo .cargo
 RUN [ -z "$PREBUILT" ] || exit 0; \
     mkdir src benches && touch src/lib.rs && echo 'fn main() {}' | tee build.rs >src/main.rs && \
     sed -n 's|^name = "\(.*\)"$|benches/\1.rs|p' Cargo.toml | xargs touch && \
-    if [ "$GUIDED" = no ]; then cargo build --release --locked && cargo clean --release --locked --package slotcore; \
+    if [ "$GUIDED" = no ]; then cargo build --profile local --locked && cargo clean --profile local --locked --package slotcore; \
     else apt-get update && apt-get install -y --no-install-recommends python3 && rustup component add llvm-tools && \
     cargo fetch --locked; fi && \
     rm -r src benches build.rs
@@ -36,7 +36,7 @@ COPY . .
 ARG SLOTCORE_COMMIT=
 RUN mkdir -p /out && \
     if [ -n "$PREBUILT" ]; then program=target/image/$PREBUILT; \
-    elif [ "$GUIDED" = no ]; then cargo build --release --locked && program=target/release/slotcore; \
+    elif [ "$GUIDED" = no ]; then cargo build --profile local --locked && program=target/local/slotcore; \
     else program=$(tools/guided-build); fi && \
     cp "$program" /out/slotcore
 
@@ -47,13 +47,14 @@ RUN command -v redis-cli >/dev/null || { apt-get update && apt-get install -y --
 # The users redis and valkey have the id that they have in their own images, so that `user: redis` can use a volume of these.
 # Debian's redis-tools has made a user redis with another id.
 # A new volume takes over the owner and the permissions of /data. Each of these users may write there, and a root without capabilities.
-# The links have the names that scripts and compose files for these two images call.
+# The links have the names that scripts and compose files for these two images and Redis Stack's call.
 RUN sed -i '/^redis:/d' /etc/passwd /etc/group && \
     printf '%s::/data:/bin/sh\n' slotcore:x:10001:10001 redis:x:999:999 valkey:x:999:999 >>/etc/passwd && \
     printf '%s:\n' slotcore:x:10001 redis:x:999 valkey:x:999 >>/etc/group && \
     mkdir -p /data /usr/local/bin && chown 10001:0 /data && chmod 777 /data && cd /usr/local/bin && \
     for name in server sentinel check-aof check-rdb; do ln -s slotcore redis-$name && ln -s slotcore valkey-$name; done && \
-    ln -s /usr/bin/redis-benchmark valkey-benchmark && ln -s entrypoint slotcore-entrypoint && ln -s entrypoint docker-entrypoint.sh
+    ln -s /usr/bin/redis-benchmark valkey-benchmark && \
+    for name in slotcore-entrypoint docker-entrypoint.sh redis-stack-server; do ln -s entrypoint $name; done
 COPY tools/docker/entrypoint tools/docker/valkey-cli /usr/local/bin/
 COPY --from=build /out/slotcore /usr/local/bin/slotcore
 ENV NODE_ARGUMENTS_FILE=/dev/shm/slotcore-arguments

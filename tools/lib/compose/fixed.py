@@ -35,6 +35,7 @@ class World:
         *self.ports, self.dashboard_port = ports
         settings = {"SLOTCORE_NETWORK": network, "SLOTCORE_PASSWORD": password,
                     "SLOTCORE_CLUSTER_NODE_TIMEOUT": str(TIMEOUT_MS), "SLOTCORE_PORT_DASHBOARD": str(self.dashboard_port),
+                    "DASHBOARD_OPTIONS": "--allow-data --allow-changes",
                     **{f"SLOTCORE_PORT_{number}": str(port) for number, port in enumerate(self.ports, 1)}}
         self.compose = Compose(f"{prefix}-fixed", [self.root / "docker-compose.yml"], self.root, {**variables, **settings})
         self.names, self.remembered, self.load = {}, [], None
@@ -297,6 +298,7 @@ def bring_up(world):
     wait_for(30, "the dashboard shows six nodes", lambda: nodes_up_in_dashboard(world) == NODES)
     dashboard = world.container("dashboard")
     wait_for(30, "the dashboard is healthy", lambda: inspect(dashboard)["State"]["Health"]["Status"] == "healthy")
+    must(inspect(dashboard)["Args"][-2:] == ["--allow-data", "--allow-changes"], "the dashboard gets DASHBOARD_OPTIONS")
     yield "dashboard: shows six nodes after a login with the password of the nodes"
     # Key b is in the first shard and key a in the last, so that one of them is redirected.
     client = ("exec", "-T", "-e", f"REDISCLI_AUTH={world.password}", "node-1", "redis-cli", "-c")

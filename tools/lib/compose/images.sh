@@ -73,10 +73,10 @@ copy_with_libraries() {
 }
 
 # A stand-in for the build image: the base with a C compiler, this machine's Rust, and the crates of Cargo.lock. It optimises less
-# than a release unless --release asks for it, since what is tested is that the image builds.
+# than compose does unless --release asks for it, since what is tested is that the image builds.
 find_build_image() {
     if ! $stand_ins; then return; fi
-    local quick="CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_OPT_LEVEL=1 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16"
+    local quick="CARGO_PROFILE_LOCAL_LTO=off CARGO_PROFILE_LOCAL_OPT_LEVEL=1 CARGO_PROFILE_LOCAL_CODEGEN_UNITS=16"
     export SLOTCORE_BUILD_IMAGE=$stand_in_build
     if $optimised; then quick="" SLOTCORE_BUILD_IMAGE=$stand_in_build-release; fi
     if has_image $SLOTCORE_BUILD_IMAGE; then return; fi
@@ -110,12 +110,12 @@ find_program() {
     note "the program in the image was built outside of it: $built"
 }
 
-# What is built outside of the image: for the short form what tests run, else a release.
+# What is built outside of the image: for the short form what tests run, else what compose builds.
 build_program() {
     built=${SLOTCORE_BIN:-}
     if [ -n "$built" ]; then return; fi
     command -v cargo >/dev/null || skip "cargo is needed to build the program that goes into the image"
-    local profile=release folder=release
+    local profile=local folder=local
     if $short; then profile=dev folder=debug; fi
     cargo build --profile $profile --quiet
     built=$(realpath -m "${CARGO_TARGET_DIR:-target}")/$folder/slotcore

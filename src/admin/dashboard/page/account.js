@@ -31,7 +31,8 @@ export const dataQuery = (database, what) => new Query("POST", `data/${database}
 export function withAccount(state, title, content) {
   const head = (/** @type {Child} */ aside) => h("div.title", { key: title }, h("h1", {}, title), aside);
   if (!state.allows_data) {
-    return [head(null), hint("This dashboard shows no keys and no values. Start it with --allow-data for that.")];
+    const how = "Start it with --allow-data for that, or in compose with DASHBOARD_OPTIONS=--allow-data.";
+    return [head(null), hint(`This dashboard shows no keys and no values. ${how}`)];
   }
   if (!accountToken()) return loginForm();
   const rights = state.allows_changes ? "" : " · read-only";

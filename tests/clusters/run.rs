@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::io::Read;
+use std::ops::Range;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
@@ -11,6 +12,7 @@ use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use slotcore::base::assertions::fixed_seeds;
 
 use crate::{linux, program};
 
@@ -90,16 +92,22 @@ impl Simulation {
     }
 }
 
-/// Runs the seeds from 0 below `seeds_count`, or the one of `SLOTCORE_SIM_SEED`, whose log it also prints.
+/// The seeds that `SLOTCORE_SIM_FIRST` and `SLOTCORE_SIM_SEEDS` name, or else the [`fixed_seeds`] below `fixed_count`.
+pub fn seeds(fixed_count: u64) -> Range<u64> {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+    let first = number("SLOTCORE_SIM_FIRST").unwrap_or(0);
+    let seeds = number("SLOTCORE_SIM_SEEDS").map_or_else(|| fixed_seeds(fixed_count), |count| 0..count);
+    first + seeds.start..first + seeds.end
+}
+
+/// Runs the [`seeds`] below `seeds_count`, or the one of `SLOTCORE_SIM_SEED`, whose log it also prints.
 ///
 /// # Panics
 /// A seed fails. The message has the end of its log, and the command that replays it.
 pub fn simulate(seeds_count: u64, simulation: impl FnOnce(u64) + Send + 'static) {
     let simulation = Simulation::new(|seed, _| simulation(seed));
     let chosen: Option<u64> = std::env::var("SLOTCORE_SIM_SEED").ok().map(|seed| seed.parse().expect("a seed"));
-    let seeds_count = std::env::var("SLOTCORE_SIM_SEEDS").map_or(seeds_count, |count| count.parse().expect("a count"));
-    let first = std::env::var("SLOTCORE_SIM_FIRST").map_or(0, |first| first.parse().expect("a seed"));
-    for seed in chosen.map_or(first..first + seeds_count, |seed| seed..seed + 1) {
+    for seed in chosen.map_or_else(|| seeds(seeds_count), |seed| seed..seed + 1) {
         let Outcome { is_passed, log } = simulation.run(seed, "");
         if chosen.is_some() {
             print!("{log}");

@@ -64,7 +64,7 @@ fn live(seed: u64) -> (Plan, u64) {
     (plan, took_ms)
 }
 
-/// The one of `SLOTCORE_SIM_SEED`, or so many: from `SLOTCORE_SEED` on, or else new ones each time.
+/// The one of `SLOTCORE_SIM_SEED`, or so many: from `SLOTCORE_SEED` on, or else new ones each time. `tools/test` takes one.
 fn seeds(count: u64) -> std::ops::Range<u64> {
     if let Some(seed) = number_from_env("SLOTCORE_SIM_SEED") {
         return seed..seed + 1;
@@ -72,7 +72,8 @@ fn seeds(count: u64) -> std::ops::Range<u64> {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let first = number_from_env("SLOTCORE_SIM_FIRST").or_else(|| number_from_env("SLOTCORE_SEED"));
     let first = first.unwrap_or_else(|| now.map_or(1, |since| since.as_millis() as u64));
-    first..first + number_from_env("SLOTCORE_SIM_SEEDS").unwrap_or(count)
+    let fixed = slotcore::base::assertions::fixed_seeds(count);
+    first..first + number_from_env("SLOTCORE_SIM_SEEDS").unwrap_or(fixed.end - fixed.start)
 }
 
 /// Runs `live` with so many seeds. If one fails, prints the command that repeats it.

@@ -5,19 +5,29 @@ as_root() {
     if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi
 }
 
+can_install() {
+    command -v apt-get >/dev/null && { [ "$(id -u)" -eq 0 ] || { command -v sudo >/dev/null && sudo true; }; }
+}
+
+has_prometheus() {
+    [ -x target/prometheus/usr/bin/promtool ] || { command -v prometheus && command -v promtool; } >/dev/null
+}
+
 # Unpacks Debian's prometheus and promtool in target/prometheus if they are missing. The tests look there first. To
 # install the package would start a service, which listens on all addresses.
 unpack_prometheus() {
     local folder=target/prometheus packages=(prometheus) archive
-    if command -v prometheus >/dev/null && command -v promtool >/dev/null || [ -x "$folder/usr/bin/promtool" ]; then
-        return
-    fi
+    if has_prometheus; then return; fi
     echo "$0: unpacking prometheus in $folder"
-    as_root apt-get update -q
+    # With its own lists of packages, apt needs no root.
+    local lists=(-o "Dir::State::Lists=$PWD/$folder/lists" -o "Dir::Cache=$PWD/$folder/lists/cache"
+        -o "APT::Sandbox::User=$(id -un)")
+    mkdir -p "$folder"/lists/{partial,cache}
+    apt-get "${lists[@]}" update -qq
     # From Debian 13 on, promtool has its own package.
-    if apt-cache show promtool 2>/dev/null | grep '^Package: promtool$' >/dev/null; then packages+=(promtool); fi
-    mkdir -p "$folder"
-    (cd "$folder" && apt-get download -q "${packages[@]}")
+    if apt-cache "${lists[@]}" show promtool 2>/dev/null | grep '^Package: promtool$' >/dev/null; then packages+=(promtool); fi
+    (cd "$folder" && apt-get "${lists[@]}" download -qq "${packages[@]}")
+    rm -r "$folder/lists"
     for archive in "$folder"/*.deb; do
         dpkg-deb --extract "$archive" "$folder"
         rm "$archive"
@@ -45,6 +55,10 @@ install_packages() {
     command -v openssl >/dev/null || missing+=(openssl)
     python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
     if [ ${#missing[@]} -gt 0 ]; then
+        if ! can_install; then
+            echo "$0: without apt-get and root or sudo, install these yourself (Debian's names): ${missing[*]}" >&2
+            exit 1
+        fi
         echo "$0: installing ${missing[*]}"
         as_root apt-get update -q
         # The service that redis-server's package may start keeps to port 6379, which no test uses.

@@ -60,7 +60,7 @@ impl Kind {
         let answer = Command::new(program).arg("--version").output();
         let is_there = answer.as_ref().is_ok_and(|output| output.status.success());
         if !is_there {
-            let line = format!("SKIPPED {test}: {self:?} is not there: {program}\n");
+            let line = format!("SKIPPED {test}: {self:?} is not installed (tools/test does that with micromamba)\n");
             std::io::stderr().write_all(line.as_bytes()).expect("stderr");
         }
         is_there

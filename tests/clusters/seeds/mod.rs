@@ -33,11 +33,11 @@ use stage::{Phase, Stage};
 
 use crate::cluster::Cluster;
 use crate::linux::{self, Disk, Process};
-use slotcore::base::assertions::repetitions;
+use slotcore::base::assertions::{fixed_seeds, repetitions};
 
-use crate::run::{Outcome, Simulation};
+use crate::run::{Outcome, Simulation, seeds};
 
-/// `tools/test --long` runs the seeds from 0 below these, and `tools/test` a fifth of them.
+/// `tools/test --long` runs the seeds from 0 below these, and `.ci/run` a fifth of them.
 const DATA_SEEDS_COUNT: u32 = 60;
 const SYNC_SEEDS_COUNT: u32 = 30;
 const GROUP_SEEDS_COUNT: u32 = 40;
@@ -137,9 +137,9 @@ fn run_lives(life: Life, fixed_count: u32) {
         assert!(outcome.is_passed, "{}\n{}", reason(&outcome), replay_command(simulation, seed, &dropped));
         return;
     }
-    let first = number_from_env("SLOTCORE_SIM_FIRST").unwrap_or(0);
-    let count = number_from_env("SLOTCORE_SIM_SEEDS").unwrap_or(repetitions(fixed_count).into());
-    let failures = run_seeds(simulation, first..first + count);
+    let seeds = seeds(repetitions(fixed_count).into());
+    let count = seeds.end - seeds.start;
+    let failures = run_seeds(simulation, seeds);
     assert!(failures.is_empty(), "{} of {count} seeds have failed:\n{}", failures.len(), failures.join("\n"));
 }
 
@@ -167,7 +167,7 @@ fn random_topology() {
 fn the_same_seed_gives_the_same_log() {
     let simulation = Simulation::new(|seed, dropped| live(Life::Data, seed, dropped));
     let cores_count = |seed: &u64| Plan::draw(Life::Data, *seed, "").cores_count();
-    for cores in [1, 2, 4] {
+    for cores in fixed_seeds(3).map(|power| 1 << power) {
         let seed = (0..).find(|seed| cores_count(seed) == cores).expect("some seed has so many cores");
         let (first, second) = (simulation.run(seed, "").log, simulation.run(seed, "").log);
         assert!(first.contains("Ready to accept connections"), "the nodes have not run:\n{first}");

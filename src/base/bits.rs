@@ -34,9 +34,9 @@ const SEARCHED_BYTES: usize = 128;
 pub const FIELD_MAX_BITS: u32 = 64;
 const FIELD_MAX_BYTES: usize = 9;
 
-/// Four words that the compiler keeps in vector registers.
-type Lanes = [u64; 4];
-const LANES_BYTES: usize = size_of::<Lanes>();
+/// A count works on blocks of so many rows, each of so many words.
+const ROWS_COUNT: usize = 16;
+const COLUMNS_COUNT: usize = 16;
 
 /// How many bits are set.
 pub fn count_ones(bytes: &[u8]) -> u64 {
@@ -46,48 +46,51 @@ pub fn count_ones(bytes: &[u8]) -> u64 {
     )
 }
 
-/// Adds up vectors bit by bit (carry-save adders, after Harley and Seal), so that only one in eight has its bits counted.
+/// Adds up the words of each column bit by bit (carry-save adders, after Harley and Seal), so that only one in 16 has its bits
+/// counted. The compiler vectorises the loop over the columns, also at `opt-level` 2.
 #[inline(always)]
 fn count_by_vectors(bytes: &[u8]) -> u64 {
-    let (blocks, rest) = bytes.as_chunks::<{ 8 * LANES_BYTES }>();
-    let (mut ones, mut twos, mut fours) = (Lanes::default(), Lanes::default(), Lanes::default());
-    let mut eights_count = 0;
+    let (blocks, rest) = bytes.as_chunks::<{ ROWS_COUNT * COLUMNS_COUNT * WORD_BYTES }>();
+    if blocks.is_empty() {
+        return count_words(rest);
+    }
+    let [mut ones, mut twos, mut fours, mut eights] = [[0; COLUMNS_COUNT]; 4];
+    let mut sixteens_count = 0;
     for block in blocks {
         // The CPU's own prefetching stops at the end of each page.
         (0..block.len()).step_by(64).for_each(|line| prefetch(block.as_ptr().wrapping_add(PREFETCHED_BYTES + line)));
-        let (vectors, _) = block.as_chunks::<LANES_BYTES>();
-        let mut carries_of_two = [Lanes::default(); 4];
-        for (carry, pair) in carries_of_two.iter_mut().zip(vectors.as_chunks::<2>().0) {
-            (ones, *carry) = add_bits(ones, lanes(&pair[0]), lanes(&pair[1]));
+        let (words, _) = block.as_chunks::<WORD_BYTES>();
+        for column in 0..COLUMNS_COUNT {
+            let word = |row: usize| u64::from_ne_bytes(words[row * COLUMNS_COUNT + column]);
+            let (one, two) = (&mut ones[column], &mut twos[column]);
+            let carries = [
+                add_four(one, two, [word(0), word(1), word(2), word(3)]),
+                add_four(one, two, [word(4), word(5), word(6), word(7)]),
+                add_four(one, two, [word(8), word(9), word(10), word(11)]),
+                add_four(one, two, [word(12), word(13), word(14), word(15)]),
+            ];
+            sixteens_count += u64::from(add_four(&mut fours[column], &mut eights[column], carries).count_ones());
         }
-        let [first, second, third, fourth] = carries_of_two;
-        let (sum, low) = add_bits(twos, first, second);
-        let (sum, high) = add_bits(sum, third, fourth);
-        twos = sum;
-        let (sum, eights) = add_bits(fours, low, high);
-        fours = sum;
-        eights_count += count_lanes(&eights);
     }
-    8 * eights_count + 4 * count_lanes(&fours) + 2 * count_lanes(&twos) + count_lanes(&ones) + count_words(rest)
+    let mut count = sixteens_count;
+    for sums in [eights, fours, twos, ones] {
+        count = 2 * count + sums.iter().map(|word| u64::from(word.count_ones())).sum::<u64>();
+    }
+    count + count_words(rest)
 }
 
+/// Adds four bits to the counter of two bits in each place of `low` and `high`. Returns the carries.
 #[inline(always)]
-fn lanes(bytes: &[u8; LANES_BYTES]) -> Lanes {
-    let (words, _) = bytes.as_chunks::<WORD_BYTES>();
-    std::array::from_fn(|lane| u64::from_ne_bytes(words[lane]))
+fn add_four(low: &mut u64, high: &mut u64, [a, b, c, d]: [u64; 4]) -> u64 {
+    add_two(high, add_two(low, a, b), add_two(low, c, d))
 }
 
-/// The sum of three bits in each place: what stays and what is carried.
+/// Adds two bits to each bit of `sum`. Returns the carries.
 #[inline(always)]
-fn add_bits(a: Lanes, b: Lanes, c: Lanes) -> (Lanes, Lanes) {
-    let sum = std::array::from_fn(|lane| a[lane] ^ b[lane] ^ c[lane]);
-    let carry = std::array::from_fn(|lane| (a[lane] & b[lane]) | ((a[lane] ^ b[lane]) & c[lane]));
-    (sum, carry)
-}
-
-#[inline(always)]
-fn count_lanes(lanes: &Lanes) -> u64 {
-    lanes.iter().map(|word| u64::from(word.count_ones())).sum()
+fn add_two(sum: &mut u64, a: u64, b: u64) -> u64 {
+    let carries = (a & b) | ((a ^ b) & *sum);
+    *sum ^= a ^ b;
+    carries
 }
 
 #[inline(always)]
@@ -281,7 +284,7 @@ mod tests {
     #[test]
     fn counts_and_finds_what_a_walk_over_the_bits_finds() {
         let mut random = Random::new(1);
-        for len in [0, 1, 2, 7, 8, 9, 31, 33, 255, 256, 257, 1000] {
+        for len in [0, 1, 2, 7, 8, 9, 31, 33, 255, 256, 257, 1000, 2048, 6200] {
             let bytes = random_bytes(&mut random, len);
             let bits = len as u64 * 8;
             assert_eq!(count_ones(&bytes), (0..bits).filter(|at| bit(&bytes, *at)).count() as u64, "{len}");

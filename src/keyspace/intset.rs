@@ -52,6 +52,11 @@ impl IntSet {
     pub fn from_integers(mut integers: Vec<i64>) -> IntSet {
         integers.sort_unstable();
         integers.dedup();
+        IntSet::from_ascending(&integers)
+    }
+
+    /// A set of integers that ascend strictly.
+    pub fn from_ascending(integers: &[i64]) -> IntSet {
         let ends = [integers.first(), integers.last()];
         let width = ends.into_iter().flatten().map(|integer| width_of(*integer)).max().unwrap_or(0);
         if width == 0 {
@@ -59,8 +64,10 @@ impl IntSet {
         }
         let mut set = IntSet::new();
         let mut bytes = header(width, integers.len());
-        for integer in &integers {
-            bytes.extend_from_slice(&integer.to_le_bytes()[..width]);
+        match width {
+            2 => bytes.extend(integers.iter().flat_map(|integer| (*integer as i16).to_le_bytes())),
+            4 => bytes.extend(integers.iter().flat_map(|integer| (*integer as i32).to_le_bytes())),
+            _ => bytes.extend(integers.iter().flat_map(|integer| integer.to_le_bytes())),
         }
         set.put(bytes, integers.len());
         set
@@ -105,6 +112,35 @@ impl IntSet {
     /// All integers, ascending.
     pub fn iter(&self) -> impl Iterator<Item = i64> + Clone + '_ {
         (0..self.len()).map(|index| self.at(index))
+    }
+
+    /// Merges `others`, which ascend strictly, with the integers of this set. `keeps` is asked for each integer whether it
+    /// is in `others`, and whether it is in the set. No branch of the loop depends on the integers.
+    #[inline]
+    pub fn merge(&self, others: &[i64], keeps: impl Fn(bool, bool) -> bool) -> Vec<i64> {
+        let own = self.to_vec();
+        let mut merged = vec![0; others.len() + own.len()];
+        let (mut at_others, mut at_own, mut count) = (0, 0, 0);
+        while let (Some(&other), Some(&integer)) = (others.get(at_others), own.get(at_own)) {
+            merged[count] = other.min(integer);
+            count += usize::from(keeps(other <= integer, integer <= other));
+            at_others += usize::from(other <= integer);
+            at_own += usize::from(integer <= other);
+        }
+        merged.truncate(count);
+        merged.extend_from_slice(if keeps(true, false) { &others[at_others..] } else { &[] });
+        merged.extend_from_slice(if keeps(false, true) { &own[at_own..] } else { &[] });
+        merged
+    }
+
+    /// All integers, ascending.
+    pub fn to_vec(&self) -> Vec<i64> {
+        let integers = self.bytes.get(HEADER_BYTES..).unwrap_or_default();
+        match self.width() {
+            2 => integers.as_chunks().0.iter().map(|bytes| i16::from_le_bytes(*bytes).into()).collect(),
+            4 => integers.as_chunks().0.iter().map(|bytes| i32::from_le_bytes(*bytes).into()).collect(),
+            _ => integers.as_chunks().0.iter().map(|bytes| i64::from_le_bytes(*bytes)).collect(),
+        }
     }
 
     #[inline]

@@ -12,6 +12,9 @@ use crate::base::number::parse_i64;
 use crate::base::random::Random;
 use crate::base::sharing::Share;
 
+/// If one set of integers is so many times larger than another, searching it is quicker than merging the two.
+const MERGED_RATIO_MAX: usize = 8;
+
 /// When a set leaves its small forms.
 #[derive(Clone, Copy, Debug)]
 pub struct SetLimits {
@@ -86,19 +89,36 @@ impl Set {
     /// members one by one would search and move for each.
     pub fn union_of_integers(sets: &[&Set], limits: SetLimits) -> Option<Set> {
         let mut union: Vec<i64> = Vec::new();
-        for (index, set) in sets.iter().enumerate() {
+        for set in sets {
             let Form::Integers(integers) = &set.form else { return None };
-            union.extend(integers.iter());
-            if index + 1 == sets.len() || union.len() as u64 > 2 * limits.intset_max() {
-                // The stable sort merges runs that are sorted already.
-                union.sort();
-                union.dedup();
-                if union.len() as u64 > limits.intset_max() {
-                    return None;
+            if integers.len() * MERGED_RATIO_MAX < union.len() {
+                for integer in integers.iter() {
+                    _ = union.binary_search(&integer).map_err(|place| union.insert(place, integer));
                 }
+            } else {
+                union = integers.merge(&union, |_, _| true);
+            }
+            if union.len() as u64 > limits.intset_max() {
+                return None;
             }
         }
-        Some(Set::from_intset(IntSet::from_integers(union)))
+        Some(Set::from_intset(IntSet::from_ascending(&union)))
+    }
+
+    /// The members of this set that are in all `others`, or without `are_common` in none of them. `None` unless all are sets of
+    /// integers, and this one is within the limit of that form.
+    pub fn filter_integers(&self, others: &[&Set], are_common: bool, limits: SetLimits) -> Option<Set> {
+        let Form::Integers(own) = &self.form else { return None };
+        let mut kept = (own.len() as u64 <= limits.intset_max()).then(|| own.to_vec())?;
+        for other in others {
+            let Form::Integers(integers) = &other.form else { return None };
+            if kept.len() * MERGED_RATIO_MAX < integers.len() {
+                kept.retain(|integer| integers.contains(*integer) == are_common);
+            } else {
+                kept = integers.merge(&kept, |is_kept, is_in_other| is_kept & (is_in_other == are_common));
+            }
+        }
+        Some(Set::from_intset(IntSet::from_ascending(&kept)))
     }
 
     /// See [`Set::from_intset`].

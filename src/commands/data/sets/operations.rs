@@ -27,6 +27,10 @@ fn sinter(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         cx.reply.set(0);
         return Ok(());
     };
+    if let Some(common) = sets[0].filter_integers(&sets[1..], true, limits(cx.config)) {
+        reply_members(&mut cx.reply, &common);
+        return Ok(());
+    }
     let deferred = cx.reply.begin_set();
     let mut count = 0;
     for member in intersection(&sets) {
@@ -76,6 +80,9 @@ fn sinterstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let keys = keys_from(cx, args, 2);
     let sets = sources(cx.keyspace, cx.db(), &keys)?;
     let result = smallest_first(sets).map_or_else(Set::default, |sets| {
+        if let Some(common) = sets[0].filter_integers(&sets[1..], true, limits) {
+            return common;
+        }
         let mut result = match sets.first().map(|set| set.form()) {
             Some(SetForm::Integers(_)) => Set::default(),
             _ => Set::small(),
@@ -251,6 +258,11 @@ impl<'s> Difference<'s> {
     }
 
     fn result(&self, limits: SetLimits) -> Set {
+        if let Difference::Ask { first, others } = self
+            && let Some(rest) = first.filter_integers(others, false, limits)
+        {
+            return rest;
+        }
         let mut result = Set::default();
         match self {
             Difference::Empty => {}

@@ -29,6 +29,13 @@ struct FoundInSlot {
 }
 
 impl Found {
+    /// With room for about so many keys, unless they are very many.
+    fn with_room(keys_count: usize) -> Found {
+        const BULK_BYTES: usize = 64;
+        let keys_count = keys_count.min(128);
+        Found { bulks: Vec::with_capacity(keys_count * BULK_BYTES), slots: Vec::with_capacity(keys_count) }
+    }
+
     fn push(&mut self, slot: Slot, key: &[u8]) {
         Reply::append_bulk(&mut self.bulks, key);
         let end = self.bulks.len();
@@ -53,9 +60,9 @@ impl Found {
     }
 }
 
-fn reply_found(reply: &mut Reply<'_>, all: &[Found]) {
-    reply.array(all.iter().map(Found::keys_count).sum());
-    all.iter().for_each(|found| reply.raw(&found.bulks));
+fn reply_found<'a>(reply: &mut Reply<'_>, all: impl Iterator<Item = &'a Found> + Clone) {
+    reply.array(all.clone().map(Found::keys_count).sum());
+    all.for_each(|found| reply.raw(&found.bulks));
 }
 
 /// SCAN's arguments.
@@ -109,7 +116,7 @@ struct ScanShare {
 /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]: up to `count` keys of each core.
 fn scan_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let scan = Scan::parse(args)?;
-    let mut found = Found::default();
+    let mut found = Found::with_room(scan.count);
     let (cursor, end_slot) = match scan.pattern.and_then(slot_of_pattern) {
         Some(slot) => (scan.cursor.max(ScanCursor::before(slot)), slot.index() + 1),
         None => (scan.cursor, SLOTS_COUNT),
@@ -136,8 +143,7 @@ fn scan_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandRe
     }
     cx.reply.array(2);
     cx.reply.bulk_integer(next.get() as i64);
-    let found: Vec<Found> = shares.into_iter().map(|share| share.found).collect();
-    reply_found(&mut cx.reply, &found);
+    reply_found(&mut cx.reply, shares.iter().map(|share| &share.found));
     Ok(())
 }
 
@@ -163,7 +169,7 @@ fn keys_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
 
 fn keys_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     let found: Vec<Found> = parts.into_iter().map(Part::take).collect();
-    reply_found(&mut cx.reply, &found);
+    reply_found(&mut cx.reply, found.iter());
     Ok(())
 }
 

@@ -540,12 +540,26 @@ fn percent(part: u64, whole: u64) -> f64 {
     ratio(part, whole) * 100.0
 }
 
+/// The same as `{:.2}`, which is slow, above all for round numbers.
+pub fn two_decimals(number: f64) -> String {
+    let hundredths = number * 100.0;
+    let rounded = (hundredths + 0.5) as u32;
+    // Near a tie, the error of the product could decide.
+    if !(number.is_sign_positive() && (hundredths - f64::from(rounded)).abs() < 0.499) {
+        return format!("{number:.2}");
+    }
+    let mut text = String::with_capacity(16);
+    text.push_str(itoa::Buffer::new().format(rounded / 100));
+    text.extend([b'.', b'0' + (rounded / 10 % 10) as u8, b'0' + (rounded % 10) as u8].map(char::from));
+    text
+}
+
 /// A number of bytes as INFO shows it to people: `1.50K`.
 pub fn human(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["K", "M", "G", "T", "P"];
     let power = (bytes.max(1).ilog2() / 10) as usize;
     match power {
-        1..=5 => format!("{:.2}{}", bytes as f64 / (1u64 << (10 * power)) as f64, UNITS[power - 1]),
+        1..=5 => two_decimals(bytes as f64 / (1u64 << (10 * power)) as f64) + UNITS[power - 1],
         _ => format!("{bytes}B"),
     }
 }
@@ -553,6 +567,14 @@ pub fn human(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn two_decimals_are_those_of_the_standard_library() {
+        let fractions = (0..3000).flat_map(|count| [1000.0, 1024.0].map(|divisor| f64::from(count) / divisor));
+        for number in fractions.chain([-0.0, -1.5, 1e12, f64::NAN, f64::INFINITY]) {
+            assert_eq!(two_decimals(number), format!("{number:.2}"));
+        }
+    }
 
     #[test]
     fn bytes_are_shown_with_the_unit_below_them() {

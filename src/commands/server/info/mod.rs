@@ -11,6 +11,8 @@ pub use common::CommonFigures;
 pub use fields::{FIELDS, Field, Section, Show};
 pub use figures::{CoreFigures, DatabaseFigures, Figures, Share, Wanted, human, ratio};
 
+use std::sync::LazyLock;
+
 use crate::commands::Reach;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
@@ -45,7 +47,9 @@ fn sections(args: &Args<'_>) -> Vec<Section> {
             || default && section.is_default()
             || asked.iter().any(|argument| section.is_named(argument))
     };
-    Section::ALL.into_iter().filter(wanted).collect()
+    let mut sections = Section::ALL.to_vec();
+    sections.retain(wanted);
+    sections
 }
 
 /// Whether this INFO shows the memory of clients.
@@ -101,18 +105,32 @@ fn info_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Comman
     for section in sections.into_iter().filter(|section| *section != Section::Group || figures.group.is_some()) {
         let gap = if text.is_empty() { "" } else { "\r\n" };
         [gap, "# ", section.title(), "\r\n"].iter().for_each(|part| text.extend_from_slice(part.as_bytes()));
-        let fields = FIELDS.iter().skip_while(|field| field.section != section);
-        fields.take_while(|field| field.section == section).for_each(|field| append(field, &figures, &mut text));
+        fields_of(section).iter().for_each(|field| append(field, &figures, &mut text));
     }
     cx.reply.verbatim("txt", &text);
     Ok(())
 }
 
+/// The rows of a section.
+fn fields_of(section: Section) -> &'static [Field] {
+    static RUNS: LazyLock<Vec<&[Field]>> = LazyLock::new(|| FIELDS.chunk_by(|a, b| a.section == b.section).collect());
+    RUNS.iter().find(|run| run[0].section == section).copied().unwrap_or_default()
+}
+
 fn append(field: &Field, figures: &Figures<'_>, text: &mut Vec<u8>) {
-    if let Some(value) = field.value(figures) {
+    let mut digits = itoa::Buffer::new();
+    let value = match field.show {
+        Show::Integer(value) => Some(value(figures, &mut digits).into()),
+        _ => field.value(figures),
+    };
+    if let Some(value) = value {
         text.extend_from_slice(field.name.as_bytes());
         text.push(b':');
-        text.extend_from_slice(value.as_bytes());
+        match *value.as_bytes() {
+            // Most values are 0, which is not worth a call of `memcpy`.
+            [digit] => text.push(digit),
+            ref bytes => text.extend_from_slice(bytes),
+        }
         return text.extend_from_slice(b"\r\n");
     }
     let mut put = |parts: &[&[u8]]| parts.iter().for_each(|part| text.extend_from_slice(part));

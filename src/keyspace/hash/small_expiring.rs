@@ -23,6 +23,8 @@ const MORE_BIT: u8 = 0x80;
 
 /// A field, its value and its expiry.
 pub type Record<'a> = (&'a [u8], &'a [u8], Option<UnixMillis>);
+/// The bytes of a record, and its expiry.
+type Located = (Range<usize>, Option<UnixMillis>);
 
 #[derive(Clone, Debug)]
 pub struct SmallExpiring(Box<[u8]>);
@@ -112,11 +114,22 @@ impl SmallExpiring {
 
     /// Sets a field, and returns whether it is new. The expiry is [`clamped`]. A field that keeps its expiry keeps its place.
     pub fn insert(&mut self, field: &[u8], value: &[u8], expiry: Option<UnixMillis>) -> bool {
-        let expiry = expiry.map(clamped);
-        let found = self.locate(|(other, ..)| other == field);
+        let found = self.locate(HEADER_BYTES, |(other, ..)| other == field);
+        let is_new = found.is_none();
+        self.0 = self.with_record((field, value, expiry.map(clamped)), found);
+        is_new
+    }
+
+    /// The bytes of this hash with a record at the place of its expiry, and without the record that was `found` for its field.
+    fn with_record(&self, (field, value, expiry): Record<'_>, found: Option<Located>) -> Box<[u8]> {
+        let first_later = |from| {
+            self.locate(from, |(.., other)| rank(other) > rank(expiry)).map_or(self.0.len(), |(later, _)| later.start)
+        };
         let place = match &found {
             Some((old, old_expiry)) if *old_expiry == expiry => old.start,
-            _ => self.locate(|(.., other)| rank(other) > rank(expiry)).map_or(self.0.len(), |(later, _)| later.start),
+            _ if expiry.is_none() => self.0.len(),
+            Some((old, old_expiry)) if rank(*old_expiry) < rank(expiry) => first_later(old.end),
+            _ => first_later(HEADER_BYTES),
         };
         let is_new = found.is_none();
         let old = found.map_or(place..place, |(old, _)| old);
@@ -125,8 +138,7 @@ impl SmallExpiring {
         self.copy_except(HEADER_BYTES..place, &old, &mut bytes);
         write_record((field, value, expiry), &mut bytes);
         self.copy_except(place..self.0.len(), &old, &mut bytes);
-        self.0 = bytes.into();
-        is_new
+        bytes.into()
     }
 
     /// These records after [`SmallExpiring::insert`] of each pair of a field and a value. They are read and written once.
@@ -165,6 +177,11 @@ impl SmallExpiring {
     /// See `Hash::edit_fields`. The records are read and written once, however many fields there are. Returns whether any
     /// has changed.
     pub fn edit_fields(&mut self, fields: &[&[u8]], decide: Decide<'_>) -> bool {
+        /// So few fields are found and moved one by one in less time than all records are sorted.
+        const MOVED_FIELDS_MAX: usize = 3;
+        if fields.len() <= MOVED_FIELDS_MAX {
+            return fields.iter().fold(false, |has_changed, field| self.edit_field(field, decide) | has_changed);
+        }
         // Each record with its place among those of the same expiry. A changed one goes behind the others.
         let mut records = Vec::with_capacity(self.len());
         records.extend(self.iter().zip(0..).map(Some));
@@ -191,21 +208,40 @@ impl SmallExpiring {
         changes_count > 0
     }
 
+    /// Edits one field as `decide` says, and returns whether it has changed.
+    fn edit_field(&mut self, field: &[u8], decide: Decide<'_>) -> bool {
+        let place = self.locate(HEADER_BYTES, |(other, ..)| other == field).map(|(place, _)| place);
+        let record = place.clone().and_then(|place| Iter(&self.0[place]).next());
+        let edit = decide(record.map(|(_, value, expiry)| (Element::Bytes(value), expiry)));
+        let Some((place, (_, value, old))) = place.zip(record) else { return false };
+        match edit {
+            FieldEdit::Expire(new) if new.map(clamped) != old => {
+                self.0 = self.with_record((field, value, new.map(clamped)), Some((place, old)));
+            }
+            FieldEdit::Keep | FieldEdit::Expire(_) => return false,
+            FieldEdit::Remove => self.remove_at(place),
+        }
+        true
+    }
+
     /// Removes a field, and returns whether it was there.
     pub fn remove(&mut self, field: &[u8]) -> bool {
-        let Some((old, _)) = self.locate(|(other, ..)| other == field) else { return false };
+        self.locate(HEADER_BYTES, |(other, ..)| other == field).map(|(old, _)| self.remove_at(old)).is_some()
+    }
+
+    /// Removes the record that has these bytes.
+    fn remove_at(&mut self, old: Range<usize>) {
         let header = header(self.len() - 1, self.has_outgrown());
         self.0 = [&header[..], &self.0[HEADER_BYTES..old.start], &self.0[old.end..]].concat().into();
-        true
     }
 
     pub(in crate::keyspace) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
         mover.bytes(&mut self.0);
     }
 
-    /// The bytes and the expiry of the first record that `is_wanted`.
-    fn locate(&self, is_wanted: impl Fn(Record<'_>) -> bool) -> Option<(Range<usize>, Option<UnixMillis>)> {
-        let mut records = self.iter();
+    /// The first record that `is_wanted`, from the one at the offset `from` on.
+    fn locate(&self, from: usize, is_wanted: impl Fn(Record<'_>) -> bool) -> Option<Located> {
+        let mut records = Iter(&self.0[from..]);
         loop {
             let start = self.0.len() - records.0.len();
             let record = records.next()?;
@@ -277,6 +313,7 @@ fn write_record(record @ (field, value, expiry): Record<'_>, out: &mut Vec<u8>) 
 pub struct Iter<'a>(&'a [u8]);
 
 impl Iter<'_> {
+    #[inline]
     fn number(&mut self) -> Option<usize> {
         let (mut number, mut shift) = (0, 0);
         loop {
@@ -289,6 +326,7 @@ impl Iter<'_> {
         }
     }
 
+    #[inline]
     fn expiry(&mut self) -> Option<UnixMillis> {
         let mut bytes = [0; size_of::<i64>()];
         bytes[..EXPIRY_BYTES].copy_from_slice(self.0.split_off(..EXPIRY_BYTES)?);

@@ -135,6 +135,28 @@ fn a_change_below_a_name_with_an_escape_records_only_the_value_around_it() {
 }
 
 #[test]
+fn a_change_below_a_name_with_an_escape_in_a_large_object_is_recorded_as_a_patch() {
+    let server = Server::slotcore(&["--appendonly", "yes", "--cores", "1", "--enable-debug-command", "yes"]);
+    let mut client = server.connect();
+    client.must(&format!(r#"JSON.SET k $ {{"b\\":{{"n":1,"o":{{"x":1}},"a":[1,null]}},"z":"{}"}}"#, "z".repeat(5000)));
+    for (change, is_short) in [
+        (r#"JSON.NUMINCRBY k $["b\\"].n 4"#, true),
+        (r#"JSON.SET k $["b\\"].o {"y":[null],"e":{}}"#, true),
+        (r#"JSON.DEL k $["b\\"].a[0]"#, true),
+        (r#"JSON.DEL k $["b\\"].n"#, true),
+        (r#"JSON.SET k $["b\\"].new 1.0"#, true),
+        (r#"JSON.SET k $["b\\"].o {"y":null}"#, false),
+    ] {
+        let before_bytes = aof::bytes(&server).len();
+        client.must(change);
+        assert_eq!(aof::bytes(&server).len() - before_bytes < 500, is_short, "{change}");
+        let document = client.must("JSON.GET k");
+        client.must("DEBUG LOADAOF");
+        assert_eq!(client.must("JSON.GET k"), document, "{change}");
+    }
+}
+
+#[test]
 fn values_arrive_whole_by_migrate_by_backup_and_in_chunks() {
     let [source, target] = [(); 2].map(|()| node(Kind::Slotcore, &[]));
     write_all(&source);

@@ -8,6 +8,7 @@
 mod arrays;
 mod get;
 mod inspect;
+mod patches;
 mod precision;
 mod scalars;
 mod set;

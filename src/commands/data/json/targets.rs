@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 
-use super::{NO_KEY, OTHER_TYPE, PathText, budget, bytes_max, strictness};
+use super::{NO_KEY, OTHER_TYPE, PathText, budget, bytes_max, patches, strictness};
 use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
@@ -140,7 +140,8 @@ impl Targets {
     }
 
     /// Lets `record` record about `record_bytes` for each target, with its location and its path. Records the value
-    /// around all targets instead if that is shorter, or if a path needs escapes, which Redis gets wrong in writes.
+    /// around all targets instead if that is shorter, or if a path needs escapes, which Redis gets wrong in writes. If that
+    /// value is large and has a single target, records `patches` for it.
     pub fn journal_each_by(
         &self,
         cx: &mut DataContext<'_>,
@@ -161,14 +162,20 @@ impl Targets {
         let ancestor = locations().next().filter(|_| needs_escapes || may_be_long).and_then(|first| {
             let ancestor = first.plain_ancestor(locations());
             let is_better = |value: &Json<'_>| needs_escapes || records_bytes > value.size_bytes();
-            let text = before_write(cx, key, |root| {
-                let value = root.and_then(|root| ancestor.steps().try_fold(root, Json::child));
-                Ok(value.filter(is_better).map(Json::to_text))
+            let commands = before_write(cx, key, |root| {
+                let value = root.and_then(|root| ancestor.steps().try_fold(root, Json::child)).filter(is_better);
+                let large = value.filter(|value| self.len() == 1 && value.size_bytes() > SHORT_BYTES_MAX);
+                Ok(match large.and_then(|value| patches::for_change(value, first.steps().skip(ancestor.depth()))) {
+                    Some(patches) => Some(("JSON.MERGE", patches)),
+                    None => value.map(|value| ("JSON.SET", vec![value.to_text()])),
+                })
             });
-            Some((ancestor, text.ok()??))
+            Some((ancestor.to_path(), commands.ok()??))
         });
         match ancestor {
-            Some((location, text)) => cx.journal_as(&[b"JSON.SET", key, &location.to_path(), &text]),
+            Some((path, (name, texts))) => {
+                texts.iter().for_each(|text| cx.journal_as(&[name.as_bytes(), key, &path, text]))
+            }
             None => self.iter().for_each(|(location, _)| record(cx, location, &location.to_path())),
         }
     }

@@ -69,7 +69,12 @@ impl<'a> Matcher<'a> {
     /// # Errors
     /// The pattern has a fault, or the script was killed.
     pub fn find(&mut self, from: usize, is_anchored: bool) -> Result<Option<Range<usize>>, Error> {
-        for start in from..self.subject.len() + 1 {
+        let first = if is_anchored { None } else { first_class(self.pattern) };
+        let mut start = from;
+        while start <= self.subject.len() {
+            if let Some(class) = first {
+                start = self.end_of_run(start, class, false)?;
+            }
             self.captures_count = 0;
             if let Some(end) = self.match_rest(start, self.pattern)? {
                 return Ok(Some(start..end));
@@ -77,6 +82,7 @@ impl<'a> Matcher<'a> {
             if is_anchored {
                 break;
             }
+            start += 1;
         }
         Ok(None)
     }
@@ -126,15 +132,37 @@ impl<'a> Matcher<'a> {
     /// Whether the subject has a byte of this class at `at`.
     #[inline]
     fn is_at(&self, at: usize, class: Class<'_>) -> Result<bool, Killed> {
-        self.watchdog.spend(if let Class::Set(set) = class { set.len() } else { 1 })?;
+        self.watchdog.spend(class.work())?;
         Ok(self.subject.get(at).is_some_and(|byte| class.contains(*byte)))
+    }
+
+    /// The end of the bytes from `at` on that are all in the class, or without `is_inside` all outside of it.
+    #[inline]
+    fn end_of_run(&self, mut at: usize, class: Class<'_>, is_inside: bool) -> Result<usize, Killed> {
+        /// The watchdog hears of the work after so many bytes.
+        const STRIDE_BYTES: usize = 64;
+        for stride in self.subject[at..].chunks(STRIDE_BYTES) {
+            let end = match class {
+                Class::Any => (!is_inside).then_some(0),
+                Class::Byte(expected) => stride.iter().position(|byte| (*byte == expected) != is_inside),
+                Class::Escaped(letter) => stride.iter().position(|byte| escape_contains(letter, *byte) != is_inside),
+                Class::Set(_) => stride.iter().position(|byte| class.contains(*byte) != is_inside),
+            };
+            let count = end.unwrap_or(stride.len());
+            self.watchdog.spend((count + 1) * class.work())?;
+            at += count;
+            if end.is_some() {
+                break;
+            }
+        }
+        Ok(at)
     }
 
     /// `*` and `+`: as many bytes of the class as let the rest match, and at least `count_min`.
     fn match_longest(&mut self, at: usize, class: Class<'_>, count_min: usize, rest: &'a [u8]) -> End {
-        let mut last = at;
-        while self.is_at(last, class)? {
-            last += 1;
+        let last = self.end_of_run(at, class, true)?;
+        if rest.is_empty() {
+            return Ok((last >= at + count_min).then_some(last));
         }
         for next in (at + count_min..last + 1).rev() {
             if let Some(end) = self.match_rest(next, rest)? {
@@ -231,6 +259,12 @@ enum Class<'a> {
 }
 
 impl Class<'_> {
+    /// What the test of one byte counts for the watchdog.
+    #[inline]
+    fn work(self) -> usize {
+        if let Class::Set(set) = self { set.len() } else { 1 }
+    }
+
     #[inline]
     fn contains(self, byte: u8) -> bool {
         match self {
@@ -241,6 +275,17 @@ impl Class<'_> {
             Class::Set(members) => set_contains(members, byte),
         }
     }
+}
+
+/// The class that the first byte of every match is in, if the beginning of the pattern shows one.
+#[inline]
+fn first_class(pattern: &[u8]) -> Option<Class<'_>> {
+    let pattern = pattern.strip_prefix(b"(").unwrap_or(pattern);
+    if matches!(pattern, [b'$'] | [b'(' | b')', ..] | [b'%', b'b' | b'f' | b'0'..=b'9', ..]) {
+        return None;
+    }
+    let (class, rest) = split_class(pattern).ok()?;
+    (!matches!(rest, [b'*' | b'-' | b'?', ..])).then_some(class)
 }
 
 /// Splits a pattern that is not empty into its first class and the rest.
@@ -283,8 +328,22 @@ fn set_contains(mut members: &[u8], byte: u8) -> bool {
 }
 
 /// Whether `%letter` matches the byte. A capital stands for the complement of a class, and anything else for itself.
-#[inline]
+#[inline(always)]
 fn escape_contains(letter: u8, byte: u8) -> bool {
+    /// For each letter, a bit for each byte.
+    static MATCHES: [[u64; 4]; 256] = {
+        let (mut table, mut pair) = ([[0; 4]; 256], 0);
+        while pair < 256 * 256 {
+            table[pair / 256][pair % 256 / 64] |= (is_in_escape((pair / 256) as u8, pair as u8) as u64) << (pair % 64);
+            pair += 1;
+        }
+        table
+    };
+    MATCHES[usize::from(letter)][usize::from(byte / 64)] >> (byte % 64) & 1 != 0
+}
+
+/// The definition of [`escape_contains`].
+const fn is_in_escape(letter: u8, byte: u8) -> bool {
     let is_in_class = match letter.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
         b'c' => byte.is_ascii_control(),

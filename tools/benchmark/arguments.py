@@ -29,6 +29,8 @@ WITH_OPTIONS = (
     search,
     page,
 )
+# The measurements that have a column for `--before`.
+WITH_BEFORE = ("redis-benchmark", "shards", "mixes", "commands", "scaling")
 POSITIVE = "rounds seconds clients keyspace io_threads load_threads cycles steady_seconds cache_mib".split()
 POSITIVE += "search_cores search_documents search_wait_documents".split()
 DESCRIPTION = """\
@@ -45,10 +47,10 @@ table shows medians over the rounds. Ratios matter, absolute values belong to th
     tools/bench --only get --pipelines 16 --rounds 5 --json out.json
     tools/bench --only get,set --cores 1 --epoll --rounds 5
     tools/bench --only get,set --tls --acl
-    tools/bench --only commands --peers redis --redis 'old/slotcore --port {port} --dir {dir} --cores 1'
+    tools/bench --only redis-benchmark,shards --before HEAD~10
     tools/bench --server 'other=other-server --port {port} --dir {dir} --save ""'
 
-slotcore is target/release/slotcore (built when missing). Its two-core run is a one-node cluster that owns all slots, so
+slotcore is built with the profile local, as in the README. Its two-core run is a one-node cluster with all slots, so
 that half of the requests reach a core that does not own their key. Needs redis-server and redis-benchmark.
 The variables REDIS8 and VALKEY9 name the peers' programs; the first lines of the output have all versions.
 Every command line without `--bind` gets `--bind 127.0.0.1`.
@@ -76,7 +78,7 @@ def make_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--command",
         help="only rows that contain this: of commands, shards, mixes, projection, scaling, defaults, "
-        "complexity, growth and pauses",
+        "redis-benchmark, complexity, growth and pauses",
     )
     parser.add_argument("--pipelines", type=number_list, help="default 1,16,64; with --tls 1,16")
     parser.add_argument(
@@ -109,7 +111,7 @@ def implied(options: argparse.Namespace) -> set[str]:
     """The names of `--only`, with the measurements that they stand for."""
     names = set(options.only)
     if "page" in names:
-        names |= {one.name for one in TABLE if one.page}
+        names |= {one.name for one in TABLE if one.page and page.has_table(options.page, one.page)}
     if "projection" in names:
         names.add("projection-costs")
     if "scaling" in names and curve.is_wanted(options):
@@ -134,8 +136,10 @@ def parse() -> argparse.Namespace:
     options.pipelines = options.pipelines or (tls_and_users.PIPELINES if options.tls else [1, 16, 64])
     if is_secured and not set(options.only) <= set(tls_and_users.TESTS):
         parser.error("--tls and --acl go with --only get,set")
-    if (options.rows or options.before) and "scaling" not in options.only:
-        parser.error("--rows and --before go with --only scaling")
+    if options.rows and "scaling" not in options.only:
+        parser.error("--rows goes with --only scaling")
+    if options.before and not set(WITH_BEFORE) & set(options.only):
+        parser.error(f"--before goes with --only {','.join(WITH_BEFORE)}")
     if options.chart and not {"scaling", "curve"} & set(options.only):
         parser.error("--chart goes with --only curve or --only scaling")
     for path in filter(None, (options.chart, options.json)):
@@ -145,4 +149,6 @@ def parse() -> argparse.Namespace:
     if unknown:
         parser.error(f"--only does not know {', '.join(sorted(unknown))}")
     options.only = implied(options)
+    if options.only == {"page"}:
+        parser.error(f"{options.page} has no line <!-- NAME --> for a table")
     return options

@@ -13,7 +13,18 @@ from benchmark.replicas import group_port, replication, stream, sync_mode
 from benchmark.rounds import Report
 from benchmark.run import Run
 from benchmark.search import parts as search
-from benchmark.speed import comparison, defaults, floor, get_set, latency, metrics, modules, shards, snapshot_latency
+from benchmark.speed import (
+    comparison,
+    defaults,
+    floor,
+    get_set,
+    latency,
+    metrics,
+    modules,
+    redis_benchmark,
+    shards,
+    snapshot_latency,
+)
 
 # What a measurement compares with. REDIS is the redis-server on PATH: some need the commands and formats of Redis 7.
 Beside = enum.Enum("Beside", ["PEERS", "REDIS", "NOTHING"])
@@ -92,6 +103,8 @@ TABLE = (
                 lambda run: slots_rebalance.slots_rebalance(run.start, run.all_cores_active()), FIRST_ROUND),
     Measurement("memory", "memory per key (--memory-keys)", PEERS,
                 sizes.of_keys, EACH_ROUND),
+    Measurement("redis-benchmark", "few clients and large values, with append-only files and their rewrites", PEERS,
+                lambda run: redis_benchmark.table(run.options, run.slotcore, run.peers), page="redis-benchmark"),
     Measurement("shards", "a cluster node with append-only files and a replica", PEERS,
                 lambda run: shards.table(run.options, run.slotcore, run.peers), page="shards"),
     Measurement("snapshot-latency", "latency of that node at a fixed --rate, during snapshots of --save-keys", PEERS,

@@ -1,4 +1,4 @@
-"""The tables of docs/reference/performance.md. `tools/bench --page FILE` measures all, or those of `--only`.
+"""The tables in docs/reference. `tools/bench --page FILE` measures all that a page has, or those of `--only`.
 
 It replaces the table below each line `<!-- NAME -->` of the page, and draws the charts beside the page.
 """
@@ -26,10 +26,14 @@ def by_load(report: Report, figure: str) -> dict[str, Any]:
     return {str(row["parameter"]): row[figure] for row in report[1]}
 
 
+def has_table(page: pathlib.Path, name: str) -> bool:
+    return page.is_file() and f"<!-- {name} -->\n" in page.read_text()
+
+
 def check(page: pathlib.Path, names: list[str]) -> None:
     """Fails unless the page has a place for each of these tables."""
     for name in names:
-        if not page.is_file() or f"<!-- {name} -->\n" not in page.read_text():
+        if not has_table(page, name):
             raise Failure(f"{page} has no line <!-- {name} -->")
 
 

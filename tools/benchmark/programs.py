@@ -10,6 +10,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import tempfile
 
 from benchmark.server import Failure, Server
 
@@ -17,6 +18,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 CPUS = sorted(os.sched_getaffinity(0))
 BASELINE = "redis"
+BEFORE = "before"
 WITH_IO_THREADS = "+io"
 PEERS = (BASELINE, BASELINE + WITH_IO_THREADS, "valkey", "valkey" + WITH_IO_THREADS)
 IO_THREADS_DEFAULT = max(2, min(8, len(CPUS) // 2))
@@ -25,6 +27,11 @@ IO_THREADS_DEFAULT = max(2, min(8, len(CPUS) // 2))
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group("programs")
     group.add_argument("--slotcore", help="another command line for slotcore, with {port} and {dir}")
+    group.add_argument(
+        "--before",
+        metavar="COMMIT|BINARY",
+        help="an earlier slotcore, for one more column of redis-benchmark, shards, mixes, commands and scaling",
+    )
     group.add_argument("--redis", help="another command line for the baseline, with {port} and {dir}")
     group.add_argument(
         "--redis8",
@@ -81,11 +88,39 @@ def built(path: str, *cargo_options: str) -> pathlib.Path:
     return program
 
 
+def build_local(source: pathlib.Path, target: pathlib.Path) -> pathlib.Path:
+    """Builds the program of a source tree as the README's commands do."""
+    command = ["cargo", "build", "--locked", "--profile", "local", "--target-dir", str(target)]
+    if subprocess.run(command, cwd=source).returncode != 0:
+        raise Failure(f"{' '.join(command)} failed")
+    return target / "local/slotcore"
+
+
+def build_commit(name: str) -> pathlib.Path:
+    """The program of a commit of this repository. It is kept below target/before."""
+    command = ["git", "rev-parse", "--verify", "--quiet", "--end-of-options", f"{name}^{{commit}}"]
+    commit = subprocess.run(command, cwd=ROOT, capture_output=True, text=True).stdout.strip()
+    if not commit:
+        raise Failure(f"--before: {name} is neither a program nor a commit")
+    program = TARGET / BEFORE / commit
+    if not program.exists():
+        with tempfile.TemporaryDirectory(prefix="slotcore-before-") as source:
+            subprocess.run(["git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, source], check=True)
+            subprocess.run(["git", "checkout", "--quiet", "--detach", commit], cwd=source, check=True)
+            shutil.copy(build_local(pathlib.Path(source), TARGET / BEFORE), program)
+    return program
+
+
 def slotcore(options: argparse.Namespace) -> str:
-    """The command line of `--slotcore`, or that of the release build, which is built if it is missing."""
-    if options.slotcore:
-        return on_loopback(options.slotcore)
-    return command_line(built("slotcore"))
+    """The command line of `--slotcore`, or that of a build of this tree."""
+    return on_loopback(options.slotcore) if options.slotcore else command_line(build_local(ROOT, TARGET))
+
+
+def earlier_slotcore(options: argparse.Namespace) -> dict[str, str]:
+    """The command line of `--before` by its name in tables, or nothing."""
+    if not options.before:
+        return {}
+    return {BEFORE: command_line(shutil.which(options.before) or build_commit(options.before))}
 
 
 def with_all_cores_active(template: str) -> str:

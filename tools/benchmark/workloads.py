@@ -19,6 +19,7 @@ JOB = (
     "redis.call('HSET', name, 'data', cjson.encode(job)) redis.call('ZADD', KEYS[1], job.tries, 'job') "
     "return {job.tries, redis.call('HGETALL', name)}"
 )
+WORDS = "local n = 0 for _ in ARGV[1]:gmatch('(%a+)=(%S+)') do n = n + 1 end return ARGV[1]:gsub('%s+', n)"
 FORMAT = "local t = {} for i = 1, 200 do t[i] = string.format('%d', i) end return #table.concat(t)"
 
 
@@ -175,6 +176,7 @@ COMMANDS = (
     one("EXPIRE", strings(), lambda: ["EXPIRE", key("k"), 900 + randrange(900)]),
     pair("SET DEL", tuple, lambda: [["SET", name := key("k"), VALUE], ["DEL", name]]),
     pair("MULTI INCR EXPIRE", tuple, lambda: multi(["INCR", name := key("n")], ["EXPIRE", name, 900])),
+    one("SCAN 10", strings(), lambda: ["SCAN", 0]),
     one("SCAN 100", strings(), lambda: ["SCAN", 0, "MATCH", "k:1*", "COUNT", 100], 4),
     one("COPY of 1000", hashes(1000, 50), lambda: ["COPY", key("h", 50), "to", "REPLACE"], 1),
     one("DUMP of 1000", hashes(1000, 50), lambda: ["DUMP", key("h", 50)], 1),
@@ -212,6 +214,7 @@ COMMANDS = (
     one("SINTER 1000", sets(1000), lambda: ["SINTER", key("s", 50), key("s", 50)], 1),
     one("SDIFF 1000", sets(1000), lambda: ["SDIFF", key("s", 50), key("s", 50)], 1),
     one("SINTERCARD numbers", sets(200, "%d"), lambda: ["SINTERCARD", 2, key("s", 50), key("s", 50)], 4),
+    one("SDIFF numbers", sets(200, "%d"), lambda: ["SDIFF", key("s", 50), key("s", 50)], 4),
     one("SUNIONSTORE numbers", sets(200, "%d"), lambda: ["SUNIONSTORE", "to", key("s", 50), key("s", 50)], 1),
     # Sorted sets
     one("ZINCRBY of 100", zsets(100), lambda: ["ZINCRBY", key("z", 50), random() * 100 - 50, f"m{randrange(100)}"]),
@@ -259,6 +262,7 @@ COMMANDS = (
     one("EVAL of a job", tuple, run_job),
     one("EVAL with cjson", tuple, lambda: ["EVAL", "return cjson.encode(cjson.decode(ARGV[1]))", 0, JSON]),
     one("EVAL with cmsgpack", tuple, lambda: ["EVAL", "return cmsgpack.unpack(cmsgpack.pack({1, 'two', {3, 4}}))", 0]),
+    one("EVAL with patterns", tuple, lambda: ["EVAL", WORDS, 0, "user=ann id=12345 path=/some/where " * 4]),
     one("EVAL with string.format", tuple, lambda: ["EVAL", FORMAT, 0], 1),
     one("PING", tuple, lambda: ["PING"]),
     one("CLIENT SETNAME", tuple, lambda: ["CLIENT", "SETNAME", "worker"]),

@@ -18,7 +18,7 @@ from benchmark.server import Failure, Server, replica_of
 
 GROUPS = ("default", "two-cores", "standalone", "many-cores", "all-active", "core-0", "one-core")
 THROUGHPUT, CPU = "requests/s", "CPU us"
-NOW, BEFORE, SYSTEM_REDIS = "slotcore", "before", "redis on PATH"
+NOW, BEFORE, SYSTEM_REDIS = "slotcore", programs.BEFORE, "redis on PATH"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -138,7 +138,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=groups,
         help=f"of {', '.join(GROUPS)}, curve (default: all; the curve only with four CPUs or more)",
     )
-    group.add_argument("--before", metavar="BINARY", help="an older slotcore, for one more column")
     group.add_argument("--chart", metavar="FILE.svg", help="measures the curve, and draws it")
 
 
@@ -172,8 +171,7 @@ def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> 
     templates = {NOW: slotcore, **peers}
     if any(setup.program == SYSTEM_REDIS for _, setup in runs):
         templates[SYSTEM_REDIS] = programs.system_redis(options)
-    if options.before:
-        templates[BEFORE] = programs.command_line(options.before)
+    templates |= programs.earlier_slotcore(options)
     programs.print_versions({name: templates[name] for name in (SYSTEM_REDIS, BEFORE) if name in templates})
     all_active = {name: programs.with_all_cores_active(templates[name]) for name in (NOW, BEFORE) if name in templates}
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from benchmark.load import SPREAD_S, Generator
-from benchmark.programs import WITH_IO_THREADS
+from benchmark.programs import WITH_IO_THREADS, earlier_slotcore
 from benchmark.resp import request
 from benchmark.rounds import Item, Report, in_order
 from benchmark.server import Failure, Server, wait_until
@@ -100,33 +100,32 @@ def memory_table(options: argparse.Namespace, slotcore: str, peers: dict[str, st
 def commands_table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
     """CPU time per request of one core, and its ratio to that of the better peer."""
     peers = {name: template for name, template in peers.items() if not name.endswith(WITH_IO_THREADS)}
-    lines = [("Load", *(f"{name}, µs" for name in (SUBJECT, *peers)), "To the better peer")]
+    own = {name: f"{line} --cores 1" for name, line in {SUBJECT: slotcore, **earlier_slotcore(options)}.items()}
+    lines = [("Load", *(f"{name}, µs" for name in own | peers), "To the better peer")]
     rows: list[dict[str, object]] = []
     all_ratios = []
-    with running({SUBJECT: f"{slotcore} --cores 1", **peers}) as servers:
+    with running(own | peers) as servers:
         for workload in chosen(COMMANDS, options):
             results = compare(servers, workload, options.rounds, options.seconds * COMMANDS_SHARE)
             times_ns = {name: [one.cpu_ns for one in figures] for name, figures in results.items()}
-            ratio = max(
-                statistics.median(own / other for own, other in zip(times_ns[SUBJECT], times_ns[name], strict=True))
-                for name in peers
-            )
+            ratio = statistics.median(times_ns[SUBJECT]) / min(statistics.median(times_ns[name]) for name in peers)
             all_ratios.append(ratio)
             cells = [f"{statistics.median(times) / 1000:.2f}" for times in times_ns.values()]
             lines.append((workload.name, *cells, f"{ratio:.2f}"))
             rows.append({"test": "commands", "parameter": workload.name, "ratio": ratio, "cpu_ns": times_ns})
             print("commands:", "  ".join(lines[-1]), flush=True)
-    lines.append(("Geometric mean", *[""] * (len(peers) + 1), f"{statistics.geometric_mean(all_ratios):.2f}"))
+    lines.append(("Geometric mean", *[""] * len(own | peers), f"{statistics.geometric_mean(all_ratios):.2f}"))
     return lines, rows
 
 
 def mixes_table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
     """Thousands of requests a second, with default settings."""
-    lines = [("Load", SUBJECT, *peers)]
+    templates = {SUBJECT: slotcore, **earlier_slotcore(options), **peers}
+    lines = [("Load", *templates)]
     rows: list[dict[str, object]] = []
     for workload in chosen(MIXES, options):
         # New servers, because a node remembers which layouts have paid.
-        with running({SUBJECT: slotcore, **peers}) as servers:
+        with running(templates) as servers:
             fill(servers[0], workload)
             measure(servers[0], workload, SPREAD_S)
             results = compare(servers, workload, options.rounds, options.seconds)

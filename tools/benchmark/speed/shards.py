@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from benchmark.load import SPREAD_S
-from benchmark.programs import BASELINE
-from benchmark.rounds import Report, in_order, ratios
+from benchmark.programs import BASELINE, earlier_slotcore
+from benchmark.rounds import Report, in_order
 from benchmark.server import Server, replica_of, wait_until
 from benchmark.speed import comparison
 from benchmark.speed.comparison import SUBJECT, Figures
@@ -56,13 +56,14 @@ def compare(templates: dict[str, str], workload: Workload, options: argparse.Nam
 
 def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
     """Thousands of requests a second. Then the ratios to Redis of these, and of the primary's CPU time per request."""
-    lines = [("Load", SUBJECT, *peers, f"Requests, to {BASELINE}", f"CPU time, to {BASELINE}")]
+    templates = {SUBJECT: slotcore, **earlier_slotcore(options), **peers}
+    lines = [("Load", *templates, f"Requests, to {BASELINE}", f"CPU time, to {BASELINE}")]
     rows: list[dict[str, object]] = []
     for workload in comparison.chosen(SHARD_MIXES, options):
-        results = compare({SUBJECT: slotcore, **peers}, workload, options)
+        results = compare(templates, workload, options)
         rates = {name: statistics.median(one.requests_per_s for one in figures) for name, figures in results.items()}
-        by_round = map(ratios, results[SUBJECT], results[BASELINE])
-        cells = [f"{statistics.median(column):.2f}" for column in zip(*by_round, strict=True)]
+        times = {name: statistics.median(one.cpu_ns for one in figures) for name, figures in results.items()}
+        cells = [f"{medians[SUBJECT] / medians[BASELINE]:.2f}" for medians in (rates, times)]
         lines.append((workload.name, *(f"{rate / 1000:,.0f}" for rate in rates.values()), *cells))
         rows.append({"test": "shards", "parameter": workload.name, "requests_per_s": rates, "rounds": results})
         print("shards:", "  ".join(lines[-1]), flush=True)

@@ -141,6 +141,8 @@ pub enum Objection {
     NotNewer,
     /// The shard has an in-sync set, and the copy is no member of it.
     NotInSync,
+    /// The node could not take a write.
+    FailingDisk,
 }
 
 impl DataCopy {
@@ -197,6 +199,7 @@ impl fmt::Display for Objection {
             Self::Unfit(Condition::Halted) => "has halted at a command that it could not apply",
             Self::Unfit(Condition::Unsynchronised) => "has not synchronised since its start",
             Self::Unfit(Condition::Outdated) => "lost its link long before its primary went down",
+            Self::FailingDisk => "cannot write its files",
             Self::NotInSync => "is no member of the in-sync set",
             Self::Unfit(Condition::Current) | Self::NotNewer => "has no newer data than its primary",
         })

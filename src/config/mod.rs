@@ -134,6 +134,7 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("cores", "ours: the number of threads"),
     ("active-cores", "ours: how many of them get clients and slots"),
     ("io-backend", "ours: io_uring or epoll"),
+    ("busy-poll-us", "ours: how long a core may poll before it sleeps"),
     ("core-ports", "ours: a port for each core"),
     ("core-port-base", "ours: where those ports begin"),
     ("cluster-discovery", "ours: where a node finds the others by itself"),

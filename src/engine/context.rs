@@ -323,6 +323,19 @@ impl DataContext<'_> {
         }
     }
 
+    /// Like [`DataContext::journal_as_number`], for the only command that the request `args` records. Its large arguments are
+    /// not copied.
+    pub fn journal_sharing(&mut self, args: &Args<'_>, words: &[&[u8]], number: i64) {
+        if args.shared_buffers().is_empty() || !self.journals() {
+            return self.journal_as_number(words, number);
+        }
+        attention::record_expired(self.keyspace, self.journal, self.config);
+        *self.is_recorded = true;
+        let mut digits = itoa::Buffer::new();
+        let words = [words, &[digits.format(number).as_bytes()]].concat();
+        self.journal.record_sharing(self.caller, &words, args.shared_buffers());
+    }
+
     /// Like [`DataContext::journal_as`], for a key that is gone.
     pub fn journal_as_removal(&mut self, key: &[u8], in_background: bool) {
         self.journal_as(&[removal(in_background), key]);

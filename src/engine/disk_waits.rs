@@ -33,7 +33,16 @@ pub struct Attempt {
     pub result: Option<FileResult>,
     /// Whether the request must run again, and which job must end before.
     pub is_put_off: bool,
-    pub job: Option<FileJob>,
+    pub job: Option<(FileKind, FileJob)>,
+}
+
+/// What a job works on. Jobs of different kinds do not wait for each other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum FileKind {
+    /// The files of CONFIG, ACL and TLS.
+    Settings,
+    /// The append-only files.
+    Data,
 }
 
 impl DiskWaits {
@@ -52,11 +61,23 @@ impl DiskWaits {
     /// # Errors
     /// `AwaitsDisk`.
     pub fn run<T: Send + 'static>(&mut self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, CommandError> {
+        self.run_on(FileKind::Settings, job)
+    }
+
+    /// Like [`DiskWaits::run`], for any kind of files.
+    ///
+    /// # Errors
+    /// `AwaitsDisk`.
+    pub fn run_on<T: Send + 'static>(
+        &mut self,
+        kind: FileKind,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, CommandError> {
         let Some(attempt) = &mut self.attempt else { return Ok(self.run_now(job)) };
         if let Some(Ok(result)) = attempt.result.take().map(FileResult::downcast::<T>) {
             return Ok(*result);
         }
-        attempt.job = Some(Box::new(|| Box::new(job())));
+        attempt.job = Some((kind, Box::new(|| Box::new(job()))));
         attempt.is_put_off = true;
         Err(CommandError::AwaitsDisk)
     }

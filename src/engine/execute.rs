@@ -351,9 +351,12 @@ fn timed_with(
     }
     if core.journal.is_on() {
         if !is_recorded && core.keyspace.stats.dirty != dirty_before {
-            core.journal.record_of_call(&call.caller, call.args.iter());
+            match call.args.shared_buffers() {
+                [] => core.journal.record_of_call(&call.caller, call.args.iter()),
+                _ => core.journal.record_request_sharing(&call.caller, &call.args),
+            }
         }
-        let has_recorded = core.journal.has_open_unit();
+        let has_recorded = core.journal.take_has_recorded();
         if has_recorded {
             core.note_writer(call.caller.client);
             core.journal.close_unit();

@@ -9,6 +9,7 @@
 
 use super::core::Core;
 use super::execute::Call;
+use super::gate::disk_pressure::DiskPressure;
 use super::journal::JournalReader;
 use super::spec::{Flags, Keys, Run};
 use super::stamps::ClientStamp;
@@ -35,13 +36,15 @@ pub struct FileChanges {
     pub waits_count: u64,
     /// On a replica's core 0: the last number of any core that an acknowledgement waits for.
     pub acknowledged: u64,
+    pub pressure: DiskPressure,
 }
 
 impl Core {
     /// The memory that this core has for its journal and its file, without what the log counts of that.
     pub fn recording_bytes(&self) -> u64 {
         let in_log_bytes = self.node.as_ref().map_or(0, |node| node.replication.log.journal_bytes());
-        self.journal.buffer_bytes().saturating_sub(in_log_bytes as u64)
+        // Large values are not copied into the journal's buffers, but the writer keeps them allocated.
+        self.journal.buffer_bytes().max(self.append_figures.journal_bytes).saturating_sub(in_log_bytes as u64)
             + (self.append_figures.memory_bytes - self.append_figures.journal_bytes)
             + self.stamps.files.changed.memory_bytes() as u64
     }
@@ -89,11 +92,12 @@ impl Core {
         let is_always = self.config.appendfsync == AppendFsync::Always;
         let number = match keys {
             KeyScope::None if !has_recorded => return,
+            KeyScope::Script if !has_recorded => return self.depend_on_file(client, KeyScope::Read(None), false),
             // A replica's primary has the data that it shows.
             KeyScope::Read(_) if self.replication.role.is_replica() && !self.reads_await_disk() => return,
             // A read records only the removal of expired keys, which a start would repeat.
             KeyScope::Read(slot) => self.stamps.files.changed.position_of(slot),
-            KeyScope::None => self.note_file_change(None),
+            KeyScope::None | KeyScope::Script => self.note_file_change(None),
             KeyScope::Write(slot) if has_recorded => self.note_file_change(slot),
             KeyScope::Write(slot @ Some(_)) if is_always => self.stamps.files.changed.position_of(slot),
             KeyScope::Write(_) => self.batch_of_all_records(),
@@ -167,6 +171,7 @@ pub fn keys_of(call: &Call<'_>) -> KeyScope {
     let spec = call.command.spec();
     match () {
         () if call.caller.is_slot_open => KeyScope::Write(None),
+        () if spec.runs_script() && spec.may_write() => KeyScope::Script,
         () if acts_as_write(call) => KeyScope::Write(only_slot(call)),
         () if spec.flags.has(Flags::READONLY) && !matches!(spec.run, Run::Anywhere(_)) => {
             KeyScope::Read(only_slot(call))

@@ -38,6 +38,9 @@ pub struct CpuTimes {
     pub first_core: CpuTime,
 }
 
+/// File calls for a thread that is no core. An error is a line for the log.
+pub type AppendOnlyJob = Box<dyn FnOnce() -> Result<(), String> + Send>;
+
 /// The process and the system under the node.
 pub trait Host {
     fn memory(&self) -> ProcessMemory;
@@ -65,11 +68,9 @@ pub trait Host {
     /// The system's reason.
     fn change_folder(&self, folder: &str) -> io::Result<()>;
 
-    /// Whether append-only files can be written where `config` has them; this node has none open.
-    ///
-    /// # Errors
-    /// A line for the log.
-    fn try_append_folder(&self, config: &Config) -> Result<(), String>;
+    /// Returns the file calls that must precede a change of `appendonly` to its value in `config`. For `yes`, they check that
+    /// the files can be written; this node must have none open. For `no`, they mark the files as incomplete.
+    fn append_only_job(&self, config: &Config) -> AppendOnlyJob;
 
     /// Makes room for the descriptors of `maxclients`.
     ///

@@ -25,6 +25,7 @@ pub enum ProbeFailure {
     ShuttingDown,
     Stalled { core: usize, seconds: u64 },
     BusyScript { core: usize },
+    FailingDisk,
     NoCluster,
     NoGroup,
     NoMajority,
@@ -44,6 +45,7 @@ impl fmt::Display for ProbeFailure {
             Self::ShuttingDown => write!(out, "the node is shutting down"),
             Self::Stalled { core, seconds } => write!(out, "core {core} has been blocked for {seconds} seconds"),
             Self::BusyScript { core } => write!(out, "core {core} is busy with a slow script"),
+            Self::FailingDisk => write!(out, "the node cannot write its files"),
             Self::NoCluster => write!(out, "the node is not part of a cluster that has slots"),
             Self::NoGroup => write!(out, "the node is no voter of its group yet"),
             Self::NoMajority => write!(out, "no majority of the group answers"),
@@ -116,6 +118,9 @@ pub fn check(core: &Core, node: &Node, verdict: Verdict) -> Result<(), ProbeFail
     }
     if verdict.reason(Question::Reads) == Some(Reason::Loading) {
         return Err(ProbeFailure::Loading);
+    }
+    if core.disk.refusal.is_some() {
+        return Err(ProbeFailure::FailingDisk);
     }
     let machine = machine_of(node);
     if let Some(upstream) = &node.replication.upstream {

@@ -41,6 +41,12 @@ pub trait StampBoard {
     /// Enters whether this core's file is too slow for reads to wait for any file. Returns the cores that must be woken.
     fn enter_slow(&self, is_slow: bool) -> CoreSet;
 
+    /// Enters whether this core's file is so far behind that writes must wait. Returns true if it has just caught up.
+    fn enter_behind(&self, is_behind: bool) -> bool;
+
+    /// Whether the file of any core is that far behind.
+    fn is_any_behind(&self) -> bool;
+
     /// Whether output that waits for this batch may leave.
     fn is_safe(&self, batch: FileBatch) -> bool;
 

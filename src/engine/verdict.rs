@@ -9,6 +9,7 @@ use super::{memory_limit, routing};
 use crate::base::leadership::Condition;
 use crate::base::verdict::{Question, Reason, Verdict};
 use crate::config::AppendFsync;
+use crate::persistence::state::WriteRefusal;
 use crate::replication::upstream::Upstream;
 
 /// One core's verdict. Changes nothing.
@@ -56,6 +57,11 @@ fn add_node(core: &Core, node: &Node, verdict: &mut Verdict) {
         // Sentinel heeds this.
         verdict.add(Question::Promotion, (core.config.replica_priority == 0).then_some(Reason::NoFailover));
     }
+    let of_disk = core.disk.refusal.as_ref().map(|refusal| match refusal {
+        WriteRefusal::Snapshot => Reason::SaveFailed,
+        WriteRefusal::AppendOnly(_) => Reason::AofFailed,
+    });
+    verdict.add(Question::Promotion, of_disk);
     verdict.add(Question::Promotion, (!is_replica).then_some(Reason::Primary));
     verdict.add(Question::Promotion, node.is_shutting_down().then_some(Reason::ShuttingDown));
     verdict.add(Question::Writes, node.replication.replicas.write_limit.rate.map(|_| Reason::SlowReplica));

@@ -28,6 +28,9 @@ pub struct DiskView {
     pub replaces_files: bool,
     /// Why commands that write are refused, if they are.
     pub refusal: Option<WriteRefusal>,
+    /// The disk of the append-only files has made no progress for too long. Replies do not wait for it any more: their clients are
+    /// closed.
+    pub is_hung: bool,
 }
 
 impl DiskView {
@@ -39,7 +42,7 @@ impl DiskView {
 
     /// This view once no data are loaded any more.
     pub fn after_loading(&self, replaces_files: bool) -> DiskView {
-        DiskView { replaces_files, refusal: self.refusal.clone(), ..DiskView::default() }
+        DiskView { replaces_files, refusal: self.refusal.clone(), is_hung: self.is_hung, ..DiskView::default() }
     }
 }
 
@@ -56,9 +59,14 @@ impl Persistence {
     /// What every core must know now. `old` is what they know.
     pub fn view(&self, config: &Config, old: &DiskView) -> DiskView {
         let snapshot = self.saving.refuses_writes(config).then_some(WriteRefusal::Snapshot);
-        let failure = self.append_only.failure().filter(|_| config.appendonly);
+        let is_hung = self.append_only.is_disk_hung();
+        let failure = self
+            .append_only
+            .failure()
+            .or(is_hung.then_some("The disk makes no progress"))
+            .filter(|_| config.appendonly);
         let append_only = failure.map(|reason| WriteRefusal::AppendOnly(reason.to_owned()));
-        DiskView { refusal: snapshot.or(append_only), ..*old }
+        DiskView { refusal: snapshot.or(append_only), is_hung, ..*old }
     }
 
     /// Whether the append-only file is being rewritten, which takes the place of a snapshot.

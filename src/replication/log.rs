@@ -17,6 +17,8 @@ use crate::base::block_size::block_bytes;
 
 /// The size of the blocks into which a producer divides many bytes. The allocator wastes nothing on it.
 pub const BLOCK_BYTES: usize = 64 << 10;
+/// The size of a journal's chunk that is reused. A larger unit gets a chunk of its own.
+pub const CHUNK_BYTES: usize = 128 << 10;
 /// Fewer bytes are copied and not shared.
 const SHARED_BYTES_MIN: usize = 4 << 10;
 /// A larger block is copied too: it would stay in memory as a whole while only its end is needed.
@@ -118,6 +120,16 @@ impl Deref for Piece<'_> {
     }
 }
 
+/// What the log has got of the journal's newest chunk.
+#[derive(Debug, Default)]
+struct ChunkUse {
+    /// The address behind the last slice. One that begins elsewhere is of another chunk.
+    next_address: usize,
+    /// The slices that the log has kept as blocks, and their bytes.
+    blocks_count: usize,
+    shared_bytes: usize,
+}
+
 /// The bytes that are kept of a history, and how many there were in all.
 #[derive(Debug, Default)]
 pub struct Log {
@@ -127,6 +139,7 @@ pub struct Log {
     blocks: VecDeque<(u64, Block)>,
     blocks_memory_bytes: usize,
     journal_bytes: usize,
+    chunk: ChunkUse,
     /// The copied bytes behind the last block. They become a block when other bytes cannot be added to them.
     tail: BytesMut,
     /// The place of the first byte that is kept.
@@ -179,7 +192,11 @@ impl Log {
 
     /// Appends bytes. Nobody must read the log before they end with a whole command.
     pub fn append<'a>(&mut self, piece: impl Into<Piece<'a>>) {
-        match piece.into() {
+        let piece = piece.into();
+        if let Piece::Shared(block @ Block { is_of_journal: true, .. }) = &piece {
+            self.follow_chunk(block);
+        }
+        match piece {
             piece if !self.is_kept => {
                 self.end += piece.len() as u64;
                 self.begin = self.end;
@@ -190,6 +207,32 @@ impl Log {
                 self.push_block(block);
             }
             piece => self.copy(&piece),
+        }
+    }
+
+    /// Notes the next slice of the journal.
+    fn follow_chunk(&mut self, slice: &Block) {
+        if slice.as_ptr().addr() != self.chunk.next_address {
+            self.end_chunk();
+        }
+        self.chunk.next_address = slice.as_ptr_range().end.addr();
+        if slice.is_worth_sharing() {
+            self.chunk.blocks_count += 1;
+            self.chunk.shared_bytes += slice.len();
+        }
+    }
+
+    /// Replaces the blocks of the last chunk with copies if they fill too little of it. One slice keeps a whole chunk allocated.
+    #[cold]
+    fn end_chunk(&mut self) {
+        let ChunkUse { blocks_count, shared_bytes, .. } = std::mem::take(&mut self.chunk);
+        if shared_bytes >= CHUNK_BYTES * 3 / 4 {
+            return;
+        }
+        for (_, block) in self.blocks.iter_mut().rev().filter(|(_, block)| block.is_of_journal).take(blocks_count) {
+            let slice = std::mem::replace(block, block.to_vec().into());
+            self.blocks_memory_bytes = self.blocks_memory_bytes + block.memory_bytes - slice.memory_bytes;
+            self.journal_bytes -= slice.memory_bytes;
         }
     }
 
@@ -355,6 +398,21 @@ mod tests {
             }
             assert!(log.memory_bytes() < SIZE_BYTES * 3 / 2, "{mix:?}: {}", log.memory_bytes());
             assert!(log.pieces_from(log.begin()).count() <= 2 * SIZE_BYTES / SHARED_BYTES_MIN + 16, "{mix:?}");
+        }
+    }
+
+    #[test]
+    fn a_chunk_of_the_journal_stays_allocated_only_if_the_log_uses_most_of_it() {
+        for (other_bytes, is_shared) in [(3000, false), (5000, true)] {
+            let mut log = Log::default();
+            log.keep();
+            let chunk = Bytes::from_iter((0..CHUNK_BYTES).map(|at| at as u8));
+            for slice in [&chunk[..5000]].into_iter().chain(chunk[5000..].chunks(other_bytes)) {
+                log.append(Block::of_journal(chunk.slice_ref(slice)));
+            }
+            log.append(Block::of_journal(Bytes::from_static(b"next")));
+            assert_eq!((!chunk.is_unique(), log.journal_bytes() > 0), (is_shared, is_shared));
+            assert_eq!(read(&log, 0), [&chunk[..], b"next"].concat());
         }
     }
 

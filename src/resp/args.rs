@@ -90,6 +90,12 @@ impl<'a> Args<'a> {
         (span.start == Span::LARGE).then(|| self.large[span.length as usize].clone())
     }
 
+    /// The buffers that large arguments were received into. Those of other requests may be among them.
+    #[inline]
+    pub fn shared_buffers(&self) -> &'a [Bytes] {
+        self.large
+    }
+
     /// Bytes of all arguments together.
     pub fn total_bytes(&self) -> usize {
         self.iter().map(<[u8]>::len).sum()

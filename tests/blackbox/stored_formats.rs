@@ -244,6 +244,34 @@ fn documents_and_filters_open_whole_from_slotcore_and_from_redis() {
     }
 }
 
+/// Format 12 adds files that are written before their predecessors are durable. This node was killed after a slot had changed its
+/// core: the list has `a b` in file 1, and `c` in file 3.
+#[test]
+fn the_append_only_files_of_format_12_open_whole_or_as_a_prefix() {
+    const RPUSH_BYTES: u64 = 32;
+    for (kind, lost_bytes, is_fixed, list) in [
+        (Kind::Slotcore, 0, false, "['a', 'b', 'c']"),
+        (Kind::Redis, 0, false, "['a', 'b', 'c']"),
+        (Kind::Slotcore, 1, false, "['a']"),
+        (Kind::Slotcore, RPUSH_BYTES, false, "['a']"),
+        (Kind::Redis, RPUSH_BYTES, true, "['a']"),
+    ] {
+        let dir = dir_with("format-12");
+        let first = File::options().write(true).open(dir.join("appendonlydir/appendonly.aof.1.incr.aof")).unwrap();
+        first.set_len(first.metadata().unwrap().len() - lost_bytes).unwrap();
+        let manifest = dir.join("appendonlydir/appendonly.aof.manifest");
+        let verdict = slotcore::runtime::check_aof::check(&manifest, is_fixed, &mut drop);
+        assert_eq!(verdict.is_ok(), is_fixed || lost_bytes == 0, "{verdict:?}");
+        // The second start reads what the first one has left.
+        for _ in 0..2 {
+            let server = Server::start(kind, &["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"]);
+            wait_until_loaded(&server);
+            check(&mut server.connect(), &[("LRANGE list 0 -1", list)]);
+        }
+        fs::remove_dir_all(&dir).expect("the folder can be removed");
+    }
+}
+
 /// Format 11 adds the definitions of search indexes: the auxiliary field `slotcore-search`, and PING with an update. The
 /// snapshot has the indexes `books` and `gone` and the alias `shelf`. The commands add a field to the first, drop the
 /// second, and create `notes` with the alias `pad`.

@@ -51,6 +51,10 @@ pub(super) struct OwnData {
     is_halted: bool,
     /// This node has synchronised with a primary since its start.
     has_synchronised: bool,
+    /// This node refuses writes because it cannot write its files.
+    is_disk_failing: bool,
+    /// For that reason this replica has had no link while its primary was up, and it has not synchronised since.
+    has_missed_writes: bool,
     /// The files that this node has started from. `None` until it has judged them, and so may announce a history.
     files: Option<Files>,
 }
@@ -67,6 +71,15 @@ impl OwnData {
         self.is_lacking = is_lacking;
     }
 
+    /// Notes whether this node refuses writes because it cannot write its files.
+    pub(super) fn note_disk(&mut self, is_failing: bool) {
+        self.is_disk_failing = is_failing;
+    }
+
+    pub(super) fn is_disk_failing(&self) -> bool {
+        self.is_disk_failing
+    }
+
     /// A packet of a node that may be this one's primary. Where there is a link, that knows better.
     pub(super) fn note_history_of(&mut self, state: &ClusterState, sender: NodeIndex, told: &Standing) {
         if let Some(place) = told.place
@@ -74,6 +87,7 @@ impl OwnData {
             && !self.is_linked_to_primary()
         {
             self.primary_history = Some(place.history);
+            self.has_missed_writes |= self.is_disk_failing;
         }
     }
 
@@ -113,8 +127,9 @@ impl OwnData {
     pub(super) fn may_be_elected(&self, state: &ClusterState) -> Result<(), Objection> {
         match state.is_in_sync() {
             Some(true) if self.is_lacking => return Err(Objection::Unfit(Condition::Loading)),
-            Some(true) => return Ok(()),
             Some(false) => return Err(Objection::NotInSync),
+            _ if self.is_disk_failing => return Err(Objection::FailingDisk),
+            Some(true) => return Ok(()),
             None => {}
         }
         let copy = DataCopy {
@@ -133,7 +148,7 @@ impl OwnData {
             _ if self.is_halted => Condition::Halted,
             _ if self.has_nothing_of_shard() => Condition::Missing,
             None => Condition::Unsynchronised,
-            Some(age_ms) if is_too_old(state, age_ms) => Condition::Outdated,
+            Some(age_ms) if self.has_missed_writes || is_too_old(state, age_ms) => Condition::Outdated,
             Some(_) => Condition::Current,
         }
     }
@@ -167,6 +182,7 @@ impl Machine {
         let offset_of = |facts: &DataFacts| facts.place.map_or(0, |place| place.offset);
         let has_grown = offset_of(&facts) > offset_of(&self.data.facts);
         self.data.facts = facts;
+        self.data.has_missed_writes &= facts.upstream.is_some_and(|upstream| !upstream.is_linked);
         if let DataFacts { place: Some(place), upstream: Some(upstream) } = facts {
             if upstream.has_synced {
                 self.data.has_synchronised = true;
@@ -278,13 +294,14 @@ pub(super) fn lifecycle(machine: &Machine) -> Lifecycle {
     }
 }
 
-/// Why this replica would not stand for election if its primary failed now.
+/// Why this replica would not stand for election if its primary failed now. The caller must add a failing disk.
 pub(super) fn reason_against_election(machine: &Machine) -> Option<Reason> {
     let of_set = machine.state.is_in_sync().map(|_| Reason::NotInSync);
     let of_data = machine
         .data
         .may_be_elected(&machine.state)
         .err()
+        .filter(|objection| *objection != Objection::FailingDisk)
         .and_then(|_| Reason::of_condition(machine.data.condition(&machine.state)).or(of_set));
     let of_settings = machine.state.settings.no_failover.then_some(Reason::NoFailover);
     machine.failover.is_leaving().then_some(Reason::ShuttingDown).or(of_data).or(of_settings)

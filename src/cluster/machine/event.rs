@@ -159,7 +159,7 @@ impl Machine {
             Fact::LoadedKeys(slots) => data::note_start(self, slots),
             Fact::LoadedLibraries => self.group.note_loaded_libraries(),
             Fact::LacksData(is_lacking) => self.data.note_lack_of_data(is_lacking),
-            Fact::DiskFails(is_failing) => self.failover.note_disk(is_failing),
+            Fact::DiskFails(is_failing) => self.data.note_disk(is_failing),
             Fact::FilesWritten(time) => self.state.outlook.files_written = time,
             Fact::Stop { data_end } => in_sync::note_stop(self, data_end),
             Fact::DraftOvertaken(draft) => storing::draft_overtaken(self, draft),

@@ -46,6 +46,7 @@ pub(super) fn settle(machine: &mut Machine, now: Now) {
     failover::tend_election(machine, now);
     in_sync::tend_sync(machine, now);
     group::follow_primary_of_group(machine, now);
+    storing::step_down_without_disk(machine, now);
     ownership::drop_lost_slots(machine);
     ownership::follow_primary(machine);
     consensus::report_new_map(machine);

@@ -9,6 +9,8 @@
 //! A [`Draft`] is the state with all intentions carried out, on a clone. When the draft is stored, the machine carries
 //! them out itself, if that still gives this node the same role, slots, epoch and map. Otherwise it makes a new draft.
 //! So a crash in between is like one right after the change, before any packet has told of it.
+//!
+//! Stepping down needs no disk. A node that restarts without having stored it is like one that was replaced while it was down.
 
 use std::mem::discriminant;
 
@@ -353,6 +355,25 @@ pub(super) fn draft_failed(machine: &mut Machine) {
     machine.outbox.is_unsaved = true;
     machine.storing.abandon();
     machine.consensus.give_up_round();
+}
+
+/// While the disk fails, carries out at once the intentions that only make this node follow another one. Otherwise it would
+/// never send its clients to its successor.
+pub(super) fn step_down_without_disk(machine: &mut Machine, now: Now) {
+    if !(machine.storing.has_failed || machine.data.is_disk_failing()) || machine.storing.must_save() {
+        return;
+    }
+    let is_news = |one: &Intention| matches!(one, Intention::LearnMap { .. } | Intention::FollowPrimaryOfGroup);
+    let news: Vec<Intention> = machine.storing.intentions.iter().filter(|one| is_news(one)).cloned().collect();
+    let Some(after) = rehearse(machine, now, &news, now.ms) else { return };
+    let (old, new) = (Position::of(&machine.state), Position::of(&after));
+    // As a member of an in-sync set, it grants leases under its map.
+    let only_follows = new.primary.is_some() && (new.primary != old.primary || after.is_in_sync() != Some(true));
+    if only_follows && new.member == old.member {
+        machine.storing.intentions.retain(|one| !is_news(one));
+        carry_out_all(machine, now, &news, now.ms);
+        handle_early_requests(machine, now);
+    }
 }
 
 // ---- claims ---------------------------------------------------------------------------------------------------------

@@ -13,6 +13,7 @@ use crate::config::{Change, Config, Requester, SetError, announced_ip};
 use crate::engine::accounts;
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::core::{Effect, StateUpdate};
+use crate::engine::disk_waits::FileKind;
 use crate::engine::error::CommandError;
 use crate::engine::host::Host;
 use crate::engine::node::FirstCore;
@@ -142,13 +143,12 @@ fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if changed.contains(&"bind") && (config.group_port, config.group_sentinel_port) != (0, 0) {
         return Err(refusal(SetError::failed("bind", "the ports of the group keep their addresses until a restart")));
     }
-    let opens_folder = config.appendonly && !requester.loading && !node.persistence.append_only.has_folder;
-    let credentials = load_credentials(node, &config, &changed)?;
+    let credentials = prepare_files(node, &config, &changed, requester.loading)?;
     store_fsync_policy(&mut cx.core, &config)?;
     let is_replica = cx.core.replication.role.is_replica();
     let node = cx.core.node_mut();
     let applied = adjust_oom_score(&*node.host, &config, &changed, is_replica)
-        .and_then(|()| apply(&*node.host, &node.config, &config, &changed, opens_folder));
+        .and_then(|()| apply(&*node.host, &node.config, &config, &changed));
     if let Err(error) = applied {
         _ = node.host.adjust_oom_score(&node.config, is_replica);
         return Err(refusal(error));
@@ -182,26 +182,41 @@ fn refusal(error: SetError) -> CommandError {
     CommandError::Text(error.reply().into())
 }
 
-/// Reads certificates and keys again if a `tls-*` directive was set. Open connections keep their sessions.
-fn load_credentials(
+/// Makes the file calls that the new settings need, while only this client waits. Prepares a change of `appendonly`, and returns
+/// the certificates and keys if a `tls-*` directive was set. Open connections keep their sessions.
+fn prepare_files(
     node: &mut Node,
     new: &Config,
     changed: &[&'static str],
+    is_loading: bool,
 ) -> Result<Option<Credentials>, CommandError> {
-    let Some(first) = changed.iter().find(|name| name.starts_with("tls-")).filter(|_| tls::is_wanted(new)) else {
+    let tls_name = changed.iter().find(|name| name.starts_with("tls-")).filter(|_| tls::is_wanted(new));
+    let has_folder = node.persistence.append_only.has_folder;
+    let uses_folder = changed.contains(&"appendonly")
+        && if new.appendonly { !(has_folder || is_loading) } else { has_folder && new.has_bus() };
+    if tls_name.is_none() && !uses_folder {
         return Ok(None);
-    };
+    }
+    let (config, loads_tls, folder_job) =
+        (new.clone(), tls_name.is_some(), uses_folder.then(|| node.host.append_only_job(new)));
+    let job = move || (loads_tls.then(|| Credentials::load(&config)), folder_job.map(|job| job()), config);
+    let kind = if uses_folder { FileKind::Data } else { FileKind::Settings };
+    let (credentials, folder, config) = node.disk_waits.run_on(kind, job)?;
     let settings_of = |config: &Config| config.get(&[b"tls-*", b"dir"]);
-    let config = new.clone();
-    let (loaded, config) = node.disk_waits.run(move || (Credentials::load(&config), config))?;
-    if settings_of(&config) != settings_of(new) {
+    if settings_of(&config) != settings_of(new) || folder.is_some() != uses_folder {
         // Another client has changed them meanwhile.
         node.disk_waits.put_off()?;
     }
-    loaded.map(Some).map_err(|error| {
+    let credentials = credentials.transpose().map_err(|error| {
         tracing::warn!("{error}");
-        refusal(SetError::failed(first, "Unable to update TLS configuration. Check server logs."))
-    })
+        let name = tls_name.copied().unwrap_or_default();
+        refusal(SetError::failed(name, "Unable to update TLS configuration. Check server logs."))
+    })?;
+    if let Some(Err(line)) = folder {
+        tracing::warn!("{line}");
+        return Err(refusal(SetError::failed("appendonly", "Unable to turn on AOF. Check server logs.")));
+    }
+    Ok(credentials)
 }
 
 /// After a restart, a member of an in-sync set must know whether its files may lack writes.
@@ -227,14 +242,7 @@ fn adjust_oom_score(host: &dyn Host, new: &Config, changed: &[&'static str], is_
 }
 
 /// Applies what the process itself must do. What may fail comes first, and what was done before a failure is undone.
-/// `opens_folder`: append-only files that are turned on are not open yet.
-fn apply(
-    machine: &dyn Host,
-    old: &Config,
-    new: &Config,
-    changed: &[&'static str],
-    opens_folder: bool,
-) -> Result<(), SetError> {
+fn apply(machine: &dyn Host, old: &Config, new: &Config, changed: &[&'static str]) -> Result<(), SetError> {
     let has = |name: &str| changed.contains(&name);
     if has("maxclients") {
         machine.fit_open_files(new).map_err(|fitting| {
@@ -249,21 +257,12 @@ fn apply(
     if has("dir") {
         machine.change_folder(&new.dir).map_err(|error| SetError::failed("dir", &reason(&error)))?;
     }
-    let undo = |line: String| {
-        tracing::warn!("{line}");
-        if has("dir") {
-            let _ = machine.change_folder(&old.dir);
-        }
-    };
-    if has("appendonly") && opens_folder {
-        machine.try_append_folder(new).map_err(|line| {
-            undo(line);
-            SetError::failed("appendonly", "Unable to turn on AOF. Check server logs.")
-        })?;
-    }
     if MOVE_PORTS.into_iter().any(has) {
         machine.listen(new).map_err(|line| {
-            undo(line);
+            tracing::warn!("{line}");
+            if has("dir") {
+                let _ = machine.change_folder(&old.dir);
+            }
             cannot_listen(changed)
         })?;
     }
@@ -381,7 +380,7 @@ mod tests {
     use std::io;
 
     use super::*;
-    use crate::engine::host::{CpuTimes, ProcessMemory};
+    use crate::engine::host::{AppendOnlyJob, CpuTimes, ProcessMemory};
 
     /// Remembers what it was asked and refuses to listen.
     #[derive(Default)]
@@ -410,8 +409,8 @@ mod tests {
             self.asked.borrow_mut().push(folder.to_owned());
             Ok(())
         }
-        fn try_append_folder(&self, _: &Config) -> Result<(), String> {
-            Err("no folder".to_owned())
+        fn append_only_job(&self, _: &Config) -> AppendOnlyJob {
+            Box::new(|| Ok(()))
         }
         fn fit_open_files(&self, config: &Config) -> Result<(), u32> {
             if config.maxclients > 100 { Err(100) } else { Ok(()) }
@@ -428,24 +427,14 @@ mod tests {
     #[test]
     fn a_port_that_is_taken_undoes_what_was_applied_before() {
         let machine = Recorder::default();
-        let result = apply(&machine, &config("/a", 1), &config("/b", 2), &["loglevel", "dir", "port", "bind"], false);
+        let result = apply(&machine, &config("/a", 1), &config("/b", 2), &["loglevel", "dir", "port", "bind"]);
         assert_eq!(result, Err(SetError::failed("port", "Unable to listen on this port. Check server logs.")));
         assert_eq!(*machine.asked.borrow(), ["/b", "/a"]);
     }
 
     #[test]
-    fn append_only_files_are_turned_on_where_there_can_be_some() {
-        let machine = Recorder::default();
-        let set =
-            |opens_folder| apply(&machine, &config("/a", 1), &config("/b", 1), &["dir", "appendonly"], opens_folder);
-        assert_eq!(set(true), Err(SetError::failed("appendonly", "Unable to turn on AOF. Check server logs.")));
-        assert_eq!(*machine.asked.borrow(), ["/b", "/a"]);
-        assert_eq!(set(false), Ok(()));
-    }
-
-    #[test]
     fn too_many_clients_are_refused_with_the_number_that_fits() {
-        let result = apply(&Recorder::default(), &config("/", 1), &config("/", 101), &["maxclients"], false);
+        let result = apply(&Recorder::default(), &config("/", 1), &config("/", 101), &["maxclients"]);
         let error = String::from_utf8(result.unwrap_err().reply()).unwrap();
         assert!(error.ends_with("number of clients, try with 100"), "{error}");
     }

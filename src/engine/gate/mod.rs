@@ -4,6 +4,7 @@
 //! that runs later or on another core passes `late` if the node may have changed since. The one exception is
 //! `fast_path`: it accepts most requests with fewer steps, and leaves all others to `check`.
 
+pub mod disk_pressure;
 pub mod fast_path;
 pub mod late;
 pub mod order;
@@ -63,6 +64,8 @@ pub enum Awaited {
     EndOfPause,
     /// The moment at which all cores stand between two requests.
     Barrier,
+    /// The disk, which is behind.
+    Disk,
 }
 
 /// Where an accepted request runs.
@@ -276,6 +279,9 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     }
     if core.migration.may_hold_requests() && migration::is_held(core, client, spec, args, slot) {
         return Verdict::Wait(Awaited::EndOfPause);
+    }
+    if disk_pressure::holds_writes(core) && disk_pressure::concerns(core, client, asked) {
+        return Verdict::Wait(Awaited::Disk);
     }
     Verdict::Run { command, place, slot, is_slot_open }
 }

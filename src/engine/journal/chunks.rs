@@ -7,9 +7,7 @@ use std::collections::VecDeque;
 use bytes::BytesMut;
 
 use crate::base::block_size::block_bytes;
-
-/// The size of a chunk that is reused. A larger unit gets a chunk of its own.
-pub(super) const CHUNK_BYTES: usize = 128 << 10;
+pub(super) use crate::replication::log::CHUNK_BYTES;
 
 /// The chunks of one stream.
 #[derive(Default)]

@@ -21,6 +21,7 @@
 //! Slot migrations are a third reader: see `taps`.
 
 mod chunks;
+mod large_values;
 mod lent_files;
 mod merge;
 mod ordering;
@@ -41,6 +42,7 @@ use self::stream::{Readers, Stream, pieces_with};
 pub use self::taps::{Tap, TapOutput};
 use super::client::Caller;
 use crate::persistence::aof::recorder::Source;
+use crate::replication::log::Block;
 use crate::resp::{wire_bytes, write_request};
 
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
@@ -90,6 +92,8 @@ struct OpenUnit {
     first_command: usize,
     /// The bytes of the unit that only the log gets, in their order, and what the file gets in their place.
     stand_ins: Vec<(Range<usize>, Vec<u8>)>,
+    /// The running call has recorded a unit with `large_values`, which is closed already.
+    is_closed_early: bool,
 }
 
 impl OpenUnit {
@@ -412,8 +416,8 @@ impl Journal {
         !(self.stream.has_for_file() || self.ordering.merge.output.stream.has_for_file())
     }
 
-    /// Gives `read` the whole units that the log has not had yet (core 0).
-    pub fn feed(&mut self, mut read: impl FnMut(Bytes)) {
+    /// Gives `read` the units that the log has not had yet (core 0). A unit may span several blocks.
+    pub fn feed(&mut self, mut read: impl FnMut(Block)) {
         for stream in [&mut self.stream, &mut self.ordering.merge.output.stream] {
             if stream.has_for_log() {
                 stream.seal();

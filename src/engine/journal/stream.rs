@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::chunks::Chunks;
 use super::records::{Entry, Kind, Record, Unit};
+use crate::replication::log::Block;
 
 /// Who gets some units.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,7 +35,7 @@ pub(super) struct Stream {
     units: Vec<Unit>,
     /// What is sealed and has not been taken, by reader.
     pub for_file: Vec<Bytes>,
-    pub for_log: Vec<Bytes>,
+    pub for_log: Vec<Block>,
     pub for_merge: Vec<Record>,
 }
 
@@ -108,6 +109,14 @@ impl Stream {
         unit[..bytes.len()].copy_from_slice(bytes);
     }
 
+    /// Closes what is written, and gives the readers `bytes` behind it without a copy.
+    pub fn share(&mut self, bytes: &Bytes) {
+        self.close(self.open_unit().len());
+        self.seal();
+        self.for_file.extend(self.readers.file.then(|| bytes.clone()));
+        self.for_log.extend(self.readers.log.then(|| bytes.clone().into()));
+    }
+
     /// Removes the open unit.
     pub fn drop_open_unit(&mut self) {
         self.chunks.tail.truncate(self.closed_bytes);
@@ -172,7 +181,7 @@ impl Stream {
             self.for_merge.extend(self.units.drain(..).map(Record::Unit));
         }
         if self.readers.log {
-            self.for_log.push(slice.clone());
+            self.for_log.push(Block::of_journal(slice.clone()));
         }
         if !self.stand_ins.is_empty() {
             self.copy_for_file(&slice);

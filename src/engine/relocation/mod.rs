@@ -4,7 +4,7 @@
 //! no message is in flight. So no request, push or record can miss a slot or a client, or find one twice.
 //!
 //! ```text
-//! core 0   Prepare   to all. Givers let a snapshot go through the slots first, and files are fsynced ahead
+//! core 0   Prepare   to all. Givers let a snapshot go through the slots first, and core 0 makes the takers' files
 //! each     Ready
 //! core 0   Park      to the cores of the clients, which stop receiving from them until their replies have left
 //! each     Parked
@@ -14,7 +14,7 @@
 //! ```
 //!
 //! Append-only files are read one after another. So a taker goes on in a new file, which stands behind those of the givers.
-//! It gets that file when the givers' changes are as safe as `appendfsync` asks for. Its replies to writes wait until then.
+//! It gets that file when the givers' changes are written, and syncs it when they are durable.
 //!
 //! A slot takes along its keys, and the clients that wait for them, watch them or cache them. Every core has all
 //! subscriptions, tracked prefixes and scripts anyway. Candidates for eviction stay, because they are looked up again.
@@ -152,9 +152,14 @@ impl Relocation {
 }
 
 impl Transfers {
-    /// How many cores give slots away.
-    pub fn givers_count(&self) -> usize {
-        self.takers.iter().filter(|takers| !takers.is_empty()).count()
+    /// The cores that give slots away.
+    pub fn givers(&self) -> CoreSet {
+        (0..self.takers.len()).map(CoreId::new).filter(|core| self.is_giver(*core)).collect()
+    }
+
+    /// The cores that take slots.
+    pub fn takers(&self) -> CoreSet {
+        self.takers.iter().copied().flatten().collect()
     }
 
     pub fn is_giver(&self, core: CoreId) -> bool {

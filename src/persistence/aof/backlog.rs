@@ -1,8 +1,8 @@
 //! What a core has recorded and the disk does not have for certain: slices of its journal.
 //!
-//! The bytes of each file are a *part*. Only the first part is written. The next one follows when it has its file and the first is
-//! durable, or when nothing before the next is needed any more. A part may wait for its file; its bytes stay in memory meanwhile. If
-//! that file is not to be, they go on in the file before it.
+//! The bytes of each file are a *part*. The parts are written in their order, and synced in their order: a later part may be
+//! written while an earlier one is being synced. A part may wait for its file; its bytes stay in memory meanwhile. If that file
+//! is not to be, they go on in the file before it.
 //!
 //! Positions are those of the journal. A *count* is a number of bytes since the backlog began, annotations included.
 //! Used by `writer` alone; nothing here does I/O.
@@ -11,7 +11,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::orders::AppendFile;
+use super::format::{FileEnd, predecessors};
+use super::orders::{AppendFile, Succession};
 
 /// Limits of one write: the kernel's UIO_MAXIOV, and its bytes.
 const WRITE_SLICES_MAX: usize = 1024;
@@ -19,14 +20,29 @@ const WRITE_BYTES_MAX: u64 = 64 << 20;
 
 /// The bytes of one file.
 struct Part<F> {
-    file: Option<F>,
+    file: Option<AppendFile<F>>,
     begin: Reach,
-    /// Where in the file its first byte goes.
-    offset: u64,
+    /// The annotations that name the file's predecessors. They are written with the part's first bytes, and have no count.
+    head: String,
+    head_written_bytes: usize,
+    /// It gets no fsync yet.
+    awaits_givers: bool,
+}
+
+impl<F> Part<F> {
+    fn new(begin: Reach) -> Part<F> {
+        Part { file: None, begin, head: String::new(), head_written_bytes: 0, awaits_givers: false }
+    }
+
+    /// The length of the file when it has the bytes up to this count.
+    fn length_at(&self, count: u64) -> u64 {
+        let head_bytes = if count > self.begin.count { self.head.len() } else { self.head_written_bytes };
+        self.file.as_ref().map_or(0, |file| file.length_bytes) + head_bytes as u64 + count - self.begin.count
+    }
 }
 
 /// A place in the backlog, such as the one that a write or an fsync reaches if it succeeds.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reach {
     count: u64,
     /// All records up to this position stand before the place.
@@ -35,6 +51,7 @@ pub struct Reach {
 
 /// The bytes of a write, slice by slice.
 pub struct Slices<'a> {
+    head: &'a [u8],
     rest: std::collections::vec_deque::Iter<'a, (Reach, Bytes)>,
     counts: std::ops::Range<u64>,
 }
@@ -43,6 +60,9 @@ impl<'a> Iterator for Slices<'a> {
     type Item = &'a [u8];
 
     fn next(&mut self) -> Option<&'a [u8]> {
+        if !self.head.is_empty() {
+            return Some(std::mem::take(&mut self.head));
+        }
         let (end, bytes) = self.rest.next().filter(|_| !self.counts.is_empty())?;
         let index = |count: u64| bytes.len() - (end.count - count) as usize;
         let until = end.count.min(self.counts.end);
@@ -56,21 +76,23 @@ pub struct Piece<'a, F> {
     pub slices: Slices<'a>,
     pub offset: u64,
     pub reach: Reach,
+    /// All earlier bytes are durable, so syncing these would make everything up to `reach` durable.
+    pub may_sync: bool,
 }
 
 /// What one core has recorded, from its first file on.
 pub struct Backlog<F> {
     /// Never empty.
     parts: VecDeque<Part<F>>,
-    /// So many of the first parts are not needed any more.
-    needless: usize,
+    /// A base has everything before this place.
+    needed_from: Reach,
     /// Each with the place behind it. None is empty.
     slices: VecDeque<(Reach, Bytes)>,
     /// What stands before is not written again.
     kept_from: Reach,
     written: Reach,
     gathered: Reach,
-    durable_position: u64,
+    durable: Reach,
     /// The files that are done with. Closing one may wait for the disk.
     pub ended_files: Vec<F>,
 }
@@ -80,20 +102,20 @@ impl<F> Backlog<F> {
     pub fn new(position: u64) -> Backlog<F> {
         let begin = Reach { count: 0, position };
         Backlog {
-            parts: VecDeque::from([Part { file: None, begin, offset: 0 }]),
-            needless: 0,
+            parts: VecDeque::from([Part::new(begin)]),
+            needed_from: begin,
             slices: VecDeque::new(),
             kept_from: begin,
             written: begin,
             gathered: begin,
-            durable_position: position,
+            durable: begin,
             ended_files: Vec::new(),
         }
     }
 
     /// Returns the backlog that follows this one, from `position` on. All files of this one are its ended files.
     pub fn successor(&mut self, position: u64) -> Backlog<F> {
-        let files = self.parts.iter_mut().filter_map(|part| part.file.take());
+        let files = self.parts.iter_mut().filter_map(|part| Some(part.file.take()?.file));
         Backlog { ended_files: self.ended_files.drain(..).chain(files).collect(), ..Backlog::new(position) }
     }
 
@@ -108,12 +130,17 @@ impl<F> Backlog<F> {
 
     /// Up to here an fsync has covered everything.
     pub fn durable_position(&self) -> u64 {
-        self.durable_position
+        self.durable.position
+    }
+
+    /// The place behind all bytes.
+    pub fn end(&self) -> Reach {
+        self.gathered
     }
 
     /// Bytes in the file that is gathered for, or on their way.
     pub fn end_offset(&self) -> u64 {
-        self.parts.back().map_or(0, |part| part.offset + self.gathered.count - part.begin.count)
+        self.parts.back().map_or(0, |part| part.length_at(self.gathered.count))
     }
 
     /// Appends bytes that end at this position.
@@ -130,22 +157,35 @@ impl<F> Backlog<F> {
 
     /// What follows belongs to another file, which comes later.
     pub fn begin_part(&mut self) {
-        self.parts.push_back(Part { file: None, begin: self.gathered, offset: 0 });
+        self.parts.push_back(Part::new(self.gathered));
     }
 
-    /// The file of the first part that has none. `replaces`: nothing that stands before it is needed any more.
+    /// Gives the first part that has no file its file.
     ///
     /// # Panics
     /// When no part waits for a file.
-    pub fn take_file(&mut self, file: AppendFile<F>, replaces: bool) {
-        let waiting = self.parts.iter().position(|part| part.file.is_none());
-        let at = waiting.expect("a file comes to a part that waits for it");
-        if replaces {
-            self.needless = at;
+    pub fn take_file(&mut self, file: AppendFile<F>, succession: Succession) {
+        let waiting = self.parts.iter_mut().find(|part| part.file.is_none());
+        let part = waiting.expect("a file comes to a part that waits for it");
+        part.file = Some(file);
+        match succession {
+            Succession::Follows => {}
+            Succession::Replaces => self.needed_from = part.begin,
+            Succession::Overlaps { predecessors, awaits_givers } => {
+                (part.head, part.awaits_givers) = (predecessors::encode(&predecessors), awaits_givers);
+            }
         }
-        let part = &mut self.parts[at];
-        part.file = Some(file.file);
-        part.offset = file.length_bytes;
+    }
+
+    /// Lets all parts be synced.
+    pub fn stop_awaiting_givers(&mut self) {
+        self.parts.iter_mut().for_each(|part| part.awaits_givers = false);
+    }
+
+    /// Notes that a base has replaced the files with numbers below `first`.
+    pub fn rebase(&mut self, first: u64) {
+        let needed = self.parts.iter().find(|part| part.file.as_ref().is_some_and(|file| file.sequence >= first));
+        self.needed_from = needed.map_or(self.needed_from, |part| part.begin.max(self.needed_from));
     }
 
     /// The first part that waits for a file gets none: it goes on in the file before it.
@@ -165,49 +205,77 @@ impl<F> Backlog<F> {
         self.slices.truncate(self.index_at(self.gathered.count));
     }
 
-    /// Goes on to the next part when the first is done with. Nothing may be under way. True when bytes were dropped with it that
-    /// are not needed any more.
-    pub fn settle(&mut self) -> bool {
-        let mut has_dropped = false;
-        while let Some(next) = self.parts.get(1) {
-            let begin = next.begin;
-            // Each part gets its file, also one that is empty, or goes on in the one before it.
-            let awaits_file = self.parts[0].file.is_none() || next.file.is_none();
-            if awaits_file || self.needless == 0 && self.durable_position < begin.position {
-                break;
-            }
-            has_dropped |= self.durable_position < begin.position;
-            self.needless = self.needless.saturating_sub(1);
-            self.ended_files.extend(self.parts.pop_front().and_then(|part| part.file));
-            self.written = begin;
-            self.synced(begin);
+    /// Skips what a base has made needless. No write may be under way. Returns true if there was any.
+    pub fn skip_needless(&mut self) -> bool {
+        let skips = self.has_needless();
+        if skips {
+            self.written = self.written.max(self.needed_from);
+            self.synced(self.needed_from);
         }
-        has_dropped
+        skips
     }
 
-    /// Whether the first part is not needed any more: nothing is to be done for it.
-    pub fn is_needless(&self) -> bool {
-        self.needless > 0
+    /// Ends the files whose parts are durable. `in_use` is the least place that an operation under way reaches.
+    pub fn end_durable_files(&mut self, in_use: Option<Reach>) {
+        // Each part gets its file, also one that is empty, or goes on in the one before it.
+        while let Some(next) = self.parts.get(1).filter(|next| next.file.is_some())
+            && next.begin.count <= self.durable.count
+            && in_use.is_none_or(|reach| reach.count > next.begin.count)
+        {
+            self.ended_files.extend(self.parts.pop_front().and_then(|part| Some(part.file?.file)));
+        }
+        // The first part has no predecessor of its own core that is not durable.
+        let first = &mut self.parts[0];
+        if first.begin.count == self.gathered.count && !first.awaits_givers {
+            first.head.clear();
+        }
     }
 
-    /// Whether all bytes belong to one file, and that file has come.
-    pub fn has_one_file(&self) -> bool {
-        self.parts.len() == 1 && self.parts[0].file.is_some()
+    /// Whether there are bytes for [`Backlog::skip_needless`].
+    pub fn has_needless(&self) -> bool {
+        self.durable.count < self.needed_from.count
     }
 
-    /// Whether the first part has a file, and bytes that are to be written there.
+    /// Whether the result of an operation that reaches this place is of no use.
+    pub fn is_needless(&self, reach: Reach) -> bool {
+        reach.count <= self.needed_from.count
+    }
+
+    /// Whether new bytes must wait for their file.
+    pub fn awaits_file(&self) -> bool {
+        self.parts.back().is_some_and(|part| part.file.is_none())
+    }
+
+    /// Whether there are bytes that are not written, and have their file.
     pub fn has_to_write(&self) -> bool {
-        self.parts[0].file.is_some() && self.written.position < self.first_end().position
+        self.has_file_behind(self.written)
     }
 
-    /// Whether the first part has a file, and bytes that no fsync has covered.
+    /// Whether there are bytes that no fsync has covered, and that have their file.
     pub fn has_to_sync(&self) -> bool {
-        self.parts[0].file.is_some() && self.durable_position < self.first_end().position
+        self.has_file_behind(self.durable)
     }
 
-    /// The end of the first part.
-    fn first_end(&self) -> Reach {
-        self.parts.get(1).map_or(self.gathered, |next| next.begin)
+    fn has_file_behind(&self, place: Reach) -> bool {
+        place.count < self.gathered.count && self.parts[self.part_at(place.count)].file.is_some()
+    }
+
+    /// The index of the part that has the byte behind this count.
+    fn part_at(&self, count: u64) -> usize {
+        self.parts.iter().rposition(|part| part.begin.count <= count).unwrap_or(0)
+    }
+
+    /// The end of the part with this index.
+    fn end_of_part(&self, index: usize) -> Reach {
+        self.parts.get(index + 1).map_or(self.gathered, |next| next.begin)
+    }
+
+    /// The file that has the last byte before this place, and its length there. `None` unless that byte is written, and not
+    /// durable.
+    pub fn file_end(&self, place: Reach) -> Option<FileEnd> {
+        let last = (self.has_written(place) && !self.is_durable(place)).then(|| place.count - 1)?;
+        let part = &self.parts[self.part_at(last)];
+        Some(FileEnd { sequence: part.file.as_ref()?.sequence, length_bytes: part.length_at(place.count) })
     }
 
     /// The index of the slice that has the byte behind this count.
@@ -217,19 +285,27 @@ impl<F> Backlog<F> {
 
     /// What is to be written next.
     pub fn next_piece(&self) -> Option<Piece<'_, F>> {
-        let part = &self.parts[0];
-        let file = part.file.as_ref().filter(|_| self.has_to_write())?;
+        let index = self.part_at(self.written.count);
+        let part = &self.parts[index];
+        let file = &part.file.as_ref().filter(|_| self.written.count < self.gathered.count)?.file;
+        let head = &part.head.as_bytes()[part.head_written_bytes..];
         let rest = self.slices.range(self.index_at(self.written.count)..);
-        let limit = self.first_end().count.min(self.written.count + WRITE_BYTES_MAX);
-        let ends = rest.clone().take(WRITE_SLICES_MAX).map(|(end, _)| *end).take_while(|end| end.count <= limit);
-        let reach = ends.last().unwrap_or(Reach { count: limit, ..self.written });
-        let slices = Slices { rest, counts: self.written.count..reach.count };
-        Some(Piece { file, slices, offset: part.offset + self.written.count - part.begin.count, reach })
+        let limit = self.end_of_part(index).count.min(self.written.count + WRITE_BYTES_MAX);
+        let ends = rest.clone().take(WRITE_SLICES_MAX - usize::from(!head.is_empty())).map(|(end, _)| *end);
+        let reach = ends.take_while(|end| end.count <= limit).last().unwrap_or(Reach { count: limit, ..self.written });
+        let slices = Slices { head, rest, counts: self.written.count..reach.count };
+        let continues_head = self.written.count == part.begin.count && part.head_written_bytes > 0;
+        let may_sync = self.is_durable(self.written) && !continues_head && !part.awaits_givers;
+        Some(Piece { file, slices, offset: part.length_at(self.written.count), reach, may_sync })
     }
 
     /// So many bytes of a piece are written. True when that is all of it.
     pub fn wrote(&mut self, count: usize, reach: Reach) -> bool {
-        self.written.count += count as u64;
+        let index = self.part_at(self.written.count);
+        let part = &mut self.parts[index];
+        let head_bytes = count.min(part.head.len() - part.head_written_bytes);
+        part.head_written_bytes += head_bytes;
+        self.written.count += (count - head_bytes) as u64;
         assert!(self.written.count <= reach.count, "no more is written than was asked");
         if self.has_written(reach) {
             self.written = reach;
@@ -242,27 +318,39 @@ impl<F> Backlog<F> {
         self.written.count >= reach.count
     }
 
-    /// What an fsync would cover.
+    /// Whether an fsync has covered all bytes before this place.
+    pub fn is_durable(&self, reach: Reach) -> bool {
+        self.durable.count >= reach.count
+    }
+
+    /// The file that may be synced next, and what that would cover.
     pub fn next_sync(&self) -> Option<(&F, Reach)> {
-        Some((self.parts[0].file.as_ref()?, self.written))
+        let index = self.part_at(self.durable.count);
+        let part = Some(&self.parts[index]).filter(|part| !part.awaits_givers)?;
+        Some((&part.file.as_ref()?.file, self.written.min(self.end_of_part(index))))
     }
 
     /// An fsync has succeeded.
     pub fn synced(&mut self, reach: Reach) {
-        assert!(reach.position >= self.durable_position, "what is durable stays so");
-        self.durable_position = reach.position;
-        self.forget_until(reach);
+        assert!(reach.position >= self.durable.position, "what is durable stays so");
+        self.durable = reach;
+        self.forget_until(reach.max(self.kept_from));
     }
 
-    /// What is written is not kept: no fsync is promised.
+    /// Frees the bytes that are written. They cannot be written again if an fsync fails.
     pub fn drop_written(&mut self) {
         self.forget_until(self.written);
     }
 
-    /// All that is not durable counts as not written. False when some of it was not kept, so that only another fsync can be tried.
-    pub fn rewind(&mut self) -> bool {
+    /// Counts all bytes that are kept as not written, because an fsync has failed. If it should have covered others too,
+    /// returns the number of the file that may have lost them.
+    pub fn rewind(&mut self) -> Option<u64> {
         self.written = self.kept_from;
-        self.durable_position >= self.kept_from.position
+        for part in self.parts.iter_mut().filter(|part| part.begin.count >= self.kept_from.count) {
+            part.head_written_bytes = 0;
+        }
+        let file = self.parts[self.part_at(self.durable.count)].file.as_ref();
+        file.filter(|_| !self.is_durable(self.kept_from)).map(|file| file.sequence)
     }
 
     /// Nothing before this place is written again.
@@ -281,8 +369,13 @@ impl<F> Backlog<F> {
 
     /// The memory of those bytes, and of the list of their slices.
     pub fn memory_bytes(&self) -> u64 {
-        let listed_count = if self.slices.is_empty() { 0 } else { self.slices.capacity() };
-        self.kept_bytes() + (listed_count * size_of::<(Reach, Bytes)>()) as u64
+        // The list grows by doubling.
+        self.kept_bytes() + (2 * self.slices.len() * size_of::<(Reach, Bytes)>()) as u64
+    }
+
+    /// Bytes that are written, and not durable.
+    pub fn unsynced_bytes(&self) -> u64 {
+        self.written.count - self.durable.count
     }
 
     /// Bytes that are not written.
@@ -296,13 +389,13 @@ mod tests {
     use super::*;
 
     fn file() -> AppendFile<()> {
-        AppendFile { file: (), length_bytes: 0, before_bytes: 0 }
+        AppendFile { file: (), sequence: 1, length_bytes: 0, before_bytes: 0 }
     }
 
     /// A backlog with its first file that has these bytes.
     fn with(bytes: &[u8]) -> Backlog<()> {
         let mut backlog = Backlog::new(100);
-        backlog.take_file(file(), false);
+        backlog.take_file(file(), Succession::Follows);
         gather(&mut backlog, bytes);
         backlog
     }
@@ -326,22 +419,89 @@ mod tests {
     }
 
     #[test]
-    fn the_next_file_is_written_when_the_first_is_durable() {
+    fn the_next_part_is_written_when_it_has_its_file() {
         let mut backlog = with(b"first");
         backlog.begin_part();
         gather(&mut backlog, b"next");
         assert_eq!(write(&mut backlog), Some((b"first".to_vec(), 0)));
         assert_eq!(write(&mut backlog), None);
-        assert!(!backlog.settle() && backlog.has_to_sync() && !backlog.has_to_write());
+        assert!(!backlog.skip_needless() && backlog.has_to_sync() && !backlog.has_to_write());
         sync(&mut backlog);
         assert_eq!(backlog.durable_position(), 105);
-        assert!(!backlog.settle());
+        assert!(!backlog.skip_needless());
         assert_eq!(write(&mut backlog), None);
-        backlog.take_file(file(), false);
-        backlog.settle();
+        backlog.take_file(file(), Succession::Follows);
+        backlog.end_durable_files(None);
         assert_eq!(write(&mut backlog), Some((b"next".to_vec(), 0)));
         sync(&mut backlog);
         assert_eq!((backlog.durable_position(), backlog.kept_bytes()), (109, 0));
+    }
+
+    #[test]
+    fn a_write_syncs_itself_only_if_all_earlier_bytes_are_durable() {
+        let mut backlog = with(b"one");
+        assert!(backlog.next_piece().unwrap().may_sync);
+        write(&mut backlog);
+        gather(&mut backlog, b"two");
+        assert!(!backlog.next_piece().unwrap().may_sync);
+        sync(&mut backlog);
+        assert!(backlog.next_piece().unwrap().may_sync);
+
+        let mut backlog = overlapping(false);
+        sync(&mut backlog);
+        backlog.wrote(1, backlog.next_piece().unwrap().reach);
+        assert!(!backlog.next_piece().unwrap().may_sync, "a part of the head is not durable");
+    }
+
+    const SECOND_FILE: &[u8] = b"#slotcore-follows 1 5\r\nnext";
+
+    /// A backlog whose first part is written, and whose second part has its file.
+    fn overlapping(awaits_givers: bool) -> Backlog<()> {
+        let mut backlog = with(b"first");
+        write(&mut backlog);
+        let predecessors = Vec::from_iter(backlog.file_end(backlog.end()));
+        backlog.begin_part();
+        gather(&mut backlog, b"next");
+        backlog.take_file(AppendFile { sequence: 2, ..file() }, Succession::Overlaps { predecessors, awaits_givers });
+        backlog
+    }
+
+    #[test]
+    fn a_file_is_written_before_its_predecessors_are_durable_and_synced_after_them() {
+        let mut backlog = overlapping(true);
+        assert!(!backlog.next_piece().unwrap().may_sync);
+        assert_eq!(write(&mut backlog), Some((SECOND_FILE.to_vec(), 0)));
+        sync(&mut backlog);
+        backlog.end_durable_files(None);
+        assert_eq!((backlog.written_position(), backlog.durable_position(), backlog.ended_files.len()), (109, 105, 1));
+        assert!(backlog.next_sync().is_none());
+        backlog.stop_awaiting_givers();
+        sync(&mut backlog);
+        assert_eq!((backlog.durable_position(), backlog.end_offset()), (109, SECOND_FILE.len() as u64));
+    }
+
+    #[test]
+    fn the_head_of_a_file_survives_short_writes_and_failed_fsyncs() {
+        for count in 1..SECOND_FILE.len() {
+            let mut backlog = overlapping(false);
+            assert!(!backlog.wrote(count, backlog.next_piece().unwrap().reach));
+            assert_eq!(write(&mut backlog), Some((SECOND_FILE[count..].to_vec(), count as u64)));
+            assert_eq!(backlog.rewind(), None);
+            assert_eq!(write(&mut backlog), Some((b"first".to_vec(), 0)));
+            assert_eq!(write(&mut backlog), Some((SECOND_FILE.to_vec(), 0)));
+        }
+    }
+
+    #[test]
+    fn a_replaced_file_stays_open_for_its_fsync_and_holds_no_write() {
+        let mut backlog = overlapping(false);
+        let (_, syncing) = backlog.next_sync().unwrap();
+        backlog.rebase(2);
+        assert!(backlog.skip_needless() && backlog.is_needless(syncing));
+        backlog.end_durable_files(Some(syncing));
+        assert!(backlog.ended_files.is_empty() && write(&mut backlog).is_some());
+        backlog.end_durable_files(None);
+        assert_eq!(backlog.ended_files.len(), 1);
     }
 
     #[test]
@@ -355,7 +515,7 @@ mod tests {
             gather(&mut backlog, b"next");
             if has_synced {
                 sync(&mut backlog);
-                assert!(!backlog.settle());
+                assert!(!backlog.skip_needless());
             }
             backlog.begin_part();
             gather(&mut backlog, b"last");
@@ -381,7 +541,7 @@ mod tests {
         while write(&mut backlog).is_some() {}
         assert_eq!((backlog.unwritten_bytes(), backlog.kept_bytes()), (1, 1011));
         sync(&mut backlog);
-        backlog.settle();
+        backlog.end_durable_files(None);
         assert_eq!(backlog.kept_bytes(), 1);
         backlog.drop_waiting();
         assert_eq!(backlog.memory_bytes(), 0);
@@ -406,12 +566,12 @@ mod tests {
         backlog.begin_part();
         backlog.begin_part();
         gather(&mut backlog, b"third");
-        backlog.settle();
-        backlog.take_file(file(), false);
-        backlog.settle();
+        backlog.end_durable_files(None);
+        backlog.take_file(file(), Succession::Follows);
+        backlog.end_durable_files(None);
         assert_eq!(write(&mut backlog), None);
-        backlog.take_file(file(), false);
-        backlog.settle();
+        backlog.take_file(file(), Succession::Follows);
+        backlog.end_durable_files(None);
         assert_eq!(write(&mut backlog), Some((b"third".to_vec(), 0)));
     }
 
@@ -420,8 +580,8 @@ mod tests {
         let mut backlog = with(b"first");
         backlog.begin_part();
         gather(&mut backlog, b"next");
-        backlog.take_file(file(), true);
-        assert!(backlog.is_needless() && backlog.settle() && !backlog.is_needless());
+        backlog.take_file(file(), Succession::Replaces);
+        assert!(backlog.has_needless() && backlog.skip_needless() && !backlog.has_needless());
         assert_eq!((backlog.durable_position(), backlog.written_position()), (105, 105));
         assert_eq!(write(&mut backlog), Some((b"next".to_vec(), 0)));
     }
@@ -433,11 +593,11 @@ mod tests {
         sync(&mut backlog);
         gather(&mut backlog, b"two");
         assert_eq!(write(&mut backlog), Some((b"two".to_vec(), 3)));
-        assert!(backlog.rewind());
+        assert_eq!(backlog.rewind(), None);
         assert_eq!(write(&mut backlog), Some((b"two".to_vec(), 3)));
         // What was not kept cannot be, but another fsync can be tried.
         backlog.drop_written();
-        assert!(!backlog.rewind() && backlog.has_to_sync());
+        assert!(backlog.rewind() == Some(1) && backlog.has_to_sync());
         assert_eq!(write(&mut backlog), None);
         sync(&mut backlog);
         assert_eq!(backlog.durable_position(), 106);

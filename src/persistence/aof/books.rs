@@ -1,7 +1,7 @@
 //! What core 0 knows about the append-only files: their sizes, their failures, and when a rewrite is due.
 
 use crate::base::clock::Clock;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::config::Config;
 
 /// After one failure the next rewrite that is due by itself waits twice as long, and so on.
@@ -25,7 +25,7 @@ pub struct AppendFigures {
     pub buffer_bytes: u64,
     /// Memory of that, and of what is written and not yet durable.
     pub memory_bytes: u64,
-    /// The part of that memory which lies in the chunks of the journal.
+    /// The part of that memory which lies in the chunks of the journal, or in large values.
     pub journal_bytes: u64,
     /// 1 while an fsync is under way.
     pub syncs_pending: u64,
@@ -33,7 +33,7 @@ pub struct AppendFigures {
     pub syncs_delayed: u64,
     /// The last write, or the last fsync, failed.
     pub is_failing: bool,
-    /// A reply has waited for the disk for a second or more.
+    /// A reply has waited for the disk for a second, or an fsync is overdue.
     pub is_stalled: bool,
 }
 
@@ -85,8 +85,16 @@ pub struct AppendOnly {
     folder_failure: Option<String>,
     /// The cores whose file cannot be written, with the system's reasons.
     failing: Vec<(CoreId, String)>,
-    /// The cores whose buffer has reached its limit.
-    full: Vec<CoreId>,
+    behind: CoresBehind,
+}
+
+/// The cores whose disk does not keep up.
+#[derive(Default)]
+struct CoresBehind {
+    /// Their buffer has reached its limit.
+    full: CoreSet,
+    /// Their disk has made no progress for too long.
+    hung: CoreSet,
 }
 
 /// What INFO tells of rewriting.
@@ -250,7 +258,7 @@ impl AppendOnly {
     pub fn forget_files(&mut self) {
         self.sizes.clear();
         self.failing.clear();
-        self.full.clear();
+        self.behind = CoresBehind::default();
         (self.folder_failure, self.scheduled, self.has_base) = (None, false, false);
         (self.has_doubts, self.repairs) = (false, false);
     }
@@ -263,14 +271,23 @@ impl AppendOnly {
 
     /// A core's buffer has reached its limit, or is below it again.
     pub fn note_full_buffer(&mut self, core: CoreId, is_full: bool) {
-        self.full.retain(|other| *other != core);
-        self.full.extend(is_full.then_some(core));
+        if is_full { self.behind.full.insert(core) } else { self.behind.full.remove(core) }
+    }
+
+    /// A core's disk has made no progress for too long, or makes progress again.
+    pub fn note_hung_disk(&mut self, core: CoreId, is_hung: bool) {
+        if is_hung { self.behind.hung.insert(core) } else { self.behind.hung.remove(core) }
+    }
+
+    /// Whether writes are refused because the disk makes no progress.
+    pub fn is_disk_hung(&self) -> bool {
+        !self.behind.hung.is_empty()
     }
 
     /// Whether the disk is so far behind that a replica must stop receiving.
     #[inline]
     pub fn has_full_buffer(&self) -> bool {
-        !self.full.is_empty()
+        !self.behind.full.is_empty()
     }
 
     /// Whether the files are being rewritten.

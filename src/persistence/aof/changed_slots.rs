@@ -10,6 +10,8 @@ pub enum KeyScope {
     Read(Option<Slot>),
     /// The command may write. Its reply counts as an acknowledgement even if it has changed nothing.
     Write(Option<Slot>),
+    /// A script that may write. It counts as a write if it has recorded something, and otherwise as a read.
+    Script,
 }
 
 /// The positions of one core's changes, as numbers of batches. 0 stands for no change.

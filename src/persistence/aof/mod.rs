@@ -1,7 +1,8 @@
 //! The append-only files, without I/O.
 //!
 //! Each core has a `recorder`: a state machine that takes the core's journal, says what is to be written and synced, and
-//! knows how far that is safe. Its `writer` keeps the bytes in a `backlog` until they are safe.
+//! knows how far that is safe. Its `writer` keeps the bytes in a `backlog` until they are safe, within a `budget`.
+//! `hang` notices a disk that makes no progress.
 //! Core 0 has the other state machine, `files`, which gives the recorders their files (`orders`). Commands see its
 //! `books`. `waits` are those who wait for all cores, as in WAITAOF.
 //!
@@ -12,10 +13,13 @@
 mod backlog;
 pub mod batching;
 pub mod books;
+mod boundaries;
+pub mod budget;
 pub mod changed_slots;
 pub mod fault;
 pub mod files;
 pub mod format;
+pub mod hang;
 pub mod orders;
 pub mod recorder;
 mod timestamps;

@@ -4,6 +4,7 @@ use std::fs::File;
 
 use bytes::Bytes;
 
+use super::format::FileEnd;
 use crate::base::core_id::CoreId;
 
 /// Who wants to know when everything is durable that has been recorded so far (WAITAOF).
@@ -17,6 +18,8 @@ pub struct Asker {
 #[derive(Debug)]
 pub struct AppendFile<F = File> {
     pub file: F,
+    /// Its number in the manifest.
+    pub sequence: u64,
     /// What is in it already; bytes are appended behind.
     pub length_bytes: u64,
     /// On core 0: the size of the files that come before those that are written to.
@@ -34,22 +37,46 @@ pub enum SwitchKind {
     HandOver(u64),
 }
 
+/// A place in a core's records that another file builds on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Boundary {
+    /// The core's switch of this number.
+    Switch(u64),
+    /// The core has given slots away in the relocation of this number.
+    SlotsLeft(u64),
+}
+
+/// How a core's next file relates to the files before it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Succession {
+    /// Everything that it builds on is durable.
+    Follows,
+    /// A new base has everything that was recorded before it.
+    Replaces,
+    /// Its predecessors are written, but not durable. With `awaits_givers`, some of them belong to other cores, so the file
+    /// gets no fsync before [`Order::GiversAreDurable`].
+    Overlaps { predecessors: Vec<FileEnd>, awaits_givers: bool },
+}
+
 /// What a core's recorder is told to do at the end of a turn.
 pub enum Order<F = File> {
     /// Go on with this file: what is recorded from this position of the journal on belongs there.
     Open { file: Box<AppendFile<F>>, position: u64 },
     /// What is recorded from this position of the journal on belongs to a file that comes later.
     Begin { position: u64 },
-    /// The next of the files that bytes wait for. `replaces`: nothing that was recorded before it is needed any more.
-    File { file: Box<AppendFile<F>>, replaces: bool },
+    /// The next of the files that bytes wait for.
+    File { file: Box<AppendFile<F>>, succession: Succession },
+    /// The files of other cores that this core's file builds on are durable.
+    GiversAreDurable,
     /// The next of the files that bytes wait for is not to be: they go on in the one before it.
     GoBack,
-    /// These bytes are the last of the file; what follows this position of the journal belongs to the next, which comes later.
-    Switch { last: Vec<Bytes>, position: u64 },
+    /// These bytes end at this position of the journal, and are the last before the boundary. After a switch, what follows
+    /// belongs to the next file, which comes later.
+    Boundary { boundary: Boundary, last: Vec<Bytes>, position: u64 },
     /// Somebody waits for the journal to be safe up to this position: `everysec` does not wait for the second.
     SyncUntil(u64),
-    /// A base of so many bytes has taken the place of all files before the one written to.
-    Rebased { base_bytes: u64 },
+    /// A base of so many bytes has taken the place of all files with numbers below `first`.
+    Rebased { base_bytes: u64, first: u64 },
     /// Nothing more is recorded.
     End,
 }
@@ -84,15 +111,19 @@ pub enum FileReport {
     Opened,
     /// It has gone on to another file, which is to be made. It counts these switches.
     Switched { kind: SwitchKind, number: u64 },
-    /// All that it had recorded before the switch of this number is on the disk.
-    IsSafe { number: u64 },
+    /// Its records before the boundary are in the kernel, and end there. Not sent if they are durable already.
+    IsWritten(Boundary, FileEnd),
+    /// Its records before the boundary are on the disk.
+    IsDurable(Boundary),
     /// Its file cannot be written, for this reason, or can be again.
     Failure(Option<String>),
     /// Its buffer has reached its limit, or is below it again.
     IsFull(bool),
+    /// Its disk has made no progress for too long, or makes progress again.
+    IsHung(bool),
     /// The size of its file, now and at the last rewrite.
     Size { size_bytes: u64, base_bytes: u64 },
-    /// Its file may have lost bytes that were written with `appendfsync no`.
+    /// Its file may have lost bytes that it cannot write again.
     HasDoubts,
     /// It records nothing any more, and has done what it could.
     Closed,

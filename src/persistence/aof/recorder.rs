@@ -12,10 +12,10 @@
 use std::collections::VecDeque;
 
 pub use super::orders::Asker;
-pub use super::writer::{Conditions, Operation, Source, buffer_bytes_max};
+pub use super::writer::{Conditions, Operation, Source};
 
 use super::books::AppendFigures;
-use super::orders::{AppendFile, FileReport, Order, SwitchKind};
+use super::orders::{AppendFile, Boundary, FileReport, Order, SwitchKind};
 use super::writer::{News, Writer};
 use crate::base::clock::Clock;
 use crate::config::Config;
@@ -29,8 +29,6 @@ pub enum Action<F> {
     Tell { asker: Asker, is_durable: bool },
     /// Tell core 0.
     Report(FileReport),
-    /// Everything before this position of the journal is as safe as `appendfsync` promises.
-    Reached(u64),
     /// The journal must record nothing more for the file.
     StopRecording,
     /// An operation has taken so long, for the latency monitor.
@@ -53,8 +51,6 @@ struct Switches {
     files_count: u64,
     /// The last switch for a flush or a relocation. The files do not lead to the data before its file has come.
     last_required: u64,
-    /// The positions at which files have ended that must be durable before the next ones are made, with their switches.
-    ends: VecDeque<(u64, u64)>,
 }
 
 /// One core's state. `F` is a file.
@@ -114,7 +110,7 @@ impl<F> Recorder<F> {
         self.orders.push(Order::Begin { position });
         self.report(FileReport::Switched { kind: SwitchKind::Cut, number: 1 });
         // There was nothing before.
-        self.report(FileReport::IsSafe { number: 1 });
+        self.report(FileReport::IsDurable(Boundary::Switch(1)));
     }
 
     /// Takes an order of core 0. It comes too late if it is for a recording that began at another cut.
@@ -133,16 +129,19 @@ impl<F> Recorder<F> {
 
     /// Ends the file with what the journal has now. What follows waits in memory for the next file.
     pub fn switch(&mut self, kind: SwitchKind, journal: &mut impl Source) {
-        let last = journal.take_slices().collect();
-        let position = journal.position();
-        self.orders.push(Order::Switch { last, position });
         self.switches.count += 1;
         let number = self.switches.count;
         if kind != SwitchKind::Cut {
             self.switches.last_required = number;
         }
-        self.switches.ends.push_back((position, number));
+        self.add_boundary(Boundary::Switch(number), journal);
         self.report(FileReport::Switched { kind, number });
+    }
+
+    /// Tells core 0 when the records that the journal has now are written, and when they are durable.
+    pub fn add_boundary(&mut self, boundary: Boundary, journal: &mut impl Source) {
+        let last = journal.take_slices().collect();
+        self.orders.push(Order::Boundary { boundary, last, position: journal.position() });
     }
 
     /// Makes the journal durable up to this position at once, whatever `appendfsync` says.
@@ -173,6 +172,16 @@ impl<F> Recorder<F> {
         self.writer.is_delayed()
     }
 
+    /// How many more bytes the journal may record within the budget.
+    pub fn free_bytes(&self) -> u64 {
+        self.writer.free_bytes()
+    }
+
+    /// When the oldest operation began that writes must wait for, in monotonic milliseconds.
+    pub fn blocked_since_ms(&self) -> Option<u64> {
+        self.writer.blocked_since_ms()
+    }
+
     /// Tells the asker when an fsync has covered the journal up to `position`.
     pub fn ask(&mut self, position: u64, asker: Asker) {
         match self.requires_next_file() {
@@ -189,8 +198,8 @@ impl<F> Recorder<F> {
             match order {
                 Order::Open { file, position } => self.writer.open(*file, position),
                 Order::Begin { position } => self.writer.begin(position),
-                Order::File { file, replaces } => {
-                    self.writer.take_file(*file, replaces);
+                Order::File { file, succession } => {
+                    self.writer.take_file(*file, succession);
                     self.file_came();
                 }
                 Order::GoBack => {
@@ -204,9 +213,12 @@ impl<F> Recorder<F> {
                     self.conclude(news, journal.position());
                     self.close();
                 }
-                Order::Switch { last, position } => self.writer.switch(last, position, clock, config),
+                Order::GiversAreDurable => self.writer.on_givers_durable(),
+                Order::Boundary { boundary, last, position } => {
+                    self.writer.add_boundary(boundary, last, position, clock, config);
+                }
                 Order::SyncUntil(position) => self.writer.sync_until(position),
-                Order::Rebased { base_bytes } => self.writer.rebased(base_bytes),
+                Order::Rebased { base_bytes, first } => self.writer.rebased(base_bytes, first),
             }
         }
         let news = self.writer.turn_ends(journal, clock, config, node);
@@ -254,12 +266,8 @@ impl<F> Recorder<F> {
         self.writer.has_more_to_do()
     }
 
-    /// The position of the journal up to which an fsync has covered everything.
-    pub fn durable_position(&self) -> u64 {
-        self.durable_position
-    }
-
-    /// Like [`Recorder::durable_position`], but `None` while a start would not find the records up to there.
+    /// The position of the journal up to which an fsync has covered everything. `None` while a start would not find the records
+    /// up to there.
     pub fn recoverable_position(&self) -> Option<u64> {
         (self.begun_at.is_some() && !self.requires_next_file()).then_some(self.durable_position)
     }
@@ -306,8 +314,6 @@ impl<F> Recorder<F> {
     /// Nothing more is recorded, so nobody waits for another file.
     fn close(&mut self) {
         self.writer.close();
-        self.actions.push_back(Action::Reached(u64::MAX));
-        self.switches.ends.clear();
         self.switches.files_count = self.switches.count;
         self.actions.extend(self.awaiting_file.drain(..).map(|(_, asker)| Action::Tell { asker, is_durable: false }));
         self.actions.extend(self.askers.drain(..).map(|(_, asker)| Action::Tell { asker, is_durable: false }));
@@ -330,23 +336,22 @@ impl<F> Recorder<F> {
         }
         let is_refused = self.is_member && self.failure().is_some();
         let released_position = if is_refused { self.released_position } else { self.writer.released_position() };
-        self.release(self.writer.durable_position(), self.writer.safe_position(), released_position);
+        self.release(self.writer.durable_position(), released_position);
+        while let Some(report) = self.writer.next_report() {
+            self.report(report);
+        }
         if self.writer.has_closed() {
             // Everything has been done that could be, so nobody waits for the disk any more.
             self.is_full = false;
-            self.release(position, position, position);
+            self.release(position, position);
             self.report(FileReport::Closed);
         }
     }
 
-    fn release(&mut self, durable_position: u64, safe_position: u64, released_position: u64) {
+    fn release(&mut self, durable_position: u64, released_position: u64) {
         (self.durable_position, self.released_position) = (durable_position, released_position);
-        self.actions.push_back(Action::Reached(safe_position));
         while let Some((_, asker)) = self.askers.pop_front_if(|(wanted, _)| *wanted <= durable_position) {
             self.actions.push_back(Action::Tell { asker, is_durable: true });
-        }
-        while let Some((_, number)) = self.switches.ends.pop_front_if(|(end, _)| *end <= durable_position) {
-            self.report(FileReport::IsSafe { number });
         }
     }
 }
@@ -355,8 +360,8 @@ impl<F> Recorder<F> {
 mod tests {
     use super::*;
     use crate::base::core_id::CoreId;
-
-    const NODE: Conditions = Conditions { spares_disk: false, writers_count: 1, memory_bytes: 0 };
+    use crate::persistence::aof::budget::Budget;
+    use crate::persistence::aof::orders::Succession;
 
     /// A journal that has recorded nothing.
     struct Empty;
@@ -379,11 +384,14 @@ mod tests {
 
     #[test]
     fn a_flush_is_durable_only_if_its_file_has_come() {
-        let file = || Box::new(AppendFile { file: (), length_bytes: 0, before_bytes: 0 });
-        for (order, is_expected) in [(Order::File { file: file(), replaces: true }, true), (Order::End, false)] {
+        let file = || Box::new(AppendFile { file: (), sequence: 1, length_bytes: 0, before_bytes: 0 });
+        let node = Conditions { spares_disk: false, budget: Budget::new(0, 1) };
+        for (order, is_expected) in
+            [(Order::File { file: file(), succession: Succession::Replaces }, true), (Order::End, false)]
+        {
             let mut recorder = Recorder::<()>::default();
             let end_turn = |recorder: &mut Recorder<()>| -> Vec<bool> {
-                recorder.turn_ends(&mut Empty, &Clock::at(0, 0), &Config::default(), NODE);
+                recorder.turn_ends(&mut Empty, &Clock::at(0, 0), &Config::default(), node);
                 let told = |action| if let Action::Tell { is_durable, .. } = action { Some(is_durable) } else { None };
                 std::iter::from_fn(|| recorder.next_action()).filter_map(told).collect()
             };

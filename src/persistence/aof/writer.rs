@@ -3,14 +3,14 @@
 //!
 //! The `recorder` calls it at the end of a turn and when the disk has completed something; it never waits. Bytes are kept in the
 //! `backlog` until an fsync has covered them: the kernel may drop what an fsync that failed should have written, so all of it is
-//! written again before the next. (With `appendfsync no` nothing is promised, and nothing kept.)
+//! written again before the next. With `appendfsync no`, and beyond the `budget`, written bytes are not kept. A failed fsync
+//! then leaves *doubts*: nothing more counts as durable until a rewrite has replaced the file.
 //!
-//! One write is under way at a time, and the next one takes all that has been recorded meanwhile. With `always`, an fsync is
-//! linked to each write, so such a group costs one round trip to the kernel.
+//! One write is under way at a time, and the next one takes all that has been recorded meanwhile. With `always`, each write
+//! syncs its own bytes, so such a group costs one round trip to the kernel.
 //!
-//! Files change while bytes go on coming: [`Writer::switch`] ends one file, and what follows waits in memory until core 0 has
-//! made the next. It does that when this one is durable: so only the last file of a core can end in the middle of a command. Where the
-//! next is not needed after all, [`Writer::go_back`] puts what follows into this one.
+//! Files change while bytes go on coming: a switch ends one file, and what follows waits in memory until core 0 has handed out
+//! the next. Where the next is not needed after all, [`Writer::go_back`] puts what follows into this one.
 //!
 //! A writer that was given an end ([`Writer::begin_end`], [`Writer::close`]) tries a few times more to bring all to the disk. Then it
 //! gives up, so that the node ends on a full disk, too.
@@ -24,7 +24,9 @@ use bytes::Bytes;
 
 use super::backlog::{Backlog, Piece, Reach, Slices};
 use super::books::AppendFigures;
-use super::orders::AppendFile;
+use super::boundaries::Boundaries;
+use super::budget::Budget;
+use super::orders::{AppendFile, Boundary, FileReport, Succession};
 use super::timestamps::Timestamps;
 use crate::base::clock::Clock;
 use crate::base::folder::reason;
@@ -34,10 +36,6 @@ use crate::config::{AppendFsync, Config};
 const SYNC_EVERY_MS: u64 = 1000;
 /// When it is older than this, the disk does not keep up, and replies wait for the fsync.
 const LATE_AFTER_MS: u64 = 2000;
-/// The buffers of a node are full when they keep this much that the disk has not taken. Each core has an equal part,
-/// but at least `CORE_BUFFER_BYTES_MIN`. With `everysec`, an fsync begins early at a quarter of that part.
-const NODE_BUFFER_BYTES_MAX: u64 = 256 << 20;
-const CORE_BUFFER_BYTES_MIN: u64 = 16 << 20;
 /// After a failure the next attempt comes so much later.
 const RETRY_AFTER_MS: u64 = 1000;
 /// An end gives up after so many failures, and makes such a pause after each.
@@ -64,6 +62,15 @@ struct Failure {
     complain_ms: u64,
 }
 
+/// A file may lack bytes in its middle.
+#[derive(Clone, Copy)]
+struct Doubt {
+    /// The number of the last such file.
+    sequence: u64,
+    /// The journal is durable up to here in any case.
+    durable_position: u64,
+}
+
 /// What has happened that others want to know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct News {
@@ -78,15 +85,11 @@ pub struct News {
 /// What the disk is to do. One write and one fsync may be under way at a time.
 pub enum Operation<'a, F> {
     /// Write `slices` at `offset` of the file. They stay where they are until the recorder hears that the write has ended.
-    /// With `then_sync` an fsync follows, whose end must be reported after that of the write, even if it was cancelled.
+    /// With `then_sync` the write syncs its bytes too. The end of that sync must be reported after that of the write, even if it
+    /// was cancelled.
     Write { file: &'a F, slices: Slices<'a>, offset: u64, then_sync: bool },
     /// Bring the file's data to the disk. The file stays open until the recorder hears that this has ended.
     Sync { file: &'a F },
-}
-
-/// How many bytes that are not durable each of `writers_count` cores may keep.
-pub fn buffer_bytes_max(writers_count: usize) -> u64 {
-    (NODE_BUFFER_BYTES_MAX / writers_count.max(1) as u64).max(CORE_BUFFER_BYTES_MIN)
 }
 
 /// What a core has recorded and the writer has not taken yet: its journal.
@@ -108,10 +111,7 @@ pub trait Source {
 pub struct Conditions {
     /// There are no fsyncs now, whatever `appendfsync` says (`no-appendfsync-on-rewrite`).
     pub spares_disk: bool,
-    /// How many cores of the node have a file. At least 1.
-    pub writers_count: usize,
-    /// The memory of the core's journal, whose chunks have the bytes that the writer keeps.
-    pub memory_bytes: u64,
+    pub budget: Budget,
 }
 
 /// What the writer is there for.
@@ -142,10 +142,9 @@ pub struct Writer<F> {
     /// How many more failures the end bears.
     tries_left: u32,
     is_late: bool,
-    is_full: bool,
-    buffer_bytes_max: u64,
-    /// `Conditions::memory_bytes`.
-    memory_bytes: u64,
+    budget: Budget,
+    boundaries: Boundaries,
+    doubt: Option<Doubt>,
     timestamps: Timestamps,
     tick_ms: u64,
     /// `appendfsync` as it is set, and as it is in effect.
@@ -171,9 +170,9 @@ impl<F> Writer<F> {
             failure: None,
             tries_left: 0,
             is_late: false,
-            is_full: false,
-            buffer_bytes_max: NODE_BUFFER_BYTES_MAX,
-            memory_bytes: 0,
+            budget: Budget::new(0, 1),
+            boundaries: Boundaries::default(),
+            doubt: None,
             timestamps: Timestamps::default(),
             tick_ms: 0,
             setting: AppendFsync::No,
@@ -201,15 +200,25 @@ impl<F> Writer<F> {
         self.begin(position);
         self.before_bytes = file.before_bytes;
         self.base_bytes = file.before_bytes + file.length_bytes;
-        self.take_file(file, false);
+        self.take_file(file, Succession::Follows);
     }
 
-    /// The next of the files that bytes wait for. `replaces`: nothing that stands before it is needed any more.
-    pub fn take_file(&mut self, file: AppendFile<F>, replaces: bool) {
+    /// The next of the files that bytes wait for.
+    pub fn take_file(&mut self, file: AppendFile<F>, succession: Succession) {
         match self.duty {
             Duty::Closes => self.backlog.ended_files.push(file.file),
-            _ => self.backlog.take_file(file, replaces),
+            _ => self.backlog.take_file(file, succession),
         }
+    }
+
+    /// The files of other cores that this core's file builds on are durable, so it may be synced.
+    pub fn on_givers_durable(&mut self) {
+        self.backlog.stop_awaiting_givers();
+    }
+
+    /// Returns the next report about a boundary that is due.
+    pub fn next_report(&mut self) -> Option<FileReport> {
+        self.boundaries.next_report(&self.backlog)
     }
 
     /// Takes a file that is done with.
@@ -231,22 +240,35 @@ impl<F> Writer<F> {
         self.wanted_position = position;
     }
 
-    /// What was gathered so far, with `last` behind, ends its file; what follows `position` belongs to the next.
-    pub fn switch(&mut self, last: Vec<Bytes>, position: u64, clock: &Clock, config: &Config) {
+    /// Adds `last`, which ends at `position`, and a boundary behind it. Everything before the boundary is synced at once.
+    /// After a switch, what follows belongs to the next file.
+    pub fn add_boundary(
+        &mut self,
+        boundary: Boundary,
+        last: Vec<Bytes>,
+        position: u64,
+        clock: &Clock,
+        config: &Config,
+    ) {
         if self.duty == Duty::Closes {
             return; // nothing that follows is recorded
         }
         if !last.is_empty() {
             self.gather(last, position, clock, config);
         }
-        self.timestamps.begin_file();
-        self.before_bytes += self.backlog.end_offset();
-        self.backlog.begin_part();
+        self.boundaries.add(boundary, self.backlog.end());
         self.sync_until(position);
+        if let Boundary::Switch(_) = boundary {
+            self.timestamps.begin_file();
+            self.before_bytes += self.backlog.end_offset();
+            self.backlog.begin_part();
+        }
     }
 
-    /// The files before the one that is gathered for are gone: there is a base of so many bytes in their place (counted by core 0).
-    pub fn rebased(&mut self, base_bytes: u64) {
+    /// The files with numbers below `first` are gone: there is a base of so many bytes in their place (counted by core 0).
+    pub fn rebased(&mut self, base_bytes: u64, first: u64) {
+        self.backlog.rebase(first);
+        self.doubt.take_if(|doubt| doubt.sequence < first);
         self.before_bytes = base_bytes;
         self.base_bytes = base_bytes + self.backlog.end_offset();
     }
@@ -255,6 +277,7 @@ impl<F> Writer<F> {
     pub fn close(&mut self) {
         self.end_for(Duty::Closes);
         self.backlog.drop_waiting();
+        self.boundaries = Boundaries::default();
     }
 
     /// The last tries begin now, whatever has failed before.
@@ -284,24 +307,18 @@ impl<F> Writer<F> {
     /// Without `always`, a write that the disk refuses is acknowledged, as in Redis. It is kept and tried again, and the
     /// node refuses further writes.
     pub fn released_position(&self) -> u64 {
-        match () {
-            () if self.setting == AppendFsync::Always || self.is_late => self.safe_position(),
-            () if self.failure.is_some() => self.backlog.gathered_position(),
-            () => self.backlog.written_position(),
-        }
-    }
-
-    /// Up to here the file is as safe as the policy will ever make it.
-    pub fn safe_position(&self) -> u64 {
-        match self.policy {
-            AppendFsync::No => self.backlog.written_position(),
-            AppendFsync::Always | AppendFsync::EverySecond => self.backlog.durable_position(),
+        match (self.setting, self.policy) {
+            (_, AppendFsync::Always) => self.durable_position(),
+            (AppendFsync::Always, _) => self.backlog.written_position(),
+            _ if self.failure.is_some() => self.backlog.gathered_position(),
+            _ if self.is_late => self.backlog.durable_position(),
+            _ => self.backlog.written_position(),
         }
     }
 
     /// Up to here an fsync has covered everything.
     pub fn durable_position(&self) -> u64 {
-        self.backlog.durable_position()
+        self.doubt.map_or(self.backlog.durable_position(), |doubt| doubt.durable_position)
     }
 
     /// Whether the core records, or still writes what it has recorded.
@@ -311,12 +328,23 @@ impl<F> Writer<F> {
 
     /// Whether what is recorded now must wait for more than a write: for another file, or for a disk that is behind.
     pub fn is_delayed(&self) -> bool {
-        self.is_open() && (self.is_late || !self.backlog.has_one_file())
+        self.is_open() && (self.is_late || self.backlog.awaits_file())
     }
 
     /// Whether the buffer has reached its limit, because the disk does not keep up.
     pub fn is_full(&self) -> bool {
-        self.is_full
+        self.free_bytes() == 0
+    }
+
+    /// How many more bytes of records the budget allows.
+    pub fn free_bytes(&self) -> u64 {
+        self.budget.kept_bytes_max().saturating_sub(self.backlog.memory_bytes())
+    }
+
+    /// When the oldest operation began that writes must wait for, in monotonic milliseconds.
+    pub fn blocked_since_ms(&self) -> Option<u64> {
+        let sync = self.syncing.filter(|_| self.is_late || self.policy == AppendFsync::Always);
+        self.writing.into_iter().chain(sync).map(|operation| operation.began_ms).min()
     }
 
     /// The system's reason why nothing can be written.
@@ -335,7 +363,7 @@ impl<F> Writer<F> {
             syncs_pending: u64::from(self.syncing.is_some()),
             syncs_delayed: self.syncs_delayed,
             is_failing: self.failure.is_some(),
-            is_stalled: false,
+            is_stalled: self.is_late && self.duty == Duty::Records,
         }
     }
 
@@ -344,8 +372,7 @@ impl<F> Writer<F> {
         self.now_ms = clock.monotonic_us() / 1000;
         self.setting = config.appendfsync;
         self.policy = if node.spares_disk { AppendFsync::No } else { config.appendfsync };
-        self.buffer_bytes_max = buffer_bytes_max(node.writers_count);
-        self.memory_bytes = node.memory_bytes;
+        self.budget = node.budget;
         self.tick_ms = 1000 / u64::from(config.hz.clamp(1, 500));
         let must_annotate = self.duty == Duty::Records && self.timestamps.must_begin(config.aof_timestamp_enabled);
         if must_annotate && journal.position() == self.backlog.gathered_position() {
@@ -378,9 +405,6 @@ impl<F> Writer<F> {
     /// Draws the conclusions from an event.
     fn advance(&mut self, mut news: News) -> News {
         self.settle(&mut news);
-        // Memory can be up to twice the bytes in it.
-        let is_behind = self.backlog.gathered_position() - self.safe_position() > self.buffer_bytes_max / 2;
-        self.is_full = is_behind && self.memory_bytes > self.buffer_bytes_max;
         if !self.rests() {
             self.look_whether_late();
         }
@@ -392,13 +416,31 @@ impl<F> Writer<F> {
         self.failure.as_ref().is_some_and(|failure| self.now_ms < failure.retry_ms) || self.has_given_up()
     }
 
-    /// Goes on to the next file when this one is done with.
+    /// Lets go of the bytes and the files that are done with.
     fn settle(&mut self, news: &mut News) {
-        if self.writing.is_none() && self.syncing.is_none() && self.backlog.settle() {
+        if self.is_ending() {
+            self.backlog.stop_awaiting_givers();
+        }
+        if self.writing.is_none() && self.backlog.skip_needless() {
             // What failed is of no use any more.
             self.rewinds = false;
             self.recover(news);
         }
+        if self.may_drop_written() {
+            self.backlog.drop_written();
+        }
+        self.backlog.end_durable_files(self.writing.into_iter().chain(self.syncing).map(|used| used.reach).min());
+    }
+
+    /// Whether the written bytes are not worth keeping for the case that their fsync fails.
+    fn may_drop_written(&self) -> bool {
+        if self.policy == AppendFsync::Always || self.failure.is_some() || self.is_ending() {
+            return false;
+        }
+        let awaits_sync = self.syncing.is_some() || self.backlog.durable_position() < self.wanted_position;
+        let listed_bytes = self.backlog.memory_bytes() - self.backlog.kept_bytes();
+        self.policy == AppendFsync::No && !awaits_sync
+            || self.backlog.unsynced_bytes() + listed_bytes > self.budget.unsynced_bytes_max()
     }
 
     fn is_ending(&self) -> bool {
@@ -415,10 +457,10 @@ impl<F> Writer<F> {
     pub fn next_operation(&mut self, can_link: bool, may_write: impl FnOnce(u64) -> bool) -> Option<Operation<'_, F>> {
         let commits_groups = self.policy == AppendFsync::Always || self.is_ending();
         let is_in_group = commits_groups && (self.writing.is_some() || self.syncing.is_some());
-        if is_in_group || self.rests() || self.backlog.is_needless() {
+        if is_in_group || self.rests() || self.backlog.has_needless() {
             return None;
         }
-        if self.syncing.is_none() && self.is_sync_due() {
+        if self.syncing.is_none() && self.is_sync_due() && self.backlog.next_sync().is_some() {
             return self.begin_sync();
         }
         let is_urgent = self.is_ending() || self.backlog.written_position() < self.wanted_position;
@@ -455,14 +497,14 @@ impl<F> Writer<F> {
             AppendFsync::Always => true,
             AppendFsync::No => false,
             AppendFsync::EverySecond => {
-                let is_old = self.oldest_ms.is_some_and(|oldest| self.now_ms + self.tick_ms >= oldest + SYNC_EVERY_MS);
-                is_old || backlog.gathered_position() - backlog.durable_position() > self.buffer_bytes_max / 4
+                self.oldest_ms.is_some_and(|oldest| self.now_ms + self.tick_ms >= oldest + SYNC_EVERY_MS)
             }
         }
     }
 
-    fn begin_write(&mut self, then_sync: bool) -> Option<Operation<'_, F>> {
-        let Piece { file, slices, offset, reach } = self.backlog.next_piece()?;
+    fn begin_write(&mut self, links_sync: bool) -> Option<Operation<'_, F>> {
+        let Piece { file, slices, offset, reach, may_sync } = self.backlog.next_piece()?;
+        let then_sync = links_sync && may_sync;
         self.writing = Some(UnderWay { reach, began_ms: self.now_ms });
         if then_sync {
             self.syncing = self.writing;
@@ -470,7 +512,7 @@ impl<F> Writer<F> {
         Some(Operation::Write { file, slices, offset, then_sync })
     }
 
-    /// One fsync covers the written part of the first file.
+    /// One fsync covers the written bytes of the first file that is not durable.
     fn begin_sync(&mut self) -> Option<Operation<'_, F>> {
         let (file, reach) = self.backlog.next_sync()?;
         self.syncing = Some(UnderWay { reach, began_ms: self.now_ms });
@@ -497,7 +539,7 @@ impl<F> Writer<F> {
         let Some(under_way) = self.writing.take() else { unreachable!("one write is under way at a time") };
         let duration_ns = (self.now_ms - under_way.began_ms) * 1_000_000;
         news.latency = Some((self.write_event(), duration_ns));
-        if self.backlog.is_needless() {
+        if self.backlog.is_needless(under_way.reach) {
             return;
         }
         if std::mem::take(&mut self.rewinds) {
@@ -531,10 +573,6 @@ impl<F> Writer<F> {
         if self.policy != AppendFsync::Always {
             self.recover(news);
         }
-        let awaits_sync = self.syncing.is_some() || self.backlog.durable_position() < self.wanted_position;
-        if self.policy == AppendFsync::No && !awaits_sync && !self.is_ending() {
-            self.backlog.drop_written();
-        }
     }
 
     fn sync_ended(&mut self, result: i32, news: &mut News) {
@@ -543,7 +581,7 @@ impl<F> Writer<F> {
             news.latency = Some(("aof-fsync-always", (self.now_ms - under_way.began_ms) * 1_000_000));
         }
         // The kernel cancels an fsync for which it has no thread, or whose linked write was short. It is due again.
-        if self.backlog.is_needless() || result == -libc::ECANCELED {
+        if self.backlog.is_needless(under_way.reach) || result == -libc::ECANCELED {
             return;
         }
         if result < 0 {
@@ -567,7 +605,10 @@ impl<F> Writer<F> {
 
     /// All that is not durable is written again. What was not kept cannot be: the next fsync may say that all is well, and the file lack it.
     fn rewind(&mut self, news: &mut News) {
-        news.has_doubts |= !self.backlog.rewind();
+        if let Some(sequence) = self.backlog.rewind().filter(|_| !self.backlog.has_needless()) {
+            self.doubt = Some(Doubt { sequence, durable_position: self.durable_position() });
+            news.has_doubts = true;
+        }
     }
 
     /// Notes a failure: the next attempt comes later.
@@ -596,11 +637,10 @@ impl<F> Writer<F> {
         }
     }
 
-    /// A disk that does not keep up: more than two seconds would be at risk, or memory fills.
+    /// A disk that does not keep up: more than two seconds would be at risk.
     fn look_whether_late(&mut self) {
         let since_ms = self.oldest_ms.filter(|_| self.policy == AppendFsync::EverySecond);
-        let is_old = since_ms.is_some_and(|since_ms| self.now_ms.saturating_sub(since_ms) > LATE_AFTER_MS);
-        let is_late = is_old || self.is_full;
+        let is_late = since_ms.is_some_and(|since_ms| self.now_ms.saturating_sub(since_ms) > LATE_AFTER_MS);
         if is_late && !self.is_late && self.failure.is_none() {
             self.syncs_delayed += 1;
             tracing::warn!(

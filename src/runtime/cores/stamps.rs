@@ -17,6 +17,8 @@ pub struct NodeStamps {
     is_first_recording: AtomicBool,
     /// The cores whose files are slow.
     slow: SharedSet,
+    /// The cores whose files are behind.
+    behind: SharedSet,
     cores: Vec<CoreLine>,
     commit: CommitLine,
     /// The cores that sleep until the commit point changes.
@@ -108,6 +110,18 @@ impl StampBoard for CoreStamps {
         }
         self.node.slow.set(self.id, is_slow);
         self.node.cores.iter().flat_map(|line| line.waiting.get()).collect()
+    }
+
+    fn enter_behind(&self, is_behind: bool) -> bool {
+        let was_behind = self.node.behind.get().contains(self.id);
+        if was_behind != is_behind {
+            self.node.behind.set(self.id, is_behind);
+        }
+        was_behind && !is_behind
+    }
+
+    fn is_any_behind(&self) -> bool {
+        !self.node.behind.get().is_empty()
     }
 
     fn is_safe(&self, FileBatch { core, number, is_for_read }: FileBatch) -> bool {

@@ -35,8 +35,6 @@ pub enum Event {
     AppendDue,
     /// This core's file has changed.
     FileChanged(FileReport),
-    /// This core's file is safe up to this position of the journal.
-    JournalFsynced(u64),
     /// All cores have fsynced what they had applied of the primary's stream, or there are no files.
     StreamFsynced { has_files: bool },
     /// What all cores had applied of the primary's stream is as safe as `appendfsync` asks.
@@ -132,7 +130,6 @@ pub fn emit(host: &mut impl Host, event: Event) {
         Event::RecordingBegun { cut } => manager::begin_at(host, cut),
         Event::AppendDue => manager::end_unwanted(host),
         Event::FileChanged(report) => manager::report(host, report),
-        Event::JournalFsynced(position) => relocation::on_fsynced(host, position),
         Event::StreamFsynced { has_files } => {
             host.on_first(|host| replication::primary::on_stream_fsynced(host, has_files))
         }

@@ -116,7 +116,8 @@ pub struct FileWrite {
     /// At most 1024, with less than 2 GiB together.
     pub pieces: *const [libc::iovec],
     pub offset: u64,
-    /// An fsync follows the write, and completes after it. It may end with ECANCELED if the write has failed or was short.
+    /// The write is made durable too, and `DiskSync` completes after it. That may end with ECANCELED if the write has failed or
+    /// was short. The earlier bytes of the file must be durable already.
     pub then_sync: bool,
 }
 
@@ -199,7 +200,12 @@ pub trait Backend {
     /// The backend has failed for good.
     fn submit(&mut self, want: usize) -> io::Result<()>;
 
-    /// Lets other threads run for a moment. A core calls this while it polls for other cores.
+    /// Returns false if a `submit` would probably find no completion. Makes no system call.
+    fn may_have_completions(&mut self) -> bool {
+        true
+    }
+
+    /// Lets other threads run for a moment. A core calls this while it polls.
     fn yield_cpu(&mut self) {
         std::thread::yield_now();
     }

@@ -50,6 +50,8 @@ pub struct Ring {
     /// The delay of each timer. The kernel reads it when the entry is submitted.
     delays: Box<[Timespec; TIMERS.len()]>,
     enter_flags: u32,
+    /// The length of the write under way, if it makes its bytes durable too.
+    synced_write_bytes: Option<usize>,
 }
 
 impl Ring {
@@ -61,6 +63,7 @@ impl Ring {
         let ring = IoUring::builder()
             .setup_single_issuer()
             .setup_defer_taskrun()
+            .setup_taskrun_flag()
             .setup_submit_all()
             .setup_cqsize(COMPLETION_ENTRIES)
             .build(SUBMISSION_ENTRIES)?;
@@ -72,6 +75,7 @@ impl Ring {
             watched: Vec::new(),
             delays: Box::default(),
             enter_flags: GETEVENTS | NO_IOWAIT,
+            synced_write_bytes: None,
         })
     }
 
@@ -85,13 +89,8 @@ impl Ring {
     /// Returns false if the submission queue is full.
     #[inline]
     fn try_push(&mut self, entry: &squeue::Entry) -> bool {
-        let mut queue = self.ring.submission();
-        // A link ends with its submission, so the fsync behind a write must find room too.
-        if entry.get_user_data() == encode(Operation::DiskWrite) && queue.capacity() - queue.len() < 2 {
-            return false;
-        }
         // SAFETY: an entry points to memory of this ring, or to memory that the caller of an unsafe function has vouched for.
-        unsafe { queue.push(entry) }.is_ok()
+        unsafe { self.ring.submission().push(entry) }.is_ok()
     }
 
     /// Makes room for the entries that wait. If the kernel takes none, they wait for the next `submit`, which reports an
@@ -176,13 +175,17 @@ impl Backend for Ring {
         self.push(entry.user_data(encode(Operation::Send(connection))));
     }
 
+    /// A linked fsync would go from the kernel's thread to the core and back. `RWF_DSYNC` saves these two wake-ups.
     unsafe fn write_file(&mut self, FileWrite { file, pieces, offset, then_sync }: FileWrite) {
-        let entry = opcode::Writev::new(Fd(file), pieces.cast(), pieces.len() as u32).offset(offset);
-        let flags = if then_sync { squeue::Flags::IO_LINK } else { squeue::Flags::empty() };
-        self.push(entry.build().flags(flags).user_data(encode(Operation::DiskWrite)));
-        if then_sync {
-            self.sync_file(file);
-        }
+        let write = opcode::Writev::new(Fd(file), pieces.cast(), pieces.len() as u32).offset(offset);
+        let entry = match then_sync {
+            // Without `ASYNC`, XFS would write at once, and wait for the disk on the core's thread.
+            true => write.rw_flags(libc::RWF_DSYNC).build().flags(squeue::Flags::ASYNC),
+            false => write.build(),
+        };
+        // SAFETY: the caller keeps the list in place.
+        self.synced_write_bytes = then_sync.then(|| unsafe { &*pieces }.iter().map(|piece| piece.iov_len).sum());
+        self.push(entry.user_data(encode(Operation::DiskWrite)));
     }
 
     fn sync_file(&mut self, file: RawFd) {
@@ -244,6 +247,12 @@ impl Backend for Ring {
         }
     }
 
+    #[inline]
+    fn may_have_completions(&mut self) -> bool {
+        let has_deferred = self.ring.submission().taskrun();
+        has_deferred || !self.ring.completion().is_empty()
+    }
+
     fn reap(&mut self, into: &mut Vec<Completion>) {
         let first = into.len();
         let mut has_watch_ended = false;
@@ -255,6 +264,12 @@ impl Backend for Ring {
             }
             let buffer = cqueue::buffer_select(entry.flags());
             into.push(Completion { operation, result: entry.result(), buffer, more });
+            if operation == Operation::DiskWrite
+                && let Some(length) = self.synced_write_bytes.take()
+            {
+                let result = if usize::try_from(entry.result()) == Ok(length) { 0 } else { -libc::ECANCELED };
+                into.push(Completion { operation: Operation::DiskSync, result, buffer: None, more: false });
+            }
         }
         if has_watch_ended {
             self.renew_watches(&into[first..]);
@@ -410,6 +425,17 @@ mod tests {
             ring.reap(&mut seen);
         }
         seen
+    }
+
+    #[test]
+    fn a_deferred_completion_shows_without_a_system_call() {
+        let mut ring = Ring::new().unwrap();
+        let (ours, mut theirs) = UnixStream::pair().unwrap();
+        ring.receive(1, ours.as_raw_fd());
+        ring.submit(0).unwrap();
+        assert!(!ring.may_have_completions());
+        theirs.write_all(b"1").unwrap();
+        assert!(ring.may_have_completions());
     }
 
     #[test]

@@ -18,6 +18,7 @@ const CALLING: Pid = Pid::from_raw(0);
 static PROCESS_CPUS: OnceLock<CpuSet> = OnceLock::new();
 /// The CPUs that the cores run on, if that is known.
 static CORES_CPUS: OnceLock<CpuSet> = OnceLock::new();
+static ALLOWS_POLLING: OnceLock<bool> = OnceLock::new();
 
 /// The CPUs of `server-cpulist` that this process may use, in the order of the list. Empty for no pinning.
 ///
@@ -48,8 +49,20 @@ pub fn usable_cpus_count(cpus: &[usize]) -> usize {
     if cpus.is_empty() { available } else { available.min(BTreeSet::from_iter(cpus).len()) }
 }
 
+/// Whether the process has several CPUs, and no quota that polling would use up. The calling thread must not be pinned.
+fn has_cpus_to_spare() -> bool {
+    let count = |set: CpuSet| (0..CpuSet::count()).filter(|cpu| set.is_set(*cpu) == Ok(true)).count();
+    sched_getaffinity(CALLING).map(count).is_ok_and(|count| count > 1 && usable_cpus_count(&[]) >= count)
+}
+
+/// Whether the cores may poll for work. False before [`note_cores_cpus`].
+pub fn allows_polling() -> bool {
+    ALLOWS_POLLING.get() == Some(&true)
+}
+
 /// Notes which CPUs the cores will run on: `cpus`, or those of the calling thread if that is empty.
 pub fn note_cores_cpus(cpus: &[usize]) {
+    ALLOWS_POLLING.get_or_init(has_cpus_to_spare);
     let mut set = CpuSet::new();
     cpus.iter().for_each(|cpu| _ = set.set(*cpu));
     if let Some(set) = if cpus.is_empty() { sched_getaffinity(CALLING).ok() } else { Some(set) } {

@@ -5,10 +5,13 @@ use std::os::fd::RawFd;
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
+use crate::engine::gate::disk_pressure;
 use crate::runtime::net::connection::Connection;
 
 /// The core receives no more from a client that waits and has this much input.
 const WAITING_INPUT_MAX_BYTES: usize = 1 << 20;
+/// The same while the disk is behind, when all writers wait at once.
+const DISK_WAITING_INPUT_MAX_BYTES: usize = 16 << 10;
 /// Up to this much output that waits for an earlier reply is checked against the limits only at the tick.
 const UNCHECKED_PENDING_BYTES: usize = 64 * 1024;
 
@@ -95,7 +98,9 @@ impl Connections {
     /// Whether the core may receive more from a client. It always does from one that may be blocked, as Redis does:
     /// it would not see the client leave otherwise.
     pub fn may_receive(&self, core: &Core, index: u32) -> bool {
-        let is_full = |found: &Connection| found.is_waiting && found.input.len_bytes() > WAITING_INPUT_MAX_BYTES;
+        let max_bytes =
+            if disk_pressure::holds_writes(core) { DISK_WAITING_INPUT_MAX_BYTES } else { WAITING_INPUT_MAX_BYTES };
+        let is_full = |found: &Connection| found.is_waiting && found.input.len_bytes() > max_bytes;
         self.get(index).is_some_and(|found| !is_full(found) || core.clients[index as usize].may_be_blocked())
     }
 

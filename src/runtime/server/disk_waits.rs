@@ -9,7 +9,7 @@ use super::message::Progress;
 use super::state_updates::take_state_updates;
 use crate::cluster::membership::Requester;
 use crate::engine::core::Core;
-use crate::engine::disk_waits::{Attempt, FileJob, FileResult};
+use crate::engine::disk_waits::{Attempt, FileJob, FileKind, FileResult};
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
 use crate::engine::spec::Run;
@@ -100,7 +100,10 @@ impl CoreServer {
     }
 }
 
-fn start(host: &mut impl FirstHost, job: FileJob) -> Task<FileResult> {
+fn start(host: &mut impl FirstHost, (kind, job): (FileKind, FileJob)) -> Task<FileResult> {
+    if kind == FileKind::Data {
+        return disk::run(host, Queue::Data, job);
+    }
     let (running, ended) = channel::<()>();
     host.node_mut().disk_waits.await_jobs = Some(Box::new(move || _ = ended.recv()));
     disk::run(host, Queue::Settings, move || {

@@ -19,7 +19,7 @@ use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::fast_path::{self, FastPath};
 use crate::engine::gate::order::Order;
-use crate::engine::gate::{self, Awaited, Place, Verdict};
+use crate::engine::gate::{self, Awaited, Place, Verdict, disk_pressure};
 use crate::engine::keys::likely_key;
 use crate::engine::spec::Run;
 use crate::engine::spec::{Flags, Group};
@@ -49,7 +49,8 @@ impl CoreServer {
             let first = place;
             let is_spread = self.core.are_slots_spread();
             // The fast path cannot make a writer wait.
-            if let Some(fast) = &mut FastPath::of(&self.core, index, !self.may_slow_writers()) {
+            let takes_writes = !(self.may_slow_writers() || disk_pressure::holds_writes(&self.core));
+            if let Some(fast) = &mut FastPath::of(&self.core, index, takes_writes) {
                 let is_throttled = throttle::is_on(self);
                 let (core, mesh, connection) = (&mut self.core, &mut self.mesh, self.connections.at(index));
                 let has_ties = is_spread && !mesh.tied_slots.is_empty();
@@ -183,7 +184,8 @@ impl CoreServer {
                 }
             }
             Verdict::Wait(Awaited::Barrier) => Err(Until::Barrier),
-            Verdict::Wait(_) => Err(Until::PauseEnds),
+            Verdict::Wait(Awaited::EndOfPause) => Err(Until::PauseEnds),
+            Verdict::Wait(Awaited::Disk) => Err(Until::DiskHasRoom),
             Verdict::Refused { .. } | Verdict::Queued | Verdict::Dropped => Ok(Way::Connection),
         };
         let Ok(way) = way.inspect_err(|until| self.waiting().begin(client, *until)) else { return false };

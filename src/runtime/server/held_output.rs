@@ -19,6 +19,7 @@ use crate::cluster::view::SyncRole;
 use crate::config::AppendFsync;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
+use crate::engine::gate::disk_pressure;
 use crate::engine::spec::Flags;
 use crate::replication::machine::CommitPoint;
 use crate::runtime::features::replication::commit;
@@ -257,6 +258,31 @@ impl HeldOutput<'_> {
         for index in doubtful.map(|(index, _)| index as u32).collect::<Vec<_>>() {
             self.close_uncommitted(index);
         }
+    }
+
+    /// While the disk stalls, closes the clients that wait for it in vain: those that have gone, and on a hung disk those whose
+    /// output is held.
+    pub(super) fn close_stalled_clients(&mut self) {
+        if disk_pressure::behind_us(self.core) < STALL_US && !self.core.disk.is_hung {
+            return;
+        }
+        let (core, now_us) = (&*self.core, self.core.clock.monotonic_us());
+        let has_gone = |index: u32| (core.facts.has_gone)(core.clients[index as usize].caller(core.id).descriptor);
+        let at_gate = self.waits.line(Until::DiskHasRoom).map(|wait| wait.client.index);
+        let mut stalled: Vec<u32> = at_gate.filter(|index| has_gone(*index)).collect();
+        for &index in &self.awaiting.indexes {
+            if let Some(mark) = self.connections.get_mut(index).and_then(|own| own.held.as_mut()?.oldest())
+                && now_us.saturating_sub(mark.since_us) >= STALL_US
+                && mark.files.first_awaited(|batch| core.stamps.board.is_safe(batch)).is_some()
+                && !core.clients[index as usize].is_node()
+                && (core.disk.is_hung || has_gone(index))
+            {
+                stalled.push(index);
+            }
+        }
+        stalled.sort_unstable();
+        stalled.dedup();
+        stalled.into_iter().for_each(|index| self.close_uncommitted(index));
     }
 
     /// Closes a client without any more output.

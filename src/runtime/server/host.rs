@@ -11,9 +11,10 @@ use nix::sys::time::TimeVal;
 use crate::base::clock::monotonic_us;
 use crate::base::system_memory::{self, kib_line};
 use crate::config::Config;
-use crate::engine::host::{CpuTime, CpuTimes, Host, ProcessMemory};
+use crate::engine::host::{AppendOnlyJob, CpuTime, CpuTimes, Host, ProcessMemory};
 use crate::runtime::cores::census::Census;
 use crate::runtime::features::aof::Folder;
+use crate::runtime::features::aof::marker::{Gap, Marker};
 use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::process;
 use crate::runtime::process::log;
@@ -84,8 +85,15 @@ impl Host for Process {
         std::env::set_current_dir(folder)
     }
 
-    fn try_append_folder(&self, config: &Config) -> Result<(), String> {
-        Folder::open(config).map(|_| ())
+    fn append_only_job(&self, config: &Config) -> AppendOnlyJob {
+        let config = config.clone();
+        Box::new(move || {
+            if config.appendonly {
+                return Folder::probe(&config);
+            }
+            Marker::of(&config).iter_mut().for_each(|marker| marker.set(Gap::LastWrites));
+            Ok(())
+        })
     }
 
     fn fit_open_files(&self, config: &Config) -> Result<(), u32> {

@@ -51,6 +51,7 @@ impl Replies<'_> {
             // Its unit may have ended later than its handlers, in another batch.
             match scope.keys {
                 KeyScope::Write(slot) => core.note_write(target.client, slot),
+                KeyScope::Script => core.note_write(target.client, None),
                 _ => core.note_writer(target.client),
             }
         }

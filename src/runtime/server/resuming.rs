@@ -8,6 +8,7 @@ use super::waits::{Until, Wait};
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::WaitState;
+use crate::engine::gate::disk_pressure;
 use crate::runtime::features::relocation;
 use crate::runtime::features::replication::throttle;
 
@@ -31,13 +32,11 @@ impl CoreServer {
         }
         self.resume_ended_waits();
         if self.waits.has_lines() {
-            // One at a time, so that each client gets a whole run, and those that have waited longest go first.
-            while let Some(client) = self.waits.first(Until::WritesAreAllowed)
-                && !throttle::is_spent(self)
-            {
-                self.waits.end(client.id);
-                self.resume_ended_waits();
-            }
+            resume_in_turn(self, Until::WritesAreAllowed, |server| !throttle::is_spent(server));
+            resume_in_turn(self, Until::DiskHasRoom, |server| {
+                disk_pressure::update(&mut server.core);
+                !disk_pressure::holds_writes(&server.core)
+            });
             self.waits.end_all(|until| until == Until::NextTurn);
         }
     }
@@ -95,5 +94,16 @@ impl CoreServer {
                 self.carry_out_effects();
             }
         }
+    }
+}
+
+/// Resumes the clients of one line while `has_room`. One at a time, so that each gets a whole run, and those that have waited
+/// longest go first.
+fn resume_in_turn(server: &mut CoreServer, line: Until, has_room: fn(&mut CoreServer) -> bool) {
+    while let Some(client) = server.waits.first(line)
+        && has_room(server)
+    {
+        server.waits.end(client.id);
+        server.resume_ended_waits();
     }
 }

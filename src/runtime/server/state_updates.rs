@@ -2,6 +2,7 @@
 
 use super::CoreServer;
 use super::message::{Message, Progress};
+use super::waits::Until;
 use crate::base::core_id::CoreId;
 use crate::cluster::view::GroupRole;
 use crate::engine::blocking;
@@ -112,6 +113,8 @@ impl CoreServer {
         if was_failing_over && self.core.replication.role.is_replica() {
             blocking::on_demotion(&mut self.core);
         }
+        // The gate may redirect or refuse these writes now.
+        self.waits.end_all(|until| until == Until::DiskHasRoom);
         self.mesh.advance_state_version();
     }
 

@@ -2,7 +2,7 @@
 
 use super::CoreServer;
 use super::waits::Until;
-use crate::base::clock::thread_cpu_ns;
+use crate::base::clock::thread_work_ns;
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::client_figures::{ClientFigures, MANY_CLIENTS, TickSums};
@@ -93,7 +93,8 @@ impl CoreServer {
         self.core.journal.trim(self.core.config.hz.clamp(1, 500) as usize);
         self.standby.refresh_listeners();
         idle.into_iter().for_each(|index| self.departures().close(index, CloseReason::Timeout));
-        self.core.stats.busy_ns = thread_cpu_ns();
+        self.with_held_output(|held| held.close_stalled_clients());
+        self.core.stats.busy_ns = thread_work_ns();
         self.core.stats.sample(self.core.clock.monotonic_us());
         features::tick(self);
         if self.core.id == CoreId::FIRST {

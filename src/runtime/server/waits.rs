@@ -46,6 +46,8 @@ pub enum Until {
     MergeHasRoom,
     /// The core may write again under the limit that a slow replica has set, and it is this client's turn.
     WritesAreAllowed,
+    /// The disk has caught up and it is this client's turn, or the state of the node changes.
+    DiskHasRoom,
     /// Some of the client's output that has waited for files or for the in-sync set is released.
     OutputIsReleased,
     /// The next turn. The output limits are applied before it, and queued writes are indexed.

@@ -5,7 +5,7 @@
 //! 1. It takes the completions from the backend, and does a slice of background work.
 //! 2. It runs a turn: it parses the requests that have arrived and runs or forwards them, handles the messages of other
 //!    cores, and prepares replies and envelopes.
-//! 3. It submits all operations to the backend. If there is nothing left to do, the core sleeps there.
+//! 3. It submits all operations to the backend. If there is nothing left to do, the core sleeps there, or is `polling`.
 //!
 //! While a core is at the barrier or waits for a loan, a pass takes one step there instead.
 //!
@@ -15,6 +15,7 @@
 //!
 //! Only this module is generic over the backend. `CoreServer` does not know the backend, and is compiled once.
 
+mod polling;
 mod receiving;
 
 use std::cell::RefCell;
@@ -22,6 +23,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use self::polling::Polling;
 use super::CoreServer;
 use super::accepting::StandbyAcceptor;
 use super::at_barrier::BarrierStep;
@@ -85,6 +87,14 @@ struct RunningTimers {
     deadline_ms: Option<u64>,
 }
 
+/// How a core waits for work.
+#[derive(Default)]
+struct Idle {
+    /// Whether other cores have been told that this core sleeps.
+    is_waiting: bool,
+    polling: Polling,
+}
+
 /// One core and its backend.
 pub struct Worker<B> {
     pub backend: B,
@@ -105,8 +115,7 @@ pub struct Worker<B> {
     accept_is_stuck: bool,
     sends: TurnSends,
     timers: RunningTimers,
-    /// Whether other cores have been told that this core sleeps.
-    is_waiting: bool,
+    idle: Idle,
     /// With the number of polls since the core last got on.
     phase: (Phase, u32),
 }
@@ -134,7 +143,7 @@ impl<B: Backend> Worker<B> {
             accept_is_stuck: false,
             sends: TurnSends::default(),
             timers: RunningTimers::default(),
-            is_waiting: false,
+            idle: Idle::default(),
             phase: (Phase::Turn, 0),
         };
         worker.start_tick_timer();
@@ -170,7 +179,7 @@ impl<B: Backend> Worker<B> {
     /// As [`Worker::step`].
     #[inline]
     pub fn begin_step(&mut self) -> io::Result<Option<Step>> {
-        if std::mem::take(&mut self.is_waiting) {
+        if std::mem::take(&mut self.idle.is_waiting) {
             self.server.mesh.end_wait();
         }
         let phase = self.phase.0;
@@ -276,8 +285,8 @@ impl<B: Backend> Worker<B> {
         if naps.count() > 0 || !self.timers.is_napping {
             self.start_nap_timer(NAP);
         }
-        self.is_waiting = self.server.mesh.begin_wait();
-        self.backend.submit(usize::from(self.is_waiting))
+        self.idle.is_waiting = self.server.mesh.begin_wait();
+        self.backend.submit(usize::from(self.idle.is_waiting))
     }
 
     /// Does the rest of a turn that has caught up with the other cores. `worked` is true if that was any work.
@@ -328,8 +337,8 @@ impl<B: Backend> Worker<B> {
         // Each send of this turn completes within the call, so the core sleeps until there is one more event. If a
         // socket was full, that event may be the end of the nap.
         let want = sends.count + usize::from(!sends.has_more);
-        self.is_waiting = !is_busy && self.server.begin_wait();
-        self.backend.submit(if self.is_waiting { want } else { 0 })
+        self.idle.is_waiting = !is_busy && self.server.begin_wait();
+        if self.idle.is_waiting { self.wait(want) } else { self.backend.submit(0) }
     }
 
     /// Handles the completions of this turn. Returns true if there was any but the nap timer.

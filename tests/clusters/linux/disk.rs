@@ -29,6 +29,8 @@ pub struct Disk {
     pub sync_error_chance: f64,
     /// By how many bytes files may still grow before writes fail with ENOSPC.
     pub free_bytes: Option<u64>,
+    /// Writes and fsyncs block their threads until the host gets another disk.
+    pub is_hung: bool,
 }
 
 impl Default for Disk {
@@ -40,6 +42,7 @@ impl Default for Disk {
             write_error_chance: 0.0,
             sync_error_chance: 0.0,
             free_bytes: None,
+            is_hung: false,
         }
     }
 }

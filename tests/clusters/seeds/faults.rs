@@ -35,6 +35,7 @@ pub const FAULTS: &[Action] = &[
     Action { name: "slow-disk", run: slow_disk },
     Action { name: "failing-disk", run: failing_disk },
     Action { name: "full-disk", run: full_disk },
+    Action { name: "hung-disk", run: hung_disk },
     Action { name: "clock", run: clock_jump },
     Action { name: "kill-tool", run: kill_tool },
 ];
@@ -252,6 +253,13 @@ fn slow_disk(stage: &Stage, node: &Node, random: &mut Random) {
     let disk = Disk { write_delay_max, sync_delay_max, short_write_chance: 0.2, ..Disk::default() };
     spoil_disk(stage, node, disk, 2 * duration(stage, random));
     stage.record(began, IncidentKind::SlowDisk(node.index));
+}
+
+fn hung_disk(stage: &Stage, node: &Node, random: &mut Random) {
+    let began = linux::now();
+    spoil_disk(stage, node, Disk { is_hung: true, ..Disk::default() }, 3 * duration(stage, random));
+    stage.record(began, IncidentKind::SlowDisk(node.index));
+    stage.record(began, IncidentKind::FailingDisk(node.index));
 }
 
 fn failing_disk(stage: &Stage, node: &Node, random: &mut Random) {

@@ -16,30 +16,16 @@ use crate::cluster::sync::message::SyncMessage;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FailingDisk {
-    is_failing: bool,
     /// When the next replica is asked, in monotonic milliseconds.
     asks_at_ms: Option<u64>,
     asked_count: usize,
 }
 
-impl FailingDisk {
-    pub(super) fn is_failing(self) -> bool {
-        self.is_failing
-    }
-}
-
-impl Failover {
-    /// Notes whether this node refuses writes because it cannot write its files.
-    pub fn note_disk(&mut self, is_failing: bool) {
-        self.disk.is_failing = is_failing;
-    }
-}
-
 /// Periodic work: asks a replica after each half of a node timeout, so that a short failure causes no failover. The successor
 /// may then wait for a whole timeout, until its lease to this node ends.
 pub fn tick_failing_disk(machine: &mut Machine, now: Now) {
-    let Machine { failover: Failover { disk, manual, .. }, state, .. } = machine;
-    if !disk.is_failing || !state.leads_data() || manual.is_some() {
+    let Machine { failover: Failover { disk, manual, .. }, state, data, .. } = machine;
+    if !data.is_disk_failing() || !state.leads_data() || manual.is_some() {
         disk.asks_at_ms = None;
         return;
     }
@@ -69,7 +55,7 @@ pub fn tick_failing_disk(machine: &mut Machine, now: Now) {
 
 /// Handles TAKEOVER. In a group any member may pass an operator's order on, and in a cluster only the primary sends it.
 pub fn handle_takeover_order(machine: &mut Machine, now: Now, sender: NodeIndex) {
-    if machine.failover.disk.is_failing || machine.failover.is_in_manual_failover() {
+    if machine.data.is_disk_failing() || machine.failover.is_in_manual_failover() {
         return;
     }
     if machine.state.myself().primary == Some(sender) {

@@ -34,7 +34,7 @@ fn obstacle(machine: &Machine, now: Now) -> Option<&'static str> {
     if machine.failover.has_lost_data(state) {
         return misses_member.then_some("has lost its data, and does not reach a replica that has them");
     }
-    if misses_member && machine.failover.disk.is_failing() {
+    if misses_member && machine.data.is_disk_failing() {
         return Some("cannot write its files, and does not reach a replica that can take over");
     }
     let voters = || state.nodes().iter().filter(|node| state.is_voter(node));

@@ -116,7 +116,7 @@ fn journal_set(cx: &mut DataContext<'_>, args: &Args<'_>, options: &Options<'_>,
         _ if options.condition.is_some() => journal_plain_set(cx, &args[1], &args[2], deadline, options.keep_ttl),
         (Some((Clause::PxAt, _)), _) => {}
         (Some(_), Some(deadline)) => {
-            cx.journal_as_number(&[b"SET", &args[1], &args[2], b"PXAT"], deadline.get());
+            cx.journal_sharing(args, &[b"SET", &args[1], &args[2], b"PXAT"], deadline.get());
         }
         _ if options.get => {
             let words = args.iter().enumerate().filter(|(at, word)| *at < 3 || !is_word(word, "GET"));
@@ -168,7 +168,7 @@ fn set_until(cx: &mut DataContext<'_>, args: &Args<'_>, deadline: UnixMillis) ->
     cx.reply.ok();
     cx.notify(NotifyFlags::STRING, "set", &args[1]);
     cx.notify(NotifyFlags::GENERIC, "expire", &args[1]);
-    cx.journal_as_number(&[b"SET", &args[1], &args[3], b"PXAT"], deadline.get());
+    cx.journal_sharing(args, &[b"SET", &args[1], &args[3], b"PXAT"], deadline.get());
     Ok(())
 }
 

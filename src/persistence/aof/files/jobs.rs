@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::{Action, Context, Files, RETRY_AFTER_MS, Stage, Switch};
 use crate::base::core_id::CoreId;
-use crate::persistence::aof::orders::{AppendFile, Order, SwitchKind};
+use crate::persistence::aof::orders::{AppendFile, Order, Succession, SwitchKind};
 
 /// A folder may have two incremental files for each core, and so many more, before they are rewritten.
 const SPARE_FILES_COUNT: usize = 4;
@@ -15,6 +15,10 @@ const TIMESTAMPS_FILES_FACTOR: usize = 8;
 /// Work on the folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FolderJob {
+    /// Make spare files for these cores, behind all others. Any later job removes those that no core has taken.
+    Prepare { cores: Vec<CoreId>, is_for_rewrite: bool },
+    /// Note in the manifest that the predecessors of the spare files are durable.
+    Settle,
     /// Make files for these cores, behind all others. Without `is_named`, no manifest names them before there is a base.
     Add { cores: Vec<CoreId>, is_named: bool },
     /// Make this snapshot the base. Incremental files before the number `first` are not needed. These cores get files.
@@ -53,6 +57,7 @@ impl Files {
     pub fn advance<F>(&mut self, cx: &mut Context<'_, F>) {
         let Some(folder) = self.folder else { return };
         self.take_cuts_back(cx);
+        self.hand_out_spare_files(cx);
         if cx.facts.now_ms >= self.retry_ms
             && let Some(job) = self.next_job(cx, folder)
         {
@@ -65,31 +70,40 @@ impl Files {
         let Some(job) = self.job.take() else { return };
         self.folder = Some(folder);
         let failure = result.as_ref().err().cloned();
+        if let FolderJob::Prepare { is_for_rewrite, .. } = job {
+            if let Some(line) = failure {
+                tracing::warn!("{line}");
+                self.overlap = None;
+            }
+            return if is_for_rewrite { self.on_rewrite_prepared(cx) } else { self.advance(cx) };
+        }
         if let Some(line) = &failure {
             tracing::warn!("{line}");
             self.retry_ms = cx.facts.now_ms + RETRY_AFTER_MS;
         }
         let is_recording = self.is_recording();
-        if is_recording && !matches!(job, FolderJob::Rebase { .. } | FolderJob::KeepHistory(_)) {
+        if is_recording && !matches!(job, FolderJob::Rebase { .. } | FolderJob::KeepHistory(_) | FolderJob::Settle) {
             cx.books.folder_reports(failure);
         }
         match (job, result) {
             (FolderJob::Add { cores, .. }, Ok(made)) if is_recording => {
-                self.hand_out(cx, &cores, made.files, false);
+                self.hand_out(cx, &cores, made.files, &Succession::Follows);
                 self.limit_files(cx, folder);
             }
+            (FolderJob::Settle, Ok(_)) if is_recording => self.limit_files(cx, folder),
             (FolderJob::AddFlush { cores, .. }, Ok(made)) if is_recording => {
                 self.flushed_bases.pop_front();
-                self.hand_out(cx, &cores, made.files, false);
+                self.hand_out(cx, &cores, made.files, &Succession::Follows);
                 self.limit_files(cx, folder);
             }
             (FolderJob::Replace { cores, .. }, Ok(made)) if is_recording => {
                 self.flushed_bases.pop_front();
-                self.base_is_named(cx, &cores, made.files, 0);
+                let first = made.files.first().map_or(0, |file| file.sequence);
+                self.base_is_named(cx, &cores, Made { base_bytes: 0, ..made }, first);
             }
-            (FolderJob::Rebase { cores, .. }, Ok(made)) => {
+            (FolderJob::Rebase { cores, first, .. }, Ok(made)) => {
                 if is_recording {
-                    self.base_is_named(cx, &cores, made.files, made.base_bytes);
+                    self.base_is_named(cx, &cores, made, first);
                 }
                 self.end_rewrite(cx, Some(true));
             }
@@ -111,14 +125,16 @@ impl Files {
     }
 
     pub(super) fn begin_job<F>(&mut self, cx: &mut Context<'_, F>, job: FolderJob) {
+        self.drop_spare_files();
+        // If this job fails, the manifest only asks a start for checks that it does not need.
+        self.overlap.take_if(|_| job == FolderJob::Settle);
         (self.folder, self.job) = (None, Some(job.clone()));
         cx.actions.push(Action::Work(job));
     }
 
     /// Cores that have switched for a rewrite that is over go back to the files that they had.
     fn take_cuts_back<F>(&mut self, cx: &mut Context<'_, F>) {
-        let is_rewriting = self.rewrite.as_ref().is_some_and(|rewrite| !rewrite.is_given_up());
-        if self.stage != Stage::On || is_rewriting || cx.facts.is_cut_beginning {
+        if self.stage != Stage::On || self.is_rewriting() || cx.facts.is_cut_beginning {
             return;
         }
         let cores = self.cores_at(SwitchKind::Cut);
@@ -140,7 +156,7 @@ impl Files {
         let may_follow = |front: &Option<&Switch>| match front {
             // A node that ends brings everything to the disk before it is gone, or cannot.
             Some(Switch { kind: SwitchKind::HandOver(number), is_safe: true, .. }) => {
-                self.last_try_ms.is_some() || *number <= self.safe_relocation
+                self.last_try_ms.is_some() || self.givers.are_durable(*number)
             }
             _ => false,
         };
@@ -163,6 +179,13 @@ impl Files {
             let time_s = switches().map(|switch| switch.time_s).max()?;
             return switches().all(|switch| switch.is_safe).then_some(FolderJob::AddFlush { time_s, cores: flushed });
         }
+        if self.is_overlap_over() {
+            return Some(FolderJob::Settle);
+        }
+        // The other jobs can wait, unless a new base is the way out of a failure.
+        if self.has_spare_files() && cx.books.failure().is_none() {
+            return None;
+        }
         if let Some(rewrite) = self.rewrite.as_ref().filter(|rewrite| rewrite.is_ready()) {
             let cores = self.cores_at(SwitchKind::Cut);
             return Some(FolderJob::Rebase { written: rewrite.path(), first: rewrite.place.first, cores });
@@ -178,28 +201,22 @@ impl Files {
         at_kind.map(|(index, _)| CoreId::new(index)).collect()
     }
 
-    /// A new base of `base_bytes` has replaced everything before these files. Its size counts for core 0.
-    fn base_is_named<F>(
-        &mut self,
-        cx: &mut Context<'_, F>,
-        cores: &[CoreId],
-        files: Vec<AppendFile<F>>,
-        base_bytes: u64,
-    ) {
+    /// A new base has replaced the files with numbers below `first`. Its size counts for core 0.
+    fn base_is_named<F>(&mut self, cx: &mut Context<'_, F>, cores: &[CoreId], made: Made<F>, first: u64) {
         self.turn_on(cx);
         cx.actions.push(Action::BaseIsNamed);
-        self.hand_out(cx, cores, files, true);
+        self.hand_out(cx, cores, made.files, &Succession::Replaces);
         for core in (0..cx.facts.writers_count).map(CoreId::new) {
-            let base_bytes = if core == CoreId::FIRST { base_bytes } else { 0 };
-            self.order(cx, core, Order::Rebased { base_bytes });
+            let base_bytes = if core == CoreId::FIRST { made.base_bytes } else { 0 };
+            self.order(cx, core, Order::Rebased { base_bytes, first });
         }
     }
 
-    /// Gives these cores the files that they wait for. With `replaces`, no earlier record is needed.
-    fn hand_out<F>(&mut self, cx: &mut Context<'_, F>, cores: &[CoreId], files: Vec<AppendFile<F>>, replaces: bool) {
+    /// Gives these cores the files that they wait for.
+    fn hand_out<F>(&mut self, cx: &mut Context<'_, F>, cores: &[CoreId], files: Vec<AppendFile<F>>, how: &Succession) {
         for (core, file) in cores.iter().zip(files) {
             self.switched[core.index()].pop_front();
-            self.order(cx, *core, Order::File { file: Box::new(file), replaces });
+            self.order(cx, *core, Order::File { file: Box::new(file), succession: how.clone() });
         }
     }
 }

@@ -22,14 +22,16 @@
 //! - FLUSHALL where several cores have keys: when all have switched, a base without keys and the new files replace
 //!   everything. A rewrite under way is given up. With `aof-timestamp-enabled`, the operator must be able to go back to
 //!   before the flush. So the old files stay, and a file with the flush stands between them and the new ones.
-//! - A relocation: the cores that take slots switch. They get their files when the givers' records are safe. Files are
+//! - A relocation: the cores that take slots switch. They get their files when the givers' records are written. Files are
 //!   read in the order of their numbers, so a taker's changes come behind the givers'. If that has left many files, a
 //!   rewrite begins.
 //!
-//! No file is named behind another of the same core before that one is whole on the disk. So after a crash only the last
-//! file of a core can end in the middle of a command. A base that replaces the old files needs no such care.
+//! The files for rewrites and relocations are made ahead (`overlap`). Otherwise no file is named behind another of the same
+//! core before that one is whole on the disk, so that after a crash only the last file of a core can end in the middle of a
+//! command. A base that replaces the old files needs no such care.
 
 mod jobs;
+mod overlap;
 mod rewrite;
 #[cfg(test)]
 mod tests;
@@ -39,10 +41,12 @@ use std::fs::File;
 use std::path::PathBuf;
 
 pub use jobs::{FolderFacts, FolderJob, Made};
+use overlap::{Givers, Overlap};
 pub use rewrite::{Rewrite, RewritePlace};
 
 use super::books::AppendOnly;
-use super::orders::{FileReport, Order, SwitchKind};
+use super::format::FileEnd;
+use super::orders::{FileReport, Order, Succession, SwitchKind};
 use crate::base::core_id::CoreId;
 use crate::config::Config;
 
@@ -78,6 +82,12 @@ pub enum Action<F = File> {
         core: CoreId,
         begun_at: u64,
         order: Order<F>,
+    },
+    /// Take the spare file of this core from the folder, and send it as an [`Order::File`].
+    GiveSpareFile {
+        core: CoreId,
+        begun_at: u64,
+        succession: Succession,
     },
     /// Open the folder unless it is open, and call [`Files::folder_opened`]. This is the rewrite's number.
     OpenFolder(u64),
@@ -135,6 +145,8 @@ struct Switch {
     number: u64,
     /// Its earlier records are on the disk.
     is_safe: bool,
+    /// Where they end, while they are written and not on the disk.
+    end: Option<FileEnd>,
     /// When core 0 learnt of it, in Unix seconds.
     time_s: i64,
 }
@@ -159,8 +171,10 @@ pub struct Files {
     opening: Option<bool>,
     rewrite: Option<Rewrite>,
     rewrites_count: u64,
-    /// The last relocation whose givers' changes are safe.
-    safe_relocation: u64,
+    overlap: Option<Overlap>,
+    /// The last relocation for which spare files were asked for.
+    prepared_relocation: u64,
+    givers: Givers,
     /// No job begins before this time, in monotonic milliseconds.
     retry_ms: u64,
     /// The node ends. It waits until this time for files that cannot be made, in monotonic milliseconds.
@@ -214,7 +228,7 @@ impl Files {
         if self.stage == Stage::On && !cx.facts.are_files_replaced {
             self.give_up_rewrite(cx);
             self.advance(cx);
-            if self.are_pending() && cx.books.failure().is_none() {
+            if self.are_pending() && cx.books.failure().is_none() && !cx.books.is_disk_hung() {
                 return;
             }
         }
@@ -258,13 +272,17 @@ impl Files {
         match report {
             FileReport::Opened => {}
             FileReport::Switched { kind, number } => self.core_switched(cx, core, kind, number),
-            FileReport::IsSafe { number } => {
-                // The switch is gone if a new base has brought its file.
-                let mut switches = self.switched.iter_mut().skip(core.index()).take(1).flatten();
-                if let Some(switch) = switches.find(|switch| switch.number == number) {
-                    switch.is_safe = true;
-                }
+            FileReport::IsWritten(boundary, end) => {
+                self.on_boundary_written(core, boundary, end);
                 self.advance(cx);
+            }
+            FileReport::IsDurable(boundary) => {
+                self.on_boundary_durable(cx, core, boundary);
+                self.advance(cx);
+            }
+            FileReport::IsHung(is_hung) => {
+                cx.books.note_hung_disk(core, is_hung);
+                cx.actions.push(Action::PublishRefusal);
             }
             FileReport::Failure(failure) => {
                 cx.books.core_reports(core, failure);
@@ -275,12 +293,6 @@ impl Files {
             FileReport::HasDoubts => cx.books.doubt(),
             FileReport::Closed => unreachable!("a core that was not told to end goes on"),
         }
-    }
-
-    /// The givers' changes are safe in the relocation of this number, so the takers may have their files.
-    pub fn givers_are_safe<F>(&mut self, cx: &mut Context<'_, F>, number: u64) {
-        self.safe_relocation = self.safe_relocation.max(number);
-        self.advance(cx);
     }
 
     // ---- questions ---------------------------------------------------------------------------------------------------
@@ -312,14 +324,25 @@ impl Files {
         matches!(self.job, Some(FolderJob::Rebase { .. } | FolderJob::Replace { .. }))
     }
 
-    /// Whether a file is being made, or must be made.
+    /// Whether the manifest is being changed, or must be changed.
     pub fn are_pending(&self) -> bool {
+        self.are_being_made() || self.overlap.is_some()
+    }
+
+    /// Whether a core that has taken slots waits for its file, or for the fsyncs of the givers.
+    pub fn does_taker_wait(&self) -> bool {
+        self.switched.iter().flatten().any(|switch| matches!(switch.kind, SwitchKind::HandOver(_)))
+            || !self.givers.takers.is_empty()
+    }
+
+    /// Whether a job is under way, or a core waits for a file.
+    fn are_being_made(&self) -> bool {
         self.job.is_some() || self.opening.is_some() || self.switched.iter().any(|switches| !switches.is_empty())
     }
 
-    /// Whether a core that has taken slots waits for its file.
-    pub fn does_taker_wait(&self) -> bool {
-        self.switched.iter().flatten().any(|switch| matches!(switch.kind, SwitchKind::HandOver(_)))
+    /// The switch of this number, unless the core has got its file.
+    fn switch_mut(&mut self, core: CoreId, number: u64) -> Option<&mut Switch> {
+        self.switched.get_mut(core.index())?.iter_mut().find(|switch| switch.number == number)
     }
 
     fn turn_on<F>(&mut self, cx: &mut Context<'_, F>) {
@@ -337,6 +360,7 @@ impl Files {
         self.stage = Stage::Ends { missing: count };
         cx.actions.push(Action::MarkIncomplete);
         self.switched.clear();
+        (self.overlap, self.givers) = (None, Givers::default());
         self.flushed_bases.clear();
         self.give_up_rewrite(cx);
         (0..count).for_each(|core| self.order(cx, CoreId::new(core), Order::End));
@@ -355,7 +379,13 @@ impl Files {
     fn core_switched<F>(&mut self, cx: &mut Context<'_, F>, core: CoreId, kind: SwitchKind, number: u64) {
         let is_flush = kind == SwitchKind::Flush;
         self.switched.resize_with(cx.facts.writers_count, VecDeque::new);
-        self.switched[core.index()].push_back(Switch { kind, number, is_safe: false, time_s: cx.facts.now_s });
+        self.switched[core.index()].push_back(Switch {
+            kind,
+            number,
+            is_safe: false,
+            end: None,
+            time_s: cx.facts.now_s,
+        });
         if is_flush && !self.is_naming() {
             if self.stage == Stage::Begins {
                 // Cores that have flushed before the cut do not report it.

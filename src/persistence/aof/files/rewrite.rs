@@ -9,6 +9,8 @@
 use std::path::PathBuf;
 
 use super::{Action, Context, Files, FolderFacts, RETRY_AFTER_MS, Stage};
+use crate::base::core_id::CoreSet;
+use crate::persistence::aof::orders::SwitchKind;
 
 /// Where the snapshot of a rewrite is written.
 pub struct RewritePlace {
@@ -36,10 +38,6 @@ impl Rewrite {
         self.place.folder.join(&self.place.name)
     }
 
-    pub(super) fn is_given_up(&self) -> bool {
-        self.is_given_up
-    }
-
     /// Whether the snapshot must become the base now.
     pub(super) fn is_ready(&self) -> bool {
         self.is_written && !self.is_given_up
@@ -49,6 +47,11 @@ impl Rewrite {
 impl Files {
     pub fn rewrite(&self) -> Option<&Rewrite> {
         self.rewrite.as_ref()
+    }
+
+    /// Whether a rewrite is under way that has not been given up.
+    pub(super) fn is_rewriting(&self) -> bool {
+        self.rewrite.as_ref().is_some_and(|rewrite| !rewrite.is_given_up)
     }
 
     /// Begins a rewrite if one is due, and returns true then.
@@ -72,8 +75,24 @@ impl Files {
         if self.stage == Stage::Off {
             self.opening = Some(cx.wants_records());
             cx.books.has_folder = true;
+        } else if self.overlap.is_none() {
+            return self.begin_overlap(cx, SwitchKind::Cut, CoreSet::first(cx.facts.writers_count));
         }
+        self.drop_spare_files();
         cx.actions.push(Action::OpenFolder(self.rewrites_count));
+    }
+
+    /// The spare files for the rewrite are made, or cannot be. Something may have come in its way meanwhile.
+    pub(super) fn on_rewrite_prepared<F>(&mut self, cx: &mut Context<'_, F>) {
+        let is_wanted = self.stage == Stage::On && cx.wants_records();
+        if is_wanted && !self.are_being_made() && cx.facts.may_save {
+            return cx.actions.push(Action::OpenFolder(self.rewrites_count));
+        }
+        cx.books.end_rewrite(None, cx.facts.now_s);
+        if is_wanted {
+            cx.books.schedule();
+        }
+        self.advance(cx);
     }
 
     /// The folder is open for the rewrite, or this line for the log says why not.
@@ -163,6 +182,8 @@ impl Files {
             Stage::Off => cx.facts.now_ms >= self.retry_ms && (cx.wants_records() || !cx.config.appendonly),
             Stage::Begins | Stage::Ends { .. } => false,
         };
-        is_free && self.rewrite.is_none() && !self.are_pending() && cx.facts.may_save
+        // An overlap with a file that cannot be synced ends only by a rewrite.
+        let is_pending = if cx.books.failure().is_some() { self.are_being_made() } else { self.are_pending() };
+        is_free && self.rewrite.is_none() && !is_pending && cx.facts.may_save
     }
 }

@@ -1,5 +1,6 @@
 use super::*;
-use crate::persistence::aof::orders::AppendFile;
+use crate::base::core_id::CoreSet;
+use crate::persistence::aof::orders::{AppendFile, Boundary};
 
 fn cores() -> [CoreId; 2] {
     [0, 1].map(CoreId::new)
@@ -40,10 +41,24 @@ impl Bench {
         job_of(self.step(|files, cx| files.reported(cx, core, report)))
     }
 
+    fn end_job(&mut self, succeeds: bool) {
+        let result = succeeds.then(|| Made { files: Vec::new(), base_bytes: 0 }).ok_or_else(|| "full".to_owned());
+        self.step(|files, cx| files.job_ended(cx, FolderFacts::default(), result));
+    }
+
+    /// Reports that the records before a boundary are written. Returns how a spare file is handed out for that.
+    fn report_written(&mut self, core: CoreId, boundary: Boundary, end: FileEnd) -> Option<Succession> {
+        let actions = self.step(|files, cx| files.reported(cx, core, FileReport::IsWritten(boundary, end)));
+        actions
+            .into_iter()
+            .find_map(|one| if let Action::GiveSpareFile { succession, .. } = one { Some(succession) } else { None })
+    }
+
     /// Begins a rewrite, at whose cut both cores switch.
-    fn begin_rewrite(&mut self) {
+    fn begin_rewrite(&mut self, has_spare_files: bool) {
         self.books.schedule();
         self.step(|files, cx| assert!(files.begin_due_rewrite(cx)));
+        self.end_job(has_spare_files);
         let place = RewritePlace { folder: "aof".into(), name: "temp".to_owned(), first: 3 };
         self.step(|files, cx| files.folder_opened(cx, Ok((FolderFacts::default(), place))));
         for core in cores() {
@@ -68,18 +83,18 @@ fn no_rewrite_begins_before_every_core_has_its_file() {
 }
 
 #[test]
-fn new_files_are_named_only_when_all_old_ones_are_whole() {
+fn without_spare_files_new_ones_are_named_only_when_all_old_ones_are_whole() {
     let mut bench = Bench::new();
-    bench.begin_rewrite();
-    assert_eq!(bench.report(cores()[1], FileReport::IsSafe { number: 1 }), None);
-    let job = bench.report(cores()[0], FileReport::IsSafe { number: 1 });
+    bench.begin_rewrite(false);
+    assert_eq!(bench.report(cores()[1], FileReport::IsDurable(Boundary::Switch(1))), None);
+    let job = bench.report(cores()[0], FileReport::IsDurable(Boundary::Switch(1)));
     assert_eq!(job, Some(FolderJob::Add { cores: cores().to_vec(), is_named: true }));
 }
 
 #[test]
 fn cores_go_back_to_their_files_when_the_rewrite_fails() {
     let mut bench = Bench::new();
-    bench.begin_rewrite();
+    bench.begin_rewrite(false);
     let actions = bench.step(|files, cx| {
         files.base_is_written(cx, Some(false));
         files.advance(cx);
@@ -93,11 +108,12 @@ fn cores_go_back_to_their_files_when_the_rewrite_fails() {
 #[test]
 fn a_taker_gets_its_file_when_the_givers_are_safe() {
     let mut bench = Bench::new();
+    bench.files.expect_givers(7, CoreSet::first(1));
     bench.report(cores()[1], FileReport::Switched { kind: SwitchKind::HandOver(7), number: 1 });
-    assert_eq!(bench.report(cores()[1], FileReport::IsSafe { number: 1 }), None);
-    let job = job_of(bench.step(|files, cx| files.givers_are_safe(cx, 7)));
+    assert_eq!(bench.report(cores()[1], FileReport::IsDurable(Boundary::Switch(1))), None);
+    let job = bench.report(cores()[0], FileReport::IsDurable(Boundary::SlotsLeft(7)));
     assert_eq!(job, Some(FolderJob::Add { cores: vec![cores()[1]], is_named: true }));
-    let file = AppendFile { file: (), length_bytes: 0, before_bytes: 0 };
+    let file = AppendFile { file: (), sequence: 3, length_bytes: 0, before_bytes: 0 };
     bench.step(|files, cx| files.job_ended(cx, FolderFacts::default(), Ok(Made { files: vec![file], base_bytes: 0 })));
     assert!(!bench.files.does_taker_wait());
 }
@@ -111,8 +127,8 @@ fn with_timestamps_a_flush_follows_the_old_files_once_they_are_whole() {
         assert_eq!(bench.report(core, FileReport::Switched { kind: SwitchKind::Flush, number: 1 }), None);
     }
     bench.facts.now_s = 78;
-    assert_eq!(bench.report(cores()[0], FileReport::IsSafe { number: 1 }), None);
-    let job = bench.report(cores()[1], FileReport::IsSafe { number: 1 });
+    assert_eq!(bench.report(cores()[0], FileReport::IsDurable(Boundary::Switch(1))), None);
+    let job = bench.report(cores()[1], FileReport::IsDurable(Boundary::Switch(1)));
     assert_eq!(job, Some(FolderJob::AddFlush { time_s: 77, cores: cores().to_vec() }));
 }
 
@@ -134,4 +150,37 @@ fn a_node_that_ends_tries_once_more_to_make_a_file() {
     bench.step(|files, cx| assert!(!files.lets_node_end(cx)));
     fail(&mut bench);
     bench.step(|files, cx| assert!(files.lets_node_end(cx)));
+}
+
+#[test]
+fn a_core_gets_its_spare_file_when_its_old_one_is_written() {
+    let mut bench = Bench::new();
+    bench.begin_rewrite(true);
+    let end = FileEnd { sequence: 1, length_bytes: 90 };
+    for core in cores() {
+        let expected = Succession::Overlaps { predecessors: vec![end], awaits_givers: false };
+        assert_eq!(bench.report_written(core, Boundary::Switch(1), end), Some(expected));
+    }
+    let jobs = cores().map(|core| bench.report(core, FileReport::IsDurable(Boundary::Switch(1))));
+    assert_eq!(jobs, [None, Some(FolderJob::Settle)]);
+}
+
+#[test]
+fn a_taker_gets_its_spare_file_when_the_givers_have_written() {
+    let (mut bench, [giver, taker]) = (Bench::new(), cores());
+    bench.step(|files, cx| assert!(!files.prepare_relocation(cx, 7, CoreSet::of(taker))));
+    bench.end_job(true);
+    bench.step(|files, cx| assert!(files.prepare_relocation(cx, 7, CoreSet::of(taker))));
+    bench.files.expect_givers(7, CoreSet::of(giver));
+    bench.report(taker, FileReport::Switched { kind: SwitchKind::HandOver(7), number: 1 });
+    let ends = [1, 2].map(|sequence| FileEnd { sequence, length_bytes: 90 });
+    assert_eq!(bench.report_written(taker, Boundary::Switch(1), ends[1]), None);
+    let expected = Succession::Overlaps { predecessors: ends.to_vec(), awaits_givers: true };
+    assert_eq!(bench.report_written(giver, Boundary::SlotsLeft(7), ends[0]), Some(expected));
+    assert_eq!(bench.report(taker, FileReport::IsDurable(Boundary::Switch(1))), None);
+    let actions = bench.step(|files, cx| files.reported(cx, giver, FileReport::IsDurable(Boundary::SlotsLeft(7))));
+    assert!(matches!(
+        actions[..],
+        [Action::Order { order: Order::GiversAreDurable, .. }, Action::Work(FolderJob::Settle)]
+    ));
 }

@@ -13,6 +13,9 @@
 //! out when it writes the manifest anew: a manifest without it is taken as it is. A comment that has one of the seal's words and is no
 //! seal is a seal that was damaged.
 //!
+//! While cores go on to new files, the line `# switching from <number>` follows. Any file may end in the middle of a command
+//! then, and the files from that number on may name `predecessors`.
+//!
 //! What an editor adds when it saves the file does not count, nor for the checksum: another encoding, other line ends,
 //! blanks at the end of a line, and empty lines.
 
@@ -32,6 +35,7 @@ const SEAL_DIGITS: usize = 16;
 const SEAL_WORDS: [&[u8]; 2] = [b"slotcore", b"crc64"];
 const SEAL_BROKEN: &str = "The checksum of slotcore's own line does not match the manifest, which was damaged or edited. \
                            If its other lines are as they should be, remove this line, or run 'slotcore check-aof --fix' on it";
+const SWITCHING: &str = "# switching from ";
 const NO_LINE_END: &str =
     "The last line has no line end, so the manifest may be cut off. If it is whole, add the line end";
 
@@ -54,6 +58,8 @@ pub struct Manifest {
     /// How many of the last incremental files are one for each core; 0 when that is not known. None when there is no seal: a stock server has
     /// one writer.
     pub writers: Option<usize>,
+    /// The incremental files from this number on may have been written to before the earlier ones were durable.
+    pub switching_from: Option<u64>,
 }
 
 /// Why a manifest is refused, in Redis's words.
@@ -99,7 +105,8 @@ impl Manifest {
     }
 
     fn of_lines(lines: &[Line]) -> Result<Manifest, ManifestError> {
-        let mut manifest = Manifest::default();
+        let switching = lines.iter().find_map(|line| line.bytes.trim_ascii_end().strip_prefix(SWITCHING.as_bytes()));
+        let mut manifest = Manifest { switching_from: switching.and_then(parse_sequence), ..Manifest::default() };
         for line in lines.iter().filter(|line| !line.bytes.starts_with(b"#")) {
             manifest.take_line(&line.bytes).map_err(|reason| line.error(reason))?;
         }
@@ -153,6 +160,9 @@ impl Manifest {
         head.extend_from_slice(self.writers.unwrap_or(0).to_string().as_bytes());
         head.extend_from_slice(SEAL_CHECKSUM);
         let mut out = vec![b'\n'];
+        if let Some(sequence) = self.switching_from {
+            out.extend_from_slice(format!("{SWITCHING}{sequence}\n").as_bytes());
+        }
         // Redis's order.
         let base = self.base.iter().map(|entry| (entry, 'b'));
         let history = self.history.iter().map(|entry| (entry, 'h'));
@@ -185,6 +195,7 @@ impl Manifest {
     /// nothing was written to those that the core went on to. `is_empty` says that of a place.
     pub fn may_be_cut(&self, at: usize, is_empty: impl Fn(usize) -> bool) -> bool {
         match self.writers.unwrap_or(1) {
+            _ if self.switching_from.is_some() => true,
             0 => true,
             writers => (at + writers..self.increments.len()).step_by(writers).all(is_empty),
         }
@@ -302,9 +313,11 @@ mod tests {
             increments: vec![entry("a.1.incr.aof", 1), entry("with blank", 2)],
             history: vec![entry("h", 1)],
             writers: Some(2),
+            switching_from: Some(2),
         };
         let text = manifest.to_bytes();
-        let expected = "# slotcore writers 2 crc64 DIGITS\nfile a.1.base.rdb seq 1 type b\nfile h seq 1 type h\n\
+        let expected = "# slotcore writers 2 crc64 DIGITS\n# switching from 2\n\
+                        file a.1.base.rdb seq 1 type b\nfile h seq 1 type h\n\
                         file a.1.incr.aof seq 1 type i\nfile \"with blank\" seq 2 type i\n";
         let digits = text["# slotcore writers 2 crc64 ".len()..][..SEAL_DIGITS].to_vec();
         let expected = expected.replace("DIGITS", &String::from_utf8(digits).unwrap());
@@ -383,6 +396,7 @@ mod tests {
             increments: vec![entry("appendonly.aof.3.incr.aof", 3), entry("appendonly.aof.4.incr.aof", 4)],
             history: vec![entry("appendonly.aof.1.base.rdb", 1)],
             writers: Some(2),
+            switching_from: Some(4),
         };
         manifest.to_bytes()
     }
@@ -430,7 +444,7 @@ mod tests {
         assert_eq!(Manifest::parse_unsealed(edited.as_bytes()), Ok(Manifest { writers: Some(0), ..manifest }));
         // What is left of a seal is no comment.
         for line in ["# slotcore writers 2", "# writers 2 crc64 0123456789abcdef", "#slotcore", "# crc64"] {
-            assert_eq!(reason(&format!("{rest}{line}\n")), format!("line 4 '{line}': {SEAL_BROKEN}"));
+            assert_eq!(reason(&format!("{rest}{line}\n")), format!("line 5 '{line}': {SEAL_BROKEN}"));
         }
     }
 

@@ -4,10 +4,12 @@
 //! manifest. This node writes one incremental file for each core that owns slots; to others that is one sequence.
 
 pub mod manifest;
+pub mod predecessors;
 pub mod reader;
 pub mod values;
 
 pub use manifest::{FileEntry, Manifest, ManifestError};
+pub use predecessors::FileEnd;
 pub use reader::{CommandReader, Damage, Mark, Step, Units};
 pub use values::{Piece, ValueWriter};
 

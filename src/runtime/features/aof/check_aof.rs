@@ -15,6 +15,7 @@ use super::completeness::may_be_shortened;
 use super::folder::replace_manifest;
 use super::lock::FilesLock;
 use super::marker::{Gap, Marker};
+use super::successors;
 use crate::base::folder::reason;
 use crate::base::number::parse_i64;
 use crate::config::{Config, RdbVersionCheck};
@@ -62,6 +63,16 @@ pub fn check(path: &Path, fix: bool, said: &mut dyn FnMut(String)) -> Result<(),
     }
     for (at, increment) in manifest.increments.iter().enumerate() {
         check_file(&path_of(increment), "INCR AOF", fix, manifest.may_be_cut(at, is_empty), said)?;
+    }
+    for orphan in successors::find(folder, &manifest)?.iter().filter(|file| file.is_orphaned) {
+        let name = orphan.path.display();
+        if !fix {
+            return Err(format!(
+                "AOF {name} builds on writes that an earlier file has lost. Use the --fix option to empty it."
+            ));
+        }
+        truncate(&orphan.path, 0)?;
+        said(format!("Successfully emptied AOF {name}, which built on writes that an earlier file has lost"));
     }
     if !is_sealed {
         let name = path.file_name().unwrap_or_default().to_string_lossy();

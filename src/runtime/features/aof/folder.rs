@@ -4,6 +4,8 @@
 //! Called when the node starts and when files change, by a thread that is no core. What it does is rare and waits for
 //! the disk; bytes of commands never pass through here.
 
+mod spares;
+
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -11,6 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use self::spares::SpareFiles;
 use super::lock::FilesLock;
 use super::{owner, tail};
 use crate::base::core_id::CoreId;
@@ -19,7 +22,6 @@ use crate::config::Config;
 use crate::persistence::aof::files::FolderJob;
 use crate::persistence::aof::format::{self, FileEntry, Manifest};
 use crate::persistence::aof::orders::AppendFile;
-use crate::persistence::aof::recorder::buffer_bytes_max;
 use crate::runtime::process::threads::Pool;
 
 /// Larger than any manifest that is one.
@@ -41,6 +43,7 @@ pub struct Folder {
     last_increment: u64,
     /// The number of the file that each core writes to.
     written_to: Vec<u64>,
+    spares: SpareFiles,
     /// Files that cores write to while there is no base for them.
     unnamed: Vec<FileEntry>,
     /// Made for nothing: they go when no manifest can name them.
@@ -76,9 +79,26 @@ impl Folder {
     /// # Errors
     /// One line for the operator.
     pub fn open(config: &Config) -> Result<Folder, String> {
+        let mut folder = Folder::lock(Path::new(""), config)?;
+        folder.adopt_single_file()?;
+        (folder.last_base, folder.last_increment) = folder.manifest.last_numbers();
+        folder.delete_unfinished_bases();
+        Ok(folder)
+    }
+
+    /// Checks that the folder can be opened once `dir` is the working directory. Makes it if there is none.
+    ///
+    /// # Errors
+    /// One line for the operator.
+    pub fn probe(config: &Config) -> Result<(), String> {
+        Folder::lock(Path::new(&config.dir), config).map(drop)
+    }
+
+    /// Makes the folder in `parent` if there is none, locks the node's files, and reads the manifest.
+    fn lock(parent: &Path, config: &Config) -> Result<Folder, String> {
         let name = &config.appenddirname;
         let in_folder = |error: io::Error| format!("Can't open or create append-only dir {name}: {}", reason(&error));
-        let path = std::path::absolute(name).map_err(in_folder)?;
+        let path = std::path::absolute(parent.join(name)).map_err(in_folder)?;
         match DirBuilder::new().mode(0o755).create(&path) {
             Ok(()) => folder::sync(path.parent().unwrap_or(&path)).map_err(in_folder)?,
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -100,6 +120,7 @@ impl Folder {
             last_base: 0,
             last_increment: 0,
             written_to: Vec::new(),
+            spares: SpareFiles::default(),
             unnamed: Vec::new(),
             needless: Vec::new(),
             remains: Vec::new(),
@@ -109,9 +130,6 @@ impl Folder {
             writes_timestamps: config.aof_timestamp_enabled,
         };
         folder.manifest = folder.read_manifest()?.unwrap_or_default();
-        folder.adopt_single_file()?;
-        (folder.last_base, folder.last_increment) = folder.manifest.last_numbers();
-        folder.delete_unfinished_bases();
         Ok(folder)
     }
 
@@ -222,6 +240,10 @@ impl Folder {
         self.delete_history();
         remove(self.take_remains());
         self.trim(loaded)?;
+        // The files are consistent and durable now. Without `writers`, the cores get new files and a new manifest.
+        if self.manifest.switching_from.take().is_some() {
+            self.manifest.writers = Some(0);
+        }
         // Records without timestamps get new files: in the old ones they would seem as old as the last timestamp.
         let may_continue = loaded.may_continue && (self.writes_timestamps || !loaded.is_stamping);
         let continued = self.manifest.continuable(writers).filter(|_| may_continue).map(<[_]>::to_vec);
@@ -277,7 +299,7 @@ impl Folder {
         let paths = || self.manifest.increments.iter().map(|entry| self.path_of(entry));
         let long = paths().filter(|path| fs::metadata(path).is_ok_and(|file| file.len() >= OWN_THREAD_BYTES_MIN));
         let mut tails = Pool::new("tail", long.take(writers).count());
-        paths().for_each(|path| tails.submit(0, move || tail::make_durable(&path, buffer_bytes_max(writers))));
+        paths().for_each(|path| tails.submit(0, move || tail::make_durable(&path, writers)));
         tails.collect::<io::Result<()>>()?;
         folder::sync_open(self.lock.folder())?;
         match folder::sync(self.path.parent().unwrap_or(&self.path)) {
@@ -311,7 +333,10 @@ impl Folder {
     /// # Errors
     /// A line for the log; the folder is as it was before.
     pub fn work(&mut self, job: &FolderJob) -> Result<Vec<AppendFile>, String> {
+        self.spares.close_unused();
         let done = self.attempt(|folder| match job {
+            FolderJob::Prepare { cores, .. } => folder.add_spare_files(cores).map(|()| Vec::new()),
+            FolderJob::Settle => folder.settle().map(|()| Vec::new()),
             FolderJob::Add { cores, is_named: true } => folder.add(cores, None, 0),
             FolderJob::Add { cores, is_named: false } => {
                 let (entries, files) = folder.make_increments(cores)?;
@@ -383,8 +408,9 @@ impl Folder {
         let oldest = written_to.iter().min().copied().unwrap_or(0);
         let from_oldest = manifest.increments.iter().filter(|entry| entry.sequence >= oldest).count();
         manifest.writers = Some(from_oldest);
+        manifest.switching_from.take_if(|from| *from <= first);
         self.commit(manifest)?;
-        self.written_to = written_to;
+        (self.written_to, self.spares) = (written_to, SpareFiles::default());
         self.needless.extend(spent);
         let unnamed = std::mem::take(&mut self.unnamed);
         self.needless.extend(unnamed.into_iter().filter(|entry| entry.sequence < first));
@@ -408,13 +434,14 @@ impl Folder {
         let mut written_to = self.written_to.clone();
         let count = cores.iter().map(|core| core.index() + 1).max().unwrap_or(0);
         written_to.resize(count.max(written_to.len()), 0);
+        self.spares.taken.iter().for_each(|(core, sequence)| written_to[core.index()] = *sequence);
         cores.iter().zip(entries).for_each(|(core, entry)| written_to[core.index()] = entry.sequence);
         written_to
     }
 
-    /// The number that the next incremental file has at least.
+    /// The number that the next file of any core has at least. No core has had a file with this number or a higher one.
     pub fn next_increment(&self) -> u64 {
-        self.last_increment + 1
+        self.spares.first_behind_taken().unwrap_or(self.last_increment + 1)
     }
 
     /// Whether there are files that no manifest names.
@@ -470,7 +497,7 @@ impl Folder {
             file.sync_all()?;
             tracing::info!("Creating AOF incr file {}", String::from_utf8_lossy(&entry.name));
             entries.push(entry);
-            files.push(AppendFile { file, length_bytes: 0, before_bytes: 0 });
+            files.push(AppendFile { file, sequence: self.last_increment, length_bytes: 0, before_bytes: 0 });
         }
         Ok((entries, files))
     }
@@ -478,7 +505,7 @@ impl Folder {
     fn open_increment(&self, entry: &FileEntry) -> io::Result<AppendFile> {
         let file = OpenOptions::new().write(true).open(self.path_of(entry))?;
         let length_bytes = file.metadata()?.len();
-        Ok(AppendFile { file, length_bytes, before_bytes: 0 })
+        Ok(AppendFile { file, sequence: entry.sequence, length_bytes, before_bytes: 0 })
     }
 
     /// Cuts off what is no whole command, so that a stock server reads all files, too.

@@ -3,14 +3,14 @@
 
 use std::path::PathBuf;
 
-use super::marker::{Gap, Marker};
+use super::marker::{self, Gap, Marker};
 use super::writer;
 use super::{Folder, clean_stop};
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::persistence::aof::files::{
     Action, Context, Facts, Files, FolderFacts, FolderJob, Made, Rewrite, RewritePlace,
 };
-use crate::persistence::aof::orders::{AppendFile, FileReport, RecorderMessage, SwitchKind};
+use crate::persistence::aof::orders::{AppendFile, FileReport, Order, RecorderMessage, SwitchKind};
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::runtime::features::disk::{self, Queue, Task};
@@ -183,9 +183,19 @@ pub fn cancel_rewrite(host: &mut impl FirstHost) {
     step(host, Files::give_up_rewrite);
 }
 
-pub fn givers_are_safe(host: &mut impl Host, relocation: u64) {
-    let Some(host) = &mut host.require_first() else { return };
-    step(host, |files, cx| files.givers_are_safe(cx, relocation));
+/// See [`Files::prepare_relocation`].
+pub fn prepare_relocation(host: &mut impl FirstHost, relocation: u64, takers: CoreSet) -> bool {
+    step(host, |files, cx| files.prepare_relocation(cx, relocation, takers))
+}
+
+/// See [`Files::cancel_relocation`].
+pub fn cancel_relocation(host: &mut impl FirstHost) {
+    step(host, Files::cancel_relocation);
+}
+
+/// See [`Files::expect_givers`].
+pub fn expect_givers(host: &mut impl Host, relocation: u64, givers: CoreSet) {
+    state_mut(host).files.expect_givers(relocation, givers);
 }
 
 /// The node is to end as soon as [`lets_node_end`].
@@ -262,6 +272,11 @@ fn carry_out(host: &mut impl FirstHost, action: Action) {
         Action::Order { core, begun_at, order } => {
             writer::tell(host, core, RecorderMessage::Order { begun_at, order });
         }
+        Action::GiveSpareFile { core, begun_at, succession } => {
+            let file = state_mut(host).folder.as_mut().and_then(|folder| folder.take_spare_file(core));
+            let file = Box::new(file.expect("spare files are handed out before the next job"));
+            writer::tell(host, core, RecorderMessage::Order { begun_at, order: Order::File { file, succession } });
+        }
         Action::OpenFolder(number) => open_for_rewrite(host, number),
         Action::Work(job) => begin_job(host, job),
         Action::CloseFolder => state_mut(host).folder = None,
@@ -310,10 +325,14 @@ fn mark_incomplete(host: &mut impl FirstHost) {
     if !host.core().config.has_bus() {
         return;
     }
+    // After `CONFIG SET appendonly no`, the next turn answers writes that the files lack. That command has waited for the marker,
+    // which is missing only if the files have become complete just then, or `dir` has changed.
+    let (config, own) = (&host.core().config, state(host));
+    let is_marked = || own.marking.is_none() && own.path.join(marker::name_of(&config.appendfilename)).exists();
+    let must_wait = !(config.appendonly || is_marked());
     state_mut(host).may_be_marked = true;
     change_marker(host, |marker| marker.set(Gap::LastWrites));
-    // After `CONFIG SET appendonly no`, the next turn answers writes that the files lack.
-    if !host.core().config.appendonly {
+    if must_wait {
         state_mut(host).marking.take().iter().for_each(Task::wait);
     }
 }

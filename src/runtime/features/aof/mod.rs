@@ -20,6 +20,7 @@ pub mod offset_file;
 mod owner;
 mod receipts;
 pub mod relay;
+pub mod successors;
 mod tail;
 pub mod writer;
 

@@ -78,10 +78,9 @@ impl FileReceipts {
             .any(|batches| *batches.numbers.start() <= number)
     }
 
-    /// How long the oldest batch has waited that is not safe, in milliseconds. `None` if all are safe.
-    pub fn waited_ms(&self, now_ms: u64) -> Option<u64> {
-        let oldest = self.sources.iter().filter_map(|source| source.pending.front());
-        oldest.map(|batches| now_ms.saturating_sub(batches.since_ms)).max()
+    /// Since when the oldest batch waits that is not safe, in monotonic milliseconds. `None` if all are safe.
+    pub fn waiting_since_ms(&self) -> Option<u64> {
+        self.sources.iter().filter_map(|source| Some(source.pending.front()?.since_ms)).min()
     }
 
     /// Enters the batches that end at or before `durable_position`.

@@ -9,17 +9,19 @@ use std::fs::File;
 use std::time::Duration;
 
 use super::receipts::FileReceipts;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::cluster::machine::Event as ClusterEvent;
 use crate::cluster::view::SyncRole;
 use crate::config::AppendFsync;
 use crate::engine::blocking;
 use crate::engine::core::Core;
+use crate::engine::gate::disk_pressure;
 use crate::engine::journal::JournalReader;
 use crate::persistence::aof::batching::{Batching, Due, Facts};
-use crate::persistence::aof::books::AppendFigures;
+use crate::persistence::aof::budget::Budget;
 use crate::persistence::aof::fault::DiskFault;
-use crate::persistence::aof::orders::{FileReport, RecorderMessage, SwitchKind};
+use crate::persistence::aof::hang::HangDetector;
+use crate::persistence::aof::orders::{Boundary, FileReport, RecorderMessage, SwitchKind};
 use crate::persistence::aof::recorder::{self, Action, Asker, Conditions, Place, Recorder};
 use crate::persistence::aof::waits::{DurableWaits, Waiter};
 use crate::persistence::snapshots::cut::Cut;
@@ -51,6 +53,9 @@ pub struct WriterDriver {
     faults: Vec<DiskFault>,
     /// What core 0 was last told of the size of this core's file.
     told_bytes: (u64, u64),
+    /// `Journal::recorded_bytes` when the recorder last took the journal's records.
+    taken_bytes: u64,
+    hang: HangDetector,
     waits: DurableWaits,
     receipts: FileReceipts,
     /// This core's answers to itself: the ticket, and whether there are files.
@@ -80,6 +85,7 @@ impl Feature for WriterDriver {
         // WAITAOF need not wait for a core whose disk holds up only the writes of other clients.
         blocking::recount_copies(host.core_mut());
         host.carry_out_effects();
+        detect_hang(host);
         let figures = host.core().append_figures;
         let (size_bytes, base_bytes) = (figures.size_bytes, figures.base_bytes);
         let has_changed = figures.is_open && state_mut(host).told_bytes != (size_bytes, base_bytes);
@@ -92,6 +98,7 @@ impl Feature for WriterDriver {
     #[inline]
     fn begin_turn(host: &mut impl Host) {
         host.core_mut().follow_safe_batches();
+        disk_pressure::follow_board(host.core_mut());
     }
 
     #[inline]
@@ -174,7 +181,7 @@ fn state_mut(host: &mut impl Host) -> &mut WriterDriver {
     host.split().1
 }
 
-pub fn recorder(host: &mut impl Host) -> &mut Recorder<File> {
+fn recorder(host: &mut impl Host) -> &mut Recorder<File> {
     &mut state_mut(host).recorder
 }
 
@@ -244,6 +251,13 @@ pub fn switch_file(host: &mut impl Host, kind: SwitchKind) {
     act(host);
 }
 
+/// This core has given slots away in the relocation of this number. The takers' next files build on its records so far.
+pub fn on_slots_left(host: &mut impl Host, relocation: u64) {
+    emit(host, Event::JournalBoundary);
+    let (core, own) = host.split::<WriterDriver>();
+    own.recorder.add_boundary(Boundary::SlotsLeft(relocation), &mut core.journal);
+}
+
 // ---- the disk --------------------------------------------------------------------------------------------------------
 
 /// Whether the recorder has anything to do.
@@ -279,8 +293,10 @@ fn append(host: &mut impl Host, backend: &mut dyn Backend) {
 /// Gives the recorder what the journal has recorded in this turn.
 fn record_turn(host: &mut impl Host) {
     let spares_disk = host.core().config.no_appendfsync_on_rewrite && snapshots::is_walk_under_way(host);
-    let (core, WriterDriver { recorder, .. }) = host.split();
-    let node = Conditions { spares_disk, writers_count: core.writers_count(), memory_bytes: core.recording_bytes() };
+    let (core, WriterDriver { recorder, taken_bytes, .. }) = host.split();
+    let budget = Budget::new(core.config.maxmemory.bytes, core.writers_count().min(core.owners.cores_count()));
+    let node = Conditions { spares_disk, budget };
+    *taken_bytes = core.journal.recorded_bytes();
     recorder.is_member = core.cluster.sync != SyncRole::Off;
     recorder.turn_ends(&mut core.journal, &core.clock, &core.config, node);
     take_batches(host);
@@ -300,12 +316,13 @@ fn enter_receipts(host: &mut impl Host) {
     let (core, WriterDriver { recorder, receipts, .. }) = host.split();
     core.stamps.to_wake.extend(receipts.enter_safe(&*core.stamps.board, |place| recorder.is_safe(place)));
     core.follow_safe_batches();
-    let waited_ms = receipts.waited_ms(now_ms);
+    let waited_ms = receipts.waiting_since_ms().map(|since_ms| now_ms.saturating_sub(since_ms));
     // On a replica, no reads wait but the acknowledgements. They must not pass a switch of files at once.
     let is_delayed = recorder.is_delayed() && !core.replication.role.is_replica();
     let is_slow = waited_ms.is_some_and(|waited_ms| waited_ms >= SLOW_MS || is_delayed);
     core.stamps.to_wake.extend(core.stamps.board.enter_slow(is_slow));
-    core.append_figures = AppendFigures { is_stalled: waited_ms >= Some(STALL_MS), ..recorder.figures() };
+    core.append_figures = recorder.figures();
+    core.append_figures.is_stalled |= waited_ms >= Some(STALL_MS);
     if let Some(position) = recorder.recoverable_position() {
         receipts.enter_synced(&*core.stamps.board, position);
     }
@@ -313,6 +330,41 @@ fn enter_receipts(host: &mut impl Host) {
         let has_base = core.records_in_files() && !core.disk.loading && !core.awaits_base();
         core.stamps.board.enter_has_files(has_base && recorder.is_recording());
     }
+}
+
+/// Lets the gates of all cores know whether writes must wait for this core's file.
+fn enter_pressure(host: &mut impl Host) {
+    let (core, WriterDriver { recorder, taken_bytes, .. }) = host.split();
+    let free_bytes = recorder.is_recording().then(|| recorder.free_bytes());
+    core.stamps.files.pressure.recorded_bytes_max = free_bytes.map(|free_bytes| *taken_bytes + free_bytes);
+    if core.stamps.board.enter_behind(free_bytes.is_some_and(|bytes| bytes == 0 || core.append_figures.is_stalled)) {
+        core.stamps.to_wake.extend(CoreSet::first(core.active_cores));
+    }
+    disk_pressure::follow_board(core);
+}
+
+/// Tells core 0 when this core's disk has made no progress for too long, and when it does again.
+fn detect_hang(host: &mut impl Host) {
+    let now_ms = host.now_ms();
+    let (core, WriterDriver { recorder, receipts, hang, .. }) = host.split();
+    let waits = recorder.blocked_since_ms().into_iter().chain(receipts.waiting_since_ms());
+    let since_ms = waits.min().filter(|_| recorder.is_recording());
+    let Some(is_hung) = hang.on_tick(now_ms, since_ms, core.config.cluster_node_timeout) else { return };
+    match is_hung {
+        true => tracing::warn!("The disk of the AOF file makes no progress. Writes are refused until it does."),
+        false => tracing::warn!("The AOF file does not wait for its disk any more."),
+    }
+    emit(host, Event::FileChanged(FileReport::IsHung(is_hung)));
+}
+
+/// Whether replies wait for an operation on this core's file.
+pub fn awaits_disk(host: &impl Host) -> bool {
+    state(host).recorder.blocked_since_ms().is_some()
+}
+
+/// Whether replies wait for an fsync of this core's file.
+pub fn awaits_fsync(host: &impl Host) -> bool {
+    host.core().config.appendfsync == AppendFsync::Always && awaits_disk(host)
 }
 
 /// Starts the recorder's writes and fsyncs, and then carries out its other actions.
@@ -369,6 +421,7 @@ pub fn is_gathering_behind(host: &impl Host, position: u64) -> bool {
 /// Tells all who wait how far the recorder has come.
 fn conclude(host: &mut impl Host) {
     enter_receipts(host);
+    enter_pressure(host);
     act(host);
     while let WriterDriver { recorder, await_safe, .. } = state_mut(host)
         && let Some((_, asker)) = await_safe.pop_front_if(|(place, _)| recorder.is_safe(*place))
@@ -399,7 +452,6 @@ fn act(host: &mut impl Host) {
             Action::Close(file) => disk::discard(host, file),
             Action::Tell { asker, is_durable } => tell_durable(host, asker, is_durable),
             Action::Report(report) => emit(host, Event::FileChanged(report)),
-            Action::Reached(position) => emit(host, Event::JournalFsynced(position)),
             Action::StopRecording => {
                 set_recording(host, false);
                 // There will be no base.

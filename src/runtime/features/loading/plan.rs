@@ -11,6 +11,7 @@ use crate::base::folder::reason;
 use crate::config::Config;
 use crate::persistence::aof::format::{FileEntry, Manifest, number_in_name};
 use crate::runtime::features::aof::Folder;
+use crate::runtime::features::aof::successors::{self, Successor};
 
 /// Which files hold the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +69,8 @@ pub struct Plan {
     pub source: Source,
     pub files: Vec<PlannedFile>,
     pub total_bytes: u64,
+    /// Those of them that build on bytes which were not durable.
+    pub successors: Vec<Successor>,
     /// What becomes of the file when all is loaded.
     pub afterwards: Option<Afterwards>,
 }
@@ -89,7 +92,7 @@ impl Plan {
         let becomes = (!keeps_nothing).then(|| PathBuf::from(&config.dir).join(&config.dbfilename));
         let afterwards = location.path().map(|path| Afterwards { path: path.to_owned(), becomes });
         let file = PlannedFile { location, name, bytes, sequence: None, writer: None, may_be_cut: false };
-        Plan { source: Source::Snapshot, files: vec![file], total_bytes: bytes, afterwards }
+        Plan { source: Source::Snapshot, files: vec![file], total_bytes: bytes, successors: Vec::new(), afterwards }
     }
 
     /// The snapshot in `dbfilename`.
@@ -106,7 +109,13 @@ impl Plan {
         };
         let location = Location::Path(PathBuf::from(&name));
         let file = PlannedFile { location, name, bytes, sequence: None, writer: None, may_be_cut: false };
-        Ok(Some(Plan { source: Source::Snapshot, files: vec![file], total_bytes: bytes, afterwards: None }))
+        Ok(Some(Plan {
+            source: Source::Snapshot,
+            files: vec![file],
+            total_bytes: bytes,
+            successors: Vec::new(),
+            afterwards: None,
+        }))
     }
 
     /// When the files were last written, by the file system's clock. `None` if they are empty or do not say.
@@ -160,7 +169,14 @@ impl Plan {
             file.may_be_cut = manifest.may_be_cut(at, |at| is_empty[at]);
         }
         let total_bytes = files.iter().map(|file| file.bytes).sum();
-        Ok((total_bytes > 0).then_some(Plan { source: Source::AppendOnly, files, total_bytes, afterwards: None }))
+        let successors = successors::find(folder.path(), manifest)?;
+        Ok((total_bytes > 0).then_some(Plan {
+            source: Source::AppendOnly,
+            files,
+            total_bytes,
+            successors,
+            afterwards: None,
+        }))
     }
 }
 

@@ -93,7 +93,8 @@ impl FileReader {
             self.folder = Folder::open(&config).inspect_err(|line| tracing::warn!("{line}")).ok().zip(Some(writers));
         }
         let begun = Instant::now();
-        let files = std::mem::take(&mut self.plan.files);
+        let mut files = std::mem::take(&mut self.plan.files);
+        self.drop_orphans(&mut files)?;
         self.read(&files)?;
         let from = match self.plan.source {
             Source::Snapshot => "disk",
@@ -160,6 +161,17 @@ impl FileReader {
             Source::Snapshot => files.try_for_each(|file| self.records(sorters, &mut Window::open(&file, "RDB")?)),
             Source::AppendOnly => self.append_only(sorters, &files.filter(|file| file.bytes > 0).collect::<Vec<_>>()),
         }
+    }
+
+    /// Treats the files that build on lost writes as the rest of a truncated file.
+    fn drop_orphans(&mut self, files: &mut Vec<PlannedFile>) -> Result<(), Failure> {
+        let orphans: Vec<u64> =
+            self.plan.successors.extract_if(.., |file| file.is_orphaned).map(|file| file.sequence).collect();
+        for file in files.extract_if(.., |file| file.sequence.is_some_and(|sequence| orphans.contains(&sequence))) {
+            tracing::warn!("The AOF file {} builds on writes that an earlier file has lost", file.name);
+            self.cut_short(&file, 0)?;
+        }
+        Ok(())
     }
 
     /// A thread for each core that loads, if there is enough to read. This thread alone keeps up with one core.
@@ -294,6 +306,14 @@ impl FileReader {
     }
 
     fn truncate(&mut self, file: &PlannedFile, whole_bytes: u64) -> Result<(), Failure> {
+        let mut needed = self.plan.successors.iter().flat_map(|successor| &successor.predecessors);
+        if needed.any(|end| Some(end.sequence) == file.sequence && end.length_bytes > whole_bytes) {
+            return fatal(format!(
+                "The append only file {} is damaged at offset {whole_bytes}, and a later file builds on it: make a backup of \
+                 your AOF files, then use slotcore check-aof --fix <filename.manifest>",
+                file.name
+            ));
+        }
         tracing::warn!("!!! Truncating the AOF {} at offset {whole_bytes} !!!", file.name);
         match file.sequence {
             // Done when the folder is taken up.

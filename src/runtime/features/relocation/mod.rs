@@ -3,8 +3,6 @@
 pub mod gathering;
 mod parking;
 
-use std::collections::VecDeque;
-
 use parking::Parking;
 
 use super::aof::{manager, writer};
@@ -14,10 +12,8 @@ use super::replies::{error_reply, ok_reply};
 use super::{Driver, Feature, Host, loading, replication, shutdown, snapshots};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
-use crate::base::hash::HashMap;
 use crate::base::slot::SlotSet;
 use crate::cluster::migration::End;
-use crate::config::AppendFsync;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::journal::JournalReader;
@@ -42,8 +38,6 @@ pub enum RelocationMessage {
         has_any: bool,
     },
     Refused(&'static str),
-    /// What the sender had recorded when it gave slots away is safe.
-    Safe(u64),
     // From core 0.
     Prepare(u64, Relocation),
     Park,
@@ -64,8 +58,8 @@ struct Attempt {
     transfers: Option<Transfers>,
     /// The slots that this core gives away.
     leaving: Box<SlotSet>,
-    /// Until this core has sent `Ready`: the position up to which the journal must be on the disk for that.
-    awaited_position: Option<u64>,
+    /// This core has sent `Ready`.
+    is_ready: bool,
 }
 
 /// One core's state.
@@ -73,11 +67,8 @@ struct Attempt {
 pub struct RelocationDriver {
     attempt: Option<Box<Attempt>>,
     parking: Parking,
-    /// Positions up to which this core's journal must be safe because slots have left, with the numbers of their relocations.
-    given: VecDeque<(u64, u64)>,
-    /// Core 0 only: the orders, and by relocation how many givers are not safe yet.
+    /// Core 0 only: the orders.
     orders: Orders<ReplyTarget>,
-    unsafe_givers: HashMap<u64, usize>,
     /// Core 0 only: until when all slots must be on core 0, in monotonic milliseconds.
     gathered_until_ms: u64,
 }
@@ -94,7 +85,6 @@ impl Feature for RelocationDriver {
                 step(host, |orders, cx| orders.on_parked(cx, number, has_any));
             }
             RelocationMessage::Refused(why) => state_mut(host).orders.on_refused(why),
-            RelocationMessage::Safe(number) => on_giver_safe(host, number),
             RelocationMessage::Prepare(number, relocation) => prepare(host, number, relocation),
             RelocationMessage::Park => parking::begin(host),
             RelocationMessage::Check => check(host),
@@ -102,6 +92,7 @@ impl Feature for RelocationDriver {
             RelocationMessage::Cancel => {
                 state_mut(host).attempt = None;
                 parking::release(host);
+                host.on_first(|host| manager::cancel_relocation(host));
             }
             RelocationMessage::Tables(moved) => moved.put(host.core_mut()),
             RelocationMessage::Client(moving) => {
@@ -133,9 +124,7 @@ impl Feature for RelocationDriver {
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
         let own = state(host);
-        own.orders.is_busy()
-            || own.parking.is_active()
-            || own.attempt.as_ref().is_some_and(|attempt| attempt.awaited_position.is_some())
+        own.orders.is_busy() || own.parking.is_active() || own.attempt.as_ref().is_some_and(|attempt| !attempt.is_ready)
     }
 
     fn pauses_receiving(host: &impl Host, index: u32) -> bool {
@@ -175,41 +164,28 @@ pub fn has_parked_clients(host: &impl Host) -> bool {
     state(host).parking.is_active()
 }
 
-/// Tells core 0 of the relocations whose records are safe, now that this core's file is up to this journal position.
-#[inline]
-pub fn on_fsynced(host: &mut impl Host, position: u64) {
-    while let Some((_, number)) = state_mut(host).given.pop_front_if(|(wanted, _)| *wanted <= position) {
-        tell_first(host, RelocationMessage::Safe(number));
-    }
-}
-
 fn prepare(host: &mut impl Host, number: u64, relocation: Relocation) {
     let core = host.core();
     let transfers = relocation.transfers(core);
     let leaving = Box::new(transfers.as_ref().map_or_else(SlotSet::default, |transfers| transfers.leaving(core)));
-    // Writes will wait for an fsync of givers and takers. It is short if the writes until now are on the disk before.
-    let is_awaited = |all: &Transfers| match core.config.appendfsync {
-        AppendFsync::Always => false,
-        AppendFsync::EverySecond => all.is_giver(core.id) || all.is_taker(core.id),
-        AppendFsync::No => all.is_taker(core.id),
-    };
-    let syncs_ahead = has_own_file(core) && transfers.as_ref().is_some_and(is_awaited);
-    let position = if syncs_ahead { core.journal.position() } else { 0 };
-    if syncs_ahead {
-        writer::recorder(host).sync_until(position);
-    }
     host.core_mut().keyspace.walk_first(&leaving);
-    let attempt = Attempt { number, relocation, transfers, leaving, awaited_position: Some(position) };
+    let attempt = Attempt { number, relocation, transfers, leaving, is_ready: false };
     state_mut(host).attempt = Some(Box::new(attempt));
 }
 
-/// Sends `Ready` when a snapshot under way has been through the slots, and the file is fsynced. Returns true then.
+/// Sends `Ready` when a snapshot under way has been through the slots, and core 0 has the takers' next files. Returns true then.
 fn go_on_preparing(host: &mut impl Host) -> bool {
-    let durable_position = writer::recorder(host).durable_position();
-    let (core, RelocationDriver { attempt: Some(attempt), .. }) = host.split() else { return false };
-    let is_ready = |position: &mut u64| *position <= durable_position && core.keyspace.has_walked(&attempt.leaving);
-    let number = attempt.awaited_position.take_if(is_ready).map(|_| attempt.number);
-    number.map(|number| tell_first(host, RelocationMessage::Ready(number))).is_some()
+    let core = host.core();
+    let is_due = |attempt: &&Attempt| !attempt.is_ready && core.keyspace.has_walked(&attempt.leaving);
+    let Some(attempt) = state(host).attempt.as_deref().filter(is_due) else { return false };
+    let takers = attempt.transfers.as_ref().filter(|_| has_own_file(core)).map(Transfers::takers).unwrap_or_default();
+    let number = attempt.number;
+    if host.first().is_some_and(|mut host| !manager::prepare_relocation(&mut host, number, takers)) {
+        return false;
+    }
+    state_mut(host).attempt.iter_mut().for_each(|attempt| attempt.is_ready = true);
+    tell_first(host, RelocationMessage::Ready(number));
+    true
 }
 
 fn check(host: &mut impl Host) {
@@ -253,8 +229,8 @@ fn apply(host: &mut impl Host) {
 fn move_slots(host: &mut impl Host, number: u64, transfers: Transfers) {
     let (id, has_file) = (host.core().id, has_own_file(host.core()));
     let (is_giver, is_taker) = (transfers.is_giver(id), transfers.is_taker(id));
-    if id == CoreId::FIRST && transfers.givers_count() > 0 {
-        state_mut(host).unsafe_givers.insert(number, transfers.givers_count());
+    if id == CoreId::FIRST && has_file && !transfers.givers().is_empty() {
+        manager::expect_givers(host, number, transfers.givers());
     }
     emit(host, Event::JournalBoundary);
     for (taker, moved) in transfers.apply(host.core_mut()) {
@@ -265,11 +241,7 @@ fn move_slots(host: &mut impl Host, number: u64, transfers: Transfers) {
         replication::stream::owners_changed(host);
     }
     if is_giver && has_file {
-        let position = host.core().journal.position();
-        state_mut(host).given.push_back((position, number));
-        writer::recorder(host).sync_until(position);
-    } else if is_giver {
-        tell_first(host, RelocationMessage::Safe(number));
+        writer::on_slots_left(host, number);
     }
     if is_taker && has_file {
         writer::switch_file(host, SwitchKind::HandOver(number));
@@ -308,15 +280,6 @@ pub fn wants_barrier(host: &impl Host) -> bool {
 /// another step must follow.
 pub fn step_at_barrier(host: &mut impl Host) -> bool {
     step(host, Orders::step_at_barrier)
-}
-
-fn on_giver_safe(host: &mut impl Host, number: u64) {
-    let givers = &mut state_mut(host).unsafe_givers;
-    givers.entry(number).and_modify(|count| *count -= 1);
-    if givers.get(&number) == Some(&0) {
-        givers.remove(&number);
-        manager::givers_are_safe(host, number);
-    }
 }
 
 /// Gives core 0's machine an event, and carries out its actions.
@@ -386,7 +349,6 @@ fn obstacle_of_slots(host: &impl Host) -> Option<&'static str> {
         () if snapshots::has_next(host) => Some("a snapshot begins"),
         // Without cluster mode, a move does not concern the file.
         () if rewrites && core.cluster.enabled => Some("a rewrite of the append-only files begins"),
-        // The records of those takers wait in their memory meanwhile.
         () if manager::does_taker_wait(host) => Some("the file of the last one is made"),
         () => None,
     }

@@ -294,7 +294,8 @@ pub(super) fn note_failure(host: &mut impl Host, command: &[u8], error: &[u8]) -
 #[cold]
 pub(super) fn without_disk(host: &mut impl Host, action: &Action) {
     let Action::Data(Destination::Core { command, .. } | Destination::EveryCore(command)) = action else { return };
-    if !command.spec().flags.has(Flags::WRITE) {
+    // A hung disk has lost nothing. The stream stops when the buffer of the file is full.
+    if !command.spec().flags.has(Flags::WRITE) || host.core().disk.is_hung {
         return;
     }
     if !host.core().config.replica_ignore_disk_write_errors {

@@ -115,7 +115,8 @@ pub(super) fn has_news(host: &impl Host) -> bool {
 
 /// Replies that wait for a failing append-only file would never let the replica take over.
 fn may_hand_over(host: &impl Host) -> bool {
-    is_all_committed(host) || matches!(host.core().disk.refusal, Some(WriteRefusal::AppendOnly(_)))
+    let disk = &host.core().disk;
+    is_all_committed(host) || disk.is_hung || matches!(disk.refusal, Some(WriteRefusal::AppendOnly(_)))
 }
 
 fn is_all_committed(host: &impl Host) -> bool {

@@ -14,7 +14,7 @@ use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::journal::{JournalReader, Route};
 use crate::persistence::aof::orders::SwitchKind;
-use crate::replication::log::{Block, Piece};
+use crate::replication::log::Piece;
 use crate::replication::machine::{self, Outputs};
 use crate::replication::replicas::{Replica, ReplicaState};
 use crate::runtime::features::aof::writer;
@@ -51,8 +51,8 @@ pub fn feed_log(host: &mut impl Host) {
     let (books, is_merged) = (&mut node.replication, journal.ordering.route() != Route::Direct);
     journal.feed(|units| match is_merged {
         // Nothing that follows a flush is recorded before the log has that flush.
-        true => books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), Block::of_journal(units)),
-        false => books.intake.put(&mut books.log, CoreId::FIRST.index(), Block::of_journal(units)),
+        true => books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), units),
+        false => books.intake.put(&mut books.log, CoreId::FIRST.index(), units),
     });
 }
 

@@ -4,7 +4,7 @@
 use super::relocation::gathering;
 use super::relocation::{self, can_move};
 use super::{Driver, Feature, Host};
-use crate::base::clock::thread_cpu_ns;
+use crate::base::clock::thread_work_ns;
 use crate::base::core_id::CoreId;
 use crate::config::ActiveCores;
 use crate::engine::client::Client;
@@ -89,7 +89,7 @@ impl Feature for ScalingDriver {
                 }
             }
             ScalingMessage::AskCosts => {
-                let costs = SlotCosts::of(host.core(), host.core().nanos.now_ns(), thread_cpu_ns());
+                let costs = SlotCosts::of(host.core(), host.core().nanos.now_ns(), thread_work_ns());
                 Self::send(host, CoreId::FIRST, ScalingMessage::Costs(costs));
             }
             ScalingMessage::Costs(costs) => {
@@ -163,7 +163,7 @@ fn measure(host: &mut impl Host) -> CoreLoad {
     let (core, own) = host.split::<ScalingDriver>();
     let now = Reading {
         at_ns: core.nanos.now_ns(),
-        cpu_ns: thread_cpu_ns(),
+        cpu_ns: thread_work_ns(),
         turns_ns: core.stats.turns_ns,
         commands_ns: core.stats.commands_ns,
         commands_count: core.stats.commands_processed,

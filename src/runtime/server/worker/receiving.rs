@@ -11,6 +11,7 @@ impl<B: Backend> Worker<B> {
     /// Handles a completion of the receive of connection `index`.
     #[inline]
     pub(super) fn handle_receive(&mut self, index: u32, completion: Completion) {
+        self.idle.polling.note_receive(index);
         match self.is_stream(index, completion) {
             true => self.receive_stream(index, completion),
             false => self.receive(index, completion, completion.result.max(0) as u32),

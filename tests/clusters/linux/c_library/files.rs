@@ -221,6 +221,7 @@ replace! {
 
 /// Blocks as long as the disk wants, if `descriptor` is a file.
 pub fn delay_write(descriptor: c_int) {
+    wait_while_hung(descriptor);
     let delay_ns = kernel::with(|kernel| {
         let longest = kernel.files().disk.write_delay_max;
         (!longest.is_zero() && kernel.open_file(descriptor).is_ok()).then(|| kernel.random.delay_ns(longest))
@@ -228,10 +229,18 @@ pub fn delay_write(descriptor: c_int) {
     delay_ns.into_iter().for_each(scheduler::sleep);
 }
 
+fn wait_while_hung(descriptor: c_int) {
+    const LOOK_EVERY_NS: u64 = 20_000_000;
+    while kernel::with(|kernel| kernel.files().disk.is_hung && kernel.open_file(descriptor).is_ok()) {
+        scheduler::sleep(LOOK_EVERY_NS);
+    }
+}
+
 /// Makes durable what was written before the call began.
 fn sync(descriptor: c_int) -> Result<()> {
     let (inode, serial, longest) =
         on_inode(descriptor, |files, inode| Ok((inode, files.serial, files.disk.sync_delay_max)))?;
+    wait_while_hung(descriptor);
     scheduler::sleep(kernel::with(|kernel| kernel.random.delay_ns(longest)));
     kernel::with(|kernel| {
         let host = kernel.process().host;

@@ -111,3 +111,16 @@ fn work_that_fails_leaves_nothing_and_its_numbers_are_not_used_again() {
     assert_eq!(state(&folder), (3, vec![3], Some(1)));
     fs::remove_dir_all(&folder.path).unwrap();
 }
+
+#[test]
+fn spare_files_are_named_ahead_and_unused_ones_go() {
+    let mut folder = folder("spares", 2);
+    folder.work(&FolderJob::Prepare { cores: cores(&[0, 1]), is_for_rewrite: true }).unwrap();
+    assert_eq!((state(&folder), folder.manifest.switching_from), ((1, vec![1, 2, 3, 4], Some(4)), Some(3)));
+    assert_eq!(folder.next_increment(), 3);
+    assert_eq!(folder.take_spare_file(CoreId::new(1)).unwrap().sequence, 4);
+    assert_eq!(folder.next_increment(), 5);
+    folder.work(&FolderJob::Settle).unwrap();
+    assert_eq!((state(&folder), folder.manifest.switching_from), ((1, vec![1, 2, 4], Some(3)), None));
+    fs::remove_dir_all(&folder.path).unwrap();
+}

@@ -1,0 +1,36 @@
+//! How much memory the records on their way to the append-only files may take. `maxmemory` does not count that memory, so it
+//! must fit between `maxmemory` and the limit of the container.
+
+/// The budget of a node without `maxmemory`, and the largest one.
+const NODE_BYTES_MAX: u64 = 256 << 20;
+/// The budget of a node is `maxmemory` divided by this.
+const MAXMEMORY_DIVISOR: u64 = 10;
+/// With less, writes would be too small for the disk to keep up.
+const CORE_BYTES_MIN: u64 = 2 << 20;
+/// More written bytes than this would push the buffers of new records out of the processor's caches.
+const UNSYNCED_BYTES_MAX: u64 = 8 << 20;
+
+/// The share of one core.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Budget {
+    memory_bytes: u64,
+}
+
+impl Budget {
+    /// The share of each of `writers_count` cores that write to a file. `maxmemory` is in bytes, and 0 without a limit.
+    pub fn new(maxmemory: u64, writers_count: usize) -> Budget {
+        let node_bytes =
+            if maxmemory == 0 { NODE_BYTES_MAX } else { NODE_BYTES_MAX.min(maxmemory / MAXMEMORY_DIVISOR) };
+        Budget { memory_bytes: (node_bytes / writers_count.max(1) as u64).max(CORE_BYTES_MIN) }
+    }
+
+    /// With more bytes of records than this in memory, writes wait. Their buffers can be half empty.
+    pub fn kept_bytes_max(self) -> u64 {
+        self.memory_bytes / 2
+    }
+
+    /// Written records stay in memory for a second attempt while no more bytes than this wait for an fsync.
+    pub fn unsynced_bytes_max(self) -> u64 {
+        (self.kept_bytes_max() / 2).min(UNSYNCED_BYTES_MAX)
+    }
+}

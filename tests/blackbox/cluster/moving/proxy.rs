@@ -1,7 +1,6 @@
 //! A proxy that stops a move of slots at a word of its protocol. tests/clusters uses this file, too.
 
-use crate::support::uninterrupted;
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -71,10 +70,12 @@ impl WordProxy {
 
 fn forward(mut from: &TcpStream, mut to: &TcpStream, rule: &Mutex<Rule>) {
     let mut buffer = vec![0; 64 << 10];
-    while let Ok(count) = uninterrupted(|| from.read(&mut buffer)) {
-        if count == 0 {
-            break;
-        }
+    loop {
+        let count = match from.read(&mut buffer) {
+            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+            Ok(0) | Err(_) => break,
+            Ok(count) => count,
+        };
         let bytes = &buffer[..count];
         let struck = {
             let mut rule = rule.lock().expect("nobody panics with it");

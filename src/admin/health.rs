@@ -112,13 +112,22 @@ fn examine(words: &[Vec<u8>]) -> Result<String, String> {
         let line = format!("{} {}", client.name(), verdict.describe(question));
         return if verdict.allows(question) { Ok(line) } else { Err(line) };
     }
-    let state = if given.get_flag("ready") { own_readiness(&mut client)? } else { readiness(&mut client)? };
+    let state = if given.get_flag("ready") { own_readiness(&mut client) } else { readiness(&mut client) };
+    let state = state.map_err(|line| sentinel_refusal(&mut client).unwrap_or(line))?;
     // A node that is ready may still refuse requests. The user of a health check need not have the right to INFO.
     let verdict = verdict::ask(&mut client).unwrap_or_default();
     let is_out =
         |question: &Question| verdict.reason(*question).is_some_and(|reason| reason.impact() == Impact::Outage);
     let remark = requests.into_iter().find(is_out).map(|question| format!("; it {}", verdict.describe(question)));
     Ok(format!("{} is {state}{}", client.name(), remark.unwrap_or_default()))
+}
+
+/// The line that says so, if `client` is connected to a Sentinel port.
+fn sentinel_refusal(client: &mut Client) -> Option<String> {
+    // The check has failed already, perhaps by a time limit.
+    client.wait_for_replies(REPLY_LIMIT / 4);
+    let trouble = verdict::ask(client).err()?;
+    matches!(trouble.kind, TroubleKind::Sentinel).then(|| trouble.to_string())
 }
 
 /// Connects to `node`, or else to the node of this machine. It does not log in: a refusal is an answer, too. The outer

@@ -110,17 +110,11 @@ fn no_tool_takes_a_sentinel_port_for_a_healthy_node() {
     let _member = Server::slotcore(&options);
     let address = format!("127.0.0.1:{port}");
     assert!(holds_within(LIMIT, || Client::connect(&address).is_ok()));
-    for (words, said) in [
-        ("health --writes", "is a Sentinel port"),
-        ("health --reads", "is a Sentinel port"),
-        ("health --ready", "whether it is ready"),
-        ("health", "is not ready"),
-        ("dashboard --listen 127.0.0.1:0", "is a Sentinel port"),
-    ] {
+    for words in ["health --writes", "health --reads", "health --ready", "health", "dashboard --listen 127.0.0.1:0"] {
         let mut tool = Command::new("timeout");
         tool.arg("60").args(Kind::Slotcore.command_line()).args(words.split(' ')).arg(&address);
         let output = tool.output().expect("the program runs");
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(1) && error.contains(said), "{words}: {error}");
+        assert!(output.status.code() == Some(1) && error.contains("is a Sentinel port"), "{words}: {error}");
     }
 }

@@ -31,18 +31,32 @@ const STEP_BYTES: usize = 16 << 10;
 pub struct Block {
     bytes: Bytes,
     memory_bytes: usize,
-    /// The memory is in a chunk of core 0's journal, which counts it too.
-    is_of_journal: bool,
+    owner: Owner,
+}
+
+/// Who else counts the memory of a block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Owner {
+    Nobody,
+    /// It is in a chunk of core 0's journal.
+    Journal,
+    /// It may be the value of a key. The log copies it, because `maxmemory` leaves the log's memory out.
+    Key,
 }
 
 impl Block {
     /// A slice of the journal.
     pub fn of_journal(bytes: Bytes) -> Block {
-        Block { is_of_journal: true, ..bytes.into() }
+        Block { owner: Owner::Journal, ..bytes.into() }
+    }
+
+    /// A large argument of a request.
+    pub fn of_argument(bytes: Bytes) -> Block {
+        Block { owner: Owner::Key, ..bytes.into() }
     }
 
     fn journal_bytes(&self) -> usize {
-        if self.is_of_journal { self.memory_bytes } else { 0 }
+        if self.owner == Owner::Journal { self.memory_bytes } else { 0 }
     }
 
     /// The memory that the block keeps allocated.
@@ -62,20 +76,22 @@ impl Block {
 
     /// Whether the log keeps the block itself. At most a third of its memory is unused then.
     fn is_worth_sharing(&self) -> bool {
-        (SHARED_BYTES_MIN..=SHARED_BYTES_MAX).contains(&self.len()) && self.memory_bytes <= self.len() * 3 / 2
+        self.owner != Owner::Key
+            && (SHARED_BYTES_MIN..=SHARED_BYTES_MAX).contains(&self.len())
+            && self.memory_bytes <= self.len() * 3 / 2
     }
 }
 
 impl From<Vec<u8>> for Block {
     fn from(bytes: Vec<u8>) -> Block {
-        Block { memory_bytes: block_bytes(bytes.capacity()), bytes: bytes.into(), is_of_journal: false }
+        Block { memory_bytes: block_bytes(bytes.capacity()), bytes: bytes.into(), owner: Owner::Nobody }
     }
 }
 
 /// A part of a larger allocation, whose other parts are kept about as long.
 impl From<Bytes> for Block {
     fn from(bytes: Bytes) -> Block {
-        Block { memory_bytes: bytes.len(), bytes, is_of_journal: false }
+        Block { memory_bytes: bytes.len(), bytes, owner: Owner::Nobody }
     }
 }
 
@@ -193,7 +209,7 @@ impl Log {
     /// Appends bytes. Nobody must read the log before they end with a whole command.
     pub fn append<'a>(&mut self, piece: impl Into<Piece<'a>>) {
         let piece = piece.into();
-        if let Piece::Shared(block @ Block { is_of_journal: true, .. }) = &piece {
+        if let Piece::Shared(block @ Block { owner: Owner::Journal, .. }) = &piece {
             self.follow_chunk(block);
         }
         match piece {
@@ -229,7 +245,9 @@ impl Log {
         if shared_bytes >= CHUNK_BYTES * 3 / 4 {
             return;
         }
-        for (_, block) in self.blocks.iter_mut().rev().filter(|(_, block)| block.is_of_journal).take(blocks_count) {
+        for (_, block) in
+            self.blocks.iter_mut().rev().filter(|(_, block)| block.owner == Owner::Journal).take(blocks_count)
+        {
             let slice = std::mem::replace(block, block.to_vec().into());
             self.blocks_memory_bytes = self.blocks_memory_bytes + block.memory_bytes - slice.memory_bytes;
             self.journal_bytes -= slice.memory_bytes;
@@ -258,7 +276,7 @@ impl Log {
     fn close_tail(&mut self) {
         if !self.tail.is_empty() {
             let bytes = self.tail.split().freeze();
-            self.push_block(Block { memory_bytes: bytes.len(), bytes, is_of_journal: false });
+            self.push_block(Block { memory_bytes: bytes.len(), bytes, owner: Owner::Nobody });
         }
     }
 
@@ -414,6 +432,14 @@ mod tests {
             assert_eq!((!chunk.is_unique(), log.journal_bytes() > 0), (is_shared, is_shared));
             assert_eq!(read(&log, 0), [&chunk[..], b"next"].concat());
         }
+    }
+
+    #[test]
+    fn the_log_does_not_share_the_value_of_a_key() {
+        let (mut log, value) = (Log::default(), Bytes::from(vec![7; 100_000]));
+        log.keep();
+        log.append(Block::of_argument(value.clone()));
+        assert!(value.is_unique() && read(&log, 0) == value);
     }
 
     #[test]

@@ -114,7 +114,7 @@ impl Stream {
         self.close(self.open_unit().len());
         self.seal();
         self.for_file.extend(self.readers.file.then(|| bytes.clone()));
-        self.for_log.extend(self.readers.log.then(|| bytes.clone().into()));
+        self.for_log.extend(self.readers.log.then(|| Block::of_argument(bytes.clone())));
     }
 
     /// Removes the open unit.

@@ -272,6 +272,21 @@ fn the_append_only_files_of_format_12_open_whole_or_as_a_prefix() {
     }
 }
 
+#[test]
+fn a_file_that_builds_on_a_zeroed_end_is_dropped_with_it() {
+    let dir = dir_with("format-12");
+    let first = dir.join("appendonlydir/appendonly.aof.1.incr.aof");
+    let mut bytes = fs::read(&first).unwrap();
+    bytes.iter_mut().rev().take(32).for_each(|byte| *byte = 0);
+    fs::write(&first, bytes).unwrap();
+    let options = ["--appendonly", "yes", "--aof-load-corrupt-tail-max-size", "4096"];
+    let server = Server::slotcore(&[&["--dir", dir.to_str().expect("a path of text")], &options[..]].concat());
+    wait_until_loaded(&server);
+    check(&mut server.connect(), &[("LRANGE list 0 -1", "['a']")]);
+    drop(server);
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
+}
+
 /// Format 11 adds the definitions of search indexes: the auxiliary field `slotcore-search`, and PING with an update. The
 /// snapshot has the indexes `books` and `gone` and the alias `shelf`. The commands add a field to the first, drop the
 /// second, and create `notes` with the alias `pad`.

@@ -102,3 +102,24 @@ fn after_a_failed_fsync_of_many_bytes_only_a_rewrite_makes_writes_durable() {
         assert_eq!(node.ask("STRLEN a"), ":800000");
     });
 }
+
+#[test]
+fn with_always_a_taker_shows_nothing_that_its_giver_has_not_synced() {
+    simulate(1, |_| {
+        let node = node("always", Duration::from_millis(1));
+        node.must("CONFIG SET cluster-node-timeout 60000");
+        node.must(&format!("DEBUG SLOT-CORE {} 0", slot_of("a")));
+        node.must("SET a 1");
+        sleep_ms(500);
+        node.must("DEBUG DISK-FAULT FSYNC HOLD");
+        let (mut writer, mut reader) = (node.client(), node.client());
+        writer.send(&["DEL a"]).unwrap();
+        sleep_ms(50);
+        node.must(&format!("DEBUG SLOT-CORE {} 1", slot_of("a")));
+        reader.set_timeout(Duration::from_millis(300)).unwrap();
+        assert!(reader.try_ask("EXISTS a").is_err());
+        node.must("DEBUG DISK-FAULT FSYNC NONE");
+        assert_eq!(writer.receive().unwrap(), ":1");
+        assert_eq!(node.ask("EXISTS a"), ":0");
+    });
+}

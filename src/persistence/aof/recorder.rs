@@ -15,7 +15,7 @@ pub use super::orders::Asker;
 pub use super::writer::{Conditions, Operation, Source};
 
 use super::books::AppendFigures;
-use super::orders::{AppendFile, Boundary, FileReport, Order, SwitchKind};
+use super::orders::{AppendFile, Boundary, FileReport, Order, Succession, SwitchKind};
 use super::writer::{News, Writer};
 use crate::base::clock::Clock;
 use crate::config::Config;
@@ -51,6 +51,15 @@ struct Switches {
     files_count: u64,
     /// The last switch for a flush or a relocation. The files do not lead to the data before its file has come.
     last_required: u64,
+    /// The switch whose file builds on records of other cores that are not durable.
+    awaits_givers: Option<u64>,
+}
+
+impl Switches {
+    /// The last switch whose file has come, and builds only on durable records of other cores.
+    fn last_recoverable(&self) -> u64 {
+        self.awaits_givers.map_or(self.files_count, |number| number - 1)
+    }
 }
 
 /// One core's state. `F` is a file.
@@ -164,7 +173,9 @@ impl<F> Recorder<F> {
     /// Whether replies to the writes up to this place may leave.
     pub fn is_safe(&self, place: Place) -> bool {
         let has_no_file = self.begun_at.is_none() && self.orders.is_empty() && !self.writer.is_open();
-        has_no_file || place.switch <= self.switches.files_count && place.position <= self.released_position
+        let is_always = self.writer.releases_only_durable();
+        let last_switch = if is_always { self.switches.last_recoverable() } else { self.switches.files_count };
+        has_no_file || place.switch <= last_switch && place.position <= self.released_position
     }
 
     /// Whether a new place must wait for more than a write: for another file, or for a disk that is behind.
@@ -199,6 +210,9 @@ impl<F> Recorder<F> {
                 Order::Open { file, position } => self.writer.open(*file, position),
                 Order::Begin { position } => self.writer.begin(position),
                 Order::File { file, succession } => {
+                    if let Succession::Overlaps { awaits_givers: true, .. } = succession {
+                        self.switches.awaits_givers.get_or_insert(self.switches.files_count + 1);
+                    }
                     self.writer.take_file(*file, succession);
                     self.file_came();
                 }
@@ -213,7 +227,11 @@ impl<F> Recorder<F> {
                     self.conclude(news, journal.position());
                     self.close();
                 }
-                Order::GiversAreDurable => self.writer.on_givers_durable(),
+                Order::GiversAreDurable => {
+                    self.writer.on_givers_durable();
+                    self.switches.awaits_givers = None;
+                    self.resume_askers();
+                }
                 Order::Boundary { boundary, last, position } => {
                     self.writer.add_boundary(boundary, last, position, clock, config);
                 }
@@ -288,7 +306,7 @@ impl<F> Recorder<F> {
 
     #[inline]
     fn requires_next_file(&self) -> bool {
-        self.switches.last_required > self.switches.files_count
+        self.switches.last_required > self.switches.last_recoverable()
     }
 
     fn report(&mut self, report: FileReport) {
@@ -306,8 +324,13 @@ impl<F> Recorder<F> {
     /// The next of the files that bytes wait for has come.
     fn file_came(&mut self) {
         self.switches.files_count += 1;
-        let files_count = self.switches.files_count;
-        let due: Vec<_> = self.awaiting_file.extract_if(.., |(place, _)| place.switch <= files_count).collect();
+        self.resume_askers();
+    }
+
+    /// Lets the askers whose file has come wait for its fsync.
+    fn resume_askers(&mut self) {
+        let last_switch = self.switches.last_recoverable();
+        let due: Vec<_> = self.awaiting_file.extract_if(.., |(place, _)| place.switch <= last_switch).collect();
         due.into_iter().for_each(|(place, asker)| self.tell_when_synced(place.position, asker));
     }
 
@@ -315,6 +338,7 @@ impl<F> Recorder<F> {
     fn close(&mut self) {
         self.writer.close();
         self.switches.files_count = self.switches.count;
+        self.switches.awaits_givers = None;
         self.actions.extend(self.awaiting_file.drain(..).map(|(_, asker)| Action::Tell { asker, is_durable: false }));
         self.actions.extend(self.askers.drain(..).map(|(_, asker)| Action::Tell { asker, is_durable: false }));
     }
@@ -361,7 +385,6 @@ mod tests {
     use super::*;
     use crate::base::core_id::CoreId;
     use crate::persistence::aof::budget::Budget;
-    use crate::persistence::aof::orders::Succession;
 
     /// A journal that has recorded nothing.
     struct Empty;

@@ -316,6 +316,11 @@ impl<F> Writer<F> {
         }
     }
 
+    /// Whether replies wait for the fsync, as with `appendfsync always`.
+    pub fn releases_only_durable(&self) -> bool {
+        self.policy == AppendFsync::Always
+    }
+
     /// Up to here an fsync has covered everything.
     pub fn durable_position(&self) -> u64 {
         self.doubt.map_or(self.backlog.durable_position(), |doubt| doubt.durable_position)

@@ -42,6 +42,8 @@ pub struct FolderFacts {
     pub keeps_history: bool,
     /// How many incremental files the manifest names.
     pub increments_count: usize,
+    /// The manifest says that files are being switched.
+    pub is_switching: bool,
 }
 
 /// What a job has left. `F` is a file.
@@ -126,7 +128,7 @@ impl Files {
 
     pub(super) fn begin_job<F>(&mut self, cx: &mut Context<'_, F>, job: FolderJob) {
         self.drop_spare_files();
-        // If this job fails, the manifest only asks a start for checks that it does not need.
+        // If this job fails, it is repeated when no other one is due.
         self.overlap.take_if(|_| job == FolderJob::Settle);
         (self.folder, self.job) = (None, Some(job.clone()));
         cx.actions.push(Action::Work(job));
@@ -189,6 +191,9 @@ impl Files {
         if let Some(rewrite) = self.rewrite.as_ref().filter(|rewrite| rewrite.is_ready()) {
             let cores = self.cores_at(SwitchKind::Cut);
             return Some(FolderJob::Rebase { written: rewrite.path(), first: rewrite.place.first, cores });
+        }
+        if folder.is_switching && self.overlap.is_none() && self.stage == Stage::On {
+            return Some(FolderJob::Settle);
         }
         let keeps = cx.config.aof_disable_auto_gc;
         (folder.keeps_history != keeps).then_some(FolderJob::KeepHistory(keeps))

@@ -166,6 +166,16 @@ fn a_core_gets_its_spare_file_when_its_old_one_is_written() {
 }
 
 #[test]
+fn the_end_of_a_switch_is_noted_again_after_a_failure() {
+    let mut bench = Bench::new();
+    bench.step(|files, cx| files.begin_job(cx, FolderJob::Settle));
+    let folder = FolderFacts { is_switching: true, ..FolderFacts::default() };
+    assert_eq!(job_of(bench.step(|files, cx| files.job_ended(cx, folder, Err("full".to_owned())))), None);
+    bench.facts.now_ms += RETRY_AFTER_MS;
+    assert_eq!(job_of(bench.step(|files, cx| files.advance(cx))), Some(FolderJob::Settle));
+}
+
+#[test]
 fn a_taker_gets_its_spare_file_when_the_givers_have_written() {
     let (mut bench, [giver, taker]) = (Bench::new(), cores());
     bench.step(|files, cx| assert!(!files.prepare_relocation(cx, 7, CoreSet::of(taker))));

@@ -1,9 +1,10 @@
 //! Finds the incremental files that build on bytes which other files may have lost (`format::predecessors`).
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use crate::base::folder::reason;
@@ -18,7 +19,7 @@ pub struct Successor {
     pub sequence: u64,
     pub path: PathBuf,
     pub predecessors: Vec<FileEnd>,
-    /// A predecessor is shorter than this file needs it, so its commands must not be loaded.
+    /// A predecessor lacks bytes that this file builds on, so its commands must not be loaded.
     pub is_orphaned: bool,
 }
 
@@ -38,12 +39,19 @@ pub fn find(folder: &Path, manifest: &Manifest) -> Result<Vec<Successor>, String
         for end in &predecessors {
             // A file that the manifest does not name any more is in the base.
             for path in manifest.increments.iter().filter(|entry| entry.sequence == end.sequence).map(path_of) {
-                is_orphaned |= fs::metadata(&path).map_err(|error| failed(&path, error))?.len() < end.length_bytes;
+                is_orphaned |= !reaches(&path, end.length_bytes).map_err(|error| failed(&path, error))?;
             }
         }
         successors.push(Successor { sequence: entry.sequence, path, predecessors, is_orphaned });
     }
     Ok(successors)
+}
+
+/// Whether the file has a line end before this offset. A loss of power can shorten a file, or leave zeros at its end.
+fn reaches(path: &Path, length_bytes: u64) -> io::Result<bool> {
+    let mut last = [0];
+    File::open(path)?.read_at(&mut last, length_bytes.saturating_sub(1))?;
+    Ok(last == *b"\n")
 }
 
 /// A file with nothing behind its annotations needs no predecessor.

@@ -24,6 +24,8 @@ pub struct DiskWaits {
     pub attempt: Option<Attempt>,
     /// Blocks until all jobs so far have ended.
     pub await_jobs: Option<Box<dyn Fn()>>,
+    /// A job of the kind `Data` has begun. The manager of the append-only files resets this.
+    pub has_used_data: bool,
 }
 
 /// One run of a request.
@@ -73,6 +75,7 @@ impl DiskWaits {
         kind: FileKind,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, CommandError> {
+        self.has_used_data |= kind == FileKind::Data;
         let Some(attempt) = &mut self.attempt else { return Ok(self.run_now(job)) };
         if let Some(Ok(result)) = attempt.result.take().map(FileResult::downcast::<T>) {
             return Ok(*result);

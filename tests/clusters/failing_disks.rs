@@ -154,6 +154,41 @@ fn writes_wait_before_they_run_when_their_budget_is_used_up() {
 }
 
 #[test]
+fn short_scripts_that_write_much_keep_to_the_budget() {
+    const BUDGET_BYTES: u64 = 2 << 20;
+    simulate(3, |seed| {
+        let node = patient_node(seed, "--maxmemory 20mb");
+        node.must("SETRANGE {b}large 100000 x");
+        node.host.set_disk(hung());
+        let mut client = node.client();
+        let copy = "EVAL \"return redis.call('SET', KEYS[1], redis.call('GET', KEYS[2]))\" 2 b {b}large";
+        client.send(&[copy; 100]).unwrap();
+        sleep_ms(3000);
+        let buffer_bytes: u64 = node.info("aof_buffer_length").parse().unwrap();
+        assert!(buffer_bytes < BUDGET_BYTES, "{buffer_bytes}");
+        node.host.set_disk(Disk::default());
+        (0..100).for_each(|_| assert_eq!(client.receive().unwrap(), "+OK"));
+    });
+}
+
+#[test]
+fn readers_that_give_up_on_a_stalled_in_sync_set_are_dropped() {
+    simulate(1, |seed| {
+        let options = with_cores(seed, "--appendonly yes --replication-mode sync --cluster-node-timeout 10000");
+        let cluster = Cluster::create(3, 1, &options);
+        let primary = cluster.primary_of(slot_of("b"));
+        wait_until("the replica is in the set", || primary.info("sync_set_size") == "2");
+        primary.host.set_disk(hung());
+        for request in ["INCR b", "GET b", "GET b", "DBSIZE"] {
+            primary.client().send(&[request]).unwrap();
+            sleep_ms(300);
+        }
+        sleep_ms(2500);
+        assert_eq!(primary.info("connected_clients"), "1");
+    });
+}
+
+#[test]
 fn clients_that_give_up_on_a_stalled_disk_are_dropped() {
     simulate(2, |seed| {
         let node = patient_node(seed, "");

@@ -307,6 +307,16 @@ fn append_only_files_that_lack_writes_are_no_better_at_the_second_start() {
 }
 
 #[test]
+fn a_refused_end_of_appending_leaves_the_files_unmarked() {
+    fn refuse(_: &Cluster, primary: &Node, _: &Node) {
+        let bus_port = primary.address().port() + 10_000;
+        assert!(primary.ask(&format!("CONFIG SET appendonly no port {bus_port}")).is_error());
+        wait_until("the files count as complete", || !is_marked(primary));
+    }
+    on_shards(1, [(DURABLE, refuse)]);
+}
+
+#[test]
 fn a_replica_replaces_a_primary_that_had_stopped_appending() {
     fn crash(cluster: &Cluster, primary: &Node, replica: &Node, setting: &str) {
         count(primary, 1);

@@ -15,11 +15,12 @@ use crate::engine::spec::{CommandSpec, Flags};
 /// One core's state.
 #[derive(Default)]
 pub struct DiskPressure {
-    /// The budget of this core's file is used up when `Journal::recorded_bytes` reaches this. `None` without a file.
+    /// The budget of this core's file is used up when `Journal::recorded_bytes` reaches this. A core that relays its records
+    /// has a budget for each turn. `None` without a file.
     pub recorded_bytes_max: Option<u64>,
     /// Since when the board shows a file that is behind, in monotonic microseconds.
     behind_since_us: Option<u64>,
-    /// It does not change within a run of requests, so that the fast path and the gate agree.
+    /// It changes only between requests of the slow path, so that the fast path and the gate agree.
     holds_writes: bool,
 }
 
@@ -43,7 +44,7 @@ pub fn follow_board(core: &mut Core) {
     update(core);
 }
 
-/// Decides whether the writes in the next run of requests must wait.
+/// Decides whether the writes that come next must wait.
 #[inline]
 pub fn update(core: &mut Core) {
     let pressure = &mut core.stamps.files.pressure;

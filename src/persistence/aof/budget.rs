@@ -1,6 +1,8 @@
 //! How much memory the records on their way to the append-only files may take. `maxmemory` does not count that memory, so it
 //! must fit between `maxmemory` and the limit of the container.
 
+use crate::config::Config;
+
 /// The budget of a node without `maxmemory`, and the largest one.
 const NODE_BYTES_MAX: u64 = 256 << 20;
 /// The budget of a node is `maxmemory` divided by this.
@@ -9,6 +11,19 @@ const MAXMEMORY_DIVISOR: u64 = 10;
 const CORE_BYTES_MIN: u64 = 2 << 20;
 /// More written bytes than this would push the buffers of new records out of the processor's caches.
 const UNSYNCED_BYTES_MAX: u64 = 8 << 20;
+/// The range of [`transit_bytes_max`].
+const TRANSIT_BYTES_MIN: usize = 1 << 20;
+const TRANSIT_BYTES_MAX: usize = 8 << 20;
+
+/// How many bytes may wait in each of `queues_count` queues between the cores, on their way to the files. Together they get a
+/// quarter of the node's budget, because each byte is in several of them.
+pub fn transit_bytes_max(config: &Config, queues_count: usize) -> usize {
+    if config.maxmemory.bytes == 0 || !config.appendonly {
+        return TRANSIT_BYTES_MAX;
+    }
+    let bytes = config.maxmemory.bytes / MAXMEMORY_DIVISOR / 4 / queues_count.max(1) as u64;
+    bytes.clamp(TRANSIT_BYTES_MIN as u64, TRANSIT_BYTES_MAX as u64) as usize
+}
 
 /// The share of one core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -283,6 +283,8 @@ pub enum Pending<'a> {
     Backlog,
     /// A client of any core may be blocked on keys of several cores.
     TiedSlots,
+    /// A command of core 0 that waits for a file.
+    DiskWaits,
 }
 
 /// The output of this core's connections.

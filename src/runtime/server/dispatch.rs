@@ -49,8 +49,7 @@ impl CoreServer {
             let first = place;
             let is_spread = self.core.are_slots_spread();
             // The fast path cannot make a writer wait.
-            let takes_writes = !(self.may_slow_writers() || disk_pressure::holds_writes(&self.core));
-            if let Some(fast) = &mut FastPath::of(&self.core, index, takes_writes) {
+            if let Some(fast) = &mut FastPath::of(&self.core, index, !self.may_slow_writers()) {
                 let is_throttled = throttle::is_on(self);
                 let (core, mesh, connection) = (&mut self.core, &mut self.mesh, self.connections.at(index));
                 let has_ties = is_spread && !mesh.tied_slots.is_empty();
@@ -115,8 +114,8 @@ impl CoreServer {
 
     /// The step after every request, on the core that has run it: serves blocked clients, carries out the effects,
     /// such as messages, invalidations and lines for monitors, and advances the clock. If that has filled a queue to
-    /// another core, used up what a slow replica lets this core write, or outrun the search indexes, the client's next
-    /// request here waits.
+    /// another core, used up what a slow replica or the disk lets this core write, or outrun the search indexes, the
+    /// client's next request here waits.
     #[inline]
     pub(super) fn after_request(&mut self, caller: &Caller, may_write: bool) {
         self.carry_out_effects();
@@ -129,6 +128,12 @@ impl CoreServer {
                 true => Some(Until::WritesAreAllowed),
                 false => self.mesh.records.is_merge_behind.then_some(Until::MergeHasRoom),
             };
+        }
+        if may_write {
+            disk_pressure::update(&mut self.core);
+            // The gate holds this core's own clients.
+            let is_held = disk_pressure::holds_writes(&self.core) && caller.client.core != self.core.id;
+            for_writers = for_writers.or(is_held.then_some(Until::DiskHasRoom));
         }
         let full = self.mesh.take_filled().map(Until::QueueHasRoom);
         let for_indexes = (may_write && search::slows_writer(&mut self.core.keyspace)).then_some(Until::NextTurn);
@@ -146,6 +151,7 @@ impl CoreServer {
     pub(super) fn may_slow_writers(&self) -> bool {
         self.core.journal.feeds_first_core()
             && (self.mesh.is_full(CoreId::FIRST) || self.mesh.records.is_merge_behind || throttle::is_on(self))
+            || disk_pressure::holds_writes(&self.core)
             || search::is_behind(&self.core.keyspace)
     }
 

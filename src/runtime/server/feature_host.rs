@@ -280,6 +280,7 @@ impl Requests for CoreServer {
             Pending::Flush => self.gathers.iter().any(|(_, gather)| flush::drops_all_keys(gather.call.command.spec())),
             Pending::ForSlots(slots) => self.waits.has_work_for(&self.core, slots),
             Pending::TiedSlots => !self.mesh.tied_slots.is_empty(),
+            Pending::DiskWaits => !self.disk_waits.is_empty(),
             Pending::Backlog => self.mesh.order.is_stalled(),
         }
     }

@@ -268,12 +268,12 @@ impl HeldOutput<'_> {
         }
         let (core, now_us) = (&*self.core, self.core.clock.monotonic_us());
         let has_gone = |index: u32| (core.facts.has_gone)(core.clients[index as usize].caller(core.id).descriptor);
-        let at_gate = self.waits.line(Until::DiskHasRoom).map(|wait| wait.client.index);
-        let mut stalled: Vec<u32> = at_gate.filter(|index| has_gone(*index)).collect();
+        let at_gate = self.waits.line(Until::DiskHasRoom).filter(|wait| wait.client.core == core.id);
+        let mut stalled: Vec<u32> = at_gate.map(|wait| wait.client.index).filter(|index| has_gone(*index)).collect();
         for &index in &self.awaiting.indexes {
+            // The commit point of an in-sync set waits for the disk too.
             if let Some(mark) = self.connections.get_mut(index).and_then(|own| own.held.as_mut()?.oldest())
                 && now_us.saturating_sub(mark.since_us) >= STALL_US
-                && mark.files.first_awaited(|batch| core.stamps.board.is_safe(batch)).is_some()
                 && !core.clients[index as usize].is_node()
                 && (core.disk.is_hung || has_gone(index))
             {

@@ -2,16 +2,12 @@
 
 use super::message::Message;
 use crate::engine::core::Core;
+use crate::persistence::aof::budget::transit_bytes_max;
 use crate::runtime::cores::merge::Merge;
 use crate::runtime::cores::mesh::Mesh;
 
-/// A core with more than this in its merges confirms no envelopes, so that their senders slow down.
-const MERGED_BYTES_MAX: usize = 16 << 20;
 /// Core 0 merges about so many bytes in a turn. A replica gets one send a turn, and would starve if many cores made turns longer.
 pub const SECTION_BYTES: usize = 512 << 10;
-/// Writers wait when core 0 has more than this to merge, until half of it is left. This limit holds for the whole node, so
-/// their wait and the lag of replicas do not grow with the number of cores.
-const BEHIND_BYTES: usize = 8 << 20;
 
 /// One core's merge of messages. That of records is in its journal.
 pub struct Merging {
@@ -57,10 +53,16 @@ impl Merging {
 
     /// Lets the senders of the opened envelopes send more, unless too much waits here.
     pub fn confirm_envelopes(&mut self, core: &Core, mesh: &mut Mesh<Message>) {
-        if self.messages.len_bytes() + core.journal.ordering.unmerged_bytes() <= MERGED_BYTES_MAX {
+        if self.messages.len_bytes() + core.journal.ordering.unmerged_bytes() <= 2 * behind_bytes(core) {
             mesh.confirm();
         }
     }
+}
+
+/// Writers wait when core 0 has more bytes than this to merge, until half of them are left. This limit holds for the whole node,
+/// so their wait and the lag of replicas do not grow with the number of cores.
+fn behind_bytes(core: &Core) -> usize {
+    transit_bytes_max(&core.config, 1)
 }
 
 /// Tells all cores when the merge falls behind, and when it has caught up. It is never behind because of records above
@@ -68,7 +70,7 @@ impl Merging {
 pub fn limit_writers(core: &Core, mesh: &mut Mesh<Message>, watermark: u64) {
     let ordering = &core.journal.ordering;
     let was_behind = mesh.records.is_merge_behind;
-    let is_behind = ordering.unmerged_bytes() > if was_behind { BEHIND_BYTES / 2 } else { BEHIND_BYTES }
+    let is_behind = ordering.unmerged_bytes() > if was_behind { behind_bytes(core) / 2 } else { behind_bytes(core) }
         && ordering.first_unmerged().is_some_and(|first| first.ns <= watermark);
     if is_behind != was_behind {
         mesh.records.is_merge_behind = is_behind;

@@ -11,6 +11,7 @@ use crate::engine::hot_keys;
 use crate::engine::own_expiries::{self, OwnExpiries};
 use crate::engine::readiness;
 use crate::keyspace::ExpireRound;
+use crate::persistence::aof::budget::transit_bytes_max;
 use crate::runtime::features::{self, metrics};
 use crate::runtime::net::connection::Connection;
 
@@ -91,6 +92,7 @@ impl CoreServer {
         self.limits.account_all(&mut self.core, &self.connections);
         self.mesh.release_spares();
         self.core.journal.trim(self.core.config.hz.clamp(1, 500) as usize);
+        self.mesh.limit_queues(transit_bytes_max(&self.core.config, self.core.active_cores));
         self.standby.refresh_listeners();
         idle.into_iter().for_each(|index| self.departures().close(index, CloseReason::Timeout));
         self.with_held_output(|held| held.close_stalled_clients());

@@ -63,6 +63,7 @@ impl Until {
             Until::QueueHasRoom(_)
                 | Until::MergeHasRoom
                 | Until::WritesAreAllowed
+                | Until::DiskHasRoom
                 | Until::OutputIsReleased
                 | Until::NextTurn
         )

@@ -161,7 +161,7 @@ impl Failover {
         let line = match obstacle {
             Obstacle::Data(Objection::Unfit(Condition::Outdated)) => {
                 "Disconnected from master for longer than allowed. Please check the 'cluster-replica-validity-factor' \
-                 configuration option."
+                 configuration option. A replica that has had no link because its disk failed is not elected either."
             }
             Obstacle::Data(objection) => &format!("This replica {objection}. Start the master again."),
             Obstacle::Sibling => "Another replica has data of the master that this one never had.",

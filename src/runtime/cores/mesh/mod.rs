@@ -52,7 +52,8 @@ use crate::runtime::process::allocator::measure;
 const RING_ENVELOPES: usize = 32;
 /// About the memory of an envelope without its content.
 const ENVELOPE_BYTES: usize = 2048;
-/// A queue is full when the receiver has not confirmed this many bytes of requests, replies and pushes.
+/// The range of `Link::max_bytes`.
+const QUEUE_MIN_BYTES: usize = 1 << 20;
 const QUEUE_MAX_BYTES: usize = 4 << 20;
 
 /// What a core has of its exchange with one other core. A core has such a link to itself too.
@@ -63,6 +64,8 @@ struct Link<M> {
     from: Receiver<Box<Envelope<M>>>,
     /// Collected or sent, and not confirmed yet.
     queued_bytes: usize,
+    /// The queue is full when the receiver has not confirmed this many bytes of requests, replies and pushes.
+    max_bytes: usize,
     /// The part of `queued_bytes` that has been sent.
     sent_bytes: usize,
     /// Opened here, and not confirmed yet.
@@ -285,7 +288,7 @@ fn link_all<M>(count: usize) -> Vec<Vec<Link<M>>> {
     let mut link = |own: usize, other: usize| {
         let ends = sending[own * count + other].take().zip(receiving[other * count + own].take());
         let (to, from) = ends.expect("each end is taken once");
-        Link { outgoing: None, to, from, queued_bytes: 0, sent_bytes: 0, opened_bytes: 0 }
+        Link { outgoing: None, to, from, queued_bytes: 0, max_bytes: QUEUE_MAX_BYTES, sent_bytes: 0, opened_bytes: 0 }
     };
     (0..count).map(|own| (0..count).map(|other| link(own, other)).collect()).collect()
 }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::envelope::Content;
-use super::{ENVELOPE_BYTES, Envelope, Mail, Mesh, QUEUE_MAX_BYTES};
+use super::{ENVELOPE_BYTES, Envelope, Mail, Mesh, QUEUE_MIN_BYTES};
 use crate::base::core_id::CoreId;
 use crate::runtime::cores::batch::RequestBatch;
 use crate::runtime::cores::loans::Handover;
 
 /// A receiver confirms the envelopes that it has opened when they add up to this many bytes.
-const CONFIRMED_AT_BYTES: usize = QUEUE_MAX_BYTES / 4;
+const CONFIRMED_AT_BYTES: usize = QUEUE_MIN_BYTES / 2;
 
 impl<M: Mail> Mesh<M> {
     /// Whether an envelope waits to be collected or received.

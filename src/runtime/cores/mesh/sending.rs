@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::envelope::Content;
-use super::{Due, ENVELOPE_BYTES, Envelope, Letter, Mail, Mesh, QUEUE_MAX_BYTES};
+use super::{Due, ENVELOPE_BYTES, Envelope, Letter, Mail, Mesh, QUEUE_MAX_BYTES, QUEUE_MIN_BYTES};
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::timestamp::Timestamp;
 use crate::engine::execute::Call;
@@ -133,7 +133,13 @@ impl<M: Mail> Mesh<M> {
     /// Whether the queue to `core` is above its limit.
     #[inline]
     pub fn is_full(&self, core: CoreId) -> bool {
-        self.links[core.index()].queued_bytes > QUEUE_MAX_BYTES
+        let link = &self.links[core.index()];
+        link.queued_bytes > link.max_bytes
+    }
+
+    /// Lets each queue of this core be full at so many bytes, but within 1 to 4 MiB.
+    pub fn limit_queues(&mut self, max_bytes: usize) {
+        self.links.iter_mut().for_each(|link| link.max_bytes = max_bytes.clamp(QUEUE_MIN_BYTES, QUEUE_MAX_BYTES));
     }
 
     /// Returns a core to whose full queue something has been added since the last call.
@@ -197,7 +203,7 @@ impl<M: Mail> Mesh<M> {
                 link.queued_bytes += ENVELOPE_BYTES;
             }
             envelope.queued_bytes = link.queued_bytes - std::mem::replace(&mut link.sent_bytes, link.queued_bytes);
-            let is_quiet = envelope.is_quiet() && link.queued_bytes < QUEUE_MAX_BYTES / 2;
+            let is_quiet = envelope.is_quiet() && link.queued_bytes < link.max_bytes / 2;
             if is_quiet { &mut quiet } else { &mut woken }.insert(core);
             (envelope.cut, envelope.ticket) = (self.cut, Some(ticket.clone()));
             self.sent += envelope.weigh();

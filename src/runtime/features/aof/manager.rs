@@ -15,6 +15,7 @@ use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::runtime::features::disk::{self, Queue, Task};
 use crate::runtime::features::events::{Condition, NodeEvent, emit_on_first};
+use crate::runtime::features::host::Pending;
 use crate::runtime::features::snapshots::{self, Base, DueSnapshot, header};
 use crate::runtime::features::{Driver, Feature, FirstHost, Host, bus, retired};
 
@@ -340,7 +341,13 @@ fn mark_incomplete(host: &mut impl FirstHost) {
 /// Deletes the marker once the files have all data of this node, and these are the data of its shard.
 #[inline]
 fn clear_marker_if_complete(host: &mut impl FirstHost) {
-    if state(host).may_be_marked && !host.core().disk.loading && files(host).are_on() && bus::has_data_of_shard(host) {
+    // A `CONFIG SET appendonly no` may have set the marker, and then have been refused.
+    if host.node().disk_waits.has_used_data && !host.has_pending(Pending::DiskWaits) {
+        host.node_mut().disk_waits.has_used_data = false;
+        state_mut(host).may_be_marked |= host.core().config.has_bus();
+    }
+    let is_recording = || host.core().config.appendonly && !host.core().disk.loading && files(host).are_on();
+    if state(host).may_be_marked && is_recording() && bus::has_data_of_shard(host) {
         state_mut(host).may_be_marked = false;
         change_marker(host, Marker::clear);
     }
@@ -385,5 +392,6 @@ fn facts_of(folder: &Folder) -> FolderFacts {
         has_unnamed: folder.has_unnamed(),
         keeps_history: folder.keeps_history(),
         increments_count: folder.manifest().increments.len(),
+        is_switching: folder.manifest().switching_from.is_some(),
     }
 }

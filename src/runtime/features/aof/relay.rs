@@ -7,7 +7,10 @@
 use std::convert::Infallible;
 
 use crate::base::core_id::CoreId;
+use crate::engine::core::Core;
+use crate::engine::gate::disk_pressure;
 use crate::engine::journal::JournalReader;
+use crate::persistence::aof::budget::transit_bytes_max;
 use crate::runtime::features::{Feature, Host};
 
 /// Makes a relaying core record for the file while there is one.
@@ -29,6 +32,17 @@ impl Feature for RelayDriver {
     #[inline]
     fn end_turn(host: &mut impl Host) {
         follow_setting(host);
+        renew_budget(host.core_mut());
+    }
+}
+
+/// Limits what a relaying core records in its next turn. The limits of the mesh and the merge see records only between turns.
+#[inline]
+fn renew_budget(core: &mut Core) {
+    if core.relays_records() {
+        let max_bytes = core.journal.recorded_bytes() + transit_bytes_max(&core.config, core.active_cores) as u64;
+        core.stamps.files.pressure.recorded_bytes_max = core.journal.has_file().then_some(max_bytes);
+        disk_pressure::update(core);
     }
 }
 

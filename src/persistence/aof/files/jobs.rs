@@ -188,15 +188,15 @@ impl Files {
         if self.has_spare_files() && cx.books.failure().is_none() {
             return None;
         }
+        // Before a new base deletes files that must stay.
+        if folder.keeps_history != cx.config.aof_disable_auto_gc {
+            return Some(FolderJob::KeepHistory(cx.config.aof_disable_auto_gc));
+        }
         if let Some(rewrite) = self.rewrite.as_ref().filter(|rewrite| rewrite.is_ready()) {
             let cores = self.cores_at(SwitchKind::Cut);
             return Some(FolderJob::Rebase { written: rewrite.path(), first: rewrite.place.first, cores });
         }
-        if folder.is_switching && self.overlap.is_none() && self.stage == Stage::On {
-            return Some(FolderJob::Settle);
-        }
-        let keeps = cx.config.aof_disable_auto_gc;
-        (folder.keeps_history != keeps).then_some(FolderJob::KeepHistory(keeps))
+        (folder.is_switching && self.overlap.is_none() && self.stage == Stage::On).then_some(FolderJob::Settle)
     }
 
     /// The cores whose oldest switch is of this kind.

@@ -6,7 +6,6 @@
 //!
 //! In a simulation, every clock here shows virtual time ([`simulated`]). So the code of a core uses no other clock.
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use nix::sys::time::TimeSpec;
@@ -144,27 +143,6 @@ fn microseconds(clock: ClockId) -> i64 {
 /// Processor time that the calling thread has used, in nanoseconds: its own and the kernel's for it, without what it slept.
 pub fn thread_cpu_ns() -> u64 {
     simulated::scheduler().map_or_else(|| nanoseconds(ClockId::CLOCK_THREAD_CPUTIME_ID), |scheduler| scheduler.cpu_ns)
-}
-
-thread_local! {
-    /// For how long the thread has polled for work, in nanoseconds.
-    static POLLED_NS: Cell<u64> = const { Cell::new(0) };
-    /// The last result of [`thread_work_ns`].
-    static WORK_NS: Cell<u64> = const { Cell::new(0) };
-}
-
-/// Notes that the calling thread has used so many nanoseconds of processor time to poll for work.
-pub fn note_polling(duration_ns: u64) {
-    POLLED_NS.set(POLLED_NS.get() + duration_ns);
-}
-
-/// [`thread_cpu_ns`] without the time of polling, which is no load. It never decreases.
-pub fn thread_work_ns() -> u64 {
-    match POLLED_NS.get() {
-        0 => WORK_NS.set(thread_cpu_ns()),
-        polled_ns => WORK_NS.set(thread_cpu_ns().saturating_sub(polled_ns).max(WORK_NS.get())),
-    }
-    WORK_NS.get()
 }
 
 fn nanoseconds(clock: ClockId) -> u64 {

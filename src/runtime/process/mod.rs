@@ -12,6 +12,7 @@ pub mod restart;
 pub mod scheduler;
 pub mod supervisor;
 pub mod threads;
+pub mod work_time;
 
 use std::fs::File;
 use std::io;

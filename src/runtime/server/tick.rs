@@ -2,7 +2,6 @@
 
 use super::CoreServer;
 use super::waits::Until;
-use crate::base::clock::thread_work_ns;
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::client_figures::{ClientFigures, MANY_CLIENTS, TickSums};
@@ -14,6 +13,7 @@ use crate::keyspace::ExpireRound;
 use crate::persistence::aof::budget::transit_bytes_max;
 use crate::runtime::features::{self, metrics};
 use crate::runtime::net::connection::Connection;
+use crate::runtime::process::work_time::thread_work_ns;
 
 /// Buckets or entries that active expiry looks at after each tick, however few have expired: about 1 ms of work.
 const LOOKS_PER_TICK: u64 = 20_000;

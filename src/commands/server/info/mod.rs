@@ -11,8 +11,6 @@ pub use common::CommonFigures;
 pub use fields::{FIELDS, Field, Section, Show};
 pub use figures::{CoreFigures, DatabaseFigures, Figures, Share, Wanted, human, ratio};
 
-use std::sync::LazyLock;
-
 use crate::commands::Reach;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
@@ -113,8 +111,20 @@ fn info_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Comman
 
 /// The rows of a section.
 fn fields_of(section: Section) -> &'static [Field] {
-    static RUNS: LazyLock<Vec<&[Field]>> = LazyLock::new(|| FIELDS.chunk_by(|a, b| a.section == b.section).collect());
-    RUNS.iter().find(|run| run[0].section == section).copied().unwrap_or_default()
+    /// By section: the index of its first row, and the index behind its last row.
+    const BOUNDS: [(usize, usize); Section::ALL.len()] = {
+        let (mut bounds, mut at) = ([(0, 0); Section::ALL.len()], 0);
+        while at < FIELDS.len() {
+            let (start, end) = &mut bounds[FIELDS[at].section as usize];
+            assert!(*end == 0 || *end == at, "the rows of a section follow each other");
+            *start = if *end == 0 { at } else { *start };
+            at += 1;
+            *end = at;
+        }
+        bounds
+    };
+    let (start, end) = BOUNDS[section as usize];
+    &FIELDS[start..end]
 }
 
 fn append(field: &Field, figures: &Figures<'_>, text: &mut Vec<u8>) {

@@ -4,7 +4,6 @@
 use super::relocation::gathering;
 use super::relocation::{self, can_move};
 use super::{Driver, Feature, Host};
-use crate::base::clock::thread_work_ns;
 use crate::base::core_id::CoreId;
 use crate::config::ActiveCores;
 use crate::engine::client::Client;
@@ -15,6 +14,7 @@ use crate::engine::relocation::scaling::{Context, CoreLoad, Scaler, Step};
 use crate::engine::relocation::{Layout, Relocation};
 use crate::runtime::process::pages;
 use crate::runtime::process::scheduler::{self, IdleCpus};
+use crate::runtime::process::work_time::thread_work_ns;
 
 /// The shortest period. The first tick after it ends it.
 const PERIOD_MS: u64 = 80;

@@ -7,10 +7,10 @@
 use std::io;
 
 use super::Worker;
-use crate::base::clock::note_polling;
 use crate::runtime::features::aof::writer;
 use crate::runtime::io::backend::Backend;
 use crate::runtime::process::placement;
+use crate::runtime::process::work_time::note_polling;
 
 /// Active clients are counted over so many receives.
 const COUNTED_RECEIVES: u32 = 64;

@@ -17,6 +17,8 @@ use super::orders::{AppendFile, Succession};
 /// Limits of one write: the kernel's UIO_MAXIOV, and its bytes.
 const WRITE_SLICES_MAX: usize = 1024;
 const WRITE_BYTES_MAX: u64 = 64 << 20;
+/// The list of slices keeps room for so many more.
+const SPARE_SLICES_COUNT: usize = 64;
 
 /// The bytes of one file.
 struct Part<F> {
@@ -357,8 +359,9 @@ impl<F> Backlog<F> {
     fn forget_until(&mut self, place: Reach) {
         self.kept_from = place;
         self.slices.drain(..self.index_at(place.count));
-        if self.slices.is_empty() {
-            self.slices.shrink_to(WRITE_SLICES_MAX);
+        // `memory_bytes` counts no more room than for twice the slices.
+        if self.slices.capacity() > SPARE_SLICES_COUNT + 2 * self.slices.len() {
+            self.slices.shrink_to(SPARE_SLICES_COUNT + self.slices.len());
         }
     }
 

@@ -216,7 +216,7 @@ fn with_everysec_and_no_nobody_waits() {
 }
 
 #[test]
-fn with_everysec_replies_wait_while_the_disk_does_not_keep_up() {
+fn with_everysec_writes_wait_while_the_disk_does_not_keep_up() {
     let server = server("everysec", &[]);
     let (mut client, mut other) = (server.connect(), server.connect());
     client.must("DEBUG DISK-FAULT FSYNC HOLD");
@@ -225,7 +225,7 @@ fn with_everysec_replies_wait_while_the_disk_does_not_keep_up() {
     assert!(holds_within(LONG, || delayed(&mut other)), "never late");
     send(&mut client, "INCR a");
     assert!(waits(&mut client));
-    check(&mut other, &[("GET a", "'2'")]);
+    check(&mut other, &[("GET a", "'1'")]);
     assert!(server.log().contains("Asynchronous AOF fsync is taking too long (disk is busy?)"), "{}", server.log());
     other.must("DEBUG DISK-FAULT FSYNC NONE");
     expect(&mut client, ":2");

@@ -200,7 +200,7 @@ fn increments(server: &Server) -> usize {
 }
 
 #[test]
-fn the_next_file_is_named_when_the_one_before_is_whole() {
+fn the_next_file_is_written_before_the_last_one_is_synced() {
     for fsync in ["everysec", "no", "always"] {
         for more in [&[][..], CLUSTER] {
             let mut server = server(fsync, &[&STALLED[..], more].concat());
@@ -212,33 +212,43 @@ fn the_next_file_is_named_when_the_one_before_is_whole() {
             send(&mut client, "SET last 1");
             assert!(holds_within(LONG, || other.info_number("rdb_changes_since_last_save") == 2));
             other.must("BGREWRITEAOF");
-            assert!(holds_within(LONG, || other.info_number("aof_pending_bio_fsync") > 0));
+            assert!(holds_within(LONG, || increments(&server) == 2 * count), "{}", manifest(&server));
+            assert!(manifest(&server).contains("# switching from"), "{}", manifest(&server));
             let mut third = server.connect();
             send(&mut third, "SET behind 1");
-            assert!(waits(&mut third), "{fsync}: acknowledged, and in no file that is named");
-            assert_eq!(increments(&server), count, "{fsync}: a file stands behind one that may end anywhere");
+            // With everysec, a write waits if this machine has taken two seconds to get here.
+            match fsync {
+                "no" => expect(&mut third, "+OK"),
+                "always" => assert!(waits(&mut third), "acknowledged, and not synced"),
+                _ => {}
+            }
             other.must("DEBUG DISK-FAULT FSYNC NONE");
             expect(&mut client, "+OK");
-            expect(&mut third, "+OK");
-            assert!(holds_within(LONG, || increments(&server) == 2 * count), "{}", manifest(&server));
+            if fsync != "no" {
+                expect(&mut third, "+OK");
+            }
+            assert!(holds_within(LONG, || !manifest(&server).contains("# switching from")), "{}", manifest(&server));
             check(&mut dies_and_starts(&mut server), &[("GET behind", "'1'"), ("GET last", "'1'")]);
         }
     }
 }
 
+/// With timestamps, the files that follow a flush are made when the old ones are durable.
 #[test]
 fn reads_are_served_while_writes_wait_for_the_next_file() {
-    let server = server("no", &STALLED);
-    let (mut client, mut other) = (server.connect(), server.connect());
-    for line in ["DEBUG POPULATE 100", "DEBUG DISK-FAULT FSYNC HOLD", "INCR count", "BGREWRITEAOF"] {
-        other.must(line);
-    }
-    assert!(holds_within(LONG, || other.info_number("aof_pending_bio_fsync") > 0));
+    let options = ["--cores", "2", "--active-cores", "all", "--aof-timestamp-enabled", "yes"];
+    let server = server("no", &[&options[..], CLUSTER].concat());
+    let mut client = connect(&server, CLUSTER);
+    let (mut flusher, mut other) = (server.connect(), server.connect());
+    other.must("DEBUG DISK-FAULT FSYNC HOLD");
+    other.must("SET count 5");
+    send(&mut flusher, "FLUSHALL");
+    assert!(holds_within(LONG, || other.line("EXISTS count").to_string() == ":0"));
     send(&mut client, "INCR count");
-    assert!(holds_within(LONG, || other.line("GET count").to_string() == "'2'"));
+    assert!(holds_within(LONG, || other.line("GET count").to_string() == "'1'"));
     assert!(waits(&mut client), "acknowledged, and only in memory");
     other.must("DEBUG DISK-FAULT FSYNC NONE");
-    expect(&mut client, ":2");
+    expect(&mut client, ":1");
 }
 
 #[test]

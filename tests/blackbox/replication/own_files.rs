@@ -80,10 +80,18 @@ fn a_replica_that_is_promoted_right_after_its_synchronisation_has_all_data_in_it
     }
 }
 
+/// Waits for the rewrite that follows a full synchronisation. Its base makes changes durable without their fsync.
+fn wait_for_first_rewrite(replica: &mut Client) {
+    let is_rewritten =
+        || replica.info_number("aof_rewrites") > 0 && replica.info_number("aof_rewrite_in_progress") == 0;
+    assert!(holds_within(SYNC_LIMIT, is_rewritten));
+}
+
 #[test]
 fn with_always_a_replica_shows_no_change_before_its_fsync() {
     let (primary, replica) = pair(Kind::Slotcore, Kind::Slotcore, &["--appendonly", "yes", "--appendfsync", "always"]);
     let (mut writer, mut reader, mut operator) = (primary.connect(), replica.connect(), replica.connect());
+    wait_for_first_rewrite(&mut operator);
     for (lines, reply) in [(&["SET k 1"][..], "'1'"), (&["MULTI", "SET other 1", "SET k 2", "EXEC"], "'2'")] {
         operator.must("DEBUG DISK-FAULT FSYNC HOLD");
         writer.pipeline(lines);
@@ -116,24 +124,24 @@ fn a_replica_with_several_cores_outlives_full_synchronisations() {
 
 #[test]
 fn a_replica_stops_receiving_while_its_disk_is_far_behind() {
-    const BUFFER_MIB_MAX: i64 = 256;
+    const BUFFER_MIB_MAX: i64 = 128;
     let primary = node(Kind::Slotcore, &["--client-output-buffer-limit", "replica 0 0 0"]);
-    let replica = node(Kind::Slotcore, &["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]);
+    // With always, no write begins before the fsync of the last one has ended.
+    let options = ["--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"];
+    let replica = node(Kind::Slotcore, &options);
     follow(&replica, primary.port);
     wait_until_up(&replica);
     let (mut writer, mut watcher) = (primary.connect(), replica.connect());
-    let is_rewritten =
-        || watcher.info_number("aof_rewrites") > 0 && watcher.info_number("aof_rewrite_in_progress") == 0;
-    assert!(holds_within(SYNC_LIMIT, is_rewritten));
+    wait_for_first_rewrite(&mut watcher);
     watcher.must("DEBUG DISK-FAULT FSYNC HOLD");
     let value = "x".repeat(1 << 20);
-    (0..BUFFER_MIB_MAX + 100).for_each(|_| _ = writer.cmd(&["SET", "key", &value]));
+    (0..BUFFER_MIB_MAX * 2 + 100).for_each(|_| _ = writer.cmd(&["SET", "key", &value]));
     assert!(holds_within(SYNC_LIMIT, || watcher.info_number("used_memory") >> 20 >= BUFFER_MIB_MAX));
     writer.must("SET last 1");
     check(&mut writer, &[("WAIT 1 1000", ":0")]);
     let kept_mib = watcher.info_number("used_memory") >> 20;
     // The backlog and the receive buffers come on top. Without a limit, it would be about 700 MiB.
-    assert!(kept_mib < BUFFER_MIB_MAX * 3 / 2, "{kept_mib} MiB");
+    assert!(kept_mib < BUFFER_MIB_MAX * 2, "{kept_mib} MiB");
     watcher.must("DEBUG DISK-FAULT FSYNC NONE");
     check(&mut writer, &[("WAIT 1 0", ":1")]);
     check(&mut watcher, &[("GET last", "'1'")]);

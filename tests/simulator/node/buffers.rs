@@ -129,10 +129,18 @@ fn the_news_of_evictions_evict_no_keys() {
 #[test]
 fn the_journal_evicts_no_keys() {
     for cores_count in [1, 3] {
-        let mut cache = Cache::new(cores_count, "appendonly yes");
-        cache.fill_up();
-        cache.write(KEYS_COUNT..KEYS_COUNT + 4000);
-        cache.node.advance(Duration::from_secs(3));
+        let run = |directives| {
+            let mut cache = Cache::new(cores_count, directives);
+            cache.fill_up();
+            cache.write(KEYS_COUNT..KEYS_COUNT + 4000);
+            cache.node.advance(Duration::from_secs(3));
+            (cache.info("evicted_keys") * KEY_BYTES, cache)
+        };
+        // Tables that grow and envelopes evict keys without a journal too.
+        let (control_bytes, _) = run("appendonly no");
+        let (evicted_bytes, mut cache) = run("appendonly yes");
+        assert!((evicted_bytes - control_bytes).abs() < SLACK_BYTES / 4, "{evicted_bytes} for {control_bytes}");
+        cache.written_bytes = control_bytes;
         cache.check(4 * MIB, "files");
     }
 }

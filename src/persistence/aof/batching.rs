@@ -5,8 +5,8 @@
 const ENOUGH_BYTES: u64 = 256 << 10;
 /// While each turn brings more writers, the first one waits so long at most.
 const GATHER_MAX_US: u64 = 200;
-/// The time between two writes for which nobody waits, as on a replica.
-const UNAWAITED_EVERY_US: u64 = 1000;
+/// The time between two writes for which nobody waits, as on a replica. Each one wakes the core twice, and a kernel thread.
+const UNAWAITED_EVERY_US: u64 = 10_000;
 /// The longest wait for the clients of the last fsync. It is never longer than that fsync.
 const GROUP_WAIT_MAX_US: u64 = 1000;
 
@@ -116,6 +116,7 @@ mod tests {
         let mut batching = Batching::default();
         let mut decide =
             |now_us, unwritten_bytes| batching.decide(Facts { unwritten_bytes, is_awaited: false, ..at(now_us, 0) });
-        assert_eq!([decide(5000, 1), decide(5100, 1), decide(5200, ENOUGH_BYTES)], [Due::Now, Due::At(6000), Due::Now]);
+        let decisions = [decide(50_000, 1), decide(50_100, 1), decide(50_200, ENOUGH_BYTES)];
+        assert_eq!(decisions, [Due::Now, Due::At(50_000 + UNAWAITED_EVERY_US), Due::Now]);
     }
 }

@@ -23,6 +23,8 @@ use crate::runtime::process::open_files;
 
 /// A container or a machine can be resized, but reading their sizes takes several files.
 const SIZES_KEPT_US: u64 = 5_000_000;
+/// Reading the resident size takes three system calls. Redis reads it only `hz` times a second.
+const RESIDENT_KEPT_US: u64 = 1000;
 
 /// This process.
 pub struct Process {
@@ -30,12 +32,14 @@ pub struct Process {
     acceptor: Rc<RefCell<dyn Acceptor>>,
     /// The limit of the container, the memory of the machine, and when both are read again, in monotonic microseconds.
     sizes: Cell<(Option<u64>, u64, u64)>,
+    /// The resident bytes, and when they are read again, in monotonic microseconds.
+    resident: Cell<(u64, u64)>,
     oom_score: OomScore,
 }
 
 impl Process {
     pub fn new(census: Arc<Census>, acceptor: Rc<RefCell<dyn Acceptor>>) -> Process {
-        Process { census, acceptor, sizes: Cell::default(), oom_score: OomScore::default() }
+        Process { census, acceptor, sizes: Cell::default(), resident: Cell::default(), oom_score: OomScore::default() }
     }
 }
 
@@ -46,10 +50,13 @@ impl Host for Process {
             let machine_bytes = system_memory::machine_bytes().unwrap_or(0);
             self.sizes.set((system_memory::container_limit_bytes(), machine_bytes, now_us + SIZES_KEPT_US));
         }
+        if now_us >= self.resident.get().1 {
+            self.resident.set((system_memory::resident_bytes().unwrap_or(0), now_us + RESIDENT_KEPT_US));
+        }
         let (container_limit_bytes, system_bytes, _) = self.sizes.get();
         ProcessMemory {
             container_limit_bytes,
-            resident_bytes: system_memory::resident_bytes().unwrap_or(0),
+            resident_bytes: self.resident.get().0,
             system_bytes,
             peak_allocated_bytes: self.census.ledger.allocated_peak_bytes(),
         }

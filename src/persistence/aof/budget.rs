@@ -15,14 +15,18 @@ const UNSYNCED_BYTES_MAX: u64 = 8 << 20;
 const TRANSIT_BYTES_MIN: usize = 1 << 20;
 const TRANSIT_BYTES_MAX: usize = 8 << 20;
 
-/// How many bytes may wait in each of `queues_count` queues between the cores, on their way to the files. Together they get a
-/// quarter of the node's budget, because each byte is in several of them.
+/// How many bytes may wait in each of `queues_count` queues between the cores, on their way to the files.
 pub fn transit_bytes_max(config: &Config, queues_count: usize) -> usize {
+    queue_bytes_max(config, queues_count).clamp(TRANSIT_BYTES_MIN, TRANSIT_BYTES_MAX)
+}
+
+/// The share of each of `queues_count` queues before the files, in bytes. Together they get a quarter of the node's budget, because
+/// each byte passes several kinds of them. There is no limit without `maxmemory` or without files.
+pub fn queue_bytes_max(config: &Config, queues_count: usize) -> usize {
     if config.maxmemory.bytes == 0 || !config.appendonly {
-        return TRANSIT_BYTES_MAX;
+        return usize::MAX;
     }
-    let bytes = config.maxmemory.bytes / MAXMEMORY_DIVISOR / 4 / queues_count.max(1) as u64;
-    bytes.clamp(TRANSIT_BYTES_MIN as u64, TRANSIT_BYTES_MAX as u64) as usize
+    (config.maxmemory.bytes / MAXMEMORY_DIVISOR / 4) as usize / queues_count.max(1)
 }
 
 /// The share of one core.

@@ -6,12 +6,12 @@ use crate::base::client_ref::ClientRef;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::gate::disk_pressure;
+use crate::persistence::aof::budget::queue_bytes_max;
 use crate::runtime::net::connection::Connection;
 
-/// The core receives no more from a client that waits and has this much input.
+/// The range of [`waiting_input_max_bytes`].
+const WAITING_INPUT_MIN_BYTES: usize = 16 << 10;
 const WAITING_INPUT_MAX_BYTES: usize = 1 << 20;
-/// The same while the disk is behind, when all writers wait at once.
-const DISK_WAITING_INPUT_MAX_BYTES: usize = 16 << 10;
 /// Up to this much output that waits for an earlier reply is checked against the limits only at the tick.
 const UNCHECKED_PENDING_BYTES: usize = 64 * 1024;
 
@@ -95,12 +95,18 @@ impl Connections {
         !self.at(index).is_waiting && core.clients[index as usize].closing.is_none()
     }
 
+    /// Stops receiving from a client for which [`Connections::may_receive`] is false.
+    pub fn pause_receiving(&mut self, core: &Core, index: u32) {
+        if waiting_input_max_bytes(core) < WAITING_INPUT_MAX_BYTES {
+            self.at(index).slow_receives();
+        }
+        self.paused.push(index);
+    }
+
     /// Whether the core may receive more from a client. It always does from one that may be blocked, as Redis does:
     /// it would not see the client leave otherwise.
     pub fn may_receive(&self, core: &Core, index: u32) -> bool {
-        let max_bytes =
-            if disk_pressure::holds_writes(core) { DISK_WAITING_INPUT_MAX_BYTES } else { WAITING_INPUT_MAX_BYTES };
-        let is_full = |found: &Connection| found.is_waiting && found.input.len_bytes() > max_bytes;
+        let is_full = |found: &Connection| found.is_waiting && found.input.len_bytes() > waiting_input_max_bytes(core);
         self.get(index).is_some_and(|found| !is_full(found) || core.clients[index as usize].may_be_blocked())
     }
 
@@ -171,4 +177,14 @@ impl Connections {
             || !self.resumed.is_empty()
             || !self.added.is_empty()
     }
+}
+
+/// The core receives no more from a client that waits and has so many bytes of input. All writers may wait for the files at
+/// once, so they share a budget.
+fn waiting_input_max_bytes(core: &Core) -> usize {
+    if disk_pressure::holds_writes(core) {
+        return WAITING_INPUT_MIN_BYTES;
+    }
+    queue_bytes_max(&core.config, core.clients.len() * core.active_cores)
+        .clamp(WAITING_INPUT_MIN_BYTES, WAITING_INPUT_MAX_BYTES)
 }

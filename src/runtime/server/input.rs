@@ -141,7 +141,7 @@ impl CoreServer {
                 self.core.stats.client_query_buffer_limit_disconnections += 1;
                 self.departures().close(index, CloseReason::QueryBufferLimit);
             } else if !self.connections.may_receive(&self.core, index) {
-                self.connections.paused.push(index);
+                self.connections.pause_receiving(&self.core, index);
             }
         }
         self.connections.mark_dirty(index);

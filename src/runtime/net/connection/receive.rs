@@ -20,6 +20,8 @@ use crate::runtime::net::read_budget::ReadBudgets;
 const LONG_BYTES_MIN: usize = 128 * 1024;
 /// How many receives after a long argument take one buffer each. They all cost less than the copy of one such argument.
 const SINGLES_AFTER_LONG: u8 = 8;
+/// How many receives take one buffer each after a client has had more input than its budget.
+const SINGLES_AFTER_PAUSE: u8 = 64;
 
 /// How a connection receives.
 #[derive(Default)]
@@ -86,6 +88,12 @@ impl Connection {
             self.receive.singles_count = SINGLES_AFTER_LONG;
         }
         must_end
+    }
+
+    /// Lets the next receives take one buffer each. A stream would take megabytes before the core can cancel it. The caller must
+    /// cancel the receive under way.
+    pub fn slow_receives(&mut self) {
+        self.receive.singles_count = SINGLES_AFTER_PAUSE;
     }
 
     /// Notes that the socket has failed. Returns true if the receive under way must be cancelled.

@@ -4,6 +4,7 @@ use super::core::Core;
 use super::events::{publish, publish_with_fields};
 use super::journal::Journal;
 use super::loans;
+use super::scripting::attempt::{self, Held};
 use super::tracking;
 use crate::config::{Config, NotifyFlags};
 use crate::keyspace::{Happening, Keyspace, Note, NotesWanted};
@@ -24,10 +25,10 @@ pub fn settle_apart(core: &mut Core) {
 fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
     for Note { db, key, what } in core.keyspace.take_notes() {
         match what {
-            Happening::Changed => {
-                loans::key_changed(core, db, &key, true);
-                tracking::key_changed(core, db, &key);
-            }
+            Happening::Changed | Happening::Stirred | Happening::Lapsed => match core.scripting.attempt.is_on() {
+                true => attempt::hold(core, Held::Change(Note { db, key, what })),
+                false => report_change(core, &Note { db, key, what }),
+            },
             Happening::Expired => {
                 if core.journal.is_on() {
                     // Databases are numbered with 16 bits.
@@ -56,9 +57,17 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
             }
             Happening::Event { class, event } => publish(core, class, event, db, &key),
             Happening::FieldEvent { event, fields } => publish_with_fields(core, event, db, &key, &fields),
-            Happening::Stirred => loans::key_changed(core, db, &key, false),
-            Happening::Lapsed => tracking::key_changed(core, db, &key),
         }
+    }
+}
+
+/// Tells the clients that watch a key, wait for it or cache it. The note must be `Changed`, `Stirred` or `Lapsed`.
+pub(super) fn report_change(core: &mut Core, Note { db, key, what }: &Note) {
+    if *what != Happening::Lapsed {
+        loans::key_changed(core, *db, key, *what == Happening::Changed);
+    }
+    if *what != Happening::Stirred {
+        tracking::key_changed(core, *db, key);
     }
 }
 

@@ -47,6 +47,8 @@ pub enum CommandError {
     AwaitsDisk,
     /// No reply: the driver of search goes on with the command.
     Deferred,
+    /// No reply: the script was undone, and core 0 runs it again with all keys (`scripting::attempt`).
+    Undone,
     InvalidSlot,
     Loading,
     ReadOnly,
@@ -127,7 +129,7 @@ impl CommandError {
             Redirect(address) => format!("REDIRECT {address}").into(),
             ClusterDisabled => "ERR This instance has cluster support disabled".into(),
             AwaitsDisk => "TRYAGAIN The request waits for the disk".into(),
-            Deferred => "TRYAGAIN The request waits for other cores".into(),
+            Deferred | Undone => "TRYAGAIN The request waits for other cores".into(),
             InvalidSlot => "ERR Invalid or out of range slot".into(),
             Loading => "LOADING Redis is loading the dataset in memory".into(),
             NoReplicas => "NOREPLICAS Not enough good replicas to write.".into(),

@@ -16,6 +16,7 @@ use super::memory_limit;
 use super::migration::{Order, bundle};
 use super::own_expiries;
 use super::routing;
+use super::scripting::attempt;
 use super::slot_usage::SlotCost;
 use super::spec::{CommandResult, Flags, Group, Part, Run};
 use super::table::CommandId;
@@ -297,6 +298,7 @@ pub fn refuse_late(core: &mut Core, call: &Call<'_>, error: &CommandError, outpu
 fn write_error(core: &mut Core, error: &CommandError, is_counted: bool, output: &mut ReplyBuffer) {
     let line = error.line();
     if !is_counted {
+        attempt::note_error(core);
         core.stats.error(&line);
     }
     Reply::new(output, crate::resp::RespVersion::V2).error(&line);
@@ -341,7 +343,7 @@ fn timed_with(
     let failed = outcome.is_err();
     if let Err(error) = outcome {
         output.truncate_to(mark);
-        if matches!(error, CommandError::AwaitsDisk | CommandError::Deferred) {
+        if matches!(error, CommandError::AwaitsDisk | CommandError::Deferred | CommandError::Undone) {
             return; // counted when it runs for the last time
         }
         write_error(core, &error, is_error_counted, output);

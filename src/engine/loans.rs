@@ -4,8 +4,7 @@
 //! (`runtime::server::lending`). Handlers notice nothing: the borrower's keyspace leads to the others
 //! (`keyspace::borrowed`). The borrower's journal records the changes, so they are one unit.
 //!
-//! Where each core has an append-only file, a crash can keep the changes in one file and lose those in another. So there
-//! a loan serves only requests that are expected to change one slot.
+//! Where each core has an append-only file, each file gets its part of that unit (`journal::lent_files`).
 
 use std::mem::{replace, swap, take};
 
@@ -16,7 +15,7 @@ use super::journal::{JournalReader, LentFiles, Tap};
 use super::key_moves::KeyMoves;
 use super::keys;
 use super::own_expiries::OwnExpiries;
-use super::scripting::habits;
+use super::scripting::reach;
 use super::spec::{CommandSpec, Keys};
 use super::watch::Watches;
 use crate::base::core_id::{CoreId, CoreSet, CoreSetIter};
@@ -142,10 +141,10 @@ impl Core {
         matches!(self.keys_at_hand, KeysAtHand::Borrowed(_))
     }
 
-    /// Whether this core can use every key of the node now. Without cluster mode, only core 0 may.
+    /// Whether this core can use every key of the node now. Only core 0 may.
     #[inline]
     pub fn has_all_keys(&self) -> bool {
-        (self.id == CoreId::FIRST || self.cluster.enabled) && here(self).includes(self.slot_cores())
+        self.id == CoreId::FIRST && here(self).includes(self.slot_cores())
     }
 
     /// Whether a unit with keys of several cores stays whole in the files. It does not if each core has its own.
@@ -166,7 +165,7 @@ pub fn add_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>, slots: &mut V
         return Some(());
     }
     let names_keys = !matches!(spec.keys, Keys::None | Keys::SlotNumber(_)) && !span::has_key_patterns(spec, args);
-    let may_roam = core.is_roaming_script(spec, args) || habits::may_borrow_late(core, spec, args);
+    let may_roam = core.is_roaming_script(spec, args) || reach::may_be_undone(core, spec, args);
     if !spec.run.is_for_owner() || !names_keys || may_roam {
         return None;
     }
@@ -230,9 +229,9 @@ pub fn lenders(core: &Core) -> CoreSetIter {
 }
 
 /// The lenders whose keys a script that runs now may use. In cluster mode, any other core than core 0 borrows
-/// all keys, or only to check watches.
+/// only to check watches.
 pub fn lenders_for_script(core: &Core) -> CoreSet {
-    lenders(core).filter(|_| !core.cluster.enabled || core.id == CoreId::FIRST || core.has_all_keys()).collect()
+    lenders(core).filter(|_| !core.cluster.enabled || core.id == CoreId::FIRST).collect()
 }
 
 /// The cores whose keys this one can use now.

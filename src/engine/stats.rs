@@ -84,6 +84,8 @@ pub struct CoreStats {
     /// How often this core has borrowed keys, and how often that was for a request that may use any key.
     pub loans: u64,
     pub all_keys_stops: u64,
+    /// Scripts and transactions that this core has undone, so that they run again with all keys.
+    pub script_reruns: u64,
     pub defrag: DefragStats,
     /// When the last call ended or the turn began, monotonic: calls are timed back to back with one clock reading each.
     pub last_instant_ns: u64,
@@ -130,6 +132,53 @@ pub struct CoreStats {
     pub syncs_delayed_before_reset: u64,
     rates: Rates,
     errors: HashMap<Box<[u8]>, u64>,
+}
+
+/// The counts of calls and errors before a script that may be undone. Durations are not restored: that time was spent.
+#[derive(Default)]
+pub struct StatsBackup {
+    commands_processed: u64,
+    access_denied: [u64; Reason::COUNT],
+    /// For each call, in order: its command, and that command's `calls`, `rejected` and `failed` before it.
+    commands: Vec<(CommandId, [u64; 3])>,
+    /// `error_replies` and `errors` before the first error.
+    errors: Option<(u64, HashMap<Box<[u8]>, u64>)>,
+}
+
+impl StatsBackup {
+    /// Forgets the last script.
+    pub fn begin(&mut self, stats: &CoreStats) {
+        const KEPT_CALLS_COUNT: usize = 256;
+        self.commands_processed = stats.commands_processed;
+        self.access_denied = stats.access_denied;
+        self.commands.clear();
+        self.commands.shrink_to(KEPT_CALLS_COUNT);
+        self.errors = None;
+    }
+
+    /// Must precede each call of a command.
+    pub fn save_command(&mut self, stats: &CoreStats, command: CommandId) {
+        let CommandStats { calls, rejected, failed, .. } = stats.commands[command.index()];
+        self.commands.push((command, [calls, rejected, failed]));
+    }
+
+    /// Must precede each [`CoreStats::error`].
+    pub fn save_errors(&mut self, stats: &CoreStats) {
+        self.errors.get_or_insert_with(|| (stats.error_replies, stats.errors.clone()));
+    }
+
+    /// Takes back what was counted since [`StatsBackup::begin`].
+    pub fn restore(&mut self, stats: &mut CoreStats) {
+        stats.commands_processed = self.commands_processed;
+        stats.access_denied = self.access_denied;
+        for (command, counts) in self.commands.drain(..).rev() {
+            let counted = &mut stats.commands[command.index()];
+            [counted.calls, counted.rejected, counted.failed] = counts;
+        }
+        if let Some(errors) = self.errors.take() {
+            (stats.error_replies, stats.errors) = errors;
+        }
+    }
 }
 
 /// What was counted per second over the last ticks.
@@ -338,6 +387,7 @@ impl CoreStats {
         self.requests_split += other.requests_split;
         self.loans += other.loans;
         self.all_keys_stops += other.all_keys_stops;
+        self.script_reruns += other.script_reruns;
         self.defrag.merge(&other.defrag);
         self.clients_peak = self.clients_peak.max(other.clients_peak);
         self.commands_ns += other.commands_ns;

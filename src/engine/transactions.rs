@@ -19,7 +19,7 @@ use super::gate::{self, Place, Placed};
 use super::loans;
 use super::monitor;
 use super::routing::{self, Standing};
-use super::scripting::habits;
+use super::scripting::{attempt, reach};
 use super::spec::{CommandSpec, Flags, Group, Keys, Run};
 use super::table::CommandId;
 use crate::base::core_id::{CoreId, CoreSet};
@@ -159,8 +159,8 @@ fn has_roaming_script(core: &Core, queue: &[Queued]) -> bool {
     if !queue.iter().any(|queued| queued.command.spec().runs_script()) {
         return false;
     }
-    // Pieces stop all cores anyway, and one core must record them.
-    if may_borrow_late(core, queue) && has_pieces(core, queue) {
+    // Pieces stop all cores anyway, and one core must record them. Changes of a client cannot be undone.
+    if may_be_undone(core, queue) && (has_pieces(core, queue) || Exec::needs_client(queue)) {
         return true;
     }
     let has_any = |names: &[&str]| queue.iter().any(|queued| names.contains(&queued.command.spec().name));
@@ -176,9 +176,9 @@ fn has_roaming_script(core: &Core, queue: &[Queued]) -> bool {
     })
 }
 
-/// Whether a script of a transaction may need all keys although it begins without them.
-pub fn may_borrow_late(core: &Core, queue: &[Queued]) -> bool {
-    queue.iter().any(|queued| habits::may_borrow_late(core, queued.command.spec(), &queued.args.as_args()))
+/// Whether a transaction has a script that may be undone if it does not get all keys.
+pub fn may_be_undone(core: &Core, queue: &[Queued]) -> bool {
+    queue.iter().any(|queued| reach::may_be_undone(core, queued.command.spec(), &queued.args.as_args()))
 }
 
 /// The slots that the commands of a transaction name.
@@ -207,7 +207,9 @@ fn concerns_other_cores(core: &Core, spec: &CommandSpec) -> bool {
 /// Whether a transaction may need a loan, for its own keys or for those that its client watches on `watch_cores`.
 pub fn needs_loan(core: &Core, queue: &[Queued], watch_cores: CoreSet) -> bool {
     let watched = watch_cores.common(core.slot_cores());
-    needs_all_keys(core, queue) || !watched.is_empty() && watched != CoreSet::of(running_core(core, queue, watched))
+    // An attempt cannot undo the end of the watches.
+    let needs_more = || watched != CoreSet::of(running_core(core, queue, watched)) || may_be_undone(core, queue);
+    needs_all_keys(core, queue) || !watched.is_empty() && needs_more()
 }
 
 /// The slots of the keys that a transaction uses. `None` if it may use any key, or needs core 0.
@@ -281,6 +283,8 @@ pub struct Exec {
     pub uses_client: bool,
     /// The cores on which the client may watch keys. The core that runs the transaction has their keys.
     pub watch_cores: CoreSet,
+    /// It runs as an attempt if its core lacks keys. It is not pinned then.
+    pub may_be_undone: bool,
     /// The commands that have run so far have changed data.
     pub has_written: bool,
 }
@@ -379,6 +383,8 @@ pub enum Ran {
     ToItsEnd,
     /// A script of it takes too long and stands still, and the transaction with it. [`go_on`] runs the rest of the queue.
     UpToScript,
+    /// Its attempt has failed. Nothing has changed, and the output is of no use.
+    Undone,
 }
 
 /// Runs all requests of a transaction, unless a key that its client watches was touched.
@@ -396,6 +402,9 @@ pub fn run(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
     }
     exec.caller.is_slot_open = false;
     Reply::new(output, exec.caller.resp).array(exec.queue.len());
+    if exec.may_be_undone && attempt::lacks_keys(core) {
+        attempt::begin(core, exec.caller.tracks);
+    }
     go_on(core, exec, output)
 }
 
@@ -412,12 +421,18 @@ pub fn go_on(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran 
             output.clear();
             core.effects.extend(exec.caller.wants_reply.then_some(Effect::Overran(exec.caller.client)));
         }
-        core.has_parked_script()
+        core.has_parked_script() || core.scripting.attempt.has_failed()
     });
     core.scripting.follows_writes = false;
+    if core.scripting.attempt.is_on() {
+        attempt::end(core);
+    }
     exec.has_written |= core.keyspace.stats.dirty != dirty_before;
     core.journal.end_transaction();
     exec.guest = core.running.guest.take();
+    if core.scripting.attempt.take_undone() {
+        return Ran::Undone;
+    }
     let Some(place) = stands_at else {
         feed_exec(core, exec);
         return Ran::ToItsEnd;
@@ -436,6 +451,9 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
     }
     caller.must_not_wait = true;
     let call = Call { command: queued.command, caller, slot: queued.slot, args: queued.args.as_args() };
+    if core.scripting.attempt.is_on() && !attempt::allows(core, caller.db, call.command, &call.args) {
+        return;
+    }
     if let Err(error) = admit_queued(core, &call) {
         return execute::refuse(core, Some(call.command), &error, output);
     }

@@ -8,6 +8,7 @@
 use hashbrown::HashTable;
 
 use super::Key;
+use super::export::Touched;
 use super::readers::Readers;
 use crate::base::clock::UnixMillis;
 use crate::base::slot::Slot;
@@ -68,6 +69,8 @@ pub(super) struct Attention {
     notes: Vec<Note>,
     /// The search indexes, which hear of every change in database 0.
     pub indexes: Option<Box<Indexes>>,
+    /// The changed keys of the slot that a migration walks through.
+    pub touched: Option<Box<Touched>>,
 }
 
 /// A key that was marked so and so often.

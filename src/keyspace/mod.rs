@@ -24,6 +24,7 @@
 //! `garbage` decides whether a value is freed in the background. `dropped` has the keys of slots that
 //! have left this node. `attention` and `readers` know who must hear of changes. `borrowed` leads to the keys of other cores.
 //! `staging` takes a snapshot in beside the keys that are served. `search` connects the keys with their indexes.
+//! `undo` takes the changes of a script back.
 
 mod access;
 mod attention;
@@ -61,6 +62,7 @@ pub mod sorted_set;
 mod staging;
 pub mod stream;
 mod table;
+pub mod undo;
 mod value;
 mod view;
 mod write;
@@ -209,7 +211,7 @@ pub struct Keyspace {
     compaction: compaction::Compaction,
     defragmentation: defragmentation::Cursor,
     snapshot: Snapshot,
-    touched: Option<Box<export::Touched>>,
+    undo: Option<Box<undo::UndoLog>>,
     borrowed: Option<Box<borrowed::Borrowed>>,
     /// A buffer for strings that are being changed.
     scratch: Vec<u8>,
@@ -241,7 +243,7 @@ impl Keyspace {
             compaction: compaction::Compaction::default(),
             defragmentation: defragmentation::Cursor::default(),
             snapshot: Snapshot::default(),
-            touched: None,
+            undo: None,
             borrowed: None,
             scratch: Vec::new(),
         }
@@ -696,7 +698,7 @@ impl Keyspace {
     #[inline]
     fn changed(&mut self, db: usize, key: Key<'_>, dirty: u64) {
         self.stats.dirty += dirty;
-        if self.touched.is_some() {
+        if self.attention.touched.is_some() {
             self.note_touched(db, key);
         }
         if self.attention.notes_changes() {
@@ -709,7 +711,7 @@ impl Keyspace {
     /// stream.
     fn changed_aside(&mut self, db: usize, key: Key<'_>, dirty: u64) {
         self.stats.dirty += dirty;
-        if self.touched.is_some() {
+        if self.attention.touched.is_some() {
             self.note_touched(db, key);
         }
     }

@@ -4,13 +4,10 @@ use crate::base::client_ref::ClientRef;
 use crate::cluster::migration::Event;
 use crate::commands::cluster::migration;
 use crate::engine::core::{Core, Effect};
-use crate::engine::scripting::detour::ScriptMessage;
 
-/// Notes that `client` flushes this database, or all. A core whose script has borrowed core 0's keys passes that on.
+/// Notes that `client` flushes this database, or all. Does nothing on any core but core 0.
 pub fn tell_node(core: &mut Core, client: ClientRef, db: Option<usize>) {
-    let Some(first) = &mut core.first() else {
-        return core.effects.push(Effect::Script(Box::new(ScriptMessage::Flushed { client, db })));
-    };
+    let Some(first) = &mut core.first() else { return };
     // What was sent to another node is no more, and what came from one neither.
     let jobs: Vec<_> = first.node().migrations.under_way().map(|job| job.name).collect();
     jobs.iter().for_each(|job| migration::event(first, job, Event::Flushed));

@@ -26,6 +26,7 @@ mod lent_files;
 mod merge;
 mod ordering;
 mod records;
+mod savepoint;
 mod stream;
 mod taps;
 #[cfg(test)]
@@ -38,6 +39,7 @@ use bytes::Bytes;
 pub use self::lent_files::LentFiles;
 pub use self::ordering::{Ordering, Route};
 pub use self::records::Record;
+pub use self::savepoint::Savepoint;
 use self::stream::{Readers, Stream, pieces_with};
 pub use self::taps::{Tap, TapOutput};
 use super::client::Caller;

@@ -32,7 +32,24 @@ pub struct TapOutput {
     db: usize,
 }
 
+/// The end of a tap's output at some moment.
+#[derive(Clone, Copy)]
+pub(super) struct TapMark {
+    len_bytes: usize,
+    db: usize,
+}
+
 impl TapOutput {
+    pub(super) fn mark(&self) -> TapMark {
+        TapMark { len_bytes: self.bytes.len(), db: self.db }
+    }
+
+    /// Drops the commands behind a mark.
+    pub(super) fn truncate_to(&mut self, mark: TapMark) {
+        self.bytes.truncate(mark.len_bytes);
+        self.db = mark.db;
+    }
+
     /// The buffer, for commands in this database.
     pub fn in_database(&mut self, db: usize) -> &mut Vec<u8> {
         if std::mem::replace(&mut self.db, db) != db {
@@ -82,7 +99,7 @@ impl Journal {
         self.taps.len() | self.borrowed_taps.len() != 0
     }
 
-    fn all_taps(&mut self) -> impl Iterator<Item = &mut Tap> {
+    pub(super) fn all_taps(&mut self) -> impl Iterator<Item = &mut Tap> {
         self.taps.iter_mut().chain(&mut self.borrowed_taps)
     }
 

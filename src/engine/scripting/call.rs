@@ -2,7 +2,8 @@
 
 use std::rc::Rc;
 
-use super::detour::{self, Answers, Detour};
+use super::attempt;
+use super::detour::{self, Detour};
 use super::run::Order;
 use crate::engine::flush;
 
@@ -15,6 +16,7 @@ use crate::engine::context::Context;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
+use crate::engine::gate::span::{self, Span};
 use crate::engine::gate::{self, Place, Placed, rules};
 use crate::engine::loans;
 use crate::engine::memory_limit;
@@ -48,9 +50,18 @@ impl UsedSlots {
 enum Halt {
     /// With an error that has its code behind a `-`, or none.
     Refused(String),
-    LacksKeys,
+    /// It cannot be part of the running attempt.
+    Undo,
     /// Other cores must answer it.
     Question,
+}
+
+/// Why a script cannot go on after a call.
+pub(super) enum Interruption {
+    /// It must wait for other cores.
+    Detour(Box<Detour>),
+    /// Its attempt has failed.
+    Undo,
 }
 
 impl From<&str> for Halt {
@@ -81,8 +92,10 @@ pub(super) struct Run {
     lacks_memory: bool,
     /// There are other cores, and the script can wait for them. That of a file or of another node cannot.
     may_wait: bool,
-    /// It has used more than the slot of its declared keys.
-    pub has_left: bool,
+    /// The slot to which an attempt of this script is confined, if the script needs one.
+    attempt_slot: Option<Slot>,
+    /// It has called a command that such an attempt cannot run.
+    pub needs_loan: bool,
 }
 
 impl Run {
@@ -91,7 +104,7 @@ impl Run {
     ///
     /// # Errors
     /// Redis's, for what the script may not do now.
-    pub fn begin(cx: &mut Context<'_>, order: &Order<'_>) -> Result<Run, CommandError> {
+    pub fn begin(cx: &mut Context<'_>, order: &Order<'_>, attempt_slot: Option<Slot>) -> Result<Run, CommandError> {
         let core = &mut *cx.core;
         let is_in_transaction = cx.caller.must_not_wait;
         let lacks_memory = if is_in_transaction { cx.caller.lacks_memory } else { memory_limit::lacks_memory(core) };
@@ -114,7 +127,8 @@ impl Run {
             has_written: false,
             lacks_memory,
             may_wait: core.facts.cores_count > 1 && core.scripting.may_park && !core.obeys(),
-            has_left: false,
+            attempt_slot,
+            needs_loan: false,
         })
     }
 
@@ -215,14 +229,15 @@ impl Run {
     /// Runs a command, or says why not.
     ///
     /// # Errors
-    /// The command needs other cores. [`Run::end_detour`] goes on with it.
-    pub fn call(&mut self, core: &mut Core, mut called: Box<Command>) -> Result<Supply, Box<Detour>> {
+    /// The command needs other cores.
+    pub fn call(&mut self, core: &mut Core, mut called: Box<Command>) -> Result<Supply, Interruption> {
         let Command { ref args, version, replication, ref mut reply, ref mut was_slow } = *called;
         let begun_ns = core.stats.last_instant_ns;
         let args = args.as_args();
         let Some(command) = table().find_request(&args) else {
             return Ok(refuse(core, "Unknown Redis command called from script".to_owned()));
         };
+        attempt::note_command(core, command);
         let slot = match self.admit(core, command, &args) {
             Ok(slot) => slot,
             Err(halt) => return self.halt(core, command, called, halt),
@@ -249,34 +264,21 @@ impl Run {
         command: CommandId,
         called: Box<Command>,
         halt: Halt,
-    ) -> Result<Supply, Box<Detour>> {
-        let answers = match halt {
+    ) -> Result<Supply, Interruption> {
+        match halt {
             Halt::Refused(text) => {
                 core.stats.commands[command.index()].rejected += 1;
-                return Ok(refuse(core, text));
+                Ok(refuse(core, text))
             }
-            Halt::LacksKeys => None,
+            Halt::Undo => {
+                core.scripting.attempt.fail();
+                Err(Interruption::Undo)
+            }
             Halt::Question => {
                 let caller = Caller { db: self.db(core), resp: called.version, ..self.caller };
-                Some(Answers::new(core, command, caller, called.args.clone()))
+                Err(Interruption::Detour(Box::new(Detour::new(core, command, caller, called))))
             }
-        };
-        Err(Box::new(Detour { called, answers }))
-    }
-
-    /// Like [`Run::call`], for a command that has got what it has waited for.
-    #[cold]
-    pub fn end_detour(&mut self, core: &mut Core, detour: Detour) -> Result<Supply, Box<Detour>> {
-        let Detour { mut called, answers } = detour;
-        // The wait is no part of the command's duration.
-        core.stats.last_instant_ns = core.nanos.now_ns();
-        let Some(mut answers) = answers else { return self.call(core, called) };
-        answers.write_reply(core, &mut called.reply);
-        if !core.monitors.is_empty() {
-            monitor::feed(core, &answers.question.as_call(), None);
         }
-        called.was_slow = true;
-        Ok(Supply::Reply(called))
     }
 
     /// The checks of Redis's `scriptCall`, in its order. Returns the slot of the command's keys.
@@ -303,8 +305,13 @@ impl Run {
         if core.active_key_moves().any(|moves| moves.is_written(spec, args)) {
             return refused("-TRYAGAIN the script writes a key that is on its way to another node".to_owned());
         }
-        if self.may_wait && detour::is_question(core, spec) {
-            self.has_left = true;
+        if (self.attempt_slot.is_some() || core.scripting.attempt.is_on()) && !self.fits_attempt(core, spec, args) {
+            self.needs_loan = true;
+            if core.scripting.attempt.is_on() {
+                return Err(Halt::Undo);
+            }
+        }
+        if self.may_wait && detour::is_question(core, spec, args) {
             return Err(Halt::Question);
         }
         let slot = self.place(core, spec, args)?;
@@ -322,6 +329,17 @@ impl Run {
         // Only now: a script whose writes were all refused can still be killed.
         self.has_written |= spec.flags.has(Flags::WRITE);
         Ok(slot)
+    }
+
+    /// Whether an attempt can run this command. If one is running, saves what the command changes. A script with all keys asks
+    /// this too, for its habit.
+    fn fits_attempt(&self, core: &mut Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
+        // A proven script has no such slot. It is in an attempt only as a part of a transaction.
+        let keeps_to =
+            |slot| !matches!(spec.run, Where::OnKeys(_)) || span::of_arguments(spec, args) == Span::Slot(slot);
+        !(self.needs_loan || core.scripting.attempt.has_failed())
+            && self.attempt_slot.is_none_or(keeps_to)
+            && attempt::can_undo(core, self.db(core), spec, args)
     }
 
     fn judge_write(&self, core: &Core, spec: &CommandSpec) -> Result<(), String> {
@@ -354,7 +372,6 @@ impl Run {
         }
         // Of a slot that moves key by key, the script's own keys were looked at before it ran. It may name others, or have removed them.
         let placed = gate::place(core, spec, args, Standing::of_request(client, spec, args)).and_then(|placed| {
-            // Without the keys, the command comes here again.
             if placed.is_slot_open && !core.obeys() && !self.lacks_keys(core, spec, &placed) {
                 routing::judge_call(core, &Caller { db: client.db, ..self.caller }, placed.slot, spec, args)?;
             }
@@ -393,25 +410,34 @@ impl Run {
     }
 
     /// Judges a command that is not about the slot of the declared keys, on a node with several cores.
-    fn check_other_place(&mut self, core: &Core, spec: &CommandSpec, placed: &Placed) -> Result<(), Halt> {
+    fn check_other_place(&self, core: &Core, spec: &CommandSpec, placed: &Placed) -> Result<(), Halt> {
         // These change the slots of the node, which every core must do by itself.
         let drops_slots = placed.place == Place::Every && spec.flags.has(Flags::WRITE) && !flush::drops_all_keys(spec);
         if drops_slots || matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
             return Err(ELSEWHERE.into());
         }
-        self.has_left = true;
-        match self.lacks_keys(core, spec, placed) {
-            false => Ok(()),
-            true if self.may_wait && core.cluster.enabled => Err(Halt::LacksKeys),
-            true => Err(OTHER_CORE.into()),
-        }
+        if self.lacks_keys(core, spec, placed) { Err(OTHER_CORE.into()) } else { Ok(()) }
     }
+}
+
+/// Returns the reply to a command that all cores have answered.
+#[cold]
+pub(super) fn end_detour(core: &mut Core, mut detour: Detour) -> Supply {
+    // The wait is no part of the command's duration.
+    core.stats.last_instant_ns = core.nanos.now_ns();
+    detour.write_reply(core);
+    if !core.monitors.is_empty() {
+        monitor::feed(core, &detour.question.as_call(), None);
+    }
+    detour.called.was_slow = true;
+    Supply::Reply(detour.called)
 }
 
 /// Counts the error of a command that does not run.
 #[cold]
 fn refuse(core: &mut Core, text: String) -> Supply {
     let line = text.strip_prefix('-').map_or_else(|| format!("ERR {text}"), str::to_owned);
+    attempt::note_error(core);
     core.stats.error(line.as_bytes());
     Supply::Refused(text.into_bytes())
 }

@@ -1,91 +1,96 @@
-//! Where a cluster node runs a script whose source does not prove that it keeps to the slot of its declared keys.
+//! Which scripts skip their `attempt`, because it usually fails. A habit only saves time: either way gives the same result.
 //!
-//! Libraries build keys from ARGV, but in a cluster they must keep to one hash tag. So the first calls of such a script get
-//! all keys. If they keep to their slots, the later ones run on the cores of their slots. One that then leaves its slot
-//! takes a `detour`, and from then on the script gets all keys again.
+//! A new script is attempted. If most of its attempts fail, all cores send it to core 0 at once, where one loan serves a whole
+//! pipeline. If most of these calls keep to their slot, it is attempted again.
 
 use super::Scripting;
 use super::detour::ScriptMessage;
-use super::reach::Profile;
 use crate::engine::core::{Core, Effect};
-use crate::engine::spec::CommandSpec;
-use crate::resp::Args;
 use crate::script::Digest;
 
-/// So many calls of a new script get all keys.
-const TRIALS_COUNT: u8 = 3;
+/// A script gets all keys when its failed attempts on one core outnumber the others by this much.
+const FAILURES_MAX: u8 = 32;
+/// It is attempted again when its needless loans outnumber the needed ones by this much.
+const NEEDLESS_LOANS_MAX: u8 = 8;
 
-/// What the calls of a script have shown. It only rises, so the cores agree in whichever order they hear of it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Habit {
-    /// So many calls on this core have kept to their slots.
-    OnTrial(u8),
-    Stays,
-    /// A call has used another slot, or a command about the whole node.
-    Leaves,
+/// What one core knows about the recent calls of a script.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Habit {
+    /// The gate gives the script all keys.
+    pub needs_all_keys: bool,
+    failures_count: u8,
+    needless_loans_count: u8,
+}
+
+/// How a call of a script has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    Committed,
+    Undone,
+    /// It was undone for taking too long, which wastes more than a loan costs.
+    Overdue,
+    /// It had all keys, and an attempt would have failed.
+    NeededLoan,
+    NeedlessLoan,
 }
 
 impl Habit {
-    pub const UNKNOWN: Habit = Habit::OnTrial(0);
-
-    fn after_call(self, has_left: bool) -> Habit {
-        match self {
-            _ if has_left => Habit::Leaves,
-            Habit::OnTrial(count) if count + 1 < TRIALS_COUNT => Habit::OnTrial(count + 1),
-            _ => self.max(Habit::Stays),
+    /// Counts a call. Returns the value that all cores should give `needs_all_keys` now, if the calls speak for one.
+    fn count(&mut self, ending: Ending) -> Option<bool> {
+        match ending {
+            Ending::Committed => self.failures_count = self.failures_count.saturating_sub(1),
+            Ending::Undone => self.failures_count += 1,
+            Ending::Overdue => self.failures_count = FAILURES_MAX,
+            Ending::NeededLoan => self.needless_loans_count = self.needless_loans_count.saturating_sub(1),
+            Ending::NeedlessLoan => self.needless_loans_count += 1,
         }
+        let needs_all_keys = self.failures_count == FAILURES_MAX;
+        // This does not depend on the old value, so cores that disagree about it come to agree.
+        (needs_all_keys || self.needless_loans_count == NEEDLESS_LOANS_MAX).then(|| {
+            *self = Habit { needs_all_keys, ..Habit::default() };
+            needs_all_keys
+        })
     }
 }
 
-/// Whether this is a script that may need all keys although the gate gives it none. Code that this core does not know may
-/// arrive before the request runs.
-#[inline]
-pub fn may_borrow_late(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    spec.runs_script()
-        && core.cluster.enabled
-        && core.scripting.profile_of(spec, args).is_none_or(|profile| profile.is_placed_by_habit(args))
-}
-
-/// Whether this is a script that another call has shown to leave its slot. The gate may not have known that yet.
-#[inline]
-pub fn is_known_to_leave(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    let leaves = |profile: Profile| profile.habit == Habit::Leaves && profile.is_placed_by_habit(args);
-    core.scripting.has_leavers && spec.runs_script() && core.scripting.profile_of(spec, args).is_some_and(leaves)
-}
-
-/// Learns from the call `args`, which has ended, and tells the other cores. `name` is a digest, or that of a function.
-pub(super) fn note_call(core: &mut Core, name: &[u8], is_function: bool, args: &Args<'_>, has_left: bool) {
-    if !core.cluster.enabled || core.facts.cores_count == 1 {
-        return;
-    }
-    let profile = core.scripting.profile_by_name(name, is_function);
-    let Some(Profile { habit: old, .. }) = profile.filter(|profile| profile.is_placed_by_habit(args)) else { return };
-    let habit = old.after_call(has_left);
-    // The core that has sent this call may have evicted the script, and got it anew.
-    let is_loan_needless = habit == Habit::Stays && core.is_borrowing();
-    if habit == old && !is_loan_needless {
-        return;
-    }
-    if habit == Habit::Leaves {
-        let name = String::from_utf8_lossy(name);
-        tracing::debug!("The script {name} has left the slot of its keys. From now on each call of it gets all keys");
-    }
-    core.scripting.note_habit(name, is_function, habit);
-    if habit >= Habit::Stays {
-        core.effects.push(Effect::Script(Box::new(ScriptMessage::Habit { name: name.to_vec(), is_function, habit })));
+/// Counts a call of the script with this digest, and tells the other cores if its habit changes.
+pub(super) fn note_call(core: &mut Core, digest: Digest, ending: Ending) {
+    let profile = core.scripting.cache.profile_mut(digest);
+    if let Some(needs_all_keys) = profile.and_then(|profile| profile.habit.count(ending)) {
+        if needs_all_keys {
+            let name = String::from_utf8_lossy(digest.as_bytes());
+            tracing::debug!("The script {name} often needs more than the slot of its keys. It gets all keys for now");
+        }
+        core.effects.push(Effect::Script(Box::new(ScriptMessage::Habit { digest, needs_all_keys })));
     }
 }
 
 impl Scripting {
-    /// Notes what any core has learned of a script or function, if this core still has that.
-    pub fn note_habit(&mut self, name: &[u8], is_function: bool, habit: Habit) {
-        let profile = match is_function {
-            true => self.libraries.profile_mut(name),
-            false => Digest::named(name).and_then(|digest| self.cache.profile_mut(digest)),
-        };
-        if let Some(profile) = profile {
-            profile.habit = profile.habit.max(habit);
-            self.has_leavers |= habit == Habit::Leaves;
+    /// Takes over the habit that any core has found, if this core still has the script.
+    pub fn set_habit(&mut self, digest: Digest, needs_all_keys: bool) {
+        if let Some(profile) = self.cache.profile_mut(digest) {
+            profile.habit = Habit { needs_all_keys, ..Habit::default() };
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Ending::{Committed, NeededLoan, NeedlessLoan, Overdue, Undone};
+    use super::*;
+
+    /// The first change of a new habit in 1,000 calls that repeat these endings: its call, counted from 1, and its value.
+    fn first_change(endings: &[Ending]) -> Option<(usize, bool)> {
+        let mut habit = Habit::default();
+        (1..=1000).zip(endings.iter().cycle()).find_map(|(number, ending)| Some((number, habit.count(*ending)?)))
+    }
+
+    #[test]
+    fn a_habit_changes_only_if_most_calls_speak_against_it() {
+        assert_eq!(first_change(&[Undone, NeededLoan]), Some((63, true)));
+        assert_eq!(first_change(&[Undone, NeededLoan, Committed]), None);
+        assert_eq!(first_change(&[Committed, Overdue]), Some((2, true)));
+        assert_eq!(first_change(&[NeedlessLoan]), Some((8, false)));
+        assert_eq!(first_change(&[NeedlessLoan, NeededLoan]), None);
     }
 }

@@ -87,11 +87,6 @@ impl Libraries {
         Some(library.profiles[index])
     }
 
-    pub(super) fn profile_mut(&mut self, function: &[u8]) -> Option<&mut Profile> {
-        let (name, index) = self.by_function.get(&function.to_ascii_lowercase())?;
-        Some(&mut self.by_name.get_mut(name)?.profiles[*index])
-    }
-
     #[inline]
     fn locate(&self, function: &[u8]) -> Option<(&Library, usize)> {
         let found = self.by_function.get(function).or_else(|| self.by_function.get(&function.to_ascii_lowercase()));

@@ -1,7 +1,7 @@
 //! EVAL, FCALL and their like: which scripts and libraries there are, and how one runs among the other commands of its core.
 //!
-//! The way of a script: the gate sends EVAL to the core that owns its keys (the first core if it has none, or may use any key:
-//! see `reach` and `habits`), whose handler has the engine of that core run it (`script`). Every command that the script calls is
+//! The way of a script: the gate sends EVAL to the core that owns its keys, or to core 0 if it may use any key (`reach`). Without
+//! a proof that it keeps to these keys it runs as an `attempt`, which can be undone. Every command that the script calls is
 //! judged and run in `call` as one of its client's would be, and answered to the script. What all of them have changed is one unit of the
 //! journal, so that replicas and files get the effects of the script, whole, and never the script.
 //!
@@ -12,8 +12,10 @@
 //! Every core has a machine of its own, made when it first runs a script, and copies of the node's scripts (`cache`) and
 //! libraries (`libraries`). A core compiles a script or library when it first runs it.
 
+pub mod attempt;
 pub mod cache;
 mod call;
+mod changed_parts;
 pub mod detour;
 pub mod habits;
 pub mod libraries;
@@ -23,6 +25,7 @@ pub mod reach;
 pub mod replayed;
 pub mod run;
 
+use attempt::Attempt;
 use cache::ScriptCache;
 use libraries::Libraries;
 use machine::Machines;
@@ -55,8 +58,7 @@ pub struct Scripting {
     transaction: Option<Busy>,
     /// How many questions the scripts of this core have asked other cores.
     questions_count: u64,
-    /// Some script has ever had the habit of leaving its slot.
-    has_leavers: bool,
+    pub attempt: Attempt,
     /// The runtime can take the reply to the script that is about to run later.
     pub may_park: bool,
     /// That script is part of a transaction that has changed data.

@@ -12,7 +12,7 @@
 //! Until the script ends, no key of any core expires or is evicted, and FLUSHALL waits. So does what a replica is sent by its primary.
 
 use super::run::{Came, Failure, Script, now_us, reply_of};
-use super::{Running, Scripting, habits};
+use super::{Running, Scripting};
 use crate::base::clock::UnixMillis;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::Slot;
@@ -66,13 +66,8 @@ impl Parked {
         self.patience == Patience::Over
     }
 
-    fn awaits_keys(&self) -> bool {
-        self.killed.is_none() && self.script.detour.as_ref().is_some_and(|detour| detour.answers.is_none())
-    }
-
     fn awaits_answers(&self) -> bool {
-        let answers = self.script.detour.as_ref().and_then(|detour| detour.answers.as_ref());
-        self.killed.is_none() && answers.is_some_and(|answers| !answers.are_complete())
+        self.killed.is_none() && self.script.detour.as_ref().is_some_and(|detour| !detour.has_all_answers())
     }
 
     /// Returns when the slice ends that begins now.
@@ -109,7 +104,6 @@ impl Parked {
             is_half_done: (self.script.run.is_half_done() || !self.is_slow()) && self.killed != Some(GIVEN_UP),
             is_transaction: false,
             is_slow: self.is_slow(),
-            awaits_keys: self.awaits_keys(),
             client_id: self.caller.client.id,
             lenders: self.lenders,
         }
@@ -123,8 +117,6 @@ pub struct Busy {
     is_half_done: bool,
     is_transaction: bool,
     is_slow: bool,
-    /// It waits for a late loan.
-    awaits_keys: bool,
     client_id: u64,
     lenders: CoreSet,
 }
@@ -192,20 +184,10 @@ impl Scripting {
         self.parked.as_ref().is_some_and(|parked| parked.script.detour.is_some())
     }
 
-    /// Whether this core's script waits for a late loan.
-    pub fn awaits_keys(&self) -> bool {
-        self.parked.as_deref().is_some_and(Parked::awaits_keys)
-    }
-
-    /// Whether that of another core does.
-    pub fn awaits_keys_elsewhere(&self) -> bool {
-        self.busy_elsewhere.iter().any(|(_, busy)| busy.awaits_keys)
-    }
-
     /// Takes a core's answer to the question with this number, if a script still waits for it.
     pub fn add_answer(&mut self, from: CoreId, number: u64, share: Share) {
-        if let Some(answers) = self.parked.as_mut().and_then(|parked| parked.script.detour.as_mut()?.answers.as_mut()) {
-            answers.add(from, number, share);
+        if let Some(detour) = self.parked.as_mut().and_then(|parked| parked.script.detour.as_mut()) {
+            detour.add_answer(from, number, share);
         }
     }
 
@@ -249,7 +231,6 @@ impl Core {
             is_half_done,
             is_transaction: true,
             is_slow: self.scripting.is_any_slow(),
-            awaits_keys: false,
             client_id,
             lenders,
         });
@@ -307,17 +288,12 @@ impl Core {
     /// over. That may take seconds, a pause that a client asks for any time: that one does not hold it.
     pub fn has_script_to_go_on_with(&self) -> bool {
         let Some(parked) = self.scripting.parked.as_deref() else { return false };
-        // A late borrower lets every script end that can do so without its keys.
-        let gives_way = parked.awaits_keys() && self.scripting.all_busy().any(|busy| !busy.awaits_keys);
         // In a transaction, what stands behind it may write.
         let only_reads = parked.script.run.only_reads() && !parked.caller.must_not_wait;
-        // The handover waits for a half-done script, and for a suspended transaction that may write. A failover also waits
-        // for a late borrower, and so for this script. A migration may have passed this core already.
-        let follows = |busy: Busy| busy.is_transaction || busy.awaits_keys && self.migration.held.is_none();
-        let is_awaited =
-            parked.busy().is_half_done || self.scripting.all_busy().any(|busy| busy.is_half_done && follows(busy));
-        !(gives_way || parked.awaits_answers())
-            && (parked.killed.is_some() || only_reads || is_awaited || !self.is_handing_over())
+        // The handover waits for a half-done script, and for a suspended transaction that may write.
+        let is_awaited = parked.busy().is_half_done
+            || self.scripting.all_busy().any(|busy| busy.is_half_done && busy.is_transaction);
+        !parked.awaits_answers() && (parked.killed.is_some() || only_reads || is_awaited || !self.is_handing_over())
     }
 
     /// The script that has just been parked is to be answered under this number.
@@ -330,8 +306,7 @@ impl Core {
     /// The cores whose keys the parked script needs for its next slice, and which this core does not have now.
     pub fn lenders_of_parked_script(&self) -> CoreSet {
         let parked = self.scripting.parked.as_deref().filter(|parked| parked.killed != Some(GIVEN_UP));
-        let needed = |parked: &Parked| if parked.awaits_keys() { self.slot_cores() } else { parked.lenders };
-        parked.map_or_else(CoreSet::default, needed).without(loans::here(self))
+        parked.map_or_else(CoreSet::default, |parked| parked.lenders).without(loans::here(self))
     }
 
     /// Whether a script of this client has been running for too long, and may use keys of this core.
@@ -401,9 +376,6 @@ impl Core {
         let Some(mut parked) = self.scripting.parked.take() else { return };
         let supply = parked.killed.map_or(Supply::GoOn, |text| Supply::Kill(text.to_vec()));
         let until_us = (parked.killed.is_none() && stretch == Stretch::Slice).then(|| parked.begin_slice());
-        if parked.awaits_keys() {
-            parked.lenders = loans::lenders(self).collect();
-        }
         self.set_time_of_keys(parked.time_of_keys);
         self.keyspace.expire_as_of(parked.expiry_time);
         let was_held = self.journal.hold();
@@ -424,7 +396,6 @@ impl Core {
             Came::ToAnEnd(outcome) => {
                 let Parked { script, running, caller, sequence, killed, .. } = *parked;
                 let Script { machine, run, .. } = script;
-                habits::note_call(self, &running.name, running.is_function, &running.words.as_args(), run.has_left);
                 // A script that has changed nothing can be sent again when the new data are there.
                 let can_retry = !run.is_half_done() && (self.disk.loading || self.replication.role.is_replica());
                 self.scripting.put_back(machine);

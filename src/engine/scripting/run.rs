@@ -1,12 +1,14 @@
 //! Driving the engine: a job is begun, what it demands is done, until it is done itself.
 
 use super::Running;
+use super::attempt::{self, Held};
 use super::cache::NO_SCRIPT;
-use super::call::Run;
+use super::call::{self, Interruption, Run};
 use super::detour::{Detour, ScriptMessage};
-use super::habits;
+use super::habits::{self, Ending};
 use super::machine::Interpreter;
-use super::reach::Profile;
+use super::reach;
+use crate::base::slot::Slot;
 use crate::base::user_data;
 use crate::engine::client::Caller;
 use crate::engine::context::Context;
@@ -14,7 +16,7 @@ use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::execute;
 use crate::resp::{Args, ArgsBuf, ReplyBuffer};
-use crate::script::{Demand, Engine, FunctionFlags, Job, Outcome, ReplyFormat, Supply};
+use crate::script::{Demand, Digest, Engine, FunctionFlags, Job, Outcome, ReplyFormat, Supply};
 
 /// How long the code of a library may run (FUNCTION LOAD).
 const LOAD_LIMIT_US: u64 = 500_000;
@@ -24,6 +26,9 @@ const COMPILE_LIMIT_US: u64 = 5_000_000;
 const CODE_BYTES_PER_US: u64 = 4;
 
 const REPLACED: CommandError = CommandError::text_static("TRYAGAIN the function was replaced while the request waited");
+
+/// Ends a script whose attempt has failed. No client sees it.
+const UNDONE: &[u8] = b"The script runs again with all keys";
 
 /// How a script is to be run.
 pub struct Order<'a> {
@@ -57,7 +62,10 @@ pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
     let outcome = loop {
         supply = match machine.engine.resume(supply) {
             Demand::Done { outcome, .. } => break outcome,
-            Demand::Log { level, line } => log(level, &line),
+            Demand::Log { level, line } => {
+                log(level, &line);
+                Supply::GoOn
+            }
             Demand::Tick if !obeys && is_late() => Supply::Kill(timeout.to_vec()),
             Demand::Tick => Supply::GoOn,
             Demand::Call(_) | Demand::Check(_) => Supply::Refused(b"there are no commands here".to_vec()),
@@ -76,7 +84,8 @@ pub(super) fn now_us() -> u64 {
     crate::base::clock::monotonic_us()
 }
 
-fn log(level: u8, line: &[u8]) -> Supply {
+/// Writes a line of `redis.log`. Its level goes from 0 (debug) to 3 (warning).
+pub(super) fn log(level: u8, line: &[u8]) {
     let line = user_data::text(line);
     match level {
         0 => tracing::trace!("{line}"),
@@ -84,7 +93,6 @@ fn log(level: u8, line: &[u8]) -> Supply {
         2 => tracing::info!("{line}"),
         _ => tracing::warn!("{line}"),
     }
-    Supply::GoOn
 }
 
 /// How far a script has come.
@@ -111,10 +119,10 @@ impl Script {
         let came = match (self.detour.take(), supply) {
             (None, supply) => self.serve(core, supply, until_us),
             (Some(_), Supply::Kill(text)) => self.kill_in_call(&text),
-            (Some(detour), _) => match self.run.end_detour(core, *detour) {
-                Ok(supply) => self.serve(core, supply, until_us),
-                Err(detour) => self.begin_detour(core, detour),
-            },
+            (Some(detour), _) => {
+                let supply = call::end_detour(core, *detour);
+                self.serve(core, supply, until_us)
+            }
         };
         if !was_held {
             core.journal.end_transaction();
@@ -131,7 +139,17 @@ impl Script {
         loop {
             supply = match self.machine.engine.resume(supply) {
                 Demand::Done { outcome, .. } => break Came::ToAnEnd(outcome),
-                Demand::Log { level, line } => log(level, &line),
+                Demand::Log { level, line } => {
+                    match core.scripting.attempt.is_on() {
+                        true => attempt::hold(core, Held::Log { level, line }),
+                        false => log(level, &line),
+                    }
+                    Supply::GoOn
+                }
+                Demand::Tick if core.scripting.attempt.is_overdue() => {
+                    core.scripting.attempt.fail();
+                    Supply::Kill(UNDONE.to_vec())
+                }
                 Demand::Tick => match until_us {
                     Some(until_us) if now_us() >= until_us && self.run.may_be_suspended(core) => {
                         if self.run.is_half_done() {
@@ -147,7 +165,8 @@ impl Script {
                 Demand::Check(args) => self.run.check(core, &args),
                 Demand::Call(command) => match self.run.call(core, command) {
                     Ok(supply) => supply,
-                    Err(detour) => break self.begin_detour(core, detour),
+                    Err(Interruption::Detour(detour)) => break self.begin_detour(core, detour),
+                    Err(Interruption::Undo) => break self.kill_in_call(UNDONE),
                 },
             };
         }
@@ -156,21 +175,19 @@ impl Script {
     #[cold]
     fn begin_detour(&mut self, core: &mut Core, detour: Box<Detour>) -> Came {
         core.journal.put_unit_aside();
-        if let Some(answers) = &detour.answers {
-            core.effects.push(Effect::Script(Box::new(ScriptMessage::Question(answers.question.clone()))));
-        }
+        core.effects.push(Effect::Script(Box::new(ScriptMessage::Question(detour.question.clone()))));
         self.detour = Some(detour);
         Came::ThisFar
     }
 
-    /// Only a tick can kill a script. Until the next one, its calls fail.
+    /// Only a tick can kill a script. Until the next one, its calls fail, and it logs nothing.
     #[cold]
     fn kill_in_call(&mut self, text: &[u8]) -> Came {
         let mut supply = Supply::Refused(text.to_vec());
         loop {
             supply = match self.machine.engine.resume(supply) {
                 Demand::Done { outcome, .. } => break Came::ToAnEnd(outcome),
-                Demand::Log { level, line } => log(level, &line),
+                Demand::Log { .. } => Supply::GoOn,
                 Demand::Tick => Supply::Kill(text.to_vec()),
                 Demand::Call(_) | Demand::Check(_) => Supply::Refused(text.to_vec()),
             };
@@ -181,54 +198,83 @@ impl Script {
 /// Runs a script for a client, and writes its reply unless it is parked.
 ///
 /// # Errors
-/// Why it may not run.
+/// Why it may not run, or [`CommandError::Undone`].
 pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<(), CommandError> {
-    if cx.core.are_slots_spread() && !cx.core.has_all_keys() {
-        check_place(cx.core, args, &order)?;
-    }
-    let run = Run::begin(cx, &order)?;
+    let unproven = match cx.core.are_slots_spread() && !cx.core.obeys() {
+        true => unproven_slot(cx, args, &order)?,
+        false => None,
+    };
+    let run = Run::begin(cx, &order, unproven.map(|(_, slot)| slot))?;
     // The commands of the script say what is recorded of it.
     cx.data().journal_nothing();
     let Order { job, name, is_function, .. } = order;
     let core = &mut *cx.core;
-    let may_park = core.scripting.may_park && core.config.busy_reply_threshold > 0;
     let mut script = Script { machine: take_machine(core)?, run, detour: None };
+    let is_own_attempt = unproven.is_some() && attempt::lacks_keys(core) && !core.scripting.attempt.is_on();
+    if is_own_attempt {
+        attempt::begin(core, cx.caller.tracks);
+    }
+    let may_park = core.scripting.may_park && core.config.busy_reply_threshold > 0 && !core.scripting.attempt.is_on();
     let begun_us = now_us();
     let until_us = may_park.then(|| begun_us.saturating_add(core.config.busy_reply_threshold.saturating_mul(1000)));
     let came = script.go_on(core, Supply::Start(Box::new(job)), until_us);
-
-    match came {
-        Came::ToAnEnd(outcome) => {
-            core.scripting.put_back(script.machine);
-            habits::note_call(core, name, is_function, args, script.run.has_left);
-            script.run.end(core);
-            let mut reply = reply_of(core, &cx.caller, outcome).map_err(|failure| {
-                cx.is_error_counted = failure.is_counted;
-                failure.error
-            })?;
-            cx.reply.append(&mut reply);
-        }
-        Came::ThisFar => {
-            let running = Running { name: name.to_vec(), is_function, words: ArgsBuf::from(args), begun_us };
-            super::parked::park(core, cx.caller, script, running, until_us);
-        }
+    if let Some((digest, _)) = unproven {
+        habits::note_call(core, digest, ending_of(core, &script.run, begun_us));
     }
+    let Came::ToAnEnd(outcome) = came else {
+        let running = Running { name: name.to_vec(), is_function, words: ArgsBuf::from(args), begun_us };
+        super::parked::park(core, cx.caller, script, running, until_us);
+        return Ok(());
+    };
+    core.scripting.put_back(script.machine);
+    script.run.end(core);
+    let has_failed = core.scripting.attempt.has_failed();
+    if is_own_attempt {
+        attempt::end(core);
+    }
+    if has_failed {
+        return Err(CommandError::Undone);
+    }
+    let mut reply = reply_of(core, &cx.caller, outcome).map_err(|failure| {
+        cx.is_error_counted = failure.is_counted;
+        failure.error
+    })?;
+    cx.reply.append(&mut reply);
     Ok(())
 }
 
-/// Keeps a script that needs all keys from beginning without them. The gate has not seen such code: it has arrived while
-/// the request was under way.
-fn check_place(core: &Core, args: &Args<'_>, order: &Order<'_>) -> Result<(), CommandError> {
+/// The digest and the slot of a script that can be attempted, and has no proof that it keeps to that slot.
+///
+/// # Errors
+/// The script needs all keys, but this core lacks them and cannot attempt it. The gate has not seen such code: it has arrived
+/// while the request was under way.
+fn unproven_slot(cx: &Context<'_>, args: &Args<'_>, order: &Order<'_>) -> Result<Option<(Digest, Slot)>, CommandError> {
+    let core = &*cx.core;
     let profile = core.scripting.profile_by_name(order.name, order.is_function);
-    let is_cluster = core.cluster.enabled;
-    let needs_all_keys = |profile: Profile| {
-        profile.leaves_declared_slots(args, is_cluster) && !(is_cluster && profile.is_placed_by_habit(args))
-    };
-    match profile.is_some_and(needs_all_keys) && !core.obeys() {
-        false => Ok(()),
-        true if order.is_function => Err(REPLACED),
+    if !profile.is_some_and(|profile| profile.leaves_declared_slots(args, core.cluster.enabled)) {
+        return Ok(None);
+    }
+    let digest = Digest::named(order.name).filter(|_| !order.is_function);
+    let unproven = digest.zip(reach::declared_slot(args));
+    // A transaction begins its attempt before its first command.
+    let can_attempt = unproven.is_some() && (core.scripting.attempt.is_on() || !cx.caller.must_not_wait);
+    match can_attempt || core.has_all_keys() {
+        true => Ok(unproven),
+        false if order.is_function => Err(REPLACED),
         // That was true when the request arrived.
-        true => Err(NO_SCRIPT),
+        false => Err(NO_SCRIPT),
+    }
+}
+
+/// What a script that has just ended or stopped shows of its habit. It began at `begun_us`.
+fn ending_of(core: &Core, run: &Run, begun_us: u64) -> Ending {
+    let is_slow = || now_us().saturating_sub(begun_us) >= attempt::duration_max_us(&core.config);
+    match core.scripting.attempt.is_on() {
+        true if !core.scripting.attempt.has_failed() => Ending::Committed,
+        true if is_slow() => Ending::Overdue,
+        true => Ending::Undone,
+        false if run.needs_loan || is_slow() => Ending::NeededLoan,
+        false => Ending::NeedlessLoan,
     }
 }
 

@@ -17,6 +17,7 @@ use super::execute::Call;
 use super::keys;
 use super::memory_limit;
 use super::pubsub::Delivery;
+use super::scripting::attempt::{self, Held};
 use super::spec::{Flags, Group};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -88,9 +89,17 @@ pub fn remember(core: &mut Core, call: &Call<'_>) {
     }
     let (db, client) = (usize::from(call.caller.db), call.caller.client);
     let _ = keys::for_each_key(spec, &call.args, &mut |key| {
-        core.keyspace.add_reader(db, Key::new(key), client);
+        match core.scripting.attempt.is_on() {
+            true => attempt::hold(core, Held::Read { db, key: key.into(), client }),
+            false => add_reader(core, db, key, client),
+        }
         Ok(())
     });
+}
+
+/// Remembers that a client has read a key of this core.
+pub(super) fn add_reader(core: &mut Core, db: usize, key: &[u8], client: ClientRef) {
+    core.keyspace.add_reader(db, Key::new(key), client);
     limit(core);
 }
 

@@ -39,7 +39,7 @@ use super::flushed::FlushedTables;
 use super::garbage::{Disposal, Garbage};
 use super::maintenance::slot_of;
 use super::table::{EntryPlace, KeyHash, SlotTable, Visited};
-use super::{Keyspace, Value};
+use super::{Keyspace, Value, undo};
 use crate::base::clock::UnixMillis;
 use crate::base::slot::{Slot, SlotSet};
 
@@ -411,11 +411,14 @@ impl Keyspace {
         }
     }
 
-    /// An entry in its table is about to change: a snapshot that has yet to see it sees it now.
+    /// An entry in its table is about to change: a snapshot that has yet to see it sees it now. So does the undo log.
     #[inline]
     pub(super) fn keep(&mut self, db: usize, slot: Slot, place: EntryPlace) {
         if self.snapshot.walk.is_some() {
             self.keep_in_place(db, slot, place);
+        }
+        if self.undo.is_some() {
+            undo::save_changing(self, db, slot, place);
         }
     }
 
@@ -467,7 +470,11 @@ impl Keyspace {
     /// Removes an entry from its table, and frees it.
     #[inline]
     pub(super) fn discard(&mut self, db: usize, slot: Slot, place: EntryPlace, disposal: Disposal) {
-        let entry = self.databases[db].edit(slot.index(), |table| table.remove(place));
+        let mut entry = self.databases[db].edit(slot.index(), |table| table.remove(place));
+        if self.undo.is_some() {
+            self.keep_removed(db, slot, &mut entry);
+            return undo::save_removed(self, db, slot, entry, disposal);
+        }
         self.dispose(db, slot, entry, disposal);
     }
 
@@ -476,6 +483,9 @@ impl Keyspace {
     pub(super) fn cut_out(&mut self, db: usize, slot: Slot, place: EntryPlace) -> EntryBox {
         let mut entry = self.databases[db].edit(slot.index(), |table| table.remove(place));
         self.keep_removed(db, slot, &mut entry);
+        if self.undo.is_some() {
+            undo::save_moved(self, db, slot, &mut entry);
+        }
         entry
     }
 
@@ -483,6 +493,9 @@ impl Keyspace {
     #[inline]
     pub(super) fn put_in(&mut self, db: usize, slot: Slot, hash: u64, mut entry: EntryBox) -> EntryPlace {
         entry.set_cut(self.snapshot.parity);
+        if let Some(log) = &mut self.undo {
+            undo::save_missing(log, db, slot, hash, entry.borrow().key());
+        }
         let hasher = &self.hasher;
         self.databases[db].edit(slot.index(), |table| table.insert(hash, entry, hasher))
     }

@@ -56,6 +56,17 @@ pub struct Log {
     idempotency: Option<Box<Idempotency>>,
 }
 
+/// A copy of the nodes and counters that one XADD or XTRIM may change.
+pub struct LogEnds {
+    nodes: Vec<(StreamId, Node)>,
+    /// The id of the last node. Later nodes are new.
+    last_node_id: Option<StreamId>,
+    length: u64,
+    first_id: StreamId,
+    last_id: StreamId,
+    entries_added: u64,
+}
+
 /// An entry where it lies.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
@@ -296,6 +307,45 @@ impl Log {
             }
         }
         ids
+    }
+
+    /// Copies what changes if an entry is added (`is_adding`), and the stream is then trimmed to `length_max` entries.
+    /// `None` if that would remove more nodes than can be copied quickly.
+    pub fn save_ends(&self, is_adding: bool, length_max: u64, keeps_nodes_whole: bool) -> Option<LogEnds> {
+        const COPIED_NODES_MAX: usize = 256;
+        let mut nodes = Vec::new();
+        let mut excess_count = (self.length + u64::from(is_adding)).saturating_sub(length_max);
+        for (id, node) in self.nodes.iter() {
+            if excess_count == 0 || keeps_nodes_whole && node.live() > excess_count {
+                break;
+            }
+            if nodes.len() == COPIED_NODES_MAX {
+                return None;
+            }
+            nodes.push((id, node.clone()));
+            excess_count = excess_count.saturating_sub(node.live());
+        }
+        let last = self.nodes.at_or_before(StreamId::MAX).and_then(|place| self.nodes.get(place));
+        nodes.extend(last.filter(|_| is_adding).map(|(id, node)| (id, node.clone())));
+        let Log { length, first_id, last_id, entries_added, .. } = *self;
+        Some(LogEnds { nodes, last_node_id: last.map(|(id, _)| id), length, first_id, last_id, entries_added })
+    }
+
+    /// Returns to the state of [`Log::save_ends`].
+    pub fn restore_ends(&mut self, ends: LogEnds) {
+        while self.nodes.last_mut().is_some_and(|(id, _)| Some(id) > ends.last_node_id) {
+            self.nodes.pop_last();
+        }
+        for (id, old) in ends.nodes {
+            match self.nodes.at_or_before(id).and_then(|place| self.nodes.get_mut(place)) {
+                Some((found_id, node)) if found_id == id => *node = old,
+                _ => _ = self.nodes.insert(id, old),
+            }
+        }
+        self.length = ends.length;
+        self.first_id = ends.first_id;
+        self.last_id = ends.last_id;
+        self.entries_added = ends.entries_added;
     }
 
     fn find_first(&mut self) {

@@ -22,7 +22,7 @@ mod tests;
 pub use groups::{Consumer, ConsumerId, Group, Groups, Pending, Referrers};
 pub use id::{IdText, StreamId};
 pub use idempotency::{Idempotency, Producer, Retention, id_of_content};
-pub use log::{Entry, Log, NODE_BYTES_MAX, NodeLimits, Threshold, Trim};
+pub use log::{Entry, Log, LogEnds, NODE_BYTES_MAX, NodeLimits, Threshold, Trim};
 pub use node::Fields;
 
 /// A stream. It stays a value when it has no entries: its last id and its groups still count.

@@ -142,6 +142,7 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     counter("all_keys_requests_total", field("all_keys_requests"), "Requests that may need keys of several cores."),
     counter("all_keys_stops_total", field("all_keys_stops"), "How often all cores have lent their keys for a request."),
+    counter("script_reruns_total", field("script_reruns"), "Scripts that were undone and run again with all keys."),
     counter("key_loans_total", field("key_loans"), "How often a core has borrowed the keys of others."),
     counter("active_cores_changes_total", field("active_cores_changes"), "Changes of the number of active cores."),
     counter("relocated_slots_total", field("slots_relocated"), "Slots that have moved to another core."),

@@ -3,7 +3,6 @@
 //! Other cores have run earlier or later requests of the same connection, or other parts of the same request. So such a
 //! request keeps its place in the order: no later request uses this core's keys before it, and the watermark stays below
 //! it. That is rare: no core pins requests while a script is suspended, or from before keys are locked (`precautions`).
-//! Only a script with a late loan (`engine::scripting::detour`) passes them, on all cores at once.
 
 use std::collections::VecDeque;
 
@@ -37,8 +36,6 @@ pub struct Backlog {
     script_ns: Option<u64>,
     /// The number before those of all these requests. `u64::MAX` if there are none.
     limit_ns: u64,
-    /// The number behind the last late loan. Requests with a lower one take effect there.
-    floor_ns: u64,
     /// The core's place in the order, to which it returns when it has run them.
     pub place_ns: u64,
 }
@@ -50,7 +47,6 @@ impl Default for Backlog {
             clients: HashSet::default(),
             script_ns: None,
             limit_ns: u64::MAX,
-            floor_ns: 0,
             place_ns: 0,
         }
     }
@@ -75,20 +71,6 @@ impl Backlog {
         self.update_limit();
     }
 
-    /// Moves the waiting requests to the number `ns`, which nothing else has.
-    pub fn postpone(&mut self, ns: u64) {
-        self.floor_ns = ns;
-        self.update_limit();
-    }
-
-    /// Where a request takes effect. Those that all cores have postponed keep their order, unless they are seconds old.
-    fn place_of(&self, timestamp: Timestamp) -> Timestamp {
-        match self.floor_ns.saturating_sub(timestamp.ns) {
-            0 => timestamp,
-            age_ns => Timestamp { ns: self.floor_ns, step: u32::MAX - u32::try_from(age_ns).unwrap_or(u32::MAX) },
-        }
-    }
-
     /// Keeps the place of a pinned request if its script has just been suspended.
     #[inline]
     pub fn note_pinned_script(&mut self, core: &Core, ns: u64) {
@@ -103,7 +85,7 @@ impl Backlog {
             self.clients = HashSet::default();
         }
         let first_ns = self.script_ns.or(self.queue.front().map(|first| first.timestamp.ns));
-        self.limit_ns = first_ns.map_or(u64::MAX, |first_ns| first_ns.max(self.floor_ns) - 1);
+        self.limit_ns = first_ns.map_or(u64::MAX, |first_ns| first_ns - 1);
     }
 }
 
@@ -143,10 +125,10 @@ impl CoreServer {
             // It has waited for slow work.
             self.core.order_time.iter_mut().for_each(|time| time.pass(self.core.clock.unix()));
             self.enter_time(ns, true);
-            self.enter(self.backlog.place_of(first.timestamp), first.part_of);
+            self.enter(first.timestamp, first.part_of);
             self.run_pinned(first);
             if self.backlog.queue.front().is_none_or(|next| next.timestamp.ns != ns) {
-                self.end_parts(ns.max(self.backlog.floor_ns));
+                self.end_parts(ns);
             }
         }
         self.backlog.update_limit();

@@ -156,8 +156,8 @@ impl CoreServer {
         while self.core.has_half_done_script() && has_keys(&self.core) && !self.core.scripting.is_on_detour() {
             self.run_script(Stretch::ToItsEnd);
         }
-        if self.core.scripting.is_on_detour() && has_keys(&self.core) || self.core.scripting.awaits_keys() {
-            // Core 0 has lent it nothing, and may not know of it. At least the data and the journal must agree.
+        if self.core.scripting.is_on_detour() && has_keys(&self.core) {
+            // It cannot end here. At least the data and the journal must agree.
             self.core.journal.record_unit_aside();
         }
     }

@@ -8,7 +8,7 @@ use super::routing::{self, Request, enter_lane};
 use super::waits::Until;
 use super::way::{Runner, Way};
 use super::work::Work;
-use super::{CoreServer, PREFETCH_MIN, splitting, tick};
+use super::{CoreServer, PREFETCH_MIN, reruns, splitting, tick};
 use crate::base::assertions::test_assert;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -368,6 +368,10 @@ impl CoreServer {
                     (!call.caller.is_import, follows_writes);
                 execute::run(&mut self.core, call, &mut reply);
                 (self.core.scripting.may_park, self.core.scripting.follows_writes) = (false, false);
+                if self.core.scripting.attempt.take_undone() {
+                    let (call, peer) = (Box::new(OwnedCall::new(call)), peer.cloned().map(Box::new));
+                    return reruns::begin(self, Work::Call { call, sequence, peer });
+                }
                 !self.core.has_parked_script()
             } else if matches!(spec.run, Run::OnEveryCore { .. }) {
                 execute::run_alone(&mut self.core, call, &mut reply);

@@ -8,7 +8,7 @@ use super::at_barrier::Amid;
 use super::message::Message;
 use super::way::{self, Runner};
 use super::work::Work;
-use super::{CoreServer, routing};
+use super::{CoreServer, reruns, routing};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::commands::replication::upstream;
@@ -84,6 +84,7 @@ impl CoreServer {
             command: call.command,
             spelling: call.args[0].try_into().unwrap_or(*b"exec"),
             uses_client: Exec::needs_client(&transaction.queue),
+            may_be_undone: transactions::may_be_undone(core, &transaction.queue),
             queue: transaction.queue,
             guest: None,
             watch_cores: watched,
@@ -159,6 +160,9 @@ impl CoreServer {
                 Ran::ToItsEnd
             }
         };
+        if ran == Ran::Undone {
+            return reruns::begin(self, Work::Exec { exec, sequence });
+        }
         self.after_exec_step(
             RunningExec { exec, target, reply, scope, lenders: loans::lenders_for_script(&self.core) },
             ran,

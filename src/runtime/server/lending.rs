@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use super::CoreServer;
 use super::input::InputRun;
 use super::message::Departure;
+use super::reruns::{self, Reruns};
 use super::waits::Until;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
@@ -49,6 +50,7 @@ pub struct Lending {
     is_for_stream: bool,
     /// When this core came to the last hand-over.
     pub arrived_at: Option<Clock>,
+    pub reruns: Reruns,
 }
 
 impl Lending {
@@ -110,6 +112,7 @@ impl CoreServer {
     /// Sends the collected envelopes, and then asks for a loan if one is wanted.
     #[inline]
     pub(super) fn end_pass(&mut self) {
+        reruns::report_ended(self);
         self.send_envelopes();
         if self.wants_loan() && !(self.mesh.loans.is_asking() || self.mesh.loans.is_waiting()) {
             self.ask_for_loan();
@@ -142,14 +145,6 @@ impl CoreServer {
         if is_new {
             self.lending.arrived_at = Some(self.core.clock);
             self.enter_place(stamp, false);
-            let may_be_late = self.core.scripting.awaits_keys_elsewhere();
-            if may_be_late && self.core.scripting.awaits_keys() && self.mesh.loans.is_lender(&handover) {
-                // The borrower's script may build on what this core's has written.
-                self.core.journal.record_unit_aside();
-            }
-            if may_be_late || self.core.scripting.awaits_keys() {
-                self.backlog.postpone(stamp + 2);
-            }
             // What this core has done so far must reach the others before anything that the borrower does.
             self.send_all();
             if self.core.config.cluster_enabled {
@@ -208,6 +203,7 @@ impl CoreServer {
             if !lenders.is_empty() {
                 loans = loans::end(&mut self.core);
             }
+            reruns::report_ended(self);
             // Before the lenders go on, so that nobody sees the keys without what else their requests have done.
             self.send_all();
         }
@@ -227,7 +223,6 @@ impl CoreServer {
         self.carry_out_effects();
         if self.lending.is_for_slice && self.core.lenders_of_parked_script().is_empty() {
             let holds_requests = self.core.scripting.holds_requests();
-            self.core.stats.all_keys_stops += u64::from(self.core.scripting.awaits_keys() && !is_for_all);
             self.lending.is_slice_due = false;
             self.resume_script();
             if holds_requests {

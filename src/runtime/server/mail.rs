@@ -8,7 +8,7 @@ use super::limits::evict_client;
 use super::message::Message;
 use super::replies::replies_at_once;
 use super::work::Work;
-use super::{CoreServer, PREFETCH_MIN, resting};
+use super::{CoreServer, PREFETCH_MIN, reruns, resting};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::timestamp::{PartOf, Timestamp};
@@ -159,6 +159,8 @@ impl CoreServer {
                 self.core.stats.requests_for_others += u64::from(work.target().is_some() && from != self.core.id);
                 self.admit(work, false);
             }
+            Message::Rerun(work) => reruns::on_received(self, from, work),
+            Message::RerunEnded(client) => reruns::on_ended(self, client),
             Message::ToMerge(_) | Message::CatchUp(_) => unreachable!("these are sent with a place"),
             Message::Listener { client_id, is_listener } => self.listeners.set(client_id, is_listener),
             Message::Listeners(copy) => self.take_listeners(from, copy),
@@ -356,6 +358,7 @@ impl CoreServer {
             || core.keyspace.is_in_snapshot()
             || self.waits.has_any_foreign()
             || self.lending.has_work()
+            || self.lending.reruns.is_any_awaited()
             || loans::has_ties(core)
             || self.may_slow_writers();
         checked_version == self.mesh.state_version() && !(late::has_own_objections(core) || may_wait)

@@ -54,6 +54,9 @@ pub enum Departure {
 pub enum Message {
     /// A request, a transaction or a share to run.
     Work(Work),
+    /// Work whose attempt the sender has undone. Core 0 runs it with all keys, and sends `RerunEnded`.
+    Rerun(Work),
+    RerunEnded(ClientRef),
     /// The sender's share of a command that the receiver gathers under this number.
     Share {
         gather: u32,
@@ -208,8 +211,9 @@ impl Mail for Message {
             Message::Feature(message) => return message.queued_bytes(),
             Message::ToMerge(message) => return message.queued_bytes(),
             Message::Publish { .. } | Message::Published { .. } => return 0,
-            Message::Work(Work::Call { call, .. } | Work::Share { call, .. }) => of_call(call),
-            Message::Work(Work::Exec { exec, .. }) => {
+            Message::Work(Work::Call { call, .. } | Work::Share { call, .. })
+            | Message::Rerun(Work::Call { call, .. }) => of_call(call),
+            Message::Work(Work::Exec { exec, .. }) | Message::Rerun(Work::Exec { exec, .. }) => {
                 exec.queue.iter().map(|queued| queued.args.as_args().total_bytes() + size_of::<Queued>()).sum()
             }
             Message::Share { share, .. } => usize::try_from(share.counted_bytes).unwrap_or(0),
@@ -239,7 +243,7 @@ impl Mail for Message {
 
     fn counted_bytes(&self) -> i64 {
         match self {
-            Message::Work(work) => work_bytes(work),
+            Message::Work(work) | Message::Rerun(work) => work_bytes(work),
             Message::Reply { reply, .. } => reply.allocations().chain([size_of::<ReplyBuffer>()]).map(counted).sum(),
             Message::Share { share: Share { counted_bytes, .. }, .. } | Message::Publish { counted_bytes, .. } => {
                 *counted_bytes

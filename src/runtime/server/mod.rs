@@ -51,6 +51,7 @@ mod output;
 mod precautions;
 mod pushes;
 mod replies;
+mod reruns;
 mod resting;
 mod resuming;
 mod routing;

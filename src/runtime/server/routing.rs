@@ -10,7 +10,7 @@ use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::gate::Place;
 use crate::engine::gate::order::{self, Order};
-use crate::engine::scripting::habits;
+use crate::engine::scripting::reach;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::split::{self, Join};
 use crate::engine::table::table;
@@ -193,7 +193,7 @@ impl Request<'_> {
         if is_tied
             || earlier != Earlier::None && self.takes_brief_lock(core)
             || self.is_slot_open
-            || matches!(need, Need::Core(_)) && self.may_borrow_late(core)
+            || matches!(need, Need::Core(_)) && self.may_be_undone(core)
         {
             Pinning::Excluded
         } else if mesh.order.is_obstructed() || depends_on_limits && limits_writes(core, self.is_throttled) {
@@ -203,10 +203,10 @@ impl Request<'_> {
         }
     }
 
-    fn may_borrow_late(&self, core: &Core) -> bool {
+    fn may_be_undone(&self, core: &Core) -> bool {
         match self.place {
-            Place::Transaction => transactions::may_borrow_late(core, queue_of(self.own(core))),
-            _ => habits::may_borrow_late(core, self.spec, self.args),
+            Place::Transaction => transactions::may_be_undone(core, queue_of(self.own(core))),
+            _ => reach::may_be_undone(core, self.spec, self.args),
         }
     }
 

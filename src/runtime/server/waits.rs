@@ -40,6 +40,8 @@ pub enum Until {
     ScriptEnds,
     /// The scripts that wait for other cores have ended, or one has become slow.
     DetourEnds,
+    /// Core 0 has run the client's script again that this core has undone.
+    RerunEnds,
     /// The queue to this core, which the client has filled, has room again.
     QueueHasRoom(CoreId),
     /// Core 0's merge, which was behind, has room for more writes.

@@ -38,7 +38,7 @@ pub enum Pinning {
     Allowed,
     /// Not now, unless its connection is pinned in the open batch already.
     Refused,
-    /// It must be free to wait: for keys that MIGRATE locks, or for a loan that blocked clients or its script may need.
+    /// It must be free to wait: for keys that MIGRATE locks, for a loan that blocked clients may need, or for its rerun.
     /// Or it must see the time that the earlier requests take.
     Excluded,
     /// It has its order anyway: one core has all slots, or another node has sent it.

@@ -16,10 +16,9 @@ use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
 use crate::engine::large_writes;
-use crate::engine::scripting::habits;
 use crate::engine::spec::CommandSpec;
-use crate::engine::spec::{Flags, Group, Run};
-use crate::engine::transactions::{Exec, Queued};
+use crate::engine::spec::{Flags, Group};
+use crate::engine::transactions::Exec;
 use crate::engine::{blocking, keys, loans, transactions};
 use crate::keyspace::Key;
 use crate::persistence::aof::changed_slots::KeyScope;
@@ -57,8 +56,6 @@ enum Lack {
     Loan,
     /// These slots move to core 0. MIGRATE needs its keys for longer than a loan lasts.
     Slots(Vec<Slot>),
-    /// All slots move to core 0, so that one append-only file gets the changes.
-    AllSlots,
 }
 
 impl Work {
@@ -75,6 +72,14 @@ impl Work {
 
     pub fn client(&self) -> ClientRef {
         self.caller().client
+    }
+
+    /// Lets the work wait for a loan of all the keys that it may use.
+    pub fn ask_for_all_keys(&mut self) {
+        match self {
+            Work::Call { call, .. } | Work::Share { call, .. } => call.caller.needs_all_keys = true,
+            Work::Exec { exec, .. } => exec.caller.needs_all_keys = true,
+        }
     }
 
     /// Where the reply goes. `None` for a share.
@@ -113,6 +118,11 @@ impl Work {
     pub fn prepare_to_wait(&mut self, core: &mut Core) {
         let (db, keys) = self.unsaved_keys(core);
         keys.into_iter().for_each(|key| core.keyspace.hurry_snapshot(db, key));
+        self.prepare_to_leave(core);
+    }
+
+    /// Makes the work independent of its client, if that is on this core.
+    pub fn prepare_to_leave(&mut self, core: &mut Core) {
         match self {
             Work::Exec { exec, .. } => exec.copy_client(core),
             Work::Call { call, peer: peer @ None, .. } if !core.monitors.is_empty() => {
@@ -126,8 +136,10 @@ impl Work {
     /// it that need the client.
     pub fn survives(&mut self, departure: Departure, until: Until) -> bool {
         // Redis serves nobody during MIGRATE or a script. So it would have run the work before it read a CLIENT KILL.
-        let precedes_kill =
-            matches!(until, Until::KeysAreUnlocked | Until::ScriptEnds | Until::DetourEnds | Until::SlotsHaveMoved);
+        let precedes_kill = matches!(
+            until,
+            Until::KeysAreUnlocked | Until::ScriptEnds | Until::DetourEnds | Until::RerunEnds | Until::SlotsHaveMoved
+        );
         match (self, departure) {
             // Other cores have done their shares.
             (Work::Share { .. }, _) | (_, Departure::Reset) => true,
@@ -273,50 +285,25 @@ impl Work {
         Some(owners.common(core.slot_cores()))
     }
 
-    /// Whether it has a script that is known to leave its slot.
-    fn has_leaving_script(&self, core: &Core) -> bool {
-        let leaves = |spec, args: &ArgsBuf| habits::is_known_to_leave(core, spec, &args.as_args());
-        match self {
-            Work::Call { call, .. } => leaves(call.command.spec(), &call.args),
-            Work::Exec { exec, .. } => exec.queue.iter().any(|one| leaves(one.command.spec(), &one.args)),
-            Work::Share { .. } => false,
-        }
-    }
-
     /// What this core lacks to run the work.
     fn lack(&self, core: &Core) -> Option<Lack> {
         let are_here = |owners: CoreSet| loans::here(core).includes(owners);
         if !self.caller().needs_all_keys {
             let may_serve =
                 loans::has_ties(core) && self.is_for_keys() && self.may_write() && !self.caller().must_not_wait;
-            let lacks_keys = may_serve && !self.owners(core).is_none_or(are_here)
-                || self.has_leaving_script(core) && !core.has_all_keys();
-            return lacks_keys.then_some(Lack::Loan);
+            return (may_serve && !self.owners(core).is_none_or(are_here)).then_some(Lack::Loan);
         }
         if !core.are_slots_spread() {
             return None;
         }
-        let is_for_one_slot = |spec, args: &ArgsBuf| core.is_script_for_one_slot(spec, &args.as_args());
-        let has_one_slot = match self {
-            Work::Call { call, .. } if call.command.spec().flags.has(Flags::LATE) => {
-                // A request with wrong keys fails by itself.
-                let (args, spec) = (call.args.as_args(), call.command.spec());
-                let slots: Vec<Slot> =
-                    keys::indexes(spec, &args).into_iter().flatten().map(|index| key_slot(&args[index])).collect();
-                return slots.iter().any(|slot| core.owners.owner(*slot) != core.id).then_some(Lack::Slots(slots));
-            }
-            // A data command shares the loan of the script before it.
-            Work::Call { call, .. } => {
-                matches!(call.command.spec().run, Run::OnKeys(_)) || is_for_one_slot(call.command.spec(), &call.args)
-            }
-            Work::Exec { exec, .. } => {
-                let needs_more = |one: &Queued| one.needs_all_keys || one.command.spec().run.is_for_first_core();
-                exec.queue.iter().all(|one| !needs_more(one) || is_for_one_slot(one.command.spec(), &one.args))
-            }
-            Work::Share { .. } => false,
-        };
-        if !(has_one_slot || core.keeps_units_whole()) {
-            return Some(Lack::AllSlots);
+        if let Work::Call { call, .. } = self
+            && call.command.spec().flags.has(Flags::LATE)
+        {
+            // A request with wrong keys fails by itself.
+            let (args, spec) = (call.args.as_args(), call.command.spec());
+            let slots: Vec<Slot> =
+                keys::indexes(spec, &args).into_iter().flatten().map(|index| key_slot(&args[index])).collect();
+            return slots.iter().any(|slot| core.owners.owner(*slot) != core.id).then_some(Lack::Slots(slots));
         }
         (!are_here(self.owners(core).unwrap_or(core.slot_cores()))).then_some(Lack::Loan)
     }
@@ -337,7 +324,6 @@ impl Work {
 fn awaits_keys(core: &Core, call: &Call<'_>) -> bool {
     call.caller.needs_all_keys && core.are_slots_spread()
         || loans::has_ties(core) && call.command.spec().may_write()
-        || habits::is_known_to_leave(core, call.command.spec(), &call.args)
         || core.key_moves.is_active() && core.key_moves.holds(call)
         || large_writes::may_wait(core, &call.caller)
             && !large_writes::awaited_keys(core, call.caller.db, call.command.spec(), call.args).is_empty()
@@ -350,12 +336,16 @@ impl CoreServer {
         let spec = call.command.spec();
         awaits_keys(&self.core, call)
             || self.lending.has_work_of(call.caller.client) && spec.run.is_for_owner()
+            || self.lending.reruns.holds(call.caller.client) && spec.run.is_for_owner()
             || self.backlog.is_stalled() && spec.run.is_for_owner()
             || throttle::defers_write(self, || call.args.wire_bytes()) && spec.run.is_for_owner() && spec.may_write()
     }
 
     /// Runs the work, refuses it, or lets it wait. `has_waited` is true if it has waited on this core before.
     pub(super) fn admit(&mut self, work: Work, has_waited: bool) {
+        if self.lending.reruns.holds(work.client()) && work.is_for_keys() {
+            return self.replies().hold(work, Until::RerunEnds);
+        }
         let is_queued = self.lending.has_work_of(work.client()) && work.target().is_some();
         let (caller, lack) = (*work.caller(), if is_queued { Some(Lack::Loan) } else { work.lack(&self.core) });
         if let Some(wait) = self.waits.get(caller.client.id) {
@@ -406,7 +396,6 @@ impl CoreServer {
                 return self.lending.push(work);
             }
             Lack::Slots(slots) => relocation::gathering::gather_slots(self, &slots),
-            Lack::AllSlots => relocation::gathering::request_all(self),
         }
         self.replies().hold(work, Until::SlotsHaveMoved);
     }

@@ -1,6 +1,7 @@
 //! Requests that may use keys of any core, while the slots are spread.
 
-mod habits;
+mod attempts;
+mod undo;
 
 use std::time::Duration;
 

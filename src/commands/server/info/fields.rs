@@ -585,6 +585,7 @@ pub const FIELDS: &[Field] = &[
     integer(Cores, "split_requests", |f, n| n.format(f.stats.requests_split)),
     integer(Cores, "all_keys_requests", |f, n| n.format(f.stats.requests_for_all_keys)),
     integer(Cores, "all_keys_stops", |f, n| n.format(f.stats.all_keys_stops)),
+    integer(Cores, "script_reruns", |f, n| n.format(f.stats.script_reruns)),
     integer(Cores, "key_loans", |f, n| n.format(f.stats.loans)),
     integer(Cores, "active_cores_changes", |f, n| n.format(f.stats.active_cores_changes)),
     is(Cores, "active_cores_reason", |f| f.common.active_cores_reason.to_owned()),

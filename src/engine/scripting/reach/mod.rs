@@ -1,9 +1,7 @@
 //! Which keys a script may use, as far as its source proves.
 //!
-//! A script that has written cannot be undone, and cannot wait for another core that runs such a script too. So the gate
-//! decides before a script begins: it runs on the owner of its declared keys if it cannot use others, and with all keys
-//! otherwise. Any doubt gives it all keys, which costs time and never changes a result. In cluster mode, `habits`
-//! decides the doubtful cases.
+//! A script that provably uses only its declared keys runs on their owner. Any other script that declares keys of one slot runs
+//! there as an `attempt`, and the rest get all keys. A doubt costs time, and never changes a result.
 //!
 //! `parser` reads the source, `flow` follows keys and `redis.call` through variables and functions, and `commands` judges
 //! each call by the command table.
@@ -15,7 +13,7 @@ mod parser;
 mod tests;
 
 use super::habits::Habit;
-use crate::base::slot::hash_tag;
+use crate::base::slot::{Slot, hash_tag, key_slot};
 use crate::engine::core::Core;
 use crate::engine::keys;
 use crate::engine::spec::CommandSpec;
@@ -70,16 +68,7 @@ pub struct Profile {
 impl Profile {
     /// The profile of code that has not run yet.
     pub(super) fn new(reach: Reach, flags: Option<FunctionFlags>) -> Profile {
-        Profile { reach, flags, habit: Habit::UNKNOWN }
-    }
-
-    /// Whether in cluster mode the request `args` is meant to keep to the slot of its declared keys, and that is not proven.
-    pub(super) fn is_placed_by_habit(self, args: &Args<'_>) -> bool {
-        self.leaves_declared_slots(args, true) && declares_keys(args) && !self.crosses_slots()
-    }
-
-    fn crosses_slots(self) -> bool {
-        self.flags.is_some_and(|flags| flags.has(FunctionFlags::ALLOW_CROSS_SLOT))
+        Profile { reach, flags, habit: Habit::default() }
     }
 
     /// Whether the request `args` may use more than the slots of its declared keys.
@@ -105,23 +94,33 @@ impl Core {
         spec.runs_script() && self.facts.cores_count > 1 && self.does_script_roam(spec, args) == Some(true)
     }
 
-    /// Whether this is a script that is meant to keep to the slot of its declared keys in cluster mode, proven or not.
-    pub fn is_script_for_one_slot(&self, spec: &CommandSpec, args: &Args<'_>) -> bool {
-        spec.runs_script()
-            && declares_keys(args)
-            && !self.scripting.profile_of(spec, args).is_some_and(Profile::crosses_slots)
-    }
-
     /// Whether the script of a request needs all keys. `None` if this core does not know the script.
     pub fn does_script_roam(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<bool> {
         let profile = self.scripting.profile_of(spec, args)?;
-        let stays = profile.habit == Habit::Stays && declares_keys(args);
-        Some(!stays && profile.leaves_declared_slots(args, self.cluster.enabled))
+        let is_cluster = self.cluster.enabled;
+        let is_attempted = || !profile.habit.needs_all_keys && !is_function(spec) && declared_slot(args).is_some();
+        Some(profile.leaves_declared_slots(args, is_cluster) && !is_attempted())
     }
 }
 
-fn declares_keys(args: &Args<'_>) -> bool {
-    keys::keys_count(args, 2).is_some_and(|count| count > 0)
+/// Whether this is a script that may be undone and run again if it does not get all keys. Code that this core does not know
+/// may arrive before the request runs.
+#[inline]
+pub fn may_be_undone(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
+    let is_unproven = |profile: Profile| profile.leaves_declared_slots(args, core.cluster.enabled);
+    spec.runs_script() && !is_function(spec) && core.scripting.profile_of(spec, args).is_none_or(is_unproven)
+}
+
+/// The slot of the keys that the request `args` declares. `None` if there are none, or they have several slots.
+pub(super) fn declared_slot(args: &Args<'_>) -> Option<Slot> {
+    let mut slots = args.iter().skip(3).take(keys::keys_count(args, 2)?).map(key_slot);
+    let first = slots.next()?;
+    slots.all(|slot| slot == first).then_some(first)
+}
+
+/// Whether a command calls a function. That can change the variables of its library, and so cannot be undone.
+pub(super) fn is_function(spec: &CommandSpec) -> bool {
+    matches!(spec.name, "fcall" | "fcall_ro")
 }
 
 /// Goes through the source until a pass finds nothing new. `None` if that takes too long, or the source is not Lua.

@@ -2,8 +2,7 @@
 //! what scripts tell or ask other cores (`engine::scripting::detour`).
 
 use super::{Driver, Feature, Host};
-use crate::base::core_id::CoreId;
-use crate::commands::server::flush;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::engine::execute::Share;
 use crate::engine::scripting::detour::ScriptMessage;
 
@@ -33,7 +32,7 @@ impl Feature for BusyScriptDriver {
 
     fn receive(host: &mut impl Host, from: CoreId, message: BusyScriptMessage) {
         match message {
-            BusyScriptMessage::OfScript(message) => hear(host, from, *message),
+            BusyScriptMessage::OfScript(message) => handle_message(host, from, *message),
             BusyScriptMessage::Answer { number, share } => host.core_mut().scripting.add_answer(from, number, share),
         }
     }
@@ -52,19 +51,16 @@ impl Feature for BusyScriptDriver {
 /// Sends a message of a script of this core. All receivers get it at one place in the order.
 pub fn tell(host: &mut impl Host, message: &ScriptMessage) {
     let wrapped = || BusyScriptDriver::wrap(BusyScriptMessage::OfScript(Box::new(message.clone())));
-    let receivers = message.receivers(host.core().facts.cores_count);
+    let receivers = CoreSet::first(host.core().facts.cores_count);
     host.multicast(receivers.iter().map(|to| (to, wrapped())).collect());
 }
 
-fn hear(host: &mut impl Host, from: CoreId, message: ScriptMessage) {
+fn handle_message(host: &mut impl Host, from: CoreId, message: ScriptMessage) {
     match message {
-        ScriptMessage::Habit { name, is_function, habit } => {
-            host.core_mut().scripting.note_habit(&name, is_function, habit);
-        }
+        ScriptMessage::Habit { digest, needs_all_keys } => host.core_mut().scripting.set_habit(digest, needs_all_keys),
         ScriptMessage::Question(question) => {
-            let share = question.answer_alone(host.core_mut()).unwrap_or_else(|| host.run_share(&question.as_call()));
+            let share = host.run_share(&question.as_call());
             BusyScriptDriver::send(host, from, BusyScriptMessage::Answer { number: question.number, share });
         }
-        ScriptMessage::Flushed { client, db } => flush::tell_node(host.core_mut(), client, db),
     }
 }

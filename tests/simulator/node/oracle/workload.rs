@@ -218,9 +218,9 @@ impl Generator {
                 self.seats[place] = Some(self.new_seat(place));
             }
         }
-        let has_late_loan = self.workload.is_cluster && self.has(Feature::Scripts) && self.chance(60);
-        let borrower = self.seats[0].filter(|_| has_late_loan).map(|seat| seat.client);
-        borrower.inspect(|client| self.add_late_loan(*client));
+        if self.has(Feature::Scripts) && self.chance(60) {
+            self.add_leaving_scripts();
+        }
         let requests_max = 2 + 12 / self.seats.len();
         for (place, seat) in self.seats.clone().into_iter().flatten().enumerate() {
             (0..self.below(requests_max + 1)).for_each(|_| self.add_requests(seat));
@@ -230,8 +230,6 @@ impl Generator {
                 self.seats[place] = None;
             }
         }
-        // A late loan may divide the pipeline of another client (docs/reference/scripts.md).
-        self.burst.steps.iter_mut().for_each(|step| step.waits |= borrower.is_some_and(|client| client != step.client));
         let killed = |seat: &mut Seat| {
             let kill = ["CLIENT", "KILL", "ID", &(seat.client + 1).to_string()].map(str::to_owned);
             self.burst.steps.iter().any(|step| step.action == Action::Request(kill.to_vec()))
@@ -240,11 +238,13 @@ impl Generator {
         self.workload.bursts.push(std::mem::take(&mut self.burst));
     }
 
-    /// Lets a new script keep to its slot until the node counts on that, in a burst of its own. Then it may leave.
-    fn add_late_loan(&mut self, client: usize) {
-        let tag = self.pick(&self.tags.clone());
+    /// Lets a new script keep to its slot three times, in a burst of its own. Then it may leave, for several clients at once.
+    fn add_leaving_scripts(&mut self) {
+        let seats = self.seats.iter().flatten().filter(|seat| !seat.only_listens && !seat.is_monitor);
+        let clients: Vec<usize> = seats.map(|seat| seat.client).take(3).collect();
         let script = format!("EVAL \"{UNPROVEN_SCRIPT} -- {}\" 1 $s", self.workload.bursts.len());
-        (0..3).for_each(|_| self.add(client, &format!("{script} $s $v"), &tag));
+        let tag = self.pick(&self.tags.clone());
+        (0..3).for_each(|_| self.add(clients[0], &format!("{script} $s $v"), &tag));
         self.workload.bursts.push(std::mem::take(&mut self.burst));
         let call = &*format!("{script} $foreign $v");
         let requests: [&[&str]; 3] = [
@@ -252,7 +252,10 @@ impl Generator {
             &["APPEND $foreign $v", call, call, "GET $s"],
             &["MULTI", "RPUSH $l $v", call, "LPOP $l", call, "EXEC"],
         ];
-        self.pick(&requests).iter().for_each(|template| self.add(client, template, &tag));
+        for client in clients.into_iter().take(1 + self.below(3)) {
+            let tag = self.pick(&self.tags.clone());
+            self.pick(&requests).iter().for_each(|template| self.add(client, template, &tag));
+        }
     }
 
     fn new_seat(&mut self, place: usize) -> Seat {

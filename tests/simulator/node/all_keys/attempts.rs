@@ -1,4 +1,4 @@
-//! Cluster scripts whose source does not show their keys, and commands of scripts that need other cores.
+//! Scripts whose source does not show their keys, and commands of scripts that need other cores.
 
 use slotcore::runtime::simulation::ClientId;
 
@@ -11,49 +11,69 @@ fn script() -> String {
     format!("EVAL \"redis.call('INCR', KEYS[1]) {SPIN} return redis.call(unpack(ARGV, 2))\" 1")
 }
 
-/// A cluster node that has seen the script keep to its slot. With a client and a key of each core.
-fn trained(directives: &str) -> (TestNode, [ClientId; 4], [String; 4]) {
+/// A node with four cores, and a client and a key of each core.
+fn started(directives: &str) -> (TestNode, [ClientId; 4], [String; 4]) {
     let mut node = TestNode::new(4, directives);
     let clients = [0, 1, 2, 3].map(|core| node.client(core));
     let keys = [0, 1, 2, 3].map(|core| node.key(core, "k"));
-    (0..3).for_each(|_| node.expect(clients[1], &format!("{} trial 0 DEL trial", script()), &[":1"]));
     (node, clients, keys)
 }
 
 #[test]
-fn a_script_that_has_kept_to_its_slot_stops_no_core() {
-    let (mut node, [_, client, ..], [_, _, c, _]) = trained("");
-    let callback = "function(keys, args) return redis.call(args[1], args[2]) end";
-    node.expect(
-        client,
-        &format!("FUNCTION LOAD \"#!lua name=l\\nredis.register_function('F', {callback})\""),
-        &["'l'"],
+fn a_script_that_keeps_to_its_slot_stops_no_core() {
+    for directives in ["", "cluster-enabled no"] {
+        let (mut node, [_, client, ..], [_, _, c, _]) = started(directives);
+        node.hold(0);
+        node.hold(3);
+        let call = format!("{} {c} 0 INCR {{{c}}}x", script());
+        node.expect(client, &call, &[":1"]);
+        node.expect(client, &format!("MULTI\n{call}\nGET {c}\nEXEC"), &["+OK", "+QUEUED", "+QUEUED", "[:2, '2']"]);
+    }
+}
+
+#[test]
+fn a_function_that_leaves_its_slot_changes_its_variables_once() {
+    let (mut node, [_, client, ..], [_, b, c, _]) = started("");
+    let callback = "function(keys, args) calls = calls + 1 redis.call(args[1], args[2]) return calls end";
+    let library = format!(
+        "#!lua name=l\\nlocal calls = 0 redis.register_function{{function_name='f', \
+        callback={callback}, flags={{'allow-cross-slot-keys'}}}}"
     );
-    let function = format!("FCALL f 1 {c} GET {c}");
-    (0..3).for_each(|_| node.expect(client, &function, &["nil"]));
-    node.hold(0);
-    node.hold(3);
-    let call = format!("{} {c} 0 INCR {{{c}}}x", script());
-    node.expect(client, &format!("{call}\n{function}"), &[":1", "'1'"]);
-    node.expect(client, &format!("MULTI\n{call}\n{function}\nEXEC"), &["+OK", "+QUEUED", "+QUEUED", "[:2, '2']"]);
+    node.expect(client, &format!("FUNCTION LOAD \"{library}\""), &["'l'"]);
+    for count in 1..=9 {
+        let key = if count % 4 == 0 { &c } else { &b };
+        node.expect(client, &format!("FCALL f 1 {b} INCR {key}"), &[&format!(":{count}")]);
+    }
+}
+
+#[test]
+fn a_script_gets_all_keys_only_while_most_of_its_calls_need_them() {
+    let (mut node, [observer, client, ..], [_, b, c, _]) = started("");
+    let mut counts_after = |calls_count: usize, key_of: &dyn Fn(usize) -> String| {
+        let before = ["all_keys_requests", "script_reruns"].map(|name| info(&mut node, observer, name)[0]);
+        (0..calls_count).for_each(|n| _ = node.call(client, &format!("{} {b} 0 INCR {}", script(), key_of(n))));
+        let after = ["all_keys_requests", "script_reruns"].map(|name| info(&mut node, observer, name)[0]);
+        [after[0] - before[0], after[1] - before[1]]
+    };
+    assert_eq!(counts_after(100, &|n| if n % 10 == 0 { c.clone() } else { b.clone() }), [10, 10]);
+    assert_eq!(counts_after(100, &|_| c.clone()), [100, 32]);
+    assert_eq!(counts_after(100, &|_| b.clone()), [8, 0]);
 }
 
 #[test]
 fn a_pipeline_keeps_its_order_around_a_script_that_leaves_its_slot() {
     for (core, duration_ms) in [(0, 0), (1, 0), (2, 0), (0, 20), (1, 20), (2, 20)] {
-        let (mut node, clients, [_, b, c, _]) = trained("busy-reply-threshold 5");
+        let (mut node, clients, [_, b, c, _]) = started("busy-reply-threshold 5");
         let call = format!("{} {b} {duration_ms} INCR {c}", script());
         let pipeline = format!("INCR {b}\nINCR {c}\n{call}\n{call}\nINCR {b}\nINCR {c}\n{call}");
         node.expect(clients[core], &pipeline, &[":1", ":1", ":2", ":3", ":4", ":4", ":5"]);
-        let before = info(&mut node, clients[3], "all_keys_requests")[0];
         node.expect(clients[3], &format!("{} {b} 0 GET {b}", script()), &["'6'"]);
-        assert_eq!(info(&mut node, clients[3], "all_keys_requests"), [before + 1], "all cores remember it");
     }
 }
 
 #[test]
 fn nobody_gets_busy_or_sees_half_of_a_transaction_whose_script_waits_for_keys() {
-    let (mut node, [first, runner, other, _], [_, b, _, d]) = trained("");
+    let (mut node, [first, runner, other, _], [_, b, _, d]) = started("");
     node.hold(3);
     let transaction = format!("MULTI\nINCR {b}\n{} {b} 0 INCR {d}\nINCR {b}", script());
     node.expect(runner, &transaction, &["+OK", "+QUEUED", "+QUEUED", "+QUEUED"]);
@@ -64,13 +84,14 @@ fn nobody_gets_busy_or_sees_half_of_a_transaction_whose_script_waits_for_keys() 
     (0..50).for_each(|_| _ = node.step_all());
     node.release(3);
     node.expect(runner, "", &["[:1, :1, :3]"]);
-    node.expect(other, "", &["'3'", "nil"]);
-    node.expect(first, "", &[":2"]);
+    assert!(["nil", "'3'"].contains(&&*node.reply(other).to_string()));
+    node.expect(other, "", &["nil"]);
+    assert!([":0", ":2"].contains(&&*node.reply(first).to_string()));
 }
 
 #[test]
 fn scripts_that_want_each_others_keys_all_end() {
-    let (mut node, clients, keys) = trained("");
+    let (mut node, clients, keys) = started("");
     for core in 0..4 {
         node.send(clients[core], &format!("{} {} 0 INCR {}", script(), keys[core], keys[(core + 1) % 4]));
     }
@@ -81,7 +102,7 @@ fn scripts_that_want_each_others_keys_all_end() {
 #[test]
 fn a_script_that_has_written_can_use_the_whole_node_from_any_core() {
     for (command, reply) in [("DBSIZE", ":2"), ("CLUSTER INFO", "state:ok"), ("INFO", "keys=2"), ("FLUSHALL", "+OK")] {
-        let (mut node, [client, ..], [_, _, c, d]) = trained("");
+        let (mut node, [client, ..], [_, _, c, d]) = started("");
         node.expect(client, &format!("SET {d} 1"), &["+OK"]);
         let got = node.call(client, &format!("{} {c} 0 {command}", script()));
         assert!(got.to_string() == reply || got.text().contains(reply), "{command}: {got}");
@@ -92,7 +113,7 @@ fn a_script_that_has_written_can_use_the_whole_node_from_any_core() {
 #[test]
 fn a_command_reports_the_same_inside_of_a_script_as_outside() {
     for directives in ["", "cluster-enabled no", "cluster-enabled no\nactive-cores 1"] {
-        let (mut node, clients, keys) = trained(&format!("{directives}\nslowlog-log-slower-than 0"));
+        let (mut node, clients, keys) = started(&format!("{directives}\nslowlog-log-slower-than 0"));
         clients.iter().zip(&keys).for_each(|(client, key)| node.expect(*client, &format!("SET {key} 1"), &["+OK"]));
         node.expect(clients[0], "CONFIG SET slowlog-log-slower-than -1", &["+OK"]);
         let inside = |command: &str| format!("EVAL \"return redis.call(unpack(ARGV))\" 0 {command}");
@@ -110,7 +131,7 @@ fn a_command_reports_the_same_inside_of_a_script_as_outside() {
 #[test]
 fn a_script_that_asks_other_cores_without_end_can_be_killed() {
     for call in ["call", "pcall"] {
-        let (mut node, [_, runner, other, _], _) = trained("busy-reply-threshold 5");
+        let (mut node, [_, runner, other, _], _) = started("busy-reply-threshold 5");
         node.send(runner, &format!("EVAL \"while true do redis.{call}('SLOWLOG', 'LEN') end\" 0"));
         assert!((0..100).any(|_| node.call(other, "PING").to_string().starts_with("-BUSY")));
         node.expect(other, "SCRIPT KILL", &["+OK"]);

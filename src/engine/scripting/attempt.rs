@@ -1,0 +1,206 @@
+//! An *attempt*: a script that is not proven to keep to its slot runs on that slot's core, and can be undone.
+//!
+//! ```text
+//! begin      opens the keyspace's undo log, and holds the journal's unit open
+//! allows     checks each command. One that needs more than the slot fails the attempt
+//! end        commits, or restores everything. The request then runs again on core 0, with all keys
+//! ```
+//!
+//! An attempt runs without a pause, so no other request sees its changes. Watches, blocked clients, client-side caches and
+//! the log learn of them at the commit. A transaction with such a script is one attempt as a whole.
+
+use super::run::{log, now_us};
+use super::{changed_parts, reach};
+use crate::base::client_ref::ClientRef;
+use crate::config::Config;
+use crate::engine::attention;
+use crate::engine::core::{Core, Effect};
+use crate::engine::journal::Savepoint;
+use crate::engine::spec::{CommandSpec, Group, Run};
+use crate::engine::stats::StatsBackup;
+use crate::engine::table::CommandId;
+use crate::engine::tracking;
+use crate::keyspace::undo::{self, UndoLog};
+use crate::keyspace::{Note, NotesWanted};
+use crate::resp::Args;
+
+/// The longest attempt, in microseconds. A fifth of `busy-reply-threshold` is the limit if that is less.
+const DURATION_MAX_US: u64 = 1_000_000;
+
+/// A core's attempt. Between two attempts it keeps only memory.
+#[derive(Default)]
+pub struct Attempt {
+    state: State,
+    deadline_us: u64,
+    /// Each with the number of effects that came before it.
+    held: Vec<(usize, Held)>,
+    /// The number of effects that came before the attempt.
+    effects_count: usize,
+    journal: Savepoint,
+    stats: StatsBackup,
+    spare_log: Option<Box<UndoLog>>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Off,
+    Running,
+    /// Nothing more may run before the end.
+    Failed,
+    /// It has ended, and the runtime must run its request again.
+    Undone,
+}
+
+/// What cannot be undone, and therefore waits for the commit.
+pub enum Held {
+    /// A change that watches, blocked clients or client-side caches must learn of.
+    Change(Note),
+    /// A client that caches has read this key.
+    Read { db: usize, key: Box<[u8]>, client: ClientRef },
+    /// A line of `redis.log`.
+    Log { level: u8, line: Vec<u8> },
+}
+
+impl Attempt {
+    /// Whether an attempt has begun and not ended.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        matches!(self.state, State::Running | State::Failed)
+    }
+
+    /// Whether the running attempt will be undone.
+    #[inline]
+    pub fn has_failed(&self) -> bool {
+        self.state == State::Failed
+    }
+
+    /// Whether the request that has just ended was undone. The runtime must ask once after each script and transaction.
+    #[inline]
+    pub fn take_undone(&mut self) -> bool {
+        std::mem::take(&mut self.state) == State::Undone
+    }
+
+    /// Makes the running attempt end with an undo.
+    pub(super) fn fail(&mut self) {
+        self.state = State::Failed;
+    }
+
+    /// Whether the running attempt has taken too long. It cannot be suspended, and so must start over with all keys.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.is_on() && now_us() >= self.deadline_us
+    }
+}
+
+/// The longest time that an attempt may take, in microseconds.
+pub(super) fn duration_max_us(config: &Config) -> u64 {
+    match config.busy_reply_threshold {
+        0 => DURATION_MAX_US,
+        threshold_ms => threshold_ms.saturating_mul(1000 / 5).min(DURATION_MAX_US),
+    }
+}
+
+/// Whether a script without a proof needs an attempt here, because this core lacks keys.
+pub fn lacks_keys(core: &Core) -> bool {
+    core.are_slots_spread() && !core.has_all_keys() && !core.obeys()
+}
+
+/// Begins an attempt between two units of the journal. `tracks` says that its client caches what it reads.
+pub fn begin(core: &mut Core, tracks: bool) {
+    let attempt = &mut core.scripting.attempt;
+    assert!(attempt.state == State::Off, "the last attempt has ended, and its request has left");
+    // A migration has copied a part of a large value, and notes each command on it at once.
+    attempt.state = if core.journal.follows_values() { State::Failed } else { State::Running };
+    attempt.deadline_us = now_us() + duration_max_us(&core.config);
+    attempt.effects_count = core.effects.len();
+    attempt.stats.begin(&core.stats);
+    core.journal.set_savepoint(&mut attempt.journal);
+    undo::begin(&mut core.keyspace, attempt.spare_log.take().unwrap_or_default());
+    if tracks {
+        // The keyspace does not know yet which keys the client reads.
+        core.keyspace.set_notes(NotesWanted { changed: true, ..core.keyspace.notes_wanted() });
+    }
+}
+
+/// Whether a command can be part of an attempt, provided that its keys are on this core. Saves what it is about to change.
+pub(super) fn can_undo(core: &mut Core, db: u16, spec: &CommandSpec, args: &Args<'_>) -> bool {
+    match spec.run {
+        Run::OnKeys(_) => changed_parts::save(core, usize::from(db), spec, args),
+        // These change only their client, or leave effects.
+        Run::Anywhere(_) | Run::OnConnection(_) | Run::ContainerOr(_) => true,
+        Run::OnOwner(_) => spec.runs_script() && !reach::is_function(spec) || spec.group == Group::PubSub,
+        _ => false,
+    }
+}
+
+/// Prepares the running attempt for a command of its transaction. Returns false if the attempt has failed.
+pub fn allows(core: &mut Core, db: u16, command: CommandId, args: &Args<'_>) -> bool {
+    note_command(core, command);
+    if core.scripting.attempt.has_failed() || !can_undo(core, db, command.spec(), args) {
+        core.scripting.attempt.fail();
+    }
+    !core.scripting.attempt.has_failed()
+}
+
+/// Saves the counters of a command that is about to be counted, if an attempt runs.
+#[inline]
+pub(super) fn note_command(core: &mut Core, command: CommandId) {
+    if core.scripting.attempt.is_on() {
+        core.scripting.attempt.stats.save_command(&core.stats, command);
+    }
+}
+
+/// Saves the counters of errors before one is counted, if an attempt runs.
+pub fn note_error(core: &mut Core) {
+    if core.scripting.attempt.is_on() {
+        core.scripting.attempt.stats.save_errors(&core.stats);
+    }
+}
+
+/// Lets something wait for the commit of the running attempt.
+pub fn hold(core: &mut Core, held: Held) {
+    core.scripting.attempt.held.push((core.effects.len(), held));
+}
+
+/// Commits the running attempt and ends its unit of the journal, or undoes it if it has failed.
+pub fn end(core: &mut Core) {
+    let has_failed = core.scripting.attempt.has_failed();
+    core.scripting.attempt.state = if has_failed { State::Undone } else { State::Off };
+    let log = if has_failed { roll_back(core) } else { commit(core) };
+    core.scripting.attempt.spare_log = Some(log);
+    core.journal.end_transaction();
+    tracking::prefixes_changed(core);
+}
+
+fn commit(core: &mut Core) -> Box<UndoLog> {
+    let held = std::mem::take(&mut core.scripting.attempt.held);
+    if let Some(mut passed_count) = held.first().map(|(effects_count, _)| *effects_count) {
+        // Invalidations keep their places among the messages that the script has published.
+        let mut later = core.effects.split_off(passed_count).into_iter();
+        for (effects_count, one) in held {
+            core.effects.extend(later.by_ref().take(effects_count - passed_count));
+            passed_count = effects_count;
+            match one {
+                Held::Change(note) => attention::report_change(core, &note),
+                Held::Read { db, key, client } => tracking::add_reader(core, db, &key, client),
+                Held::Log { level, line } => log(level, &line),
+            }
+        }
+        core.effects.extend(later);
+    }
+    undo::commit(&mut core.keyspace)
+}
+
+#[cold]
+fn roll_back(core: &mut Core) -> Box<UndoLog> {
+    let attempt = &mut core.scripting.attempt;
+    attempt.held.clear();
+    attempt.stats.restore(&mut core.stats);
+    core.stats.script_reruns += 1;
+    core.journal.roll_back(&attempt.journal);
+    // The cores keep the code and the habits of scripts. Monitors see the request when it runs again.
+    let is_kept = |effect: &Effect| matches!(effect, Effect::ScriptUse(_) | Effect::Script(_));
+    core.effects.extract_if(attempt.effects_count.., |effect| !is_kept(effect)).for_each(drop);
+    core.effects.retain(|effect| !matches!(effect, Effect::MonitorLine { .. }));
+    undo::roll_back(&mut core.keyspace)
+}

@@ -145,9 +145,9 @@ impl Handshake {
     }
 
     fn pinged(&mut self, line: &[u8]) -> Next {
-        // Who has yet to authenticate may be told so.
-        let is_alive = line.first() == Some(&b'+')
-            || [&b"-NOAUTH"[..], b"-NOPERM", b"-ERR operation not permitted"].iter().any(|text| line.starts_with(text));
+        // The primary may want a login first. One whose disk fails needs this replica, which can take over.
+        let harmless = [&b"+"[..], b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted", b"-MISCONF"];
+        let is_alive = harmless.iter().any(|text| line.starts_with(text));
         if !is_alive {
             return Next::Failed(format!("Error reply to PING from master: '{}'", shown(line)));
         }

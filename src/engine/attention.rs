@@ -6,6 +6,7 @@ use super::journal::Journal;
 use super::loans;
 use super::scripting::attempt::{self, Held};
 use super::tracking;
+use crate::base::client_ref::ClientRef;
 use crate::config::{Config, NotifyFlags};
 use crate::keyspace::{Happening, Keyspace, Note, NotesWanted};
 
@@ -58,6 +59,14 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
             Happening::Event { class, event } => publish(core, class, event, db, &key),
             Happening::FieldEvent { event, fields } => publish_with_fields(core, event, db, &key, &fields),
         }
+    }
+}
+
+/// Remembers that a client which caches has read a key, now or at the commit of the running attempt.
+pub(super) fn note_read(core: &mut Core, db: usize, key: &[u8], client: ClientRef) {
+    match core.scripting.attempt.is_on() {
+        true => attempt::hold(core, Held::Read { db, key: key.into(), client }),
+        false => tracking::add_reader(core, db, key, client),
     }
 }
 

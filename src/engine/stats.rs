@@ -134,6 +134,9 @@ pub struct CoreStats {
     errors: HashMap<Box<[u8]>, u64>,
 }
 
+/// The number of error replies for each code.
+type ErrorCounts = HashMap<Box<[u8]>, u64>;
+
 /// The counts of calls and errors before a script that may be undone. Durations are not restored: that time was spent.
 #[derive(Default)]
 pub struct StatsBackup {
@@ -142,7 +145,7 @@ pub struct StatsBackup {
     /// For each call, in order: its command, and that command's `calls`, `rejected` and `failed` before it.
     commands: Vec<(CommandId, [u64; 3])>,
     /// `error_replies` and `errors` before the first error.
-    errors: Option<(u64, HashMap<Box<[u8]>, u64>)>,
+    errors: Option<(u64, ErrorCounts)>,
 }
 
 impl StatsBackup {

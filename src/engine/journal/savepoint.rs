@@ -11,24 +11,23 @@ pub struct Savepoint {
     taps: Vec<TapMark>,
 }
 
-impl Journal {
-    /// Begins a transaction that [`Journal::roll_back`] can take back, and stores what that needs in `savepoint`.
+impl Savepoint {
+    /// Begins a transaction of the journal that [`Savepoint::roll_back`] can take back.
     ///
     /// # Panics
     /// A unit is open.
-    pub(in crate::engine) fn set_savepoint(&mut self, savepoint: &mut Savepoint) {
-        assert!(!self.has_open_unit(), "a savepoint is between two units");
-        self.begin_transaction();
-        savepoint.db = self.db;
-        savepoint.taps.clear();
-        savepoint.taps.extend(self.all_taps().map(|tap| tap.output.mark()));
+    pub(in crate::engine) fn set(&mut self, journal: &mut Journal) {
+        assert!(!journal.has_open_unit(), "a savepoint is between two units");
+        journal.begin_transaction();
+        self.db = journal.db;
+        self.taps.clear();
+        self.taps.extend(journal.all_taps().map(|tap| tap.output.mark()));
     }
 
-    /// Drops all that was recorded since the savepoint. The taps must be the same as then.
-    pub(in crate::engine) fn roll_back(&mut self, savepoint: &Savepoint) {
-        self.stream.drop_open_unit();
-        self.unit = OpenUnit::default();
-        self.db = savepoint.db;
-        self.all_taps().zip(&savepoint.taps).for_each(|(tap, mark)| tap.output.truncate_to(*mark));
+    /// Drops all that was recorded since. The taps must be the same as then.
+    pub(in crate::engine) fn roll_back(&self, journal: &mut Journal) {
+        journal.stream.drop_open_unit();
+        (journal.unit, journal.db) = (OpenUnit::default(), self.db);
+        journal.all_taps().zip(&self.taps).for_each(|(tap, mark)| tap.output.truncate_to(*mark));
     }
 }

@@ -107,14 +107,15 @@ pub fn lacks_keys(core: &Core) -> bool {
 
 /// Begins an attempt between two units of the journal. `tracks` says that its client caches what it reads.
 pub fn begin(core: &mut Core, tracks: bool) {
+    // The log does not cover borrowed keys. A migration that has copied a part of a value notes each command on it at once.
+    let is_hopeless = core.is_borrowing() || core.journal.follows_values();
     let attempt = &mut core.scripting.attempt;
     assert!(attempt.state == State::Off, "the last attempt has ended, and its request has left");
-    // A migration has copied a part of a large value, and notes each command on it at once.
-    attempt.state = if core.journal.follows_values() { State::Failed } else { State::Running };
+    attempt.state = if is_hopeless { State::Failed } else { State::Running };
     attempt.deadline_us = now_us() + duration_max_us(&core.config);
     attempt.effects_count = core.effects.len();
     attempt.stats.begin(&core.stats);
-    core.journal.set_savepoint(&mut attempt.journal);
+    attempt.journal.set(&mut core.journal);
     undo::begin(&mut core.keyspace, attempt.spare_log.take().unwrap_or_default());
     if tracks {
         // The keyspace does not know yet which keys the client reads.
@@ -197,7 +198,7 @@ fn roll_back(core: &mut Core) -> Box<UndoLog> {
     attempt.held.clear();
     attempt.stats.restore(&mut core.stats);
     core.stats.script_reruns += 1;
-    core.journal.roll_back(&attempt.journal);
+    attempt.journal.roll_back(&mut core.journal);
     // The cores keep the code and the habits of scripts. Monitors see the request when it runs again.
     let is_kept = |effect: &Effect| matches!(effect, Effect::ScriptUse(_) | Effect::Script(_));
     core.effects.extract_if(attempt.effects_count.., |effect| !is_kept(effect)).for_each(drop);

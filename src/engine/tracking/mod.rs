@@ -11,13 +11,13 @@ mod redirects;
 use bytes::Bytes;
 
 use self::redirects::Filter;
+use super::attention;
 use super::client::Client;
 use super::core::{Core, Effect};
 use super::execute::Call;
 use super::keys;
 use super::memory_limit;
 use super::pubsub::Delivery;
-use super::scripting::attempt::{self, Held};
 use super::spec::{Flags, Group};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -89,10 +89,7 @@ pub fn remember(core: &mut Core, call: &Call<'_>) {
     }
     let (db, client) = (usize::from(call.caller.db), call.caller.client);
     let _ = keys::for_each_key(spec, &call.args, &mut |key| {
-        match core.scripting.attempt.is_on() {
-            true => attempt::hold(core, Held::Read { db, key: key.into(), client }),
-            false => add_reader(core, db, key, client),
-        }
+        attention::note_read(core, db, key, client);
         Ok(())
     });
 }

@@ -275,6 +275,8 @@ impl Work {
             Work::Call { call, .. } => {
                 (loans::slots_of(core, call.command.spec(), &call.args.as_args())?, CoreSet::default())
             }
+            // Its script may have become known since, and have a proof. It runs as an attempt all the same without all keys.
+            Work::Exec { exec, .. } if exec.may_be_undone => return None,
             Work::Exec { exec, .. } => (transactions::slots_of(core, &exec.queue)?, exec.watch_cores),
             Work::Share { .. } => return None,
         };

@@ -139,3 +139,19 @@ fn a_script_that_asks_other_cores_without_end_can_be_killed() {
         node.expect(runner, "EVAL \"return redis.call('SLOWLOG', 'RESET')\" 0", &["+OK"]);
     }
 }
+
+#[test]
+fn a_transaction_runs_once_if_its_script_arrives_while_it_waits() {
+    let (mut node, [_, runner, loader, _], [_, _, c, _]) = started("");
+    let code = "\"return redis.call('GET', KEYS[1])\"";
+    let digest = node.call(loader, &format!("SCRIPT LOAD {code}")).text();
+    node.expect(loader, &format!("SCRIPT FLUSH\nSETRANGE {{{c}}}big 100000 x"), &["+OK", ":100001"]);
+    let transaction = format!("MULTI\nINCR {c}\nEVALSHA {digest} 1 {c}\nAPPEND {{{c}}}big y");
+    node.expect(runner, &transaction, &["+OK", "+QUEUED", "+QUEUED", "+QUEUED"]);
+    node.hold(0);
+    node.send(runner, "EXEC");
+    node.expect(loader, &format!("EVAL {code} 1 {c}"), &["nil"]);
+    node.release(0);
+    assert!(node.reply(runner).to_string().ends_with(":100002]"));
+    node.expect(loader, &format!("GET {c}"), &["'1'"]);
+}

@@ -133,6 +133,11 @@ pub enum Effect {
     },
     /// Begin a rewrite of the append-only files that `append_only` has registered (core 0 only).
     Rewrite,
+    /// These units belong in the append-only file of `owner`.
+    UnitPart {
+        owner: CoreId,
+        bytes: Vec<u8>,
+    },
     /// A client of this core wants to become a replica.
     Sync {
         client: ClientRef,

@@ -11,6 +11,7 @@ use super::core::Core;
 use super::execute::Call;
 use super::gate::disk_pressure::DiskPressure;
 use super::journal::JournalReader;
+use super::spanning_units::{self, LastUnit};
 use super::spec::{Flags, Keys, Run};
 use super::stamps::ClientStamp;
 use crate::base::client_ref::ClientRef;
@@ -37,6 +38,7 @@ pub struct FileChanges {
     /// On a replica's core 0: the last number of any core that an acknowledgement waits for.
     pub acknowledged: u64,
     pub pressure: DiskPressure,
+    pub(super) last_unit: LastUnit,
 }
 
 impl Core {
@@ -109,6 +111,7 @@ impl Core {
                 self.stamps.files.waits_count += 1;
             }
             self.give(ClientStamp::for_file(client, FileBatch { core: self.id, number, is_for_read }));
+            spanning_units::add_waits(self, client, is_for_read);
         }
     }
 
@@ -142,7 +145,7 @@ impl Core {
     /// Reads from the board how many of this core's batches are safe, so that replies need not wait for those.
     #[inline]
     pub fn follow_safe_batches(&mut self) {
-        if self.stamps.files.safe < self.stamps.files.last_ended.0 {
+        if self.stamps.files.safe < self.stamps.files.last_ended.0 && !spanning_units::follow(self) {
             self.stamps.files.safe = self.stamps.board.last_safe(self.id);
         }
     }

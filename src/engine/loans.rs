@@ -16,6 +16,7 @@ use super::key_moves::KeyMoves;
 use super::keys;
 use super::own_expiries::OwnExpiries;
 use super::scripting::reach;
+use super::spanning_units;
 use super::spec::{CommandSpec, Keys};
 use super::watch::Watches;
 use crate::base::core_id::{CoreId, CoreSet, CoreSetIter};
@@ -147,11 +148,6 @@ impl Core {
         self.id == CoreId::FIRST && here(self).includes(self.slot_cores())
     }
 
-    /// Whether a unit with keys of several cores stays whole in the files. It does not if each core has its own.
-    pub fn keeps_units_whole(&self) -> bool {
-        !(self.cluster.enabled && self.journal.has_file())
-    }
-
     /// The jobs that have locked keys which this core can use.
     pub fn active_key_moves(&self) -> impl Iterator<Item = &KeyMoves> {
         let borrowed = self.keys_at_hand.parts().map(|users| &users.key_moves);
@@ -191,8 +187,8 @@ pub fn borrow(core: &mut Core, lenders: CoreSet, loans: Vec<Loan>) {
     }
     let before = replace(&mut core.keys_at_hand, KeysAtHand::Borrowed(Box::new(Borrowed { lenders, parts })));
     assert!(matches!(before, KeysAtHand::Own), "a core has one loan at a time");
-    if !core.keeps_units_whole() {
-        core.journal.ordering.lent_files = Some(LentFiles::new(&core.owners, core.id));
+    if spanning_units::has_file_per_core(core) && core.journal.ordering.lent_files.is_none() {
+        core.journal.ordering.lent_files = Some(LentFiles::new(&core.owners, core.id, spanning_units::run_of(core)));
     }
     core.memory.has_shared_keys = true;
     core.keyspace.borrow_all(core.owners.table(), lenders, keyspaces);
@@ -218,6 +214,11 @@ pub fn end(core: &mut Core) -> Vec<Loan> {
         Loan { keyspace, taps: taps.drain(..count).collect(), users, units }
     };
     let loans = all.map(loan).collect();
+    // A suspended script, or a transaction in pieces, ends later.
+    core.journal.ordering.lent_files = files.filter(|_| core.journal.has_unfinished_unit());
+    if core.id == CoreId::FIRST {
+        spanning_units::publish(core);
+    }
     super::attention::settings_changed(core);
     loans
 }

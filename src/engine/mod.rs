@@ -53,6 +53,7 @@ pub mod scripting;
 pub mod search;
 pub mod settings;
 pub mod slot_usage;
+pub mod spanning_units;
 pub mod spec;
 pub mod split;
 pub mod stamps;

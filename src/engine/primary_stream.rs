@@ -51,7 +51,8 @@ pub enum Action {
 }
 
 impl Action {
-    fn is_flush(&self) -> bool {
+    /// Whether it is FLUSHALL or FLUSHDB.
+    pub fn is_flush(&self) -> bool {
         matches!(self, Action::Data(Destination::EveryCore(command)) if flush::drops_all_keys(command.spec()))
     }
 }

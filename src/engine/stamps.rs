@@ -15,6 +15,7 @@ use super::client::{Caller, Client};
 use super::core::Core;
 use super::file_waits::FileChanges;
 use super::journal::JournalReader;
+use super::spanning_units;
 use super::spec::Flags;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
@@ -52,6 +53,12 @@ pub trait StampBoard {
 
     /// Asks to be woken when more batches of that core are safe. Returns false if this one is safe already.
     fn await_safe(&self, batch: FileBatch) -> bool;
+
+    /// Enters the number of the last unit that spans several files (core 0).
+    fn enter_last_unit(&self, number: u64);
+
+    /// That number, or 0.
+    fn last_unit(&self) -> u64;
 
     /// Enters whether core 0 records for a file.
     fn enter_first_recording(&self, is_recording: bool);
@@ -274,8 +281,12 @@ impl Core {
         if open.log == 0 && (self.journal.is_for(JournalReader::Log) || self.commits.is_on) {
             open.log = board.draw_for_log();
         }
-        self.open_file_batch();
-        self.give_stamp(client, self.stamps.open);
+        let mut file = self.open_file_batch();
+        if file != 0 {
+            spanning_units::follow(self);
+            file = file.max(self.stamps.files.last_unit.batch);
+        }
+        self.give_stamp(client, Stamp { file, ..self.stamps.open });
     }
 
     /// Notes that a client has run a write command on this replica. The write is in no stream, so no copy counts for it.

@@ -110,43 +110,58 @@ fn without_folder(fsync: &str) -> (Server, Client) {
     (server, client)
 }
 
-/// Sends FLUSHALL and so many writes to one of three cores in a transaction. Later writes may be refused, because the node has
-/// missed its folder.
-fn flush_and_write(client: &mut Client, core: u16, count: usize) {
+/// Such a node that has run FLUSHALL, and behind it a transaction of `count` writes on one core. A node that misses its folder
+/// sooner refuses the writes, and another one is tried.
+fn with_writes_behind_flush(fsync: &str, core: u16, count: usize) -> (Server, Client) {
     let tag = tags(core * 64, core * 64 + 63, 1).swap_remove(0);
-    client.must("MULTI");
-    client.must("FLUSHALL");
-    (0..count).for_each(|number| _ = client.must(&format!("SET {tag}later:{number} 1")));
-    send(client, "EXEC");
+    let writes: String = (0..count).map(|number| format!("SET {tag}later:{number} 1\r\n")).collect();
+    let attempt = |_| {
+        let (server, mut client) = without_folder(fsync);
+        let mut other = server.connect();
+        client.send(format!("FLUSHALL\r\nMULTI\r\n{writes}EXEC\r\n").as_bytes());
+        let mut has_run = false;
+        assert!(holds_within(LONG, || {
+            has_run = other.info("db0").is_some_and(|db| db.starts_with(&format!("keys={count},")));
+            has_run || other.must("INFO errorstats").to_string().contains("errorstat_")
+        }));
+        has_run.then_some((server, client))
+    };
+    (0..100).find_map(attempt).expect("a node that takes the writes")
 }
 
 #[test]
 fn what_comes_after_a_flush_is_acknowledged_when_there_is_a_file_for_it() {
     for (core, fsync) in (0..).zip(["everysec", "no", "always"]) {
-        let (mut server, mut client) = without_folder(fsync);
-        flush_and_write(&mut client, core, 20);
-        let mut other = server.connect();
-        assert!(holds_within(LONG, || other.info("db0").is_some_and(|db| db.starts_with("keys=20,"))));
+        let (mut server, mut client) = with_writes_behind_flush(fsync, core, 2);
         assert!(waits(&mut client), "{fsync}: acknowledged, and in no file");
         fs::rename(server.dir.join("away"), server.dir.join("appendonlydir")).expect("the folder can be moved");
-        expect(&mut client, &format!("[{}]", ["+OK"; 21].join(", ")));
+        for reply in ["+OK", "+OK", "+QUEUED", "+QUEUED", "[+OK, +OK]"] {
+            expect(&mut client, reply);
+        }
         server.stop();
         check_aof(&server);
-        check(&mut read_by_redis(&server).connect(), &[("DBSIZE", ":20")]);
+        check(&mut read_by_redis(&server).connect(), &[("DBSIZE", ":2")]);
     }
 }
 
 #[test]
 fn a_node_that_ends_without_a_file_for_what_came_after_a_flush_has_acknowledged_none_of_it() {
-    let (mut server, mut client) = without_folder("everysec");
-    flush_and_write(&mut client, 1, 2);
-    let mut other = server.connect();
-    assert!(holds_within(LONG, || other.must("DBSIZE").integer() == 2));
+    let (mut server, mut client) = with_writes_behind_flush("everysec", 1, 2);
     server.stop();
     assert_eq!(client.read_until_closed(), b"");
     fs::rename(server.dir.join("away"), server.dir.join("appendonlydir")).expect("the folder can be moved");
     check_aof(&server);
     check(&mut read_by_redis(&server).connect(), &[("DBSIZE", ":100")]);
+}
+
+#[test]
+fn a_transaction_with_a_flush_needs_no_new_file() {
+    let (mut server, mut client) = without_folder("everysec");
+    client.pipeline(&["MULTI", "FLUSHALL", "SET later 1"].map(String::from));
+    check(&mut client, &[("EXEC", "[+OK, +OK]")]);
+    server.stop();
+    fs::rename(server.dir.join("away"), server.dir.join("appendonlydir")).expect("the folder can be moved");
+    check(&mut read_by_redis(&server).connect(), &[("DBSIZE", ":1"), ("GET later", "'1'")]);
 }
 
 #[test]

@@ -244,6 +244,49 @@ fn documents_and_filters_open_whole_from_slotcore_and_from_redis() {
     }
 }
 
+/// Format 13 adds marks of the replication offset, and of units that span files. This cluster primary with a replica has moved 1
+/// from `a` to `b` twice, in scripts, and was killed. `a` is in file 1, with a later write of `{a}later`. `b` is in file 2.
+#[test]
+fn the_append_only_files_of_format_13_open_with_whole_units() {
+    for (kind, cut_at, is_fixed, values) in [
+        (Kind::Slotcore, None, false, "['-2', '2', 'x']"),
+        (Kind::Redis, None, false, "['-2', '2', 'x']"),
+        (Kind::Slotcore, Some("*1\r\n$4\r\nEXEC"), false, "['-1', '1', nil]"),
+        (Kind::Slotcore, Some("*1\r\n$5\r\nMULTI"), false, "['-1', '1', nil]"),
+        (Kind::Redis, Some("*1\r\n$5\r\nMULTI"), true, "['-1', '1', nil]"),
+    ] {
+        let dir = dir_with("format-13");
+        let second = dir.join("appendonlydir/appendonly.aof.2.incr.aof");
+        let text = fs::read_to_string(&second).unwrap();
+        fs::write(&second, &text[..cut_at.map_or(text.len(), |command| text.rfind(command).unwrap())]).unwrap();
+        let manifest = dir.join("appendonlydir/appendonly.aof.manifest");
+        let verdict = slotcore::runtime::check_aof::check(&manifest, is_fixed, &mut drop);
+        assert_eq!(verdict.is_ok(), is_fixed || cut_at.is_none(), "{verdict:?}");
+        // The second start reads what the first one has left.
+        for _ in 0..2 {
+            let server = Server::start(kind, &["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"]);
+            wait_until_loaded(&server);
+            check(&mut server.connect(), &[("MGET a b {a}later", values)]);
+        }
+        fs::remove_dir_all(&dir).expect("the folder can be removed");
+    }
+}
+
+#[test]
+fn a_torn_unit_stays_if_redis_8_has_gone_on_with_the_files() {
+    let dir = dir_with("format-13");
+    File::create(dir.join("appendonlydir/appendonly.aof.2.incr.aof")).unwrap();
+    // Redis 8 writes the manifest anew, without the comment.
+    let manifest = dir.join("appendonlydir/appendonly.aof.manifest");
+    fs::write(&manifest, fs::read_to_string(&manifest).unwrap().split_once('\n').unwrap().1).unwrap();
+    for _ in 0..2 {
+        let server = Server::slotcore(&["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"]);
+        wait_until_loaded(&server);
+        check(&mut server.connect(), &[("MGET a b {a}later", "['-2', nil, 'x']")]);
+    }
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
+}
+
 /// Format 12 adds files that are written before their predecessors are durable. This node was killed after a slot had changed its
 /// core: the list has `a b` in file 1, and `c` in file 3.
 #[test]

@@ -1,7 +1,8 @@
 //! What the borrower records during a loan in a cluster node, where each core has its own append-only file.
 //!
 //! Files are read one after the other, so all changes of a key must stand in one. Each command of a unit therefore goes to
-//! the file of its slot's owner, as a transaction if that gets several.
+//! the file of its slot's owner, as a transaction if that gets several. If several files get a part, each has a mark
+//! (`format::spanning`).
 
 use super::taps::slot_of;
 use super::{EXEC, Journal, MULTI, write_select};
@@ -9,13 +10,15 @@ use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::number::parse_i64;
 use crate::base::slot::SLOTS_COUNT;
 use crate::cluster::view::SlotOwners;
-use crate::persistence::aof::format::{CommandReader, Step};
+use crate::persistence::aof::format::{CommandReader, Step, UnitMark};
 use crate::resp::Args;
 
 /// The units that the owners of slots must add to their journals.
 pub struct LentFiles {
     owners: Box<[CoreId; SLOTS_COUNT]>,
     borrower: CoreId,
+    /// As in a [`UnitMark`].
+    run: u64,
     /// By core. Each unit selects its database.
     units: Vec<Vec<u8>>,
 }
@@ -29,9 +32,9 @@ struct Share {
 }
 
 impl LentFiles {
-    pub fn new(owners: &SlotOwners, borrower: CoreId) -> LentFiles {
+    pub fn new(owners: &SlotOwners, borrower: CoreId, run: u64) -> LentFiles {
         let cores_count = owners.cores_count().max(borrower.index() + 1);
-        LentFiles { owners: owners.table(), borrower, units: vec![Vec::new(); cores_count] }
+        LentFiles { owners: owners.table(), borrower, run, units: vec![Vec::new(); cores_count] }
     }
 
     /// The cores that have got units.
@@ -45,7 +48,8 @@ impl LentFiles {
     }
 
     /// Gives each command of a unit to its file, and returns what the borrower's gets. The first one is in the database `db`.
-    pub(super) fn distribute(&mut self, mut unit: &[u8], mut db: i64) -> Vec<u8> {
+    /// `units_count` counts the spanning units.
+    pub(super) fn distribute(&mut self, mut unit: &[u8], mut db: i64, units_count: &mut u64) -> Vec<u8> {
         let (mut shares, mut reader) = (vec![Share::default(); self.units.len()], CommandReader::default());
         while let Ok(step @ (Step::Command { bytes } | Step::Annotation { bytes })) = reader.next(unit) {
             let is_command = matches!(step, Step::Command { .. });
@@ -71,9 +75,17 @@ impl LentFiles {
             share.bytes.extend_from_slice(unit);
             share.commands_count += 2;
         }
-        for (units, share) in self.units.iter_mut().zip(shares) {
-            let (before, after) = if share.commands_count > 1 { (MULTI, EXEC) } else { Default::default() };
-            [before, &share.bytes, after].iter().for_each(|bytes| units.extend_from_slice(bytes));
+        let parts_count = shares.iter().filter(|share| !share.bytes.is_empty()).count();
+        let mut mark = String::new();
+        // Other borrowers write to one slot. What else they record are expired keys, which a start would remove again.
+        if parts_count > 1 && self.borrower == CoreId::FIRST {
+            *units_count += 1;
+            mark = UnitMark { run: self.run, number: *units_count, parts_count: Some(parts_count) }.to_string();
+        }
+        for (units, share) in self.units.iter_mut().zip(shares).filter(|(_, share)| !share.bytes.is_empty()) {
+            let is_transaction = share.commands_count > 1 || !mark.is_empty();
+            let (before, after) = if is_transaction { (MULTI, EXEC) } else { Default::default() };
+            [before, mark.as_bytes(), &share.bytes, after].iter().for_each(|bytes| units.extend_from_slice(bytes));
         }
         self.take(self.borrower)
     }

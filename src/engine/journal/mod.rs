@@ -262,6 +262,15 @@ impl Journal {
         self.unit.stand_ins.push((end..end, commands.to_vec()));
     }
 
+    /// Gives the file an annotation, behind all closed units.
+    pub fn annotate(&mut self, line: String) {
+        let is_merged = self.ordering.route == Route::AllMerged;
+        let stream = if is_merged { &mut self.ordering.merge.output.stream } else { &mut self.stream };
+        self.position += line.len() as u64;
+        stream.seal();
+        stream.for_file.push(line.into());
+    }
+
     /// Adds what a call has changed. A muted one goes to the taps alone: it moves with its slot all the same.
     #[inline]
     pub(super) fn record_of_call<'a>(&mut self, caller: &Caller, words: impl ExactSizeIterator<Item = &'a [u8]>) {
@@ -300,12 +309,8 @@ impl Journal {
         self.close_unit();
     }
 
-    /// Whether [`Journal::put_unit_aside`] would hide the unit under way from all readers. Taps get each command at once.
-    pub(super) fn can_put_unit_aside(&self) -> bool {
-        !self.has_taps()
-    }
-
-    /// Takes the unit under way out of the journal, so that readers can take the units before it.
+    /// Takes the unit under way out of the journal, so that readers can take the units before it. Taps get each command
+    /// at once, so it is not hidden from them.
     #[cold]
     pub(super) fn put_unit_aside(&mut self) {
         if self.unit.commands > 0 {
@@ -393,7 +398,8 @@ impl Journal {
         let stand_ins = std::mem::take(&mut self.unit.stand_ins);
         let mut for_file = pieces_with(self.stream.open_unit(), &stand_ins).collect::<Vec<_>>().concat();
         if let Some(files) = &mut self.ordering.lent_files {
-            for_file = files.distribute(&for_file[self.unit.first_command..], i64::from(self.unit.db));
+            let commands = &for_file[self.unit.first_command..];
+            for_file = files.distribute(commands, i64::from(self.unit.db), &mut self.ordering.units_count);
             self.db = None;
         }
         let file_bytes = for_file.len();

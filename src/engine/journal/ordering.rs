@@ -31,8 +31,10 @@ pub struct Ordering {
     part_of: Option<PartOf>,
     /// Only core 0's gets any records.
     pub(super) merge: Merge,
-    /// While this core has borrowed the keys of cores with their own files.
+    /// While this core has borrowed the keys of cores with their own files, and until the unit of that loan has ended.
     pub lent_files: Option<LentFiles>,
+    /// How many units have spanned the files of several cores. Only core 0 counts them.
+    pub units_count: u64,
 }
 
 impl Ordering {

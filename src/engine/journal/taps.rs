@@ -95,7 +95,7 @@ impl Journal {
     }
 
     #[inline]
-    pub(super) fn has_taps(&self) -> bool {
+    pub(in crate::engine) fn has_taps(&self) -> bool {
         self.taps.len() | self.borrowed_taps.len() != 0
     }
 

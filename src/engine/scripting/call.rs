@@ -193,7 +193,7 @@ impl Run {
             || core.node.as_ref().is_some_and(|node| node.migrations.iter().any(|job| !job.state.is_over()));
         let is_exposed = core.replication.role.is_replica() || is_migrating;
         let is_loaded = core.journal.is_suspended();
-        !self.is_half_done() || is_loaded || !is_exposed && core.journal.can_put_unit_aside()
+        !self.is_half_done() || is_loaded || !is_exposed && !core.journal.has_taps()
     }
 
     /// `redis.acl_check_cmd`: whether the user may run this.

@@ -22,6 +22,7 @@ use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, Share};
 use crate::engine::loans;
+use crate::engine::spanning_units;
 use crate::engine::table::table;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 use crate::script::{Outcome, Supply};
@@ -337,6 +338,7 @@ impl Core {
         if let Some(parked) = &mut self.scripting.parked {
             parked.killed = Some(GIVEN_UP);
             self.journal.record_unit_aside();
+            spanning_units::send_late_parts(self);
         }
     }
 

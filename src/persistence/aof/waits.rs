@@ -18,6 +18,8 @@ pub enum Waiter {
     Import(HexId),
     /// A manual failover, before this replica asks for votes.
     Failover,
+    /// The next mark of the replication offset.
+    OffsetMark,
 }
 
 /// The waits of one core.

@@ -42,6 +42,9 @@ pub const SLOT_IMPORT_FACT: &str = "slotcore-slot-import";
 /// The auxiliary field with the slots that were moving key by key (`cluster::slot_changes`). Absent if there were none.
 pub const OPEN_SLOTS_FACT: &str = "slotcore-open-slots";
 
+/// The auxiliary field with the place at which the history has left the one before it (`replication::divergence`).
+pub const FORK_FACT: &str = "slotcore-fork";
+
 /// The auxiliary field with the definitions of search indexes (`search::catalog`). Absent if there are none.
 pub const INDEXES_FACT: &str = "slotcore-search";
 

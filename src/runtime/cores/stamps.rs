@@ -15,6 +15,7 @@ pub struct NodeStamps {
     drawn: Drawn,
     has_files: AtomicBool,
     is_first_recording: AtomicBool,
+    last_unit: AtomicU64,
     /// The cores whose files are slow.
     slow: SharedSet,
     /// The cores whose files are behind.
@@ -132,6 +133,17 @@ impl StampBoard for CoreStamps {
     fn await_safe(&self, batch: FileBatch) -> bool {
         self.node.cores[batch.core.index()].waiting.update(self.id, true);
         !self.is_safe(batch)
+    }
+
+    fn enter_last_unit(&self, number: u64) {
+        // All cores read this cache line, and this is called after every loan.
+        if self.last_unit() != number {
+            self.node.last_unit.store(number, Ordering::Release);
+        }
+    }
+
+    fn last_unit(&self) -> u64 {
+        self.node.last_unit.load(Ordering::Acquire)
     }
 
     fn enter_first_recording(&self, is_recording: bool) {

@@ -6,7 +6,7 @@
 
 use super::aof::{manager, relay, writer};
 use super::snapshots::DueSnapshot;
-use super::{FirstHost, Host, bus, group, loading, migration, relocation, replication, shutdown};
+use super::{FirstHost, Host, bus, group, loading, migration, replication, shutdown};
 use crate::base::hex::HexId;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::persistence::aof::orders::FileReport;
@@ -108,8 +108,6 @@ pub enum NodeEvent<'a> {
     FullSyncLoaded(Result<HistoryFacts, String>),
 
     // ---- from replication
-    /// A transaction of the primary has keys of several cores, each with its own append-only file.
-    UnitSpansFiles,
     /// A replica has acknowledged an offset.
     ReplicaAcked,
     /// For a shutdown, all cores have stopped writing, and the backlog has what they have written.
@@ -188,7 +186,6 @@ pub fn emit_on_first(host: &mut impl FirstHost, event: NodeEvent<'_>) {
         NodeEvent::Started => migration::import::on_started(host),
         NodeEvent::FullSyncLoaded(outcome) => replication::primary::on_loaded(host, outcome),
 
-        NodeEvent::UnitSpansFiles => relocation::gathering::request_all(host),
         NodeEvent::ReplicaAcked => {
             migration::safeguard::poll(host);
             shutdown::leave_if_replicas_follow(host);

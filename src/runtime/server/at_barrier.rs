@@ -231,15 +231,6 @@ impl CoreServer {
         let Some(transaction) = &mut own.transaction else { return self.run_first_parsed(client) };
         transaction.objection = None;
         let check = Box::new((caller, transaction.queue.clone()));
-        if self.core.are_slots_spread()
-            && !self.core.keeps_units_whole()
-            && transactions::needs_all_keys(&self.core, &check.1)
-        {
-            // Slots cannot move between two pieces.
-            relocation::gathering::request_all(self);
-            self.waiting().remove(client);
-            return self.waiting().begin(client, Until::NextTick);
-        }
         self.at_barrier.amid = Some(Amid::Checking(client));
         self.mesh.send_to_others(|| Message::CheckTransaction(check.clone()));
         if let Some(objection) = transactions::objection(&self.core, &caller, &check.1) {

@@ -16,6 +16,7 @@ use crate::engine::execute;
 use crate::engine::gate::late;
 use crate::engine::loans;
 use crate::engine::scripting::parked::Stretch;
+use crate::engine::spanning_units;
 use crate::engine::transactions::{self, Exec};
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -159,6 +160,7 @@ impl CoreServer {
         if self.core.scripting.is_on_detour() && has_keys(&self.core) {
             // It cannot end here. At least the data and the journal must agree.
             self.core.journal.record_unit_aside();
+            spanning_units::send_late_parts(&mut self.core);
         }
     }
 

@@ -103,6 +103,7 @@ impl CoreServer {
             Effect::Reload(_) => unreachable!("taken up where its reply is held back"),
             Effect::FreeMemory(core) => self.mesh.send(core, Message::FreeMemory),
             Effect::Flushed { db } => replication::feed::core_flushed(self, db),
+            Effect::UnitPart { owner, bytes } => self.mesh.send(owner, Message::UnitPart(bytes)),
             Effect::Rewrite => manager::begin_rewrite(self),
             Effect::Sync { client, request } => {
                 // The client's later requests wait for the answer to PSYNC.

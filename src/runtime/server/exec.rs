@@ -17,8 +17,9 @@ use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::{self, Place};
+use crate::engine::spec::Run;
 use crate::engine::transactions::{self, Exec, Objection, Plan, Queued, Ran, Transaction};
-use crate::engine::{loans, memory_limit, split};
+use crate::engine::{flush, loans, memory_limit, spanning_units, split};
 use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::{Reply, ReplyBuffer};
 use crate::runtime::cores::batch::ReplyTarget;
@@ -45,6 +46,8 @@ pub struct Pieces {
     sequence: u32,
     /// The core that records the writes, and the head of the reply. That leaves last, so that nothing is acknowledged before.
     unit: Option<(CoreId, ReplyTarget, Box<ReplyBuffer>)>,
+    /// The unit has keys of several cores, and their files must get their parts before it ends.
+    must_divide: bool,
 }
 
 impl Pieces {
@@ -114,7 +117,8 @@ impl CoreServer {
                     }
                 };
                 let queue = std::mem::take(&mut exec.queue).into_iter();
-                return self.send_pieces(Pieces { exec, queue, sequence, unit });
+                let must_divide = unit.is_some() && spans_files(&self.core, &exec);
+                return self.send_pieces(Pieces { exec, queue, sequence, unit, must_divide });
             }
         }
         self.departures().unwatch(target.client.id, watch_cores);
@@ -201,6 +205,9 @@ impl CoreServer {
             return self.mesh.send(core, Message::EndUnit { target, reply, for_replicas });
         }
         self.core.journal.end_transaction();
+        if core == CoreId::FIRST {
+            spanning_units::publish(&self.core);
+        }
         if !for_replicas.is_empty() {
             replication::feed::append(self, for_replicas);
             self.core.note_write(target.client, None);
@@ -258,6 +265,11 @@ impl CoreServer {
                 return;
             }
         }
+        if std::mem::take(&mut pieces.must_divide) {
+            self.mesh.send(CoreId::FIRST, Message::DivideUnit);
+            self.at_barrier.amid = Some(Amid::Pieces(pieces));
+            return;
+        }
         if let Some((core, target, reply)) = pieces.unit {
             self.end_unit(core, target, reply);
         }
@@ -266,6 +278,18 @@ impl CoreServer {
         self.carry_out_effects();
         self.remove_if_finished(client.index);
     }
+}
+
+/// Closes the unit of a transaction in pieces, and sends the other cores their parts (core 0).
+pub(super) fn divide_unit(server: &mut CoreServer) {
+    server.core.journal.end_transaction();
+    spanning_units::send_late_parts(&mut server.core);
+    server.carry_out_effects();
+}
+
+/// Whether a transaction may write keys that belong in the files of several cores.
+fn spans_files(core: &Core, exec: &Exec) -> bool {
+    exec.caller.needs_all_keys && core.are_slots_spread() && spanning_units::has_file_per_core(core)
 }
 
 /// Decides where a transaction runs. Afterwards, an objection that is left means that a watched key has changed.
@@ -298,7 +322,10 @@ fn recording_core(core: &Core, exec: &Exec) -> Option<CoreId> {
 
 fn place_of(core: &Core, exec: &Exec, piece: &Queued) -> Place {
     let run = piece.command.spec().run;
+    // A flush by each core would replace its file before that has got its part of the earlier writes.
+    let is_flush = matches!(run, Run::OnEveryCore { .. }) && flush::drops_all_keys(piece.command.spec());
     match piece.slot.filter(|_| run.is_for_owner()) {
+        _ if is_flush && spans_files(core, exec) => Place::AllKeys,
         _ if exec.caller.needs_all_keys && (piece.needs_all_keys || run.is_for_owner()) => Place::AllKeys,
         Some(slot) => Place::Core(core.owners.owner(slot)),
         None => gate::place_without_keys(run),

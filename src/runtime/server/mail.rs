@@ -8,7 +8,7 @@ use super::limits::evict_client;
 use super::message::Message;
 use super::replies::replies_at_once;
 use super::work::Work;
-use super::{CoreServer, PREFETCH_MIN, reruns, resting};
+use super::{CoreServer, PREFETCH_MIN, exec, reruns, resting};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::timestamp::{PartOf, Timestamp};
@@ -17,6 +17,7 @@ use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
 use crate::engine::scripting::cache;
+use crate::engine::spanning_units;
 use crate::engine::spec::Flags;
 use crate::engine::{blocking, loans, transactions};
 use crate::resp::LOOKAHEAD_MAX;
@@ -231,6 +232,8 @@ impl CoreServer {
             Message::Busy(_) if from == self.core.id => self.show_script_begun(),
             Message::Busy(news) => self.on_script_news(from, news),
             Message::BeginUnit => self.begin_unit(self.core.id),
+            Message::DivideUnit => exec::divide_unit(self),
+            Message::UnitPart(bytes) => spanning_units::add_late_part(&mut self.core, &bytes),
             Message::EndUnit { target, reply, for_replicas } => {
                 self.at_barrier.after_unit.get_or_insert_default().extend(for_replicas);
                 self.end_unit(self.core.id, target, reply);

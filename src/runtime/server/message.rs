@@ -147,6 +147,10 @@ pub enum Message {
     Objection(Objection),
     /// At the barrier: what the receiver records from now on is one unit.
     BeginUnit,
+    /// That unit ends early, because other cores must get their parts of it.
+    DivideUnit,
+    /// Such a part, for the receiver's append-only file.
+    UnitPart(Vec<u8>),
     /// That unit ends. The receiver sends this reply, which waits until its file has the unit.
     EndUnit {
         target: ReplyTarget,

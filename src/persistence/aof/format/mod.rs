@@ -4,13 +4,17 @@
 //! manifest. This node writes one incremental file for each core that owns slots; to others that is one sequence.
 
 pub mod manifest;
+pub mod offset_mark;
 pub mod predecessors;
 pub mod reader;
+pub mod spanning;
 pub mod values;
 
 pub use manifest::{FileEntry, Manifest, ManifestError};
+pub use offset_mark::OffsetMark;
 pub use predecessors::FileEnd;
 pub use reader::{CommandReader, Damage, Mark, Step, Units};
+pub use spanning::{PartsTally, UnitMark};
 pub use values::{Piece, ValueWriter};
 
 /// The RDB file of a node without keys, marked as the base of append-only files, with its checksum.

@@ -16,6 +16,7 @@ use super::folder::replace_manifest;
 use super::lock::FilesLock;
 use super::marker::{Gap, Marker};
 use super::successors;
+use super::torn_units::TornUnits;
 use crate::base::folder::reason;
 use crate::base::number::parse_i64;
 use crate::config::{Config, RdbVersionCheck};
@@ -74,6 +75,7 @@ pub fn check(path: &Path, fix: bool, said: &mut dyn FnMut(String)) -> Result<(),
         truncate(&orphan.path, 0)?;
         said(format!("Successfully emptied AOF {name}, which built on writes that an earlier file has lost"));
     }
+    check_units(&TornUnits::new(folder, &appendfilename_of(path), &manifest, &[]), fix, said)?;
     if !is_sealed {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         replace_manifest(folder, &name, &manifest)
@@ -81,6 +83,22 @@ pub fn check(path: &Path, fix: bool, said: &mut dyn FnMut(String)) -> Result<(),
         said(format!("Successfully mended the checksum of the AOF manifest {}", path.display()));
     }
     said("All AOF files and manifest are valid".to_owned());
+    Ok(())
+}
+
+/// Looks for a transaction that only some of its files have. With `fix`, the files end before it.
+fn check_units(units: &TornUnits, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
+    for (path, bytes) in units.cuts()? {
+        let name = path.display();
+        if !fix {
+            return Err(format!(
+                "AOF {name} has a part of a transaction at offset {bytes}, of which another file lacks its part. Use the \
+                 --fix option to truncate it there."
+            ));
+        }
+        truncate(path, bytes)?;
+        said(format!("Successfully truncated AOF {name} to {bytes} bytes, before a transaction that lacks a part"));
+    }
     Ok(())
 }
 
@@ -125,7 +143,7 @@ fn cannot_open(path: &Path, error: &std::io::Error) -> String {
 /// Keeps a primary that starts from these files from leading if a replica has what they have lost.
 fn mark_as_incomplete(path: &Path) -> Result<(), String> {
     let (folder, _) = locate(path)?;
-    Marker::read(folder.to_owned(), &appendfilename_of(path)).set(Gap::LastWrites);
+    Marker::read(folder.to_owned(), &appendfilename_of(path)).set(Gap::Damage);
     Ok(())
 }
 

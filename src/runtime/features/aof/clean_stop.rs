@@ -77,6 +77,12 @@ pub fn take(files: &Folder) -> Note {
     }
 }
 
+/// Whether there is a note, and these incremental files in the folder `path` are as it says. The note stays.
+pub fn is_right(path: &Path, file_name: &str, increments: &[FileEntry]) -> bool {
+    let noted = fs::read_to_string(path_of(path, file_name));
+    noted.is_ok_and(|noted| text_of(path, increments).is_ok_and(|found| found == noted))
+}
+
 /// Whether a file has fewer bytes in the text `found` than in `noted`.
 fn is_shortened(noted: &str, found: &str) -> bool {
     fn sizes(text: &str) -> impl Iterator<Item = (&str, u64)> {

@@ -1,7 +1,7 @@
 //! Whether the append-only files from which a node starts have every write that it has acknowledged. In a cluster, a
 //! primary whose files may lack some looks for a replica that has them (`base::leadership`).
 //!
-//! The files name no replication offset, but a write is in the kernel before its reply leaves. So they are complete
+//! A write is in the kernel before its reply leaves. So the files are complete
 //! unless the machine has restarted without a `clean_stop`, something other than the node has shortened or replaced them, or they
 //! have a `marker`.
 
@@ -14,8 +14,9 @@ use nix::time::{ClockId, clock_gettime};
 use super::clean_stop::Note;
 use super::marker::{Gap, Marker};
 use super::{Folder, Loaded, clean_stop};
-use crate::base::leadership::Files;
+use crate::base::leadership::{Files, HistoryMark, HistoryPlace};
 use crate::config::{AppendFsync, Config};
+use crate::persistence::aof::format::OffsetMark;
 
 /// When a process is killed within a `write`, Linux stops at a multiple of this size.
 const PAGE_BYTES: u64 = 4096;
@@ -63,28 +64,31 @@ impl Inspection {
     }
 
     /// Judges the files after they have been loaded. If they may lack writes, marks them, because the evidence is gone
-    /// once the node has cut their ends off or written to them.
-    pub fn judge(mut self, folder: &Folder, loaded: &Loaded) -> Files {
+    /// once the node has cut their ends off or written to them. Also returns their last offset mark, if that holds.
+    pub fn judge(mut self, folder: &Folder, loaded: &Loaded) -> (Files, Option<OffsetMark>) {
         let note = clean_stop::take(folder);
-        self.is_synced |= note == Note::Right;
         let is_changed =
             note == Note::Shortened || note == Note::Missing && self.expects_note || loaded.had_corrupt_tail;
-        let gap = self.marker.as_ref().and_then(Marker::gap);
-        match gap {
-            Some(Gap::Everything) => Files::Absent { are_expected: true },
-            None if !is_changed && self.seem_complete(loaded) => Files::Complete,
-            Some(Gap::LastWrites) | None => {
-                self.marker.iter_mut().for_each(|marker| marker.set(Gap::LastWrites));
-                Files::Incomplete
-            }
+        let found = match self.is_from_earlier_boot {
+            _ if is_changed => Some(Gap::Damage),
+            true => (!self.is_synced && note != Note::Right).then_some(Gap::LastWrites),
+            false => self.seem_shortened(loaded).then_some(Gap::Damage),
+        };
+        self.marker.iter_mut().zip(found).for_each(|(marker, gap)| marker.set(gap));
+        let place_of = |OffsetMark { id, offset }| HistoryPlace { history: HistoryMark::of(&id), offset };
+        match self.marker.as_ref().and_then(Marker::gap).max(found) {
+            None => (Files::Complete, loaded.offset_mark),
+            Some(Gap::LastWrites) => (Files::Incomplete(loaded.offset_mark.map(place_of)), loaded.offset_mark),
+            Some(Gap::Damage) => (Files::Incomplete(None), None),
+            Some(Gap::Everything) => (Files::Absent { are_expected: true }, None),
         }
     }
 
-    fn seem_complete(&self, loaded: &Loaded) -> bool {
-        let is_shortened = |(sequence, bytes): &(u64, u64)| {
+    /// Whether a file ends within a command, at a length that no kill leaves.
+    fn seem_shortened(&self, loaded: &Loaded) -> bool {
+        self.increments.iter().any(|(sequence, bytes)| {
             loaded.valid_bytes.iter().any(|(cut, _)| cut == sequence) && !bytes.is_multiple_of(PAGE_BYTES)
-        };
-        if self.is_from_earlier_boot { self.is_synced } else { !self.increments.iter().any(is_shortened) }
+        })
     }
 }
 

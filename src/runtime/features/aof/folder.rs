@@ -5,6 +5,7 @@
 //! the disk; bytes of commands never pass through here.
 
 mod spares;
+mod torn_ends;
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -20,7 +21,7 @@ use crate::base::core_id::CoreId;
 use crate::base::folder::{self, reason};
 use crate::config::Config;
 use crate::persistence::aof::files::FolderJob;
-use crate::persistence::aof::format::{self, FileEntry, Manifest};
+use crate::persistence::aof::format::{self, FileEntry, Manifest, OffsetMark, UnitMark};
 use crate::persistence::aof::orders::AppendFile;
 use crate::runtime::process::threads::Pool;
 
@@ -64,6 +65,12 @@ pub struct Folder {
 pub struct Loaded {
     /// For each incremental file, by its number: how many bytes of it are whole commands. What is behind is cut off.
     pub valid_bytes: Vec<(u64, u64)>,
+    /// The same for the files that end early because another one lacks its part of a unit.
+    pub torn_bytes: Vec<(u64, u64)>,
+    /// The marks that must be appended, because units that lack a part stay.
+    pub settlements: Vec<UnitMark>,
+    /// The last mark of the replication offset.
+    pub offset_mark: Option<OffsetMark>,
     /// Each core's last file has only keys of that core (a stock server may have gone on with one of them).
     pub may_continue: bool,
     /// In some core's last file, a timestamp would apply to the next command.
@@ -239,7 +246,11 @@ impl Folder {
         })?;
         self.delete_history();
         remove(self.take_remains());
+        torn_ends::keep_copy(self, loaded);
         self.trim(loaded)?;
+        torn_ends::settle(self, loaded).map_err(|error| {
+            format!("Can't append to the append-only file in {}: {}", self.path.display(), reason(&error))
+        })?;
         // The files are consistent and durable now. Without `writers`, the cores get new files and a new manifest.
         if self.manifest.switching_from.take().is_some() {
             self.manifest.writers = Some(0);
@@ -510,7 +521,8 @@ impl Folder {
 
     /// Cuts off what is no whole command, so that a stock server reads all files, too.
     fn trim(&self, loaded: &Loaded) -> Result<(), String> {
-        for (sequence, valid_bytes) in &loaded.valid_bytes {
+        // If this is interrupted, a later file must not outlast the part of a unit that it builds on.
+        for (sequence, valid_bytes) in loaded.torn_bytes.iter().rev().chain(&loaded.valid_bytes) {
             let Some(entry) = self.manifest.increments.iter().find(|entry| entry.sequence == *sequence) else {
                 continue;
             };

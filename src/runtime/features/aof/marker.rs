@@ -3,7 +3,8 @@
 //! The node creates it when it runs without appending, and when it starts from absent or incomplete files. It deletes it
 //! once it appends again and its data are known to be those of its shard. Other servers do not read it.
 //!
-//! The file has one line: `blank` if the node has started without any files, and otherwise `stale`.
+//! The file has one line: `blank` if the node has started without any files, `cut` if these were damaged or shortened, and
+//! otherwise `stale`.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -13,6 +14,7 @@ use crate::base::folder;
 use crate::config::Config;
 
 const BLANK: &str = "blank\n";
+const CUT: &str = "cut\n";
 const STALE: &str = "stale\n";
 
 /// The marker's name for this `appendfilename`.
@@ -20,10 +22,12 @@ pub fn name_of(file_name: &str) -> String {
     format!("{file_name}.incomplete")
 }
 
-/// What the files may lack.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What the files may lack, from the least to the most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gap {
     LastWrites,
+    /// Any writes, also those before a mark of the replication offset.
+    Damage,
     /// The node has created them in place of files that it did not find.
     Everything,
 }
@@ -48,7 +52,8 @@ impl Marker {
         let gap = match fs::read(folder.join(&name)) {
             Ok(text) if text == BLANK.as_bytes() => Some(Gap::Everything),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Ok(_) | Err(_) => Some(Gap::LastWrites),
+            Ok(text) if text == STALE.as_bytes() => Some(Gap::LastWrites),
+            Ok(_) | Err(_) => Some(Gap::Damage),
         };
         Marker { folder, name, gap }
     }
@@ -58,14 +63,18 @@ impl Marker {
         self.gap
     }
 
-    /// Marks the files, unless they are marked already or their folder does not exist. A failure is logged.
+    /// Marks the files, unless they have a worse mark or their folder does not exist. A failure is logged.
     pub fn set(&mut self, gap: Gap) {
-        if self.gap.is_some() || !self.folder.is_dir() {
+        if self.gap >= Some(gap) || !self.folder.is_dir() {
             return;
         }
         self.gap = Some(gap);
         let path = self.folder.join(&self.name);
-        let text = if gap == Gap::Everything { BLANK } else { STALE };
+        let text = match gap {
+            Gap::LastWrites => STALE,
+            Gap::Damage => CUT,
+            Gap::Everything => BLANK,
+        };
         let written = File::create(&path).and_then(|mut file| {
             file.write_all(text.as_bytes())?;
             file.sync_all()

@@ -6,8 +6,9 @@
 //!
 //! One manifest lists the files of all cores. Core 0's `manager` changes it when a core switches to another file, and
 //! runs rewrites. `folder` has the files and the manifest, and holds their `lock`. `check_aof` is the tool that checks
-//! and repairs them. `offset_file` keeps the node's replication offset over a restart. `completeness`, `marker`
-//! and `clean_stop` tell a cluster node that starts whether the files may lack writes.
+//! and repairs them. `offset_file` keeps the node's replication offset over a normal restart, and `offset_marks` a lower
+//! bound of it over a crash. `completeness`, `marker` and `clean_stop` tell a cluster node that starts whether the files
+//! may lack writes. `successors` and `torn_units` find what a crash has left in one file without its base in another.
 
 pub mod check_aof;
 mod clean_stop;
@@ -17,11 +18,13 @@ pub mod lock;
 pub mod manager;
 pub mod marker;
 pub mod offset_file;
+pub mod offset_marks;
 mod owner;
 mod receipts;
 pub mod relay;
 pub mod successors;
 mod tail;
+pub mod torn_units;
 pub mod writer;
 
 pub use folder::{Folder, Loaded};

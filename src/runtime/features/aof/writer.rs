@@ -8,15 +8,16 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::time::Duration;
 
+use super::offset_marks::{self, OffsetMarks};
 use super::receipts::FileReceipts;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::cluster::machine::Event as ClusterEvent;
 use crate::cluster::view::SyncRole;
 use crate::config::AppendFsync;
-use crate::engine::blocking;
 use crate::engine::core::Core;
 use crate::engine::gate::disk_pressure;
 use crate::engine::journal::JournalReader;
+use crate::engine::{blocking, spanning_units};
 use crate::persistence::aof::batching::{Batching, Due, Facts};
 use crate::persistence::aof::budget::Budget;
 use crate::persistence::aof::fault::DiskFault;
@@ -58,8 +59,15 @@ pub struct WriterDriver {
     hang: HangDetector,
     waits: DurableWaits,
     receipts: FileReceipts,
+    answers: LateAnswers,
+    offset_marks: OffsetMarks,
+}
+
+/// Answers about durability that cannot be given at once.
+#[derive(Default)]
+struct LateAnswers {
     /// This core's answers to itself: the ticket, and whether there are files.
-    own_answers: Vec<(u32, bool)>,
+    own: Vec<(u32, bool)>,
     /// Who is answered when there is a base, and whether the fsync for that is urgent (core 0 only).
     await_base: Vec<(Asker, bool)>,
 }
@@ -86,6 +94,7 @@ impl Feature for WriterDriver {
         blocking::recount_copies(host.core_mut());
         host.carry_out_effects();
         detect_hang(host);
+        host.first().iter_mut().for_each(offset_marks::tick);
         let figures = host.core().append_figures;
         let (size_bytes, base_bytes) = (figures.size_bytes, figures.base_bytes);
         let has_changed = figures.is_open && state_mut(host).told_bytes != (size_bytes, base_bytes);
@@ -103,10 +112,10 @@ impl Feature for WriterDriver {
 
     #[inline]
     fn after_poll(host: &mut impl Host) {
-        if state_mut(host).own_answers.is_empty() {
+        if state_mut(host).answers.own.is_empty() {
             return;
         }
-        for (ticket, has_files) in std::mem::take(&mut state_mut(host).own_answers) {
+        for (ticket, has_files) in std::mem::take(&mut state_mut(host).answers.own) {
             on_core_fsynced(host, ticket, has_files);
         }
         host.carry_out_effects();
@@ -118,7 +127,7 @@ impl Feature for WriterDriver {
         own.recorder.has_orders()
             || own.due == Due::NextTurn
             || !own.faults.is_empty()
-            || !own.own_answers.is_empty()
+            || !own.answers.own.is_empty()
             || !host.core().stamps.for_file.is_empty()
     }
 
@@ -185,6 +194,10 @@ fn recorder(host: &mut impl Host) -> &mut Recorder<File> {
     &mut state_mut(host).recorder
 }
 
+pub(super) fn offset_marks(host: &mut impl Host) -> &mut OffsetMarks {
+    &mut state_mut(host).offset_marks
+}
+
 /// This core has got keys from another one, with a loan or with their slots. Replies must now wait for
 /// what the other has changed.
 pub fn on_keys_arrived(host: &mut impl Host) {
@@ -219,6 +232,7 @@ fn begin_file(host: &mut impl Host, cut: u64) {
     }
     let position = record_for_file(host);
     recorder(host).begin(cut, position);
+    offset_marks(host).on_switch();
     act(host);
 }
 
@@ -227,6 +241,7 @@ fn record_for_file(host: &mut impl Host) -> u64 {
     emit(host, Event::JournalBoundary);
     host.core_mut().journal.discard();
     set_recording(host, true);
+    *offset_marks(host) = OffsetMarks::default();
     host.core().journal.position()
 }
 
@@ -248,6 +263,8 @@ pub fn switch_file(host: &mut impl Host, kind: SwitchKind) {
         core.note_file_change(None);
     }
     host.core_mut().journal.restart();
+    spanning_units::mark_new_file(host.core_mut());
+    offset_marks(host).on_switch();
     act(host);
 }
 
@@ -284,6 +301,7 @@ fn append(host: &mut impl Host, backend: &mut dyn Backend) {
         host.core_mut().journal.discard();
     }
     emit(host, Event::AppendDue);
+    offset_marks::end_turn(host);
     let WriterDriver { faults, disk, .. } = state_mut(host);
     faults.drain(..).for_each(|fault| disk.inject(backend, fault));
     record_turn(host);
@@ -455,7 +473,7 @@ fn act(host: &mut impl Host) {
             Action::StopRecording => {
                 set_recording(host, false);
                 // There will be no base.
-                for (asker, _) in std::mem::take(&mut state_mut(host).await_base) {
+                for (asker, _) in std::mem::take(&mut state_mut(host).answers.await_base) {
                     tell_durable(host, asker, false);
                 }
             }
@@ -518,7 +536,7 @@ fn tell_when_durable(host: &mut impl Host, asker: Asker, is_urgent: bool) {
     let is_first = host.core().id == CoreId::FIRST;
     if is_first && host.core().awaits_base() {
         // What is in the files already is of no use yet.
-        return state_mut(host).await_base.push((asker, is_urgent));
+        return state_mut(host).answers.await_base.push((asker, is_urgent));
     }
     if !host.core().journal.is_for(JournalReader::File) {
         // Core 0 has a file whenever there are any.
@@ -539,7 +557,7 @@ fn tell_when_durable(host: &mut impl Host, asker: Asker, is_urgent: bool) {
 
 /// There is a base now, or none is wanted any more (core 0 only).
 pub fn end_waits_for_base(host: &mut impl Host) {
-    for (asker, is_urgent) in std::mem::take(&mut state_mut(host).await_base) {
+    for (asker, is_urgent) in std::mem::take(&mut state_mut(host).answers.await_base) {
         tell_when_durable(host, asker, is_urgent);
     }
 }
@@ -547,7 +565,7 @@ pub fn end_waits_for_base(host: &mut impl Host) {
 fn tell_durable(host: &mut impl Host, Asker { core, ticket }: Asker, has_files: bool) {
     match core == host.core().id {
         // The driver that asks may be in the middle of a step.
-        true => state_mut(host).own_answers.push((ticket, has_files)),
+        true => state_mut(host).answers.own.push((ticket, has_files)),
         false => tell(host, core, RecorderMessage::Durable { ticket, has_files }),
     }
 }
@@ -559,6 +577,7 @@ fn on_core_fsynced(host: &mut impl Host, ticket: u32, has_files: bool) {
         Some(Waiter::Set) => emit(host, Event::StreamSafe),
         Some(Waiter::Failover) => _ = bus::step(host, ClusterEvent::FilesSynced),
         Some(Waiter::Import(job)) => emit(host, Event::ImportFsynced(job)),
+        Some(Waiter::OffsetMark) => host.on_first(|host| offset_marks::on_files_synced(host)),
         None => {}
     }
 }

@@ -3,7 +3,9 @@
 use super::section::{self, Content, Section};
 use super::window::Window;
 use crate::engine::replay::{Destination, Routes};
-use crate::persistence::aof::format::{CommandReader, Coverage, Damage, Step, Units, import_fact};
+use crate::persistence::aof::format::{
+    CommandReader, Coverage, Damage, OffsetMark, Step, UnitMark, Units, import_fact,
+};
 use crate::resp::Args;
 
 /// What the log calls a file of commands.
@@ -35,6 +37,10 @@ pub struct Findings {
     pub whole_bytes: Option<u64>,
     /// What follows these is damaged, and short enough to be dropped.
     pub has_corrupt_tail: bool,
+    /// What follows these is a unit of which another file lacks its part, or builds on one.
+    pub has_torn_unit: bool,
+    /// The last mark of the replication offset.
+    pub offset_mark: Option<OffsetMark>,
 }
 
 impl<'r> CommandCutter<'r> {
@@ -73,7 +79,7 @@ impl<'r> CommandCutter<'r> {
                 self.at -= length;
                 return Ok(Some(self.window.cut(length, Content::Commands { db }, buffer)));
             }
-            if self.window.is_at_end || self.findings.has_corrupt_tail {
+            if self.window.is_at_end || self.findings.has_corrupt_tail || self.findings.has_torn_unit {
                 return Ok(None);
             }
             self.window.fill(0)?;
@@ -95,7 +101,7 @@ impl<'r> CommandCutter<'r> {
 
     /// Goes on to the end of the last whole command in the window.
     fn pass_window(&mut self, visit: &mut impl FnMut(u64, &Args<'_>) -> Result<(), String>) -> Result<(), String> {
-        while !self.findings.has_corrupt_tail {
+        while !(self.findings.has_corrupt_tail || self.findings.has_torn_unit) {
             let data = &self.window.bytes[self.at..];
             let offset = self.window.offset + self.at as u64;
             match self.reader.next(data) {
@@ -116,7 +122,9 @@ impl<'r> CommandCutter<'r> {
                     self.reader.pass();
                     self.at += bytes;
                 }
+                Ok(Step::Annotation { bytes }) if self.is_torn(&data[..bytes])? => self.findings.has_torn_unit = true,
                 Ok(Step::Annotation { bytes }) => {
+                    self.findings.offset_mark = OffsetMark::parse(&data[..bytes]).or(self.findings.offset_mark);
                     self.findings.coverage.annotation(&data[..bytes]);
                     self.findings.imports.extend(import_fact(&data[..bytes]).map(str::to_owned));
                     self.units.annotation(offset + bytes as u64);
@@ -128,6 +136,12 @@ impl<'r> CommandCutter<'r> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the file must end before the unit of this annotation.
+    fn is_torn(&self, annotation: &[u8]) -> Result<bool, String> {
+        let found = self.window.file.torn_units.as_ref().zip(UnitMark::parse(annotation));
+        found.map_or(Ok(false), |(torn_units, mark)| torn_units.excludes(mark))
     }
 
     fn may_drop_tail(&self) -> bool {

@@ -4,14 +4,13 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
-use crate::base::clock::UnixMillis;
 use crate::base::folder::reason;
 use crate::config::Config;
 use crate::persistence::aof::format::{FileEntry, Manifest, number_in_name};
 use crate::runtime::features::aof::Folder;
 use crate::runtime::features::aof::successors::{self, Successor};
+use crate::runtime::features::aof::torn_units::TornUnits;
 
 /// Which files hold the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +60,14 @@ pub struct PlannedFile {
     pub writer: Option<usize>,
     /// It may end in the middle of a command.
     pub may_be_cut: bool,
+    /// Of an incremental file: the units that it may share with the others.
+    pub torn_units: Option<Arc<TornUnits>>,
+}
+
+impl PlannedFile {
+    fn snapshot(location: Location, name: String, bytes: u64) -> PlannedFile {
+        PlannedFile { location, name, bytes, sequence: None, writer: None, may_be_cut: false, torn_units: None }
+    }
 }
 
 /// All files, in their order.
@@ -91,7 +98,7 @@ impl Plan {
         let keeps_nothing = config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly;
         let becomes = (!keeps_nothing).then(|| PathBuf::from(&config.dir).join(&config.dbfilename));
         let afterwards = location.path().map(|path| Afterwards { path: path.to_owned(), becomes });
-        let file = PlannedFile { location, name, bytes, sequence: None, writer: None, may_be_cut: false };
+        let file = PlannedFile::snapshot(location, name, bytes);
         Plan { source: Source::Snapshot, files: vec![file], total_bytes: bytes, successors: Vec::new(), afterwards }
     }
 
@@ -108,7 +115,7 @@ impl Plan {
             Err(error) => return Err(format!("Fatal error: can't open the RDB file {name} for reading: {error}")),
         };
         let location = Location::Path(PathBuf::from(&name));
-        let file = PlannedFile { location, name, bytes, sequence: None, writer: None, may_be_cut: false };
+        let file = PlannedFile::snapshot(location, name, bytes);
         Ok(Some(Plan {
             source: Source::Snapshot,
             files: vec![file],
@@ -116,13 +123,6 @@ impl Plan {
             successors: Vec::new(),
             afterwards: None,
         }))
-    }
-
-    /// When the files were last written, by the file system's clock. `None` if they are empty or do not say.
-    pub fn last_written(&self) -> Option<UnixMillis> {
-        let paths = self.files.iter().filter(|file| file.bytes > 0).filter_map(|file| file.location.path());
-        let latest = paths.filter_map(|path| fs::metadata(path).ok()?.modified().ok()).max()?;
-        i64::try_from(latest.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok().map(UnixMillis)
     }
 
     /// Logs that a start with `appendonly yes` does not read `dbfilename`, if that file exists. `append_only` is what it
@@ -149,6 +149,9 @@ impl Plan {
     pub fn append_only(folder: &Folder) -> Result<Option<Plan>, String> {
         let manifest = folder.manifest();
         check(manifest, folder.file_name())?;
+        let successors = successors::find(folder.path(), manifest)?;
+        let orphans: Vec<&Path> = successors.iter().filter(|file| file.is_orphaned).map(|file| &*file.path).collect();
+        let torn_units = Arc::new(TornUnits::new(folder.path(), folder.file_name(), manifest, &orphans));
         // A single file is written to by one core, as a stock server has it.
         let written_from = manifest.increments.len().saturating_sub(manifest.writers.unwrap_or(1));
         let has_increments = !manifest.increments.is_empty();
@@ -160,7 +163,8 @@ impl Plan {
             let found = fs::metadata(&path)
                 .map_err(|error| format!("Unable to obtain the AOF file {name} length. stat: {}", reason(&error)))?;
             let location = Location::Path(path);
-            Ok(PlannedFile { location, name, bytes: found.len(), sequence, writer, may_be_cut: !has_increments })
+            let (may_be_cut, torn_units) = (!has_increments, sequence.map(|_| torn_units.clone()));
+            Ok(PlannedFile { location, name, bytes: found.len(), sequence, writer, may_be_cut, torn_units })
         });
         let mut files = files.collect::<Result<Vec<PlannedFile>, String>>()?;
         let is_empty: Vec<bool> =
@@ -169,7 +173,6 @@ impl Plan {
             file.may_be_cut = manifest.may_be_cut(at, |at| is_empty[at]);
         }
         let total_bytes = files.iter().map(|file| file.bytes).sum();
-        let successors = successors::find(folder.path(), manifest)?;
         Ok((total_bytes > 0).then_some(Plan {
             source: Source::AppendOnly,
             files,

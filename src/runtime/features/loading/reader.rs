@@ -18,6 +18,7 @@ use super::section::{Section, Sorted};
 use super::window::{self, CHUNK_BYTES, Window};
 use crate::config::{Config, RdbVersionCheck};
 use crate::engine::replay::Routes;
+use crate::persistence::aof::format::OffsetMark;
 use crate::persistence::loading::interleaving::interleave;
 use crate::runtime::features::aof::completeness::Inspection;
 use crate::runtime::features::aof::{Folder, Loaded, offset_file};
@@ -106,6 +107,8 @@ impl FileReader {
             let at_end = self.folder.as_ref().map(|(folder, _)| offset_file::read(folder)).unwrap_or_default();
             self.dealer.shared.note_history(|history| *history = at_end);
         }
+        let torn_units = files.iter().find_map(|file| file.torn_units.as_ref());
+        self.found.settlements = torn_units.map_or_else(Vec::new, |units| units.settlements());
         self.take_up_folder(&files)?;
         self.put_in_place();
         Ok(())
@@ -141,8 +144,9 @@ impl FileReader {
                 }
             }
             _ => {
-                let files = self.inspection.take().map(|inspection| inspection.judge(&folder, &self.found));
-                self.dealer.shared.note_history(|history| history.append_only = files);
+                let (files, mark) = self.inspection.take().map(|it| it.judge(&folder, &self.found)).unzip();
+                let at_least = mark.flatten().map(|OffsetMark { id, offset }| (id, offset));
+                self.dealer.shared.note_history(|history| (history.append_only, history.at_least) = (files, at_least));
                 folder.begin(writers, &self.found).map_err(Failure::Fatal)?
             }
         };
@@ -261,7 +265,9 @@ impl FileReader {
     fn conclude(&mut self, file: &PlannedFile, findings: Findings, begun: Instant) -> Result<(), Failure> {
         findings.imports.into_iter().for_each(|fact| self.dealer.shared.note_import(fact));
         self.found.is_stamping |= file.writer.is_some() && findings.coverage.is_stamping;
+        self.found.offset_mark = findings.offset_mark.or(self.found.offset_mark);
         match findings.whole_bytes {
+            Some(whole_bytes) if findings.has_torn_unit => self.drop_torn_unit(file, whole_bytes)?,
             Some(whole_bytes) if findings.has_corrupt_tail => self.drop_corrupt_tail(file, whole_bytes)?,
             Some(whole_bytes) => self.cut_short(file, whole_bytes)?,
             None => {}
@@ -274,13 +280,7 @@ impl FileReader {
     /// The file ends in the middle of a unit: it is trimmed to what is whole, or refused.
     fn cut_short(&mut self, file: &PlannedFile, whole_bytes: u64) -> Result<(), Failure> {
         let name = &file.name;
-        if !self.settings.takes_truncated {
-            return fatal(format!(
-                "Unexpected end of file reading the append only file {name}. You can: 1) Make a backup of your AOF file, \
-                 then use slotcore check-aof --fix <filename.manifest>. 2) Alternatively you can set the \
-                 'aof-load-truncated' configuration option to yes and restart the server."
-            ));
-        }
+        self.check_takes_truncated(name)?;
         tracing::warn!("!!! Warning: short read while loading the AOF file {name}!!!");
         if !file.may_be_cut || self.folder.is_none() {
             return fatal(format!(
@@ -290,6 +290,32 @@ impl FileReader {
         self.truncate(file, whole_bytes)?;
         tracing::warn!("AOF {name} loaded anyway because aof-load-truncated is enabled");
         Ok(())
+    }
+
+    /// Another file lacks its part of a unit, so this one ends before that unit.
+    fn drop_torn_unit(&mut self, file: &PlannedFile, whole_bytes: u64) -> Result<(), Failure> {
+        let (name, lost_bytes) = (&file.name, file.bytes - whole_bytes);
+        self.check_takes_truncated(name)?;
+        if self.folder.is_none() {
+            return fatal(format!("Fatal error: another file lacks its part of a transaction in the AOF file {name}"));
+        }
+        tracing::warn!(
+            "AOF {name} loaded without its last {lost_bytes} bytes: another file lacks its part of a transaction. \
+             They are kept in the file whose name ends with .dropped"
+        );
+        self.found.torn_bytes.extend(file.sequence.map(|sequence| (sequence, whole_bytes)));
+        Ok(())
+    }
+
+    fn check_takes_truncated(&self, name: &str) -> Result<(), Failure> {
+        match self.settings.takes_truncated {
+            true => Ok(()),
+            false => fatal(format!(
+                "Unexpected end of file reading the append only file {name}. You can: 1) Make a backup of your AOF file, \
+                 then use slotcore check-aof --fix <filename.manifest>. 2) Alternatively you can set the \
+                 'aof-load-truncated' configuration option to yes and restart the server."
+            )),
+        }
     }
 
     fn drop_corrupt_tail(&mut self, file: &PlannedFile, whole_bytes: u64) -> Result<(), Failure> {

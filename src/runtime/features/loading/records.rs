@@ -11,8 +11,9 @@ use super::section::{Content, Records, Section, damage};
 use super::window::Window;
 use crate::base::hex::HexId;
 use crate::cluster::slot_changes::SlotChanges;
-use crate::persistence::rdb::file::{INDEXES_FACT, OPEN_SLOTS_FACT, SLOT_IMPORT_FACT};
+use crate::persistence::rdb::file::{FORK_FACT, INDEXES_FACT, OPEN_SLOTS_FACT, SLOT_IMPORT_FACT};
 use crate::persistence::rdb::{ChecksumVerdict, RdbError, ReaderOptions, Record, RecordReader, active_times};
+use crate::replication::divergence::Fork;
 use crate::search::catalog::Update;
 
 /// Where the cutting of a file stands.
@@ -119,6 +120,9 @@ impl Notes<'_> {
             }
             b"repl-stream-db" => {
                 self.shared.note_history(|history| history.db = u16::try_from(number()).ok());
+            }
+            name if name == FORK_FACT.as_bytes() => {
+                self.shared.note_history(|history| history.fork = Fork::parse(&text))
             }
             name if name == SLOT_IMPORT_FACT.as_bytes() => self.shared.note_import(text.into_owned()),
             name if name == OPEN_SLOTS_FACT.as_bytes() => match SlotChanges::parse(value) {

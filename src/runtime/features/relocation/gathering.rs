@@ -1,22 +1,15 @@
 //! Slots that must be on core 0, whatever the load and `active-cores` say. Core 0 decides that.
 
-use super::{has_orders, order, state, state_mut};
+use super::{has_orders, order, state_mut};
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
 use crate::engine::relocation::{Layout, Relocation};
 use crate::runtime::features::host::Host;
 use crate::runtime::features::loading;
 
-/// After a request has needed all slots on core 0, they stay there for so long. Each move adds append-only files.
-const GATHERED_MS: u64 = 60_000;
-
 /// Why all slots must be on core 0 now, for the log and INFO.
 pub fn reason(host: &impl Host) -> Option<&'static str> {
-    let core = host.core();
-    if core.cluster.enabled {
-        return (host.now_ms() < state(host).gathered_until_ms).then_some("a request needs all keys");
-    }
-    loading::is_asked_for_commands(host).then_some("append-only files are loaded")
+    (!host.core().cluster.enabled && loading::is_asked_for_commands(host)).then_some("append-only files are loaded")
 }
 
 /// `layout`, with no more cores for slots than there may be now.
@@ -31,16 +24,6 @@ pub fn gather_slots(host: &mut impl Host, slots: &[Slot]) {
         Some(relocation) => relocation.homes.extend(homes),
         None => order(host, Relocation { homes: homes.collect(), ..Relocation::default() }, None),
     }
-}
-
-/// Asks core 0 to take all slots, and to keep them for a while. Any core may call this.
-pub fn request_all(host: &mut impl Host) {
-    super::tell_first(host, super::RelocationMessage::GatherAll);
-}
-
-pub(super) fn gather_all(host: &mut impl Host) {
-    state_mut(host).gathered_until_ms = host.now_ms() + GATHERED_MS;
-    order_if_due(host);
 }
 
 /// Orders a relocation if the slots are spread, and must not be.

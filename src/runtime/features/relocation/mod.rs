@@ -29,8 +29,6 @@ pub enum RelocationMessage {
     // To core 0.
     /// A client of the sender wants this, and waits for the reply.
     Ask(Relocation, ReplyTarget),
-    /// A request needs all slots on core 0.
-    GatherAll,
     Ready(u64),
     /// With `has_any`, some of the sender's clients can move.
     Parked {
@@ -69,8 +67,6 @@ pub struct RelocationDriver {
     parking: Parking,
     /// Core 0 only: the orders.
     orders: Orders<ReplyTarget>,
-    /// Core 0 only: until when all slots must be on core 0, in monotonic milliseconds.
-    gathered_until_ms: u64,
 }
 
 impl Feature for RelocationDriver {
@@ -79,7 +75,6 @@ impl Feature for RelocationDriver {
     fn receive(host: &mut impl Host, _: CoreId, message: RelocationMessage) {
         match message {
             RelocationMessage::Ask(relocation, client) => order(host, relocation, Some(client)),
-            RelocationMessage::GatherAll => gathering::gather_all(host),
             RelocationMessage::Ready(number) => step(host, |orders, cx| orders.on_ready(cx, number)),
             RelocationMessage::Parked { number, has_any } => {
                 step(host, |orders, cx| orders.on_parked(cx, number, has_any));
@@ -92,7 +87,9 @@ impl Feature for RelocationDriver {
             RelocationMessage::Cancel => {
                 state_mut(host).attempt = None;
                 parking::release(host);
-                host.on_first(|host| manager::cancel_relocation(host));
+                if let Some(host) = &mut host.first() {
+                    manager::cancel_relocation(host);
+                }
             }
             RelocationMessage::Tables(moved) => moved.put(host.core_mut()),
             RelocationMessage::Client(moving) => {

@@ -15,15 +15,17 @@ use crate::base::timestamp::Timestamp;
 use crate::base::user_data;
 use crate::config::PropagationErrorBehavior;
 use crate::engine::client::{Caller, Endpoint};
+use crate::engine::core::Core;
 use crate::engine::emptied_documents;
 use crate::engine::execute::{self, Call};
+use crate::engine::journal::JournalReader;
 use crate::engine::monitor;
 use crate::engine::primary_stream::Action;
 use crate::engine::replay::Destination;
 use crate::engine::spec::{Flags, Run};
 use crate::engine::table::CommandId;
 use crate::keyspace::Key;
-use crate::persistence::aof::format::{CommandReader, Step};
+use crate::persistence::aof::format::{CommandReader, Step, UnitMark};
 use crate::replication::log::Block;
 use crate::replication::machine::Ticket;
 use crate::replication::upstream::Halt;
@@ -40,6 +42,8 @@ const KEPT_SPANS_MAX: usize = 4096;
 pub struct ApplyBatch {
     pub(super) block: Block,
     pub(super) commands: Box<[Routed]>,
+    /// Sorted by their starts.
+    pub(super) spanning: Box<[SpanningUnit]>,
     /// The link to the primary.
     pub(super) client: ClientRef,
     /// Its address, if there are monitors.
@@ -57,6 +61,14 @@ pub(super) struct Routed {
     pub slot: Option<Slot>,
     pub db: u16,
     pub mark: Mark,
+}
+
+/// One core's part of a unit that stands in the append-only files of several cores.
+#[derive(Clone, Copy)]
+pub(super) struct SpanningUnit {
+    /// Where its first command begins in the block.
+    pub start: usize,
+    pub mark: UnitMark,
 }
 
 /// The stream that a command belongs to.
@@ -202,6 +214,9 @@ fn run_commands(
                 is_open = true;
                 host.core_mut().journal.begin_transaction();
             }
+            if is_open && !batch.spanning.is_empty() {
+                mark_part(host.core_mut(), &batch.spanning, start, db);
+            }
             let caller = Caller::of_node(batch.client, db);
             let outcome = call(host, &Call { command, caller, slot, args }, batch.peer.as_deref(), scratch);
             if mark == Mark::Last || is_open && outcome.is_err() {
@@ -215,6 +230,18 @@ fn run_commands(
         }
     }
     Ok(())
+}
+
+/// Records the mark of a spanning unit, if the command at `start` is the first of this core's part.
+#[cold]
+pub(super) fn mark_part(core: &mut Core, spanning: &[SpanningUnit], start: usize, db: u16) {
+    if let Ok(index) = spanning.binary_search_by_key(&start, |part| part.start)
+        && core.journal.is_for(JournalReader::File)
+    {
+        core.journal.record_for_file(db, spanning[index].mark.to_string().as_bytes());
+        // The commands may have no effect, but the other parts need this one.
+        core.open_file_batch();
+    }
 }
 
 /// The key that a command probably uses. `slot` is that of its keys, if it is known.

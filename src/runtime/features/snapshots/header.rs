@@ -58,7 +58,7 @@ impl Front {
     /// Returns the bytes before the first key.
     pub fn header(self, core: &mut FirstCore<'_>, kind: Kind, at_cut: &AtCut) -> Vec<u8> {
         let replication = &core.node().replication;
-        let history = replication.history.id;
+        let (history, fork) = (replication.history.id, replication.history.fork());
         let replication = match kind {
             Kind::AtOffset(offset) if replication.log.is_kept() || replication.upstream.is_some() => {
                 let offset = i64::try_from(offset).unwrap_or(0);
@@ -77,6 +77,9 @@ impl Front {
         };
         let mut header = Vec::new();
         file::header_in(self.dialect.format(at_cut.expiring_hashes > 0), &facts, &mut header);
+        if let Some(fork) = fork.filter(|_| facts.replication.is_some()) {
+            file::auxiliary(file::FORK_FACT.as_bytes(), fork.to_string().as_bytes(), &mut header);
+        }
         if !self.open_slots.is_empty() {
             let text = SlotChanges::whole_set(self.open_slots).to_string();
             file::auxiliary(file::OPEN_SLOTS_FACT.as_bytes(), text.as_bytes(), &mut header);

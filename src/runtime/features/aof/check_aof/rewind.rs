@@ -15,6 +15,7 @@ use super::{
 };
 use crate::base::folder::{self, reason};
 use crate::persistence::aof::format::Manifest;
+use crate::runtime::features::aof::torn_units::TornUnits;
 use crate::runtime::features::aof::{clean_stop, marker, offset_file, owner};
 
 /// One file, read up to the wanted time.
@@ -58,6 +59,8 @@ pub fn truncate_to_timestamp(path: &Path, time_s: i64, said: &mut dyn FnMut(Stri
         said(format!("Nothing has a timestamp after {time_s}, so no command was removed"));
     }
     if let Some(manifest) = own_manifest {
+        // The parts of a transaction can have different timestamps.
+        super::check_units(&TornUnits::new(folder, &appendfilename_of(path), &manifest, &[]), true, said)?;
         declare_complete(folder, &appendfilename_of(path), &manifest, &found).map_err(|error| {
             format!("Failed to mark the files in {} as complete: {}", folder.display(), reason(&error))
         })?;

@@ -3,16 +3,10 @@
 //! They outlast their link, because the primary may have failed. They are applied when their wait ends or before this node
 //! leads, unless a new link or a full synchronisation replaces them first.
 
+use super::dealer;
 use super::dealing::deal;
-use super::{MayAwait, dealer};
-use crate::runtime::features::events::{NodeEvent, emit_on_first};
 use crate::runtime::features::replication::{apply, primary, state, step};
 use crate::runtime::features::{FirstHost, Host};
-
-/// A unit of several cores waits so long for its slots. Their move may itself wait for the stream, as during a migration.
-const SLOTS_WAIT_MAX_MS: u64 = 2000;
-/// After a wait in vain, no unit waits for so long.
-const SLOTS_WAIT_PAUSE_MS: u64 = 30_000;
 
 /// Applies what was put aside, if it need not wait any more. Returns true then. This must precede the requests of
 /// clients, so that a promotion keeps all that has been received.
@@ -21,7 +15,7 @@ pub fn apply_if_due(host: &mut impl Host) -> bool {
     let dealer = dealer(host);
     let is_due = dealer.aside_bytes > 0 && !dealer.awaits_barrier && may_apply(host);
     if is_due {
-        host.on_first(|host| deal_put_aside(host, MayAwait::SlotsAndBarrier));
+        host.on_first(|host| deal_put_aside(host, true));
     }
     is_due
 }
@@ -33,7 +27,7 @@ pub fn apply_held_units(host: &mut impl Host) {
         && may_apply(host)
         && let Some(host) = &mut host.require_first()
     {
-        deal_put_aside(host, MayAwait::Slots);
+        deal_put_aside(host, false);
         primary::resume_if_caught_up(host);
     }
 }
@@ -56,7 +50,7 @@ pub fn apply_before_leading(host: &mut impl Host) {
     {
         apply::run_own(host);
         dealer(host).empty_queue();
-        deal_put_aside(host, MayAwait::Nothing);
+        deal_put_aside(host, false);
     }
 }
 
@@ -73,10 +67,7 @@ pub fn try_apply_before_leading(host: &mut impl Host) -> bool {
 /// obstacle: that core serves nobody until the script has ended, and flushes first then.
 #[inline]
 pub fn wants_barrier(host: &impl Host) -> bool {
-    state(host).dealer.awaits_barrier
-        && may_apply(host)
-        && !awaits_slots(host)
-        && (host.core().cluster.enabled || !host.core().is_busy())
+    state(host).dealer.awaits_barrier && may_apply(host) && (host.core().cluster.enabled || !host.core().is_busy())
 }
 
 /// Whether the stream waits only for the keys of the other cores.
@@ -97,20 +88,6 @@ pub fn outlasts_link(host: &impl Host, index: u32) -> bool {
         && !is_paused_by_client(host)
 }
 
-/// Asks core 0 to take all slots, so that one file gets a unit of several cores. Returns whether the unit waits for that.
-pub(super) fn request_slots(host: &mut impl FirstHost) -> bool {
-    let (now_ms, until_ms) = (host.now_ms(), &mut dealer(host).awaits_slots_until_ms);
-    if until_ms.is_none_or(|until_ms| now_ms > until_ms + SLOTS_WAIT_PAUSE_MS) {
-        *until_ms = Some(now_ms + SLOTS_WAIT_MAX_MS);
-    }
-    emit_on_first(host, NodeEvent::UnitSpansFiles);
-    awaits_slots(host)
-}
-
-fn awaits_slots(host: &impl Host) -> bool {
-    state(host).dealer.awaits_slots_until_ms.is_some_and(|until_ms| host.now_ms() < until_ms)
-}
-
 pub(super) fn may_apply(host: &impl Host) -> bool {
     let core = host.core();
     // In a cluster the cores apply their own parts, for which they need their keys.
@@ -125,7 +102,7 @@ pub fn is_paused_by_client(host: &impl Host) -> bool {
     host.core().pause.is_by_client(host.core().clock.unix())
 }
 
-fn deal_put_aside(host: &mut impl FirstHost, may_await: MayAwait) {
+fn deal_put_aside(host: &mut impl FirstHost, may_wait: bool) {
     dealer(host).awaits_barrier = false;
     dealer(host).overrides_pause = false;
     if dealer(host).aside_bytes == 0 {
@@ -133,7 +110,7 @@ fn deal_put_aside(host: &mut impl FirstHost, may_await: MayAwait) {
     }
     let link = dealer(host).link;
     let begin = host.node().replication.place_of_all();
-    deal(host, link, may_await);
+    deal(host, link, may_wait);
     if primary::following(host).client().is_none() && host.node().replication.place_of_all() != begin {
         step(host, |machines, cx| machines.following.advanced_without_link(cx));
     }

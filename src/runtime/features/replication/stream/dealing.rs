@@ -1,25 +1,27 @@
 //! Runs the complete units of the primary's stream, or sends them to their cores.
 //!
 //! A unit with keys of several cores waits for the barrier. In a cluster each of its commands has one slot, and the cores
-//! apply their parts there. With append-only files the slots first move to core 0, so that one file gets the unit.
+//! apply their parts there. With append-only files each part gets a mark, so that a start finds all parts or none.
 //! Without cluster mode core 0 applies it, and all that has come behind it, with the keys on loan.
 
-use super::aside::request_slots;
-use super::{Dealer, MayAwait, dealer, discard, fail, needs_one_core, note_offsets, pause_if_full};
+use super::{Dealer, dealer, discard, fail, needs_one_core, note_offsets, pause_if_full};
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
+use crate::engine::arguments::is_word;
 use crate::engine::client::{Caller, CloseReason};
 use crate::engine::execute::Call;
 use crate::engine::primary_stream::{Action, Item, Stream};
 use crate::engine::replay::Destination;
 use crate::engine::table::table;
-use crate::engine::{accounts, flush, monitor};
+use crate::engine::{accounts, flush, monitor, spanning_units};
+use crate::persistence::aof::format::UnitMark;
 use crate::replication::chunks::divide_for_log;
 use crate::replication::log::{Block, Piece};
 use crate::replication::upstream::Halt;
 use crate::resp::{Args, ReplyBuffer, write_request};
+use crate::runtime::features::aof::offset_marks;
 use crate::runtime::features::events::Condition;
-use crate::runtime::features::replication::apply::{self, ApplyBatch};
+use crate::runtime::features::replication::apply::{self, ApplyBatch, SpanningUnit};
 use crate::runtime::features::replication::lists::List;
 use crate::runtime::features::replication::{ReplicationDriver, ReplicationMessage, cluster, primary, state_mut, step};
 use crate::runtime::features::{Driver, FirstHost, Host, bus};
@@ -28,11 +30,8 @@ use crate::runtime::features::{Driver, FirstHost, Host, bus};
 const UNIT_BYTES_MAX: u64 = 2 << 30;
 
 /// Runs the complete units that have come, or sends them to their cores. A unit that must wait is put aside, with
-/// everything behind it. Returns false if the stream has ended with an error.
-pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_await: MayAwait) -> bool {
-    let may_wait = may_await == MayAwait::SlotsAndBarrier;
-    let wants_one_file =
-        may_await != MayAwait::Nothing && !host.core().keeps_units_whole() && !Condition::ShuttingDown.holds(host);
+/// everything behind it. `may_wait` allows waits for the barrier. Returns false if the stream has ended with an error.
+pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool) -> bool {
     let has_loan = has_loan(host);
     let has_own_batch = may_wait && host.core().are_slots_spread() && !has_loan && !host.core().pause.is_at_barrier;
     if !has_own_batch {
@@ -52,18 +51,16 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_await: MayA
     let mut is_readable = true;
     loop {
         match stream.read(&routes) {
-            Ok(group)
-                if wants_one_file && stream.spans_cores(&routes) && request_slots(host)
-                    || all_wait
-                    || flush_waits && group.has_flush
-                    || unit_waits && stream.spans_cores(&routes) =>
-            {
+            Ok(group) if all_wait || flush_waits && group.has_flush || unit_waits && stream.spans_cores(&routes) => {
                 stream.rewind();
                 let dealer = dealer(host);
                 (dealer.aside_bytes, dealer.awaits_barrier) = (stream.pending_bytes(), true);
                 break;
             }
             Ok(group) => {
+                if spanning_units::has_file_per_core(host.core()) && stream.spans_cores(&routes) {
+                    number_spanning_units(host, &stream);
+                }
                 halt = deal_group(host, client, &stream, begin, &mut scratch).err();
                 stream.pass();
                 if group.is_last || halt.is_some() {
@@ -81,6 +78,7 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_await: MayA
     host.node_mut().replication.stream_db = stream.db();
     let lists = dealer(host).lists.take();
     stream.take_passed(!lists.is_empty(), |piece| hand_on(host, client, piece, lists));
+    dealer(host).spanning.clear();
     let limit = host.core().config.client_query_buffer_limit.max(UNIT_BYTES_MAX);
     let is_too_long = stream.pending_bytes() as u64 > limit;
     let dealer = dealer(host);
@@ -103,6 +101,39 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_await: MayA
     note_offsets(host);
     host.carry_out_effects();
     goes_on
+}
+
+/// Gives a mark to each unit of the group that was just read, if it has keys of several cores.
+#[cold]
+fn number_spanning_units(host: &mut impl FirstHost, stream: &Stream) {
+    let items: Vec<&Item> = stream.runnable_items().filter(|item| item.in_transaction).collect();
+    let has_databases = host.core().config.has_cluster_databases();
+    // The parts before such a flush go with their files, so what follows it is a unit of its own.
+    let replaces_files =
+        |item: &Item| item.action.is_flush() && !(has_databases && is_word(&stream.args(item)[0], "FLUSHDB"));
+    for unit in items.split_inclusive(|item| item.ends_transaction || replaces_files(item)) {
+        let mut starts = Vec::new();
+        // Each core ends its transaction at any flush.
+        for transaction in unit.split(|item| item.action.is_flush()) {
+            let mut cores = CoreSet::default();
+            for item in transaction {
+                if let Action::Data(Destination::Core { core, .. }) = item.action
+                    && !cores.contains(core)
+                {
+                    cores.insert(core);
+                    starts.push(item.start);
+                }
+            }
+        }
+        if starts.len() > 1 {
+            let core = host.core_mut();
+            core.journal.ordering.units_count += 1;
+            spanning_units::publish(core);
+            let (run, number) = (spanning_units::run_of(core), core.journal.ordering.units_count);
+            let mark = UnitMark { run, number, parts_count: Some(starts.len()) };
+            dealer(host).spanning.extend(starts.into_iter().map(|start| SpanningUnit { start, mark }));
+        }
+    }
 }
 
 /// Whether core 0 applies the commands for all cores now.
@@ -149,6 +180,11 @@ fn deal_group(
             Action::Data(Destination::Core { command, core, .. }) if core.index() >= first_core => {
                 dealer(host).lists.push(core, command, item);
                 Ok(())
+            }
+            Action::Data(Destination::Core { .. }) if is_open && !dealer(host).spanning.is_empty() => {
+                let (core, ReplicationDriver { dealer, .. }) = host.split();
+                apply::mark_part(core, &dealer.spanning, item.start, item.db);
+                run_item(host, client, item, &stream.args(item), begin, scratch)
             }
             _ => run_item(host, client, item, &stream.args(item), begin, scratch),
         };
@@ -203,11 +239,14 @@ fn run_item(
         Action::SlotState => cluster::follow_set_slot(host, args),
         Action::SlotChanges(changes) => bus::apply_slot_changes(host, changes),
         Action::Users => {
-            accounts::group::follow(&mut host.first_core(), &args[2], client);
+            accounts::group::follow(&mut host.first_core(), &args[2], args.get(4), client);
             host.publish_effects();
         }
         // As in Redis, what is acknowledged ends where the question begins.
-        Action::Acknowledge => state_mut(host).machines.following.ack_is_wanted(begin + item.start as u64),
+        Action::Acknowledge => {
+            state_mut(host).machines.following.ack_is_wanted(begin + item.start as u64);
+            offset_marks::hurry(host);
+        }
         Action::TakeOver(id) => {
             if host.node().cluster.as_deref().is_some_and(|cluster| cluster.state().myself().id == **id) {
                 let mut order = Vec::new();
@@ -237,13 +276,15 @@ pub(super) fn hand_on(host: &mut impl FirstHost, client: ClientRef, piece: Piece
 fn send_batches(host: &mut impl Host, client: ClientRef, block: &Block, begin: u64, lists: Vec<List>) {
     let is_monitored = !host.core().monitors.is_empty();
     let peer = host.core_mut().own_client(client).filter(|_| is_monitored).map(|link| Box::new(link.peer.clone()));
-    let ReplicationDriver { dealer: Dealer { origin, .. }, machines, .. } = state_mut(host);
+    let ReplicationDriver { dealer: Dealer { origin, spanning, .. }, machines, .. } = state_mut(host);
     let lists_bytes: usize = lists.iter().map(|(_, list)| size_of::<ApplyBatch>() + size_of_val(&list[..])).sum();
     let memory_bytes = (block.memory_bytes() + lists_bytes) as u64;
     let (origin, ticket) = (*origin, machines.following.applying.sent(begin, memory_bytes, lists.len()));
+    let spanning = std::mem::take(spanning);
     let mut messages = Vec::with_capacity(lists.len());
     for (core, commands) in lists {
-        let batch = ApplyBatch { block: block.clone(), commands, client, peer: peer.clone(), origin, ticket };
+        let (block, spanning) = (block.clone(), spanning.as_slice().into());
+        let batch = ApplyBatch { block, commands, spanning, client, peer: peer.clone(), origin, ticket };
         let message = if core == CoreId::FIRST {
             apply::keep_own(host, batch);
             ReplicationMessage::ApplyOwn

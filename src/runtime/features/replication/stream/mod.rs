@@ -21,7 +21,7 @@ use dealing::{deal, hand_on};
 
 use bytes::BytesMut;
 
-use super::apply::{ApplyBatch, Origin};
+use super::apply::{ApplyBatch, Origin, SpanningUnit};
 use super::indexing::{self, Index, Job, Queue};
 use super::lists::Lists;
 use super::{ReplicationDriver, ReplicationMessage, primary, state, state_mut, step};
@@ -31,6 +31,7 @@ use crate::cluster::machine::{Event as ClusterEvent, FailoverKind};
 use crate::cluster::view::SlotOwners;
 use crate::engine::primary_stream::Stream;
 use crate::engine::replay::Routes;
+use crate::engine::spanning_units;
 use crate::replication::upstream::Halt;
 use crate::runtime::features::host::Pending;
 use crate::runtime::features::{Driver, FirstHost, Host, bus};
@@ -60,8 +61,8 @@ pub(super) struct Dealer {
     awaits_barrier: bool,
     /// That unit does not wait for the end of CLIENT PAUSE, because this node has been asked to take over.
     overrides_pause: bool,
-    /// Until this time in monotonic milliseconds, such a unit waits for all slots to move to core 0.
-    awaits_slots_until_ms: Option<u64>,
+    /// The units of the next block that span the files of several cores, by where their commands begin.
+    spanning: Vec<SpanningUnit>,
     /// The offset after the primary's order that this node take over.
     takeover_offset: Option<u64>,
 }
@@ -100,14 +101,6 @@ impl Dealer {
     pub fn aside_bytes(&self) -> usize {
         self.aside_bytes
     }
-}
-
-/// What the units of the stream may wait for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum MayAwait {
-    Nothing,
-    Slots,
-    SlotsAndBarrier,
 }
 
 fn dealer(host: &mut impl Host) -> &mut Dealer {
@@ -158,7 +151,6 @@ pub(super) fn take_over_if_ordered(host: &mut impl FirstHost) {
 /// Call this on core 0 at the barrier, when no batch is in flight, right after `Core::owners` has changed.
 pub fn owners_changed(host: &mut impl Host) {
     let (core, ReplicationDriver { dealer, .. }) = host.split();
-    dealer.awaits_slots_until_ms = None;
     dealer.queue.forget_indexes();
     if let Some(routes) = &mut dealer.routes {
         routes.owners = core.owners.clone();
@@ -322,7 +314,7 @@ fn parse(host: &mut impl FirstHost, client: ClientRef, chunk: &[u8], expects_mor
 fn deal_or_put_aside(host: &mut impl FirstHost, client: ClientRef, new_bytes: usize, expects_more: bool) -> bool {
     dealer(host).aside_bytes += new_bytes;
     if may_apply(host) && !dealer(host).awaits_barrier {
-        return expects_more || deal(host, client, MayAwait::SlotsAndBarrier);
+        return expects_more || deal(host, client, true);
     }
     // Receiving goes on, because what has been received is there if the primary fails.
     let aside_bytes = dealer(host).aside_bytes;
@@ -348,6 +340,7 @@ pub(super) fn fail(host: &mut impl FirstHost, origin: Origin, halt: Halt) {
         return;
     }
     current.failures_count += 1;
+    spanning_units::settle(host.core_mut());
     discard(host);
     step(host, |machines, cx| machines.following.halt(cx, origin.term, halt));
     if host.node().replication.upstream.is_some() {

@@ -68,6 +68,10 @@ pub struct NodeFacts {
     pub has_gone: fn(i32) -> bool,
     /// Shuts down the receiving side of the socket with this descriptor. `has_gone` is true for it afterwards.
     pub end_input: fn(i32),
+    /// Makes the last bytes of that socket's output leave together with its end.
+    pub cork: fn(i32),
+    /// Shuts down its sending side.
+    pub end_output: fn(i32),
 }
 
 /// Everything that one core owns.

@@ -162,6 +162,9 @@ pub trait Clients {
     /// Closes a client at the end of the turn.
     fn close(&mut self, index: u32, reason: CloseReason);
 
+    /// While a client lingers, its socket stays open although its last reply has left.
+    fn set_lingering(&mut self, index: u32, lingers: bool);
+
     /// A client's connection.
     fn connection(&self, index: u32) -> Option<&Connection>;
 

@@ -15,6 +15,10 @@ pub struct SocketCalls {
     pub send_now: fn(RawFd, &[u8]),
     /// Shuts down the receiving side. A receive then finds the end of the stream, and `has_ended` is true.
     pub end_input: fn(RawFd),
+    /// Keeps the last bytes of the output until that ends, for 200 ms at most.
+    pub cork: fn(RawFd),
+    /// Shuts down the sending side.
+    pub end_output: fn(RawFd),
     /// Shuts down both sides.
     pub shut_down: fn(RawFd),
     /// Whether the peer has closed the socket or sends nothing more, even if its last bytes have not been read.
@@ -93,7 +97,9 @@ pub static KERNEL_SOCKETS: SocketCalls = SocketCalls {
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         _ = with_socket(descriptor, |socket| SockRef::from(&socket).send_with_flags(bytes, flags));
     },
+    cork: |descriptor| _ = with_socket(descriptor, |socket| SockRef::from(&socket).set_tcp_cork(true)),
     end_input: |descriptor| _ = with_socket(descriptor, |socket| SockRef::from(&socket).shutdown(Shutdown::Read)),
+    end_output: |descriptor| _ = with_socket(descriptor, |socket| SockRef::from(&socket).shutdown(Shutdown::Write)),
     shut_down: |descriptor| _ = with_socket(descriptor, |socket| SockRef::from(&socket).shutdown(Shutdown::Both)),
     has_ended: |descriptor| with_socket(descriptor, has_ended).unwrap_or(false),
     set_nodelay: |descriptor, on| _ = with_socket(descriptor, |socket| SockRef::from(&socket).set_tcp_nodelay(on)),

@@ -34,6 +34,14 @@ pub fn set_options(socket: &impl AsFd, keepalive_s: u32) -> io::Result<()> {
     socket.set_tcp_keepalive(&keepalive)
 }
 
+/// Keeps the last bytes of the output until the socket is closed, for 200 ms at most. They leave in one packet with its end.
+///
+/// # Errors
+/// The socket is broken.
+pub fn cork(socket: &impl AsFd) -> io::Result<()> {
+    SockRef::from(socket).set_tcp_cork(true)
+}
+
 /// Connects within `limit`, from the IP address `source` unless that is empty. The socket blocks.
 ///
 /// # Errors

@@ -137,6 +137,10 @@ impl Clients for CoreServer {
         self.pushes().push(to, bytes.clone());
     }
 
+    fn set_lingering(&mut self, index: u32, lingers: bool) {
+        self.connections.set_lingering(self.core.clients[index as usize].id, lingers);
+    }
+
     fn close(&mut self, index: u32, reason: CloseReason) {
         self.departures().close(index, reason);
     }

@@ -107,6 +107,8 @@ pub fn clear() {
 /// The calls on these sockets.
 pub static MEMORY_SOCKETS: SocketCalls = SocketCalls {
     send_now: |descriptor, bytes| _ = with(descriptor, |socket| socket.send(bytes)),
+    cork: |_| {},
+    end_output: |_| {},
     end_input: |descriptor| with(descriptor, |socket| socket.has_ended = true),
     shut_down: |descriptor| with(descriptor, |socket| (socket.has_ended, socket.is_shut) = (true, true)),
     has_ended: |descriptor| with(descriptor, |socket| socket.has_ended),

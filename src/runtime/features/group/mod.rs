@@ -10,6 +10,7 @@
 //! while a script runs. Neither side ever waits for the other.
 
 mod arrival;
+mod dismissal;
 mod facts;
 mod listeners;
 mod pipe;
@@ -30,6 +31,7 @@ use crate::cluster::view::GroupRole;
 use crate::runtime::io::wake::{WakeFd, Waker};
 use crate::runtime::net::listen::Accepted;
 use crate::runtime::process::{allocator, threads};
+use dismissal::Dismissal;
 use facts::{Facts, Logins};
 pub use listeners::GroupListeners;
 use ports::Ports;
@@ -133,6 +135,8 @@ impl GroupPorts {
 pub struct GroupDriver {
     /// Only on core 0 of a node that has one of the ports.
     ports: Option<Box<GroupPorts>>,
+    /// While this core closes its clients for a handover.
+    dismissal: Option<Box<Dismissal>>,
 }
 
 impl Feature for GroupDriver {
@@ -141,6 +145,19 @@ impl Feature for GroupDriver {
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         host.state::<GroupDriver>().ports.is_some() && host.first().as_mut().is_some_and(poll)
+    }
+
+    #[inline]
+    fn after_poll(host: &mut impl Host) {
+        if let Some(mut dismissal) = host.split::<GroupDriver>().1.dismissal.take() {
+            let goes_on = dismissal.advance(host);
+            host.split::<GroupDriver>().1.dismissal = goes_on.then_some(dismissal);
+        }
+    }
+
+    #[inline]
+    fn needs_short_timer(host: &impl Host) -> bool {
+        is_dismissing(host)
     }
 
     /// The cluster's tick does not run before the node has loaded its data.
@@ -192,6 +209,20 @@ fn poll(host: &mut impl FirstHost) -> bool {
     has_worked
 }
 
+/// Begins to close this core's clients of `group-port`, because writes are about to stop for a handover.
+pub fn begin_dismissal(host: &mut impl Host) {
+    if host.core().cluster.group == GroupRole::Serving && host.core().config.group_port != 0 {
+        let now_ms = host.now_ms();
+        host.split::<GroupDriver>().1.dismissal.get_or_insert_with(|| Box::new(Dismissal::new(now_ms)));
+    }
+}
+
+/// Whether writes must go on, because clients of this core have not been closed yet.
+#[inline]
+pub fn is_dismissing(host: &impl Host) -> bool {
+    host.state::<GroupDriver>().dismissal.is_some()
+}
+
 /// The node is about to end, or that is cancelled. Meanwhile `group-port` takes no clients, and passes no more requests on.
 pub fn set_stopping(host: &mut impl FirstHost, is_stopping: bool) {
     if let Some(ports) = &mut host.split::<GroupDriver>().1.ports {
@@ -207,7 +238,7 @@ pub fn awaits_replies(host: &impl Host) -> bool {
 
 /// Gives the thread the present facts, and takes its figures. Does nothing without the thread.
 pub fn publish_facts(host: &mut impl FirstHost) {
-    let (mut core, GroupDriver { ports: Some(ports) }) = host.split_first() else { return };
+    let (mut core, GroupDriver { ports: Some(ports), .. }) = host.split_first() else { return };
     let Some(group) = core.node().cluster.as_deref() else { return };
     ports.generation = group.generation();
     let logins = ports.logins.take().filter(|logins| logins.are_of(&core));

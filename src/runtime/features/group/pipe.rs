@@ -8,6 +8,7 @@ use std::net::{Shutdown, SocketAddr};
 use nix::sys::epoll::{Epoll, EpollFlags};
 
 use super::arrival::Origin;
+use super::dismissal::{DISMISSAL_MAX_MS, IDLE_MS};
 use super::facts::Facts;
 use super::watched::Watched;
 use crate::base::hex::HexId;
@@ -31,6 +32,13 @@ pub struct Pipe {
     pub closes_ms: Option<u64>,
     /// `None` once the primary has taken the connection.
     pub opening: Option<Opening>,
+    /// The primary is handing over, and is about to close this connection behind a reply.
+    pub expects_end: bool,
+    /// When the pipe was made, and when the client has last sent something, in monotonic milliseconds.
+    made_ms: u64,
+    active_ms: u64,
+    /// This node stops. Since when, and when the pipe is closed at the latest.
+    stop: Option<(u64, u64)>,
 }
 
 /// A connection to the primary that is being made.
@@ -57,8 +65,18 @@ impl Opening {
 
 impl Pipe {
     /// `sockets` are the client, and what [`Opening::connect`] has returned.
-    pub fn new(sockets: [Watched; 2], primary: HexId, opening: Opening) -> Pipe {
-        Pipe { sockets, has_input_ended: [false; 2], primary, closes_ms: None, opening: Some(opening) }
+    pub fn new(sockets: [Watched; 2], primary: HexId, opening: Opening, now_ms: u64) -> Pipe {
+        Pipe {
+            sockets,
+            has_input_ended: [false; 2],
+            primary,
+            closes_ms: None,
+            opening: Some(opening),
+            expects_end: false,
+            made_ms: now_ms,
+            active_ms: now_ms,
+            stop: None,
+        }
     }
 
     /// Closes the connection to the primary.
@@ -67,9 +85,27 @@ impl Pipe {
         client
     }
 
+    /// Whether the pipe ends for a handover, or because this node stops.
+    pub fn has_planned_end(&self) -> bool {
+        self.expects_end || self.stop.is_some()
+    }
+
+    /// This node stops. The pipe ends behind the client's next request, or when that is idle, and within `wait_ms` in any case.
+    /// Returns when to call this again, unless it has passed its last request on.
+    pub fn end_soon(&mut self, now_ms: u64, wait_ms: u64) -> Option<u64> {
+        let (since_ms, closes_ms) = *self.stop.get_or_insert((now_ms, now_ms + wait_ms));
+        let due_ms = (self.active_ms + IDLE_MS).min(since_ms + DISMISSAL_MAX_MS);
+        if due_ms <= now_ms || self.opening.is_some() || self.closes_ms.is_some() {
+            self.end_requests(closes_ms);
+            return None;
+        }
+        Some(due_ms)
+    }
+
     /// Passes no more requests on. The primary answers those that it has and closes, by `closes_ms` at the latest.
-    pub fn end_requests(&mut self, closes_ms: u64) {
+    fn end_requests(&mut self, closes_ms: u64) {
         self.closes_ms.get_or_insert(closes_ms);
+        _ = tcp::cork(&self.sockets[Side::Client as usize].stream);
         let primary = &self.sockets[Side::Primary as usize];
         if !primary.has_output() && !std::mem::replace(&mut self.has_input_ended[Side::Client as usize], true) {
             _ = primary.stream.shutdown(Shutdown::Write);
@@ -80,8 +116,8 @@ impl Pipe {
     ///
     /// # Errors
     /// One of the connections is broken.
-    pub fn pump(&mut self, side: Side, ready: EpollFlags, buffer: &mut [u8]) -> io::Result<bool> {
-        let may_read = self.may_read(side);
+    pub fn pump(&mut self, side: Side, ready: EpollFlags, buffer: &mut [u8], now_ms: u64) -> io::Result<bool> {
+        let (may_read, mut is_last_request) = (self.may_read(side), false);
         let (own, other) = match (side, &mut self.sockets) {
             (Side::Client, [own, other]) | (Side::Primary, [other, own]) => (own, other),
         };
@@ -93,8 +129,18 @@ impl Pipe {
                     _ = other.stream.shutdown(Shutdown::Write);
                 }
                 // The primary may have answered and closed. Its answer must still reach the client.
-                Some(count) if side == Side::Client => self.has_input_ended[0] = other.send(&buffer[..count]).is_err(),
-                Some(count) => other.send(&buffer[..count])?,
+                Some(count) if side == Side::Client => {
+                    self.has_input_ended[0] = other.send(&buffer[..count]).is_err();
+                    self.active_ms = now_ms;
+                    // A new connection is still being set up, and a part of a request has no reply.
+                    is_last_request = now_ms >= self.made_ms + IDLE_MS && buffer[..count].ends_with(b"\r\n");
+                }
+                Some(count) => {
+                    if self.expects_end && own.has_peer_closed() {
+                        tcp::cork(&other.stream)?;
+                    }
+                    other.send(&buffer[..count])?;
+                }
                 None => {}
             }
         }
@@ -102,6 +148,9 @@ impl Pipe {
             own.flush()?;
         }
         self.opening.take_if(|_| side == Side::Primary && !own.has_output());
+        if let Some((_, closes_ms)) = self.stop.filter(|_| is_last_request) {
+            self.end_requests(closes_ms);
+        }
         Ok(!self.has_input_ended[Side::Primary as usize])
     }
 

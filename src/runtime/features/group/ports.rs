@@ -15,6 +15,7 @@ use nix::sys::epoll::{Epoll, EpollEvent, EpollFlags, EpollTimeout};
 use slab::Slab;
 
 use super::arrival::{Arrival, Origin};
+use super::dismissal::LINGER_MS;
 use super::facts::Facts;
 use super::listeners::{self, GroupListeners};
 use super::pipe::{Opening, Pipe, Side};
@@ -67,6 +68,8 @@ enum Connection {
     /// Until this time at most, in monotonic milliseconds.
     Waiting(Watched, Origin, u64),
     Forwarded(Pipe),
+    /// Its pipe has ended as planned. What it still sends is read, until this time at most (`dismissal`).
+    Lingering(Watched, u64),
     Sentinel(Box<SentinelClient>),
 }
 
@@ -134,7 +137,9 @@ impl Ports {
 
     /// Tells core 0 of a node that stops when the last pipe has ended.
     fn report_drain(&mut self) {
-        let is_pipe = |(_, connection): (usize, &Connection)| matches!(connection, Connection::Forwarded(_));
+        let is_pipe = |(_, connection): (usize, &Connection)| {
+            matches!(connection, Connection::Forwarded(_) | Connection::Lingering(..))
+        };
         if self.is_drain_awaited && !self.connections.iter().any(is_pipe) {
             self.is_drain_awaited = false;
             self.first.ask(Request::Drained);
@@ -183,7 +188,7 @@ impl Ports {
         }
         let mut counts = [0; 3];
         self.connections.iter().for_each(|(_, connection)| match connection {
-            Connection::Forwarded(_) => counts[0] += 1,
+            Connection::Forwarded(_) | Connection::Lingering(..) => counts[0] += 1,
             Connection::Arriving(_) | Connection::Waiting(..) => counts[1] += 1,
             Connection::Sentinel(_) => counts[2] += 1,
         });
@@ -223,10 +228,12 @@ impl Ports {
             }
             Connection::Forwarded(pipe) => {
                 if ports.facts.is_stopping {
-                    pipe.end_requests(now_ms + LAST_REPLIES_MS);
+                    let due_ms = pipe.end_soon(now_ms, LAST_REPLIES_MS);
+                    ports.drained_ms = ports.drained_ms.into_iter().chain(due_ms).min();
                 }
+                pipe.expects_end = ports.facts.route == Route::HandingOver(pipe.primary);
                 let is_to_primary = matches!(ports.facts.route, Route::Member(id, _) if id == pipe.primary);
-                if is_to_primary && pipe.closes_ms.is_none() {
+                if (is_to_primary || pipe.expects_end && pipe.opening.is_none()) && pipe.closes_ms.is_none() {
                     return Ok(true);
                 }
                 if pipe.opening.is_some() {
@@ -238,6 +245,11 @@ impl Ports {
                 }
                 ports.drained_ms = ports.drained_ms.into_iter().chain([closes_ms]).min();
                 pipe.watch(&ports.epoll, |side| token(key, side)).map(|()| true)
+            }
+            Connection::Lingering(_, until_ms) => {
+                ports.drained_ms =
+                    ports.drained_ms.into_iter().chain([*until_ms].into_iter().filter(|ms| *ms > now_ms)).min();
+                Ok(*until_ms > now_ms)
             }
             Connection::Sentinel(client) => {
                 Ok(client.session.subscriptions_count() > 0 || !ports.facts.is_idle(client.active_ms, now_ms))
@@ -282,7 +294,8 @@ impl Ports {
     /// Returns false if the connection must be closed.
     fn handle(&mut self, key: usize, side: Side, ready: EpollFlags) -> io::Result<bool> {
         match &mut self.connections[key] {
-            Connection::Forwarded(pipe) => match pipe.pump(side, ready, &mut self.buffer) {
+            Connection::Forwarded(pipe) => match pipe.pump(side, ready, &mut self.buffer, now_ms()) {
+                Ok(false) if pipe.has_planned_end() => self.linger(key),
                 Ok(goes_on) => pipe.watch(&self.epoll, |side| token(key, side)).map(|()| goes_on),
                 Err(error) => self.end_pipe(key, error),
             },
@@ -309,6 +322,7 @@ impl Ports {
                 let key = self.connections.insert(Connection::Waiting(socket, origin, until_ms));
                 Ok(self.facts.takes(origin.is_tls) && self.dispatch(key, now_ms)?)
             }
+            Connection::Lingering(socket, _) => Ok(socket.receive(&mut self.buffer)? != Some(0)),
             Connection::Waiting(..) => Ok(true),
         }
     }
@@ -351,13 +365,13 @@ impl Ports {
                         return Ok(true);
                     }
                 };
-                let mut pipe = Pipe::new([self.take_socket(key), primary], id, opening);
+                let mut pipe = Pipe::new([self.take_socket(key), primary], id, opening, now_ms);
                 let entry = self.connections.vacant_entry();
                 pipe.watch(&self.epoll, |side| token(entry.key(), side))?;
                 entry.insert(Connection::Forwarded(pipe));
                 Ok(true)
             }
-            Route::Member(_, None) | Route::Nowhere => Ok(true),
+            Route::Member(_, None) | Route::HandingOver(_) | Route::Nowhere => Ok(true),
         }
     }
 
@@ -373,6 +387,16 @@ impl Ports {
         };
         self.warn_of_primary(opening.address, &error);
         Ok(self.wait_again(key))
+    }
+
+    /// Turns a pipe that the primary has ended into a lingering client with the same key.
+    fn linger(&mut self, key: usize) -> io::Result<bool> {
+        let Connection::Forwarded(pipe) = self.connections.remove(key) else { return Ok(false) };
+        let (mut client, until_ms) = (pipe.into_client(), now_ms() + LINGER_MS);
+        client.watch(&self.epoll, token(key, Side::Client), true)?;
+        self.connections.insert(Connection::Lingering(client, until_ms));
+        self.drained_ms = self.drained_ms.into_iter().chain([until_ms]).min();
+        Ok(true)
     }
 
     /// Turns a pipe that has passed nothing on into a waiting client with the same key. Returns false if it has.
@@ -394,7 +418,9 @@ impl Ports {
     fn take_socket(&mut self, key: usize) -> Watched {
         match self.connections.remove(key) {
             Connection::Arriving(Arrival { socket, .. }) | Connection::Waiting(socket, ..) => socket,
-            Connection::Forwarded(_) | Connection::Sentinel(_) => unreachable!("the callers have seen its state"),
+            Connection::Forwarded(_) | Connection::Lingering(..) | Connection::Sentinel(_) => {
+                unreachable!("the callers have seen its state")
+            }
         }
     }
 }

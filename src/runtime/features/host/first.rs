@@ -142,6 +142,7 @@ impl<H: Host> Clients for First<'_, H> {
         fn answer(&mut self, to: ReplyTarget, reply: Box<ReplyBuffer>);
         fn push(&mut self, to: ClientRef, bytes: &Bytes);
         fn close(&mut self, index: u32, reason: CloseReason);
+        fn set_lingering(&mut self, index: u32, lingers: bool);
         fn connection(&self, index: u32) -> Option<&Connection>;
         fn connection_mut(&mut self, index: u32) -> Option<&mut Connection>;
         fn schedule_send(&mut self, index: u32);

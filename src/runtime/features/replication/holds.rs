@@ -6,7 +6,7 @@ use crate::replication::machine::{HoldMessage, hand_over};
 use crate::replication::state::Hold;
 use crate::runtime::features::events::{NodeEvent, emit_on_first};
 use crate::runtime::features::host::Pending;
-use crate::runtime::features::{Driver, FirstHost, Host, key_moves};
+use crate::runtime::features::{Driver, FirstHost, Host, group, key_moves};
 
 // ---- every core ------------------------------------------------------------------------------------------------------
 
@@ -15,6 +15,7 @@ pub(super) fn receive(host: &mut impl Host, message: HoldMessage) {
     match message {
         HoldMessage::EndMoves { number, hold } => {
             state_mut(host).core_holds.end_moves(number, hold);
+            group::begin_dismissal(host);
             tell_if_moves_have_ended(host);
         }
         HoldMessage::MovesEnded(number) => {
@@ -37,10 +38,11 @@ pub(super) fn receive(host: &mut impl Host, message: HoldMessage) {
     }
 }
 
-/// Whether core 0 must be told that this core moves no keys any more.
+/// Whether core 0 must be told that this core moves no keys any more, and has closed the clients of `group-port`.
 #[inline]
 pub(super) fn have_moves_ended(host: &impl Host) -> bool {
     state(host).core_holds.have_moves_ended(key_moves::moves_keys(host), host.core().is_busy())
+        && !group::is_dismissing(host)
 }
 
 #[inline]

@@ -9,7 +9,6 @@ use std::net::IpAddr;
 
 use super::announced::ClientKind;
 use super::node::{Epoch, NodeAddress};
-use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::base::member::CopyId;
 use crate::config::{Config, Discovery};
@@ -85,14 +84,16 @@ pub struct GroupContact {
     pub primary: Option<(HexId, Epoch)>,
     /// As a replica, it may be offered to clients. Earlier releases do not say.
     pub is_announced: bool,
-    /// When the files were last written from which it has started. `None` if it had no data, or does not say.
-    pub files_written: Option<UnixMillis>,
+    /// It is the primary, and is about to close its clients for a planned handover.
+    pub is_handing_over: bool,
+    /// As `GroupUsers::deletions_digest`. `None` from earlier releases.
+    pub deletions_digest: Option<u64>,
 }
 
 impl GroupContact {
     /// Reads what `Display` writes, and passes over the words that later releases add. `None` if the text is damaged.
     pub fn parse(text: &str) -> Option<GroupContact> {
-        let words: Vec<&str> = text.split(' ').take(10).collect();
+        let words: Vec<&str> = text.split(' ').take(12).collect();
         let [name, origin, role, is_serving, port, sentinel_port, primary, epoch, ..] = words[..] else { return None };
         Some(GroupContact {
             name: name.to_owned(),
@@ -103,7 +104,8 @@ impl GroupContact {
             sentinel_port: sentinel_port.parse().ok()?,
             primary: HexId::parse(primary.as_bytes()).zip(epoch.parse().ok().map(Epoch)),
             is_announced: words.get(8) != Some(&"0"),
-            files_written: words.get(9).and_then(|word| word.parse().ok()).filter(|ms| *ms > 0).map(UnixMillis),
+            is_handing_over: words.get(10) == Some(&"1"),
+            deletions_digest: words.get(11).and_then(|word| word.parse().ok()),
         })
     }
 }
@@ -117,7 +119,9 @@ impl fmt::Display for GroupContact {
             Some((id, epoch)) => write!(out, "{id} {epoch}")?,
             None => write!(out, "- 0")?,
         }
-        write!(out, " {} {}", u8::from(self.is_announced), self.files_written.map_or(0, UnixMillis::get))
+        // Earlier releases read a tenth word as the time of this node's files, and 0 as none.
+        write!(out, " {} 0 {}", u8::from(self.is_announced), u8::from(self.is_handing_over))?;
+        self.deletions_digest.iter().try_for_each(|digest| write!(out, " {digest}"))
     }
 }
 
@@ -278,6 +282,8 @@ pub enum Route {
     Here,
     /// To the `group-port` of this member. Its address is `None` while it is not known.
     Member(HexId, Option<std::net::SocketAddr>),
+    /// This member is handing over. It closes the clients that it has, and new ones wait for its successor.
+    HandingOver(HexId),
 }
 
 /// How many connections the ports of a group have on this node.
@@ -307,7 +313,8 @@ mod tests {
                     sentinel_port: 26379,
                     primary,
                     is_announced: primary.is_none(),
-                    files_written: primary.map(|_| UnixMillis(5)),
+                    is_handing_over: primary.is_some(),
+                    deletions_digest: primary.map(|_| 5),
                 };
                 assert_eq!(GroupContact::parse(&format!("{contact} later")), Some(contact));
             }

@@ -16,6 +16,7 @@ use super::disk_waits::DiskWaits;
 use super::error::CommandError;
 use super::host::Host;
 use super::readiness::Readiness;
+use crate::base::assertions::test_assert;
 use crate::base::clock::{Clock, MonotonicMillis};
 use crate::base::core_id::CoreId;
 use crate::base::hash::HashMap;
@@ -52,8 +53,6 @@ pub struct Node {
     pub readiness: Readiness,
     /// The connections of `group-port` and `group-sentinel-port`. The runtime keeps this up to date.
     pub group_ports: PortFigures,
-    /// The names of the users that were changed or deleted through `group-port`.
-    pub group_users: BTreeSet<Vec<u8>>,
     pub search: super::search::NodeSearch,
 }
 
@@ -223,12 +222,12 @@ impl Core {
     }
 }
 
-/// Logs that work for core 0 has reached another core. A debug build stops, so that no test passes with such a bug.
+/// Logs that work for core 0 has reached another core. A test build stops, so that no test passes with such a bug.
 #[cold]
 fn report_wrong_core(core: CoreId, place: &Location<'_>) {
     let line = format!("Internal error: core {} has refused work that is for core 0 ({place})", core.index());
     tracing::error!("{line}");
-    debug_assert!(false, "{line}");
+    test_assert!(false, "{line}");
 }
 
 /// Core 0: a core that is known to have the node's state. `Core::node` is set when a core is made, and is never taken.

@@ -206,6 +206,8 @@ pub fn node_facts(random: &mut Random, cores_count: usize, config_file: String, 
 
         has_gone: sockets.has_ended,
         end_input: sockets.end_input,
+        cork: sockets.cork,
+        end_output: sockets.end_output,
     }
 }
 
@@ -241,7 +243,6 @@ fn new_node(
         lifeline: None,
         readiness: Default::default(),
         group_ports: Default::default(),
-        group_users: Default::default(),
         search: Default::default(),
     })
 }

@@ -56,6 +56,7 @@ use crate::base::version::{COMMIT, VERSION};
 use crate::cluster::membership::Membership;
 use crate::cluster::view::ClusterView;
 use crate::config::{Config, Cores, Primary};
+use crate::engine::accounts;
 use crate::engine::memory_limit;
 use crate::persistence::aof::orders::AppendFile;
 use crate::tls::Credentials;
@@ -79,7 +80,7 @@ pub type Companion = Box<dyn FnOnce() + Send>;
 /// One line for the operator: what is missing and how to fix it.
 pub fn start(
     mut config: Config,
-    users: Users,
+    mut users: Users,
     tls: Option<Credentials>,
     config_file: String,
     companion: Option<Companion>,
@@ -123,6 +124,9 @@ pub fn start(
     let cannot_watch = |error| format!("Can't watch the listening sockets: {error}");
     let bus = config.has_bus().then(|| Bus::new(bus_listeners)).transpose().map_err(cannot_watch)?;
     let unix_paths: Vec<String> = listeners.iter().filter_map(|listener| listener.unix_path.clone()).collect();
+    if let Some(group) = membership.as_deref().filter(|_| config.is_in_group()) {
+        accounts::group::apply_stored(&group.state().group_users, &mut users, &mut config);
+    }
     let mut setup = NodeSetup::new(config, users, tls, facts, cluster, &mut random);
     if !metrics_listeners.is_empty() {
         setup.metrics = Some(features::metrics::serve(metrics_listeners, cores_count)?);
@@ -167,9 +171,6 @@ fn run(
         Some(folder) if plan.is_none() => (None, Some(begin_append_only(folder, config, cores_count)?)),
         folder => (folder.map(|folder| (folder, writers_count(config, cores_count))), None),
     };
-    if let Some(membership) = first.membership.as_deref_mut().filter(|_| config.is_in_group()) {
-        membership.note_files_written(plan.as_ref().and_then(Plan::last_written));
-    }
     setup.loads = plan.is_some();
     setup.loads_much = plan.as_ref().is_some_and(|plan| plan.total_bytes >= PARALLEL_LOAD_MIN_BYTES);
     first.append_only = append_only;

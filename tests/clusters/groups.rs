@@ -227,6 +227,34 @@ fn a_member_that_stops_lets_the_replies_to_its_clients_arrive() {
 }
 
 #[test]
+fn a_planned_handover_closes_a_busy_client_right_behind_a_reply() {
+    on_three_members("", |_, primary, [replica, _]| {
+        let count_until_closed = |member: &Node| {
+            let mut socket = TcpStream::connect(SocketAddr::from((member.host.ip(), GROUP_PORT))).unwrap();
+            std::thread::spawn(move || {
+                let mut count = 0;
+                loop {
+                    socket.set_read_timeout(Some(LIMIT)).unwrap();
+                    socket.write_all(b"INCR count\r\n").unwrap();
+                    assert_ne!(socket.read(&mut [0; 64]).unwrap(), 0, "a request has got no reply");
+                    count += 1;
+                    // As a pool of connections does before it lends one out.
+                    socket.set_read_timeout(Some(Duration::from_millis(2))).unwrap();
+                    if socket.read(&mut [0]).is_ok() {
+                        return count;
+                    }
+                }
+            })
+        };
+        let clients = [primary, &replica].map(count_until_closed);
+        sleep_ms(200);
+        primary.must("FAILOVER");
+        let count: i64 = clients.into_iter().map(|client| client.join().unwrap()).sum();
+        assert_eq!(to_primary(&replica).ask("INCR count").integer(), count + 1);
+    });
+}
+
+#[test]
 fn a_replica_that_is_not_announced_is_offered_to_no_client() {
     on_three_members("", |_, primary, [hidden, _]| {
         hidden.must("CONFIG SET replica-announced no");

@@ -3,7 +3,7 @@
 use crate::acl::{self, DEFAULT_USER, Notation, RuleError, RuleFault, Selector, User};
 use crate::base::whole_file;
 use crate::engine::accounts::check_rule;
-use crate::engine::accounts::group::{change_for, end_needless_requirepass};
+use crate::engine::accounts::group::{change_for, end_needless_requirepass, is_of_group};
 use crate::engine::client::ClientPort;
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
@@ -131,15 +131,16 @@ pub(super) fn load(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
             error.reason
         ))
     })?;
-    let mut changes = Vec::new();
+    let (mut changes, is_for_all) = (Vec::new(), cx.caller.port == ClientPort::Group);
     for account in cx.core.accounts.all() {
         let new = loaded.remove(&account.name);
-        // Other members of a group may have another version.
-        if new.as_ref() != Some(&account.user) || cx.caller.port == ClientPort::Group {
+        // Other members of a group may have another version. The default user stays with `requirepass` unless it changes.
+        if new.as_ref() != Some(&account.user) || is_for_all && account.name != DEFAULT_USER {
             changes.push((account.name.clone(), new));
         }
     }
     changes.extend(loaded.into_iter().map(|(name, user)| (name, Some(user))));
+    changes.retain(|(name, _)| is_for_all || !is_of_group(&cx.core, name));
     change_for(&mut cx.core, changes, &cx.caller)?;
     cx.reply.ok();
     Ok(())

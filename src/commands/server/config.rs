@@ -11,6 +11,7 @@ use crate::cluster::settings::ClusterSettings;
 use crate::config::ReplicationMode;
 use crate::config::{Change, Config, Requester, SetError, announced_ip};
 use crate::engine::accounts;
+use crate::engine::client::{Caller, ClientPort};
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::disk_waits::FileKind;
@@ -164,7 +165,9 @@ fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     if changed.contains(&"requirepass") {
         let user = cx.core.accounts.default_user().with_requirepass(&cx.core.config.requirepass);
-        accounts::change(&mut cx.core, vec![(DEFAULT_USER.to_vec(), Some(user))], cx.caller.client)?;
+        // Settings are never for all members of a group.
+        let caller = Caller { port: ClientPort::Node, ..cx.caller };
+        accounts::group::change_for(&mut cx.core, vec![(DEFAULT_USER.to_vec(), Some(user))], &caller)?;
     }
     cx.reply.ok();
     Ok(())

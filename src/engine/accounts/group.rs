@@ -1,19 +1,25 @@
 //! Users that were changed through `group-port`, which all members of the group must have (core 0).
 //!
-//! The primary writes all of them to its replication stream, after each change and for each replica that connects. So
-//! a member that was away or has restarted gets them too. Only digests of passwords are sent, and nothing over the bus.
+//! The primary writes each change to its replication stream, and all of them for each replica that connects. So
+//! a member that is new or was away gets them too. Only digests of passwords are sent. Each member keeps them in nodes.conf
+//! (`cluster::group_users`), and a start puts them in place of the configured users with these names.
 //!
-//! They are one argument of `REPLCONF capa`, which other servers and earlier releases ignore:
+//! They are two arguments of `REPLCONF capa`, which other servers ignore. Earlier releases know only the first:
 //!
 //! ```text
 //! slotcore-users
 //! user <name> <rule>...       as in a configuration file
 //! deleted <name>
+//!
+//! <version>,<version>...      one for each of these lines
 //! ```
 
-use crate::acl::{self, DEFAULT_USER, Notation, User};
+use crate::acl::{self, DEFAULT_USER, Notation, User, Users};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::number::parse_i64;
+use crate::cluster::group_users::{GroupUsers, UserChange};
+use crate::config::Config;
 use crate::engine::client::{Caller, ClientPort};
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
@@ -27,38 +33,91 @@ const DELETED: &[u8] = b"deleted ";
 /// A name and its user, or `None` if that is deleted.
 type Change = (Vec<u8>, Option<User>);
 
-/// Changes users on this node, and on all members if the caller has come through `group-port`.
+/// Changes users on this node. They change on all members if the caller has come through `group-port`, or if they are the group's
+/// users already and this node is the primary.
 ///
 /// # Errors
 /// Those of [`super::change`], or the other members cannot be told now. Nothing is changed.
 pub fn change_for(core: &mut FirstCore<'_>, users: Vec<Change>, caller: &Caller) -> Result<(), CommandError> {
-    if caller.port != ClientPort::Group {
-        return super::change(core, users, caller.client);
-    }
-    if !may_write_stream(core) {
+    let (is_for_all, is_primary) = (caller.port == ClientPort::Group, may_write_stream(core));
+    let now_ms = u64::try_from(core.clock.unix().get()).unwrap_or(0);
+    let stored_change = |(name, user): &Change| {
+        let known = stored(core)?.version_of(name);
+        // A change on a replica keeps the version, so the primary's user replaces it.
+        let version = if is_primary { now_ms.max(known + 1) } else { known };
+        let line = user.as_ref().map(|user| acl::write_line(name, user, Notation::Configuration));
+        let is_stored = is_for_all || known > 0 && (is_primary || line.is_some());
+        (is_stored && acl::is_valid_name(name)).then(|| UserChange { name: name.clone(), version, line })
+    };
+    let changes: Vec<UserChange> = users.iter().filter_map(stored_change).collect();
+    if is_for_all && !is_primary {
         return Err(CommandError::text_static("TRYAGAIN The group is changing its master"));
     }
-    let names: Vec<Vec<u8>> =
-        users.iter().map(|(name, _)| name.clone()).filter(|name| acl::is_valid_name(name)).collect();
     super::change(core, users, caller.client)?;
-    core.node_mut().group_users.extend(names);
-    tell_replicas(core);
+    let changes = store(core, changes);
+    write_to_stream(core, changes);
     Ok(())
 }
 
-/// Writes the users to the replication stream, if this node is a primary and has any.
+/// Whether this name has been changed through `group-port`. No file of one member changes such a user.
+pub fn is_of_group(core: &FirstCore<'_>, name: &[u8]) -> bool {
+    stored(core).is_some_and(|users| users.version_of(name) > 0)
+}
+
+fn stored<'a>(core: &'a FirstCore<'_>) -> Option<&'a GroupUsers> {
+    core.node().cluster.as_deref().map(|group| &group.state().group_users)
+}
+
+/// Returns the changes that are not outdated.
+fn store(core: &mut FirstCore<'_>, changes: Vec<UserChange>) -> Vec<UserChange> {
+    let group = core.node_mut().cluster.as_deref_mut().filter(|_| !changes.is_empty());
+    group.map_or_else(Vec::new, |group| group.merge_users(changes))
+}
+
+/// Writes all users of the group to the replication stream, if this node is a primary.
 pub fn tell_replicas(core: &mut FirstCore<'_>) {
-    if core.node().group_users.is_empty() || !may_write_stream(core) {
+    let all = stored(core).iter().flat_map(|users| users.latest()).collect();
+    write_to_stream(core, all);
+}
+
+fn write_to_stream(core: &mut FirstCore<'_>, changes: Vec<UserChange>) {
+    if changes.is_empty() || !may_write_stream(core) {
         return;
     }
-    let line = |name: &Vec<u8>| match user_of(core, name) {
-        Some(user) => acl::write_line(name, user, Notation::Configuration),
-        None => [DELETED, name].concat(),
-    };
-    let lines: Vec<Vec<u8>> = core.node().group_users.iter().map(line).collect();
-    let mut bytes = Vec::new();
-    write_request(&mut bytes, [&b"REPLCONF"[..], b"capa", &[HEADER, &lines.join(&b'\n')].concat()].into_iter());
+    let entry =
+        |UserChange { name, version, line }| (line.unwrap_or_else(|| [DELETED, &name].concat()), version.to_string());
+    let (lines, versions): (Vec<Vec<u8>>, Vec<String>) = changes.into_iter().map(entry).unzip();
+    let (list, versions, mut bytes) = ([HEADER, &lines.join(&b'\n')].concat(), versions.join(","), Vec::new());
+    write_request(&mut bytes, [&b"REPLCONF"[..], b"capa", &list, b"capa", versions.as_bytes()].into_iter());
     core.node_mut().replication.say(CoreId::FIRST.index(), &bytes);
+}
+
+/// Gives a node that starts the users of its group.
+pub fn apply_stored(stored: &GroupUsers, users: &mut Users, config: &mut Config) {
+    for UserChange { name, line, .. } in stored.latest() {
+        match line.map(|line| parse_line(&line)) {
+            None if name == DEFAULT_USER => {}
+            None => _ = users.remove(&name),
+            Some(Some((name, Some(user)))) => {
+                if name == DEFAULT_USER && user.passwords.is_none() {
+                    config.requirepass.clear();
+                }
+                if users.get(&name).is_some_and(|configured| *configured != user) {
+                    tracing::info!("The user {} of the group replaces the configured one.", name.escape_ascii());
+                }
+                users.insert(name, user);
+            }
+            Some(_) => {
+                tracing::warn!("nodes.conf has a user that this release cannot read. The user is left as configured.")
+            }
+        }
+    }
+}
+
+/// Deletes the users that another member has told of.
+pub fn delete(core: &mut FirstCore<'_>, names: Vec<Vec<u8>>) {
+    let deletions = names.into_iter().filter(|name| name != DEFAULT_USER).map(|name| (name, None));
+    apply_changes(core, deletions.collect(), ClientRef::default());
 }
 
 /// Whether an argument of `REPLCONF capa` lists users.
@@ -67,19 +126,28 @@ pub fn is_list(text: &[u8]) -> bool {
 }
 
 /// Applies the list of the primary, whose connection is `link`. A replica outside of the group keeps its own users.
-pub fn follow(core: &mut FirstCore<'_>, text: &[u8], link: ClientRef) {
+pub fn follow(core: &mut FirstCore<'_>, text: &[u8], versions: Option<&[u8]>, link: ClientRef) {
     let Some(lines) = text.strip_prefix(HEADER).filter(|_| core.config.is_in_group()) else { return };
+    let mut versions = versions.unwrap_or_default().split(|byte| *byte == b',').map(parse_i64);
     let mut changes = Vec::new();
     for line in lines.split(|byte| *byte == b'\n') {
+        let version = versions.next().flatten().and_then(|version| u64::try_from(version).ok());
         let Some((name, user)) = parse_line(line) else {
             tracing::warn!("The master has sent a user that this release cannot read. The user is left unchanged.");
             continue;
         };
-        core.node_mut().group_users.insert(name.clone());
-        if user_of(core, &name) != user.as_ref() {
-            changes.push((name, user));
-        }
+        // What an earlier release sends counts as new.
+        let version = version.unwrap_or_else(|| stored(core).map_or(0, |users| users.version_of(&name)) + 1);
+        changes.push(UserChange { name, version, line: user.map(|_| line.to_vec()) });
     }
+    let change = |UserChange { name, line, .. }| line.map_or(Some((name, None)), |line| parse_line(&line));
+    let changes = store(core, changes).into_iter().filter_map(change).collect();
+    apply_changes(core, changes, link);
+}
+
+/// Makes the changes of another member, as far as this node's users differ.
+fn apply_changes(core: &mut FirstCore<'_>, mut changes: Vec<Change>, link: ClientRef) {
+    changes.retain(|(name, user)| user_of(core, name) != user.as_ref());
     if changes.is_empty() {
         return;
     }

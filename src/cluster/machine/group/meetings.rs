@@ -64,14 +64,14 @@ pub fn tick_group_meetings(machine: &mut Machine, now: Now) {
     };
     let address = |one: &Listed| NodeAddress { ip: one.ip.clone(), bus_port: one.bus_port, ..Default::default() };
     for address in machine.group.listed.iter().filter(is_due).map(address).collect::<Vec<_>>() {
-        _ = peers::begin_handshake(machine, now, address, NodeFlags::NONE);
+        _ = peers::begin_handshake(&mut machine.peers_scope(), now, address, NodeFlags::NONE);
     }
     // In reverse, because the last node takes the index of one that is removed.
     for index in machine.state.indexes().skip(1).rev() {
         let node = machine.state.node(index);
         if node.is_unreachable() && !machine.state.is_voter(node) && !is_needed_for_data(&machine.state, index) {
             tracing::info!("Forgetting node {} ({}): it is silent, and no voter", node.id, node.log_name());
-            peers::remove_node(machine, index);
+            peers::remove_node(&mut machine.peers_scope(), index);
         }
     }
 }
@@ -95,7 +95,7 @@ fn answers_at(state: &ClusterState, listed: &Listed) -> bool {
 /// A member's gossip has named a node that this one does not know.
 pub fn meet_told_member(machine: &mut Machine, now: Now, address: NodeAddress, flags: NodeFlags) {
     if !flags.has_any(NodeFlags::FAIL.and(NodeFlags::PFAIL)) {
-        _ = peers::begin_handshake(machine, now, address, NodeFlags::NONE);
+        _ = peers::begin_handshake(&mut machine.peers_scope(), now, address, NodeFlags::NONE);
     }
 }
 
@@ -125,7 +125,11 @@ pub fn turn_away(machine: &mut Machine, now: Now, link: LinkId, is_ping: bool) {
             tracing::warn!("The node at {} in group-members belongs to a cluster or another group", listed.ip);
         }
     }
-    if node.is_in_handshake() { peers::remove_node(machine, index) } else { peers::lose_address(machine, link, index) }
+    if node.is_in_handshake() {
+        peers::remove_node(&mut machine.peers_scope(), index)
+    } else {
+        peers::lose_address(&mut machine.peers_scope(), link, index)
+    }
 }
 
 /// What this node says about itself in pings. `None` in a cluster.
@@ -141,6 +145,7 @@ pub fn own_group_contact(state: &ClusterState) -> Option<GroupContact> {
         sentinel_port: settings.sentinel_port,
         primary: primary.map(|primary| (primary.id, primary.config_epoch)),
         is_announced: settings.is_announced,
-        files_written: state.outlook.files_written,
+        is_handing_over: state.outlook.is_handing_over,
+        deletions_digest: Some(state.group_users.deletions_digest()),
     })
 }

@@ -16,6 +16,14 @@ pub(super) use voters::{
 use crate::base::hex::HexId;
 use crate::cluster::node::NodeAddress;
 
+use super::Action;
+use super::outbox::Outbox;
+use crate::cluster::group_users::UserChange;
+use crate::cluster::message::Body;
+use crate::cluster::node::NodeIndex;
+use crate::cluster::state::ClusterState;
+use crate::cluster::sync::message::SyncMessage;
+
 /// What a member knows of its group beside nodes.conf.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupState {
@@ -53,5 +61,24 @@ impl GroupState {
     /// Whether this node was sent REPLICAOF NO ONE before its group had formed.
     pub(super) fn is_promoted(&self) -> bool {
         self.is_promoted
+    }
+}
+
+/// The message with the deleted users that this node knows, if a member has told that it knows other ones.
+pub(super) fn deletions_for(state: &ClusterState, member: NodeIndex) -> Option<Body> {
+    let digest = state.node(member).contact.group.as_ref()?.deletions_digest?;
+    let text = (digest != state.group_users.deletions_digest()).then(|| state.group_users.deletions_text())?;
+    (!text.is_empty()).then(|| Body::Sync(Box::new(SyncMessage::DeletedUsers(text))))
+}
+
+/// Takes over the deleted users that another member knows.
+pub(super) fn merge_deletions(state: &mut ClusterState, outbox: &mut Outbox, text: &str) {
+    let Some(mut changes) = UserChange::parse_all(text).filter(|_| state.is_in_group()) else { return };
+    changes.retain(|change| change.line.is_none());
+    let digest = state.group_users.deletions_digest();
+    let names = state.group_users.merge(changes).into_iter().map(|change| change.name).collect();
+    if digest != state.group_users.deletions_digest() {
+        outbox.is_unsaved = true;
+        outbox.actions.push(Action::DeleteUsers(names));
     }
 }

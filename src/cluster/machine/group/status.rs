@@ -7,7 +7,7 @@ use crate::base::leadership::Condition;
 use crate::cluster::announced::ClientKind;
 use crate::cluster::group::{GroupProgress, GroupStatus, MemberHealth, MemberRole, MemberStatus, Route, StartingRole};
 use crate::cluster::machine::failover::{FailoverKind, FailoverRefusal, may_take_over};
-use crate::cluster::machine::{Machine, Now, data, peers};
+use crate::cluster::machine::{Machine, Now, data, peers, step};
 use crate::cluster::message::Body;
 use crate::cluster::node::{ClusterNode, NodeIndex};
 use crate::cluster::standing::{Lifecycle, Standing};
@@ -152,7 +152,8 @@ fn member_status(machine: &Machine, index: NodeIndex) -> MemberStatus {
 
 fn data_of(machine: &Machine, node: &ClusterNode) -> (Standing, Lifecycle) {
     if node.is_myself() {
-        (data::standing(machine), data::lifecycle(machine))
+        let data::Report { standing, lifecycle } = step::report(machine);
+        (standing, lifecycle)
     } else {
         (node.contact.standing, node.contact.lifecycle)
     }
@@ -171,6 +172,10 @@ pub fn group_route(machine: &Machine) -> Route {
     let Some(node) = voters::serving_member(&machine.state).map(|index| machine.state.node(index)) else {
         return Route::Nowhere;
     };
+    let has_told = node.contact.group.as_ref().is_some_and(|told| told.is_handing_over);
+    if has_told || node.is_myself() && machine.state.outlook.is_handing_over {
+        return Route::HandingOver(node.id);
+    }
     if node.is_myself() {
         return Route::Here;
     }

@@ -112,7 +112,7 @@ pub fn takes_replicaof(state: &ClusterState) -> bool {
 /// A shard for `map` with all slots, and this node as the only member of its set.
 fn whole_shard(state: &ClusterState, map: &ShardMap) -> Shard {
     let (id, members) = (state.myself().shard, vec![state.own_member()]);
-    Shard { id, version: map.version, since_s: 0, members, slots: Box::new(SlotSet::full()) }
+    Shard { id, version: map.version, since_s: 0, members, reserves: Vec::new(), slots: Box::new(SlotSet::full()) }
 }
 
 /// A map has been learned. The founder takes its place, and votes of other voters no longer count.

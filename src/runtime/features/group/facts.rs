@@ -20,6 +20,8 @@ use crate::tls::Credentials;
 pub struct Facts {
     pub route: Route,
     pub status: GroupStatus,
+    /// The node has begun to shut down, and may first hand over.
+    pub is_leaving: bool,
     /// The node is about to end.
     pub is_stopping: bool,
     pub logins: Arc<Logins>,
@@ -48,6 +50,7 @@ impl Facts {
         Some(Facts {
             route: machine.group().group_route(),
             status: machine.group().group_status()?,
+            is_leaving: machine.failover().is_leaving(),
             is_stopping,
             logins,
             tls: core.tls.clone().filter(|_| config.tls_port != 0),
@@ -69,7 +72,7 @@ impl Facts {
 
     /// Whether `group-port` can lead to a primary, now or soon. Otherwise its clients must try another member.
     pub fn takes_clients(&self) -> bool {
-        !self.is_stopping && self.status.progress != GroupProgress::NoMajority
+        !(self.is_leaving || self.is_stopping) && self.status.progress != GroupProgress::NoMajority
     }
 
     /// `tcp-keepalive` for a client that another member passes on. It is closed about a node timeout after that member's

@@ -171,6 +171,17 @@ tests:
           - {labels: '{alertname="SlotcoreSyncSetAlone", instance="alone"}', value: 1}
           - {labels: '{alertname="SlotcoreSyncWaitsLong", instance="slow"}', value: 1}
 
+  - name: a former primary discards writes
+    interval: 1m
+    input_series:
+      - {series: 'slotcore_replication_discarded_bytes_total{job="slotcore", instance="now"}', values: 0x3 900x5}
+      - {series: 'slotcore_replication_discarded_bytes_total{job="slotcore", instance="long-ago"}', values: 900x9}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="SlotcoreWritesDiscarded", instance="now"}', value: 1}
+
   - name: a replica that loads its files needs no link
     interval: 1m
     input_series:

@@ -164,6 +164,13 @@ groups:
           summary: "Primary {{ $labels.instance }} has lost all of its replicas"
           description: "No node could take over from it."
 
+      - alert: SlotcoreWritesDiscarded
+        expr: increase(slotcore_replication_discarded_bytes_total[30m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has discarded writes that it took as a primary"
+          description: "Its successor lacked them. Without replication-mode sync, clients may have been told that they succeeded."
+
       - alert: SlotcoreSyncNotOn
         expr: |
           slotcore_sync_on == 0 and slotcore_primary == 1

@@ -6,7 +6,9 @@ use super::copies;
 use super::members::{Cluster, Member};
 use super::monitor::Info;
 use crate::base::hex::HexId;
-use crate::base::leadership::{Condition, DataCopy, HistoryMark, HistoryPlace, Objection, Predecessor, Validity};
+use crate::base::leadership::{
+    self, Candidate, Condition, DataCopy, HistoryMark, HistoryPlace, Objection, Predecessor, Validity,
+};
 
 /// The `slave_repl_offset` of a replica that has given up its history for a full synchronisation.
 const NO_OFFSET: u64 = 1;
@@ -42,12 +44,15 @@ pub fn copy_of(info: &Info) -> DataCopy {
 
 /// Returns the best of a shard's replicas, with the objection to its promotion if there is one.
 pub fn best<T>(replicas: impl Iterator<Item = (T, DataCopy)>) -> Option<(T, Result<(), Objection>)> {
+    let replicas: Vec<(T, DataCopy)> = replicas.collect();
+    let copies: Vec<DataCopy> = replicas.iter().map(|(_, copy)| *copy).collect();
     // Among replicas that have synchronised, the offset decides: a link that has lasted longer may have lagged.
     let class = |copy: &DataCopy| copy.condition.min(Condition::Outdated);
-    let (replica, copy) = replicas.max_by(|(_, one), (_, other)| {
+    let (replica, copy) = replicas.into_iter().max_by(|(_, one), (_, other)| {
         class(one).cmp(&class(other)).then(one.compare(other)).then(one.condition.cmp(&other.condition))
     })?;
-    Some((replica, copy.may_replace(Predecessor::Down { accepts_old_data: false })))
+    let predecessor = Predecessor::Down { accepts_old_data: false, has_majority_restarted: false };
+    Some((replica, leadership::may_lead(Candidate::of(copy), predecessor, copies)))
 }
 
 /// Returns what to do about each shard whose in-sync set has no member left, and about each primary that has slots and does

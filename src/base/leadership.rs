@@ -1,8 +1,8 @@
 //! The one rule for "may this copy of a shard's data lead?".
 //!
-//! Elections, a primary that restarts, and the advice of the tools all ask [`DataCopy::may_replace`], and choose among
-//! several copies with [`DataCopy::compare`]. The rule judges data. Whether a node is reachable, is shutting down or is
-//! configured never to fail over is for the caller to check. `CLUSTER FAILOVER FORCE` and `TAKEOVER` overrule it.
+//! Elections, a primary that restarts, and the advice of the tools all ask [`may_lead`], and choose among several copies with
+//! [`DataCopy::compare`]. The rule judges data and disks. Whether a node is reachable, is shutting down or is configured never
+//! to fail over is for the caller to check. `CLUSTER FAILOVER FORCE` and `TAKEOVER` overrule it.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -109,6 +109,22 @@ pub struct DataCopy {
     pub primary_offset: u64,
 }
 
+/// A copy that is to lead, and the health of its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    pub copy: DataCopy,
+    /// Whether the shard map says that it has every acknowledged write. `None` without an in-sync set.
+    pub has_all_writes: Option<bool>,
+    pub is_disk_failing: bool,
+}
+
+impl Candidate {
+    /// A copy of which only the data are known.
+    pub fn of(copy: DataCopy) -> Candidate {
+        Candidate { copy, has_all_writes: None, is_disk_failing: false }
+    }
+}
+
 /// The files from which a primary has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Files {
@@ -116,8 +132,8 @@ pub enum Files {
     Absent { are_expected: bool },
     /// A snapshot, with its place if it names one.
     Snapshot(Option<HistoryPlace>),
-    /// Append-only files that may lack their last writes.
-    Incomplete,
+    /// Append-only files that may lack their last writes, with a place that they have reached if they name one.
+    Incomplete(Option<HistoryPlace>),
     /// Append-only files with every write that the node has acknowledged.
     Complete,
 }
@@ -126,7 +142,8 @@ pub enum Files {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Predecessor {
     /// It does not answer, so its data are unknown. `accepts_old_data`: the operator prefers old data to an outage.
-    Down { accepts_old_data: bool },
+    /// `has_majority_restarted`: a majority of its group has gone down with it, and is back with the copy and its siblings.
+    Down { accepts_old_data: bool, has_majority_restarted: bool },
     /// It has just started. `has_keys`: the files had keys of its slots. `last_history`: the history that it was writing
     /// when it went down, if it has noted that.
     Restarted { files: Files, has_keys: bool, last_history: Option<HistoryMark> },
@@ -145,39 +162,80 @@ pub enum Objection {
     FailingDisk,
 }
 
+/// Judges whether a copy may take the place of `predecessor`, whose own data are then discarded. `siblings` are the other
+/// copies whose nodes answer.
+///
+/// # Errors
+/// The reason why that could lose more than the last writes, which asynchronous replication can always lose.
+pub fn may_lead(
+    Candidate { copy, has_all_writes, is_disk_failing }: Candidate,
+    predecessor: Predecessor,
+    siblings: impl IntoIterator<Item = DataCopy>,
+) -> Result<(), Objection> {
+    match has_all_writes {
+        Some(true) if copy.condition == Condition::Loading => return Err(Objection::Unfit(Condition::Loading)),
+        Some(false) => return Err(Objection::NotInSync),
+        _ if is_disk_failing => return Err(Objection::FailingDisk),
+        Some(true) => return Ok(()),
+        None => copy.needs(Condition::Unsynchronised)?,
+    }
+    match predecessor {
+        Predecessor::Down { accepts_old_data, .. } if accepts_old_data || copy.condition == Condition::Current => {
+            Ok(())
+        }
+        Predecessor::Down { .. } if copy.condition == Condition::Outdated => Err(Objection::Unfit(copy.condition)),
+        Predecessor::Down { has_majority_restarted, .. } => {
+            let mut has_most = has_majority_restarted && copy.place.is_some_and(|own| own.offset > 0);
+            // Current siblings could lead. This copy is as good if none of them has anything that it lacks.
+            let mut covers_current: Option<bool> = None;
+            for (condition, place) in siblings.into_iter().filter_map(|other| Some((other.condition, other.place?))) {
+                let is_covered = copy.place.is_some_and(|own| own.covers(&place));
+                if condition == Condition::Current {
+                    *covers_current.get_or_insert(true) &= is_covered;
+                }
+                has_most &= is_covered;
+            }
+            if has_most || covers_current == Some(true) { Ok(()) } else { Err(Objection::Unfit(copy.condition)) }
+        }
+        Predecessor::Restarted { files, has_keys, last_history } => copy.has_more_than(files, has_keys, last_history),
+    }
+}
+
 impl DataCopy {
-    /// Judges whether this copy may take the place of `predecessor`, whose own data are then discarded.
-    ///
-    /// # Errors
-    /// The reason why that could lose more than the last writes, which asynchronous replication can always lose.
-    pub fn may_replace(&self, predecessor: Predecessor) -> Result<(), Objection> {
-        let needs = |least| if self.condition >= least { Ok(()) } else { Err(Objection::Unfit(self.condition)) };
+    fn needs(&self, least: Condition) -> Result<(), Objection> {
+        if self.condition >= least { Ok(()) } else { Err(Objection::Unfit(self.condition)) }
+    }
+
+    /// Compares this copy with the files of a restarted primary. The arguments are those of [`Predecessor::Restarted`].
+    fn has_more_than(&self, files: Files, has_keys: bool, last_history: Option<HistoryMark>) -> Result<(), Objection> {
         let newer_if = |is_newer: bool| if is_newer { Ok(()) } else { Err(Objection::NotNewer) };
-        needs(Condition::Unsynchronised)?;
-        let (files, has_keys, last_history) = match predecessor {
-            Predecessor::Down { accepts_old_data: true } => return Ok(()),
-            Predecessor::Down { accepts_old_data: false } => return needs(Condition::Current),
-            Predecessor::Restarted { files, has_keys, last_history } => (files, has_keys, last_history),
-        };
+        let is_last = |place: HistoryPlace| Some(place.history) == last_history;
         match (files, self.place) {
             (Files::Complete, _) => Err(Objection::NotNewer),
             // Within one history, the offsets are proof.
-            (Files::Snapshot(Some(saved)), Some(own)) if own.history == saved.history => newer_if(!saved.covers(&own)),
-            // The snapshot is from before the primary's last history. The replica has that history, if only from a file.
-            (Files::Snapshot(saved), Some(own)) if Some(own.history) == last_history => {
+            (Files::Snapshot(Some(saved)) | Files::Incomplete(Some(saved)), Some(own))
+                if own.history == saved.history =>
+            {
+                newer_if(!saved.covers(&own))
+            }
+            // The files are from before the primary's last history. The replica has that history, if only from a file.
+            (Files::Snapshot(saved), Some(own)) if is_last(own) => {
                 newer_if(saved.is_none_or(|saved| own.offset > saved.offset))
             }
+            (Files::Incomplete(Some(_)), Some(own)) if is_last(own) => Ok(()),
+            // The replica has never followed the history that the files have.
+            (Files::Incomplete(Some(saved)), _) if is_last(saved) => Err(Objection::NotNewer),
             // Offsets go on counting when a node starts from a snapshot or is promoted. So a replica that has followed
             // the primary beyond the snapshot's offset has what was written after the snapshot.
             (Files::Snapshot(Some(saved)), _) => {
-                needs(Condition::Outdated).and(newer_if(self.primary_offset > saved.offset))
+                self.needs(Condition::Outdated).and(newer_if(self.primary_offset > saved.offset))
             }
             (Files::Absent { are_expected: true }, _) if !has_keys => Ok(()),
             // The primary may be empty by right. A replica's old data would bring deleted keys back.
-            (Files::Absent { .. }, _) if !has_keys => needs(Condition::Outdated),
-            _ if !has_keys => needs(Condition::Outdated).and(newer_if(self.primary_offset > 0)),
+            (Files::Absent { .. }, _) if !has_keys => self.needs(Condition::Outdated),
+            _ if !has_keys => self.needs(Condition::Outdated).and(newer_if(self.primary_offset > 0)),
             // The files name no place. Only a replica that has followed the primary to its end is known to be as new.
-            _ => needs(Condition::Current).and(newer_if(self.primary_offset > 0)),
+            _ => self.needs(Condition::Current).and(newer_if(self.primary_offset > 0)),
         }
     }
 
@@ -221,6 +279,57 @@ mod tests {
         DataCopy { condition, place: Some(place(2, offset)), primary_offset: if is_in_step { offset } else { 0 } }
     }
 
+    fn down(accepts_old_data: bool, has_majority_restarted: bool) -> Predecessor {
+        Predecessor::Down { accepts_old_data, has_majority_restarted }
+    }
+
+    #[test]
+    fn a_restarted_replica_leads_if_its_siblings_prove_that_it_has_enough() {
+        let restarted = |offset| copy(Unsynchronised, offset, false);
+        let foreign = |condition| DataCopy { condition, place: Some(place(1, 5)), primary_offset: 0 };
+        let witness = DataCopy { condition: Condition::Missing, place: None, primary_offset: 0 };
+        // Whether the majority has restarted, the siblings of a copy at offset 100, and whether that may lead.
+        for (has_majority_restarted, siblings, expected) in [
+            (false, vec![], false),
+            (false, vec![restarted(90)], false),
+            (false, vec![copy(Current, 100, true)], true),
+            (false, vec![copy(Current, 101, true)], false),
+            (false, vec![copy(Current, 90, true), copy(Current, 101, true)], false),
+            (false, vec![copy(Outdated, 90, true)], false),
+            (false, vec![foreign(Current)], false),
+            (true, vec![restarted(100), witness], true),
+            (true, vec![restarted(90), restarted(101)], false),
+            (true, vec![restarted(90), foreign(Unsynchronised)], false),
+        ] {
+            let verdict =
+                may_lead(Candidate::of(restarted(100)), down(false, has_majority_restarted), siblings.clone());
+            assert_eq!(verdict.is_ok(), expected, "{has_majority_restarted}, {siblings:?}");
+        }
+    }
+
+    /// A sibling that stands looks current. So two outdated replicas would vouch for each other.
+    #[test]
+    fn no_sibling_helps_an_outdated_replica() {
+        let verdict = may_lead(Candidate::of(copy(Outdated, 100, true)), down(false, true), [copy(Current, 100, true)]);
+        assert_eq!(verdict, Err(Objection::Unfit(Outdated)));
+    }
+
+    #[test]
+    fn the_shard_map_and_the_disk_come_before_the_offset() {
+        use Objection::{FailingDisk, NotInSync, Unfit};
+        for (condition, has_all_writes, is_disk_failing, expected) in [
+            (Unsynchronised, Some(true), false, Ok(())),
+            (Condition::Missing, Some(true), false, Ok(())),
+            (Condition::Loading, Some(true), false, Err(Unfit(Condition::Loading))),
+            (Current, Some(false), false, Err(NotInSync)),
+            (Current, Some(true), true, Err(FailingDisk)),
+            (Current, None, true, Err(FailingDisk)),
+        ] {
+            let candidate = Candidate { copy: copy(condition, 100, true), has_all_writes, is_disk_failing };
+            assert_eq!(may_lead(candidate, down(false, false), []), expected, "{candidate:?}");
+        }
+    }
+
     #[test]
     fn each_predecessor_needs_its_least_condition() {
         let with_keys = |files| Predecessor::Restarted { files, has_keys: true, last_history: None };
@@ -228,10 +337,11 @@ mod tests {
         let after =
             |last, files| Predecessor::Restarted { files, has_keys: true, last_history: Some(HistoryMark(last)) };
         let snapshot = |history, offset| Files::Snapshot(Some(place(history, offset)));
+        let marked = |history, offset| Files::Incomplete(Some(place(history, offset)));
         // The least condition of a copy at offset 100 that is in step, and of one that is not.
         for (predecessor, expected) in [
-            (Predecessor::Down { accepts_old_data: false }, [Some(Current); 2]),
-            (Predecessor::Down { accepts_old_data: true }, [Some(Unsynchronised); 2]),
+            (down(false, false), [Some(Current); 2]),
+            (down(true, false), [Some(Unsynchronised); 2]),
             (with_keys(Files::Complete), [None; 2]),
             (empty(Files::Complete), [None; 2]),
             (with_keys(snapshot(2, 99)), [Some(Unsynchronised); 2]),
@@ -245,17 +355,24 @@ mod tests {
             (after(2, Files::Snapshot(None)), [Some(Unsynchronised); 2]),
             (after(3, snapshot(1, 99)), [Some(Outdated), None]),
             (with_keys(Files::Snapshot(None)), [Some(Current), None]),
-            (with_keys(Files::Incomplete), [Some(Current), None]),
+            (with_keys(Files::Incomplete(None)), [Some(Current), None]),
+            (with_keys(marked(2, 99)), [Some(Unsynchronised); 2]),
+            (with_keys(marked(2, 100)), [None; 2]),
+            (after(2, marked(1, 5000)), [Some(Unsynchronised); 2]),
+            (after(3, marked(3, 0)), [None; 2]),
+            (after(3, marked(1, 99)), [Some(Current), None]),
             (empty(snapshot(1, 99)), [Some(Outdated), None]),
             (empty(snapshot(1, 100)), [None; 2]),
             (empty(Files::Snapshot(None)), [Some(Outdated), None]),
-            (empty(Files::Incomplete), [Some(Outdated), None]),
+            (empty(Files::Incomplete(None)), [Some(Outdated), None]),
             (with_keys(Files::Absent { are_expected: true }), [Some(Current), None]),
             (empty(Files::Absent { are_expected: false }), [Some(Outdated); 2]),
             (empty(Files::Absent { are_expected: true }), [Some(Unsynchronised); 2]),
         ] {
             let least = |is_in_step| {
-                Condition::ALL.into_iter().find(|&it| copy(it, 100, is_in_step).may_replace(predecessor).is_ok())
+                Condition::ALL
+                    .into_iter()
+                    .find(|&it| may_lead(Candidate::of(copy(it, 100, is_in_step)), predecessor, []).is_ok())
             };
             assert_eq!([true, false].map(least), expected, "{predecessor:?}");
         }

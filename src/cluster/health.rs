@@ -7,7 +7,6 @@ use super::group::StartingRole;
 use super::node::ClusterNode;
 use super::state::ClusterState;
 use super::view::GroupRole;
-use crate::base::clock::UnixMillis;
 use crate::base::slot::SLOTS_COUNT;
 
 /// A primary that comes back to its cluster serves nothing for so long, so that the others can tell it what it missed.
@@ -77,10 +76,10 @@ pub(super) struct Outlook {
     pub(super) has_lost_data: bool,
     /// This primary has an in-sync set, and has not changed the shard map since its start.
     pub(super) is_unconfirmed: bool,
+    /// This primary of a group holds its writes for a successor, or is shutting down.
+    pub(super) is_handing_over: bool,
     /// What this node brings to a failover group that has not formed yet.
     pub(super) starting_role: StartingRole,
-    /// When the files were last written from which this member of a group has started. `None` if they had no data.
-    pub(super) files_written: Option<UnixMillis>,
 }
 
 impl Outlook {

@@ -16,6 +16,7 @@ use super::announced::ClientKind;
 use super::core_ports::CorePorts;
 use super::file::NodesFile;
 use super::group::GroupProgress;
+use super::group_users::UserChange;
 use super::machine::{Action, DataFacts, Draft, Event, Fact, LinkId, Machine, Now, Ready};
 use super::node::Epoch;
 use super::nodes_conf;
@@ -24,7 +25,7 @@ use super::settings::ClusterSettings;
 use super::state::{ClusterState, Health, Outage};
 use super::store::{Save, SaveTask, Store};
 use super::view::{ClusterView, GroupRole};
-use crate::base::clock::{Clock, UnixMillis};
+use crate::base::clock::Clock;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::base::slot::SlotSet;
@@ -234,14 +235,14 @@ impl Membership {
         self.machine.note(Fact::CorePorts(ports));
     }
 
+    /// Stores changes of the group's users, and returns those that are not outdated.
+    pub fn merge_users(&mut self, changes: Vec<UserChange>) -> Vec<UserChange> {
+        self.machine.merge_users(changes)
+    }
+
     /// As [`Fact::ListedAddresses`]. What follows comes with the next tick.
     pub fn note_listed_addresses(&mut self, addresses: Vec<(String, u16)>, are_names_resolved: bool) {
         self.machine.note(Fact::ListedAddresses { addresses, are_names_resolved });
-    }
-
-    /// As [`Fact::FilesWritten`].
-    pub fn note_files_written(&mut self, time: Option<UnixMillis>) {
-        self.machine.note(Fact::FilesWritten(time));
     }
 
     /// Says what the data are like, whether there are any, and whether they can be stored. True when a manual failover has

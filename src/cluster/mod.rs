@@ -13,6 +13,7 @@ pub mod describe;
 pub mod figures;
 pub mod file;
 pub mod group;
+pub mod group_users;
 mod health;
 pub mod machine;
 pub mod membership;

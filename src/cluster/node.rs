@@ -9,10 +9,11 @@ use super::core_ports::CorePorts;
 use super::group::GroupContact;
 use super::machine::{LinkId, Now};
 use super::message::Header;
-use super::standing::{Lifecycle, MENDING_REVISION, SYNC_REVISION, Standing};
+use super::standing::{Lifecycle, MENDING_REVISION, RESERVES_REVISION, SYNC_REVISION, Standing};
 use super::sync::map::Version;
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
+use crate::base::leadership::DataCopy;
 use crate::base::slot::SlotSet;
 
 /// A logical time of the cluster (cluster specification, "Cluster current epoch" and "Configuration epoch").
@@ -276,6 +277,8 @@ pub struct SyncContact {
     pub version: Version,
     /// It has the setting.
     pub is_wanted: bool,
+    /// Its release knows the reserves of a set.
+    pub knows_reserves: bool,
     /// The version that this node last told it of, and when, in monotonic milliseconds.
     pub told: (Version, u64),
 }
@@ -303,7 +306,12 @@ impl Contact {
         self.has_mending_rules = Some(header.kin.is_some_and(|kin| kin.revision >= MENDING_REVISION));
         let told = self.sync.unwrap_or_default().told;
         let kin = header.kin.filter(|kin| kin.revision >= SYNC_REVISION);
-        self.sync = kin.map(|kin| SyncContact { version: kin.map_version, is_wanted: kin.wants_sync, told });
+        self.sync = kin.map(|kin| SyncContact {
+            version: kin.map_version,
+            is_wanted: kin.wants_sync,
+            knows_reserves: kin.revision >= RESERVES_REVISION,
+            told,
+        });
         self.takes_extensions |= self.has_valkey_extensions();
     }
 
@@ -315,6 +323,11 @@ impl Contact {
 }
 
 impl ClusterNode {
+    /// The data of a replica, as far as its packets tell.
+    pub fn data_copy(&self) -> DataCopy {
+        self.contact.standing.copy(self.contact.lifecycle)
+    }
+
     /// A node of which nothing is known but its id.
     pub fn new(id: HexId, shard: HexId, flags: NodeFlags) -> ClusterNode {
         ClusterNode {

@@ -6,8 +6,10 @@
 //! would harm the others.
 
 use super::describe::{self, Form};
+use super::group_users::{GroupUsers, UserChange};
 use super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use super::settings::{BUS_PORT_OFFSET, ClusterSettings};
+use super::standing::StoredData;
 use super::state::{ClusterState, NODES_MAX};
 use super::sync::StoredSync;
 use super::unclaimed::Unclaimed;
@@ -38,6 +40,12 @@ const UNCLAIMED: &str = "unclaimed";
 /// The variable with the mark of the replication history that this primary writes, in 16 hexadecimal digits.
 const LAST_HISTORY: &str = "last-history";
 
+/// The variable that is 1 if this replica has stopped while its primary went on.
+const OUTLIVED: &str = "outlived";
+
+/// The variable with the users that were changed through `group-port`.
+const GROUP_USERS: &str = "group-users";
+
 const OWN_IP_DROPPED: &str = "This node's address in nodes.conf is not valid, and is dropped";
 
 /// The state as the file's text.
@@ -47,8 +55,14 @@ pub fn format(state: &ClusterState) -> String {
     if !state.unclaimed.is_empty() {
         text.push_str(&format!(" {UNCLAIMED} {}", state.unclaimed.text()));
     }
-    if let Some(HistoryMark(mark)) = state.last_history {
+    if let Some(HistoryMark(mark)) = state.data.last_history {
         text.push_str(&format!(" {LAST_HISTORY} {mark:016x}"));
+    }
+    if state.data.is_outlived {
+        text.push_str(&format!(" {OUTLIVED} 1"));
+    }
+    if !state.group_users.is_empty() {
+        text.push_str(&format!(" {GROUP_USERS} {}", state.group_users.text()));
     }
     text.push_str(&state.sync.variables());
     text.push('\n');
@@ -151,7 +165,8 @@ struct NodesConfReader {
     importing_from: Vec<(Slot, usize)>,
     epochs: Option<(Epoch, Epoch)>,
     unclaimed: Unclaimed,
-    last_history: Option<HistoryMark>,
+    data: StoredData,
+    group_users: GroupUsers,
     sync: StoredSync,
 }
 
@@ -168,7 +183,8 @@ impl NodesConfReader {
             importing_from: Vec::new(),
             epochs: None,
             unclaimed: Unclaimed::default(),
-            last_history: None,
+            data: StoredData::default(),
+            group_users: GroupUsers::default(),
             sync: StoredSync::default(),
         }
     }
@@ -208,7 +224,13 @@ impl NodesConfReader {
                 self.unclaimed = unclaimed.ok_or_else(|| format!("'{}' are no slots with epochs", shown(value)))?;
             } else if name.eq_ignore_ascii_case(LAST_HISTORY.as_bytes()) {
                 let mark = std::str::from_utf8(value).ok().and_then(|text| u64::from_str_radix(text, 16).ok());
-                self.last_history = Some(HistoryMark(mark.ok_or_else(|| format!("'{}' is no history", shown(value)))?));
+                self.data.last_history =
+                    Some(HistoryMark(mark.ok_or_else(|| format!("'{}' is no history", shown(value)))?));
+            } else if name.eq_ignore_ascii_case(OUTLIVED.as_bytes()) {
+                self.data.is_outlived = *value != b"0";
+            } else if name.eq_ignore_ascii_case(GROUP_USERS.as_bytes()) {
+                let changes = std::str::from_utf8(value).ok().and_then(UserChange::parse_all);
+                self.group_users.merge(changes.ok_or_else(|| format!("the value of {GROUP_USERS} is damaged"))?);
             } else if self.sync.read_variable(name, value).is_none() {
                 return Err(format!("'{}' is no value of {}", shown(value), shown(name)));
             }
@@ -356,7 +378,7 @@ impl NodesConfReader {
         state.migrating_to = self.migrating_to.into_iter().map(|(slot, node)| (slot, place(node))).collect();
         state.importing_from = self.importing_from.into_iter().map(|(slot, node)| (slot, place(node))).collect();
         let own = state.myself().slots().cloned().unwrap_or_default();
-        state.last_history = self.last_history;
+        (state.data, state.group_users) = (self.data, self.group_users);
         state.sync = self.sync;
         state.unclaimed = self.unclaimed.clone();
         let unowned: SlotSet = self.unclaimed.slots().iter().filter(|slot| state.owner(*slot).is_none()).collect();
@@ -516,7 +538,7 @@ mod tests {
         let vars = "vars currentEpoch 9 lastVoteEpoch 2 last-history 00c0ffee00000061";
         let text = format!("{A} :1@2 myself,master - 0 0 9 connected 0-5\n{vars}\n");
         let state = read(&text).unwrap();
-        assert_eq!(state.last_history, Some(HistoryMark(0x00c0_ffee_0000_0061)));
+        assert_eq!(state.data.last_history, Some(HistoryMark(0x00c0_ffee_0000_0061)));
         assert_eq!(format(&state).lines().last(), Some(vars));
         assert!(read(&text.replace("00c0ffee", "coffee")).is_err());
     }

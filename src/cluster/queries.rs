@@ -50,6 +50,11 @@ impl ClusterState {
         self.shard_set().map(|shard| shard.members.contains(&self.own_member()))
     }
 
+    /// Whether the map says that this node has every acknowledged write, as a member or as a reserve. `None` without a set.
+    pub fn has_all_writes(&self) -> Option<bool> {
+        self.shard_set().map(|shard| shard.electable().any(|member| *member == self.own_member()))
+    }
+
     /// How many replicas this primary's set has. `None` without a set.
     pub fn in_sync_replicas_count(&self) -> Option<usize> {
         self.own_set().map(|shard| shard.members.len() - 1)

@@ -39,6 +39,10 @@ pub struct ClusterSettings {
     pub has_files: bool,
     /// `appendfsync always`, also during rewrites.
     pub fsyncs_always: bool,
+    /// `min-replicas-to-write` is on, so a primary that is alone in its in-sync set acknowledges no write.
+    pub needs_replica: bool,
+    /// `cluster-allow-reads-when-down`.
+    pub allows_reads_when_down: bool,
     /// Gossip does not bring back a forgotten node for so long.
     pub ban_ms: u64,
     /// Replicas that a primary keeps before one of them may migrate.
@@ -85,6 +89,8 @@ impl ClusterSettings {
             manual_failover_ms: u64::from(config.cluster_manual_failover_timeout),
             wants_sync: config.replication_mode == ReplicationMode::Sync,
             has_files: config.appendonly,
+            allows_reads_when_down: config.cluster_allow_reads_when_down,
+            needs_replica: config.min_replicas_to_write > 0 && config.min_replicas_max_lag > 0,
             fsyncs_always: config.appendfsync == AppendFsync::Always && !config.no_appendfsync_on_rewrite,
             ban_ms: config.cluster_blacklist_ttl.min(BAN_MAX_S) * 1000,
             migration_barrier: config.cluster_migration_barrier as usize,

@@ -5,7 +5,7 @@
 
 use super::message::Header;
 use super::sync::map::Version;
-use crate::base::leadership::{Condition, DataCopy, HistoryPlace};
+use crate::base::leadership::{Condition, DataCopy, HistoryMark, HistoryPlace};
 
 /// What a slotcore node tells its like in the header of each packet, besides what Redis's nodes tell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,6 +29,17 @@ pub struct Kin {
 pub const MENDING_REVISION: u8 = 1;
 /// From this revision on, a node knows `replication-mode sync`.
 pub const SYNC_REVISION: u8 = 2;
+/// From this revision on, a node knows the reserves of an in-sync set.
+pub const RESERVES_REVISION: u8 = 3;
+
+/// What nodes.conf says of this node's data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoredData {
+    /// Of a primary with replicas: the replication history that it writes, or was writing when it went down.
+    pub last_history: Option<HistoryMark>,
+    /// This replica of a group has stopped while its primary went on, and has not synchronised since.
+    pub is_outlived: bool,
+}
 
 /// Where a slotcore node is between its start and its end. Earlier releases and other servers set none of these.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

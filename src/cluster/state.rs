@@ -7,17 +7,18 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use super::group_users::GroupUsers;
 use super::health::Outlook;
 pub use super::health::{Health, Outage};
 use super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use super::settings::ClusterSettings;
+use super::standing::StoredData;
 use super::sync::StoredSync;
 use super::sync::map::{Shard, ShardMap};
 use super::unclaimed::Unclaimed;
 use super::view::ClusterView;
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
-use crate::base::leadership::HistoryMark;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 use crate::config::EndpointType;
 
@@ -72,8 +73,8 @@ pub struct ClusterState {
     pub(super) importing_from: BTreeMap<Slot, NodeIndex>,
     /// Slots that their owner does not claim for the time being. Those of this node it has granted to others.
     pub(super) unclaimed: Unclaimed,
-    /// Of a primary with replicas: the replication history that it writes, or was writing when it went down.
-    pub(super) last_history: Option<HistoryMark>,
+    pub data: StoredData,
+    pub group_users: GroupUsers,
     /// Slots of this node that another may have taken without this one having heard of it. It does not serve them.
     pub(super) uncertain: SlotSet,
     pub(super) current_epoch: Epoch,
@@ -108,7 +109,8 @@ impl ClusterState {
             migrating_to: BTreeMap::new(),
             importing_from: BTreeMap::new(),
             unclaimed: Unclaimed::default(),
-            last_history: None,
+            data: StoredData::default(),
+            group_users: GroupUsers::default(),
             uncertain: SlotSet::new(),
             current_epoch: Epoch(0),
             last_vote_epoch: Epoch(0),
@@ -410,7 +412,8 @@ impl ClusterState {
         self.importing_from.clear();
         self.uncertain = SlotSet::new();
         self.unclaimed.clear();
-        self.last_history = None;
+        self.data = StoredData::default();
+        self.group_users = GroupUsers::default();
         self.former_view = None;
         self.sync = StoredSync::default();
         self.outlook.end_doubt();

@@ -31,6 +31,8 @@ pub struct ReplicationFigures {
     pub log: LogFigures,
     pub write_limit: WriteLimit,
     pub syncs: SyncCounts,
+    /// Of writes that this node took as a primary, and that its successors lacked.
+    pub discarded_bytes: u64,
 }
 
 /// What the log contains, and who holds its memory.
@@ -89,6 +91,7 @@ impl ReplicationFigures {
             log: LogFigures::of(replication, config),
             write_limit: replicas.write_limit,
             syncs: replicas.syncs,
+            discarded_bytes: replication.lineage.discarded_bytes,
         }
     }
 
@@ -113,6 +116,7 @@ impl Default for ReplicationFigures {
             log: LogFigures::default(),
             write_limit: WriteLimit::default(),
             syncs: SyncCounts::default(),
+            discarded_bytes: 0,
         }
     }
 }

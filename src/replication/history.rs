@@ -4,6 +4,7 @@
 //! it (Redis's `master_repl_offset`). A node that takes over from its primary goes on under a new id, and remembers
 //! under which old one, and up to where, its history is the same as its siblings'.
 
+use super::divergence::Fork;
 use crate::base::hex::HexId;
 use crate::base::leadership::Files;
 use crate::base::random::Random;
@@ -28,6 +29,10 @@ pub struct HistoryFacts {
     pub db: Option<u16>,
     /// If the data come from append-only files: whether those have every write that the node has acknowledged.
     pub append_only: Option<Files>,
+    /// An offset that such files have reached, with its history. They may have more.
+    pub at_least: Option<(HexId, u64)>,
+    /// Where the history of a snapshot has begun.
+    pub fork: Option<Fork>,
 }
 
 impl History {
@@ -89,6 +94,11 @@ impl History {
     /// Whether the bytes at `place` are from before the last change of the id, so that another server has written them.
     pub fn is_inherited(&self, place: u64) -> bool {
         self.second.is_some_and(|(_, end)| place < end)
+    }
+
+    /// Where this history has left the one before it.
+    pub fn fork(&self) -> Option<Fork> {
+        self.second.map(|(id, offset)| Fork { id, offset })
     }
 
     /// `master_replid2` and `second_repl_offset`.

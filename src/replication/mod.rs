@@ -12,6 +12,7 @@
 //! `commands::replication` has the commands. `runtime::features::replication` serves the connections.
 
 pub mod chunks;
+pub mod divergence;
 pub mod failover;
 pub mod figures;
 pub mod handshake;

@@ -1,5 +1,6 @@
 //! What becomes of the history when the node starts, or changes its role.
 
+use super::divergence::OwnWrites;
 use super::history::{History, HistoryFacts};
 use super::state::Replication;
 use super::upstream::Upstream;
@@ -17,6 +18,9 @@ impl Replication {
                 "Before turning into a replica, using my own master parameters to synthesize a cached master: I may be \
                  able to synchronize with the new master with just a partial transfer."
             );
+            let id = self.history.known_id(self.lineage.last_write_end);
+            let (id, end) = self.crash_place().unwrap_or((id, self.lineage.last_write_end.min(self.place_of_data())));
+            self.lineage.own_writes = Some(OwnWrites { id, end, fork: self.history.fork() });
         }
         // If only some cores have flushed, this node does not have what its log says.
         let is_diverged = old.is_some_and(|old| old.is_diverged) || self.intake.has_flushes();
@@ -33,6 +37,7 @@ impl Replication {
     pub fn lead(&mut self, now: MonotonicMillis, random: &mut Random) {
         let is_diverged = self.upstream.take().is_some_and(|upstream| upstream.is_diverged);
         self.term += 1;
+        (self.lineage.own_writes, self.lineage.last_write_end) = (None, self.log.end());
         // They have `repl-backlog-ttl` to come.
         self.replicas.none_since = Some(now);
         match is_diverged {
@@ -51,12 +56,19 @@ impl Replication {
         (self.history.known_id(place), place)
     }
 
+    /// The offset that the files of a crashed node have reached, with its history, while no later offset is known.
+    pub fn crash_place(&self) -> Option<(HexId, u64)> {
+        self.lineage.files_reach.filter(|_| self.place_of_all() == 0)
+    }
+
     /// The node has loaded its files at the start, and they say this about their history.
     pub fn take_history_up(&mut self, facts: HistoryFacts, now: MonotonicMillis) {
         let (Some(id), Some(place)) = (facts.id, facts.place) else {
+            self.lineage.files_reach = facts.at_least;
             return self.log.drop_kept();
         };
         self.stream_db = facts.db.unwrap_or(0);
+        self.lineage.last_write_end = place;
         if let Some(upstream) = &mut self.upstream {
             upstream.applied = place;
             self.log.restart_at(place);

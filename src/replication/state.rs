@@ -1,5 +1,6 @@
 //! The state of replication that core 0 keeps, and the view of it that every core has.
 
+use super::divergence::Lineage;
 use super::failover::Failover;
 use super::history::History;
 use super::intake::Intake;
@@ -36,6 +37,7 @@ pub struct Replication {
     pub upstream: Option<Upstream>,
     /// The database that a reader of the log has selected at its end, while the log is a primary's stream.
     pub stream_db: u16,
+    pub lineage: Lineage,
 }
 
 /// For what commands that write may have to wait; for several at a time.
@@ -118,6 +120,7 @@ impl Replication {
             cluster_hold_until_ms: None,
             leaves_by: None,
             stream_db: 0,
+            lineage: Lineage::default(),
         }
     }
 

@@ -366,13 +366,13 @@ fn the_best_replica_replaces_a_primary_whose_address_is_taken_without_the_flag_f
             assert_eq!(client.ask(&format!("WAIT {replicas_count} 0")).integer(), replicas_count);
         };
         write(3);
+        restarted.must("SAVE");
         behind.must("CONFIG SET masteruser nobody masterauth wrong");
         primary.must("CLIENT KILL TYPE replica");
         write(2);
-        restarted.must("SAVE");
         primary.replace();
         restarted.restart();
-        // A replica that has not synchronised since its start does not stand.
+        // A replica whose snapshot lacks a write of another replica does not stand.
         restarted.must("CONFIG SET cluster-node-timeout 1000");
         sleep_ms(5000);
         assert!(!restarted.is_primary());

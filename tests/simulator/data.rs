@@ -41,6 +41,11 @@ impl Data {
         Data(self.0.iter().take(count).map(cut).collect())
     }
 
+    /// The data as they were when the last history began.
+    pub fn before_last_history(&self) -> Data {
+        Data(self.0[..self.0.len().saturating_sub(1)].to_vec())
+    }
+
     /// Whether the two have anything in common.
     pub fn is_related_to(&self, other: &Data) -> bool {
         self.0.iter().any(|place| other.0.iter().any(|theirs| theirs.history == place.history))

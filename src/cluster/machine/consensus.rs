@@ -165,7 +165,8 @@ fn first_map(state: &ClusterState) -> Option<ShardMap> {
     }
     for node in state.nodes() {
         let members = vec![Member { node: node.id, copy: CopyId::NONE }];
-        let shard = |slots| Shard { id: node.shard, version: map.version, since_s: 0, members, slots };
+        let shard =
+            |slots| Shard { id: node.shard, version: map.version, since_s: 0, members, reserves: Vec::new(), slots };
         map.shards.extend(node.slots.clone().map(shard));
     }
     Some(map)
@@ -220,7 +221,7 @@ fn wanted_takeover(machine: &Machine, now: Now, version: Version) -> Option<Shar
     (is_due && machine.data.may_be_elected(&machine.state).is_ok()).then(|| {
         let own = machine.state.own_member();
         let others = shard.members.iter().copied().filter(|member| *member != own);
-        Shard { version, members: std::iter::once(own).chain(others).collect(), ..shard.clone() }
+        Shard { version, members: std::iter::once(own).chain(others).collect(), reserves: Vec::new(), ..shard.clone() }
     })
 }
 
@@ -234,7 +235,14 @@ pub(super) fn shard_of_own(state: &ClusterState, version: Version) -> Option<Sha
             (!slots.overlaps(&state.map().governed_slots())).then_some(slots)?
         }
     };
-    Some(Shard { id: state.myself().shard, version, since_s: 0, members: vec![state.own_member()], slots })
+    Some(Shard {
+        id: state.myself().shard,
+        version,
+        since_s: 0,
+        members: vec![state.own_member()],
+        reserves: Vec::new(),
+        slots,
+    })
 }
 
 /// Lets this node lead its shard with the data that it has. With `asks_voters` a majority must store that.
@@ -434,8 +442,17 @@ pub(super) fn handle_sync_message(
             machine.in_sync.take_lease(Member { node: header.sender, copy }, asked_ms.min(now.ms), for_ms);
         }
         SyncMessage::TakeOver => failover::handle_takeover_order(machine, now, sender),
+        SyncMessage::DeletedUsers(text) => group::merge_deletions(&mut machine.state, &mut machine.outbox, &text),
         SyncMessage::Map(_) | SyncMessage::Version => {}
         _ if !is_same_version => {}
+        SyncMessage::AskConfirmation(asked_ms) => {
+            if in_sync::can_confirm(&machine.state) {
+                peers::send(machine, link, Body::Sync(Box::new(SyncMessage::Confirmation(asked_ms))));
+            }
+        }
+        SyncMessage::Confirmation(asked_ms) => {
+            machine.in_sync.count_confirmation(&machine.state, header.sender, asked_ms.min(now.ms));
+        }
         SyncMessage::Prepare(_) | SyncMessage::Accept(_) => {
             if let Some(answer) = vote_on_map(machine, now, sender, message) {
                 peers::send(machine, link, Body::Sync(Box::new(answer)));
@@ -485,7 +502,7 @@ pub(super) fn learn_map(machine: &mut Machine, now: Now, map: ShardMap) {
     }
     if has_lost_data && !machine.state.map().is_on() {
         // No set keeps its replicas from copying it any more.
-        failover::look_for_newer_data(machine, now, machine.data.files().unwrap_or(Files::Incomplete));
+        failover::look_for_newer_data(machine, now, machine.data.files().unwrap_or(Files::Incomplete(None)));
     }
     machine.state.sync.acceptor = Acceptor::default();
     machine.consensus.proposer.begin_next_version();
@@ -501,7 +518,7 @@ pub(super) fn learn_map(machine: &mut Machine, now: Now, map: ShardMap) {
     }
     ownership::apply_map(machine, now, &before);
     group::note_new_voters(machine, &before);
-    in_sync::note_new_set(machine, &before);
+    in_sync::note_new_set(machine, now, &before);
     machine.outbox.changed();
 }
 

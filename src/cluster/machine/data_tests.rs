@@ -75,20 +75,23 @@ fn an_offset_counts_once_replica_and_primary_have_synchronised() {
     for was_in_shard in [false, true] {
         let Case { mut machine, primary, .. } = Case::new(was_in_shard);
         machine.note_data(facts(at(BEFORE, 1000), false));
-        let standing = data::standing(&machine);
+        let standing = step::report(&machine).standing;
         assert_eq!((standing.offset, standing.place), (0, at(BEFORE, 1000).filter(|_| was_in_shard)));
         assert_eq!(machine.data.may_be_elected(&machine.state).is_ok(), was_in_shard);
         machine.note_data(facts(at(PRESENT, 5), true));
-        assert_eq!((data::standing(&machine).offset, machine.data.may_be_elected(&machine.state).is_ok()), (5, true));
+        assert_eq!(
+            (step::report(&machine).standing.offset, machine.data.may_be_elected(&machine.state).is_ok()),
+            (5, true)
+        );
         // The link is lost, and the primary has begun another history since.
         machine.note_data(facts(at(PRESENT, 6), false));
-        assert_eq!(data::standing(&machine).offset, 6);
+        assert_eq!(step::report(&machine).standing.offset, 6);
         machine.data.note_history_of(
             &machine.state,
             primary,
             &Standing { place: at(HistoryMark(3), 1), ..Standing::default() },
         );
-        assert_eq!(data::standing(&machine).offset, 0);
+        assert_eq!(step::report(&machine).standing.offset, 0);
     }
 }
 
@@ -112,7 +115,7 @@ fn who_was_never_in_step_leaves_it_to_a_sibling_that_was_for_one_election() {
         case.machine.note_data(facts(place, false));
         case.fail_primary(2_000);
         assert_eq!(case.asks_at_ms(2_000), None);
-        assert!(data::standing(&case.machine).stands_back);
+        assert!(step::report(&case.machine).standing.stands_back);
     }
 }
 
@@ -124,7 +127,7 @@ fn a_replica_that_has_started_without_keys_takes_over_once_it_has_synchronised()
         let mut case = Case::new(true);
         case.machine.state.settings.validity_factor = 0;
         case.machine.note_data(facts(at(history, 1), true));
-        data::note_start(&mut case.machine, &SlotSet::new());
+        case.machine.data.note_start(&case.machine.state, &SlotSet::new());
         case.machine.note_data(facts(at(history, 1), false));
         if has_synced {
             case.machine.note_data(facts(at(PRESENT, 5), true));
@@ -139,7 +142,7 @@ fn a_replica_that_has_started_with_keys_of_another_shard_is_not_elected() {
     for (slot, is_elected) in [(7, true), (8, false)] {
         let mut case = Case::new(true);
         case.machine.state.settings.validity_factor = 0;
-        data::note_start(&mut case.machine, &[Slot::new(slot)].into_iter().collect());
+        case.machine.data.note_start(&case.machine.state, &[Slot::new(slot)].into_iter().collect());
         case.machine.note_data(facts(at(BEFORE, 9), false));
         case.fail_primary(2_000);
         assert_eq!(case.asks_at_ms(2_000).is_some(), is_elected);
@@ -152,7 +155,7 @@ fn a_primary_that_has_started_empty_and_was_replaced_is_elected_only_if_its_data
         let mut case = Case::new(true);
         case.machine.state.settings.validity_factor = 0;
         ownership::promote_for_test(&mut case.machine);
-        data::note_start(&mut case.machine, &SlotSet::new());
+        case.machine.data.note_start(&case.machine.state, &SlotSet::new());
         case.machine.note_data(DataFacts { place: at(BEFORE, offset), upstream: None });
         ownership::become_replica_of(&mut case.machine, now(0), case.primary);
         case.machine.note_data(facts(at(BEFORE, offset), false));
@@ -194,7 +197,7 @@ fn an_ordered_failover_without_votes_does_not_hold_up_the_next_election() {
 fn a_replica_whose_data_are_to_come_anew_takes_over_when_its_sibling_is_too_old() {
     let mut case = Case::new(true);
     case.machine.note_data(facts(None, false));
-    assert!(!data::standing(&case.machine).stands_back);
+    assert!(!step::report(&case.machine).standing.stands_back);
     let too_old = Standing { offset: 10, place: at(PRESENT, 10), is_last_word: true, stands_back: true };
     case.sibling_says(too_old);
     case.fail_primary(2_000);
@@ -224,11 +227,11 @@ fn nothing_is_acknowledged_behind_the_last_word() {
     case.machine.note_data(facts(at(PRESENT, 20), true));
     assert!(!data::holds_acknowledgements(&case.machine.state));
     case.fail_primary(2_000);
-    assert!(data::holds_acknowledgements(&case.machine.state) && data::standing(&case.machine).is_last_word);
+    assert!(data::holds_acknowledgements(&case.machine.state) && step::report(&case.machine).standing.is_last_word);
     case.machine.note_data(facts(at(PRESENT, 40), true));
-    assert_eq!(data::standing(&case.machine).offset, 20);
+    assert_eq!(step::report(&case.machine).standing.offset, 20);
     // Without siblings nobody else can take over.
-    peers::remove_node(&mut case.machine, case.sibling);
+    peers::remove_node(&mut case.machine.peers_scope(), case.sibling);
     assert!(!data::holds_acknowledgements(&case.machine.state));
 }
 

@@ -5,12 +5,14 @@ use bytes::Bytes;
 use super::in_sync::ReplicaFacts;
 use super::ownership::Grant;
 use super::storing::Draft;
-use super::{BusBytes, Ends, LinkId, Machine, Now, data, failover, in_sync, orders, ownership, peers, step, storing};
-use crate::base::clock::UnixMillis;
+use super::{
+    BusBytes, DataFacts, Ends, LinkId, Machine, Now, data, failover, in_sync, orders, ownership, peers, step, storing,
+};
 use crate::base::hex::HexId;
 use crate::base::leadership::Files;
 use crate::base::slot::SlotSet;
 use crate::cluster::core_ports::CorePorts;
+use crate::cluster::group_users::UserChange;
 use crate::cluster::message::Message;
 use crate::cluster::settings::ClusterSettings;
 use crate::cluster::slot_changes::SlotChanges;
@@ -63,8 +65,8 @@ pub enum Event<'a> {
     GrantRequested(HexId),
     /// The source has granted slots under the shard map. [`Machine::take_move_outcomes`] tells whether they have come.
     MoveGranted { job: HexId, source: HexId, slots: Box<SlotSet> },
-    /// Where the replication stream of this primary ends, and what the links of its replicas show.
-    Replicas { end: u64, links: &'a [ReplicaFacts] },
+    /// Where the replication stream of this primary ends, with and without its last pings, and what the links of its replicas show.
+    Replicas { end: u64, data_end: u64, links: &'a [ReplicaFacts] },
     /// All members have everything that this primary had when it began to lead the set.
     Serving,
     /// This node's data or files are about to lack what it has acknowledged. It leaves its in-sync set.
@@ -99,8 +101,6 @@ pub enum Fact<'a> {
     LacksData(bool),
     /// Whether this node refuses writes because it cannot write its files.
     DiskFails(bool),
-    /// When the files from which this node has started were last written.
-    FilesWritten(Option<UnixMillis>),
     /// The node ends. On a primary, `data_end` is the replication offset without its last pings.
     Stop { data_end: Option<u64> },
     /// A draft is on the disk, but the present state is about to replace it.
@@ -121,9 +121,9 @@ impl Machine {
             Event::Packet { link, message } => peers::received(self, now, link, message),
             Event::BytesReceived(bytes) => self.peers.count_received(bytes),
             Event::LinkUp { link, ends } => peers::link_up(self, now, link, ends),
-            Event::LinkDown(link) => peers::link_down(self, now, link),
-            Event::LinkOverran(link) => peers::link_overran(self, link),
-            Event::LinkDamaged { link, is_lost } => peers::link_damaged(self, link, is_lost),
+            Event::LinkDown(link) => peers::link_down(&mut self.peers_scope(), now, link),
+            Event::LinkOverran(link) => peers::link_overran(&mut self.peers_scope(), link),
+            Event::LinkDamaged { link, is_lost } => peers::link_damaged(&mut self.peers_scope(), link, is_lost),
             Event::Published { channel, message, is_sharded } => peers::publish(self, channel, message, is_sharded),
             Event::Started(files) => failover::begin_recovery(self, now, files),
             Event::Leaving(is_leaving) => failover::set_leaving(self, is_leaving),
@@ -136,15 +136,35 @@ impl Machine {
             Event::Importing(is_importing) => self.in_sync.note_importing(is_importing),
             Event::GrantRequested(job) => self.in_sync.note_grant_request(&self.state, job),
             Event::MoveGranted { job, source, slots } => self.in_sync.propose_move(job, source, slots),
-            Event::Replicas { end, links } => in_sync::note_replicas(self, now, end, links),
+            Event::Replicas { end, data_end, links } => {
+                self.in_sync.note_data_end(data_end);
+                let may_lead = in_sync::may_have_followers(self);
+                self.in_sync.note_replicas(&self.state, may_lead, now, end, links);
+            }
             Event::Serving => self.in_sync.note_serving(&self.state),
-            Event::LosingData => data::leave_set(self),
+            Event::LosingData => in_sync::renew_copy(self),
             Event::ReplacingData => in_sync::pledge_to_leave_set(self),
-            Event::DataDiverged => data::note_diverged_data(self),
+            Event::DataDiverged => {
+                self.data.note_divergence();
+                in_sync::renew_copy(self);
+            }
             Event::Replicaof { is_promoted } => self.group.note_replicaof(is_promoted),
             Event::DraftStored(draft) => storing::draft_stored(self, now, draft),
             Event::DraftFailed => storing::draft_failed(self),
         }
+    }
+
+    /// Says what the data are like. Returns true if a manual failover has waited for them, so that a step must follow at once.
+    pub fn note_data(&mut self, facts: DataFacts) -> bool {
+        self.outbox.has_news |= self.data.note_facts(&self.state, facts);
+        step::store_data(self);
+        failover::is_paused_place_reached(self)
+    }
+
+    /// Stores changes of the group's users, and returns those that are not outdated.
+    pub fn merge_users(&mut self, changes: Vec<UserChange>) -> Vec<UserChange> {
+        self.outbox.is_unsaved = true;
+        self.state.group_users.merge(changes)
     }
 
     /// Takes note of a fact, within a step or between two.
@@ -156,12 +176,19 @@ impl Machine {
                 self.group.note_listed_addresses(addresses, are_names_resolved)
             }
             Fact::Boot(boot_id) => self.in_sync.note_boot(boot_id),
-            Fact::LoadedKeys(slots) => data::note_start(self, slots),
+            Fact::LoadedKeys(slots) => {
+                self.group.note_loaded_keys(!slots.is_empty());
+                self.data.note_start(&self.state, slots);
+            }
             Fact::LoadedLibraries => self.group.note_loaded_libraries(),
             Fact::LacksData(is_lacking) => self.data.note_lack_of_data(is_lacking),
             Fact::DiskFails(is_failing) => self.data.note_disk(is_failing),
-            Fact::FilesWritten(time) => self.state.outlook.files_written = time,
-            Fact::Stop { data_end } => in_sync::note_stop(self, data_end),
+            Fact::Stop { data_end } => {
+                in_sync::note_stop(self, data_end);
+                let is_outlived = data::is_outlived(&self.state);
+                self.outbox.is_unsaved |=
+                    std::mem::replace(&mut self.state.data.is_outlived, is_outlived) != is_outlived;
+            }
             Fact::DraftOvertaken(draft) => storing::draft_overtaken(self, draft),
             Fact::FileAhead => storing::pledge(self),
             Fact::StatsReset => self.peers.reset_stats(),

@@ -19,9 +19,11 @@
 //! | `group` | The listed members of a failover group, and its founding |
 //! | `storing` | What waits for nodes.conf, and what is undone if that cannot be written |
 //!
-//! Each part has one state type, whose fields no other part sees. All parts share the [`ClusterState`], the random
-//! numbers and the `outbox`. A rule takes as little as it needs: the `ClusterState`, or its part's state as `self`. A rule
-//! that asks other parts is a function that takes the [`Machine`]. The outside has `step`, orders, and the `views`.
+//! Each part has one state type, whose fields no other part sees. A rule should take that state, the [`ClusterState`] to read,
+//! and values for what it must know of other parts, and return what follows. `data`, `election`, `votes`, `recovery`,
+//! `followers` and `reserves` are like that. A rule that changes the shared state takes the `scope` of its part. The rest take
+//! the [`Machine`], mostly to send packets or to store pledges, and `tests/structure` keeps their number from growing.
+//! The outside has `step`, orders, and the `views`. Tests check the `invariants` after each step.
 //!
 //! Some changes must be on the disk before any other node hears of them: a vote, an epoch that this node gives itself,
 //! and slots that it claims. The machine goes on while they are stored (`storing`). Only at the start, and in a
@@ -37,10 +39,12 @@ mod event;
 mod failover;
 mod group;
 mod in_sync;
+mod invariants;
 mod orders;
 mod outbox;
 mod ownership;
 mod peers;
+mod scope;
 mod step;
 mod storing;
 mod views;
@@ -135,6 +139,8 @@ pub enum Action {
     SyncFiles,
     /// Delete the keys of these slots, which belong to another node now.
     DropKeys(Box<SlotSet>),
+    /// Delete these users, if this node has them. Another member of its group has told of that.
+    DeleteUsers(Vec<Vec<u8>>),
     /// The shard map has a new version, which may decide on slots that are moving.
     MapChanged,
     /// Write these changes of open slots to the replication stream.

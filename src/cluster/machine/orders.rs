@@ -56,7 +56,7 @@ impl Machine {
             return Err(ForgetRefusal::LeadsSet);
         }
         self.peers.ban(&self.state, now, *id);
-        peers::remove_node(self, index);
+        peers::remove_node(&mut self.peers_scope(), index);
         Ok(())
     }
 
@@ -88,9 +88,9 @@ impl Machine {
         let was_replica = self.state.myself().is_replica();
         ownership::leave_shard_for_reset(&mut self.state, reset);
         for index in self.state.indexes().skip(1).rev() {
-            peers::remove_node(self, index);
+            peers::remove_node(&mut self.peers_scope(), index);
         }
-        peers::close_all_links(self);
+        peers::close_all_links(&mut self.peers_scope());
         failover::end_manual_failover(self);
         self.failover.forget_election();
         self.peers.lift_bans();

@@ -1,7 +1,10 @@
 //! A step: an event or an order, then what follows from it, then what the caller must do.
 
+use super::data::{Circumstances, Report};
 use super::event::Event;
+use super::invariants::{self, Floor};
 use super::{Action, Machine, Now, consensus, failover, group, in_sync, ownership, peers, storing};
+use crate::base::assertions::test_assert;
 use crate::cluster::state::Health;
 
 /// What the caller must do after a step.
@@ -25,8 +28,10 @@ impl Machine {
 
     /// A step of several events, or of an order with a result.
     pub fn step_with<T>(&mut self, now: Now, act: impl FnOnce(&mut Machine, Now) -> T) -> (T, Ready) {
+        let before = Floor::of(&self.state);
         let outcome = act(self, now);
         settle(self, now);
+        test_assert!(invariants::violation(self, before).is_none(), "{:?}", invariants::violation(self, before));
         (outcome, self.ready())
     }
 
@@ -47,11 +52,15 @@ pub(super) fn settle(machine: &mut Machine, now: Now) {
     in_sync::tend_sync(machine, now);
     group::follow_primary_of_group(machine, now);
     storing::step_down_without_disk(machine, now);
-    ownership::drop_lost_slots(machine);
-    ownership::follow_primary(machine);
+    ownership::drop_lost_slots(&mut machine.ownership_scope());
+    ownership::follow_primary(&mut machine.ownership_scope());
     consensus::report_new_map(machine);
+    let is_handing_over = machine.state.is_in_group() && machine.failover.is_about_to_leave(&machine.state);
+    if std::mem::replace(&mut machine.state.outlook.is_handing_over, is_handing_over) != is_handing_over {
+        (machine.outbox.has_news, machine.outbox.is_unpublished) = (true, true);
+    }
     if machine.outbox.is_unpublished {
-        ownership::report_open_slots(machine);
+        ownership::report_open_slots(&mut machine.ownership_scope());
     }
     if std::mem::take(&mut machine.outbox.is_unjudged) && machine.state.evaluate(now.ms) {
         machine.outbox.is_unpublished = true;
@@ -63,6 +72,22 @@ pub(super) fn settle(machine: &mut Machine, now: Now) {
     }
 }
 
+/// What this node says of its data.
+pub(super) fn report(machine: &Machine) -> Report {
+    let Machine { state, data, failover, peers, .. } = machine;
+    let (is_leaving, has_lost_data) = (failover.is_leaving(), failover.has_lost_data(state));
+    data.report(
+        state,
+        Circumstances { is_leaving, has_lost_data, has_seen_all_primaries: peers.has_seen_all_primaries() },
+    )
+}
+
+/// Keeps in nodes.conf what the next start must know of the data.
+pub(super) fn store_data(machine: &mut Machine) {
+    let stored = machine.data.to_store(&machine.state, machine.failover.has_lost_data(&machine.state));
+    machine.outbox.is_unsaved |= std::mem::replace(&mut machine.state.data, stored) != stored;
+}
+
 /// What is due ten times a second.
 pub(super) fn tick(machine: &mut Machine, now: Now) {
     machine.state.outlook.note_return(now.ms);
@@ -70,7 +95,7 @@ pub(super) fn tick(machine: &mut Machine, now: Now) {
     machine.peers.note_tick(now);
     ownership::resolve_doubts(machine, now);
     machine.ownership.forget_taken(&machine.state, now);
-    peers::tick_meetings(machine, now);
+    peers::tick_meetings(&mut machine.peers_scope(), now);
     group::tick_group_meetings(machine, now);
     ownership::find_partners(machine, now);
     ownership::reapply_map(machine, now);

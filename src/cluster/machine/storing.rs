@@ -309,7 +309,7 @@ impl Machine {
         if self.state.myself().is_replica() {
             self.failover.restore(copy.failover);
         }
-        peers::relink(self);
+        peers::relink(&mut self.peers_scope());
         self.outbox.actions.retain(|action| matches!(action, Action::Connect { .. } | Action::Close(_)));
         (self.outbox.is_unjudged, self.outbox.is_unpublished) = (true, true);
         true

@@ -122,7 +122,7 @@ fn live(seed: u64) {
         let link = links[rogue.below(links.len())];
         match rogue.below(12) {
             0 => links.push(machine.accepted(now, ends())),
-            1 => peers::link_down(&mut machine, now, link),
+            1 => peers::link_down(&mut machine.peers_scope(), now, link),
             2 | 3 => {
                 now.ms += rogue.random.below(400);
                 step::tick(&mut machine, now);

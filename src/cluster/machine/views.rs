@@ -88,6 +88,10 @@ impl FailoverView<'_> {
         self.0.failover.is_handing_over()
     }
 
+    pub fn is_leaving(self) -> bool {
+        self.0.failover.is_leaving()
+    }
+
     pub fn is_asked_to_stand_still(self) -> bool {
         self.0.failover.is_asked_to_stand_still()
     }
@@ -160,6 +164,10 @@ impl<'m> InSyncView<'m> {
         self.0.in_sync.awaited_members()
     }
 
+    pub fn is_reserve_behind(self, data_end: u64) -> bool {
+        self.0.in_sync.is_reserve_behind(&self.0.state, data_end)
+    }
+
     pub fn lease_until_ms(self, now_ms: u64) -> u64 {
         in_sync::lease_until_ms(self.0, now_ms)
     }
@@ -203,7 +211,7 @@ impl DataView<'_> {
     }
 
     pub fn reason_against_election(self) -> Option<Reason> {
-        data::reason_against_election(self.0)
+        self.0.data.reason_against_election(&self.0.state, self.0.failover.is_leaving())
     }
 }
 

@@ -9,6 +9,8 @@
 //! shard    id,version,since,member+member...,first-last+first-last...
 //! member   node:copy
 //! ```
+//!
+//! Reserves follow the members, behind a member whose node and copy are zeros. Earlier releases keep such a list as it is.
 
 use std::fmt;
 
@@ -21,6 +23,9 @@ pub type Version = u32;
 /// A packet's header has 31 bits for the version.
 pub const VERSION_MAX: Version = (1 << 31) - 1;
 
+/// Stands between the members and the reserves.
+const SEPARATOR: Member = Member { node: HexId::ZEROS, copy: CopyId::NONE };
+
 /// One shard in the map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shard {
@@ -31,12 +36,19 @@ pub struct Shard {
     pub since_s: i64,
     /// The in-sync set, with the primary first. Never empty.
     pub members: Vec<Member>,
+    /// Replicas outside of the set that have every acknowledged write (`machine::in_sync::reserves`).
+    pub reserves: Vec<Member>,
     pub slots: Box<SlotSet>,
 }
 
 impl Shard {
     pub fn primary(&self) -> Member {
         self.members[0]
+    }
+
+    /// The copies that have every acknowledged write: the members and the reserves.
+    pub fn electable(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().chain(&self.reserves)
     }
 
     /// False until the shard's primary has entered its set. Until then the entry only names a voter, and gossip
@@ -57,11 +69,15 @@ impl Shard {
             let (first, last) = (Slot::checked(first.parse().ok()?)?, Slot::checked(last.parse().ok()?)?);
             (first.get()..=last.get()).all(|number| slots.insert(Slot::new(number))).then_some(())?;
         }
+        let mut members: Vec<Member> = members.split('+').map(member).collect::<Option<_>>()?;
+        let count = 1 + members[1..].iter().take_while(|member| **member != SEPARATOR).count();
+        let reserves = members.drain(count..).skip(1).collect();
         Some(Shard {
             id: HexId::parse(id.as_bytes())?,
             version: version.parse().ok()?,
             since_s: since_s.parse().ok()?,
-            members: members.split('+').map(member).collect::<Option<_>>()?,
+            members,
+            reserves,
             slots,
         })
     }
@@ -163,8 +179,9 @@ impl fmt::Display for ShardMap {
         for (place, id) in self.group.iter().enumerate() {
             write!(out, "{}{id}", if place == 0 { '.' } else { '+' })?;
         }
-        for Shard { id, version, since_s, members, slots } in &self.shards {
-            let members: Vec<String> = members.iter().map(|Member { node, copy }| format!("{node}:{copy}")).collect();
+        for Shard { id, version, since_s, members, reserves, slots } in &self.shards {
+            let all = members.iter().chain((!reserves.is_empty()).then_some(&SEPARATOR)).chain(reserves);
+            let members: Vec<String> = all.map(|Member { node, copy }| format!("{node}:{copy}")).collect();
             let ranges: Vec<String> = slots.ranges().map(|(first, last)| format!("{first}-{last}")).collect();
             write!(out, ";{id},{version},{since_s},{},{}", members.join("+"), ranges.join("+"))?;
         }

@@ -31,8 +31,13 @@ pub enum SyncMessage {
         for_ms: u64,
         copy: CopyId,
     },
+    /// A primary with reserves asks a voter whether it has accepted no later version. The number is its monotonic time.
+    AskConfirmation(u64),
+    Confirmation(u64),
     /// In a failover group, in both modes: an operator has ordered a failover, and the receiver is to take over.
     TakeOver,
+    /// In a failover group: the deletions of `cluster::group_users`, as its text.
+    DeletedUsers(String),
 }
 
 impl SyncMessage {
@@ -43,12 +48,15 @@ impl SyncMessage {
         Some(match words[..] {
             ["map", map] => SyncMessage::Map(ShardMap::parse(map)?),
             ["take-over"] => SyncMessage::TakeOver,
+            ["deleted-users", text] => SyncMessage::DeletedUsers(text.to_owned()),
             ["version"] => SyncMessage::Version,
             ["prepare", ballot] => SyncMessage::Prepare(number(ballot)?),
             ["promise", acceptor] => SyncMessage::Promise(Acceptor::parse(acceptor)?),
             ["accept", proposal] => SyncMessage::Accept(Proposal::parse(proposal)?),
             ["accepted", ballot] => SyncMessage::Accepted(number(ballot)?),
             ["outbid", ballot] => SyncMessage::Outbid(number(ballot)?),
+            ["ask-confirmation", asked_ms] => SyncMessage::AskConfirmation(number(asked_ms)?),
+            ["confirmation", asked_ms] => SyncMessage::Confirmation(number(asked_ms)?),
             ["ask-lease", asked_ms, for_ms] => {
                 SyncMessage::AskLease { asked_ms: number(asked_ms)?, for_ms: number(for_ms)? }
             }
@@ -67,12 +75,15 @@ impl fmt::Display for SyncMessage {
         match self {
             SyncMessage::Map(map) => write!(out, "map {map}"),
             SyncMessage::TakeOver => write!(out, "take-over"),
+            SyncMessage::DeletedUsers(text) => write!(out, "deleted-users {text}"),
             SyncMessage::Version => write!(out, "version"),
             SyncMessage::Prepare(ballot) => write!(out, "prepare {ballot}"),
             SyncMessage::Promise(acceptor) => write!(out, "promise {acceptor}"),
             SyncMessage::Accept(proposal) => write!(out, "accept {proposal}"),
             SyncMessage::Accepted(ballot) => write!(out, "accepted {ballot}"),
             SyncMessage::Outbid(ballot) => write!(out, "outbid {ballot}"),
+            SyncMessage::AskConfirmation(asked_ms) => write!(out, "ask-confirmation {asked_ms}"),
+            SyncMessage::Confirmation(asked_ms) => write!(out, "confirmation {asked_ms}"),
             SyncMessage::AskLease { asked_ms, for_ms } => write!(out, "ask-lease {asked_ms} {for_ms}"),
             SyncMessage::GrantLease { asked_ms, for_ms, copy } => write!(out, "grant-lease {asked_ms} {for_ms} {copy}"),
         }

@@ -211,6 +211,11 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     counter("replication_sent_bytes_total", field("total_net_repl_output_bytes"), "Bytes sent to replicas."),
     counter(
+        "replication_discarded_bytes_total",
+        field("repl_discarded_write_bytes"),
+        "Bytes of writes that this node took as a primary, and that its successor lacked.",
+    ),
+    counter(
         "replication_throttled_seconds_total",
         milliseconds("repl_writes_throttled_ms"),
         "Time in which a slow replica has limited writes.",

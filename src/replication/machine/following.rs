@@ -256,6 +256,7 @@ impl Following {
         let Some(FullSync { id, place }) = self.data.take() else { return false };
         let is_wanted = matches!(self.stage, Stage::HasData);
         let books = &mut *cx.books;
+        books.lineage.note_full_sync(facts.fork);
         books.history = History::with_id(id);
         books.log.restart_at(place);
         books.stream_db = facts.db.unwrap_or(0);
@@ -286,6 +287,7 @@ impl Following {
     pub fn not_loaded(&mut self, cx: &mut Context<'_>) {
         (self.is_loading, self.data) = (false, None);
         cx.books.history.replace(cx.random);
+        cx.books.lineage.files_reach = None;
         self.pause(cx, "not loaded", "has no data");
     }
 
@@ -296,6 +298,7 @@ impl Following {
     pub fn linked(&mut self, cx: &mut Context<'_>, client: ClientRef, awaits_ack: bool) {
         (self.stage, self.obstacle) = (Stage::Linked(client), None);
         self.applying.begin();
+        (cx.books.lineage.own_writes, cx.books.lineage.files_reach) = (None, None);
         self.acks = Acks { told_ms: cx.now_ms(), ..Acks::default() };
         let applied = self.applying.place(cx.books.place_of_all());
         if let Some(upstream) = &mut cx.books.upstream {

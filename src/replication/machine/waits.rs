@@ -72,6 +72,7 @@ impl Waits {
     }
 
     fn place_batches(&mut self, books: &mut Replication) {
+        books.lineage.last_write_end = books.place_of_data();
         // During a cut or a flush, bytes that come later can still enter the log before these.
         if books.intake.last_ended_cut().is_none() {
             return;

@@ -27,6 +27,7 @@ fn fields(server: &Server) -> Vec<String> {
     /// Redis 8, Valkey 9 or slotcore has added these.
     const NEWER: &[&str] = &[
         "repl_write",
+        "repl_discarded_write_bytes",
         "replicas_waiting_psync",
         "replicas_repl_buffer_",
         "replica_full_sync_buffer_",

@@ -60,7 +60,8 @@ impl Life {
         let now_ms = self.world.now_ms;
         let is_due = now_ms >= self.disturbed_ms.saturating_add(2 * self.plan.timeout_ms);
         for shard in 0..self.plan.shards_count() {
-            self.coverage.time_ms += ROUND_MS;
+            // Without a map the model knows no voters. `chaos` checks that such a cluster serves.
+            self.coverage.time_ms += if self.plan.is_group || self.plan.is_sync { ROUND_MS } else { 0 };
             let gap_ms = now_ms - self.records[shard].acknowledged_ms;
             if let Some((_, max_ms)) = self.planned_pause_max_ms.filter(|(stopping, _)| *stopping == shard) {
                 assert!(gap_ms < max_ms, "a planned stop has paused writes for {gap_ms} ms");
@@ -94,13 +95,13 @@ impl Life {
         is_found || self.has_clique(chosen, rest, needed)
     }
 
-    /// With sync, the node is in the set and has lost nothing. Without it, the node has led last or has followed since its start.
+    /// With sync, the node is in the set or a reserve, and has lost nothing. Without it, the node has led last or has followed since its start.
     pub fn has_data_of_shard(&self, node: usize) -> bool {
         let (shard, own) = (self.shard_of(node), &self.world.nodes[node].replica);
         let Some(set) = self.chosen_set(shard) else {
             let is_recent = own.heard_ms.is_some_and(|at_ms| at_ms + GAP_MAX_MS >= self.records[shard].acknowledged_ms);
             return !own.is_lacking && (is_recent || self.records[shard].primary == node && own.following.is_none());
         };
-        set.members.iter().any(|member| member.node == self.world.id(node) && !self.destroyed.contains(member))
+        set.electable().any(|member| member.node == self.world.id(node) && !self.destroyed.contains(member))
     }
 }

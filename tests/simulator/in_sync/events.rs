@@ -58,7 +58,7 @@ impl Life {
         if !self.world.is_running(node) {
             return;
         }
-        match self.draw(15) {
+        match self.draw(17) {
             0 => self.stop(node),
             1 => self.crash(node, false),
             2 => self.crash(node, true),
@@ -109,14 +109,39 @@ impl Life {
             12 => {
                 let kind = [FailoverKind::Ordered, FailoverKind::Force][self.draw(2) as usize];
                 self.note(format_args!("node {node} is ordered to fail over: {kind:?}"));
+                self.ordered_ms = Some(self.world.now_ms);
                 self.world.order(node, Order::FailOver(kind));
             }
             13 => self.crash_primary_while_replica_joins(node),
             14 if self.plan.is_group && self.is_whole(0) => {
                 self.shuffled(nodes).into_iter().for_each(|node| self.replace(node))
             }
+            15 => self.crash_beside_stale_replica(node),
+            16 => {
+                let is_idle = !self.is_idle;
+                self.note(format_args!("the clients only read: {is_idle}"));
+                self.is_idle = is_idle;
+            }
             _ => {}
         }
+    }
+
+    /// A replica misses writes. Then its primary, and perhaps its siblings, lose their power, and some of them start again.
+    fn crash_beside_stale_replica(&mut self, stale: usize) {
+        let primary = self.records[self.shard_of(stale)].primary;
+        self.note(format_args!("node {stale} gets no stream"));
+        self.hosts[stale].process.is_starved = true;
+        self.run(4000);
+        let restarts_primary = self.draw(2) == 0;
+        for node in self.nodes_of(self.shard_of(stale)).into_iter().filter(|node| *node != stale) {
+            self.crash(node, true);
+            if node != primary || restarts_primary {
+                self.start(node);
+            }
+        }
+        self.run(self.plan.timeout_ms);
+        self.note(format_args!("node {stale} may get the stream again"));
+        self.hosts[stale].process.is_starved = false;
     }
 
     pub fn isolate(&mut self, node: usize) {
@@ -134,6 +159,7 @@ impl Life {
     fn repair(&mut self) {
         self.note(format_args!("all faults end"));
         self.world.cut.clear();
+        self.is_idle = false;
         let timeout_ms = self.world.nodes.iter().map(|node| node.settings.node_timeout_ms).min().unwrap();
         let lag_max_ms = (timeout_ms * 4 / 10).saturating_sub(LAG_ERROR_MS);
         for node in 0..self.hosts.len() {
@@ -223,6 +249,7 @@ impl Life {
         };
         let heir = links.iter().find(can_take_over).filter(|_| machine.state().reaches_majority());
         let Some(heir) = heir.map(|(_, link)| link.node) else { return };
+        self.ordered_ms = Some(self.world.now_ms);
         self.step(node, Event::HeirChosen(Some(heir)));
         if self.run_until(SHUTDOWN_WAIT_MS, |life| life.world.state(node).myself().is_replica()) {
             self.run_until(SHUTDOWN_WAIT_MS, |life| life.world.machine(node).failover().is_successor_known());
@@ -267,12 +294,13 @@ impl Life {
             }
             () if !settings.has_files => Files::Snapshot(place),
             // The runtime goes by the policy that it has now.
-            () if host.has_lost_writes && !settings.fsyncs_always => Files::Incomplete,
+            () if host.has_lost_writes && !settings.fsyncs_always => Files::Incomplete(place),
             () => Files::Complete,
         };
-        // Append-only files name no offset after a crash.
+        // After a crash, the offset in append-only files is only a lower bound, from which no replica can go on.
         host.process.backlog_start = own.replica.data.end() + u64::from(settings.has_files && !host.has_stopped);
         self.note(format_args!("node {node} starts from {files:?}"));
+        self.hosts[node].process.started_ms = self.world.now_ms;
         self.world.start(node);
         self.finish_start(node, files);
     }

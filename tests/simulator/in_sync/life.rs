@@ -31,6 +31,8 @@ pub enum Persistence {
 pub struct Plan {
     pub is_group: bool,
     pub is_sync: bool,
+    /// `min-replicas-to-write 1`, with sync.
+    pub needs_replica: bool,
     /// The nodes of each shard.
     pub shard_size: usize,
     pub persistence: Persistence,
@@ -42,10 +44,12 @@ impl Plan {
     pub fn drawn(seed: u64) -> Plan {
         let mut random = Random::new(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let is_group = random.below(2) == 0;
+        let is_sync = random.below(3) > 0;
         Plan {
             is_group,
-            is_sync: !is_group || random.below(4) > 0,
-            shard_size: if is_group { [3, 3, 5] } else { [2, 2, 3] }[random.below(3) as usize],
+            is_sync,
+            needs_replica: is_sync && random.below(4) == 0,
+            shard_size: if is_group { [3, 3, 5] } else { [2, 2 + usize::from(!is_sync), 3] }[random.below(3) as usize],
             persistence: [Persistence::Snapshots, Persistence::Everysec, Persistence::Always][random.below(3) as usize],
             timeout_ms: [3000, 5000][random.below(2) as usize],
         }
@@ -62,6 +66,7 @@ impl Plan {
             cluster_require_full_coverage: false,
             cluster_allow_replica_migration: false,
             replication_mode: if self.is_sync { ReplicationMode::Sync } else { ReplicationMode::Async },
+            min_replicas_to_write: self.needs_replica.into(),
             appendonly: self.persistence != Persistence::Snapshots,
             appendfsync: if self.persistence == Persistence::Always {
                 AppendFsync::Always
@@ -95,6 +100,10 @@ pub struct Life {
     pub maps: Maps,
     /// The copies that have lost data by a fault, or were replaced by a full synchronisation.
     pub destroyed: Vec<Member>,
+    /// The clients send no writes.
+    pub is_idle: bool,
+    /// When an operator or a shutdown has last chosen a successor.
+    pub ordered_ms: Option<u64>,
     /// When a fault has last begun or ended.
     pub disturbed_ms: u64,
     /// The shard of a planned stop, and the longest pause that it may have meanwhile.
@@ -117,6 +126,8 @@ impl Life {
             records: (0..plan.shards_count()).map(|_| Record::default()).collect(),
             maps: Maps::default(),
             destroyed: Vec::new(),
+            is_idle: false,
+            ordered_ms: None,
             disturbed_ms: u64::MAX,
             planned_pause_max_ms: None,
             coverage: Coverage::default(),
@@ -191,6 +202,7 @@ impl Life {
     fn after_step(&mut self, node: usize) {
         if self.world.is_running(node) {
             self.maps.observe(&self.world, node);
+            self.check_choice(node);
             self.commit(node);
             self.check_members(self.shard_of(node));
         }

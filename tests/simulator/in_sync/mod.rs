@@ -1,11 +1,11 @@
-//! Clusters with `replication-mode sync`, and failover groups in both modes, under random events.
+//! Clusters and failover groups in both modes of replication, under random events.
 //!
 //! | File | Job |
 //! |---|---|
 //! | `life` | Founds the nodes, runs the world, and has each step checked |
 //! | `replication` | Models the stream, the commit point and the files |
 //! | `events` | What happens to the nodes |
-//! | `invariants` | Checks the invariants of docs/internals/sync-protocol.md |
+//! | `invariants` | Checks the invariants of docs/internals/sync-protocol.md, and which copy is chosen without a set |
 //! | `availability` | Checks that shards serve whenever they can |
 
 mod availability;

@@ -33,6 +33,11 @@ pub struct Host {
 pub struct Process {
     /// It takes no more writes, because it is about to end.
     pub is_ending: bool,
+    pub started_ms: u64,
+    /// It was a replica after its last step.
+    pub has_followed: bool,
+    /// Its link to its primary is down, although the bus works.
+    pub is_starved: bool,
     /// Replicas with less data than this need a full synchronisation.
     pub backlog_start: u64,
     /// The links of its replicas, by node.
@@ -88,9 +93,15 @@ impl Life {
         state.myself().slots_count() > 0 && state.health() == Health::Ok && machine.failover().has_data_of_shard()
     }
 
+    /// Whether `min-replicas-to-write` keeps the node from acknowledging writes.
+    fn lacks_copies(&self, node: usize) -> bool {
+        self.plan.needs_replica && self.world.state(node).in_sync_replicas_count() == Some(0)
+    }
+
     fn lead(&mut self, node: usize) {
-        let (runs_requests, own) = (self.runs_requests(node), &mut self.world.nodes[node]);
-        if runs_requests && !own.holds_writes && !own.disk_fails && !self.hosts[node].process.is_ending {
+        let gets_writes = self.runs_requests(node) && !self.is_idle && !self.lacks_copies(node);
+        let own = &mut self.world.nodes[node];
+        if gets_writes && !own.holds_writes && !own.disk_fails && !self.hosts[node].process.is_ending {
             own.replica.data.write(WRITE_BYTES);
         }
         // Only a replica that can be reached is seen to close its link.
@@ -102,7 +113,8 @@ impl Life {
         self.hosts[node].process.links.retain(|replica, _| is_open(*replica) || !world.are_connected(node, *replica));
         if self.world.now_ms.is_multiple_of(2 * ROUND_MS) && self.world.state(node).map().is_on() {
             let links: Vec<ReplicaFacts> = self.hosts[node].process.links.values().copied().collect();
-            self.step(node, Event::Replicas { end: self.world.nodes[node].replica.data.end(), links: &links });
+            let end = self.world.nodes[node].replica.data.end();
+            self.step(node, Event::Replicas { end, data_end: end, links: &links });
         }
         self.commit(node);
     }
@@ -113,6 +125,7 @@ impl Life {
             return;
         }
         let is_served = self.world.is_up(primary)
+            && !self.hosts[node].process.is_starved
             && self.world.nodes[primary].replica.following.is_none()
             && self.world.machine(primary).failover().reason_against_replicas().is_none();
         if !is_served || !self.hosts[primary].process.links.contains_key(&node) {
@@ -188,7 +201,9 @@ impl Life {
 
     /// Returns the commit point, or `None` unless the node leads a set whose members have all that it had at first.
     fn advance_term(&mut self, node: usize) -> Option<HistoryPlace> {
-        let machine = self.world.machine(node);
+        let (machine, lacks_copies) = (self.world.machine(node), self.lacks_copies(node));
+        let data_end = self.world.nodes[node].replica.data.end();
+        let awaits_reserve = !lacks_copies && machine.in_sync().is_reserve_behind(data_end);
         let leads = machine.state().own_set().is_some() && machine.failover().has_data_of_shard();
         let (own, process) = (&mut self.world.nodes[node], &mut self.hosts[node].process);
         let end = own.replica.data.place().filter(|_| leads && own.replica.following.is_none());
@@ -198,7 +213,7 @@ impl Life {
             own.replica.data.write(1);
             Term { first: HistoryPlace { offset: end.offset + 1, ..end }, is_serving: false }
         });
-        let mut offset = own.replica.data.end();
+        let mut offset = Some(own.replica.data.end()).filter(|_| !awaits_reserve)?;
         for member in own.machine.as_ref()?.in_sync().awaited_members() {
             let (copy, safe) = process.links.values().find(|link| link.node == member.node)?.safe?;
             offset = offset.min((copy == member.copy).then_some(safe)?);
@@ -211,9 +226,13 @@ impl Life {
     }
 
     fn acknowledge(&mut self, node: usize, end: HistoryPlace) {
-        let shard = self.shard_of(node);
+        let (shard, lacks_copies) = (self.shard_of(node), self.lacks_copies(node));
         let record = &mut self.records[shard];
-        let is_new = record.acknowledged.is_none_or(|last| !last.covers(&end));
+        if self.is_idle || lacks_copies {
+            // A read counts as service then.
+            (record.acknowledged_ms, record.primary) = (self.world.now_ms, node);
+        }
+        let is_new = !lacks_copies && record.acknowledged.is_none_or(|last| !last.covers(&end));
         if is_new {
             let count = end.offset.saturating_sub(record.acknowledged.map_or(0, |last| last.offset)) / WRITE_BYTES;
             (record.acknowledged, record.acknowledged_ms, record.primary) = (Some(end), self.world.now_ms, node);

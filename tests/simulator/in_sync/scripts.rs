@@ -9,7 +9,14 @@ use crate::world::Order;
 fn in_cluster_and_group(script: impl Fn(&mut Life, usize, usize)) {
     for (seed, is_group) in (0..6).zip([false, true].into_iter().cycle()) {
         let shard_size = if is_group { 3 } else { 2 };
-        let plan = Plan { is_group, is_sync: true, shard_size, persistence: Persistence::Everysec, timeout_ms: 5000 };
+        let plan = Plan {
+            is_group,
+            is_sync: true,
+            needs_replica: false,
+            shard_size,
+            persistence: Persistence::Everysec,
+            timeout_ms: 5000,
+        };
         let mut life = Life::found(seed, plan);
         let primary = life.records[0].primary;
         let replica = life.nodes_of(0).into_iter().find(|node| *node != primary).unwrap();
@@ -92,8 +99,14 @@ fn a_primary_without_its_data_is_replaced_by_a_replica_that_it_cannot_reach() {
 #[test]
 fn a_primary_in_a_minority_is_replaced_although_a_voter_still_reaches_it() {
     for is_sync in [false, true] {
-        let plan =
-            Plan { is_group: true, is_sync, shard_size: 5, persistence: Persistence::Everysec, timeout_ms: 5000 };
+        let plan = Plan {
+            is_group: true,
+            is_sync,
+            needs_replica: false,
+            shard_size: 5,
+            persistence: Persistence::Everysec,
+            timeout_ms: 5000,
+        };
         let mut life = Life::found(1, plan);
         let primary = life.records[0].primary;
         let [dead, cut @ ..] = [1, 2, 3].map(|distance| (primary + distance) % 5);
@@ -107,7 +120,14 @@ fn a_primary_in_a_minority_is_replaced_although_a_voter_still_reaches_it() {
 #[test]
 fn a_primary_does_not_step_down_when_a_majority_stands_still() {
     for (is_sync, shard_size, for_ms) in [(false, 3, 1500), (false, 3, 12_000), (true, 3, 12_000), (false, 5, 12_000)] {
-        let plan = Plan { is_group: true, is_sync, shard_size, persistence: Persistence::Always, timeout_ms: 5000 };
+        let plan = Plan {
+            is_group: true,
+            is_sync,
+            needs_replica: false,
+            shard_size,
+            persistence: Persistence::Always,
+            timeout_ms: 5000,
+        };
         let mut life = Life::found(1, plan);
         let primary = life.records[0].primary;
         life.crash(primary, false);
@@ -124,7 +144,14 @@ fn a_primary_does_not_step_down_when_a_majority_stands_still() {
 #[test]
 fn two_primaries_that_were_cut_off_declare_no_healthy_node_failed() {
     for (seed, is_sync) in (0..12).zip([false, true].into_iter().cycle()) {
-        let plan = Plan { is_group: false, is_sync, shard_size: 2, persistence: Persistence::Always, timeout_ms: 5000 };
+        let plan = Plan {
+            is_group: false,
+            is_sync,
+            needs_replica: false,
+            shard_size: 2,
+            persistence: Persistence::Always,
+            timeout_ms: 5000,
+        };
         let mut life = Life::found(seed, plan);
         let cut_off = [life.records[1].primary, life.records[2].primary];
         cut_off.into_iter().for_each(|node| life.isolate(node));
@@ -148,5 +175,27 @@ fn suspicions_from_before_a_restart_declare_no_healthy_node_failed() {
     for seed in [2536, 2625] {
         let mut life = Life::found(seed, Plan::drawn(seed));
         (0..super::EPISODES_COUNT).for_each(|_| life.play_episode());
+    }
+}
+
+#[test]
+fn a_reserve_answers_only_when_its_primary_has_stopped_to() {
+    for seed in 0..6 {
+        let (persistence, needs_replica) = (Persistence::Everysec, seed % 2 == 0);
+        let plan = Plan { is_group: false, is_sync: true, needs_replica, shard_size: 2, persistence, timeout_ms: 5000 };
+        let mut life = Life::found(seed, plan);
+        let primary = life.records[0].primary;
+        let replica = life.nodes_of(0).into_iter().find(|node| *node != primary).unwrap();
+        life.is_idle = !needs_replica;
+        life.run(500);
+        life.crash(replica, false);
+        life.run(15_000);
+        assert_eq!(life.chosen_set(0).map(|set| set.reserves.len()), Some(1));
+        life.world.cut.extend([(primary, replica), (replica, primary)]);
+        life.start(replica);
+        life.run(7000);
+        life.isolate(primary);
+        life.world.order(replica, Order::FailOver(FailoverKind::Force));
+        assert!(life.run_until(8000, |life| life.records[0].primary == replica));
     }
 }

@@ -23,16 +23,13 @@
 
 use std::cmp::Ordering;
 
-use super::Failover;
+use super::votes;
 use crate::base::hex::HexId;
-use crate::base::leadership::{Condition, Objection};
-use crate::base::slot::SlotSet;
+use crate::base::leadership::{Condition, DataCopy, Objection};
+use crate::base::random::Random;
 use crate::base::sorting::CompactSort;
-use crate::cluster::machine::storing::Intention;
-use crate::cluster::machine::{LinkId, Machine, Now, data, in_sync, ownership, peers, storing};
-use crate::cluster::message::{Body, Header, Message};
+use crate::cluster::machine::data::{holds_acknowledgements, rivals};
 use crate::cluster::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
-use crate::cluster::queries::is_up;
 use crate::cluster::state::ClusterState;
 
 /// An election lasts so many node timeouts, and as long at least; the next one begins after twice that.
@@ -94,62 +91,208 @@ enum Obstacle {
     Map,
 }
 
-impl Failover {
-    pub fn forget_election(&mut self) {
-        self.election = Election::default();
+/// What the other parts know of this replica, while it has a reason to stand.
+#[derive(Clone, Copy)]
+pub(super) struct Candidacy {
+    pub verdict: Result<(), Objection>,
+    pub condition: Condition,
+    /// Its data, as its siblings see them.
+    pub copy: DataCopy,
+    /// It has the history of its present primary.
+    pub is_in_step: bool,
+    /// A manual failover may start.
+    pub is_ordered: bool,
+    pub has_unstored_pledge: bool,
+    /// For how long its primary has been down.
+    pub down_ms: u64,
+}
+
+/// What follows from a step of the election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    Wait,
+    /// Tell the siblings again how far this node is.
+    TellSiblings,
+    /// Store a new epoch, call [`Election::begin_round`], and ask for votes.
+    BeginRound,
+    /// Ask for votes under the same epoch.
+    AskAgain,
+    /// Store the vote of [`Election::cast_own_vote`], and take another step.
+    VoteForMyself,
+    /// The votes are there. This node takes over when a version of the shard map names it.
+    AwaitMap,
+    Win,
+}
+
+impl Election {
+    pub fn epoch(&self) -> Epoch {
+        self.epoch
     }
 
-    /// The epoch of the election for which this node has enough votes.
-    pub fn won_epoch(&self, state: &ClusterState) -> Option<Epoch> {
-        let Election { votes, has_own_vote, epoch, .. } = &self.election;
-        let has_own_vote = *has_own_vote && state.last_vote_epoch >= *epoch;
-        (votes.len() + usize::from(has_own_vote) >= state.quorum()).then_some(*epoch)
+    pub fn has_asked(&self) -> bool {
+        self.asked_ms.is_some()
     }
 
-    /// Whether the primary of an in-sync set has restarted without its data. It answers, but only a replica can lead.
-    fn is_out_of_set(&self, state: &ClusterState, primary: NodeIndex) -> bool {
-        let node = state.node(primary);
-        let has_lost_data =
-            if node.is_myself() { self.has_lost_data(state) } else { node.contact.lifecycle.has_lost_data };
-        has_lost_data && state.map().led_by(&node.id).is_some()
+    /// Whether this node has enough votes.
+    pub fn is_won(&self, state: &ClusterState) -> bool {
+        let has_own_vote = self.has_own_vote && state.last_vote_epoch >= self.epoch;
+        self.votes.len() + usize::from(has_own_vote) >= state.quorum()
     }
 
-    /// A primary has voted for this node.
-    pub fn count_vote(&mut self, state: &ClusterState, sender: NodeIndex, header: &Header) {
+    /// Counts a vote if it is a voter's first one in the epoch of this election.
+    pub fn count_vote(&mut self, state: &ClusterState, sender: NodeIndex, epoch: Epoch) {
         let node = state.node(sender);
-        // Voted in the epoch of this election, by one of those who decide, for the first time.
-        let counts = state.is_voter(node)
-            && self.election.asked_ms.is_some()
-            && header.current_epoch == self.election.epoch
-            && !self.election.votes.contains(&node.id);
-        if counts {
-            self.election.votes.push(node.id);
+        if state.is_voter(node) && self.has_asked() && epoch == self.epoch && !self.votes.contains(&node.id) {
+            self.votes.push(node.id);
         }
     }
 
-    /// Whether the sender of this request for votes may take the place of its primary. The error says why not.
-    fn may_replace(&self, state: &ClusterState, primary: NodeIndex, header: &Header) -> Result<(), String> {
-        if !state.node(primary).has_failed() && !header.is_ordered && !self.is_out_of_set(state, primary) {
-            return Err("its master is up".to_owned());
-        }
-        let is_claimed = |slots: &SlotSet| !slots.without(&state.unclaimed.slots()).is_empty();
-        if header.slots.is_empty() && state.node(primary).slots().is_some_and(is_claimed) {
-            return Err("it does not know its master's slots".to_owned());
-        }
-        // It may not have heard that another node has replaced its primary.
-        if state.indexes().any(|index| is_up(state.node(index)) && ownership::has_replaced(state, index, primary)) {
-            return Err("its master has been replaced".to_owned());
-        }
-        Ok(())
+    /// Whether this node asks for votes, and has more data than a rival, or as much and the smaller id.
+    pub fn is_better_than(&self, state: &ClusterState, own: DataCopy, rival: &ClusterNode, now_ms: u64) -> bool {
+        let is_asking = self.asked_ms.is_some_and(|asked_ms| now_ms < asked_ms + RENEW_MS);
+        is_asking && own.compare(&rival.data_copy()).then(rival.id.cmp(&state.myself().id)).is_gt()
     }
 
-    fn say(&mut self, state: &ClusterState, now: Now, obstacle: Obstacle) {
-        let is_new = self
-            .election
-            .said
-            .is_none_or(|(said, at_ms)| said != obstacle || now.ms.saturating_sub(at_ms) >= SAY_AGAIN_MS);
+    /// Returns true once when the primary has failed. The siblings must then be told how far this node is.
+    pub fn must_give_last_word(&mut self, state: &ClusterState) -> bool {
+        let is_due = holds_acknowledgements(state);
+        !std::mem::replace(&mut self.has_told, is_due) && is_due
+    }
+
+    /// For how many milliseconds this replica's primary has been down. `None` if the replica has no reason to stand.
+    pub fn vacancy_ms(&mut self, state: &ClusterState, now_ms: u64, is_ordered: bool, is_leaving: bool) -> Option<u64> {
+        let primary = state.myself().primary?;
+        let node = state.node(primary);
+        // The primary of an in-sync set that has restarted without its data answers, but only a replica can lead.
+        let is_out_of_set = node.contact.lifecycle.has_lost_data && state.map().led_by(&node.id).is_some();
+        let since_ms = if node.has_failed() { Some(node.contact.failed_ms) } else { displaced_ms(state, now_ms) };
+        let since_ms = since_ms.or(is_out_of_set.then_some(0)).or(is_ordered.then_some(now_ms));
+        let stands_back = state.settings.no_failover && !is_ordered || is_leaving;
+        let since_ms = since_ms.filter(|_| !stands_back && is_failover_followed(state, primary));
+        self.said.take_if(|_| since_ms.is_none());
+        since_ms.map(|since_ms| now_ms.saturating_sub(since_ms))
+    }
+
+    /// Takes the next step of this node's candidacy.
+    pub fn advance(&mut self, state: &ClusterState, candidacy: Candidacy, random: &mut Random, now_ms: u64) -> Next {
+        let (next, obstacle) = match obstacle_to_standing(state, candidacy, now_ms) {
+            Some(obstacle) => (Next::Wait, Some(obstacle)),
+            None => self.stand(state, candidacy, random, now_ms),
+        };
+        obstacle.into_iter().for_each(|obstacle| self.say(state, now_ms, obstacle));
+        next
+    }
+
+    /// Waits for this node's turn, and then for the votes.
+    fn stand(
+        &mut self,
+        state: &ClusterState,
+        candidacy: Candidacy,
+        random: &mut Random,
+        now_ms: u64,
+    ) -> (Next, Option<Obstacle>) {
+        let (lasts_ms, is_first) = (election_ms(state), self.begins_ms.is_none());
+        if self.begins_ms.is_none_or(|begins_ms| now_ms.saturating_sub(begins_ms) > lasts_ms * 2) {
+            self.schedule(state, candidacy, random, now_ms);
+            if !candidacy.is_ordered {
+                // What the siblings were told before may have been lost.
+                return (if is_first { Next::Wait } else { Next::TellSiblings }, None);
+            }
+        }
+        if !self.has_asked() && !candidacy.is_ordered {
+            self.reconsider_turn(state, candidacy.copy, now_ms);
+        }
+        match now_ms.checked_sub(self.begins_ms.unwrap_or(now_ms)) {
+            None => (Next::Wait, Some(Obstacle::Delay)),
+            Some(age_ms) if age_ms > lasts_ms => (Next::Wait, Some(Obstacle::Expired)),
+            // A node whose disk stalls or fails must not raise the epoch again and again.
+            Some(_) if candidacy.has_unstored_pledge && !self.is_won(state) => (Next::Wait, None),
+            Some(_) => self.collect_votes(state, candidacy.is_ordered, now_ms),
+        }
+    }
+
+    fn collect_votes(&mut self, state: &ClusterState, is_ordered: bool, now_ms: u64) -> (Next, Option<Obstacle>) {
+        let Some(asked_ms) = self.asked_ms else { return (Next::BeginRound, None) };
+        // A vote is for the epoch that the voter has, so an election of an older one is over.
+        let is_over = state.current_epoch != self.epoch;
+        if state.votes() && !is_over && state.last_vote_epoch < self.epoch && self.votes.len() + 1 == state.quorum() {
+            return (Next::VoteForMyself, None);
+        }
+        if self.is_won(state) {
+            let awaits_map = state.shard_set().is_some() || state.map().is_on() && state.leader_slots_count() > 0;
+            return if awaits_map { (Next::AwaitMap, Some(Obstacle::Map)) } else { (Next::Win, None) };
+        }
+        let is_late = now_ms >= self.renews_ms && has_kin_voters(state);
+        let next = match () {
+            () if now_ms - asked_ms < ASK_AGAIN_MS => Next::Wait,
+            // After an order the primary holds its writes, and there are no rivals. Slots that move may have changed the epoch.
+            () if is_over && is_ordered || is_late => Next::BeginRound,
+            () if is_over => Next::Wait,
+            () => {
+                self.asked_ms = Some(now_ms);
+                Next::AskAgain
+            }
+        };
+        (next, Some(Obstacle::Votes))
+    }
+
+    /// This node is about to ask for votes under a new epoch.
+    pub fn begin_round(&mut self, epoch: Epoch, random: &mut Random, now_ms: u64) {
+        let wait_ms = RENEW_MS << self.rounds.min(10);
+        (self.epoch, self.votes, self.has_own_vote) = (epoch, Vec::new(), false);
+        (self.asked_ms, self.renews_ms) = (Some(now_ms), now_ms + wait_ms + random.below(wait_ms));
+        self.rounds += 1;
+        tracing::info!("Starting a failover election for epoch {epoch}.");
+    }
+
+    /// Counts this candidate's own vote, and returns its epoch.
+    pub fn cast_own_vote(&mut self) -> Epoch {
+        self.has_own_vote = true;
+        self.epoch
+    }
+
+    fn schedule(&mut self, state: &ClusterState, candidacy: Candidacy, random: &mut Random, now_ms: u64) {
+        let patience_ms = PATIENCE_MS + random.below(PATIENCE_SPREAD_MS);
+        *self = Election {
+            scheduled_ms: now_ms,
+            patience_ms,
+            said: self.said,
+            has_told: self.has_told,
+            ..Election::default()
+        };
+        let (delay_ms, rank) = if candidacy.is_ordered { (0, 0) } else { self.turn(state, candidacy.copy, now_ms) };
+        (self.begins_ms, self.rank) = (Some(now_ms + delay_ms), rank);
+        tracing::info!(
+            "Start of election delayed for {delay_ms} milliseconds (rank #{rank}, offset {}).{}",
+            candidacy.copy.primary_offset,
+            if rank == 0 && !candidacy.is_ordered { " This is the best ranked replica." } else { "" }
+        );
+    }
+
+    /// Siblings have told how far they are, or do not answer any more.
+    fn reconsider_turn(&mut self, state: &ClusterState, own: DataCopy, now_ms: u64) {
+        let (delay_ms, rank) = self.turn(state, own, now_ms);
+        self.begins_ms = Some(self.scheduled_ms + delay_ms);
+        if std::mem::replace(&mut self.rank, rank) != rank {
+            tracing::info!("Replica rank updated to #{rank}, the delay is {delay_ms} milliseconds now.");
+        }
+    }
+
+    /// How many milliseconds this node waits from its decision to stand on, and its rank.
+    fn turn(&mut self, state: &ClusterState, own: DataCopy, now_ms: u64) -> (u64, usize) {
+        let (rank, ties) = rank(state, own);
+        self.heard_all_ms = has_all_last_words(state).then(|| self.heard_all_ms.unwrap_or(now_ms));
+        let heard_after_ms = self.heard_all_ms.map_or(u64::MAX, |heard_ms| heard_ms - self.scheduled_ms);
+        let siblings_ms = rank as u64 * RANK_DELAY_MS + ties as u64 * TIE_DELAY_MS;
+        (self.patience_ms.min(heard_after_ms) + siblings_ms + shards_ahead(state) as u64 * SHARD_DELAY_MS, rank)
+    }
+
+    /// Logs what holds the election up, if that lasts longer than is usual.
+    fn say(&mut self, state: &ClusterState, now_ms: u64, obstacle: Obstacle) {
+        let is_new =
+            self.said.is_none_or(|(said, at_ms)| said != obstacle || now_ms.saturating_sub(at_ms) >= SAY_AGAIN_MS);
         let failed_ms = state.myself().primary.map(|primary| state.node(primary).contact.failed_ms);
-        let is_usual = failed_ms.is_some_and(|at_ms| now.ms.saturating_sub(at_ms) < state.timeout_ms() + USUAL_MS);
+        let is_usual = failed_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < state.timeout_ms() + USUAL_MS);
         if !is_new {
             return;
         }
@@ -157,7 +300,7 @@ impl Failover {
             // Looked at again when it has lasted longer.
             return;
         }
-        self.election.said = Some((obstacle, now.ms));
+        self.said = Some((obstacle, now_ms));
         let line = match obstacle {
             Obstacle::Data(Objection::Unfit(Condition::Outdated)) => {
                 "Disconnected from master for longer than allowed. Please check the 'cluster-replica-validity-factor' \
@@ -173,109 +316,52 @@ impl Failover {
         };
         tracing::info!("Currently unable to failover: {line}");
         if matches!(obstacle, Obstacle::Votes | Obstacle::Expired) {
-            let (needed, votes) = (state.quorum(), self.election.votes.len());
+            let (needed, votes) = (state.quorum(), self.votes.len());
             tracing::info!("Needed quorum: {needed}. Number of votes received so far: {votes}");
         }
     }
 }
 
-/// Goes on with this node's candidacy, if there is reason for one.
-pub fn tend_election(machine: &mut Machine, now: Now) {
-    machine.failover.is_elected = false;
-    let myself = machine.state.myself();
-    let is_ordered = machine.failover.may_start_manual();
-    let Some(primary) = myself.primary.filter(|_| myself.is_replica()) else { return };
-    let no_failover = machine.state.settings.no_failover && !is_ordered || machine.failover.is_leaving();
-    give_last_word(machine);
-    let leader = machine.state.node(primary);
-    let down_since_ms =
-        if leader.has_failed() { Some(leader.contact.failed_ms) } else { displaced_ms(&machine.state, now) };
-    let down_since_ms = down_since_ms.or(machine.failover.is_out_of_set(&machine.state, primary).then_some(0));
-    if down_since_ms.is_none() && !is_ordered || no_failover || !is_failover_followed(&machine.state, primary) {
-        machine.failover.election.said = None;
-        return;
+/// Why this replica must not ask for votes, whatever the time.
+fn obstacle_to_standing(state: &ClusterState, candidacy: Candidacy, now_ms: u64) -> Option<Obstacle> {
+    let Candidacy { verdict, condition, copy, is_in_step, is_ordered, down_ms, .. } = candidacy;
+    // An order overrules every objection, but half loaded data cannot be served, and the shard map decides alone.
+    let stands =
+        |objection: &Objection| !is_ordered || condition == Condition::Loading || *objection == Objection::NotInSync;
+    if let Some(objection) = verdict.err().filter(stands) {
+        return Some(Obstacle::Data(objection));
     }
-    // An order overrules every objection, but half loaded data cannot be served, and the in-sync set decides alone.
-    if let Err(objection) = machine.data.may_be_elected(&machine.state)
-        && (!is_ordered
-            || machine.data.condition(&machine.state) == Condition::Loading
-            || objection == Objection::NotInSync)
-    {
-        return machine.failover.say(&machine.state, now, Obstacle::Data(objection));
+    // A replica that has not been in step with the primary gives way to a sibling with other data, for the time of an election.
+    let has_data = |node: &ClusterNode| {
+        let standing = node.contact.standing;
+        let is_covered = copy.place.zip(standing.place).is_some_and(|(own, theirs)| own.covers(&theirs));
+        !node.is_unreachable() && standing.offset > 0 && !standing.stands_back && !is_covered
+    };
+    let may_give_way = !is_ordered && !is_in_step && down_ms < election_ms(state) && state.is_in_sync().is_none();
+    if may_give_way && rivals(state).any(has_data) {
+        return Some(Obstacle::Sibling);
     }
-    let lasts_ms = election_ms(&machine.state);
-    // A sibling that could not win by then may never stand.
-    let down_ms = down_since_ms.map_or(0, |since_ms| now.ms.saturating_sub(since_ms));
-    if !is_ordered && down_ms < lasts_ms && must_leave_it_to_sibling(machine) {
-        return machine.failover.say(&machine.state, now, Obstacle::Sibling);
-    }
-    if siblings_backed_ms(&machine.state, now, NodeIndex::MYSELF) > 0 && machine.state.is_in_group() {
-        return machine.failover.say(&machine.state, now, Obstacle::OwnVote);
-    }
-    let age_ms = machine.failover.election.begins_ms.map(|begins_ms| now.ms.saturating_sub(begins_ms));
-    if age_ms.is_none_or(|age_ms| age_ms > lasts_ms * 2) {
-        schedule(machine, now, is_ordered);
-        if !is_ordered {
-            return;
+    (state.is_in_group() && votes::siblings_backed_ms(state, now_ms, NodeIndex::MYSELF) > 0)
+        .then_some(Obstacle::OwnVote)
+}
+
+/// How many rivals have more data, and how many have as much and the smaller id.
+fn rank(state: &ClusterState, own: DataCopy) -> (usize, usize) {
+    let (mut ahead, mut ties) = (0, 0);
+    for node in rivals(state).filter(|node| !node.contact.standing.stands_back) {
+        match node.data_copy().compare(&own) {
+            Ordering::Greater => ahead += 1,
+            Ordering::Equal => ties += usize::from(node.id < state.myself().id && !node.is_unreachable()),
+            Ordering::Less => {}
         }
     }
-    if machine.failover.election.asked_ms.is_none() && !is_ordered {
-        reconsider_turn(machine, now);
-    }
-    let begins_ms = machine.failover.election.begins_ms.unwrap_or(now.ms);
-    if now.ms < begins_ms {
-        return machine.failover.say(&machine.state, now, Obstacle::Delay);
-    }
-    if now.ms - begins_ms > lasts_ms {
-        return machine.failover.say(&machine.state, now, Obstacle::Expired);
-    }
-    // A node whose disk stalls or fails must not raise the epoch again and again.
-    if machine.storing.has_unstored_pledge() && machine.failover.won_epoch(&machine.state).is_none() {
-        return;
-    }
-    if machine.failover.election.asked_ms.is_none() {
-        return ask_for_votes(machine, now, is_ordered);
-    }
-    vote_for_myself(machine);
-    if machine.failover.won_epoch(&machine.state).is_some() {
-        // The shard map has the last word. This node takes over when a version names it.
-        machine.failover.is_elected = machine.state.shard_set().is_some() || is_map_awaited(&machine.state);
-        return if machine.failover.is_elected {
-            machine.failover.say(&machine.state, now, Obstacle::Map)
-        } else {
-            win(machine, now)
-        };
-    }
-    let is_quiet = machine.failover.election.asked_ms.is_some_and(|asked_ms| now.ms - asked_ms >= ASK_AGAIN_MS);
-    // A vote is for the epoch that the voter has: an election of an older one is over. Who was ordered has the primary's writes held back
-    // meanwhile, and no rivals: it begins another at once, where slots that move elsewhere have changed the epoch.
-    let is_over = machine.state.current_epoch != machine.failover.election.epoch;
-    if machine.storing.has_unstored_pledge() {
-        // The request has not left yet.
-        machine.failover.election.renews_ms = machine.failover.election.renews_ms.max(now.ms + RENEW_MS);
-    }
-    let is_late = now.ms >= machine.failover.election.renews_ms && has_kin_voters(&machine.state);
-    if is_quiet && (is_over && is_ordered || is_late) {
-        ask_for_votes(machine, now, is_ordered);
-    } else if is_quiet && !is_over {
-        send_request(machine, now, is_ordered);
-    }
-    machine.failover.say(&machine.state, now, Obstacle::Votes);
+    (ahead, ties)
 }
 
-/// Casts this candidate's own vote, if it is a voter and lacks only that one.
-fn vote_for_myself(machine: &mut Machine) {
-    let epoch = machine.failover.election.epoch;
-    let is_free = machine.state.last_vote_epoch < epoch && machine.state.current_epoch == epoch;
-    if machine.state.votes() && is_free && machine.failover.election.votes.len() + 1 == machine.state.quorum() {
-        storing::pledge(machine);
-        (machine.state.last_vote_epoch, machine.failover.election.has_own_vote) = (epoch, true);
-    }
-}
-
-/// Whether this node's shard has slots, and is about to get an in-sync set.
-fn is_map_awaited(state: &ClusterState) -> bool {
-    state.map().is_on() && state.leader_slots_count() > 0
+/// Whether every sibling that answers has given its last word.
+fn has_all_last_words(state: &ClusterState) -> bool {
+    state.is_in_sync().is_some()
+        || rivals(state).all(|node| node.is_unreachable() || node.contact.standing.is_last_word)
 }
 
 /// Whether the nodes that a failover concerns would follow it. Redis and earlier releases see only slots change their
@@ -291,71 +377,15 @@ fn is_failover_followed(state: &ClusterState, primary: NodeIndex) -> bool {
 
 /// Since when this replica's primary counts as down without the flag FAIL: it has lost its address, and is silent.
 /// After the node timeout the others have one more round of pings, to find it failing or to tell its new address.
-fn displaced_ms(state: &ClusterState, now: Now) -> Option<u64> {
+pub(super) fn displaced_ms(state: &ClusterState, now_ms: u64) -> Option<u64> {
     let primary = state.node(state.myself().primary?);
     let since_ms = primary.contact.data_ms.max(primary.contact.pong_ms) + state.timeout_ms() * 3 / 2;
-    (primary.flags.has(NodeFlags::NO_ADDRESS) && !primary.has_failed() && now.ms >= since_ms).then_some(since_ms)
+    (primary.flags.has(NodeFlags::NO_ADDRESS) && !primary.has_failed() && now_ms >= since_ms).then_some(since_ms)
 }
 
 /// How long a replica may win with the votes that it has asked for.
-fn election_ms(state: &ClusterState) -> u64 {
+pub(super) fn election_ms(state: &ClusterState) -> u64 {
     (state.timeout_ms() * TIMEOUTS_PER_ELECTION).max(ELECTION_MIN_MS)
-}
-
-/// Tells siblings once how far this node is, now that its primary has failed and it acknowledges nothing more.
-fn give_last_word(machine: &mut Machine) {
-    let is_due = data::holds_acknowledgements(&machine.state);
-    if !std::mem::replace(&mut machine.failover.election.has_told, is_due) && is_due {
-        tell_siblings(machine);
-    }
-}
-
-fn tell_siblings(machine: &mut Machine) {
-    let primary = machine.state.myself().primary;
-    peers::broadcast_pong(machine, |machine, index| {
-        let node = machine.state.node(index);
-        node.is_replica() && node.primary == primary
-    });
-}
-
-/// Whoever has not been in step with the failed primary gives way to a sibling that has, and that stands.
-fn must_leave_it_to_sibling(machine: &Machine) -> bool {
-    let has_data = |rival: NodeIndex| {
-        let node = machine.state.node(rival);
-        let standing = &node.contact.standing;
-        !node.is_unreachable() && standing.offset > 0 && !standing.stands_back
-    };
-    machine.state.is_in_sync().is_none()
-        && machine.data.place_in_step(&machine.state).is_none()
-        && rivals(&machine.state).into_iter().any(has_data)
-}
-
-/// Siblings that could take over as well.
-pub fn rivals(state: &ClusterState) -> Vec<NodeIndex> {
-    let Some(primary) = state.myself().primary else { return Vec::new() };
-    let is_rival = |index: &NodeIndex| {
-        let node = state.node(*index);
-        *index != NodeIndex::MYSELF && !node.flags.has(NodeFlags::NO_FAILOVER)
-    };
-    state.replicas_of(primary).filter(is_rival).collect()
-}
-
-/// How many rivals have more data, and how many have as much and the smaller id.
-fn rank(machine: &Machine) -> (usize, usize) {
-    let (own, own_id) = (data::standing(machine).copy(data::lifecycle(machine)), machine.state.myself().id);
-    let (mut ahead, mut ties) = (0, 0);
-    for rival in rivals(&machine.state) {
-        let node = machine.state.node(rival);
-        if node.contact.standing.stands_back {
-            continue;
-        }
-        match node.contact.standing.copy(node.contact.lifecycle).compare(&own) {
-            Ordering::Greater => ahead += 1,
-            Ordering::Equal => ties += usize::from(node.id < own_id && !node.is_unreachable()),
-            Ordering::Less => {}
-        }
-    }
-    (ahead, ties)
 }
 
 /// How many other shards that have lost their primary ask for votes before this one. As each is served, the next has its turn.
@@ -378,195 +408,4 @@ fn shards_ahead(state: &ClusterState) -> usize {
 fn has_kin_voters(state: &ClusterState) -> bool {
     let mut voters = state.nodes().iter().filter(|node| state.is_voter(node));
     voters.all(|node| node.is_myself() || node.is_unreachable() || node.contact.is_kin)
-}
-
-/// Whether every sibling that answers has given its last word.
-fn has_all_last_words(state: &ClusterState) -> bool {
-    let mut rivals = rivals(state).into_iter().map(|rival| state.node(rival));
-    state.is_in_sync().is_some() || rivals.all(|node| node.is_unreachable() || node.contact.standing.is_last_word)
-}
-
-/// What this node waits from its decision to stand on, and its rank.
-fn turn(machine: &mut Machine, now: Now) -> (u64, usize) {
-    let (rank, ties) = rank(machine);
-    let heard_ms = has_all_last_words(&machine.state).then(|| machine.failover.election.heard_all_ms.unwrap_or(now.ms));
-    machine.failover.election.heard_all_ms = heard_ms;
-    let Election { scheduled_ms, patience_ms, .. } = machine.failover.election;
-    let base_ms = heard_ms.map_or(patience_ms, |heard_ms| patience_ms.min(heard_ms - scheduled_ms));
-    let siblings_ms = rank as u64 * RANK_DELAY_MS + ties as u64 * TIE_DELAY_MS;
-    (base_ms + siblings_ms + shards_ahead(&machine.state) as u64 * SHARD_DELAY_MS, rank)
-}
-
-fn schedule(machine: &mut Machine, now: Now, is_ordered: bool) {
-    let is_first = machine.failover.election.begins_ms.is_none();
-    machine.failover.election = Election {
-        scheduled_ms: now.ms,
-        patience_ms: PATIENCE_MS + machine.random.below(PATIENCE_SPREAD_MS),
-        said: machine.failover.election.said,
-        has_told: machine.failover.election.has_told,
-        ..Election::default()
-    };
-    let (delay_ms, rank) = if is_ordered { (0, 0) } else { turn(machine, now) };
-    (machine.failover.election.begins_ms, machine.failover.election.rank) = (Some(now.ms + delay_ms), rank);
-    tracing::info!(
-        "Start of election delayed for {delay_ms} milliseconds (rank #{rank}, offset {}).{}",
-        data::standing(machine).offset,
-        if rank == 0 && !is_ordered { " This is the best ranked replica." } else { "" }
-    );
-    if !is_first {
-        // What they were told before may have been lost.
-        tell_siblings(machine);
-    }
-}
-
-/// Siblings have told how far they are, or do not answer any more.
-fn reconsider_turn(machine: &mut Machine, now: Now) {
-    let (delay_ms, rank) = turn(machine, now);
-    machine.failover.election.begins_ms = Some(machine.failover.election.scheduled_ms + delay_ms);
-    if std::mem::replace(&mut machine.failover.election.rank, rank) != rank {
-        tracing::info!("Replica rank updated to #{rank}, the delay is {delay_ms} milliseconds now.");
-    }
-}
-
-fn ask_for_votes(machine: &mut Machine, now: Now, is_ordered: bool) {
-    storing::pledge(machine);
-    machine.state.current_epoch = machine.state.current_epoch.of_election();
-    machine.failover.election.epoch = machine.state.current_epoch;
-    (machine.failover.election.votes, machine.failover.election.has_own_vote) = (Vec::new(), false);
-    let wait_ms = RENEW_MS << machine.failover.election.rounds.min(10);
-    machine.failover.election.renews_ms = now.ms + wait_ms + machine.random.below(wait_ms);
-    machine.failover.election.rounds += 1;
-    tracing::info!("Starting a failover election for epoch {}.", machine.failover.election.epoch);
-    send_request(machine, now, is_ordered);
-}
-
-fn send_request(machine: &mut Machine, now: Now, is_ordered: bool) {
-    machine.failover.election.asked_ms = Some(now.ms);
-    let header =
-        Header { is_ordered: is_ordered || displaced_ms(&machine.state, now).is_some(), ..peers::header(machine) };
-    peers::broadcast(machine, &Message { header, body: Body::VoteRequest }, |_, _| true);
-}
-
-fn win(machine: &mut Machine, now: Now) {
-    if !machine.storing.must_save() && !machine.storing.intends(&Intention::Win) {
-        tracing::info!("Enough votes for epoch {}. Saving the new role.", machine.failover.election.epoch);
-    }
-    if !machine.storing.may_carry_out(Intention::Win) {
-        return;
-    }
-    tracing::info!("Failover election won: I'm the new master.");
-    // A set that its primary was about to enter must not count on data that this node changes from now on.
-    in_sync::renew_copy(machine);
-    let epoch = machine.failover.election.epoch;
-    let myself = machine.state.myself_mut();
-    if myself.config_epoch < epoch {
-        myself.config_epoch = epoch;
-        tracing::info!("configEpoch set to {epoch} after successful failover");
-    }
-    ownership::replace_primary(machine, now);
-}
-
-// ---- votes of this node ---------------------------------------------------------------------------------------------
-
-/// A replica asks this node for its vote.
-pub fn consider_vote(machine: &mut Machine, now: Now, link: LinkId, sender: NodeIndex, header: &Header) {
-    if !machine.state.votes() {
-        return;
-    }
-    if let Err(reason) = may_vote(machine, now, sender, header) {
-        let node = machine.state.node(sender);
-        tracing::warn!("Failover auth denied to {} ({}): {reason}", node.id, node.log_name());
-        // If its claims are out of date, its next request has the right ones.
-        return ownership::correct(machine, link, sender, header);
-    }
-    storing::pledge(machine);
-    machine.state.last_vote_epoch = machine.state.current_epoch;
-    back(&mut machine.state, now, sender, header.is_ordered);
-    if machine.failover.election.asked_ms.is_some() && machine.state.myself().is_replica() {
-        machine.failover.forget_election();
-    }
-    let node = machine.state.node(sender);
-    let epoch = machine.state.current_epoch;
-    tracing::info!("Failover auth granted to {} ({}) for epoch {epoch}", node.id, node.log_name());
-    peers::send_to(machine, sender, Body::Vote);
-}
-
-/// This node has voted for a replica: its siblings get no vote until it has taken over, or can do so no more. If two were elected one
-/// after the other, what the first had written would be lost.
-fn back(state: &mut ClusterState, now: Now, candidate: NodeIndex, is_ordered: bool) {
-    let lasts_ms = if is_ordered { state.settings.manual_failover_ms } else { election_ms(state) };
-    let backed_until_ms = &mut state.node_mut(candidate).contact.backed_until_ms;
-    // Who was not ordered may ask again and again without success: its siblings have their turn all the same.
-    if is_ordered || *backed_until_ms <= now.ms {
-        *backed_until_ms = (now.ms + lasts_ms).max(*backed_until_ms);
-    }
-}
-
-/// How long the siblings of a replica may still take over with this node's vote. With an in-sync set the map lets only
-/// one of them take over, so a candidate that cannot win holds nobody up.
-fn siblings_backed_ms(state: &ClusterState, now: Now, candidate: NodeIndex) -> u64 {
-    if state.map().shard(&state.node(candidate).shard).is_some() {
-        return 0;
-    }
-    let primary = state.node(candidate).primary;
-    let is_sibling = |node: &ClusterNode| node.is_replica() && node.primary == primary;
-    let siblings = state.indexes().filter(|index| *index != candidate && is_sibling(state.node(*index)));
-    let left_ms = siblings.map(|sibling| state.node(sibling).contact.backed_until_ms.saturating_sub(now.ms));
-    left_ms.max().unwrap_or(0)
-}
-
-fn may_vote(machine: &Machine, now: Now, sender: NodeIndex, header: &Header) -> Result<(), String> {
-    let current = machine.state.current_epoch;
-    if header.current_epoch < current {
-        return Err(format!("reqEpoch ({}) < curEpoch({current})", header.current_epoch));
-    }
-    if machine.state.last_vote_epoch >= current {
-        return Err(format!("already voted for epoch {current}"));
-    }
-    let node = machine.state.node(sender);
-    if node.is_primary() {
-        return Err("it is a master node".to_owned());
-    }
-    let map = machine.state.map();
-    if (map.is_on() || map.is_group()) && node.contact.sync.is_none_or(|sync| sync.version < map.version) {
-        return Err("it does not know the latest shard map".to_owned());
-    }
-    match node.primary {
-        Some(primary) => machine.failover.may_replace(&machine.state, primary, header)?,
-        // This node has joined after that primary had lost its address, so nobody has introduced the two.
-        None if are_unserved(&machine.state, &header.slots) => {}
-        None => return Err("I don't know its master".to_owned()),
-    }
-    if !header.is_ordered && is_better_candidate(machine, now, node) {
-        return Err("I stand for election myself, and rank higher".to_owned());
-    }
-    let left_ms = siblings_backed_ms(&machine.state, now, sender);
-    if left_ms > 0 {
-        return Err(format!("can't vote about this master before {left_ms} milliseconds"));
-    }
-    if machine.state.governs_any(&header.slots) {
-        return Ok(());
-    }
-    let newer = header.slots.iter().find_map(|slot| {
-        let owner = machine.state.node(machine.state.owner(slot)?);
-        let is_newer = owner.config_epoch > header.config_epoch && !machine.state.unclaimed.contains(slot);
-        is_newer.then_some((slot, owner.config_epoch))
-    });
-    match newer {
-        Some((slot, epoch)) => Err(format!("slot {slot} epoch ({epoch}) > reqEpoch ({})", header.config_epoch)),
-        None => Ok(()),
-    }
-}
-
-/// Whether this voter asks for votes too, and has more data than its rival, or as much and the smaller id.
-fn is_better_candidate(machine: &Machine, now: Now, rival: &ClusterNode) -> bool {
-    let (own, other) =
-        (data::standing(machine).copy(data::lifecycle(machine)), rival.contact.standing.copy(rival.contact.lifecycle));
-    let is_asking = machine.failover.election.asked_ms.is_some_and(|asked_ms| now.ms < asked_ms + RENEW_MS);
-    is_asking && own.compare(&other).then(rival.id.cmp(&machine.state.myself().id)).is_gt()
-}
-
-/// Whether these are slots, and none of them has an owner.
-fn are_unserved(state: &ClusterState, slots: &SlotSet) -> bool {
-    !slots.is_empty() && slots.iter().all(|slot| state.owner(slot).is_none())
 }

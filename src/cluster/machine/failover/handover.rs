@@ -9,7 +9,7 @@
 //! stream.
 
 use super::manual_failover::FailoverKind;
-use super::{Failover, manual_failover, recovery};
+use super::{Failover, manual_failover, steps};
 use crate::base::hex::HexId;
 use crate::base::leadership::Condition;
 use crate::cluster::machine::{Machine, Now, peers};
@@ -83,7 +83,7 @@ pub fn ask_to_take_over(machine: &mut Machine, replica: Option<HexId>) {
 /// the slots for unassigned, and refuse its clients until the successor's own packet arrives.
 pub fn announce_successor(machine: &mut Machine, now: Now, successor: NodeIndex) {
     machine.failover.handover.replaced_ms = Some(now.ms);
-    recovery::end_recovery(machine);
+    steps::end_recovery(machine);
     let node = machine.state.node(successor);
     let Some(slots) =
         node.slots.clone().filter(|_| machine.ownership.has_handed_over() || machine.failover.is_leaving())

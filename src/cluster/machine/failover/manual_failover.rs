@@ -249,7 +249,11 @@ pub fn tend_manual_failover(machine: &mut Machine, now: Now) {
         *pause = Pause::Expired(Round { since_ms: now.ms, is_second: false });
         *ends_ms = now.ms + machine.state.settings.manual_failover_ms;
         // The replica was pinged with each tick, and a late pong must not count as its answer.
-        return machine.state.find(replica).into_iter().for_each(|index| peers::ping_anew(machine, now, index));
+        return machine
+            .state
+            .find(replica)
+            .into_iter()
+            .for_each(|index| peers::ping_anew(&mut machine.peers_scope(), now, index));
     }
     let ends_ms = *ends_ms;
     if let Part::Primary { replica, pause: Pause::Expired(round) } = *part {

@@ -1,6 +1,6 @@
 //! The part `failover`: when a replica takes its primary's place.
 //!
-//! That follows a failure (`election`), an order (`manual_failover`), a shutdown (`handover`), a restart without the latest
+//! That follows a failure (`election`, `votes`), an order (`manual_failover`), a shutdown (`handover`), a restart without the latest
 //! data (`recovery`), or a primary that cannot serve (`failing_disk`, `step_down`). This part only decides. `ownership` changes the roles and the owners.
 
 mod election;
@@ -10,11 +10,12 @@ mod manual_failover;
 mod orders;
 mod recovery;
 mod step_down;
+mod steps;
+mod votes;
 
 pub use handover::Heir;
 pub use manual_failover::FailoverKind;
 
-pub(super) use election::{consider_vote, rivals, tend_election};
 pub(super) use failing_disk::{handle_takeover_order, tick_failing_disk};
 pub(super) use handover::{
     announce_successor, ask_to_take_over, handle_takeover_request, heir, may_take_over, set_leaving, tick_handover,
@@ -23,14 +24,18 @@ pub(super) use manual_failover::{
     ask_to_hand_over, begin_handing_over, end_manual_failover, is_paused_place_reached, note_paused_place,
     tend_manual_failover, writes_are_held,
 };
-pub(super) use recovery::{
-    begin_recovery, end_recovery, has_data_of_shard, look_for_newer_data, reason_against_replicas, tick_recovery,
-};
 pub(super) use step_down::tick_step_down;
+pub(super) use steps::{
+    begin_recovery, consider_vote, end_recovery, has_data_of_shard, look_for_newer_data, reason_against_replicas,
+    tend_election, tick_recovery,
+};
 
 #[cfg(test)]
 pub(super) use manual_failover::begin_manual_failover;
 
+use crate::cluster::message::Header;
+use crate::cluster::node::{Epoch, NodeIndex};
+use crate::cluster::state::ClusterState;
 use election::Election;
 use failing_disk::FailingDisk;
 use handover::Handover;
@@ -89,6 +94,30 @@ impl Failover {
     /// Whether this replica has the votes of an election, and waits for the shard map.
     pub(super) fn is_elected(&self) -> bool {
         self.is_elected
+    }
+
+    pub(super) fn forget_election(&mut self) {
+        self.election = Election::default();
+    }
+
+    /// The epoch of the election for which this node has enough votes.
+    pub(super) fn won_epoch(&self, state: &ClusterState) -> Option<Epoch> {
+        self.election.is_won(state).then(|| self.election.epoch())
+    }
+
+    /// A node has voted for this one.
+    pub(super) fn count_vote(&mut self, state: &ClusterState, sender: NodeIndex, header: &Header) {
+        self.election.count_vote(state, sender, header.current_epoch);
+    }
+
+    /// Whether this primary waits for a replica that may have newer data. No replica may copy it meanwhile.
+    pub(super) fn has_lost_data(&self, state: &ClusterState) -> bool {
+        self.recovery.is_some() || state.own_set().is_some_and(|shard| shard.primary() != state.own_member())
+    }
+
+    /// Whether this primary holds its writes for a successor, or is shutting down.
+    pub(super) fn is_about_to_leave(&self, state: &ClusterState) -> bool {
+        state.myself().is_primary() && (self.holds_writes || self.is_leaving())
     }
 
     pub(super) fn forget_win(&mut self) {

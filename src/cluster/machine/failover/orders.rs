@@ -26,7 +26,7 @@ impl Machine {
             return Err(FailoverRefusal::NeedsVoters);
         }
         // After an ordered failover the replica has everything. It joins the set while it catches up.
-        if kind == FailoverKind::Force && self.state.is_in_sync() == Some(false) {
+        if kind == FailoverKind::Force && self.state.has_all_writes() == Some(false) {
             return Err(FailoverRefusal::NotInSync);
         }
         manual_failover::begin_manual_failover(self, now, kind);
@@ -43,7 +43,7 @@ impl Machine {
         }
         let is_replica = self.state.myself().is_replica();
         if !self.state.map().is_on()
-            || kind == FailoverKind::Force && is_replica && self.state.is_in_sync() != Some(false)
+            || kind == FailoverKind::Force && is_replica && self.state.has_all_writes() != Some(false)
         {
             return self.fail_over(now, kind);
         }

@@ -6,7 +6,7 @@
 //!
 //! A promise outlasts a restart, also one with a shorter node timeout: nodes.conf has its length before it is given.
 
-use super::SyncState;
+use super::{SyncState, reserves};
 use crate::base::hex::HexId;
 use crate::base::member::{CopyId, Member};
 use crate::cluster::machine::{LinkId, Machine, Now, peers, storing};
@@ -30,7 +30,7 @@ pub(super) struct Promises {
 
 impl Promises {
     /// `None` stands for a primary that is not known.
-    fn add(&mut self, primary: Option<HexId>, until_ms: u64) {
+    pub fn add(&mut self, primary: Option<HexId>, until_ms: u64) {
         match self.given.iter_mut().find(|(other, _)| *other == primary) {
             Some((_, earlier_ms)) => *earlier_ms = until_ms.max(*earlier_ms),
             None => self.given.push((primary, until_ms)),
@@ -45,7 +45,7 @@ impl Promises {
 impl SyncState {
     /// This process has started. Its predecessor may have given a lease, also to a primary that it has replaced since.
     pub fn assume_promise(&mut self, state: &ClusterState, now: Now) {
-        let until_ms = now.ms + promise_ms(state).max(state.sync.lease_ms);
+        let until_ms = now.ms + longest_promise_ms(state);
         if state.map().is_on() && state.myself().is_replica() {
             self.promises.add(state.primary_id(), until_ms);
         }
@@ -57,7 +57,7 @@ impl SyncState {
     pub fn take_lease(&mut self, granter: Member, asked_ms: u64, for_ms: u64) {
         for follower in self.followers.iter_mut().filter(|follower| follower.member.node == granter.node) {
             follower.is_failing |= follower.member != granter;
-            follower.granted_ms = follower.granted_ms.max(asked_ms);
+            (follower.granted_ms, follower.lease_ms) = (follower.granted_ms.max(asked_ms), for_ms);
             follower.lease_until_ms = follower.lease_until_ms.max(asked_ms.saturating_add(for_ms / 10 * 9));
         }
     }
@@ -74,6 +74,11 @@ impl SyncState {
 
 fn promise_ms(state: &ClusterState) -> u64 {
     state.timeout_ms().max(TIMEOUT_MIN_MS)
+}
+
+/// No lease that this node has granted, and that its primary may still count on, is longer.
+pub(super) fn longest_promise_ms(state: &ClusterState) -> u64 {
+    promise_ms(state).max(state.sync.lease_ms)
 }
 
 /// How long a member may be silent or behind. It leaves the set before its lease ends, so that reads go on.
@@ -93,12 +98,18 @@ pub fn lease_until_ms(machine: &Machine, now_ms: u64) -> u64 {
         return 0;
     }
     let electable = machine.in_sync.followers.iter().filter(|follower| follower.may_be_elected());
-    electable.map(|follower| follower.lease_until_ms).min().unwrap_or(u64::MAX)
+    electable
+        .map(|follower| follower.lease_until_ms)
+        .fold(machine.in_sync.reserves.lease_until_ms(&machine.state), u64::min)
 }
 
 /// Keeps the length of leases in nodes.conf in line with the node timeout. It shrinks only when all longer promises have ended.
 pub(super) fn store_lease_length(machine: &mut Machine, now: Now) {
-    let (wanted_ms, promises) = (promise_ms(&machine.state), &mut machine.in_sync.promises);
+    let (state, promises) = (&machine.state, &mut machine.in_sync.promises);
+    // A primary counts on the last lease of a replica for as long as that may be its reserve.
+    let is_linked_member = state.is_in_sync() == Some(true) && machine.data.is_linked_to_primary();
+    let may_be_reserve = state.myself().is_replica() && state.has_all_writes() == Some(true) && !is_linked_member;
+    let wanted_ms = if may_be_reserve { longest_promise_ms(state) } else { promise_ms(state) };
     let lease_ms = &mut machine.state.sync.lease_ms;
     if wanted_ms > *lease_ms {
         *lease_ms = wanted_ms;
@@ -123,6 +134,23 @@ pub(super) fn ask_for_leases(machine: &mut Machine, now: Now) {
             follower.asked_ms = now.ms;
             peers::send(machine, link, Body::Sync(Box::new(SyncMessage::AskLease { asked_ms: now.ms, for_ms })));
         }
+    }
+}
+
+/// Asks the voters to confirm this primary's version of the map, while its set has reserves or is about to.
+pub(super) fn ask_for_confirmations(machine: &mut Machine, now: Now) {
+    let Machine { in_sync: SyncState { followers, reserves, .. }, state, .. } = machine;
+    let expects_reserve = !followers.is_empty() && followers.iter().all(|follower| follower.is_failing);
+    if !reserves.must_ask(state, now.ms, expects_reserve) {
+        return;
+    }
+    if reserves::can_confirm(state) {
+        reserves.count_answer(state, state.myself().id, now.ms);
+    }
+    let voters = state.map().voters().filter_map(|id| state.find(&id));
+    let asked: Vec<NodeIndex> = voters.filter(|index| reserves::knows_reserves(state.node(*index))).collect();
+    for voter in asked {
+        peers::send_to(machine, voter, Body::Sync(Box::new(SyncMessage::AskConfirmation(now.ms))));
     }
 }
 

@@ -7,20 +7,22 @@
 //! it is silent or behind      the primary proposes a set without it, and waits for it until that is chosen
 //! ```
 //!
-//! So a primary always waits for every replica that could be elected. `leases` lets it answer reads, and `map_moves` moves
-//! slots between sets. This part never changes the shard map: `consensus` asks it what to propose.
+//! So a primary always waits for every replica that could be elected. `leases` lets it answer reads, `reserves` keeps the last
+//! replica electable while it misses nothing, and `map_moves` moves slots between sets.
+//! This part never changes the shard map: `consensus` asks it what to propose.
 
 mod candidates;
+mod followers;
 mod leases;
 mod map_moves;
+mod reserves;
 mod status;
 
 pub use status::{SyncProgress, SyncStatus};
 
 pub(super) use leases::{copy_to_acknowledge, grant_lease, lease_until_ms};
+pub(super) use reserves::can_confirm;
 pub(super) use status::sync_status;
-
-use std::ops::Range;
 
 use super::{Machine, Now, consensus, ownership, storing};
 use crate::base::hex::HexId;
@@ -31,13 +33,10 @@ use crate::cluster::queries::is_up;
 use crate::cluster::state::ClusterState;
 use crate::cluster::sync::map::{Shard, ShardMap, Version};
 use candidates::Candidates;
+use followers::{Follower, Stage};
 use leases::Promises;
 use map_moves::Moves;
-
-/// A replica that has not joined although it keeps up is tried again after so many node timeouts.
-const REJOIN_TIMEOUTS: u64 = 1;
-/// A member that is shutting down, or whose connections have all closed, may hold writes back for so long.
-const DEPARTURE_WAIT_MS: u64 = 200;
+use reserves::{Reserve, Reserves};
 
 /// What this node knows of the mode beside nodes.conf.
 #[derive(Clone, Debug, Default)]
@@ -55,6 +54,9 @@ pub(super) struct SyncState {
     is_serving: bool,
     /// Where the replication stream ended at the last tick.
     last_end: u64,
+    /// The same without the last pings.
+    data_end: u64,
+    reserves: Reserves,
     /// Since when this primary could have entered its first set, in monotonic milliseconds.
     ready_since_ms: Option<u64>,
     candidates: Candidates,
@@ -90,6 +92,36 @@ impl SyncState {
     /// The replicas that must have a write before this primary answers it.
     pub(super) fn awaited_members(&self) -> impl Iterator<Item = Member> {
         self.followers.iter().map(|follower| follower.member)
+    }
+
+    /// Whether a reserve may lack writes of a stream that ends at this offset. The primary must acknowledge none then.
+    pub(super) fn is_reserve_behind(&self, state: &ClusterState, data_end: u64) -> bool {
+        self.reserves.is_any_behind(state, data_end)
+    }
+
+    /// Notes where the replication stream ends without its last pings.
+    pub(super) fn note_data_end(&mut self, data_end: u64) {
+        self.data_end = data_end;
+    }
+
+    /// A voter with this node's version of the map has answered the question of `asked_ms`.
+    pub(super) fn count_confirmation(&mut self, state: &ClusterState, voter: HexId, asked_ms: u64) {
+        self.reserves.count_answer(state, voter, asked_ms);
+    }
+
+    /// The reserves that this primary's set may have once it is alone in it.
+    fn wanted_reserves(&self, state: &ClusterState, now_ms: u64) -> Vec<Member> {
+        let is_leaving = |follower: &&Follower| follower.stage == Stage::Member && !follower.has_other_data;
+        let leaving = self.followers.iter().filter(is_leaving).map(Follower::as_reserve);
+        let is_wanted = |Reserve { member, offset, lease_ms }: &Reserve| {
+            let node = state.find(&member.node).map(|index| state.node(index));
+            node.is_some_and(|node| node.shard == state.myself().shard && reserves::knows_reserves(node))
+                && *lease_ms > 0
+                && (state.settings.needs_replica || *offset >= self.data_end)
+        };
+        let are_possible = self.is_serving && self.reserves.are_possible(state, now_ms);
+        let all = leaving.chain(self.reserves.all(state).flatten()).filter(|_| are_possible);
+        all.filter(is_wanted).map(|reserve| reserve.member).collect()
     }
 
     /// Notes the kernel's id of this boot.
@@ -143,63 +175,6 @@ impl SyncState {
     }
 }
 
-/// A replica that this primary waits for.
-#[derive(Clone, Copy, Debug)]
-struct Follower {
-    member: Member,
-    stage: Stage,
-    /// The end of its lease, when the last one was asked for, and when the last one that it has granted was.
-    lease_until_ms: u64,
-    asked_ms: u64,
-    granted_ms: u64,
-    /// The offset that it must acknowledge next, and since when the stream has that.
-    target: (u64, u64),
-    /// The last offset that it has acknowledged, and since when it has not advanced although the stream has more.
-    offset: u64,
-    behind_since_ms: Option<u64>,
-    /// It is to leave the set.
-    is_failing: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    /// Writes up to this offset may have been acknowledged without it.
-    Joining(u64),
-    CaughtUp,
-    /// It is in a proposal for this version.
-    Proposed(Version),
-    Member,
-}
-
-impl Follower {
-    fn new(member: Member, stage: Stage, now: Now) -> Follower {
-        let target = (0, now.ms);
-        Follower {
-            member,
-            stage,
-            lease_until_ms: 0,
-            asked_ms: 0,
-            granted_ms: now.ms,
-            target,
-            offset: 0,
-            behind_since_ms: None,
-            is_failing: false,
-        }
-    }
-
-    /// `offset` is `None` without a link. The stream ends at `end`.
-    fn note_offset(&mut self, now: Now, offset: Option<u64>, end: u64) {
-        if let Some(offset) = offset.filter(|offset| *offset != self.offset) {
-            (self.offset, self.behind_since_ms) = (offset, None);
-        }
-        self.behind_since_ms = (self.offset < end).then(|| self.behind_since_ms.unwrap_or(now.ms));
-    }
-
-    fn may_be_elected(&self) -> bool {
-        matches!(self.stage, Stage::Proposed(_) | Stage::Member)
-    }
-}
-
 /// Why a node may not leave its shard in `replication-mode sync`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaveRefusal {
@@ -238,7 +213,7 @@ fn may_be_last_member(state: &ClusterState) -> bool {
     let is_sound =
         |node: &ClusterNode| node.is_connected && !node.is_unreachable() && !node.contact.lifecycle.has_lost_data;
     state.myself().is_replica()
-        && state.is_in_sync() == Some(true)
+        && state.has_all_writes() == Some(true)
         && state.leader_slots_count() > 0
         && !primary.is_some_and(is_sound)
 }
@@ -324,116 +299,19 @@ fn is_serving(machine: &Machine, now: Now) -> bool {
     machine.in_sync.is_serving && now.ms < leases::lease_until_ms(machine, now.ms)
 }
 
-// ---- followers ------------------------------------------------------------------------------------------------------
-
-/// Periodic work of a primary: judges its replicas by their links. The replication stream ends at `end`.
-pub(super) fn note_replicas(machine: &mut Machine, now: Now, end: u64, links: &[ReplicaFacts]) {
-    let last_end = std::mem::replace(&mut machine.in_sync.last_end, end);
-    if !may_have_followers(machine) {
-        return;
-    }
-    add_followers(machine, now, last_end..end, links);
-    let (patience_ms, timeout_ms) = (leases::patience_ms(&machine.state), machine.state.timeout_ms());
-    let own_shard = machine.state.myself().shard;
-    for follower in &mut machine.in_sync.followers {
-        // A replica whose machine has restarted may have left an old link behind.
-        let link = links.iter().rfind(|link| link.node == follower.member.node);
-        let safe = link.and_then(|link| link.safe);
-        let offset = safe.filter(|(copy, _)| *copy == follower.member.copy).map(|(_, offset)| offset);
-        if offset >= Some(follower.target.0) {
-            follower.target = (end, now.ms);
-        }
-        if matches!(follower.stage, Stage::Joining(needed) if offset >= Some(needed)) {
-            follower.stage = Stage::CaughtUp;
-        }
-        let has_other_data = safe.is_some() && offset.is_none() || link.is_some_and(|link| link.needs_snapshot);
-        let is_late = now.ms.saturating_sub(follower.target.1.min(follower.granted_ms)) > patience_ms;
-        if is_late && !follower.is_failing && safe.is_some() {
-            machine.in_sync.candidates.bar(follower.member.node, now.ms + timeout_ms * REJOIN_TIMEOUTS);
-        }
-        let node = machine.state.find(&follower.member.node).map(|index| machine.state.node(index));
-        let is_leaving = |node: &ClusterNode| node.contact.lifecycle.is_leaving || node.shard != own_shard;
-        let has_left = link.is_none() && node.is_some_and(is_leaving);
-        follower.note_offset(now, offset, end);
-        // While nothing is written, such a replica has all writes and stays electable.
-        let has_died = |node: &ClusterNode| link.is_none() && !node.is_connected && machine.in_sync.is_serving;
-        let is_departing = node.is_some_and(|node| is_leaving(node) || has_died(node));
-        let holds_writes = follower.behind_since_ms.is_some_and(|since_ms| now.ms >= since_ms + DEPARTURE_WAIT_MS);
-        follower.is_failing |= has_other_data || is_late || has_left || is_departing && holds_writes;
-    }
-}
-
-/// Begins to wait for the replicas that keep up. `written` is the part of the stream since the last call.
-fn add_followers(machine: &mut Machine, now: Now, written: Range<u64>, links: &[ReplicaFacts]) {
-    let Machine { in_sync: SyncState { followers, candidates, .. }, state, .. } = machine;
-    let is_awaited = |followers: &[Follower], member| followers.iter().any(|follower| follower.member == member);
-    let member_of = |link: &ReplicaFacts| link.safe.map(|(copy, _)| Member { node: link.node, copy });
-    candidates.expire(now.ms, |node| {
-        links.iter().filter_map(member_of).any(|member| member.node == node && !is_awaited(followers, member))
-    });
-    // An older link of the same replica has outdated facts.
-    let is_latest =
-        |(place, link): &(usize, &ReplicaFacts)| links[place + 1..].iter().all(|later| later.node != link.node);
-    for (_, link) in links.iter().enumerate().filter(is_latest) {
-        let (Some(member), Some((_, offset))) = (member_of(link), link.safe) else { continue };
-        let is_leaving = state.find(&link.node).is_some_and(|index| state.node(index).contact.lifecycle.is_leaving);
-        if is_awaited(followers, member) || candidates.is_barred(link.node) || is_leaving {
-            continue;
-        }
-        let delay_ms = candidates.steady_delay_ms(now.ms, link.node, offset, written.end);
-        let keeps_up = offset >= written.start || delay_ms.is_some_and(|ms| ms <= leases::patience_ms(state) / 2);
-        if keeps_up && is_available(state, &link.node) {
-            followers.push(Follower::new(member, Stage::Joining(written.end), now));
-        }
-    }
-}
-
 /// Whether nodes.conf says that this node has stopped normally, as one of several members of its set.
 pub(super) fn has_stopped_beside_others(state: &ClusterState) -> bool {
     state.sync.stopped_at.is_some() && state.shard_set().is_some_and(|shard| shard.members.len() > 1)
 }
 
-fn may_have_followers(machine: &Machine) -> bool {
+/// Whether this node leads a set, or may enter one.
+pub(super) fn may_have_followers(machine: &Machine) -> bool {
     let has_use = machine.state.myself().slots_count() > 0 || machine.in_sync.is_importing;
     let is_entitled = machine.state.own_set().is_some() || machine.state.shard_set().is_none() && has_use;
     machine.state.map().is_on()
         && machine.state.myself().is_primary()
         && is_entitled
         && !machine.failover.has_lost_data(&machine.state)
-}
-
-/// Whether a node is known, and answers.
-fn is_available(state: &ClusterState, id: &HexId) -> bool {
-    state.find(id).is_some_and(|index| !state.node(index).is_unreachable())
-}
-
-/// Brings the followers into line with the map: each member is one, and a failing replica that is none goes.
-fn update_followers(machine: &mut Machine, now: Now) {
-    if !may_have_followers(machine) {
-        // A primary that has lost its data stays in its term if the loss is accepted.
-        machine.in_sync.is_serving &= machine.state.own_set().is_some();
-        return machine.in_sync.followers.clear();
-    }
-    let version = machine.state.map().version;
-    let members = machine.state.own_set().map_or(Vec::new(), |shard| shard.members[1..].to_vec());
-    let mut followers = std::mem::take(&mut machine.in_sync.followers);
-    followers.retain_mut(|follower| {
-        follower.is_failing |= !is_available(&machine.state, &follower.member.node);
-        follower.stage = match follower.stage {
-            _ if members.contains(&follower.member) => Stage::Member,
-            Stage::Member => return false,
-            Stage::Proposed(proposed) if proposed <= version => Stage::CaughtUp,
-            stage => stage,
-        };
-        follower.may_be_elected() || !follower.is_failing
-    });
-    for member in members {
-        if followers.iter().all(|follower| follower.member != member) {
-            let is_failing = !is_available(&machine.state, &member.node);
-            followers.push(Follower { is_failing, ..Follower::new(member, Stage::Member, now) });
-        }
-    }
-    machine.in_sync.followers = followers;
 }
 
 // ---- the wanted set -------------------------------------------------------------------------------------------------
@@ -475,13 +353,16 @@ pub(super) fn wanted_set(machine: &Machine, now: Now, version: Version) -> Optio
     // Only a later version ends a proposal.
     let is_in_doubt = followers().any(|follower| matches!(follower.stage, Stage::Proposed(_)));
     let mut wanted = shard.clone();
-    if !is_same || is_in_doubt || machine.in_sync.fence.is_some() {
-        (wanted.members, wanted.version) = (members, version);
+    wanted.slots.extend(map_moves::takeable_slots(machine, now));
+    // A reserve lacks the keys of slots that come.
+    let is_alone = members.len() == 1 && wanted.slots == shard.slots;
+    let reserves = if is_alone { machine.in_sync.wanted_reserves(&machine.state, now.ms) } else { Vec::new() };
+    if !is_same || reserves != shard.reserves || is_in_doubt || machine.in_sync.fence.is_some() {
+        (wanted.members, wanted.reserves, wanted.version) = (members, reserves, version);
     }
     if shard.since_s == 0 && machine.in_sync.is_serving {
         wanted.since_s = now.unix.seconds() + 1;
     }
-    wanted.slots.extend(map_moves::takeable_slots(machine, now));
     (wanted != *shard).then_some(wanted)
 }
 
@@ -493,11 +374,14 @@ fn has_unsettled_slots(machine: &Machine) -> bool {
 }
 
 /// A map has been learned. Logs what it means for this primary's set.
-pub(super) fn note_new_set(machine: &mut Machine, before: &ShardMap) {
+pub(super) fn note_new_set(machine: &mut Machine, now: Now, before: &ShardMap) {
     let Some(shard) = machine.state.own_set() else { return };
     let old = before.shard(&shard.id);
     if old.is_none_or(|old| old.primary() != shard.primary()) {
         machine.consensus.end_override();
+    }
+    if let Some(old) = old.filter(|old| old.reserves.contains(&shard.primary())) {
+        machine.in_sync.promises.add(Some(old.primary().node), now.ms + leases::longest_promise_ms(&machine.state) + 1);
     }
     if old.is_none_or(|old| old.members != shard.members) {
         let ids: Vec<&str> = shard.members.iter().map(|member| member.node.as_str()).collect();
@@ -518,6 +402,8 @@ pub(super) fn tend_sync(machine: &mut Machine, now: Now) {
         leases::store_lease_length(machine, now);
     }
     follow_own_set(machine, now);
+    // A voter confirms nothing once it has accepted the version with the reserve.
+    leases::ask_for_confirmations(machine, now);
     consensus::tend_map(machine, now);
     // A single voter has chosen at once.
     follow_own_set(machine, now);
@@ -534,7 +420,8 @@ fn follow_own_set(machine: &mut Machine, now: Now) {
         (outlook.has_lost_data, outlook.is_unconfirmed) = (has_lost_data, is_unconfirmed);
         (machine.outbox.is_unjudged, machine.outbox.is_unpublished, machine.outbox.has_news) = (true, true, true);
     }
-    update_followers(machine, now);
+    let may_lead = may_have_followers(machine);
+    machine.in_sync.update_followers(&machine.state, may_lead, now);
 }
 
 /// Whether CLUSTER RESET may run. A last member may be reset, or no cluster could be taken apart.

@@ -90,7 +90,11 @@ pub fn sync_status(machine: &Machine) -> SyncStatus {
     };
     let members: Vec<HexId> = shard.members.iter().map(|member| member.node).collect();
     let state = match () {
-        () if !is_member && !members.iter().any(may_lead) => SyncProgress::NoMember,
+        () if machine.state.has_all_writes() != Some(true)
+            && !shard.electable().any(|member| may_lead(&member.node)) =>
+        {
+            SyncProgress::NoMember
+        }
         () if shard.since_s == 0 => SyncProgress::Pending(SyncDelay::Starting),
         () => SyncProgress::On,
     };

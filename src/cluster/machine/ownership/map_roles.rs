@@ -69,12 +69,12 @@ fn take_place_in(machine: &mut Machine, now: Now, shard: &Shard) {
             machine.state.myself_mut().config_epoch = epoch;
             roles::replace_primary(machine, now);
             // Its primary may have been forgotten.
-            roles::set_as_primary(machine, NodeIndex::MYSELF);
+            roles::set_as_primary(&mut machine.ownership_scope(), NodeIndex::MYSELF);
             machine.outbox.has_news = true;
         }
         Some(primary) if machine.state.leader_of(NodeIndex::MYSELF) != Some(primary) => {
-            roles::note_new_leader(machine, now, primary);
-            shards::set_shard(machine, primary, shard.id);
+            roles::note_new_leader(&mut machine.ownership_scope(), now, primary);
+            shards::set_shard(&mut machine.ownership_scope(), primary, shard.id);
             shard.slots.iter().for_each(|slot| machine.ownership.give_to(&mut machine.state, slot, primary));
             shards::follow_new_primary(machine, now, primary);
         }
@@ -86,8 +86,8 @@ fn take_place_in(machine: &mut Machine, now: Now, shard: &Shard) {
 fn assign_slots_of(machine: &mut Machine, now: Now, shard: &Shard) -> Option<NodeIndex> {
     let (primary, leader) = (machine.state.find(&shard.primary().node), machine.state.leader_of(NodeIndex::MYSELF));
     if let Some(primary) = primary {
-        roles::note_new_leader(machine, now, primary);
-        shards::set_shard(machine, primary, shard.id);
+        roles::note_new_leader(&mut machine.ownership_scope(), now, primary);
+        shards::set_shard(&mut machine.ownership_scope(), primary, shard.id);
     }
     let known = primary.and_then(|primary| machine.state.node(primary).slots.clone()).unwrap_or_default();
     let new = shard.slots.without(&known);

@@ -37,9 +37,10 @@ pub(super) use taken::{claim_beyond, resolve_doubts};
 
 use std::collections::BTreeMap;
 
-use super::{Action, Machine};
+use super::Action;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
+use crate::cluster::machine::scope::Scope;
 use crate::cluster::node::NodeIndex;
 use abandoned::Abandoned;
 use open_slots::Reported;
@@ -112,43 +113,42 @@ impl Ownership {
 }
 
 /// Keys of slots that now are another's. Where this node has become a replica, all its data are replaced anyway.
-pub(super) fn drop_lost_slots(machine: &mut Machine) {
-    let Some(slots) = machine.ownership.lost_slots.take() else { return };
-    let is_lost =
-        |slot: &Slot| machine.state.owner(*slot) != Some(NodeIndex::MYSELF) && !machine.state.is_importing(*slot);
+pub(super) fn drop_lost_slots(scope: &mut Scope<'_, Ownership>) {
+    let Some(slots) = scope.own.lost_slots.take() else { return };
+    let is_lost = |slot: &Slot| scope.state.owner(*slot) != Some(NodeIndex::MYSELF) && !scope.state.is_importing(*slot);
     let slots: SlotSet = slots.iter().filter(is_lost).collect();
-    if machine.state.myself().is_primary() && !slots.is_empty() {
-        machine.outbox.actions.push(Action::DropKeys(Box::new(slots)));
+    if scope.state.myself().is_primary() && !slots.is_empty() {
+        scope.outbox.actions.push(Action::DropKeys(Box::new(slots)));
     }
 }
 
 /// Copies whom this node should, or nobody.
-pub(super) fn follow_primary(machine: &mut Machine) {
-    let myself = machine.state.myself();
-    let wanted = match myself.primary.map(|primary| machine.state.node(primary)) {
+pub(super) fn follow_primary(scope: &mut Scope<'_, Ownership>) {
+    let myself = scope.state.myself();
+    let wanted = match myself.primary.map(|primary| scope.state.node(primary)) {
         Some(primary) => {
             // Without an address the last one is kept. If there is none, the node is a replica all the same.
-            let port = primary.address.port_for_replica(machine.state.settings.tls_replication);
-            let Some(port) = port.or(machine.ownership.following.is_none().then_some(0)) else { return };
+            let port = primary.address.port_for_replica(scope.state.settings.tls_replication);
+            let Some(port) = port.or(scope.own.following.is_none().then_some(0)) else { return };
             Some(Following { id: primary.id, ip: primary.address.ip.clone(), port })
         }
         None if myself.is_replica() => return,
         None => None,
     };
-    if wanted == machine.ownership.following {
+    if wanted == scope.own.following {
         return;
     }
-    machine.outbox.actions.push(match &wanted {
+    scope.outbox.actions.push(match &wanted {
         Some(Following { ip, port, .. }) => {
-            Action::Follow { ip: ip.clone(), port: *port, is_heir: machine.ownership.has_handed_over }
+            Action::Follow { ip: ip.clone(), port: *port, is_heir: scope.own.has_handed_over }
         }
         None => Action::Lead,
     });
-    machine.ownership.following = wanted;
+    scope.own.following = wanted;
 }
 
 /// Makes this node a primary without an election.
 #[cfg(test)]
-pub(super) fn promote_for_test(machine: &mut Machine) {
-    roles::set_as_primary(machine, NodeIndex::MYSELF);
+pub(super) fn promote_for_test(machine: &mut super::Machine) {
+    roles::set_as_primary(&mut machine.ownership_scope(), NodeIndex::MYSELF);
 }

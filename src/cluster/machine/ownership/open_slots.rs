@@ -10,6 +10,7 @@ use super::orders::SetSlot;
 use super::{Ownership, orders};
 use crate::base::hex::HexId;
 use crate::base::slot::Slot;
+use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::{Action, Machine, Now};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::slot_changes::SlotChanges;
@@ -65,18 +66,18 @@ pub(super) fn open_slot(state: &mut ClusterState, slot: Slot, form: SetSlot, par
 // ---- on a primary ---------------------------------------------------------------------------------------------------
 
 /// Reports to the replicas how the open slots have changed in this step.
-pub fn report_open_slots(machine: &mut Machine) {
-    let Reported { open: before, assigned: mut slots } = std::mem::take(&mut machine.ownership.reported);
-    if !machine.state.myself().is_primary() {
+pub fn report_open_slots(scope: &mut Scope<'_, Ownership>) {
+    let Reported { open: before, assigned: mut slots } = std::mem::take(&mut scope.own.reported);
+    if !scope.state.myself().is_primary() {
         return;
     }
-    let open: BTreeMap<Slot, SetSlot> = open_slots(&machine.state).into_iter().collect();
+    let open: BTreeMap<Slot, SetSlot> = open_slots(scope.state).into_iter().collect();
     let closed = before.iter().filter(|(slot, _)| !open.contains_key(slot));
-    slots.extend(closed.map(|(slot, form)| (*slot, end_of_move(&machine.state, *slot, *form))));
+    slots.extend(closed.map(|(slot, form)| (*slot, end_of_move(scope.state, *slot, *form))));
     slots.extend(open.iter().filter(|(slot, form)| before.get(slot) != Some(form)).map(|(slot, form)| (*slot, *form)));
-    machine.ownership.reported.open = open;
+    scope.own.reported.open = open;
     if !slots.is_empty() {
-        machine.outbox.actions.push(Action::ReportSlots(SlotChanges { is_whole_set: false, slots }));
+        scope.outbox.actions.push(Action::ReportSlots(SlotChanges { is_whole_set: false, slots }));
     }
 }
 

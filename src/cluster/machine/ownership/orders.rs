@@ -122,7 +122,7 @@ impl Machine {
         failover::end_manual_failover(self);
         self.failover.forget_election();
         self.ownership.close_all_slots(&mut self.state);
-        roles::set_as_primary(self, NodeIndex::MYSELF);
+        roles::set_as_primary(&mut self.ownership_scope(), NodeIndex::MYSELF);
         self.state.myself_mut().shard = HexId::random(&mut self.random);
         in_sync::renew_copy(self);
         self.outbox.actions.push(Action::DropKeys(Box::new(SlotSet::full())));
@@ -132,7 +132,7 @@ impl Machine {
     /// CLUSTER BUMPEPOCH. True when this node has a new epoch. Slots that were assigned before are to stay.
     pub fn order_epoch(&mut self, now: Now) -> bool {
         let bumped = bump_epoch(self);
-        taken::note_assigned(self, now);
+        taken::note_assigned(&mut self.ownership_scope(), now);
         bumped
     }
 

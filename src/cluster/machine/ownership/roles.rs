@@ -1,18 +1,20 @@
 //! Which node is a primary, and which primary each replica follows.
 
+use super::Ownership;
 use super::{shards, slots};
 use crate::base::slot::Slot;
-use crate::cluster::machine::{Action, Machine, Now, data, failover, storing};
+use crate::cluster::machine::scope::Scope;
+use crate::cluster::machine::{Action, Machine, Now, failover, in_sync, storing};
 use crate::cluster::message::Header;
 use crate::cluster::node::{NodeFlags, NodeIndex};
 
 /// Takes over the role that the sender of a ping or pong has.
 pub fn note_role(machine: &mut Machine, now: Now, sender: NodeIndex, header: &Header) {
-    let Some(primary) = header.primary else { return note_new_leader(machine, now, sender) };
+    let Some(primary) = header.primary else { return note_new_leader(&mut machine.ownership_scope(), now, sender) };
     machine.ownership.note_replica(&machine.state, sender);
     if machine.state.node(sender).is_primary() {
         machine.state.release_slots_of(sender);
-        set_as_replica(machine, sender);
+        set_as_replica(&mut machine.ownership_scope(), sender);
     }
     let Some(primary) = machine.state.find(&primary).filter(|primary| *primary != sender) else { return };
     if machine.state.node(sender).primary == Some(primary) {
@@ -24,20 +26,20 @@ pub fn note_role(machine: &mut Machine, now: Now, sender: NodeIndex, header: &He
         // The sender has left its shard, and any keys with it. ASK would send clients in a circle.
         machine.state.migrating_to.retain(|_, target| *target != sender);
     }
-    set_primary_of(machine, sender, primary);
+    set_primary_of(&mut machine.ownership_scope(), sender, primary);
     leave_sub_replica(machine, now);
 }
 
 /// A node is a primary, as it or another node says.
-pub(super) fn note_new_leader(machine: &mut Machine, now: Now, index: NodeIndex) {
-    if machine.state.node(index).is_replica() {
-        machine.state.node_mut(index).contact.leads_since_ms = Some(now.ms);
+pub(super) fn note_new_leader(scope: &mut Scope<'_, Ownership>, now: Now, index: NodeIndex) {
+    if scope.state.node(index).is_replica() {
+        scope.state.node_mut(index).contact.leads_since_ms = Some(now.ms);
     }
-    set_as_primary(machine, index);
+    set_as_primary(scope, index);
 }
 
-pub(super) fn set_as_primary(machine: &mut Machine, index: NodeIndex) {
-    let node = machine.state.node_mut(index);
+pub(super) fn set_as_primary(scope: &mut Scope<'_, Ownership>, index: NodeIndex) {
+    let node = scope.state.node_mut(index);
     node.contact.backed_until_ms = 0;
     if node.is_primary() && node.primary.is_none() {
         return;
@@ -46,23 +48,23 @@ pub(super) fn set_as_primary(machine: &mut Machine, index: NodeIndex) {
         node.flags = node.flags.and(NodeFlags::MIGRATE_TO);
     }
     node.flags = node.flags.without(NodeFlags::REPLICA).and(NodeFlags::PRIMARY);
-    machine.outbox.changed();
+    scope.outbox.changed();
 }
 
-fn set_as_replica(machine: &mut Machine, index: NodeIndex) {
-    let node = machine.state.node_mut(index);
+fn set_as_replica(scope: &mut Scope<'_, Ownership>, index: NodeIndex) {
+    let node = scope.state.node_mut(index);
     node.flags = node.flags.without(NodeFlags::PRIMARY.and(NodeFlags::MIGRATE_TO)).and(NodeFlags::REPLICA);
-    machine.outbox.changed();
+    scope.outbox.changed();
 }
 
 /// Puts a replica into a primary's shard. Other replicas may migrate to that primary when it has none left.
-fn set_primary_of(machine: &mut Machine, replica: NodeIndex, primary: NodeIndex) {
-    machine.state.node_mut(replica).primary = Some(primary);
-    let node = machine.state.node_mut(primary);
+fn set_primary_of(scope: &mut Scope<'_, Ownership>, replica: NodeIndex, primary: NodeIndex) {
+    scope.state.node_mut(replica).primary = Some(primary);
+    let node = scope.state.node_mut(primary);
     node.flags = node.flags.and(NodeFlags::MIGRATE_TO);
     let shard = node.shard;
-    shards::set_shard(machine, replica, shard);
-    machine.outbox.changed();
+    shards::set_shard(scope, replica, shard);
+    scope.outbox.changed();
 }
 
 /// This node, which has no slots, follows `primary` from now on.
@@ -71,15 +73,19 @@ pub fn become_replica_of(machine: &mut Machine, now: Now, primary: NodeIndex) {
     if !machine.state.is_one_shard(NodeIndex::MYSELF, primary) || !machine.state.node(primary).contact.is_kin {
         machine.ownership.close_all_slots(&mut machine.state);
     }
-    data::note_new_primary(machine, primary);
+    let is_of_another_shard = !machine.state.is_one_shard(NodeIndex::MYSELF, primary);
+    machine.data.note_new_primary(is_of_another_shard);
+    if is_of_another_shard {
+        in_sync::renew_copy(machine);
+    }
     machine.ownership.has_handed_over = machine.failover.has_paused_for(&machine.state.node(primary).id);
     if machine.state.myself().is_primary() {
         if machine.state.is_one_shard(NodeIndex::MYSELF, primary) {
             failover::announce_successor(machine, now, primary);
         }
-        set_as_replica(machine, NodeIndex::MYSELF);
+        set_as_replica(&mut machine.ownership_scope(), NodeIndex::MYSELF);
     }
-    set_primary_of(machine, NodeIndex::MYSELF, primary);
+    set_primary_of(&mut machine.ownership_scope(), NodeIndex::MYSELF, primary);
     machine.ownership.lost_slots = None;
     machine.ownership.taken.clear();
     failover::end_manual_failover(machine);
@@ -108,7 +114,7 @@ pub fn replace_primary(machine: &mut Machine, now: Now) {
     storing::keep_copy(machine);
     machine.ownership.note_replaced(&machine.state, now, primary);
     let slots = machine.state.node(primary).slots.clone();
-    note_new_leader(machine, now, NodeIndex::MYSELF);
+    note_new_leader(&mut machine.ownership_scope(), now, NodeIndex::MYSELF);
     for slot in slots.iter().flat_map(|slots| slots.iter()) {
         machine.ownership.inherit(&mut machine.state, slot);
         // The primary had it by then: that it was closed may not have come by the stream.
@@ -123,7 +129,7 @@ pub fn replace_primary(machine: &mut Machine, now: Now) {
 /// Claims all slots with a new epoch, without an election.
 pub fn lead_group(machine: &mut Machine) {
     slots::take_epoch(machine, machine.state.max_epoch().of_election());
-    set_as_primary(machine, NodeIndex::MYSELF);
+    set_as_primary(&mut machine.ownership_scope(), NodeIndex::MYSELF);
     Slot::all().for_each(|slot| machine.ownership.give_to(&mut machine.state, slot, NodeIndex::MYSELF));
     // `follow_primary` ends only the links that this machine has asked for, not one of `replicaof`.
     if !machine.ownership.is_following() && machine.data.has_upstream() {

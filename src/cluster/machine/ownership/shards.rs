@@ -3,9 +3,11 @@
 //! A shard is known by its id. A primary tells it, and its replicas are in the same shard. Only Redis 7.0 tells none, so
 //! its shards are inferred from roles and claims.
 
+use super::Ownership;
 use super::{grants, roles, slots};
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
+use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::{Machine, Now};
 use crate::cluster::message::Header;
 use crate::cluster::node::{ClusterNode, NodeIndex};
@@ -16,23 +18,23 @@ use crate::cluster::state::ClusterState;
 const SHARED_TIMEOUTS_MAX: u64 = 2;
 
 /// Puts a node and its replicas into a shard.
-pub(super) fn set_shard(machine: &mut Machine, index: NodeIndex, shard: HexId) {
-    if machine.state.node(index).shard == shard {
+pub(super) fn set_shard(scope: &mut Scope<'_, Ownership>, index: NodeIndex, shard: HexId) {
+    if scope.state.node(index).shard == shard {
         return;
     }
     // The replicas of a replica keep their shard until they follow another node: their data still belong to it.
-    if machine.state.node(index).is_primary() {
-        let replicas: Vec<_> = machine.state.replicas_of(index).collect();
-        replicas.into_iter().for_each(|replica| machine.state.node_mut(replica).shard = shard);
+    if scope.state.node(index).is_primary() {
+        let replicas: Vec<_> = scope.state.replicas_of(index).collect();
+        replicas.into_iter().for_each(|replica| scope.state.node_mut(replica).shard = shard);
     }
-    machine.state.node_mut(index).shard = shard;
-    machine.outbox.changed();
+    scope.state.node_mut(index).shard = shard;
+    scope.outbox.changed();
 }
 
 /// Notes the shard of a ping's sender, after its role and before its claims. `told` is the id in the ping, and
 /// `former_primary` the node that the sender followed before this ping.
 pub fn note_shard(
-    machine: &mut Machine,
+    scope: &mut Scope<'_, Ownership>,
     now: Now,
     sender: NodeIndex,
     former_primary: Option<NodeIndex>,
@@ -40,43 +42,43 @@ pub fn note_shard(
     told: Option<HexId>,
 ) {
     // Each node makes up its own id for a shard of Redis 7.0. The successor's id is then that of the whole shard.
-    if let Some((former, told)) = former_primary.zip(told).filter(|_| machine.state.node(sender).is_primary()) {
-        let node = machine.state.node(former);
+    if let Some((former, told)) = former_primary.zip(told).filter(|_| scope.state.node(sender).is_primary()) {
+        let node = scope.state.node(former);
         if !node.contact.takes_extensions && node.slots().is_some_and(|slots| slots.overlaps(&header.slots)) {
-            set_shard(machine, former, told);
+            set_shard(scope, former, told);
         }
     }
-    let node = machine.state.node(sender);
+    let node = scope.state.node(sender);
     let shard = match node.primary {
         // A new replica may not have heard its primary's id yet.
-        Some(primary) => Some(machine.state.node(primary).shard),
+        Some(primary) => Some(scope.state.node(primary).shard),
         None if told.is_some() || node.contact.takes_extensions || node.is_replica() => told,
-        None => infer_shard(machine, now, sender, former_primary, header),
+        None => infer_shard(scope, now, sender, former_primary, header),
     };
     if let Some(shard) = shard {
-        set_shard(machine, sender, shard);
+        set_shard(scope, sender, shard);
     }
 }
 
 /// The new shard of a primary that tells no id. If it claims exactly the slots of a primary that was away, it is
 /// that one's successor. If it was a replica and claims nothing, it has been reset.
 fn infer_shard(
-    machine: &mut Machine,
+    scope: &mut Scope<'_, Ownership>,
     now: Now,
     sender: NodeIndex,
     former_primary: Option<NodeIndex>,
     header: &Header,
 ) -> Option<HexId> {
-    if machine.state.node(sender).slots_count() > 0 {
+    if scope.state.node(sender).slots_count() > 0 {
         return None;
     }
     let Some(slot) = header.slots.iter().next() else {
-        return former_primary.map(|_| HexId::random(&mut machine.random));
+        return former_primary.map(|_| HexId::random(scope.random));
     };
-    let owner = machine.state.node(machine.state.owner(slot)?);
-    let was_away = owner.is_unreachable() || owner.is_myself() && machine.state.may_be_replaced(now.ms);
+    let owner = scope.state.node(scope.state.owner(slot)?);
+    let was_away = owner.is_unreachable() || owner.is_myself() && scope.state.may_be_replaced(now.ms);
     // The slots may have moved instead, and a successor would replace the keys that this shard has imported.
-    let has_other_keys = owner.shard == machine.state.myself().shard && slots::has_imported(&machine.state);
+    let has_other_keys = owner.shard == scope.state.myself().shard && slots::has_imported(scope.state);
     let has_taken_all = owner.slots() == Some(&*header.slots) && owner.config_epoch < header.config_epoch;
     (was_away && has_taken_all && !has_other_keys).then_some(owner.shard)
 }
@@ -178,7 +180,7 @@ pub fn leave_shared_shard(machine: &mut Machine, now: Now) {
     if now.ms - since_ms > machine.state.timeout_ms() * SHARED_TIMEOUTS_MAX {
         let shard = HexId::random(&mut machine.random);
         tracing::info!("Another primary serves slots under this node's shard id. The new id is {shard}");
-        set_shard(machine, NodeIndex::MYSELF, shard);
+        set_shard(&mut machine.ownership_scope(), NodeIndex::MYSELF, shard);
         machine.outbox.has_news = true;
     }
 }

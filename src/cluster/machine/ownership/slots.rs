@@ -249,7 +249,7 @@ pub fn hear_update(machine: &mut Machine, now: Now, id: HexId, epoch: Epoch, slo
     if node.config_epoch >= epoch || machine.state.governs_any(slots) {
         return;
     }
-    roles::note_new_leader(machine, now, index);
+    roles::note_new_leader(&mut machine.ownership_scope(), now, index);
     machine.state.node_mut(index).config_epoch = epoch;
     machine.outbox.changed();
     take_claims(machine, now, index, epoch, slots);

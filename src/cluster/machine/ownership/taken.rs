@@ -25,6 +25,7 @@ use crate::base::leadership::HistoryMark;
 use crate::base::slot::{Slot, SlotSet};
 use crate::base::sorting::CompactSort;
 use crate::base::sparse::Sparse;
+use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::storing::Intention;
 use crate::cluster::machine::{LinkId, Machine, Now, peers};
 use crate::cluster::message::{Extensions, OrderedSlots};
@@ -324,18 +325,17 @@ impl Ownership {
 }
 
 /// BUMPEPOCH: slots that were assigned before are to stay.
-pub(super) fn note_assigned(machine: &mut Machine, now: Now) {
-    let epoch = machine.state.myself().config_epoch;
-    let before = std::mem::take(&mut machine.ownership.taken.assigned_before);
-    let latest = std::mem::take(&mut machine.ownership.taken.assigned);
+pub(super) fn note_assigned(scope: &mut Scope<'_, Ownership>, now: Now) {
+    let epoch = scope.state.myself().config_epoch;
+    let before = std::mem::take(&mut scope.own.taken.assigned_before);
+    let latest = std::mem::take(&mut scope.own.taken.assigned);
     let assigned = before.iter().flat_map(|(_, slots)| slots.iter()).chain(latest.iter());
-    let is_to_stay =
-        |slot: &Slot| !machine.ownership.is_granted(*slot) && !machine.state.migrating_to.contains_key(slot);
+    let is_to_stay = |slot: &Slot| !scope.own.is_granted(*slot) && !scope.state.migrating_to.contains_key(slot);
     let slots: Vec<Slot> = assigned.filter(is_to_stay).collect();
     // Others must hear of the order from this node: an UPDATE of a third one does not mention it.
-    machine.outbox.has_news |= !slots.is_empty();
+    scope.outbox.has_news |= !slots.is_empty();
     for slot in slots {
-        machine.ownership.taken.by_order.insert(slot, Taken::new(None, now, epoch));
+        scope.own.taken.by_order.insert(slot, Taken::new(None, now, epoch));
     }
 }
 
@@ -347,7 +347,7 @@ pub(super) fn ask_claimant(machine: &mut Machine, now: Now, index: NodeIndex, sl
     if slots.iter().all(is_asked) {
         return;
     }
-    peers::ping_anew(machine, now, index);
+    peers::ping_anew(&mut machine.peers_scope(), now, index);
     let first_link = machine.state.node(index).contact.link.unwrap_or(machine.peers.next_link_id());
     machine.ownership.taken.doubts.extend(slots.iter().map(|slot| (*slot, Doubt { claimant, first_link })));
 }

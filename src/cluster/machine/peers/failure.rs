@@ -8,7 +8,9 @@
 //! Redis gossips suspicions with the next pings, which takes up to half the node timeout. Here whoever suspects a primary tells its
 //! replicas at once: they count the reports themselves, and they are the ones who act on it.
 
+use super::Peers;
 use super::{grace, sending};
+use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::{Machine, Now};
 use crate::cluster::message::{Body, Message};
 use crate::cluster::node::{NodeFlags, NodeIndex};
@@ -87,19 +89,19 @@ pub(super) fn fail_if_agreed(machine: &mut Machine, now: Now, index: NodeIndex) 
     }
     let id = node.id;
     tracing::info!("Marking node {id} ({}) as failing (quorum reached).", node.log_name());
-    set_failed(machine, now, index);
+    set_failed(&mut machine.peers_scope(), now, index);
     let message = Message { header: sending::header(machine), body: Body::Fail(id) };
     sending::broadcast(machine, &message, |_, _| true);
 }
 
 /// Declares a silent node failing that has no address, no slots and no replicas. No failover depends on that. And there
 /// may never be a majority, because other nodes do not learn of a node without an address.
-pub(super) fn fail_if_unused(machine: &mut Machine, now: Now, index: NodeIndex) {
-    let node = machine.state.node(index);
+pub(super) fn fail_if_unused(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
+    let node = scope.state.node(index);
     let is_lost = node.flags.has(NodeFlags::PFAIL) && node.flags.has(NodeFlags::NO_ADDRESS);
-    if is_lost && node.slots_count() == 0 && machine.state.replicas_of(index).next().is_none() {
+    if is_lost && node.slots_count() == 0 && scope.state.replicas_of(index).next().is_none() {
         tracing::info!("Marking node {} as failing: it has no address, no slots and no replicas.", node.id);
-        set_failed(machine, now, index);
+        set_failed(scope, now, index);
     }
 }
 
@@ -114,11 +116,11 @@ fn count_failures(state: &ClusterState, now: Now, index: NodeIndex) -> usize {
     state.node(index).contact.reports.iter().filter(counts).count()
 }
 
-fn set_failed(machine: &mut Machine, now: Now, index: NodeIndex) {
-    let node = machine.state.node_mut(index);
+fn set_failed(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
+    let node = scope.state.node_mut(index);
     node.flags = node.flags.without(NodeFlags::PFAIL).and(NodeFlags::FAIL);
     node.contact.failed_ms = now.ms;
-    machine.outbox.changed();
+    scope.outbox.changed();
 }
 
 /// A member says that a majority finds this node failing, or that it has failed itself.
@@ -134,12 +136,12 @@ pub fn hear_failure(machine: &mut Machine, now: Now, sender: NodeIndex, failing:
     }
     let by = machine.state.node(sender);
     tracing::info!("FAIL message received from {} ({}) about {} ({})", by.id, by.log_name(), node.id, node.log_name());
-    set_failed(machine, now, failing);
+    set_failed(&mut machine.peers_scope(), now, failing);
 }
 
 /// A node has answered.
-pub(super) fn note_pong(machine: &mut Machine, now: Now, index: NodeIndex) {
-    let node = machine.state.node_mut(index);
+pub(super) fn note_pong(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
+    let node = scope.state.node_mut(index);
     (node.contact.pong_ms, node.pong_received) = (now.ms, now.unix);
     if let Some(sent_ms) = node.contact.ping_sent_ms.take() {
         node.contact.answered_ms = sent_ms;
@@ -147,23 +149,21 @@ pub(super) fn note_pong(machine: &mut Machine, now: Now, index: NodeIndex) {
     node.ping_sent.0 = 0;
     if node.flags.has(NodeFlags::PFAIL) {
         node.flags = node.flags.without(NodeFlags::PFAIL);
-        machine.outbox.changed();
+        scope.outbox.changed();
     } else if node.has_failed() {
-        undo_failure_if_due(machine, now, index);
+        undo_failure_if_due(scope, now, index);
     }
 }
 
 /// A node that failed answers again. A primary with slots may be about to be replaced: it stays failed until that is unlikely.
-fn undo_failure_if_due(machine: &mut Machine, now: Now, index: NodeIndex) {
+fn undo_failure_if_due(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     // Its replicas may reach a primary that is cut off from the others. They are needed as long as a majority says so; and nobody
     // counts what they say themselves, so that this ends.
-    if machine.state.myself().primary == Some(index)
-        && count_failures(&machine.state, now, index) >= machine.state.quorum()
-    {
+    if scope.state.myself().primary == Some(index) && count_failures(scope.state, now, index) >= scope.state.quorum() {
         return;
     }
-    let undo_ms = machine.state.timeout_ms() * UNDO_AFTER;
-    let node = machine.state.node_mut(index);
+    let undo_ms = scope.state.timeout_ms() * UNDO_AFTER;
+    let node = scope.state.node_mut(index);
     let is_missed = node.is_primary() && node.slots_count() > 0;
     if is_missed && now.ms.saturating_sub(node.contact.failed_ms) <= undo_ms {
         return;
@@ -175,5 +175,5 @@ fn undo_failure_if_due(machine: &mut Machine, now: Now, index: NodeIndex) {
     };
     tracing::info!("Clear FAIL state for node {} ({}): {why}.", node.id, node.log_name());
     node.flags = node.flags.without(NodeFlags::FAIL);
-    machine.outbox.changed();
+    scope.outbox.changed();
 }

@@ -1,7 +1,9 @@
 //! Faults of the bus that tests cause with DEBUG.
 
+use super::Peers;
 use super::links;
 use crate::base::hex::HexId;
+use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::{LinkId, Machine};
 use crate::cluster::message::Body;
 
@@ -37,20 +39,20 @@ impl Machine {
         let Some(index) = self.state.find(id) else { return false };
         let contact = &self.state.node(index).contact;
         let links = [contact.link.filter(|_| to), contact.inbound.filter(|_| from)];
-        links.into_iter().flatten().for_each(|link| links::close(self, link));
+        links.into_iter().flatten().for_each(|link| links::close(&mut self.peers_scope(), link));
         true
     }
 }
 
 /// Applies the packet filter. Returns true if the packet is dropped.
-pub(super) fn drop_packet(machine: &mut Machine, link: LinkId, body: &Body) -> bool {
-    let is_dropped = match machine.peers.faults.dropped {
+pub(super) fn drop_packet(scope: &mut Scope<'_, Peers>, link: LinkId, body: &Body) -> bool {
+    let is_dropped = match scope.own.faults.dropped {
         PacketFilter::None => false,
         PacketFilter::Kind(number) => body.kind().is_some_and(|kind| kind as u16 == number),
         PacketFilter::All => true,
     };
-    if is_dropped && machine.peers.faults.closes_link_on_drop {
-        links::close(machine, link);
+    if is_dropped && scope.own.faults.closes_link_on_drop {
+        links::close(scope, link);
     }
     is_dropped
 }

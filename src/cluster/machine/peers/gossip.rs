@@ -1,8 +1,10 @@
 //! What pings tell of other nodes, and what this node makes of what it is told.
 
-use super::{Ban, failure, links, meetings};
+use super::Peers;
+use super::{Ban, failure, links, meetings, sending};
 use crate::base::hex::HexId;
 use crate::cluster::announced::Announced;
+use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::{Machine, Now, group};
 use crate::cluster::message::{Extensions, Gossip, GossipNode, Header};
 use crate::cluster::node::{Acquaintance, ClusterNode, Contact, NodeAddress, NodeFlags, NodeIndex};
@@ -25,14 +27,14 @@ const CLOCKS_DIFFER_MAX_MS: i64 = 500;
 /// What a ping to this node says besides its header.
 pub fn gossip_for(machine: &mut Machine, to: NodeIndex) -> Gossip {
     let extensions = extensions_for(machine, &machine.state.node(to).contact);
-    Gossip { nodes: gossip_nodes(machine, Some(to)), extensions }
+    Gossip { nodes: gossip_nodes(&mut machine.peers_scope(), Some(to)), extensions }
 }
 
 /// The answer to a ping from a node that is not a member. That node may still have this one as a member.
 pub(super) fn gossip_for_stranger(machine: &mut Machine, header: &Header) -> Gossip {
     let mut contact = Contact::default();
     contact.note_server(header);
-    Gossip { nodes: gossip_nodes(machine, None), extensions: extensions_for(machine, &contact) }
+    Gossip { nodes: gossip_nodes(&mut machine.peers_scope(), None), extensions: extensions_for(machine, &contact) }
 }
 
 /// What Redis 7.0 knows. Valkey sends no extensions before it hears that they are known, so that is always said.
@@ -42,39 +44,39 @@ pub fn oldest_extensions(state: &ClusterState) -> Extensions {
 }
 
 /// Some nodes at random, and every one that does not answer this node.
-fn gossip_nodes(machine: &mut Machine, to: Option<NodeIndex>) -> Vec<GossipNode> {
-    machine.peers.pings += 1;
-    let count = machine.state.nodes().len();
+fn gossip_nodes(scope: &mut Scope<'_, Peers>, to: Option<NodeIndex>) -> Vec<GossipNode> {
+    scope.own.pings += 1;
+    let count = scope.state.nodes().len();
     let others = count.saturating_sub(2);
-    let wanted = (count * machine.state.settings.gossip_percent / 100).max(NAMED_MIN).min(others);
+    let wanted = (count * scope.state.settings.gossip_percent / 100).max(NAMED_MIN).min(others);
     let mut named = Vec::with_capacity(wanted);
     for _ in 0..wanted * DRAWS_PER_NAME {
         if named.len() == wanted {
             break;
         }
-        let index = NodeIndex(machine.random.below(count as u64) as u16);
-        let node = machine.state.node_mut(index);
+        let index = NodeIndex(scope.random.below(count as u64) as u16);
+        let node = scope.state.node_mut(index);
         let is_passed_over = index == NodeIndex::MYSELF
             || Some(index) == to
-            || node.contact.gossiped_in == machine.peers.pings
+            || node.contact.gossiped_in == scope.own.pings
             || node.flags.has_any(NodeFlags::PFAIL.and(NodeFlags::HANDSHAKE))
             // A node that has missed the FAIL message needs the reports, also of a node without an address.
             || !node.has_address() && !node.has_failed()
             || node.has_address() && node.contact.link.is_none() && node.slots_count() == 0;
         if !is_passed_over {
-            node.contact.gossiped_in = machine.peers.pings;
+            node.contact.gossiped_in = scope.own.pings;
             named.push(index);
         }
     }
     let is_suspected = |index: &NodeIndex| {
-        let flags = machine.state.node(*index).flags;
+        let flags = scope.state.node(*index).flags;
         flags.has(NodeFlags::PFAIL) && !flags.has(NodeFlags::HANDSHAKE)
     };
-    let suspected: Vec<NodeIndex> = machine.state.indexes().skip(1).filter(is_suspected).collect();
+    let suspected: Vec<NodeIndex> = scope.state.indexes().skip(1).filter(is_suspected).collect();
     // A slotcore node is told that it has the flag FAIL here, because it is not ready until that is cleared.
-    named.extend(to.filter(|to| machine.state.node(*to).has_failed() && machine.state.node(*to).contact.is_kin));
+    named.extend(to.filter(|to| scope.state.node(*to).has_failed() && scope.state.node(*to).contact.is_kin));
     // The bus counts them in 16 bits, as this node counts nodes.
-    named.into_iter().chain(suspected).map(|index| gossip_about(&machine.state, machine.state.node(index))).collect()
+    named.into_iter().chain(suspected).map(|index| gossip_about(scope.state, scope.state.node(index))).collect()
 }
 
 fn gossip_about(state: &ClusterState, node: &ClusterNode) -> GossipNode {
@@ -165,7 +167,7 @@ fn hear_of_known(machine: &mut Machine, now: Now, sender: Option<NodeIndex>, ind
     if node.address != address {
         // The sender reaches it, elsewhere.
         if let Some(link) = node.contact.link {
-            links::close(machine, link);
+            links::close(&mut machine.peers_scope(), link);
         }
         let node = machine.state.node_mut(index);
         node.address = address;
@@ -220,6 +222,10 @@ pub fn hear_extensions(machine: &mut Machine, sender: NodeIndex, extensions: &Ex
         node.contact.group.clone_from(&extensions.group);
         (machine.outbox.is_unjudged, machine.outbox.is_unpublished) = (true, true);
     }
+    if let Some(body) = group::deletions_for(&machine.state, sender) {
+        sending::send_to(machine, sender, body);
+    }
+    let node = machine.state.node_mut(sender);
     let is_new = node.hostname != extensions.hostname || node.human_name != extensions.human_name;
     if is_new {
         node.hostname.clone_from(&extensions.hostname);
@@ -234,7 +240,7 @@ pub fn hear_extensions(machine: &mut Machine, sender: NodeIndex, extensions: &Ex
         node.core_ports.clone_from(&extensions.core_ports);
         machine.outbox.is_unpublished = true;
     }
-    note_announced(machine, sender, extensions);
+    note_announced(&mut machine.peers_scope(), sender, extensions);
 }
 
 /// Forgets the nodes that the sender was told to forget. This changes the indexes of other nodes.
@@ -251,14 +257,14 @@ pub(super) fn hear_bans(machine: &mut Machine, now: Now, extensions: &Extensions
         let is_lifted = let_in_ms.is_some_and(|let_in_ms| until_ms <= let_in_ms + ban_ms + BAN_ROUNDING_MS);
         if !is_needed && !is_lifted {
             machine.peers.banned.insert(*id, Ban { until_ms, told_up_to: None });
-            links::remove_node(machine, index);
+            links::remove_node(&mut machine.peers_scope(), index);
         }
     }
 }
 
 /// Takes over the sender's zone and addresses for clients.
-fn note_announced(machine: &mut Machine, sender: NodeIndex, extensions: &Extensions) {
-    let node = machine.state.node_mut(sender);
+fn note_announced(scope: &mut Scope<'_, Peers>, sender: NodeIndex, extensions: &Extensions) {
+    let node = scope.state.node_mut(sender);
     let announced = match (node.contact.has_valkey_extensions(), extensions.shard) {
         (true, Some(_)) => &extensions.announced,
         // A sender that has just started leaves them out, along with its shard.
@@ -267,6 +273,6 @@ fn note_announced(machine: &mut Machine, sender: NodeIndex, extensions: &Extensi
     };
     if node.announced != *announced {
         node.announced.clone_from(announced);
-        machine.outbox.changed();
+        scope.outbox.changed();
     }
 }

@@ -27,8 +27,8 @@ pub(super) fn note_packet(machine: &mut Machine, now: Now, sender: NodeIndex) {
         // TCP waits longer and longer between its attempts to connect.
         let is_opening = |link: &LinkId| !node.is_connected && !machine.peers.links[link].is_heard;
         if let Some(link) = node.contact.link.filter(|link| node.is_unreachable() && is_opening(link)) {
-            links::close(machine, link);
-            links::connect_if_needed(machine, now, index);
+            links::close(&mut machine.peers_scope(), link);
+            links::connect_if_needed(&mut machine.peers_scope(), now, index);
         }
     }
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::{Link, Peers, failure, gossip, meetings, sending};
 use crate::cluster::health::Doubt;
+use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::{Action, BusBytes, Ends, LinkId, Machine, Now, ownership};
 use crate::cluster::message::Body;
 use crate::cluster::node::{NodeFlags, NodeIndex};
@@ -92,12 +93,11 @@ pub fn notice_standstill(machine: &mut Machine, now: Now) {
     if machine.peers.ticks > 0 && slept_ms > standstill_ms(machine.state.timeout_ms()) {
         let has_shown_life = machine.state.is_in_group() && machine.peers.has_shown_life(&machine.state, now);
         machine.peers.ticked_ms = now.ms;
-        // Nobody has taken it for failed, unless it is cut off. The node timeout is early enough to find that out.
-        if !has_shown_life || slept_ms > machine.state.timeout_ms() {
-            // Without a gap of nearly the whole timeout no election has begun, so the first answers settle the doubt.
-            let was_not_missed = has_shown_life || slept_ms <= machine.state.timeout_ms() / 10 * 9;
-            wake_up(machine, now, slept_ms, if was_not_missed { Doubt::UntilAnswered } else { Doubt::UntilRejoined });
+        if slept_ms <= machine.state.timeout_ms() / 10 * 9 || has_shown_life && slept_ms <= machine.state.timeout_ms() {
+            // Nobody has taken it for failed, unless it is cut off. The node timeout is early enough to find that out.
+            return machine.in_sync.excuse_followers(now);
         }
+        wake_up(machine, now, slept_ms, if has_shown_life { Doubt::UntilAnswered } else { Doubt::UntilRejoined });
     }
 }
 
@@ -105,7 +105,7 @@ fn wake_up(machine: &mut Machine, now: Now, slept_ms: u64, doubt: Doubt) {
     tracing::warn!("The node stood still for {slept_ms} ms, longer than the node timeout");
     for index in machine.state.indexes().skip(1) {
         machine.state.node_mut(index).contact.hear_anew(now.ms);
-        ping_anew(machine, now, index);
+        ping_anew(&mut machine.peers_scope(), now, index);
     }
     machine.outbox.is_unpublished |= machine.state.doubt(now.ms, doubt);
     machine.in_sync.excuse_followers(now);
@@ -114,29 +114,29 @@ fn wake_up(machine: &mut Machine, now: Now, slept_ms: u64, doubt: Doubt) {
 }
 
 /// Pings a node over a new connection: in the old one may be answers from before.
-pub fn ping_anew(machine: &mut Machine, now: Now, index: NodeIndex) {
-    let node = machine.state.node(index);
+pub fn ping_anew(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
+    let node = scope.state.node(index);
     if let Some(link) = node.contact.link.filter(|_| node.is_connected && !node.is_in_handshake()) {
-        close(machine, link);
-        connect_if_needed(machine, now, index);
+        close(scope, link);
+        connect_if_needed(scope, now, index);
     }
 }
 
 /// Opens the connection to a node that has an address and no connection.
-pub(super) fn connect_if_needed(machine: &mut Machine, now: Now, index: NodeIndex) {
-    let node = machine.state.node(index);
+pub(super) fn connect_if_needed(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
+    let node = scope.state.node(index);
     let address = &node.address;
     let is_known = !node.flags.has(NodeFlags::NO_ADDRESS) && !address.ip.is_empty() && address.bus_port != 0;
-    if !is_known || node.contact.link.is_some() || machine.peers.faults.is_reconnection_disabled {
+    if !is_known || node.contact.link.is_some() || scope.own.faults.is_reconnection_disabled {
         return;
     }
-    let link = machine.peers.next_link(now, Some(index), Ends::default());
-    let node = machine.state.node_mut(index);
+    let link = scope.own.next_link(now, Some(index), Ends::default());
+    let node = scope.state.node_mut(index);
     node.contact.link = Some(link);
     // A node that cannot be connected does not answer: its time runs from here.
     node.note_ping(now);
     let (ip, port) = (node.address.ip.clone(), node.address.bus_port);
-    machine.outbox.actions.push(Action::Connect { link, ip, port });
+    scope.outbox.actions.push(Action::Connect { link, ip, port });
 }
 
 /// A connection that was asked for is open. The first packet is a ping, or what introduces this node.
@@ -153,19 +153,19 @@ pub fn link_up(machine: &mut Machine, now: Now, id: LinkId, ends: Ends) {
 }
 
 /// A connection was lost, or could not be opened.
-pub fn link_down(machine: &mut Machine, now: Now, id: LinkId) {
-    let Some(link) = machine.peers.links.remove(&id) else { return };
-    unlink(&mut machine.state, &link, id);
+pub fn link_down(scope: &mut Scope<'_, Peers>, now: Now, id: LinkId) {
+    let Some(link) = scope.own.links.remove(&id) else { return };
+    unlink(scope.state, &link, id);
     if let Some(index) = link.node
         && !link.is_inbound
     {
-        machine.state.node_mut(index).note_ping(now);
-        machine.state.node_mut(index).end_greeting();
-        meetings::note_interruption(&mut machine.state, index);
+        scope.state.node_mut(index).note_ping(now);
+        scope.state.node_mut(index).end_greeting();
+        meetings::note_interruption(scope.state, index);
         // A process that has ended refuses at once; one whose connection broke is there again at once. A peer that
         // closes new links without an answer gets only one with each tick.
         if link.is_heard {
-            connect_if_needed(machine, now, index);
+            connect_if_needed(scope, now, index);
         }
     }
 }
@@ -183,35 +183,35 @@ fn unlink(state: &mut ClusterState, link: &Link, id: LinkId) {
 }
 
 /// Closes a connection; to whom this node had opened it, it opens another with the next tick.
-pub(super) fn close(machine: &mut Machine, id: LinkId) {
-    let Some(link) = machine.peers.links.remove(&id) else { return };
-    unlink(&mut machine.state, &link, id);
-    machine.outbox.actions.push(Action::Close(id));
+pub(super) fn close(scope: &mut Scope<'_, Peers>, id: LinkId) {
+    let Some(link) = scope.own.links.remove(&id) else { return };
+    unlink(scope.state, &link, id);
+    scope.outbox.actions.push(Action::Close(id));
 }
 
 /// More waits in a connection than cluster-link-sendbuf-limit allows.
-pub fn link_overran(machine: &mut Machine, id: LinkId) {
-    machine.peers.stats.overrun += 1;
-    close(machine, id);
+pub fn link_overran(scope: &mut Scope<'_, Peers>, id: LinkId) {
+    scope.own.stats.overrun += 1;
+    close(scope, id);
 }
 
 /// A packet could not be read; a connection on which nothing more can be read is closed.
-pub fn link_damaged(machine: &mut Machine, id: LinkId, is_lost: bool) {
-    machine.peers.stats.damaged += 1;
+pub fn link_damaged(scope: &mut Scope<'_, Peers>, id: LinkId, is_lost: bool) {
+    scope.own.stats.damaged += 1;
     if is_lost {
-        close(machine, id);
+        close(scope, id);
     }
 }
 
 /// Forgets a node with all its connections.
-pub fn remove_node(machine: &mut Machine, index: NodeIndex) {
-    let contact = &machine.state.node(index).contact;
+pub fn remove_node(scope: &mut Scope<'_, Peers>, index: NodeIndex) {
+    let contact = &scope.state.node(index).contact;
     let links: Vec<LinkId> = contact.link.into_iter().chain(contact.inbound).collect();
-    links.into_iter().for_each(|link| close(machine, link));
-    let last = NodeIndex(machine.state.nodes().len() as u16 - 1);
-    let was_real = !machine.state.node(index).is_in_handshake();
-    machine.state.remove(index);
-    for link in machine.peers.links.values_mut() {
+    links.into_iter().for_each(|link| close(scope, link));
+    let last = NodeIndex(scope.state.nodes().len() as u16 - 1);
+    let was_real = !scope.state.node(index).is_in_handshake();
+    scope.state.remove(index);
+    for link in scope.own.links.values_mut() {
         link.node = match link.node {
             Some(node) if node == index => None,
             Some(node) if node == last => Some(index),
@@ -219,46 +219,41 @@ pub fn remove_node(machine: &mut Machine, index: NodeIndex) {
         };
     }
     if was_real {
-        machine.outbox.has_removed_node = true;
-        machine.outbox.changed();
+        scope.outbox.has_removed_node = true;
+        scope.outbox.changed();
     }
 }
 
 /// After the nodes have been put back as they were: which connection belongs to whom.
-pub fn relink(machine: &mut Machine) {
-    machine.peers.links.values_mut().for_each(|link| link.node = None);
-    for (place, node) in machine.state.nodes.iter_mut().enumerate() {
+pub fn relink(scope: &mut Scope<'_, Peers>) {
+    scope.own.links.values_mut().for_each(|link| link.node = None);
+    for (place, node) in scope.state.nodes.iter_mut().enumerate() {
         let index = NodeIndex(place as u16);
         for slot in [&mut node.contact.link, &mut node.contact.inbound] {
-            match slot.and_then(|id| machine.peers.links.get_mut(&id)) {
+            match slot.and_then(|id| scope.own.links.get_mut(&id)) {
                 Some(link) => link.node = Some(index),
                 None => *slot = None,
             }
         }
-        node.is_connected = node.contact.link.is_some_and(|id| machine.peers.links[&id].is_up);
+        node.is_connected = node.contact.link.is_some_and(|id| scope.own.links[&id].is_up);
     }
-    let lost: Vec<LinkId> = machine
-        .peers
-        .links
-        .iter()
-        .filter(|(_, link)| link.node.is_none() && !link.is_inbound)
-        .map(|(id, _)| *id)
-        .collect();
-    lost.into_iter().for_each(|id| close(machine, id));
+    let lost: Vec<LinkId> =
+        scope.own.links.iter().filter(|(_, link)| link.node.is_none() && !link.is_inbound).map(|(id, _)| *id).collect();
+    lost.into_iter().for_each(|id| close(scope, id));
 }
 
 /// Periodic work: opens links, pings, and suspects the nodes that do not answer.
 pub fn tick_links(machine: &mut Machine, now: Now) {
-    machine.state.indexes().skip(1).for_each(|node| connect_if_needed(machine, now, node));
+    machine.state.indexes().skip(1).for_each(|node| connect_if_needed(&mut machine.peers_scope(), now, node));
     if machine.peers.ticks.is_multiple_of(TICKS_PER_SECOND) && !machine.peers.faults.is_random_ping_disabled {
         ping_a_quiet_one(machine, now);
     }
     machine.state.indexes().skip(1).for_each(|node| watch(machine, now, node));
 }
 
-pub fn close_all_links(machine: &mut Machine) {
-    let links: Vec<LinkId> = machine.peers.links.keys().copied().collect();
-    links.into_iter().for_each(|link| close(machine, link));
+pub fn close_all_links(scope: &mut Scope<'_, Peers>) {
+    let links: Vec<LinkId> = scope.own.links.keys().copied().collect();
+    links.into_iter().for_each(|link| close(scope, link));
 }
 
 /// Pings one of a few nodes drawn at random.
@@ -302,7 +297,7 @@ fn watch(machine: &mut Machine, now: Now, index: NodeIndex) {
         && (silent_ms > timeout_ms / 2 || !machine.peers.links[&link].is_up)
     {
         // It may be the connection, not the node. One that never opens may lead to an address that the node has left.
-        close(machine, link);
+        close(&mut machine.peers_scope(), link);
     }
     let node = machine.state.node(index);
     let interval_ms = match machine.state.settings.ping_interval_ms {
@@ -325,5 +320,5 @@ fn watch(machine: &mut Machine, now: Now, index: NodeIndex) {
     if is_awaited && silent_ms > timeout_ms && !node.is_unreachable() {
         failure::suspect(machine, now, index);
     }
-    failure::fail_if_unused(machine, now, index);
+    failure::fail_if_unused(&mut machine.peers_scope(), now, index);
 }

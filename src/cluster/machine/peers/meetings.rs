@@ -16,8 +16,10 @@
 
 use std::net::IpAddr;
 
+use super::Peers;
 use super::{gossip, links, packets};
 use crate::base::hex::HexId;
+use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::{LinkId, Machine, Now, storing};
 use crate::cluster::message::{Gossip, Header};
 use crate::cluster::node::{Acquaintance, ClusterNode, Epoch, Meeting, NodeAddress, NodeFlags, NodeIndex};
@@ -50,29 +52,33 @@ impl Machine {
         let is_port = |number: i64| u16::try_from(number).ok().filter(|port| *port != 0).ok_or(MeetRefusal::Address);
         let (port, bus_port) = (is_port(port)?, is_port(bus_port)?);
         let (port, tls_port) = if self.state.settings.tls_cluster { (0, port) } else { (port, 0) };
-        begin_handshake(self, now, NodeAddress { ip: ip.to_string(), port, tls_port, bus_port }, NodeFlags::MEET)
+        begin_handshake(
+            &mut self.peers_scope(),
+            now,
+            NodeAddress { ip: ip.to_string(), port, tls_port, bus_port },
+            NodeFlags::MEET,
+        )
     }
 }
 
 /// A stranger has sent MEET. It is asked for its id, over a link to the address that it gives.
-pub(super) fn handle_meet(machine: &mut Machine, now: Now, link: LinkId, header: &Header) {
-    let address = gossip::address_of(&machine.state, header, &machine.peers.links[&link].ends.peer_ip);
-    let handshakes = machine.state.nodes().iter().filter(|node| node.is_in_handshake()).count();
+pub(super) fn handle_meet(scope: &mut Scope<'_, Peers>, now: Now, link: LinkId, header: &Header) {
+    let address = gossip::address_of(scope.state, header, &scope.own.links[&link].ends.peer_ip);
+    let handshakes = scope.state.nodes().iter().filter(|node| node.is_in_handshake()).count();
     if !address.ip.is_empty() && handshakes < HANDSHAKES_MAX {
-        _ = begin_handshake(machine, now, address, NodeFlags::NONE);
+        _ = begin_handshake(scope, now, address, NodeFlags::NONE);
     }
 }
 
 /// A stranger has sent PING. If its link has outlasted a handshake, it has this node as a member. A new node then
 /// completes its own half. A node that was reset, or has forgotten the stranger, has an epoch and does not.
-pub(super) fn handle_stranger_ping(machine: &mut Machine, now: Now, id: LinkId, header: &Header) {
-    let link = &machine.peers.links[&id];
-    let is_member_there = link.pings_count > 1 && now.ms.saturating_sub(link.created_ms) > handshake_ms(&machine.state);
-    let is_new = machine.state.current_epoch == Epoch(0)
-        && machine.state.myself().slots_count() == 0
-        && is_alone(&machine.state);
-    if is_member_there && is_new && !machine.peers.banned.contains_key(&header.sender) {
-        handle_meet(machine, now, id, header);
+pub(super) fn handle_stranger_ping(scope: &mut Scope<'_, Peers>, now: Now, id: LinkId, header: &Header) {
+    let link = &scope.own.links[&id];
+    let is_member_there = link.pings_count > 1 && now.ms.saturating_sub(link.created_ms) > handshake_ms(scope.state);
+    let is_new =
+        scope.state.current_epoch == Epoch(0) && scope.state.myself().slots_count() == 0 && is_alone(scope.state);
+    if is_member_there && is_new && !scope.own.banned.contains_key(&header.sender) {
+        handle_meet(scope, now, id, header);
     }
 }
 
@@ -104,20 +110,20 @@ fn drop_fallback(state: &mut ClusterState) {
 }
 
 pub fn begin_handshake(
-    machine: &mut Machine,
+    scope: &mut Scope<'_, Peers>,
     now: Now,
     address: NodeAddress,
     flags: NodeFlags,
 ) -> Result<(), MeetRefusal> {
-    if machine.state.nodes().iter().any(|node| node.is_in_handshake() && node.address == address) {
+    if scope.state.nodes().iter().any(|node| node.is_in_handshake() && node.address == address) {
         return Ok(());
     }
-    let id = HexId::random(&mut machine.random);
-    let mut node = ClusterNode::new(id, HexId::random(&mut machine.random), flags.and(NodeFlags::HANDSHAKE));
+    let id = HexId::random(scope.random);
+    let mut node = ClusterNode::new(id, HexId::random(scope.random), flags.and(NodeFlags::HANDSHAKE));
     node.address = address;
     node.contact.begin(now.ms);
-    let index = machine.state.add(node).ok_or(MeetRefusal::Full)?;
-    links::connect_if_needed(machine, now, index);
+    let index = scope.state.add(node).ok_or(MeetRefusal::Full)?;
+    links::connect_if_needed(scope, now, index);
     Ok(())
 }
 
@@ -142,27 +148,27 @@ pub(super) fn complete_handshake(machine: &mut Machine, now: Now, index: NodeInd
     let inbound =
         machine.peers.links.iter().rev().find(|(_, link)| link.is_inbound && link.stranger == Some(header.sender));
     if let Some(link) = inbound.map(|(id, _)| *id) {
-        packets::note_inbound(machine, link, index);
+        packets::note_inbound(&mut machine.peers_scope(), link, index);
     }
 }
 
 /// Periodic work: ends handshakes that have timed out, and repeats meetings that have stayed one-sided.
-pub fn tick_meetings(machine: &mut Machine, now: Now) {
-    let limit_ms = handshake_ms(&machine.state);
+pub fn tick_meetings(scope: &mut Scope<'_, Peers>, now: Now) {
+    let limit_ms = handshake_ms(scope.state);
     // In reverse, because the last node takes the index of one that is removed.
-    for index in machine.state.indexes().skip(1).rev() {
-        let node = machine.state.node(index);
+    for index in scope.state.indexes().skip(1).rev() {
+        let node = scope.state.node(index);
         let is_over = |since_ms: u64| now.ms.saturating_sub(since_ms) > limit_ms;
         if node.is_in_handshake() && is_over(node.contact.created_ms) {
             // A group tries again for as long as an address is listed.
-            if !machine.state.is_in_group() {
+            if !scope.state.is_in_group() {
                 tracing::warn!("The handshake with {}:{} has timed out", node.address.ip, node.address.bus_port);
             }
-            links::remove_node(machine, index);
+            links::remove_node(scope, index);
         } else if let Acquaintance::Met(meeting) = node.contact.acquaintance
             && is_over(meeting.since_ms)
         {
-            repeat_meeting(machine, now, index, meeting);
+            repeat_meeting(scope, now, index, meeting);
         }
     }
 }
@@ -195,24 +201,24 @@ fn mutual_members(state: &ClusterState) -> impl Iterator<Item = NodeIndex> + '_ 
 }
 
 /// A node that was met has not shown within the handshake's time that it knows this one.
-fn repeat_meeting(machine: &mut Machine, now: Now, index: NodeIndex, meeting: Meeting) {
-    let node = machine.state.node(index);
+fn repeat_meeting(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex, meeting: Meeting) {
+    let node = scope.state.node(index);
     if node.contact.inbound.is_some() && is_up(node) {
         // Its handshake may take longer than this node's.
         return;
     }
-    let may_merge_clusters = !meeting.is_unbroken && meeting.lone_epoch.is_none() && is_in_cluster(&machine.state);
+    let may_merge_clusters = !meeting.is_unbroken && meeting.lone_epoch.is_none() && is_in_cluster(scope.state);
     if meeting.repeats_count == REPEATS_MAX || may_merge_clusters {
         tracing::warn!("Node {} ({}) has not completed the meeting. Repeat CLUSTER MEET", node.id, node.log_name());
-        machine.state.node_mut(index).contact.acquaintance = Acquaintance::Heard;
+        scope.state.node_mut(index).contact.acquaintance = Acquaintance::Heard;
         return;
     }
-    let receiver = Some(index).filter(|_| is_up(node)).or_else(|| substitute(&machine.state));
+    let receiver = Some(index).filter(|_| is_up(node)).or_else(|| substitute(scope.state));
     let repeats_count = meeting.repeats_count + u8::from(receiver.is_some());
     let meeting = Meeting { since_ms: now.ms, repeats_count, ..meeting };
-    machine.state.node_mut(index).contact.acquaintance = Acquaintance::Met(meeting);
+    scope.state.node_mut(index).contact.acquaintance = Acquaintance::Met(meeting);
     let Some(index) = receiver else { return };
-    let node = machine.state.node_mut(index);
+    let node = scope.state.node_mut(index);
     tracing::info!(
         "Sending MEET packet to node {} ({}) because there is no inbound link for it",
         node.id,
@@ -220,7 +226,7 @@ fn repeat_meeting(machine: &mut Machine, now: Now, index: NodeIndex, meeting: Me
     );
     node.flags = node.flags.and(NodeFlags::MEET);
     // Some servers accept MEET only as the first packet of a link.
-    links::ping_anew(machine, now, index);
+    links::ping_anew(scope, now, index);
 }
 
 /// A primary that can take this node in, if the node that was met is down and no member has ever known this node.

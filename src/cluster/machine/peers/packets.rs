@@ -5,7 +5,9 @@
 
 use std::net::IpAddr;
 
+use super::Peers;
 use super::{failure, faults, gossip, grace, links, meetings, presence, sending};
+use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::{Action, LinkId, Machine, Now, consensus, failover, group, ownership, storing};
 use crate::cluster::message::{Body, Gossip, Header, Message};
 use crate::cluster::node::{Acquaintance, NodeFlags, NodeIndex};
@@ -25,7 +27,8 @@ pub fn received(machine: &mut Machine, now: Now, link: LinkId, message: Message)
     if let Some(kind) = message.body.kind() {
         machine.peers.stats.received[kind as usize] += 1;
     }
-    if !machine.peers.links.contains_key(&link) || faults::drop_packet(machine, link, &message.body) {
+    if !machine.peers.links.contains_key(&link) || faults::drop_packet(&mut machine.peers_scope(), link, &message.body)
+    {
         return;
     }
     let Message { header, body } = message;
@@ -37,7 +40,7 @@ pub fn received(machine: &mut Machine, now: Now, link: LinkId, message: Message)
     if let Some(sender) = sender {
         grace::note_packet(machine, now, sender);
         hear_header(machine, now, link, sender, &header);
-        note_inbound(machine, link, sender);
+        note_inbound(&mut machine.peers_scope(), link, sender);
     } else if let Some(link) = machine.peers.links.get_mut(&link) {
         link.stranger = Some(header.sender);
     }
@@ -81,27 +84,27 @@ pub fn received(machine: &mut Machine, now: Now, link: LinkId, message: Message)
 }
 
 /// Notes that a member is at the other end of a link, if that member has opened it.
-pub(super) fn note_inbound(machine: &mut Machine, id: LinkId, sender: NodeIndex) {
-    let Some(link) = machine.peers.links.get_mut(&id).filter(|link| link.is_inbound) else { return };
+pub(super) fn note_inbound(scope: &mut Scope<'_, Peers>, id: LinkId, sender: NodeIndex) {
+    let Some(link) = scope.own.links.get_mut(&id).filter(|link| link.is_inbound) else { return };
     // During a handshake, a node sends only the link's first ping. But other servers send the second one seconds
     // later, and may be told to forget this node before.
-    if link.pings_count > 1 || machine.state.node(sender).contact.has_mending_rules != Some(true) {
-        machine.state.node_mut(sender).contact.acquaintance = Acquaintance::Mutual;
+    if link.pings_count > 1 || scope.state.node(sender).contact.has_mending_rules != Some(true) {
+        scope.state.node_mut(sender).contact.acquaintance = Acquaintance::Mutual;
     }
     let before = link.node.replace(sender);
     if before == Some(sender) {
         return;
     }
     if let Some(before) = before
-        && machine.state.node(before).contact.inbound == Some(id)
+        && scope.state.node(before).contact.inbound == Some(id)
     {
-        machine.state.node_mut(before).contact.inbound = None;
+        scope.state.node_mut(before).contact.inbound = None;
     }
     // A node opens one connection: with a new one the old one is of no use.
-    let old = machine.state.node_mut(sender).contact.inbound.replace(id);
+    let old = scope.state.node_mut(sender).contact.inbound.replace(id);
     if let Some(old) = old.filter(|old| *old != id) {
-        machine.peers.links.remove(&old);
-        machine.outbox.actions.push(Action::Close(old));
+        scope.own.links.remove(&old);
+        scope.outbox.actions.push(Action::Close(old));
     }
 }
 
@@ -131,17 +134,17 @@ fn hear_ping(machine: &mut Machine, now: Now, link: LinkId, kind: Contact, heade
     }
     let mut sender = machine.state.find(&header.sender);
     if kind != Contact::Pong {
-        learn_own_address(machine, link, kind);
+        learn_own_address(&mut machine.peers_scope(), link, kind);
         if sender.is_none() && machine.state.is_in_group() {
             // A new member meets only those that it has asked. It may have the old address of another group's member.
             if machine.state.map().is_group() {
-                meetings::handle_meet(machine, now, link, header);
+                meetings::handle_meet(&mut machine.peers_scope(), now, link, header);
             }
         } else if sender.is_none() && kind == Contact::Meet {
-            meetings::handle_meet(machine, now, link, header);
+            meetings::handle_meet(&mut machine.peers_scope(), now, link, header);
             gossip::hear_gossip(machine, now, None, &gossip.nodes);
         } else if sender.is_none() {
-            meetings::handle_stranger_ping(machine, now, link, header);
+            meetings::handle_stranger_ping(&mut machine.peers_scope(), now, link, header);
         }
         if sender.is_none_or(|sender| sender == NodeIndex::MYSELF) {
             let gossip = gossip::gossip_for_stranger(machine, header);
@@ -160,24 +163,24 @@ fn hear_ping(machine: &mut Machine, now: Now, link: LinkId, kind: Contact, heade
             && let Some(index) = sender
         {
             is_first_answer = machine.state.node(index).contact.answered_ms == 0;
-            failure::note_pong(machine, now, index);
+            failure::note_pong(&mut machine.peers_scope(), now, index);
         }
     }
     let Some(sender) = sender.filter(|sender| *sender != NodeIndex::MYSELF) else { return };
     let is_late = is_late(&machine.state, now, sender, header) || ownership::is_of_other_map(&machine.state, header);
     if !is_late {
         ownership::note_failover_of_primary(machine, now, sender, header);
-        note_config_epoch(machine, sender, header);
+        note_config_epoch(&mut machine.peers_scope(), sender, header);
     }
-    note_flags(machine, sender, header);
+    note_flags(&mut machine.peers_scope(), sender, header);
     meetings::note_company(&mut machine.state, sender, header, gossip);
     if kind == Contact::Ping {
-        update_address(machine, link, sender, header);
+        update_address(&mut machine.peers_scope(), link, sender, header);
     }
     if !is_late {
         let (former_primary, shard) = (machine.state.node(sender).primary, gossip.extensions.shard);
         ownership::note_role(machine, now, sender, header);
-        ownership::note_shard(machine, now, sender, former_primary, header, shard);
+        ownership::note_shard(&mut machine.ownership_scope(), now, sender, former_primary, header, shard);
         machine.ownership.note_ordered(&machine.state, sender, &gossip.extensions);
         if kind == Contact::Pong && !is_inbound {
             machine.ownership.note_answer(&machine.state, sender, link, header.config_epoch, &header.slots);
@@ -215,25 +218,25 @@ fn is_late(state: &ClusterState, now: Now, sender: NodeIndex, header: &Header) -
 
 /// Only together with the claims that go with it. Otherwise this node would tell others that slots which the sender had before are
 /// claimed with its new epoch. A replica has its primary's epoch: where it has become a primary, its own counts, which may be older.
-fn note_config_epoch(machine: &mut Machine, sender: NodeIndex, header: &Header) {
-    let node = machine.state.node_mut(sender);
+fn note_config_epoch(scope: &mut Scope<'_, Peers>, sender: NodeIndex, header: &Header) {
+    let node = scope.state.node_mut(sender);
     let leads_now = node.is_replica() && header.flags.has(NodeFlags::PRIMARY);
     if header.config_epoch > node.config_epoch || leads_now && header.config_epoch != node.config_epoch {
         node.config_epoch = header.config_epoch;
-        machine.outbox.changed();
+        scope.outbox.changed();
     }
 }
 
 /// Learns this node's address from the links that others open to it: from a MEET, or else from where most members
 /// reach it. So a node that restarts at another address corrects the one in its nodes.conf.
-fn learn_own_address(machine: &mut Machine, link: LinkId, kind: Contact) {
-    let (own_ip, known_ip) = (&machine.peers.links[&link].ends.own_ip, &machine.state.myself().address.ip);
-    if own_ip == known_ip || own_ip.is_empty() || !machine.state.settings.announce_ip.is_empty() {
+fn learn_own_address(scope: &mut Scope<'_, Peers>, link: LinkId, kind: Contact) {
+    let (own_ip, known_ip) = (&scope.own.links[&link].ends.own_ip, &scope.state.myself().address.ip);
+    if own_ip == known_ip || own_ip.is_empty() || !scope.state.settings.announce_ip.is_empty() {
         return;
     }
     let members_at = |ip: &String| {
-        machine
-            .peers
+        scope
+            .own
             .links
             .values()
             .filter(|link| link.is_inbound && link.node.is_some() && link.ends.own_ip == *ip)
@@ -244,8 +247,8 @@ fn learn_own_address(machine: &mut Machine, link: LinkId, kind: Contact) {
     let is_as_good = !is_loopback(own_ip) || is_loopback(known_ip);
     if kind == Contact::Meet || known_ip.is_empty() || is_as_good && members_at(own_ip) > members_at(known_ip) {
         tracing::info!("IP address for this node updated to {own_ip}");
-        machine.state.myself_mut().address.ip = own_ip.clone();
-        machine.outbox.changed();
+        scope.state.myself_mut().address.ip = own_ip.clone();
+        scope.outbox.changed();
     }
 }
 
@@ -259,9 +262,9 @@ fn identify(machine: &mut Machine, now: Now, link: LinkId, header: &Header) -> O
         if let Some(known) = known {
             // It is a member already, or this node itself.
             if known != NodeIndex::MYSELF {
-                update_address(machine, link, known, header);
+                update_address(&mut machine.peers_scope(), link, known, header);
             }
-            links::remove_node(machine, index);
+            links::remove_node(&mut machine.peers_scope(), index);
             return None;
         }
         meetings::complete_handshake(machine, now, index, header);
@@ -282,47 +285,47 @@ fn identify(machine: &mut Machine, now: Now, link: LinkId, header: &Header) -> O
     if let Some(known) = known.filter(|known| *known != NodeIndex::MYSELF)
         && !machine.state.node(known).contact.link.is_some_and(is_reached)
     {
-        update_address(machine, link, known, header);
+        update_address(&mut machine.peers_scope(), link, known, header);
     }
-    lose_address(machine, link, index);
+    lose_address(&mut machine.peers_scope(), link, index);
     None
 }
 
 /// Another node has answered at a node's address. Where the one that was meant is, others may know.
-pub fn lose_address(machine: &mut Machine, link: LinkId, index: NodeIndex) {
-    let node = machine.state.node_mut(index);
+pub fn lose_address(scope: &mut Scope<'_, Peers>, link: LinkId, index: NodeIndex) {
+    let node = scope.state.node_mut(index);
     tracing::info!("PONG contains mismatching sender ID. About node {}, having flags {}", node.id, node.flags);
     node.flags = node.flags.and(NodeFlags::NO_ADDRESS);
     node.address = Default::default();
-    links::close(machine, link);
-    machine.outbox.changed();
+    links::close(scope, link);
+    scope.outbox.changed();
 }
 
 /// Whether a replica may take over is its own to say, at any time.
-fn note_flags(machine: &mut Machine, sender: NodeIndex, header: &Header) {
-    let node = machine.state.node_mut(sender);
+fn note_flags(scope: &mut Scope<'_, Peers>, sender: NodeIndex, header: &Header) {
+    let node = scope.state.node_mut(sender);
     let said = NodeFlags(header.flags.0 & NodeFlags::NO_FAILOVER.0);
     let flags = node.flags.without(NodeFlags::NO_FAILOVER).and(said);
     if flags != node.flags {
         node.flags = flags;
-        machine.outbox.changed();
+        scope.outbox.changed();
     }
 }
 
 /// A node that has moved says so over a connection that it has opened itself.
-fn update_address(machine: &mut Machine, link: LinkId, sender: NodeIndex, header: &Header) {
-    if machine.state.node(sender).contact.link == Some(link) {
+fn update_address(scope: &mut Scope<'_, Peers>, link: LinkId, sender: NodeIndex, header: &Header) {
+    if scope.state.node(sender).contact.link == Some(link) {
         return;
     }
-    let address = gossip::address_of(&machine.state, header, &machine.peers.links[&link].ends.peer_ip);
-    let node = machine.state.node(sender);
+    let address = gossip::address_of(scope.state, header, &scope.own.links[&link].ends.peer_ip);
+    let node = scope.state.node(sender);
     if node.address == address || address.ip.is_empty() {
         return;
     }
     if let Some(link) = node.contact.link {
-        links::close(machine, link);
+        links::close(scope, link);
     }
-    let node = machine.state.node_mut(sender);
+    let node = scope.state.node_mut(sender);
     tracing::info!(
         "Address updated for node {} ({}), now {}:{}",
         node.id,
@@ -332,5 +335,5 @@ fn update_address(machine: &mut Machine, link: LinkId, sender: NodeIndex, header
     );
     node.address = address;
     node.flags = node.flags.without(NodeFlags::NO_ADDRESS);
-    machine.outbox.changed();
+    scope.outbox.changed();
 }

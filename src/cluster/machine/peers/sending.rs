@@ -3,9 +3,10 @@
 use bytes::Bytes;
 
 use super::{Link, gossip};
-use crate::cluster::machine::{LinkId, Machine, data, ownership, storing};
+use crate::cluster::machine::{LinkId, Machine, data, ownership, step, storing};
 use crate::cluster::message::{Body, HEADER_BYTES, Header, Message, PACKET_BYTES_MAX};
 use crate::cluster::node::NodeIndex;
+use crate::cluster::standing::{Kin, RESERVES_REVISION, Standing};
 use crate::cluster::state::Health;
 use crate::config::announced_ip;
 
@@ -18,7 +19,9 @@ pub fn header(machine: &Machine) -> Header {
     if settings.tls_cluster {
         std::mem::swap(&mut port, &mut other_port);
     }
-    let standing = data::standing(machine);
+    let data::Report { standing, lifecycle } = step::report(machine);
+    let Standing { offset, place, is_last_word, stands_back } = standing;
+    let (map_version, wants_sync) = (machine.state.map().version, settings.wants_sync);
     Header {
         sender: myself.id,
         port,
@@ -30,11 +33,19 @@ pub fn header(machine: &Machine) -> Header {
         config_epoch: leader.config_epoch,
         slots: ownership::claimed_slots(&machine.state),
         primary: myself.primary.map(|primary| machine.state.node(primary).id),
-        offset: standing.offset,
+        offset,
         is_ok: machine.state.health() == Health::Ok,
         is_paused: false,
         is_ordered: false,
-        kin: Some(data::own_kin(machine, &standing)),
+        kin: Some(Kin {
+            place,
+            is_last_word,
+            stands_back,
+            lifecycle,
+            revision: RESERVES_REVISION,
+            map_version,
+            wants_sync,
+        }),
     }
 }
 

@@ -524,6 +524,7 @@ pub const FIELDS: &[Field] = &[
     integer(Replicas, "repl_backlog_histlen", |f, n| n.format(f.replication.log.kept_bytes)),
     integer(Replicas, "repl_write_limit_bytes_per_sec", |f, n| n.format(f.replication.write_limit.rate.unwrap_or(0))),
     integer(Replicas, "repl_writes_throttled_ms", |f, n| n.format(f.replication.write_limit.limited_ms)),
+    integer(Replicas, "repl_discarded_write_bytes", |f, n| n.format(f.replication.discarded_bytes)),
     maybe(Replicas, "replication_mode", |f| in_sync_mode(f, f.config.replication_mode.as_str())),
     maybe(Replicas, "sync_state", |f| in_sync_mode(f, f.sync.state.name())),
     maybe(Replicas, "sync_reason", |f| f.sync.state.reason()),

@@ -27,6 +27,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::events::{Condition, NodeEvent, emit_on_first};
+use super::host::Announcements;
 use super::{Driver, Feature, FirstHost, Host};
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
@@ -38,6 +39,7 @@ use crate::cluster::node::NodeIndex;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::cluster::state::SlotOrder;
 use crate::cluster::view::{GroupRole, SyncRole};
+use crate::engine::accounts;
 use crate::engine::core::StateUpdate;
 use crate::engine::flush;
 use crate::engine::liveness::Watchdog;
@@ -595,6 +597,10 @@ pub fn act(host: &mut impl Host, actions: Vec<Action>) {
             Action::ReleaseWrites => emit_on_first(host, NodeEvent::FailoverEnded),
             Action::SyncFiles => emit_on_first(host, NodeEvent::FailoverCaughtUp),
             Action::MapChanged => emit_on_first(host, NodeEvent::MapChanged),
+            Action::DeleteUsers(names) => {
+                accounts::group::delete(&mut host.first_core(), names);
+                host.publish_effects();
+            }
             Action::DropKeys(slots) => dropped = Some(slots),
             Action::ReportSlots(changes) => emit_on_first(host, NodeEvent::OpenSlotsChanged(&changes)),
             Action::Publish { channel, message, is_sharded: false } => {

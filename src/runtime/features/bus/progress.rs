@@ -1,5 +1,6 @@
 //! What the cluster's machine must know about this node's data before each step (core 0).
 
+use crate::base::hex::HexId;
 use crate::base::leadership::{Files, HistoryMark, HistoryPlace};
 use crate::cluster::machine::{DataFacts, UpstreamFacts};
 use crate::config::Config;
@@ -28,7 +29,7 @@ pub fn report(core: &mut FirstCore<'_>) -> bool {
             let offset = upstream.applied + if upstream.is_linked() { 0 } else { upstream.aside_bytes };
             DataFacts {
                 // Data that are being replaced, or have diverged, are at no place.
-                place: upstream.resumes.then(|| at(offset)),
+                place: upstream.resumes.then(|| replication.crash_place().map_or(at(offset), place_of)),
                 upstream: Some(UpstreamFacts {
                     is_linked: upstream.is_linked() && is_ordered,
                     has_synced: upstream.has_synced && is_ordered,
@@ -42,10 +43,13 @@ pub fn report(core: &mut FirstCore<'_>) -> bool {
 
 /// Describes the files from which the node has started. `loaded` is what they say, or `None` if there were none.
 pub fn files_at_start(loaded: Option<HistoryFacts>, config: &Config) -> Files {
-    let place = |(id, offset)| HistoryPlace { history: HistoryMark::of(&id), offset };
     match loaded {
         None => Files::Absent { are_expected: config.appendonly || !config.save.is_empty() },
         Some(HistoryFacts { append_only: Some(files), .. }) => files,
-        Some(facts) => Files::Snapshot(facts.id.zip(facts.place).map(place)),
+        Some(facts) => Files::Snapshot(facts.id.zip(facts.place).map(place_of)),
     }
+}
+
+fn place_of((id, offset): (HexId, u64)) -> HistoryPlace {
+    HistoryPlace { history: HistoryMark::of(&id), offset }
 }

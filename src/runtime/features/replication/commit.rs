@@ -77,18 +77,23 @@ pub(super) fn advance(host: &mut impl FirstHost) {
     let (machines, is_on) = (&mut own.machines, core.commits.is_on);
     let is_draining = matches!(machines.commit.stage, CommitStage::Draining(_));
     let is_current = machines.commit.is_in_term((core.commits.term, core.replication.term));
+    let lacked_copies = core.stamps.board.commit_point().lacks_copies;
     let node = core.node_mut();
     let Some(machine) = node.cluster.as_deref().map(|cluster| cluster.machine()) else { return };
     if !(is_draining || is_on && is_current) {
         return;
     }
     let was_serving = machines.commit.stage == CommitStage::Serving;
+    let (needed, has_lag) = (node.config.min_replicas_to_write as usize, node.config.min_replicas_max_lag > 0);
+    let is_too_small = has_lag && machine.state().in_sync_replicas_count().is_some_and(|count| count < needed);
+    // Writes that a reserve lacks are refused or wait, until it is none any more.
+    let is_reserve_behind = machine.in_sync().is_reserve_behind(node.replication.place_of_data());
+    let lacks_copies = is_too_small || is_reserve_behind && lacked_copies;
     let offset = common_offset(&node.replication.replicas, machine.in_sync().awaited_members());
+    let offset = offset.filter(|_| !is_reserve_behind || lacks_copies);
     let Some(number) = machines.commit.advance(offset.map_or(0, |offset| machines.waits.number_at(offset))) else {
         return;
     };
-    let (needed, has_lag) = (node.config.min_replicas_to_write as usize, node.config.min_replicas_max_lag > 0);
-    let lacks_copies = has_lag && machine.state().in_sync_replicas_count().is_some_and(|count| count < needed);
     let point = CommitPoint { number, lease_until_ms: machine.in_sync().lease_until_ms(now_ms), lacks_copies };
     let board = &host.core().stamps.board;
     if point != board.commit_point() {
@@ -155,6 +160,6 @@ pub fn report_replicas(host: &mut impl FirstHost) {
         Some(ReplicaFacts { node: replica.facts.node_id?, safe: replica.safe, needs_snapshot })
     };
     let links: Vec<ReplicaFacts> = node.replication.replicas.list.iter().filter_map(facts).collect();
-    let end = node.replication.place_of_all();
-    bus::step(host, ClusterEvent::Replicas { end, links: &links });
+    let (end, data_end) = (node.replication.place_of_all(), node.replication.place_of_data());
+    bus::step(host, ClusterEvent::Replicas { end, data_end, links: &links });
 }

@@ -24,7 +24,7 @@ fn replica(primary_of_fourth: u8) -> (Machine, NodeIndex) {
     let [primary, target, fourth] = [2, 3, 4].map(|number| machine.state.find(&id(number)).unwrap());
     slots::hear_update(&mut machine, NOW, id(2), Epoch(1), &slots(&[7, 8]));
     slots::hear_update(&mut machine, NOW, id(3), Epoch(2), &slots(&[9]));
-    shards::set_shard(&mut machine, fourth, id(100 + primary_of_fourth));
+    shards::set_shard(&mut machine.ownership_scope(), fourth, id(100 + primary_of_fourth));
     let node = machine.state.node_mut(fourth);
     (node.flags, node.contact.is_kin) = (NodeFlags::REPLICA, true);
     node.primary = Some(if primary_of_fourth == 2 { primary } else { target });

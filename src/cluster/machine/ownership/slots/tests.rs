@@ -124,7 +124,7 @@ fn a_slot_that_nobody_claimed_any_more_is_not_lost_to_the_primary_that_was() {
 fn a_slot_that_is_not_claimed_does_not_go_back_to_who_was_replaced() {
     let mut machine = machine(&[2, 3, 4]);
     let [heir, replaced, target] = [2, 3, 4].map(|number| machine.state.find(&id(number)).expect("known"));
-    shards::set_shard(&mut machine, replaced, id(102));
+    shards::set_shard(&mut machine.ownership_scope(), replaced, id(102));
     slots::take_claims(&mut machine, NOW, heir, Epoch(9), &slots(&[7, 9]));
     machine.state.node_mut(heir).config_epoch = Epoch(10);
     slots::take_claims(&mut machine, NOW, heir, Epoch(10), &slots(&[9]));
@@ -179,7 +179,7 @@ fn a_primary_that_imports_follows_its_own_replica() {
     slots::take_claims(&mut machine, NOW, source, Epoch(1), &slots(&[9]));
     machine.set_slot(NOW, Slot::new(9), SetSlot::Importing(id(3)), false).expect("it is another's");
     let shard = machine.state.myself().shard;
-    shards::set_shard(&mut machine, heir, shard);
+    shards::set_shard(&mut machine.ownership_scope(), heir, shard);
     slots::take_claims(&mut machine, NOW, heir, Epoch(5), &slots(&[7]));
     assert_eq!(machine.state.myself().primary, Some(heir));
 }
@@ -188,7 +188,7 @@ fn a_primary_that_imports_follows_its_own_replica() {
 fn machine_with_a_taken_slot() -> (Machine, [NodeIndex; 2]) {
     let mut machine = machine(&[2, 3, 4]);
     let [source, heir] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
-    shards::set_shard(&mut machine, heir, id(102));
+    shards::set_shard(&mut machine.ownership_scope(), heir, id(102));
     slots::take_claims(&mut machine, NOW, source, Epoch(1), &slots(&[7, 9]));
     machine.set_slot(NOW, Slot::new(7), SetSlot::Importing(id(2)), false).expect("it is the source's");
     machine.set_slot(NOW, Slot::new(7), SetSlot::Node(id(1)), false).expect("it may be taken");
@@ -417,7 +417,7 @@ fn a_slot_that_comes_behind_a_vote_comes_with_an_epoch_beyond_it() {
 fn a_primary_tells_its_replicas_who_has_taken_over_from_the_source() {
     let mut machine = machine(&[2, 3]);
     let [source, heir] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
-    shards::set_shard(&mut machine, heir, id(102));
+    shards::set_shard(&mut machine.ownership_scope(), heir, id(102));
     slots::take_claims(&mut machine, NOW, source, Epoch(1), &slots(&[7, 9]));
     machine.set_slot(NOW, Slot::new(7), SetSlot::Importing(id(2)), false).expect("it is the source's");
     slots::take_claims(&mut machine, NOW, heir, Epoch(2), &slots(&[7, 9]));
@@ -433,13 +433,13 @@ fn a_replica_is_in_the_shard_that_its_primary_turns_out_to_be_in() {
     let [primary, replica] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
     let node = machine.state.node_mut(replica);
     (node.flags, node.primary) = (NodeFlags::REPLICA, Some(primary));
-    shards::set_shard(&mut machine, primary, id(50));
+    shards::set_shard(&mut machine.ownership_scope(), primary, id(50));
     assert_eq!(machine.state.node(replica).shard, id(50));
     assert_eq!(machine.state.myself().shard, id(101));
     // What it says itself it may have made up.
     for (node, shard) in [(replica, id(50)), (primary, id(60))] {
         let header = peers::header(&machine);
-        shards::note_shard(&mut machine, NOW, node, None, &header, Some(id(60)));
+        shards::note_shard(&mut machine.ownership_scope(), NOW, node, None, &header, Some(id(60)));
         assert_eq!(machine.state.node(replica).shard, shard);
     }
 }
@@ -452,7 +452,7 @@ fn a_sibling_follows_the_successor_of_a_primary_that_tells_no_shard_id() {
     slots::take_claims(&mut machine, NOW, primary, Epoch(1), &slots(&[7]));
     roles::become_replica_of(&mut machine, NOW, primary);
     let header = Header { config_epoch: Epoch(2), slots: Box::new(slots(&[7])), ..peers::header(&machine) };
-    shards::note_shard(&mut machine, NOW, successor, Some(primary), &header, Some(id(60)));
+    shards::note_shard(&mut machine.ownership_scope(), NOW, successor, Some(primary), &header, Some(id(60)));
     slots::take_claims(&mut machine, NOW, successor, Epoch(2), &header.slots);
     assert_eq!(machine.state.myself().primary, Some(successor));
 }
@@ -465,7 +465,7 @@ fn a_node_without_a_shard_id_succeeds_only_a_primary_that_is_away() {
         slots::take_claims(&mut machine, NOW, owner, Epoch(1), &slots(&[7]));
         machine.state.node_mut(owner).flags = flags;
         let header = Header { config_epoch: Epoch(2), slots: Box::new(slots(&[7])), ..peers::header(&machine) };
-        shards::note_shard(&mut machine, NOW, claimant, None, &header, None);
+        shards::note_shard(&mut machine.ownership_scope(), NOW, claimant, None, &header, None);
         assert_eq!(machine.state.is_one_shard(owner, claimant), flags.has(NodeFlags::FAIL));
     }
 }

@@ -1,4 +1,4 @@
-//! How large a struct may grow.
+//! How large a struct may grow, and how many functions may change it.
 
 use std::collections::BTreeMap;
 
@@ -41,6 +41,14 @@ const CEILINGS: &[(&str, &str, Size)] = &[
     ("runtime", "Connection", Size { fields: 26, methods: 44 }),
     ("runtime", "CoreServer", Size { fields: 28, methods: 165 }),
     ("runtime", "Mesh", Size { fields: 25, methods: 55 }),
+];
+
+/// The most functions that may take one of the central types mutably, methods or not. Each can change all of its parts.
+const WRITERS_MAX: &[(&str, &str, usize)] = &[
+    ("cluster", "Machine", 218),
+    ("engine", "Core", 373),
+    ("keyspace", "Keyspace", 132),
+    ("runtime", "CoreServer", 158),
 ];
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -89,6 +97,30 @@ fn sizes(sources: &[Source]) -> BTreeMap<(String, String), Size> {
         }
     }
     sizes
+}
+
+/// How many functions take `&mut name`, or `&mut self` in an `impl` of that type in `folder`.
+fn writers_count(sources: &[Source], folder: &str, name: &str) -> usize {
+    let count_in = |code: &str, parameter: &str| {
+        let is_whole_word = |rest: &str| leading_word(rest).is_empty();
+        let signatures = code.split("fn ").skip(1).map(|rest| rest.split(['{', ';']).next().unwrap_or_default());
+        signatures.filter(|signature| signature.split(parameter).skip(1).any(is_whole_word)).count()
+    };
+    let count_of = |source: &Source| {
+        let own = items(source, "impl").filter(|item| source.folder() == folder && leading_word(item) == name);
+        count_in(&source.code, &format!("&mut {name}")) + own.map(|item| count_in(item, "&mut self")).sum::<usize>()
+    };
+    sources.iter().map(count_of).sum()
+}
+
+#[test]
+fn no_more_functions_take_a_central_type_mutably() {
+    let sources = sources();
+    let excess = |(folder, name, count_max): &(&str, &str, usize)| {
+        let count = writers_count(&sources, folder, name);
+        (count > *count_max).then(|| format!("{folder}: {count} functions take {name} mutably, and {count_max} may"))
+    };
+    assert_none("functions that take central types", &WRITERS_MAX.iter().filter_map(excess).collect::<Vec<_>>());
 }
 
 #[test]

@@ -40,3 +40,11 @@ fn shards_keep_their_writes_and_serve_whenever_they_can() {
     let is_enough = sum.writes_percent() >= CHECKED_WRITES_MIN && sum.time_percent() >= CHECKED_TIME_MIN;
     assert!(is_enough || seeds_count < SEEDS_FOR_SHARES_MIN, "too little was checked");
 }
+
+/// The only copy with all writes is cut off from the voters for two elections. Then its primary is back without its last writes.
+#[test]
+fn a_candidate_whose_election_has_expired_stands_again_at_once() {
+    const SEED: u64 = 1_798_816_503_352;
+    let mut life = Life::found(SEED, Plan::drawn(SEED));
+    (0..EPISODES_COUNT).for_each(|_| life.play_episode());
+}

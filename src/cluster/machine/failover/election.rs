@@ -32,7 +32,7 @@ use crate::cluster::machine::data::{holds_acknowledgements, rivals};
 use crate::cluster::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use crate::cluster::state::ClusterState;
 
-/// An election lasts so many node timeouts, and as long at least; the next one begins after twice that.
+/// An election lasts so many node timeouts, and as long at least.
 const TIMEOUTS_PER_ELECTION: u64 = 2;
 const ELECTION_MIN_MS: u64 = 2000;
 /// What a replica waits for each sibling that has more data.
@@ -192,7 +192,9 @@ impl Election {
         now_ms: u64,
     ) -> (Next, Option<Obstacle>) {
         let (lasts_ms, is_first) = (election_ms(state), self.begins_ms.is_none());
-        if self.begins_ms.is_none_or(|begins_ms| now_ms.saturating_sub(begins_ms) > lasts_ms * 2) {
+        // The pause between two elections is the siblings' turn. With an in-sync set, a candidate holds no sibling up.
+        let period_ms = if state.is_in_sync().is_some() { lasts_ms } else { lasts_ms * 2 };
+        if self.begins_ms.is_none_or(|begins_ms| now_ms.saturating_sub(begins_ms) > period_ms) {
             self.schedule(state, candidacy, random, now_ms);
             if !candidacy.is_ordered {
                 // What the siblings were told before may have been lost.

@@ -246,6 +246,15 @@ impl Generator {
         let tag = self.pick(&self.tags.clone());
         (0..3).for_each(|_| self.add(clients[0], &format!("{script} $s $v"), &tag));
         self.workload.bursts.push(std::mem::take(&mut self.burst));
+        if self.chance(50) {
+            // Each call writes to its own key first, and then to that of the next one.
+            let keys = self.tags.iter().cycle().skip(self.workload.bursts.len()).map(|tag| format!("{tag}s"));
+            let keys: Vec<String> = keys.take(clients.len()).collect();
+            for (place, client) in clients.iter().enumerate() {
+                let (own, next) = (&keys[place], &keys[(place + 1) % keys.len()]);
+                self.add(*client, &format!("{} {next} $v", script.replace("$s", own)), &tag);
+            }
+        }
         let call = &*format!("{script} $foreign $v");
         let requests: [&[&str]; 3] = [
             &[call, "GET $foreign"],

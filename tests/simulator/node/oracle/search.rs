@@ -2,7 +2,8 @@
 //!
 //! The order in which the node has begun the requests nearly always does, so the search starts there. Each step swaps two
 //! ops that ran at the same time. The most promising swap comes first: one that follows an order with few differences,
-//! and moves an op that is to blame for them. Every order that is tried respects [`Op::precedes`].
+//! and moves an op that is to blame for them. Every order that is tried respects [`Op::precedes`]. A request of a broken
+//! connection may also have been dropped. That hides differences too easily, so such explanations get only every other turn.
 //!
 //! Only a replay accepts an order. So a wrong guess here can cost time or fail a correct node, but never pass a wrong one.
 
@@ -37,6 +38,28 @@ struct Candidate {
     explanation: Explanation,
 }
 
+/// The candidates in which all requests have run, and those with dropped requests. The two kinds take turns.
+#[derive(Default)]
+struct Candidates {
+    kinds: [BinaryHeap<Candidate>; 2],
+    next_kind: usize,
+}
+
+impl Candidates {
+    fn push(&mut self, candidate: Candidate) {
+        self.kinds[usize::from(!candidate.explanation.dropped.is_empty())].push(candidate);
+    }
+
+    /// A kind waits while the other one has explained more bursts.
+    fn pop(&mut self) -> Option<Candidate> {
+        let progress = |kind: usize| self.kinds[kind].peek().map(|candidate| candidate.bursts_count);
+        let kind =
+            if progress(self.next_kind) < progress(1 - self.next_kind) { 1 - self.next_kind } else { self.next_kind };
+        self.next_kind = 1 - kind;
+        self.kinds[kind].pop()
+    }
+}
+
 /// The keys and channels that an op uses, as far as its words show.
 enum Footprint<'h> {
     Names(Vec<&'h String>),
@@ -53,13 +76,8 @@ pub fn explain(workload: &Workload, history: &History) -> Result<(), (Explanatio
     let mut tried = BTreeSet::new();
     let mut failures: Vec<(Explanation, Failure)> = Vec::new();
     let mut best = 0;
-    let mut queue = BinaryHeap::from([Candidate {
-        bursts_count: 0,
-        cost: Reverse(0),
-        swaps_cost: 0,
-        parent: 0,
-        explanation: first,
-    }]);
+    let mut queue = Candidates::default();
+    queue.push(Candidate { bursts_count: 0, cost: Reverse(0), swaps_cost: 0, parent: 0, explanation: first });
     while let Some(candidate) = queue.pop().filter(|_| failures.len() < best + REPLAYS_MAX) {
         let Candidate { explanation, parent, mut swaps_cost, .. } = candidate;
         if !tried.insert(explanation.clone()) {

@@ -14,6 +14,10 @@ use super::watched::Watched;
 use crate::base::hex::HexId;
 use crate::runtime::net::tcp;
 
+/// Before a planned end, a member closes a client that has sent nothing for this long after a reply. It acts before the
+/// primary does, because a request that the client sent while the primary's close was on its way would get no reply.
+const ANSWERED_IDLE_MS: u64 = IDLE_MS / 2;
+
 /// The two sockets of a pipe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
@@ -37,6 +41,8 @@ pub struct Pipe {
     /// When the pipe was made, and when the client has last sent something, in monotonic milliseconds.
     made_ms: u64,
     active_ms: u64,
+    /// When the primary has last sent something, in monotonic milliseconds. `None` if the client has sent more since.
+    answered_ms: Option<u64>,
     /// This node stops. Since when, and when the pipe is closed at the latest.
     stop: Option<(u64, u64)>,
 }
@@ -75,6 +81,7 @@ impl Pipe {
             expects_end: false,
             made_ms: now_ms,
             active_ms: now_ms,
+            answered_ms: None,
             stop: None,
         }
     }
@@ -88,6 +95,14 @@ impl Pipe {
     /// Whether the pipe ends for a handover, or because this node stops.
     pub fn has_planned_end(&self) -> bool {
         self.expects_end || self.stop.is_some()
+    }
+
+    /// From when on the client counts as idle, in monotonic milliseconds. `None` while a request or a reply is on its way.
+    pub fn idle_from_ms(&self) -> Option<u64> {
+        let is_quiet = |socket: &Watched| !socket.has_output() && matches!(socket.peek(), Ok(None));
+        let answered_ms = self.answered_ms.filter(|_| self.sockets.iter().all(is_quiet))?;
+        // A new connection is still being set up.
+        Some((answered_ms + ANSWERED_IDLE_MS).max(self.made_ms + IDLE_MS))
     }
 
     /// This node stops. The pipe ends behind the client's next request, or when that is idle, and within `wait_ms` in any case.
@@ -132,6 +147,7 @@ impl Pipe {
                 Some(count) if side == Side::Client => {
                     self.has_input_ended[0] = other.send(&buffer[..count]).is_err();
                     self.active_ms = now_ms;
+                    self.answered_ms = None;
                     // A new connection is still being set up, and a part of a request has no reply.
                     is_last_request = now_ms >= self.made_ms + IDLE_MS && buffer[..count].ends_with(b"\r\n");
                 }
@@ -140,6 +156,7 @@ impl Pipe {
                         tcp::cork(&other.stream)?;
                     }
                     other.send(&buffer[..count])?;
+                    self.answered_ms = buffer[..count].ends_with(b"\r\n").then_some(now_ms);
                 }
                 None => {}
             }
@@ -170,5 +187,49 @@ impl Pipe {
     fn may_read(&self, side: Side) -> bool {
         let is_wanted = side == Side::Primary || self.closes_ms.is_none();
         is_wanted && !self.has_input_ended[side as usize] && !self.sockets[1 - side as usize].has_output()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    /// The pipe's end of a connection, and the peer's.
+    fn connection() -> (Watched, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let peer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (own, _) = listener.accept().unwrap();
+        own.set_nonblocking(true).unwrap();
+        (Watched::new(own), peer)
+    }
+
+    /// Sends bytes from a peer, and waits until they have reached the pipe's socket.
+    fn deliver(pipe: &Pipe, side: Side, peer: &mut TcpStream, bytes: &[u8]) {
+        peer.write_all(bytes).unwrap();
+        let stream = &pipe.sockets[side as usize].stream;
+        stream.set_nonblocking(false).unwrap();
+        stream.peek(&mut [0]).unwrap();
+        stream.set_nonblocking(true).unwrap();
+    }
+
+    #[test]
+    fn a_client_is_idle_only_after_a_whole_reply_and_without_unread_input() {
+        let ((client_end, mut client), (primary_end, mut primary)) = (connection(), connection());
+        let address = client.local_addr().unwrap();
+        let opening = Opening { address, origin: Origin { address, is_tls: false, is_forwarded: false }, until_ms: 0 };
+        let mut pipe = Pipe::new([client_end, primary_end], HexId::ZEROS, opening, 0);
+        let mut pass = |side, peer: &mut TcpStream, bytes: &[u8], now_ms| {
+            deliver(&pipe, side, peer, bytes);
+            assert_eq!(pipe.idle_from_ms(), None);
+            assert!(pipe.pump(side, EpollFlags::EPOLLIN, &mut [0; 64], now_ms).unwrap());
+            pipe.idle_from_ms()
+        };
+        assert_eq!(pass(Side::Client, &mut client, b"GET a\r\n", 1000), None);
+        assert_eq!(pass(Side::Primary, &mut primary, b"$2\r\no", 1001), None);
+        assert_eq!(pass(Side::Primary, &mut primary, b"k\r\n", 1002), Some(1002 + ANSWERED_IDLE_MS));
+        assert_eq!(pass(Side::Client, &mut client, b"GET b\r\n", 2000), None);
     }
 }

@@ -232,6 +232,12 @@ impl Ports {
                     ports.drained_ms = ports.drained_ms.into_iter().chain(due_ms).min();
                 }
                 pipe.expects_end = ports.facts.route == Route::HandingOver(pipe.primary);
+                if let Some(idle_ms) = pipe.has_planned_end().then(|| pipe.idle_from_ms()).flatten() {
+                    if idle_ms <= now_ms {
+                        return Ok(false);
+                    }
+                    ports.drained_ms = ports.drained_ms.into_iter().chain([idle_ms]).min();
+                }
                 let is_to_primary = matches!(ports.facts.route, Route::Member(id, _) if id == pipe.primary);
                 if (is_to_primary || pipe.expects_end && pipe.opening.is_none()) && pipe.closes_ms.is_none() {
                     return Ok(true);

@@ -134,9 +134,11 @@ pub fn without_lane(here: CoreId, need: Need, follows_merge: bool) -> Way {
 }
 
 impl Facts {
+    /// Behind running requests, the fast path puts even one for this core into the batch. No later one may overtake that.
     #[inline]
     fn runner(&self, core: CoreId, lane: Lane) -> Runner {
-        if core == self.here && !(lane.is_pinned() || self.follows_merge) { Runner::Here } else { Runner::Batch(core) }
+        let needs_batch = lane.is_pinned() || self.follows_merge || self.earlier == Earlier::InLane;
+        if core == self.here && !needs_batch { Runner::Here } else { Runner::Batch(core) }
     }
 
     /// Adds a request for `owner`, or a split one, to the lane.
@@ -200,6 +202,8 @@ mod tests {
             (core(2), behind(pinned), Refused, &[2], Some((Whole(to(2)), pinned, false))),
             (core(3), idle, Excluded, &[3], Some((Whole(to(3)), closed(3), false))),
             (core(3), behind(open(3)), Excluded, &[3], Some((Whole(to(3)), closed(3), false))),
+            (core(2), behind(closed(2)), Excluded, &[2], Some((Whole(to(2)), closed(2), false))),
+            (core(2), behind(open(2)), Allowed, &[2], Some((Whole(to(2)), open(2), false))),
             (core(3), behind(pinned), Excluded, &[3], None),
             (core(3), behind(closed(1)), Needless, &[3], Some((Whole(to(3)), closed(1), false))),
             (core(3), series(1, true), Allowed, &[3], Some((WithLoan(to(1)), closed(1), false))),

@@ -15,16 +15,17 @@ use super::monitor::Info;
 use super::monitor::text::printable;
 use super::output::{Output, count};
 use super::reply::Reply;
+use crate::config::modules::BUILT_IN_MODULES;
 use crate::config::{Config, RdbVersionCheck};
 use crate::keyspace::ValueKind;
-use crate::keyspace::modules::{ModuleKind, module_names};
+use crate::keyspace::modules::ModuleKind;
 use crate::persistence::rdb::unsupported::{self, MODULE_RECORDS};
 use crate::persistence::rdb::{LoadLimits, payload};
 
 /// The newest releases whose files and replication stream are known, as major and minor version.
 const NEWEST_KNOWN: [(&str, (u64, u64)); 2] = [("Redis", (8, 8)), ("Valkey", (9, 1))];
 /// Modules that are part of their server.
-const BUILT_IN_MODULES: [&str; 1] = ["lua"];
+const VALKEY_MODULES: [&str; 1] = ["lua"];
 const SCAN_COUNT: &str = "1000";
 
 /// The verdicts so far. Each is printed at once, because the look at the keys can take long.
@@ -120,8 +121,11 @@ fn check_modules(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> 
     let (name, modules) = (client.name().to_owned(), client.raw(&[b"MODULE", b"LIST"])?);
     let modules = modules.items().iter().filter_map(|module| module.field("name")).map(|name| printable(name.bytes()));
     let program = facts.server().0;
-    let is_covered =
-        |module: &str| program == "slotcore" || BUILT_IN_MODULES.contains(&module) || module_names().contains(&module);
+    let has_only_types = |module: &str| {
+        BUILT_IN_MODULES.iter().any(|own| own.name == module)
+            && MODULE_RECORDS.iter().all(|record| record.module != module)
+    };
+    let is_covered = |module: &str| program == "slotcore" || VALKEY_MODULES.contains(&module) || has_only_types(module);
     for module in modules.filter(|module| !is_covered(module)) {
         let Some(record) = MODULE_RECORDS.iter().find(|record| record.module == module) else {
             report.output.warning(&format!(
@@ -135,9 +139,6 @@ fn check_modules(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> 
             0 => report.verdict(true, &format!("{name} has loaded the module {module}, and has no {noun}.")),
             _ if module == "search" => check_indexes(client, report)?,
             _ => report.verdict(false, &format!("{name} has {noun} ({found_count}), which slotcore does not support")),
-        }
-        if let Some((_, noun)) = record.unlisted.filter(|_| program == "Redis") {
-            report.output.warning(&format!("{name} cannot list its {noun}; slotcore refuses a snapshot that has one"));
         }
     }
     Ok(())

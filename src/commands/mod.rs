@@ -154,4 +154,5 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     data::filters::cuckoo::COMMANDS,
     data::filters::count_min::COMMANDS,
     data::vector_sets::COMMANDS,
+    data::suggestions::COMMANDS,
 ];

@@ -10,6 +10,7 @@ use hashbrown::HashSet;
 use super::environment::Variable;
 use super::include::{self, Included};
 use super::line::split_words;
+use super::modules;
 use super::value::Origin;
 use super::words::system_reason;
 use super::{Config, Flags, lookup};
@@ -188,7 +189,7 @@ fn read(sources: Sources<'_>) -> Result<ConfigReader, ConfigError> {
         // As it replaces the requirepass of a file. Redis leaves a line of a user behind wherever it rewrites one.
         reader.config.give_requirepass_to_lines(rows_of_files_count);
     }
-    reader.apply_arguments_of_bloom_module();
+    reader.apply_arguments_of_modules();
     reader.config.options = sources.options.to_vec();
     reader.config.option_password = reader.passwords[said_before..].last().cloned();
     Ok(reader)
@@ -422,10 +423,10 @@ impl ConfigReader {
         Some(parsed)
     }
 
-    /// Takes the arguments behind `loadmodule` of Redis's Bloom module for the directives that have replaced them. A
+    /// Takes the arguments behind `loadmodule` of built-in modules for the directives that have replaced them. A
     /// directive wins. An invalid value is ignored, like the rest of the line.
-    fn apply_arguments_of_bloom_module(&mut self) {
-        for (directive, value) in self.config.arguments_of_bloom_module() {
+    fn apply_arguments_of_modules(&mut self) {
+        for (directive, value) in self.config.arguments_of_modules() {
             if !self.seen.contains(directive) {
                 self.directive(&[directive.as_bytes().to_vec(), value]);
             }
@@ -465,20 +466,10 @@ impl ConfigReader {
 }
 
 impl Config {
-    /// The arguments behind `loadmodule` of Redis's Bloom module, each with the directive that has replaced it.
-    pub(super) fn arguments_of_bloom_module(&self) -> Vec<(&'static str, Vec<u8>)> {
-        const DIRECTIVES: [(&str, &str); 3] = [
-            ("ERROR_RATE", "bf-error-rate"),
-            ("INITIAL_SIZE", "bf-initial-size"),
-            ("CF_MAX_EXPANSIONS", "cf-max-expansions"),
-        ];
-        let is_bloom = |row: &&FileRow| {
-            row.kind() == "loadmodule" && String::from_utf8_lossy(&row.words[1]).to_ascii_lowercase().contains("bloom")
-        };
-        let pairs = self.file_rows.iter().filter(is_bloom).flat_map(|row| row.words[2..].as_chunks::<2>().0);
-        let directive =
-            |name: &[u8]| DIRECTIVES.iter().find(|(argument, _)| name.eq_ignore_ascii_case(argument.as_bytes()));
-        pairs.filter_map(|[name, value]| Some((directive(name)?.1, value.clone()))).collect()
+    /// The arguments behind `loadmodule` of built-in modules, each with the directive that has replaced it.
+    pub(super) fn arguments_of_modules(&self) -> Vec<(&'static str, Vec<u8>)> {
+        let rows = self.file_rows.iter().filter(|row| row.kind() == "loadmodule");
+        rows.flat_map(|row| modules::directives_of(&row.words[1], &row.words[2..])).collect()
     }
 }
 

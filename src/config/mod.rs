@@ -17,6 +17,7 @@ mod environment;
 mod file;
 mod include;
 mod line;
+pub mod modules;
 mod notify;
 mod number;
 mod passwords;
@@ -347,10 +348,13 @@ impl Config {
         };
         let mut list: Vec<_> = DIRECTIVES.iter().filter(idle).map(|one| (one.name, one.applies)).collect();
         for (name, applies) in [
-            ("loadmodule", Applies::Never("JSON and the filters are built in, and other modules cannot be loaded")),
+            (
+                "loadmodule",
+                Applies::Never("JSON, search and the filters are built in, and other modules cannot be loaded"),
+            ),
             (
                 "settings of modules",
-                Applies::Never("JSON and the filters are built in, and other modules cannot be loaded"),
+                Applies::Never("JSON, search and the filters are built in, and other modules cannot be loaded"),
             ),
         ] {
             if is_chosen(name) && self.file_rows.iter().any(|row| row.kind() == name) {

@@ -29,7 +29,7 @@ impl Config {
     pub fn rewrite(&self, old: &[u8], users: &Users) -> Result<Vec<u8>, &'static str> {
         let default = Config::default();
         let mut text = Text::read(&decode(old)?);
-        let arguments = self.arguments_of_bloom_module();
+        let arguments = self.arguments_of_modules();
         for directive in DIRECTIVES {
             let is_elected = directive.name == "replicaof" && self.cluster_enabled;
             let mut rewrite =

@@ -15,14 +15,16 @@ use super::core::Core;
 use super::core_parts::{CoreMemory, RunningCommand};
 use super::error::CommandError;
 use super::journal::{Journal, removal};
+use super::long_reads::LongRead;
 use super::memory_limit::{Ledger, Room};
 use super::node::FirstCore;
 use super::spec::CommandResult;
 use super::table::table;
 use crate::base::random::Random;
 use crate::base::slot::Slot;
+use crate::base::steps;
 use crate::config::{Config, NotifyFlags};
-use crate::keyspace::{Happening, Key, Keyspace};
+use crate::keyspace::{Collection, Happening, Key, Keyspace};
 use crate::persistence::aof::format::values::UNLINK_MOVED;
 use crate::resp::{Args, Reply};
 
@@ -231,6 +233,32 @@ impl DataContext<'_> {
             true => wait.nothing.write(&mut self.reply),
             false => self.running.wait = Some(wait),
         }
+        Ok(())
+    }
+
+    /// Ends a handler that reads the module's value at the key `args[1]`. `read` writes the reply, and pauses between its
+    /// steps (`base::steps`). If `is_long` says so, it runs in slices and fails after `timeout_ms`, unless that is 0.
+    /// Transactions, scripts and clients that cache get their reply at once. `missing` replies if there is no key.
+    ///
+    /// # Errors
+    /// The value has another type, or an error of `read` or `missing`.
+    pub fn read_in_slices<T: Collection + 'static>(
+        &mut self,
+        args: &Args<'_>,
+        timeout_ms: u64,
+        missing: impl FnOnce(&mut Reply<'_>) -> CommandResult,
+        is_long: impl FnOnce(&T) -> bool,
+        read: impl AsyncFnOnce(&T, &Args<'_>, &mut Reply<'_>) -> CommandResult + 'static,
+    ) -> CommandResult {
+        let (db, key) = (self.db(), self.key(&args[1]));
+        let Some(value) = self.keyspace.read_as::<T>(db, key)? else { return missing(&mut self.reply) };
+        // A late reply could follow the invalidation of its key.
+        let may_wait = self.running.may_read_long && !self.caller.must_not_wait && !self.caller.tracks;
+        if !(may_wait && is_long(value)) {
+            return steps::complete(read(value, args, &mut self.reply));
+        }
+        let copy = self.keyspace.share_module_value(db, key).expect("the value of a module has just been read");
+        self.running.long_read = Some(LongRead::new(copy, args, self.reply.version(), timeout_ms, read));
         Ok(())
     }
 

@@ -24,6 +24,7 @@ use crate::engine::journal::{Journal, JournalReader, Route};
 use crate::engine::key_moves::KeyMoves;
 use crate::engine::keys::likely_key;
 use crate::engine::loans::KeysAtHand;
+use crate::engine::long_reads::LongReads;
 use crate::engine::memory_limit::Ledger;
 use crate::engine::migration::MigrationView;
 use crate::engine::node::Node;
@@ -118,6 +119,7 @@ pub struct Core {
     pub blocked: Blocked,
     /// Keys that MIGRATE sends to other nodes, or that RESTORE is making of a large value.
     pub key_moves: KeyMoves,
+    pub long_reads: LongReads,
     pub watches: Watches,
     /// Whether this core works with the keys of others.
     pub keys_at_hand: KeysAtHand,
@@ -355,6 +357,7 @@ impl Core {
     /// Forgets everything about a client of any core that has gone.
     pub fn client_left(&mut self, client: ClientRef) {
         super::blocking::forget(self, client.id);
+        self.long_reads.forget(client.id);
         self.watches.end(&mut self.keyspace, client.id);
         self.subscriptions.remove_client(client.id);
         self.caching.prefixes.remove_client(client.id);

@@ -1,5 +1,6 @@
 //! The parts of a core that have no module of their own.
 
+use super::long_reads::LongRead;
 use crate::base::client_ref::ClientRef;
 use crate::base::hash::HashMap;
 use crate::engine::blocking::Wait;
@@ -73,6 +74,9 @@ pub struct RunningCommand {
     pub guest: Option<Box<Client>>,
     /// What the last handler waits for (see `blocking`).
     pub wait: Option<Wait>,
+    /// The handler may leave a long read, and the one that it has left.
+    pub may_read_long: bool,
+    pub long_read: Option<LongRead>,
     /// Whether a script has called the running command.
     pub in_script: bool,
     /// The running command is one of a client that sees expired keys (CLIENT IMPORT-SOURCE).

@@ -41,7 +41,7 @@ impl Call<'_> {
         const ANY: Flags = Flags::BLOCKING.and(Flags::LATE).and(Flags::SLICED);
         let spec = self.command.spec();
         spec.flags.has_any(ANY)
-            && (!spec.flags.has(Flags::SLICED) || key_moves::is_sliced(self))
+            && (!spec.flags.has(Flags::SLICED.and(Flags::WRITE)) || key_moves::is_sliced(self))
             && (spec.group != Group::Stream || self.args.iter().any(|word| is_word(word, "BLOCK")))
     }
 

@@ -334,7 +334,7 @@ fn free_one(core: &mut Core, rule: EvictionRule, excess_bytes: i64, known_thresh
 /// Does some work, and also returns the bytes that it has freed, or left to a snapshot or to the upkeep of indexes.
 fn freed_by<T>(core: &mut Core, work: impl FnOnce(&mut Core) -> T) -> (T, i64) {
     let counted_bytes = |core: &Core| {
-        let spared_bytes = core.keyspace.kept_for_snapshot_bytes() + search::waste_bytes(&core.keyspace);
+        let spared_bytes = core.keyspace.kept_for_snapshot_bytes() + search::spared_bytes(&core.keyspace);
         core.allocated_bytes() - spared_bytes.cast_signed()
     };
     let before_bytes = counted_bytes(core);

@@ -36,6 +36,7 @@ pub mod large_writes;
 pub mod latency;
 pub mod liveness;
 pub mod loans;
+pub mod long_reads;
 pub mod memory_limit;
 pub mod migration;
 pub mod monitor;

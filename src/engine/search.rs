@@ -3,24 +3,27 @@
 //! A job runs in its handler for as long as core 0 has all keys and the slice lasts. In a transaction or a script it runs to
 //! its end there. Otherwise the handler leaves it to the driver, which may run the handler again, as another *attempt*.
 
+use std::collections::BTreeMap;
+
 use super::context::FirstContext;
 use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::{self, Call};
+use super::gate::rules;
 use super::node::FirstCore;
 use super::{loans, routing};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
-use crate::cluster::view::{Open, STRIPE_SLOTS};
+use crate::cluster::view::Open;
 use crate::config::NotifyFlags;
 use crate::keyspace::search::{indexes, with_indexes};
 use crate::keyspace::{Disposal, Key};
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 use crate::search::catalog::{Catalog, Update, Version};
 use crate::search::error::SearchError;
-use crate::search::index::{Definitions, Homes};
-use crate::search::job::{Answers, Cursors, Job, Need, Outcome, Stand, Stop, Supply};
+use crate::search::index::Sizes;
+use crate::search::job::{Answers, Cursors, Job, Need, Outcome, Stand, Stop, Supply, Uses};
 use crate::search::scan::{Failure, Order, Progress, Share, Slice, SlotView, Task};
 
 /// How long a job runs in its handler, if it need not end there.
@@ -33,27 +36,44 @@ const FLUSH_MEMORY_MS: u64 = 60_000;
 pub struct SearchFigures {
     pub indexes_count: usize,
     pub cursors_count: usize,
-    pub memory_bytes: usize,
+    /// Of the indexes.
+    pub sizes: Sizes,
+    /// Of cursors, and of the rows of running queries.
+    pub results_bytes: usize,
     /// Written keys that are not indexed yet.
     pub backlog: usize,
+    /// Some index lacks keys that existed before it.
+    pub is_building: bool,
+    /// The documents that an index could not take, since the start.
+    pub failures_count: u64,
 }
 
 impl SearchFigures {
+    /// Visits all segments of the core's indexes.
     pub fn of(core: &Core) -> SearchFigures {
-        let (node, indexes) = (core.node.as_ref().map(|node| &node.search), indexes(&core.keyspace));
-        SearchFigures {
-            indexes_count: node.map_or(0, |node| node.catalog.indexes().count()),
-            cursors_count: node.map_or(0, |node| node.cursors.count(None)),
-            memory_bytes: indexes.map_or(0, |indexes| indexes.memory_bytes()),
-            backlog: indexes.map_or(0, |indexes| indexes.backlog()),
+        let mut figures = SearchFigures::default();
+        if let Some(node) = &core.node {
+            figures.indexes_count = node.search.catalog.definitions().count();
+            figures.cursors_count = node.search.cursors.count(None);
         }
+        if let Some(indexes) = indexes(&core.keyspace) {
+            figures.sizes = indexes.sizes();
+            figures.results_bytes = indexes.results_bytes;
+            figures.backlog = indexes.backlog();
+            figures.is_building = indexes.is_walking();
+            figures.failures_count = indexes.counters().failures;
+        }
+        figures
     }
 
     pub fn add(&mut self, other: SearchFigures) {
         self.indexes_count += other.indexes_count;
         self.cursors_count += other.cursors_count;
-        self.memory_bytes += other.memory_bytes;
+        self.sizes.add(other.sizes);
+        self.results_bytes += other.results_bytes;
         self.backlog += other.backlog;
+        self.is_building |= other.is_building;
+        self.failures_count += other.failures_count;
     }
 }
 
@@ -62,6 +82,8 @@ impl SearchFigures {
 pub struct NodeSearch {
     pub catalog: Catalog,
     pub cursors: Cursors,
+    /// By index.
+    pub uses: BTreeMap<Version, Uses>,
     /// In a cluster: the time of the catalog's latest entry at the last flush, and the monotonic time of that flush, both in
     /// milliseconds.
     pub flush: Option<(u64, u64)>,
@@ -154,7 +176,9 @@ pub fn next_version(core: &mut FirstCore<'_>) -> Version {
 /// Changes the catalog. Returns what the journal must record as the argument of PING, unless nothing has changed.
 pub fn apply(core: &mut FirstCore<'_>, update: Update) -> Option<Vec<u8>> {
     let keeps_dropped = core.cluster.enabled;
-    let news = core.node_mut().search.catalog.apply(update, keeps_dropped)?;
+    let NodeSearch { catalog, uses, .. } = &mut core.node_mut().search;
+    let news = catalog.apply(update, keeps_dropped)?;
+    uses.retain(|index, _| catalog.definitions().get(*index).is_some());
     core.keyspace.stats.dirty += 1;
     core.effects.push(Effect::IndexesChanged);
     Some(news)
@@ -183,6 +207,12 @@ pub fn note_flush(core: &mut Core) {
     }
 }
 
+/// Forgets all definitions, and all names that were dropped. The node has left its cluster, and may join another one.
+pub fn note_reset(core: &mut FirstCore<'_>) {
+    core.node_mut().search.flush = None;
+    apply_as_unit(core, Update::clearing());
+}
+
 /// Drops this core's indexes when a load begins or ends, because loaded keys are not announced. Core 0 then sends the
 /// definitions again.
 pub fn note_loading(core: &mut Core) {
@@ -191,16 +221,6 @@ pub fn note_loading(core: &mut Core) {
     }
     if core.node.as_ref().is_some_and(|node| !node.search.catalog.is_empty()) {
         core.effects.push(Effect::IndexesChanged);
-    }
-}
-
-/// The indexes that the cores must have.
-pub fn definitions(core: &FirstCore<'_>) -> Definitions {
-    let catalog = &core.node().search.catalog;
-    Definitions {
-        revision: catalog.revision(),
-        homes: Homes { count: core.facts.cores_count, stripe_slots: STRIPE_SLOTS },
-        indexes: catalog.indexes().map(|listed| (listed.version, listed.definition.clone())).collect(),
     }
 }
 
@@ -243,6 +263,11 @@ pub fn run_task(
             return None;
         }
     }
+}
+
+/// Why the gate would refuse a write now. The deletions of FT.DROPINDEX come long after it, and on other shards without it.
+pub fn write_refusal(core: &Core) -> Option<SearchError> {
+    rules::script_write_refusal(core, false).map(|error| SearchError(error.text().into_owned()))
 }
 
 fn delete(core: &mut Core, keys: &[Box<[u8]>], client: ClientRef) {
@@ -305,14 +330,14 @@ pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) ->
 fn run_round(cx: &mut FirstContext<'_>, order: Option<Order>, end_ns: u64) -> Result<Answers, Box<Task>> {
     let mut answers = Answers::default();
     let owners = loans::here(&cx.core).common(cx.core.slot_cores());
-    let revision = cx.core.node().search.catalog.revision();
+    let revision = cx.core.node().search.catalog.definitions().revision();
     cx.core.memory.stop_buffering();
     for (owner, order) in
         owners.iter().zip(order.into_iter().flat_map(|order| std::iter::repeat_n(order, owners.iter().count())))
     {
         // A transaction may use an index before its definition has been sent to the cores.
         if indexes(cx.core.keyspace.keyspace_of(owner)).and_then(|indexes| indexes.revision()) != Some(revision) {
-            let definitions = definitions(&cx.core);
+            let definitions = cx.core.node().search.catalog.definitions().clone();
             with_indexes(cx.core.keyspace.keyspace_of(owner), |indexes, _| indexes.follow(definitions));
         }
         let mut task = Task::new(order);

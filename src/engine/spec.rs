@@ -337,7 +337,8 @@ impl Flags {
     /// The reply may have to wait for something elsewhere (MIGRATE, SAVE, SHUTDOWN). COMMAND does not show such a
     /// command as blocking. Not allowed in transactions.
     pub const LATE: Flags = Flags(1 << 28);
-    /// Outside of transactions, the reply comes later if the third argument is large (RESTORE).
+    /// Outside of transactions, the reply comes later if there is much to do: the payload of RESTORE is large, or the value
+    /// that a command reads (`long_reads`).
     pub const SLICED: Flags = Flags(1 << 29);
 
     /// The command concerns all keys (DBSIZE, SCAN). On a core's own port, it concerns only the keys of that core.
@@ -508,7 +509,8 @@ const CATEGORIES: &[&str] = &[
 
 /// All ACL categories, in the order in which Redis lists them.
 pub fn categories() -> impl Iterator<Item = &'static str> {
-    CATEGORIES.iter().copied().chain(ModuleKind::ALL.iter().map(|kind| kind.info().category))
+    let of_types = ModuleKind::ALL.iter().map(|kind| kind.info().category);
+    CATEGORIES.iter().copied().chain(of_types.filter(|category| !CATEGORIES.contains(category)))
 }
 
 /// The category of this name, which has no `@` and may be in any case.

@@ -138,7 +138,7 @@ impl Object {
 
     /// Frees parts of a collection that nobody will look at again, and takes what it freed off `budget`, which is not 0.
     /// True when what is left costs nothing to drop; until then there is less to do with each call.
-    pub(super) fn dismantle(&mut self, budget: &mut usize) -> bool {
+    pub fn dismantle(&mut self, budget: &mut usize) -> bool {
         match self {
             Object::List(list) => list.dismantle(budget),
             Object::Set(set) => set.dismantle(budget),

@@ -1,6 +1,7 @@
 //! The search indexes of a keyspace, and its hashes and JSON documents as these see them. Only database 0 is indexed.
 
 use super::hash::{Hash, LiveHash};
+use super::modules::Field;
 use super::modules::json::path::{Budget, Path};
 use super::modules::json::{self, Json, Step, Text};
 use super::scan::scan_table;
@@ -8,6 +9,7 @@ use super::table::KeyHash;
 use super::{Digits, Keyspace};
 use crate::base::clock::UnixMillis;
 use crate::base::slot::{Slot, SlotSet, key_slot};
+use crate::search::catalog::{PeerField, read_peer_dictionaries, read_peer_record};
 use crate::search::document::{Composite, Document, Documents, Item, KeyType};
 use crate::search::index::Indexes;
 
@@ -27,10 +29,37 @@ pub fn with_indexes<R>(keyspace: &mut Keyspace, work: impl FnOnce(&mut Indexes, 
     result
 }
 
-/// The bytes that the indexes will free by themselves, about.
+/// The bytes of search that are no reason to evict keys, about: results, and what the indexes will free by themselves.
 #[inline]
-pub fn waste_bytes(keyspace: &Keyspace) -> u64 {
-    indexes(keyspace).map_or(0, |indexes| indexes.waste_bytes() as u64)
+pub fn spared_bytes(keyspace: &Keyspace) -> u64 {
+    indexes(keyspace).map_or(0, |indexes| indexes.spared_bytes() as u64)
+}
+
+/// The records in which Redis keeps the definitions of search.
+#[derive(Clone, Copy)]
+pub enum PeerRecord {
+    Indexes,
+    Dictionaries,
+}
+
+/// Turns the fields of such a record, with the contents of its blobs, into an encoded update of the catalog. `None` if a
+/// node cannot read the record.
+pub fn read_peer_definitions(
+    record: PeerRecord,
+    version: u16,
+    fields: &[Field],
+    mut blobs: impl Iterator<Item = Vec<u8>>,
+) -> Option<Vec<u8>> {
+    let with_content = |field: &Field| match *field {
+        Field::Unsigned(number) => Some(PeerField::Number(number)),
+        Field::Double(number) => Some(PeerField::Float(number)),
+        Field::Blob(_) => blobs.next().map(PeerField::Bytes),
+    };
+    let fields: Vec<PeerField> = fields.iter().map(with_content).collect::<Option<_>>()?;
+    match record {
+        PeerRecord::Indexes => read_peer_record(version, &fields),
+        PeerRecord::Dictionaries => read_peer_dictionaries(version, &fields),
+    }
 }
 
 /// Whether each write must be followed by [`slows_writer`].
@@ -55,10 +84,9 @@ pub fn remove_evicted(keyspace: &mut Keyspace, db: usize, key: &[u8]) {
 /// Tells the indexes that a slot has lost or got its keys as a whole.
 pub(super) fn note_replaced_slot(keyspace: &mut Keyspace, db: usize, slot: Slot) {
     if let Some(indexes) = keyspace.attention.indexes.as_mut().filter(|_| db == 0) {
-        let slots: SlotSet = [slot].into_iter().collect();
-        indexes.remove_slots(&slots);
+        indexes.remove_slot(slot);
         if keyspace.databases[0].table(slot.index()).is_some_and(|table| !table.is_empty()) {
-            indexes.add_slots(&slots);
+            indexes.add_slots(&SlotSet::from_iter([slot]));
         }
     }
 }

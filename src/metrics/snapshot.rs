@@ -56,7 +56,7 @@ impl Collector {
     /// Copies the core's figures. `clients` has the sums over its clients. All memory that this allocates and does not
     /// free belongs to the result.
     pub fn snapshot(&self, core: &Core, clients: ClientFigures) -> Snapshot {
-        let wanted = Wanted { commands: true, memory: true, ..Wanted::default() };
+        let wanted = Wanted { commands: true, memory: true, search: true, ..Wanted::default() };
         let share = Share::with_clients(core, wanted, clients);
         let verdict = share.verdict;
         let commands = core.stats.commands.iter().enumerate();

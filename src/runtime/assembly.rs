@@ -278,6 +278,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         stats: CoreStats::new(crate::engine::table::table().len()),
         blocked: Default::default(),
         key_moves: Default::default(),
+        long_reads: Default::default(),
         watches: Default::default(),
         keys_at_hand: Default::default(),
         scripting: Default::default(),

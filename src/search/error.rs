@@ -21,9 +21,22 @@ macro_rules! refuse {
 pub(super) use refuse;
 
 impl SearchError {
-    /// Libraries look for one or the other half of this text.
-    pub fn unknown_index(name: &[u8]) -> SearchError {
-        SearchError(format!("Unknown index name: no such index '{}'", Quoted(name)))
+    /// For a name that is no index or alias. `command` is in lower case. Libraries compare the whole text, which in Redis
+    /// depends on the command.
+    pub fn unknown_index(command: &str, name: &[u8]) -> SearchError {
+        SearchError(match command {
+            "ft.search" | "ft.aggregate" | "ft.hybrid" | "ft.explain" | "ft.explaincli" => {
+                format!("{}: no such index", Quoted(name))
+            }
+            "ft.dropindex" | "ft.tagvals" | "ft.spellcheck" => "Unknown Index name".to_owned(),
+            "ft.cursor" => "Cursor not found".to_owned(),
+            _ => "Unknown index name".to_owned(),
+        })
+    }
+
+    /// Whether [`SearchError::unsupported`] has made it.
+    pub fn is_unsupported(&self) -> bool {
+        self.0.ends_with(" is not supported")
     }
 
     /// For a feature of Redis that this node lacks.

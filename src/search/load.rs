@@ -1,9 +1,12 @@
 //! Reads values of a document for a row or a reply.
 
+use std::borrow::Cow;
+
 use super::codec::{Reader, put_bytes, put_number};
 use super::document::{Document, Item, KeyType};
+use super::markup::Markup;
 use super::schema::{Definition, FieldKind};
-use super::text::lowercase;
+use super::text::{Language, lowercase};
 use super::value::{Value, format_exactly, parse_number};
 
 /// How one value is read.
@@ -46,6 +49,15 @@ impl Load {
         value
     }
 
+    /// The value as a text, in which no number has lost a digit.
+    pub fn stored_value(&self, document: &dyn Document) -> Value {
+        let mut value = Value::Missing;
+        self.read(document, &mut |text, is_number| {
+            value = text.map_or(Value::Null, |text| (*shown(text, is_number)).into())
+        });
+        value
+    }
+
     /// Calls `take` unless the value is missing: with its text or `None` for null, and with whether it is meant as a number.
     fn read(&self, document: &dyn Document, take: &mut dyn FnMut(Option<&[u8]>, bool)) {
         if self.selects_all {
@@ -68,6 +80,19 @@ impl Load {
     }
 }
 
+/// The language that a document names in LANGUAGE_FIELD, if it is a known one.
+pub fn language_of(definition: &Definition, document: &dyn Document) -> Option<Language> {
+    let Value::Text(name) = Load::of_path(definition.language_path.as_ref()?).value(document) else { return None };
+    Language::named(&name).ok()
+}
+
+/// As in Redis, a number with a fraction or an exponent gets its shortest form.
+fn shown(text: &[u8], is_number: bool) -> Cow<'_, [u8]> {
+    let is_fraction = is_number && !text.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'-'));
+    let number = is_fraction.then(|| parse_number(text)).flatten();
+    number.map_or(text.into(), |number| format_exactly(number).into_bytes().into())
+}
+
 /// The fields of a document that a reply shows.
 #[derive(Clone, Debug, Default)]
 pub struct Content {
@@ -75,16 +100,18 @@ pub struct Content {
     pub fields: Vec<(Box<[u8]>, Load)>,
     /// All fields of a hash follow, except the one that is its payload.
     pub has_whole_hash: bool,
+    /// HIGHLIGHT and SUMMARIZE.
+    pub markup: Option<Box<Markup>>,
 }
 
 impl Content {
     /// All of a document. `selects_all` is that of [`Load`].
     pub fn whole(key_type: KeyType, selects_all: bool) -> Content {
         match key_type {
-            KeyType::Hash => Content { fields: Vec::new(), has_whole_hash: true },
+            KeyType::Hash => Content { has_whole_hash: true, ..Content::default() },
             KeyType::Json => Content {
                 fields: vec![(b"$"[..].into(), Load { selects_all, ..Load::of_path(b"$") })],
-                has_whole_hash: false,
+                ..Content::default()
             },
         }
     }
@@ -92,22 +119,25 @@ impl Content {
     /// Returns the names and values in one allocation, which [`unpack`] reads. No number loses a digit.
     pub fn pack(&self, definition: &Definition, document: &dyn Document) -> Value {
         let mut out = Vec::with_capacity(256);
-        let mut put = |name: &[u8], value: Option<&[u8]>| {
+        let markup = self.markup.as_ref().map(|markup| (markup, language_of(definition, document)));
+        let mut put = |name: &[u8], path: Option<&[u8]>, value: Option<&[u8]>| {
+            let marked = markup.and_then(|(markup, language)| markup.apply(definition, path?, value?, language));
+            let value = marked.as_deref().or(value);
             put_bytes(name, &mut out);
             put_number(value.map_or(0, |value| value.len() as u64 + 1), &mut out);
             out.extend_from_slice(value.unwrap_or_default());
         };
         for (name, load) in &self.fields {
+            // Marks would break the JSON text of an array.
+            let path = Some(&*load.path).filter(|_| !load.selects_all);
             load.read(document, &mut |text, is_number| {
-                let fraction =
-                    text.filter(|text| is_number && !text.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'-')));
-                put(name, fraction.and_then(parse_number).map(format_exactly).as_ref().map(String::as_bytes).or(text));
+                put(name, path, text.map(|text| shown(text, is_number)).as_deref())
             });
         }
         if self.has_whole_hash {
             document.for_each_field(&mut |name, value| {
                 if definition.payload_path.as_deref() != Some(name) {
-                    put(name, Some(value));
+                    put(name, Some(name), Some(value));
                 }
             });
         }

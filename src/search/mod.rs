@@ -17,14 +17,15 @@ pub mod expression;
 pub mod index;
 pub mod job;
 mod load;
+mod markup;
 pub mod plan;
-mod query;
+pub mod query;
 mod rows;
 pub mod scan;
 pub mod schema;
 #[cfg(test)]
 mod tests;
-mod text;
+pub mod text;
 mod value;
 pub mod vectors;
 pub mod words;

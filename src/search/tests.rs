@@ -67,8 +67,8 @@ fn deleting_the_documents_leaves_none_while_slots_move_between_nodes() {
 fn size_of_index(world: &World) -> (usize, usize) {
     let indexes = &world.cores[0].indexes;
     let parts = || indexes.get(INDEX).unwrap().parts().map(|(_, part)| part);
-    let bytes: usize = parts().map(|part| part.memory_bytes()).map(|(segments, vectors)| segments + vectors).sum();
-    (parts().map(|part| part.segments().count()).sum(), bytes + indexes.waste_bytes())
+    let bytes: usize = parts().map(|part| part.sizes().memory_bytes()).sum();
+    (parts().map(|view| view.part.segments().count()).sum(), bytes + indexes.spared_bytes())
 }
 
 #[test]
@@ -104,6 +104,24 @@ fn endless_updates_keep_the_segments_and_the_memory_bounded() {
 }
 
 #[test]
+fn after_slots_have_moved_each_core_has_one_part_again() {
+    for seed in seeds(20) {
+        let mut world = World::new(seed, 3, KEYS_COUNT, false);
+        for _ in 0..20 {
+            (0..world.pick(300)).for_each(|_| world.act());
+            let (id, target) = (world.pick(KEYS_COUNT), world.pick(3));
+            world.relocate(id, target);
+        }
+        // A core takes a part over when the others have let go of it.
+        (0..3).for_each(|_| world.cores.iter_mut().for_each(world::Core::settle));
+        for core in &world.cores {
+            assert!(core.indexes.get(INDEX).is_none_or(|index| index.parts().all(|(number, _)| number == 0)));
+        }
+        check_queries(world, 0, false);
+    }
+}
+
+#[test]
 fn a_rebuilt_index_takes_its_links_from_the_stored_graphs() {
     let mut world = World::new(1, 1, 3600, false);
     let core = &mut world.cores[0];
@@ -128,7 +146,7 @@ fn a_rebuilt_index_takes_its_links_from_the_stored_graphs() {
             }
             core.indexes.find_graphs_to_write();
         }
-        let graphs = core.indexes.get(INDEX).unwrap().parts().filter_map(|(_, part)| part.vectors(5));
+        let graphs = core.indexes.get(INDEX).unwrap().parts().filter_map(|(_, view)| view.part.vectors(5));
         let large = graphs.filter(|graph| graph.linked_count() >= 1000);
         large.fold((0, 0), |sum, graph| (sum.0 + graph.graph_changes() as usize, sum.1 + graph.linked_count()))
     };
@@ -150,7 +168,7 @@ fn writes_that_outrun_the_graph_and_the_queue_need_no_more_memory() {
         let world::Core { keys, indexes, .. } = &mut world.cores[0];
         while indexes.index_next(keys) {}
     }
-    let graphs = world.cores[0].indexes.get(INDEX).unwrap().parts().filter_map(|(_, part)| part.vectors(5));
+    let graphs = world.cores[0].indexes.get(INDEX).unwrap().parts().filter_map(|(_, view)| view.part.vectors(5));
     let waiting_count: usize = graphs.map(|graph| graph.unlinked_count()).sum();
     assert!(waiting_count <= 2 * 60, "{waiting_count}");
     check_queries(world, 5, false);

@@ -1,14 +1,23 @@
-//! Splits text into words, and finds their stems.
+//! Splits text into words, and finds their stems and sounds.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use frostem::Stemmer;
+use rphonetic::{DoubleMetaphone, Encoder};
 
-use super::error::{Quoted, SearchError, SearchResult};
+use super::error::{SearchError, SearchResult};
 use crate::base::hash::HashSet;
 
 /// Only words with so many bytes have a stem.
 const STEMMED_BYTES: std::ops::RangeInclusive<usize> = 4..=64;
+
+/// Only words with so many bytes have a sound.
+const SOUNDED_BYTES: std::ops::RangeInclusive<usize> = 3..=64;
+
+/// The first bytes of the terms that an index derives from words. A word begins with one only through an escape.
+const STEM_MARK: u8 = 1;
+const SOUND_MARK: u8 = 2;
 
 const ENGLISH_STOP_WORDS: &str = "a an and are as at be but by for if in into is it no not of on or such that the their then \
                                   there these they this to was will with";
@@ -33,16 +42,47 @@ pub fn read_word(text: &[u8], word: &mut Vec<u8>) -> usize {
     }
 }
 
-/// Calls `visit` with each word of a text, in lower case. `word` is a buffer.
-pub fn for_each_word(mut text: &[u8], word: &mut Vec<u8>, visit: &mut dyn FnMut(&[u8])) {
-    while let Some(start) = text.iter().position(|byte| is_in_word(*byte) || *byte == b'\\') {
+/// Calls `visit` with each word of a text, in lower case, and with its bytes in the text. `word` is a buffer.
+#[inline]
+pub fn for_each_word(text: &[u8], word: &mut Vec<u8>, visit: &mut dyn FnMut(&[u8], Range<usize>)) {
+    let mut at = 0;
+    while let Some(skipped) = text[at..].iter().position(|byte| is_in_word(*byte) || *byte == b'\\') {
+        let start = at + skipped;
         let length = read_word(&text[start..], word);
         if length > 0 {
             make_lowercase(word);
-            visit(word);
+            visit(word, start..start + length);
         }
-        text = &text[start + length.max(1)..];
+        at = start + length.max(1);
     }
+}
+
+/// The term under which an index with LANGUAGE_FIELD has the words with this stem.
+pub fn stem_term(stem: &[u8]) -> Vec<u8> {
+    [&[STEM_MARK], stem].concat()
+}
+
+/// The term under which a field with PHONETIC has the words that sound like this one, by Double Metaphone. `None` for a
+/// word that is too short, too long, or without Latin consonants.
+pub fn sound_term(word: &[u8]) -> Option<Vec<u8>> {
+    let text = str::from_utf8(word).ok().filter(|_| SOUNDED_BYTES.contains(&word.len()))?;
+    let plain = |letter| match letter {
+        'ç' | 'ß' => Some('s'),
+        'ñ' => Some('n'),
+        'à'..='æ' | 'è'..='ï' | 'ò'..='ö' | 'ø'..='ü' => Some('a'),
+        _ => Some(letter).filter(char::is_ascii_alphabetic),
+    };
+    let letters: String = text.chars().filter_map(plain).collect();
+    let code = Some(letters)
+        .filter(|letters| !letters.is_empty())
+        .map(|letters| DoubleMetaphone::default().encode(&letters))?;
+    (!code.is_empty()).then(|| [&[SOUND_MARK], code.as_bytes()].concat())
+}
+
+/// Whether a term of a text field is a stem or a sound, and no word.
+#[inline]
+pub fn is_derived(term: &[u8]) -> bool {
+    matches!(term, [STEM_MARK | SOUND_MARK, ..])
 }
 
 /// Converts to lower case: all letters of valid UTF-8, and otherwise those of ASCII.
@@ -78,7 +118,7 @@ impl Language {
             "chinese" => Err(SearchError::unsupported("LANGUAGE chinese")),
             lower => frostem::Algorithm::from_name(lower)
                 .map(Language)
-                .map_err(|_| SearchError(format!("No such language `{}`", Quoted(name)))),
+                .map_err(|_| SearchError("No such language".to_owned())),
         }
     }
 
@@ -126,10 +166,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn words_that_sound_alike_have_one_term() {
+        let term = |word: &str| sound_term(word.as_bytes());
+        assert!(term("john").is_some() && term("john") == term("jon") && term("morfix") == term("morphix"));
+        assert!(term("françois") == term("fransois") && term("john") != term("mary"));
+        assert_eq!([term("jo"), term("2024"), term("東京都")], [None, None, None]);
+        let letters = "acghijlsz ";
+        for number in (0..100_000usize).step_by(7) {
+            let word: String = (0..5).filter_map(|at| letters.chars().nth(number / 10usize.pow(at) % 10)).collect();
+            assert!(term(&word).is_none_or(|term| is_derived(&term)));
+        }
+    }
+
+    #[test]
     fn punctuation_separates_words_unless_it_is_escaped() {
         let mut words = Vec::new();
         let text = "A-b c\\-D, ÄÖ\nx_y don't 1.5\\";
-        for_each_word(text.as_bytes(), &mut Vec::new(), &mut |word| {
+        for_each_word(text.as_bytes(), &mut Vec::new(), &mut |word, _| {
             words.push(String::from_utf8(word.to_vec()).unwrap())
         });
         assert_eq!(words, ["a", "b", "c-d", "äö", "x_y", "don", "t", "1", "5"]);

@@ -1,6 +1,6 @@
 //! Reads the arguments of a search command from left to right.
 
-use super::error::{Quoted, SearchError, SearchResult};
+use super::error::{Quoted, SearchError, SearchResult, refuse};
 use super::value::parse_number;
 use crate::resp::Args;
 
@@ -45,6 +45,16 @@ impl<'a> Words<'a> {
     pub fn within(&mut self, option: &str, min: usize, max: usize) -> SearchResult<usize> {
         let number = Some(self.unsigned(option)?).filter(|number| (min..=max).contains(number));
         number.ok_or_else(|| bad_arguments(option, &format!("Value is outside acceptable bounds ({min} to {max})")))
+    }
+
+    /// Reads the offset and the count behind LIMIT.
+    pub fn limit(&mut self) -> SearchResult<(usize, usize)> {
+        let Some((first, count)) = self.next_word().zip(self.next_word()) else {
+            refuse!("LIMIT requires two arguments")
+        };
+        parse_unsigned(first)
+            .zip(parse_unsigned(count))
+            .ok_or_else(|| SearchError("LIMIT needs two numeric arguments".to_owned()))
     }
 
     /// Reads a finite number from 0 on.

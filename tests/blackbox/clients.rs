@@ -1,4 +1,4 @@
-//! Clients as people run them: redis-cli, redis-benchmark, redis-py.
+//! Clients as people run them: redis-cli, redis-benchmark, redis-py, node-redis, go-redis.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -126,6 +126,30 @@ fn redis_py(server: &Server, mode: &str) {
     let script = script.to_str().expect("a path in UTF-8");
     let text = run(python, &[script, mode, &server.port.to_string()], "");
     assert!(text.trim_end().ends_with("all passed"), "{text}");
+}
+
+/// A file or folder that tools/test installs if it can. Without it the test is skipped.
+fn installed(path: &str, test: &str) -> Option<String> {
+    let path = format!("{}/target/{path}", env!("CARGO_MANIFEST_DIR"));
+    let exists = Path::new(&path).exists();
+    if !exists {
+        println!("SKIPPED {test}: tools/test could not install it");
+    }
+    exists.then_some(path)
+}
+
+#[test]
+fn node_redis_can_search() {
+    let Some(modules) = installed("node-redis/node_modules", "search with node-redis") else { return };
+    let server = Server::slotcore(&[]);
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/search_node_redis.js");
+    run("env", &[&format!("NODE_PATH={modules}"), "node", script, &server.port.to_string()], "");
+}
+
+#[test]
+fn go_redis_can_search() {
+    let Some(program) = installed("go-redis/search", "search with go-redis") else { return };
+    run(&program, &[&Server::slotcore(&[]).port.to_string()], "");
 }
 
 #[test]

@@ -17,8 +17,7 @@ const MISSING_OF_MODULES: &str = "\
 | Redis 8.8 with its modules | All that begin with `TS.`, `TOPK.` or `TDIGEST.` | \
     Time series, top-k and t-digest are not supported |
 | Redis 8.8 with its modules | Those of search that are not listed above, such as \
-    `FT.SUGADD`, `FT.SYNUPDATE`, `FT.SPELLCHECK`, `FT.DICTADD`, `FT.CONFIG`, `FT.TAGVALS`, `FT.EXPLAIN` and \
-    `FT.PROFILE` | [Search](../guides/search.md) lacks them |
+    `FT.PROFILE` and `FT.GET` | [Search](../guides/search.md) lacks them |
 ";
 const PAGE_HEAD: &str = "# Commands
 

@@ -244,6 +244,42 @@ fn documents_and_filters_open_whole_from_slotcore_and_from_redis() {
     }
 }
 
+/// Format 14 adds synonyms and dictionaries to the catalog of search, and the type of suggestions. Each is in both files.
+#[test]
+fn the_append_only_files_of_format_14_open_whole() {
+    let dir = dir_with("format-14");
+    let server = Server::slotcore(&["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"]);
+    wait_until_loaded(&server);
+    let table = [
+        ("FT.SYNDUMP i", "['boy', ['g1', 'g2'], 'child', ['g1'], 'kid', ['g2']]"),
+        ("FT.SEARCH i 'kid jon' NOCONTENT", "[:1, 'd1']"),
+        ("FT.DICTDUMP own", "['halo', 'helo']"),
+        ("FT.SUGGET s hel WITHPAYLOADS", "['hello', 'p', 'help', nil]"),
+    ];
+    check(&mut server.connect(), &table);
+    drop(server);
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
+}
+
+/// Redis with the search module 2.10 wrote this snapshot.
+#[test]
+fn the_indexes_and_suggestions_of_redis_stack_open_whole() {
+    let dir = dir_with("redis-stack-indexes");
+    let server = Server::slotcore(&["--dir", dir.join("appendonlydir").to_str().expect("a path of text")]);
+    wait_until_loaded(&server);
+    let table = [
+        ("FT._LIST", "['i', 'j']"),
+        ("FT.SEARCH alias '@t:child @t:the @tag:{A,b} @n:[1 1]' NOCONTENT", "[:1, 'd1']"),
+        ("FT.SEARCH i '*=>[KNN 1 @v $q]' NOCONTENT PARAMS 2 q AAAA DIALECT 2", "[:1, 'd1']"),
+        ("FT.DICTDUMP own", "['halo', 'helo']"),
+        ("FT.SEARCH j * NOCONTENT", "[:1, 'j2']"),
+        ("FT.SUGGET s hel WITHPAYLOADS", "['hello', 'p', 'help', nil]"),
+    ];
+    check(&mut server.connect(), &table);
+    drop(server);
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
+}
+
 /// Format 13 adds marks of the replication offset, and of units that span files. This cluster primary with a replica has moved 1
 /// from `a` to `b` twice, in scripts, and was killed. `a` is in file 1, with a later write of `{a}later`. `b` is in file 2.
 #[test]

@@ -40,6 +40,7 @@ const COMMANDS: &[&str] = &[
     "CF.ADD cuckoo a",
     "CMS.INITBYDIM sketch 2 2",
     "VADD vectors VALUES 2 1 0 a SETATTR {}",
+    "FT.SUGADD suggestions a 1.5 PAYLOAD b",
 ];
 
 /// The header of an RDB file, and the names of the fields that follow it.
@@ -84,6 +85,8 @@ fn describe_files() -> String {
     }
     client.must("FT.CREATE index PREFIX 1 hash SCHEMA f TAG");
     client.must("FT.ALIASADD alias index");
+    client.must("FT.SYNUPDATE index group a b");
+    client.must("FT.DICTADD words a b");
     client.pipeline(&["SAVE", "CLUSTER SAVECONFIG"]);
     writeln!(text, "dump.rdb: {}", header_of(&fs::read(server.dir.join("dump.rdb")).unwrap())).unwrap();
     let nodes = fs::read_to_string(server.dir.join("nodes.conf")).unwrap();

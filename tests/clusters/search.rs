@@ -253,7 +253,7 @@ fn definitions_that_nodes_change_at_once_become_the_same() {
             }
             for client in &mut clients {
                 let reply = client.receive().unwrap().to_string();
-                let known = ["+OK", "-Index already exists", "-Unknown index name"];
+                let known = ["+OK", "-Index already exists", "-Unknown Index name"];
                 assert!(known.iter().any(|start| reply.starts_with(start)), "{reply}");
             }
             check_same_definitions(&cluster);

@@ -1,6 +1,7 @@
 //! The checks of JSON documents, their paths, the stored values of modules, and vectors.
 
 use slotcore::base::murmur::murmur64a;
+use slotcore::base::steps;
 use slotcore::config::Config;
 use slotcore::keyspace::modules::ModuleValue;
 use slotcore::keyspace::modules::json::path::{Budget, Path};
@@ -107,6 +108,14 @@ pub fn module_value(input: &[u8]) {
             }
             ModuleValue::CountMin(sketch) => assert_eq!(sketch.increment(item, 3), sketch.count(item)),
             ModuleValue::VectorSet(set) => change_vector_set(set, item),
+            ModuleValue::Suggestions(all) => {
+                all.add(item, 1.0, true, None);
+                assert!(all.contains(item) && !all.best(item, false, 1).is_empty());
+                all.remove(item);
+                if all.count() == 0 {
+                    return;
+                }
+            }
         }
     }
     check_stored_form(&value);
@@ -119,7 +128,7 @@ fn change_vector_set(set: &mut VectorSet, name: &[u8]) {
     let vector = set.shape().encode(&set.project(numbers));
     let (row, _) = set.put(name, &vector, 8);
     assert_eq!(set.find(name), Some(row));
-    assert!(!set.nearest(&vector, &Search { count: 1, width: Some(1), filter: None }).is_empty());
+    assert!(!steps::complete(set.nearest(&vector, &Search { count: 1, width: Some(1), filter: None })).is_empty());
     if set.rows_count() > 1 {
         set.remove(0);
     }

@@ -2,15 +2,16 @@
 
 use slotcore::base::clock::UnixMillis;
 use slotcore::base::hex::HexId;
+use slotcore::base::immutable::Immutable;
 use slotcore::base::random::Random;
 use slotcore::base::slot::{Slot, SlotSet, key_slot};
 use slotcore::resp::{ArgsBuf, RespVersion};
-use slotcore::search::catalog::{Catalog, Update, Version};
+use slotcore::search::catalog::{Catalog, Defined, Definitions, Update, Version, Vocabulary};
 use slotcore::search::document::{Document, Documents, Item, KeyType};
-use slotcore::search::index::{Definitions, Homes, Indexes};
+use slotcore::search::index::Indexes;
 use slotcore::search::job::{
     Answers, Asker, ClusterCall, Described, Job, Member, Need, Outcome, Part, Question, Stand, Subject, Supply,
-    Topology,
+    Topology, Uses,
 };
 use slotcore::search::plan::{Defaults, QueryCommand, Request};
 use slotcore::search::scan::{Failure, Order, Progress, Share, Slice, SlotView, Task, Work};
@@ -78,7 +79,7 @@ impl Documents for Hashes {
 
 /// One core with one index over [`HASHES`].
 struct Node {
-    definition: Definition,
+    definition: Immutable<Definition>,
     indexes: Indexes,
     /// Its tasks pause after every step.
     pauses: bool,
@@ -88,9 +89,9 @@ struct Node {
 
 impl Node {
     fn new(definition: Definition) -> Node {
-        let mut indexes = Indexes::default();
-        let homes = Homes { count: 2, stripe_slots: 64 };
-        indexes.follow(Definitions { revision: 1, homes, indexes: vec![(INDEX, definition.clone())] });
+        let (mut indexes, definition) = (Indexes::default(), Immutable::new(definition));
+        let defined = Defined { definition: definition.clone(), revision: 1 };
+        indexes.follow(Immutable::new(Definitions::new(1, [(INDEX, defined)].into_iter())));
         HASHES.iter().for_each(|(key, _)| indexes.note_change(key.as_bytes(), key_slot(key.as_bytes()), Hashes.now()));
         Node { definition, indexes, pauses: false, answer: None }
     }
@@ -100,7 +101,7 @@ impl Node {
     }
 
     fn parse(&self, command: QueryCommand, words: &ArgsBuf) -> Option<Request> {
-        Request::parse(command, Words(words.as_args()), &self.definition, DEFAULTS).ok()
+        Request::parse(command, Words(words.as_args()), &self.definition, DEFAULTS, Vocabulary::default()).ok()
     }
 
     /// A query has the same reply, wherever it pauses.
@@ -117,7 +118,13 @@ impl Node {
 
     fn describe(&mut self, is_in_cluster: bool) -> Option<Vec<u8>> {
         let definition = self.definition.clone();
-        let described = Described { name: Box::default(), definition, cursors_count: 0, own_cursors_count: 0 };
+        let described = Described {
+            name: Box::default(),
+            definition,
+            uses: Uses::default(),
+            cursors_count: 0,
+            own_cursors_count: 0,
+        };
         self.run(Job::info(subject(RespVersion::V2, is_in_cluster), described))
     }
 
@@ -241,7 +248,7 @@ fn check_update(bytes: &[u8]) {
     assert_eq!((other.encode(), other.digest()), (catalog.encode(), catalog.digest()));
     assert!(other.apply(own(), true).is_none());
     for listed in catalog.indexes().take(2) {
-        Node::new(listed.definition.clone()).check_query(QueryCommand::Search, &spaced("*"));
+        Node::new(Definition::clone(listed.definition)).check_query(QueryCommand::Search, &spaced("*"));
     }
 }
 
@@ -252,8 +259,10 @@ fn check_question(bytes: &[u8]) {
     let plan = node.parse(QueryCommand::Search, &spaced("hello WITHSCORES")).expect("a query of ours").plans.remove(0);
     let work = match part {
         Part::Count(_) => Work::Count(plan.query),
-        Part::Rows(_, statistics) => Work::Rows(Box::new(plan), Some(statistics)),
+        Part::Rows(_, statistics) | Part::Keys(_, statistics) => Work::Rows(Box::new(plan), Some(statistics)),
+        Part::Load(rows) => Work::Load(Box::new(plan), rows),
         Part::Delete => Work::Delete,
+        Part::MayDelete => Work::Nothing,
         Part::Figures | Part::Whole => Work::Figures,
     };
     assert!(node.run(Job::answer(Ok(Some(Order { index: INDEX, work, scope: Some(Box::new(scope)) })))).is_some());

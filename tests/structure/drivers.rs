@@ -16,6 +16,7 @@ const ORDER: &[&str] = &[
     "defragmentation",
     "busy_script",
     "key_moves",
+    "long_reads",
     "search",
     "bus",
     "group",

@@ -84,4 +84,19 @@ install_peers_and_clients() {
         npm install --prefix target/ioredis --engine-strict --no-save --no-package-lock --ignore-scripts --no-audit --no-fund --loglevel error ioredis@6 ||
             echo "tools/test: ioredis cannot be installed: its test is left out" >&2
     fi
+    install_search_clients
+}
+
+# Installs node-redis, and builds the program with go-redis. A test is left out if that fails.
+install_search_clients() {
+    if command -v npm >/dev/null && ! [ -d target/node-redis/node_modules ]; then
+        npm install --prefix target/node-redis --engine-strict --no-save --no-package-lock --ignore-scripts --no-audit --no-fund --loglevel error redis@6 ||
+            rm -rf target/node-redis
+    fi
+    if command -v go >/dev/null; then
+        # The copy keeps go.sum out of the checkout.
+        mkdir -p target/go-redis
+        cp tests/clients/search_go_redis/* target/go-redis
+        timeout 300 go -C target/go-redis build -mod=mod -o search || rm -rf target/go-redis
+    fi
 }

@@ -1,15 +1,15 @@
-//! Gives the target the search indexes and aliases of the source, with the commands that a client would send.
+//! Gives the target the search indexes, aliases, synonyms and dictionaries of the source, with the commands that a client would send.
 //!
 //! The target's own indexes and aliases are never dropped, and are replaced only with `--cluster-replace`. Each change
 //! goes to all primaries, which may have heard of it from each other already.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::loader::conflict;
 use super::pipeline::Pipeline;
 use crate::admin::Failure;
 use crate::admin::client::HostPort;
-use crate::admin::indexes::{Definitions, arguments, described, is_missing};
+use crate::admin::indexes::{Definitions, WordSets, arguments, described, is_missing};
 use crate::admin::monitor::text::printable;
 use crate::admin::reply::Reply;
 use crate::search::schema::Definition;
@@ -22,11 +22,20 @@ pub struct IndexCopies {
     indexes: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
     /// The index of each alias.
     aliases: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The groups of each index.
+    synonyms: BTreeMap<Vec<u8>, WordSets>,
+    dictionaries: WordSets,
 }
 
 impl IndexCopies {
     pub fn new(replaces: bool) -> IndexCopies {
-        IndexCopies { replaces, indexes: BTreeMap::new(), aliases: BTreeMap::new() }
+        IndexCopies {
+            replaces,
+            indexes: BTreeMap::new(),
+            aliases: BTreeMap::new(),
+            synonyms: BTreeMap::new(),
+            dictionaries: WordSets::new(),
+        }
     }
 
     /// `2 search indexes and 1 alias`, unless there are none.
@@ -45,12 +54,23 @@ impl IndexCopies {
         for (alias, _) in self.aliases.extract_if(.., |alias, index| index_of(alias) != Some(&*index)) {
             change(&[b"FT.ALIASDEL", &alias], is_missing, pipeline)?;
         }
+        // No command removes a synonym.
+        let has_lost_synonyms = |name: &Vec<u8>| {
+            let kept = |group| wanted.synonyms.get(name).and_then(|groups| groups.get(group));
+            self.synonyms
+                .get(name)
+                .into_iter()
+                .flatten()
+                .any(|(group, sent)| kept(group).is_none_or(|words| !sent.is_subset(words)))
+        };
         let is_outdated = |name: &Vec<u8>, sent: &mut Vec<Vec<u8>>| {
             wanted.indexes.get(name).is_none_or(|definition| arguments::of(definition) != *sent)
+                || has_lost_synonyms(name)
         };
-        for (name, _) in self.indexes.extract_if(.., is_outdated) {
+        for (name, _) in self.indexes.extract_if(.., is_outdated).collect::<Vec<_>>() {
             change(&[b"FT.DROPINDEX", &name], is_missing, pipeline)?;
             self.aliases.retain(|_, index| *index != name);
+            self.synonyms.remove(&name);
         }
         for (name, definition) in &wanted.indexes {
             if !self.indexes.contains_key(name) {
@@ -62,6 +82,27 @@ impl IndexCopies {
                 self.add_alias(alias, index, pipeline)?;
             }
         }
+        self.follow_words(wanted, pipeline)
+    }
+
+    /// The target keeps the words that it had itself.
+    fn follow_words(&mut self, wanted: &Definitions, pipeline: &mut Pipeline) -> Result<(), Failure> {
+        for (index, groups) in wanted.synonyms.iter().filter(|(index, _)| wanted.indexes.contains_key(*index)) {
+            for (group, words) in groups {
+                let sent = self.synonyms.entry(index.clone()).or_default().entry(group.clone()).or_default();
+                // With the option, no word is taken for it.
+                send_words(&[b"FT.SYNUPDATE", index, group, b"SKIPINITIALSCAN"], words, sent, pipeline)?;
+                sent.clone_from(words);
+            }
+        }
+        let none = BTreeSet::new();
+        for (name, sent) in &self.dictionaries {
+            send_words(&[b"FT.DICTDEL", name], sent, wanted.dictionaries.get(name).unwrap_or(&none), pipeline)?;
+        }
+        for (name, words) in &wanted.dictionaries {
+            send_words(&[b"FT.DICTADD", name], words, self.dictionaries.get(name).unwrap_or(&none), pipeline)?;
+        }
+        self.dictionaries.clone_from(&wanted.dictionaries);
         Ok(())
     }
 
@@ -94,6 +135,17 @@ impl IndexCopies {
         self.aliases.insert(alias.to_vec(), index.to_vec());
         Ok(())
     }
+}
+
+/// Sends a command with those of `words` that are not among `others`, if there are any.
+fn send_words(
+    command: &[&[u8]],
+    words: &BTreeSet<Vec<u8>>,
+    others: &BTreeSet<Vec<u8>>,
+    pipeline: &mut Pipeline,
+) -> Result<(), Failure> {
+    let request: Vec<&[u8]> = command.iter().copied().chain(words.difference(others).map(Vec::as_slice)).collect();
+    if request.len() > command.len() { change(&request, |_| false, pipeline).map(drop) } else { Ok(()) }
 }
 
 fn exists(reply: &Reply) -> bool {

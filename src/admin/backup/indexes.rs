@@ -16,7 +16,8 @@ use crate::admin::client::{Client, Credentials, HostPort};
 use crate::admin::indexes::peer::Listing;
 use crate::admin::indexes::{self, Definitions, arguments};
 use crate::admin::reply::Reply;
-use crate::search::catalog::{Catalog, MARKER, Update};
+use crate::search::catalog::{Catalog, MARKER, Update, WordList};
+use crate::search::schema::Definition;
 
 const ADVICE: &str = "--cluster-no-indexes copies the keys without any search index";
 
@@ -162,6 +163,7 @@ impl Indexes {
         self.of_peers.aliases.append(&mut found.aliases);
         self.of_peers.aliases.retain(|_, index| found.indexes.contains_key(index));
         self.of_peers.indexes = found.indexes;
+        self.of_peers.synonyms = found.synonyms;
         Ok(())
     }
 
@@ -172,7 +174,7 @@ impl Indexes {
     pub fn apply(&mut self, words: &[Vec<u8>], db: u64) -> Result<(), String> {
         let Some(indexed_db) = self.indexed_db() else { return Ok(()) };
         let Some(verb) = verb_of(&words[0]) else { return self.merge(&words[1]).map_err(Failure::text) };
-        let Definitions { indexes, aliases } = &mut self.of_peers;
+        let Definitions { indexes, aliases, synonyms, .. } = &mut self.of_peers;
         let is = |word: &[u8], wanted: &str| word.eq_ignore_ascii_case(wanted.as_bytes());
         match (verb.as_slice(), &words[1..]) {
             // These carry a definition in a form of the module.
@@ -204,9 +206,16 @@ impl Indexes {
                 }
                 let name = if indexes.contains_key(name) { name } else { aliases.get(name).unwrap_or(name) }.clone();
                 indexes.remove(&name);
+                synonyms.remove(&name);
                 aliases.retain(|_, index| *index != name);
             }
             (b"ALIASADD" | b"ALIASUPDATE", [alias, index]) => _ = aliases.insert(alias.clone(), index.clone()),
+            (b"SYNUPDATE", [name, group, words @ ..]) => {
+                let name = if indexes.contains_key(name) { name } else { aliases.get(name).unwrap_or(name) };
+                let skipped_count = usize::from(words.first().is_some_and(|word| is(word, "SKIPINITIALSCAN")));
+                let group = synonyms.entry(name.clone()).or_default().entry(group.clone()).or_default();
+                group.extend(words.iter().skip(skipped_count).cloned());
+            }
             (b"ALIASDEL", [alias]) => _ = aliases.remove(alias),
             _ => return Err("it is not supported".to_owned()),
         }
@@ -216,8 +225,11 @@ impl Indexes {
 
     fn definitions(&self) -> Definitions {
         let mut all = self.of_peers.clone();
+        let owned = |(name, words): (&[u8], WordList)| (name.to_vec(), words.iter().map(Vec::from).collect());
+        all.dictionaries.extend(self.catalog.dictionaries().map(owned));
         for listed in self.catalog.indexes() {
-            all.indexes.insert(listed.name.to_vec(), listed.definition.clone());
+            all.indexes.insert(listed.name.to_vec(), Definition::clone(listed.definition));
+            all.synonyms.insert(listed.name.to_vec(), self.catalog.synonyms_of(listed.name).map(owned).collect());
             let aliases = self.catalog.aliases_of(listed.name);
             all.aliases.extend(aliases.map(|alias| (alias.to_vec(), listed.name.to_vec())));
         }

@@ -15,6 +15,7 @@ pub fn of(definition: &Definition) -> Vec<Vec<u8>> {
         prefixes,
         filter,
         language,
+        language_path,
         score,
         score_path,
         payload_path,
@@ -28,6 +29,7 @@ pub fn of(definition: &Definition) -> Vec<Vec<u8>> {
     out.list("PREFIX", prefixes);
     filter.iter().for_each(|filter| out.option("FILTER", &filter.text));
     out.option("LANGUAGE", language.name());
+    language_path.iter().for_each(|path| out.option("LANGUAGE_FIELD", path));
     out.option("SCORE", score.to_string());
     score_path.iter().for_each(|path| out.option("SCORE_FIELD", path));
     payload_path.iter().for_each(|path| out.option("PAYLOAD_FIELD", path));
@@ -49,9 +51,10 @@ pub fn look_alike(one: &Definition, other: &Definition) -> bool {
             words.dedup();
         }
         for field in &mut definition.fields {
-            if let FieldKind::Vector(vector) = &mut field.kind {
-                vector.search_width = 0;
-                vector.epsilon = 0.0;
+            match &mut field.kind {
+                FieldKind::Vector(vector) => *vector = VectorField { search_width: 0, epsilon: 0.0, ..*vector },
+                FieldKind::Text { has_sounds, .. } => *has_sounds = false,
+                _ => {}
             }
         }
         of(&definition)
@@ -94,9 +97,10 @@ impl Arguments {
         self.option("AS", name);
         self.word(kind.name());
         match *kind {
-            FieldKind::Text { weight, has_stems } => {
+            FieldKind::Text { weight, has_stems, has_sounds } => {
                 self.option("WEIGHT", weight.to_string());
                 self.flag("NOSTEM", !has_stems);
+                has_sounds.then(|| self.option("PHONETIC", "dm:en"));
             }
             FieldKind::Tag { separator, is_case_sensitive } => {
                 separator.iter().for_each(|byte| self.option("SEPARATOR", [*byte]));

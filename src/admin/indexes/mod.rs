@@ -12,7 +12,7 @@ pub mod arguments;
 pub mod described;
 pub mod peer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::monitor::text::printable;
 use super::reply::Reply;
@@ -21,12 +21,18 @@ use crate::resp::ArgsBuf;
 use crate::search::schema::Definition;
 use crate::search::words::Words;
 
-/// Indexes and aliases, by their names.
+/// Sets of words, by the names of their groups or dictionaries.
+pub type WordSets = BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>;
+
+/// Indexes, aliases and dictionaries, by their names.
 #[derive(Clone, Debug, Default)]
 pub struct Definitions {
     pub indexes: BTreeMap<Vec<u8>, Definition>,
     /// The name of each alias's index.
     pub aliases: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The groups of each index.
+    pub synonyms: BTreeMap<Vec<u8>, WordSets>,
+    pub dictionaries: WordSets,
 }
 
 /// Reads the arguments of FT.CREATE behind the name of the index.

@@ -45,9 +45,14 @@ impl Listing {
             self.names.insert(name.to_vec());
             let definition = described::definition(&client.accepted("FT.INFO", info)?);
             // Valkey has neither synonyms nor this command.
-            let has_synonyms = !client.raw(&[b"FT.SYNDUMP", name])?.items().is_empty();
+            for [word, groups] in client.raw(&[b"FT.SYNDUMP", name])?.items().as_chunks().0 {
+                let all = self.definitions.synonyms.entry(name.to_vec()).or_default();
+                groups
+                    .items()
+                    .iter()
+                    .for_each(|group| _ = all.entry(group.bytes().to_vec()).or_default().insert(word.bytes().to_vec()));
+            }
             match definition {
-                Ok(_) if has_synonyms => self.problems.push(refusal(name, "synonyms are not supported")),
                 Ok(definition) => _ = self.definitions.indexes.insert(name.to_vec(), definition),
                 Err(reason) => self.problems.push(refusal(name, &reason)),
             }

@@ -23,6 +23,7 @@ use crate::cluster::node::Epoch;
 use crate::cluster::state::{EpochRefusal, Reset};
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
+use crate::engine::search;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::resp::Args;
 
@@ -387,6 +388,9 @@ fn reset_closed(cx: &mut FirstContext<'_>, args: &Args<'_>, keys_count: u64) -> 
         };
         if redirects { machine.leave(now, kind) } else { machine.reset(now, kind) }
     })?;
+    if cx.core.cluster.enabled {
+        search::note_reset(&mut cx.core);
+    }
     cx.reply.ok();
     Ok(())
 }

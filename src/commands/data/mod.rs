@@ -20,4 +20,5 @@ pub mod sort;
 pub mod sorted_sets;
 pub mod streams;
 pub mod strings;
+pub mod suggestions;
 pub mod vector_sets;

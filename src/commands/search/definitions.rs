@@ -2,7 +2,7 @@
 //!
 //! In a cluster each first gets the catalogs of the other shards, so that it sees what was created or dropped there.
 
-use super::SearchCall;
+use super::{SearchCall, write_set};
 use crate::acl::KeyUse;
 use crate::engine::arguments::is_word;
 use crate::engine::context::FirstContext;
@@ -11,7 +11,7 @@ use crate::engine::search;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::search::is_json_path;
 use crate::persistence::aof::changed_slots::KeyScope;
-use crate::resp::Args;
+use crate::resp::{Args, Reply, ReplyBuffer};
 use crate::search::catalog::{Catalog, Update, Version};
 use crate::search::error::{Quoted, SearchResult};
 use crate::search::job::Job;
@@ -58,6 +58,8 @@ pub fn drop_index(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let call = SearchCall::new(cx, args);
     let deletes = match args.get(2) {
         _ if args.len() > 3 => return Err(CommandError::WrongArity("ft.dropindex".into())),
+        // redis-py 4.5 to 5.3 sends an empty argument in the place of DD.
+        Some(b"") => false,
         Some(option) if !is_word(option, "DD") => return Err(unknown_option(option, &[]).into()),
         option => option.is_some(),
     };
@@ -73,7 +75,28 @@ pub fn drop_index(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     let version = search::next_version(&mut cx.core);
     let update = cx.core.node().search.catalog.drop_index(&name, version);
-    commit(cx, &call, update)
+    commit(cx, &call, update, None)
+}
+
+/// FT._DROPINDEXIFX index [_FORCEKEEPDOCS]. Redis records the deletions of DD by themselves.
+pub fn drop_index_only(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
+    match args.iter().skip(2).find(|option| !is_word(option, "_FORCEKEEPDOCS")) {
+        Some(option) => Err(unknown_option(option, &[]).into()),
+        None => drop_index(cx, &args.range(0..2)),
+    }
+}
+
+/// Runs a handler, and replies OK if its error begins with `done`, which says that the change has been made before.
+pub fn unless_done(
+    cx: &mut FirstContext<'_>,
+    args: &Args<'_>,
+    handler: fn(&mut FirstContext<'_>, &Args<'_>) -> CommandResult,
+    done: &str,
+) -> CommandResult {
+    handler(cx, args).or_else(|error| {
+        let is_done = error != CommandError::Deferred && error.text().starts_with(done);
+        is_done.then(|| cx.reply.ok()).ok_or(error)
+    })
 }
 
 /// FT._LIST: the indexes that the user may query.
@@ -83,7 +106,7 @@ pub fn list(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let allowed =
         cx.core.node().search.catalog.indexes().filter(|listed| call.may_use(cx, listed.definition, KeyUse::READ));
     let names: Vec<Vec<u8>> = allowed.map(|listed| listed.name.to_vec()).collect();
-    write_names(cx, &names);
+    write_set(cx, &names);
     Ok(())
 }
 
@@ -95,17 +118,12 @@ pub fn list_aliases(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult
     let catalog = &cx.core.node().search.catalog;
     let listed = catalog.find(&args[1])?;
     let names: Vec<Vec<u8>> = catalog.aliases_of(listed.name).map(<[u8]>::to_vec).collect();
-    write_names(cx, &names);
+    write_set(cx, &names);
     Ok(())
 }
 
-fn write_names(cx: &mut FirstContext<'_>, names: &[Vec<u8>]) {
-    cx.reply.set(names.len());
-    names.iter().for_each(|name| cx.reply.bulk(name));
-}
-
 /// Makes the change that `prepare` returns. The user needs the rights for its definition, and for the indexes with these names.
-fn change(
+pub(super) fn change(
     cx: &mut FirstContext<'_>,
     args: &Args<'_>,
     names: &[&[u8]],
@@ -128,21 +146,32 @@ fn change(
             return Err(CommandError::formatted(format!("Invalid JSONPath '{}'", Quoted(path))));
         }
     }
-    commit(cx, &call, update)
+    commit(cx, &call, update, None)
 }
 
-/// Makes a change and replies. In a cluster the other primaries get it before the reply, so that a flush or a query which
-/// the client then sends to one of them finds it there.
-fn commit(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, update: Update) -> CommandResult {
+/// Makes a change, and replies with a count or else with OK. In a cluster the other primaries get the change before the reply,
+/// so that a flush or a query which the client then sends to one of them finds it there.
+pub(super) fn commit(
+    cx: &mut FirstContext<'_>,
+    call: &SearchCall<'_>,
+    update: Update,
+    count: Option<usize>,
+) -> CommandResult {
+    let mut buffer = ReplyBuffer::new();
+    let mut reply = Reply::new(&mut buffer, call.resp);
+    match count {
+        Some(count) => reply.integer(count as i64),
+        None => reply.ok(),
+    }
     if call.attempt.has_exchanged && search::may_defer(&cx.core) {
         search::apply_as_unit(&mut cx.core, update);
         cx.core.note_write(cx.caller.client, None);
         cx.core.depend_on_file(cx.caller.client, KeyScope::Write(None), true);
-        return call.run(cx, Job::announce(), None).map(drop);
+        return call.run(cx, Job::announce(buffer), None).map(drop);
     }
     apply_and_record(cx, update);
     cx.core.node_mut().search.has_news = true;
-    cx.reply.ok();
+    cx.reply.append(&mut buffer);
     Ok(())
 }
 

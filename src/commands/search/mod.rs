@@ -1,9 +1,12 @@
-//! The FT commands. All run on core 0, which has the catalog. `definitions` changes that, `queries` starts jobs, and `shards`
-//! has the two commands that nodes send each other.
+//! The FT commands. All run on core 0, which has the catalog. `definitions` and `vocabulary` change that, `queries` starts
+//! jobs, `settings` is FT.CONFIG, and `shards` has the two commands that nodes send each other. Suggestions are keys, so their
+//! commands are among the data commands.
 
 mod definitions;
 mod queries;
+mod settings;
 mod shards;
+mod vocabulary;
 
 use crate::acl::KeyUse;
 use crate::engine::accounts::rights::Request;
@@ -15,6 +18,7 @@ use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys,
 use crate::engine::table::table;
 use crate::resp::{Args, RespVersion};
 use crate::search::catalog::Version;
+use crate::search::error::SearchError;
 use crate::search::job::{Asker, ClusterCall, Job, Subject};
 use crate::search::plan::Defaults;
 use crate::search::schema::Definition;
@@ -53,7 +57,9 @@ impl<'a> SearchCall<'a> {
 
     /// Fails unless there is an index or alias with this name, and [`SearchCall::may_use`] allows it.
     fn check_rights(&self, cx: &mut FirstContext<'_>, name: &[u8], key_use: KeyUse) -> CommandResult {
-        let definition = cx.core.node().search.catalog.find(name)?.definition;
+        let command = || table().find_recorded(&self.args[0], None).map_or("", |command| command.spec().name);
+        let found = cx.core.node().search.catalog.find(name);
+        let definition = found.map_err(|_| SearchError::unknown_index(command(), name))?.definition;
         if self.may_use(cx, definition, key_use) {
             return Ok(());
         }
@@ -97,6 +103,12 @@ impl<'a> SearchCall<'a> {
     }
 }
 
+/// Replies with a set of names or words.
+fn write_set(cx: &mut FirstContext<'_>, items: &[Vec<u8>]) {
+    cx.reply.set(items.len());
+    items.iter().for_each(|item| cx.reply.bulk(item));
+}
+
 /// The commands between nodes act for any user and on any index, and `+@read` or `+@write` grants one of them. So their
 /// sender needs the right to FT._DEFINE, and to read and write all keys.
 fn check_sender(cx: &FirstContext<'_>, args: &Args<'_>) -> CommandResult {
@@ -132,6 +144,7 @@ const READ: CommandSpec = CommandSpec {
 
 const WRITE: CommandSpec =
     CommandSpec { flags: Flags::WRITE.and(Flags::MODULE).and(Flags::NO_ASYNC_LOADING), complexity: "O(1)", ..READ };
+const SETTING: CommandSpec = CommandSpec { flags: Flags::MODULE, complexity: "O(1)", ..READ };
 const GROWS: Flags = WRITE.flags.and(Flags::DENYOOM);
 const BETWEEN_NODES: Flags = Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_MULTI).and(Flags::SKIP_MONITOR);
 
@@ -240,6 +253,172 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..WRITE
     },
     CommandSpec {
+        name: "ft.explain",
+        arity: Arity::AtLeast(3),
+        summary: "Returns the tree of a query.",
+        complexity: "O(N) in the length of the query",
+        syntax: "index query [option [option ...]]",
+        ..READ
+    },
+    CommandSpec {
+        name: "ft.explaincli",
+        arity: Arity::AtLeast(3),
+        summary: "Returns the tree of a query as a list of lines.",
+        complexity: "O(N) in the length of the query",
+        syntax: "index query [option [option ...]]",
+        ..READ
+    },
+    CommandSpec {
+        name: "ft.tagvals",
+        arity: Arity::Exactly(3),
+        summary: "Returns the different tags of a field.",
+        complexity: "O(N) in the number of tags",
+        syntax: "index field",
+        ..READ
+    },
+    CommandSpec {
+        name: "ft.spellcheck",
+        arity: Arity::AtLeast(3),
+        summary: "Suggests words for those of a query that the index lacks.",
+        complexity: "O(N) in the number of words in the index",
+        syntax: "index query [option [option ...]]",
+        ..READ
+    },
+    CommandSpec {
+        name: "ft.synupdate",
+        arity: Arity::AtLeast(4),
+        flags: GROWS,
+        summary: "Adds words to a group of synonyms.",
+        complexity: "O(N) in the number of groups",
+        syntax: "index group [SKIPINITIALSCAN] word [word ...]",
+        run: Run::OnFirstCore(vocabulary::add_synonyms),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "ft.syndump",
+        arity: Arity::Exactly(2),
+        summary: "Returns the synonyms of an index, each with its groups.",
+        complexity: "O(N) in the number of synonyms",
+        syntax: "index",
+        run: Run::OnFirstCore(vocabulary::list_synonyms),
+        ..READ
+    },
+    CommandSpec {
+        name: "ft.dictadd",
+        arity: Arity::AtLeast(3),
+        flags: GROWS,
+        summary: "Adds words to a dictionary of FT.SPELLCHECK.",
+        complexity: "O(N) in the size of the dictionary",
+        syntax: "dictionary word [word ...]",
+        run: Run::OnFirstCore(|cx, args| vocabulary::change_dictionary(cx, args, true)),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "ft.dictdel",
+        arity: Arity::AtLeast(3),
+        summary: "Removes words from a dictionary.",
+        complexity: "O(N) in the size of the dictionary",
+        syntax: "dictionary word [word ...]",
+        run: Run::OnFirstCore(|cx, args| vocabulary::change_dictionary(cx, args, false)),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "ft.dictdump",
+        arity: Arity::Exactly(2),
+        summary: "Returns the words of a dictionary.",
+        complexity: "O(N) in the size of the dictionary",
+        syntax: "dictionary",
+        run: Run::OnFirstCore(vocabulary::list_dictionary),
+        ..READ
+    },
+    CommandSpec {
+        name: "ft.config",
+        arity: Arity::AtLeast(2),
+        flags: Flags::NONE,
+        summary: "Holds the commands about the settings of search.",
+        complexity: "Depends on subcommand.",
+        syntax: "",
+        run: Run::Container,
+        ..SETTING
+    },
+    CommandSpec {
+        name: "ft.config|get",
+        arity: Arity::Exactly(3),
+        summary: "Returns a setting of search by its name in Redis Stack, or with * all.",
+        syntax: "option",
+        run: Run::OnFirstCore(|cx, args| settings::get(cx, args, false)),
+        ..SETTING
+    },
+    CommandSpec {
+        name: "ft.config|set",
+        arity: Arity::AtLeast(3),
+        flags: SETTING.flags.and(Flags::ADMIN).and(Flags::NOSCRIPT),
+        summary: "Changes a setting of search by its name in Redis Stack.",
+        syntax: "option value",
+        run: Run::OnFirstCore(settings::set),
+        ..SETTING
+    },
+    CommandSpec {
+        name: "ft.config|help",
+        arity: Arity::AtLeast(2),
+        summary: "Describes a setting of search, or all.",
+        syntax: "[option]",
+        run: Run::OnFirstCore(|cx, args| settings::get(cx, args, true)),
+        ..SETTING
+    },
+    CommandSpec {
+        name: "ft._createifnx",
+        arity: Arity::AtLeast(5),
+        flags: GROWS,
+        summary: "Internal: FT.CREATE as Redis's files and replicas have it.",
+        syntax: "index [option [option ...]] SCHEMA field [field ...]",
+        run: Run::OnFirstCore(|cx, args| {
+            definitions::unless_done(cx, args, definitions::create, "Index already exists")
+        }),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "ft._alterifnx",
+        arity: Arity::AtLeast(5),
+        flags: GROWS,
+        summary: "Internal: FT.ALTER as Redis's files and replicas have it.",
+        syntax: "index SCHEMA ADD field [field ...]",
+        run: Run::OnFirstCore(|cx, args| definitions::unless_done(cx, args, definitions::alter, "Duplicate field")),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "ft._aliasaddifnx",
+        arity: Arity::Exactly(3),
+        flags: GROWS,
+        summary: "Internal: FT.ALIASADD as Redis's files and replicas have it.",
+        syntax: "alias index",
+        run: Run::OnFirstCore(|cx, args| {
+            definitions::unless_done(cx, args, definitions::add_alias, "Alias already exists")
+        }),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "ft._aliasdelifx",
+        arity: Arity::Exactly(2),
+        summary: "Internal: FT.ALIASDEL as Redis's files and replicas have it.",
+        syntax: "alias",
+        run: Run::OnFirstCore(|cx, args| {
+            definitions::unless_done(cx, args, definitions::drop_alias, "Alias does not exist")
+        }),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "ft._dropindexifx",
+        arity: Arity::AtLeast(2),
+        flags: WRITE.flags.and(Flags::DANGEROUS),
+        summary: "Internal: FT.DROPINDEX as Redis's files and replicas have it.",
+        syntax: "index [_FORCEKEEPDOCS]",
+        run: Run::OnFirstCore(|cx, args| {
+            definitions::unless_done(cx, args, definitions::drop_index_only, "Unknown index name")
+        }),
+        ..WRITE
+    },
+    CommandSpec {
         name: "ft._shard",
         flags: READ.flags.and(BETWEEN_NODES),
         summary: "Internal: answers a search command of another node for this shard.",
@@ -249,11 +428,11 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "ft._define",
-        arity: Arity::Exactly(2),
+        arity: Arity::AtLeast(2),
         flags: WRITE.flags.and(BETWEEN_NODES),
         summary: "Internal: takes the definitions of indexes from another node.",
         complexity: "O(N) in the number of indexes",
-        syntax: "update",
+        syntax: "update [sender digest]",
         run: Run::OnFirstCore(|cx, args| check_sender(cx, args).and_then(|()| shards::define(cx, args))),
         ..WRITE
     },

@@ -1,4 +1,4 @@
-//! FT.SEARCH, FT.AGGREGATE, FT.HYBRID, FT.CURSOR and FT.INFO.
+//! The commands that read an index: queries, FT.CURSOR, FT.EXPLAIN and FT.INFO.
 //!
 //! A replica in a cluster has its primary answer, so that a client finds what it has written. After READONLY it answers
 //! itself, with its own copy of the shard.
@@ -12,11 +12,11 @@ use crate::engine::search;
 use crate::engine::spec::CommandResult;
 use crate::engine::table::table;
 use crate::resp::{Args, Reply, ReplyBuffer};
-use crate::search::catalog::Version;
+use crate::search::catalog::{Catalog, Listed, Version};
 use crate::search::error::SearchResult;
 use crate::search::job::{Described, Job};
 use crate::search::plan::{Output, QueryCommand, Request};
-use crate::search::schema::Definition;
+use crate::search::query::explain;
 use crate::search::words::{Words, unknown_option};
 
 /// The commands of this file.
@@ -24,6 +24,10 @@ use crate::search::words::{Words, unknown_option};
 pub(super) enum Kind {
     Query(QueryCommand),
     Cursor,
+    /// As one text, or as a list of lines.
+    Explain {
+        has_lines: bool,
+    },
     Info,
 }
 
@@ -34,6 +38,9 @@ impl Kind {
             "ft.search" => Kind::Query(QueryCommand::Search),
             "ft.aggregate" => Kind::Query(QueryCommand::Aggregate),
             "ft.hybrid" => Kind::Query(QueryCommand::Hybrid),
+            "ft.tagvals" => Kind::Query(QueryCommand::TagValues),
+            "ft.spellcheck" => Kind::Query(QueryCommand::SpellCheck),
+            name @ ("ft.explain" | "ft.explaincli") => Kind::Explain { has_lines: name == "ft.explaincli" },
             "ft.cursor" => Kind::Cursor,
             "ft.info" => Kind::Info,
             _ => return None,
@@ -58,8 +65,7 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
         // After an earlier attempt, the catalog of this replica was behind.
         let is_answered_here = cx.caller.routing.is_readonly()
             && is_known
-            && call.attempt.earlier_count == 0
-            && (kind != Kind::Cursor || has_cursor(cx, call));
+            && if kind == Kind::Cursor { has_cursor(cx, call) } else { call.attempt.earlier_count == 0 };
         if call.is_forwarded {
             return Err(CommandError::text_static("TRYAGAIN The primary of this shard has changed"));
         } else if !is_answered_here {
@@ -75,36 +81,65 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
     let own = &cx.core.node().search;
     let listed = own.catalog.find(name)?;
     let mut timeout_ms = default_timeout_ms(cx);
+    let version = listed.version;
+    let mut subject = call.subject(cx, version);
     let job = match kind {
         Kind::Query(command) => {
-            let request = match parse(call, command, listed.definition) {
+            let request = match parse(call, command, &own.catalog, listed) {
                 Ok(request) => request,
                 // Another shard may have added a field a moment ago.
                 Err(error) => return call.exchange_first(cx).and(Err(error.into())),
             };
             if matches!(request.output, Output::Aggregate { cursor: Some(_), .. }) {
                 own.cursors.check_room()?;
+                // Shards read the command again for each page, and an alias may name another index by then.
+                let words = [&call.args[0], listed.name].into_iter().chain(call.args.iter().skip(2));
+                subject.cluster.iter_mut().for_each(|cluster| cluster.command = words.clone().collect());
             }
             timeout_ms = request.timeout_ms.or(timeout_ms);
-            Job::query(call.subject(cx, listed.version), request, cursor_id)
+            cx.core.node_mut().search.uses.entry(version).or_default().0[request.dialect - 1] +=
+                u64::from(call.attempt.earlier_count == 0);
+            Job::query(subject, request, cursor_id)
+        }
+        Kind::Explain { has_lines } => {
+            let request = parse(call, QueryCommand::Search, &own.catalog, listed)?;
+            Job::ready(explanation(&explain(&request.plans[0].query, listed.definition), has_lines, call))
         }
         Kind::Info => {
             let described = Described {
                 name: listed.name.into(),
                 definition: listed.definition.clone(),
+                uses: own.uses.get(&version).copied().unwrap_or_default(),
                 cursors_count: own.cursors.count(None),
-                own_cursors_count: own.cursors.count(Some(listed.version)),
+                own_cursors_count: own.cursors.count(Some(version)),
             };
-            Job::info(call.subject(cx, listed.version), described)
+            Job::info(subject, described)
         }
-        Kind::Cursor => return use_cursor(cx, call, listed.version, now_ms),
+        Kind::Cursor => return use_cursor(cx, call, version, now_ms),
     };
     call.run(cx, job, timeout_ms).map(drop)
 }
 
 /// Reads the arguments behind the name of the index.
-pub(super) fn parse(call: &SearchCall<'_>, command: QueryCommand, definition: &Definition) -> SearchResult<Request> {
-    Request::parse(command, Words(call.args.skip(2)), definition, call.defaults)
+pub(super) fn parse(
+    call: &SearchCall<'_>,
+    command: QueryCommand,
+    catalog: &Catalog,
+    index: Listed<'_>,
+) -> SearchResult<Request> {
+    Request::parse(command, Words(call.args.skip(2)), index.definition, call.defaults, catalog.vocabulary(index.name))
+}
+
+fn explanation(text: &str, has_lines: bool, call: &SearchCall<'_>) -> ReplyBuffer {
+    let mut buffer = ReplyBuffer::new();
+    let mut reply = Reply::new(&mut buffer, call.resp);
+    if has_lines {
+        reply.array(text.split('\n').count());
+        text.split('\n').for_each(|line| reply.simple(&line.replace('\r', " ")));
+    } else {
+        reply.bulk(text.as_bytes());
+    }
+    buffer
 }
 
 fn has_cursor(cx: &FirstContext<'_>, call: &SearchCall<'_>) -> bool {
@@ -127,13 +162,15 @@ fn use_cursor(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, index: Version, 
         search::check_place(&cx.core)?;
     }
     let cursors = &mut cx.core.node_mut().search.cursors;
-    let Some(cursor) = cursors.take(id as u64, index, now_ms) else {
+    let Some(cursor) = cursors.get(id as u64, index, now_ms) else {
         return Err(CommandError::text_static(if deletes { "Cursor does not exist" } else { "Cursor not found" }));
     };
     if !deletes {
-        return call.run(cx, Job::read_cursor(cursor, count, call.resp), None).map(drop);
+        count.into_iter().for_each(|count| cursor.page_count.set(count));
+        let job = Job::read_cursor(call.subject(cx, index), cursor);
+        return call.run(cx, job, default_timeout_ms(cx)).map(drop);
     }
-    cursors.discard(*cursor);
+    cursors.close(id as u64);
     let mut reply = ReplyBuffer::new();
     Reply::new(&mut reply, call.resp).ok();
     cx.reply.append(&mut if call.is_forwarded { search::wrapped(Ok(reply)) } else { reply });

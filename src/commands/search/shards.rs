@@ -4,6 +4,7 @@ use super::SearchCall;
 use super::definitions::apply_and_record;
 use super::queries::{self, Kind};
 use crate::acl::KeyUse;
+use crate::base::hex::HexId;
 use crate::engine::context::FirstContext;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
@@ -11,9 +12,9 @@ use crate::engine::search;
 use crate::engine::spec::CommandResult;
 use crate::engine::table::table;
 use crate::resp::Args;
-use crate::search::catalog::Update;
 use crate::search::error::{Quoted, SearchError};
-use crate::search::job::{Job, Part, Question, reply_to_exchange};
+use crate::search::job::{Job, Part, Question, UNKNOWN_SENDER, reply_to_exchange};
+use crate::search::plan::Plan;
 use crate::search::scan::{Order, Work};
 
 /// FT._SHARD question command [arg ...]. The command runs with the rights that its user has on this node.
@@ -48,19 +49,26 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut timeout_ms = super::default_timeout_ms(cx).filter(|_| !matches!(part, Part::Delete));
     let order = (asker.digest == cx.core.node().search.catalog.digest()).then(|| {
         call.check_rights(cx, &command[1], KeyUse::READ)?;
-        if matches!(part, Part::Delete) {
+        if matches!(part, Part::Delete | Part::MayDelete) {
             call.check_rights(cx, &command[1], KeyUse { reads: false, writes: true })?;
+            search::write_refusal(&cx.core).map_or(Ok(()), Err)?;
         }
-        let listed = cx.core.node().search.catalog.find(&command[1])?;
+        let catalog = &cx.core.node().search.catalog;
+        let listed = catalog.find(&command[1])?;
         let mut plan = |index| {
             let Some(Kind::Query(kind)) = Kind::of(&command[0]) else { return Err(CommandError::Syntax) };
-            let request = queries::parse(&call, kind, listed.definition)?;
+            let request = queries::parse(&call, kind, catalog, listed)?;
             timeout_ms = request.timeout_ms.or(timeout_ms);
             request.plans.into_iter().nth(index).ok_or(CommandError::Syntax)
         };
         let work = match part {
             Part::Count(index) => Work::Count(plan(index)?.query),
             Part::Rows(index, statistics) => Work::Rows(Box::new(plan(index)?), Some(statistics)),
+            Part::Keys(index, statistics) => {
+                Work::Rows(Box::new(Plan { shown: Vec::new(), ..plan(index)? }), Some(statistics))
+            }
+            Part::Load(rows) => Work::Load(Box::new(plan(0)?), rows),
+            Part::MayDelete => Work::Nothing,
             Part::Delete if spec.name == "ft.dropindex" => Work::Delete,
             Part::Figures => Work::Figures,
             Part::Delete | Part::Whole => return Err(CommandError::Syntax),
@@ -76,15 +84,27 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     call.run(cx, Job::answer(order), timeout_ms).map(drop)
 }
 
-/// FT._DEFINE update. Files and replicas have it as PING with that argument.
+/// FT._DEFINE update [sender digest]. Files and replicas have it as PING with the update.
 pub fn define(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
-    // Mostly the catalogs are equal, and no definition needs to be read.
-    if cx.core.obeys() || cx.core.node().search.catalog.encode() != args[1] {
-        apply_and_record(cx, Update::decode(&args[1])?);
-    }
+    let senders_digest = match args.len() {
+        2 => None,
+        4 if knows(cx, &args[2]) => Some(&args[3]),
+        4 => return Err(CommandError::text_static(UNKNOWN_SENDER)),
+        _ => return Err(CommandError::Syntax),
+    };
+    let update = cx.core.node().search.catalog.decode_news(&args[1])?;
+    apply_and_record(cx, update);
     let own = &cx.core.node().search;
-    let catalog = Some(own.catalog.encode()).filter(|catalog| *catalog != args[1] && !cx.core.obeys());
+    let is_wanted = !cx.core.obeys() && senders_digest != Some(&own.catalog.full_digest().to_le_bytes());
+    let catalog =
+        is_wanted.then(|| own.catalog.encode()).filter(|catalog| *catalog != args[1] || senders_digest.is_some());
     let reply = reply_to_exchange(own.flushed_until_ms(cx.core.clock.monotonic_us() / 1000), catalog.as_deref());
     cx.reply.bulk(&reply);
     Ok(())
+}
+
+/// Whether the node with this id is in this one's cluster.
+fn knows(cx: &FirstContext<'_>, id: &[u8]) -> bool {
+    let cluster = cx.core.node().in_cluster();
+    cluster.zip(HexId::parse(id)).is_some_and(|(cluster, id)| cluster.state().find(&id).is_some())
 }

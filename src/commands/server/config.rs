@@ -119,7 +119,7 @@ fn get(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
 /// CONFIG SET parameter value [parameter value ...].
 ///
 /// All cores have taken the change over, and what follows from it, before the reply leaves.
-fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
+pub fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     if !args.len().is_multiple_of(2) {
         return Err(CommandError::Syntax);
     }

@@ -1,9 +1,9 @@
 //! MODULE. The node lists the modules of Redis whose types it has built in, because clients look for them. It loads none.
 
+use crate::config::modules::{BUILT_IN_MODULES, BuiltInModule};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::modules::{module_names, module_version};
 use crate::resp::{Args, Reply};
 
 const ROW: CommandSpec = CommandSpec {
@@ -57,19 +57,13 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
-/// Those with value types, and search.
-fn listed_names() -> Vec<&'static str> {
-    module_names().into_iter().chain(["search"]).collect()
-}
-
 /// Writes the list of MODULE LIST and HELLO.
 pub fn write_list(reply: &mut Reply<'_>) {
-    let names = listed_names();
-    reply.array(names.len());
-    for name in names {
+    reply.array(BUILT_IN_MODULES.len());
+    for BuiltInModule { name, version, .. } in BUILT_IN_MODULES {
         reply.map(4);
         [&b"name"[..], name.as_bytes(), b"ver"].into_iter().for_each(|word| reply.bulk(word));
-        reply.integer(module_version(name));
+        reply.integer(*version);
         [&b"path"[..], b"", b"args"].into_iter().for_each(|word| reply.bulk(word));
         reply.array(0);
     }
@@ -77,9 +71,10 @@ pub fn write_list(reply: &mut Reply<'_>) {
 
 /// The lines of INFO modules.
 pub fn info_lines() -> Vec<String> {
-    let line =
-        |name| format!("module:name={name},ver={},api=1,filters=0,usedby=[],using=[],options=[]", module_version(name));
-    listed_names().into_iter().map(line).collect()
+    let line = |BuiltInModule { name, version, .. }: &BuiltInModule| {
+        format!("module:name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]")
+    };
+    BUILT_IN_MODULES.iter().map(line).collect()
 }
 
 fn list(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {

@@ -62,7 +62,13 @@ impl At {
 
 /// Runs a command that may block, or is answered late. Returns false if it waits now, without a reply.
 pub fn run(core: &mut Core, call: &Call<'_>, sequence: u32, output: &mut ReplyBuffer) -> bool {
+    core.running.may_read_long = true;
     execute::run(core, call, output);
+    core.running.may_read_long = false;
+    if let Some(read) = core.running.long_read.take() {
+        core.long_reads.admit(read, call, sequence, core.nanos.now_ns());
+        return false;
+    }
     if core.key_moves.admit(call, sequence) {
         return false;
     }

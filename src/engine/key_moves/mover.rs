@@ -82,7 +82,7 @@ pub trait Network {
     ///
     /// # Errors
     /// It is known at once that the address cannot be reached.
-    fn connect(&mut self, target: &Target, address: SocketAddr, keepalive_s: u32) -> io::Result<u32>;
+    fn connect(&mut self, target: &Target, address: SocketAddr) -> io::Result<u32>;
 
     /// The database that a connection has selected.
     fn selection(&self, link: u32) -> Selection;
@@ -305,7 +305,7 @@ impl<N: Network> Move<N> {
             return self.talk(core, network, link);
         }
         if let Some(address) = self.target.address() {
-            return self.connect(core, network, vec![address]);
+            return self.connect(network, vec![address]);
         }
         self.stage = match network.search(&self.target) {
             Some(search) => Stage::Searching(search),
@@ -317,14 +317,14 @@ impl<N: Network> Move<N> {
         match &mut self.stage {
             Stage::Searching(search) => {
                 if let Some(addresses) = network.found(search) {
-                    self.connect(core, network, addresses);
+                    self.connect(network, addresses);
                 }
             }
             Stage::InLine(addresses) => {
                 let addresses = std::mem::take(addresses);
                 match network.take_kept(&self.target) {
                     Some(link) => self.talk(core, network, link),
-                    None => self.connect(core, network, addresses),
+                    None => self.connect(network, addresses),
                 }
             }
             _ => {}
@@ -332,13 +332,13 @@ impl<N: Network> Move<N> {
     }
 
     /// Connects to the first of these addresses that does not refuse at once, when there may be one more connection.
-    fn connect(&mut self, core: &Core, network: &mut N, mut addresses: Vec<SocketAddr>) {
+    fn connect(&mut self, network: &mut N, mut addresses: Vec<SocketAddr>) {
         if !network.make_room(&self.target) {
             self.stage = Stage::InLine(addresses);
             return;
         }
         while !addresses.is_empty() {
-            if let Ok(link) = network.connect(&self.target, addresses.remove(0), core.config.tcp_keepalive) {
+            if let Ok(link) = network.connect(&self.target, addresses.remove(0)) {
                 self.stage = Stage::Connecting { link, others: addresses };
                 return;
             }
@@ -400,7 +400,7 @@ impl<N: Network> Move<N> {
                 if is_late {
                     self.end(Some(Outcome::Unreachable));
                 } else if !others.is_empty() {
-                    self.connect(core, network, others);
+                    self.connect(network, others);
                 } else {
                     // Redis finds out when it writes, and tries once more.
                     self.try_again(core, network, Outcome::Broken { while_writing: true });

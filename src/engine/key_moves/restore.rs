@@ -60,7 +60,7 @@ fn has_large_payload(args: &Args<'_>) -> bool {
 pub fn may_lock(spec: &CommandSpec, args: &Args<'_>) -> bool {
     spec.flags.has_any(Flags::LATE.and(Flags::SLICED))
         && spec.run.is_for_owner()
-        && (spec.flags.has(Flags::LATE) || has_large_payload(args))
+        && (spec.flags.has(Flags::LATE) || spec.flags.has(Flags::WRITE) && has_large_payload(args))
 }
 
 /// The same for a call of RESTORE.

@@ -114,7 +114,7 @@ pub fn enter_spared(core: &mut Core) {
         + core.memory.unread_bytes
         + spared_tables_bytes(core)
         + core.recording_bytes()
-        + keyspace::search::waste_bytes(&core.keyspace)
+        + keyspace::search::spared_bytes(&core.keyspace)
         + core.keyspace.kept_for_snapshot_bytes();
     let allocated_bytes = enter_buffers(core);
     core.ledger.spare(i64::try_from(spared_bytes).unwrap_or(i64::MAX), allocated_bytes);

@@ -2,7 +2,7 @@
 //!
 //! A new type is a file or folder here that implements `ModuleType`, a row in `module_types!`, and a family of commands.
 //! Everything else reads the table: TYPE and SCAN, files and payloads, digests, slot moves, the screening of replicas,
-//! ACL categories, MODULE LIST, and `check --for-replacement`.
+//! ACL categories, and `check --for-replacement`. `config::modules` has the table of the modules themselves.
 
 pub mod bloom;
 pub mod count_min;
@@ -10,6 +10,7 @@ pub mod cuckoo;
 pub mod json;
 mod pages;
 mod stored;
+pub mod suggestions;
 pub mod vector_set;
 
 #[cfg(test)]
@@ -23,7 +24,8 @@ use cuckoo::CuckooFilter;
 use json::Document;
 pub use pages::{ChunkError, Dumped, FilterError, HasRoom};
 pub use stored::{BlobPlace, Damage, Field, FieldSource, Loader, RecordLoader};
-use vector_set::{VECTOR_SET_MODULE, VectorSet};
+use suggestions::Suggestions;
+use vector_set::VectorSet;
 
 /// A value with so many stored bytes is encoded, decoded and moved in parts.
 pub const LARGE_BYTES_MIN: usize = 64 << 10;
@@ -202,6 +204,7 @@ module_types! {
     Cuckoo(Box<CuckooFilter>) for CuckooFilter,
     CountMin(Box<CountMinSketch>) for CountMinSketch,
     VectorSet(Box<VectorSet>) for VectorSet,
+    Suggestions(Box<Suggestions>) for Suggestions,
 }
 
 impl ModuleKind {
@@ -223,18 +226,6 @@ impl ModuleValue {
     pub fn is_large(&self) -> bool {
         self.stored_bytes() >= LARGE_BYTES_MIN
     }
-}
-
-/// The version that MODULE LIST gives for a module: that of Redis 8.8.0, which this node reports.
-pub fn module_version(module: &str) -> i64 {
-    if module == VECTOR_SET_MODULE { 1 } else { 80800 }
-}
-
-/// The names of the modules, each once.
-pub fn module_names() -> Vec<&'static str> {
-    let mut names: Vec<_> = ModuleKind::ALL.iter().map(|kind| kind.info().module).collect();
-    names.dedup();
-    names
 }
 
 /// Some of the types: one bit for each.

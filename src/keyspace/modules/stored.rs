@@ -34,6 +34,8 @@ pub trait Loader: Send + std::fmt::Debug {
 pub trait FieldSource {
     fn unsigned(&mut self) -> Result<u64, Damage>;
 
+    fn double(&mut self) -> Result<f64, Damage>;
+
     fn blob(&mut self) -> Result<Cow<'_, [u8]>, Damage>;
 
     /// Reads the end of the value.

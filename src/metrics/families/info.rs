@@ -276,6 +276,28 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     gauge("group_waiting_clients", field("group_waiting_clients"), "Clients of group-port that go nowhere yet."),
     gauge("group_sentinel_clients", field("group_sentinel_clients"), "Clients of group-sentinel-port."),
+    // Search.
+    gauge("search_indexes", field("search_number_of_indexes"), "Search indexes."),
+    gauge("search_indexes_bytes", field("search_used_memory_indexes"), "Memory of the search indexes."),
+    gauge(
+        "search_vectors_bytes",
+        field("search_used_memory_vector_index"),
+        "The part of it that vectors and graphs take.",
+    ),
+    gauge("search_results_bytes", field("search_used_memory_results"), "Memory of cursors and of running queries."),
+    gauge("search_indexing", field("search_indexing"), "1 while an index gets the keys that existed before it."),
+    counter(
+        "search_indexing_failures_total",
+        field("search_errors_indexing_failures"),
+        "Documents that an index could not take.",
+    ),
+    gauge(
+        "search_vectors_awaiting_graph",
+        field("search_vectors_awaiting_graph"),
+        "Vectors that queries compare one by one.",
+    ),
+    gauge("search_queued_writes", field("search_queued_writes"), "Written keys that are not indexed yet."),
+    gauge("search_open_cursors", field("search_open_cursors"), "Open cursors of FT.AGGREGATE."),
 ];
 
 /// The fields of INFO that can change and have no metric: the reason, and their names.
@@ -291,12 +313,8 @@ pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
         "used_memory_human used_memory_rss_human used_memory_peak_human total_system_memory_human maxmemory_human \
          used_memory_lua_human used_memory_vm_total_human used_memory_scripts_human allocator_allocated \
          allocator_active allocator_resident allocator_frag_ratio used_memory_lua used_memory_vm_eval \
-         mem_total_replication_buffers aof_buffer_length multiplexing_api expired_subkeys expired_subkeys_active",
-    ),
-    (
-        "INFO shows it only when asked by name, because a core visits all segments of its indexes for it",
-        "search_number_of_indexes search_used_memory_indexes search_used_memory_indexes_human search_queued_writes \
-         search_open_cursors",
+         mem_total_replication_buffers aof_buffer_length multiplexing_api expired_subkeys expired_subkeys_active \
+         search_used_memory_indexes_human",
     ),
     ("it is text, for which the probe and the orchestrator have their own labels", "readiness availability_zone"),
     ("it is text, and the other metrics of the in-sync set have its figures", "sync_reason sync_set"),

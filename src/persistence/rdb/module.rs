@@ -13,10 +13,12 @@ use super::blob::BlobWriter;
 use super::cursor::{Cursor, Stop, StoredString, length, string_end};
 use super::encode::{Encoder, put_length};
 use super::error::RdbError;
+use super::file::INDEXES_FACT;
 use super::unsupported;
 use crate::base::lzf::{self, Compressor};
 use crate::keyspace::Object;
 use crate::keyspace::modules::{BlobPlace, Damage, Field, FieldSource, Loader, ModuleKind, ModuleValue, RecordLoader};
+use crate::keyspace::search::{PeerRecord, read_peer_definitions};
 
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 const VERSION_BITS: u32 = 10;
@@ -95,24 +97,37 @@ fn read_fields<'a>(cursor: &mut Cursor<'a>) -> Result<(Vec<Field>, Blobs<'a>), R
 
 /// Reads an auxiliary record. A module without data writes only zeros, such as its number of search indexes.
 ///
-/// With `passes_indexes`, a record with search indexes is no error. Then the result is the value of
-/// [`unsupported::PEER_INDEXES_FACT`].
+/// Returns the name and the value of the auxiliary field that stands for the record. For the search indexes of Redis, that is
+/// the field of a node's own indexes. With `passes_indexes`, it is [`unsupported::PEER_INDEXES_FACT`], also for those of Valkey.
 ///
 /// # Errors
 /// The record is damaged, or has other data.
-pub(super) fn read_record(cursor: &mut Cursor<'_>, passes_indexes: bool) -> Result<Option<Vec<u8>>, RdbError> {
+pub(super) fn read_record(
+    cursor: &mut Cursor<'_>,
+    passes_indexes: bool,
+) -> Result<Option<(&'static str, Vec<u8>)>, RdbError> {
     const NAME_BYTES_MAX: usize = 4096;
-    let name = TypeId(cursor.length()?).name();
+    let id = TypeId(cursor.length()?);
+    let name = id.name();
     let (fields, blobs) = read_fields(cursor)?;
-    match name.as_str() {
-        _ if fields.iter().skip(1).all(|field| matches!(field, Field::Unsigned(0) | Field::Blob(0))) => Ok(None),
+    let refusal = || RdbError::new(0, unsupported::refusal_of_record(&name));
+    let read = |record, blobs: Blobs<'_>| {
+        let blobs = blobs.into_iter().map_while(|blob| Some(blob.into_bytes()?.into_owned()));
+        read_peer_definitions(record, id.version(), &fields, blobs).ok_or_else(refusal)
+    };
+    Ok(Some(match name.as_str() {
+        _ if fields.iter().skip(1).all(|field| matches!(field, Field::Unsigned(0) | Field::Blob(0))) => {
+            return Ok(None);
+        }
         unsupported::REDIS_INDEXES if passes_indexes => {
             let short = blobs.into_iter().filter(|blob| blob.length() <= NAME_BYTES_MAX);
-            Ok(Some(short.filter_map(StoredString::into_bytes).collect::<Vec<_>>().join(&0)))
+            (unsupported::PEER_INDEXES_FACT, short.filter_map(StoredString::into_bytes).collect::<Vec<_>>().join(&0))
         }
-        unsupported::VALKEY_INDEXES if passes_indexes => Ok(Some(Vec::new())),
-        _ => Err(RdbError::new(0, unsupported::refusal_of_record(&name))),
-    }
+        unsupported::VALKEY_INDEXES if passes_indexes => (unsupported::PEER_INDEXES_FACT, Vec::new()),
+        unsupported::REDIS_INDEXES => (INDEXES_FACT, read(PeerRecord::Indexes, blobs)?),
+        unsupported::REDIS_DICTIONARIES => (INDEXES_FACT, read(PeerRecord::Dictionaries, blobs)?),
+        _ => return Err(refusal()),
+    }))
 }
 
 /// The strings among the fields of a value.
@@ -147,6 +162,11 @@ impl FieldSource for Cursor<'_> {
     fn unsigned(&mut self) -> Result<u64, Damage> {
         expect_tag(self, UNSIGNED)?;
         self.length().map_err(|_| UNEXPECTED_FIELD)
+    }
+
+    fn double(&mut self) -> Result<f64, Damage> {
+        expect_tag(self, DOUBLE)?;
+        self.array().map(f64::from_le_bytes).map_err(|_| UNEXPECTED_FIELD)
     }
 
     fn blob(&mut self) -> Result<Cow<'_, [u8]>, Damage> {

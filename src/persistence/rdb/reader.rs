@@ -463,9 +463,8 @@ impl<'w> Batch<'_, 'w> {
                 return Ok(Some(Record::SlotInfo { slot, keys, volatile }));
             }
             OP_MODULE_AUX => {
-                let names = module::read_record(cursor, reader.passes_peer_indexes)?;
-                let name = unsupported::PEER_INDEXES_FACT.as_bytes().into();
-                return Ok(names.map(|names| Record::Aux { name, value: names.into() }));
+                let fact = module::read_record(cursor, reader.passes_peer_indexes)?;
+                return Ok(fact.map(|(name, value)| Record::Aux { name: name.as_bytes().into(), value: value.into() }));
             }
             OP_SLOT_IMPORT => return Err(RdbError::new(0, IMPORT_REASON)),
             OP_EOF => return self.verdict(cursor, format).map(|verdict| Some(Record::End(verdict))),

@@ -8,8 +8,9 @@ use crate::keyspace::modules::ModuleKind;
 
 const SHOWN_KEY_BYTES: usize = 256;
 
-/// The auxiliary records in which Redis and Valkey keep their search indexes. A node cannot read them.
+/// The auxiliary records in which Redis and Valkey keep their search indexes. A node reads only those of Redis Stack 7.4.
 pub(super) const REDIS_INDEXES: &str = "ft_index0";
+pub(super) const REDIS_DICTIONARIES: &str = "scdtype00";
 pub(super) const VALKEY_INDEXES: &str = "Vk-Search";
 /// The fact that stands for such a record. Its value has the strings in it that may be names, with zeros between them.
 pub const PEER_INDEXES_FACT: &str = "peer-search";
@@ -27,25 +28,16 @@ pub struct ModuleRecord {
     pub noun: &'static str,
     /// The command whose reply is empty if the module has none.
     pub listing: &'static [&'static str],
-    /// The record and the noun of further data, which no command lists.
-    pub unlisted: Option<(&'static str, &'static str)>,
 }
 
 /// The modules of Redis and Redis Stack that have such data.
 pub const MODULE_RECORDS: &[ModuleRecord] = &[
-    ModuleRecord {
-        module: "search",
-        record: REDIS_INDEXES,
-        noun: "search indexes",
-        listing: &["FT._LIST"],
-        unlisted: Some(("scdtype00", "spelling dictionaries")),
-    },
+    ModuleRecord { module: "search", record: REDIS_INDEXES, noun: "search indexes", listing: &["FT._LIST"] },
     ModuleRecord {
         module: "redisgears_2",
         record: "GearsType",
         noun: "libraries of triggers",
         listing: &["TFUNCTION", "LIST"],
-        unlisted: None,
     },
 ];
 
@@ -86,8 +78,6 @@ pub(super) fn refusal_of_record(name: &str) -> String {
     if [REDIS_INDEXES, VALKEY_INDEXES].contains(&name) {
         return format!("data of the module {name}: {INDEXES_ADVICE}");
     }
-    let mut nouns =
-        MODULE_RECORDS.iter().flat_map(|known| known.unlisted.into_iter().chain([(known.record, known.noun)]));
-    let noun = nouns.find(|(record, _)| *record == name).map_or("modules", |(_, noun)| noun);
+    let noun = MODULE_RECORDS.iter().find(|known| known.record == name).map_or("modules", |known| known.noun);
     format!("data of the module {name}: {noun} are not supported")
 }

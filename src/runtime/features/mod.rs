@@ -23,6 +23,7 @@ pub mod group;
 pub mod host;
 pub mod key_moves;
 pub mod loading;
+mod long_reads;
 pub mod metrics;
 pub mod migration;
 mod pace;
@@ -365,6 +366,7 @@ features! {
     migration: migration::MigrationDriver,
     key_moves: key_moves::KeyMovesDriver,
     search: search::SearchDriver,
+    long_reads: long_reads::LongReadsDriver,
     scaling: scaling::ScalingDriver,
     relocation: relocation::RelocationDriver,
     tracking: tracking::TrackingDriver,

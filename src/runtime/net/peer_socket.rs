@@ -1,18 +1,16 @@
-//! A connection to another node, for the cluster bus or for MIGRATE. It never waits.
+//! A connection to another node, for the cluster bus, MIGRATE or search. It never waits.
 //!
 //! The backend is asked whether the socket is ready, not to move its bytes. What the backend is to do is added to a list of
 //! orders, which the turn loop hands over.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 
 use super::send_queue::SendQueue;
-use super::tcp;
 use super::transport::Transport;
 use crate::runtime::io::backend::{Backend, Operation, Timer};
-use crate::tls::Session;
 
 /// The operations by which the backend says that a socket can be read from, and written to.
 #[derive(Clone, Copy)]
@@ -32,23 +30,10 @@ pub struct PeerSocket {
 }
 
 impl PeerSocket {
-    /// Begins to connect, from the address `source` unless that is empty. [`PeerSocket::writable`] tells the outcome.
-    ///
-    /// # Errors
-    /// It is known at once that the node cannot be reached.
-    pub fn dial(
-        address: SocketAddr,
-        source: &str,
-        keepalive_s: u32,
-        session: Option<Session>,
-        polls: Polls,
-        orders: &mut Vec<IoOrder>,
-    ) -> io::Result<PeerSocket> {
-        let stream = tcp::begin_connect(address, source)?;
-        tcp::set_options(&stream, keepalive_s)?;
-        let stream = Transport::new(stream, session);
+    /// Takes a socket that is connecting. [`PeerSocket::writable`] tells the outcome.
+    pub(super) fn connecting(stream: Transport, polls: Polls, orders: &mut Vec<IoOrder>) -> PeerSocket {
         orders.push(IoOrder::AwaitRoom(polls.write, stream.socket().as_raw_fd()));
-        Ok(PeerSocket { stream, polls, is_open: false, awaits_room: true, queue: SendQueue::default() })
+        PeerSocket { stream, polls, is_open: false, awaits_room: true, queue: SendQueue::default() }
     }
 
     /// Takes a connection that is open and does not block.

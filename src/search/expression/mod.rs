@@ -53,28 +53,42 @@ impl Expression {
     /// # Errors
     /// An operand has a type that its operator or function cannot use.
     pub fn evaluate<'a>(&'a self, row: &'a [Value]) -> SearchResult<Cow<'a, Value>> {
+        self.evaluate_as(row, false)
+    }
+
+    /// Whether the FILTER of an index keeps a key out. As in Redis, it does not if it fails, or reads a missing value
+    /// outside of `exists`.
+    pub fn excludes(&self, row: &[Value]) -> bool {
+        self.evaluate_as(row, true).is_ok_and(|result| !result.is_true())
+    }
+
+    /// With `is_strict`, a missing value is an error.
+    fn evaluate_as<'a>(&'a self, row: &'a [Value], is_strict: bool) -> SearchResult<Cow<'a, Value>> {
+        let value_of = |operand: &'a Expression| operand.evaluate_as(row, is_strict);
         Ok(Cow::Owned(match self {
             Expression::Constant(value) => return Ok(Cow::Borrowed(value)),
-            Expression::Column(column) => return Ok(row.get(*column).map_or_else(Cow::default, Cow::Borrowed)),
-            Expression::Not(operand) => Value::from(!operand.evaluate(row)?.is_true()),
+            Expression::Column(column) => match row.get(*column).unwrap_or(&Value::Missing) {
+                Value::Missing if is_strict => refuse!("Could not find the value for a parameter name"),
+                value => return Ok(Cow::Borrowed(value)),
+            },
+            Expression::Not(operand) => Value::from(!value_of(operand)?.is_true()),
             Expression::Exists(operand) => Value::from(!operand.evaluate(row)?.is_absent()),
             Expression::Case(parts) => {
-                return parts[if parts[0].evaluate(row)?.is_true() { 1 } else { 2 }].evaluate(row);
+                return value_of(&parts[if value_of(&parts[0])?.is_true() { 1 } else { 2 }]);
             }
             Expression::Chain(first, rest) => {
-                let mut left = first.evaluate(row)?;
+                let mut left = value_of(first)?;
                 for (operator, right) in rest {
                     left = Cow::Owned(match operator {
-                        Operator::Or => Value::from(left.is_true() || right.evaluate(row)?.is_true()),
-                        Operator::And => Value::from(left.is_true() && right.evaluate(row)?.is_true()),
-                        _ => operator.apply(&left, &*right.evaluate(row)?)?,
+                        Operator::Or => Value::from(left.is_true() || value_of(right)?.is_true()),
+                        Operator::And => Value::from(left.is_true() && value_of(right)?.is_true()),
+                        _ => operator.apply(&left, &*value_of(right)?)?,
                     });
                 }
                 return Ok(left);
             }
             Expression::Call(function, arguments) => {
-                let arguments =
-                    arguments.iter().map(|argument| argument.evaluate(row)).collect::<SearchResult<Vec<_>>>()?;
+                let arguments = arguments.iter().map(value_of).collect::<SearchResult<Vec<_>>>()?;
                 match arguments.iter().any(|argument| **argument == Value::Missing) {
                     true => Value::Missing,
                     false => function.call(&arguments)?,

@@ -3,6 +3,7 @@
 //! Only whole words have `postings`; a stem leads to its words.
 
 use std::hash::BuildHasher;
+use std::ops::Range;
 
 use hashbrown::HashTable;
 use memchr::memmem;
@@ -50,6 +51,9 @@ pub struct Dictionary {
     /// For each term of a text field, while documents are added: how often the last one has it.
     frequencies: Vec<u32>,
     heap_bytes: usize,
+    /// The pairs of a term and a document, and the positions of words.
+    records_count: usize,
+    positions_count: usize,
 }
 
 impl Dictionary {
@@ -70,6 +74,7 @@ impl Dictionary {
         }
         let is_first = self.add_doc(id, doc);
         self.heap_bytes += self.terms[id as usize].postings.push_position(position);
+        self.positions_count += 1;
         let frequency = &mut self.frequencies[id as usize];
         *frequency = if is_first { 1 } else { *frequency + 1 };
         *frequency
@@ -79,40 +84,46 @@ impl Dictionary {
         self.by_text.find(self.hasher.hash_one(text), |id| text_of(&self.terms, &self.texts, *id) == text).copied()
     }
 
-    /// All terms that some document has had, with their texts.
-    pub fn terms(&self) -> impl Iterator<Item = (TermId, &[u8])> {
-        let mut start = 0;
-        self.terms.iter().zip(0..).filter_map(move |(term, id)| {
+    pub fn text(&self, id: TermId) -> &[u8] {
+        text_of(&self.terms, &self.texts, id)
+    }
+
+    /// The terms in a range that some document has had, with their texts. The range must end within the dictionary.
+    pub fn terms(&self, ids: Range<TermId>) -> impl Iterator<Item = (TermId, &[u8])> {
+        let mut start = self.text_start(ids.start);
+        self.terms[ids.start as usize..ids.end as usize].iter().zip(ids).filter_map(move |(term, id)| {
             let text = &self.texts[std::mem::replace(&mut start, term.text_end as usize)..term.text_end as usize];
             (term.docs_count > 0).then_some((id, text))
         })
     }
 
     /// Those of [`Dictionary::terms`] that contain `part`, and perhaps some more. It skips the others many bytes at a time.
-    pub fn terms_with<'a>(&'a self, part: &'a [u8]) -> impl Iterator<Item = (TermId, &'a [u8])> {
+    pub fn terms_with<'a>(&'a self, ids: Range<TermId>, part: &'a [u8]) -> impl Iterator<Item = (TermId, &'a [u8])> {
         let finder = memmem::Finder::new(part);
-        let mut from = 0;
+        let texts = &self.texts[..self.text_start(ids.end)];
+        let mut from = self.text_start(ids.start);
         let found = std::iter::from_fn(move || {
-            let at = from + finder.find(&self.texts[from..])?;
+            let at = from + finder.find(&texts[from..])?;
             let id = self.terms.partition_point(|term| term.text_end as usize <= at);
             from = self.terms.get(id)?.text_end as usize;
             Some(id as TermId)
         });
-        found.filter(|id| self.docs_count(*id) > 0).map(|id| (id, text_of(&self.terms, &self.texts, id)))
+        found.filter(|id| self.docs_count(*id) > 0).map(|id| (id, self.text(id)))
     }
 
     /// Those of [`Dictionary::terms`] that begin with `prefix`, and perhaps some more.
-    pub fn terms_beginning_with(&self, prefix: &[u8]) -> impl Iterator<Item = (TermId, &[u8])> {
+    pub fn terms_beginning_with(&self, ids: Range<TermId>, prefix: &[u8]) -> impl Iterator<Item = (TermId, &[u8])> {
         let wanted = beginning_of(prefix);
         let mask = beginning_of(&[u8::MAX; 4][..prefix.len().min(4)]);
         let is_wanted = move |beginning: &u32| beginning & mask == wanted;
         // Without an early exit, the compiler uses vector instructions for a block.
         let has_wanted = move |block: &[u32]| block.iter().fold(false, |has, beginning| has | is_wanted(beginning));
-        let blocks = self.beginnings.chunks(BLOCK_TERMS).enumerate().filter(move |(_, block)| has_wanted(block));
-        let found = blocks.flat_map(|(number, block)| block.iter().zip((number * BLOCK_TERMS) as TermId..));
-        found
+        let blocks = self.beginnings[ids.start as usize..ids.end as usize].chunks(BLOCK_TERMS);
+        let blocks = blocks.zip(ids.step_by(BLOCK_TERMS)).filter(move |(block, _)| has_wanted(block));
+        blocks
+            .flat_map(|(block, first)| block.iter().zip(first..))
             .filter(move |(beginning, id)| is_wanted(beginning) && self.docs_count(*id) > 0)
-            .map(|(_, id)| (id, text_of(&self.terms, &self.texts, id)))
+            .map(|(_, id)| (id, self.text(id)))
     }
 
     /// The words that have this term as their stem.
@@ -134,6 +145,16 @@ impl Dictionary {
 
     pub fn terms_count(&self) -> usize {
         self.terms.len()
+    }
+
+    /// The pairs of a term and a document, removed documents included.
+    pub fn records_count(&self) -> usize {
+        self.records_count
+    }
+
+    /// The occurrences of words, removed documents included.
+    pub fn positions_count(&self) -> usize {
+        self.positions_count
     }
 
     /// Allocated bytes.
@@ -160,6 +181,11 @@ impl Dictionary {
         let had_terms = !self.terms.is_empty();
         self.terms.truncate(self.terms.len().saturating_sub(1024));
         had_terms
+    }
+
+    /// Where the text of a term begins. `id` may be one more than the last.
+    fn text_start(&self, id: TermId) -> usize {
+        id.checked_sub(1).map_or(0, |before| self.terms[before as usize].text_end as usize)
     }
 
     fn intern(&mut self, text: &[u8]) -> TermId {
@@ -195,6 +221,7 @@ impl Dictionary {
             self.heap_bytes += term.postings.push_doc(doc);
             term.last_doc = doc;
             term.docs_count += 1;
+            self.records_count += 1;
         }
         is_new
     }

@@ -108,6 +108,19 @@ impl DocSet {
         self.words.iter_mut().zip(&other.words).for_each(|(word, other)| *word &= !other);
     }
 
+    /// Takes out the first documents: at least `count` if there are so many, and at most 63 more.
+    pub fn take_first(&mut self, count: usize) -> DocSet {
+        let mut taken_count = 0;
+        let is_needed = |word: &&u64| {
+            let is_needed = taken_count < count;
+            taken_count += word.count_ones() as usize;
+            is_needed
+        };
+        let words: Vec<u64> = self.words.iter().take_while(is_needed).copied().collect();
+        self.words[..words.len()].fill(0);
+        DocSet { words }
+    }
+
     /// Keeps the documents for which `is_kept` is true. It is asked in ascending order.
     pub fn retain(&mut self, mut is_kept: impl FnMut(Doc) -> bool) {
         for (at, word) in self.words.iter_mut().enumerate() {

@@ -1,6 +1,7 @@
 //! Segments and vectors that are no longer needed. They are freed in steps.
 
 use super::segment::Segment;
+use crate::base::immutable::Observer;
 use crate::search::vectors::VectorIndex;
 
 /// What waits to be freed, each with its size in bytes.
@@ -8,13 +9,15 @@ use crate::search::vectors::VectorIndex;
 pub struct Garbage {
     segments: Vec<(Segment, usize)>,
     vectors: Vec<(VectorIndex, usize)>,
+    /// Documents that this core has given up in parts which other cores still read. Each lasts as long as its token.
+    shared: Vec<(Observer<()>, usize)>,
     /// The sum of the sizes.
     pub memory_bytes: usize,
 }
 
 impl Garbage {
     pub fn add_segment(&mut self, segment: Segment) {
-        let bytes = segment.memory_bytes();
+        let bytes = segment.sizes().memory_bytes();
         self.memory_bytes += bytes;
         self.segments.push((segment, bytes));
     }
@@ -25,6 +28,23 @@ impl Garbage {
         self.vectors.push((vectors, bytes));
     }
 
+    pub fn add_shared(&mut self, token: Observer<()>, bytes: usize) {
+        self.memory_bytes += bytes;
+        self.shared.push((token, bytes));
+    }
+
+    /// Stops counting the parts that the other cores have given up too.
+    pub fn forget_freed(&mut self) {
+        let freed = self.shared.extract_if(.., |(token, _)| token.is_freed());
+        self.memory_bytes -= freed.map(|(_, bytes)| bytes).sum::<usize>();
+    }
+
+    /// The bytes that only this core has.
+    pub fn own_bytes(&self) -> usize {
+        self.memory_bytes - self.shared.iter().map(|(_, bytes)| bytes).sum::<usize>()
+    }
+
+    /// Whether nothing is left that this core can free.
     pub fn is_empty(&self) -> bool {
         self.segments.is_empty() && self.vectors.is_empty()
     }

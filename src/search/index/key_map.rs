@@ -30,6 +30,7 @@ impl DocRef {
 #[derive(Debug, Default)]
 pub struct KeyMap {
     tables: Vec<HashTable<(u32, DocRef)>>,
+    tables_bytes: usize,
 }
 
 impl KeyMap {
@@ -42,7 +43,10 @@ impl KeyMap {
     pub fn insert(&mut self, hash: u64, doc: DocRef) {
         let (table, short) = split(hash);
         self.tables.resize_with(TABLES_COUNT, HashTable::new);
-        self.tables[table].insert_unique(spread(short), (short, doc), |entry| spread(entry.0));
+        let table = &mut self.tables[table];
+        self.tables_bytes -= table.allocation_size();
+        table.insert_unique(spread(short), (short, doc), |entry| spread(entry.0));
+        self.tables_bytes += table.allocation_size();
     }
 
     pub fn remove(&mut self, hash: u64, doc: DocRef) {
@@ -52,13 +56,15 @@ impl KeyMap {
             entry.remove();
         }
         if table.len() < table.capacity() / 8 {
+            self.tables_bytes -= table.allocation_size();
             table.shrink_to(2 * table.len(), |entry| spread(entry.0));
+            self.tables_bytes += table.allocation_size();
         }
     }
 
     /// Allocated bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.tables.iter().map(HashTable::allocation_size).sum()
+        self.tables_bytes + size_of_val(&self.tables[..])
     }
 }
 

@@ -1,20 +1,17 @@
-//! Indexes of slots that move to another core of the node.
-//!
-//! A part goes along if all slots of its home do. Other slots are indexed anew by the core that takes them.
+//! Indexes of slots that move to another core of the node. Their documents go along as `portion`s.
 
-use super::one::Change;
-use super::part::Part;
-use super::{Indexes, list_if_busy};
-use crate::base::slot::{Slot, SlotSet};
+use super::Indexes;
+use super::portion::Portion;
+use super::queue::Change;
+use crate::base::slot::SlotSet;
 use crate::search::catalog::Version;
 
 /// What the indexes of one core have of some slots.
 #[derive(Debug, Default)]
 pub struct MovedIndexes {
     revision: Option<u64>,
-    /// With their indexes and homes.
-    parts: Vec<(Version, usize, Box<Part>)>,
-    /// The slots whose keys are all in the parts, or among the changes.
+    portions: Vec<(Version, Portion)>,
+    /// The slots whose keys are all in the portions, or among the changes.
     indexed_slots: Box<SlotSet>,
     changes: Vec<Change>,
 }
@@ -22,53 +19,47 @@ pub struct MovedIndexes {
 impl MovedIndexes {
     /// Allocated bytes, about.
     pub fn memory_bytes(&self) -> usize {
-        self.parts.iter().map(|(_, _, part)| part.memory_bytes()).map(|(segments, vectors)| segments + vectors).sum()
+        self.portions.iter().map(|(_, portion)| portion.view().sizes().memory_bytes()).sum()
     }
 }
 
 impl Indexes {
     /// Gives up the documents of slots that leave this core.
     pub fn take_slots(&mut self, slots: &SlotSet) -> MovedIndexes {
-        let mut is_whole = vec![true; self.homes.count];
-        SlotSet::full().without(slots).iter().for_each(|slot| is_whole[self.homes.of(slot)] = false);
-        let whole_slots: SlotSet = Slot::all().filter(|slot| is_whole[self.homes.of(*slot)]).collect();
-        let mut moved = MovedIndexes {
-            revision: self.revision,
-            indexed_slots: Box::new(whole_slots.without(&self.walk.slots)),
-            ..MovedIndexes::default()
-        };
-        for (version, index) in &mut self.all {
-            let whole = index.parts.iter_mut().enumerate().filter(|(home, _)| is_whole[*home]);
-            moved.parts.extend(whole.filter_map(|(home, part)| Some((*version, home, part.take()?))));
-        }
-        self.busy_parts.retain(|(_, home)| !is_whole[*home]);
-        let (leaving, staying): (Vec<_>, Vec<_>) = self.queue.drain(..).partition(|change| slots.contains(change.slot));
-        self.counters.done += leaving.len() as u64;
+        self.apply_removed_slots();
         self.counters.generation += 1;
-        self.queue = staying.into();
-        self.queued_keys.clear();
-        moved.changes = leaving;
-        self.remove_slots(slots);
-        moved
+        let mut portions = Vec::new();
+        let mut unsure = SlotSet::new();
+        for (version, index) in &mut self.all {
+            portions.extend(index.take_slots(slots, &mut unsure).into_iter().map(|portion| (*version, portion)));
+            self.upkeep.review(*version, index);
+        }
+        self.add_slots(&unsure);
+        MovedIndexes {
+            revision: self.revision(),
+            portions,
+            indexed_slots: Box::new(slots.without(&self.walk.unfinished_slots())),
+            changes: self.queue.take_slots(slots),
+        }
     }
 
     /// Takes over what [`Indexes::take_slots`] has returned for these slots on another core.
     pub fn put_slots(&mut self, slots: &SlotSet, moved: MovedIndexes) {
+        self.apply_removed_slots();
         self.counters.generation += 1;
         // The giver may not have known all indexes.
-        let indexed_slots = if moved.revision == self.revision { *moved.indexed_slots } else { SlotSet::new() };
-        self.add_slots(&slots.without(&indexed_slots));
-        for (version, home, mut part) in moved.parts {
-            let Some(index) = self.all.get_mut(&version) else {
-                part.discard(&mut self.garbage);
-                continue;
-            };
-            part.leave_core();
-            self.busy_parts.retain(|listed| *listed != (version, home));
-            list_if_busy(&mut part, (version, home), &mut self.busy_parts);
-            index.parts[home].replace(part).into_iter().for_each(|old| old.discard(&mut self.garbage));
+        let mut unsure =
+            if moved.revision == self.revision() { slots.without(&moved.indexed_slots) } else { slots.clone() };
+        for (version, portion) in moved.portions {
+            match super::open(&mut self.all, self.definitions.as_deref(), version) {
+                Some(index) => {
+                    index.put_portion(portion, &mut unsure);
+                    self.upkeep.review(version, index);
+                }
+                None => portion.discard(&mut self.upkeep.garbage),
+            }
         }
-        self.counters.queued += moved.changes.len() as u64;
-        self.queue.extend(moved.changes);
+        self.add_slots(&unsure);
+        moved.changes.into_iter().for_each(|change| self.queue.push(change));
     }
 }

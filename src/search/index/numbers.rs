@@ -47,6 +47,11 @@ impl Numbers {
         docs.extend(others.filter(|(_, number)| (min..=max).contains(number) && accepts(*number)).map(|(doc, _)| doc));
     }
 
+    /// How many numbers it has, about.
+    pub fn count(&self) -> usize {
+        self.sorted.len() + (self.first.len() - self.sorted_count) + self.further.len()
+    }
+
     /// Allocated bytes.
     pub fn memory_bytes(&self) -> usize {
         self.first.capacity() * 8 + self.sorted.capacity() * 2 + self.further.capacity() * 16

@@ -1,4 +1,4 @@
-//! The documents of one index whose slots have one home. A part moves between cores with these slots.
+//! Documents of one index, with their vectors. One core changes a part, or several read it (`portion`).
 //!
 //! New documents go into the *open* segment. When most documents of a segment are removed, the others are indexed again
 //! from their keys, and the segment is freed as a whole. Vectors are not in the segments, so they stay in their graph then.
@@ -11,6 +11,7 @@ use super::graph_files::GraphFile;
 use super::key_map::{DocRef, KeyMap};
 use super::record::Record;
 use super::segment::{DOCS_MAX, DocFacts, Segment};
+use super::sizes::Sizes;
 use crate::base::hash::SeededState;
 use crate::base::slot::{Slot, SlotSet};
 use crate::search::schema::{Definition, Field, FieldKind};
@@ -51,8 +52,7 @@ pub struct Part {
     /// Segments without a live document. A query that began before may still read them. The second number is that of the
     /// last such query, once it is known.
     retired: Vec<(usize, Option<u64>)>,
-    /// The part is in the list of those with upkeep.
-    pub is_listed: bool,
+    docs_count: usize,
 }
 
 impl Part {
@@ -73,7 +73,7 @@ impl Part {
             sweep: None,
             sparse: Vec::new(),
             retired: Vec::new(),
-            is_listed: false,
+            docs_count: 0,
         }
     }
 
@@ -132,23 +132,35 @@ impl Part {
         self.by_key.find(self.hasher.hash_one(key), |found| self.segment(found.segment()).key(found.doc()) == key)
     }
 
-    /// The fingerprint that a document with these values has in this part.
-    pub fn fingerprint(&self, record: &Record) -> u64 {
-        record.fingerprint(&self.hasher)
+    /// How many live documents it has.
+    pub fn docs_count(&self) -> usize {
+        self.docs_count
     }
 
-    /// Makes `record` the document of a key. If the values are the same as before, the document keeps its sequence number,
-    /// and stays where it is unless it `must_move`.
+    /// How many of its vectors are in their graphs, and how many wait for that.
+    pub fn linking(&self) -> (usize, usize) {
+        let counts = self.vectors.iter().flatten().map(|vectors| (vectors.linked_count(), vectors.unlinked_count()));
+        counts.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+    }
+
+    /// Whether a graph has work, and whether one of these need not wait for its file.
+    pub(super) fn graph_work(&self) -> (bool, bool) {
+        let graphs = self.vectors.iter().zip(&self.graph_files);
+        let busy = graphs.filter(|(vectors, _)| vectors.as_ref().is_some_and(VectorIndex::has_work));
+        busy.fold((false, false), |(_, can_work), (_, file)| (true, can_work || !file.is_awaited()))
+    }
+
+    /// Makes `record` the document of a key. If the fingerprint is the same as before, the document keeps its sequence
+    /// number, and stays where it is unless it `must_move`.
     pub fn put(
         &mut self,
         definition: &Definition,
         (key, slot): (&[u8], Slot),
         record: &Record,
-        sequence: u64,
+        mut facts: DocFacts,
         must_move: bool,
     ) {
         self.slots.insert(slot);
-        let mut facts = DocFacts { sequence, fingerprint: self.fingerprint(record) };
         let mut old_rows = Vec::new();
         if let Some(old) = self.find(key) {
             let old_facts = self.segment(old.segment()).facts(old.doc());
@@ -172,6 +184,7 @@ impl Part {
             row
         });
         self.by_key.insert(self.hasher.hash_one(key), new);
+        self.docs_count += 1;
         self.remove_vectors(&old_rows);
     }
 
@@ -189,7 +202,7 @@ impl Part {
         let Some(number) = self.find(key).map(DocRef::segment) else { return };
         self.remove(key);
         let segment = self.segment(number);
-        let (live_count, removed_count) = (segment.live_count(), segment.len() - segment.live_count());
+        let (live_count, removed_count) = (segment.live().count(), segment.len() - segment.live().count());
         // A long query keeps the retired segments, so small ones must not become many.
         let is_worth_it = segment.len() >= REPACKED_DOCS_MIN || self.retired.len() < RETIRED_SMALL_SEGMENTS_MAX;
         if is_worth_it && live_count > 0 && live_count <= REPACKED_PER_EVICTION * removed_count {
@@ -200,8 +213,9 @@ impl Part {
     /// The bytes of removed documents that will be freed without further removals, about.
     pub fn waste_bytes(&self) -> usize {
         let numbers = self.sparse.iter().chain(self.retired.iter().map(|(number, _)| number));
-        let of_removed =
-            |segment: &Segment| segment.memory_bytes() / segment.len().max(1) * (segment.len() - segment.live_count());
+        let of_removed = |segment: &Segment| {
+            segment.sizes().memory_bytes() / segment.len().max(1) * (segment.len() - segment.live().count())
+        };
         let of_vectors = self.vectors.iter().flatten().map(VectorIndex::waste_bytes);
         numbers.map(|number| of_removed(self.segment(*number))).chain(of_vectors).sum()
     }
@@ -228,7 +242,7 @@ impl Part {
         })?;
         let number = sweep.next.segment();
         let found = self.segments.get(number)?.as_ref().and_then(|segment| {
-            segment.live().iter_from(sweep.next.doc()).find(|doc| sweep.slots.contains(segment.slot(*doc)))
+            segment.live().docs().iter_from(sweep.next.doc()).find(|doc| sweep.slots.contains(segment.slot(*doc)))
         });
         let found = found.map(|doc| DocRef::new(number, doc));
         sweep.next = found.map_or(DocRef::new(number + 1, 0), |found| DocRef(found.0 + 1));
@@ -239,7 +253,7 @@ impl Part {
     /// A document that should move out of a sparse segment.
     pub fn next_to_repack(&self) -> Option<DocRef> {
         let number = *self.sparse.last()?;
-        self.segment(number).live().iter().next().map(|doc| DocRef::new(number, doc))
+        self.segment(number).live().docs().iter().next().map(|doc| DocRef::new(number, doc))
     }
 
     /// Whether there are segments to sweep, repack or free.
@@ -264,31 +278,38 @@ impl Part {
         self.vectors.into_iter().flatten().for_each(|vectors| garbage.add_vectors(vectors));
     }
 
-    /// Whether the part has no live document.
-    pub fn is_empty(&self) -> bool {
-        self.segments().all(|(_, segment)| segment.live_count() == 0)
-    }
-
-    /// Forgets the numbers of queries, because the part moves to another core.
-    pub fn leave_core(&mut self) {
+    /// Prepares the part for being read by several cores. Returns the slots whose documents may lack their keys.
+    pub(super) fn freeze(&mut self) -> SlotSet {
         self.retired.iter_mut().for_each(|(_, last_reader)| *last_reader = None);
-        self.graph_files.iter_mut().for_each(GraphFile::leave_core);
-        self.is_listed = false;
+        self.graph_files.iter_mut().for_each(GraphFile::forget_request);
+        let stale = self.stale.take().map_or_else(SlotSet::new, |slots| *slots);
+        self.sweep.take().map_or(stale.clone(), |sweep| stale.with(&sweep.slots))
     }
 
-    /// The allocated bytes of the segments and of the map of keys, and those of the vectors.
-    pub fn memory_bytes(&self) -> (usize, usize) {
-        let segments_bytes: usize = self.segments().map(|(_, segment)| segment.memory_bytes()).sum();
-        (
-            segments_bytes + self.by_key.memory_bytes(),
-            self.vectors.iter().flatten().map(VectorIndex::memory_bytes).sum(),
-        )
+    /// Notes that all documents are in these slots.
+    pub(super) fn set_slots(&mut self, slots: SlotSet) {
+        self.slots = slots;
+    }
+
+    /// What it has, removed documents included. Visits all segments.
+    pub fn sizes(&self) -> Sizes {
+        let mut sizes = Sizes {
+            docs_bytes: size_of::<Part>() + self.segments.capacity() * size_of::<Option<Segment>>(),
+            keys_bytes: self.by_key.memory_bytes(),
+            vectors_bytes: self.vectors.iter().flatten().map(VectorIndex::memory_bytes).sum(),
+            unlinked_count: self.linking().1,
+            ..Sizes::default()
+        };
+        sizes.docs_bytes += size_of_val(&self.vectors[..]) + size_of_val(&self.graph_files[..]);
+        self.segments().for_each(|(_, segment)| sizes.add(segment.sizes()));
+        sizes
     }
 
     /// Removes a document, and returns the fields and rows of its vectors, which stay.
     fn unlink(&mut self, key: &[u8], old: DocRef) -> Vec<(usize, u32)> {
         let number = old.segment();
         self.by_key.remove(self.hasher.hash_one(key), old);
+        self.docs_count -= 1;
         self.segment_mut(number).remove(old.doc());
         self.review(number);
         let fields = (0..self.vectors.len()).filter(|field| self.vectors[*field].is_some());
@@ -304,7 +325,7 @@ impl Part {
     /// Retires a segment that is empty, and notes one that is sparse.
     fn review(&mut self, number: usize) {
         let segment = self.segment(number);
-        let (live_count, docs_count) = (segment.live_count(), segment.len());
+        let (live_count, docs_count) = (segment.live().count(), segment.len());
         let is_small_and_open = self.open == Some(number) && docs_count < REPACKED_DOCS_MIN;
         // Otherwise each write to a part's only document would retire a segment, and a long query would keep them all.
         let stays = live_count > 0 || self.retired.len() >= RETIRED_SMALL_SEGMENTS_MAX;

@@ -93,6 +93,16 @@ impl Postings {
         }
     }
 
+    /// How many documents and occurrences it has, about.
+    pub fn units_count(&self) -> usize {
+        self.units().len()
+    }
+
+    /// How many of these documents it has.
+    pub fn count_among(&self, docs: &DocSet) -> usize {
+        self.units().iter().filter(|unit| **unit >= IS_DOC && docs.contains(**unit & !IS_DOC)).count()
+    }
+
     fn units(&self) -> &[u16] {
         match self {
             Postings::Inline { length, units } => &units[..usize::from(*length)],

@@ -8,8 +8,9 @@ use crate::base::geo::Position;
 use crate::base::hash::SeededState;
 use crate::search::document::{Composite, Document, Item, KeyType};
 use crate::search::error::Quoted;
-use crate::search::load::Load;
+use crate::search::load::{Load, language_of};
 use crate::search::schema::{Definition, FieldKind, Filter};
+use crate::search::text::Language;
 use crate::search::value::{Value, parse_number};
 use crate::search::vectors::VectorFormat;
 
@@ -42,6 +43,8 @@ pub struct Record {
     pub pieces: Vec<(usize, Piece)>,
     pub bytes: Vec<u8>,
     pub score: f64,
+    /// That of LANGUAGE_FIELD, if the document names a known one.
+    pub language: Option<Language>,
     pub expiry: Option<UnixMillis>,
 }
 
@@ -57,11 +60,12 @@ impl Record {
         self.pieces.clear();
         self.bytes.clear();
         self.expiry = document.expiry();
-        if definition.filter.as_ref().is_some_and(|filter| !passes(filter, definition, key, document)) {
+        if definition.filter.as_ref().is_some_and(|filter| excludes(filter, definition, key, document)) {
             return Err(Rejection::Unwanted);
         }
         let own_score = definition.score_path.as_ref().and_then(|path| Load::of_path(path).value(document).number());
         self.score = own_score.filter(|score| score.is_finite()).unwrap_or(definition.score);
+        self.language = language_of(definition, document);
         for (index, field) in definition.fields.iter().enumerate() {
             let mut outcome = Ok(());
             document.select(&field.path, &mut |item| {
@@ -74,9 +78,10 @@ impl Record {
         Ok(())
     }
 
-    /// Equal for records with the same values, whatever their expiries.
-    pub fn fingerprint(&self, state: &SeededState) -> u64 {
-        let mut hasher = state.build_hasher();
+    /// Equal for records with the same values, whatever their expiries, on all cores of a node.
+    pub fn fingerprint(&self) -> u64 {
+        let mut hasher = SeededState::default().build_hasher();
+        self.language.iter().for_each(|language| hasher.write(language.name().as_bytes()));
         hasher.write(&self.bytes);
         hasher.write_u64(self.score.to_bits());
         for (field, piece) in &self.pieces {
@@ -160,10 +165,10 @@ impl Record {
     }
 }
 
-fn passes(filter: &Filter, definition: &Definition, key: &[u8], document: &dyn Document) -> bool {
+fn excludes(filter: &Filter, definition: &Definition, key: &[u8], document: &dyn Document) -> bool {
     let value = |name: &[u8]| if name == b"__key" { key.into() } else { Load::named(definition, name).value(document) };
     let row: Vec<Value> = filter.columns.iter().map(|name| value(name)).collect();
-    filter.expression.evaluate(&row).is_ok_and(|result| result.is_true())
+    filter.expression.excludes(&row)
 }
 
 fn read_number(text: &[u8]) -> Result<Piece, String> {

@@ -5,13 +5,15 @@
 
 use super::dictionary::Dictionary;
 use super::doc_set::{Doc, DocSet};
+use super::live::Live;
 use super::numbers::Numbers;
 use super::record::{Piece, Record};
+use super::sizes::Sizes;
 use super::sort_texts::SortTexts;
 use crate::base::clock::UnixMillis;
 use crate::base::slot::Slot;
 use crate::search::schema::{Definition, Field, FieldKind};
-use crate::search::text::{for_each_word, make_lowercase};
+use crate::search::text::{Language, for_each_word, make_lowercase, sound_term, stem_term};
 
 /// The most documents of a segment.
 pub const DOCS_MAX: usize = if cfg!(test) { 64 } else { 1 << 15 };
@@ -60,16 +62,11 @@ pub struct Segment {
     weights: Vec<Weights>,
     scores: Vec<f64>,
     expiries: Vec<UnixMillis>,
-    /// No document expires before this.
-    earliest_expiry: Option<UnixMillis>,
     /// By field, with the documents that have it if INDEXMISSING needs them.
     columns: Vec<(Column, DocSet)>,
     /// With the indexes of their fields.
     sort_texts: Vec<(usize, SortTexts)>,
-    live: DocSet,
-    live_count: usize,
-    /// The sum of the lengths of the live documents.
-    live_length: f64,
+    live: Live,
     /// Some document has a lower sequence number than the one before it.
     is_shuffled: bool,
 }
@@ -105,13 +102,13 @@ impl Segment {
         self.slots.push(slot);
         self.is_shuffled |= self.facts.last().is_some_and(|last| last.sequence > facts.sequence);
         self.facts.push(facts);
-        self.live.insert(doc);
-        self.live_count += 1;
         self.set_expiry(doc, record.expiry);
         if definition.score_path.is_some() {
             self.scores.push(record.score);
         }
-        let mut terms = TermWriter { definition, doc, position: 0, weights: Weights::default(), buffer: Vec::new() };
+        let language = record.language.unwrap_or(definition.language);
+        let mut terms =
+            TermWriter { definition, language, doc, position: 0, weights: Weights::default(), buffer: Vec::new() };
         for (index, piece) in &record.pieces {
             let field = &definition.fields[*index];
             let (column, present) = &mut self.columns[*index];
@@ -135,39 +132,38 @@ impl Segment {
         if terms.weights.length > 0.0 {
             self.weights.resize(doc.into(), Weights::default());
             self.weights.push(terms.weights);
-            self.live_length += f64::from(terms.weights.length);
         }
+        self.live.insert(doc, terms.weights.length);
     }
 
     /// Marks a live document as removed.
     pub fn remove(&mut self, doc: Doc) {
-        self.live.remove(doc);
-        self.live_count -= 1;
-        self.live_length -= f64::from(self.weights(doc).length);
+        self.live.remove(doc, self.weights(doc).length);
         self.set_expiry(doc, None);
     }
 
     pub fn set_expiry(&mut self, doc: Doc, expiry: Option<UnixMillis>) {
         if let Some(expiry) = expiry {
             self.expiries.resize(self.expiries.len().max(usize::from(doc) + 1), NEVER);
-            self.earliest_expiry = Some(expiry.min(self.earliest_expiry.unwrap_or(NEVER)));
+            self.live.note_expiry(expiry);
         }
         if let Some(own) = self.expiries.get_mut(usize::from(doc)) {
             *own = expiry.unwrap_or(NEVER);
         }
     }
 
-    /// Returns the documents with an expiry before `now`, and forgets these expiries.
+    pub fn expiry(&self, doc: Doc) -> Option<UnixMillis> {
+        self.expiries.get(usize::from(doc)).copied().filter(|expiry| *expiry != NEVER)
+    }
+
+    /// By document, up to the last one that has an expiry.
+    pub(super) fn expiries(&self) -> &[UnixMillis] {
+        &self.expiries
+    }
+
+    /// As [`Live::take_expired`].
     pub fn take_expired(&mut self, now: UnixMillis) -> Vec<Doc> {
-        let mut expired = Vec::new();
-        if self.earliest_expiry.is_some_and(|earliest| earliest < now) {
-            for (expiry, doc) in self.expiries.iter_mut().zip(0..).filter(|(expiry, _)| **expiry < now) {
-                *expiry = NEVER;
-                expired.push(doc);
-            }
-            self.earliest_expiry = self.expiries.iter().min().copied();
-        }
-        expired
+        self.live.take_expired(&self.expiries, now)
     }
 
     /// How many documents it has, removed ones included.
@@ -177,20 +173,12 @@ impl Segment {
 
     /// Whether the next document must go into a new segment.
     pub fn is_full(&self) -> bool {
-        self.len() == DOCS_MAX || self.terms_count() >= TERMS_MAX || self.memory_bytes() >= BYTES_MAX
+        let sizes = self.sizes();
+        self.len() == DOCS_MAX || sizes.terms_count >= TERMS_MAX || sizes.memory_bytes() >= BYTES_MAX
     }
 
-    pub fn live(&self) -> &DocSet {
+    pub fn live(&self) -> &Live {
         &self.live
-    }
-
-    pub fn live_count(&self) -> usize {
-        self.live_count
-    }
-
-    /// The sum of the lengths of the live documents.
-    pub fn live_length(&self) -> f64 {
-        self.live_length
     }
 
     /// Whether the sequence numbers grow with the documents' numbers.
@@ -258,23 +246,33 @@ impl Segment {
             new_row;
     }
 
-    pub fn terms_count(&self) -> usize {
-        (0..self.columns.len()).filter_map(|field| self.dictionary(field)).map(Dictionary::terms_count).sum()
-    }
-
-    /// Allocated bytes, about.
-    pub fn memory_bytes(&self) -> usize {
-        let of_column = |(column, _): &(Column, DocSet)| match column {
-            Column::Terms(dictionary) => dictionary.memory_bytes(),
-            Column::Numbers(numbers) => numbers.memory_bytes(),
-            Column::Vectors(rows) => rows.capacity() * size_of::<(Doc, u32)>(),
-            Column::Unindexed => 0,
+    /// What it has, removed documents included.
+    pub fn sizes(&self) -> Sizes {
+        let mut sizes = Sizes {
+            docs_bytes: self.facts.capacity() * (size_of::<DocFacts>() + size_of::<u32>() + size_of::<Slot>())
+                + 8 * (self.weights.capacity() + self.scores.capacity() + self.expiries.capacity())
+                + size_of_val(&self.columns[..]),
+            keys_bytes: self.keys.capacity(),
+            sort_texts_bytes: self.sort_texts.iter().map(|(_, texts)| texts.memory_bytes()).sum(),
+            ..Sizes::default()
         };
-        self.keys.capacity()
-            + self.facts.capacity() * (size_of::<DocFacts>() + size_of::<u32>() + size_of::<Slot>())
-            + 8 * (self.weights.capacity() + self.scores.capacity() + self.expiries.capacity())
-            + self.sort_texts.iter().map(|(_, texts)| texts.memory_bytes()).sum::<usize>()
-            + self.columns.iter().map(of_column).sum::<usize>()
+        for (column, _) in &self.columns {
+            match column {
+                Column::Terms(dictionary) => {
+                    sizes.terms_count += dictionary.terms_count();
+                    sizes.records_count += dictionary.records_count();
+                    sizes.positions_count += dictionary.positions_count();
+                    sizes.columns_bytes += dictionary.memory_bytes();
+                }
+                Column::Numbers(numbers) => {
+                    sizes.records_count += numbers.count();
+                    sizes.columns_bytes += numbers.memory_bytes();
+                }
+                Column::Vectors(rows) => sizes.vectors_bytes += rows.capacity() * size_of::<(Doc, u32)>(),
+                Column::Unindexed => {}
+            }
+        }
+        sizes
     }
 
     /// Gives back the room for more documents.
@@ -300,6 +298,7 @@ impl Segment {
 /// Puts the texts and tags of one document into dictionaries.
 struct TermWriter<'a> {
     definition: &'a Definition,
+    language: Language,
     doc: Doc,
     /// That of the next word. It counts through all text fields.
     position: u32,
@@ -309,12 +308,20 @@ struct TermWriter<'a> {
 
 impl TermWriter<'_> {
     fn add(&mut self, field: &Field, text: &[u8], dictionary: &mut Dictionary) {
-        let TermWriter { definition, doc, position, weights, buffer } = self;
+        let TermWriter { definition, language, doc, position, weights, buffer } = self;
         match field.kind {
-            FieldKind::Text { weight, has_stems } => {
+            FieldKind::Text { weight, has_stems, has_sounds } => {
+                // With LANGUAGE_FIELD, the stem of a word depends on its document. Then stems need postings of their own.
+                let has_stem_terms = has_stems && definition.language_path.is_some();
+                let common_language = (has_stems && !has_stem_terms).then_some(*language);
                 let mut add_word = |word: &[u8]| {
-                    let frequency =
-                        dictionary.add_word(word, *doc, *position, has_stems.then_some(definition.language));
+                    let frequency = dictionary.add_word(word, *doc, *position, common_language);
+                    if has_stem_terms && let Some(stem) = language.stem(word) {
+                        dictionary.add_word(&stem_term(&stem), *doc, *position, None);
+                    }
+                    if has_sounds && let Some(sound) = sound_term(word) {
+                        dictionary.add_word(&sound, *doc, *position, None);
+                    }
                     *position = position.saturating_add(1);
                     weights.length += weight as f32;
                     weights.frequency_max = weights.frequency_max.max(frequency as f32 * weight as f32);
@@ -322,7 +329,7 @@ impl TermWriter<'_> {
                 if text.is_empty() && field.indexes_empty {
                     add_word(b"");
                 }
-                for_each_word(text, buffer, &mut |word| {
+                for_each_word(text, buffer, &mut |word, _| {
                     if !definition.stop_words.contain(word) {
                         add_word(word);
                     }

@@ -1,11 +1,11 @@
 //! Gets the shares for one order, so that each document of the cluster is in exactly one of them.
 //!
-//! All primaries are asked for all slots that have no share yet. Two answers that claim the same slot are both dropped,
+//! The primaries are asked for all slots that have no share yet: at first only those that are known to have slots. Two answers that claim the same slot are both dropped,
 //! because one of the nodes has not learned of a move or a failover. The remaining slots are asked for again.
 
 use super::Stop;
 use super::port::{Member, Port, Round, Topology};
-use super::wire::{Answer, Asker, Part, Question};
+use super::wire::{Answer, Asker, Part, Question, UNREADABLE};
 use crate::base::hex::HexId;
 use crate::base::slot::{SlotSet, key_slot};
 use crate::resp::ArgsBuf;
@@ -16,9 +16,11 @@ use crate::search::scan::{Coverage, Failure, Order, Scope, Share, Work};
 /// How long slots are asked for again, and the longest pause between two rounds.
 const PATIENCE_MS: u64 = 5000;
 const PAUSE_MAX_MS: u64 = 50;
+/// The bus has so long to name the new owner of a slot, before nodes without slots are asked too.
+const SLOTLESS_AFTER_MS: u64 = 200;
 
 /// What a coordinator in a cluster tells the other shards.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ClusterCall {
     pub asker: Asker,
     pub command: ArgsBuf,
@@ -60,12 +62,18 @@ impl Gather<'_> {
                 return Err(missing_shard(&topology, &remaining, &Vec::new()).into());
             }
             let scope = Scope { slots: remaining.clone(), moved: None };
-            let (answers, mut silent) = self.ask(call, &topology, scope, |_| true).await?;
+            // A node without slots may hang. It is asked only if slots are missing, which it may have just got.
+            let is_asked = |node: Option<&Member>| {
+                waited_ms >= SLOTLESS_AFTER_MS || node.is_none_or(|node| !node.slots.is_empty())
+            };
+            let (answers, mut silent) = self.ask(call, &topology, scope, is_asked).await?;
             for answer in without_overlaps(answers) {
                 let searched = answer.coverage.searched.clone();
                 // The figures of FT.INFO need not count the keys that are on their way.
-                let follow_up =
-                    answer.coverage.into_follow_up().filter(|_| matches!(self.work, Work::Rows(..) | Work::Delete));
+                let follow_up = answer
+                    .coverage
+                    .into_follow_up()
+                    .filter(|_| matches!(self.work, Work::Rows(..) | Work::Load(..) | Work::Delete));
                 if let Some(scope) = follow_up {
                     let Some(moved) = self.follow_up(call, &topology, scope, answer.node, &mut silent).await? else {
                         continue;
@@ -104,7 +112,7 @@ impl Gather<'_> {
         }
         let open = scope.slots.clone();
         let missed: SlotSet = scope.moved.iter().flat_map(|keys| &keys.missed).map(|key| key_slot(key)).collect();
-        let (answers, missing) = self.ask(call, topology, scope, |node| node != source).await?;
+        let (answers, missing) = self.ask(call, topology, scope, |node| node.map(|node| node.id) != source).await?;
         let searched = answers.iter().fold(SlotSet::new(), |all, answer| all.with(&answer.coverage.searched));
         // A slot may be left open without a node that imports it. But a node that has failed may be that node.
         let has_failing = topology.members.iter().any(|member| member.is_failing);
@@ -116,16 +124,16 @@ impl Gather<'_> {
         Ok(is_complete.then(|| answers.into_iter().flat_map(|answer| answer.shares).collect()))
     }
 
-    /// Asks the nodes for which `is_asked` is true. One that has failed is not waited for.
+    /// Asks the nodes for which `is_asked` is true, where `None` stands for this one. One that has failed is not waited for.
     async fn ask(
         &self,
         call: &ClusterCall,
         topology: &Topology,
         scope: Scope,
-        is_asked: impl Fn(Option<HexId>) -> bool,
+        is_asked: impl Fn(Option<&Member>) -> bool,
     ) -> Result<(Vec<NodeShares>, Silent), Stop> {
         let is_wanted = |member: &&Member| {
-            !(member.is_failing || call.reads_replica && member.is_own_primary) && is_asked(Some(member.id))
+            !(member.is_failing || call.reads_replica && member.is_own_primary) && is_asked(Some(member))
         };
         let members: Vec<Member> = topology.members.iter().filter(is_wanted).cloned().collect();
         let ids: Vec<HexId> = members.iter().map(|member| member.id).collect();
@@ -151,6 +159,9 @@ impl Gather<'_> {
                     None => silent.push((id, "ERR its answer is damaged".to_owned())),
                 },
             }
+        }
+        if self.part.is_recent() && silent.iter().any(|(_, reason)| reason == UNREADABLE) {
+            return Err(Stop::OlderShard);
         }
         Ok((all, silent))
     }

@@ -1,20 +1,40 @@
 //! Writes the reply to FT.INFO. Libraries read the definition of an index from it, partly by position.
+//! So it has all fields of Redis in their order, and its own ones behind them.
 
+use super::cursors::CURSORS_MAX;
+use crate::base::immutable::Immutable;
 use crate::resp::{Reply, RespVersion};
 use crate::search::document::KeyType;
+use crate::search::index::Sizes;
 use crate::search::scan::{FieldFailures, Figures};
 use crate::search::schema::{Definition, Field, FieldKind};
 use crate::search::text::Language;
+
+/// The figures of the process that collects Redis's garbage. A node never starts one.
+const GC_STATS: [&str; 7] = [
+    "bytes_collected",
+    "total_ms_run",
+    "total_cycles",
+    "average_cycle_time_ms",
+    "last_run_time_ms",
+    "gc_numeric_trees_missed",
+    "gc_blocks_denied",
+];
 
 /// What core 0 knows of an index.
 #[derive(Debug)]
 pub struct Described {
     pub name: Box<[u8]>,
-    pub definition: Definition,
+    pub definition: Immutable<Definition>,
+    pub uses: Uses,
     /// The open cursors of the node, and those of this index.
     pub cursors_count: usize,
     pub own_cursors_count: usize,
 }
+
+/// The queries of an index that a node has coordinated, by their dialects.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Uses(pub [u64; 4]);
 
 /// Writes a map and counts its pairs.
 struct Pairs<'r, 'b> {
@@ -40,8 +60,7 @@ impl<'b> Pairs<'_, 'b> {
 }
 
 pub(super) fn write_info(reply: &mut Reply<'_>, described: &Described, figures: &Figures) {
-    const MEBIBYTE: f64 = 1024.0 * 1024.0;
-    let Described { name, definition, cursors_count, own_cursors_count } = described;
+    let Described { name, definition, uses, cursors_count, own_cursors_count } = described;
     let no_failures = FieldFailures::default();
     let failures_count: f64 = figures.failures.iter().map(|failures| failures.count).sum();
     let last_failure = figures.failures.iter().max_by(|one, other| one.last_sequence.total_cmp(&other.last_sequence));
@@ -51,23 +70,28 @@ pub(super) fn write_info(reply: &mut Reply<'_>, described: &Described, figures: 
         write_definition(info.key("index_definition"), definition);
         info.key("attributes").array(definition.fields.len());
         definition.fields.iter().for_each(|field| write_field(info.reply, field));
-        info.key("num_docs").integer(figures.docs_count as i64);
-        info.key("max_doc_id").integer(figures.docs_count as i64);
-        info.key("num_terms").integer(figures.terms_count as i64);
-        info.key("inverted_sz_mb").double(figures.segments_bytes / MEBIBYTE);
-        info.key("vector_index_sz_mb").double(figures.vectors_bytes / MEBIBYTE);
-        info.key("total_index_memory_sz_mb").double((figures.segments_bytes + figures.vectors_bytes) / MEBIBYTE);
-        info.key("vectors_awaiting_graph").integer(figures.unlinked_count as i64);
+        write_sizes(info, figures.docs_count, &figures.sizes);
         info.key("hash_indexing_failures").integer(failures_count as i64);
+        info.key("total_indexing_time").double(0.0);
         info.key("indexing").integer((figures.unindexed_share > 0.0).into());
         info.key("percent_indexed").double(1.0 - figures.unindexed_share);
+        info.key("number_of_uses").integer(uses.0.iter().sum::<u64>().cast_signed());
+        info.key("cleaning").integer(0);
+        Pairs::write(info.key("gc_stats"), |stats| GC_STATS.iter().for_each(|name| stats.key(name).double(0.0)));
         Pairs::write(info.key("cursor_stats"), |cursors| {
+            cursors.key("global_idle").integer(*cursors_count as i64);
             cursors.key("global_total").integer(*cursors_count as i64);
+            cursors.key("index_capacity").integer(CURSORS_MAX as i64);
             cursors.key("index_total").integer(*own_cursors_count as i64);
         });
         if let Some(words) = &definition.listed_stop_words {
             write_list(info.key("stopwords_list"), words.iter().map(|word| &**word));
         }
+        Pairs::write(info.key("dialect_stats"), |dialects| {
+            (1..)
+                .zip(uses.0)
+                .for_each(|(dialect, count)| dialects.key(&format!("dialect_{dialect}")).integer((count > 0).into()));
+        });
         write_failures(info.key("Index Errors"), failures_count, last_failure.unwrap_or(&no_failures));
         info.key("field statistics").array(definition.fields.len());
         for (index, field) in definition.fields.iter().enumerate() {
@@ -78,7 +102,38 @@ pub(super) fn write_info(reply: &mut Reply<'_>, described: &Described, figures: 
                 write_failures(statistics.key("Index Errors"), failures.count, failures);
             });
         }
+        info.key("vectors_awaiting_graph").integer(figures.sizes.unlinked_count as i64);
     });
+}
+
+/// Positions are in the postings, and tags and texts have no other overhead. A term's postings in a segment are a block.
+fn write_sizes(info: &mut Pairs<'_, '_>, docs_count: f64, sizes: &Sizes) {
+    const POSITION_BYTES: usize = 2;
+    let mebibytes = |bytes: usize| bytes as f64 / (1024.0 * 1024.0);
+    let ratio = |count: usize, whole: f64| if whole > 0.0 { count as f64 / whole } else { 0.0 };
+    let Sizes { terms_count, records_count, positions_count, columns_bytes, .. } = *sizes;
+    info.key("num_docs").integer(docs_count as i64);
+    info.key("max_doc_id").integer(docs_count as i64);
+    info.key("num_terms").integer(terms_count as i64);
+    info.key("num_records").integer(records_count as i64);
+    info.key("inverted_sz_mb").double(mebibytes(columns_bytes));
+    info.key("vector_index_sz_mb").double(mebibytes(sizes.vectors_bytes));
+    info.key("total_inverted_index_blocks").integer(terms_count as i64);
+    let others = [
+        ("offset_vectors_sz_mb", mebibytes(positions_count.saturating_mul(POSITION_BYTES))),
+        ("doc_table_size_mb", mebibytes(sizes.docs_bytes)),
+        ("sortable_values_size_mb", mebibytes(sizes.sort_texts_bytes)),
+        ("key_table_size_mb", mebibytes(sizes.keys_bytes)),
+        ("tag_overhead_sz_mb", 0.0),
+        ("text_overhead_sz_mb", 0.0),
+        ("total_index_memory_sz_mb", mebibytes(sizes.memory_bytes())),
+        ("geoshapes_sz_mb", 0.0),
+        ("records_per_doc_avg", ratio(records_count, docs_count)),
+        ("bytes_per_record_avg", ratio(columns_bytes, records_count as f64)),
+        ("offsets_per_term_avg", ratio(positions_count, records_count as f64)),
+        ("offset_bits_per_record_avg", if positions_count > 0 { 8.0 * POSITION_BYTES as f64 } else { 0.0 }),
+    ];
+    others.into_iter().for_each(|(name, figure)| info.key(name).double(figure));
 }
 
 fn write_list<'a>(reply: &mut Reply<'_>, items: impl ExactSizeIterator<Item = &'a [u8]>) {
@@ -94,6 +149,7 @@ fn write_definition(reply: &mut Reply<'_>, definition: &Definition) {
         if definition.language != Language::ENGLISH {
             pairs.key("default_language").simple(definition.language.name());
         }
+        definition.language_path.iter().for_each(|path| pairs.key("language_field").bulk(path));
         pairs.key("default_score").double(definition.score);
         definition.score_path.iter().for_each(|path| pairs.key("score_field").bulk(path));
         definition.payload_path.iter().for_each(|path| pairs.key("payload_field").bulk(path));

@@ -1,7 +1,7 @@
 //! The work of core 0 for a command: it orders shares from the cores and shards, merges them, and writes the reply.
 //!
 //! A [`Job`] asks for all that it needs through its `port`. `gather` gets the shares, `wire` has what shards say to each
-//! other, and `exchange` keeps their catalogs equal. `replies` and `info` write, and `cursors` keeps what is left.
+//! other, and `exchange` keeps their catalogs equal. `replies`, `spelling` and `info` write, and `cursors` keeps what is left.
 
 mod cursors;
 mod exchange;
@@ -9,15 +9,18 @@ mod gather;
 mod info;
 mod port;
 mod replies;
+mod spelling;
 mod wire;
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 
+use cursors::Unloaded;
 pub use cursors::{Cursor, Cursors};
-pub use exchange::{Exchanged, reply_to_exchange};
+pub use exchange::{Exchanged, UNKNOWN_SENDER, reply_to_exchange};
 pub use gather::ClusterCall;
 use gather::Gather;
-pub use info::Described;
+pub use info::{Described, Uses};
 use port::Port;
 pub use port::{Answers, Job, Member, Need, Round, Stand, Supply, Topology};
 use wire::Answer;
@@ -26,18 +29,23 @@ pub use wire::{Asker, Part, Question};
 use super::catalog::Version;
 use super::error::SearchError;
 use super::plan::{Output, Plan, Request};
-use super::rows::{Collect, Collector, Row, Stage};
+use super::rows::{Collect, Collector, Row, Stage, check_bytes};
 use super::scan::{Figures, Order, Share, Statistics, Work};
+use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
+use crate::base::immutable::Immutable;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
+
+/// The most rows whose shown columns one round loads.
+const LOADED_ROWS_MAX: usize = 4096;
 
 /// How a job ends well.
 pub enum Outcome {
     Reply(ReplyBuffer),
     /// The reply to FT.HYBRID. Its duration in milliseconds must be appended as a double.
     TimedReply(ReplyBuffer),
-    /// A reply, and the cursor for the other rows.
-    Page(ReplyBuffer, Box<Cursor>),
+    /// A reply, and the cursor with the other rows, if there are any.
+    Page(ReplyBuffer, Rc<Cursor>),
     /// The command must run again when the catalog has taken this.
     Exchanged(Exchanged),
     /// The documents of an index are deleted. The command must run again.
@@ -52,6 +60,8 @@ pub enum Stop {
     Interrupted,
     /// The command must run again after an exchange.
     CatalogsDiffer,
+    /// A shard has an earlier release, and does not know the question. The job asks another way, and never ends with this.
+    OlderShard,
 }
 
 impl From<SearchError> for Stop {
@@ -79,8 +89,8 @@ impl Subject {
         Gather { port, index: self.index, work, part, cluster: self.cluster.as_ref() }.run().await
     }
 
-    /// Runs the plan with this index everywhere.
-    async fn table(&self, port: &Port, index: usize, plan: Plan) -> Result<Table, Stop> {
+    /// Runs the plan with this index everywhere. Without `has_shown`, the rows lack their shown columns.
+    async fn table(&self, port: &Port, index: usize, mut plan: Plan, has_shown: bool) -> Result<Table, Stop> {
         let mut statistics = None;
         if plan.needs_statistics() && !self.is_on_one_core {
             let shares = self.gather(port, Work::Count(plan.query.clone()), Part::Count(index)).await?;
@@ -88,63 +98,126 @@ impl Subject {
             shares.iter().flat_map(|share| &share.rows).for_each(|row| sum.add_row(row));
         }
         let collect = plan.stage.collect.clone();
-        let part = Part::Rows(index, statistics.clone().unwrap_or_default());
+        let part = (if has_shown { Part::Rows } else { Part::Keys })(index, statistics.clone().unwrap_or_default());
+        plan.shown.retain(|_| has_shown);
         let shares = self.gather(port, Work::Rows(Box::new(plan), statistics), part).await?;
         let Share { rows, total, .. } = merge(port, &collect, shares, true).await?;
         Ok(limited(port, &collect, rows, total).await)
     }
+
+    /// Runs the plans of a request. Also returns the plan whose shown columns the rows still lack, if they do.
+    async fn first_table(&self, port: &Port, request: &mut Request) -> Result<(Table, Option<Plan>), Stop> {
+        if request.defers_loading() {
+            match self.table(port, 0, request.plans[0].clone(), false).await {
+                Err(Stop::OlderShard) => {}
+                table => return Ok((table?, request.plans.pop())),
+            }
+        }
+        let mut table = Table::default();
+        for (index, plan) in request.plans.drain(..).enumerate() {
+            let (rows, total) = self.table(port, index, plan, true).await?;
+            table = (
+                if let Some(fusion) = request.fusion.filter(|_| index > 0) {
+                    fusion.combine(table.0, rows)
+                } else {
+                    rows
+                },
+                total,
+            );
+        }
+        Ok((table, None))
+    }
+
+    /// Returns the rows with their shown columns. A row is left out if its key has gone, or does not match any more.
+    async fn load(&self, port: &Port, plan: &Plan, mut rows: VecDeque<Row>) -> Result<VecDeque<Row>, Stop> {
+        let mut loaded = VecDeque::new();
+        let mut loaded_bytes = 0;
+        while !rows.is_empty() {
+            let count = rows.len().min(LOADED_ROWS_MAX);
+            let name = |row: &Row| Row { sequence: row.sequence, key: row.key.clone(), ..Row::default() };
+            let wanted: Immutable<[Row]> = rows.iter().take(count).map(name).collect();
+            let shares =
+                self.gather(port, Work::Load(Box::new(plan.clone()), wanted.clone()), Part::Load(wanted)).await?;
+            let found = shares.into_iter().flat_map(|share| share.rows);
+            let mut found: HashMap<Box<[u8]>, Row> = found.map(|mut row| (std::mem::take(&mut row.key), row)).collect();
+            for mut row in rows.drain(..count) {
+                let Some(mut shown) = found.remove(&row.key) else { continue };
+                for (column, _) in &plan.shown {
+                    row.set(*column, shown.values.get_mut(*column).map(std::mem::take).unwrap_or_default());
+                }
+                loaded_bytes += row.memory_bytes();
+                loaded.push_back(row);
+            }
+            check_bytes(loaded_bytes)?;
+        }
+        Ok(loaded)
+    }
+
+    /// Writes the next rows of a cursor. If the job stops before that, the cursor still has them.
+    async fn page(&self, port: &Port, cursor: Rc<Cursor>) -> Result<Outcome, Stop> {
+        let mut rows = match &cursor.unloaded {
+            Some(Unloaded { plan, .. }) => {
+                let loaded = self.load(port, plan, cursor.peek_page(port).await).await?;
+                cursor.take_page();
+                loaded
+            }
+            None => cursor.take_page(),
+        };
+        let mut buffer = ReplyBuffer::new();
+        let mut reply = Reply::new(&mut buffer, self.resp);
+        reply.array(2);
+        replies::write_rows(port, &mut reply, &cursor.output, cursor.total, &mut rows).await;
+        reply.integer(if cursor.is_empty() { 0 } else { cursor.id.cast_signed() });
+        Ok(Outcome::Page(buffer, cursor))
+    }
 }
 
 impl Job {
-    /// FT.SEARCH, FT.AGGREGATE or FT.HYBRID. `cursor_id` is that of its cursor, if it gets one.
-    pub fn query(subject: Subject, request: Request, cursor_id: u64) -> Job {
+    /// A command that reads documents. `cursor_id` is that of its cursor, if it gets one.
+    pub fn query(subject: Subject, mut request: Request, cursor_id: u64) -> Job {
         Job::new(async move |port| {
-            let Request { plans, fusion, stages, output, .. } = request;
-            let mut table = Table::default();
-            for (index, plan) in plans.into_iter().enumerate() {
-                let (rows, total) = subject.table(&port, index, plan).await?;
-                table = (
-                    if let Some(fusion) = fusion.filter(|_| index > 0) { fusion.combine(table.0, rows) } else { rows },
-                    total,
-                );
-            }
+            let (mut table, unloaded) = subject.first_table(&port, &mut request).await?;
+            let Request { fusion, stages, output, .. } = request;
             for stage in &stages {
                 table = run_stage(&port, stage, table.0).await?;
             }
-            let (mut rows, total) = table;
+            let (mut rows, mut total) = table;
             if let Output::Aggregate { cursor: Some(options), .. } = output {
-                let mut memory_bytes = 0;
-                for row in &rows {
-                    memory_bytes += row.memory_bytes();
-                    port.pace().await;
-                }
-                let cursor = Cursor { id: cursor_id, index: subject.index, output, total, rows, memory_bytes };
-                return Ok(page(&port, Box::new(cursor), options.count, subject.resp).await);
+                let unloaded = unloaded.map(|plan| Unloaded { plan, call: subject.cluster.clone() });
+                let mut cursor = Cursor::new(cursor_id, subject.index, output, options, unloaded);
+                cursor.fill(&port, rows, total).await;
+                return subject.page(&port, Rc::new(cursor)).await;
             }
-            let mut reply = ReplyBuffer::new();
-            replies::write_rows(
-                &port,
-                &mut Reply::new(&mut reply, subject.resp),
-                &output,
-                total,
-                &mut rows,
-                usize::MAX,
-            )
-            .await;
-            Ok(if fusion.is_some() { Outcome::TimedReply(reply) } else { Outcome::Reply(reply) })
+            if let Some(plan) = unloaded {
+                let count = rows.len();
+                rows = subject.load(&port, &plan, rows).await?;
+                total = total.saturating_sub((count - rows.len()) as u64);
+            }
+            let mut buffer = ReplyBuffer::new();
+            let reply = &mut Reply::new(&mut buffer, subject.resp);
+            match &output {
+                Output::TagValues => spelling::write_tag_values(&port, reply, rows).await,
+                Output::Spelling(spelling) => spelling::write_spelling(&port, reply, spelling, rows).await,
+                _ => replies::write_rows(&port, reply, &output, total, &mut rows).await,
+            }
+            Ok(if fusion.is_some() { Outcome::TimedReply(buffer) } else { Outcome::Reply(buffer) })
         })
     }
 
-    /// FT.CURSOR READ. Without a count, that of the cursor applies.
-    pub fn read_cursor(mut cursor: Box<Cursor>, count: Option<usize>, resp: RespVersion) -> Job {
-        Job::new(async move |port| {
-            let Output::Aggregate { cursor: Some(options), .. } = &mut cursor.output else {
-                unreachable!("a cursor has options")
-            };
-            options.count = count.unwrap_or(options.count);
-            let count = options.count;
-            Ok(page(&port, cursor, count, resp).await)
-        })
+    /// FT.CURSOR READ. Other shards are told the command that has opened the cursor.
+    pub fn read_cursor(mut subject: Subject, cursor: Rc<Cursor>) -> Job {
+        if let Some((call, first)) =
+            subject.cluster.as_mut().zip(cursor.unloaded.as_ref().and_then(|it| it.call.as_ref()))
+        {
+            call.command = first.command.clone();
+            call.asker.defaults = first.asker.defaults;
+        }
+        Job::new(async move |port| subject.page(&port, cursor).await)
+    }
+
+    /// A command whose reply is known already.
+    pub fn ready(reply: ReplyBuffer) -> Job {
+        Job::new(async move |_| Ok(Outcome::Reply(reply)))
     }
 
     /// FT.INFO.
@@ -159,9 +232,17 @@ impl Job {
         })
     }
 
-    /// The first half of FT.DROPINDEX DD.
+    /// The first half of FT.DROPINDEX DD. No shard deletes a key before all have agreed.
     pub fn delete(subject: Subject) -> Job {
-        Job::new(async move |port| subject.gather(&port, Work::Delete, Part::Delete).await.map(|_| Outcome::Deleted))
+        Job::new(async move |port| {
+            if subject.cluster.is_some() {
+                match subject.gather(&port, Work::Nothing, Part::MayDelete).await {
+                    Ok(_) | Err(Stop::OlderShard) => {}
+                    Err(stop) => return Err(stop),
+                }
+            }
+            subject.gather(&port, Work::Delete, Part::Delete).await.map(|_| Outcome::Deleted)
+        })
     }
 
     /// Exchanges catalogs with these primaries, or with all.
@@ -169,12 +250,10 @@ impl Job {
         Job::new(async move |port| Ok(Outcome::Exchanged(exchange::exchange(&port, only).await)))
     }
 
-    /// Sends the catalog to all primaries, and then replies OK.
-    pub fn announce() -> Job {
+    /// Sends the catalog to all primaries, and then gives this reply.
+    pub fn announce(reply: ReplyBuffer) -> Job {
         Job::new(async move |port| {
             exchange::exchange(&port, None).await;
-            let mut reply = ReplyBuffer::new();
-            Reply::new(&mut reply, RespVersion::V2).ok();
             Ok(Outcome::Reply(reply))
         })
     }
@@ -214,7 +293,7 @@ async fn node_share(port: &Port, order: Order) -> Result<Share, Stop> {
     let coverage = Some(Box::new(gather::take_coverage(&mut shares)));
     Ok(match collect {
         Some(collect) => Share { coverage, ..merge(port, &collect, shares, false).await? },
-        None => Share { coverage, rows: shares.into_iter().flat_map(|share| share.rows).collect(), total: 0 },
+        None => Share { coverage, rows: shares.into_iter().flat_map(|share| share.rows).collect(), ..Share::default() },
     })
 }
 
@@ -230,7 +309,7 @@ async fn merge(port: &Port, collect: &Collect, mut shares: Vec<Share>, is_final:
         collector.merge(collect, row)?;
         port.pace().await;
     }
-    Ok(Share { rows: drain(port, collect, collector, is_final).await, total, coverage: None })
+    Ok(Share { rows: drain(port, collect, collector, is_final).await, total, ..Share::default() })
 }
 
 async fn drain(port: &Port, collect: &Collect, mut collector: Collector, is_final: bool) -> VecDeque<Row> {
@@ -264,14 +343,4 @@ async fn run_stage(port: &Port, stage: &Stage, rows: VecDeque<Row>) -> Result<Ta
         port.pace().await;
     }
     Ok(limited(port, &stage.collect, drain(port, &stage.collect, collector, true).await, fed_count).await)
-}
-
-/// Writes the next rows of a cursor.
-async fn page(port: &Port, mut cursor: Box<Cursor>, count: usize, resp: RespVersion) -> Outcome {
-    let mut buffer = ReplyBuffer::new();
-    let mut reply = Reply::new(&mut buffer, resp);
-    reply.array(2);
-    replies::write_rows(port, &mut reply, &cursor.output, cursor.total, &mut cursor.rows, count).await;
-    reply.integer(if cursor.rows.is_empty() { 0 } else { cursor.id.cast_signed() });
-    if cursor.rows.is_empty() { Outcome::Reply(buffer) } else { Outcome::Page(buffer, cursor) }
 }

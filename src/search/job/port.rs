@@ -21,7 +21,7 @@ const ROWS_PER_PAUSE: u32 = 64;
 #[derive(Clone, Debug)]
 pub struct Member {
     pub id: HexId,
-    /// Its IP address, and its port for clients.
+    /// Its IP address or host name, and its port for clients.
     pub host: String,
     pub port: u16,
     pub slots: SlotSet,
@@ -34,6 +34,10 @@ pub struct Member {
 /// The cluster as this node sees it.
 #[derive(Clone, Debug, Default)]
 pub struct Topology {
+    /// `None` outside of a cluster.
+    pub own_id: Option<HexId>,
+    /// That of this node's catalog, with its empty entries.
+    pub full_digest: u64,
     pub own_slots: SlotSet,
     pub members: Vec<Member>,
     /// The cluster serves no reads.

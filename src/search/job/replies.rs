@@ -9,16 +9,15 @@ use crate::search::plan::{Layout, Output, SEARCH_COLUMNS};
 use crate::search::rows::Row;
 use crate::search::value::{Value, format_exactly, format_number};
 
-/// Writes the first `count` rows and removes them. `total` is the number of rows before the last limit.
+/// Writes the rows and removes them. `total` is the number of rows before the last limit.
 pub(super) async fn write_rows(
     port: &Port,
     reply: &mut Reply<'_>,
     output: &Output,
     total: u64,
     rows: &mut VecDeque<Row>,
-    count: usize,
 ) {
-    let count = count.min(rows.len());
+    let count = rows.len();
     let is_v3 = reply.version() == RespVersion::V3;
     let total = total.cast_signed();
     match output {
@@ -40,7 +39,7 @@ pub(super) async fn write_rows(
             reply.integer(total);
         }
     }
-    for row in std::iter::from_fn(|| rows.pop_front()).take(count) {
+    while let Some(row) = rows.pop_front() {
         write_row(reply, output, &row);
         port.pace().await;
     }
@@ -67,6 +66,7 @@ fn write_row(reply: &mut Reply<'_>, output: &Output, row: &Row) {
     has_names.then(|| reply.map(items_per_row(output) + 1));
     let layout = match output {
         Output::Aggregate { layout, .. } | Output::Hybrid { layout } => Some(layout),
+        Output::TagValues | Output::Spelling(_) => None,
         Output::Search { layout, with_scores, with_payloads, with_sort_keys } => {
             name(reply, "id");
             reply.bulk(&row.key);
@@ -76,7 +76,7 @@ fn write_row(reply: &mut Reply<'_>, output: &Output, row: &Row) {
             }
             if *with_payloads {
                 name(reply, "payload");
-                write_value(reply, row.get(SEARCH_COLUMNS.payload));
+                write_value(reply, row.get(SEARCH_COLUMNS.payload), true);
             }
             if *with_sort_keys {
                 name(reply, "sortkey");
@@ -101,14 +101,14 @@ fn write_fields(reply: &mut Reply<'_>, layout: &Layout, row: &Row) {
     let columns = layout
         .columns
         .iter()
-        .map(|(name, column)| (name, row.get(*column)))
+        .map(|shown| (shown, row.get(shown.column)))
         .filter(|(_, value)| **value != Value::Missing);
     let packed = unpack(layout.content.map_or(&Value::Missing, |column| row.get(column)));
-    let packed = packed.filter(|(name, _)| columns.clone().all(|(other, _)| **other != **name));
+    let packed = packed.filter(|(name, _)| columns.clone().all(|(shown, _)| *shown.name != **name));
     reply.map(columns.clone().count() + packed.clone().count());
-    for (name, value) in columns.clone() {
-        reply.bulk(name);
-        write_value(reply, value);
+    for (shown, value) in columns.clone() {
+        reply.bulk(&shown.name);
+        write_value(reply, value, shown.is_stored);
     }
     for (name, value) in packed {
         reply.bulk(name);
@@ -119,14 +119,16 @@ fn write_fields(reply: &mut Reply<'_>, layout: &Layout, row: &Row) {
     }
 }
 
-fn write_value(reply: &mut Reply<'_>, value: &Value) {
+/// A number that `is_stored` keeps all its digits.
+fn write_value(reply: &mut Reply<'_>, value: &Value, is_stored: bool) {
     match value {
         Value::Missing | Value::Null => reply.null(),
+        Value::Number(number) if is_stored => reply.bulk(format_exactly(*number).as_bytes()),
         Value::Number(number) => reply.bulk(format_number(*number).as_bytes()),
         Value::Text(text) => reply.bulk(text),
         Value::List(items) => {
             reply.array(items.len());
-            items.iter().for_each(|item| write_value(reply, item));
+            items.iter().for_each(|item| write_value(reply, item, is_stored));
         }
     }
 }

@@ -4,9 +4,13 @@
 //! request   FT._SHARD, question, and then the words of the client's command, which the shard reads itself
 //! question  1, user, RESP version, default dialect, digest of the catalog, part, scope
 //! part      0 for all of the command | 1, plan | 2, plan, row of statistics | 3 for figures | 4 for deleting
+//!           | 5, plan, row of statistics | 6, count, row ... | 7 for the check before deleting
 //! answer    0, total, coverage, row ... | 1 if the catalogs differ | 2, error
 //! ```
+//!
+//! Releases before 0.6 answer the parts from 5 on with [`UNREADABLE`].
 
+use crate::base::immutable::Immutable;
 use crate::resp::{Args, RespVersion, write_request};
 use crate::search::codec::{Reader, put_bytes, put_number};
 use crate::search::error::{SearchError, SearchResult};
@@ -17,6 +21,8 @@ use crate::search::scan::{Coverage, Scope, Share, Statistics};
 use super::port::Port;
 
 const VERSION: u64 = 1;
+/// The error for a question that a node does not understand.
+pub(super) const UNREADABLE: &str = "ERR this node cannot read the request";
 
 /// Who has sent a command, and what it means there.
 #[derive(Clone, Debug)]
@@ -37,6 +43,12 @@ pub enum Part {
     Rows(usize, Statistics),
     Figures,
     Delete,
+    /// Like [`Part::Rows`], without the shown columns.
+    Keys(usize, Statistics),
+    /// The shown columns of the only plan, for these rows.
+    Load(Immutable<[Row]>),
+    /// Only the checks of [`Part::Delete`].
+    MayDelete,
 }
 
 /// The first argument of FT._SHARD.
@@ -54,6 +66,13 @@ pub(super) enum Answer {
     Refused(SearchError),
 }
 
+impl Part {
+    /// Whether a shard of an earlier release may not know it, and the coordinator can do without.
+    pub(super) fn is_recent(&self) -> bool {
+        matches!(self, Part::Keys(..) | Part::MayDelete)
+    }
+}
+
 impl Question {
     /// The whole request in RESP.
     pub(super) fn to_request(&self, command: Args<'_>) -> Vec<u8> {
@@ -67,12 +86,18 @@ impl Question {
         match &self.part {
             Part::Whole => out.push(0),
             Part::Count(plan) => out.extend([1, *plan as u8]),
-            Part::Rows(plan, statistics) => {
-                out.extend([2, *plan as u8]);
+            Part::Rows(plan, statistics) | Part::Keys(plan, statistics) => {
+                out.extend([if matches!(self.part, Part::Rows(..)) { 2 } else { 5 }, *plan as u8]);
                 statistics.to_row().encode(&mut out);
             }
             Part::Figures => out.push(3),
             Part::Delete => out.push(4),
+            Part::Load(rows) => {
+                out.push(6);
+                put_number(rows.len() as u64, &mut out);
+                rows.iter().for_each(|row| row.encode(&mut out));
+            }
+            Part::MayDelete => out.push(7),
         }
         self.scope.encode(&mut out);
         let words: Vec<&[u8]> = [&b"FT._SHARD"[..], &out].into_iter().chain(command.iter()).collect();
@@ -84,8 +109,7 @@ impl Question {
     /// # Errors
     /// The bytes are damaged, or of another release.
     pub fn decode(bytes: &[u8]) -> SearchResult<Question> {
-        Question::read(&mut Reader(bytes))
-            .ok_or_else(|| SearchError("ERR this node cannot read the request".to_owned()))
+        Question::read(&mut Reader(bytes)).ok_or_else(|| SearchError(UNREADABLE.to_owned()))
     }
 
     fn read(reader: &mut Reader<'_>) -> Option<Question> {
@@ -99,14 +123,16 @@ impl Question {
         let part = match reader.number()? {
             0 => Part::Whole,
             1 => Part::Count(reader.number()?.try_into().ok()?),
-            2 => {
+            kind @ (2 | 5) => {
                 let plan = reader.number()?.try_into().ok()?;
                 let mut statistics = Statistics::default();
                 statistics.add_row(&Row::decode(reader)?);
-                Part::Rows(plan, statistics)
+                if kind == 2 { Part::Rows(plan, statistics) } else { Part::Keys(plan, statistics) }
             }
             3 => Part::Figures,
             4 => Part::Delete,
+            6 => Part::Load((0..reader.count()?).map(|_| Row::decode(reader)).collect::<Option<_>>()?),
+            7 => Part::MayDelete,
             _ => return None,
         };
         Some(Question { asker, part, scope: Scope::decode(reader)? })
@@ -141,7 +167,7 @@ impl Answer {
         let mut share = Share {
             total: reader.number()?,
             coverage: Some(Box::new(Coverage::decode(&mut reader)?)),
-            rows: Default::default(),
+            ..Share::default()
         };
         while !reader.0.is_empty() {
             share.rows.push_back(Row::decode(&mut reader)?);

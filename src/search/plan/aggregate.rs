@@ -1,6 +1,6 @@
 //! Reads FT.AGGREGATE.
 
-use super::options::{Defaults, Options};
+use super::options::Options;
 use super::pipeline::{Pipeline, Stages};
 use super::{CursorOptions, Output, Plan, Request, Source};
 use crate::search::error::SearchResult;
@@ -8,12 +8,11 @@ use crate::search::rows::{Collect, SortKey, Sorting};
 use crate::search::schema::Definition;
 use crate::search::words::{Words, unknown_option};
 
-const UNSUPPORTED: &[&str] = &["FORMAT", "EXPANDER", "NOSTOPWORDS", "WITHSCHEMA"];
+const UNSUPPORTED: &[&str] = &["FORMAT", "EXPANDER", "WITHSCHEMA"];
 const CURSOR_DEFAULT: CursorOptions = CursorOptions { count: 1000, idle_max_ms: 300_000 };
 
-pub fn parse(mut words: Words<'_>, definition: &Definition, defaults: Defaults) -> SearchResult<Request> {
+pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Options<'a>) -> SearchResult<Request> {
     let text = words.value("the query")?;
-    let mut options = Options::new(defaults);
     let mut has_scores = false;
     let mut cursor = None;
     // The steps may name the distances of the query, which needs the parameters behind them. So they are read afterwards.
@@ -47,14 +46,26 @@ pub fn parse(mut words: Words<'_>, definition: &Definition, defaults: Defaults) 
     for (option, mut arguments) in steps {
         pipeline.read(&option, &mut arguments)?;
     }
-    let Stages { early, late, mut stages, layout } = pipeline.finish(true);
-    let plan = Plan { query, scorer: has_scores.then_some(options.scorer), early, stage: stages.remove(0), late };
+    let Stages { early, late, shown, mut stages, layout } = pipeline.finish(true);
+    let stage = stages.remove(0);
+    // `LIMIT 0 0` asks for nothing but the total.
+    let counts_all =
+        options.counts_all || matches!(&stage.collect, Collect::Sort(sorting) if sorting.kept_count == Some(0));
+    let plan = Plan {
+        scorer: has_scores.then_some(options.scorer),
+        early,
+        late,
+        shown,
+        counts_all,
+        ..Plan::new(query, stage)
+    };
     Ok(Request {
         plans: vec![plan],
         fusion: None,
         stages,
         output: Output::Aggregate { layout, cursor },
         timeout_ms: options.timeout_ms,
+        dialect: options.query.dialect,
     })
 }
 
@@ -71,7 +82,7 @@ pub fn skip_step(option: &[u8], words: &mut Words<'_>, unsupported: &[&str]) -> 
         b"APPLY" => words.value("APPLY").and_then(|_| skip_if(words, "AS")),
         b"FILTER" => words.value("FILTER").map(drop),
         b"SORTBY" => words.list("SORTBY").and_then(|_| skip_if(words, "MAX")),
-        b"LIMIT" => words.value("LIMIT").and_then(|_| words.value("LIMIT")).map(drop),
+        b"LIMIT" => words.limit().map(drop),
         b"GROUPBY" => {
             words.list("GROUPBY")?;
             while words.take("REDUCE") {

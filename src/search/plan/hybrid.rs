@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::aggregate::skip_step;
-use super::options::{Defaults, Options};
+use super::options::Options;
 use super::pipeline::{Pipeline, Stages};
 use super::{Output, Plan, Request, Source};
 use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
@@ -60,8 +60,8 @@ struct Hybrid<'a> {
     combined_name: Option<&'a [u8]>,
 }
 
-pub fn parse(mut words: Words<'_>, definition: &Definition, defaults: Defaults) -> SearchResult<Request> {
-    let mut options = Options::new(Defaults { dialect: defaults.dialect.max(2) });
+pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Options<'a>) -> SearchResult<Request> {
+    options.query.dialect = options.query.dialect.max(2);
     let mut hybrid = Hybrid::read(&mut words, &mut options)?;
     let mut steps = Vec::new();
     while let Some(option) = words.next_option() {
@@ -81,17 +81,20 @@ pub fn parse(mut words: Words<'_>, definition: &Definition, defaults: Defaults) 
     if !text_query.vectors.is_empty() || vector_query.vectors.len() > 1 {
         refuse!("Vector expressions are not allowed in FT.HYBRID SEARCH or FILTER");
     }
-    let Stages { early, late, mut stages, layout } = hybrid.pipeline(definition, steps)?;
+    let Stages { early, late, shown, mut stages, layout } = hybrid.pipeline(definition, steps)?;
     let plan = |query, scorer, (column, source), is_descending, count| Plan {
-        query,
         scorer,
         early: early.iter().cloned().chain([(column, source)]).collect(),
-        stage: Stage::sorting(Sorting {
-            keys: vec![SortKey { column, is_descending }],
-            kept_count: Some(count),
-            ..Sorting::default()
-        }),
         late: late.clone(),
+        shown: shown.clone(),
+        ..Plan::new(
+            query,
+            Stage::sorting(Sorting {
+                keys: vec![SortKey { column, is_descending }],
+                kept_count: Some(count),
+                ..Sorting::default()
+            }),
+        )
     };
     let plans = vec![
         plan(text_query, Some(options.scorer), (COLUMNS.text_score, Source::Score), true, hybrid.window),
@@ -108,7 +111,14 @@ pub fn parse(mut words: Words<'_>, definition: &Definition, defaults: Defaults) 
         stages[0].steps.push(Step::Apply(column, Expression::Column(COLUMNS.score)));
     }
     let fusion = Some(Fusion { method: hybrid.method, metric: clause.options.format.metric });
-    Ok(Request { plans, fusion, stages, output: Output::Hybrid { layout }, timeout_ms: options.timeout_ms })
+    Ok(Request {
+        plans,
+        fusion,
+        stages,
+        output: Output::Hybrid { layout },
+        timeout_ms: options.timeout_ms,
+        dialect: options.query.dialect,
+    })
 }
 
 impl<'a> Hybrid<'a> {

@@ -1,30 +1,40 @@
 //! What a command asks for: the [`Plan`] that each core runs, and what becomes of the rows then.
 //!
-//! `search`, `aggregate` and `hybrid` read the three commands. They share `options`, and the last two the `pipeline`.
+//! `search`, `aggregate` and `hybrid` read the three commands with rows. They share `options`, and the last two the
+//! `pipeline`. `terms` reads the commands that list the terms of an index.
 
 mod aggregate;
 mod hybrid;
 mod options;
 mod pipeline;
 mod search;
+mod terms;
 
 pub use hybrid::Fusion;
 pub use options::Defaults;
+use options::Options;
 pub use search::SEARCH_COLUMNS;
+pub use terms::{Spelling, TERM_COLUMNS, term_row};
 
+use super::catalog::Vocabulary;
 use super::error::SearchResult;
 use super::load::{Content, Load};
-use super::query::Query;
-use super::rows::Stage;
+use super::query::{Leaf, Query};
+use super::rows::{Collect, Stage, Step};
 use super::schema::Definition;
 use super::words::Words;
 
-/// The commands that have a query.
+/// Loading so many rows in vain is quicker than a second round over the cores and shards.
+const SPARE_ROWS_MAX: usize = if cfg!(test) { 1 } else { 32 };
+
+/// The commands that read the documents of an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueryCommand {
     Search,
     Aggregate,
     Hybrid,
+    TagValues,
+    SpellCheck,
 }
 
 /// A command that has been read.
@@ -38,6 +48,8 @@ pub struct Request {
     pub output: Output,
     /// `None` for the node's own limit.
     pub timeout_ms: Option<u64>,
+    /// That of its query, 1 to 4.
+    pub dialect: usize,
 }
 
 /// What a core does with its documents.
@@ -49,8 +61,14 @@ pub struct Plan {
     /// The columns that each matching document gets before the stage, with their indexes.
     pub early: Vec<(usize, Source)>,
     pub stage: Stage,
-    /// The columns that only the rows get which the stage has kept.
+    /// The columns that only the rows get which the stage has kept: those that later stages read, and those that only the
+    /// reply shows.
     pub late: Vec<(usize, Source)>,
+    pub shown: Vec<(usize, Source)>,
+    /// WITHCOUNT: the total counts all rows, even if documents must be read just for that.
+    pub counts_all: bool,
+    /// If set, the rows are not those of documents, but a [`term_row`] for each term of theirs that one of these leaves has.
+    pub terms: Option<Vec<Leaf>>,
 }
 
 /// Where the value of a column comes from.
@@ -65,6 +83,8 @@ pub enum Source {
     /// The copy that the index has of the SORTABLE field with this index.
     SortText(usize),
     Field(Load),
+    /// The same as a text, in which no number has lost a digit.
+    Stored(Load),
     Content(Content),
 }
 
@@ -88,10 +108,18 @@ pub enum Scorer {
 /// What a reply shows of each row.
 #[derive(Clone, Debug, Default)]
 pub struct Layout {
-    /// The names and the indexes of columns.
-    pub columns: Vec<(Box<[u8]>, usize)>,
+    pub columns: Vec<ShownColumn>,
     /// The column whose packed fields follow these.
     pub content: Option<usize>,
+}
+
+/// A column of a reply.
+#[derive(Clone, Debug)]
+pub struct ShownColumn {
+    pub name: Box<[u8]>,
+    pub column: usize,
+    /// Its numbers come from documents, and keep all their digits. Computed ones have 12, as in Redis.
+    pub is_stored: bool,
 }
 
 /// The form of the reply.
@@ -111,6 +139,8 @@ pub enum Output {
     Hybrid {
         layout: Layout,
     },
+    TagValues,
+    Spelling(Box<Spelling>),
 }
 
 /// WITHCURSOR.
@@ -131,16 +161,59 @@ impl Request {
         words: Words<'_>,
         definition: &Definition,
         defaults: Defaults,
+        vocabulary: Vocabulary<'_>,
     ) -> SearchResult<Request> {
+        let options = Options::new(defaults, vocabulary);
         match command {
-            QueryCommand::Search => search::parse(words, definition, defaults),
-            QueryCommand::Aggregate => aggregate::parse(words, definition, defaults),
-            QueryCommand::Hybrid => hybrid::parse(words, definition, defaults),
+            QueryCommand::Search => search::parse(words, definition, options),
+            QueryCommand::Aggregate => aggregate::parse(words, definition, options),
+            QueryCommand::Hybrid => hybrid::parse(words, definition, options),
+            QueryCommand::TagValues => terms::parse_tag_values(words, definition, options),
+            QueryCommand::SpellCheck => terms::parse_spell_check(words, definition, options),
         }
+    }
+
+    /// Whether the shown columns should be loaded in a round of their own, because a reply shows only a few of the rows
+    /// that the cores keep.
+    pub fn defers_loading(&self) -> bool {
+        let [plan] = &self.plans[..] else { return false };
+        let kept_count = if let Collect::Sort(sorting) = &plan.stage.collect { sorting.kept_count } else { None };
+        let passed_count = |stage: &Stage| {
+            let Collect::Sort(sorting) = &stage.collect else { return None };
+            Some(sorting.kept_count?.saturating_sub(sorting.skipped_count))
+        };
+        let page_count =
+            if let Output::Aggregate { cursor: Some(cursor), .. } = self.output { Some(cursor.count) } else { None };
+        let shown_count = self.stages.iter().chain([&plan.stage]).filter_map(passed_count).chain(page_count).min();
+        let is_wasteful = |shown_count| kept_count.unwrap_or(usize::MAX).saturating_sub(shown_count) > SPARE_ROWS_MAX;
+        !plan.shown.is_empty() && shown_count.is_some_and(is_wasteful)
     }
 }
 
 impl Plan {
+    /// A plan without columns.
+    fn new(query: Query, stage: Stage) -> Plan {
+        Plan {
+            query,
+            scorer: None,
+            early: Vec::new(),
+            stage,
+            late: Vec::new(),
+            shown: Vec::new(),
+            counts_all: false,
+            terms: None,
+        }
+    }
+
+    /// Whether the total counts a document that is not read because it comes too late for the limit. `None` if each must
+    /// be read. Only a filter that needs the key makes the total inexact.
+    pub fn counts_unread_rows(&self) -> Option<bool> {
+        if !self.stage.steps.iter().any(|step| matches!(step, Step::Filter(_))) {
+            return Some(true);
+        }
+        (!self.counts_all && self.early.iter().any(|(_, source)| source.needs_document())).then_some(false)
+    }
+
     /// Whether scores depend on how many documents of the whole index have each word.
     pub fn needs_statistics(&self) -> bool {
         self.query.has_text() && !matches!(self.scorer, None | Some(Scorer::DisMax | Scorer::DocScore))
@@ -160,6 +233,6 @@ impl Source {
 
     /// Whether the value is read from the key, and not from the index.
     pub fn needs_document(&self) -> bool {
-        matches!(self, Source::Field(_) | Source::Content(_))
+        matches!(self, Source::Field(_) | Source::Stored(_) | Source::Content(_))
     }
 }

@@ -1,6 +1,7 @@
 //! The options that all commands with a query have.
 
 use super::Scorer;
+use crate::search::catalog::Vocabulary;
 use crate::search::document::KeyType;
 use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
 use crate::search::query::{self, Query, QueryOptions};
@@ -32,14 +33,17 @@ pub struct Options<'a> {
     pub query: QueryOptions<'a>,
     pub scorer: Scorer,
     pub timeout_ms: Option<u64>,
+    /// WITHCOUNT.
+    pub counts_all: bool,
 }
 
 impl<'a> Options<'a> {
-    pub fn new(defaults: Defaults) -> Options<'a> {
+    pub fn new(defaults: Defaults, vocabulary: Vocabulary<'a>) -> Options<'a> {
         Options {
-            query: QueryOptions { dialect: defaults.dialect, ..QueryOptions::default() },
+            query: QueryOptions { dialect: defaults.dialect, vocabulary, ..QueryOptions::default() },
             scorer: Scorer::Bm25,
             timeout_ms: None,
+            counts_all: false,
         }
     }
 
@@ -47,6 +51,7 @@ impl<'a> Options<'a> {
     pub fn read(&mut self, option: &[u8], words: &mut Words<'a>) -> SearchResult<bool> {
         match option {
             b"VERBATIM" => self.query.is_verbatim = true,
+            b"NOSTOPWORDS" => self.query.keeps_stop_words = true,
             b"INORDER" => self.query.proximity.is_ordered = true,
             b"SLOP" if words.take("-1") => self.query.proximity.slop = None,
             b"SLOP" => self.query.proximity.slop = Some(words.within("SLOP", 0, u32::MAX as usize)? as u32),
@@ -61,8 +66,7 @@ impl<'a> Options<'a> {
                 Ok(dialect @ 1..=4) => self.query.dialect = dialect,
                 _ => refuse!("DIALECT requires a non negative integer >=1 and <= 4"),
             },
-            // Results are always counted.
-            b"WITHCOUNT" | b"WITHOUTCOUNT" => {}
+            b"WITHCOUNT" | b"WITHOUTCOUNT" => self.counts_all = option == b"WITHCOUNT",
             _ => return Ok(false),
         }
         Ok(true)

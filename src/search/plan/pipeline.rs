@@ -1,6 +1,6 @@
 //! Reads LOAD, APPLY, FILTER, GROUPBY, SORTBY and LIMIT, and makes stages of them.
 
-use super::{Layout, Source};
+use super::{Layout, ShownColumn, Source};
 use crate::search::document::KeyType;
 use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
 use crate::search::expression::{self, Expression};
@@ -24,6 +24,8 @@ struct Column {
     array: Option<Load>,
     /// APPLY has given it a value.
     is_computed: bool,
+    /// Its values are those of documents.
+    is_stored: bool,
 }
 
 /// A column that a document has from the start.
@@ -32,6 +34,8 @@ struct Loaded {
     source: Source,
     /// The first stage needs it.
     is_early: bool,
+    /// Some step reads or replaces it.
+    is_used: bool,
 }
 
 /// The stages so far, and the columns of the rows at their end.
@@ -59,6 +63,7 @@ pub struct Stages {
     /// The sources of columns, as in a plan.
     pub early: Vec<(usize, Source)>,
     pub late: Vec<(usize, Source)>,
+    pub shown: Vec<(usize, Source)>,
     /// At least one.
     pub stages: Vec<Stage>,
     pub layout: Layout,
@@ -87,9 +92,10 @@ impl<'d> Pipeline<'d> {
         if column == COLUMNS_MAX {
             return Err(SearchError::too_many("properties", COLUMNS_MAX));
         }
-        self.columns.push(Column { name: name.into(), is_shown, array: None, is_computed: false });
+        let is_stored = matches!(source, Some(Source::Number(_) | Source::Field(_)));
+        self.columns.push(Column { name: name.into(), is_shown, array: None, is_computed: false, is_stored });
         let is_early = source.as_ref().is_some_and(|source| !source.needs_document());
-        self.loaded.extend(source.map(|source| Loaded { column, source, is_early }));
+        self.loaded.extend(source.map(|source| Loaded { column, source, is_early, is_used: false }));
         Ok(column)
     }
 
@@ -113,11 +119,10 @@ impl<'d> Pipeline<'d> {
                 let column = self.existing(name).map_or_else(|| self.add_column(name, None, true), Ok)?;
                 self.show(column);
                 self.columns[column].is_computed = true;
-                // A late load must not overwrite the result.
-                self.loaded
-                    .iter_mut()
-                    .filter(|loaded| loaded.column == column)
-                    .for_each(|loaded| loaded.is_early |= self.stages.is_empty());
+                self.columns[column].is_stored =
+                    matches!(expression, Expression::Column(other) if self.columns[other].is_stored);
+                // A later load must not overwrite the result.
+                self.note_use(column, self.stages.is_empty());
                 self.steps.push(Step::Apply(column, expression));
             }
             b"FILTER" => {
@@ -126,7 +131,7 @@ impl<'d> Pipeline<'d> {
             }
             b"GROUPBY" => self.read_grouping(words)?,
             b"SORTBY" => self.read_sorting(words)?,
-            b"LIMIT" => self.limit(words.unsigned("LIMIT")?, words.unsigned("LIMIT")?),
+            b"LIMIT" => words.limit().map(|(first, count)| self.limit(first, count))?,
             _ => return Err(unknown_option(option, &[])),
         }
         Ok(())
@@ -153,26 +158,35 @@ impl<'d> Pipeline<'d> {
         {
             sorting.limit(0, SORTED_ROWS_DEFAULT);
         }
-        let (early, mut late): (Vec<_>, Vec<_>) = self.loaded.into_iter().partition(|loaded| loaded.is_early);
-        if matches!(self.stages[0].collect, Collect::Group(_)) {
-            late.clear();
+        let (mut early, mut late, mut shown) = (Vec::new(), Vec::new(), Vec::new());
+        for Loaded { column, source, is_early, is_used } in self.loaded {
+            match source {
+                _ if is_early => early.push((column, source)),
+                _ if is_used => late.push((column, source)),
+                _ if self.groupings_count > 0 => {}
+                Source::Field(load) => shown.push((column, Source::Stored(load))),
+                source => shown.push((column, source)),
+            }
         }
-        let sources = |all: Vec<Loaded>| all.into_iter().map(|loaded| (loaded.column, loaded.source)).collect();
         let columns_count = self.columns.len();
         let mut columns = Vec::new();
-        for (index, Column { name, array, is_computed, .. }) in
+        for (index, Column { name, array, is_computed, is_stored, .. }) in
             self.columns.into_iter().enumerate().filter(|(_, it)| it.is_shown)
         {
             let array = array.filter(|_| !is_computed);
             let column = if array.is_some() { columns_count + index } else { index };
-            late.extend(array.map(|load| Loaded { column, source: Source::Field(load), is_early: false }));
-            columns.push((name, column));
+            shown.extend(array.map(|load| (column, Source::Field(load))));
+            columns.push(ShownColumn { name, column, is_stored });
         }
-        Stages {
-            early: sources(early),
-            late: sources(late),
-            stages: self.stages,
-            layout: Layout { columns, content: self.content },
+        Stages { early, late, shown, stages: self.stages, layout: Layout { columns, content: self.content } }
+    }
+
+    /// Notes that a step needs a column, which `is_early` if the step is in the first stage.
+    fn note_use(&mut self, column: usize, is_early: bool) {
+        // GROUPBY gives the columns new indexes.
+        for loaded in self.loaded.iter_mut().filter(|loaded| loaded.column == column && self.groupings_count == 0) {
+            loaded.is_early |= is_early;
+            loaded.is_used = true;
         }
     }
 
@@ -198,9 +212,7 @@ impl<'d> Pipeline<'d> {
             }
             (None, None) => refuse!("Property `{}` not loaded nor in schema", Quoted(name)),
         };
-        if self.stages.is_empty() || self.stages.len() == 1 && self.steps.is_empty() && self.is_sorting_open() {
-            self.loaded.iter_mut().filter(|loaded| loaded.column == column).for_each(|loaded| loaded.is_early = true);
-        }
+        self.note_use(column, self.stages.is_empty() || self.stages.len() == 1 && self.is_sorting_open());
         Ok(column)
     }
 
@@ -280,7 +292,8 @@ impl<'d> Pipeline<'d> {
             return Err(SearchError::too_many("GROUPBY steps", GROUPINGS_MAX));
         }
         let Words(properties) = words.list("GROUPBY")?;
-        let columns = properties.iter().map(|word| self.property(word, "GROUPBY")).collect::<SearchResult<_>>()?;
+        let columns: Vec<usize> =
+            properties.iter().map(|word| self.property(word, "GROUPBY")).collect::<SearchResult<_>>()?;
         let mut names: Vec<Vec<u8>> = properties.iter().map(|word| word[1..].to_vec()).collect();
         let mut reducers = Vec::new();
         while words.take("REDUCE") {
@@ -291,15 +304,20 @@ impl<'d> Pipeline<'d> {
             let generated = || [b"__generated_alias", function, &plain.join(&b',')].concat().to_ascii_lowercase();
             names.push(if words.take("AS") { words.value("AS")?.to_vec() } else { generated() });
         }
+        let picked = reducers.iter().map(|reducer| reducer.reduction.picks_values().then_some(reducer.column));
+        let origins = columns.iter().copied().map(Some).chain(picked);
+        let are_stored: Vec<bool> =
+            origins.map(|origin| origin.is_some_and(|column| self.columns[column].is_stored)).collect();
         self.close_stage(Collect::Group(Grouping { columns, reducers }));
         self.groupings_count += 1;
         self.content = None;
         self.columns.clear();
-        for name in names {
+        for (name, is_stored) in names.into_iter().zip(are_stored) {
             if self.existing(&name).is_some() {
                 refuse!("Property `{}` specified more than once", Quoted(&name));
             }
-            self.add_column(&name, None, true)?;
+            let column = self.add_column(&name, None, true)?;
+            self.columns[column].is_stored = is_stored;
         }
         Ok(())
     }

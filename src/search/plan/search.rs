@@ -1,10 +1,11 @@
 //! Reads FT.SEARCH.
 
-use super::options::{Defaults, Options};
-use super::{Layout, Output, Plan, Request, Source};
+use super::options::Options;
+use super::{Layout, Output, Plan, Request, ShownColumn, Source};
 use crate::search::document::KeyType;
 use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
 use crate::search::load::{Content, Load};
+use crate::search::markup::Markup;
 use crate::search::query::{Leaf, Query, read_area, read_range};
 use crate::search::rows::{SortKey, Sorting, Stage};
 use crate::search::schema::{Definition, FieldKind};
@@ -14,8 +15,7 @@ use crate::search::words::{Words, bad_arguments, unknown_option};
 const RESULTS_MAX: usize = 1_000_000;
 const RETURNED_FIELDS_MAX: usize = 1024;
 
-const UNSUPPORTED: &[&str] =
-    &["HIGHLIGHT", "SUMMARIZE", "EXPLAINSCORE", "EXPANDER", "PAYLOAD", "NOSTOPWORDS", "FORMAT", "WITHCURSOR"];
+const UNSUPPORTED: &[&str] = &["EXPLAINSCORE", "EXPANDER", "PAYLOAD", "FORMAT", "WITHCURSOR"];
 
 /// The indexes of the columns of FT.SEARCH's rows.
 pub struct SearchColumns {
@@ -44,11 +44,11 @@ struct Search<'a> {
     sorted_by: Option<(&'a [u8], bool)>,
     limit: Option<(usize, usize)>,
     filters: Vec<Leaf>,
+    markup: Markup,
 }
 
-pub fn parse(mut words: Words<'_>, definition: &Definition, defaults: Defaults) -> SearchResult<Request> {
+pub fn parse<'a>(mut words: Words<'a>, definition: &Definition, mut options: Options<'a>) -> SearchResult<Request> {
     let text = words.value("the query")?;
-    let mut options = Options::new(defaults);
     let mut search = Search::default();
     while let Some(option) = words.next_option() {
         if !options.read(&option, &mut words)? {
@@ -67,6 +67,8 @@ impl<'a> Search<'a> {
             b"WITHSCORES" => self.with_scores = true,
             b"WITHPAYLOADS" => self.with_payloads = true,
             b"WITHSORTKEYS" => self.with_sort_keys = true,
+            b"HIGHLIGHT" => self.markup.read_highlight(words, definition)?,
+            b"SUMMARIZE" => self.markup.read_summary(words, definition)?,
             b"RETURN" => {
                 let mut list = words.list("RETURN")?;
                 let returned = self.returned.get_or_insert_default();
@@ -83,7 +85,7 @@ impl<'a> Search<'a> {
                 self.sorted_by =
                     Some((name.strip_prefix(b"@").unwrap_or(name), !words.take("ASC") && words.take("DESC")));
             }
-            b"LIMIT" => match (words.unsigned("LIMIT")?, words.unsigned("LIMIT")?) {
+            b"LIMIT" => match words.limit()? {
                 (first, _) if first > RESULTS_MAX => refuse!("OFFSET exceeds maximum of {RESULTS_MAX}"),
                 (_, count) if count > RESULTS_MAX => refuse!("LIMIT exceeds maximum of {RESULTS_MAX}"),
                 limit => self.limit = Some(limit),
@@ -132,9 +134,11 @@ impl<'a> Search<'a> {
         early.extend(scorer.map(|_| (columns.score, Source::Score)));
 
         let (layout, content) = self.shown(&query, definition, options).unzip();
+        let markup = self.markup.for_query(&query)?;
+        let content = content.map(|content| Content { markup, ..content });
         let payload = definition.payload_path.as_deref().filter(|_| self.with_payloads);
         let payload = payload.map(|path| (columns.payload, Source::Field(Load::of_path(path))));
-        let late =
+        let shown =
             content.map(|content| (columns.content, Source::Content(content))).into_iter().chain(payload).collect();
         // The nearest documents are chosen first, among those of all cores.
         let nearest = by_distance.map(|key| Sorting {
@@ -145,11 +149,12 @@ impl<'a> Search<'a> {
         let mut stages: Vec<Stage> = nearest.into_iter().chain([sorting]).map(Stage::sorting).collect();
         let Search { with_scores, with_payloads, with_sort_keys, .. } = self;
         Ok(Request {
-            plans: vec![Plan { query, scorer, early, stage: stages.remove(0), late }],
+            plans: vec![Plan { scorer, early, shown, ..Plan::new(query, stages.remove(0)) }],
             fusion: None,
             stages,
             output: Output::Search { layout, with_scores, with_payloads, with_sort_keys },
             timeout_ms: options.timeout_ms,
+            dialect: options.query.dialect,
         })
     }
 
@@ -172,7 +177,11 @@ impl<'a> Search<'a> {
         let mut fields = Vec::new();
         for (name, shown) in names {
             match clause_named(query, name) {
-                Some(clause) => layout.columns.push((shown.into(), SEARCH_COLUMNS.first_distance + clause)),
+                Some(clause) => layout.columns.push(ShownColumn {
+                    name: shown.into(),
+                    column: SEARCH_COLUMNS.first_distance + clause,
+                    is_stored: false,
+                }),
                 None => fields.push((shown.into(), Load { selects_all, ..Load::named(definition, name) })),
             }
         }

@@ -31,8 +31,8 @@ impl<'a> Cursor<'a> {
             let follows_word = self.at > 0 && is_in_word(self.text[self.at - 1]);
             let is_separator = match self.rest() {
                 [] | [b'=', b'>', ..] | [b'\\', _, ..] => false,
-                // Texts are indexed without the signs of their numbers.
-                [b'-', next, ..] => next.is_ascii_digit(),
+                // As in a date or an id, which are indexed as several words.
+                [b'-', next, ..] => follows_word && next.is_ascii_digit(),
                 [b'@', rest @ ..] => !begins_word(rest),
                 [b'$', rest @ ..] => !(has_parameters && begins_word(rest)),
                 [b'\'', rest @ ..] => follows_word || !has_parameters || !rest.contains(&b'\''),
@@ -140,4 +140,15 @@ pub fn unescape(text: &[u8]) -> Vec<u8> {
     let mut bytes = text.iter().copied();
     std::iter::from_fn(|| bytes.next().map(|byte| if byte == b'\\' { bytes.next().unwrap_or(byte) } else { byte }))
         .collect()
+}
+
+/// Like [`unescape`], for the value of a parameter. As in Redis, a backslash stays unless punctuation or a blank follows it.
+pub fn unescape_punctuation(text: &[u8]) -> Vec<u8> {
+    let mut bytes = text.iter().copied().peekable();
+    let is_escapable = |byte: &u8| byte.is_ascii_punctuation() || byte.is_ascii_whitespace();
+    std::iter::from_fn(|| {
+        let byte = bytes.next()?;
+        Some(bytes.next_if(|next| byte == b'\\' && is_escapable(next)).unwrap_or(byte))
+    })
+    .collect()
 }

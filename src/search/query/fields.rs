@@ -1,6 +1,6 @@
 //! Reads the clauses that begin with the name of a field: texts, tags, numbers and places.
 
-use super::cursor::{begins_word, unescape};
+use super::cursor::{begins_word, unescape, unescape_punctuation};
 use super::parser::Parser;
 use super::{Leaf, Node, Pattern};
 use crate::base::geo::{Outline, Position, Shape};
@@ -169,15 +169,17 @@ impl Parser<'_> {
     /// Reads one tag. Its punctuation needs no escapes, except for what could end it.
     fn tag(&mut self) -> SearchResult<(MakePattern, Vec<u8>)> {
         self.cursor.skip_blanks();
-        if !self.is_first_dialect() {
-            if let Some(pattern) = self.cursor.wildcard()? {
-                return Ok((Pattern::Wildcard, self.options.resolve(pattern)?.to_vec()));
-            }
-            if let Some(text) = self.cursor.quoted()? {
-                return Ok((Pattern::Exact, unescape(text)));
-            }
+        if !self.is_first_dialect()
+            && let Some(pattern) = self.cursor.wildcard()?
+        {
+            return Ok((Pattern::Wildcard, self.options.resolve(pattern)?.to_vec()));
         }
         let has_star_before = self.cursor.take_here("*");
+        if !self.is_first_dialect()
+            && let Some(text) = self.cursor.quoted()?
+        {
+            return Ok((with_stars(has_star_before, self.cursor.take_here("*")), unescape(text)));
+        }
         let start = self.cursor;
         let written = self.cursor.until(b"|{}");
         let is_escaped = |at: usize| written[..at].iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1;
@@ -187,21 +189,25 @@ impl Parser<'_> {
         let text = match &written[..end - usize::from(has_star_behind)] {
             [] => return Err(start.error("Syntax error")),
             [b'$', name @ ..] if !self.is_first_dialect() && begins_word(name) => {
-                self.options.parameter(name)?.to_vec()
+                unescape_punctuation(self.options.parameter(name)?)
             }
             text => unescape(text),
         };
-        let make: MakePattern = match (has_star_before, has_star_behind) {
-            (true, true) => Pattern::Infix,
-            (true, false) => Pattern::Suffix,
-            (false, true) => Pattern::Prefix,
-            (false, false) => Pattern::Exact,
-        };
-        Ok((make, text))
+        Ok((with_stars(has_star_before, has_star_behind), text))
     }
 }
 
 type MakePattern = fn(Vec<u8>) -> Pattern;
+
+/// The pattern for a text with a star before it, behind it, both or neither.
+pub(super) fn with_stars(has_star_before: bool, has_star_behind: bool) -> MakePattern {
+    match (has_star_before, has_star_behind) {
+        (true, true) => Pattern::Infix,
+        (true, false) => Pattern::Suffix,
+        (false, true) => Pattern::Prefix,
+        (false, false) => Pattern::Exact,
+    }
+}
 
 /// The least number that is greater. NaN if there is none, which no number is compared with successfully.
 fn above(number: f64) -> f64 {

@@ -1,16 +1,21 @@
 //! A query: which documents it matches. `parser` reads its text, with `fields` and `vectors` for those clauses.
 
 mod cursor;
+mod explain;
 mod fields;
 mod parser;
 mod pattern;
+mod phrase;
 mod vectors;
 
+pub use explain::explain;
 pub use fields::{read_area, read_range};
 pub use parser::parse;
-pub use pattern::Pattern;
+pub use pattern::{FUZZY_CHARACTERS_MAX, Pattern, Word};
+pub use phrase::Phrase;
 pub use vectors::VectorClause;
 
+use super::catalog::Vocabulary;
 use super::error::{Quoted, SearchError, SearchResult};
 use super::text::Language;
 use crate::base::geo::Shape;
@@ -24,6 +29,8 @@ const LEAVES_MAX: usize = 4096;
 pub struct Query {
     pub root: Node,
     pub leaves: Vec<Leaf>,
+    /// Those with stop words.
+    pub phrases: Vec<Phrase>,
     /// The clauses with a radius, and last the one of KNN if there is one. That applies to what `root` matches.
     pub vectors: Vec<VectorClause>,
 }
@@ -42,6 +49,8 @@ pub enum Node {
     /// Matches all documents, and adds to the scores of some.
     Optional(Box<Node>),
     Weighted(f64, Box<Node>),
+    /// The documents of the node whose text has the phrase with this index.
+    Checked(usize, Box<Node>),
 }
 
 /// Where the words of the operands of [`Node::And`] must stand. By default they may stand anywhere.
@@ -90,8 +99,11 @@ pub struct QueryOptions<'a> {
     /// 1 to 4. The later ones have the syntax of 2.
     pub dialect: usize,
     pub parameters: Vec<(&'a [u8], &'a [u8])>,
-    /// Words are not stemmed.
+    /// Words find neither their stems, sounds nor synonyms.
     pub is_verbatim: bool,
+    /// NOSTOPWORDS: a stop word is searched for, and so finds nothing.
+    pub keeps_stop_words: bool,
+    pub vocabulary: Vocabulary<'a>,
     pub language: Option<Language>,
     /// For every sequence of words.
     pub proximity: Proximity,
@@ -157,17 +169,17 @@ impl Query {
 
 impl Node {
     /// How often the positions of a leaf are read to match this node, and how often to list where its words stand.
-    fn position_reads(&self) -> (usize, usize) {
+    pub fn position_reads(&self) -> (usize, usize) {
         let sum = |nodes: &[Node]| {
             let add =
                 |sum: (usize, usize), one: (usize, usize)| (sum.0.saturating_add(one.0), sum.1.saturating_add(one.1));
             nodes.iter().map(Node::position_reads).fold((0, 0), add)
         };
         match self {
-            Node::Nothing | Node::All | Node::Optional(_) => (0, 0),
+            Node::Nothing | Node::All => (0, 0),
             Node::Leaf(_) => (0, 1),
-            Node::Weighted(_, node) => node.position_reads(),
-            Node::Not(node) => (node.position_reads().0, 0),
+            Node::Weighted(_, node) | Node::Checked(_, node) => node.position_reads(),
+            Node::Not(node) | Node::Optional(node) => (node.position_reads().0, 0),
             Node::And(nodes, proximity) => {
                 let (to_match, to_list) = sum(nodes);
                 (to_match.saturating_add(if *proximity == Proximity::default() { 0 } else { to_list }), to_list)
@@ -184,8 +196,43 @@ impl Node {
         match self {
             Node::Leaf(own) => *own == leaf,
             Node::And(nodes, _) => nodes.iter().any(|node| node.requires(leaf)),
-            Node::Weighted(_, node) => node.requires(leaf),
+            Node::Weighted(_, node) | Node::Checked(_, node) => node.requires(leaf),
             _ => false,
+        }
+    }
+
+    /// Visits the indexes of the leaves whose words a matching document may have, from left to right. With
+    /// `has_negated`, also the others.
+    pub fn for_each_leaf(&self, has_negated: bool, visit: &mut dyn FnMut(usize)) {
+        match self {
+            Node::Leaf(leaf) => visit(*leaf),
+            Node::And(nodes, _) | Node::Or(nodes) => {
+                nodes.iter().for_each(|node| node.for_each_leaf(has_negated, visit))
+            }
+            Node::Optional(node) | Node::Weighted(_, node) | Node::Checked(_, node) => {
+                node.for_each_leaf(has_negated, visit)
+            }
+            Node::Not(node) if has_negated => node.for_each_leaf(has_negated, visit),
+            Node::Nothing | Node::All | Node::Not(_) => {}
+        }
+    }
+
+    /// Whether a document can have a word of this node without matching it.
+    pub fn has_conditions(&self) -> bool {
+        match self {
+            Node::And(..) | Node::Checked(..) => true,
+            Node::Or(nodes) => nodes.iter().any(Node::has_conditions),
+            Node::Optional(node) | Node::Weighted(_, node) => node.has_conditions(),
+            Node::Nothing | Node::All | Node::Leaf(_) | Node::Not(_) => false,
+        }
+    }
+
+    /// Whether a document that matches this node can have words of a clause in it that it does not match.
+    pub fn has_optional_conditions(&self) -> bool {
+        match self {
+            Node::And(nodes, _) => nodes.iter().any(Node::has_optional_conditions),
+            Node::Weighted(_, node) | Node::Checked(_, node) => node.has_optional_conditions(),
+            _ => self.has_conditions(),
         }
     }
 }

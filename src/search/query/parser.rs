@@ -6,12 +6,13 @@
 //! | `-a b` | `-(a b)` | `(-a) b` |
 //! | `@t:a b` | `@t:(a b)` | `(@t:a) b` |
 
-use super::cursor::{Cursor, begins_word};
+use super::cursor::{Cursor, begins_word, unescape, unescape_punctuation};
+use super::fields::with_stars;
 use super::pattern::FUZZY_CHARACTERS_MAX;
-use super::{Leaf, Node, Pattern, Proximity, Query, QueryOptions};
+use super::{Leaf, Node, Pattern, Phrase, Proximity, Query, QueryOptions, Word};
 use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
 use crate::search::schema::{Definition, FieldKind};
-use crate::search::text::{for_each_word, lowercase};
+use crate::search::text::{for_each_word, lowercase, sound_term};
 use crate::search::value::parse_number;
 use crate::search::words::{named, parse_unsigned};
 
@@ -21,8 +22,11 @@ const DEPTH_MAX: usize = 256;
 /// The most prefixes, wildcards and fuzzy words. Each is compared with all terms.
 const SCANS_MAX: usize = 256;
 const SCANNED_PATTERN_BYTES_MAX: usize = 1024;
-/// How many lists of positions a query may read. A core reads and holds them for a whole segment in one step.
+/// How many lists of positions a query may read. A core holds them for some documents at a time.
 const POSITION_READS_MAX: usize = 64;
+/// The most words of a phrase, with its stop words.
+const PHRASE_WORDS_MAX: usize = 4 * POSITION_READS_MAX;
+const FLAGS: [(&str, bool); 4] = [("true", true), ("1", true), ("false", false), ("0", false)];
 
 /// Reads a query.
 ///
@@ -35,7 +39,7 @@ pub fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -
     let is_searched = |field: &usize| {
         let field = &definition.fields[*field];
         matches!(field.kind, FieldKind::Text { .. })
-            && options.text_fields.as_ref().is_none_or(|names| names.contains(&&*field.name))
+            && options.text_fields.as_ref().is_none_or(|names| names.is_empty() || names.contains(&&*field.name))
     };
     let text_fields = (0..definition.fields.len()).filter(is_searched).collect();
     let mut parser = Parser {
@@ -54,12 +58,13 @@ pub fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -
         parser.nearest()?;
     }
     if parser.query.root.position_reads().0 > POSITION_READS_MAX {
-        return Err(SearchError::too_many("words in phrases, or with SLOP or INORDER", POSITION_READS_MAX));
+        return Err(too_many_positions());
     }
     if parser.peek().is_empty() { Ok(parser.query) } else { Err(parser.cursor.error("Syntax error")) }
 }
 
-/// Its methods return `None` for a clause that has only stop words, which counts as if it were not there.
+/// Its methods return `None` for a clause that has only bare stop words, which counts as if it were not there. A stop word
+/// in quotes or in a parameter is a value, so its clause stays and finds nothing.
 pub(super) struct Parser<'a> {
     pub cursor: Cursor<'a>,
     pub definition: &'a Definition,
@@ -162,6 +167,8 @@ impl<'a> Parser<'a> {
                 let node = self.union()?;
                 self.cursor.expect(")").map(|()| node)?
             }
+            // As in Redis, this is a negative number. Only a text with `\-` has such a word.
+            () if matches!(self.cursor.rest(), [b'-', b'0'..=b'9', ..]) => self.negative_number()?,
             () if self.cursor.take_here("-") => self.prefixed()?.map(Node::Not),
             () if self.cursor.take_here("~") => self.prefixed()?.map(Node::Optional),
             () if self.cursor.take_here("@") => self.field_clause()?,
@@ -180,30 +187,54 @@ impl<'a> Parser<'a> {
                 return self.text_leaf(Pattern::Wildcard(lowercase(self.options.resolve(pattern)?))).map(Some);
             }
         }
-        if let Some(text) = self.cursor.quoted()? {
-            return self.phrase(text);
-        }
         let edits_max = (0..3).take_while(|_| self.cursor.take_here("%")).count();
         if edits_max > 0 {
             return self.fuzzy(edits_max).map(Some);
         }
+        let has_stars_at_quotes = !self.is_first_dialect();
         let has_star_before = self.cursor.take_here("*");
-        if has_star_before && !begins_word(self.cursor.rest()) && !self.cursor.rest().starts_with(b"$") {
+        if (has_stars_at_quotes || !has_star_before)
+            && let Some(text) = self.cursor.quoted()?
+        {
+            let has_star_behind = has_stars_at_quotes && self.cursor.take_here("*");
+            return match has_star_before || has_star_behind {
+                true => {
+                    self.text_leaf(with_stars(has_star_before, has_star_behind)(lowercase(&unescape(text)))).map(Some)
+                }
+                false => self.phrase(text).map(Some),
+            };
+        }
+        let is_parameter = self.cursor.rest().starts_with(b"$");
+        if has_star_before && !begins_word(self.cursor.rest()) && !is_parameter {
             return Ok(Some(Node::All));
         }
         let word = self.word()?;
-        let pattern = match (has_star_before, self.cursor.take_here("*")) {
-            _ if word.is_empty() => return self.phrase(b""),
-            (true, true) => Pattern::Infix(word),
-            (true, false) => Pattern::Suffix(word),
-            (false, true) => Pattern::Prefix(word),
-            _ if self.definition.stop_words.contain(&word) => return Ok(None),
-            _ if self.options.is_verbatim => Pattern::Exact(word),
-            _ => {
-                let stem = self.options.language.unwrap_or(self.definition.language).stem(&word);
-                Pattern::Stemmed { stem: stem.unwrap_or_else(|| word.clone()), word }
-            }
+        let has_star_behind = self.cursor.take_here("*");
+        let is_stop_word = self.definition.stop_words.contain(&word);
+        let pattern = match () {
+            () if word.is_empty() => return self.phrase(b"").map(Some),
+            () if has_star_before || has_star_behind => with_stars(has_star_before, has_star_behind)(word),
+            () if is_stop_word => return Ok((is_parameter || self.options.keeps_stop_words).then_some(Node::Nothing)),
+            () if self.options.is_verbatim => Pattern::Exact(word),
+            () => self.expanded(word),
         };
+        self.text_leaf(pattern).map(Some)
+    }
+
+    fn expanded(&self, text: Vec<u8>) -> Pattern {
+        let stem = self.options.language.unwrap_or(self.definition.language).stem(&text);
+        Pattern::Expanded(Box::new(Word {
+            stem: stem.unwrap_or_else(|| text.clone()),
+            sound: has_sounds(self.definition, &self.text_fields).then(|| sound_term(&text)).flatten(),
+            synonyms: self.options.vocabulary.synonyms_of(&text),
+            text,
+        }))
+    }
+
+    fn negative_number(&mut self) -> SearchResult<Option<Node>> {
+        self.cursor.take_here("-");
+        let word = [b"-", &self.word()?[..]].concat();
+        let pattern = with_stars(false, self.cursor.take_here("*"))(word);
         self.text_leaf(pattern).map(Some)
     }
 
@@ -211,7 +242,7 @@ impl<'a> Parser<'a> {
     fn word(&mut self) -> SearchResult<Vec<u8>> {
         let is_parameter = self.cursor.take_here("$");
         let word = self.cursor.word()?;
-        Ok(lowercase(if is_parameter { self.options.parameter(&word)? } else { &word }))
+        Ok(lowercase(&if is_parameter { unescape_punctuation(self.options.parameter(&word)?) } else { word }))
     }
 
     fn fuzzy(&mut self, edits_max: usize) -> SearchResult<Node> {
@@ -225,22 +256,46 @@ impl<'a> Parser<'a> {
     }
 
     /// A phrase is split as the texts of documents are.
-    fn phrase(&mut self, text: &[u8]) -> SearchResult<Option<Node>> {
+    fn phrase(&mut self, text: &[u8]) -> SearchResult<Node> {
         let definition = self.definition;
         if text.is_empty() {
             self.check_empty(self.text_fields.iter().any(|field| definition.fields[*field].indexes_empty))?;
-            return self.text_leaf(Pattern::Exact(Vec::new())).map(Some);
+            return self.text_leaf(Pattern::Exact(Vec::new()));
         }
-        let mut nodes = Ok(Vec::new());
-        for_each_word(text, &mut Vec::new(), &mut |word| {
-            if let Ok(found) = &mut nodes
-                && !definition.stop_words.contain(word)
-                && let Err(error) = self.text_leaf(Pattern::Exact(word.to_vec())).map(|node| found.push(node))
-            {
-                nodes = Err(error);
+        let mut words = Vec::new();
+        for_each_word(text, &mut Vec::new(), &mut |word, _| {
+            words.extend((words.len() <= PHRASE_WORDS_MAX).then(|| word.to_vec()))
+        });
+        if words.len() > PHRASE_WORDS_MAX {
+            return Err(too_many_positions());
+        }
+        let indexed = words.iter().filter(|word| !definition.stop_words.contain(word));
+        let nodes =
+            indexed.map(|word| self.text_leaf(Pattern::Exact(word.clone()))).collect::<SearchResult<Vec<_>>>()?;
+        let has_stop_words = nodes.len() < words.len();
+        let proximity = Proximity { slop: Some(0), is_ordered: true, is_phrase: true };
+        Ok(match join(nodes, |nodes| Node::And(nodes, proximity)) {
+            Some(node) if has_stop_words => {
+                self.query.phrases.push(Phrase { fields: self.text_fields.clone(), words });
+                Node::Checked(self.query.phrases.len() - 1, Box::new(node))
+            }
+            node => node.unwrap_or_default(),
+        })
+    }
+
+    /// Applies `$phonetic` to the words of a node.
+    fn set_sounds(&mut self, node: &Node, is_wanted: bool) -> SearchResult<()> {
+        let mut is_possible = true;
+        node.for_each_leaf(true, &mut |leaf| {
+            if let Leaf::Text { fields, pattern: Pattern::Expanded(word) } = &mut self.query.leaves[leaf] {
+                is_possible &= has_sounds(self.definition, fields);
+                word.sound = is_wanted.then(|| sound_term(&word.text)).flatten();
             }
         });
-        Ok(join(nodes?, |nodes| Node::And(nodes, Proximity { slop: Some(0), is_ordered: true, is_phrase: true })))
+        if is_wanted && !is_possible {
+            refuse!("field does not support phonetics");
+        }
+        Ok(())
     }
 
     /// Refuses a search for the empty text in a field that does not index it.
@@ -310,11 +365,11 @@ impl<'a> Parser<'a> {
                     proximity.slop =
                         Some(parse_unsigned(value).and_then(|slop| slop.try_into().ok()).ok_or_else(invalid)?)
                 }
-                b"INORDER" => {
-                    proximity.is_ordered = named(value, &[("true", true), ("1", true), ("false", false), ("0", false)])
-                        .ok_or_else(invalid)?
+                b"INORDER" => proximity.is_ordered = named(value, &FLAGS).ok_or_else(invalid)?,
+                b"PHONETIC" => {
+                    let is_wanted = named(value, &FLAGS).ok_or_else(invalid)?;
+                    node.iter().try_for_each(|node| self.set_sounds(node, is_wanted))?
                 }
-                b"PHONETIC" => return Err(SearchError::unsupported("$phonetic")),
                 _ => match node {
                     Some(Node::Leaf(leaf)) if let Leaf::Near(clause) = self.query.leaves[leaf] => {
                         self.query.vectors[clause].set(&name, value)?
@@ -328,6 +383,15 @@ impl<'a> Parser<'a> {
             None => node,
         })
     }
+}
+
+/// Whether one of the fields with these indexes has PHONETIC.
+fn has_sounds(definition: &Definition, fields: &[usize]) -> bool {
+    fields.iter().any(|field| matches!(definition.fields[*field].kind, FieldKind::Text { has_sounds: true, .. }))
+}
+
+fn too_many_positions() -> SearchError {
+    SearchError::too_many("words in phrases, or with SLOP or INORDER", POSITION_READS_MAX)
 }
 
 /// Combines nodes if there are several.

@@ -6,11 +6,7 @@ use memchr::memmem;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pattern {
     Exact(Vec<u8>),
-    /// The word, and in fields with stems all words with the same stem.
-    Stemmed {
-        word: Vec<u8>,
-        stem: Vec<u8>,
-    },
+    Expanded(Box<Word>),
     Prefix(Vec<u8>),
     Suffix(Vec<u8>),
     Infix(Vec<u8>),
@@ -20,18 +16,38 @@ pub enum Pattern {
     Fuzzy(Vec<char>, usize),
 }
 
+/// A word that also finds related ones.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Word {
+    pub text: Vec<u8>,
+    /// In fields with stems, it finds all words with this stem.
+    pub stem: Vec<u8>,
+    /// In fields with PHONETIC, it finds all words with this `sound_term`.
+    pub sound: Option<Vec<u8>>,
+    pub synonyms: Vec<Vec<u8>>,
+}
+
 impl Pattern {
-    /// Whether it must be compared with every term of a dictionary.
-    pub fn needs_scan(&self) -> bool {
-        !matches!(self, Pattern::Exact(_) | Pattern::Stemmed { .. })
+    /// The word as it was written, unless this is a pattern that [needs a scan](Pattern::needs_scan).
+    pub fn word(&self) -> Option<&[u8]> {
+        match self {
+            Pattern::Exact(text) => Some(text),
+            Pattern::Expanded(word) => Some(&word.text),
+            _ => None,
+        }
     }
 
-    /// Whether a term matches. Stems are not considered.
+    /// Whether it must be compared with every term of a dictionary.
+    pub fn needs_scan(&self) -> bool {
+        self.word().is_none()
+    }
+
+    /// Whether a term matches. Related words are not considered.
     #[inline]
     pub fn matches(&self, term: &[u8]) -> bool {
         match self {
-            Pattern::Exact(word) | Pattern::Stemmed { word, .. } => term == word,
-            Pattern::Prefix(prefix) => term.first() == prefix.first() && term.starts_with(prefix),
+            Pattern::Exact(_) | Pattern::Expanded(_) => self.word() == Some(term),
+            Pattern::Prefix(prefix) => term.starts_with(prefix),
             Pattern::Suffix(suffix) => term.last() == suffix.last() && term.ends_with(suffix),
             Pattern::Infix(infix) => memmem::find(term, infix).is_some(),
             Pattern::Wildcard(pattern) => matches_wildcard(pattern, term),
@@ -60,7 +76,7 @@ fn matches_wildcard(mut pattern: &[u8], mut term: &[u8]) -> bool {
 }
 
 /// The most characters of a fuzzy word.
-pub(super) const FUZZY_CHARACTERS_MAX: usize = 100;
+pub const FUZZY_CHARACTERS_MAX: usize = 100;
 
 /// Whether the Levenshtein distance is at most `edits_max`.
 fn is_within_edits(word: &[char], term: &[u8], edits_max: usize) -> bool {

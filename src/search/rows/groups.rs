@@ -1,6 +1,6 @@
 //! GROUPBY: one row for all rows with the same values in some columns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::Row;
 use super::reducers::{Reducer, State};
@@ -65,14 +65,27 @@ impl Groups {
         });
     }
 
-    /// Removes a group, and returns its row.
-    pub fn pop_last(&mut self, grouping: &Grouping, is_final: bool) -> Option<Row> {
-        let (_, Group { sequence, mut values, states }) = self.groups.pop_last()?;
+    /// Moves the row of the last group to the front of `rows`. A large group takes several calls, and gives several partial
+    /// rows. Returns false if there is no group.
+    pub fn drain_some(&mut self, grouping: &Grouping, is_final: bool, rows: &mut VecDeque<Row>) -> bool {
+        let Some(mut last) = self.groups.last_entry() else { return false };
+        let Group { sequence, values, states } = last.get_mut();
+        if states.iter().any(State::is_large) {
+            if is_final {
+                states.iter_mut().zip(&grouping.reducers).for_each(|(state, reducer)| state.finish_some(reducer));
+            } else {
+                let values = values.iter().cloned().chain(states.iter_mut().map(State::take_partial)).collect();
+                rows.push_front(Row { sequence: *sequence, values, ..Row::default() });
+            }
+            return true;
+        }
+        let Group { sequence, mut values, states } = last.remove();
         let results = states.into_iter().zip(&grouping.reducers);
         values.extend(
             results.map(|(state, reducer)| if is_final { state.finish(reducer) } else { state.into_partial() }),
         );
-        Some(Row { sequence, values, ..Row::default() })
+        rows.push_front(Row { sequence, values, ..Row::default() });
+        true
     }
 
     /// Lets `update` change each state of the group with these values. It returns by how many bytes the state has grown.

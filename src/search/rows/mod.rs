@@ -80,7 +80,9 @@ impl Row {
 
     /// The bytes that the row takes, about.
     pub fn memory_bytes(&self) -> usize {
-        size_of::<Row>() + self.key.len() + self.values.iter().map(Value::memory_bytes).sum::<usize>()
+        // The lists that hold rows double as they grow.
+        let spare_bytes = size_of::<Row>() + (self.values.capacity() - self.values.len()) * size_of::<Value>();
+        size_of::<Row>() + spare_bytes + self.key.len() + self.values.iter().map(Value::memory_bytes).sum::<usize>()
     }
 
     /// Appends the row for another node.
@@ -146,16 +148,22 @@ impl Collector {
         check_bytes(self.memory_bytes())
     }
 
-    /// Moves the last row to the front of `rows`, as a partial one unless it `is_final`. Returns false if there is none.
+    /// Moves the last row to the front of `rows`, as a partial one unless it `is_final`. A large group takes several calls.
+    /// Returns false if no row is left.
     pub fn drain_one(&mut self, collect: &Collect, is_final: bool, rows: &mut VecDeque<Row>) -> bool {
-        let row = match collect {
-            Collect::Sort(sorting) => self.sorter.pop_last(sorting),
-            Collect::Group(grouping) => self.groups.pop_last(grouping, is_final),
-        };
-        row.map(|row| rows.push_front(row)).is_some()
+        match collect {
+            Collect::Sort(sorting) => self.sorter.pop_last(sorting).map(|row| rows.push_front(row)).is_some(),
+            Collect::Group(grouping) => self.groups.drain_some(grouping, is_final, rows),
+        }
     }
 
-    fn memory_bytes(&self) -> usize {
+    /// Whether a sorting without keys would drop a row with this sequence number.
+    pub fn is_past(&self, sorting: &Sorting, sequence: u64) -> bool {
+        self.sorter.is_past(sorting, sequence)
+    }
+
+    /// The bytes of its rows, about.
+    pub fn memory_bytes(&self) -> usize {
         self.sorter.memory_bytes + self.groups.memory_bytes
     }
 }

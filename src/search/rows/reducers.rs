@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use super::{Row, SortKey};
 use crate::search::value::Value;
 
+/// The most values of a state that one step handles.
+const STEP_VALUES: usize = if cfg!(test) { 4 } else { 1024 };
+
 /// What a reducer computes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Reduction {
@@ -49,13 +52,28 @@ pub struct Moments {
 #[derive(Debug)]
 pub enum State {
     Moments(Moments),
-    /// By their encoded forms.
-    Distinct(BTreeMap<Vec<u8>, Value>),
+    /// By their encoded forms. The first ones may have gone into the result already, of which there is a count and a list.
+    Distinct(BTreeMap<Vec<u8>, Value>, usize, Vec<Value>),
     Numbers(Vec<f64>),
     /// The value, its sort key, and the sequence number of its row.
     First(Option<(Value, Value, u64)>),
     /// By a hash of their rows' sequence numbers. The lowest ones stay.
     Sample(BTreeMap<u64, Value>),
+}
+
+impl Reduction {
+    /// Whether the result consists of values of the rows, and is not computed from them.
+    pub fn picks_values(self) -> bool {
+        matches!(
+            self,
+            Reduction::Min
+                | Reduction::Max
+                | Reduction::List
+                | Reduction::First(_)
+                | Reduction::Sample(_)
+                | Reduction::Quantile(_)
+        )
+    }
 }
 
 impl Moments {
@@ -82,7 +100,7 @@ impl Moments {
 impl State {
     pub fn new(reducer: &Reducer) -> State {
         match reducer.reduction {
-            Reduction::CountDistinct | Reduction::List => State::Distinct(BTreeMap::new()),
+            Reduction::CountDistinct | Reduction::List => State::Distinct(BTreeMap::new(), 0, Vec::new()),
             Reduction::Quantile(_) => State::Numbers(Vec::new()),
             Reduction::First(_) => State::First(None),
             Reduction::Sample(_) => State::Sample(BTreeMap::new()),
@@ -148,12 +166,35 @@ impl State {
         }
     }
 
+    /// Whether it has too many values for [`State::into_partial`] and [`State::finish`].
+    pub fn is_large(&self) -> bool {
+        match self {
+            State::Distinct(values, ..) => values.len() > STEP_VALUES,
+            _ => false,
+        }
+    }
+
+    /// Takes some values out of a large state as a partial result. Any other state gives an empty one.
+    pub fn take_partial(&mut self) -> Value {
+        let State::Distinct(values, ..) = self else { return Value::Missing };
+        Value::List(std::iter::from_fn(|| values.pop_first()).take(STEP_VALUES).map(|(_, value)| value).collect())
+    }
+
+    /// Does a part of the work of [`State::finish`]. Nothing may be added afterwards.
+    pub fn finish_some(&mut self, reducer: &Reducer) {
+        let State::Distinct(values, count, list) = self else { return };
+        for (_, value) in std::iter::from_fn(|| values.pop_first()).take(STEP_VALUES) {
+            *count += 1;
+            list.extend((reducer.reduction == Reduction::List).then_some(value));
+        }
+    }
+
     pub fn into_partial(self) -> Value {
         Value::List(match self {
             State::Moments(Moments { count, sum, spread, min, max }) => {
                 [count, sum, spread, min, max].map(Value::Number).into()
             }
-            State::Distinct(values) => values.into_values().collect(),
+            State::Distinct(values, ..) => values.into_values().collect(),
             State::Numbers(numbers) => numbers.into_iter().map(Value::Number).collect(),
             State::First(first) => {
                 first.map_or(Vec::new(), |(value, key, sequence)| vec![value, key, bytes_of(sequence)])
@@ -172,8 +213,11 @@ impl State {
             (State::Moments(moments), Reduction::Max) => moments.max,
             (State::Moments(moments), Reduction::Average) => moments.sum / moments.count,
             (State::Moments(moments), _) => (moments.spread / (moments.count - 1.0).max(1.0)).sqrt(),
-            (State::Distinct(values), Reduction::CountDistinct) => values.len() as f64,
-            (State::Distinct(values), _) => return Value::List(values.into_values().collect()),
+            (State::Distinct(values, count, _), Reduction::CountDistinct) => (count + values.len()) as f64,
+            (State::Distinct(values, _, mut list), _) => {
+                list.extend(values.into_values());
+                return Value::List(list);
+            }
             (State::Numbers(mut numbers), Reduction::Quantile(share)) if !numbers.is_empty() => {
                 let rank = ((share * numbers.len() as f64).ceil() as usize).clamp(1, numbers.len());
                 *numbers.select_nth_unstable_by(rank - 1, f64::total_cmp).1
@@ -191,7 +235,7 @@ impl State {
             State::Numbers(numbers) => {
                 item.number().map(|number| numbers.push(number)).map_or(0, |()| size_of::<Value>())
             }
-            State::Distinct(values) if !item.is_absent() => {
+            State::Distinct(values, ..) if !item.is_absent() => {
                 let mut name = Vec::new();
                 item.encode(&mut name);
                 let count_before = values.len();

@@ -72,6 +72,12 @@ impl Sorter {
         }
     }
 
+    /// Whether a sorting without keys would drop a row with this sequence number.
+    pub fn is_past(&self, sorting: &Sorting, sequence: u64) -> bool {
+        let is_full = sorting.kept_count.is_some_and(|count| self.heap.len() >= count);
+        is_full && sorting.keys.is_empty() && self.heap.first().is_some_and(|last| last.sequence < sequence)
+    }
+
     /// Removes the last row of the order.
     pub fn pop_last(&mut self, sorting: &Sorting) -> Option<Row> {
         let last = (!self.heap.is_empty()).then(|| self.heap.swap_remove(0))?;

@@ -1,7 +1,6 @@
 //! What FT.INFO shows of the documents of an index. Each core counts its own, and the counts are added.
 
-use crate::base::slot::SLOTS_COUNT;
-use crate::search::index::{Index, Indexes};
+use crate::search::index::{Index, Indexes, Sizes};
 use crate::search::rows::Row;
 use crate::search::value::Value;
 
@@ -19,12 +18,7 @@ pub struct FieldFailures {
 #[derive(Clone, Debug, Default)]
 pub struct Figures {
     pub docs_count: f64,
-    /// A term counts once for each segment that has it.
-    pub terms_count: f64,
-    pub segments_bytes: f64,
-    pub vectors_bytes: f64,
-    /// The vectors that wait to enter their graphs.
-    pub unlinked_count: f64,
+    pub sizes: Sizes,
     /// The share of the slots that the slowest core has still to go through, 0 to 1.
     pub unindexed_share: f64,
     /// By field.
@@ -34,18 +28,9 @@ pub struct Figures {
 impl Figures {
     /// Those of one core, which has counted its documents.
     pub fn of(indexes: &Indexes, index: &Index, docs_count: usize) -> Figures {
-        let mut figures = Figures { docs_count: docs_count as f64, ..Figures::default() };
-        for (_, part) in index.parts() {
-            let (segments_bytes, vectors_bytes) = part.memory_bytes();
-            figures.segments_bytes += segments_bytes as f64;
-            figures.vectors_bytes += vectors_bytes as f64;
-            figures.terms_count += part.segments().map(|(_, segment)| segment.terms_count()).sum::<usize>() as f64;
-            let vectors = (0..index.definition.fields.len()).filter_map(|field| part.vectors(field));
-            figures.unlinked_count += vectors.map(|vectors| vectors.unlinked_count()).sum::<usize>() as f64;
-        }
-        if index.is_building {
-            figures.unindexed_share = indexes.unwalked_slots_count() as f64 / SLOTS_COUNT as f64;
-        }
+        let unindexed_share = indexes.unwalked_share(index);
+        let mut figures =
+            Figures { docs_count: docs_count as f64, sizes: index.sizes(), unindexed_share, failures: Vec::new() };
         figures.failures.extend(index.failures.iter().map(|failures| FieldFailures {
             count: failures.count as f64,
             last_sequence: failures.last_sequence as f64,
@@ -55,15 +40,13 @@ impl Figures {
         figures
     }
 
+    /// Six numbers, four values for each field's failures, and a list of all sizes. Earlier releases lack that list.
     pub fn to_row(&self) -> Row {
-        let numbers = [
-            self.docs_count,
-            self.terms_count,
-            self.segments_bytes,
-            self.vectors_bytes,
-            self.unlinked_count,
-            self.unindexed_share,
-        ];
+        let Sizes { terms_count, vectors_bytes, unlinked_count, .. } = self.sizes;
+        let other_bytes = self.sizes.memory_bytes() - vectors_bytes;
+        let counts = [terms_count, other_bytes, vectors_bytes, unlinked_count].map(|count| count as f64);
+        let numbers = [self.docs_count].into_iter().chain(counts).chain([self.unindexed_share]);
+        let sizes = Value::List({ self.sizes }.all_mut().map(|figure| Value::Number(*figure as f64)).into());
         let failures = self.failures.iter().flat_map(|failures| {
             [
                 Value::Number(failures.count),
@@ -72,7 +55,7 @@ impl Figures {
                 failures.last_key[..].into(),
             ]
         });
-        Row { values: numbers.into_iter().map(Value::Number).chain(failures).collect(), ..Row::default() }
+        Row { values: numbers.map(Value::Number).chain(failures).chain([sizes]).collect(), ..Row::default() }
     }
 
     /// Adds what [`Figures::to_row`] has returned elsewhere.
@@ -80,14 +63,14 @@ impl Figures {
         let number = |value: &Value| value.number().unwrap_or(0.0);
         let text = |value: &Value| value.text().unwrap_or_default().into_owned();
         let Some((numbers, failures)) = row.values.split_first_chunk::<6>() else { return };
-        let sums = [
-            &mut self.docs_count,
-            &mut self.terms_count,
-            &mut self.segments_bytes,
-            &mut self.vectors_bytes,
-            &mut self.unlinked_count,
-        ];
-        sums.into_iter().zip(numbers).for_each(|(sum, value)| *sum += number(value));
+        let [terms_count, columns_bytes, vectors_bytes, unlinked_count] =
+            [1, 2, 3, 4].map(|at| number(&numbers[at]) as usize);
+        let mut sizes = Sizes { terms_count, columns_bytes, vectors_bytes, unlinked_count, ..Sizes::default() };
+        if let Some(Value::List(all)) = failures.last() {
+            sizes.all_mut().into_iter().zip(all).for_each(|(figure, value)| *figure = number(value) as usize);
+        }
+        self.sizes.add(sizes);
+        self.docs_count += number(&numbers[0]);
         self.unindexed_share = self.unindexed_share.max(number(&numbers[5]));
         let failures = failures.as_chunks().0;
         self.failures.resize(self.failures.len().max(failures.len()), FieldFailures::default());

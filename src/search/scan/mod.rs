@@ -1,10 +1,11 @@
 //! One core's work for a command: a [`Task`], which runs in slices and ends with a [`Share`].
 //!
 //! A task first waits until its index has all writes that came before it. Then it notes which documents are live, and goes
-//! through them: `part` finds the matches with `terms`, `matching` and `nearest`; `rows` makes rows of them with `scoring`
-//! and `shortlist`. In a cluster, `scope` decides which slots count.
+//! through them: `part` finds the matches with `terms`, `matching` and `nearest`; `rows` makes rows of them with `scoring`,
+//! `shortlist` and `loading`. In a cluster, `scope` decides which slots count.
 
 mod figures;
+mod loading;
 mod matching;
 mod nearest;
 mod part;
@@ -17,10 +18,12 @@ mod terms;
 use std::collections::VecDeque;
 
 pub use figures::{FieldFailures, Figures};
-use part::PartScan;
-use rows::{Data, RowScan};
+use loading::PageLoad;
+use part::{Candidates, Found, PartScan};
+use rows::RowScan;
 use scope::CoreScope;
 pub use scope::{Coverage, Scope, SlotView};
+use scoring::Census;
 pub use scoring::Statistics;
 
 use super::catalog::Version;
@@ -30,6 +33,7 @@ use super::index::{Index, Indexes, Record};
 use super::plan::Plan;
 use super::query::{Node, Query};
 use super::rows::Row;
+use crate::base::immutable::Immutable;
 
 /// The keys that are deleted in one step.
 const DELETED_KEYS_PER_STEP: usize = 32;
@@ -50,8 +54,12 @@ pub enum Work {
     Count(Query),
     /// Return the partial rows of a plan. Without statistics, the core has all documents and counts for itself.
     Rows(Box<Plan>, Option<Statistics>),
+    /// Return the shown columns of a plan for those of these rows whose keys the core has.
+    Load(Box<Plan>, Immutable<[Row]>),
     /// Return one row of [`Figures`].
     Figures,
+    /// Return no row. That a shard takes the order is all that its coordinator wants to know.
+    Nothing,
     /// Delete the keys of all documents.
     Delete,
 }
@@ -62,6 +70,8 @@ pub struct Share {
     pub rows: VecDeque<Row>,
     /// How many rows there were before a limit.
     pub total: u64,
+    /// The bytes of the rows of a task, about.
+    pub memory_bytes: usize,
     /// Empty outside of a cluster.
     pub coverage: Option<Box<Coverage>>,
 }
@@ -93,14 +103,35 @@ pub struct Slice<'a> {
     pub is_over: &'a dyn Fn() -> bool,
 }
 
+/// What a task works on during one step.
+#[derive(Clone, Copy)]
+struct Data<'a> {
+    index: &'a Index,
+    documents: &'a dyn Documents,
+    /// Some key may have changed since it was indexed for this task.
+    may_be_stale: bool,
+    slots: &'a dyn Fn() -> SlotView,
+}
+
+/// A pass over all documents, which counts or deletes them.
+#[derive(Debug)]
+struct Listing {
+    deletes: bool,
+    /// The last one is being searched, and `current` is of that.
+    parts: Vec<PartScan>,
+    current: Option<Candidates>,
+    docs_count: usize,
+}
+
 #[derive(Debug)]
 enum State {
     Arrived(Order),
     /// Until so many changes are done. The view is that at the arrival.
     Waiting(Order, u64, Option<Box<SlotView>>),
     Rows(Box<RowScan>),
-    /// For the kinds of work that only go through all documents: the parts, and the documents so far.
-    Listing(Work, Vec<PartScan>, usize),
+    Counting(Box<Query>, Census),
+    Loading(Box<PageLoad>),
+    Listing(Box<Listing>),
     Ended,
 }
 
@@ -128,27 +159,35 @@ impl Task {
 
     /// Whether it deletes keys.
     pub fn deletes(&self) -> bool {
-        let (State::Arrived(Order { work, .. }) | State::Waiting(Order { work, .. }, ..) | State::Listing(work, ..)) =
-            &self.state
-        else {
-            return false;
-        };
-        matches!(work, Work::Delete)
+        match &self.state {
+            State::Arrived(order) | State::Waiting(order, ..) => matches!(order.work, Work::Delete),
+            State::Listing(listing) => listing.deletes,
+            _ => false,
+        }
+    }
+
+    /// The bytes of its rows so far, about.
+    pub fn memory_bytes(&self) -> usize {
+        match &self.state {
+            State::Rows(scan) => scan.memory_bytes(),
+            State::Loading(load) => load.rows_bytes,
+            _ => 0,
+        }
     }
 
     /// Goes on until the slice is over. Each call makes some progress.
     pub fn run(&mut self, slice: Slice<'_>) -> Progress {
         let Slice { indexes, documents, slots, is_over } = slice;
         let generation = indexes.counters().generation;
-        if *self.generation.get_or_insert(generation) != generation || indexes.get(self.index).is_none() {
+        if *self.generation.get_or_insert(generation) != generation || !indexes.open(self.index) {
             return Progress::Done(Err(Failure::Interrupted));
         }
         if !self.catch_up(indexes, documents, slots, is_over) {
             return Progress::Paused;
         }
         let index = indexes.get(self.index).expect("catching up drops no index");
-        let may_be_stale = self.begun.is_some_and(|(_, done)| done != indexes.counters().queued);
-        let data = Data { index, homes: indexes.homes(), documents, may_be_stale, slots };
+        let may_be_stale = self.begun.is_some_and(|(_, done)| done != indexes.queued_count());
+        let data = Data { index, documents, may_be_stale, slots };
         loop {
             match self.step(indexes, &data) {
                 Progress::Paused if !is_over() => {}
@@ -171,7 +210,7 @@ impl Task {
                 is_first_slice = true;
                 indexes.note_expired(self.index, documents.now());
                 let view = order.scope.is_some().then(|| Box::new(slots()));
-                (order, indexes.counters().queued, view)
+                (order, indexes.queued_count(), view)
             }
             State::Waiting(order, queued, view) => (order, queued, view),
             begun => {
@@ -180,12 +219,13 @@ impl Task {
             }
         };
         loop {
-            let is_complete = indexes.get(self.index).is_some_and(Index::is_complete);
-            match indexes.counters().done < queued {
+            let is_complete = indexes.get(self.index).is_some_and(|index| indexes.is_complete(index));
+            let is_current = indexes.get(self.index).is_some_and(|index| indexes.is_current(index));
+            match indexes.done_count() < queued {
                 true => _ = indexes.index_next(documents),
                 false if is_complete => break,
                 // FT.INFO shows how far a new index is.
-                false if matches!(order.work, Work::Figures) && !is_first_slice => break,
+                false if matches!(order.work, Work::Figures | Work::Nothing) && !is_first_slice && is_current => break,
                 false => indexes.complete_some(self.index, documents),
             }
             if is_over() {
@@ -197,81 +237,87 @@ impl Task {
             let later = (!is_first_slice).then(slots);
             self.scope = Some(Box::new(CoreScope::new(*scope, &at_arrival, later.as_ref().unwrap_or(&at_arrival))));
         }
-        self.begun = Some((indexes.begin_query(), indexes.counters().done));
+        self.begun = Some((indexes.begin_query(), indexes.done_count()));
         let index = indexes.get(self.index).expect("catching up drops no index");
-        let parts = || index.parts().map(|(home, part)| PartScan::new(home, part, self.scope.as_deref())).collect();
+        let parts = || index.parts().map(|(number, view)| PartScan::new(number, view, self.scope.as_deref())).collect();
+        let listing =
+            |deletes| State::Listing(Box::new(Listing { deletes, parts: parts(), current: None, docs_count: 0 }));
         self.state = match order.work {
             Work::Rows(plan, statistics) => {
-                let statistics = statistics.or_else(|| plan.needs_statistics().then(|| count(index, &plan.query)));
-                State::Rows(Box::new(RowScan::new(*plan, statistics.unwrap_or_default(), parts())))
+                let census = match statistics {
+                    None if plan.needs_statistics() => Census::begin(index),
+                    statistics => statistics.unwrap_or_default().into(),
+                };
+                State::Rows(Box::new(RowScan::new(*plan, census, parts())))
             }
-            work @ Work::Count(_) => State::Listing(work, Vec::new(), 0),
-            work => State::Listing(work, parts(), 0),
+            Work::Count(query) => State::Counting(Box::new(query), Census::begin(index)),
+            Work::Load(plan, wanted) => State::Loading(Box::new(PageLoad::new(*plan, wanted))),
+            Work::Figures => listing(false),
+            Work::Delete => listing(true),
+            Work::Nothing => State::Ended,
         };
         true
     }
 
     fn step(&mut self, indexes: &Indexes, data: &Data<'_>) -> Progress {
-        let (rows, total) = match &mut self.state {
-            State::Rows(scan) => match scan.step(data, self.scope.as_deref_mut()) {
-                Ok(false) => return Progress::Paused,
-                Ok(true) => (std::mem::take(&mut scan.rows), scan.total),
-                Err(error) => return Progress::Done(Err(Failure::Refused(error))),
-            },
-            State::Listing(work, parts, docs_count) if !parts.is_empty() => {
-                let scan = parts.last_mut().expect("there is a part");
-                let (progress, is_complete) = list(work, scan, docs_count, data, self.scope.as_deref_mut());
-                parts.pop_if(|_| is_complete);
-                return progress;
-            }
-            State::Listing(Work::Count(query), ..) => ([count(data.index, query).to_row()].into(), 0),
-            State::Listing(Work::Figures, _, docs_count) => {
-                ([Figures::of(indexes, data.index, *docs_count).to_row()].into(), 0)
+        let scope = self.scope.as_deref_mut();
+        let is_complete = match &mut self.state {
+            State::Rows(scan) => scan.step(data, scope),
+            State::Loading(load) => load.step(data, scope),
+            State::Counting(query, census) => Ok(census.step(query, data.index)),
+            State::Listing(listing) if !listing.parts.is_empty() => return listing.step(data, scope),
+            _ => Ok(true),
+        };
+        match is_complete {
+            Ok(true) => Progress::Done(Ok(self.finish(indexes, data.index))),
+            Ok(false) => Progress::Paused,
+            Err(error) => Progress::Done(Err(Failure::Refused(error))),
+        }
+    }
+
+    fn finish(&mut self, indexes: &Indexes, index: &Index) -> Share {
+        let memory_bytes = self.memory_bytes();
+        let (rows, total) = match std::mem::replace(&mut self.state, State::Ended) {
+            State::Rows(scan) => (scan.rows, scan.total),
+            State::Loading(load) => (load.rows, 0),
+            State::Counting(_, census) => ([census.statistics.to_row()].into(), 0),
+            State::Listing(listing) if !listing.deletes => {
+                ([Figures::of(indexes, index, listing.docs_count).to_row()].into(), 0)
             }
             _ => (VecDeque::new(), 0),
         };
-        Progress::Done(Ok(Share { rows, total, coverage: self.scope.take().map(|scope| Box::new(scope.coverage)) }))
+        Share { rows, total, memory_bytes, coverage: self.scope.take().map(|scope| Box::new(scope.coverage)) }
     }
 }
 
-fn count(index: &Index, query: &Query) -> Statistics {
-    let mut statistics = Statistics::default();
-    for (_, segment) in index.parts().flat_map(|(_, part)| part.segments()) {
-        statistics.add_segment(query, segment, &index.definition);
+impl Listing {
+    /// Counts or deletes some documents of the last part.
+    fn step(&mut self, data: &Data<'_>, scope: Option<&mut CoreScope>) -> Progress {
+        let scan = self.parts.last_mut().expect("there is a part");
+        let Some(current) = &mut self.current else {
+            match scan.step(&Query { root: Node::All, ..Query::default() }, data, scope) {
+                Found::Nothing => {}
+                Found::Matches(found) if self.deletes => self.current = Some(found),
+                Found::Matches(found) => self.docs_count += found.docs.count(),
+                Found::End => drop(self.parts.pop()),
+            }
+            return Progress::Paused;
+        };
+        let segment = data.index.part(scan.number).part.segment(current.segment);
+        let mut keys = Vec::new();
+        let mut scope = scope.map(|scope| (scope, (data.slots)()));
+        for doc in current.docs.iter().take(DELETED_KEYS_PER_STEP).collect::<Vec<_>>() {
+            current.docs.remove(doc);
+            // Whether the key is still here or not, another node may have it by now.
+            scope.iter_mut().for_each(|(scope, now)| scope.note_gone(segment.key(doc), segment.slot(doc), now));
+            // By now the key may have another type, or values that the index does not take.
+            let (key, definition) = (segment.key(doc), &data.index.definition);
+            data.documents.read(key, segment.slot(doc), definition.key_type, &mut |document| {
+                let is_taken = !data.may_be_stale || Record::default().read(definition, key, document).is_ok();
+                keys.extend(is_taken.then(|| key.into()));
+            });
+        }
+        self.current.take_if(|current| current.docs.is_empty());
+        Progress::Delete(keys)
     }
-    statistics
-}
-
-/// Counts or deletes some documents of a part. Also returns whether the part is done.
-fn list(
-    work: &Work,
-    scan: &mut PartScan,
-    docs_count: &mut usize,
-    data: &Data<'_>,
-    mut scope: Option<&mut CoreScope>,
-) -> (Progress, bool) {
-    let part = data.index.parts[scan.home].as_deref().expect("a part stays within a generation");
-    if !scan.step(&Query { root: Node::All, ..Query::default() }, data, part, scope.as_deref_mut()) {
-        return (Progress::Paused, false);
-    }
-    let (Work::Delete, Some(matched)) = (work, scan.matched.last_mut()) else {
-        *docs_count += scan.matched.iter().map(|matched| matched.docs.count()).sum::<usize>();
-        return (Progress::Paused, true);
-    };
-    let segment = part.segment(matched.segment);
-    let mut keys = Vec::new();
-    let mut scope = scope.map(|scope| (scope, (data.slots)()));
-    for doc in matched.docs.iter().take(DELETED_KEYS_PER_STEP).collect::<Vec<_>>() {
-        matched.docs.remove(doc);
-        // Whether the key is still here or not, another node may have it by now.
-        scope.iter_mut().for_each(|(scope, now)| scope.note_gone(segment.key(doc), segment.slot(doc), now));
-        // By now the key may have another type, or values that the index does not take.
-        let (key, definition) = (segment.key(doc), &data.index.definition);
-        data.documents.read(key, segment.slot(doc), definition.key_type, &mut |document| {
-            let is_taken = !data.may_be_stale || Record::default().read(definition, key, document).is_ok();
-            keys.extend(is_taken.then(|| key.into()));
-        });
-    }
-    scan.matched.pop_if(|matched| matched.docs.is_empty());
-    (Progress::Delete(keys), false)
 }

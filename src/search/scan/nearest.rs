@@ -57,7 +57,8 @@ impl Nearest {
         for doc in rest.by_ref().take(STEP_ELEMENTS / clause.options.format.dimensions.max(64)) {
             // The vectors of a document that has changed since belong to its successor.
             let own = DocRef::new(number, doc);
-            let Some(current) = (if segment.live().contains(doc) { Some(own) } else { part.find(segment.key(doc)) })
+            let Some(current) =
+                (if segment.live().docs().contains(doc) { Some(own) } else { part.find(segment.key(doc)) })
             else {
                 self.gone.push(own);
                 continue;
@@ -118,7 +119,7 @@ fn search_graph(
         return None;
     }
     let mut rest: Candidates = candidates.to_vec();
-    rest.iter_mut().for_each(|(number, docs)| docs.subtract(part.segment(*number).live()));
+    rest.iter_mut().for_each(|(number, docs)| docs.subtract(part.segment(*number).live().docs()));
     let mut places = vec![None; candidates.iter().map(|(number, _)| number + 1).max()?];
     candidates.iter().enumerate().for_each(|(at, (number, _))| places[*number] = Some(at));
     let place_of =

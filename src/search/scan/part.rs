@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::matching::Leaves;
+use super::Data;
+use super::matching::{Leaves, Matcher};
 use super::nearest::Nearest;
-use super::rows::Data;
 use super::scope::CoreScope;
-use crate::search::index::{DocRef, DocSet, Part};
+use crate::search::index::{Doc, DocRef, DocSet, Part, PartView, Segment};
 use crate::search::query::{Leaf, Query};
-use crate::search::schema::Definition;
+
+/// Reading the text of a document for a phrase takes as long as reading so many units of postings.
+pub const CHECK_UNITS: usize = 1024;
 
 /// The documents of one segment that were live when the query began, and have met its conditions so far.
 #[derive(Debug)]
@@ -18,15 +20,27 @@ pub struct Candidates {
     pub leaves: Leaves,
 }
 
+/// What a step has found.
+pub enum Found {
+    Nothing,
+    /// The matching documents of one segment.
+    Matches(Candidates),
+    /// The part has no more.
+    End,
+}
+
 /// The search of one part. It goes through the clauses with a radius, then through the segments, and last through KNN.
 #[derive(Debug)]
 pub struct PartScan {
-    pub home: usize,
+    /// That of the part in its index.
+    pub number: usize,
     /// The scope must look at each document. The part forgets a slot that leaves, so this is decided at the start.
     is_scoped: bool,
-    /// The segments that have not been searched, and those with matches.
+    /// The segments that have not been searched, the next one last, and those with matches.
     unsearched: Vec<Candidates>,
-    pub matched: Vec<Candidates>,
+    matched: Vec<Candidates>,
+    /// Of the segment whose leaves are complete: the matches so far, and how many documents each step tries.
+    matching: Option<(DocSet, usize)>,
     nearest: Option<Nearest>,
     /// For the vector clauses that are done: the documents that they have found.
     pub distances: Vec<BTreeMap<DocRef, f64>>,
@@ -34,46 +48,53 @@ pub struct PartScan {
 
 impl PartScan {
     /// Notes which documents the part has now.
-    pub fn new(home: usize, part: &Part, scope: Option<&CoreScope>) -> PartScan {
-        let used = part.segments().filter(|(_, segment)| segment.live_count() > 0);
-        let unsearched = used.map(|(number, segment)| Candidates {
-            segment: number,
-            docs: segment.live().clone(),
+    pub fn new(number: usize, view: PartView<'_>, scope: Option<&CoreScope>) -> PartScan {
+        let segments = view.segments().map(|(segment, _, live)| Candidates {
+            segment,
+            docs: live.docs().clone(),
             leaves: Leaves::default(),
         });
+        let mut unsearched: Vec<Candidates> = segments.collect();
+        unsearched.reverse();
         PartScan {
-            home,
-            is_scoped: scope.is_some_and(|scope| scope.concerns(part)),
-            unsearched: unsearched.collect(),
+            number,
+            is_scoped: scope.is_some_and(|scope| scope.concerns(view.slots())),
+            unsearched,
             matched: Vec::new(),
+            matching: None,
             nearest: None,
             distances: Vec::new(),
         }
     }
 
-    /// Takes a step. Returns true if `matched` is complete.
-    pub fn step(&mut self, query: &Query, data: &Data<'_>, part: &Part, scope: Option<&mut CoreScope>) -> bool {
-        let next_clause = query.vectors.get(self.distances.len());
-        let Some(clause) = next_clause.filter(|clause| clause.count.is_none() || self.unsearched.is_empty()) else {
-            let is_complete = self.unsearched.is_empty();
-            self.search_segment(query, &data.index.definition, part, scope);
-            return is_complete;
-        };
-        let nearest = self.nearest.get_or_insert_with(|| {
-            let all = self.unsearched.iter().chain(&self.matched);
-            Nearest::begin(clause, part, all.map(|candidates| (candidates.segment, candidates.docs.clone())).collect())
-        });
-        let is_complete = nearest.step(clause, part);
-        let gone = std::mem::take(&mut nearest.gone);
-        if is_complete {
-            let found = self.distances.push_mut(std::mem::take(&mut nearest.found));
-            self.nearest = None;
-            self.matched.iter_mut().for_each(|candidates| candidates.docs = docs_in(found, candidates.segment));
+    pub fn step(&mut self, query: &Query, data: &Data<'_>, scope: Option<&mut CoreScope>) -> Found {
+        let part = data.index.part(self.number).part;
+        match query.vectors.get(self.distances.len()) {
+            Some(clause) if clause.count.is_none() || self.unsearched.is_empty() => {
+                let nearest = self.nearest.get_or_insert_with(|| {
+                    let all = self.unsearched.iter().chain(&self.matched);
+                    Nearest::begin(
+                        clause,
+                        part,
+                        all.map(|candidates| (candidates.segment, candidates.docs.clone())).collect(),
+                    )
+                });
+                let is_complete = nearest.step(clause, part);
+                let gone = std::mem::take(&mut nearest.gone);
+                if is_complete {
+                    let found = self.distances.push_mut(std::mem::take(&mut nearest.found));
+                    self.nearest = None;
+                    self.matched.iter_mut().for_each(|candidates| candidates.docs = docs_in(found, candidates.segment));
+                }
+                if !gone.is_empty() {
+                    self.leave_out(&gone, data, part, scope);
+                }
+            }
+            None if let Some(matches) = self.matched.pop() => return Found::Matches(matches),
+            None if self.unsearched.is_empty() => return Found::End,
+            _ => self.search_segment(query, data, part, scope),
         }
-        if !gone.is_empty() {
-            self.leave_out(&gone, data, part, scope);
-        }
-        false
+        Found::Nothing
     }
 
     /// Drops documents whose distances are not known, because their keys have gone. Another node may have them now.
@@ -89,8 +110,8 @@ impl PartScan {
         }
     }
 
-    /// Looks up one leaf in a segment, and combines them after the last.
-    fn search_segment(&mut self, query: &Query, definition: &Definition, part: &Part, scope: Option<&mut CoreScope>) {
+    /// Takes a step of looking up the leaves in a segment, and after the last one of combining them.
+    fn search_segment(&mut self, query: &Query, data: &Data<'_>, part: &Part, scope: Option<&mut CoreScope>) {
         let Some(Candidates { segment: number, docs, leaves }) = self.unsearched.last_mut() else { return };
         let segment = part.segment(*number);
         let index = leaves.count();
@@ -104,16 +125,42 @@ impl PartScan {
                 }
                 _ => None,
             };
-            if !leaves.look_up(leaf, known, segment, definition) && query.root.requires(index) {
+            if leaves.look_up(leaf, known, segment, &data.index.definition) && query.root.requires(index) {
                 return drop(self.unsearched.pop());
             }
         }
-        if leaves.count() == query.leaves.len() {
-            leaves.narrow(query, segment, docs);
-            scope.filter(|_| self.is_scoped).into_iter().for_each(|scope| scope.narrow(segment, docs));
-            self.matched.extend(self.unsearched.pop().filter(|candidates| !candidates.docs.is_empty()));
+        if leaves.count() < query.leaves.len() {
+            return;
         }
+        let has_phrase = |phrase, doc| has_phrase(query, phrase, segment, doc, data);
+        let matcher = Matcher { leaves, segment, has_phrase: &has_phrase };
+        if query.phrases.is_empty() && query.root.position_reads().0 == 0 {
+            matcher.keep_matching(&query.root, docs);
+        } else {
+            let (matches, step_docs) = self.matching.get_or_insert_with(|| {
+                leaves.keep_possible(&query.root, docs);
+                (DocSet::default(), leaves.docs_per_step(docs.count(), query.phrases.len() * CHECK_UNITS))
+            });
+            matches.unite(&matcher.matching(&query.root, &docs.take_first(*step_docs)));
+            let Some((matches, _)) = self.matching.take_if(|_| docs.is_empty()) else { return };
+            *docs = matches;
+        }
+        if !query.root.has_optional_conditions() {
+            leaves.forget_docs();
+        }
+        scope.filter(|_| self.is_scoped).into_iter().for_each(|scope| scope.narrow(segment, docs));
+        self.matched.extend(self.unsearched.pop().filter(|candidates| !candidates.docs.is_empty()));
     }
+}
+
+/// Whether the key of a document has a phrase of the query. If the key has gone, its indexed words decide.
+pub fn has_phrase(query: &Query, phrase: usize, segment: &Segment, doc: Doc, data: &Data<'_>) -> bool {
+    let definition = &data.index.definition;
+    let mut is_found = true;
+    data.documents.read(segment.key(doc), segment.slot(doc), definition.key_type, &mut |document| {
+        is_found = query.phrases[phrase].is_in(definition, document);
+    });
+    is_found
 }
 
 fn docs_in(found: &BTreeMap<DocRef, f64>, segment: usize) -> DocSet {

@@ -6,7 +6,7 @@
 use crate::base::hash::HashSet;
 use crate::base::slot::{SLOT_BITMAP_BYTES, Slot, SlotSet};
 use crate::search::codec::{Reader, put_bytes, put_list, put_number};
-use crate::search::index::{DocSet, Part, Segment};
+use crate::search::index::{DocSet, Segment};
 
 /// Keys, in no order.
 pub type Keys = HashSet<Box<[u8]>>;
@@ -66,22 +66,24 @@ impl CoreScope {
         CoreScope { scope, coverage }
     }
 
-    /// Whether some documents of a part may be outside of the scope, or must be named.
-    pub fn concerns(&self, part: &Part) -> bool {
+    /// Whether some documents of these slots may be outside of the scope, or must be named.
+    pub fn concerns(&self, slots: &SlotSet) -> bool {
         self.scope.moved.is_some()
-            || part.slots().overlaps(&self.coverage.leaving)
-            || !part.slots().without(&self.coverage.searched).is_empty()
+            || slots.overlaps(&self.coverage.leaving)
+            || !slots.without(&self.coverage.searched).is_empty()
     }
 
     /// Keeps the matching documents that are in the scope, and notes those that may be about to leave.
     pub fn narrow(&mut self, segment: &Segment, docs: &mut DocSet) {
-        docs.retain(|doc| {
-            let (slot, key) = (segment.slot(doc), segment.key(doc));
-            if self.coverage.leaving.contains(slot) {
-                self.coverage.keys.counted.insert(key.into());
-            }
-            self.includes(key, slot)
-        });
+        docs.retain(|doc| self.admit(segment.key(doc), segment.slot(doc)));
+    }
+
+    /// Like [`CoreScope::narrow`], for one key. Returns whether it is in the scope.
+    pub fn admit(&mut self, key: &[u8], slot: Slot) -> bool {
+        if self.coverage.leaving.contains(slot) {
+            self.coverage.keys.counted.insert(key.into());
+        }
+        self.includes(key, slot)
     }
 
     /// Notes that a key is gone which may have matched. It may be on another node if its slot is not simply here any more.

@@ -14,7 +14,9 @@ pub struct Definition {
     /// At least one. The empty prefix is that of all keys.
     pub prefixes: Vec<Box<[u8]>>,
     pub filter: Option<Filter>,
+    /// The language of a document that names none in `language_path`.
     pub language: Language,
+    pub language_path: Option<Box<[u8]>>,
     /// The score of a document that has none in `score_path`: 0 to 1.
     pub score: f64,
     pub score_path: Option<Box<[u8]>>,
@@ -62,6 +64,8 @@ pub enum FieldKind {
     Text {
         weight: f64,
         has_stems: bool,
+        /// PHONETIC: words are also found by their sound.
+        has_sounds: bool,
     },
     /// Without a separator, each string is one tag.
     Tag {
@@ -101,6 +105,7 @@ impl Definition {
     pub fn json_paths(&self) -> impl Iterator<Item = &[u8]> {
         let paths = self.fields.iter().map(|field| &*field.path);
         paths
+            .chain(self.language_path.as_deref())
             .chain(self.score_path.as_deref())
             .chain(self.payload_path.as_deref())
             .filter(|_| self.key_type == KeyType::Json)

@@ -6,7 +6,7 @@ use crate::search::error::{Quoted, SearchError, SearchResult, refuse};
 use crate::search::expression;
 use crate::search::text::{Language, StopWords};
 use crate::search::vectors::{DIMENSIONS_MAX, ElementType, GraphOptions, Metric, VectorFormat};
-use crate::search::words::{Words, bad_arguments, unknown_option};
+use crate::search::words::{Words, bad_arguments, named, unknown_option};
 
 const FIELDS_MAX: usize = 1024;
 const PREFIXES_MAX: usize = 1024;
@@ -16,7 +16,9 @@ const LINKS_MAX: usize = 512;
 const CANDIDATES_MAX: usize = 4096;
 
 const HINTS: [&str; 6] = ["NOFREQS", "NOFIELDS", "NOOFFSETS", "NOHL", "MAXTEXTFIELDS", "ASYNC"];
-const UNSUPPORTED: &[&str] = &["TEMPORARY", "SKIPINITIALSCAN", "LANGUAGE_FIELD", "INDEXALL"];
+const UNSUPPORTED: &[&str] = &["TEMPORARY", "SKIPINITIALSCAN", "INDEXALL"];
+/// As in Redis, all of these languages have the same rules.
+const MATCHERS: [&[u8]; 4] = [b"dm:en", b"dm:fr", b"dm:pt", b"dm:es"];
 
 impl Definition {
     /// Reads the arguments of FT.CREATE behind the name of the index.
@@ -29,6 +31,7 @@ impl Definition {
             prefixes: Vec::new(),
             filter: None,
             language: Language::ENGLISH,
+            language_path: None,
             score: 1.0,
             score_path: None,
             payload_path: None,
@@ -70,10 +73,21 @@ impl Definition {
 
     fn read_option(&mut self, option: &[u8], words: &mut Words<'_>) -> SearchResult<()> {
         match option {
-            b"ON" => self.key_type = words.choice("ON", &KeyType::NAMED)?,
+            b"ON" => {
+                let name = words.value("ON")?;
+                let Some(key_type) = named(name, &KeyType::NAMED) else {
+                    refuse!("Invalid rule type: {}", Quoted(name))
+                };
+                self.key_type = key_type;
+            }
             b"PREFIX" => self.prefixes = read_list(words, "PREFIX", PREFIXES_MAX)?,
             b"FILTER" => self.filter = Some(read_filter(words.value("FILTER")?)?),
-            b"LANGUAGE" => self.language = Language::named(words.value("LANGUAGE")?)?,
+            b"LANGUAGE" => match Language::named(words.value("LANGUAGE")?) {
+                Ok(language) => self.language = language,
+                Err(error) if error.is_unsupported() => return Err(error),
+                Err(_) => refuse!("Invalid language"),
+            },
+            b"LANGUAGE_FIELD" => self.language_path = Some(words.value("LANGUAGE_FIELD")?.into()),
             b"SCORE" => {
                 self.score = Some(words.magnitude("SCORE")?)
                     .filter(|score| *score <= 1.0)
@@ -115,7 +129,7 @@ fn read_filter(text: &[u8]) -> SearchResult<Filter> {
 fn read_field(path: &[u8], key_type: KeyType, words: &mut Words<'_>) -> SearchResult<Field> {
     let name = if words.take("AS") { words.value("AS")? } else { path };
     let kind = match words.next_option().as_deref() {
-        Some(b"TEXT") => FieldKind::Text { weight: 1.0, has_stems: true },
+        Some(b"TEXT") => FieldKind::Text { weight: 1.0, has_stems: true, has_sounds: false },
         Some(b"TAG") => {
             FieldKind::Tag { separator: (key_type == KeyType::Hash).then_some(b','), is_case_sensitive: false }
         }
@@ -146,7 +160,7 @@ fn read_field(path: &[u8], key_type: KeyType, words: &mut Words<'_>) -> SearchRe
 
 /// Whether the next word names a field although it may look like an option, as in `weight NUMERIC`.
 fn begins_field(mut words: Words<'_>) -> bool {
-    (words.take("WEIGHT") || words.take("SEPARATOR"))
+    (words.take("WEIGHT") || words.take("SEPARATOR") || words.take("PHONETIC"))
         && ["AS", "TEXT", "TAG", "NUMERIC", "GEO", "VECTOR"].iter().any(|next| words.take(next))
 }
 
@@ -156,7 +170,14 @@ fn read_field_option(field: &mut Field, words: &mut Words<'_>) -> SearchResult<b
     match &mut field.kind {
         FieldKind::Text { weight, .. } if words.take("WEIGHT") => *weight = words.magnitude("weight")?,
         FieldKind::Text { has_stems, .. } if words.take("NOSTEM") => *has_stems = false,
-        FieldKind::Text { .. } if words.take("PHONETIC") => return Err(SearchError::unsupported("PHONETIC")),
+        FieldKind::Text { has_sounds, .. } if words.take("PHONETIC") => match words.next_word() {
+            Some(matcher) if MATCHERS.contains(&matcher) => *has_sounds = true,
+            Some(_) => refuse!(
+                "Matcher Format: <2 chars algorithm>:<2 chars language>. Support algorithms: double metaphone (dm). \
+                 Supported languages: English (en), French (fr), Portuguese (pt) and Spanish (es)"
+            ),
+            None => refuse!("PHONETIC requires an argument"),
+        },
         FieldKind::Tag { is_case_sensitive, .. } if words.take("CASESENSITIVE") => *is_case_sensitive = true,
         FieldKind::Tag { separator, .. } if words.take("SEPARATOR") => match words.value("SEPARATOR")? {
             [byte] => *separator = Some(*byte),

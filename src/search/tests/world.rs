@@ -5,22 +5,22 @@ use std::collections::BTreeMap;
 use super::documents::{Hash, Keys, SLOTS_COUNT, id_of, key_of, schema, slot_of};
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
+use crate::base::immutable::Immutable;
 use crate::base::random::Random;
 use crate::base::slot::{Slot, SlotSet};
 use crate::resp::{ArgsBuf, RespVersion};
-use crate::search::catalog::Version;
-use crate::search::index::{Definitions, Homes, Indexes};
+use crate::search::catalog::{Defined, Definitions, Version, Vocabulary};
+use crate::search::index::Indexes;
 use crate::search::job::{
     Answers, Asker, ClusterCall, Job, Member, Need, Outcome, Part, Question, Round, Stand, Stop, Subject, Supply,
     Topology,
 };
-use crate::search::plan::{Defaults, QueryCommand, Request};
+use crate::search::plan::{Defaults, Plan, QueryCommand, Request};
 use crate::search::scan::{Failure, Order, Progress, Share, Slice, SlotView, Task, Work};
 use crate::search::schema::Definition;
 use crate::search::words::Words;
 
 pub const INDEX: Version = Version { time_ms: 1, random: 0 };
-const HOMES: Homes = Homes { count: 3, stripe_slots: 64 };
 const DEFAULTS: Defaults = Defaults { dialect: 2 };
 
 pub struct Core {
@@ -81,12 +81,13 @@ impl Core {
 
     fn drop_slot(&mut self, slot: Slot) {
         self.keys.hashes.retain(|(other, _), _| *other != slot);
-        self.indexes.remove_slots(&[slot].into_iter().collect());
+        self.indexes.remove_slot(slot);
     }
 
     /// Indexes all writes, and does all upkeep.
     pub fn settle(&mut self) {
         while self.indexes.index_next(&self.keys) {}
+        self.indexes.review_portions();
         for _ in 0..1_000_000 {
             if !self.indexes.has_upkeep() {
                 return;
@@ -107,7 +108,7 @@ impl World {
             keys: Keys { hashes: BTreeMap::new(), now },
             indexes: Indexes::default(),
             view: SlotView {
-                served: Slot::all().filter(|slot| HOMES.of(*slot) % cores_count == index).collect(),
+                served: Slot::all().filter(|slot| group_of(*slot) % cores_count == index).collect(),
                 ..SlotView::default()
             },
             query_number: None,
@@ -126,7 +127,8 @@ impl World {
             moved_slots: SlotSet::new(),
         };
         (0..keys_count).for_each(|id| world.write(id));
-        let definitions = Definitions { revision: 1, homes: HOMES, indexes: vec![(INDEX, world.definition.clone())] };
+        let defined = Defined { definition: Immutable::new(world.definition.clone()), revision: 1 };
+        let definitions = Immutable::new(Definitions::new(1, [(INDEX, defined)].into_iter()));
         world.cores.iter_mut().for_each(|core| core.indexes.follow(definitions.clone()));
         world
     }
@@ -199,13 +201,13 @@ impl World {
         self.cores.iter().position(|core| core.view.served.contains(slot)).unwrap()
     }
 
-    /// Gives another core the slot of a key, or all that its core has of its home.
-    fn relocate(&mut self, id: usize, target: usize) {
+    /// Gives another core the slot of a key, or all that its core has of its group.
+    pub fn relocate(&mut self, id: usize, target: usize) {
         let slot = slot_of(id);
         let source = self.owner_of(slot);
         let is_whole = self.pick(3) > 0;
         let Ok([source, target]) = self.cores.get_disjoint_mut([source, target]) else { return };
-        let goes = |other: &Slot| *other == slot || is_whole && HOMES.of(*other) == HOMES.of(slot);
+        let goes = |other: &Slot| *other == slot || is_whole && group_of(*other) == group_of(slot);
         let slots: SlotSet = source.view.served.iter().filter(goes).collect();
         target.keys.hashes.extend(source.keys.hashes.extract_if(.., |(slot, _), _| slots.contains(*slot)));
         target.indexes.put_slots(&slots, source.indexes.take_slots(&slots));
@@ -262,7 +264,8 @@ impl World {
     /// Runs FT.SEARCH or FT.AGGREGATE with the words behind the index. Returns the numbers and texts of the reply.
     pub fn query(&mut self, command: QueryCommand, words: &[String]) -> Vec<String> {
         let words: ArgsBuf = words.iter().collect();
-        let request = Request::parse(command, Words(words.as_args()), &self.definition, DEFAULTS).unwrap();
+        let request =
+            Request::parse(command, Words(words.as_args()), &self.definition, DEFAULTS, Vocabulary::default()).unwrap();
         let Outcome::Reply(reply) = self.command(Some(&request), |subject| Job::query(subject, request.clone(), 1))
         else {
             panic!("a query ends with its reply")
@@ -349,6 +352,12 @@ impl World {
             Part::Rows(plan, statistics) => {
                 Work::Rows(Box::new(request.unwrap().plans[plan].clone()), Some(statistics))
             }
+            Part::Keys(plan, statistics) => {
+                let plan = Plan { shown: Vec::new(), ..request.unwrap().plans[plan].clone() };
+                Work::Rows(Box::new(plan), Some(statistics))
+            }
+            Part::Load(rows) => Work::Load(Box::new(request.unwrap().plans[0].clone()), rows),
+            Part::MayDelete => Work::Nothing,
             _ => Work::Delete,
         };
         let job = Job::answer(Ok(Some(Order { index: INDEX, work, scope: Some(Box::new(scope)) })));
@@ -375,6 +384,11 @@ impl World {
             }
         }
     }
+}
+
+/// Slots move between cores in three groups, which have stripes of 64 slots.
+fn group_of(slot: Slot) -> usize {
+    slot.index() / 64 % 3
 }
 
 /// The bulk string at the end of a message, whose content follows so many lines.

@@ -5,6 +5,7 @@ use std::collections::BinaryHeap;
 
 use super::graph::{Graph, Space};
 use crate::base::hash::HashSet;
+use crate::base::steps;
 use crate::base::vectors::prefetch_rest;
 
 /// A node with its distance from some vector. The nearer one is less.
@@ -201,6 +202,21 @@ impl Graph {
             search.run_copies(self, walk, space);
         }
         (search.take_found(), is_complete)
+    }
+
+    /// Like [`Graph::search`] without `visits_max`, in steps that each follow the links of `nodes_per_step` nodes.
+    pub async fn search_in_steps(&self, walk: &Walk<'_>, space: &dyn Space, nodes_per_step: usize) -> Vec<Neighbor> {
+        let Some(entry) = self.entry() else { return Vec::new() };
+        let mut search = LevelSearch::new(self, self.descend(entry, 0, walk, space), 0, walk);
+        for done_count in (0..walk.steps_max).step_by(nodes_per_step) {
+            let steps_max = nodes_per_step.min(walk.steps_max - done_count);
+            if search.run(self, &Walk { steps_max, visits_max: usize::MAX, ..*walk }, space) {
+                return search.take_found();
+            }
+            steps::pause().await;
+        }
+        search.run_copies(self, walk, space);
+        search.take_found()
     }
 
     /// Goes greedily from the entry down to `level`, and returns where it arrives.

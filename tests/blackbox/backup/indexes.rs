@@ -139,8 +139,10 @@ fn an_import_from_redis_brings_indexes_and_aliases_and_follows_its_commands() {
         "FT._ALIASDELIFX short",
         "FT._DROPINDEXIFX all _FORCEKEEPDOCS",
         "FT.SYNUPDATE new group a b",
+        "FT._CREATEIFNX shapes SCHEMA s GEOSHAPE",
     ]);
-    follower.ended().must(1, &["'FT.SYNUPDATE new', which cannot be applied"]);
+    follower.ended().must(1, &["GEOSHAPE is not supported"]);
+    check(&mut target.connect(), &[("FT.SYNDUMP new", "['a', ['group'], 'b', ['group']]")]);
     let expected = ["FT.CREATE new SCHEMA t TEXT n NUMERIC", "FT.ALIASADD next new", "FT.ALIASADD current new"];
     assert_eq!(definitions(&target), definitions_after(&expected));
     check(&mut target.connect(), &[("FT.SEARCH current '@n:[7 7]' NOCONTENT", "[:1, 'doc:1']")]);
@@ -181,10 +183,7 @@ fn indexes_that_cannot_be_created_are_named_before_anything_is_copied() {
     peer.answers("FT.INFO shapes", &info("GEOSHAPE coord_system FLAT"));
     peer.answers("FT.INFO synonyms", &info("TEXT WEIGHT 1"));
     peer.answers("FT.SYNDUMP synonyms", "[a [group]]");
-    let reasons = [
-        "'shapes' cannot be created in slotcore: GEOSHAPE is not supported",
-        "'synonyms' cannot be created in slotcore: synonyms are not supported",
-    ];
+    let reasons = ["'shapes' cannot be created in slotcore: GEOSHAPE is not supported"];
     let target = standalone(Kind::Slotcore, &[]);
     let import = ["import", &target.address(), "--cluster-from", &peer.address];
     cluster(&import).must(1, &reasons);
@@ -198,6 +197,18 @@ fn indexes_that_cannot_be_created_are_named_before_anything_is_copied() {
     cluster(&["check", "--for-replacement", &peer.address]).must(1, &verdicts).must(1, &reasons);
     run(&target, &[CREATE_ALL]);
     cluster(&["check", "--for-replacement", &target.address()]).must(0, &["Nothing was found"]);
+}
+
+#[test]
+fn synonyms_and_dictionaries_are_imported() {
+    let peer = redis_with_index();
+    peer.answers("FT.SYNDUMP all", "[boy [one] kid [one two]]");
+    let (first, second) = (standalone(Kind::Slotcore, &[]), standalone(Kind::Slotcore, &[]));
+    cluster(&["import", &first.address(), "--cluster-from", &peer.address]).must(0, &[]);
+    run(&first, &["FT.DICTADD own halo"]);
+    cluster(&["import", &second.address(), "--cluster-from", &first.address()]).must(0, &[]);
+    let table = [("FT.SYNDUMP all", "['boy', ['one'], 'kid', ['one', 'two']]"), ("FT.DICTDUMP own", "['halo']")];
+    check(&mut second.connect(), &table);
 }
 
 #[test]

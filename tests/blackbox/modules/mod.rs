@@ -5,6 +5,7 @@ mod limits;
 mod moves;
 mod replicas;
 mod replies;
+mod table;
 mod vector_sets;
 
 use crate::support::Server;

@@ -6,6 +6,7 @@ use crate::cluster::load::Routed;
 use crate::cluster::migrate_slots::{begin_move, is_over, last_job};
 use crate::cluster::nodes::{LIMIT, join, patient_node};
 use crate::replication::nodes::{follow, node, settle};
+use crate::support::client::{encode, split_line};
 use crate::support::{Client, Kind, Server, StopAtEnd, check, holds_within};
 
 const DEBUG: &[&str] = &["--enable-debug-command", "yes"];
@@ -235,4 +236,27 @@ fn rights_limits_and_random_members() {
         ("VREM {t}0 2", "-NOPERM..."),
     ];
     check(&mut client, &table);
+}
+
+#[test]
+fn a_long_search_runs_in_slices_and_sees_the_set_as_it_was() {
+    let server = Server::slotcore(&[]);
+    let [mut reader, mut other] = [(); 2].map(|()| server.connect());
+    let add = |number| format!(r#"VADD set {} {number} EF 10 SETATTR '{{"n":{number}}}'"#, values(number));
+    other.pipeline(&Vec::from_iter((0..2000).map(add)));
+    let filter = format!(".n % 2 == 0{}", " and .n >= 0".repeat(200));
+    let searches =
+        ["TRUTH", "EF 600"].map(|way| format!("VSIM set {} COUNT 600 WITHSCORES {way} FILTER '{filter}'", values(1)));
+    let at_once = other.pipeline(&["MULTI", &searches[0], &searches[1], "EXEC"]).pop().unwrap().value;
+    assert_eq!(at_once.items()[0].items().len(), 1200);
+    let replies = reader.pipeline(&[&searches[0], "PING", &searches[1]]);
+    assert_eq!([&replies[0].value, &replies[2].value], [&at_once.items()[0], &at_once.items()[1]]);
+
+    other.must("CONFIG SET search-timeout 1");
+    check(&mut reader, &[(&searches[0], "-ERR Timeout limit was reached")]);
+    other.pipeline(&["CONFIG SET search-timeout 0", "CONFIG RESETSTAT"]);
+    reader.send(&encode(&split_line(&searches[0])));
+    assert!(holds_within(LIMIT, || other.info("cmdstat_vsim").is_some()));
+    other.pipeline(&["VREM set 2", "DEL set"]);
+    assert_eq!(reader.read().value, at_once.items()[0]);
 }

@@ -135,7 +135,7 @@ fn a_flush_of_all_shards_drops_the_indexes_and_that_of_one_does_not() {
     clients[0].must("FLUSHALL");
     clients.iter_mut().for_each(|client| check(client, &[("FT.SEARCH i word LIMIT 0 0", &left)]));
     clients[1].must("FLUSHALL");
-    clients.iter_mut().for_each(|client| check(client, &[("FT.SEARCH i *", "-Unknown index name...")]));
+    clients.iter_mut().for_each(|client| check(client, &[("FT.SEARCH i *", "-i: no such index")]));
     check(&mut clients[0], &[(CREATE, "+OK"), ("FT.SEARCH i *", "[:0]")]);
 }
 
@@ -156,6 +156,49 @@ fn a_shard_that_refuses_writes_learns_a_new_index() {
     second.must("CONFIG SET min-replicas-to-write 1");
     first.must(&CREATE.replace(" i ", " new "));
     assert_complete(&mut first, "new", DOCUMENTS_COUNT);
+}
+
+#[test]
+fn no_shard_deletes_documents_if_one_refuses() {
+    let shards = Shards::start();
+    let [mut first, mut second, _] = shards.clients("root");
+    second.must("CONFIG SET min-replicas-to-write 1");
+    for client in [&mut first, &mut second] {
+        check(client, &[("FT.DROPINDEX i DD", "-NOREPLICAS...")]);
+        assert_complete(client, "i", DOCUMENTS_COUNT);
+    }
+}
+
+#[test]
+fn all_shards_have_the_synonyms_and_count_for_spelling_and_tags() {
+    let shards = Shards::start();
+    let mut clients = shards.clients("application");
+    clients[1].pipeline(&["FT.SYNUPDATE i group word term", "FT.DICTADD own wort"]);
+    let table = [
+        ("FT.SEARCH i term LIMIT 0 0", "[:30]"),
+        ("FT.SPELLCHECK i ward", "[[+TERM, 'ward', [['1', 'word']]]]"),
+        ("FT.SPELLCHECK i wort TERMS EXCLUDE own", "[]"),
+        ("FT.TAGVALS i c", "['even', 'odd']"),
+    ];
+    clients.iter_mut().for_each(|client| check(client, &table));
+}
+
+#[test]
+fn a_node_that_was_reset_has_no_definitions() {
+    let shards = Shards::start();
+    let [mut first, _, mut replica] = shards.clients("root");
+    wait_for(&mut replica, "FT._LIST", "['i']");
+    check(&mut replica, &[("CLUSTER RESET HARD", "+OK"), ("FT._LIST", "[]")]);
+    assert_complete(&mut first, "i", DOCUMENTS_COUNT);
+}
+
+#[test]
+fn shards_are_reached_by_their_announced_host_names() {
+    let shards = Shards::start();
+    let mut clients = shards.clients("root");
+    clients[1].must("CONFIG SET cluster-announce-ip localhost");
+    assert!(holds_within(LIMIT, || clients[0].must("CLUSTER NODES").text().contains(" localhost:")));
+    assert_complete(&mut clients[0], "i", DOCUMENTS_COUNT);
 }
 
 #[test]

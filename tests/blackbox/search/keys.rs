@@ -122,6 +122,25 @@ fn an_index_counts_for_maxmemory_and_loses_evicted_keys() {
 }
 
 #[test]
+fn cursors_and_pages_load_only_their_rows() {
+    let server = Server::slotcore(&["--maxmemory-policy", "allkeys-lru"]);
+    let client = &mut server.connect();
+    client.must(CREATE);
+    let body = "x".repeat(4000);
+    client.pipeline(&Vec::from_iter((0..2000).map(|number| format!("HSET app:{number} n {number} body {body}"))));
+    check(client, &[("FT.SEARCH i * LIMIT 0 0", "[:2000]")]);
+    let used_bytes = client.info_number("used_memory");
+    client.must(&format!("CONFIG SET maxmemory {}", used_bytes + (1 << 20)));
+    for _ in 0..8 {
+        client.must("FT.AGGREGATE i * LOAD 1 body WITHCURSOR COUNT 10");
+        client.must("FT.SEARCH i * SORTBY n LIMIT 1990 10");
+    }
+    let grown_bytes = client.info_number("used_memory") - used_bytes;
+    assert!(grown_bytes < 2000 * 4000 / 2, "{grown_bytes}");
+    check(client, &[("SET other 1", "+OK"), ("DBSIZE", ":2001")]);
+}
+
+#[test]
 fn eviction_of_a_fifth_of_the_memory_leaves_many_documents() {
     let server = Server::slotcore(&["--maxmemory-policy", "allkeys-random"]);
     let client = &mut server.connect();

@@ -32,6 +32,11 @@ fn queries_find_their_documents() {
 }
 
 #[test]
+fn words_are_marked_completed_corrected_and_expanded() {
+    replay(include_str!("words.txt"));
+}
+
+#[test]
 fn vector_queries_find_the_nearest_documents() {
     replay(include_str!("vectors.txt"));
 }

@@ -163,16 +163,23 @@ pub fn query(nodes: &mut Nodes, Question { index, query, offset }: Question) -> 
             columns.push(name);
         }
     }
+    // Dialect 3 has the syntax of 2, and returns all values of a JSON field.
+    let is_json = info.field("index_definition").is_some_and(|general| text_of(general, "key_type") == "JSON");
     let [first, count, columns_count] = [offset, PAGE_ROWS, columns.len() as u64].map(|number| number.to_string());
     let mut words: Vec<&[u8]> = vec![b"FT.SEARCH", &index, query.as_bytes(), b"RETURN", columns_count.as_bytes()];
     words.extend(&columns);
-    words.extend([b"LIMIT", first.as_bytes(), count.as_bytes(), b"TIMEOUT", TIMEOUT_MS, b"DIALECT", b"2"]);
+    let dialect: &[u8] = if is_json { b"3" } else { b"2" };
+    words.extend([b"LIMIT", first.as_bytes(), count.as_bytes(), b"TIMEOUT", TIMEOUT_MS, b"DIALECT", dialect]);
     let reply = accepted(client.raw(&words)?)?;
     let (total, hits) = reply.items().split_first().ok_or("The reply to FT.SEARCH is not understood.")?;
     let total = total.count().unwrap_or(0);
     let row = |hit: &[Reply]| {
         let pairs = hit.get(1).map_or(&[][..], Reply::items).as_chunks().0;
-        let value = |name: &&[u8]| pairs.iter().find(|[own, _]| own.bytes() == *name).map(|[_, value]| cell(value));
+        let value = |name: &&[u8]| {
+            pairs.iter().find(|[own, _]| own.bytes() == *name).map(|[_, value]| {
+                cell(&is_json.then(|| json_values(value.bytes())).flatten().unwrap_or_else(|| value.bytes().to_vec()))
+            })
+        };
         Row { key: printable(hit[0].bytes()), cells: columns.iter().map(value).collect() }
     };
     Ok(Results {
@@ -187,9 +194,18 @@ pub fn query(nodes: &mut Nodes, Question { index, query, offset }: Question) -> 
     })
 }
 
+/// The values of a JSON field, of which dialect 3 returns an array. A single one stands alone, and a string without quotes.
+fn json_values(array: &[u8]) -> Option<Vec<u8>> {
+    Some(match &serde_json::from_slice::<Vec<serde_json::Value>>(array).ok()?[..] {
+        [serde_json::Value::String(text)] => text.clone().into_bytes(),
+        [_] => array.get(1..array.len() - 1)?.to_vec(),
+        _ => array.to_vec(),
+    })
+}
+
 /// The beginning of a value, which is escaped unless it is plain text.
-fn cell(value: &Reply) -> String {
-    let Some(text) = plain(value.bytes()) else { return escaped(value.bytes(), CELL_CHARACTERS_MAX) };
+fn cell(value: &[u8]) -> String {
+    let Some(text) = plain(value) else { return escaped(value, CELL_CHARACTERS_MAX) };
     text.char_indices()
         .nth(CELL_CHARACTERS_MAX)
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))

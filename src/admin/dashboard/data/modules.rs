@@ -1,4 +1,4 @@
-//! One page of a JSON document, a filter or a vector set.
+//! One page of a JSON document, a filter, a vector set or suggestions.
 
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +45,7 @@ pub fn read(
         ModuleKind::Cuckoo => ("CF.INFO", "Number of items inserted"),
         ModuleKind::CountMin => ("CMS.INFO", "count"),
         ModuleKind::VectorSet => ("VINFO", "size"),
+        ModuleKind::Suggestions => return suggestions(nodes, key, value),
     };
     let reply = nodes.ask(key, &[command.as_bytes(), key])?;
     for [name, number] in reply.items().as_chunks().0 {
@@ -55,6 +56,16 @@ pub fn read(
         let shown = number.count().map_or_else(|| word.to_vec(), |number| number.to_string().into_bytes());
         value.rows.push(Row::new(Text::whole(name.status()), vec![Text::whole(&shown)]));
     }
+    Ok(())
+}
+
+/// No command pages through suggestions, so only the best ones are shown.
+fn suggestions(nodes: &mut Nodes, key: &[u8], value: &mut Value) -> Result<(), Error> {
+    value.length = nodes.ask(key, &[b"FT.SUGLEN", key])?.count();
+    let best = nodes.ask(key, &[b"FT.SUGGET", key, b"", b"WITHSCORES", b"MAX", ELEMENTS_MAX.to_string().as_bytes()])?;
+    value
+        .rows
+        .extend(best.items().as_chunks().0.iter().map(|[text, score]| Row::new(Text::of(text), vec![Text::of(score)])));
     Ok(())
 }
 

@@ -100,6 +100,8 @@ export class MemoryPage {
   #measurement;
   /** @type {string | null} */
   #token = null;
+  /** @type {import("./api.js").Query<SearchIndex[]> | undefined} */
+  #indexes;
 
   close() {
     if (this.#measurement) this.#measurement.isRunning = false;
@@ -109,12 +111,14 @@ export class MemoryPage {
   view(state) {
     if (this.#token !== accountToken()) {
       this.close();
-      [this.#token, this.#measurement] = [accountToken(), undefined];
+      [this.#token, this.#measurement, this.#indexes] = [accountToken(), undefined, undefined];
     }
     const submit = (/** @type {(name: string) => string} */ text) => {
       this.close();
       this.#measurement = new Measurement(Number(text("db")));
+      this.#indexes = this.#measurement.database === 0 ? dataQuery(0, "indexes") : undefined;
       void this.#measurement.run();
+      void this.#indexes?.load();
     };
     const { usage, query, database = 0 } = this.#measurement ?? {};
     return withAccount(state, "Memory", () => [
@@ -128,7 +132,18 @@ export class MemoryPage {
       ),
       [query?.error ?? "", ...(usage?.problems ?? [])].map(problem),
       usage && usage.memory_bytes > 0 && [this.#map(usage), this.#table(usage)],
+      this.#indexTable(),
     ]);
+  }
+
+  /** The memory of search indexes, which belongs to no key. */
+  #indexTable() {
+    const indexes = (this.#indexes?.value ?? []).map(({ name, facts }) => ({ name, memory_bytes: facts?.memory_bytes ?? 0 }));
+    if (indexes.length === 0) return null;
+    indexes.sort((one, other) => other.memory_bytes - one.memory_bytes);
+    const rows = indexes.map(({ name, memory_bytes }) => [h("code", {}, name), bytes(memory_bytes)]);
+    const title = `About ${bytes(sum(indexes))} in search indexes`;
+    return panel("memory-indexes", title, null, table("Memory by index", ["Index", ">Memory"], rows));
   }
 
   #progress() {

@@ -16,6 +16,7 @@ const KIND_NAMES = new Map([
   ["MBbloomCF", "cuckoo filter"],
   ["CMSk-TYPE", "count-min sketch"],
   ["vectorset", "vector set"],
+  ["trietype0", "suggestions"],
 ]);
 export const KINDS = [...KIND_NAMES.keys()];
 

@@ -23,6 +23,8 @@ const ELEMENTS = {
   "MBbloom--": FILTER,
   MBbloomCF: FILTER,
   "CMSk-TYPE": FILTER,
+  vectorset: { ...FILTER, noun: "element" },
+  trietype0: { noun: "suggestion", name: "Best suggestions", value: "Rank", isReadOnly: true },
 };
 
 /** Whether values that are JSON are indented. */

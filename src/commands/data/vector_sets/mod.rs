@@ -166,6 +166,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key <ELE element | FP32 vector | VALUES num value [value ...]> [WITHSCORES] [WITHATTRIBS] [COUNT count] \
                  [EPSILON delta] [EF search-exploration-factor] [FILTER expression] [FILTER-EF max-filtering-effort] \
                  [TRUTH] [NOTHREAD]",
+        flags: SLOW_READS.flags.and(Flags::SLICED),
         run: Run::OnKeys(similar::similar),
         ..SLOW_READS
     },

@@ -1,10 +1,11 @@
 //! VSIM.
 
 use super::{
-    INVALID_VECTOR, WIDTH_MAX, error, other_dimensions, other_input_dimensions, positive, read_set, read_vector,
-    reply_optional, score,
+    INVALID_VECTOR, WIDTH_MAX, error, other_dimensions, other_input_dimensions, positive, read_vector, reply_optional,
+    score,
 };
-use crate::base::number::parse_f64;
+use crate::base::number::{parse_f64, parse_u64};
+use crate::base::steps;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
@@ -16,6 +17,8 @@ const DEFAULT_COUNT: usize = 10;
 const DEFAULT_WIDTH: usize = 100;
 /// Without `FILTER-EF`, a filtered search looks at so many nodes for each wanted element.
 const STEPS_PER_ELEMENT: usize = 100;
+/// A search that keeps or compares at most so many elements runs at once.
+const SHORT_ROWS_MAX: usize = 500;
 
 #[derive(Default)]
 struct Options<'a> {
@@ -32,11 +35,25 @@ struct Options<'a> {
 
 /// VSIM key query [option ...]. Replies with the most similar elements first.
 pub fn similar(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let (set, reply) = read_set(cx, args)?;
-    let Some(set) = set else {
+    let missing = |reply: &mut Reply<'_>| {
         reply.array(0);
-        return Ok(());
+        Ok(())
     };
+    let is_long = |set: &VectorSet| set.rows_count() as usize > SHORT_ROWS_MAX && may_visit_many(args);
+    cx.read_in_slices(args, cx.config.search_timeout, missing, is_long, find_similar)
+}
+
+/// Whether the options can make a search visit much of the set. An element with the name of an option only costs time.
+fn may_visit_many(args: &Args<'_>) -> bool {
+    let is_large = |at: usize| args.get(at + 1).and_then(parse_u64).is_some_and(|count| count > SHORT_ROWS_MAX as u64);
+    args.iter().enumerate().skip(4).any(|(at, word)| {
+        is_word(word, "TRUTH")
+            || is_word(word, "FILTER")
+            || (is_word(word, "COUNT") || is_word(word, "EF")) && is_large(at)
+    })
+}
+
+async fn find_similar(set: &VectorSet, args: &Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (numbers, options_at) = read_query(set, args)?;
     let mut options = Options::default();
     let mut words = args.iter().skip(options_at);
@@ -50,9 +67,9 @@ pub fn similar(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         width: (!options.is_exact).then(|| options.width.unwrap_or(DEFAULT_WIDTH)),
         filter: options.filter.as_ref().map(|filter| (filter, steps_max)),
     };
-    let mut found = set.nearest(&set.shape().encode(&numbers), &search);
+    let mut found = set.nearest(&set.shape().encode(&numbers), &search).await;
     found.retain(|one| options.epsilon.is_none_or(|epsilon| one.distance / 2.0 <= epsilon));
-    options.write(set, &found, reply);
+    options.write(set, &found, reply).await;
     Ok(())
 }
 
@@ -98,7 +115,7 @@ impl<'a> Options<'a> {
     }
 
     /// RESP3 has a map from the names if anything comes with them. RESP2 has all in one list.
-    fn write(&self, set: &VectorSet, found: &[Neighbor], reply: &mut Reply<'_>) {
+    async fn write(&self, set: &VectorSet, found: &[Neighbor], reply: &mut Reply<'_>) {
         let extras_count = usize::from(self.has_scores) + usize::from(self.has_attributes);
         let is_map = extras_count > 0 && reply.version() == RespVersion::V3;
         if is_map {
@@ -106,7 +123,10 @@ impl<'a> Options<'a> {
         } else {
             reply.array(found.len() * (1 + extras_count))
         }
-        for one in found {
+        for (one, number) in found.iter().zip(1_usize..) {
+            if number.is_multiple_of(SHORT_ROWS_MAX) {
+                steps::pause().await;
+            }
             let element = set.element(one.node);
             reply.bulk(element.name());
             if is_map && extras_count > 1 {

@@ -592,8 +592,13 @@ pub const FIELDS: &[Field] = &[
     is(Cores, "active_cores_reason", |f| f.common.active_cores_reason.to_owned()),
     //
     integer(Search, "search_number_of_indexes", |f, n| n.format(f.search.indexes_count)),
-    integer(Search, "search_used_memory_indexes", |f, n| n.format(f.search.memory_bytes)),
-    is(Search, "search_used_memory_indexes_human", |f| human(f.search.memory_bytes as u64)),
+    integer(Search, "search_used_memory_indexes", |f, n| n.format(f.search.sizes.memory_bytes())),
+    is(Search, "search_used_memory_indexes_human", |f| human(f.search.sizes.memory_bytes() as u64)),
+    integer(Search, "search_used_memory_vector_index", |f, n| n.format(f.search.sizes.vectors_bytes)),
+    integer(Search, "search_used_memory_results", |f, n| n.format(f.search.results_bytes)),
+    integer(Search, "search_indexing", |f, n| n.format(u8::from(f.search.is_building))),
+    integer(Search, "search_errors_indexing_failures", |f, n| n.format(f.search.failures_count)),
+    integer(Search, "search_vectors_awaiting_graph", |f, n| n.format(f.search.sizes.unlinked_count)),
     integer(Search, "search_queued_writes", |f, n| n.format(f.search.backlog)),
     integer(Search, "search_open_cursors", |f, n| n.format(f.search.cursors_count)),
     //

@@ -24,6 +24,7 @@ use order::Order;
 use super::{BlobPlace, Field, ModuleType, RecordLoader, TypeInfo};
 use crate::base::murmur::murmur64a;
 use crate::base::sharing::Share;
+use crate::base::steps;
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::size_class;
 pub use crate::search::vectors::Neighbor;
@@ -31,6 +32,10 @@ use crate::search::vectors::{Graph, Pages, Space, Walk};
 
 /// The greatest `M` of a set.
 pub const LINKS_COUNT_MAX: usize = 4096;
+
+/// One step of a search follows the links of so many nodes, or compares so many rows.
+const NODES_PER_STEP: usize = 8;
+const ROWS_PER_STEP: u32 = 128;
 
 /// One element without its vector.
 #[derive(Clone, Debug, Default)]
@@ -199,8 +204,8 @@ impl VectorSet {
     }
 
     /// The rows that are nearest to `query`, the nearest first, with distances from 0 to 2. `query` must have the set's
-    /// shape.
-    pub fn nearest(&self, query: &Encoded, search: &Search<'_>) -> Vec<Neighbor> {
+    /// shape. It pauses between its steps.
+    pub async fn nearest(&self, query: &Encoded, search: &Search<'_>) -> Vec<Neighbor> {
         let matches =
             |filter: &Filter<'_>, row| self.element(row).attributes().is_some_and(|text| filter.matches(text));
         let walk = Walk {
@@ -211,17 +216,20 @@ impl VectorSet {
             steps_max: search.filter.map_or(usize::MAX, |(_, steps_max)| steps_max),
         };
         let mut found = match walk.width < self.rows_count() as usize {
-            true => self.graph.search(&walk, &self.vectors).0,
-            false => self.scan(&walk, search.count),
+            true => self.graph.search_in_steps(&walk, &self.vectors, NODES_PER_STEP).await,
+            false => self.scan(&walk, search.count).await,
         };
         found.truncate(search.count);
         found.iter_mut().for_each(|one| one.distance = clamp_distance(one.distance));
         found
     }
 
-    fn scan(&self, walk: &Walk<'_>, count: usize) -> Vec<Neighbor> {
+    async fn scan(&self, walk: &Walk<'_>, count: usize) -> Vec<Neighbor> {
         let mut kept = BinaryHeap::new();
         for node in 0..self.rows_count() {
+            if node % ROWS_PER_STEP == ROWS_PER_STEP - 1 {
+                steps::pause().await;
+            }
             let next = Neighbor { distance: (walk.distance)(node), node };
             if (kept.len() < count || kept.peek().is_some_and(|last| next < *last)) && (walk.accepts)(node) {
                 kept.push(next);

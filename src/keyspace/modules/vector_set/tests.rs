@@ -18,7 +18,7 @@ fn assert_holds(set: &VectorSet, model: &Model) {
     }
     let query = set.shape().encode(&[1.0; 5]);
     let search = Search { count: model.len() - 1, width: Some(1), filter: None };
-    assert_eq!(set.nearest(&query, &search).len(), search.count);
+    assert_eq!(crate::base::steps::complete(set.nearest(&query, &search)).len(), search.count);
 }
 
 #[test]

@@ -14,6 +14,7 @@ use crate::engine::key_moves::{self, LinkEvent, Mover, Restore};
 use crate::persistence::aof::changed_slots::KeyScope;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::io::backend::{Backend, Operation};
+use crate::runtime::net::dial::Dialer;
 use links::Links;
 
 /// Keys are dumped or made for so long before others have their turn.
@@ -119,7 +120,7 @@ fn go_on_moving(host: &mut impl Host) -> bool {
         state_mut(host).links.waker = Some(host.waker());
     }
     let (core, KeyMovesDriver { mover, links, pace }) = host.split();
-    links.tls = core.config.tls_cluster.then(|| core.credentials().clone());
+    links.dialer = Dialer::new(core, core.config.tls_cluster).with_any_source();
     if may_begin(core) {
         core.key_moves.take_fresh().into_iter().for_each(|number| mover.take_up(core, links, number));
     }

@@ -120,7 +120,7 @@ impl Shared {
     }
 
     pub fn defer_indexes(&self, update: Update) {
-        *self.indexes.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(update);
+        self.indexes.lock().unwrap_or_else(std::sync::PoisonError::into_inner).get_or_insert_default().append(update);
     }
 
     pub fn take_deferred_indexes(&self) -> Option<Update> {

@@ -81,7 +81,10 @@ impl Notes<'_> {
             }
             Record::Aux { name, value } if *name == *INDEXES_FACT.as_bytes() => {
                 let update = Update::decode(&value).map_err(|error| damage(file, 0, &error.0))?;
-                if self.defers_libraries { self.shared.defer_indexes(update) } else { records.indexes = Some(update) }
+                match self.defers_libraries {
+                    true => self.shared.defer_indexes(update),
+                    false => records.indexes.get_or_insert_default().append(update),
+                }
             }
             Record::Aux { name, value } => self.fact(&name, &value),
             Record::Function(source) if self.defers_libraries => self.shared.defer_library(source.into_owned()),

@@ -24,6 +24,7 @@ use crate::engine::migration::export::{Exports, WINDOW_BYTES};
 use crate::resp::write_request;
 use crate::runtime::features::pace::Pace;
 use crate::runtime::features::{Driver, FirstHost, Host, bus, retired};
+use crate::runtime::net::dial::Dialer;
 use crate::runtime::net::transport::Transport;
 use crate::runtime::process::allocator::Uncounted;
 
@@ -137,22 +138,16 @@ pub(super) fn link_settings(
     let config = &host.core().config;
     let state = host.node().cluster.as_deref().ok_or("no cluster")?.state();
     let address = &state.node(state.find(&id).ok_or_else(|| format!("{} node not found", peer.name()))?).address;
-    let request = |words: Vec<&[u8]>| {
-        let mut bytes = Vec::new();
-        write_request(&mut bytes, words.into_iter());
-        bytes
-    };
-    let auth = [&b"AUTH"[..], &config.masteruser, &config.masterauth].into_iter().filter(|word| !word.is_empty());
+    let mut request = Vec::new();
+    write_request(&mut request, words.iter().map(String::as_bytes));
     // The data travel as those for replicas do, and as those of MIGRATE do.
     let is_tls = config.tls_replication || config.tls_cluster;
     Ok(Settings {
         host: address.ip.clone(),
         port: address.port_with(is_tls),
-        tls: is_tls.then(|| host.core().credentials().clone()),
-        source: config.bind_source_addr.clone(),
+        dialer: Dialer::new(host.core(), is_tls).with_login(&config.masteruser, &config.masterauth),
         patience: Duration::from_secs(u64::from(config.repl_timeout)),
-        auth: (!config.masterauth.is_empty()).then(|| request(auth.collect())),
-        request: request(words.iter().map(String::as_bytes).collect()),
+        request,
         peer,
     })
 }

@@ -6,7 +6,7 @@
 //! wakes core 0. If it is cancelled, it ends when its socket is shut down.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{Shutdown, TcpStream, ToSocketAddrs};
+use std::net::{Shutdown, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -16,10 +16,9 @@ use crate::base::user_data;
 use crate::engine::core::MemoryFigures;
 use crate::runtime::features::retired::Retired;
 use crate::runtime::io::wake::Waker;
-use crate::runtime::net::tcp;
+use crate::runtime::net::dial::Dialer;
 use crate::runtime::net::transport::Transport;
 use crate::runtime::process::{allocator, threads};
-use crate::tls::Credentials;
 
 /// Stack of the thread.
 const STACK_BYTES: usize = 128 << 10;
@@ -43,13 +42,10 @@ impl Peer {
 pub struct Settings {
     pub host: String,
     pub port: u16,
-    /// `bind-source-addr`.
-    pub source: String,
+    pub dialer: Dialer,
     /// `repl-timeout`.
     pub patience: Duration,
-    pub tls: Option<Credentials>,
-    /// AUTH, if there is a password; and the request that the other node must accept.
-    pub auth: Option<Vec<u8>>,
+    /// The request that the other node must accept.
     pub request: Vec<u8>,
     pub peer: Peer,
 }
@@ -145,12 +141,11 @@ impl Attempt {
 
     fn make(&self) -> Result<Report, String> {
         let peer = self.settings.peer.name();
-        let unable = |why| format!("Unable to connect to {peer} node: {why}");
-        let session = self.settings.tls.as_ref().map(|credentials| credentials.connect(&self.settings.host));
-        let mut socket = Transport::new(self.connect().map_err(unable)?, session);
-        socket.handshake().map_err(|error| unable(error.to_string()))?;
+        let Settings { host, port, dialer, patience, .. } = &self.settings;
+        let connected = dialer.connect(host, *port, *patience, |socket| self.share(socket));
+        let mut socket = connected.map_err(|error| format!("Unable to connect to {peer} node: {error}"))?;
         self.say(Report::Connected);
-        if let Some(auth) = &self.settings.auth {
+        if let Some(auth) = dialer.login() {
             let lost = |error| format!("Failed to send AUTH command to {peer} node: {error}");
             socket.write_all(auth).map_err(lost)?;
             let title = if self.settings.peer == Peer::Target { "Target" } else { "Source" };
@@ -175,29 +170,14 @@ impl Attempt {
         ready.map(|()| Report::Made(socket, rest)).map_err(|error| error.to_string())
     }
 
-    fn connect(&self) -> Result<TcpStream, String> {
-        let settings = &self.settings;
-        let addresses = (settings.host.as_str(), settings.port).to_socket_addrs().map_err(|error| error.to_string())?;
-        let mut failed = "the name has no address".to_owned();
-        for address in addresses {
-            match tcp::connect(address, &settings.source, settings.patience).and_then(|socket| self.prepare(socket)) {
-                Ok(socket) => return Ok(socket),
-                Err(error) => failed = error.to_string(),
-            }
-        }
-        Err(failed)
-    }
-
-    fn prepare(&self, socket: TcpStream) -> std::io::Result<TcpStream> {
-        socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(self.settings.patience))?;
-        socket.set_write_timeout(Some(self.settings.patience))?;
+    /// Leaves a handle of the socket for whoever cancels the attempt. Fails if it is cancelled already.
+    fn share(&self, socket: &TcpStream) -> std::io::Result<()> {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         if matches!(*held, SocketHandle::Cancelled) {
             return Err(ErrorKind::Interrupted.into());
         }
         *held = SocketHandle::Socket(socket.try_clone()?);
-        Ok(socket)
+        Ok(())
     }
 }
 

@@ -7,7 +7,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Shutdown, TcpStream, ToSocketAddrs};
+use std::net::{Shutdown, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -28,10 +28,9 @@ use crate::runtime::features::loading::{Location, Surveyor};
 use crate::runtime::features::retired::Retired;
 use crate::runtime::features::{Host, disk};
 use crate::runtime::io::wake::Waker;
-use crate::runtime::net::tcp;
+use crate::runtime::net::dial::{DialError, Dialer};
 use crate::runtime::net::transport::Transport;
 use crate::runtime::process::{allocator, threads};
-use crate::tls::Credentials;
 
 /// Stack of the thread.
 const STACK_BYTES: usize = 256 << 10;
@@ -53,13 +52,9 @@ static ATTEMPTS: AtomicU64 = AtomicU64::new(0);
 pub struct LinkSettings {
     pub host: String,
     pub port: u16,
-    /// `bind-source-addr`; empty when the system chooses.
-    pub source: String,
+    pub dialer: Dialer,
     /// `repl-timeout` when the attempt begins.
     pub timeout_s: u32,
-    pub keepalive_s: u32,
-    /// With `tls-replication`.
-    pub tls: Option<Credentials>,
     pub introduction: Introduction,
     /// `dir`: where the data are received into a file.
     pub folder: PathBuf,
@@ -243,9 +238,8 @@ impl Attempt {
     }
 
     fn make(&self) -> Result<Report, String> {
-        let session = self.settings.tls.as_ref().map(|credentials| credentials.connect(&self.settings.host));
-        let mut socket = Transport::new(self.connect()?, session);
-        let ready = socket.handshake().and_then(|()| socket.socket().set_read_timeout(Some(READ_TIMEOUT)));
+        let socket = self.connect()?;
+        let ready = socket.socket().set_read_timeout(Some(READ_TIMEOUT));
         ready.map_err(|error| format!("Error condition on socket for SYNC: {}", reason(&error)))?;
         self.say(Report::Connected);
         tracing::info!("Non blocking connect for SYNC fired the event.");
@@ -297,39 +291,34 @@ impl Attempt {
     }
 
     /// Connects, with everything set that a link needs.
-    fn connect(&self) -> Result<TcpStream, String> {
+    fn connect(&self) -> Result<Transport, String> {
         let settings = &self.settings;
         if settings.host.is_empty() {
             return Err("Unable to connect to MASTER: its address is not known".to_owned());
         }
         if settings.port == 0 {
-            let (kind, value) = if settings.tls.is_some() { ("TLS", "yes") } else { ("plain", "no") };
+            let (kind, value) = if settings.dialer.is_tls() { ("TLS", "yes") } else { ("plain", "no") };
             return Err(format!("Unable to connect to MASTER: it has no {kind} port, and tls-replication is {value}"));
         }
-        let addresses = (settings.host.as_str(), settings.port).to_socket_addrs();
-        let addresses = addresses.map_err(|error| format!("Unable to connect to MASTER: {}", reason(&error)))?;
-        let mut failed = "Unable to connect to MASTER: the name has no address".to_owned();
-        for address in addresses {
-            match tcp::connect(address, &settings.source, self.shared.timeout()) {
-                Ok(socket) => return self.prepare(socket).map_err(|error| reason(&error)),
-                Err(error) if is_timeout(&error) => failed = HANDSHAKE_TIMED_OUT.to_owned(),
-                Err(error) => failed = format!("Error condition on socket for SYNC: {}", reason(&error)),
+        let connected =
+            settings.dialer.connect(&settings.host, settings.port, self.shared.timeout(), |socket| self.share(socket));
+        connected.map_err(|error| match error {
+            DialError::Name(error) => format!("Unable to connect to MASTER: {}", reason(&error)),
+            DialError::Connect(error) if is_timeout(&error) => HANDSHAKE_TIMED_OUT.to_owned(),
+            DialError::Connect(error) | DialError::Handshake(error) => {
+                format!("Error condition on socket for SYNC: {}", reason(&error))
             }
-        }
-        Err(failed)
+        })
     }
 
-    fn prepare(&self, socket: TcpStream) -> io::Result<TcpStream> {
-        let settings = &self.settings;
-        tcp::set_options(&socket, settings.keepalive_s)?;
-        socket.set_read_timeout(Some(self.shared.timeout()))?;
-        socket.set_write_timeout(Some(self.shared.timeout()))?;
+    /// Leaves a handle of the socket for whoever cancels the attempt. Fails if it is cancelled already.
+    fn share(&self, socket: &TcpStream) -> io::Result<()> {
         let clone = socket.try_clone()?;
         *self.shared.socket.lock().unwrap_or_else(PoisonError::into_inner) = Some(clone);
         if self.shared.is_cancelled.load(Ordering::Acquire) {
             return Err(io::Error::from(ErrorKind::Interrupted));
         }
-        Ok(socket)
+        Ok(())
     }
 
     /// The file that the data go to.

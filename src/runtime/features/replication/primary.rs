@@ -25,6 +25,7 @@ use crate::runtime::features::aof::manager;
 use crate::runtime::features::events::Condition;
 use crate::runtime::features::loading::Plan;
 use crate::runtime::features::{FirstHost, Host, bus, loading, retired, snapshots};
+use crate::runtime::net::dial::Dialer;
 
 /// What there is of the link before it is a connection.
 #[derive(Default)]
@@ -168,10 +169,8 @@ pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
     let settings = LinkSettings {
         host: upstream.host.clone(),
         port: upstream.port,
-        source: config.bind_source_addr.clone(),
+        dialer: Dialer::new(host.core(), config.tls_replication),
         timeout_s: config.repl_timeout,
-        keepalive_s: config.tcp_keepalive,
-        tls: config.tls_replication.then(|| host.core().credentials().clone()),
         introduction: Introduction {
             user: config.masteruser.clone(),
             password: config.masterauth.clone(),

@@ -4,7 +4,6 @@
 //! the replica waits for the answer. Without an answer, it counts as having no modules.
 
 use std::io::{self, Read, Write};
-use std::net::ToSocketAddrs;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::Duration;
 
@@ -16,10 +15,8 @@ use crate::replication::replicas::{Replica, SyncRequest};
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::retired::Retired;
 use crate::runtime::features::{FirstHost, retired};
-use crate::runtime::net::tcp;
-use crate::runtime::net::transport::Transport;
+use crate::runtime::net::dial::Dialer;
 use crate::runtime::process::{allocator, threads};
-use crate::tls::Credentials;
 
 const STACK_BYTES: usize = 256 << 10;
 /// For the connection, and for each read and write.
@@ -38,8 +35,7 @@ pub(super) struct Probe {
 struct Question {
     host: String,
     port: u16,
-    source: String,
-    tls: Option<Credentials>,
+    dialer: Dialer,
     user: Vec<u8>,
     password: Vec<u8>,
 }
@@ -59,12 +55,7 @@ impl Question {
     }
 
     fn exchange(&self, login: Option<(&[u8], &[u8])>) -> io::Result<Answer> {
-        let mut addresses = (self.host.as_str(), self.port).to_socket_addrs()?;
-        let socket = tcp::connect(addresses.next().ok_or(io::ErrorKind::NotFound)?, &self.source, TIMEOUT)?;
-        socket.set_read_timeout(Some(TIMEOUT))?;
-        socket.set_write_timeout(Some(TIMEOUT))?;
-        let mut socket = Transport::new(socket, self.tls.as_ref().map(|credentials| credentials.connect(&self.host)));
-        socket.handshake()?;
+        let mut socket = self.dialer.connect(&self.host, self.port, TIMEOUT, |_| Ok(())).map_err(io::Error::other)?;
         socket.write_all(&modules::question(login))?;
         socket.flush()?;
         // Redis ends TLS without notice, so an error behind complete replies does not count.
@@ -82,8 +73,7 @@ pub(super) fn begin(host: &mut impl FirstHost, replica: &Replica, request: Optio
     let question = Question {
         host: replica.host.clone(),
         port: replica.facts.port,
-        source: config.bind_source_addr.clone(),
-        tls: config.tls_replication.then(|| host.core().credentials().clone()),
+        dialer: Dialer::new(host.core(), config.tls_replication),
         user: config.masteruser.clone(),
         // Any user with PSYNC can name a port, and must not learn the password of another user there.
         password: if replica.facts.is_master_user { config.masterauth.clone() } else { Vec::new() },

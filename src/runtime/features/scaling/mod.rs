@@ -43,6 +43,7 @@ struct Reading {
     cpu_ns: u64,
     turns_ns: u64,
     commands_ns: u64,
+    idle_upkeep_ns: u64,
     commands_count: u64,
     turns_count: u64,
     all_keys_count: u64,
@@ -166,6 +167,7 @@ fn measure(host: &mut impl Host) -> CoreLoad {
         cpu_ns: thread_work_ns(),
         turns_ns: core.stats.turns_ns,
         commands_ns: core.stats.commands_ns,
+        idle_upkeep_ns: core.stats.idle_upkeep_ns,
         commands_count: core.stats.commands_processed,
         turns_count: core.stats.turns,
         all_keys_count: core.stats.requests_for_all_keys,
@@ -182,7 +184,8 @@ fn measure(host: &mut impl Host) -> CoreLoad {
         None if cpu >= IDLE_SHARE => cpu.max(per_ns(|reading| reading.turns_ns)),
         None => cpu,
     };
-    let busy = busy.min(1.0);
+    let busy = (busy.min(1.0) - per_ns(|reading| reading.idle_upkeep_ns)).max(0.0);
+    let cpu = cpu.min(busy);
     let id = core.id;
     let keeps_clients = gets_clients(core);
     let mut clients = Vec::new();

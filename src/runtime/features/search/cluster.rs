@@ -42,6 +42,8 @@ pub fn topology(host: &impl FirstHost) -> Topology {
         is_failing: node.is_unreachable() || !node.has_address(),
     });
     Topology {
+        own_id: Some(state.myself().id),
+        full_digest: host.node().search.catalog.full_digest(),
         own_slots: state.myself().slots().cloned().unwrap_or_default(),
         members: members.collect(),
         is_down: routing::is_down_for(host.core(), false),
@@ -92,11 +94,15 @@ fn reachable_nodes(host: &impl FirstHost) -> BTreeSet<HexId> {
 /// Takes the entries of other primaries, and drops the indexes if all shards were flushed. While this node may not write,
 /// a later exchange does that.
 pub fn take_exchanged(host: &mut impl FirstHost, exchanged: Exchanged) {
+    state_mut(host).gossip.told.retain(|id| !exchanged.strangers.contains(id));
     let core = host.core();
     if core.replication.role.is_replica() || core.disk.loading || core.holds_late_writes() {
         return;
     }
-    exchanged.updates.into_iter().for_each(|update| search::apply_as_unit(&mut host.first_core(), update));
+    for bytes in exchanged.updates {
+        let update = host.node().search.catalog.decode_news(&bytes);
+        update.into_iter().for_each(|update| search::apply_as_unit(&mut host.first_core(), update));
+    }
     if let Some((own_ms, others_ms)) =
         host.node().search.flushed_until_ms(host.now_ms()).zip(exchanged.flushed_until_ms)
     {

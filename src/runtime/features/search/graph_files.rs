@@ -10,12 +10,14 @@ use std::path::{Path, PathBuf};
 use super::{SearchDriver, SearchMessage, state, state_mut};
 use crate::base::core_id::CoreId;
 use crate::base::hash::HashSet;
+use crate::base::immutable::Immutable;
 use crate::engine::core::Core;
 use crate::keyspace::search::{indexes, with_indexes};
 use crate::runtime::features::Driver;
 use crate::runtime::features::disk::{self, Queue, Task};
 use crate::runtime::features::host::{FirstHost, Host};
-use crate::search::index::{Definitions, GraphName, GraphRequest};
+use crate::search::catalog::Definitions;
+use crate::search::index::{CorePlace, GraphName, GraphRequest};
 
 /// How often a core looks for graphs to write.
 const LOOK_EVERY_MS: u64 = 2000;
@@ -29,16 +31,26 @@ pub struct GraphFiles {
     reads: VecDeque<(CoreId, GraphName, Task<Vec<u8>>)>,
 }
 
-/// Lets the indexes of this core look for graphs to write, when that is due.
+/// Lets the indexes of this core look for graphs to write and for parts that others have let go, when that is due.
 pub fn tick(host: &mut impl Host) {
     let now_ms = host.now_ms();
     let (core, own) = host.split::<SearchDriver>();
     let keeps_data = core.config.appendonly || !core.config.save.is_empty();
     let is_due = now_ms.abs_diff(own.graph_files.last_look_ms) >= LOOK_EVERY_MS;
-    if keeps_data && is_due && indexes(&core.keyspace).is_some() {
+    if is_due && indexes(&core.keyspace).is_some() {
         own.graph_files.last_look_ms = now_ms;
-        with_indexes(&mut core.keyspace, |indexes, _| indexes.find_graphs_to_write());
+        let place = place_of(core);
+        with_indexes(&mut core.keyspace, |indexes, _| {
+            indexes.set_core_place(place);
+            indexes.review_portions();
+            keeps_data.then(|| indexes.find_graphs_to_write());
+        });
     }
+}
+
+/// Where a core stands among those with slots.
+pub fn place_of(core: &Core) -> CorePlace {
+    CorePlace { index: core.id.index(), count: core.owners.cores_count() }
 }
 
 /// Gives a request of the core `from` to the disk thread.
@@ -83,12 +95,17 @@ pub fn poll(host: &mut impl Host) -> bool {
     has_sent
 }
 
-/// Removes the files of indexes that are gone.
-pub fn remove_unused(host: &mut impl FirstHost, definitions: &Definitions) {
-    let (folder, definitions) = (folder(host.core()), definitions.clone());
+/// Removes the files of indexes that are gone. Those for each spread of the slots that the load may choose stay.
+pub fn remove_unused(host: &mut impl FirstHost, definitions: Immutable<Definitions>) {
+    let core = host.core();
+    let folder = folder(core);
+    let doubled =
+        std::iter::successors(Some(1), |count| Some(2 * count).filter(|count| *count < core.facts.cores_count));
+    let spreads: Vec<usize> = doubled.chain([core.owners.cores_count(), core.facts.cores_count]).collect();
     disk::run(host, Queue::Cleanup, move || {
         let Ok(entries) = fs::read_dir(&folder) else { return };
-        let used: HashSet<PathBuf> = definitions.graph_names().map(|name| file(&folder, name)).collect();
+        let names = spreads.iter().flat_map(|count| definitions.graph_names(*count));
+        let used: HashSet<PathBuf> = names.map(|name| file(&folder, name)).collect();
         for path in entries.flatten().map(|entry| entry.path()) {
             if path.extension().is_some_and(|extension| extension == EXTENSION) && !used.contains(&path) {
                 _ = fs::remove_file(path);

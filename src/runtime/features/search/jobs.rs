@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use super::links::{Ask, Login};
+use super::links::{self, Ask};
 use super::{SLICE_NS, SearchDriver, SearchMessage, cluster, follow_catalog, state, state_mut};
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
@@ -21,6 +21,8 @@ use crate::search::scan::{Failure, Share};
 
 /// The longest pause before a command runs again.
 const RETRY_PAUSE_MAX_MS: u64 = 50;
+/// The rows of a shard's answer take about so many times its bytes.
+const DECODED_BYTES_FACTOR: usize = 8;
 
 /// The command that a job is for.
 struct Requester {
@@ -48,6 +50,8 @@ struct Running {
     /// In monotonic milliseconds.
     deadline_ms: Option<u64>,
     state: State,
+    /// The bytes of all rows that cores and shards have given it, about.
+    memory_bytes: usize,
 }
 
 /// The jobs of a node, by their numbers.
@@ -58,6 +62,8 @@ pub struct Jobs {
     /// Some job waits for a time, or has a deadline. This is at most the earliest of these.
     next_ms: Option<u64>,
     last_number: u64,
+    /// The sum of the jobs' bytes.
+    memory_bytes: usize,
 }
 
 impl Jobs {
@@ -65,6 +71,11 @@ impl Jobs {
         !self.ready.is_empty()
             || self.next_ms.is_some_and(|next_ms| next_ms <= core.clock.monotonic_us() / 1000)
             || core.node.as_ref().is_some_and(|node| node.search.cursors.has_garbage())
+    }
+
+    /// The bytes of the jobs' rows, about.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
     }
 
     /// Whether some job waits for a time.
@@ -79,13 +90,18 @@ impl Jobs {
 
     /// Begins a job without a command.
     pub fn add_own(&mut self, job: Job) {
-        let number =
-            self.add(Running { job, requester: None, deadline_ms: None, state: State::Ready(Supply::Nothing) });
+        let number = self.add(Running {
+            job,
+            requester: None,
+            deadline_ms: None,
+            state: State::Ready(Supply::Nothing),
+            memory_bytes: 0,
+        });
         self.ready.push_back(number);
     }
 
     pub fn take_share(&mut self, job: u64, share: Result<Share, Failure>) {
-        self.take_answer(job, |answers| answers.own.push(share));
+        self.take_answer(job, share.as_ref().map_or(0, |share| share.memory_bytes), |answers| answers.own.push(share));
     }
 
     /// Ends the queries of a client that has gone. Its other commands go on.
@@ -119,8 +135,16 @@ impl Jobs {
         self.running.get_mut(&job).expect("the job runs").state = state;
     }
 
-    fn take_answer(&mut self, job: u64, add: impl FnOnce(&mut Answers)) {
-        if let Some(Running { state: State::InRound(answers, missing_count, _), .. }) = self.running.get_mut(&job) {
+    fn remove(&mut self, job: u64) -> Option<Running> {
+        self.running.remove(&job).inspect(|running| self.memory_bytes -= running.memory_bytes)
+    }
+
+    fn take_answer(&mut self, job: u64, bytes: usize, add: impl FnOnce(&mut Answers)) {
+        if let Some(Running { state: State::InRound(answers, missing_count, _), memory_bytes, .. }) =
+            self.running.get_mut(&job)
+        {
+            *memory_bytes += bytes;
+            self.memory_bytes += bytes;
             add(answers);
             *missing_count -= 1;
             self.ready.extend((*missing_count == 0).then_some(job));
@@ -139,7 +163,7 @@ pub fn take_deferred(host: &mut impl FirstHost, call: &Call<'_>, target: ReplyTa
     let in_round = State::InRound(Answers::default(), 1, host.node().search.layouts_count);
     let own = state_mut(host);
     own.is_used = true;
-    let number = own.jobs.add(Running { job, requester, deadline_ms, state: in_round });
+    let number = own.jobs.add(Running { job, requester, deadline_ms, state: in_round, memory_bytes: 0 });
     match stand {
         Halt::InTask(task) => own.tasks.add(number, *task, target.client),
         Halt::At(stand) => follow(host, number, stand),
@@ -151,8 +175,10 @@ pub fn take_deferred(host: &mut impl FirstHost, call: &Call<'_>, target: ReplyTa
 pub fn run(host: &mut impl FirstHost) -> bool {
     let now_ms = host.now_ms();
     let SearchDriver { jobs, links, .. } = state_mut(host);
+    links.poll_names();
     for (job, index, answer) in links.take_answers() {
-        jobs.take_answer(job, |answers| answers.members[index] = answer);
+        let bytes = answer.as_ref().map_or(0, |bytes| bytes.len() * DECODED_BYTES_FACTOR);
+        jobs.take_answer(job, bytes, |answers| answers.members[index] = answer);
     }
     let has_woken = jobs.next_ms.is_some_and(|next_ms| next_ms <= now_ms) && wake(host, now_ms);
     host.node_mut().search.cursors.free_some();
@@ -173,7 +199,7 @@ pub fn run(host: &mut impl FirstHost) -> bool {
 pub fn tick(host: &mut impl FirstHost) {
     let now_ms = host.now_ms();
     let search::NodeSearch { catalog, cursors, .. } = &mut host.node_mut().search;
-    cursors.expire(now_ms, |index| catalog.indexes().any(|listed| listed.version == index));
+    cursors.expire(now_ms, |index| catalog.definitions().get(index).is_some());
 }
 
 /// Handles the jobs whose pause or time limit is over. Returns true if there were any.
@@ -276,7 +302,7 @@ fn begin_round(host: &mut impl FirstHost, number: u64, Round { own, members, req
                 request: request.clone(),
                 deadline_ms,
             },
-            || Login::of(core),
+            || links::dialer(core),
         );
     }
     let client = jobs.running[&number].requester.as_ref().map(|requester| requester.target.client);
@@ -293,7 +319,7 @@ fn run_again(host: &mut impl FirstHost, number: u64, note: impl FnOnce(&mut Atte
     let jobs = &mut state_mut(host).jobs;
     let Some(Requester { attempt, .. }) = jobs.running.get_mut(&number).and_then(|running| running.requester.as_mut())
     else {
-        return drop(jobs.running.remove(&number));
+        return drop(jobs.remove(number));
     };
     note(attempt);
     let pause_ms = u64::from(attempt.earlier_count.saturating_sub(1)).min(RETRY_PAUSE_MAX_MS);
@@ -303,7 +329,7 @@ fn run_again(host: &mut impl FirstHost, number: u64, note: impl FnOnce(&mut Atte
 
 fn retry(host: &mut impl FirstHost, number: u64) {
     let Some(Requester { call, target, attempt, .. }) =
-        state_mut(host).jobs.running.remove(&number).and_then(|running| running.requester)
+        state_mut(host).jobs.remove(number).and_then(|running| running.requester)
     else {
         return;
     };
@@ -316,7 +342,7 @@ fn retry(host: &mut impl FirstHost, number: u64) {
 
 /// Ends a job with a reply or an error.
 fn end(host: &mut impl FirstHost, number: u64, result: Result<Outcome, Stop>) {
-    let Running { requester, state, .. } = state_mut(host).jobs.running.remove(&number).expect("the job runs");
+    let Running { requester, state, .. } = state_mut(host).jobs.remove(number).expect("the job runs");
     if matches!(state, State::InRound(_, 1.., _)) {
         state_mut(host).links.cancel(|ask| ask.job == number, "");
         SearchDriver::send_to_all(host, || SearchMessage::Cancel(number));

@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
 
 use bytes::Bytes;
 
+use crate::base::clock::monotonic_us;
 use crate::base::hex::HexId;
 use crate::base::number::parse_u64;
 use crate::engine::core::Core;
-use crate::resp::write_request;
 use crate::runtime::io::backend::Operation;
+use crate::runtime::net::dial::Dialer;
+use crate::runtime::net::names::Names;
 use crate::runtime::net::peer_socket::{IoOrder, PeerSocket, Polls};
-use crate::tls::Credentials;
 
 const LINKS_PER_NODE_MAX: usize = 32;
 /// A link that has been idle for so long is closed.
@@ -41,16 +41,6 @@ pub struct Ask {
     pub deadline_ms: Option<u64>,
 }
 
-/// What a new link needs.
-#[derive(Clone, Default)]
-pub struct Login {
-    /// AUTH, or nothing.
-    request: Vec<u8>,
-    tls: Option<Credentials>,
-    source: String,
-    keepalive_s: u32,
-}
-
 struct Link {
     address: (String, u16),
     socket: PeerSocket,
@@ -69,7 +59,10 @@ pub struct Links {
     links: BTreeMap<u32, Link>,
     next_number: u32,
     waiting: VecDeque<Ask>,
-    login: Login,
+    dialer: Dialer,
+    names: Names,
+    /// Some of the waiting requests lack the address of a host name.
+    awaits_name: bool,
     /// With the numbers of their jobs, and their indexes there.
     answers: Vec<(u64, usize, Answer)>,
     scratch: Vec<u8>,
@@ -77,28 +70,19 @@ pub struct Links {
     pub orders: Vec<IoOrder>,
 }
 
-impl Login {
-    /// Nodes log in as replicas do. Without `masterauth`, they are assumed to have the same `requirepass`.
-    pub fn of(core: &Core) -> Login {
-        let config = &core.config;
-        let (user, password): (&[u8], &[u8]) = if config.masterauth.is_empty() {
-            (b"", &config.requirepass)
-        } else {
-            (&config.masteruser, &config.masterauth)
-        };
-        let mut request = Vec::new();
-        if !password.is_empty() {
-            let words: Vec<&[u8]> = [b"AUTH", user, password].into_iter().filter(|word| !word.is_empty()).collect();
-            write_request(&mut request, words.into_iter());
-        }
-        let tls = uses_tls(core).then(|| core.credentials().clone());
-        Login { request, tls, source: config.bind_source_addr.clone(), keepalive_s: config.tcp_keepalive }
-    }
-}
-
 /// Whether the links are encrypted. They carry data, as those of replicas and of migrations do.
 pub fn uses_tls(core: &Core) -> bool {
     core.config.tls_replication || core.config.tls_cluster
+}
+
+/// Returns the dialer for links to other shards. They log in as replicas do. Without `masterauth`, the nodes are assumed
+/// to have the same `requirepass`.
+pub fn dialer(core: &Core) -> Dialer {
+    let (config, dialer) = (&core.config, Dialer::new(core, uses_tls(core)));
+    match config.masterauth.is_empty() {
+        true => dialer.with_login(b"", &config.requirepass),
+        false => dialer.with_login(&config.masteruser, &config.masterauth),
+    }
 }
 
 impl Links {
@@ -106,14 +90,26 @@ impl Links {
         !self.answers.is_empty() || !self.orders.is_empty()
     }
 
+    /// Whether [`Links::poll_names`] must be called soon.
+    pub fn awaits_name(&self) -> bool {
+        self.awaits_name
+    }
+
+    /// Sends the requests whose host names have been looked up.
+    pub fn poll_names(&mut self) {
+        if std::mem::take(&mut self.awaits_name) {
+            self.send_waiting();
+        }
+    }
+
     pub fn take_answers(&mut self) -> Vec<(u64, usize, Answer)> {
         std::mem::take(&mut self.answers)
     }
 
     /// Sends a request, as soon as a link is free.
-    pub fn ask(&mut self, ask: Ask, login: impl FnOnce() -> Login) {
+    pub fn ask(&mut self, ask: Ask, dialer: impl FnOnce() -> Dialer) {
         if self.idle_link(&ask).is_none() {
-            self.login = login();
+            self.dialer = dialer();
         }
         self.send(ask);
     }
@@ -134,6 +130,7 @@ impl Links {
 
     /// Closes the links that have been idle for too long.
     pub fn close_idle(&mut self, now_ms: u64) {
+        self.names.tick(now_ms);
         let idle = self.links.iter_mut().filter(|(_, link)| link.ask.is_none());
         let old = idle.filter_map(|(number, link)| {
             (now_ms > *link.idle_since_ms.get_or_insert(now_ms) + IDLE_MAX_MS).then_some(*number)
@@ -179,8 +176,12 @@ impl Links {
                 return self.waiting.push_back(ask);
             }
             None => match self.connect(&ask.address) {
-                Ok(number) => number,
-                Err(error) => return self.answers.push((ask.job, ask.index, Err(error.to_string()))),
+                Ok(Some(number)) => number,
+                Ok(None) => {
+                    self.awaits_name = true;
+                    return self.waiting.push_back(ask);
+                }
+                Err(reason) => return self.answers.push((ask.job, ask.index, Err(reason))),
             },
         };
         let link = self.links.get_mut(&number).expect("the link exists");
@@ -196,31 +197,36 @@ impl Links {
         std::mem::take(&mut self.waiting).into_iter().for_each(|ask| self.send(ask));
     }
 
-    fn connect(&mut self, (host, port): &(String, u16)) -> io::Result<u32> {
-        let Login { request, tls, source, keepalive_s } = &self.login;
-        let address = SocketAddr::new(host.parse().map_err(|_| io::Error::other("its address is not known"))?, *port);
+    /// Begins to open a link, and returns its number. `None` while its host name is being looked up.
+    fn connect(&mut self, (host, port): &(String, u16)) -> Result<Option<u32>, String> {
+        if host.is_empty() {
+            return Err("its address is not known".to_owned());
+        }
+        let Some(address) = self.names.address(host, *port, monotonic_us() / 1000)? else { return Ok(None) };
         let number = self.next_number;
         let polls = Polls { read: Operation::SearchRead(number), write: Operation::SearchWrite(number) };
-        let session = tls.as_ref().map(|credentials| credentials.connect(host));
-        let mut socket = PeerSocket::dial(address, source, *keepalive_s, session, polls, &mut self.orders)?;
-        if !request.is_empty() {
-            socket.queue.push(request.clone().into());
-        }
+        let socket = self.dialer.begin(host, address, polls, &mut self.orders).map_err(|error| {
+            self.names.note_failure(host, *port);
+            error.to_string()
+        })?;
         self.next_number = number.wrapping_add(1);
         let link = Link {
             address: (host.clone(), *port),
             socket,
             input: Vec::new(),
-            is_logging_in: !request.is_empty(),
+            is_logging_in: self.dialer.login().is_some(),
             ask: None,
             idle_since_ms: None,
         };
         self.links.insert(number, link);
-        Ok(number)
+        Ok(Some(number))
     }
 
     fn close(&mut self, number: u32, reason: String) {
         if let Some(link) = self.links.remove(&number) {
+            if !link.socket.is_open() {
+                self.names.note_failure(&link.address.0, link.address.1);
+            }
             self.answers.extend(link.ask.map(|ask| (ask.job, ask.index, Err(reason))));
             link.socket.close(&mut self.orders);
             self.send_waiting();

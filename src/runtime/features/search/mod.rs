@@ -19,12 +19,13 @@ use super::host::{FirstHost, Host};
 use super::{Driver, Feature};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::immutable::Immutable;
 use crate::engine::client::Client;
-use crate::engine::search;
 use crate::engine::spec::Group;
-use crate::keyspace::search::with_indexes;
+use crate::keyspace::search::{indexes, with_indexes};
 use crate::runtime::io::backend::{Backend, Operation};
-use crate::search::index::{Definitions, GraphName, GraphRequest};
+use crate::search::catalog::Definitions;
+use crate::search::index::{GraphName, GraphRequest};
 use crate::search::scan::{Failure, Order, Share, Task};
 
 /// How long a core runs tasks or jobs in one turn.
@@ -32,7 +33,7 @@ const SLICE_NS: u64 = 400_000;
 
 /// What the cores tell each other about search. A number is that of a job.
 pub enum SearchMessage {
-    Follow(Box<Definitions>),
+    Follow(Immutable<Definitions>),
     /// With the client whose reply will show the result.
     Order(u64, Box<Order>, ClientRef),
     Cancel(u64),
@@ -65,7 +66,7 @@ impl Feature for SearchDriver {
         own.is_used = true;
         match message {
             SearchMessage::Follow(definitions) => {
-                with_indexes(&mut core.keyspace, |indexes, _| indexes.follow(*definitions))
+                with_indexes(&mut core.keyspace, |indexes, _| indexes.follow(definitions))
             }
             SearchMessage::Order(job, order, client) => own.tasks.add(job, Task::new(*order), client),
             SearchMessage::Cancel(job) => own.tasks.cancel(job),
@@ -117,7 +118,7 @@ impl Feature for SearchDriver {
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
         let own = state(host);
-        own.is_used && (own.tasks.waits(host.core()) || own.jobs.waits())
+        own.is_used && (own.tasks.waits(host.core()) || own.jobs.waits() || own.links.awaits_name())
     }
 
     #[inline]
@@ -156,15 +157,22 @@ fn poll_used(host: &mut impl Host) -> bool {
     let run_jobs = |host: &mut _| Host::first(host).is_some_and(|mut host| jobs::run(&mut host));
     let has_run_jobs = run_jobs(host);
     let has_run_tasks = tasks::run(host);
-    (has_run_tasks && run_jobs(host)) | has_run_tasks | has_run_jobs | graph_files::poll(host)
+    let has_worked = (has_run_tasks && run_jobs(host)) | has_run_tasks | has_run_jobs | graph_files::poll(host);
+    let (core, own) = host.split::<SearchDriver>();
+    let cursors_bytes = core.node.as_ref().map_or(0, |node| node.search.cursors.memory_bytes());
+    let bytes = own.tasks.memory_bytes() + own.jobs.memory_bytes() + cursors_bytes;
+    if indexes(&core.keyspace).is_some() {
+        with_indexes(&mut core.keyspace, |indexes, _| indexes.results_bytes = bytes);
+    }
+    has_worked
 }
 
 /// Gives all cores the definitions of the catalog. While data are loaded, the cores have no indexes.
 pub fn follow_catalog(host: &mut impl FirstHost) {
     state_mut(host).is_used = true;
     if !host.core().disk.loading {
-        let definitions = search::definitions(&host.first_core());
-        graph_files::remove_unused(host, &definitions);
-        SearchDriver::send_to_all(host, || SearchMessage::Follow(Box::new(definitions.clone())));
+        let definitions = host.node().search.catalog.definitions().clone();
+        graph_files::remove_unused(host, definitions.clone());
+        SearchDriver::send_to_all(host, || SearchMessage::Follow(definitions.clone()));
     }
 }

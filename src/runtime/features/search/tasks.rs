@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use super::graph_files::place_of;
 use super::{SLICE_NS, SearchDriver, SearchMessage, state_mut};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -45,6 +46,11 @@ impl Tasks {
         self.queue.retain(|assigned| assigned.job != job);
     }
 
+    /// The bytes of the tasks' rows, about.
+    pub fn memory_bytes(&self) -> usize {
+        self.queue.iter().map(|assigned| assigned.task.memory_bytes()).sum()
+    }
+
     /// Whether the core has something to do at once.
     pub fn has_work(&self, core: &Core) -> bool {
         self.queue.iter().any(|assigned| may_run(core, &assigned.task))
@@ -67,12 +73,14 @@ impl Tasks {
         core.memory.stop_buffering();
         let pace = self.pace.get_or_insert_with(|| Pace::begin(core));
         let oldest_query = self.queue.iter().filter_map(|assigned| assigned.task.query_number()).min();
+        let place = place_of(core);
         let Core { keyspace, nanos, stats, .. } = core;
         let begun_ns = nanos.now_ns();
         let requests = with_indexes(keyspace, |indexes, documents| {
             while indexes.index_next(documents)
                 && (indexes.backlog() > BACKLOG_MAX || nanos.now_ns() < begun_ns + INDEXING_NS)
             {}
+            indexes.set_core_place(place);
             let upkeep_begun_ns = nanos.now_ns();
             pace.earn(upkeep_begun_ns, stats.commands_processed);
             if pace.has_time() && (!is_asked || pace.is_behind()) {
@@ -84,7 +92,9 @@ impl Tasks {
                     }
                     indexes.keep_up(documents, oldest_query);
                 }
-                pace.spend(nanos.now_ns().saturating_sub(upkeep_begun_ns));
+                let upkeep_ns = nanos.now_ns().saturating_sub(upkeep_begun_ns);
+                pace.spend(upkeep_ns);
+                stats.idle_upkeep_ns += if is_asked { 0 } else { upkeep_ns };
             }
             indexes.take_graph_requests()
         });
@@ -114,6 +124,7 @@ pub fn run(host: &mut impl Host) -> bool {
         let deletes = task.deletes();
         let result = match () {
             () if deletes && core.replication.role.is_replica() => Some(Err(Failure::Interrupted)),
+            () if deletes && let Some(error) = search::write_refusal(core) => Some(Err(Failure::Refused(error))),
             () if may_run(core, task) => search::run_task(core, core.id, task, client, end_ns),
             () => None,
         };

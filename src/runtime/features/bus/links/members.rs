@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use super::names::{Answer, Names};
 use crate::cluster::settings::{BUS_PORT_OFFSET, ClusterSettings};
 use crate::config::{Config, Discovery};
+use crate::runtime::net::names::{Answer, Names};
 
 /// Debian and Ubuntu resolve the name of their own host to this address.
 const OWN_NAME_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));

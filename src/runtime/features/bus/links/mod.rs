@@ -9,13 +9,12 @@
 //!
 //! The backend is asked whether a socket is ready, not to move its bytes: most links are silent most of the time, and none keeps a
 //! buffer while it is. What the backend is to do is left in `orders`, which the turn loop hands over. Knows no node and judges no message:
-//! that is `cluster::machine`'s, which also gives each link its number. Called by `features::bus` only. `dialer` chooses the
-//! addresses of new links, with the help of `names`, and logs those that fail.
+//! that is `cluster::machine`'s, which also gives each link its number. Called by `features::bus` only. `attempts` chooses the
+//! addresses of new links, and logs those that fail.
 
-mod dialer;
+mod attempts;
 mod link;
 mod members;
-mod names;
 
 use std::io::{self, ErrorKind};
 use std::net::{TcpListener, TcpStream};
@@ -23,7 +22,7 @@ use std::os::fd::AsRawFd;
 
 use bytes::Bytes;
 
-use dialer::{Dialer, Next};
+use attempts::{Attempts, Next};
 use link::{BusSocket, Taken};
 use members::ListedMembers;
 
@@ -35,6 +34,7 @@ use crate::engine::core::Core;
 use crate::engine::node::LinkBuffers;
 use crate::runtime::io::backend::Operation;
 use crate::runtime::net::arrivals::Arrivals;
+use crate::runtime::net::dial::Dialer;
 use crate::runtime::net::listen::Listener;
 use crate::runtime::net::peer_socket::{IoOrder, PeerSocket, Polls};
 use crate::runtime::net::tcp;
@@ -68,7 +68,7 @@ pub struct Bus {
     links: HashMap<u32, BusSocket>,
     /// Accepted links on which no valid message has arrived yet, such as those of port scanners.
     silent: HashSet<u32>,
-    dialer: Dialer,
+    attempts: Attempts,
     /// In their order.
     pub orders: Vec<IoOrder>,
     /// Links with something to send.
@@ -94,7 +94,7 @@ impl Bus {
             arrivals,
             links: HashMap::default(),
             silent: HashSet::default(),
-            dialer: Dialer::default(),
+            attempts: Attempts::default(),
             orders: Vec::new(),
             dirty: Vec::new(),
             is_stuck: false,
@@ -158,35 +158,34 @@ impl Bus {
     /// Begins to connect to an IP address or a host name. [`Bus::writable`] tells the outcome once the backend has said
     /// that there is one, unless the link has ended already.
     pub fn connect(&mut self, id: LinkId, host: &str, port: u16, core: &Core) -> Flow {
-        self.dialer.begin(id, host, port);
+        self.attempts.begin(id, host, port);
         self.dial(id, core)
     }
 
     /// Goes on with the links that wait for the address of a name. Returns those that have failed.
     pub fn dial_waiting(&mut self, core: &Core) -> Vec<LinkId> {
-        self.dialer.tick().filter(|id| self.dial(*id, core) == Flow::Ended).collect()
+        self.attempts.tick().filter(|id| self.dial(*id, core) == Flow::Ended).collect()
     }
 
     /// The addresses that `group-members` stands for. `None` outside of a failover group. Never waits.
     pub fn listed_members(&mut self, config: &Config, now_ms: u64) -> Option<ListedMembers> {
-        ListedMembers::resolve(config, &mut self.dialer.names, now_ms)
+        ListedMembers::resolve(config, &mut self.attempts.names, now_ms)
     }
 
     fn dial(&mut self, id: LinkId, core: &Core) -> Flow {
-        let address = match self.dialer.next(id) {
+        let address = match self.attempts.next(id) {
             Next::Connect(address) => address,
             Next::Wait => return Flow::GoesOn,
             Next::GiveUp => return Flow::Ended,
         };
-        let (source, keepalive_s) = (&core.config.bind_source_addr, core.config.tcp_keepalive);
-        let session = core.config.tls_cluster.then(|| core.credentials().connect(self.dialer.host(id)));
-        match PeerSocket::dial(address, source, keepalive_s, session, polls_of(id), &mut self.orders) {
+        let dialer = Dialer::new(core, core.config.tls_cluster);
+        match dialer.begin(self.attempts.host(id), address, polls_of(id), &mut self.orders) {
             Ok(socket) => {
                 self.links.insert(number_of(id), BusSocket::new(id, socket));
                 Flow::GoesOn
             }
             Err(error) => {
-                self.dialer.failed(id, error);
+                self.attempts.failed(id, error);
                 Flow::Ended
             }
         }
@@ -199,12 +198,14 @@ impl Bus {
             self.mark_dirty(id);
             return None;
         };
-        Some(outcome.and_then(|()| Bus::ends(link.socket.stream())).inspect_err(|error| self.dialer.failed(id, error)))
+        Some(
+            outcome.and_then(|()| Bus::ends(link.socket.stream())).inspect_err(|error| self.attempts.failed(id, error)),
+        )
     }
 
     /// Closes a connection and forgets it.
     pub fn close(&mut self, id: LinkId) {
-        self.dialer.closed(id);
+        self.attempts.closed(id);
         let Some(link) = self.links.remove(&number_of(id)) else { return };
         self.silent.remove(&number_of(id));
         link.socket.close(&mut self.orders);
@@ -241,7 +242,7 @@ impl Bus {
             if !link.is_broken
                 && let Err(error) = link.socket.flush(&mut self.orders)
             {
-                self.dialer.failed(id, error);
+                self.attempts.failed(id, error);
                 broken.push(id);
             }
             tell(id, link.buffers());
@@ -262,7 +263,7 @@ impl Bus {
         for number in 1..=reads_count {
             let count = match link.socket.read(&mut self.scratch) {
                 Ok(0) => {
-                    self.dialer.failed(id, CLOSED_WITHOUT_ANSWER);
+                    self.attempts.failed(id, CLOSED_WITHOUT_ANSWER);
                     return Flow::Ended;
                 }
                 Ok(count) => count,
@@ -270,7 +271,7 @@ impl Bus {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => {
                     tracing::debug!("I/O error reading from node link: {error}");
-                    self.dialer.failed(id, error);
+                    self.attempts.failed(id, error);
                     return Flow::Ended;
                 }
             };
@@ -279,8 +280,8 @@ impl Bus {
                 self.silent.remove(&number_of(id));
             }
             match into.first() {
-                Some(Ok(_)) => self.dialer.answered(id),
-                Some(Err(damage)) => self.dialer.failed(id, format_args!("its answer cannot be read: {damage}")),
+                Some(Ok(_)) => self.attempts.answered(id),
+                Some(Err(damage)) => self.attempts.failed(id, format_args!("its answer cannot be read: {damage}")),
                 None => {}
             }
             match taken {

@@ -45,12 +45,14 @@ impl TargetSocket {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::net::dial::Dialer;
 
     #[test]
     fn lines_are_found_however_they_are_cut() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let stream = || {
-            PeerSocket::dial(listener.local_addr().unwrap(), "", 0, None, super::super::polls_of(0), &mut Vec::new())
+            Dialer::default()
+                .begin("", listener.local_addr().unwrap(), super::super::polls_of(0), &mut Vec::new())
                 .unwrap()
         };
         let target = || Target { host: b"h".to_vec(), port: b"1".to_vec() };

@@ -23,8 +23,8 @@ use crate::base::repeats::Repeats;
 use crate::engine::key_moves::{LinkEvent, Network, Selection, Target};
 use crate::runtime::io::backend::Operation;
 use crate::runtime::io::wake::Waker;
-use crate::runtime::net::peer_socket::{IoOrder, PeerSocket, Polls};
-use crate::tls::Credentials;
+use crate::runtime::net::dial::Dialer;
+use crate::runtime::net::peer_socket::{IoOrder, Polls};
 
 /// A connection that nobody has used for longer is closed, as in Redis.
 const KEPT_MS: u64 = 10_000;
@@ -44,8 +44,7 @@ pub struct Links {
     pub orders: Vec<IoOrder>,
     /// A thread wakes the core with this when it has looked up a name.
     pub waker: Option<Waker>,
-    /// What new connections use, with `tls-cluster`.
-    pub tls: Option<Credentials>,
+    pub dialer: Dialer,
     scratch: Box<[u8]>,
     failures: FailureLog,
 }
@@ -129,7 +128,7 @@ impl Network for Links {
     }
 
     fn take_kept(&mut self, target: &Target) -> Option<u32> {
-        let is_tls = self.tls.is_some();
+        let is_tls = self.dialer.is_tls();
         let fits = |link: &TargetSocket| link.is_kept() && link.target == *target && link.socket.is_tls() == is_tls;
         let kept = self.links.iter_mut().find(|(_, link)| fits(link));
         let (number, link) = kept?;
@@ -148,10 +147,11 @@ impl Network for Links {
         kept.inspect(|number| self.close(*number)).is_some()
     }
 
-    fn connect(&mut self, target: &Target, address: SocketAddr, keepalive_s: u32) -> io::Result<u32> {
+    fn connect(&mut self, target: &Target, address: SocketAddr) -> io::Result<u32> {
         let number = self.next_number;
-        let session = self.tls.as_ref().map(|credentials| credentials.connect(&String::from_utf8_lossy(&target.host)));
-        let socket = PeerSocket::dial(address, "", keepalive_s, session, polls_of(number), &mut self.orders)
+        let socket = self
+            .dialer
+            .begin(&String::from_utf8_lossy(&target.host), address, polls_of(number), &mut self.orders)
             .inspect_err(|error| self.failures.note(target, error))?;
         self.next_number = number.wrapping_add(1);
         self.links.insert(number, TargetSocket::new(target.clone(), socket));

@@ -1,11 +1,12 @@
 //! The name of a target is looked up by a thread of its own, which wakes the core when it knows.
 
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 use crate::engine::key_moves::Target;
 use crate::runtime::io::wake::Waker;
+use crate::runtime::net::dial;
 use crate::runtime::process::threads;
 
 /// Stack of the thread: the resolver's own needs.
@@ -23,9 +24,8 @@ impl Search {
         let (host, port) = (String::from_utf8(target.host.clone()).ok()?, target.port_number());
         let (report, reports) = channel();
         let started = threads::spawn_with_stack("name", STACK_BYTES, move || {
-            let addresses = (host.as_str(), port).to_socket_addrs();
             // Nobody may wait for it any more.
-            let _ = report.send(addresses.map(Iterator::collect));
+            let _ = report.send(dial::look_up(&host, port));
             waker.wake();
         });
         started.ok().map(|_| Search { target: target.clone(), reports })

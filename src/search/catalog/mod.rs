@@ -1,4 +1,5 @@
-//! The names of all indexes and aliases of a node. Core 0 has them.
+//! The indexes, aliases, synonyms and dictionaries of a node. Core 0 has them. `vocabulary` has the last two, and `peer` reads
+//! the indexes in Redis's snapshots.
 //!
 //! Each name has an entry with a version. Of two entries for one name, the later version wins, so nodes that exchange
 //! their entries in any order end with the same ones. In a cluster, a name that was dropped keeps an empty entry.
@@ -7,31 +8,41 @@
 //!
 //! ```text
 //! update    MARKER, 0 to merge or 1 to replace all entries, entry ...
-//! entry     0 for an index or 1 for an alias, name, time in milliseconds, random number, content
-//! content   of an alias: the name of its index
-//!           of an index: the list of FT.CREATE's arguments, and one list for each FT.ALTER
+//! entry     kind, name, time in milliseconds, random number, content
+//!
+//! kind             name                    content
+//! 0 index          its own                 the list of FT.CREATE's arguments, and one list for each FT.ALTER
+//! 1 alias          its own                 the name of its index
+//! 2 synonyms       index as bytes, group   words as bytes, in ascending order
+//! 3 dictionary     its own                 the same
 //! ```
+
+mod definitions;
+mod peer;
+mod vocabulary;
 
 use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use definitions::{Defined, Definitions};
+pub use peer::{PeerField, read_peer_dictionaries, read_peer_record};
+use vocabulary::SynonymTable;
+pub use vocabulary::{Vocabulary, WordList};
+
 use super::codec::{Reader, put_bytes, put_list, put_number};
 use super::error::{SearchError, SearchResult, refuse};
 use super::schema::Definition;
 use super::words::Words;
+use crate::base::immutable::Immutable;
 use crate::base::sorting::CompactSort;
 use crate::resp::{Args, ArgsBuf};
 
 /// How an update begins. The journal has it as the argument of PING, which other servers ignore.
 pub const MARKER: &[u8] = b"slotcore-search-1:";
 
-/// The most indexes, and the most aliases.
-const NAMES_MAX: usize = 4096;
 /// The most empty entries of each kind. Older ones are forgotten.
 const DROPPED_MAX: usize = 1024;
-/// The most bytes of a name and its content together.
-const ENTRY_BYTES_MAX: usize = 256 << 10;
 
 /// When an entry was made. It also identifies an index on the cores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,15 +56,33 @@ pub struct Version {
 enum Kind {
     Index,
     Alias,
+    Synonyms,
+    Dictionary,
+}
+
+impl Kind {
+    const ALL: [Kind; 4] = [Kind::Index, Kind::Alias, Kind::Synonyms, Kind::Dictionary];
+
+    /// The plural for errors, the most entries of a node, and the most bytes of a name and its content together.
+    fn limits(self) -> (&'static str, usize, usize) {
+        match self {
+            Kind::Index => ("indexes", 4096, 256 << 10),
+            Kind::Alias => ("aliases", 4096, 256 << 10),
+            Kind::Synonyms => ("groups of synonyms", 65_536, 16 << 10),
+            Kind::Dictionary => ("dictionaries", 256, 1 << 20),
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
 struct Entry {
     version: Version,
     /// Empty if the name was dropped.
-    content: Vec<u8>,
+    content: Immutable<[u8]>,
     /// What the content of an index says.
-    definition: Option<Definition>,
+    definition: Option<Immutable<Definition>>,
+    /// That of the catalog when it took the entry.
+    revision: u64,
 }
 
 /// An index in the catalog.
@@ -61,7 +90,7 @@ struct Entry {
 pub struct Listed<'a> {
     pub name: &'a [u8],
     pub version: Version,
-    pub definition: &'a Definition,
+    pub definition: &'a Immutable<Definition>,
 }
 
 /// Entries on their way into a catalog.
@@ -75,9 +104,13 @@ pub struct Update {
 #[derive(Debug, Default)]
 pub struct Catalog {
     /// By kind and name.
-    entries: [BTreeMap<Box<[u8]>, Entry>; 2],
+    entries: [BTreeMap<Box<[u8]>, Entry>; Kind::ALL.len()],
     revision: u64,
     digest: u64,
+    full_digest: u64,
+    /// What follows from the entries.
+    definitions: Immutable<Definitions>,
+    synonyms: SynonymTable,
 }
 
 impl Catalog {
@@ -86,9 +119,19 @@ impl Catalog {
         self.revision
     }
 
-    /// Equal on nodes that have the same indexes and aliases. 0 without any.
+    /// Equal on nodes that have the same entries, apart from empty ones. 0 without any.
     pub fn digest(&self) -> u64 {
         self.digest
+    }
+
+    /// Equal on nodes that have the same entries, empty ones included.
+    pub fn full_digest(&self) -> u64 {
+        self.full_digest
+    }
+
+    /// The indexes, as the cores need them.
+    pub fn definitions(&self) -> &Immutable<Definitions> {
+        &self.definitions
     }
 
     /// Whether there is no entry, not even an empty one.
@@ -107,14 +150,14 @@ impl Catalog {
     /// There is none.
     pub fn find(&self, name: &[u8]) -> SearchResult<Listed<'_>> {
         let found = self.index(name).or_else(|| self.index(self.content(Kind::Alias, name)?));
-        found.ok_or_else(|| SearchError::unknown_index(name))
+        found.ok_or_else(|| SearchError::unknown_index("", name))
     }
 
     /// The names of the aliases of an index.
     pub fn aliases_of<'a>(&'a self, index: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
         self.entries[Kind::Alias as usize]
             .iter()
-            .filter(move |(_, entry)| entry.content == index)
+            .filter(move |(_, entry)| *entry.content == *index)
             .map(|(name, _)| &**name)
     }
 
@@ -180,9 +223,11 @@ impl Catalog {
         Ok(Update::dropping([(Kind::Alias, alias)].into_iter(), version))
     }
 
-    /// Prepares the end of an index and of its aliases.
+    /// Prepares the end of an index, of its aliases and of its synonyms.
     pub fn drop_index(&self, name: &[u8], version: Version) -> Update {
-        Update::dropping(self.aliases_of(name).map(|alias| (Kind::Alias, alias)).chain([(Kind::Index, name)]), version)
+        let aliases = self.aliases_of(name).map(|alias| (Kind::Alias, alias));
+        let groups = self.synonym_entries(name).map(|(group, _)| (Kind::Synonyms, group));
+        Update::dropping(aliases.chain(groups).chain([(Kind::Index, name)]), version)
     }
 
     /// Prepares the end of all names whose entries are not later than `time_ms`.
@@ -198,17 +243,43 @@ impl Catalog {
     pub fn apply(&mut self, update: Update, keeps_dropped: bool) -> Option<Vec<u8>> {
         let mut news = header(update.replaces_all);
         let mut has_changed = update.replaces_all && !self.is_empty();
+        let mut has_other_indexes = has_changed;
         if update.replaces_all {
             self.entries = Default::default();
+            self.synonyms = SynonymTable::default();
         }
         for (kind, name, entry) in update.entries {
-            if self.entries[kind as usize].get(&name).is_none_or(|own| own.version < entry.version) {
-                entry.encode(kind, &name, &mut news);
-                self.entries[kind as usize].insert(name, entry);
-                has_changed = true;
+            if !self.is_news(kind, &name, entry.version) {
+                continue;
             }
+            entry.encode(kind, &name, &mut news);
+            if kind == Kind::Synonyms {
+                let old = self.entries[kind as usize].get(&name).map_or(&[][..], |old| &old.content);
+                self.synonyms.replace(&name, old, &entry.content);
+            }
+            self.entries[kind as usize].insert(name, Entry { revision: self.revision + 1, ..entry });
+            has_changed = true;
+            has_other_indexes |= kind == Kind::Index;
         }
-        has_changed.then(|| self.note_change(if keeps_dropped { DROPPED_MAX } else { 0 })).map(|()| news)
+        if !has_changed {
+            return None;
+        }
+        self.note_change(if keeps_dropped { DROPPED_MAX } else { 0 });
+        if has_other_indexes {
+            let indexes = self.entries[Kind::Index as usize].values().filter_map(|entry| {
+                Some((entry.version, Defined { definition: entry.definition.clone()?, revision: entry.revision }))
+            });
+            self.definitions = Immutable::new(Definitions::new(self.revision, indexes));
+        }
+        Some(news)
+    }
+
+    /// Like [`Update::decode`], but passes over the entries that [`Catalog::apply`] would not take now.
+    ///
+    /// # Errors
+    /// As [`Update::decode`].
+    pub fn decode_news(&self, bytes: &[u8]) -> SearchResult<Update> {
+        Update::decode_some(bytes, &|kind, name, version| self.is_news(kind, name, version))
     }
 
     /// All entries, as an update that merges.
@@ -219,9 +290,13 @@ impl Catalog {
     }
 
     fn all(&self) -> impl Iterator<Item = (Kind, &[u8], &Entry)> {
-        [Kind::Index, Kind::Alias]
+        Kind::ALL
             .into_iter()
             .flat_map(|kind| self.entries[kind as usize].iter().map(move |(name, entry)| (kind, &**name, entry)))
+    }
+
+    fn is_news(&self, kind: Kind, name: &[u8], version: Version) -> bool {
+        self.entries[kind as usize].get(name).is_none_or(|own| own.version < version)
     }
 
     fn index(&self, name: &[u8]) -> Option<Listed<'_>> {
@@ -234,17 +309,19 @@ impl Catalog {
     }
 
     fn prepare(&self, kind: Kind, name: &[u8], content: Vec<u8>, version: Version) -> SearchResult<Update> {
-        let names_count = self.entries[kind as usize].values().filter(|entry| !entry.content.is_empty()).count();
-        if self.content(kind, name).is_none() && names_count >= NAMES_MAX {
-            return Err(SearchError::too_many(if kind == Kind::Index { "indexes" } else { "aliases" }, NAMES_MAX));
+        let (plural, count_max, bytes_max) = kind.limits();
+        let entries = &self.entries[kind as usize];
+        let is_full = || entries.values().filter(|entry| !entry.content.is_empty()).count() >= count_max;
+        if entries.len() >= count_max && self.content(kind, name).is_none() && is_full() {
+            return Err(SearchError::too_many(plural, count_max));
         }
-        if name.len() + content.len() > ENTRY_BYTES_MAX {
-            return Err(SearchError::too_many("bytes in the definition", ENTRY_BYTES_MAX));
+        if name.len() + content.len() > bytes_max {
+            return Err(SearchError::too_many("bytes in the definition", bytes_max));
         }
         if name.is_empty() {
             refuse!("ERR the name must not be empty");
         }
-        Ok(Update { replaces_all: false, entries: vec![(kind, name.into(), Entry::new(kind, version, content)?)] })
+        Ok(Update { replaces_all: false, entries: vec![(kind, name.into(), Entry::new(kind, version, &content)?)] })
     }
 
     fn note_change(&mut self, dropped_max: usize) {
@@ -260,17 +337,28 @@ impl Catalog {
                 });
             }
         }
-        let live = self.all().filter(|(_, _, entry)| !entry.content.is_empty());
-        self.digest = live
-            .map(|(_, name, entry)| {
-                xxh3_64(name) ^ entry.version.time_ms.rotate_left(32) ^ u64::from(entry.version.random)
-            })
-            .fold(0, u64::wrapping_add);
+        let digests = self.all().fold([0u64; 2], |[live, all], (_, name, entry)| {
+            let hash = xxh3_64(name) ^ entry.version.time_ms.rotate_left(32) ^ u64::from(entry.version.random);
+            [live.wrapping_add(if entry.content.is_empty() { 0 } else { hash }), all.wrapping_add(hash)]
+        });
+        [self.digest, self.full_digest] = digests;
         self.revision += 1;
     }
 }
 
 impl Update {
+    fn encode(&self) -> Vec<u8> {
+        let mut out = header(self.replaces_all);
+        self.entries.iter().for_each(|(kind, name, entry)| entry.encode(*kind, name, &mut out));
+        out
+    }
+
+    /// Adds the entries of a later update.
+    pub fn append(&mut self, later: Update) {
+        self.replaces_all |= later.replaces_all;
+        self.entries.extend(later.entries);
+    }
+
     /// An update that removes all entries.
     pub fn clearing() -> Update {
         Update { replaces_all: true, entries: Vec::new() }
@@ -281,31 +369,43 @@ impl Update {
     /// # Errors
     /// The bytes are damaged, or have a definition that this release cannot read.
     pub fn decode(bytes: &[u8]) -> SearchResult<Update> {
-        let mut reader = Reader(bytes.strip_prefix(MARKER).ok_or_else(damaged)?);
-        let mut update = Update { replaces_all: reader.number().ok_or_else(damaged)? == 1, entries: Vec::new() };
-        while !reader.0.is_empty() {
-            let (kind, name, version, content) = read_entry(&mut reader).ok_or_else(damaged)?;
-            update.entries.push((kind, name.into(), Entry::new(kind, version, content.to_vec())?));
-        }
-        Ok(update)
+        Update::decode_some(bytes, &|_, _, _| true)
+    }
+
+    /// An update without entries, encoded.
+    pub fn encode_empty() -> Vec<u8> {
+        header(false)
     }
 
     /// The definitions that the update brings.
     pub fn definitions(&self) -> impl Iterator<Item = &Definition> {
-        self.entries.iter().filter_map(|(_, _, entry)| entry.definition.as_ref())
+        self.entries.iter().filter_map(|(_, _, entry)| entry.definition.as_deref())
+    }
+
+    /// An update that replaces all entries keeps also those that are not `is_wanted`.
+    fn decode_some(bytes: &[u8], is_wanted: &dyn Fn(Kind, &[u8], Version) -> bool) -> SearchResult<Update> {
+        let mut reader = Reader(bytes.strip_prefix(MARKER).ok_or_else(damaged)?);
+        let mut update = Update { replaces_all: reader.number().ok_or_else(damaged)? == 1, entries: Vec::new() };
+        while !reader.0.is_empty() {
+            let (kind, name, version, content) = read_entry(&mut reader).ok_or_else(damaged)?;
+            if update.replaces_all || is_wanted(kind, name, version) {
+                update.entries.push((kind, name.into(), Entry::new(kind, version, content)?));
+            }
+        }
+        Ok(update)
     }
 
     fn dropping<'a>(names: impl Iterator<Item = (Kind, &'a [u8])>, version: Version) -> Update {
-        let entries =
-            names.map(|(kind, name)| (kind, name.into(), Entry { version, content: Vec::new(), definition: None }));
+        let entry = Entry { version, content: Immutable::default(), definition: None, revision: 0 };
+        let entries = names.map(|(kind, name)| (kind, name.into(), entry.clone()));
         Update { replaces_all: false, entries: entries.collect() }
     }
 }
 
 impl Entry {
-    fn new(kind: Kind, version: Version, content: Vec<u8>) -> SearchResult<Entry> {
+    fn new(kind: Kind, version: Version, content: &[u8]) -> SearchResult<Entry> {
         let mut definition: Option<Definition> = None;
-        let mut reader = Reader(&content);
+        let mut reader = Reader(content);
         while kind == Kind::Index && !reader.0.is_empty() {
             let arguments: ArgsBuf = reader.list().ok_or_else(damaged)?.into_iter().collect();
             match &mut definition {
@@ -313,7 +413,7 @@ impl Entry {
                 Some(definition) => definition.add_fields(Words(arguments.as_args()))?,
             }
         }
-        Ok(Entry { version, content, definition })
+        Ok(Entry { version, content: content.to_vec().into(), definition: definition.map(Immutable::new), revision: 0 })
     }
 
     fn listed<'a>(&'a self, name: &'a [u8]) -> Option<Listed<'a>> {
@@ -334,7 +434,7 @@ fn header(replaces_all: bool) -> Vec<u8> {
 }
 
 fn read_entry<'a>(reader: &mut Reader<'a>) -> Option<(Kind, &'a [u8], Version, &'a [u8])> {
-    let kind = *[Kind::Index, Kind::Alias].get(usize::try_from(reader.number()?).ok()?)?;
+    let kind = *Kind::ALL.get(usize::try_from(reader.number()?).ok()?)?;
     let name = reader.bytes()?;
     let time_ms = reader.number().filter(|time_ms| i64::try_from(*time_ms).is_ok())?;
     Some((kind, name, Version { time_ms, random: reader.number()?.try_into().ok()? }, reader.bytes()?))
@@ -381,6 +481,28 @@ mod tests {
         exchange(&mut other, &mut one);
         assert_eq!((other.indexes().count(), other.digest()), (0, 0));
         assert!(other.apply(Update::decode(&one.encode()).unwrap(), true).is_none());
+    }
+
+    #[test]
+    fn synonyms_follow_their_index_and_dictionaries_do_not() {
+        let mut one = Catalog::default();
+        let mut other = Catalog::default();
+        create(&mut one, "index", "field", 1);
+        let words = |text: &'static str| text.split(' ').map(str::as_bytes);
+        one.apply(one.add_synonyms(b"index", b"g", words("Boy child"), at(2)).unwrap(), true);
+        one.apply(one.add_synonyms(b"index", b"g", words("lad"), at(3)).unwrap(), true);
+        one.apply(one.add_synonyms(b"index", b"h", words("child kid"), at(4)).unwrap(), true);
+        one.apply(one.change_dictionary(b"slang", words("yo"), true, at(5)).unwrap().0, true);
+        exchange(&mut one, &mut other);
+        assert_eq!(other.vocabulary(b"index").synonyms_of(b"boy"), [&b"child"[..], b"lad"]);
+        assert_eq!(other.vocabulary(b"index").synonyms_of(b"child"), [&b"boy"[..], b"kid", b"lad"]);
+        assert!(other.vocabulary(b"inde").synonyms_of(b"child").is_empty());
+
+        other.apply(other.drop_index(b"index", at(6)), true);
+        create(&mut other, "index", "field", 7);
+        exchange(&mut one, &mut other);
+        assert!(one.vocabulary(b"index").synonyms_of(b"child").is_empty());
+        assert!(one.dictionary(b"slang").unwrap().iter().eq(words("yo")));
     }
 
     #[test]

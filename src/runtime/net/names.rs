@@ -5,9 +5,10 @@
 //! resolver fails or is slow, the last answer is used.
 
 use std::io;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::thread::JoinHandle;
 
+use super::dial;
 use crate::base::hash::HashMap;
 use crate::engine::core::MemoryFigures;
 use crate::runtime::process::{allocator, threads};
@@ -52,6 +53,8 @@ struct Name {
     answered_ms: Option<u64>,
     asked_ms: u64,
     lookup: Option<Lookup>,
+    /// By port: how many connections have failed. Each failure moves on to the next address.
+    failures_counts: HashMap<u16, usize>,
 }
 
 struct Lookup {
@@ -61,7 +64,7 @@ struct Lookup {
 
 impl Default for Names {
     fn default() -> Names {
-        let resolver = |name: &str| Ok((name, 0).to_socket_addrs()?.map(|address| address.ip()).collect());
+        let resolver = |name: &str| Ok(dial::look_up(name, 0)?.iter().map(SocketAddr::ip).collect());
         Names { names: HashMap::default(), resolver }
     }
 }
@@ -88,9 +91,27 @@ impl Names {
         }
     }
 
-    /// Whether a link has asked for this name lately.
-    pub fn has(&self, host: &str) -> bool {
-        self.names.contains_key(host)
+    /// Chooses the address for a new link to an IP address or host name. `None` while the name is being looked up.
+    ///
+    /// # Errors
+    /// The resolver's reason.
+    pub fn address(&mut self, host: &str, port: u16, now_ms: u64) -> Result<Option<SocketAddr>, String> {
+        if let Ok(ip) = host.parse() {
+            return Ok(Some(SocketAddr::new(ip, port)));
+        }
+        let failures_count = self.names.get(host).and_then(|name| name.failures_counts.get(&port)).copied();
+        match self.resolve(host, now_ms) {
+            Answer::Found(ips) => Ok(Some(SocketAddr::new(ips[failures_count.unwrap_or(0) % ips.len()], port))),
+            Answer::Failed(reason) => Err(reason.to_owned()),
+            Answer::Pending => Ok(None),
+        }
+    }
+
+    /// Notes that a link has failed, so that the next one tries another address of the name.
+    pub fn note_failure(&mut self, host: &str, port: u16) {
+        if let Some(name) = self.names.get_mut(host).filter(|name| name.addresses.len() > 1) {
+            *name.failures_counts.entry(port).or_default() += 1;
+        }
     }
 
     /// Takes the answers that have come, and forgets the names that are no longer used.
@@ -168,6 +189,15 @@ mod tests {
         assert_eq!(await_answer(&mut names, "a", 2 * FRESH_MS), Ok(vec![V6]));
         names.resolver = |_| Err(io::Error::other("unknown"));
         assert_eq!(await_answer(&mut names, "a", 3 * FRESH_MS), Ok(vec![V6]));
+    }
+
+    #[test]
+    fn a_failed_link_moves_on_to_the_next_address() {
+        let mut names = Names { resolver: |_| Ok(vec![V4, V6]), ..Names::default() };
+        await_answer(&mut names, "a", 0).unwrap();
+        names.note_failure("a", 1);
+        let mut ip_of = |host, port| names.address(host, port, 0).unwrap().unwrap().ip();
+        assert_eq!([ip_of("a", 1), ip_of("a", 2), ip_of("::1", 1)], [V6, V4, V6]);
     }
 
     #[test]

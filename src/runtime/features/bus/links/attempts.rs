@@ -1,17 +1,17 @@
 //! Links that this node opens, from the wish for one to the first valid message over it.
 //!
-//! The dialer chooses the address, and logs why a link has not come about. The state machine tries again ten times a
+//! This file chooses the address, and logs why a link has not come about. The state machine tries again ten times a
 //! second, so each cause is logged once a minute for each node.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 
-use super::names::{Answer, Names};
 use crate::base::clock::monotonic_us;
 use crate::base::hash::HashMap;
 use crate::base::repeats::Repeats;
 use crate::cluster::machine::LinkId;
+use crate::runtime::net::names::Names;
 
 /// A link that is closed sooner than this without an answer was no longer wanted, and has not failed.
 const SILENCE_MS: u64 = 500;
@@ -19,7 +19,7 @@ const SILENCE_MS: u64 = 500;
 /// What the caller must do next for a link.
 pub enum Next {
     Connect(SocketAddr),
-    /// Its host name is being looked up. [`Dialer::tick`] returns the link again.
+    /// Its host name is being looked up. [`Attempts::tick`] returns the link again.
     Wait,
     /// It has failed, which is logged.
     GiveUp,
@@ -27,11 +27,9 @@ pub enum Next {
 
 /// The links that have not been answered yet.
 #[derive(Default)]
-pub struct Dialer {
+pub struct Attempts {
     attempts: HashMap<LinkId, Attempt>,
     pub names: Names,
-    /// For names with several addresses, by name and port: how many attempts have failed. Each takes the next address.
-    failures_counts: HashMap<(String, u16), usize>,
     repeats: Repeats,
 }
 
@@ -44,7 +42,7 @@ struct Attempt {
     ip: Option<IpAddr>,
 }
 
-impl Dialer {
+impl Attempts {
     /// Notes that a link to this IP address or host name is wanted.
     pub fn begin(&mut self, id: LinkId, host: &str, port: u16) {
         self.attempts.insert(id, Attempt { host: host.to_owned(), port, begun_ms: now_ms(), ip: None });
@@ -53,24 +51,17 @@ impl Dialer {
     /// Chooses the address of a link that has none yet.
     pub fn next(&mut self, id: LinkId) -> Next {
         let Some(attempt) = self.attempts.get_mut(&id) else { return Next::GiveUp };
-        let ip = match attempt.host.parse() {
-            Ok(ip) => ip,
-            Err(_) => match self.names.resolve(&attempt.host, now_ms()) {
-                Answer::Found([ip]) => *ip,
-                Answer::Found(ips) => {
-                    let failures_count = self.failures_counts.entry((attempt.host.clone(), attempt.port)).or_default();
-                    ips[*failures_count % ips.len()]
-                }
-                Answer::Pending => return Next::Wait,
-                Answer::Failed(reason) => {
-                    let reason = reason.to_owned();
-                    self.failed(id, reason);
-                    return Next::GiveUp;
-                }
-            },
-        };
-        attempt.ip = Some(ip);
-        Next::Connect(SocketAddr::new(ip, attempt.port))
+        match self.names.address(&attempt.host, attempt.port, now_ms()) {
+            Ok(Some(address)) => {
+                attempt.ip = Some(address.ip());
+                Next::Connect(address)
+            }
+            Ok(None) => Next::Wait,
+            Err(reason) => {
+                self.failed(id, reason);
+                Next::GiveUp
+            }
+        }
     }
 
     /// The IP address or host name that a link is for.
@@ -81,7 +72,6 @@ impl Dialer {
     /// Returns the links that wait for a name, the oldest first.
     pub fn tick(&mut self) -> impl Iterator<Item = LinkId> + use<> {
         self.names.tick(now_ms());
-        self.failures_counts.retain(|(host, _), _| self.names.has(host));
         let waiting = self.attempts.iter().filter(|(_, attempt)| attempt.ip.is_none());
         waiting.map(|(id, _)| *id).collect::<BTreeSet<_>>().into_iter()
     }
@@ -99,7 +89,7 @@ impl Dialer {
         let Some(Attempt { host, port, ip, .. }) = self.attempts.remove(&id) else { return };
         let resolved = ip.filter(|_| host.parse::<IpAddr>().is_err()).map(|ip| format!(" ({ip})")).unwrap_or_default();
         self.repeats.warn(now_ms(), &format!("Unable to connect to Cluster Node [{host}]:{port}{resolved} -> {cause}"));
-        self.failures_counts.entry((host, port)).and_modify(|count| *count += 1);
+        self.names.note_failure(&host, port);
     }
 
     /// This node closes a link.

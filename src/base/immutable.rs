@@ -1,0 +1,85 @@
+//! Values that several cores read, and that none changes meanwhile.
+
+use std::ops::Deref;
+use std::sync::{Arc, Weak};
+
+/// A handle of such a value. A clone is another handle. The value must have no interior mutability.
+#[derive(Debug)]
+pub struct Immutable<T: ?Sized>(Arc<T>);
+
+/// Tells whether a value still has a handle, and does not keep it.
+#[derive(Debug)]
+pub struct Observer<T>(Weak<T>);
+
+impl<T> Immutable<T> {
+    pub fn new(value: T) -> Immutable<T> {
+        Immutable(Arc::new(value))
+    }
+
+    /// The value, if this is its last handle.
+    pub fn into_inner(self) -> Option<T> {
+        Arc::into_inner(self.0)
+    }
+
+    /// Mutable access, if the value has no other handle and no observer.
+    pub fn get_mut(&mut self) -> Option<&mut T> {
+        Arc::get_mut(&mut self.0)
+    }
+
+    /// Whether the value has another handle.
+    pub fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+
+    /// Whether both are handles of one value.
+    pub fn is_same(&self, other: &Immutable<T>) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    pub fn observer(&self) -> Observer<T> {
+        Observer(Arc::downgrade(&self.0))
+    }
+}
+
+impl<T> Observer<T> {
+    /// Whether the last handle has gone.
+    pub fn is_freed(&self) -> bool {
+        self.0.strong_count() == 0
+    }
+}
+
+impl<T: ?Sized> Clone for Immutable<T> {
+    fn clone(&self) -> Self {
+        Immutable(self.0.clone())
+    }
+}
+
+impl<T: ?Sized> Default for Immutable<T>
+where
+    Arc<T>: Default,
+{
+    fn default() -> Self {
+        Immutable(Arc::default())
+    }
+}
+
+impl<T: ?Sized> Deref for Immutable<T> {
+    type Target = T;
+
+    #[inline]
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+impl<T> From<Vec<T>> for Immutable<[T]> {
+    fn from(items: Vec<T>) -> Self {
+        Immutable(items.into())
+    }
+}
+
+impl<T> FromIterator<T> for Immutable<[T]> {
+    fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Self {
+        Immutable(items.into_iter().collect())
+    }
+}

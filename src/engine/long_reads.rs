@@ -1,0 +1,131 @@
+//! Reads of one large value that run in slices, between other requests.
+//!
+//! The handler takes a copy that shares the value's parts (`base::sharing`), so the read sees the value as it was at its
+//! place in the order. It holds no key or slot: writes, slot moves and loans go on. Only its own client waits.
+//! The command's row has the flag `SLICED`, and its handler ends with [`super::context::DataContext::read_in_slices`].
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::rc::Rc;
+
+use super::core::Effect;
+use super::error::CommandError;
+use super::execute::Call;
+use super::spec::CommandResult;
+use super::stats::CoreStats;
+use super::table::CommandId;
+use crate::base::client_ref::ClientRef;
+use crate::base::clock::NanoClock;
+use crate::base::steps;
+use crate::keyspace::{Collection, Object};
+use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer, RespVersion};
+
+/// How long all reads of a core run in one turn.
+const SLICE_NS: u64 = 250_000;
+/// So many small blocks of a copy are freed in one turn.
+const FREE_EFFORT_PER_SLICE: usize = 2000;
+const TIMED_OUT: CommandError = CommandError::text_static("ERR Timeout limit was reached");
+
+/// The computation of a whole reply.
+type Computation = Pin<Box<dyn Future<Output = Result<ReplyBuffer, CommandError>>>>;
+
+/// A read that a handler has left.
+pub struct LongRead {
+    computation: Computation,
+    /// The copy that the computation reads. It may be the last one, and too large to be freed at once.
+    value: Rc<Object>,
+    /// After so many milliseconds it fails. 0: never.
+    timeout_ms: u64,
+}
+
+/// A read whose client waits.
+struct Running {
+    read: LongRead,
+    command: CommandId,
+    client: ClientRef,
+    sequence: u32,
+    begun_ns: u64,
+}
+
+/// The reads of one core. They take turns.
+#[derive(Default)]
+pub struct LongReads {
+    running: VecDeque<Running>,
+    /// The copies of reads that have ended.
+    garbage: Vec<Object>,
+}
+
+impl LongRead {
+    /// `value` must be a `T`.
+    pub(super) fn new<T: Collection + 'static>(
+        value: Object,
+        args: &Args<'_>,
+        resp: RespVersion,
+        timeout_ms: u64,
+        read: impl AsyncFnOnce(&T, &Args<'_>, &mut Reply<'_>) -> CommandResult + 'static,
+    ) -> LongRead {
+        let (value, args) = (Rc::new(value), ArgsBuf::from(args));
+        let own = value.clone();
+        let computation = Box::pin(async move {
+            let mut buffer = ReplyBuffer::new();
+            let value = T::of(&own).expect("the copy has the type of the value");
+            read(value, &args.as_args(), &mut Reply::new(&mut buffer, resp)).await?;
+            Ok(buffer)
+        });
+        LongRead { computation, value, timeout_ms }
+    }
+}
+
+impl LongReads {
+    /// Whether [`LongReads::run_slice`] has anything to do.
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        !self.running.is_empty() || !self.garbage.is_empty()
+    }
+
+    /// Takes the read that the handler of this call has left.
+    pub(super) fn admit(&mut self, read: LongRead, call: &Call<'_>, sequence: u32, begun_ns: u64) {
+        self.running.push_back(Running { read, command: call.command, client: call.caller.client, sequence, begun_ns });
+    }
+
+    /// Runs the next read for one slice. Returns its answer if it has ended.
+    pub fn run_slice(&mut self, nanos: &NanoClock, stats: &mut CoreStats) -> Option<Effect> {
+        self.garbage.pop_if(|value| value.dismantle(&mut { FREE_EFFORT_PER_SLICE }));
+        let mut running = self.running.pop_front()?;
+        let slice_begun_ns = nanos.now_ns();
+        let (result, now_ns) = loop {
+            let (result, now_ns) = (steps::resume(running.read.computation.as_mut()), nanos.now_ns());
+            if result.is_some() || now_ns.saturating_sub(slice_begun_ns) >= SLICE_NS {
+                break (result, now_ns);
+            }
+        };
+        stats.add_time(running.command, now_ns.saturating_sub(slice_begun_ns));
+        let is_overdue = (1..=now_ns.saturating_sub(running.begun_ns) / 1_000_000).contains(&running.read.timeout_ms);
+        let Some(result) = result.or_else(|| is_overdue.then_some(Err(TIMED_OUT))) else {
+            self.running.push_back(running);
+            return None;
+        };
+        let reply = Box::new(result.unwrap_or_else(|error| {
+            let mut reply = ReplyBuffer::new();
+            stats.commands[running.command.index()].failed += 1;
+            stats.error(error.line());
+            Reply::new(&mut reply, RespVersion::V2).error(&error.line());
+            reply
+        }));
+        self.discard(running.read);
+        Some(Effect::Answer { to: running.client, sequence: running.sequence, reply, has_run: true })
+    }
+
+    /// Ends the read of a client that has gone.
+    pub(super) fn forget(&mut self, client_id: u64) {
+        let position = self.running.iter().position(|running| running.client.id == client_id);
+        if let Some(running) = position.and_then(|position| self.running.remove(position)) {
+            self.discard(running.read);
+        }
+    }
+
+    fn discard(&mut self, read: LongRead) {
+        drop(read.computation);
+        self.garbage.extend(Rc::into_inner(read.value));
+    }
+}

@@ -1,0 +1,30 @@
+//! Gives the long reads of a core (`engine::long_reads`) a slice of each turn.
+
+use std::convert::Infallible;
+
+use super::{Feature, Host};
+
+#[derive(Default)]
+pub struct LongReadsDriver;
+
+impl Feature for LongReadsDriver {
+    type Message = Infallible;
+
+    #[inline]
+    fn poll(host: &mut impl Host) -> bool {
+        let has_work = Self::has_work(host);
+        if has_work {
+            let core = host.core_mut();
+            if let Some(answer) = core.long_reads.run_slice(&core.nanos, &mut core.stats) {
+                core.effects.push(answer);
+            }
+            host.carry_out_effects();
+        }
+        has_work
+    }
+
+    #[inline]
+    fn has_work(host: &impl Host) -> bool {
+        host.core().long_reads.has_work()
+    }
+}

@@ -15,7 +15,7 @@ use super::core::Core;
 use super::core_parts::{CoreMemory, RunningCommand};
 use super::error::CommandError;
 use super::journal::{Journal, removal};
-use super::long_reads::LongRead;
+use super::long_reads::{self, LongRead};
 use super::memory_limit::{Ledger, Room};
 use super::node::FirstCore;
 use super::spec::CommandResult;
@@ -26,7 +26,7 @@ use crate::base::steps;
 use crate::config::{Config, NotifyFlags};
 use crate::keyspace::{Collection, Happening, Key, Keyspace};
 use crate::persistence::aof::format::values::UNLINK_MOVED;
-use crate::resp::{Args, Reply};
+use crate::resp::{Args, Reply, ReplyBuffer};
 
 /// One call of a command that may use the whole core.
 pub struct Context<'a, C = &'a mut Core> {
@@ -237,7 +237,7 @@ impl DataContext<'_> {
     }
 
     /// Ends a handler that reads the module's value at the key `args[1]`. `read` writes the reply, and pauses between its
-    /// steps (`base::steps`). If `is_long` says so, it runs in slices and fails after `timeout_ms`, unless that is 0.
+    /// steps (`base::steps`). If `may_be_long` says so, and it proves long, it runs in slices and fails after `timeout_ms`, unless that is 0.
     /// Transactions, scripts and clients that cache get their reply at once. `missing` replies if there is no key.
     ///
     /// # Errors
@@ -247,15 +247,20 @@ impl DataContext<'_> {
         args: &Args<'_>,
         timeout_ms: u64,
         missing: impl FnOnce(&mut Reply<'_>) -> CommandResult,
-        is_long: impl FnOnce(&T) -> bool,
-        read: impl AsyncFnOnce(&T, &Args<'_>, &mut Reply<'_>) -> CommandResult + 'static,
+        may_be_long: impl FnOnce(&T) -> bool,
+        read: impl AsyncFn(&T, &Args<'_>, &mut Reply<'_>) -> CommandResult + 'static,
     ) -> CommandResult {
         let (db, key) = (self.db(), self.key(&args[1]));
         let Some(value) = self.keyspace.read_as::<T>(db, key)? else { return missing(&mut self.reply) };
         // A late reply could follow the invalidation of its key.
         let may_wait = self.running.may_read_long && !self.caller.must_not_wait && !self.caller.tracks;
-        if !(may_wait && is_long(value)) {
+        if !(may_wait && may_be_long(value)) {
             return steps::complete(read(value, args, &mut self.reply));
+        }
+        let mut buffer = ReplyBuffer::new();
+        let tried = long_reads::try_at_once(read(value, args, &mut Reply::new(&mut buffer, self.reply.version())));
+        if let Some(result) = tried {
+            return result.map(|()| self.reply.append(&mut buffer));
         }
         let copy = self.keyspace.share_module_value(db, key).expect("the value of a module has just been read");
         self.running.long_read = Some(LongRead::new(copy, args, self.reply.version(), timeout_ms, read));

@@ -1,11 +1,11 @@
 //! Reads of one large value that run in slices, between other requests.
 //!
-//! The handler takes a copy that shares the value's parts (`base::sharing`), so the read sees the value as it was at its
+//! Most reads end within a first try in their handler. For the others it takes a copy that shares the value's parts (`base::sharing`), so the read sees the value as it was at its
 //! place in the order. It holds no key or slot: writes, slot moves and loans go on. Only its own client waits.
 //! The command's row has the flag `SLICED`, and its handler ends with [`super::context::DataContext::read_in_slices`].
 
 use std::collections::VecDeque;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 
 use super::core::Effect;
@@ -15,15 +15,17 @@ use super::spec::CommandResult;
 use super::stats::CoreStats;
 use super::table::CommandId;
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::NanoClock;
+use crate::base::clock::{NanoClock, monotonic_us};
 use crate::base::steps;
 use crate::keyspace::{Collection, Object};
 use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer, RespVersion};
 
+/// How long a handler tries a read, before it pays for a copy and begins again.
+const TRY_US: u64 = 2000;
 /// How long all reads of a core run in one turn.
 const SLICE_NS: u64 = 250_000;
-/// So many small blocks of a copy are freed in one turn.
-const FREE_EFFORT_PER_SLICE: usize = 2000;
+/// So many small blocks of a copy are freed in one step.
+const FREE_EFFORT_PER_STEP: usize = 2000;
 const TIMED_OUT: CommandError = CommandError::text_static("ERR Timeout limit was reached");
 
 /// The computation of a whole reply.
@@ -76,6 +78,17 @@ impl LongRead {
     }
 }
 
+/// Runs a read, unless it takes too long for a handler.
+pub(super) fn try_at_once(read: impl Future<Output = CommandResult>) -> Option<CommandResult> {
+    let (mut read, end_us) = (pin!(read), monotonic_us() + TRY_US);
+    loop {
+        let result = steps::resume(read.as_mut());
+        if result.is_some() || monotonic_us() >= end_us {
+            return result;
+        }
+    }
+}
+
 impl LongReads {
     /// Whether [`LongReads::run_slice`] has anything to do.
     #[inline]
@@ -90,9 +103,15 @@ impl LongReads {
 
     /// Runs the next read for one slice. Returns its answer if it has ended.
     pub fn run_slice(&mut self, nanos: &NanoClock, stats: &mut CoreStats) -> Option<Effect> {
-        self.garbage.pop_if(|value| value.dismantle(&mut { FREE_EFFORT_PER_SLICE }));
-        let mut running = self.running.pop_front()?;
         let slice_begun_ns = nanos.now_ns();
+        // No read ends while a copy waits, so copies cannot pile up.
+        while !self.garbage.is_empty() {
+            self.garbage.pop_if(|value| value.dismantle(&mut { FREE_EFFORT_PER_STEP }));
+            if nanos.now_ns().saturating_sub(slice_begun_ns) >= SLICE_NS {
+                return None;
+            }
+        }
+        let mut running = self.running.pop_front()?;
         let (result, now_ns) = loop {
             let (result, now_ns) = (steps::resume(running.read.computation.as_mut()), nanos.now_ns());
             if result.is_some() || now_ns.saturating_sub(slice_begun_ns) >= SLICE_NS {

@@ -104,6 +104,8 @@ pub struct Attempt {
     /// When the first one began, by `Core::nanos`.
     pub begun_ns: u64,
     pub has_exchanged: bool,
+    /// That exchange has met a release before 0.6.
+    pub has_older_shard: bool,
     pub has_deleted: bool,
 }
 
@@ -185,11 +187,13 @@ pub fn apply(core: &mut FirstCore<'_>, update: Update) -> Option<Vec<u8>> {
 }
 
 /// Like [`apply`], and records the change as a unit of its own.
-pub fn apply_as_unit(core: &mut FirstCore<'_>, update: Update) {
-    if let Some(news) = apply(core, update).filter(|_| core.journal.is_on()) {
+pub fn apply_as_unit(core: &mut FirstCore<'_>, update: Update) -> Option<Vec<u8>> {
+    let news = apply(core, update)?;
+    if core.journal.is_on() {
         core.journal.record(0, [b"PING", &news[..]].into_iter());
         core.journal.close_unit();
     }
+    Some(news)
 }
 
 /// Drops the indexes after a flush of database 0. In a cluster that waits for the flushes of the other shards.
@@ -369,8 +373,13 @@ pub fn reply_of(
         }
         Ok(Outcome::Page(reply, cursor)) => {
             let now_ms = core.clock.monotonic_us() / 1000;
-            core.node_mut().search.cursors.keep(cursor, now_ms);
-            Ok(reply)
+            let maxmemory_bytes = core.config.maxmemory;
+            core.node_mut()
+                .search
+                .cursors
+                .keep(cursor, now_ms, maxmemory_bytes)
+                .map(|()| reply)
+                .map_err(CommandError::from)
         }
         Err(Stop::Refused(error)) => Err(error.into()),
         _ => unreachable!("the command runs again after these"),

@@ -120,8 +120,10 @@ impl Content {
     pub fn pack(&self, definition: &Definition, document: &dyn Document) -> Value {
         let mut out = Vec::with_capacity(256);
         let markup = self.markup.as_ref().map(|markup| (markup, language_of(definition, document)));
+        let mut effort = 0;
         let mut put = |name: &[u8], path: Option<&[u8]>, value: Option<&[u8]>| {
-            let marked = markup.and_then(|(markup, language)| markup.apply(definition, path?, value?, language));
+            let marked =
+                markup.and_then(|(markup, language)| markup.apply(definition, path?, value?, language, &mut effort));
             let value = marked.as_deref().or(value);
             put_bytes(name, &mut out);
             put_number(value.map_or(0, |value| value.len() as u64 + 1), &mut out);

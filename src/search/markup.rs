@@ -9,9 +9,14 @@ use super::query::{Leaf, Pattern, Query};
 use super::schema::{Definition, FieldKind};
 use super::text::{Language, for_each_word, is_in_word, sound_term};
 use super::words::Words;
+use crate::base::hash::HashMap;
 use crate::base::sorting::CompactSort;
 
-/// Each word of a text is compared with all words of the query.
+/// One document is marked without a pause, so its cost is limited. Each word costs 1. The first of equal words costs
+/// [`NEW_WORD_EFFORT`] more, and 1 for each word of the query.
+const EFFORT_MAX: usize = 1 << 20;
+const NEW_WORD_EFFORT: usize = 8;
+/// Each different word of a text is compared with all words of the query.
 const WORDS_MAX: usize = 256;
 const TAG_BYTES_MAX: usize = 1024;
 /// The most for FRAGS and for LEN.
@@ -111,12 +116,14 @@ impl Markup {
     }
 
     /// What the reply shows for the text at a path. `None` if that is the text itself. `language` is the document's own.
+    /// `effort` is what the document's other texts have cost. Words beyond [`EFFORT_MAX`] are not marked.
     pub fn apply(
         &self,
         definition: &Definition,
         path: &[u8],
         text: &[u8],
         language: Option<Language>,
+        effort: &mut usize,
     ) -> Option<Vec<u8>> {
         let is_text = |kind| matches!(kind, FieldKind::Text { .. });
         let field = definition.fields.iter().position(|field| *field.path == *path && is_text(field.kind))?;
@@ -126,7 +133,7 @@ impl Markup {
         if tags.is_none() && summary.is_none() {
             return None;
         }
-        let matches = self.find_matches(definition, field, text, language.unwrap_or(definition.language));
+        let matches = self.find_matches(definition, field, text, language.unwrap_or(definition.language), effort);
         let mut out = Vec::new();
         match summary {
             None => write_marked(text, 0..text.len(), &matches, tags, &mut out),
@@ -141,30 +148,45 @@ impl Markup {
         Some(out)
     }
 
-    fn find_matches(&self, definition: &Definition, field: usize, text: &[u8], language: Language) -> Vec<Match> {
+    fn find_matches(
+        &self,
+        definition: &Definition,
+        field: usize,
+        text: &[u8],
+        language: Language,
+        effort: &mut usize,
+    ) -> Vec<Match> {
         let FieldKind::Text { has_stems, has_sounds, .. } = definition.fields[field].kind else { return Vec::new() };
         let patterns: Vec<(usize, &Pattern)> = (0..)
             .zip(&self.wanted)
             .filter(|(_, (fields, _))| fields.contains(&field))
             .map(|(at, it)| (at, &it.1))
             .collect();
-        let mut matches = Vec::new();
-        let mut words_count = 0;
-        for_each_word(if patterns.is_empty() { &[] } else { text }, &mut Vec::new(), &mut |word, bytes| {
-            words_count += 1;
-            if definition.stop_words.contain(word) {
-                return;
-            }
+        let find_wanted = |word: &[u8]| {
             let stem = has_stems.then(|| language.stem(word)).flatten();
             let sound = has_sounds.then(|| sound_term(word)).flatten();
             let is_related = |pattern: &Pattern| {
                 let Pattern::Expanded(wanted) = pattern else { return false };
                 has_stems && (wanted.stem == word || stem.as_ref() == Some(&wanted.stem))
                     || sound.is_some() && sound == wanted.sound
-                    || wanted.synonyms.iter().any(|synonym| synonym == word)
+                    || wanted.synonyms.binary_search_by(|synonym| synonym[..].cmp(word)).is_ok()
             };
             let found = patterns.iter().find(|(_, pattern)| pattern.matches(word) || is_related(pattern));
-            matches.extend(found.map(|(wanted, _)| Match { bytes, position: words_count - 1, wanted: *wanted }));
+            found.filter(|_| !definition.stop_words.contain(word)).map(|(wanted, _)| *wanted)
+        };
+        let mut known: HashMap<Box<[u8]>, Option<usize>> = HashMap::default();
+        let mut matches = Vec::new();
+        let mut position = 0;
+        let bytes_max = if patterns.is_empty() { 0 } else { EFFORT_MAX.saturating_sub(*effort) * WORD_BYTES };
+        let end = if text.len() > bytes_max { end_of_context(text, 0..bytes_max) } else { text.len() };
+        for_each_word(&text[..end], &mut Vec::new(), &mut |word, bytes| {
+            *effort += 1;
+            let wanted = known.get(word).copied().unwrap_or_else(|| {
+                *effort += NEW_WORD_EFFORT + patterns.len();
+                (*effort < EFFORT_MAX).then(|| *known.entry(word.into()).or_insert(find_wanted(word))).flatten()
+            });
+            matches.extend(wanted.map(|wanted| Match { bytes, position, wanted }));
+            position += 1;
         });
         matches
     }

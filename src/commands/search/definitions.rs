@@ -157,6 +157,9 @@ pub(super) fn commit(
     update: Update,
     count: Option<usize>,
 ) -> CommandResult {
+    if call.attempt.has_older_shard && update.needs_format_14() {
+        return Err(CommandError::text_static("ERR this needs slotcore 0.6 or later on all primaries"));
+    }
     let mut buffer = ReplyBuffer::new();
     let mut reply = Reply::new(&mut buffer, call.resp);
     match count {
@@ -164,10 +167,10 @@ pub(super) fn commit(
         None => reply.ok(),
     }
     if call.attempt.has_exchanged && search::may_defer(&cx.core) {
-        search::apply_as_unit(&mut cx.core, update);
+        let news = search::apply_as_unit(&mut cx.core, update);
         cx.core.note_write(cx.caller.client, None);
         cx.core.depend_on_file(cx.caller.client, KeyScope::Write(None), true);
-        return call.run(cx, Job::announce(buffer), None).map(drop);
+        return call.run(cx, Job::announce(news, buffer), None).map(drop);
     }
     apply_and_record(cx, update);
     cx.core.node_mut().search.has_news = true;

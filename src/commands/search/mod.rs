@@ -308,7 +308,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         arity: Arity::AtLeast(3),
         flags: GROWS,
         summary: "Adds words to a dictionary of FT.SPELLCHECK.",
-        complexity: "O(N) in the size of the dictionary",
+        complexity: "O(log N) for each word",
         syntax: "dictionary word [word ...]",
         run: Run::OnFirstCore(|cx, args| vocabulary::change_dictionary(cx, args, true)),
         ..WRITE

@@ -63,9 +63,12 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
     let is_known = created_ms.is_some();
     if cx.core.cluster.enabled && cx.core.replication.role.is_replica() {
         // After an earlier attempt, the catalog of this replica was behind.
-        let is_answered_here = cx.caller.routing.is_readonly()
-            && is_known
-            && if kind == Kind::Cursor { has_cursor(cx, call) } else { call.attempt.earlier_count == 0 };
+        let is_answered_here = is_known
+            && match kind {
+                // The cursor may be from the time when this node was the primary.
+                Kind::Cursor => has_cursor(cx, call),
+                _ => cx.caller.routing.is_readonly() && call.attempt.earlier_count == 0,
+            };
         if call.is_forwarded {
             return Err(CommandError::text_static("TRYAGAIN The primary of this shard has changed"));
         } else if !is_answered_here {
@@ -91,7 +94,7 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
                 Err(error) => return call.exchange_first(cx).and(Err(error.into())),
             };
             if matches!(request.output, Output::Aggregate { cursor: Some(_), .. }) {
-                own.cursors.check_room()?;
+                own.cursors.check_room(cx.core.config.maxmemory)?;
                 // Shards read the command again for each page, and an alias may name another index by then.
                 let words = [&call.args[0], listed.name].into_iter().chain(call.args.iter().skip(2));
                 subject.cluster.iter_mut().for_each(|cluster| cluster.command = words.clone().collect());

@@ -10,11 +10,11 @@
 //! update    MARKER, 0 to merge or 1 to replace all entries, entry ...
 //! entry     kind, name, time in milliseconds, random number, content
 //!
-//! kind             name                    content
-//! 0 index          its own                 the list of FT.CREATE's arguments, and one list for each FT.ALTER
-//! 1 alias          its own                 the name of its index
-//! 2 synonyms       index as bytes, group   words as bytes, in ascending order
-//! 3 dictionary     its own                 the same
+//! kind           name                                   content
+//! 0 index        its own                                the list of FT.CREATE's arguments, and one for each FT.ALTER
+//! 1 alias        its own                                the name of its index
+//! 2 synonym      index as bytes, group as bytes, word   1
+//! 3 word         dictionary as bytes, word              1
 //! ```
 
 mod definitions;
@@ -32,7 +32,7 @@ pub use vocabulary::{Vocabulary, WordList};
 
 use super::codec::{Reader, put_bytes, put_list, put_number};
 use super::error::{SearchError, SearchResult, refuse};
-use super::schema::Definition;
+use super::schema::{Definition, Field, FieldKind};
 use super::words::Words;
 use crate::base::immutable::Immutable;
 use crate::base::sorting::CompactSort;
@@ -68,8 +68,8 @@ impl Kind {
         match self {
             Kind::Index => ("indexes", 4096, 256 << 10),
             Kind::Alias => ("aliases", 4096, 256 << 10),
-            Kind::Synonyms => ("groups of synonyms", 65_536, 16 << 10),
-            Kind::Dictionary => ("dictionaries", 256, 1 << 20),
+            Kind::Synonyms => ("synonyms", 262_144, 1 << 10),
+            Kind::Dictionary => ("words in dictionaries", 262_144, 1 << 10),
         }
     }
 }
@@ -106,11 +106,35 @@ pub struct Catalog {
     /// By kind and name.
     entries: [BTreeMap<Box<[u8]>, Entry>; Kind::ALL.len()],
     revision: u64,
-    digest: u64,
-    full_digest: u64,
     /// What follows from the entries.
+    tally: Tally,
     definitions: Immutable<Definitions>,
     synonyms: SynonymTable,
+}
+
+/// Sums over all entries, kept up to date so that a change need not visit them.
+#[derive(Debug, Default)]
+struct Tally {
+    digest: u64,
+    full_digest: u64,
+    /// By kind: the entries that have a content.
+    present_counts: [usize; Kind::ALL.len()],
+    latest_ms: u64,
+}
+
+impl Tally {
+    /// Counts an entry that has come, or else one that has gone.
+    fn count(&mut self, kind: Kind, name: &[u8], entry: &Entry, has_come: bool) {
+        let hash = xxh3_64(name) ^ entry.version.time_ms.rotate_left(32) ^ u64::from(entry.version.random);
+        let change = if has_come { hash } else { hash.wrapping_neg() };
+        self.full_digest = self.full_digest.wrapping_add(change);
+        self.latest_ms = self.latest_ms.max(entry.version.time_ms);
+        if !entry.content.is_empty() {
+            self.digest = self.digest.wrapping_add(change);
+            let count = &mut self.present_counts[kind as usize];
+            *count = if has_come { *count + 1 } else { *count - 1 };
+        }
+    }
 }
 
 impl Catalog {
@@ -121,12 +145,12 @@ impl Catalog {
 
     /// Equal on nodes that have the same entries, apart from empty ones. 0 without any.
     pub fn digest(&self) -> u64 {
-        self.digest
+        self.tally.digest
     }
 
     /// Equal on nodes that have the same entries, empty ones included.
     pub fn full_digest(&self) -> u64 {
-        self.full_digest
+        self.tally.full_digest
     }
 
     /// The indexes, as the cores need them.
@@ -161,9 +185,9 @@ impl Catalog {
             .map(|(name, _)| &**name)
     }
 
-    /// The time of the latest entry, in milliseconds. 0 without any.
+    /// The time of the latest entry that it has had, in milliseconds. 0 without any.
     pub fn latest_ms(&self) -> u64 {
-        self.all().map(|(_, _, entry)| entry.version.time_ms).max().unwrap_or(0)
+        self.tally.latest_ms
     }
 
     /// Prepares FT.CREATE, whose arguments follow the name.
@@ -226,16 +250,22 @@ impl Catalog {
     /// Prepares the end of an index, of its aliases and of its synonyms.
     pub fn drop_index(&self, name: &[u8], version: Version) -> Update {
         let aliases = self.aliases_of(name).map(|alias| (Kind::Alias, alias));
-        let groups = self.synonym_entries(name).map(|(group, _)| (Kind::Synonyms, group));
-        Update::dropping(aliases.chain(groups).chain([(Kind::Index, name)]), version)
+        let synonyms = self.synonym_entries(name).map(|(synonym, _)| (Kind::Synonyms, synonym));
+        Update::dropping(aliases.chain(synonyms).chain([(Kind::Index, name)]), version)
     }
 
-    /// Prepares the end of all names whose entries are not later than `time_ms`.
+    /// Prepares the end of all names whose entries are not later than `time_ms`, and of all synonyms of these indexes.
     pub fn drop_until(&self, time_ms: u64) -> Update {
         // Not the present time: another shard may have created one of these names again since the flush.
         let version = Version { time_ms: time_ms + 1, random: 0 };
         let old = self.all().filter(|(_, _, entry)| entry.version.time_ms <= time_ms && !entry.content.is_empty());
-        Update::dropping(old.map(|(kind, name, _)| (kind, name)), version)
+        let mut update = Update::dropping(old.map(|(kind, name, _)| (kind, name)), version);
+        let old_indexes = self.indexes().filter(|listed| listed.version.time_ms <= time_ms);
+        for (name, entry) in old_indexes.flat_map(|listed| self.synonym_entries(listed.name)) {
+            let later = Version { time_ms: entry.version.time_ms + 1, random: 0 };
+            update.append(Update::dropping((later > version).then_some((Kind::Synonyms, name)).into_iter(), later));
+        }
+        update
     }
 
     /// Takes the entries of an update that are later than the own ones. Returns an encoded update with just these, or `None`
@@ -247,24 +277,26 @@ impl Catalog {
         if update.replaces_all {
             self.entries = Default::default();
             self.synonyms = SynonymTable::default();
+            self.tally = Tally::default();
         }
+        let mut has_dropped = [false; Kind::ALL.len()];
         for (kind, name, entry) in update.entries {
             if !self.is_news(kind, &name, entry.version) {
                 continue;
             }
             entry.encode(kind, &name, &mut news);
-            if kind == Kind::Synonyms {
-                let old = self.entries[kind as usize].get(&name).map_or(&[][..], |old| &old.content);
-                self.synonyms.replace(&name, old, &entry.content);
-            }
-            self.entries[kind as usize].insert(name, Entry { revision: self.revision + 1, ..entry });
+            has_dropped[kind as usize] |= entry.content.is_empty();
+            self.put(kind, name, Entry { revision: self.revision + 1, ..entry });
             has_changed = true;
             has_other_indexes |= kind == Kind::Index;
         }
         if !has_changed {
             return None;
         }
-        self.note_change(if keeps_dropped { DROPPED_MAX } else { 0 });
+        for kind in Kind::ALL.into_iter().filter(|kind| has_dropped[*kind as usize]) {
+            self.forget_dropped(kind, if keeps_dropped { DROPPED_MAX } else { 0 });
+        }
+        self.revision += 1;
         if has_other_indexes {
             let indexes = self.entries[Kind::Index as usize].values().filter_map(|entry| {
                 Some((entry.version, Defined { definition: entry.definition.clone()?, revision: entry.revision }))
@@ -309,40 +341,48 @@ impl Catalog {
     }
 
     fn prepare(&self, kind: Kind, name: &[u8], content: Vec<u8>, version: Version) -> SearchResult<Update> {
-        let (plural, count_max, bytes_max) = kind.limits();
-        let entries = &self.entries[kind as usize];
-        let is_full = || entries.values().filter(|entry| !entry.content.is_empty()).count() >= count_max;
-        if entries.len() >= count_max && self.content(kind, name).is_none() && is_full() {
-            return Err(SearchError::too_many(plural, count_max));
-        }
-        if name.len() + content.len() > bytes_max {
-            return Err(SearchError::too_many("bytes in the definition", bytes_max));
-        }
+        self.check_limits(kind, self.content(kind, name).is_none().into(), name.len() + content.len())?;
         if name.is_empty() {
             refuse!("ERR the name must not be empty");
         }
         Ok(Update { replaces_all: false, entries: vec![(kind, name.into(), Entry::new(kind, version, &content)?)] })
     }
 
-    fn note_change(&mut self, dropped_max: usize) {
-        for entries in &mut self.entries {
-            let mut dropped: Vec<Version> =
-                entries.values().filter(|entry| entry.content.is_empty()).map(|entry| entry.version).collect();
-            if dropped.len() > dropped_max {
-                dropped.compact_sort();
-                // Names that were dropped together have one version, and stay together.
-                let first_kept = dropped.get(dropped.len() - dropped_max).copied();
-                entries.retain(|_, entry| {
-                    !entry.content.is_empty() || first_kept.is_some_and(|first| entry.version >= first)
-                });
-            }
+    /// Checks that there is room for so many new entries, of which the largest has `bytes` in its name and content.
+    fn check_limits(&self, kind: Kind, new_count: usize, bytes: usize) -> SearchResult<()> {
+        let (plural, count_max, bytes_max) = kind.limits();
+        if new_count > 0 && self.tally.present_counts[kind as usize] + new_count > count_max {
+            return Err(SearchError::too_many(plural, count_max));
         }
-        let digests = self.all().fold([0u64; 2], |[live, all], (_, name, entry)| {
-            let hash = xxh3_64(name) ^ entry.version.time_ms.rotate_left(32) ^ u64::from(entry.version.random);
-            [live.wrapping_add(if entry.content.is_empty() { 0 } else { hash }), all.wrapping_add(hash)]
-        });
-        [self.digest, self.full_digest] = digests;
-        self.revision += 1;
+        if bytes > bytes_max { Err(SearchError::too_many("bytes in the definition", bytes_max)) } else { Ok(()) }
+    }
+
+    fn put(&mut self, kind: Kind, name: Box<[u8]>, entry: Entry) {
+        if kind == Kind::Synonyms {
+            self.synonyms.set(&name, !entry.content.is_empty());
+        }
+        if let Some(old) = self.entries[kind as usize].get(&name) {
+            self.tally.count(kind, &name, old, false);
+        }
+        self.tally.count(kind, &name, &entry, true);
+        self.entries[kind as usize].insert(name, entry);
+    }
+
+    /// Forgets the empty entries of a kind, except for the latest `dropped_max`.
+    fn forget_dropped(&mut self, kind: Kind, dropped_max: usize) {
+        let entries = &mut self.entries[kind as usize];
+        if entries.len() - self.tally.present_counts[kind as usize] <= dropped_max {
+            return;
+        }
+        let mut dropped: Vec<Version> =
+            entries.values().filter(|entry| entry.content.is_empty()).map(|entry| entry.version).collect();
+        dropped.compact_sort();
+        // Names that were dropped together have one version, and stay together.
+        let first_kept = dropped.get(dropped.len() - dropped_max).copied();
+        let is_old = |entry: &Entry| entry.content.is_empty() && first_kept.is_none_or(|first| entry.version < first);
+        for (name, entry) in entries.extract_if(.., |_, entry| is_old(entry)) {
+            self.tally.count(kind, &name, &entry, false);
+        }
     }
 }
 
@@ -375,6 +415,13 @@ impl Update {
     /// An update without entries, encoded.
     pub fn encode_empty() -> Vec<u8> {
         header(false)
+    }
+
+    /// Whether it has something that releases before 0.6 take for damage.
+    pub fn needs_format_14(&self) -> bool {
+        let has_sounds = |field: &Field| matches!(field.kind, FieldKind::Text { has_sounds: true, .. });
+        self.entries.iter().any(|(kind, ..)| matches!(kind, Kind::Synonyms | Kind::Dictionary))
+            || self.definitions().any(|it| it.language_path.is_some() || it.fields.iter().any(has_sounds))
     }
 
     /// The definitions that the update brings.
@@ -494,15 +541,35 @@ mod tests {
         one.apply(one.add_synonyms(b"index", b"h", words("child kid"), at(4)).unwrap(), true);
         one.apply(one.change_dictionary(b"slang", words("yo"), true, at(5)).unwrap().0, true);
         exchange(&mut one, &mut other);
-        assert_eq!(other.vocabulary(b"index").synonyms_of(b"boy"), [&b"child"[..], b"lad"]);
-        assert_eq!(other.vocabulary(b"index").synonyms_of(b"child"), [&b"boy"[..], b"kid", b"lad"]);
-        assert!(other.vocabulary(b"inde").synonyms_of(b"child").is_empty());
+        assert_eq!(other.vocabulary(b"index").synonyms_of(b"boy", 9).unwrap(), [&b"child"[..], b"lad"]);
+        assert_eq!(other.vocabulary(b"index").synonyms_of(b"child", 9).unwrap(), [&b"boy"[..], b"kid", b"lad"]);
+        assert!(other.vocabulary(b"inde").synonyms_of(b"child", 9).unwrap().is_empty());
 
         other.apply(other.drop_index(b"index", at(6)), true);
         create(&mut other, "index", "field", 7);
         exchange(&mut one, &mut other);
-        assert!(one.vocabulary(b"index").synonyms_of(b"child").is_empty());
+        assert!(one.vocabulary(b"index").synonyms_of(b"child", 9).unwrap().is_empty());
         assert!(one.dictionary(b"slang").unwrap().iter().eq(words("yo")));
+    }
+
+    #[test]
+    fn words_that_two_nodes_add_at_once_all_stay() {
+        let [mut one, mut other] = [(); 2].map(|()| Catalog::default());
+        create(&mut one, "index", "field", 1);
+        exchange(&mut one, &mut other);
+        for (catalog, word) in [(&mut one, &b"a"[..]), (&mut other, b"b")] {
+            catalog.apply(catalog.change_dictionary(b"d", [word].into_iter(), true, at(2)).unwrap().0, true);
+            catalog.apply(catalog.add_synonyms(b"index", b"g", [word, b"c"].into_iter(), at(5)).unwrap(), true);
+        }
+        exchange(&mut one, &mut other);
+        assert!(one.dictionary(b"d").unwrap().iter().eq([b"a", b"b"]));
+        assert_eq!(one.vocabulary(b"index").synonyms_of(b"c", 2).unwrap(), [b"a", b"b"]);
+        assert_eq!(one.vocabulary(b"index").synonyms_of(b"c", 1), None);
+
+        // The synonyms are later than the flush.
+        one.apply(one.drop_until(3), true);
+        exchange(&mut one, &mut other);
+        assert_eq!((other.digest(), other.full_digest()), (0, one.full_digest()));
     }
 
     #[test]

@@ -77,8 +77,12 @@ pub fn read_peer_dictionaries(version: u16, fields: &[PeerField]) -> Option<Vec<
     for _ in 0..record.number()? {
         let name = record.text()?;
         let words = (0..record.number()?).map(|_| record.text().filter(|_| record.fields.next().is_some()));
-        let words: Vec<&[u8]> = words.collect::<Option<_>>()?;
-        update.append(Catalog::default().change_dictionary(name, words.into_iter(), true, version_of(name)).ok()?.0);
+        // The limit of words does not apply to a file.
+        for word in words {
+            update.append(
+                Catalog::default().change_dictionary(name, [word?].into_iter(), true, version_of(name)).ok()?.0,
+            );
+        }
     }
     record.fields.next().is_none().then(|| update.encode())
 }

@@ -147,6 +147,8 @@ impl Index {
                     return false;
                 }
                 facts = segment.facts(found.doc());
+            } else {
+                facts = facts.after(segment.facts(found.doc()));
             }
             portion.forget(found);
         }

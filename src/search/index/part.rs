@@ -169,6 +169,8 @@ impl Part {
                 if !must_move {
                     return self.segment_mut(old.segment()).set_expiry(old.doc(), record.expiry);
                 }
+            } else {
+                facts = facts.after(old_facts);
             }
             old_rows = self.unlink(key, old);
         }

@@ -71,6 +71,14 @@ pub struct Segment {
     is_shuffled: bool,
 }
 
+impl DocFacts {
+    /// The facts of a document that replaces one with other values. Its sequence number must differ, even if upkeep has found
+    /// the change before the queue has brought it: a page takes a document with the same number for unchanged.
+    pub(super) fn after(self, old: DocFacts) -> DocFacts {
+        DocFacts { sequence: self.sequence.max(old.sequence + 1), ..self }
+    }
+}
+
 impl Segment {
     pub fn new(definition: &Definition) -> Segment {
         let column = |field: &Field| match field.kind {

@@ -16,6 +16,7 @@ use crate::search::rows::{ROWS_BYTES_MAX, Row};
 pub(super) const CURSORS_MAX: usize = 1024;
 /// No cursor is opened while the others take more bytes.
 const BYTES_MAX: usize = 2 * ROWS_BYTES_MAX;
+const BYTES_ALWAYS_ALLOWED: usize = 32 << 20;
 /// The rows that one call frees.
 const FREED_ROWS_MAX: usize = 1024;
 
@@ -31,9 +32,12 @@ pub struct Cursor {
     rows: RefCell<VecDeque<Row>>,
     /// The rows of a page, at least 1.
     pub page_count: Cell<usize>,
+    /// A page was not full. As in Redis, a cursor stays open after a full one, even if no row is left.
+    has_ended: Cell<bool>,
     idle_max_ms: u64,
-    /// What the rows took at first.
-    memory_bytes: usize,
+    /// What the rows take now, and what the sum of all cursors has of this one.
+    memory_bytes: Cell<usize>,
+    counted_bytes: Cell<usize>,
 }
 
 /// How the shown columns of rows are loaded.
@@ -73,23 +77,26 @@ impl Cursor {
             unloaded,
             rows: RefCell::default(),
             page_count: count.into(),
+            has_ended: false.into(),
             idle_max_ms,
-            memory_bytes: 0,
+            memory_bytes: 0.into(),
+            counted_bytes: 0.into(),
         }
     }
 
     /// Gives it its rows. `total` is their number before the last limit.
-    pub(super) async fn fill(&mut self, port: &Port, rows: VecDeque<Row>, total: u64) {
+    pub(super) async fn fill(&mut self, port: &Port, mut rows: VecDeque<Row>, total: u64) {
+        rows.shrink_to_fit();
         for row in &rows {
-            self.memory_bytes += row.memory_bytes();
+            *self.memory_bytes.get_mut() += bytes_of(row);
             port.pace().await;
         }
         self.rows = rows.into();
         self.total = total;
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.rows.borrow().is_empty()
+    pub(super) fn has_ended(&self) -> bool {
+        self.has_ended.get()
     }
 
     /// Copies the rows of the next page.
@@ -103,11 +110,16 @@ impl Cursor {
         page
     }
 
-    /// Removes the rows of the next page, and returns them.
-    pub(super) fn take_page(&self) -> VecDeque<Row> {
+    /// Removes the rows of the next page.
+    pub(super) fn drop_page(&self) {
         let mut rows = self.rows.borrow_mut();
         let count = rows.len().min(self.page_count.get());
-        rows.drain(..count).collect()
+        self.has_ended.set(count < self.page_count.get());
+        let dropped_bytes: usize = rows.drain(..count).map(|row| bytes_of(&row)).sum();
+        self.memory_bytes.set(self.memory_bytes.get().saturating_sub(dropped_bytes));
+        if rows.len() < rows.capacity() / 2 {
+            rows.shrink_to_fit();
+        }
     }
 }
 
@@ -126,26 +138,35 @@ impl Cursors {
         self.open.contains_key(&id)
     }
 
+    /// `maxmemory_bytes` is 0 without a limit. No key is evicted for cursors, so they may take only half as much.
+    ///
     /// # Errors
     /// There is no room for another cursor.
-    pub fn check_room(&self) -> SearchResult<()> {
-        match self.memory_bytes {
-            _ if self.open.len() >= CURSORS_MAX => Err(SearchError::too_many("cursors", CURSORS_MAX)),
-            BYTES_MAX.. => Err(SearchError::too_many("bytes in cursors", BYTES_MAX)),
-            _ => Ok(()),
+    pub fn check_room(&self, maxmemory_bytes: u64) -> SearchResult<()> {
+        let share_bytes = if maxmemory_bytes == 0 { BYTES_MAX } else { (maxmemory_bytes / 2) as usize };
+        let bytes_max = share_bytes.clamp(BYTES_ALWAYS_ALLOWED, BYTES_MAX);
+        match () {
+            () if self.open.len() >= CURSORS_MAX => Err(SearchError::too_many("cursors", CURSORS_MAX)),
+            () if self.memory_bytes >= bytes_max => Err(SearchError::too_many("bytes in cursors", bytes_max)),
+            () => Ok(()),
         }
     }
 
-    /// Keeps a cursor that has just been read, until it has been idle for too long. One without rows ends.
-    pub fn keep(&mut self, cursor: Rc<Cursor>, now_ms: u64) {
+    /// Keeps a cursor that has just been read, until it has been idle for too long. One that has ended is closed.
+    ///
+    /// # Errors
+    /// It is new, and others have taken its room since its query began.
+    pub fn keep(&mut self, cursor: Rc<Cursor>, now_ms: u64, maxmemory_bytes: u64) -> SearchResult<()> {
         let id = cursor.id;
-        let is_empty = cursor.is_empty();
-        let end_ms = now_ms + cursor.idle_max_ms;
-        self.memory_bytes += cursor.memory_bytes;
-        self.memory_bytes -= self.open.insert(id, (cursor, end_ms)).map_or(0, |(old, _)| old.memory_bytes);
-        if is_empty {
+        let room = if self.contains(id) || cursor.has_ended() { Ok(()) } else { self.check_room(maxmemory_bytes) };
+        let is_over = cursor.has_ended() || room.is_err();
+        let (bytes, end_ms) = (cursor.memory_bytes.get(), now_ms + cursor.idle_max_ms);
+        self.memory_bytes = self.memory_bytes + bytes - cursor.counted_bytes.replace(bytes);
+        self.open.insert(id, (cursor, end_ms));
+        if is_over {
             self.close(id);
         }
+        room
     }
 
     /// The cursor of this index with this id, unless a job is reading it.
@@ -179,8 +200,13 @@ impl Cursors {
             rows.truncate(count);
             rows.is_empty()
         });
-        self.memory_bytes -= freed.map_or(0, |cursor| cursor.memory_bytes);
+        self.memory_bytes -= freed.map_or(0, |cursor| cursor.counted_bytes.get());
     }
+}
+
+/// What a row takes in a list without spare room. Eviction spares this, so it must not be too much.
+fn bytes_of(row: &Row) -> usize {
+    row.memory_bytes() - size_of::<Row>()
 }
 
 fn is_being_read(cursor: &Rc<Cursor>) -> bool {

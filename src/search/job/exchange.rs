@@ -5,7 +5,7 @@
 //! reply     1 + the time up to which FLUSHALL has asked to drop names, or 0; then an update, unless both catalogs are equal
 //! ```
 //!
-//! The first request has an empty update, because mostly the catalogs are equal. A node refuses a sender that it does not
+//! The first request has only the latest change, because mostly nothing else differs. A node refuses a sender that it does not
 //! know, so nothing passes between two clusters through a node that was reset. Releases before 0.6 take only the update.
 //!
 //! FLUSHALL drops indexes, but in a cluster it reaches one shard at a time. They are dropped when every shard was flushed.
@@ -34,6 +34,8 @@ pub struct Exchanged {
     pub flushed_until_ms: Option<u64>,
     /// This node knows no other primary.
     pub is_alone: bool,
+    /// Some primary has a release before 0.6.
+    pub has_older_shard: bool,
 }
 
 /// The reply to FT._DEFINE. `own` is the encoded catalog, unless it is the sender's.
@@ -45,15 +47,14 @@ pub fn reply_to_exchange(flushed_until_ms: Option<u64>, own: Option<&[u8]>) -> V
 }
 
 /// Exchanges with these primaries, or with all. Those that do not answer get the entries later.
-pub(super) async fn exchange(port: &Port, only: Option<Vec<HexId>>) -> Exchanged {
+pub(super) async fn exchange(port: &Port, only: Option<Vec<HexId>>, news: Option<Vec<u8>>) -> Exchanged {
     let Topology { own_id, full_digest, own_slots, members, .. } = *port.topology().await;
     let is_asked = |member: &&Member| !member.is_failing && only.as_ref().is_none_or(|ids| ids.contains(&member.id));
     let mut exchanged = Exchanged { is_alone: members.is_empty(), ..Exchanged::default() };
     let sender = [own_id.as_ref().map_or("", HexId::as_str).as_bytes(), &full_digest.to_le_bytes()];
+    let news = news.unwrap_or_else(Update::encode_empty);
     let (mut answers, mut differing, mut older) = (Vec::new(), Vec::new(), Vec::new());
-    for (member, answer) in
-        ask(port, members.iter().filter(is_asked).cloned().collect(), &Update::encode_empty(), &sender).await
-    {
+    for (member, answer) in ask(port, members.iter().filter(is_asked).cloned().collect(), &news, &sender).await {
         match answer {
             Ok(bytes) => {
                 differing.extend(has_catalog(&bytes).then(|| member.clone()));
@@ -63,6 +64,7 @@ pub(super) async fn exchange(port: &Port, only: Option<Vec<HexId>>) -> Exchanged
             Err(reason) => exchanged.strangers.extend((reason == UNKNOWN_SENDER).then_some(member.id)),
         }
     }
+    exchanged.has_older_shard = !older.is_empty();
     if !(differing.is_empty() && older.is_empty()) {
         let catalog = port.catalog().await;
         ask(port, differing, &catalog, &sender).await;

@@ -110,7 +110,7 @@ pub(super) fn write_info(reply: &mut Reply<'_>, described: &Described, figures: 
 fn write_sizes(info: &mut Pairs<'_, '_>, docs_count: f64, sizes: &Sizes) {
     const POSITION_BYTES: usize = 2;
     let mebibytes = |bytes: usize| bytes as f64 / (1024.0 * 1024.0);
-    let ratio = |count: usize, whole: f64| if whole > 0.0 { count as f64 / whole } else { 0.0 };
+    let ratio = |count: usize, whole: f64| if whole > 0.0 { count as f64 / whole } else { f64::NAN };
     let Sizes { terms_count, records_count, positions_count, columns_bytes, .. } = *sizes;
     info.key("num_docs").integer(docs_count as i64);
     info.key("max_doc_id").integer(docs_count as i64);
@@ -131,7 +131,7 @@ fn write_sizes(info: &mut Pairs<'_, '_>, docs_count: f64, sizes: &Sizes) {
         ("records_per_doc_avg", ratio(records_count, docs_count)),
         ("bytes_per_record_avg", ratio(columns_bytes, records_count as f64)),
         ("offsets_per_term_avg", ratio(positions_count, records_count as f64)),
-        ("offset_bits_per_record_avg", if positions_count > 0 { 8.0 * POSITION_BYTES as f64 } else { 0.0 }),
+        ("offset_bits_per_record_avg", if positions_count > 0 { 8.0 * POSITION_BYTES as f64 } else { f64::NAN }),
     ];
     others.into_iter().for_each(|(name, figure)| info.key(name).double(figure));
 }

@@ -155,19 +155,16 @@ impl Subject {
 
     /// Writes the next rows of a cursor. If the job stops before that, the cursor still has them.
     async fn page(&self, port: &Port, cursor: Rc<Cursor>) -> Result<Outcome, Stop> {
-        let mut rows = match &cursor.unloaded {
-            Some(Unloaded { plan, .. }) => {
-                let loaded = self.load(port, plan, cursor.peek_page(port).await).await?;
-                cursor.take_page();
-                loaded
-            }
-            None => cursor.take_page(),
-        };
+        let mut rows = cursor.peek_page(port).await;
+        if let Some(Unloaded { plan, .. }) = &cursor.unloaded {
+            rows = self.load(port, plan, rows).await?;
+        }
         let mut buffer = ReplyBuffer::new();
         let mut reply = Reply::new(&mut buffer, self.resp);
         reply.array(2);
         replies::write_rows(port, &mut reply, &cursor.output, cursor.total, &mut rows).await;
-        reply.integer(if cursor.is_empty() { 0 } else { cursor.id.cast_signed() });
+        cursor.drop_page();
+        reply.integer(if cursor.has_ended() { 0 } else { cursor.id.cast_signed() });
         Ok(Outcome::Page(buffer, cursor))
     }
 }
@@ -247,13 +244,13 @@ impl Job {
 
     /// Exchanges catalogs with these primaries, or with all.
     pub fn exchange(only: Option<Vec<HexId>>) -> Job {
-        Job::new(async move |port| Ok(Outcome::Exchanged(exchange::exchange(&port, only).await)))
+        Job::new(async move |port| Ok(Outcome::Exchanged(exchange::exchange(&port, only, None).await)))
     }
 
-    /// Sends the catalog to all primaries, and then gives this reply.
-    pub fn announce(reply: ReplyBuffer) -> Job {
+    /// Sends an encoded change of the catalog to all primaries, and then gives this reply.
+    pub fn announce(news: Option<Vec<u8>>, reply: ReplyBuffer) -> Job {
         Job::new(async move |port| {
-            exchange::exchange(&port, None).await;
+            exchange::exchange(&port, None, news).await;
             Ok(Outcome::Reply(reply))
         })
     }

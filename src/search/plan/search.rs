@@ -15,7 +15,7 @@ use crate::search::words::{Words, bad_arguments, unknown_option};
 const RESULTS_MAX: usize = 1_000_000;
 const RETURNED_FIELDS_MAX: usize = 1024;
 
-const UNSUPPORTED: &[&str] = &["EXPLAINSCORE", "EXPANDER", "PAYLOAD", "FORMAT", "WITHCURSOR"];
+const UNSUPPORTED: &[&str] = &["EXPLAINSCORE", "FORMAT", "WITHCURSOR"];
 
 /// The indexes of the columns of FT.SEARCH's rows.
 pub struct SearchColumns {
@@ -67,6 +67,9 @@ impl<'a> Search<'a> {
             b"WITHSCORES" => self.with_scores = true,
             b"WITHPAYLOADS" => self.with_payloads = true,
             b"WITHSORTKEYS" => self.with_sort_keys = true,
+            // A query always expands its words in all ways, and no scorer here reads a payload.
+            b"EXPANDER" => _ = words.value("EXPANDER")?,
+            b"PAYLOAD" => _ = words.value("PAYLOAD")?,
             b"HIGHLIGHT" => self.markup.read_highlight(words, definition)?,
             b"SUMMARIZE" => self.markup.read_summary(words, definition)?,
             b"RETURN" => {

@@ -16,6 +16,9 @@ use crate::search::text::{for_each_word, lowercase, sound_term};
 use crate::search::value::parse_number;
 use crate::search::words::{named, parse_unsigned};
 
+/// The most synonyms that the words of a query stand for.
+const SYNONYMS_MAX: usize = 8192;
+
 const TEXT_BYTES_MAX: usize = 4 << 20;
 /// The most parentheses and operators within each other.
 const DEPTH_MAX: usize = 256;
@@ -43,6 +46,7 @@ pub fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -
     };
     let text_fields = (0..definition.fields.len()).filter(is_searched).collect();
     let mut parser = Parser {
+        synonyms_count: 0,
         cursor: Cursor::new(text),
         definition,
         options,
@@ -66,6 +70,8 @@ pub fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -
 /// Its methods return `None` for a clause that has only bare stop words, which counts as if it were not there. A stop word
 /// in quotes or in a parameter is a value, so its clause stays and finds nothing.
 pub(super) struct Parser<'a> {
+    /// Of all words so far.
+    synonyms_count: usize,
     pub cursor: Cursor<'a>,
     pub definition: &'a Definition,
     pub options: &'a QueryOptions<'a>,
@@ -201,7 +207,7 @@ impl<'a> Parser<'a> {
                 true => {
                     self.text_leaf(with_stars(has_star_before, has_star_behind)(lowercase(&unescape(text)))).map(Some)
                 }
-                false => self.phrase(text).map(Some),
+                false => self.check_stop_words(text).and_then(|()| self.phrase(text)).map(Some),
             };
         }
         let is_parameter = self.cursor.rest().starts_with(b"$");
@@ -216,19 +222,22 @@ impl<'a> Parser<'a> {
             () if has_star_before || has_star_behind => with_stars(has_star_before, has_star_behind)(word),
             () if is_stop_word => return Ok((is_parameter || self.options.keeps_stop_words).then_some(Node::Nothing)),
             () if self.options.is_verbatim => Pattern::Exact(word),
-            () => self.expanded(word),
+            () => self.expanded(word)?,
         };
         self.text_leaf(pattern).map(Some)
     }
 
-    fn expanded(&self, text: Vec<u8>) -> Pattern {
+    fn expanded(&mut self, text: Vec<u8>) -> SearchResult<Pattern> {
+        let synonyms = self.options.vocabulary.synonyms_of(&text, SYNONYMS_MAX - self.synonyms_count);
+        let synonyms = synonyms.ok_or_else(|| SearchError::too_many("synonyms in a query", SYNONYMS_MAX))?;
+        self.synonyms_count += synonyms.len();
         let stem = self.options.language.unwrap_or(self.definition.language).stem(&text);
-        Pattern::Expanded(Box::new(Word {
+        Ok(Pattern::Expanded(Box::new(Word {
             stem: stem.unwrap_or_else(|| text.clone()),
             sound: has_sounds(self.definition, &self.text_fields).then(|| sound_term(&text)).flatten(),
-            synonyms: self.options.vocabulary.synonyms_of(&text),
+            synonyms,
             text,
-        }))
+        })))
     }
 
     fn negative_number(&mut self) -> SearchResult<Option<Node>> {
@@ -281,6 +290,20 @@ impl<'a> Parser<'a> {
             }
             node => node.unwrap_or_default(),
         })
+    }
+
+    /// As in Redis, dialect 1 refuses a stop word in the quotes that have just been read. redis-om explains this error.
+    fn check_stop_words(&self, text: &[u8]) -> SearchResult<()> {
+        let mut first_at = None;
+        if self.is_first_dialect() && !self.options.keeps_stop_words {
+            for_each_word(text, &mut Vec::new(), &mut |word, place| {
+                first_at = first_at.or(self.definition.stop_words.contain(word).then_some(place.start));
+            });
+        }
+        let Some(first_at) = first_at else { return Ok(()) };
+        let mut cursor = self.cursor;
+        cursor.at = cursor.at - 1 - text.len() + first_at;
+        Err(cursor.error("Syntax error"))
     }
 
     /// Applies `$phonetic` to the words of a node.

@@ -28,6 +28,7 @@ pub enum State {
 /// What is known of a row beside its vector.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RowFacts {
+    /// 0 for [`Metric::L2`], which does not need it.
     squared_norm: f64,
     pub label: u32,
     pub state: State,
@@ -71,7 +72,8 @@ impl Rows {
     pub fn fill(&mut self, row: u32, bytes: &[u8], label: u32) {
         self.bytes.row_mut(row).copy_from_slice(bytes);
         self.sketches.iter_mut().for_each(|sketches| write_sketch(self.format, bytes, sketches.row_mut(row)));
-        let squared_norm = Vector::new(self.format, bytes).squared_norm;
+        let metric = if self.format.metric == Metric::L2 { Metric::L2 } else { Metric::Cosine };
+        let squared_norm = Vector::new(VectorFormat { metric, ..self.format }, bytes).squared_norm;
         *self.facts_mut(row) = RowFacts { squared_norm, label, state: State::Unlinked };
     }
 
@@ -132,9 +134,16 @@ impl Rows {
 }
 
 impl Space for Rows {
+    /// By the inner product alone, all nodes would want links to the few longest vectors, which would then have no room for
+    /// each other. So a difference in length counts as distance. Among vectors of one length that changes nothing.
     fn distance(&self, one: u32, other: u32) -> f64 {
         let estimate = self.sketches.as_ref().and_then(|sketches| self.estimate(sketches.row(one), other));
-        estimate.unwrap_or_else(|| self.vector(one).distance(self.vector(other), self.format))
+        let distance = estimate.unwrap_or_else(|| self.vector(one).distance(self.vector(other), self.format));
+        if self.format.metric != Metric::InnerProduct {
+            return distance;
+        }
+        let gap = (self.facts(one).squared_norm - self.facts(other).squared_norm).abs();
+        if gap.is_finite() { distance + gap / 2.0 } else { distance }
     }
 
     fn bytes(&self, node: u32) -> &[u8] {

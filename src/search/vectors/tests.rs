@@ -246,6 +246,26 @@ fn sketches_cost_no_recall_and_no_precision() {
 }
 
 #[test]
+fn the_inner_product_finds_the_best_among_vectors_of_different_lengths() {
+    let format = VectorFormat { element: ElementType::Float32, dimensions: 128, metric: Metric::InnerProduct };
+    let mut random = Random::new(1);
+    let mut vector = || encode(format.element, &[(); 128].map(|()| random.unit()));
+    let mut index = VectorIndex::new(format, Some(GraphOptions { links_count: 16, candidates_count: 100 }));
+    let rows: Vec<u32> = (0..1500).map(|label| index.insert(&vector(), label)).collect();
+    while index.has_work() {
+        index.work();
+    }
+    let hits_count = |query: Vec<u8>| {
+        let query = Vector::new(format, &query);
+        let mut exact: Vec<f64> = rows.iter().map(|row| index.distance(query, *row)).collect();
+        exact.sort_by(f64::total_cmp);
+        index.search(query, 10, usize::MAX, &|_| true).unwrap().iter().filter(|one| one.distance <= exact[9]).count()
+    };
+    let hits_count: usize = (0..30).map(|_| vector()).map(hits_count).sum();
+    assert!(hits_count >= 225, "{hits_count} of 300");
+}
+
+#[test]
 fn only_vectors_that_sketches_tell_apart_get_an_estimate() {
     let format = VectorFormat { element: ElementType::Float64, dimensions: 100, metric: Metric::L2 };
     let mut random = Random::new(1);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{CREATE, assert_complete, hits, sorted, write, write_all};
 use crate::cluster::cores::{alone, hop, set_active};
+use crate::support::client::info_field;
 use crate::support::{Client, Server, Value, check, holds_within, server};
 
 #[test]
@@ -138,6 +139,25 @@ fn cursors_and_pages_load_only_their_rows() {
     let grown_bytes = client.info_number("used_memory") - used_bytes;
     assert!(grown_bytes < 2000 * 4000 / 2, "{grown_bytes}");
     check(client, &[("SET other 1", "+OK"), ("DBSIZE", ":2001")]);
+}
+
+#[test]
+fn a_cursor_leaves_out_what_has_stopped_matching_and_gives_its_memory_back() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    client.must(CREATE);
+    let write_all = |value: &str| Vec::from_iter((0..3000).map(|number| format!("HSET app:{number} c {value}")));
+    client.pipeline(&write_all("open"));
+    let cursor = client.must("FT.AGGREGATE i @c:{open} LOAD 1 c WITHCURSOR COUNT 1").items()[1].integer();
+    let results_bytes = |client: &mut Client| -> i64 {
+        let info = client.must("INFO search").text();
+        info_field(&info, "search_used_memory_results").expect("a size").parse().expect("a number")
+    };
+    assert!(holds_within(Duration::from_secs(20), || results_bytes(client) > 100_000));
+    client.pipeline(&write_all("done"));
+    let page = client.must(&format!("FT.CURSOR READ i {cursor} COUNT 2990"));
+    assert_eq!((page.items()[0].items().len(), page.items()[1].integer()), (1, cursor), "{page}");
+    assert!(holds_within(Duration::from_secs(20), || results_bytes(client) < 10_000));
 }
 
 #[test]

@@ -93,6 +93,9 @@ fn a_cursor_returns_each_row_once_and_ends() {
     assert_eq!(Value::Array(page.items()[0].items()[1..].to_vec()).to_string(), "[['n', '1'], ['n', '2']]");
     check(client, &[(&delete, "+OK"), (&read, "-Cursor not found")]);
 
+    let cursor = client.must("FT.AGGREGATE i * WITHCURSOR COUNT 30").items()[1].integer();
+    check(client, &[(&format!("FT.CURSOR READ i {cursor}"), "[[:30], :0]")]);
+
     client.must(&format!("{open} MAXIDLE 1"));
     let mut are_gone = || client.must("FT.INFO i").to_string().contains("+global_total, :0,");
     assert!(holds_within(Duration::from_secs(20), &mut are_gone));

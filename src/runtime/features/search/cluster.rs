@@ -101,7 +101,7 @@ pub fn take_exchanged(host: &mut impl FirstHost, exchanged: Exchanged) {
     }
     for bytes in exchanged.updates {
         let update = host.node().search.catalog.decode_news(&bytes);
-        update.into_iter().for_each(|update| search::apply_as_unit(&mut host.first_core(), update));
+        update.into_iter().for_each(|update| _ = search::apply_as_unit(&mut host.first_core(), update));
     }
     if let Some((own_ms, others_ms)) =
         host.node().search.flushed_until_ms(host.now_ms()).zip(exchanged.flushed_until_ms)

@@ -16,11 +16,14 @@ use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
 use crate::runtime::features::Driver;
 use crate::runtime::features::host::FirstHost;
 use crate::runtime::features::replies::ReplyScope;
+use crate::search::error::SearchError;
 use crate::search::job::{Answers, Job, Need, Outcome, Round, Stand, Stop, Supply};
 use crate::search::scan::{Failure, Share};
 
 /// The longest pause before a command runs again.
 const RETRY_PAUSE_MAX_MS: u64 = 50;
+/// A command fails if the catalogs still differ after so many attempts, which take about five seconds.
+const ATTEMPTS_MAX: u32 = 125;
 /// The rows of a shard's answer take about so many times its bytes.
 const DECODED_BYTES_FACTOR: usize = 8;
 
@@ -120,6 +123,10 @@ impl Jobs {
         self.note_time(running.deadline_ms);
         self.running.insert(self.last_number, running);
         self.last_number
+    }
+
+    fn attempts_count(&self, job: u64) -> u32 {
+        self.running[&job].requester.as_ref().map_or(0, |requester| requester.attempt.earlier_count)
     }
 
     fn note_time(&mut self, time_ms: Option<u64>) {
@@ -266,10 +273,15 @@ fn follow(host: &mut impl FirstHost, number: u64, stand: Stand) {
         Stand::Needs(Need::Catalog) => State::Ready(Supply::Catalog(host.node().search.catalog.encode())),
         Stand::Needs(Need::Round(round)) => return begin_round(host, number, *round),
         Stand::Ended(Ok(Outcome::Exchanged(exchanged))) => {
+            let has_older_shard = exchanged.has_older_shard;
             cluster::take_exchanged(host, exchanged);
-            return run_again(host, number, |attempt| attempt.has_exchanged = true);
+            return run_again(host, number, |it| *it = Attempt { has_exchanged: true, has_older_shard, ..*it });
         }
         Stand::Ended(Ok(Outcome::Deleted)) => return run_again(host, number, |attempt| attempt.has_deleted = true),
+        Stand::Ended(Err(Stop::CatalogsDiffer)) if state(host).jobs.attempts_count(number) >= ATTEMPTS_MAX => {
+            let error = SearchError("TRYAGAIN The shards have different definitions of search indexes".to_owned());
+            return end(host, number, Err(error.into()));
+        }
         Stand::Ended(Err(Stop::CatalogsDiffer)) if !host.core().replication.role.is_replica() => {
             state_mut(host).jobs.running.get_mut(&number).expect("the job runs").job = Job::exchange(None);
             State::Ready(Supply::Nothing)

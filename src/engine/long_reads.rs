@@ -128,7 +128,7 @@ impl LongReads {
             let mut reply = ReplyBuffer::new();
             stats.commands[running.command.index()].failed += 1;
             stats.error(error.line());
-            Reply::new(&mut reply, RespVersion::V2).error(&error.line());
+            Reply::new(&mut reply, RespVersion::V2).error(error.line());
             reply
         }));
         self.discard(running.read);

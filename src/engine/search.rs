@@ -373,7 +373,7 @@ pub fn reply_of(
         }
         Ok(Outcome::Page(reply, cursor)) => {
             let now_ms = core.clock.monotonic_us() / 1000;
-            let maxmemory_bytes = core.config.maxmemory;
+            let maxmemory_bytes = core.config.maxmemory.bytes;
             core.node_mut()
                 .search
                 .cursors

@@ -85,8 +85,8 @@ fn describe_files() -> String {
     }
     client.must("FT.CREATE index PREFIX 1 hash SCHEMA f TAG");
     client.must("FT.ALIASADD alias index");
-    client.must("FT.SYNUPDATE index group a b");
-    client.must("FT.DICTADD words a b");
+    client.must("FT.SYNUPDATE index group a");
+    client.must("FT.DICTADD words a");
     client.pipeline(&["SAVE", "CLUSTER SAVECONFIG"]);
     writeln!(text, "dump.rdb: {}", header_of(&fs::read(server.dir.join("dump.rdb")).unwrap())).unwrap();
     let nodes = fs::read_to_string(server.dir.join("nodes.conf")).unwrap();

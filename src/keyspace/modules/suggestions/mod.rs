@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! head     count
-//! record   text and a zero byte, score, payload and a zero byte
+//! record   text and a zero byte, score, payload and one more byte
 //! ```
 
 mod best;
@@ -281,7 +281,8 @@ impl RecordLoader for SuggestionsLoader {
             let text =
                 text.strip_suffix(&[0]).filter(|text| (1..=TEXT_BYTES_MAX).contains(&text.len())).ok_or(UNSOUND)?;
             let score = Some(source.double()? as f32).filter(|score| !score.is_nan()).ok_or(UNSOUND)?;
-            self.all.add(text, score, false, Some(source.blob()?.strip_suffix(&[0]).ok_or(UNSOUND)?));
+            // Redis writes any byte behind a payload.
+            self.all.add(text, score, false, Some(source.blob()?.split_last().ok_or(UNSOUND)?.1));
             budget_bytes = budget_bytes.saturating_sub(RECORD_EFFORT_BYTES + before_bytes - source.rest_bytes());
         }
         source.end()?;

@@ -102,7 +102,7 @@ fn load(bytes: &[u8]) -> Keyspace {
     let (mut keyspace, limits) = (empty(), LoadLimits::of(&Config::default()));
     read(bytes, |record| {
         if let Record::Key(record) = record {
-            let value = decode_value(record.kind, record.value, &limits).expect("a sound value").expect("elements");
+            let value = decode_value(record.kind, &record.value, &limits).expect("a sound value").expect("elements");
             assert!(keyspace.load(0, Key::new(&record.key), value, record.expiry, record.access));
         }
     });

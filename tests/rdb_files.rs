@@ -112,7 +112,7 @@ fn read(path: &Path, window: usize) -> Contents {
 fn take(record: Record<'_>, limits: &LoadLimits, contents: &mut Contents) {
     match record {
         Record::Key(record) => {
-            let value = decode_value(record.kind, record.value, limits).expect("a sound value").expect("elements");
+            let value = decode_value(record.kind, &record.value, limits).expect("a sound value").expect("elements");
             let db = usize::try_from(record.db).expect("a database");
             let is_new = contents.keyspace.load(db, Key::new(&record.key), value, record.expiry, record.access);
             assert!(is_new, "{} is there twice", record.key.escape_ascii());

@@ -457,7 +457,7 @@ pub fn rdb_file(input: &[u8]) {
     let mut batch = reader.batch(file);
     while let Ok(Some(record)) = batch.next_record() {
         if let Record::Key(record) = record
-            && let Ok(Some(value)) = decode_value(record.kind, record.value, &limits)
+            && let Ok(Some(value)) = decode_value(record.kind, &record.value, &limits)
         {
             keyspace.load(0, Key::new(&record.key), value, record.expiry, record.access);
             assert!(!keyspace.load(0, Key::new(&record.key), LoadedValue::Integer(1), None, record.access));

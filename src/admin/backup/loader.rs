@@ -385,7 +385,7 @@ impl Loader {
     /// Fills the empty `payload` with the value of `record`, in the form that RESTORE takes.
     fn seal(&mut self, record: &KeyRecord<'_>, format: Format) -> Result<(), Failure> {
         reserve(&mut self.payload, record.value.len() + FRAME_BYTES)?;
-        payload::seal(record.kind, record.value, format, &mut self.payload);
+        payload::seal(record.kind, &record.value, format, &mut self.payload);
         Ok(())
     }
 

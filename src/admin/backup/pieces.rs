@@ -29,7 +29,7 @@ pub fn send(
     pipeline: &mut Pipeline,
 ) -> Result<(), Failure> {
     let name = format!("the key '{}' ({})", printable(&record.key), type_name(record.kind));
-    let length = string_length(record.kind, record.value);
+    let length = string_length(record.kind, &record.value);
     if let Some((length, limit)) = length.zip(string_bytes_max).filter(|(length, limit)| length > limit) {
         return Err(Failure::line(format!(
             "the target refuses {name}: it has {length} bytes, and proto-max-bulk-len is {limit}; raise that"
@@ -62,7 +62,7 @@ pub fn send(
 }
 
 /// Returns the value of `record`, unless it is damaged. `string_length` is its length, if it is a string.
-fn decode<'r>(record: &KeyRecord<'r>, string_length: Option<usize>) -> Result<Option<LoadedValue<'r>>, Failure> {
+fn decode<'r>(record: &'r KeyRecord<'_>, string_length: Option<usize>) -> Result<Option<LoadedValue<'r>>, Failure> {
     let needed_bytes = match string_length {
         // A string that is not compressed is borrowed.
         Some(length) if length <= record.value.len() => 0,
@@ -71,7 +71,7 @@ fn decode<'r>(record: &KeyRecord<'r>, string_length: Option<usize>) -> Result<Op
     };
     // The decoder aborts the process if an allocation fails, so its memory is asked for beforehand.
     reserve(std::hint::black_box(&mut Vec::new()), needed_bytes)?;
-    Ok(decode_value(record.kind, record.value, &LoadLimits::of(&Config::default())).ok().flatten())
+    Ok(decode_value(record.kind, &record.value, &LoadLimits::of(&Config::default())).ok().flatten())
 }
 
 /// A value that is being built.

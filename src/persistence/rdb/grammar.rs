@@ -61,6 +61,9 @@ pub(super) fn value_parts(kind: u8) -> Option<&'static [Part]> {
         HASH_WITH_EXPIRIES => &[Repeat(&[String, String, TIME])],
         HASH_METADATA => &[TIME, Repeat(&[Length, String, String])],
         HASH_LISTPACK_EX => &[TIME, String],
+        HASH_TEMPLATE_LISTPACK => &[String],
+        // Its template says how many values follow.
+        HASH_TEMPLATE => &[Length],
         // Nodes, length, last id; groups: name, last id, what waits, consumers.
         STREAM => &[NODES, Length, Length, Length, Repeat(&[String, Length, Length, PENDING, CONSUMERS])],
         STREAM_2 => &[
@@ -129,6 +132,7 @@ pub(super) fn value_parts(kind: u8) -> Option<&'static [Part]> {
 pub(super) fn opcode_parts(opcode: u8) -> Option<&'static [Part]> {
     Some(match opcode {
         OP_SLOT_IMPORT => &[String, Repeat(&[Length, Length])],
+        OP_TEMPLATE => &[Length, Repeat(&[String])],
         OP_SLOT_INFO => &[Length, Length, Length],
         OP_FUNCTION => &[String],
         OP_IDLE | OP_SELECT_DB => &[Length],
@@ -164,6 +168,12 @@ pub(super) struct Scan {
 }
 
 impl Scan {
+    /// Begins to pass over so many strings.
+    pub fn start_strings(&mut self, count: u64) {
+        self.frames.clear();
+        self.frames.extend((count > 0).then_some(Frame { parts: &[String], next: 0, left: count }));
+    }
+
     /// Begins with parts that come once.
     pub fn start(&mut self, parts: &'static [Part]) {
         self.frames.clear();
@@ -263,7 +273,7 @@ mod tests {
     #[test]
     fn every_supported_type_has_its_parts() {
         for kind in 0..=255u8 {
-            assert_eq!(value_parts(kind).is_some(), matches!(kind, 0..=5 | 7 | 9..=22 | 24..=27), "{kind}");
+            assert_eq!(value_parts(kind).is_some(), matches!(kind, 0..=5 | 7 | 9..=22 | 24..=27 | 30 | 32), "{kind}");
             assert!(value_parts(kind).is_none() || opcode_parts(kind).is_none());
         }
     }

@@ -8,7 +8,7 @@
 //!
 //! Written is version 10, which Redis from 7.0 on and every Valkey load, or what the reader's [`Dialect`] has for data that
 //! do not fit it. [`file`] has the frame of a file, [`Encoder`] values
-//! and entries. Read are versions 1 to 14 of Redis and version 80 of Valkey, with the types of `module`: a
+//! and entries. Read are versions 1 to 17 of Redis and 80 and 81 of Valkey, with the types of `module`: a
 //! [`RecordReader`] cuts a file into records and finds the ends of values without a look inside, so that one core can deal them
 //! out to those that own the keys; [`decode_value`] makes the value there. [`payload`] is the frame of a single value.
 //!
@@ -31,6 +31,7 @@ pub mod payload;
 mod reader;
 mod stream_state;
 mod survey;
+mod templates;
 mod types;
 pub mod unsupported;
 

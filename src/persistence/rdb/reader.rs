@@ -14,6 +14,7 @@ use super::error::RdbError;
 use super::grammar::{Part, Scan, is_one_string, opcode_parts, value_parts};
 use super::module::{self, TypeId};
 use super::stream_state;
+use super::templates::Templates;
 use super::types::*;
 use super::unsupported;
 use crate::base::clock::UnixMillis;
@@ -74,8 +75,8 @@ pub struct KeyRecord<'w> {
     pub access: StoredAccess,
     /// The type of the value, for [`super::decode_value`].
     pub kind: u8,
-    /// The value's bytes.
-    pub value: &'w [u8],
+    /// The value's bytes. They are those of the window, except for a hash with a template.
+    pub value: Cow<'w, [u8]>,
     /// Where in the file they begin, for errors ([`RdbError::shifted`]).
     pub value_offset: u64,
 }
@@ -112,6 +113,7 @@ pub struct RecordReader {
     /// How far the window has been scanned.
     at: usize,
     scan: Scan,
+    templates: Templates,
     item: Option<Item>,
     db: u64,
     expiry: Option<UnixMillis>,
@@ -141,6 +143,7 @@ impl RecordReader {
             offset: 0,
             at: 0,
             scan: Scan::default(),
+            templates: Templates::default(),
             item: None,
             db: 0,
             expiry: None,
@@ -166,7 +169,13 @@ impl RecordReader {
     #[must_use]
     pub fn fork(&self) -> RecordReader {
         let options = ReaderOptions { checksum: false, ..self.options };
-        RecordReader { options, scan: self.scan.clone(), checksum: self.checksum.clone(), ..*self }
+        RecordReader {
+            options,
+            scan: self.scan.clone(),
+            templates: self.templates.clone(),
+            checksum: self.checksum.clone(),
+            ..*self
+        }
     }
 
     /// Whether the last record has been read. What follows in the file is not RDB (an AOF may go on with commands).
@@ -187,6 +196,16 @@ impl RecordReader {
     /// The records in `window`, whose first byte is the one behind what was consumed so far. [`Batch::end`] must follow.
     pub fn batch<'r, 'w>(&'r mut self, window: &'w [u8]) -> Batch<'r, 'w> {
         Batch { reader: self, window, start: 0, summed: 0, wanted: 0 }
+    }
+
+    /// Reads the id with which the value of `item` begins, and prepares the scan of the strings behind it.
+    #[cold]
+    fn begin_values_of_template(&mut self, window: &[u8], item: &mut Item) -> Result<(), Stop> {
+        let (id, end) = length(window, self.at)?;
+        // An unknown template is reported when the value is expanded.
+        self.scan.start_strings(self.templates.fields_count(id).unwrap_or(0) as u64);
+        item.value = Some(std::mem::replace(&mut self.at, end));
+        Ok(())
     }
 }
 
@@ -318,9 +337,13 @@ impl<'w> Batch<'_, 'w> {
             let value = match item.value {
                 Some(value) => value,
                 None => {
-                    item.value = Some(reader.at);
+                    if item.code == HASH_TEMPLATE {
+                        reader.begin_values_of_template(self.window, &mut item)?;
+                    } else {
+                        item.value = Some(reader.at);
+                        reader.scan.start(parts);
+                    }
                     reader.item = Some(item);
-                    reader.scan.start(parts);
                     reader.scan.run(self.window, &mut reader.at, bytes_max)?;
                     item.value.unwrap_or(item.body)
                 }
@@ -377,7 +400,7 @@ impl<'w> Batch<'_, 'w> {
             _ if code == OP_SLOT_IMPORT && matches!(format, Format::Redis(13..)) => {
                 return Err(Halt::Error(self.error(at, "a key has metadata of a module: modules are not supported")));
             }
-            (None, Some(parts)) => parts,
+            (None, Some(parts)) if code != OP_TEMPLATE || format.has_type(HASH_TEMPLATE) => parts,
             _ => return Err(Halt::Error(self.error(at, why_not(code)))),
         };
         self.reader.at = at + 1;
@@ -417,14 +440,22 @@ impl<'w> Batch<'_, 'w> {
         let key = key.map_err(|error| Halt::Error(error.shifted(self.reader.offset + item.body as u64)))?;
         let reader = &mut *self.reader;
         reader.item = None;
+        let (bytes, value_offset) = (&self.window[value..reader.at], reader.offset + value as u64);
+        let (kind, value) = match item.code {
+            HASH_TEMPLATE_LISTPACK | HASH_TEMPLATE => {
+                let plain = reader.templates.expand(item.code, bytes);
+                (HASH, Cow::Owned(plain.map_err(|error| Halt::Error(error.shifted(value_offset)))?))
+            }
+            kind => (kind, Cow::Borrowed(bytes)),
+        };
         Ok(Record::Key(KeyRecord {
             db: reader.db,
             key,
             expiry: reader.expiry.take(),
             access: std::mem::take(&mut reader.access),
-            kind: item.code,
-            value: &self.window[value..reader.at],
-            value_offset: reader.offset + value as u64,
+            kind,
+            value,
+            value_offset,
         }))
     }
 
@@ -466,6 +497,7 @@ impl<'w> Batch<'_, 'w> {
                 let fact = module::read_record(cursor, reader.passes_peer_indexes)?;
                 return Ok(fact.map(|(name, value)| Record::Aux { name: name.as_bytes().into(), value: value.into() }));
             }
+            OP_TEMPLATE => reader.templates.define(cursor)?,
             OP_SLOT_IMPORT => return Err(RdbError::new(0, IMPORT_REASON)),
             OP_EOF => return self.verdict(cursor, format).map(|verdict| Some(Record::End(verdict))),
             _ => {}
@@ -610,12 +642,28 @@ mod tests {
     }
 
     #[test]
+    fn a_hash_with_a_template_is_read_however_the_bytes_come() {
+        let file = |hash: &[u8]| [&b"REDIS0015\xf2\x07\x02\x01f\x01g"[..], hash, b"\xff\0\0\0\0\0\0\0\0"].concat();
+        for step in 1..30 {
+            let found = records(&file(b"\x20\x01k\x07\x01x\x01y"), step).unwrap();
+            assert!(found[1].contains("kind: 4, value: [2, 1, 102, 1, 120, 1, 103, 1, 121]"), "{found:?}");
+            assert!(records(&file(b"\x20\x01k\x08"), step).unwrap_err().reason.contains("has not defined"));
+        }
+    }
+
+    #[test]
     fn what_is_not_read_is_named() {
         let error = |file: &[u8]| records(file, 4096).unwrap_err().to_string();
         assert_eq!(error(b"REDIX0011"), "offset 0: no RDB file: it does not begin with REDIS or VALKEY and a version");
-        assert_eq!(error(b"REDIS0015"), "offset 0: RDB version 15 is not supported (1 to 14 and Valkey's 80 are)");
-        assert_eq!(error(b"VALKEY081"), "offset 0: Valkey's RDB version 81 is not supported (80 is)");
-        assert_eq!(error(b"REDIS0000"), "offset 0: RDB version 0 is not supported (1 to 14 and Valkey's 80 are)");
+        assert_eq!(
+            error(b"REDIS0018"),
+            "offset 0: RDB version 18 is not supported (1 to 17 and Valkey's 80 and 81 are)"
+        );
+        assert_eq!(error(b"VALKEY082"), "offset 0: Valkey's RDB version 82 is not supported (80 and 81 are)");
+        assert_eq!(
+            error(b"REDIS0000"),
+            "offset 0: RDB version 0 is not supported (1 to 17 and Valkey's 80 and 81 are)"
+        );
         assert!(error(b"REDIS0012\x16\x01k").contains("the key 'k' is a value of the unknown type 22"));
         assert!(error(b"REDIS0012\xf0").ends_with("240 is no type of value and no opcode that is known"));
         assert_eq!(error(b"REDIS0014\x1c\x01k"), "offset 9: the key 'k' is an array, which is not supported");

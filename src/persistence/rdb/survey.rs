@@ -118,7 +118,7 @@ impl SurveyPart {
                 let reason = format!("a key of database {}, which this node does not have", key.db);
                 return Err(RdbError { offset: key.value_offset, reason: reason.into() });
             }
-            decode_value(key.kind, key.value, &self.rules.limits).map_err(|error| error.shifted(key.value_offset))?;
+            decode_value(key.kind, &key.value, &self.rules.limits).map_err(|error| error.shifted(key.value_offset))?;
             hashes.push(self.rules.hasher.hash_one((key.db, &*key.key)));
         }
         Ok(KeyHashes(hashes))

@@ -212,7 +212,7 @@ fn load(bytes: &[u8], step: usize) -> (Keyspace, Vec<String>) {
         while let Some(record) = batch.next_record().unwrap() {
             match record {
                 Record::Key(record) => {
-                    let value = decode_value(record.kind, record.value, &LIMITS).unwrap().unwrap();
+                    let value = decode_value(record.kind, &record.value, &LIMITS).unwrap().unwrap();
                     let key = Key::new(&record.key);
                     let db = usize::try_from(record.db).unwrap();
                     assert!(keyspace.load(db, key, value, record.expiry, record.access));
@@ -298,7 +298,7 @@ proptest! {
         let mut batch = reader.batch(&bytes);
         while let Ok(Some(record)) = batch.next_record() {
             if let Record::Key(record) = record {
-                let _ = decode_value(record.kind, record.value, &LIMITS);
+                let _ = decode_value(record.kind, &record.value, &LIMITS);
             }
         }
     }

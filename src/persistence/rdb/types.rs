@@ -4,10 +4,15 @@ use crate::config::RdbVersionCheck;
 
 /// The version that is written as long as the data fit it: of Redis 7.0.
 pub const WRITTEN_VERSION: u16 = 10;
-/// The newest version of Redis that is read: of Redis 8.8.
+/// The version of Redis 8.8, the newest one that payloads are given.
 pub(super) const REDIS_VERSION_MAX: u16 = 14;
 /// The version of Valkey 9, with a magic of its own.
 pub(super) const VALKEY_VERSION: u16 = 80;
+/// The newest versions that are read: of Redis 8.12 and Valkey 9.2. Their new types are refused where they occur.
+const REDIS_READ_MAX: u16 = 17;
+const VALKEY_READ_MAX: u16 = 81;
+/// Redis has hashes that share their field names from this version on: of Redis 8.10.
+const TEMPLATES_SINCE: u16 = 15;
 /// Redis has hashes whose fields expire from this version on: of Redis 7.4.
 pub(super) const FIELD_EXPIRY_SINCE: u16 = 12;
 /// Files have a checksum from this version on.
@@ -41,15 +46,15 @@ impl Format {
             _ => None,
         };
         match format {
-            Some(format @ Format::Redis(version)) if (1..=REDIS_VERSION_MAX).contains(&version) => Ok(format),
-            Some(format @ Format::Valkey(VALKEY_VERSION)) => Ok(format),
+            Some(format @ Format::Redis(version)) if (1..=REDIS_READ_MAX).contains(&version) => Ok(format),
+            Some(format @ Format::Valkey(VALKEY_VERSION..=VALKEY_READ_MAX)) => Ok(format),
             Some(format) if format.is_later() && check == RdbVersionCheck::Relaxed => Ok(format),
             Some(Format::Redis(version)) => Err(format!(
-                "RDB version {version} is not supported (1 to {REDIS_VERSION_MAX} and Valkey's {VALKEY_VERSION} are)"
+                "RDB version {version} is not supported (1 to {REDIS_READ_MAX} and Valkey's {VALKEY_VERSION} and {VALKEY_READ_MAX} are)"
             )),
-            Some(Format::Valkey(version)) => {
-                Err(format!("Valkey's RDB version {version} is not supported ({VALKEY_VERSION} is)"))
-            }
+            Some(Format::Valkey(version)) => Err(format!(
+                "Valkey's RDB version {version} is not supported ({VALKEY_VERSION} and {VALKEY_READ_MAX} are)"
+            )),
             None => Err("no RDB file: it does not begin with REDIS or VALKEY and a version".to_owned()),
         }
     }
@@ -57,10 +62,11 @@ impl Format {
     /// What a payload of DUMP says, which names no server.
     pub(super) fn of_payload(version: u16, check: RdbVersionCheck) -> Option<Format> {
         let format = if version < VALKEY_VERSION { Format::Redis(version) } else { Format::Valkey(version) };
-        (!format.is_later() || check == RdbVersionCheck::Relaxed).then_some(format)
+        let is_read = matches!(format, Format::Redis(..=REDIS_READ_MAX) | Format::Valkey(..=VALKEY_READ_MAX));
+        (is_read || check == RdbVersionCheck::Relaxed).then_some(format)
     }
 
-    /// Whether the version is newer than all that are known.
+    /// Whether the version is newer than those of Redis 8.8 and Valkey 9.1.
     pub(super) fn is_later(self) -> bool {
         match self {
             Format::Redis(version) => version > REDIS_VERSION_MAX,
@@ -70,17 +76,22 @@ impl Format {
 
     /// Whether values of this type may stand here: from 22 on, Redis and Valkey each have their own numbers.
     pub(super) fn has_type(self, kind: u8) -> bool {
-        kind < HASH_WITH_EXPIRIES || (kind == HASH_WITH_EXPIRIES) == matches!(self, Format::Valkey(_))
+        match kind {
+            ..HASH_WITH_EXPIRIES => true,
+            HASH_NAMED_LISTPACK..=HASH_TEMPLATE => matches!(self, Format::Redis(TEMPLATES_SINCE..)),
+            _ => (kind == HASH_WITH_EXPIRIES) == matches!(self, Format::Valkey(_)),
+        }
     }
 
     /// The oldest version that has this type of value, so that as many servers as possible accept its payload. It is
-    /// never later than the known versions.
+    /// never later than the versions that are read.
     pub(super) fn payload_version(self, kind: u8) -> u16 {
         match kind {
             ..=STREAM => 9,
             HASH_LISTPACK..=STREAM_2 => 10,
             SET_LISTPACK | STREAM_3 => 11,
             HASH_METADATA | HASH_LISTPACK_EX => FIELD_EXPIRY_SINCE,
+            HASH_NAMED_LISTPACK..=HASH_TEMPLATE if self.has_type(kind) => TEMPLATES_SINCE,
             _ if !self.is_later() => self.version(),
             _ if matches!(self, Format::Redis(_)) => REDIS_VERSION_MAX,
             _ => VALKEY_VERSION,
@@ -98,6 +109,8 @@ impl Format {
 
 /// Codes from here on are opcodes, and those below are types of values.
 pub(super) const OPCODES_MIN: u8 = 240;
+/// The field names that hashes share (`templates`).
+pub(super) const OP_TEMPLATE: u8 = 242;
 /// Slots that a Valkey node was importing when it wrote the file. Redis means something else by this number.
 pub(super) const OP_SLOT_IMPORT: u8 = 243;
 /// How many keys the slot has that follows.
@@ -163,6 +176,11 @@ pub(super) const STREAM_4: u8 = 26;
 pub(super) const STREAM_5: u8 = 27;
 /// Redis 8.8's, which is not read.
 pub(super) const ARRAY: u8 = 28;
+/// Hashes that share their field names (`templates`). Two types bring the names along, and two have an id for them.
+pub(super) const HASH_NAMED_LISTPACK: u8 = 29;
+pub(super) const HASH_TEMPLATE_LISTPACK: u8 = 30;
+pub(super) const HASH_NAMED: u8 = 31;
+pub(super) const HASH_TEMPLATE: u8 = 32;
 
 /// How a type is called in the log, in Redis's words where Redis names it.
 pub fn form_name(kind: u8) -> &'static str {
@@ -171,7 +189,7 @@ pub fn form_name(kind: u8) -> &'static str {
         LIST => "List",
         SET => "Set",
         SORTED_SET | SORTED_SET_2 => "Zset",
-        HASH | HASH_WITH_EXPIRIES | HASH_METADATA => "Hash",
+        HASH | HASH_WITH_EXPIRIES | HASH_METADATA | HASH_NAMED_LISTPACK | HASH_NAMED => "Hash",
         HASH_ZIPMAP => "Zipmap",
         LIST_ZIPLIST => "List ziplist",
         SET_INTSET => "Intset",

@@ -47,12 +47,12 @@ fn fields_whose_new_time_has_passed_count_as_expired() {
 
 #[test]
 fn data_of_a_later_version_are_tried_only_with_a_relaxed_check() {
-    let file = [&b"REDIS0015\xfe\x00\x00\x01k\x01v\xff"[..], &[0; 8]].concat();
+    let file = [&b"REDIS0018\xfe\x00\x00\x01k\x01v\xff"[..], &[0; 8]].concat();
     let server = Server::slotcore(&["--enable-debug-command", "yes", "--rdb-version-check", "relaxed"]);
     let client = &mut server.connect();
     std::fs::write(server.dir.join("dump.rdb"), file).expect("a snapshot is written");
     check(client, &[("DEBUG RELOAD NOSAVE", "+OK"), ("GET k", "'v'"), ("DEBUG SET-SKIP-CHECKSUM-VALIDATION 1", "+OK")]);
-    let restore = |kind: &str| format!(r#"RESTORE r 0 "\x{kind}\x01v\x0f\x00checksum" REPLACE"#);
+    let restore = |kind: &str| format!(r#"RESTORE r 0 "\x{kind}\x01v\x12\x00checksum" REPLACE"#);
     check(
         client,
         &[
@@ -70,7 +70,7 @@ fn data_of_a_later_version_are_tried_only_with_a_relaxed_check() {
 fn functions_of_a_later_version_need_a_relaxed_check_and_survive_a_strict_restart() {
     let mut server = Server::slotcore(&["--enable-debug-command", "yes", "--appendonly", "yes"]);
     let code = r"#!lua name=l\nredis.register_function('f',function() end)";
-    let restore = format!(r#"FUNCTION RESTORE "\xf5\x38{code}\x0f\x00checksum""#);
+    let restore = format!(r#"FUNCTION RESTORE "\xf5\x38{code}\x12\x00checksum""#);
     check(
         &mut server.connect(),
         &[

@@ -92,6 +92,10 @@ fn collection(
         SORTED_SET_2 => loaded(sorted_set(cursor, |cursor| cursor.array().map(f64::from_le_bytes), limits)?),
         HASH | HASH_WITH_EXPIRIES | HASH_METADATA => loaded(hashes::hash(kind, cursor, limits)?),
         HASH_LISTPACK_EX => loaded(hashes::hash_of_triples(cursor, limits)?),
+        HASH_NAMED_LISTPACK | HASH_NAMED => {
+            let plain = super::templates::expand_named(kind, cursor)?;
+            loaded(hashes::hash(HASH, &mut Cursor::new(&plain), limits)?)
+        }
         HASH_ZIPMAP => loaded(hash_of_zipmap(cursor, limits)?),
         LIST_ZIPLIST => loaded(list_of_ziplist(cursor, limits)?),
         SET_INTSET => loaded(Some(set_of_intset(cursor, limits)?)),

@@ -267,7 +267,7 @@ fn check_snapshot(window: &mut Window, size: u64) -> Result<Option<i64>, String>
         while let Some(record) = batch.next_record().map_err(|error| error.to_string())? {
             match record {
                 Record::Key(key) => {
-                    let value = decode_value(key.kind, key.value, &limits);
+                    let value = decode_value(key.kind, &key.value, &limits);
                     value.map_err(|error| error.shifted(key.value_offset).to_string())?;
                 }
                 Record::Aux { name, value } if *name == *b"ctime" => created_s = parse_i64(&value),

@@ -167,6 +167,8 @@ pub struct KeyItem {
     pub db: u16,
     pub slot: Slot,
     pub value: ChunkSpan,
+    /// The same for the value: a hash with a template.
+    pub is_expanded: bool,
     pub expiry: Option<UnixMillis>,
     pub access: StoredAccess,
 }
@@ -209,6 +211,12 @@ pub struct Parcel {
 }
 
 impl Parcel {
+    /// The bytes of the value of one of its keys.
+    #[inline]
+    pub fn value_of(&self, item: &KeyItem) -> &[u8] {
+        item.value.of(if item.is_expanded { &self.unpacked } else { &self.chunk.bytes })
+    }
+
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
             && self.commands.is_empty()

@@ -180,8 +180,8 @@ impl Part {
     /// Decodes some elements of the next value. Ends with the value, or with `None` if it must be decoded at once: it is
     /// small, or something is wrong with it, which that reports.
     fn step_large(&self, current: &mut Current) -> ControlFlow<Option<LoadedValue<'static>>> {
-        let KeyItem { kind, value, .. } = current.parcel.keys[current.next];
-        if current.large.is_none() && Sliced::may_pay(kind, value.length) {
+        let KeyItem { kind, value, is_expanded, .. } = current.parcel.keys[current.next];
+        if current.large.is_none() && Sliced::may_pay(kind, value.length) && !is_expanded {
             let chunk = Bytes::from_owner(ChunkBytes(current.parcel.chunk.clone()));
             current.large = Sliced::begin(kind, chunk.slice_ref(value.of(&chunk)), &self.limits).map(Box::new);
         }
@@ -205,7 +205,7 @@ impl Part {
         key: Key<'_>,
         decoded: Option<LoadedValue<'static>>,
     ) -> Fate {
-        let (bytes, db) = (item.value.of(&parcel.chunk.bytes), usize::from(item.db));
+        let (bytes, db) = (parcel.value_of(item), usize::from(item.db));
         let offset = parcel.chunk.offset + item.value.start as u64;
         let decoded = if decoded.is_some() { Ok(decoded) } else { decode_value(item.kind, bytes, &self.limits) };
         let mut value = match decoded {

@@ -121,16 +121,17 @@ fn add_key(record: &KeyRecord<'_>, chunk: &[u8], routes: &Routes, parcels: &mut 
     let db = routes.database(record.db)?;
     let slot = key_slot(&record.key);
     let parcel = &mut parcels[routes.owners.owner(slot).index()];
-    let (key, is_unpacked) = match &record.key {
-        Cow::Borrowed(key) => (place(key, chunk), false),
-        Cow::Owned(key) => {
+    let mut store = |bytes: &Cow<'_, [u8]>| match bytes {
+        Cow::Borrowed(bytes) => (place(bytes, chunk), false),
+        Cow::Owned(bytes) => {
             let start = parcel.unpacked.len();
-            parcel.unpacked.extend_from_slice(key);
-            (ChunkSpan { start, length: key.len() }, true)
+            parcel.unpacked.extend_from_slice(bytes);
+            (ChunkSpan { start, length: bytes.len() }, true)
         }
     };
+    let ((key, is_unpacked), (value, is_expanded)) = (store(&record.key), store(&record.value));
     let KeyRecord { kind, expiry, access, .. } = *record;
-    parcel.keys.push(KeyItem { key, is_unpacked, kind, db, slot, value: place(record.value, chunk), expiry, access });
+    parcel.keys.push(KeyItem { key, is_unpacked, kind, db, slot, value, is_expanded, expiry, access });
     Ok(())
 }
 

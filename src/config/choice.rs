@@ -110,6 +110,11 @@ choices! {
         Strict = "strict",
         Relaxed = "relaxed",
     }
+    /// `bgsave-default-method`.
+    SaveMethod {
+        Fork = "fork",
+        Forkless = "forkless",
+    }
     /// `cluster-config-save-behavior`.
     ConfigSaveBehavior {
         Sync = "sync",

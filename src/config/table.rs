@@ -29,6 +29,8 @@ const LONG: i128 = i64::MAX as i128;
 /// What a group of directives waits for.
 const CRASH: Applies = Later("crash reports");
 const ARRAYS: Applies = Never("there are no arrays");
+const TEMPLATES: Applies = Never("each hash has its own field names");
+const FORKLESS: Applies = Never("a snapshot never forks");
 const VECTOR_THREADS: Applies = Never("a vector set is always searched on the core of its key");
 const RDMA: Applies = Never("there is no RDMA");
 const MPTCP: Applies = Never("connections use plain TCP, to which the other end falls back");
@@ -263,6 +265,17 @@ directives! {
     cf_max_iterations: u16 = 20; "cf-max-iterations", integer(1, 65535), [], Now;
     cf_expansion_factor: u16 = 1; "cf-expansion-factor", integer(0, 32768), [], Now;
     cf_max_expansions: u32 = 32; "cf-max-expansions", integer(1, 65536), [], Now;
+    hash_min_template_entries: u64 = 0; "hash-min-template-entries", integer(0, LONG), [], TEMPLATES;
+    hash_max_template_entries: u64 = 0; "hash-max-template-entries", integer(0, LONG), [], TEMPLATES;
+    hash_rdb_load_min_template_entries: u64 = 0; "hash-rdb-load-min-template-entries", integer(0, LONG), [], TEMPLATES;
+    hash_rdb_load_max_template_entries: u64 = 0; "hash-rdb-load-max-template-entries", integer(0, LONG), [], TEMPLATES;
+    hash_rdb_load_template_disassembly_threshold: u64 = 0; "hash-rdb-load-template-disassembly-threshold", integer(0, LONG), [], TEMPLATES;
+    bitmap_default_roaring: bool = false; "bitmap-default-roaring", YesNo, [], Never("a bitmap is always a string");
+    stream_stats: bool = false; "stream-stats", YesNo, [], Never("INFO has no statistics of streams");
+    json_auto_create_deep_paths: bool = false; "json-auto-create-deep-paths", YesNo, [], Refused("JSON.SET creates no missing parents");
+    forkless_infrastructure_enabled: bool = false; "forkless-infrastructure-enabled", YesNo, [], FORKLESS;
+    bgsave_default_method: SaveMethod = SaveMethod::Fork; "bgsave-default-method", choice(), [], FORKLESS;
+    cluster_bus_port_protected_mode: bool = false; "cluster-bus-port-protected-mode", YesNo, [], Refused("The bus has no protected mode; use tls-cluster");
     array_slice_size: u32 = 4096; "array-slice-size", integer(256, 65536), [], ARRAYS;
     array_sparse_kmax: u32 = 10; "array-sparse-kmax", integer(0, 256), [], ARRAYS;
     array_sparse_kmin: u32 = 5; "array-sparse-kmin", integer(0, 256), [], ARRAYS;

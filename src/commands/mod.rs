@@ -108,6 +108,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     data::lists::COMMANDS,
     data::lists::pops::COMMANDS,
     data::lists::moves::COMMANDS,
+    data::lists::bulk_moves::COMMANDS,
     data::lists::positions::COMMANDS,
     data::sort::COMMANDS,
     keyspace::scan::COMMANDS,

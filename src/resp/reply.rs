@@ -49,6 +49,11 @@ impl<'a> Reply<'a> {
         self.version
     }
 
+    /// The bytes in the buffer, with those of earlier replies.
+    pub fn output_bytes(&self) -> usize {
+        self.buffer.len_bytes()
+    }
+
     /// HELLO changes the version of its own reply.
     pub fn set_version(&mut self, version: RespVersion) {
         self.version = version;

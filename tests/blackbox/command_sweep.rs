@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::support::{Client, Kind, Server, Value, holds_within, number_from_env, on_both};
 
 const EXCEPTIONS: &str = "tests/blackbox/command_exceptions.txt";
+const REDIS_8_10: [&str; 4] = ["lmovem", "blmovem", "sunioncard", "sdiffcard"];
 const PAGE: &str = "docs/reference/commands.md";
 /// The last rows of the page. The peers run without modules, so they cannot be asked for these.
 const MISSING_OF_MODULES: &str = "\
@@ -163,6 +164,7 @@ fn the_manual_lists_all_commands() {
         (false, true) => (2, "Valkey 9.1"),
         (false, false) if matches!(&name[..], "ft._define" | "ft._shard") => (5, "Neither: for slotcore's nodes"),
         (false, false) if name.contains('.') => (3, "Redis 8.8 with its modules"),
+        (false, false) if REDIS_8_10.contains(&&name[..]) => (4, "Neither: Redis 8.10"),
         (false, false) => (4, "Neither"),
     };
     // A container is shown by its sub-commands.

@@ -1,6 +1,7 @@
 //! Lists: adding, reading and changing elements. Taking them from an end, blocking or not, is in `pops`, moving them
 //! from list to list in `moves`, searching for them in `positions`.
 
+pub mod bulk_moves;
 pub mod moves;
 pub mod pops;
 pub mod positions;

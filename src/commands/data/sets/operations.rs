@@ -43,6 +43,45 @@ fn sinter(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// SINTERCARD numkeys key [key ...] [LIMIT limit]: counts no further than the limit, 0 being none.
 fn sintercard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let (keys, limit) = parse_counting(cx, args, false)?;
+    let sets = sources(cx.keyspace, cx.db(), &keys)?;
+    let count = smallest_first(sets).map_or(0, |sets| intersection(&sets).take(limit).count());
+    cx.reply.integer(count as i64);
+    Ok(())
+}
+
+/// SUNIONCARD numkeys key [key ...] [APPROX] [LIMIT limit]. The count is exact also with APPROX.
+fn sunioncard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let (keys, limit) = parse_counting(cx, args, true)?;
+    let mut sets: Vec<&Set> = sources(cx.keyspace, cx.db(), &keys)?.into_iter().flatten().collect();
+    sets.sort_by_key(|set| set.len());
+    let count = sets.split_last().map_or(0, |(largest, others)| {
+        let mut seen: HashSet<Member<'_>> = HashSet::default();
+        let is_new = |member: &Element<'_>| !largest.contains(*member);
+        let new =
+            others.iter().flat_map(|set| set.iter()).filter(is_new).filter(|member| seen.insert(Member::of(*member)));
+        largest.len().min(limit) + new.take(limit.saturating_sub(largest.len())).count()
+    });
+    cx.reply.integer(count as i64);
+    Ok(())
+}
+
+/// SDIFFCARD numkeys key [key ...] [LIMIT limit].
+fn sdiffcard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let (keys, limit) = parse_counting(cx, args, false)?;
+    let sets = sources(cx.keyspace, cx.db(), &keys)?;
+    let others: Vec<&Set> = sets[1..].iter().flatten().copied().collect();
+    let count = sets[0].map_or(0, |first| only_in(first, &others).take(limit).count());
+    cx.reply.integer(count as i64);
+    Ok(())
+}
+
+/// The keys and the limit of a command that counts. There is at least one key.
+fn parse_counting<'a>(
+    cx: &DataContext<'_>,
+    args: &Args<'a>,
+    takes_approx: bool,
+) -> Result<(Vec<Key<'a>>, usize), CommandError> {
     let given = args.len() - 2;
     let keys_count = integer(&args[1])
         .ok()
@@ -52,18 +91,18 @@ fn sintercard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         .ok()
         .filter(|count| *count <= given)
         .ok_or(CommandError::text_static("ERR Number of keys can't be greater than number of args"))?;
-    let limit = parse_limit(args, 2 + keys_count)?;
-    let keys: Vec<Key<'_>> = args.iter().skip(2).take(keys_count).map(|name| cx.key(name)).collect();
-    let sets = sources(cx.keyspace, cx.db(), &keys)?;
-    let count = smallest_first(sets).map_or(0, |sets| intersection(&sets).take(limit).count());
-    cx.reply.integer(count as i64);
-    Ok(())
+    let limit = parse_limit(args, 2 + keys_count, takes_approx)?;
+    Ok((args.iter().skip(2).take(keys_count).map(|name| cx.key(name)).collect(), limit))
 }
 
-/// The options of SINTERCARD from `index` on; the last LIMIT counts.
-fn parse_limit(args: &Args<'_>, mut index: usize) -> Result<usize, CommandError> {
+/// The options from `index` on; the last LIMIT counts.
+fn parse_limit(args: &Args<'_>, mut index: usize, takes_approx: bool) -> Result<usize, CommandError> {
     let mut limit = 0;
     while let Some(option) = args.get(index) {
+        if takes_approx && is_word(option, "APPROX") {
+            index += 1;
+            continue;
+        }
         let argument = args.get(index + 1).filter(|_| is_word(option, "LIMIT")).ok_or(CommandError::Syntax)?;
         limit = integer(argument)
             .ok()
@@ -332,6 +371,30 @@ pub const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N*M) with N the size of the smallest set and M the number of sets",
         syntax: "numkeys key [key ...] [LIMIT limit]",
         run: Run::OnKeys(sintercard),
+    },
+    CommandSpec {
+        name: "sunioncard",
+        arity: Arity::AtLeast(3),
+        flags: Flags::READONLY,
+        keys: Keys::Counted { count_at: 1, access: Access::READ },
+        group: Group::Set,
+        since: "8.10.0",
+        summary: "Counts the members that any of several sets has.",
+        complexity: "O(N) in the number of members of all sets but the largest",
+        syntax: "numkeys key [key ...] [APPROX] [LIMIT limit]",
+        run: Run::OnKeys(sunioncard),
+    },
+    CommandSpec {
+        name: "sdiffcard",
+        arity: Arity::AtLeast(3),
+        flags: Flags::READONLY,
+        keys: Keys::Counted { count_at: 1, access: Access::READ },
+        group: Group::Set,
+        since: "8.10.0",
+        summary: "Counts the members of a set that none of several others has.",
+        complexity: "O(N*M) with N the size of the first set and M the number of sets",
+        syntax: "numkeys key [key ...] [LIMIT limit]",
+        run: Run::OnKeys(sdiffcard),
     },
     CommandSpec {
         name: "sinterstore",

@@ -5,7 +5,7 @@
 
 use super::ids;
 use super::recorded::Recorded;
-use super::{at_most, no_group_to_read, now_ms, reply_entries, reply_entry, reply_id, reply_id_and_fields};
+use super::{at_most, no_group_to_read, now_ms, reply_entry, reply_id, reply_id_and_fields};
 use crate::base::number::parse_i64;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, text};
@@ -29,15 +29,23 @@ fn xread(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         let stream = cx.keyspace.read_as::<Stream>(db, key)?;
         read_after(after, stream)?;
     }
-    let mut answer = Answer::default();
+    let mut answer = Answer::new(&request, &cx.reply);
     for (name, after) in request.streams(args) {
         let (db, key) = (cx.db(), cx.key(name));
         let Some(stream) = cx.keyspace.read_as::<Stream>(db, key)? else { continue };
         let after = read_after(after, Some(stream))?;
-        if has_more(&stream.log, after) {
+        if has_more(&stream.log, after) && answer.totals.have_room(&cx.reply) {
             answer.begin_stream(&mut cx.reply, name);
             let start = after.next().unwrap_or(StreamId::MAX);
-            reply_entries(&mut cx.reply, stream.log.range(start, StreamId::MAX), request.count);
+            let (array, mut replied) = (cx.reply.begin_array(), 0);
+            for entry in stream.log.range(start, StreamId::MAX).take(at_most(request.count)) {
+                if !answer.totals.take_entry(&cx.reply) {
+                    break;
+                }
+                reply_entry(&mut cx.reply, &entry);
+                replied += 1;
+            }
+            cx.reply.finish(array, replied);
         }
     }
     if answer.finish(&mut cx.reply) {
@@ -66,7 +74,7 @@ fn xreadgroup(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         }
         group_after(after)?;
     }
-    let mut answer = Answer::default();
+    let mut answer = Answer::new(&request, &cx.reply);
     let mut retry_ms = request.min_idle_ms.map(|min_idle_ms| min_idle_ms.max(CLAIM_RETRY_MS_MIN).cast_unsigned());
     for (name, after) in request.streams(args) {
         let after = group_after(after)?;
@@ -95,6 +103,9 @@ fn xreadgroup(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 struct Request {
     /// 0: all.
     count: u64,
+    /// MAXCOUNT and MAXSIZE, which concern all streams together.
+    total_count: usize,
+    total_bytes: usize,
     block: Option<Timeout>,
     no_ack: bool,
     /// The argument of CLAIM.
@@ -109,8 +120,16 @@ impl Request {
         args: &Args<'a>,
         mut group: Option<&mut Option<(&'a [u8], &'a [u8])>>,
     ) -> Result<Request, CommandError> {
-        let mut request =
-            Request { count: 0, block: None, no_ack: false, min_idle_ms: None, first_key: 0, keys_count: 0 };
+        let mut request = Request {
+            count: 0,
+            total_count: usize::MAX,
+            total_bytes: usize::MAX,
+            block: None,
+            no_ack: false,
+            min_idle_ms: None,
+            first_key: 0,
+            keys_count: 0,
+        };
         let mut at = 1;
         while let Some(option) = args.get(at) {
             let value = args.get(at + 1);
@@ -121,6 +140,14 @@ impl Request {
                 }
                 (Some(value), _) if is_word(option, "COUNT") => {
                     request.count = u64::try_from(integer(value)?).unwrap_or(0);
+                    at += 1;
+                }
+                (Some(value), _) if is_word(option, "MAXCOUNT") => {
+                    request.total_count = positive(value, "ERR MAXCOUNT must be a positive integer")?;
+                    at += 1;
+                }
+                (Some(value), _) if is_word(option, "MAXSIZE") => {
+                    request.total_bytes = positive(value, "ERR MAXSIZE must be a positive integer")?;
                     at += 1;
                 }
                 (Some(value), _) if is_word(option, "CLAIM") => {
@@ -148,6 +175,9 @@ impl Request {
                 _ => return Err(CommandError::Syntax),
             }
             at += 1;
+        }
+        if request.count > request.total_count as u64 {
+            return Err(CommandError::text_static("ERR MAXCOUNT must be greater than or equal to COUNT"));
         }
         if request.first_key == 0 { Err(CommandError::Syntax) } else { Ok(request) }
     }
@@ -178,6 +208,10 @@ const ONLY_FOR_GROUPS: [CommandError; 3] = [
     CommandError::text_static("ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead."),
     CommandError::text_static("ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead."),
 ];
+
+fn positive(argument: &[u8], refusal: &'static str) -> Result<usize, CommandError> {
+    usize::try_from(integer(argument)?).ok().filter(|number| *number > 0).ok_or(CommandError::text_static(refusal))
+}
 
 fn min_idle_ms(argument: &[u8]) -> Result<i64, CommandError> {
     match parse_i64(argument) {
@@ -248,13 +282,44 @@ fn resolved(cx: &mut DataContext<'_>, args: &Args<'_>, request: &Request) -> Opt
 }
 
 /// The streams of a reply: a map since version 3, pairs before. Begun by the first one that has something.
-#[derive(Default)]
 struct Answer {
     begun: Option<Deferred>,
     streams: usize,
+    totals: Totals,
+}
+
+/// What MAXCOUNT and MAXSIZE leave for further entries.
+struct Totals {
+    left_count: usize,
+    /// No entry begins at or behind this length of the output, except the first.
+    end_bytes: usize,
+    has_entry: bool,
+}
+
+impl Totals {
+    fn have_room(&self, reply: &Reply<'_>) -> bool {
+        self.left_count > 0 && (!self.has_entry || reply.output_bytes() < self.end_bytes)
+    }
+
+    /// Counts an entry that is about to be written. Returns false if there is no room for it.
+    fn take_entry(&mut self, reply: &Reply<'_>) -> bool {
+        let has_room = self.have_room(reply);
+        self.left_count -= usize::from(has_room);
+        self.has_entry = true;
+        has_room
+    }
 }
 
 impl Answer {
+    fn new(request: &Request, reply: &Reply<'_>) -> Answer {
+        let end_bytes = reply.output_bytes().saturating_add(request.total_bytes);
+        Answer {
+            begun: None,
+            streams: 0,
+            totals: Totals { left_count: request.total_count, end_bytes, has_entry: false },
+        }
+    }
+
     fn begin_stream(&mut self, reply: &mut Reply<'_>, name: &[u8]) {
         let is_map = reply.version() == RespVersion::V3;
         if self.begun.is_none() {
@@ -301,19 +366,20 @@ fn read_as_consumer(
         Some(min_idle_ms) => idle_entries(log, group, min_idle_ms, request.count, now_ms),
         None => (Vec::new(), None),
     };
-    let is_served = after.is_some() || !idle.is_empty() || has_more(log, group.last_id);
+    let is_served =
+        (after.is_some() || !idle.is_empty() || has_more(log, group.last_id)) && answer.totals.have_room(&cx.reply);
     if is_served {
         answer.begin_stream(&mut cx.reply, name);
-        match after {
-            Some(after) => reply_own(&mut cx.reply, log, group, consumer, after, request.count, now_ms),
+        let (array, totals) = (cx.reply.begin_array(), &mut answer.totals);
+        let mut delivery = Delivery { reply: &mut cx.reply, totals, group, consumer, now_ms, recorded: &mut recorded };
+        let count = match after {
+            Some(after) => delivery.deliver_own(log, after, at_most(request.count)),
             None => {
-                let array = cx.reply.begin_array();
-                let mut delivery = Delivery { reply: &mut cx.reply, group, consumer, now_ms, recorded: &mut recorded };
-                idle.iter().for_each(|(entry, pending)| delivery.claim(entry, pending));
-                let new_count = delivery.deliver_new(log, request, at_most(request.count) - idle.len());
-                cx.reply.finish(array, idle.len() + new_count);
+                let claimed_count = idle.iter().take_while(|(entry, pending)| delivery.claim(entry, pending)).count();
+                claimed_count + delivery.deliver_new(log, request, at_most(request.count) - claimed_count)
             }
-        }
+        };
+        cx.reply.finish(array, count);
     }
     entry.commit_aside(u64::from(is_created) + u64::from(is_served));
     if is_created {
@@ -353,6 +419,7 @@ fn idle_entries<'a>(
 /// Gives entries to one consumer, as elements of the reply.
 struct Delivery<'a, 'r> {
     reply: &'a mut Reply<'r>,
+    totals: &'a mut Totals,
     group: &'a mut stream::Group,
     consumer: ConsumerId,
     now_ms: i64,
@@ -360,13 +427,17 @@ struct Delivery<'a, 'r> {
 }
 
 impl Delivery<'_, '_> {
-    /// Moves a pending entry to the consumer. NOACK does not apply to it.
-    fn claim(&mut self, entry: &Entry<'_>, before: &Pending) {
+    /// Moves a pending entry to the consumer. NOACK does not apply to it. Returns false if the reply has no room for it.
+    fn claim(&mut self, entry: &Entry<'_>, before: &Pending) -> bool {
+        if !self.totals.take_entry(self.reply) {
+            return false;
+        }
         self.reply_with_history(entry, self.now_ms.saturating_sub(before.delivered_ms).max(0), before.deliveries);
         let deliveries = before.deliveries.saturating_add(1);
         self.group.assign(entry.id(), Pending { delivered_ms: self.now_ms, deliveries, consumer: self.consumer });
         self.group.consumer_mut(self.consumer).active_ms = self.now_ms;
         self.recorded.claim_of(entry.id(), self.group);
+        true
     }
 
     /// Delivers up to `count` entries that the group has not read, and returns their number. They become pending, unless
@@ -375,6 +446,9 @@ impl Delivery<'_, '_> {
         let Some(start) = self.group.last_id.next() else { return 0 };
         let mut replied = 0;
         for entry in log.range(start, StreamId::MAX).take(count) {
+            if !self.totals.take_entry(self.reply) {
+                break;
+            }
             self.group.advance(log, entry.id());
             match request.min_idle_ms {
                 Some(_) => self.reply_with_history(&entry, 0, 0),
@@ -392,6 +466,31 @@ impl Delivery<'_, '_> {
         replied
     }
 
+    /// Delivers up to `count` entries behind `after` once more that wait for the consumer, and returns their number. Those
+    /// that were deleted since have no fields.
+    fn deliver_own(&mut self, log: &Log, after: StreamId, count: usize) -> usize {
+        let mut replied = 0;
+        let mut start = after.next();
+        while let Some(from) = start.filter(|_| replied < count) {
+            let next = self.group.consumer(self.consumer).pending().range(from..).next().copied();
+            let Some(id) = next.filter(|_| self.totals.take_entry(self.reply)) else { break };
+            match log.get(id) {
+                Some(entry) => {
+                    reply_entry(self.reply, &entry);
+                    self.group.redeliver(id, self.now_ms);
+                }
+                None => {
+                    self.reply.array(2);
+                    reply_id(self.reply, id);
+                    self.reply.null_array();
+                }
+            }
+            replied += 1;
+            start = id.next();
+        }
+        replied
+    }
+
     /// With CLAIM, each entry comes with its idle time and the number of its earlier deliveries.
     fn reply_with_history(&mut self, entry: &Entry<'_>, idle_ms: i64, deliveries: i64) {
         self.reply.array(4);
@@ -401,44 +500,12 @@ impl Delivery<'_, '_> {
     }
 }
 
-/// Entries behind `after` that wait for the consumer, delivered once more; without fields when they were deleted since.
-fn reply_own(
-    reply: &mut Reply<'_>,
-    log: &Log,
-    group: &mut stream::Group,
-    consumer: ConsumerId,
-    after: StreamId,
-    count: u64,
-    now_ms: i64,
-) {
-    let array = reply.begin_array();
-    let mut replied = 0;
-    let mut start = after.next();
-    while let Some(from) = start.filter(|_| replied < at_most(count)) {
-        let Some(id) = group.consumer(consumer).pending().range(from..).next().copied() else { break };
-        match log.get(id) {
-            Some(entry) => {
-                reply_entry(reply, &entry);
-                group.redeliver(id, now_ms);
-            }
-            None => {
-                reply.array(2);
-                reply_id(reply, id);
-                reply.null_array();
-            }
-        }
-        replied += 1;
-        start = id.next();
-    }
-    reply.finish(array, replied);
-}
-
 /// Finds the keys as the handlers do; where they would find an error, there are none.
 fn find_keys(args: &Args<'_>, found: &mut Vec<usize>) -> Result<(), CommandError> {
     let mut at = 1;
     while let Some(option) = args.get(at) {
         match () {
-            _ if is_word(option, "BLOCK") || is_word(option, "COUNT") || is_word(option, "CLAIM") => at += 2,
+            _ if ["BLOCK", "COUNT", "MAXCOUNT", "MAXSIZE", "CLAIM"].iter().any(|name| is_word(option, name)) => at += 2,
             _ if is_word(option, "GROUP") => at += 3,
             _ if is_word(option, "NOACK") => at += 1,
             _ if is_word(option, "STREAMS") => {
@@ -464,7 +531,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "5.0.0",
         summary: "Returns the entries of several streams behind given ids, and waits for them if need be.",
         complexity: "O(N) in the number of entries returned, for each stream",
-        syntax: "[COUNT count] [BLOCK milliseconds] STREAMS <key [key ...] id [id ...]>",
+        syntax: "[COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] STREAMS <key [key ...] id [id ...]>",
         run: Run::OnKeys(xread),
     },
     CommandSpec {
@@ -476,7 +543,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "5.0.0",
         summary: "Returns new entries of several streams to a consumer of a group, or those that it has not acknowledged.",
         complexity: "O(N) in the number of entries returned, for each stream",
-        syntax: "GROUP <group consumer> [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS <key [key ...] id [id ...]>",
+        syntax: "GROUP <group consumer> [COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS <key [key ...] id [id ...]>",
         run: Run::OnKeys(xreadgroup),
     },
 ];

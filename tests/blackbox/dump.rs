@@ -217,7 +217,7 @@ fn payloads_of_newer_servers_are_taken() {
             (&format!(r#"RESTORE h 0 "{hash}\x50\x0012345678""#), "+OK"),
             ("HGETALL h", "['f', 'v']"),
             (&format!(r#"RESTORE i 0 "{hash}\x0c\x0012345678""#), BAD),
-            (&format!(r#"RESTORE i 0 "{set}\x0f\x0012345678""#), FOOTER),
+            (&format!(r#"RESTORE i 0 "{set}\x12\x0012345678""#), FOOTER),
         ],
     );
 }

@@ -77,7 +77,10 @@ pub(super) fn write_info(reply: &mut Reply<'_>, described: &Described, figures: 
         info.key("percent_indexed").double(1.0 - figures.unindexed_share);
         info.key("number_of_uses").integer(uses.0.iter().sum::<u64>().cast_signed());
         info.key("cleaning").integer(0);
-        Pairs::write(info.key("gc_stats"), |stats| GC_STATS.iter().for_each(|name| stats.key(name).double(0.0)));
+        let figure = |name: &str| if name.starts_with("average") { f64::NAN } else { 0.0 };
+        Pairs::write(info.key("gc_stats"), |stats| {
+            GC_STATS.iter().for_each(|name| stats.key(name).double(figure(name)))
+        });
         Pairs::write(info.key("cursor_stats"), |cursors| {
             cursors.key("global_idle").integer(*cursors_count as i64);
             cursors.key("global_total").integer(*cursors_count as i64);

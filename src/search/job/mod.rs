@@ -156,13 +156,15 @@ impl Subject {
     /// Writes the next rows of a cursor. If the job stops before that, the cursor still has them.
     async fn page(&self, port: &Port, cursor: Rc<Cursor>) -> Result<Outcome, Stop> {
         let mut rows = cursor.peek_page(port).await;
+        // As in Redis, the read behind the last row counts none.
+        let total = if rows.is_empty() { 0 } else { cursor.total };
         if let Some(Unloaded { plan, .. }) = &cursor.unloaded {
             rows = self.load(port, plan, rows).await?;
         }
         let mut buffer = ReplyBuffer::new();
         let mut reply = Reply::new(&mut buffer, self.resp);
         reply.array(2);
-        replies::write_rows(port, &mut reply, &cursor.output, cursor.total, &mut rows).await;
+        replies::write_rows(port, &mut reply, &cursor.output, total, &mut rows).await;
         cursor.drop_page();
         reply.integer(if cursor.has_ended() { 0 } else { cursor.id.cast_signed() });
         Ok(Outcome::Page(buffer, cursor))

@@ -94,7 +94,7 @@ fn a_cursor_returns_each_row_once_and_ends() {
     check(client, &[(&delete, "+OK"), (&read, "-Cursor not found")]);
 
     let cursor = client.must("FT.AGGREGATE i * WITHCURSOR COUNT 30").items()[1].integer();
-    check(client, &[(&format!("FT.CURSOR READ i {cursor}"), "[[:30], :0]")]);
+    check(client, &[(&format!("FT.CURSOR READ i {cursor}"), "[[:0], :0]")]);
 
     client.must(&format!("{open} MAXIDLE 1"));
     let mut are_gone = || client.must("FT.INFO i").to_string().contains("+global_total, :0,");

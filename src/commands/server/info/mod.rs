@@ -42,8 +42,8 @@ fn sections(args: &Args<'_>) -> Vec<Section> {
     let default = asked.is_empty() || has("default");
     let wanted = |section: &Section| {
         all && section.is_in_all()
-            // As in Redis, these two have the sections of modules.
-            || *section == Section::Search && (has("everything") || has("modules"))
+            // As in Redis, only this name includes the sections of modules.
+            || *section == Section::Search && has("everything")
             || default && section.is_default()
             || asked.iter().any(|argument| section.is_named(argument))
     };
@@ -177,7 +177,6 @@ mod tests {
         assert_eq!(titles(&[]), titles(&["default"]));
         assert_eq!(titles(&[]).len(), 12);
         assert_eq!(titles(&["all", "search"]), titles(&["everything"]));
-        assert_eq!(titles(&["modules"]), ["Modules", "Search"]);
         assert_eq!(titles(&["all", "cpu"]).len(), 16);
         assert_eq!(titles(&["all", "debug"]).len(), 17);
         assert_eq!(titles(&["CORES"]), ["Cores"]);

@@ -138,7 +138,10 @@ export class MemoryPage {
 
   /** The memory of search indexes, which belongs to no key. */
   #indexTable() {
-    const indexes = (this.#indexes?.value ?? []).map(({ name, facts }) => ({ name, memory_bytes: facts?.memory_bytes ?? 0 }));
+    const indexes = (this.#indexes?.value ?? []).map(({ name, facts }) => ({
+      name,
+      memory_bytes: facts?.memory_bytes ?? 0,
+    }));
     if (indexes.length === 0) return null;
     indexes.sort((one, other) => other.memory_bytes - one.memory_bytes);
     const rows = indexes.map(({ name, memory_bytes }) => [h("code", {}, name), bytes(memory_bytes)]);

@@ -187,7 +187,9 @@ pub fn borrow(core: &mut Core, lenders: CoreSet, loans: Vec<Loan>) {
     }
     let before = replace(&mut core.keys_at_hand, KeysAtHand::Borrowed(Box::new(Borrowed { lenders, parts })));
     assert!(matches!(before, KeysAtHand::Own), "a core has one loan at a time");
-    if spanning_units::has_file_per_core(core) && core.journal.ordering.lent_files.is_none() {
+    if let Some(files) = &mut core.journal.ordering.lent_files {
+        files.follow(&core.owners);
+    } else if spanning_units::has_file_per_core(core) {
         core.journal.ordering.lent_files = Some(LentFiles::new(&core.owners, core.id, spanning_units::run_of(core)));
     }
     core.memory.has_shared_keys = true;

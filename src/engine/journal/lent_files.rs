@@ -37,14 +37,20 @@ impl LentFiles {
         LentFiles { owners: owners.table(), borrower, run, units: vec![Vec::new(); cores_count] }
     }
 
+    /// Takes the owners of a further loan, for a unit that began in an earlier one.
+    pub fn follow(&mut self, owners: &SlotOwners) {
+        self.owners = owners.table();
+        self.units.resize(self.units.len().max(owners.cores_count()), Vec::new());
+    }
+
     /// The cores that have got units.
     pub fn written(&self) -> CoreSet {
         (0..self.units.len()).filter(|core| !self.units[*core].is_empty()).map(CoreId::new).collect()
     }
 
-    /// Takes the units of one core, for [`Journal::append_for_file`].
+    /// Takes the units of one core, for [`Journal::append_for_file`]. A lender may have no slots, and then has no units.
     pub fn take(&mut self, core: CoreId) -> Vec<u8> {
-        std::mem::take(&mut self.units[core.index()])
+        self.units.get_mut(core.index()).map(std::mem::take).unwrap_or_default()
     }
 
     /// Gives each command of a unit to its file, and returns what the borrower's gets. The first one is in the database `db`.
@@ -99,5 +105,19 @@ impl Journal {
         self.position += units.len() as u64;
         self.recorded_bytes += units.len() as u64;
         self.db = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lender_without_slots_gets_nothing_and_a_later_owner_has_its_place() {
+        let mut files = LentFiles::new(&SlotOwners::striped(2), CoreId::FIRST, 1);
+        assert!(files.take(CoreId::new(3)).is_empty());
+        files.follow(&SlotOwners::striped(4));
+        assert_eq!(files.owners.iter().map(|owner| owner.index() + 1).max(), Some(files.units.len()));
+        assert_eq!(files.units.len(), 4);
     }
 }

@@ -169,7 +169,7 @@ impl CoreServer {
     pub(super) fn request(&mut self, run: InputRun, args: &Args<'_>) -> bool {
         let (client, index) = (run.client, run.client.index);
         let earlier = routing::earlier_requests(&mut self.core, self.connections.at(index), index, args);
-        let earlier = earlier.or_else(|| routing::awaits_script(&self.core, index, args).then_some(Until::DetourEnds));
+        let earlier = earlier.or_else(|| self.wait_for_script(index, args));
         if let Some(until) = earlier.or_else(|| self.prepare_listener(client, args)) {
             self.waiting().begin(client, until);
             return false;

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use super::CoreServer;
 use super::message::{Departure, Message};
 use super::resting::Audience;
-use super::routing::enter_lane;
+use super::routing::{awaits_script, enter_lane};
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -201,6 +201,16 @@ impl CoreServer {
             core.are_slots_spread() && enter_lane(core, &mut self.mesh.order, (client, connection), None, is_throttled)
         };
         (must_pin && !pin()).then_some(Until::RequestsHaveRun)
+    }
+
+    /// Returns the wait of a request that must not begin while a script waits for other cores. A listener catches up again
+    /// afterwards, because the pushes of that script come before its request.
+    #[inline]
+    pub(super) fn wait_for_script(&mut self, index: u32, args: &Args<'_>) -> Option<Until> {
+        awaits_script(&self.core, index, args).then(|| {
+            self.connections.at(index).has_caught_up = false;
+            Until::DetourEnds
+        })
     }
 
     /// Lets a listener whose input has ended get its pushes so far. Returns false if it has them, or is no listener.

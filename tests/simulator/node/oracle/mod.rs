@@ -36,9 +36,9 @@ use crate::number_from_env;
 const SEEDS_COUNT: u32 = 200;
 const ONE_CORE_SEEDS_COUNT: u64 = 20;
 /// Later seeds that have found faults: SCRIPT FLUSH beside a pipeline, an invalidation after a transaction at the barrier,
-/// a share that waits for a script on its client's core, PUBSUB beside UNSUBSCRIBE, and a script that overtakes a write
-/// behind a rerun on its client's core.
-const KEPT_SEEDS: [u64; 5] = [2381, 2390, 2515, 2810, 578];
+/// a share that waits for a script on its client's core, PUBSUB beside UNSUBSCRIBE, a script that overtakes a write
+/// behind a rerun on its client's core, and a reply that overtakes the invalidations of a suspended script.
+const KEPT_SEEDS: [u64; 6] = [2381, 2390, 2515, 2810, 578, 800];
 /// A failing seed takes a whole search, so a run ends after so many.
 const FAILURES_MAX: usize = 10;
 /// How many differences and ops the summary of a failure shows.

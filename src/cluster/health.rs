@@ -4,7 +4,8 @@
 use std::ops::RangeInclusive;
 
 use super::group::StartingRole;
-use super::node::ClusterNode;
+use super::node::{ClusterNode, NodeIndex};
+use super::queries::{is_up, may_take_over};
 use super::state::ClusterState;
 use super::view::GroupRole;
 use crate::base::slot::SLOTS_COUNT;
@@ -31,6 +32,8 @@ pub enum Outage {
     NotInSync,
     /// This primary has restarted, and the voters have not confirmed its in-sync set yet.
     Unconfirmed,
+    /// A majority still has this primary as failed, and one of its replicas stands for election.
+    Deposed,
     Minority,
     UncoveredSlot,
 }
@@ -44,6 +47,7 @@ impl Outage {
                 "This master has restarted without all its data. Only a replica of the in-sync set may take over"
             }
             Outage::Unconfirmed => "This master has restarted, and a majority has not confirmed its in-sync set yet",
+            Outage::Deposed => "A majority has this master as failed, and a replica is about to take over",
             Outage::Minority => "This node is in a minority partition: it has not heard a majority of the masters",
             Outage::UncoveredSlot => "At least one hash slot is not served by any available node",
         }
@@ -220,6 +224,17 @@ impl ClusterState {
         self.map().group.len() > 1 || self.nodes.iter().filter(|node| self.is_voter(node)).nth(1).is_some()
     }
 
+    /// Whether a replica of this primary would get the votes now. The flag FAIL outlasts a restart or a pause, and the writes
+    /// that this node took during the election would be lost. With an in-sync set, the leases prevent that.
+    fn is_about_to_be_replaced(&self) -> bool {
+        let stands =
+            |node: &ClusterNode| node.contact.is_kin && may_take_over(node) && !node.contact.standing.stands_back;
+        let would_vote = |node: &&ClusterNode| node.contact.sees_me_failed && self.is_voter(node) && is_up(node);
+        self.nodes.iter().filter(would_vote).count() >= self.quorum()
+            && self.own_set().is_none()
+            && self.replicas_of(NodeIndex::MYSELF).any(|index| stands(self.node(index)))
+    }
+
     /// The gravest reason for which the cluster is down; counts the primaries and notes a minority.
     fn judge(&mut self, now_ms: u64) -> Option<Outage> {
         let mut outage = None;
@@ -246,6 +261,7 @@ impl ClusterState {
             }
         } else {
             self.outlook.doubted_ms = None;
+            outage = self.is_about_to_be_replaced().then_some(Outage::Deposed).or(outage);
         }
         match (self.outlook.has_lost_data, self.own_set().is_some()) {
             (true, true) => Some(Outage::NotInSync),
@@ -262,7 +278,7 @@ mod tests {
     use crate::base::hex::HexId;
     use crate::base::random::Random;
     use crate::base::slot::{Slot, SlotSet};
-    use crate::cluster::node::{NodeFlags, NodeIndex};
+    use crate::cluster::node::NodeFlags;
     use crate::cluster::settings::ClusterSettings;
     use crate::cluster::state::SlotOrder;
     use crate::cluster::view::Serving;
@@ -305,6 +321,32 @@ mod tests {
         state.outlook.note_return(10_000);
         assert!(!state.evaluate(11_999) && state.may_be_replaced(11_999) && state.quorum() == 1);
         assert!(state.evaluate(12_000) && state.health() == Health::Ok && !state.may_be_replaced(12_000));
+    }
+
+    #[test]
+    fn a_primary_that_a_majority_has_as_failed_serves_only_while_no_replica_stands() {
+        let mut state = state();
+        assign(&mut state, 0, 99);
+        state.settings.require_full_coverage = false;
+        let [first, second, replica] = [b'a', b'b', b'c'].map(|letter| {
+            let id = HexId::parse(&[letter; 40]).unwrap();
+            let index = state.add(ClusterNode::new(id, id, NodeFlags::PRIMARY)).unwrap();
+            (state.node_mut(index).is_connected, state.node_mut(index).contact.is_kin) = (true, true);
+            index
+        });
+        state.set_owner(Slot::new(100), Some(first));
+        state.set_owner(Slot::new(101), Some(second));
+        (state.node_mut(replica).flags, state.node_mut(replica).primary) =
+            (NodeFlags::REPLICA, Some(NodeIndex::MYSELF));
+        state.node_mut(first).contact.sees_me_failed = true;
+        for (is_majority, stands_back, outage) in
+            [(false, false, None), (true, true, None), (true, false, Some(Outage::Deposed))]
+        {
+            state.node_mut(second).contact.sees_me_failed = is_majority;
+            state.node_mut(replica).contact.standing.stands_back = stands_back;
+            state.evaluate(0);
+            assert_eq!(state.outage(), outage);
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use crate::base::hex::HexId;
 use crate::base::member::Member;
 use crate::base::slot::SlotSet;
-use crate::cluster::node::{ClusterNode, NodeIndex};
+use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
 use crate::cluster::state::ClusterState;
 
 impl ClusterState {
@@ -79,4 +79,14 @@ impl ClusterState {
 /// Whether another node is connected, and answers.
 pub(super) fn is_up(node: &ClusterNode) -> bool {
     node.is_connected && !node.is_unreachable() && !node.is_in_handshake()
+}
+
+/// The node with this id, unless it is in handshake: such an id is made up, and is about to go.
+pub(super) fn find_member(state: &ClusterState, id: &HexId) -> Option<NodeIndex> {
+    state.find(id).filter(|index| !state.node(*index).is_in_handshake())
+}
+
+/// Whether a replica is up, and willing to take over.
+pub(super) fn may_take_over(replica: &ClusterNode) -> bool {
+    is_up(replica) && !replica.flags.has(NodeFlags::NO_FAILOVER) && !replica.contact.lifecycle.is_leaving
 }

@@ -138,10 +138,24 @@ fn circles(imports: &Imports) -> Vec<String> {
 
 #[test]
 fn no_folders_import_each_other_in_a_circle() {
-    let mut imports = imports_between_folders(&sources());
-    // These are the parts of one protocol, whose rules call each other. The compiler keeps their state apart.
-    imports.retain(|folder, _| !folder.starts_with("cluster/machine/"));
-    assert_none("imports in a circle", &circles(&imports));
+    assert_none("imports in a circle", &circles(&imports_between_folders(&sources())));
+}
+
+#[test]
+fn the_parts_of_the_cluster_machine_know_only_earlier_parts() {
+    const PARTS: &[&str] = &["data", "storing", "group", "peers", "in_sync", "ownership", "failover", "consensus"];
+    const COORDINATORS: &[&str] = &["Machine", "dispatch", "drafts", "event", "maps", "orders", "packets", "step"];
+    let part_of = |path: &[String]| path.get(2).filter(|_| path[..2] == ["cluster", "machine"]).cloned();
+    let rank = |name: &str| PARTS.iter().position(|part| *part == name);
+    let mut wrong = Vec::new();
+    for source in sources() {
+        let Some(own) = part_of(&source.module()).and_then(|name| rank(&name)) else { continue };
+        for (line, path) in source.paths() {
+            let is_forbidden = |name: &String| rank(name) > Some(own) || COORDINATORS.contains(&name.as_str());
+            wrong.extend(part_of(&path).filter(is_forbidden).map(|name| format!("src/{}:{line}: {name}", source.path)));
+        }
+    }
+    assert_none("imports of the machine's parts", &wrong);
 }
 
 /// `ClusterState` cannot hide these setters from the other parts, because the reader of nodes.conf needs them too.

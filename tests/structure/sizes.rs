@@ -45,7 +45,7 @@ const CEILINGS: &[(&str, &str, Size)] = &[
 
 /// The most functions that may take one of the central types mutably, methods or not. Each can change all of its parts.
 const WRITERS_MAX: &[(&str, &str, usize)] = &[
-    ("cluster", "Machine", 218),
+    ("cluster", "Machine", 90),
     ("engine", "Core", 373),
     ("keyspace", "Keyspace", 132),
     ("runtime", "CoreServer", 158),

@@ -4,6 +4,7 @@
 //! the two have synchronised, fully or partially. Until then the replica tells the offset 0, which every kind of server
 //! understands. Slotcore nodes are told the true place as well: it decides if a new primary dies before anybody has synchronised.
 
+use super::outbox::Outbox;
 use crate::base::leadership::{
     self, Candidate, Condition, DataCopy, Files, HistoryMark, HistoryPlace, Objection, Predecessor, Validity,
 };
@@ -278,8 +279,14 @@ impl OwnData {
         Report { standing, lifecycle }
     }
 
-    /// What nodes.conf must say of the data. `has_lost_data` is true while a restarted primary looks for newer data.
-    pub fn to_store(&self, state: &ClusterState, has_lost_data: bool) -> StoredData {
+    /// Keeps in nodes.conf what the next start must know of the data. `has_lost_data` is true while a restarted primary looks
+    /// for newer data.
+    pub fn store(&self, state: &mut ClusterState, outbox: &mut Outbox, has_lost_data: bool) {
+        let stored = self.to_store(state, has_lost_data);
+        outbox.is_unsaved |= std::mem::replace(&mut state.data, stored) != stored;
+    }
+
+    fn to_store(&self, state: &ClusterState, has_lost_data: bool) -> StoredData {
         let StoredData { mut last_history, is_outlived } = state.data;
         if self.files.is_none() || has_lost_data {
             return state.data;
@@ -303,6 +310,11 @@ pub(super) fn holds_acknowledgements(state: &ClusterState) -> bool {
     let has_failed = primary.is_some_and(|primary| state.node(primary).has_failed());
     // With an in-sync set, every sibling that can take over has all that is confirmed.
     has_failed && rivals(state).next().is_some() && state.shard_set().is_none()
+}
+
+/// Whether a replica may have newer data than this primary: it looks for one after a restart, or is no member of its own set.
+pub(super) fn has_lost_data(state: &ClusterState, is_recovering: bool) -> bool {
+    is_recovering || state.own_set().is_some_and(|shard| shard.primary() != state.own_member())
 }
 
 /// The other replicas of this node's primary.

@@ -48,7 +48,7 @@ impl Case {
         let slots: SlotSet = [Slot::new(7)].into_iter().collect();
         slots.iter().for_each(|slot| state.set_owner(slot, Some(primary)));
         let mut machine = Machine::new(state, random, now(0));
-        ownership::become_replica_of(&mut machine, now(0), primary);
+        machine.apply(|scope| ownership::become_replica_of(scope, now(0), primary));
         Case { machine, primary, sibling }
     }
 
@@ -57,7 +57,7 @@ impl Case {
     }
 
     fn fail_primary(&mut self, at_ms: u64) {
-        peers::hear_failure(&mut self.machine, now(at_ms), self.sibling, self.primary);
+        self.machine.apply(|scope| peers::handle_fail(scope, now(at_ms), self.sibling, self.primary));
         step::settle(&mut self.machine, now(at_ms));
     }
 
@@ -75,23 +75,26 @@ fn an_offset_counts_once_replica_and_primary_have_synchronised() {
     for was_in_shard in [false, true] {
         let Case { mut machine, primary, .. } = Case::new(was_in_shard);
         machine.note_data(facts(at(BEFORE, 1000), false));
-        let standing = step::report(&machine).standing;
+        let standing = machine.others().report(&machine.state).standing;
         assert_eq!((standing.offset, standing.place), (0, at(BEFORE, 1000).filter(|_| was_in_shard)));
         assert_eq!(machine.data.may_be_elected(&machine.state).is_ok(), was_in_shard);
         machine.note_data(facts(at(PRESENT, 5), true));
         assert_eq!(
-            (step::report(&machine).standing.offset, machine.data.may_be_elected(&machine.state).is_ok()),
+            (
+                machine.others().report(&machine.state).standing.offset,
+                machine.data.may_be_elected(&machine.state).is_ok()
+            ),
             (5, true)
         );
         // The link is lost, and the primary has begun another history since.
         machine.note_data(facts(at(PRESENT, 6), false));
-        assert_eq!(step::report(&machine).standing.offset, 6);
+        assert_eq!(machine.others().report(&machine.state).standing.offset, 6);
         machine.data.note_history_of(
             &machine.state,
             primary,
             &Standing { place: at(HistoryMark(3), 1), ..Standing::default() },
         );
-        assert_eq!(step::report(&machine).standing.offset, 0);
+        assert_eq!(machine.others().report(&machine.state).standing.offset, 0);
     }
 }
 
@@ -115,7 +118,7 @@ fn who_was_never_in_step_leaves_it_to_a_sibling_that_was_for_one_election() {
         case.machine.note_data(facts(place, false));
         case.fail_primary(2_000);
         assert_eq!(case.asks_at_ms(2_000), None);
-        assert!(step::report(&case.machine).standing.stands_back);
+        assert!(case.machine.others().report(&case.machine.state).standing.stands_back);
     }
 }
 
@@ -154,10 +157,10 @@ fn a_primary_that_has_started_empty_and_was_replaced_is_elected_only_if_its_data
     for offset in [0, 14] {
         let mut case = Case::new(true);
         case.machine.state.settings.validity_factor = 0;
-        ownership::promote_for_test(&mut case.machine);
+        case.machine.apply(ownership::promote_for_test);
         case.machine.data.note_start(&case.machine.state, &SlotSet::new());
         case.machine.note_data(DataFacts { place: at(BEFORE, offset), upstream: None });
-        ownership::become_replica_of(&mut case.machine, now(0), case.primary);
+        case.machine.apply(|scope| ownership::become_replica_of(scope, now(0), case.primary));
         case.machine.note_data(facts(at(BEFORE, offset), false));
         case.fail_primary(2_000);
         assert_eq!(case.asks_at_ms(2_000).is_some(), offset > 0);
@@ -179,7 +182,7 @@ fn an_ordered_failover_without_votes_does_not_hold_up_the_next_election() {
     let mut case = Case::new(true);
     case.machine.state.settings.node_timeout_ms = 4_000;
     case.machine.note_data(facts(at(PRESENT, 20), true));
-    failover::begin_manual_failover(&mut case.machine, now(1_000), FailoverKind::Force);
+    case.machine.apply(|scope| failover::begin_manual_failover(scope, now(1_000), FailoverKind::Force));
     assert_eq!(case.asks_at_ms(1_000), Some(1_000));
     case.machine.saved();
     step::settle(&mut case.machine, now(6_000));
@@ -197,7 +200,7 @@ fn an_ordered_failover_without_votes_does_not_hold_up_the_next_election() {
 fn a_replica_whose_data_are_to_come_anew_takes_over_when_its_sibling_is_too_old() {
     let mut case = Case::new(true);
     case.machine.note_data(facts(None, false));
-    assert!(!step::report(&case.machine).standing.stands_back);
+    assert!(!case.machine.others().report(&case.machine.state).standing.stands_back);
     let too_old = Standing { offset: 10, place: at(PRESENT, 10), is_last_word: true, stands_back: true };
     case.sibling_says(too_old);
     case.fail_primary(2_000);
@@ -227,11 +230,14 @@ fn nothing_is_acknowledged_behind_the_last_word() {
     case.machine.note_data(facts(at(PRESENT, 20), true));
     assert!(!data::holds_acknowledgements(&case.machine.state));
     case.fail_primary(2_000);
-    assert!(data::holds_acknowledgements(&case.machine.state) && step::report(&case.machine).standing.is_last_word);
+    assert!(
+        data::holds_acknowledgements(&case.machine.state)
+            && case.machine.others().report(&case.machine.state).standing.is_last_word
+    );
     case.machine.note_data(facts(at(PRESENT, 40), true));
-    assert_eq!(step::report(&case.machine).standing.offset, 20);
+    assert_eq!(case.machine.others().report(&case.machine.state).standing.offset, 20);
     // Without siblings nobody else can take over.
-    peers::remove_node(&mut case.machine.peers_scope(), case.sibling);
+    case.machine.apply(|scope| peers::remove_node(scope, case.sibling));
     assert!(!data::holds_acknowledgements(&case.machine.state));
 }
 
@@ -240,14 +246,14 @@ fn an_ordered_failover_waits_for_the_history_of_the_primary() {
     let mut case = Case::new(true);
     let paused = Standing { offset: 50, place: at(PRESENT, 50), ..Standing::default() };
     case.machine.note_data(facts(at(BEFORE, 1000), false));
-    failover::begin_manual_failover(&mut case.machine, now(0), FailoverKind::Ordered);
-    failover::note_paused_place(&mut case.machine, now(0), LinkId(0), case.primary, &paused);
+    case.machine.apply(|scope| failover::begin_manual_failover(scope, now(0), FailoverKind::Ordered));
+    case.machine.apply(|scope| failover::note_paused_place(scope, now(0), LinkId(0), case.primary, &paused));
     step::settle(&mut case.machine, now(10));
     assert!(!case.machine.failover.may_start_manual());
     // Synchronised: the primary is asked to stand still only now.
     case.machine.note_data(facts(at(PRESENT, 49), true));
     step::settle(&mut case.machine, now(20));
-    failover::note_paused_place(&mut case.machine, now(20), LinkId(0), case.primary, &paused);
+    case.machine.apply(|scope| failover::note_paused_place(scope, now(20), LinkId(0), case.primary, &paused));
     step::settle(&mut case.machine, now(30));
     assert!(!case.machine.failover.may_start_manual());
     assert!(case.machine.note_data(facts(at(PRESENT, 50), true)));
@@ -261,13 +267,15 @@ fn a_later_word_of_the_paused_primary_counts() {
     let mut case = Case::new(true);
     let paused = |place: u64, history| Standing { offset: place, place: at(history, place), ..Standing::default() };
     case.machine.note_data(facts(at(BEFORE, 50), true));
-    failover::begin_manual_failover(&mut case.machine, now(0), FailoverKind::Ordered);
+    case.machine.apply(|scope| failover::begin_manual_failover(scope, now(0), FailoverKind::Ordered));
     step::settle(&mut case.machine, now(10));
-    failover::note_paused_place(&mut case.machine, now(20), LinkId(0), case.primary, &paused(60, BEFORE));
+    case.machine
+        .apply(|scope| failover::note_paused_place(scope, now(20), LinkId(0), case.primary, &paused(60, BEFORE)));
     case.machine.note_data(facts(at(PRESENT, 10), true));
     step::settle(&mut case.machine, now(20));
     assert!(!case.machine.failover.may_start_manual());
-    failover::note_paused_place(&mut case.machine, now(20), LinkId(0), case.primary, &paused(10, PRESENT));
+    case.machine
+        .apply(|scope| failover::note_paused_place(scope, now(20), LinkId(0), case.primary, &paused(10, PRESENT)));
     step::settle(&mut case.machine, now(30));
     assert!(case.machine.failover.may_start_manual());
 }

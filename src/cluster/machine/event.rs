@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 
-use super::in_sync::ReplicaFacts;
+use super::drafts::Draft;
+use super::in_sync::{ReplicaFacts, SyncState};
 use super::ownership::Grant;
-use super::storing::Draft;
+use super::peers::Peers;
 use super::{
-    BusBytes, DataFacts, Ends, LinkId, Machine, Now, data, failover, in_sync, orders, ownership, peers, step, storing,
+    BusBytes, DataFacts, Ends, LinkId, Machine, Now, data, drafts, failover, in_sync, orders, ownership, packets,
+    peers, step,
 };
 use crate::base::hex::HexId;
 use crate::base::leadership::Files;
@@ -117,48 +119,62 @@ impl Machine {
         match event {
             Event::Idle => {}
             Event::Tick => step::tick(self, now),
-            Event::Woken => peers::notice_standstill(self, now),
-            Event::Packet { link, message } => peers::received(self, now, link, message),
+            Event::Woken => self.apply(|scope| peers::notice_standstill(scope, now)),
+            Event::Packet { link, message } => packets::handle_packet(self, now, link, message),
             Event::BytesReceived(bytes) => self.peers.count_received(bytes),
-            Event::LinkUp { link, ends } => peers::link_up(self, now, link, ends),
-            Event::LinkDown(link) => peers::link_down(&mut self.peers_scope(), now, link),
-            Event::LinkOverran(link) => peers::link_overran(&mut self.peers_scope(), link),
-            Event::LinkDamaged { link, is_lost } => peers::link_damaged(&mut self.peers_scope(), link, is_lost),
-            Event::Published { channel, message, is_sharded } => peers::publish(self, channel, message, is_sharded),
-            Event::Started(files) => failover::begin_recovery(self, now, files),
-            Event::Leaving(is_leaving) => failover::set_leaving(self, is_leaving),
-            Event::HeirChosen(replica) => failover::ask_to_take_over(self, replica),
-            Event::WritesHeld => failover::writes_are_held(self, now),
+            Event::LinkUp { link, ends } => self.apply(|scope| peers::link_up(scope, now, link, ends)),
+            Event::LinkDown(link) => self.apply(|scope| peers::link_down(scope, now, link)),
+            Event::LinkOverran(link) => self.apply(|scope| peers::link_overran(scope, link)),
+            Event::LinkDamaged { link, is_lost } => self.apply(|scope| peers::link_damaged(scope, link, is_lost)),
+            Event::Published { channel, message, is_sharded } => {
+                self.apply(|scope| peers::publish(scope, channel, message, is_sharded))
+            }
+            Event::Started(files) => step::start(self, now, files),
+            Event::Leaving(is_leaving) => self.apply(|scope| failover::set_leaving(scope, is_leaving)),
+            Event::HeirChosen(replica) => self.apply(|scope| failover::ask_to_take_over(scope, replica)),
+            Event::WritesHeld => self.apply(|scope| failover::writes_are_held(scope, now)),
             Event::FilesSynced => self.failover.files_are_synced(),
-            Event::SlotChanges(changes) => ownership::apply_slot_changes(self, now, changes),
-            Event::Grants(grants) => ownership::note_grants(self, grants),
-            Event::PendingClaims(sources) => storing::note_pending_claims(self, sources),
+            Event::SlotChanges(changes) => self.apply(|scope| ownership::apply_slot_changes(scope, now, changes)),
+            Event::Grants(grants) => {
+                if grants.is_empty() {
+                    self.in_sync.forget_revoked_grants();
+                }
+                self.apply(|scope| ownership::note_grants(scope, grants));
+            }
+            Event::PendingClaims(sources) => {
+                for (link, id) in self.storing.note_pending_claims(sources) {
+                    if let Some(sender) = self.state.find(&id).filter(|_| self.peers.link(link).is_some()) {
+                        self.apply::<Peers, _>(|scope| scope.answer_ping(link, sender));
+                    }
+                }
+            }
             Event::Importing(is_importing) => self.in_sync.note_importing(is_importing),
             Event::GrantRequested(job) => self.in_sync.note_grant_request(&self.state, job),
             Event::MoveGranted { job, source, slots } => self.in_sync.propose_move(job, source, slots),
             Event::Replicas { end, data_end, links } => {
                 self.in_sync.note_data_end(data_end);
-                let may_lead = in_sync::may_have_followers(self);
+                let may_lead = in_sync::may_have_followers(self.read());
                 self.in_sync.note_replicas(&self.state, may_lead, now, end, links);
             }
             Event::Serving => self.in_sync.note_serving(&self.state),
-            Event::LosingData => in_sync::renew_copy(self),
-            Event::ReplacingData => in_sync::pledge_to_leave_set(self),
+            Event::LosingData => self.apply(in_sync::renew_copy::<SyncState>),
+            Event::ReplacingData => self.apply(in_sync::pledge_to_leave_set),
             Event::DataDiverged => {
                 self.data.note_divergence();
-                in_sync::renew_copy(self);
+                self.apply(in_sync::renew_copy::<SyncState>);
             }
             Event::Replicaof { is_promoted } => self.group.note_replicaof(is_promoted),
-            Event::DraftStored(draft) => storing::draft_stored(self, now, draft),
-            Event::DraftFailed => storing::draft_failed(self),
+            Event::DraftStored(draft) => drafts::draft_stored(self, now, draft),
+            Event::DraftFailed => drafts::draft_failed(self),
         }
     }
 
     /// Says what the data are like. Returns true if a manual failover has waited for them, so that a step must follow at once.
     pub fn note_data(&mut self, facts: DataFacts) -> bool {
         self.outbox.has_news |= self.data.note_facts(&self.state, facts);
-        step::store_data(self);
-        failover::is_paused_place_reached(self)
+        let has_lost_data = self.failover.has_lost_data(&self.state);
+        self.data.store(&mut self.state, &mut self.outbox, has_lost_data);
+        failover::is_paused_place_reached(self.read())
     }
 
     /// Stores changes of the group's users, and returns those that are not outdated.
@@ -184,13 +200,13 @@ impl Machine {
             Fact::LacksData(is_lacking) => self.data.note_lack_of_data(is_lacking),
             Fact::DiskFails(is_failing) => self.data.note_disk(is_failing),
             Fact::Stop { data_end } => {
-                in_sync::note_stop(self, data_end);
+                self.apply(|scope| in_sync::note_stop(scope, data_end));
                 let is_outlived = data::is_outlived(&self.state);
                 self.outbox.is_unsaved |=
                     std::mem::replace(&mut self.state.data.is_outlived, is_outlived) != is_outlived;
             }
-            Fact::DraftOvertaken(draft) => storing::draft_overtaken(self, draft),
-            Fact::FileAhead => storing::pledge(self),
+            Fact::DraftOvertaken(draft) => drafts::release_pledges(self, draft.last_pledge),
+            Fact::FileAhead => self.storing.pledge(&mut self.outbox),
             Fact::StatsReset => self.peers.reset_stats(),
         }
     }

@@ -27,6 +27,10 @@ pub(super) fn violation(machine: &Machine, before: Floor) -> Option<&'static str
     let members = state.own_set().map_or(&[][..], |shard| &shard.members[1..]);
     let is_leading = machine.data.files().is_some() && myself.is_primary() && !failover.has_lost_data(state);
     let rules = [
+        (
+            machine.outbox.effects.is_empty() && machine.outbox.packets.is_empty(),
+            "all that follows from a rule is done",
+        ),
         (myself.is_primary() != myself.is_replica(), "this node is either a primary or a replica"),
         (myself.is_primary() || myself.slots_count() == 0, "a replica has no slots"),
         (myself.primary != Some(NodeIndex::MYSELF), "this node does not follow itself"),

@@ -10,56 +10,61 @@
 //!
 //! | Part | Owns |
 //! |---|---|
-//! | `peers` | Links, meetings, gossip, bans, failure detection |
-//! | `failover` | Elections, manual failover, handover, recovery |
-//! | `ownership` | Claims, grants and open slots. It gives slots their owners, and members their roles |
-//! | `consensus` | The rounds in which the voters choose the shard map |
-//! | `in_sync` | Followers, leases, and moves between in-sync sets |
 //! | `data` | What this node has of its shard's data |
+//! | `storing` | What waits for nodes.conf |
 //! | `group` | The listed members of a failover group, and its founding |
-//! | `storing` | What waits for nodes.conf, and what is undone if that cannot be written |
+//! | `peers` | Links, meetings, gossip, bans, failure detection |
+//! | `in_sync` | Followers, leases, and moves between in-sync sets |
+//! | `ownership` | Claims, grants and open slots. It gives slots their owners, and members their roles |
+//! | `failover` | Elections, manual failover, handover, recovery |
+//! | `consensus` | The rounds in which the voters choose the shard map |
 //!
-//! Each part has one state type, whose fields no other part sees. A rule should take that state, the [`ClusterState`] to read,
-//! and values for what it must know of other parts, and return what follows. `data`, `election`, `votes`, `recovery`,
-//! `followers` and `reserves` are like that. A rule that changes the shared state takes the `scope` of its part. The rest take
-//! the [`Machine`], mostly to send packets or to store pledges, and `tests/structure` keeps their number from growing.
-//! The outside has `step`, orders, and the `views`. Tests check the `invariants` after each step.
+//! Each part has one state type, whose fields no other part sees, and imports only the parts above it. No part knows the
+//! [`Machine`]. A rule gets the `scope` of its part: its own state, the shared [`ClusterState`], and a read-only view of the
+//! other parts. It leaves its packets (`bus`) and its effects on other parts in the `outbox`, and `dispatch` carries them out.
+//!
+//! `event`, `packets`, `orders`, `step`, `maps` and `drafts` say which rules run in which order. The outside has `step`, the
+//! orders, and the `views`. Tests check the `invariants` after each step.
 //!
 //! Some changes must be on the disk before any other node hears of them: a vote, an epoch that this node gives itself,
-//! and slots that it claims. The machine goes on while they are stored (`storing`). Only at the start, and in a
+//! and slots that it claims. The machine goes on while they are stored (`drafts`). Only at the start, and in a
 //! transaction, such a change is stored within its step, and `keep_copy` must be called before it. If the file cannot be
 //! written, the copy is restored and the actions of the step are dropped.
 //!
 //! Times are monotonic milliseconds, so that no node seems to fail when the system clock jumps. Unix time is only shown
 //! and gossiped.
 
+mod bus;
 mod consensus;
 mod data;
+mod dispatch;
+mod drafts;
 mod event;
 mod failover;
 mod group;
 mod in_sync;
 mod invariants;
+mod maps;
 mod orders;
 mod outbox;
 mod ownership;
+mod packets;
 mod peers;
 mod scope;
 mod step;
 mod storing;
 mod views;
 
-pub use consensus::SyncObstacle;
 pub use data::{DataFacts, UpstreamFacts};
+pub use drafts::{Draft, Rehearsal};
 pub use event::{Event, Fact};
-pub use failover::{FailoverKind, FailoverRefusal, Heir};
+pub use failover::{FailoverKind, Heir};
 pub use group::GroupFailoverRefusal;
-pub use in_sync::{LeaveRefusal, ReplicaFacts, SyncProgress, SyncStatus};
+pub use in_sync::{LeaveRefusal, ReplicaFacts, SyncObstacle, SyncProgress, SyncStatus};
 pub use orders::{ForgetRefusal, ReplicateRefusal};
 pub use ownership::{ClaimRefusal, Grant, SetSlot, SetSlotRefusal};
 pub use peers::{BusFaults, Link, MeetRefusal, PacketFilter, standstill_ms};
 pub use step::Ready;
-pub use storing::{Draft, Rehearsal};
 pub use views::{DataView, FailoverView, GroupView, InSyncView, OwnershipView, PeersView, StoringView};
 
 #[cfg(test)]
@@ -153,6 +158,21 @@ pub enum Action {
     },
 }
 
+/// Why CLUSTER FAILOVER is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailoverRefusal {
+    Primary,
+    PrimaryUnknown,
+    PrimaryDown,
+    /// The order could lose acknowledged writes of an in-sync set, and does not accept that.
+    NotInSync,
+    NeedsVoters,
+    /// The node is a witness of a failover group, or its group has not formed.
+    NoDataMember,
+    /// The node loads its primary's data, and has only a part of them.
+    Loading,
+}
+
 /// The bytes of packets: of all, and of those among them that belong to Pub/Sub and to modules.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BusBytes {
@@ -201,6 +221,8 @@ pub struct Machine {
     data: OwnData,
     group: GroupState,
     storing: Storing,
+    /// The state before this step's first change that must be on the disk before other nodes hear of it.
+    copy: Option<Box<drafts::Copy>>,
 }
 
 impl Machine {
@@ -229,6 +251,7 @@ impl Machine {
             data: OwnData::default(),
             group: GroupState::default(),
             storing: Storing::default(),
+            copy: None,
         }
     }
 

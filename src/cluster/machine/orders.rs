@@ -1,15 +1,28 @@
-//! Orders of an operator that concern several parts. An order for one part stands in that part.
+//! What operators and the drivers of migrations order. Each order checks its conditions, and calls the parts that it concerns.
 //! Changed settings and core ports are taken over here too.
+//!
+//! An order that can give this node a new epoch has its step stored first (`drafts::keep_copy`).
+
+use bytes::Bytes;
 
 use super::consensus::Consensus;
+use super::failover::FailoverKind;
+use super::group::GroupFailoverRefusal;
 use super::in_sync::{LeaveRefusal, SyncState};
-use super::{Action, Machine, Now, failover, in_sync, ownership, peers};
+use super::ownership::{ClaimRefusal, Ownership, SetSlot, SetSlotRefusal};
+use super::peers::{BusFaults, MeetRefusal, Peers};
+use super::{
+    Action, Ends, FailoverRefusal, LinkId, Machine, Now, drafts, failover, group, in_sync, maps, ownership, peers,
+};
 use crate::base::hex::HexId;
-use crate::base::slot::SlotSet;
+use crate::base::leadership::Condition;
+use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::core_ports::CorePorts;
-use crate::cluster::node::NodeIndex;
+use crate::cluster::node::{Epoch, NodeIndex};
+use crate::cluster::queries::find_member;
 use crate::cluster::settings::ClusterSettings;
-use crate::cluster::state::Reset;
+use crate::cluster::state::{EpochRefusal, Reset, SlotOrder};
+use crate::cluster::sync::map::Shard;
 
 /// Why CLUSTER FORGET is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +48,16 @@ pub enum ReplicateRefusal {
 }
 
 impl Machine {
+    // ---- members -----------------------------------------------------------------------------------------------------
+
+    /// CLUSTER MEET: asks the node at this address to be a member, or to take this node in.
+    ///
+    /// # Errors
+    /// The address is invalid, or there is no room for another node.
+    pub fn meet(&mut self, now: Now, ip: &str, port: i64, bus_port: i64) -> Result<(), MeetRefusal> {
+        self.apply(|scope| peers::meet(scope, now, ip, port, bus_port))
+    }
+
     /// CLUSTER FORGET: for `cluster-blacklist-ttl` nobody brings it back.
     ///
     /// # Errors
@@ -49,14 +72,14 @@ impl Machine {
         if self.state.myself().primary == Some(index) {
             return Err(ForgetRefusal::MyPrimary);
         }
-        if self.ownership.awaits_claim_of(&self.state, index) {
+        if self.ownership.awaited_claimants(&self.state).contains(id) {
             return Err(ForgetRefusal::GrantedTarget);
         }
         if self.state.map().led_by(id).is_some_and(|shard| !shard.slots.is_empty()) {
             return Err(ForgetRefusal::LeadsSet);
         }
         self.peers.ban(&self.state, now, *id);
-        peers::remove_node(&mut self.peers_scope(), index);
+        self.apply(|scope| peers::remove_node(scope, index));
         Ok(())
     }
 
@@ -65,7 +88,7 @@ impl Machine {
     /// # Errors
     /// When it is no primary, or this node is one that is used.
     pub fn replicate(&mut self, now: Now, id: &HexId, has_keys: bool) -> Result<(), ReplicateRefusal> {
-        let index = peers::find_member(&self.state, id).ok_or(ReplicateRefusal::Unknown)?;
+        let index = find_member(&self.state, id).ok_or(ReplicateRefusal::Unknown)?;
         if index == NodeIndex::MYSELF {
             return Err(ReplicateRefusal::Myself);
         }
@@ -79,7 +102,7 @@ impl Machine {
         if self.state.node(index).shard != myself.shard {
             self.in_sync.may_leave_shard(&self.state).map_err(ReplicateRefusal::Needed)?;
         }
-        ownership::become_replica_of(self, now, index);
+        self.apply(|scope| ownership::become_replica_of(scope, now, index));
         Ok(())
     }
 
@@ -88,18 +111,17 @@ impl Machine {
         let was_replica = self.state.myself().is_replica();
         ownership::leave_shard_for_reset(&mut self.state, reset);
         for index in self.state.indexes().skip(1).rev() {
-            peers::remove_node(&mut self.peers_scope(), index);
+            self.apply(|scope| peers::remove_node(scope, index));
         }
-        peers::close_all_links(&mut self.peers_scope());
-        failover::end_manual_failover(self);
-        self.failover.forget_election();
+        self.apply(peers::close_all_links);
+        self.apply(failover::end_attempts);
         self.peers.lift_bans();
         self.ownership.reset_ownership(&mut self.state, reset);
         self.in_sync = SyncState::default();
         self.consensus = Consensus::default();
         self.failover.forget_win();
         self.storing.abandon();
-        in_sync::renew_copy(self);
+        self.apply(in_sync::renew_copy::<SyncState>);
         if was_replica {
             self.outbox.actions.push(Action::DropKeys(Box::new(SlotSet::full())));
         }
@@ -112,6 +134,219 @@ impl Machine {
         self.reset(now, reset);
         self.state.former_view = view;
     }
+
+    /// CLUSTER REPLICATE NO ONE: a replica deletes its keys, and becomes a primary without slots in a new shard. A
+    /// primary stays as it is.
+    pub fn stop_replicating(&mut self) {
+        if self.state.myself().is_replica() {
+            self.apply(ownership::leave_primary);
+        }
+    }
+
+    // ---- slots and epochs --------------------------------------------------------------------------------------------
+
+    /// CLUSTER ADDSLOTS and DELSLOTS: carries out what `ClusterState::pick` let pass.
+    pub fn order_slots(&mut self, order: SlotOrder, picked: &SlotSet) {
+        self.apply(|scope| ownership::order_slots(scope, order, picked));
+    }
+
+    /// CLUSTER FLUSHSLOTS.
+    pub fn release_own_slots(&mut self) {
+        self.apply(ownership::flush_slots);
+    }
+
+    /// CLUSTER SETSLOT. `has_keys`: whether this node has keys of the slot.
+    ///
+    /// # Errors
+    /// The form does not fit the slot's owner.
+    pub fn set_slot(&mut self, now: Now, slot: Slot, form: SetSlot, has_keys: bool) -> Result<(), SetSlotRefusal> {
+        if form == SetSlot::Node(self.state.myself().id) && self.state.importing_from.contains_key(&slot) {
+            drafts::keep_copy(self);
+        }
+        self.apply(|scope| ownership::set_slot(scope, now, slot, form, has_keys))
+    }
+
+    /// CLUSTER BUMPEPOCH. Returns true if this node has a new epoch. Slots that were assigned before stay.
+    pub fn order_epoch(&mut self, now: Now) -> bool {
+        drafts::keep_copy(self);
+        self.apply(|scope| ownership::order_epoch(scope, now))
+    }
+
+    /// CLUSTER SET-CONFIG-EPOCH.
+    ///
+    /// # Errors
+    /// This node is not new.
+    pub fn set_config_epoch(&mut self, epoch: Epoch) -> Result<(), EpochRefusal> {
+        self.state.set_config_epoch(epoch)?;
+        self.outbox.changed();
+        Ok(())
+    }
+
+    // ---- migrations --------------------------------------------------------------------------------------------------
+
+    /// Takes these slots from their source with a new epoch, and tells all nodes.
+    ///
+    /// # Errors
+    /// This node may not take them.
+    pub fn claim_slots(&mut self, now: Now, slots: &SlotSet, source: &HexId) -> Result<(), ClaimRefusal> {
+        ownership::may_claim(self.read(), now, slots, source)?;
+        drafts::keep_copy(self);
+        self.apply(|scope| ownership::claim_slots(scope, slots));
+        Ok(())
+    }
+
+    /// Takes an epoch beyond any with which a failed node can have claimed slots of this primary.
+    pub fn reclaim_slots(&mut self) {
+        if self.state.myself().is_primary() {
+            drafts::keep_copy(self);
+            self.apply(ownership::reclaim_slots::<Ownership>);
+        }
+    }
+
+    /// Whether this node can grant slots to `target` under the map. `Ok(false)`: the target must first learn the map.
+    ///
+    /// # Errors
+    /// Why it cannot, for the job's message.
+    pub fn may_grant(&self, now: Now, target: &HexId) -> Result<bool, &'static str> {
+        in_sync::may_grant(self.read(), now, target)
+    }
+
+    /// Returns the jobs whose outcome is known now, each with whether its slots are this node's.
+    pub fn take_move_outcomes(&mut self) -> Vec<(HexId, bool)> {
+        self.apply(in_sync::take_move_outcomes)
+    }
+
+    /// Takes back the grant of a job. Returns true once its target can no longer take the slots.
+    pub fn revoke_grant(&mut self, job: HexId) -> bool {
+        self.apply(|scope| in_sync::revoke_grant(scope, job))
+    }
+
+    /// Returns when the last ping that a node has answered was sent, in monotonic milliseconds. Also returns whether the
+    /// node has failed or is no member, and the others know of no claim of it. That is false while this node may have been
+    /// replaced itself.
+    pub fn last_answer(&mut self, now: Now, id: &HexId) -> (u64, bool) {
+        let may_judge = !self.state.may_be_replaced(now.ms);
+        let Some(node) = self.state.find(id).map(|index| self.state.node(index)) else { return (0, may_judge) };
+        let is_gone = may_judge && (node.has_failed() || node.is_replica());
+        let (answered_ms, failed_ms) = (node.contact.answered_ms, node.contact.failed_ms);
+        (answered_ms, is_gone && self.apply::<Peers, _>(|scope| scope.have_others_answered(now, failed_ms)))
+    }
+
+    /// Pings a node, unless it has been pinged since `since_ms`.
+    pub fn ask(&mut self, now: Now, id: &HexId, since_ms: u64) {
+        if let Some(index) = self.state.find(id) {
+            self.apply::<Peers, _>(|scope| scope.ask_since(now, index, since_ms));
+        }
+    }
+
+    // ---- failovers ---------------------------------------------------------------------------------------------------
+
+    /// CLUSTER FAILOVER.
+    ///
+    /// # Errors
+    /// This node cannot take over.
+    pub fn fail_over(&mut self, now: Now, kind: FailoverKind) -> Result<(), FailoverRefusal> {
+        if kind == FailoverKind::Takeover {
+            drafts::keep_copy(self);
+        }
+        self.apply(|scope| failover::fail_over(scope, now, kind))
+    }
+
+    /// CLUSTER FAILOVER FORCE or TAKEOVER with ACCEPT-DATA-LOSS: this node leads its shard with the data that it has.
+    ///
+    /// # Errors
+    /// This node leads already, or cannot take over.
+    pub fn fail_over_with_loss(&mut self, now: Now, kind: FailoverKind) -> Result<(), FailoverRefusal> {
+        if kind == FailoverKind::Takeover && self.state.is_in_group() {
+            return take_over_group(self, now);
+        }
+        let is_replica = self.state.myself().is_replica();
+        if !self.state.map().is_on()
+            || kind == FailoverKind::Force && is_replica && self.state.has_all_writes() != Some(false)
+        {
+            return self.fail_over(now, kind);
+        }
+        if !is_replica && self.state.is_in_sync() != Some(false) {
+            return Err(FailoverRefusal::Primary);
+        }
+        if self.data.condition(&self.state) == Condition::Loading {
+            return Err(FailoverRefusal::Loading);
+        }
+        let shard = in_sync::shard_of_own(&self.state, 0).ok_or(FailoverRefusal::PrimaryUnknown)?;
+        tracing::warn!("Taking over with this node's data, whatever acknowledged writes they lack (user request).");
+        match kind {
+            FailoverKind::Force => self.consensus.begin_override(now.ms + self.state.settings.manual_failover_ms),
+            _ => maps::force_map(self, now, |map| map.put(Shard { version: map.version, ..shard })),
+        }
+        Ok(())
+    }
+
+    /// Has a replica of this node's group take over: the one at this host and port, or else the one with the most data.
+    ///
+    /// # Errors
+    /// No replica could win the election now.
+    pub fn order_failover(&mut self, now: Now, target: Option<(&str, i64)>) -> Result<(), GroupFailoverRefusal> {
+        let replica = group::choose_replica(self.read(), target)?;
+        self.apply(|scope| failover::order_replica(scope, now, replica)).map_err(|_| GroupFailoverRefusal::NoReplica)
+    }
+
+    /// Notes whether each write is on the disk before it is acknowledged. CONFIG SET orders this before the setting changes.
+    pub fn set_fsync_policy(&mut self, fsyncs_always: bool) {
+        if in_sync::must_store_fsync_policy(self.read(), fsyncs_always) {
+            drafts::keep_copy(self);
+        }
+        if self.data.files().is_some() {
+            self.state.sync.delays_fsync = !fsyncs_always;
+        }
+    }
+
+    // ---- links -------------------------------------------------------------------------------------------------------
+
+    /// Another node has opened a connection.
+    pub fn accepted(&mut self, now: Now, ends: Ends) -> LinkId {
+        self.peers.accept_link(now, ends)
+    }
+
+    /// Returns a PONG for every node, with its link. A node that cannot read the bus for a while sends these, so that the
+    /// others do not take it for failed.
+    pub fn signs_of_life(&mut self, now: Now) -> Vec<(LinkId, Bytes)> {
+        let earlier = self.outbox.actions.len();
+        self.apply(|scope| peers::show_life(scope, now));
+        let packet = |action| if let Action::Send { link, packet } = action { Some((link, packet)) } else { None };
+        self.outbox.actions.drain(earlier..).filter_map(packet).collect()
+    }
+
+    /// How many nodes have said lately that this one does not answer.
+    pub fn reports_count(&mut self, now: Now, index: NodeIndex) -> usize {
+        peers::reports_count(&mut self.state, now, index)
+    }
+
+    /// The faults of the bus that DEBUG switches on.
+    pub fn faults_mut(&mut self) -> &mut BusFaults {
+        self.peers.faults_mut()
+    }
+
+    /// Closes this node's link to another node, that node's link to this one, or both. Returns false for an unknown id.
+    pub fn kill_links(&mut self, id: &HexId, to: bool, from: bool) -> bool {
+        self.apply(|scope| peers::kill_links(scope, id, to, from))
+    }
+}
+
+/// FAILOVER TAKEOVER ACCEPT-DATA-LOSS in a group: this node leads with its data, and only the members that answer vote.
+fn take_over_group(machine: &mut Machine, now: Now) -> Result<(), FailoverRefusal> {
+    let (voters, shard) = group::plan_takeover(machine.read())?;
+    tracing::warn!("Taking over the master (user request), with the members that answer as the only voters.");
+    drafts::keep_copy(machine);
+    machine.apply(failover::end_manual_failover);
+    machine.apply(ownership::lead_group);
+    machine.apply(failover::end_recovery);
+    maps::force_map(machine, now, |map| {
+        map.group = voters;
+        if map.is_on() {
+            map.shards = vec![Shard { version: map.version, ..shard }];
+        }
+    });
+    Ok(())
 }
 
 /// Takes over changed settings.
@@ -121,7 +356,12 @@ pub(super) fn follow_settings(machine: &mut Machine, settings: &ClusterSettings)
     if machine.state.follow(settings) {
         machine.outbox.changed();
     }
-    in_sync::note_fsync_policy(machine);
+    note_fsync_policy(machine);
+}
+
+/// Stores whether this node acknowledges writes that are not on its disk yet.
+pub(super) fn note_fsync_policy(machine: &mut Machine) {
+    machine.set_fsync_policy(machine.state.settings.fsyncs_always);
 }
 
 /// Takes note of where this node's cores are reached, and which slots they have.

@@ -1,10 +1,13 @@
 //! A step: an event or an order, then what follows from it, then what the caller must do.
 
-use super::data::{Circumstances, Report};
 use super::event::Event;
 use super::invariants::{self, Floor};
-use super::{Action, Machine, Now, consensus, failover, group, in_sync, ownership, peers, storing};
+use super::peers::Peers;
+use super::{Action, Machine, Now, consensus, drafts, failover, group, in_sync, maps, orders, ownership, peers};
 use crate::base::assertions::test_assert;
+use crate::base::hex::HexId;
+use crate::base::leadership::Files;
+use crate::cluster::node::NodeIndex;
 use crate::cluster::state::Health;
 
 /// What the caller must do after a step.
@@ -45,22 +48,24 @@ impl Machine {
 
 /// Draws the conclusions of a step. It follows every event, before the actions are taken.
 pub(super) fn settle(machine: &mut Machine, now: Now) {
-    group::note_starting_role(machine);
-    storing::ping_stored_members(machine, now);
-    failover::tend_manual_failover(machine, now);
-    failover::tend_election(machine, now);
-    in_sync::tend_sync(machine, now);
-    group::follow_primary_of_group(machine, now);
-    storing::step_down_without_disk(machine, now);
-    ownership::drop_lost_slots(&mut machine.ownership_scope());
-    ownership::follow_primary(&mut machine.ownership_scope());
-    consensus::report_new_map(machine);
+    machine.apply(group::note_starting_role);
+    while let Some(id) = machine.storing.next_stored_member() {
+        machine.state.find(&id).into_iter().for_each(|index| machine.apply::<Peers, _>(|scope| scope.ping(now, index)));
+    }
+    machine.apply(|scope| failover::tend_manual_failover(scope, now));
+    machine.apply(|scope| failover::tend_election(scope, now));
+    maps::tend(machine, now);
+    machine.apply(|scope| group::follow_primary_of_group(scope, now));
+    drafts::step_down_without_disk(machine, now);
+    machine.apply(ownership::drop_lost_slots);
+    machine.apply(ownership::follow_primary);
+    machine.apply(consensus::report_new_map);
     let is_handing_over = machine.state.is_in_group() && machine.failover.is_about_to_leave(&machine.state);
     if std::mem::replace(&mut machine.state.outlook.is_handing_over, is_handing_over) != is_handing_over {
         (machine.outbox.has_news, machine.outbox.is_unpublished) = (true, true);
     }
     if machine.outbox.is_unpublished {
-        ownership::report_open_slots(&mut machine.ownership_scope());
+        machine.apply(ownership::report_open_slots);
     }
     if std::mem::take(&mut machine.outbox.is_unjudged) && machine.state.evaluate(now.ms) {
         machine.outbox.is_unpublished = true;
@@ -68,49 +73,61 @@ pub(super) fn settle(machine: &mut Machine, now: Now) {
         machine.outbox.has_news |= machine.state.is_in_group();
     }
     if std::mem::take(&mut machine.outbox.has_news) {
-        peers::broadcast_pong(machine, |_, _| true);
+        machine.apply::<Peers, _>(|scope| scope.broadcast_pong(&|_| true));
     }
 }
 
-/// What this node says of its data.
-pub(super) fn report(machine: &Machine) -> Report {
-    let Machine { state, data, failover, peers, .. } = machine;
-    let (is_leaving, has_lost_data) = (failover.is_leaving(), failover.has_lost_data(state));
-    data.report(
-        state,
-        Circumstances { is_leaving, has_lost_data, has_seen_all_primaries: peers.has_seen_all_primaries() },
-    )
-}
-
-/// Keeps in nodes.conf what the next start must know of the data.
-pub(super) fn store_data(machine: &mut Machine) {
-    let stored = machine.data.to_store(&machine.state, machine.failover.has_lost_data(&machine.state));
-    machine.outbox.is_unsaved |= std::mem::replace(&mut machine.state.data, stored) != stored;
+/// This node has started from `files`, and its keys are known. If it is a primary and the files may lack writes, it first
+/// finds out whether a replica has them.
+pub(super) fn start(machine: &mut Machine, now: Now, files: Files) {
+    machine.data.note_files(files);
+    let judgement = in_sync::judge_copy(machine.read(), files);
+    if judgement.must_save {
+        drafts::keep_copy(machine);
+    }
+    orders::note_fsync_policy(machine);
+    machine.apply(|scope| in_sync::note_start(scope, now, judgement.is_whole));
+    if files != Files::Complete && machine.state.own_set().is_none() {
+        machine.apply(|scope| failover::look_for_newer_data(scope, now, files));
+    }
 }
 
 /// What is due ten times a second.
 pub(super) fn tick(machine: &mut Machine, now: Now) {
     machine.state.outlook.note_return(now.ms);
-    peers::notice_standstill(machine, now);
+    machine.apply(|scope| peers::notice_standstill(scope, now));
     machine.peers.note_tick(now);
-    ownership::resolve_doubts(machine, now);
+    machine.apply(|scope| ownership::resolve_doubts(scope, now));
     machine.ownership.forget_taken(&machine.state, now);
-    peers::tick_meetings(&mut machine.peers_scope(), now);
-    group::tick_group_meetings(machine, now);
-    ownership::find_partners(machine, now);
-    ownership::reapply_map(machine, now);
-    peers::tick_links(machine, now);
-    peers::tick_grace(machine, now);
-    failover::ask_to_hand_over(machine);
-    failover::tick_recovery(machine, now);
-    failover::tick_handover(machine, now);
-    failover::tick_failing_disk(machine, now);
-    failover::tick_step_down(machine, now);
-    peers::tick_presence(machine, now);
-    ownership::leave_sub_replica(machine, now);
-    ownership::leave_shared_shard(machine, now);
-    ownership::consider_migration(machine, now);
-    ownership::settle_uncertain(machine, now);
-    ownership::take_abandoned(machine, now);
+    machine.apply(|scope| peers::tick_meetings(scope, now));
+    if machine.state.is_in_group() {
+        let listed = machine.group.due_addresses(&machine.state, now);
+        machine.apply(|scope| peers::tick_group_meetings(scope, now, listed));
+    }
+    machine.apply(|scope| ownership::find_partners(scope, now));
+    machine.apply(|scope| ownership::reapply_map(scope, now));
+    machine.apply(|scope| peers::tick_links(scope, now));
+    machine.apply(|scope| peers::tick_grace(scope, now));
+    machine.apply(failover::ask_to_hand_over);
+    let may_run = replicas_that_may_run(machine, now);
+    machine.apply(|scope| failover::tick_recovery(scope, now, &may_run));
+    machine.apply(|scope| failover::tick_handover(scope, now));
+    machine.apply(|scope| failover::tick_failing_disk(scope, now));
+    machine.apply(|scope| failover::tick_step_down(scope, now));
+    machine.apply(|scope| peers::tick_presence(scope, now));
+    machine.apply(|scope| ownership::leave_sub_replica(scope, now));
+    machine.apply(|scope| ownership::leave_shared_shard(scope, now));
+    machine.apply(|scope| ownership::consider_migration(scope, now));
+    machine.apply(|scope| ownership::settle_uncertain(scope, now));
+    machine.apply(|scope| ownership::take_abandoned(scope, now));
     machine.outbox.is_unjudged |= machine.state.health() == Health::Fail;
+}
+
+/// The replicas of a recovering primary that have not shown that their process has ended.
+fn replicas_that_may_run(machine: &Machine, now: Now) -> Vec<HexId> {
+    if !machine.failover.is_recovering() {
+        return Vec::new();
+    }
+    let replicas = machine.state.replicas_of(NodeIndex::MYSELF).map(|index| machine.state.node(index));
+    replicas.filter(|node| machine.peers.may_run(node, now)).map(|node| node.id).collect()
 }

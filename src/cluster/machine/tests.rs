@@ -1,7 +1,7 @@
 //! Packets that nobody well would send: from members and strangers, over any connection, in any order. None may end the node. And what
 //! a peer says of its core ports, or does not say.
 
-use super::{Action, DataFacts, Ends, LinkId, Machine, Now, UpstreamFacts, failover, peers, step, storing};
+use super::{Action, DataFacts, Ends, LinkId, Machine, Now, UpstreamFacts, drafts, failover, packets, peers, step};
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::base::leadership::{HistoryMark, HistoryPlace};
@@ -122,15 +122,15 @@ fn live(seed: u64) {
         let link = links[rogue.below(links.len())];
         match rogue.below(12) {
             0 => links.push(machine.accepted(now, ends())),
-            1 => peers::link_down(&mut machine.peers_scope(), now, link),
+            1 => machine.apply(|scope| peers::link_down(scope, now, link)),
             2 | 3 => {
                 now.ms += rogue.random.below(400);
                 step::tick(&mut machine, now);
             }
-            4 => peers::link_up(&mut machine, now, link, ends()),
+            4 => machine.apply(|scope| peers::link_up(scope, now, link, ends())),
             _ => {
                 let message = rogue.message(&machine);
-                peers::received(&mut machine, now, link, message);
+                packets::handle_packet(&mut machine, now, link, message);
             }
         }
         let upstream =
@@ -140,7 +140,7 @@ fn live(seed: u64) {
         step::settle(&mut machine, now);
         if machine.storing.awaits_disk() && rogue.below(3) == 0 {
             let (_, draft) = machine.draft(now);
-            storing::draft_stored(&mut machine, now, &draft);
+            drafts::draft_stored(&mut machine, now, &draft);
         }
         // A disk that fails now and then.
         if machine.storing.must_save() && rogue.below(3) == 0 {
@@ -173,17 +173,17 @@ fn core_ports_stay_known_until_a_peer_says_otherwise() {
     let known = |machine: &Machine| machine.state().node(peer).core_ports.clone();
     let says_all = |core_ports| Extensions { are_known: true, shard: Some(shard), core_ports, ..Extensions::default() };
     machine.state.node_mut(peer).contact.is_kin = true;
-    peers::hear_extensions(&mut machine, peer, &says_all(ports.clone()));
+    machine.apply(|scope| peers::handle_extensions(scope, peer, &says_all(ports.clone())));
     assert_eq!(known(&machine), ports);
     // It has started again and does not know yet who this node is.
-    peers::hear_extensions(&mut machine, peer, &Extensions::default());
+    machine.apply(|scope| peers::handle_extensions(scope, peer, &Extensions::default()));
     assert_eq!(known(&machine), ports);
-    peers::hear_extensions(&mut machine, peer, &says_all(None));
+    machine.apply(|scope| peers::handle_extensions(scope, peer, &says_all(None)));
     assert_eq!(known(&machine), None);
     // Another kind of server has taken its place.
-    peers::hear_extensions(&mut machine, peer, &says_all(ports));
+    machine.apply(|scope| peers::handle_extensions(scope, peer, &says_all(ports)));
     machine.state.node_mut(peer).contact.is_kin = false;
-    peers::hear_extensions(&mut machine, peer, &Extensions::default());
+    machine.apply(|scope| peers::handle_extensions(scope, peer, &Extensions::default()));
     assert_eq!(known(&machine), None);
 }
 
@@ -208,7 +208,7 @@ fn old_claims_are_corrected_before_their_sender_is_answered() {
     (header.sender, header.config_epoch, header.primary) = (returned, Epoch(1), None);
     *header.slots = [slot].into_iter().collect();
     message.body = Body::Ping(Gossip::default());
-    peers::received(&mut machine, now, link, message);
+    packets::handle_packet(&mut machine, now, link, message);
     let sent = machine.outbox.take_actions().into_iter().filter_map(|action| match action {
         // The kind of a packet: 7 is an update, 1 a pong.
         Action::Send { link: to, packet } => Some((to, packet[13])),
@@ -233,7 +233,7 @@ fn an_epoch_counts_with_the_claims_that_go_with_it_only() {
     *header.slots = [Slot::new(7)].into_iter().collect();
     for (body, known) in [(Body::Fail(own), (Epoch(0), None)), (Body::Ping(Gossip::default()), (Epoch(5), Some(node)))]
     {
-        peers::received(&mut machine, now, link, Message { header: header.clone(), body });
+        packets::handle_packet(&mut machine, now, link, Message { header: header.clone(), body });
         assert_eq!((machine.state.node(node).config_epoch, machine.state.owner(Slot::new(7))), known);
     }
 }
@@ -257,7 +257,7 @@ fn what_a_primary_leaves_out_is_free_until_it_claims_it_again() {
         header.current_epoch = Epoch(8);
         header.flags = if primary.is_some() { NodeFlags::REPLICA } else { NodeFlags::PRIMARY };
         *header.slots = slots.iter().map(|slot| Slot::new(*slot)).collect();
-        peers::received(machine, now, link, Message { header, body: Body::Ping(Gossip::default()) });
+        packets::handle_packet(machine, now, link, Message { header, body: Body::Ping(Gossip::default()) });
     };
     let owner = |machine: &Machine| machine.state.owner(Slot::new(7));
     // As a replica it has its primary's epoch, later its own again.
@@ -296,7 +296,7 @@ fn an_epoch_has_one_vote_whoever_asks() {
         let mut header = rogue.message(&machine).header;
         (header.current_epoch, header.config_epoch, header.is_ordered) = (Epoch(5), Epoch(0), false);
         *header.slots = [Slot::new(slot)].into_iter().collect();
-        failover::consider_vote(&mut machine, now, LinkId(0), replica, &header);
+        machine.apply(|scope| failover::consider_vote(scope, now, LinkId(0), replica, &header));
         machine.state.node(replica).contact.backed_until_ms > now.ms
     });
     assert_eq!(votes, [true, false]);
@@ -317,10 +317,13 @@ fn client_addresses_are_exchanged_only_with_slotcore_and_valkey() {
     for (is_kin, is_valkey) in [(true, false), (false, false), (false, true)] {
         let contact = &mut machine.state.node_mut(peer).contact;
         (contact.is_kin, contact.is_valkey) = (is_kin, is_valkey);
-        peers::hear_extensions(&mut machine, peer, &told);
-        assert_eq!(peers::gossip_for(&mut machine, peer).extensions.announced.ipv4.is_empty(), !is_kin && !is_valkey);
+        machine.apply(|scope| peers::handle_extensions(scope, peer, &told));
+        assert_eq!(
+            machine.apply(|scope| peers::gossip_for(scope, peer, &[])).extensions.announced.ipv4.is_empty(),
+            !is_kin && !is_valkey
+        );
         // The peer has started again, and sends no extensions yet.
-        peers::hear_extensions(&mut machine, peer, &Extensions::default());
+        machine.apply(|scope| peers::handle_extensions(scope, peer, &Extensions::default()));
         assert_eq!(machine.state.node(peer).announced.port == 30_001, is_kin || is_valkey);
     }
 }

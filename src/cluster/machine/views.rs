@@ -2,12 +2,11 @@
 //!
 //! Each method calls the query of the same name, whose comment says what the answer means.
 
-use super::consensus::SyncObstacle;
 use super::failover::Heir;
-use super::in_sync::{LeaveRefusal, SyncStatus};
+use super::in_sync::{LeaveRefusal, SyncObstacle, SyncStatus};
 use super::ownership::SetSlot;
 use super::peers::Link;
-use super::{BusStats, LinkId, Machine, Now, consensus, data, failover, group, in_sync, ownership, peers, storing};
+use super::{BusStats, LinkId, Machine, Now, data, drafts, failover, group, in_sync, ownership, peers};
 use crate::base::hex::HexId;
 use crate::base::leadership::Condition;
 use crate::base::member::{CopyId, Member};
@@ -71,7 +70,7 @@ impl<'m> PeersView<'m> {
     }
 
     pub fn is_rejoining(self, now_ms: u64) -> bool {
-        peers::is_rejoining(self.0, now_ms)
+        peers::is_rejoining(self.0.read(), now_ms)
     }
 
     pub fn is_cold_start(self) -> bool {
@@ -85,7 +84,7 @@ pub struct FailoverView<'m>(&'m Machine);
 
 impl FailoverView<'_> {
     pub fn is_handing_over(self) -> bool {
-        self.0.failover.is_handing_over()
+        self.0.failover.is_in_manual_failover()
     }
 
     pub fn is_leaving(self) -> bool {
@@ -105,11 +104,11 @@ impl FailoverView<'_> {
     }
 
     pub fn reason_against_replicas(self) -> Option<&'static str> {
-        failover::reason_against_replicas(self.0)
+        failover::reason_against_replicas(self.0.read(), self.0.group.is_promoted())
     }
 
     pub fn has_data_of_shard(self) -> bool {
-        failover::has_data_of_shard(self.0)
+        failover::has_data_of_shard(self.0.read())
     }
 }
 
@@ -131,7 +130,7 @@ impl OwnershipView<'_> {
     }
 
     pub fn may_lack_keys(self, now: Now) -> bool {
-        ownership::may_lack_keys(self.0, now)
+        self.0.others().may_lack_keys(&self.0.state, now)
     }
 
     pub fn knows_own_epoch(self, id: &HexId) -> bool {
@@ -145,7 +144,7 @@ pub struct InSyncView<'m>(&'m Machine);
 
 impl<'m> InSyncView<'m> {
     pub fn sync_status(self) -> SyncStatus {
-        in_sync::sync_status(self.0)
+        in_sync::sync_status(self.0.read())
     }
 
     pub fn awaits_members(self, now_ms: u64) -> bool {
@@ -157,7 +156,7 @@ impl<'m> InSyncView<'m> {
     }
 
     pub fn sync_obstacle(self) -> Option<SyncObstacle> {
-        consensus::sync_obstacle(&self.0.state)
+        in_sync::sync_obstacle(&self.0.state)
     }
 
     pub fn awaited_members(self) -> impl Iterator<Item = Member> + use<'m> {
@@ -169,11 +168,11 @@ impl<'m> InSyncView<'m> {
     }
 
     pub fn lease_until_ms(self, now_ms: u64) -> u64 {
-        in_sync::lease_until_ms(self.0, now_ms)
+        in_sync::lease_until_ms(self.0.read(), now_ms)
     }
 
     pub fn copy_to_acknowledge(self) -> Option<CopyId> {
-        in_sync::copy_to_acknowledge(self.0)
+        in_sync::copy_to_acknowledge(self.0.read())
     }
 
     pub fn has_rebooted(self) -> Option<bool> {
@@ -181,7 +180,7 @@ impl<'m> InSyncView<'m> {
     }
 
     pub fn must_store_fsync_policy(self, fsyncs_always: bool) -> bool {
-        in_sync::must_store_fsync_policy(self.0, fsyncs_always)
+        in_sync::must_store_fsync_policy(self.0.read(), fsyncs_always)
     }
 
     pub fn may_leave_shard(self) -> Result<(), LeaveRefusal> {
@@ -189,7 +188,7 @@ impl<'m> InSyncView<'m> {
     }
 
     pub fn may_reset(self, is_hard: bool) -> Result<(), LeaveRefusal> {
-        in_sync::may_reset(self.0, is_hard)
+        in_sync::may_reset(self.0.read(), is_hard)
     }
 }
 
@@ -221,11 +220,11 @@ pub struct GroupView<'m>(&'m Machine);
 
 impl GroupView<'_> {
     pub fn group_status(self) -> Option<GroupStatus> {
-        group::group_status(self.0)
+        group::group_status(self.0.read(), &|node| self.0.peers.ip_of(node))
     }
 
     pub fn group_route(self) -> Route {
-        group::group_route(self.0)
+        group::group_route(self.0.read(), &|node| self.0.peers.ip_of(node))
     }
 
     pub fn takes_replicaof(self) -> bool {
@@ -243,7 +242,7 @@ impl StoringView<'_> {
     }
 
     pub fn must_sync(self) -> bool {
-        storing::must_sync(self.0)
+        drafts::must_sync(self.0)
     }
 
     pub fn awaits_disk(self) -> bool {

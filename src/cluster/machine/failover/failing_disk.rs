@@ -6,12 +6,13 @@
 //!
 //! The primary cannot know how the disks of its replicas are, so it asks them in turn.
 
-use super::Failover;
-use super::handover::may_take_over;
 use super::manual_failover::{FailoverKind, begin_manual_failover};
-use crate::cluster::machine::{Machine, Now, group, peers};
+use super::{Failover, orders};
+use crate::cluster::machine::Now;
+use crate::cluster::machine::scope::Scope;
 use crate::cluster::message::Body;
 use crate::cluster::node::NodeIndex;
+use crate::cluster::queries::may_take_over;
 use crate::cluster::sync::message::SyncMessage;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,8 +24,8 @@ pub(super) struct FailingDisk {
 
 /// Periodic work: asks a replica after each half of a node timeout, so that a short failure causes no failover. The successor
 /// may then wait for a whole timeout, until its lease to this node ends.
-pub fn tick_failing_disk(machine: &mut Machine, now: Now) {
-    let Machine { failover: Failover { disk, manual, .. }, state, data, .. } = machine;
+pub fn tick_failing_disk(scope: &mut Scope<'_, Failover>, now: Now) {
+    let (Failover { disk, manual, .. }, state, data) = (&mut *scope.own, &*scope.state, scope.others.data);
     if !data.is_disk_failing() || !state.leads_data() || manual.is_some() {
         disk.asks_at_ms = None;
         return;
@@ -49,19 +50,19 @@ pub fn tick_failing_disk(machine: &mut Machine, now: Now) {
             "This master cannot write its files. Asking replica {} to take over.",
             state.node(replicas[place]).id
         );
-        peers::send_to(machine, replicas[place], Body::Sync(Box::new(SyncMessage::TakeOver)));
+        scope.send_to(replicas[place], Body::Sync(Box::new(SyncMessage::TakeOver)));
     }
 }
 
 /// Handles TAKEOVER. In a group any member may pass an operator's order on, and in a cluster only the primary sends it.
-pub fn handle_takeover_order(machine: &mut Machine, now: Now, sender: NodeIndex) {
-    if machine.data.is_disk_failing() || machine.failover.is_in_manual_failover() {
+pub fn handle_takeover_order(scope: &mut Scope<'_, Failover>, now: Now, sender: NodeIndex) {
+    if scope.others.data.is_disk_failing() || scope.own.is_in_manual_failover() {
         return;
     }
-    if machine.state.myself().primary == Some(sender) {
+    if scope.state.myself().primary == Some(sender) {
         // The primary is up, also if this node has not cleared the flag of an earlier failure yet.
-        begin_manual_failover(machine, now, FailoverKind::Ordered);
-    } else if machine.state.is_in_group() {
-        _ = group::take_over_by_order(machine, now);
+        begin_manual_failover(scope, now, FailoverKind::Ordered);
+    } else if scope.state.is_in_group() {
+        _ = orders::take_over_by_order(scope, now);
     }
 }

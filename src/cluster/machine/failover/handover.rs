@@ -12,10 +12,11 @@ use super::manual_failover::FailoverKind;
 use super::{Failover, manual_failover, steps};
 use crate::base::hex::HexId;
 use crate::base::leadership::Condition;
-use crate::cluster::machine::{Machine, Now, peers};
-use crate::cluster::message::{Body, Message};
-use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
-use crate::cluster::queries::is_up;
+use crate::cluster::machine::Now;
+use crate::cluster::machine::scope::Scope;
+use crate::cluster::message::Body;
+use crate::cluster::node::{ClusterNode, NodeIndex};
+use crate::cluster::queries::{is_up, may_take_over};
 use crate::cluster::state::ClusterState;
 
 #[derive(Clone, Debug, Default)]
@@ -51,13 +52,13 @@ impl Failover {
 }
 
 /// A shutdown has begun, or is cancelled. All nodes are told.
-pub fn set_leaving(machine: &mut Machine, is_leaving: bool) {
-    machine.outbox.has_news |= machine.failover.handover.is_leaving != is_leaving;
-    machine.failover.handover.is_leaving = is_leaving;
+pub fn set_leaving(scope: &mut Scope<'_, Failover>, is_leaving: bool) {
+    scope.outbox.has_news |= scope.own.handover.is_leaving != is_leaving;
+    scope.own.handover.is_leaving = is_leaving;
     if !is_leaving {
-        machine.failover.handover.asked = None;
-    } else if machine.state.myself().is_replica() {
-        manual_failover::end_manual_failover(machine);
+        scope.own.handover.asked = None;
+    } else if scope.state.myself().is_replica() {
+        manual_failover::end_manual_failover(scope);
     }
 }
 
@@ -74,63 +75,52 @@ pub fn heir(state: &ClusterState, id: Option<HexId>) -> Option<Heir> {
 }
 
 /// Asks this slotcore replica to take over, until it has begun. `None` ends that.
-pub fn ask_to_take_over(machine: &mut Machine, replica: Option<HexId>) {
-    machine.failover.handover.asked = replica;
-    repeat_takeover_request(machine);
+pub fn ask_to_take_over(scope: &mut Scope<'_, Failover>, replica: Option<HexId>) {
+    scope.own.handover.asked = replica;
+    repeat_takeover_request(scope);
 }
 
-/// Tells all nodes who has this node's slots now. A node that heard first that this one is a replica would take
-/// the slots for unassigned, and refuse its clients until the successor's own packet arrives.
-pub fn announce_successor(machine: &mut Machine, now: Now, successor: NodeIndex) {
-    machine.failover.handover.replaced_ms = Some(now.ms);
-    steps::end_recovery(machine);
-    let node = machine.state.node(successor);
-    let Some(slots) =
-        node.slots.clone().filter(|_| machine.ownership.has_handed_over() || machine.failover.is_leaving())
-    else {
-        return;
-    };
-    let body = Body::Update { node: node.id, config_epoch: node.config_epoch, slots };
-    peers::broadcast(machine, &Message { header: peers::header(machine), body }, |_, index| index != successor);
+/// This node has been given a primary. `is_successor` is true if that has taken this node's place.
+pub fn note_new_primary(scope: &mut Scope<'_, Failover>, now: Now, is_successor: bool) {
+    if is_successor {
+        scope.own.handover.replaced_ms = Some(now.ms);
+        steps::end_recovery(scope);
+    }
+    manual_failover::end_attempts(scope);
 }
 
 /// This node's primary asks it to take over.
-pub fn handle_takeover_request(machine: &mut Machine, now: Now, primary: NodeIndex) {
-    let lifecycle = machine.state.node(primary).contact.lifecycle;
-    if machine.failover.manual.is_some() || machine.failover.is_leaving() {
+pub fn handle_takeover_request(scope: &mut Scope<'_, Failover>, now: Now, primary: NodeIndex) {
+    let lifecycle = scope.state.node(primary).contact.lifecycle;
+    if scope.own.manual.is_some() || scope.own.is_leaving() {
         return;
     }
-    if lifecycle.has_lost_data && machine.data.condition(&machine.state) >= Condition::Unsynchronised {
+    if lifecycle.has_lost_data && scope.others.data.condition(scope.state) >= Condition::Unsynchronised {
         tracing::warn!("The master has started without its latest data, and asks this replica to take over.");
-        manual_failover::begin_manual_failover(machine, now, FailoverKind::Force);
+        manual_failover::begin_manual_failover(scope, now, FailoverKind::Force);
     } else if lifecycle.is_leaving {
         tracing::info!("The master is shutting down, and asks this replica to take over.");
-        manual_failover::begin_manual_failover(machine, now, FailoverKind::Ordered);
+        manual_failover::begin_manual_failover(scope, now, FailoverKind::Ordered);
     }
 }
 
-pub fn tick_handover(machine: &mut Machine, now: Now) {
-    if !machine.failover.is_leaving() {
+pub fn tick_handover(scope: &mut Scope<'_, Failover>, now: Now) {
+    if !scope.own.is_leaving() {
         return;
     }
-    repeat_takeover_request(machine);
-    for index in machine.state.indexes().skip(1) {
-        if machine.failover.may_not_know_successor(&machine.state, index)
-            && machine.state.node(index).contact.ping_sent_ms.is_none()
+    repeat_takeover_request(scope);
+    for index in scope.state.indexes().skip(1) {
+        if scope.own.may_not_know_successor(scope.state, index)
+            && scope.state.node(index).contact.ping_sent_ms.is_none()
         {
-            peers::ping(machine, now, index);
+            scope.ping(now, index);
         }
     }
 }
 
-fn repeat_takeover_request(machine: &mut Machine) {
-    let is_due = machine.state.myself().is_primary() && !machine.failover.is_asked_to_stand_still();
-    if let Some(replica) = machine.failover.handover.asked.filter(|_| is_due).and_then(|id| machine.state.find(&id)) {
-        peers::send_to(machine, replica, Body::ManualFailoverStart);
+fn repeat_takeover_request(scope: &mut Scope<'_, Failover>) {
+    let is_due = scope.state.myself().is_primary() && !scope.own.is_asked_to_stand_still();
+    if let Some(replica) = scope.own.handover.asked.filter(|_| is_due).and_then(|id| scope.state.find(&id)) {
+        scope.send_to(replica, Body::ManualFailoverStart);
     }
-}
-
-/// Whether a replica is up, and willing to take over.
-pub fn may_take_over(replica: &ClusterNode) -> bool {
-    is_up(replica) && !replica.flags.has(NodeFlags::NO_FAILOVER) && !replica.contact.lifecycle.is_leaving
 }

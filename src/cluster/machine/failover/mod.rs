@@ -18,21 +18,23 @@ pub use manual_failover::FailoverKind;
 
 pub(super) use failing_disk::{handle_takeover_order, tick_failing_disk};
 pub(super) use handover::{
-    announce_successor, ask_to_take_over, handle_takeover_request, heir, may_take_over, set_leaving, tick_handover,
+    ask_to_take_over, handle_takeover_request, heir, note_new_primary, set_leaving, tick_handover,
 };
 pub(super) use manual_failover::{
-    ask_to_hand_over, begin_handing_over, end_manual_failover, is_paused_place_reached, note_paused_place,
-    tend_manual_failover, writes_are_held,
+    ask_to_hand_over, begin_handing_over, end_attempts, end_manual_failover, is_paused_place_reached,
+    note_paused_place, tend_manual_failover, writes_are_held,
 };
+pub(super) use orders::{fail_over, order_replica};
 pub(super) use step_down::tick_step_down;
 pub(super) use steps::{
-    begin_recovery, consider_vote, end_recovery, has_data_of_shard, look_for_newer_data, reason_against_replicas,
-    tend_election, tick_recovery,
+    consider_vote, end_recovery, has_data_of_shard, look_for_newer_data, reason_against_replicas, tend_election,
+    tick_recovery,
 };
 
 #[cfg(test)]
 pub(super) use manual_failover::begin_manual_failover;
 
+use super::data;
 use crate::cluster::message::Header;
 use crate::cluster::node::{Epoch, NodeIndex};
 use crate::cluster::state::ClusterState;
@@ -67,21 +69,6 @@ pub(super) struct Undo {
     manual: Option<ManualFailover>,
 }
 
-/// Why CLUSTER FAILOVER is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FailoverRefusal {
-    Primary,
-    PrimaryUnknown,
-    PrimaryDown,
-    /// The order could lose acknowledged writes of an in-sync set, and does not accept that.
-    NotInSync,
-    NeedsVoters,
-    /// The node is a witness of a failover group, or its group has not formed.
-    NoDataMember,
-    /// The node loads its primary's data, and has only a part of them.
-    Loading,
-}
-
 impl Failover {
     pub(super) fn undo(&self) -> Undo {
         Undo { manual: self.manual.clone() }
@@ -112,7 +99,12 @@ impl Failover {
 
     /// Whether this primary waits for a replica that may have newer data. No replica may copy it meanwhile.
     pub(super) fn has_lost_data(&self, state: &ClusterState) -> bool {
-        self.recovery.is_some() || state.own_set().is_some_and(|shard| shard.primary() != state.own_member())
+        data::has_lost_data(state, self.is_recovering())
+    }
+
+    /// Whether this primary has restarted without a set, and looks for a replica with newer data.
+    pub(super) fn is_recovering(&self) -> bool {
+        self.recovery.is_some()
     }
 
     /// Whether this primary holds its writes for a successor, or is shutting down.

@@ -8,11 +8,11 @@
 //!
 //! The wait is limited. Only slotcore replicas tell enough about their data, and understand MFSTART from their primary.
 
-use super::handover::may_take_over;
 use crate::base::hex::HexId;
 use crate::base::leadership::{self, Candidate, Files, Predecessor};
 use crate::cluster::health::RETURN_DELAY_MS;
 use crate::cluster::node::{ClusterNode, NodeIndex};
+use crate::cluster::queries::may_take_over;
 use crate::cluster::state::ClusterState;
 
 /// How long a primary waits for a replica that loads a snapshot which it has sent before its restart.

@@ -3,38 +3,39 @@
 //! In a partial partition no majority finds it silent, and its replicas may not hear from it. The nodes that it reaches pass
 //! the declaration on to them, and the usual election follows. Only groups and shards with an in-sync set do this.
 
-use crate::cluster::machine::{Machine, Now, peers};
-use crate::cluster::message::{Body, Message};
+use super::Failover;
+use crate::cluster::machine::Now;
+use crate::cluster::machine::scope::{Reader, Scope};
+use crate::cluster::message::Body;
 use crate::cluster::node::ClusterNode;
 use crate::cluster::queries::is_up;
 use crate::cluster::state::ClusterState;
 
 /// Periodic work: tells all nodes that this primary has failed, and repeats that after each node timeout.
-pub fn tick_step_down(machine: &mut Machine, now: Now) {
-    if now.ms >= machine.failover.may_step_down_ms
-        && !peers::is_checking_suspicions(machine)
-        && let Some(obstacle) = obstacle(machine, now)
+pub fn tick_step_down(scope: &mut Scope<'_, Failover>, now: Now) {
+    if now.ms >= scope.own.may_step_down_ms
+        && !scope.others.is_checking_suspicions
+        && let Some(obstacle) = obstacle(scope.reader(), now)
     {
-        machine.failover.may_step_down_ms = now.ms + machine.state.timeout_ms();
+        scope.own.may_step_down_ms = now.ms + scope.state.timeout_ms();
         tracing::warn!("This master {obstacle}. Declaring it failed, so that a replica takes over.");
-        let message = Message { header: peers::header(machine), body: Body::Fail(machine.state.myself().id) };
-        peers::broadcast(machine, &message, |_, _| true);
+        scope.broadcast(Body::Fail(scope.state.myself().id), &|_| true);
     }
 }
 
 /// Why this primary cannot serve while a replica could, as a clause.
-fn obstacle(machine: &Machine, now: Now) -> Option<&'static str> {
-    let state = &machine.state;
+fn obstacle(reader: Reader<'_, Failover>, now: Now) -> Option<&'static str> {
+    let state = reader.state;
     let members = state.own_set().map_or(&[][..], |shard| &shard.members[1..]);
     if members.is_empty() && !(state.is_in_group() && state.leads_data()) {
         return None;
     }
     let mut nodes = members.iter().filter_map(|member| state.find(&member.node)).map(|index| state.node(index));
     let misses_member = nodes.any(|node| is_only_cut_off(state, now, node));
-    if machine.failover.has_lost_data(state) {
+    if reader.own.has_lost_data(state) {
         return misses_member.then_some("has lost its data, and does not reach a replica that has them");
     }
-    if misses_member && machine.data.is_disk_failing() {
+    if misses_member && reader.others.data.is_disk_failing() {
         return Some("cannot write its files, and does not reach a replica that can take over");
     }
     let voters = || state.nodes().iter().filter(|node| state.is_voter(node));

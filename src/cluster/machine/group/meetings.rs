@@ -12,9 +12,8 @@ use super::{GroupState, Listed, voters};
 use crate::base::hex::HexId;
 use crate::base::member::CopyId;
 use crate::cluster::group::GroupContact;
-use crate::cluster::machine::{LinkId, Machine, Now, peers};
-use crate::cluster::message::{Body, Gossip};
-use crate::cluster::node::{ClusterNode, NodeAddress, NodeFlags, NodeIndex};
+use crate::cluster::machine::Now;
+use crate::cluster::node::{ClusterNode, NodeAddress, NodeIndex};
 use crate::cluster::queries::is_up;
 use crate::cluster::state::ClusterState;
 
@@ -50,34 +49,31 @@ impl GroupState {
             (listed.member, listed.stranger_ms) = (Some(id), None);
         }
     }
-}
 
-/// Periodic work: meets the nodes at listed addresses, and forgets silent nodes that the group does not need.
-pub fn tick_group_meetings(machine: &mut Machine, now: Now) {
-    if !machine.state.is_in_group() {
-        return;
-    }
-    let is_due = |listed: &&Listed| {
-        let is_dialled = machine.state.nodes().iter().skip(1).any(|node| listed.is_at(&node.address));
-        let is_resting = listed.stranger_ms.is_some_and(|at_ms| now.ms < at_ms + STRANGER_RETRY_MS);
-        !is_dialled && !is_resting && !answers_at(&machine.state, listed)
-    };
-    let address = |one: &Listed| NodeAddress { ip: one.ip.clone(), bus_port: one.bus_port, ..Default::default() };
-    for address in machine.group.listed.iter().filter(is_due).map(address).collect::<Vec<_>>() {
-        _ = peers::begin_handshake(&mut machine.peers_scope(), now, address, NodeFlags::NONE);
-    }
-    // In reverse, because the last node takes the index of one that is removed.
-    for index in machine.state.indexes().skip(1).rev() {
-        let node = machine.state.node(index);
-        if node.is_unreachable() && !machine.state.is_voter(node) && !is_needed_for_data(&machine.state, index) {
-            tracing::info!("Forgetting node {} ({}): it is silent, and no voter", node.id, node.log_name());
-            peers::remove_node(&mut machine.peers_scope(), index);
+    /// A node of a cluster or of another group has answered at this node's address.
+    pub fn note_stranger(&mut self, state: &ClusterState, now: Now, index: NodeIndex) {
+        for listed in self.listed.iter_mut().filter(|listed| listed.is_at(&state.node(index).address)) {
+            listed.member = None;
+            if listed.stranger_ms.replace(now.ms).is_none() {
+                tracing::warn!("The node at {} in group-members belongs to a cluster or another group", listed.ip);
+            }
         }
+    }
+
+    /// The listed addresses at which a handshake must begin now.
+    pub fn due_addresses(&self, state: &ClusterState, now: Now) -> Vec<NodeAddress> {
+        let is_due = |listed: &&Listed| {
+            let is_dialled = state.nodes().iter().skip(1).any(|node| listed.is_at(&node.address));
+            let is_resting = listed.stranger_ms.is_some_and(|at_ms| now.ms < at_ms + STRANGER_RETRY_MS);
+            !is_dialled && !is_resting && !answers_at(state, listed)
+        };
+        let address = |one: &Listed| NodeAddress { ip: one.ip.clone(), bus_port: one.bus_port, ..Default::default() };
+        self.listed.iter().filter(is_due).map(address).collect()
     }
 }
 
 /// Whether a node is the primary, or a member of the in-sync set.
-pub(super) fn is_needed_for_data(state: &ClusterState, index: NodeIndex) -> bool {
+pub fn is_needed_for_data(state: &ClusterState, index: NodeIndex) -> bool {
     let node = state.node(index);
     node.slots_count() > 0
         || state.myself().primary == Some(index)
@@ -92,13 +88,6 @@ fn answers_at(state: &ClusterState, listed: &Listed) -> bool {
     })
 }
 
-/// A member's gossip has named a node that this one does not know.
-pub fn meet_told_member(machine: &mut Machine, now: Now, address: NodeAddress, flags: NodeFlags) {
-    if !flags.has_any(NodeFlags::FAIL.and(NodeFlags::PFAIL)) {
-        _ = peers::begin_handshake(&mut machine.peers_scope(), now, address, NodeFlags::NONE);
-    }
-}
-
 /// Whether the sender of a ping is of this node's group, or both are nodes of clusters.
 pub fn is_of_own_group(state: &ClusterState, told: Option<&GroupContact>) -> bool {
     let (Some(own), Some(told)) = (&state.settings.group, told) else {
@@ -106,30 +95,6 @@ pub fn is_of_own_group(state: &ClusterState, told: Option<&GroupContact>) -> boo
     };
     let origins = [state.map().origin, told.origin];
     own.name == told.name && (origins[0] == origins[1] || origins.contains(&CopyId::NONE))
-}
-
-/// A ping or pong has come from a node that this one must have nothing to do with. A ping is answered with this
-/// node's group, so that its sender finds out too.
-pub fn turn_away(machine: &mut Machine, now: Now, link: LinkId, is_ping: bool) {
-    if is_ping {
-        let gossip = Gossip { nodes: Vec::new(), extensions: peers::oldest_extensions(&machine.state) };
-        return peers::send(machine, link, Body::Pong(gossip));
-    }
-    let Some(index) = machine.peers.link(link).filter(|link| !link.is_inbound).and_then(|link| link.node) else {
-        return;
-    };
-    let node = machine.state.node(index);
-    for listed in machine.group.listed.iter_mut().filter(|listed| listed.is_at(&node.address)) {
-        listed.member = None;
-        if listed.stranger_ms.replace(now.ms).is_none() {
-            tracing::warn!("The node at {} in group-members belongs to a cluster or another group", listed.ip);
-        }
-    }
-    if node.is_in_handshake() {
-        peers::remove_node(&mut machine.peers_scope(), index)
-    } else {
-        peers::lose_address(&mut machine.peers_scope(), link, index)
-    }
 }
 
 /// What this node says about itself in pings. `None` in a cluster.

@@ -7,10 +7,10 @@ mod voters;
 
 pub use status::GroupFailoverRefusal;
 
-pub(super) use meetings::{is_of_own_group, meet_told_member, own_group_contact, tick_group_meetings, turn_away};
-pub(super) use status::{group_route, group_status, take_over_by_order};
+pub(super) use meetings::{is_needed_for_data, is_of_own_group, own_group_contact};
+pub(super) use status::{choose_replica, group_route, group_status};
 pub(super) use voters::{
-    follow_primary_of_group, note_new_voters, note_starting_role, take_over_group, takes_replicaof, wanted_voters,
+    follow_primary_of_group, note_new_voters, note_starting_role, plan_takeover, takes_replicaof, wanted_voters,
 };
 
 use crate::base::hex::HexId;

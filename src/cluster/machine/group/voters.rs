@@ -15,9 +15,10 @@ use crate::base::leadership::Condition;
 use crate::base::member::CopyId;
 use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::group::StartingRole;
-use crate::cluster::machine::failover::FailoverRefusal;
+use crate::cluster::machine::outbox::Effect;
+use crate::cluster::machine::scope::{Reader, Scope};
 use crate::cluster::machine::storing::Intention;
-use crate::cluster::machine::{Machine, Now, consensus, failover, ownership};
+use crate::cluster::machine::{FailoverRefusal, Now};
 use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
 use crate::cluster::queries::is_up;
 use crate::cluster::state::ClusterState;
@@ -87,19 +88,19 @@ impl GroupState {
 // ---- forming --------------------------------------------------------------------------------------------------------
 
 /// Brings up to date what this node brings to a new group.
-pub fn note_starting_role(machine: &mut Machine) {
-    let Some(settings) = &machine.state.settings.group else { return };
-    let is_following = machine.data.has_upstream() && !machine.ownership.is_following();
+pub fn note_starting_role(scope: &mut Scope<'_, GroupState>) {
+    let Some(settings) = &scope.state.settings.group else { return };
+    let is_following = scope.others.data.has_upstream() && !scope.others.is_following;
     let role = match () {
         () if settings.is_witness => StartingRole::Witness,
-        () if machine.group.is_promoted => StartingRole::Promoted,
+        () if scope.own.is_promoted => StartingRole::Promoted,
         () if is_following => StartingRole::Following,
-        () if machine.group.has_data => StartingRole::HasKeys,
+        () if scope.own.has_data => StartingRole::HasKeys,
         () => StartingRole::Empty,
     };
-    if std::mem::replace(&mut machine.state.outlook.starting_role, role) != role {
-        machine.outbox.is_unpublished = true;
-        machine.outbox.has_news |= !machine.state.map().is_group();
+    if std::mem::replace(&mut scope.state.outlook.starting_role, role) != role {
+        scope.outbox.is_unpublished = true;
+        scope.outbox.has_news |= !scope.state.map().is_group();
     }
 }
 
@@ -115,20 +116,17 @@ fn whole_shard(state: &ClusterState, map: &ShardMap) -> Shard {
     Shard { id, version: map.version, since_s: 0, members, reserves: Vec::new(), slots: Box::new(SlotSet::full()) }
 }
 
-/// A map has been learned. The founder takes its place, and votes of other voters no longer count.
-pub fn note_new_voters(machine: &mut Machine, before: &ShardMap) {
-    let map = machine.state.map();
-    if map.group == before.group {
-        return;
-    }
+/// A map with other voters has been learned. Returns true if this node has founded the group with it, and must lead.
+pub fn note_new_voters(scope: &mut Scope<'_, GroupState>) -> bool {
+    let map = scope.state.map();
     let ids: Vec<&str> = map.group.iter().map(HexId::as_str).collect();
     tracing::info!("The group has {} voters in version {}: {}", ids.len(), map.version, ids.join(" "));
-    if map.version == 1 && map.group.first() == Some(&machine.state.myself().id) {
+    scope.own.is_promoted = false;
+    let is_founder = map.version == 1 && map.group.first() == Some(&scope.state.myself().id);
+    if is_founder {
         tracing::info!("The group has formed. I'm its first master.");
-        ownership::lead_group(machine);
     }
-    machine.group.is_promoted = false;
-    machine.failover.forget_election();
+    is_founder
 }
 
 // ---- a group that has formed ----------------------------------------------------------------------------------------
@@ -147,15 +145,15 @@ pub(super) fn serving_member(state: &ClusterState) -> Option<NodeIndex> {
 }
 
 /// Makes a member with data follow the primary, if it follows another node or none.
-pub fn follow_primary_of_group(machine: &mut Machine, now: Now) {
-    let Some(primary) = primary_of_group(&machine.state) else { return };
-    let is_witness = machine.state.outlook.starting_role == StartingRole::Witness;
+pub fn follow_primary_of_group(scope: &mut Scope<'_, GroupState>, now: Now) {
+    let Some(primary) = primary_of_group(scope.state) else { return };
+    let is_witness = scope.state.outlook.starting_role == StartingRole::Witness;
     if !is_witness
-        && machine.state.leader_of(NodeIndex::MYSELF) != Some(primary)
-        && is_up(machine.state.node(primary))
-        && machine.storing.may_carry_out(Intention::FollowPrimaryOfGroup)
+        && scope.state.leader_of(NodeIndex::MYSELF) != Some(primary)
+        && is_up(scope.state.node(primary))
+        && scope.storing.may_carry_out(Intention::FollowPrimaryOfGroup)
     {
-        ownership::follow_new_primary(machine, now, primary);
+        scope.outbox.effects.push(Effect::Follow(now, scope.state.node(primary).id));
     }
 }
 
@@ -187,28 +185,21 @@ pub fn wanted_voters(state: &ClusterState, now: Now) -> Option<ShardMap> {
     Some(next)
 }
 
-/// FAILOVER TAKEOVER ACCEPT-DATA-LOSS: this node leads with its data, and only the members that answer vote.
-pub fn take_over_group(machine: &mut Machine, now: Now) -> Result<(), FailoverRefusal> {
-    if !machine.state.map().is_group() || machine.state.outlook.starting_role == StartingRole::Witness {
+/// Checks FAILOVER TAKEOVER ACCEPT-DATA-LOSS, after which this node leads with its data. Returns the members that answer,
+/// which are the only voters then, and the shard.
+///
+/// # Errors
+/// This node leads already, or has no data to lead with.
+pub fn plan_takeover(reader: Reader<'_, GroupState>) -> Result<(Vec<HexId>, Shard), FailoverRefusal> {
+    if !reader.state.map().is_group() || reader.state.outlook.starting_role == StartingRole::Witness {
         return Err(FailoverRefusal::NoDataMember);
     }
-    if machine.state.group_role() == GroupRole::Serving {
+    if reader.state.group_role() == GroupRole::Serving {
         return Err(FailoverRefusal::Primary);
     }
-    if machine.data.condition(&machine.state) == Condition::Loading {
+    if reader.others.data.condition(reader.state) == Condition::Loading {
         return Err(FailoverRefusal::Loading);
     }
-    tracing::warn!("Taking over the master (user request), with the members that answer as the only voters.");
-    let voters = machine.state.nodes().iter().filter(|node| node.is_myself() || is_up(node));
-    let (group, shard) = (voters.map(|node| node.id).collect(), whole_shard(&machine.state, machine.state.map()));
-    failover::end_manual_failover(machine);
-    ownership::lead_group(machine);
-    failover::end_recovery(machine);
-    consensus::force_map(machine, now, |map| {
-        map.group = group;
-        if map.is_on() {
-            map.shards = vec![Shard { version: map.version, ..shard }];
-        }
-    });
-    Ok(())
+    let voters = reader.state.nodes().iter().filter(|node| node.is_myself() || is_up(node));
+    Ok((voters.map(|node| node.id).collect(), whole_shard(reader.state, reader.state.map())))
 }

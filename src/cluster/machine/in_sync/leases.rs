@@ -9,7 +9,8 @@
 use super::{SyncState, reserves};
 use crate::base::hex::HexId;
 use crate::base::member::{CopyId, Member};
-use crate::cluster::machine::{LinkId, Machine, Now, peers, storing};
+use crate::cluster::machine::scope::{Reader, Scope};
+use crate::cluster::machine::{LinkId, Now};
 use crate::cluster::message::Body;
 use crate::cluster::node::NodeIndex;
 use crate::cluster::state::ClusterState;
@@ -87,59 +88,57 @@ pub(super) fn patience_ms(state: &ClusterState) -> u64 {
 }
 
 /// Until which monotonic time this node may answer requests about data as the primary of its set.
-pub fn lease_until_ms(machine: &Machine, now_ms: u64) -> u64 {
-    if !machine.state.map().is_on() {
+pub fn lease_until_ms(reader: Reader<'_, SyncState>, now_ms: u64) -> u64 {
+    if !reader.state.map().is_on() {
         return u64::MAX;
     }
-    let may_lead = machine.state.own_set().is_some()
-        && !machine.failover.has_lost_data(&machine.state)
-        && machine.data.files().is_some();
-    if !may_lead || machine.in_sync.fence.is_some() || now_ms < machine.in_sync.promises.until_ms() {
+    let may_lead = reader.state.own_set().is_some()
+        && !reader.others.has_lost_data(reader.state)
+        && reader.others.data.files().is_some();
+    if !may_lead || reader.own.fence.is_some() || now_ms < reader.own.promises.until_ms() {
         return 0;
     }
-    let electable = machine.in_sync.followers.iter().filter(|follower| follower.may_be_elected());
-    electable
-        .map(|follower| follower.lease_until_ms)
-        .fold(machine.in_sync.reserves.lease_until_ms(&machine.state), u64::min)
+    let electable = reader.own.followers.iter().filter(|follower| follower.may_be_elected());
+    electable.map(|follower| follower.lease_until_ms).fold(reader.own.reserves.lease_until_ms(reader.state), u64::min)
 }
 
 /// Keeps the length of leases in nodes.conf in line with the node timeout. It shrinks only when all longer promises have ended.
-pub(super) fn store_lease_length(machine: &mut Machine, now: Now) {
-    let (state, promises) = (&machine.state, &mut machine.in_sync.promises);
+pub(super) fn store_lease_length(scope: &mut Scope<'_, SyncState>, now: Now) {
+    let (state, promises) = (&*scope.state, &mut scope.own.promises);
     // A primary counts on the last lease of a replica for as long as that may be its reserve.
-    let is_linked_member = state.is_in_sync() == Some(true) && machine.data.is_linked_to_primary();
+    let is_linked_member = state.is_in_sync() == Some(true) && scope.others.data.is_linked_to_primary();
     let may_be_reserve = state.myself().is_replica() && state.has_all_writes() == Some(true) && !is_linked_member;
     let wanted_ms = if may_be_reserve { longest_promise_ms(state) } else { promise_ms(state) };
-    let lease_ms = &mut machine.state.sync.lease_ms;
+    let lease_ms = &mut scope.state.sync.lease_ms;
     if wanted_ms > *lease_ms {
         *lease_ms = wanted_ms;
-        return storing::pledge(machine);
+        return scope.pledge();
     }
     if wanted_ms < *lease_ms && promises.until_ms() <= now.ms + wanted_ms + 1 {
-        (*lease_ms, machine.outbox.is_unsaved) = (wanted_ms, true);
+        (*lease_ms, scope.outbox.is_unsaved) = (wanted_ms, true);
     }
     promises.stored_ms =
-        if machine.storing.has_unstored_pledge() { promises.stored_ms.min(*lease_ms) } else { *lease_ms };
+        if scope.storing.has_unstored_pledge() { promises.stored_ms.min(*lease_ms) } else { *lease_ms };
 }
 
-pub(super) fn ask_for_leases(machine: &mut Machine, now: Now) {
-    let for_ms = promise_ms(&machine.state);
-    for place in 0..machine.in_sync.followers.len() {
-        let follower = &mut machine.in_sync.followers[place];
-        let node = machine.state.find(&follower.member.node).map(|index| machine.state.node(index));
+pub(super) fn ask_for_leases(scope: &mut Scope<'_, SyncState>, now: Now) {
+    let for_ms = promise_ms(scope.state);
+    for place in 0..scope.own.followers.len() {
+        let follower = &mut scope.own.followers[place];
+        let node = scope.state.find(&follower.member.node).map(|index| scope.state.node(index));
         let link = node.filter(|node| node.is_connected && node.contact.sync.is_some()).and_then(|n| n.contact.link);
         // A replica may not have followed this node yet when it was first asked.
         let interval_ms = if follower.lease_until_ms > now.ms { for_ms / RENEWALS_PER_TIMEOUT } else { 1 };
         if let Some(link) = link.filter(|_| now.ms >= follower.asked_ms + interval_ms.max(TIMEOUT_MIN_MS / 50)) {
             follower.asked_ms = now.ms;
-            peers::send(machine, link, Body::Sync(Box::new(SyncMessage::AskLease { asked_ms: now.ms, for_ms })));
+            scope.send(link, Body::Sync(Box::new(SyncMessage::AskLease { asked_ms: now.ms, for_ms })));
         }
     }
 }
 
 /// Asks the voters to confirm this primary's version of the map, while its set has reserves or is about to.
-pub(super) fn ask_for_confirmations(machine: &mut Machine, now: Now) {
-    let Machine { in_sync: SyncState { followers, reserves, .. }, state, .. } = machine;
+pub(super) fn ask_for_confirmations(scope: &mut Scope<'_, SyncState>, now: Now) {
+    let (SyncState { followers, reserves, .. }, state) = (&mut *scope.own, &*scope.state);
     let expects_reserve = !followers.is_empty() && followers.iter().all(|follower| follower.is_failing);
     if !reserves.must_ask(state, now.ms, expects_reserve) {
         return;
@@ -150,21 +149,34 @@ pub(super) fn ask_for_confirmations(machine: &mut Machine, now: Now) {
     let voters = state.map().voters().filter_map(|id| state.find(&id));
     let asked: Vec<NodeIndex> = voters.filter(|index| reserves::knows_reserves(state.node(*index))).collect();
     for voter in asked {
-        peers::send_to(machine, voter, Body::Sync(Box::new(SyncMessage::AskConfirmation(now.ms))));
+        scope.send_to(voter, Body::Sync(Box::new(SyncMessage::AskConfirmation(now.ms))));
+    }
+}
+
+/// Confirms to a primary with this voter's version of the map that no later one is chosen, if that is certain.
+pub fn confirm(scope: &mut Scope<'_, SyncState>, link: LinkId, asked_ms: u64) {
+    if reserves::can_confirm(scope.state) {
+        scope.send(link, Body::Sync(Box::new(SyncMessage::Confirmation(asked_ms))));
     }
 }
 
 /// Answers this node's primary. Any other node gets no lease.
-pub fn grant_lease(machine: &mut Machine, now: Now, (link, sender): (LinkId, NodeIndex), asked_ms: u64, for_ms: u64) {
-    let for_ms = for_ms.min(promise_ms(&machine.state)).min(machine.in_sync.promises.stored_ms);
-    if machine.state.myself().primary == Some(sender) && machine.state.map().is_on() && for_ms > 0 {
-        let copy = machine.state.sync.copy;
-        machine.in_sync.promises.add(machine.state.primary_id(), now.ms + for_ms + 1);
-        peers::send(machine, link, Body::Sync(Box::new(SyncMessage::GrantLease { asked_ms, for_ms, copy })));
+pub fn grant_lease(
+    scope: &mut Scope<'_, SyncState>,
+    now: Now,
+    (link, sender): (LinkId, NodeIndex),
+    asked_ms: u64,
+    for_ms: u64,
+) {
+    let for_ms = for_ms.min(promise_ms(scope.state)).min(scope.own.promises.stored_ms);
+    if scope.state.myself().primary == Some(sender) && scope.state.map().is_on() && for_ms > 0 {
+        let copy = scope.state.sync.copy;
+        scope.own.promises.add(scope.state.primary_id(), now.ms + for_ms + 1);
+        scope.send(link, Body::Sync(Box::new(SyncMessage::GrantLease { asked_ms, for_ms, copy })));
     }
 }
 
 /// The name of this replica's data, if its primary is to hear at once what it has.
-pub fn copy_to_acknowledge(machine: &Machine) -> Option<CopyId> {
-    (machine.state.map().is_on() && machine.data.files().is_some()).then_some(machine.state.sync.copy)
+pub fn copy_to_acknowledge(reader: Reader<'_, SyncState>) -> Option<CopyId> {
+    (reader.state.map().is_on() && reader.others.data.files().is_some()).then_some(reader.state.sync.copy)
 }

@@ -10,7 +10,8 @@
 use super::SyncState;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
-use crate::cluster::machine::{Machine, Now};
+use crate::cluster::machine::Now;
+use crate::cluster::machine::scope::{Reader, Scope};
 use crate::cluster::state::ClusterState;
 use crate::cluster::sync::map::Version;
 
@@ -47,7 +48,7 @@ impl SyncState {
         self.moves.asked.push((job, state.map().version));
     }
 
-    /// The source has granted the slots. [`Machine::take_move_outcomes`] tells when it is known whether they have come.
+    /// The source has granted the slots. [`take_move_outcomes`] tells when it is known whether they have come.
     pub fn propose_move(&mut self, job: HexId, source: HexId, slots: Box<SlotSet>) {
         let asked = self.moves.asked.iter().find(|(name, _)| *name == job);
         let asked_at = asked.map_or(0, |(_, version)| *version);
@@ -64,50 +65,48 @@ impl SyncState {
     }
 }
 
-impl Machine {
-    /// Why this node cannot grant slots to `target` under the map. `Ok(false)`: the target must first learn the map.
-    ///
-    /// # Errors
-    /// The reason, for the job's message.
-    pub fn may_grant(&mut self, now: Now, target: &HexId) -> Result<bool, &'static str> {
-        if !self.state.map().is_on() {
-            return Ok(true);
-        }
-        let Some(index) = self.state.find(target) else { return Err("The target was forgotten") };
-        let contact = &self.state.node(index).contact;
-        match contact.sync {
-            None if contact.has_mending_rules.is_some() => Err("The target does not know replication-mode sync"),
-            _ if self.state.own_set().is_none() => Err("The source has no in-sync set yet. Please try again"),
-            sync => {
-                Ok(super::is_serving(self, now) && sync.is_some_and(|sync| sync.version >= self.state.map().version))
-            }
+/// Why this node cannot grant slots to `target` under the map. `Ok(false)`: the target must first learn the map.
+///
+/// # Errors
+/// The reason, for the job's message.
+pub fn may_grant(reader: Reader<'_, SyncState>, now: Now, target: &HexId) -> Result<bool, &'static str> {
+    if !reader.state.map().is_on() {
+        return Ok(true);
+    }
+    let Some(index) = reader.state.find(target) else { return Err("The target was forgotten") };
+    let contact = &reader.state.node(index).contact;
+    match contact.sync {
+        None if contact.has_mending_rules.is_some() => Err("The target does not know replication-mode sync"),
+        _ if reader.state.own_set().is_none() => Err("The source has no in-sync set yet. Please try again"),
+        sync => {
+            Ok(super::is_serving(reader, now) && sync.is_some_and(|sync| sync.version >= reader.state.map().version))
         }
     }
+}
 
-    /// Returns the jobs whose outcome is known now, each with whether its slots are this node's.
-    pub fn take_move_outcomes(&mut self) -> Vec<(HexId, bool)> {
-        let mut outcomes = Vec::new();
-        for granted in std::mem::take(&mut self.in_sync.moves.granted) {
-            let has_come = self.state.myself().slots().is_some_and(|own| granted.slots.without(own).is_empty());
-            if self.state.myself().is_replica() {
-                // Its successor decides what becomes of the keys.
-            } else if has_come || !is_grant_valid(&self.state, &granted) {
-                outcomes.push((granted.job, has_come));
-            } else {
-                self.in_sync.moves.granted.push(granted);
-            }
+/// Returns the jobs whose outcome is known now, each with whether its slots are this node's.
+pub fn take_move_outcomes(scope: &mut Scope<'_, SyncState>) -> Vec<(HexId, bool)> {
+    let mut outcomes = Vec::new();
+    for granted in std::mem::take(&mut scope.own.moves.granted) {
+        let has_come = scope.state.myself().slots().is_some_and(|own| granted.slots.without(own).is_empty());
+        if scope.state.myself().is_replica() {
+            // Its successor decides what becomes of the keys.
+        } else if has_come || !is_grant_valid(scope.state, &granted) {
+            outcomes.push((granted.job, has_come));
+        } else {
+            scope.own.moves.granted.push(granted);
         }
-        outcomes
     }
+    outcomes
+}
 
-    /// Takes back the grant of a job. Returns true once its target can no longer take the slots.
-    pub fn revoke_grant(&mut self, job: HexId) -> bool {
-        if !self.in_sync.moves.revoked.contains(&job) {
-            self.in_sync.moves.revoked.push(job);
-            super::require_fence(self);
-        }
-        self.in_sync.fence.is_none()
+/// Takes back the grant of a job. Returns true once its target can no longer take the slots.
+pub fn revoke_grant(scope: &mut Scope<'_, SyncState>, job: HexId) -> bool {
+    if !scope.own.moves.revoked.contains(&job) {
+        scope.own.moves.revoked.push(job);
+        super::require_fence(scope);
     }
+    scope.own.fence.is_none()
 }
 
 /// Whether the source still has the slots, and has neither taken its grant back nor been replaced.
@@ -117,13 +116,9 @@ fn is_grant_valid(state: &ClusterState, granted: &GrantedMove) -> bool {
 }
 
 /// The slots that this primary may add to its shard in the next version.
-pub(super) fn takeable_slots(machine: &Machine, now: Now) -> impl Iterator<Item = Slot> {
-    let is_serving = super::is_serving(machine, now);
-    let valid = machine
-        .in_sync
-        .moves
-        .granted
-        .iter()
-        .filter(move |granted| is_serving && is_grant_valid(&machine.state, granted));
+pub(super) fn takeable_slots(reader: Reader<'_, SyncState>, now: Now) -> impl Iterator<Item = Slot> {
+    let is_serving = super::is_serving(reader, now);
+    let valid =
+        reader.own.moves.granted.iter().filter(move |granted| is_serving && is_grant_valid(reader.state, granted));
     valid.flat_map(|granted| granted.slots.iter())
 }

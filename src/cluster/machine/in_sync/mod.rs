@@ -18,13 +18,14 @@ mod map_moves;
 mod reserves;
 mod status;
 
-pub use status::{SyncProgress, SyncStatus};
+pub use status::{SyncObstacle, SyncProgress, SyncStatus};
 
-pub(super) use leases::{copy_to_acknowledge, grant_lease, lease_until_ms};
-pub(super) use reserves::can_confirm;
-pub(super) use status::sync_status;
+pub(super) use leases::{confirm, copy_to_acknowledge, grant_lease, lease_until_ms};
+pub(super) use map_moves::{may_grant, revoke_grant, take_move_outcomes};
+pub(super) use status::{sync_obstacle, sync_status};
 
-use super::{Machine, Now, consensus, ownership, storing};
+use super::Now;
+use super::scope::{Reader, Scope};
 use crate::base::hex::HexId;
 use crate::base::leadership::{Files, HistoryPlace};
 use crate::base::member::{CopyId, Member};
@@ -195,18 +196,6 @@ pub struct ReplicaFacts {
     pub needs_snapshot: bool,
 }
 
-impl Machine {
-    /// Notes whether each write is on the disk before it is acknowledged. CONFIG SET orders this before the setting changes.
-    pub fn set_fsync_policy(&mut self, fsyncs_always: bool) {
-        if must_store_fsync_policy(self, fsyncs_always) {
-            storing::keep_copy(self);
-        }
-        if self.data.files().is_some() {
-            self.state.sync.delays_fsync = !fsyncs_always;
-        }
-    }
-}
-
 /// Whether this replica is a member, and its primary does not answer or has lost its data. It may be the last copy.
 fn may_be_last_member(state: &ClusterState) -> bool {
     let primary = state.myself().primary.map(|primary| state.node(primary));
@@ -225,78 +214,85 @@ pub(super) fn is_needed_in_set(state: &ClusterState) -> bool {
 }
 
 /// This node's data may lack something that it has acknowledged, so it is no member of any set from now on.
-pub(super) fn renew_copy(machine: &mut Machine) {
-    if machine.state.map().is_on() {
-        if !machine.storing.must_save() {
-            storing::pledge(machine);
+pub(super) fn renew_copy<Part>(scope: &mut Scope<'_, Part>) {
+    if scope.state.map().is_on() {
+        if !scope.storing.must_save() {
+            scope.pledge();
         }
-        machine.outbox.has_news = true;
+        scope.outbox.has_news = true;
     }
-    machine.state.sync.copy = CopyId::random(&mut machine.random);
+    scope.state.sync.copy = CopyId::random(scope.random);
 }
 
-/// Like `leave_set`, and a pledge even without a map. The data must stay as they are until it is stored.
-pub(super) fn pledge_to_leave_set(machine: &mut Machine) {
-    storing::pledge(machine);
-    machine.outbox.has_news |= machine.state.map().is_on();
-    machine.state.sync.copy = CopyId::random(&mut machine.random);
+/// Like `renew_copy`, and a pledge even without a map. The data must stay as they are until it is stored.
+pub(super) fn pledge_to_leave_set(scope: &mut Scope<'_, SyncState>) {
+    scope.pledge();
+    scope.outbox.has_news |= scope.state.map().is_on();
+    scope.state.sync.copy = CopyId::random(scope.random);
 }
 
-/// This node has started from `files`. It stays a member only if they have all its data.
-pub(super) fn judge_copy(machine: &mut Machine, files: Files) {
-    let stopped_at = machine.state.sync.stopped_at.take();
+/// What the files that this node has started from mean for its place in the in-sync set.
+pub(super) struct Judgement {
+    /// They have all its data, so it stays a member.
+    pub is_whole: bool,
+    /// nodes.conf must be written before the node goes on.
+    pub must_save: bool,
+}
+
+/// Judges the files that this node has started from. [`note_start`] must follow.
+pub(super) fn judge_copy(reader: Reader<'_, SyncState>, files: Files) -> Judgement {
+    let stopped_at = reader.state.sync.stopped_at;
     let is_whole = match files {
         // After a reboot the files were judged by today's `appendfsync`, which may be stricter than that of the last run.
         Files::Complete => {
-            let is_stricter = machine.state.sync.delays_fsync && machine.state.settings.fsyncs_always;
-            stopped_at.is_some() || !is_stricter || machine.in_sync.has_rebooted(&machine.state) == Some(false)
+            let is_stricter = reader.state.sync.delays_fsync && reader.state.settings.fsyncs_always;
+            stopped_at.is_some() || !is_stricter || reader.own.has_rebooted(reader.state) == Some(false)
         }
         Files::Snapshot(Some(saved)) => stopped_at.is_some_and(|stopped_at| saved.covers(&stopped_at)),
         _ => false,
     };
-    if stopped_at.is_some()
-        || machine.state.map().is_on() && (!is_whole || machine.in_sync.has_rebooted(&machine.state) != Some(false))
-    {
-        storing::keep_copy(machine);
-    }
-    machine.state.sync.boot_id = machine.in_sync.boot_id;
-    note_fsync_policy(machine);
-    if !is_whole {
-        renew_copy(machine);
-    }
+    let is_in_doubt = !is_whole || reader.own.has_rebooted(reader.state) != Some(false);
+    Judgement { is_whole, must_save: stopped_at.is_some() || reader.state.map().is_on() && is_in_doubt }
 }
 
-/// Stores whether this node acknowledges writes that are not on its disk yet.
-pub(super) fn note_fsync_policy(machine: &mut Machine) {
-    machine.set_fsync_policy(machine.state.settings.fsyncs_always);
+/// This node has started. It stays a member only if its files have all its data.
+pub(super) fn note_start(scope: &mut Scope<'_, SyncState>, now: Now, is_whole: bool) {
+    (scope.state.sync.stopped_at, scope.state.sync.boot_id) = (None, scope.own.boot_id);
+    if !is_whole {
+        renew_copy(scope);
+    }
+    scope.own.assume_promise(scope.state, now);
 }
 
 /// Whether nodes.conf must have this policy before it takes effect.
-pub(super) fn must_store_fsync_policy(machine: &Machine, fsyncs_always: bool) -> bool {
-    machine.state.sync.delays_fsync == fsyncs_always && machine.data.files().is_some() && machine.state.map().is_on()
+pub(super) fn must_store_fsync_policy(reader: Reader<'_, SyncState>, fsyncs_always: bool) -> bool {
+    reader.state.sync.delays_fsync == fsyncs_always
+        && reader.others.data.files().is_some()
+        && reader.state.map().is_on()
 }
 
 /// The node ends. Notes where its data are, so that it stays a member if it starts from a snapshot of them.
 /// On a primary, `data_end` is the replication offset without its last pings.
-pub(super) fn note_stop(machine: &mut Machine, data_end: Option<u64>) {
+pub(super) fn note_stop(scope: &mut Scope<'_, SyncState>, data_end: Option<u64>) {
     // It may be a member in a version that it has not heard of.
-    if machine.state.is_in_sync().is_some() && machine.data.files().is_some() {
-        machine.state.sync.stopped_at = machine
+    if scope.state.is_in_sync().is_some() && scope.others.data.files().is_some() {
+        scope.state.sync.stopped_at = scope
+            .others
             .data
-            .own_place(&machine.state)
+            .own_place(scope.state)
             .map(|place| HistoryPlace { offset: data_end.unwrap_or(place.offset), ..place });
-        machine.outbox.is_unsaved = true;
+        scope.outbox.is_unsaved = true;
     }
 }
 
 /// Makes this primary change the map before it answers again.
-fn require_fence(machine: &mut Machine) {
-    machine.in_sync.fence = Some(machine.state.map().version.max(machine.consensus.proposed_version()));
+fn require_fence(scope: &mut Scope<'_, SyncState>) {
+    scope.own.fence = Some(scope.state.map().version.max(scope.others.proposed_version));
 }
 
 /// Whether this primary answers requests under its set now.
-fn is_serving(machine: &Machine, now: Now) -> bool {
-    machine.in_sync.is_serving && now.ms < leases::lease_until_ms(machine, now.ms)
+fn is_serving(reader: Reader<'_, SyncState>, now: Now) -> bool {
+    reader.own.is_serving && now.ms < leases::lease_until_ms(reader, now.ms)
 }
 
 /// Whether nodes.conf says that this node has stopped normally, as one of several members of its set.
@@ -305,134 +301,146 @@ pub(super) fn has_stopped_beside_others(state: &ClusterState) -> bool {
 }
 
 /// Whether this node leads a set, or may enter one.
-pub(super) fn may_have_followers(machine: &Machine) -> bool {
-    let has_use = machine.state.myself().slots_count() > 0 || machine.in_sync.is_importing;
-    let is_entitled = machine.state.own_set().is_some() || machine.state.shard_set().is_none() && has_use;
-    machine.state.map().is_on()
-        && machine.state.myself().is_primary()
+pub(super) fn may_have_followers(reader: Reader<'_, SyncState>) -> bool {
+    let has_use = reader.state.myself().slots_count() > 0 || reader.own.is_importing;
+    let is_entitled = reader.state.own_set().is_some() || reader.state.shard_set().is_none() && has_use;
+    reader.state.map().is_on()
+        && reader.state.myself().is_primary()
         && is_entitled
-        && !machine.failover.has_lost_data(&machine.state)
+        && !reader.others.has_lost_data(reader.state)
 }
 
 // ---- the wanted set -------------------------------------------------------------------------------------------------
 
 /// This primary's shard as it must be in the next `version`, or `None` if it is right.
-pub(super) fn wanted_set(machine: &Machine, now: Now, version: Version) -> Option<Shard> {
-    if !may_have_followers(machine) || machine.in_sync.promises.until_ms() > now.ms {
+pub(super) fn wanted_set(reader: Reader<'_, SyncState>, now: Now, version: Version) -> Option<Shard> {
+    if !may_have_followers(reader) || reader.own.promises.until_ms() > now.ms {
         return None;
     }
-    let followers = || machine.in_sync.followers.iter();
+    let followers = || reader.own.followers.iter();
     let is_wanted = |follower: &&Follower| {
         let has_joined = follower.stage == Stage::CaughtUp && follower.lease_until_ms > now.ms;
         !follower.is_failing && (follower.may_be_elected() || has_joined)
     };
     let replicas = followers().filter(is_wanted).map(|follower| follower.member);
-    let members: Vec<Member> = std::iter::once(machine.state.own_member()).chain(replicas).collect();
-    let Some(shard) = machine.state.own_set() else {
+    let members: Vec<Member> = std::iter::once(reader.state.own_member()).chain(replicas).collect();
+    let Some(shard) = reader.state.own_set() else {
         // A set without the replicas would keep them from being elected, so they get time to join the first one.
-        let has_all = members.len() > machine.state.working_replicas(NodeIndex::MYSELF);
-        let is_due = machine
-            .in_sync
-            .ready_since_ms
-            .is_some_and(|since_ms| has_all || now.ms > since_ms + machine.state.timeout_ms());
-        return consensus::shard_of_own(&machine.state, version)
-            .filter(|_| is_due)
-            .map(|shard| Shard { members, ..shard });
+        let has_all = members.len() > reader.state.working_replicas(NodeIndex::MYSELF);
+        let is_due =
+            reader.own.ready_since_ms.is_some_and(|since_ms| has_all || now.ms > since_ms + reader.state.timeout_ms());
+        return shard_of_own(reader.state, version).filter(|_| is_due).map(|shard| Shard { members, ..shard });
     };
     // After a crash, the members must copy this node anew. If it served before they are back, its next crash would leave no
     // member. It takes no writes so soon after its start anyway.
     let is_coming_back = |old: &Member| {
-        let node = machine.state.find(&old.node).map(|index| machine.state.node(index));
+        let node = reader.state.find(&old.node).map(|index| reader.state.node(index));
         members.iter().all(|new| new.node != old.node)
             && node.is_some_and(|node| is_up(node) && !node.contact.lifecycle.is_leaving)
     };
-    if machine.in_sync.awaits_members(&machine.state, now.ms) && shard.members.iter().any(is_coming_back) {
+    if reader.own.awaits_members(reader.state, now.ms) && shard.members.iter().any(is_coming_back) {
         return None;
     }
     let is_same = members.len() == shard.members.len() && members.iter().all(|one| shard.members.contains(one));
     // Only a later version ends a proposal.
     let is_in_doubt = followers().any(|follower| matches!(follower.stage, Stage::Proposed(_)));
     let mut wanted = shard.clone();
-    wanted.slots.extend(map_moves::takeable_slots(machine, now));
+    wanted.slots.extend(map_moves::takeable_slots(reader, now));
     // A reserve lacks the keys of slots that come.
     let is_alone = members.len() == 1 && wanted.slots == shard.slots;
-    let reserves = if is_alone { machine.in_sync.wanted_reserves(&machine.state, now.ms) } else { Vec::new() };
-    if !is_same || reserves != shard.reserves || is_in_doubt || machine.in_sync.fence.is_some() {
+    let reserves = if is_alone { reader.own.wanted_reserves(reader.state, now.ms) } else { Vec::new() };
+    if !is_same || reserves != shard.reserves || is_in_doubt || reader.own.fence.is_some() {
         (wanted.members, wanted.reserves, wanted.version) = (members, reserves, version);
     }
-    if shard.since_s == 0 && machine.in_sync.is_serving {
+    if shard.since_s == 0 && reader.own.is_serving {
         wanted.since_s = now.unix.seconds() + 1;
     }
     (wanted != *shard).then_some(wanted)
 }
 
-/// Whether this primary has slots that are on their way without the map, so that it cannot enter them there.
-fn has_unsettled_slots(machine: &Machine) -> bool {
-    machine.state.has_importing()
-        || machine.state.has_migrating()
-        || machine.ownership.may_have_lost_slots(&machine.state)
+/// This node's shard with a new set, whose only member is this node. `None` if its slots are another set's.
+pub(super) fn shard_of_own(state: &ClusterState, version: Version) -> Option<Shard> {
+    let slots = match state.shard_set() {
+        Some(shard) => shard.slots.clone(),
+        None => {
+            let leader = state.node(state.leader_of(NodeIndex::MYSELF)?);
+            let slots = leader.slots.clone().unwrap_or_default();
+            (!slots.overlaps(&state.map().governed_slots())).then_some(slots)?
+        }
+    };
+    Some(Shard {
+        id: state.myself().shard,
+        version,
+        since_s: 0,
+        members: vec![state.own_member()],
+        reserves: Vec::new(),
+        slots,
+    })
 }
 
-/// A map has been learned. Logs what it means for this primary's set.
-pub(super) fn note_new_set(machine: &mut Machine, now: Now, before: &ShardMap) {
-    let Some(shard) = machine.state.own_set() else { return };
+/// Whether this primary has slots that are on their way without the map, so that it cannot enter them there.
+fn has_unsettled_slots(reader: Reader<'_, SyncState>) -> bool {
+    reader.state.has_importing() || reader.state.has_migrating() || reader.others.may_have_lost_slots(reader.state)
+}
+
+/// A map has been learned. Returns true if this node has become the primary of a set with it.
+pub(super) fn note_new_set(scope: &mut Scope<'_, SyncState>, now: Now, before: &ShardMap) -> bool {
+    let Some(shard) = scope.state.own_set() else { return false };
     let old = before.shard(&shard.id);
-    if old.is_none_or(|old| old.primary() != shard.primary()) {
-        machine.consensus.end_override();
-    }
     if let Some(old) = old.filter(|old| old.reserves.contains(&shard.primary())) {
-        machine.in_sync.promises.add(Some(old.primary().node), now.ms + leases::longest_promise_ms(&machine.state) + 1);
+        scope.own.promises.add(Some(old.primary().node), now.ms + leases::longest_promise_ms(scope.state) + 1);
     }
     if old.is_none_or(|old| old.members != shard.members) {
         let ids: Vec<&str> = shard.members.iter().map(|member| member.node.as_str()).collect();
         tracing::info!("The in-sync set has version {}: {}", shard.version, ids.join(" "));
     }
+    old.is_none_or(|old| old.primary() != shard.primary())
 }
 
-/// Draws the conclusions of a step for this mode.
-pub(super) fn tend_sync(machine: &mut Machine, now: Now) {
-    let has_use = machine.state.map().version > 0 || machine.state.settings.wants_sync || machine.state.is_in_group();
-    if !has_use || machine.data.files().is_none() {
-        return;
+/// Draws the conclusions of a step for this mode, before a round for the shard map may begin.
+pub(super) fn tend_before_round(scope: &mut Scope<'_, SyncState>, now: Now) {
+    let is_ready = may_have_followers(scope.reader())
+        && !has_unsettled_slots(scope.reader())
+        && !scope.others.may_lack_keys(scope.state, now);
+    scope.own.ready_since_ms = is_ready.then(|| scope.own.ready_since_ms.unwrap_or(now.ms));
+    if scope.state.map().is_on() {
+        leases::store_lease_length(scope, now);
     }
-    let is_ready =
-        may_have_followers(machine) && !has_unsettled_slots(machine) && !ownership::may_lack_keys(machine, now);
-    machine.in_sync.ready_since_ms = is_ready.then(|| machine.in_sync.ready_since_ms.unwrap_or(now.ms));
-    if machine.state.map().is_on() {
-        leases::store_lease_length(machine, now);
-    }
-    follow_own_set(machine, now);
+    follow_own_set(scope, now);
     // A voter confirms nothing once it has accepted the version with the reserve.
-    leases::ask_for_confirmations(machine, now);
-    consensus::tend_map(machine, now);
-    // A single voter has chosen at once.
-    follow_own_set(machine, now);
-    leases::ask_for_leases(machine, now);
+    leases::ask_for_confirmations(scope, now);
 }
 
-fn follow_own_set(machine: &mut Machine, now: Now) {
-    let version = machine.state.own_set().map(|shard| shard.version);
-    machine.in_sync.fence.take_if(|fence| version.is_none_or(|version| version > *fence));
-    let has_lost_data = machine.failover.has_lost_data(&machine.state);
-    let is_unconfirmed = machine.state.outlook.is_unconfirmed && machine.in_sync.fence.is_some();
-    let outlook = &mut machine.state.outlook;
+/// The same, after a round may have begun.
+pub(super) fn tend_after_round(scope: &mut Scope<'_, SyncState>, now: Now) {
+    // A single voter has chosen at once.
+    follow_own_set(scope, now);
+    leases::ask_for_leases(scope, now);
+}
+
+fn follow_own_set(scope: &mut Scope<'_, SyncState>, now: Now) {
+    let version = scope.state.own_set().map(|shard| shard.version);
+    scope.own.fence.take_if(|fence| version.is_none_or(|version| version > *fence));
+    let has_lost_data = scope.others.has_lost_data(scope.state);
+    let is_unconfirmed = scope.state.outlook.is_unconfirmed && scope.own.fence.is_some();
+    let outlook = &mut scope.state.outlook;
     if (outlook.has_lost_data, outlook.is_unconfirmed) != (has_lost_data, is_unconfirmed) {
         (outlook.has_lost_data, outlook.is_unconfirmed) = (has_lost_data, is_unconfirmed);
-        (machine.outbox.is_unjudged, machine.outbox.is_unpublished, machine.outbox.has_news) = (true, true, true);
+        (scope.outbox.is_unjudged, scope.outbox.is_unpublished, scope.outbox.has_news) = (true, true, true);
     }
-    let may_lead = may_have_followers(machine);
-    machine.in_sync.update_followers(&machine.state, may_lead, now);
+    let may_lead = may_have_followers(scope.reader());
+    scope.own.update_followers(scope.state, may_lead, now);
 }
 
 /// Whether CLUSTER RESET may run. A last member may be reset, or no cluster could be taken apart.
 ///
 /// # Errors
 /// Other nodes would lose acknowledged writes.
-pub(super) fn may_reset(machine: &Machine, is_hard: bool) -> Result<(), LeaveRefusal> {
-    let has_members = machine.state.in_sync_replicas_count().is_some_and(|count| count > 0);
+pub(super) fn may_reset(reader: Reader<'_, SyncState>, is_hard: bool) -> Result<(), LeaveRefusal> {
+    let has_members = reader.state.in_sync_replicas_count().is_some_and(|count| count > 0);
     match () {
-        () if machine.in_sync.has_proposed_move() => Err(LeaveRefusal::TakesSlots),
-        () if !is_hard && has_members && machine.failover.has_lost_data(&machine.state) => Err(LeaveRefusal::LostData),
+        () if reader.own.has_proposed_move() => Err(LeaveRefusal::TakesSlots),
+        () if !is_hard && has_members && reader.others.has_lost_data(reader.state) => Err(LeaveRefusal::LostData),
         () => Ok(()),
     }
 }

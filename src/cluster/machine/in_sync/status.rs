@@ -2,9 +2,12 @@
 
 use std::fmt;
 
+use super::SyncState;
 use crate::base::hex::HexId;
-use crate::cluster::machine::consensus::SyncObstacle;
-use crate::cluster::machine::{Machine, consensus};
+use crate::base::slot::SLOTS_COUNT;
+use crate::cluster::machine::scope::Reader;
+use crate::cluster::node::ClusterNode;
+use crate::cluster::state::ClusterState;
 use crate::cluster::sync::map::Version;
 
 /// The state of the mode, as one node sees it.
@@ -38,6 +41,19 @@ pub enum SyncDelay {
     Cluster(SyncObstacle),
     OpenSlots,
     Starting,
+}
+
+/// Why a cluster cannot use `replication-mode sync` yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncObstacle {
+    /// This primary is another kind of server, or an earlier release.
+    OtherServer(HexId),
+    /// This primary does not have the setting.
+    NotWanted(HexId),
+    Silent(HexId),
+    UncoveredSlots,
+    /// Two primaries have slots under one shard id.
+    SharedShard,
 }
 
 impl SyncProgress {
@@ -76,13 +92,13 @@ impl fmt::Display for SyncObstacle {
     }
 }
 
-pub fn sync_status(machine: &Machine) -> SyncStatus {
-    let Some(shard) = machine.state.shard_set() else {
-        return SyncStatus { state: progress_without_set(machine), ..SyncStatus::default() };
+pub fn sync_status(reader: Reader<'_, SyncState>) -> SyncStatus {
+    let Some(shard) = reader.state.shard_set() else {
+        return SyncStatus { state: progress_without_set(reader), ..SyncStatus::default() };
     };
-    let is_member = machine.state.is_in_sync() == Some(true);
+    let is_member = reader.state.is_in_sync() == Some(true);
     let may_lead = |id: &HexId| {
-        let node = machine.state.find(id).map(|index| machine.state.node(index));
+        let node = reader.state.find(id).map(|index| reader.state.node(index));
         node.is_some_and(|node| {
             let lacks_data = node.contact.lifecycle.has_lost_data || node.contact.standing.stands_back;
             !node.is_myself() && node.shard == shard.id && !node.is_unreachable() && !lacks_data
@@ -90,7 +106,7 @@ pub fn sync_status(machine: &Machine) -> SyncStatus {
     };
     let members: Vec<HexId> = shard.members.iter().map(|member| member.node).collect();
     let state = match () {
-        () if machine.state.has_all_writes() != Some(true)
+        () if reader.state.has_all_writes() != Some(true)
             && !shard.electable().any(|member| may_lead(&member.node)) =>
         {
             SyncProgress::NoMember
@@ -101,14 +117,30 @@ pub fn sync_status(machine: &Machine) -> SyncStatus {
     SyncStatus { state, version: shard.version, members, is_member, since_s: shard.since_s }
 }
 
-fn progress_without_set(machine: &Machine) -> SyncProgress {
-    match machine.state.map().is_on() {
-        false if !machine.state.settings.wants_sync => SyncProgress::Off,
-        false => SyncProgress::Pending(
-            consensus::sync_obstacle(&machine.state).map_or(SyncDelay::Starting, SyncDelay::Cluster),
-        ),
-        true if machine.state.leader_slots_count() == 0 => SyncProgress::Idle,
-        true if super::has_unsettled_slots(machine) => SyncProgress::Pending(SyncDelay::OpenSlots),
+fn progress_without_set(reader: Reader<'_, SyncState>) -> SyncProgress {
+    match reader.state.map().is_on() {
+        false if !reader.state.settings.wants_sync => SyncProgress::Off,
+        false => SyncProgress::Pending(sync_obstacle(reader.state).map_or(SyncDelay::Starting, SyncDelay::Cluster)),
+        true if reader.state.leader_slots_count() == 0 => SyncProgress::Idle,
+        true if super::has_unsettled_slots(reader) => SyncProgress::Pending(SyncDelay::OpenSlots),
         true => SyncProgress::Pending(SyncDelay::Starting),
     }
+}
+
+/// Why the mode cannot be turned on now.
+pub fn sync_obstacle(state: &ClusterState) -> Option<SyncObstacle> {
+    let owners = || state.nodes().iter().filter(|node| node.slots_count() > 0);
+    let of_node = |node: &ClusterNode| match node.contact.sync {
+        _ if node.is_myself() => None,
+        None if node.contact.has_mending_rules.is_some() => Some(SyncObstacle::OtherServer(node.id)),
+        Some(sync) if !node.is_unreachable() => (!sync.is_wanted).then_some(SyncObstacle::NotWanted(node.id)),
+        _ => Some(SyncObstacle::Silent(node.id)),
+    };
+    let is_foreign = |obstacle: &SyncObstacle| matches!(obstacle, SyncObstacle::OtherServer(_));
+    let is_covered = owners().map(ClusterNode::slots_count).sum::<usize>() == SLOTS_COUNT;
+    let is_shared = || owners().any(|one| owners().filter(|other| other.shard == one.shard).count() > 1);
+    (owners().filter_map(of_node).find(is_foreign))
+        .or_else(|| (!is_covered).then_some(SyncObstacle::UncoveredSlots))
+        .or_else(|| owners().find_map(of_node))
+        .or_else(|| is_shared().then_some(SyncObstacle::SharedShard))
 }

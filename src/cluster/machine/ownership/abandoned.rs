@@ -13,10 +13,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{Ownership, grants, orders};
+use super::{Ownership, orders};
 use crate::base::slot::{Slot, SlotSet};
+use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::storing::Intention;
-use crate::cluster::machine::{LinkId, Machine, Now, peers};
+use crate::cluster::machine::{LinkId, Now};
 use crate::cluster::message::Body;
 use crate::cluster::migration::CLAIM_WITHIN_MS;
 use crate::cluster::node::{Epoch, NodeIndex};
@@ -107,63 +108,56 @@ impl Ownership {
 }
 
 /// Tells a slotcore primary which slots this node has as that primary's, although it does not claim them.
-pub(super) fn offer_unclaimed(machine: &mut Machine, link: LinkId, owner: NodeIndex) {
-    let node = machine.state.node(owner);
+pub(super) fn offer_unclaimed(scope: &mut Scope<'_, Ownership>, link: LinkId, owner: NodeIndex) {
+    let node = scope.state.node(owner);
     let Some(own) = node.slots().filter(|_| node.contact.is_kin) else { return };
-    let is_offered = |slot: &Slot| own.contains(*slot) && !machine.state.is_importing(*slot);
-    let slots: SlotSet = machine.state.unclaimed.slots().iter().filter(is_offered).collect();
+    let is_offered = |slot: &Slot| own.contains(*slot) && !scope.state.is_importing(*slot);
+    let slots: SlotSet = scope.state.unclaimed.slots().iter().filter(is_offered).collect();
     if !slots.is_empty() {
-        peers::send(
-            machine,
-            link,
-            Body::Update { node: node.id, config_epoch: node.config_epoch, slots: Box::new(slots) },
-        );
+        scope.send(link, Body::Update { node: node.id, config_epoch: node.config_epoch, slots: Box::new(slots) });
     }
 }
 
 /// Periodic work: takes the slots that are due, once the other primaries have shown that they do not claim them.
-pub fn take_abandoned(machine: &mut Machine, now: Now) {
-    if !machine.state.myself().is_primary() {
-        machine.ownership.abandoned = Abandoned::default();
+pub fn take_abandoned(scope: &mut Scope<'_, Ownership>, now: Now) {
+    if !scope.state.myself().is_primary() {
+        scope.own.abandoned = Abandoned::default();
         return;
     }
-    machine.ownership.schedule_imports(&machine.state, now);
-    if machine.ownership.abandoned.due_ms.is_empty()
-        || grants::may_lack_keys(machine, now)
-        || machine.failover.is_handing_over()
+    scope.own.schedule_imports(scope.state, now);
+    if scope.own.abandoned.due_ms.is_empty()
+        || scope.others.may_lack_keys(scope.state, now)
+        || scope.others.is_in_manual_failover
     {
-        machine.ownership.abandoned.asked = None;
+        scope.own.abandoned.asked = None;
         return;
     }
-    let (slots, since_ms) = machine.ownership.abandoned.asked.take().unwrap_or_else(|| {
-        let due = machine.ownership.abandoned.due_ms.iter().filter(|(_, due_ms)| **due_ms <= now.ms);
+    let (slots, since_ms) = scope.own.abandoned.asked.take().unwrap_or_else(|| {
+        let due = scope.own.abandoned.due_ms.iter().filter(|(_, due_ms)| **due_ms <= now.ms);
         (due.map(|(slot, _)| *slot).collect(), now.ms)
     });
     if slots.is_empty() {
         return;
     }
-    if !peers::have_others_answered(machine, now, since_ms) || !machine.storing.may_carry_out(Intention::TakeAbandoned)
-    {
-        machine.ownership.abandoned.asked = Some((slots, since_ms));
+    if !scope.have_others_answered(now, since_ms) || !scope.storing.may_carry_out(Intention::TakeAbandoned) {
+        scope.own.abandoned.asked = Some((slots, since_ms));
         return;
     }
     for slot in slots.iter() {
         // An owner that does not answer may claim the slot again. Later rounds ask it until it has failed.
         let is_confirmed = |owner: NodeIndex| {
-            machine.state.node(owner).contact.answered_ms >= since_ms || machine.state.node(owner).has_failed()
+            scope.state.node(owner).contact.answered_ms >= since_ms || scope.state.node(owner).has_failed()
         };
-        if machine.state.owner(slot).is_none_or(is_confirmed)
-            && machine.ownership.abandoned.due_ms.remove(&slot).is_some()
-        {
-            take_abandoned_slot(machine, now, slot);
+        if scope.state.owner(slot).is_none_or(is_confirmed) && scope.own.abandoned.due_ms.remove(&slot).is_some() {
+            take_abandoned_slot(scope, now, slot);
         }
     }
 }
 
-fn take_abandoned_slot(machine: &mut Machine, now: Now, slot: Slot) {
+fn take_abandoned_slot(scope: &mut Scope<'_, Ownership>, now: Now, slot: Slot) {
     tracing::info!("Slot {slot} has been given to this node, and nobody else claims it: taking it");
-    let source = machine.state.importing_from.remove(&slot).or(machine.state.owner(slot));
-    orders::take_slot(machine, now, slot, source);
-    machine.ownership.reported.assign(slot, machine.state.myself().id);
-    machine.outbox.changed();
+    let source = scope.state.importing_from.remove(&slot).or(scope.state.owner(slot));
+    orders::take_slot(scope, now, slot, source);
+    scope.own.reported.assign(slot, scope.state.myself().id);
+    scope.outbox.changed();
 }

@@ -4,10 +4,12 @@
 //! The epoch that such a claim is made with is for all slots of the node. So whoever may have been replaced in an election makes none,
 //! and elections go beyond whatever was claimed unheard (`Epoch::of_election`).
 
-use super::{grants, slots};
+use super::Ownership;
+use super::slots;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
-use crate::cluster::machine::{Machine, Now};
+use crate::cluster::machine::Now;
+use crate::cluster::machine::scope::{Reader, Scope};
 use crate::cluster::node::{Epoch, NodeIndex};
 
 /// How far beyond the latest epoch that it knows of a source goes that takes slots back: a target that has claimed them, unheard,
@@ -25,43 +27,45 @@ pub enum ClaimRefusal {
     CutOff,
 }
 
-impl Machine {
-    /// Takes these slots, which are the source's, with a new epoch. Everybody is told.
-    ///
-    /// # Errors
-    /// When this node may not.
-    pub fn claim_slots(&mut self, now: Now, slots: &SlotSet, source: &HexId) -> Result<(), ClaimRefusal> {
-        if self.state.myself().is_replica() {
-            return Err(ClaimRefusal::Replica);
-        }
-        if grants::may_lack_keys(self, now) {
-            return Err(ClaimRefusal::CutOff);
-        }
-        let source = self.state.find(source);
-        if source.is_none() || slots.iter().any(|slot| self.state.owner(slot) != source) {
-            return Err(ClaimRefusal::NotTheSources);
-        }
-        // That replica may have won already, and would take writes beside this node.
-        let is_backed = |replica: NodeIndex| self.state.node(replica).contact.backed_until_ms > now.ms;
-        if source.is_some_and(|source| self.state.replicas_of(source).any(is_backed)) {
-            return Err(ClaimRefusal::NotTheSources);
-        }
-        slots::take_epoch(self, self.state.current_epoch.next());
-        for slot in slots.iter() {
-            self.state.importing_from.remove(&slot);
-            self.ownership.give_to(&mut self.state, slot, NodeIndex::MYSELF);
-        }
-        self.outbox.has_news = true;
-        self.outbox.changed();
-        Ok(())
+/// Whether this node may take these slots from their source.
+///
+/// # Errors
+/// Why it may not.
+pub fn may_claim(reader: Reader<'_, Ownership>, now: Now, slots: &SlotSet, source: &HexId) -> Result<(), ClaimRefusal> {
+    if reader.state.myself().is_replica() {
+        return Err(ClaimRefusal::Replica);
     }
+    if reader.others.may_lack_keys(reader.state, now) {
+        return Err(ClaimRefusal::CutOff);
+    }
+    let source = reader.state.find(source);
+    if source.is_none() || slots.iter().any(|slot| reader.state.owner(slot) != source) {
+        return Err(ClaimRefusal::NotTheSources);
+    }
+    // That replica may have won already, and would take writes beside this node.
+    let is_backed = |replica: NodeIndex| reader.state.node(replica).contact.backed_until_ms > now.ms;
+    if source.is_some_and(|source| reader.state.replicas_of(source).any(is_backed)) {
+        return Err(ClaimRefusal::NotTheSources);
+    }
+    Ok(())
+}
 
-    /// Takes an epoch beyond any that a failed node can have claimed slots of this one with: what this node writes from now on counts,
-    /// unless it is replaced.
-    pub fn reclaim_slots(&mut self) {
-        if self.state.myself().is_primary() {
-            slots::take_epoch(self, Epoch(self.state.current_epoch.0.saturating_add(RECLAIM_BEYOND)));
-            self.outbox.has_news = true;
-        }
+/// Takes these slots with a new epoch, and tells all nodes.
+pub fn claim_slots(scope: &mut Scope<'_, Ownership>, slots: &SlotSet) {
+    slots::take_epoch(scope, scope.state.current_epoch.next());
+    for slot in slots.iter() {
+        scope.state.importing_from.remove(&slot);
+        scope.own.give_to(scope.state, slot, NodeIndex::MYSELF);
+    }
+    scope.outbox.has_news = true;
+    scope.outbox.changed();
+}
+
+/// Takes an epoch beyond any that a failed node can have claimed slots of this one with: what this node writes from now on counts,
+/// unless it is replaced.
+pub fn reclaim_slots<Part>(scope: &mut Scope<'_, Part>) {
+    if scope.state.myself().is_primary() {
+        slots::take_epoch(scope, Epoch(scope.state.current_epoch.0.saturating_add(RECLAIM_BEYOND)));
+        scope.outbox.has_news = true;
     }
 }

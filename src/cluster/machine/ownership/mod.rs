@@ -21,18 +21,17 @@ pub use grants::Grant;
 pub use orders::{SetSlot, SetSlotRefusal};
 
 pub(super) use abandoned::take_abandoned;
-pub(super) use grants::{
-    ask_for_granted, claimed_slots, knows_own_epoch, may_lack_keys, note_grants, settle_uncertain,
-};
+pub(super) use claims::{claim_slots, may_claim, reclaim_slots};
+pub(super) use grants::{knows_own_epoch, note_grants, settle_uncertain};
 pub(super) use map_roles::{apply_map, is_of_other_map, knows_members_of, reapply_map};
 pub(super) use open_slots::{apply_slot_changes, find_partners, open_slots, report_open_slots};
-pub(super) use orders::{leave_shard_for_reset, may_order_slots};
+pub(super) use orders::{
+    flush_slots, leave_primary, leave_shard_for_reset, may_order_slots, order_epoch, order_slots, set_slot,
+};
 pub(super) use replica_migration::consider_migration;
 pub(super) use roles::{become_replica_of, lead_group, leave_sub_replica, note_role, replace_primary};
-pub(super) use shards::{
-    follow_new_primary, follow_successor, has_replaced, leave_shared_shard, note_failover_of_primary, note_shard,
-};
-pub(super) use slots::{correct, hear_update, note_claims, take_epoch};
+pub(super) use shards::{follow_new_primary, follow_successor, has_replaced, leave_shared_shard, note_shard};
+pub(super) use slots::{correct, handle_update, note_claims, note_epoch, take_epoch};
 pub(super) use taken::{claim_beyond, resolve_doubts};
 
 use std::collections::BTreeMap;
@@ -99,11 +98,6 @@ impl Ownership {
         self.following.is_some()
     }
 
-    /// Whether this node has handed over to its present primary.
-    pub(super) fn has_handed_over(&self) -> bool {
-        self.has_handed_over
-    }
-
     /// Whether this is the address of the primary that the runtime was last told to follow.
     pub(super) fn follows(&self, host: &str, port: u16) -> bool {
         self.following
@@ -149,6 +143,6 @@ pub(super) fn follow_primary(scope: &mut Scope<'_, Ownership>) {
 
 /// Makes this node a primary without an election.
 #[cfg(test)]
-pub(super) fn promote_for_test(machine: &mut super::Machine) {
-    roles::set_as_primary(&mut machine.ownership_scope(), NodeIndex::MYSELF);
+pub(super) fn promote_for_test(scope: &mut Scope<'_, Ownership>) {
+    roles::set_as_primary(scope, NodeIndex::MYSELF);
 }

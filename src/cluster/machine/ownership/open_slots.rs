@@ -11,7 +11,7 @@ use super::{Ownership, orders};
 use crate::base::hex::HexId;
 use crate::base::slot::Slot;
 use crate::cluster::machine::scope::Scope;
-use crate::cluster::machine::{Action, Machine, Now};
+use crate::cluster::machine::{Action, Now};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::cluster::state::ClusterState;
@@ -91,35 +91,35 @@ fn end_of_move(state: &ClusterState, slot: Slot, form: SetSlot) -> SetSlot {
 // ---- on a replica ---------------------------------------------------------------------------------------------------
 
 /// Applies what the primary's stream or snapshot says of its slots. Does nothing on a primary.
-pub fn apply_slot_changes(machine: &mut Machine, now: Now, changes: &SlotChanges) {
-    if machine.state.myself().is_primary() {
+pub fn apply_slot_changes(scope: &mut Scope<'_, Ownership>, now: Now, changes: &SlotChanges) {
+    if scope.state.myself().is_primary() {
         return;
     }
     if changes.is_whole_set {
-        machine.ownership.close_all_slots(&mut machine.state);
+        scope.own.close_all_slots(scope.state);
     }
-    let shard = machine.state.myself().shard;
+    let shard = scope.state.myself().shard;
     for (slot, form) in &changes.slots {
         // After this replica has followed the last slot, the rest concerns a shard that it has left.
-        if machine.state.myself().shard == shard {
-            apply_slot_change(machine, now, *slot, *form);
+        if scope.state.myself().shard == shard {
+            apply_slot_change(scope, now, *slot, *form);
         }
     }
-    machine.outbox.changed();
+    scope.outbox.changed();
 }
 
 /// The bus may be ahead of the stream: the named node may have been replaced, or may have claimed the slot already.
-fn apply_slot_change(machine: &mut Machine, now: Now, slot: Slot, form: SetSlot) {
-    machine.ownership.close_slot(&mut machine.state, slot);
+fn apply_slot_change(scope: &mut Scope<'_, Ownership>, now: Now, slot: Slot, form: SetSlot) {
+    scope.own.close_slot(scope.state, slot);
     let (SetSlot::Migrating(id) | SetSlot::Importing(id) | SetSlot::Node(id)) = form else { return };
-    match (form, machine.state.find(&id).map(|named| successor_of(&machine.state, named))) {
-        (SetSlot::Node(_), Some(owner)) if machine.state.node(owner).is_primary() => {
-            orders::assign_by_order(machine, now, slot, owner)
+    match (form, scope.state.find(&id).map(|named| successor_of(scope.state, named))) {
+        (SetSlot::Node(_), Some(owner)) if scope.state.node(owner).is_primary() => {
+            orders::assign_by_order(scope, now, slot, owner)
         }
         (SetSlot::Node(_), _) => {}
-        (SetSlot::Migrating(_), Some(target)) if machine.state.owner(slot) == Some(target) => {}
-        (_, Some(partner)) => open_slot(&mut machine.state, slot, form, partner),
-        (_, None) => _ = machine.ownership.unknown_partners.insert(slot, form),
+        (SetSlot::Migrating(_), Some(target)) if scope.state.owner(slot) == Some(target) => {}
+        (_, Some(partner)) => open_slot(scope.state, slot, form, partner),
+        (_, None) => _ = scope.own.unknown_partners.insert(slot, form),
     }
 }
 
@@ -142,15 +142,15 @@ fn successor_of(state: &ClusterState, index: NodeIndex) -> NodeIndex {
 }
 
 /// Periodic work: opens the slots whose other node was unknown when the primary reported them.
-pub fn find_partners(machine: &mut Machine, now: Now) {
-    let state = &machine.state;
+pub fn find_partners(scope: &mut Scope<'_, Ownership>, now: Now) {
+    let state = &*scope.state;
     let is_known = |_: &Slot, form: &mut SetSlot| match form {
         SetSlot::Migrating(id) | SetSlot::Importing(id) => state.find(id).is_some(),
         SetSlot::Stable | SetSlot::Node(_) => true,
     };
-    let slots: Vec<_> = machine.ownership.unknown_partners.extract_if(.., is_known).collect();
+    let slots: Vec<_> = scope.own.unknown_partners.extract_if(.., is_known).collect();
     if !slots.is_empty() {
-        apply_slot_changes(machine, now, &SlotChanges { is_whole_set: false, slots });
+        apply_slot_changes(scope, now, &SlotChanges { is_whole_set: false, slots });
     }
 }
 

@@ -4,9 +4,12 @@ use super::abandoned::Abandoned;
 use super::{Ownership, abandoned, open_slots, roles, shards, taken};
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
-use crate::cluster::machine::{Action, Machine, Now, failover, in_sync, peers, storing};
+use crate::cluster::machine::outbox::Effect;
+use crate::cluster::machine::scope::Scope;
+use crate::cluster::machine::{Action, Now, in_sync};
 use crate::cluster::node::{Epoch, NodeIndex};
-use crate::cluster::state::{ClusterState, EpochRefusal, Reset, SlotOrder};
+use crate::cluster::queries::find_member;
+use crate::cluster::state::{ClusterState, Reset, SlotOrder};
 
 /// CLUSTER SETSLOT's forms, with the other node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,105 +49,94 @@ impl Ownership {
     }
 }
 
-impl Machine {
-    /// CLUSTER ADDSLOTS and DELSLOTS: carries out what `ClusterState::pick` let pass.
-    pub fn order_slots(&mut self, order: SlotOrder, picked: &SlotSet) {
-        self.state.order(order, picked);
-        self.ownership.note_picked(&self.state, order, picked);
-        self.outbox.changed();
-    }
+/// CLUSTER ADDSLOTS and DELSLOTS: carries out what `ClusterState::pick` let pass.
+pub fn order_slots(scope: &mut Scope<'_, Ownership>, order: SlotOrder, picked: &SlotSet) {
+    scope.state.order(order, picked);
+    scope.own.note_picked(scope.state, order, picked);
+    scope.outbox.changed();
+}
 
-    /// CLUSTER FLUSHSLOTS.
-    pub fn release_own_slots(&mut self) {
-        self.state.release_own_slots();
-        self.outbox.changed();
-    }
+/// CLUSTER FLUSHSLOTS.
+pub fn flush_slots(scope: &mut Scope<'_, Ownership>) {
+    scope.state.release_own_slots();
+    scope.outbox.changed();
+}
 
-    /// CLUSTER SETSLOT. `has_keys`: whether this node has keys of the slot.
-    ///
-    /// # Errors
-    /// When it does not fit who has the slot.
-    pub fn set_slot(&mut self, now: Now, slot: Slot, form: SetSlot, has_keys: bool) -> Result<(), SetSlotRefusal> {
-        if self.state.myself().is_replica() {
-            return Err(SetSlotRefusal::Replica);
+/// CLUSTER SETSLOT. `has_keys`: whether this node has keys of the slot.
+///
+/// # Errors
+/// When it does not fit who has the slot.
+pub fn set_slot(
+    scope: &mut Scope<'_, Ownership>,
+    now: Now,
+    slot: Slot,
+    form: SetSlot,
+    has_keys: bool,
+) -> Result<(), SetSlotRefusal> {
+    if scope.state.myself().is_replica() {
+        return Err(SetSlotRefusal::Replica);
+    }
+    if scope.others.has_lost_data(scope.state) {
+        // Its slots look empty, but the replica that is about to take over has their keys.
+        return Err(SetSlotRefusal::CutOff);
+    }
+    let is_mine = scope.state.owner(slot) == Some(NodeIndex::MYSELF);
+    let is_governed = scope.state.governs_any(&std::iter::once(slot).collect());
+    let is_fixed = is_governed || scope.state.own_set().is_some();
+    match form {
+        SetSlot::Node(id) if is_governed && scope.state.owner(slot) == scope.state.find(&id) => return Ok(()),
+        SetSlot::Node(id) if is_governed || is_fixed && id == scope.state.myself().id => {
+            return Err(SetSlotRefusal::InSyncMode);
         }
-        if self.failover.has_lost_data(&self.state) {
-            // Its slots look empty, but the replica that is about to take over has their keys.
-            return Err(SetSlotRefusal::CutOff);
-        }
-        let is_mine = self.state.owner(slot) == Some(NodeIndex::MYSELF);
-        let is_governed = self.state.governs_any(&std::iter::once(slot).collect());
-        let is_fixed = is_governed || self.state.own_set().is_some();
-        match form {
-            SetSlot::Node(id) if is_governed && self.state.owner(slot) == self.state.find(&id) => return Ok(()),
-            SetSlot::Node(id) if is_governed || is_fixed && id == self.state.myself().id => {
-                return Err(SetSlotRefusal::InSyncMode);
+        SetSlot::Migrating(_) | SetSlot::Importing(_) if is_fixed => return Err(SetSlotRefusal::InSyncMode),
+        SetSlot::Migrating(_) if !is_mine => return Err(SetSlotRefusal::NotOwner),
+        SetSlot::Importing(_) if is_mine => return Err(SetSlotRefusal::AlreadyOwner),
+        SetSlot::Migrating(id) | SetSlot::Importing(id) => {
+            let partner = slot_target(scope.state, id)?;
+            if partner == NodeIndex::MYSELF {
+                return Err(SetSlotRefusal::TargetIsMyself);
             }
-            SetSlot::Migrating(_) | SetSlot::Importing(_) if is_fixed => return Err(SetSlotRefusal::InSyncMode),
-            SetSlot::Migrating(_) if !is_mine => return Err(SetSlotRefusal::NotOwner),
-            SetSlot::Importing(_) if is_mine => return Err(SetSlotRefusal::AlreadyOwner),
-            SetSlot::Migrating(id) | SetSlot::Importing(id) => {
-                let partner = slot_target(&self.state, id)?;
-                if partner == NodeIndex::MYSELF {
-                    return Err(SetSlotRefusal::TargetIsMyself);
-                }
-                open_slots::open_slot(&mut self.state, slot, form, partner);
-            }
-            SetSlot::Stable => self.ownership.close_slot(&mut self.state, slot),
-            SetSlot::Node(id) => {
-                let target = slot_target(&self.state, id)?;
-                if target == NodeIndex::MYSELF && self.state.importing_from.contains_key(&slot) {
-                    if self.failover.is_handing_over() {
-                        return Err(SetSlotRefusal::HandingOver);
-                    }
-                    if self.state.may_be_replaced(now.ms) {
-                        return Err(SetSlotRefusal::CutOff);
-                    }
-                }
-                if is_mine && target != NodeIndex::MYSELF && has_keys {
-                    return Err(SetSlotRefusal::HasKeys);
-                }
-                give_slot(self, now, slot, target, has_keys);
-                self.ownership.reported.assign(slot, id);
-            }
+            open_slots::open_slot(scope.state, slot, form, partner);
         }
-        self.outbox.changed();
-        Ok(())
-    }
-
-    /// CLUSTER REPLICATE NO ONE: a replica deletes its keys, and becomes a primary without slots in a new shard. A
-    /// primary stays as it is.
-    pub fn stop_replicating(&mut self) {
-        if !self.state.myself().is_replica() {
-            return;
+        SetSlot::Stable => scope.own.close_slot(scope.state, slot),
+        SetSlot::Node(id) => {
+            let target = slot_target(scope.state, id)?;
+            if target == NodeIndex::MYSELF && scope.state.importing_from.contains_key(&slot) {
+                if scope.others.is_in_manual_failover {
+                    return Err(SetSlotRefusal::HandingOver);
+                }
+                if scope.state.may_be_replaced(now.ms) {
+                    return Err(SetSlotRefusal::CutOff);
+                }
+            }
+            if is_mine && target != NodeIndex::MYSELF && has_keys {
+                return Err(SetSlotRefusal::HasKeys);
+            }
+            give_slot(scope, now, slot, target, has_keys);
+            scope.own.reported.assign(slot, id);
         }
-        tracing::info!("Stop replication and turning myself into empty primary.");
-        failover::end_manual_failover(self);
-        self.failover.forget_election();
-        self.ownership.close_all_slots(&mut self.state);
-        roles::set_as_primary(&mut self.ownership_scope(), NodeIndex::MYSELF);
-        self.state.myself_mut().shard = HexId::random(&mut self.random);
-        in_sync::renew_copy(self);
-        self.outbox.actions.push(Action::DropKeys(Box::new(SlotSet::full())));
-        self.outbox.has_news = true;
     }
+    scope.outbox.changed();
+    Ok(())
+}
 
-    /// CLUSTER BUMPEPOCH. True when this node has a new epoch. Slots that were assigned before are to stay.
-    pub fn order_epoch(&mut self, now: Now) -> bool {
-        let bumped = bump_epoch(self);
-        taken::note_assigned(&mut self.ownership_scope(), now);
-        bumped
-    }
+/// Makes this replica delete its keys, and become a primary without slots in a new shard.
+pub fn leave_primary(scope: &mut Scope<'_, Ownership>) {
+    tracing::info!("Stop replication and turning myself into empty primary.");
+    scope.outbox.effects.push(Effect::Promoted);
+    scope.own.close_all_slots(scope.state);
+    roles::set_as_primary(scope, NodeIndex::MYSELF);
+    scope.state.myself_mut().shard = HexId::random(scope.random);
+    in_sync::renew_copy(scope);
+    scope.outbox.actions.push(Action::DropKeys(Box::new(SlotSet::full())));
+    scope.outbox.has_news = true;
+}
 
-    /// CLUSTER SET-CONFIG-EPOCH.
-    ///
-    /// # Errors
-    /// When this node is not new.
-    pub fn set_config_epoch(&mut self, epoch: Epoch) -> Result<(), EpochRefusal> {
-        self.state.set_config_epoch(epoch)?;
-        self.outbox.changed();
-        Ok(())
-    }
+/// CLUSTER BUMPEPOCH. True when this node has a new epoch. Slots that were assigned before are to stay.
+pub fn order_epoch(scope: &mut Scope<'_, Ownership>, now: Now) -> bool {
+    let bumped = bump_epoch(scope);
+    taken::note_assigned(scope, now);
+    bumped
 }
 
 /// CLUSTER RESET begins. The other nodes are still known.
@@ -163,79 +155,79 @@ pub fn may_order_slots(state: &ClusterState, slots: &SlotSet) -> bool {
 }
 
 fn slot_target(state: &ClusterState, id: HexId) -> Result<NodeIndex, SetSlotRefusal> {
-    let index = peers::find_member(state, &id).ok_or(SetSlotRefusal::Unknown(id))?;
+    let index = find_member(state, &id).ok_or(SetSlotRefusal::Unknown(id))?;
     if state.node(index).is_replica() { Err(SetSlotRefusal::TargetIsReplica) } else { Ok(index) }
 }
 
 /// SETSLOT NODE.
-fn give_slot(machine: &mut Machine, now: Now, slot: Slot, target: NodeIndex, has_keys: bool) {
-    let before = machine.state.owner(slot);
+fn give_slot(scope: &mut Scope<'_, Ownership>, now: Now, slot: Slot, target: NodeIndex, has_keys: bool) {
+    let before = scope.state.owner(slot);
     if !has_keys {
-        machine.state.migrating_to.remove(&slot);
+        scope.state.migrating_to.remove(&slot);
     }
     if target != NodeIndex::MYSELF {
-        assign_by_order(machine, now, slot, target);
-    } else if let Some(source) = machine.state.importing_from.remove(&slot) {
-        take_slot(machine, now, slot, Some(source));
+        assign_by_order(scope, now, slot, target);
+    } else if let Some(source) = scope.state.importing_from.remove(&slot) {
+        take_slot(scope, now, slot, Some(source));
     } else {
-        machine.ownership.give_to(&mut machine.state, slot, target);
+        scope.own.give_to(scope.state, slot, target);
         if before != Some(target) {
-            machine.ownership.note_picked(&machine.state, SlotOrder::Assign, &std::iter::once(slot).collect());
+            scope.own.note_picked(scope.state, SlotOrder::Assign, &std::iter::once(slot).collect());
         }
     }
 }
 
 /// Gives a slot to another node, as SETSLOT NODE or the primary's stream says. The order may be wrong, or may never
 /// reach that node. So the slot counts as unclaimed until that node claims it.
-pub(super) fn assign_by_order(machine: &mut Machine, now: Now, slot: Slot, owner: NodeIndex) {
-    let before = machine.state.owner(slot);
+pub(super) fn assign_by_order(scope: &mut Scope<'_, Ownership>, now: Now, slot: Slot, owner: NodeIndex) {
+    let before = scope.state.owner(slot);
     if before == Some(owner) {
         return;
     }
-    machine.ownership.give_to(&mut machine.state, slot, owner);
-    if machine.state.myself().primary == Some(owner) {
+    scope.own.give_to(scope.state, slot, owner);
+    if scope.state.myself().primary == Some(owner) {
         return;
     }
-    machine.ownership.note_unheard(&machine.state, now, slot);
-    machine.state.unclaimed.leave_out_one(slot, Epoch(0));
-    let Some(leader) = machine.state.leader_of(NodeIndex::MYSELF).filter(|leader| before == Some(*leader)) else {
+    scope.own.note_unheard(scope.state, now, slot);
+    scope.state.unclaimed.leave_out_one(slot, Epoch(0));
+    let Some(leader) = scope.state.leader_of(NodeIndex::MYSELF).filter(|leader| before == Some(*leader)) else {
         return;
     };
-    if let Some(link) = machine.state.node(owner).contact.link.filter(|_| leader == NodeIndex::MYSELF) {
-        abandoned::offer_unclaimed(machine, link, owner);
+    if let Some(link) = scope.state.node(owner).contact.link.filter(|_| leader == NodeIndex::MYSELF) {
+        abandoned::offer_unclaimed(scope, link, owner);
     }
-    if machine.state.node(leader).slots_count() == 0 {
-        shards::follow_last_slot(machine, now, owner);
+    if scope.state.node(leader).slots_count() == 0 {
+        shards::follow_last_slot(scope, now, owner);
     }
 }
 
 /// Takes a slot at the end of a key-by-key move from `source`, with an epoch that makes this node's claim the right one.
-pub(super) fn take_slot(machine: &mut Machine, now: Now, slot: Slot, source: Option<NodeIndex>) {
-    if machine.state.owner(slot).is_some_and(|before| Some(before) != source) {
-        machine.ownership.note_unheard(&machine.state, now, slot);
+pub(super) fn take_slot(scope: &mut Scope<'_, Ownership>, now: Now, slot: Slot, source: Option<NodeIndex>) {
+    if scope.state.owner(slot).is_some_and(|before| Some(before) != source) {
+        scope.own.note_unheard(scope.state, now, slot);
     }
-    machine.ownership.give_to(&mut machine.state, slot, NodeIndex::MYSELF);
-    let own_epoch = machine.state.myself().config_epoch;
+    scope.own.give_to(scope.state, slot, NodeIndex::MYSELF);
+    let own_epoch = scope.state.myself().config_epoch;
     // A replica that has this node's vote may claim with that epoch.
-    let has_voted = machine.state.last_vote_epoch >= own_epoch;
-    let collides = source.is_some_and(|source| machine.state.node(source).config_epoch == own_epoch);
-    if let Some(unheard) = machine.ownership.unheard_epoch(slot).filter(|epoch| *epoch >= own_epoch) {
+    let has_voted = scope.state.last_vote_epoch >= own_epoch;
+    let collides = source.is_some_and(|source| scope.state.node(source).config_epoch == own_epoch);
+    if let Some(unheard) = scope.own.unheard_epoch(slot).filter(|epoch| *epoch >= own_epoch) {
         // The source got the slot by an order whose epoch is not known here. This order must be the later one.
-        taken::claim_beyond(machine, unheard);
+        taken::claim_beyond(scope, unheard);
     } else if has_voted || collides {
-        taken::claim_beyond(machine, Epoch(0));
-    } else if bump_epoch(machine) {
+        taken::claim_beyond(scope, Epoch(0));
+    } else if bump_epoch(scope) {
         tracing::info!("configEpoch updated after importing slot {slot}");
     }
-    machine.ownership.note_taken(&machine.state, now, slot, source);
-    machine.outbox.has_news = true;
+    scope.own.note_taken(scope.state, now, slot, source);
+    scope.outbox.has_news = true;
 }
 
-fn bump_epoch(machine: &mut Machine) -> bool {
-    storing::keep_copy(machine);
-    let bumped = machine.state.bump_epoch();
+fn bump_epoch(scope: &mut Scope<'_, Ownership>) -> bool {
+    scope.note_stored_change();
+    let bumped = scope.state.bump_epoch();
     if bumped {
-        machine.outbox.changed();
+        scope.outbox.changed();
     }
     bumped
 }

@@ -2,8 +2,10 @@
 //!
 //! Every replica decides for itself; the one with the smallest id, of the primaries with the most replicas, goes.
 
+use super::Ownership;
 use super::roles;
-use crate::cluster::machine::{Machine, Now, in_sync};
+use crate::cluster::machine::scope::Scope;
+use crate::cluster::machine::{Now, in_sync};
 use crate::cluster::node::{NodeFlags, NodeIndex};
 use crate::cluster::state::{ClusterState, Health};
 
@@ -11,18 +13,18 @@ use crate::cluster::state::{ClusterState, Health};
 const ORPHANED_MIN_MS: u64 = 5000;
 
 /// Whether this node, a replica, is to go to a primary that has none.
-pub fn consider_migration(machine: &mut Machine, now: Now) {
-    let myself = machine.state.myself();
+pub fn consider_migration(scope: &mut Scope<'_, Ownership>, now: Now) {
+    let myself = scope.state.myself();
     let Some(own) = myself.primary.filter(|_| myself.is_replica()) else { return };
-    if !machine.state.settings.allow_replica_migration || in_sync::is_needed_in_set(&machine.state) {
+    if !scope.state.settings.allow_replica_migration || in_sync::is_needed_in_set(scope.state) {
         return;
     }
     let mut most = 0;
     let mut target = None;
-    for index in machine.state.indexes() {
-        let node = machine.state.node(index);
+    for index in scope.state.indexes() {
+        let node = scope.state.node(index);
         let is_working_primary = node.is_primary() && !node.is_in_handshake() && !node.has_failed();
-        let replicas = if is_working_primary { machine.state.working_replicas(index) } else { 0 };
+        let replicas = if is_working_primary { scope.state.working_replicas(index) } else { 0 };
         most = most.max(replicas);
         let is_orphaned = is_working_primary
             && replicas == 0
@@ -30,7 +32,7 @@ pub fn consider_migration(machine: &mut Machine, now: Now) {
             && !node.contact.lifecycle.has_lost_data
             && node.flags.has(NodeFlags::MIGRATE_TO)
             && index != NodeIndex::MYSELF;
-        let orphaned_ms = &mut machine.state.node_mut(index).contact.orphaned_ms;
+        let orphaned_ms = &mut scope.state.node_mut(index).contact.orphaned_ms;
         match is_orphaned {
             true => _ = orphaned_ms.get_or_insert(now.ms),
             false => *orphaned_ms = None,
@@ -40,15 +42,15 @@ pub fn consider_migration(machine: &mut Machine, now: Now) {
         }
     }
     let Some(target) = target else { return };
-    let working = machine.state.working_replicas(own);
-    let spares_one = working > machine.state.settings.migration_barrier && most >= 2 && working == most;
-    let since_ms = machine.state.node(target).contact.orphaned_ms.unwrap_or(now.ms);
+    let working = scope.state.working_replicas(own);
+    let spares_one = working > scope.state.settings.migration_barrier && most >= 2 && working == most;
+    let since_ms = scope.state.node(target).contact.orphaned_ms.unwrap_or(now.ms);
     let is_due = now.ms.saturating_sub(since_ms) > ORPHANED_MIN_MS;
-    if machine.state.health() != Health::Ok || !spares_one || !is_due || !has_smallest_id(&machine.state, most) {
+    if scope.state.health() != Health::Ok || !spares_one || !is_due || !has_smallest_id(scope.state, most) {
         return;
     }
-    tracing::info!("Migrating to orphaned master {}", machine.state.node(target).id);
-    roles::become_replica_of(machine, now, target);
+    tracing::info!("Migrating to orphaned master {}", scope.state.node(target).id);
+    roles::become_replica_of(scope, now, target);
 }
 
 /// Among the replicas of the primaries with this many.

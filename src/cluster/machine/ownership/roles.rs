@@ -3,31 +3,32 @@
 use super::Ownership;
 use super::{shards, slots};
 use crate::base::slot::Slot;
+use crate::cluster::machine::outbox::Effect;
 use crate::cluster::machine::scope::Scope;
-use crate::cluster::machine::{Action, Machine, Now, failover, in_sync, storing};
-use crate::cluster::message::Header;
-use crate::cluster::node::{NodeFlags, NodeIndex};
+use crate::cluster::machine::{Action, Now, in_sync};
+use crate::cluster::message::{Body, Header};
+use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
 
 /// Takes over the role that the sender of a ping or pong has.
-pub fn note_role(machine: &mut Machine, now: Now, sender: NodeIndex, header: &Header) {
-    let Some(primary) = header.primary else { return note_new_leader(&mut machine.ownership_scope(), now, sender) };
-    machine.ownership.note_replica(&machine.state, sender);
-    if machine.state.node(sender).is_primary() {
-        machine.state.release_slots_of(sender);
-        set_as_replica(&mut machine.ownership_scope(), sender);
+pub fn note_role(scope: &mut Scope<'_, Ownership>, now: Now, sender: NodeIndex, header: &Header) {
+    let Some(primary) = header.primary else { return note_new_leader(scope, now, sender) };
+    scope.own.note_replica(scope.state, sender);
+    if scope.state.node(sender).is_primary() {
+        scope.state.release_slots_of(sender);
+        set_as_replica(scope, sender);
     }
-    let Some(primary) = machine.state.find(&primary).filter(|primary| *primary != sender) else { return };
-    if machine.state.node(sender).primary == Some(primary) {
+    let Some(primary) = scope.state.find(&primary).filter(|primary| *primary != sender) else { return };
+    if scope.state.node(sender).primary == Some(primary) {
         return;
     }
-    if machine.state.is_one_shard(sender, primary) {
-        machine.state.replace_partner(sender, primary);
+    if scope.state.is_one_shard(sender, primary) {
+        scope.state.replace_partner(sender, primary);
     } else {
         // The sender has left its shard, and any keys with it. ASK would send clients in a circle.
-        machine.state.migrating_to.retain(|_, target| *target != sender);
+        scope.state.migrating_to.retain(|_, target| *target != sender);
     }
-    set_primary_of(&mut machine.ownership_scope(), sender, primary);
-    leave_sub_replica(machine, now);
+    set_primary_of(scope, sender, primary);
+    leave_sub_replica(scope, now);
 }
 
 /// A node is a primary, as it or another node says.
@@ -68,72 +69,79 @@ fn set_primary_of(scope: &mut Scope<'_, Ownership>, replica: NodeIndex, primary:
 }
 
 /// This node, which has no slots, follows `primary` from now on.
-pub fn become_replica_of(machine: &mut Machine, now: Now, primary: NodeIndex) {
+pub fn become_replica_of(scope: &mut Scope<'_, Ownership>, now: Now, primary: NodeIndex) {
     // Open slots stay with the shard's data. But only a slotcore primary reports when they are closed.
-    if !machine.state.is_one_shard(NodeIndex::MYSELF, primary) || !machine.state.node(primary).contact.is_kin {
-        machine.ownership.close_all_slots(&mut machine.state);
+    if !scope.state.is_one_shard(NodeIndex::MYSELF, primary) || !scope.state.node(primary).contact.is_kin {
+        scope.own.close_all_slots(scope.state);
     }
-    let is_of_another_shard = !machine.state.is_one_shard(NodeIndex::MYSELF, primary);
-    machine.data.note_new_primary(is_of_another_shard);
+    let is_of_another_shard = !scope.state.is_one_shard(NodeIndex::MYSELF, primary);
     if is_of_another_shard {
-        in_sync::renew_copy(machine);
+        in_sync::renew_copy(scope);
     }
-    machine.ownership.has_handed_over = machine.failover.has_paused_for(&machine.state.node(primary).id);
-    if machine.state.myself().is_primary() {
-        if machine.state.is_one_shard(NodeIndex::MYSELF, primary) {
-            failover::announce_successor(machine, now, primary);
-        }
-        set_as_replica(&mut machine.ownership_scope(), NodeIndex::MYSELF);
+    scope.own.has_handed_over = scope.others.paused_for == Some(scope.state.node(primary).id);
+    let is_successor = scope.state.myself().is_primary() && !is_of_another_shard;
+    if is_successor && (scope.own.has_handed_over || scope.others.is_leaving) {
+        announce_successor(scope, primary);
     }
-    set_primary_of(&mut machine.ownership_scope(), NodeIndex::MYSELF, primary);
-    machine.ownership.lost_slots = None;
-    machine.ownership.taken.clear();
-    failover::end_manual_failover(machine);
-    machine.failover.forget_election();
-    machine.outbox.has_news = true;
+    if scope.state.myself().is_primary() {
+        set_as_replica(scope, NodeIndex::MYSELF);
+    }
+    set_primary_of(scope, NodeIndex::MYSELF, primary);
+    scope.own.lost_slots = None;
+    scope.own.taken.clear();
+    scope.outbox.effects.push(Effect::NewPrimary { now, is_of_another_shard, is_successor });
+    scope.outbox.has_news = true;
+}
+
+/// Tells all nodes who has this node's slots now. A node that heard first that this one is a replica would take
+/// the slots for unassigned, and refuse its clients until the successor's own packet arrives.
+fn announce_successor(scope: &mut Scope<'_, Ownership>, successor: NodeIndex) {
+    let ClusterNode { id, config_epoch, .. } = *scope.state.node(successor);
+    if let Some(slots) = scope.state.node(successor).slots.clone() {
+        scope.broadcast(Body::Update { node: id, config_epoch, slots }, &|node| node.id != id);
+    }
 }
 
 /// If this node's primary has become a replica itself, this node follows the primary at the top of that chain.
-pub fn leave_sub_replica(machine: &mut Machine, now: Now) {
-    let chain = std::iter::successors(machine.state.myself().primary, |index| machine.state.node(*index).primary);
+pub fn leave_sub_replica(scope: &mut Scope<'_, Ownership>, now: Now) {
+    let chain = std::iter::successors(scope.state.myself().primary, |index| scope.state.node(*index).primary);
     // During a failover, each of two nodes may seem to be the other's replica.
-    let mut above = chain.take(machine.state.nodes().len()).skip(1);
-    let Some(top) = above.find(|index| machine.state.node(*index).is_primary()) else { return };
-    let node = machine.state.node(top);
+    let mut above = chain.take(scope.state.nodes().len()).skip(1);
+    let Some(top) = above.find(|index| scope.state.node(*index).is_primary()) else { return };
+    let node = scope.state.node(top);
     tracing::info!(
         "I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {} ({})",
         node.id,
         node.log_name()
     );
-    become_replica_of(machine, now, top);
+    become_replica_of(scope, now, top);
 }
 
 /// This node becomes a primary and takes its primary's slots; everybody is told.
-pub fn replace_primary(machine: &mut Machine, now: Now) {
-    let Some(primary) = machine.state.myself().primary else { return };
-    storing::keep_copy(machine);
-    machine.ownership.note_replaced(&machine.state, now, primary);
-    let slots = machine.state.node(primary).slots.clone();
-    note_new_leader(&mut machine.ownership_scope(), now, NodeIndex::MYSELF);
+pub fn replace_primary(scope: &mut Scope<'_, Ownership>, now: Now) {
+    let Some(primary) = scope.state.myself().primary else { return };
+    scope.note_stored_change();
+    scope.own.note_replaced(scope.state, now, primary);
+    let slots = scope.state.node(primary).slots.clone();
+    note_new_leader(scope, now, NodeIndex::MYSELF);
     for slot in slots.iter().flat_map(|slots| slots.iter()) {
-        machine.ownership.inherit(&mut machine.state, slot);
+        scope.own.inherit(scope.state, slot);
         // The primary had it by then: that it was closed may not have come by the stream.
-        machine.state.importing_from.remove(&slot);
+        scope.state.importing_from.remove(&slot);
     }
-    failover::end_manual_failover(machine);
-    machine.failover.forget_election();
-    machine.outbox.has_news = true;
-    machine.outbox.changed();
+    scope.outbox.effects.push(Effect::Promoted);
+    scope.outbox.has_news = true;
+    scope.outbox.changed();
 }
 
 /// Claims all slots with a new epoch, without an election.
-pub fn lead_group(machine: &mut Machine) {
-    slots::take_epoch(machine, machine.state.max_epoch().of_election());
-    set_as_primary(&mut machine.ownership_scope(), NodeIndex::MYSELF);
-    Slot::all().for_each(|slot| machine.ownership.give_to(&mut machine.state, slot, NodeIndex::MYSELF));
+pub fn lead_group(scope: &mut Scope<'_, Ownership>) {
+    slots::take_epoch(scope, scope.state.max_epoch().of_election());
+    set_as_primary(scope, NodeIndex::MYSELF);
+    Slot::all().for_each(|slot| scope.own.give_to(scope.state, slot, NodeIndex::MYSELF));
     // `follow_primary` ends only the links that this machine has asked for, not one of `replicaof`.
-    if !machine.ownership.is_following() && machine.data.has_upstream() {
-        machine.outbox.actions.push(Action::Lead);
+    if !scope.own.is_following() && scope.others.data.has_upstream() {
+        scope.outbox.actions.push(Action::Lead);
     }
-    machine.outbox.has_news = true;
+    scope.outbox.has_news = true;
 }

@@ -4,11 +4,11 @@
 //! its shards are inferred from roles and claims.
 
 use super::Ownership;
-use super::{grants, roles, slots};
+use super::{roles, slots};
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
+use crate::cluster::machine::Now;
 use crate::cluster::machine::scope::Scope;
-use crate::cluster::machine::{Machine, Now};
 use crate::cluster::message::Header;
 use crate::cluster::node::{ClusterNode, NodeIndex};
 use crate::cluster::queries::is_up;
@@ -86,30 +86,30 @@ fn infer_shard(
 /// A replica's ping has its primary's epoch and slots. If these show a failover that this node has not heard of, the
 /// new primary gets the slots of its shard and those that the sender had. Claims of other slots count only from the
 /// claimant itself.
-pub fn note_failover_of_primary(machine: &mut Machine, now: Now, sender: NodeIndex, header: &Header) {
-    let Some((id, primary)) = header.primary.and_then(|id| Some((id, machine.state.find(&id)?))) else { return };
-    if header.config_epoch <= machine.state.node(primary).config_epoch {
+pub(super) fn note_failover_of_primary(scope: &mut Scope<'_, Ownership>, now: Now, sender: NodeIndex, header: &Header) {
+    let Some((id, primary)) = header.primary.and_then(|id| Some((id, scope.state.find(&id)?))) else { return };
+    if header.config_epoch <= scope.state.node(primary).config_epoch {
         return;
     }
     let was_in_shard = |owner: NodeIndex| {
-        let is_replaced = owner == sender || machine.state.is_one_shard(owner, primary);
-        is_replaced && machine.state.node(owner).config_epoch < header.config_epoch
+        let is_replaced = owner == sender || scope.state.is_one_shard(owner, primary);
+        is_replaced && scope.state.node(owner).config_epoch < header.config_epoch
     };
     let slots: SlotSet =
-        header.slots.iter().filter(|slot| machine.state.owner(*slot).is_some_and(was_in_shard)).collect();
-    if slots.iter().any(|slot| machine.state.owner(slot) != Some(primary)) {
-        slots::hear_update(machine, now, id, header.config_epoch, &slots);
+        header.slots.iter().filter(|slot| scope.state.owner(*slot).is_some_and(was_in_shard)).collect();
+    if slots.iter().any(|slot| scope.state.owner(slot) != Some(primary)) {
+        slots::handle_update(scope, now, id, header.config_epoch, &slots);
     }
 }
 
 /// The last slot of this shard has gone to `owner`: by its claim, by SETSLOT, or by the primary's stream.
-pub(super) fn follow_last_slot(machine: &mut Machine, now: Now, owner: NodeIndex) {
+pub(super) fn follow_last_slot(scope: &mut Scope<'_, Ownership>, now: Now, owner: NodeIndex) {
     // A successor has the keys that this shard has imported. Another shard would replace them.
-    let may_leave = machine.state.settings.allow_replica_migration && !slots::has_imported(&machine.state);
-    if machine.state.is_one_shard(NodeIndex::MYSELF, owner) || may_leave {
-        follow_new_primary(machine, now, owner);
-    } else if machine.state.myself().is_primary() {
-        let node = machine.state.node(owner);
+    let may_leave = scope.state.settings.allow_replica_migration && !slots::has_imported(scope.state);
+    if scope.state.is_one_shard(NodeIndex::MYSELF, owner) || may_leave {
+        follow_new_primary(scope, now, owner);
+    } else if scope.state.myself().is_primary() {
+        let node = scope.state.node(owner);
         tracing::info!(
             "My last slot was migrated to node {} ({}). I am now an empty primary.",
             node.id,
@@ -120,22 +120,22 @@ pub(super) fn follow_last_slot(machine: &mut Machine, now: Now, owner: NodeIndex
 
 /// A primary has told its shard and its claims. It takes the place of the primaries without slots that it has
 /// replaced: as this node's primary, and as the other end of open slots.
-pub fn follow_successor(machine: &mut Machine, now: Now, successor: NodeIndex) {
-    let partners = machine.state.migrating_to.values().chain(machine.state.importing_from.values());
+pub fn follow_successor(scope: &mut Scope<'_, Ownership>, now: Now, successor: NodeIndex) {
+    let partners = scope.state.migrating_to.values().chain(scope.state.importing_from.values());
     // A failed partner without slots may have the later epoch. The primary that still runs has the shard's keys.
     let is_outlived = |partner: NodeIndex| {
-        let (node, is_sibling) = (machine.state.node(partner), machine.state.is_one_shard(partner, successor));
-        let survivor = machine.state.node(successor);
+        let (node, is_sibling) = (scope.state.node(partner), scope.state.is_one_shard(partner, successor));
+        let survivor = scope.state.node(successor);
         node.has_failed() && node.slots_count() == 0 && is_sibling && survivor.is_primary() && is_up(survivor)
     };
-    let is_replaced = |partner: &NodeIndex| has_replaced(&machine.state, successor, *partner) || is_outlived(*partner);
+    let is_replaced = |partner: &NodeIndex| has_replaced(scope.state, successor, *partner) || is_outlived(*partner);
     if let Some(replaced) = partners.copied().find(is_replaced) {
-        machine.state.replace_partner(replaced, successor);
-        machine.outbox.changed();
+        scope.state.replace_partner(replaced, successor);
+        scope.outbox.changed();
     }
-    let leader = machine.state.leader_of(NodeIndex::MYSELF).filter(|_| machine.state.shard_set().is_none());
-    if leader.is_some_and(|leader| has_replaced(&machine.state, successor, leader)) {
-        follow_new_primary(machine, now, successor);
+    let leader = scope.state.leader_of(NodeIndex::MYSELF).filter(|_| scope.state.shard_set().is_none());
+    if leader.is_some_and(|leader| has_replaced(scope.state, successor, leader)) {
+        follow_new_primary(scope, now, successor);
     }
 }
 
@@ -151,36 +151,36 @@ pub fn has_replaced(state: &ClusterState, successor: NodeIndex, other: NodeIndex
     new.shard == old.shard && new.is_primary() && old.is_primary() && is_ahead && is_certain
 }
 
-pub fn follow_new_primary(machine: &mut Machine, now: Now, primary: NodeIndex) {
-    let node = machine.state.node(primary);
+pub fn follow_new_primary(scope: &mut Scope<'_, Ownership>, now: Now, primary: NodeIndex) {
+    let node = scope.state.node(primary);
     tracing::info!(
         "Configuration change detected. Reconfiguring myself as a replica of {} ({})",
         node.id,
         node.log_name()
     );
-    roles::become_replica_of(machine, now, primary);
+    roles::become_replica_of(scope, now, primary);
 }
 
 /// Periodic work: a primary that keeps slots beside another primary of its shard begins a new shard. That happens if
 /// a replica takes over before it has heard of a slot that has just come.
-pub fn leave_shared_shard(machine: &mut Machine, now: Now) {
-    let myself = machine.state.myself();
+pub fn leave_shared_shard(scope: &mut Scope<'_, Ownership>, now: Now) {
+    let myself = scope.state.myself();
     let is_rival = |node: &ClusterNode| {
         let keeps_id = node.config_epoch > myself.config_epoch || !node.contact.is_kin;
         node.shard == myself.shard && node.slots_count() > 0 && is_up(node) && keeps_id
     };
-    let is_settled = !machine.ownership.may_have_lost_slots(&machine.state)
-        && !grants::may_lack_keys(machine, now)
-        && machine.state.own_set().is_none();
-    if myself.slots_count() == 0 || !is_settled || !machine.state.nodes().iter().skip(1).any(is_rival) {
-        machine.ownership.shares_shard_since_ms = None;
+    let is_settled = !scope.others.may_have_lost_slots(scope.state)
+        && !scope.others.may_lack_keys(scope.state, now)
+        && scope.state.own_set().is_none();
+    if myself.slots_count() == 0 || !is_settled || !scope.state.nodes().iter().skip(1).any(is_rival) {
+        scope.own.shares_shard_since_ms = None;
         return;
     }
-    let since_ms = *machine.ownership.shares_shard_since_ms.get_or_insert(now.ms);
-    if now.ms - since_ms > machine.state.timeout_ms() * SHARED_TIMEOUTS_MAX {
-        let shard = HexId::random(&mut machine.random);
+    let since_ms = *scope.own.shares_shard_since_ms.get_or_insert(now.ms);
+    if now.ms - since_ms > scope.state.timeout_ms() * SHARED_TIMEOUTS_MAX {
+        let shard = HexId::random(scope.random);
         tracing::info!("Another primary serves slots under this node's shard id. The new id is {shard}");
-        set_shard(&mut machine.ownership_scope(), NodeIndex::MYSELF, shard);
-        machine.outbox.has_news = true;
+        set_shard(scope, NodeIndex::MYSELF, shard);
+        scope.outbox.has_news = true;
     }
 }

@@ -27,7 +27,7 @@ use crate::base::sorting::CompactSort;
 use crate::base::sparse::Sparse;
 use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::storing::Intention;
-use crate::cluster::machine::{LinkId, Machine, Now, peers};
+use crate::cluster::machine::{LinkId, Now};
 use crate::cluster::message::{Extensions, OrderedSlots};
 use crate::cluster::node::{ClusterNode, Epoch, NodeIndex};
 use crate::cluster::state::{ClusterState, SlotOrder};
@@ -340,46 +340,47 @@ pub(super) fn note_assigned(scope: &mut Scope<'_, Ownership>, now: Now) {
 }
 
 /// The claims of these slots are doubtful. Asks the claimant over a new link, unless it has been asked already.
-pub(super) fn ask_claimant(machine: &mut Machine, now: Now, index: NodeIndex, slots: &[Slot]) {
-    let claimant = machine.state.node(index).id;
-    let is_asked =
-        |slot: &Slot| machine.ownership.taken.doubts.get(slot).is_some_and(|doubt| doubt.claimant == claimant);
+pub(super) fn ask_claimant(scope: &mut Scope<'_, Ownership>, now: Now, index: NodeIndex, slots: &[Slot]) {
+    let claimant = scope.state.node(index).id;
+    let is_asked = |slot: &Slot| scope.own.taken.doubts.get(slot).is_some_and(|doubt| doubt.claimant == claimant);
     if slots.iter().all(is_asked) {
         return;
     }
-    peers::ping_anew(&mut machine.peers_scope(), now, index);
-    let first_link = machine.state.node(index).contact.link.unwrap_or(machine.peers.next_link_id());
-    machine.ownership.taken.doubts.extend(slots.iter().map(|slot| (*slot, Doubt { claimant, first_link })));
+    // A link that is still being opened carries no earlier answer.
+    let node = scope.state.node(index);
+    let first_link = node.contact.link.filter(|_| !node.is_connected).unwrap_or(scope.others.next_link);
+    scope.ping_anew(now, index);
+    scope.own.taken.doubts.extend(slots.iter().map(|slot| (*slot, Doubt { claimant, first_link })));
 }
 
 /// Periodic work: repeats the questions to claimants, and outbids the claims of slots that are no longer leaving.
-pub fn resolve_doubts(machine: &mut Machine, now: Now) {
-    for (slot, doubt) in machine.ownership.taken.doubts.clone() {
-        let Some(claimant) = machine.state.find(&doubt.claimant) else {
-            machine.ownership.taken.doubts.remove(&slot);
+pub fn resolve_doubts(scope: &mut Scope<'_, Ownership>, now: Now) {
+    for (slot, doubt) in scope.own.taken.doubts.clone() {
+        let Some(claimant) = scope.state.find(&doubt.claimant) else {
+            scope.own.taken.doubts.remove(&slot);
             continue;
         };
-        if machine.ownership.is_leaving_for_shard_of(&machine.state, slot, claimant) {
-            peers::ask_since(machine, now, claimant, now.ms.saturating_sub(ASK_AGAIN_MS));
-        } else if !machine.state.may_be_replaced(now.ms) {
-            machine.ownership.taken.doubts.remove(&slot);
-            let epoch = machine.state.node(claimant).config_epoch;
-            if epoch >= machine.state.myself().config_epoch {
-                outbid(machine, epoch);
+        if scope.own.is_leaving_for_shard_of(scope.state, slot, claimant) {
+            scope.ask_since(now, claimant, now.ms.saturating_sub(ASK_AGAIN_MS));
+        } else if !scope.state.may_be_replaced(now.ms) {
+            scope.own.taken.doubts.remove(&slot);
+            let epoch = scope.state.node(claimant).config_epoch;
+            if epoch >= scope.state.myself().config_epoch {
+                outbid(scope, epoch);
             }
         }
     }
 }
 
 /// As `claim_beyond`, once the new epoch is stored.
-pub(super) fn outbid(machine: &mut Machine, epoch: Epoch) {
-    if machine.storing.may_carry_out(Intention::Outbid(epoch)) {
-        claim_beyond(machine, epoch);
+pub(super) fn outbid(scope: &mut Scope<'_, Ownership>, epoch: Epoch) {
+    if scope.storing.may_carry_out(Intention::Outbid(epoch)) {
+        claim_beyond(scope, epoch);
     }
 }
 
 /// Has everybody know that this node's claims are newer than those of `epoch`.
-pub fn claim_beyond(machine: &mut Machine, epoch: Epoch) {
-    slots::take_epoch(machine, machine.state.current_epoch.max(epoch).next());
-    machine.outbox.has_news = true;
+pub fn claim_beyond(scope: &mut Scope<'_, Ownership>, epoch: Epoch) {
+    slots::take_epoch(scope, scope.state.current_epoch.max(epoch).next());
+    scope.outbox.has_news = true;
 }

@@ -9,10 +9,9 @@
 //! replicas at once: they count the reports themselves, and they are the ones who act on it.
 
 use super::Peers;
-use super::{grace, sending};
+use crate::cluster::machine::Now;
 use crate::cluster::machine::scope::Scope;
-use crate::cluster::machine::{Machine, Now};
-use crate::cluster::message::{Body, Message};
+use crate::cluster::message::Body;
 use crate::cluster::node::{NodeFlags, NodeIndex};
 use crate::cluster::state::ClusterState;
 
@@ -21,14 +20,12 @@ const REPORT_VALIDITY: u64 = 2;
 /// A primary that failed, is back, and whose slots nobody has taken for so many node timeouts, is well again.
 const UNDO_AFTER: u64 = 2;
 
-impl Machine {
-    /// How many nodes have said lately that this one does not answer.
-    pub fn reports_count(&mut self, now: Now, index: NodeIndex) -> usize {
-        let validity_ms = report_validity_ms(&self.state);
-        let reports = &mut self.state.node_mut(index).contact.reports;
-        reports.retain(|(_, at_ms)| now.ms.saturating_sub(*at_ms) <= validity_ms);
-        reports.len()
-    }
+/// How many nodes have said lately that this one does not answer.
+pub fn reports_count(state: &mut ClusterState, now: Now, index: NodeIndex) -> usize {
+    let validity_ms = report_validity_ms(state);
+    let reports = &mut state.node_mut(index).contact.reports;
+    reports.retain(|(_, at_ms)| now.ms.saturating_sub(*at_ms) <= validity_ms);
+    reports.len()
 }
 
 pub(super) fn report_validity_ms(state: &ClusterState) -> u64 {
@@ -36,24 +33,24 @@ pub(super) fn report_validity_ms(state: &ClusterState) -> u64 {
 }
 
 /// A primary says that it reaches a node, or that it does not.
-pub(super) fn note_report(machine: &mut Machine, now: Now, index: NodeIndex, sender: NodeIndex, is_bad: bool) {
-    let reporter = machine.state.node(sender).id;
-    let reports = &mut machine.state.node_mut(index).contact.reports;
+pub(super) fn note_report(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex, sender: NodeIndex, is_bad: bool) {
+    let reporter = scope.state.node(sender).id;
+    let reports = &mut scope.state.node_mut(index).contact.reports;
     let known = reports.iter().position(|(id, _)| *id == reporter);
     match (known, is_bad) {
         (Some(at), true) => reports[at].1 = now.ms,
         (None, true) => {
             reports.push((reporter, now.ms));
-            log_report(&machine.state, index, sender, "as not reachable");
+            log_report(scope.state, index, sender, "as not reachable");
         }
         (Some(at), false) => {
             reports.swap_remove(at);
-            log_report(&machine.state, index, sender, "is back online");
+            log_report(scope.state, index, sender, "is back online");
         }
         (None, false) => {}
     }
     if is_bad {
-        fail_if_agreed(machine, now, index);
+        fail_if_agreed(scope, now, index);
     }
 }
 
@@ -63,35 +60,31 @@ fn log_report(state: &ClusterState, index: NodeIndex, sender: NodeIndex, what: &
 }
 
 /// A node has not answered for the node timeout.
-pub(super) fn suspect(machine: &mut Machine, now: Now, index: NodeIndex) {
-    let node = machine.state.node_mut(index);
+pub(super) fn suspect(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
+    let node = scope.state.node_mut(index);
     node.flags = node.flags.and(NodeFlags::PFAIL);
     tracing::debug!("*** NODE {} possibly failing", node.id);
     let is_primary = node.is_primary();
-    machine.outbox.changed();
-    if is_primary && machine.state.votes() {
-        sending::broadcast_pong(machine, |machine, other| {
-            let node = machine.state.node(other);
-            node.is_replica() && node.primary == Some(index)
-        });
+    scope.outbox.changed();
+    if is_primary && scope.state.votes() {
+        scope.broadcast_pong(&|node| node.is_replica() && node.primary == Some(index));
     }
-    fail_if_agreed(machine, now, index);
+    fail_if_agreed(scope, now, index);
 }
 
 /// Declares a node failing that this one and a majority do not reach.
-pub(super) fn fail_if_agreed(machine: &mut Machine, now: Now, index: NodeIndex) {
-    let node = machine.state.node(index);
-    if !node.flags.has(NodeFlags::PFAIL) || node.has_failed() || grace::is_checking_suspicions(machine) {
+pub(super) fn fail_if_agreed(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
+    let node = scope.state.node(index);
+    if !node.flags.has(NodeFlags::PFAIL) || node.has_failed() || scope.own.is_checking_suspicions() {
         return;
     }
-    if count_failures(&machine.state, now, index) + usize::from(machine.state.votes()) < machine.state.quorum() {
+    if count_failures(scope.state, now, index) + usize::from(scope.state.votes()) < scope.state.quorum() {
         return;
     }
     let id = node.id;
     tracing::info!("Marking node {id} ({}) as failing (quorum reached).", node.log_name());
-    set_failed(&mut machine.peers_scope(), now, index);
-    let message = Message { header: sending::header(machine), body: Body::Fail(id) };
-    sending::broadcast(machine, &message, |_, _| true);
+    set_failed(scope, now, index);
+    scope.broadcast(Body::Fail(id), &|_| true);
 }
 
 /// Declares a silent node failing that has no address, no slots and no replicas. No failover depends on that. And there
@@ -124,23 +117,22 @@ fn set_failed(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
 }
 
 /// A member says that a majority finds this node failing, or that it has failed itself.
-pub fn hear_failure(machine: &mut Machine, now: Now, sender: NodeIndex, failing: NodeIndex) {
+pub fn handle_fail(scope: &mut Scope<'_, Peers>, now: Now, sender: NodeIndex, failing: NodeIndex) {
     if sender == failing {
         // It may not reach its replicas.
-        let message = Message { header: sending::header(machine), body: Body::Fail(machine.state.node(failing).id) };
-        sending::broadcast(machine, &message, |machine, other| machine.state.node(other).primary == Some(failing));
+        scope.broadcast(Body::Fail(scope.state.node(failing).id), &|node| node.primary == Some(failing));
     }
-    let node = machine.state.node(failing);
+    let node = scope.state.node(failing);
     if failing == NodeIndex::MYSELF || node.has_failed() {
         return;
     }
-    let by = machine.state.node(sender);
+    let by = scope.state.node(sender);
     tracing::info!("FAIL message received from {} ({}) about {} ({})", by.id, by.log_name(), node.id, node.log_name());
-    set_failed(&mut machine.peers_scope(), now, failing);
+    set_failed(scope, now, failing);
 }
 
 /// A node has answered.
-pub(super) fn note_pong(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
+pub fn note_pong(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     let node = scope.state.node_mut(index);
     (node.contact.pong_ms, node.pong_received) = (now.ms, now.unix);
     if let Some(sent_ms) = node.contact.ping_sent_ms.take() {

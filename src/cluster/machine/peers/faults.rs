@@ -3,8 +3,8 @@
 use super::Peers;
 use super::links;
 use crate::base::hex::HexId;
+use crate::cluster::machine::LinkId;
 use crate::cluster::machine::scope::Scope;
-use crate::cluster::machine::{LinkId, Machine};
 use crate::cluster::message::Body;
 
 /// Which incoming packets are dropped.
@@ -29,19 +29,19 @@ pub struct BusFaults {
     pub is_random_ping_disabled: bool,
 }
 
-impl Machine {
+impl Peers {
     pub fn faults_mut(&mut self) -> &mut BusFaults {
-        &mut self.peers.faults
+        &mut self.faults
     }
+}
 
-    /// Closes this node's link to another node, that node's link to this one, or both. Returns false for an unknown id.
-    pub fn kill_links(&mut self, id: &HexId, to: bool, from: bool) -> bool {
-        let Some(index) = self.state.find(id) else { return false };
-        let contact = &self.state.node(index).contact;
-        let links = [contact.link.filter(|_| to), contact.inbound.filter(|_| from)];
-        links.into_iter().flatten().for_each(|link| links::close(&mut self.peers_scope(), link));
-        true
-    }
+/// Closes this node's link to another node, that node's link to this one, or both. Returns false for an unknown id.
+pub fn kill_links(scope: &mut Scope<'_, Peers>, id: &HexId, to: bool, from: bool) -> bool {
+    let Some(index) = scope.state.find(id) else { return false };
+    let contact = &scope.state.node(index).contact;
+    let links = [contact.link.filter(|_| to), contact.inbound.filter(|_| from)];
+    links.into_iter().flatten().for_each(|link| links::close(scope, link));
+    true
 }
 
 /// Applies the packet filter. Returns true if the packet is dropped.

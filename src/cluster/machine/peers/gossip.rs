@@ -1,12 +1,12 @@
 //! What pings tell of other nodes, and what this node makes of what it is told.
 
 use super::Peers;
-use super::{Ban, failure, links, meetings, sending};
+use super::{Ban, failure, links, meetings, presence};
 use crate::base::hex::HexId;
 use crate::cluster::announced::Announced;
-use crate::cluster::machine::scope::Scope;
-use crate::cluster::machine::{Machine, Now, group};
-use crate::cluster::message::{Extensions, Gossip, GossipNode, Header};
+use crate::cluster::machine::scope::{Reader, Scope};
+use crate::cluster::machine::{Now, group};
+use crate::cluster::message::{Extensions, Gossip, GossipNode, Header, OrderedSlots};
 use crate::cluster::node::{Acquaintance, ClusterNode, Contact, NodeAddress, NodeFlags, NodeIndex};
 use crate::cluster::state::ClusterState;
 
@@ -24,21 +24,21 @@ const BAN_DEFAULT_MS: u64 = 60_000;
 /// A pong's time that somebody gossips may be this far ahead of this node's clock.
 const CLOCKS_DIFFER_MAX_MS: i64 = 500;
 
-/// What a ping to this node says besides its header.
-pub fn gossip_for(machine: &mut Machine, to: NodeIndex) -> Gossip {
-    let extensions = extensions_for(machine, &machine.state.node(to).contact);
-    Gossip { nodes: gossip_nodes(&mut machine.peers_scope(), Some(to)), extensions }
+/// What a ping to this node says besides its header. `ordered` are the slots that have come here by order.
+pub fn gossip_for(scope: &mut Scope<'_, Peers>, to: NodeIndex, ordered: &[OrderedSlots]) -> Gossip {
+    let extensions = extensions_for(scope.reader(), &scope.state.node(to).contact, ordered);
+    Gossip { nodes: gossip_nodes(scope, Some(to)), extensions }
 }
 
 /// The answer to a ping from a node that is not a member. That node may still have this one as a member.
-pub(super) fn gossip_for_stranger(machine: &mut Machine, header: &Header) -> Gossip {
+pub(super) fn gossip_for_stranger(scope: &mut Scope<'_, Peers>, header: &Header, ordered: &[OrderedSlots]) -> Gossip {
     let mut contact = Contact::default();
     contact.note_server(header);
-    Gossip { nodes: gossip_nodes(&mut machine.peers_scope(), None), extensions: extensions_for(machine, &contact) }
+    Gossip { nodes: gossip_nodes(scope, None), extensions: extensions_for(scope.reader(), &contact, ordered) }
 }
 
 /// What Redis 7.0 knows. Valkey sends no extensions before it hears that they are known, so that is always said.
-pub fn oldest_extensions(state: &ClusterState) -> Extensions {
+pub(super) fn oldest_extensions(state: &ClusterState) -> Extensions {
     let (hostname, group) = (state.myself().hostname.clone(), group::own_group_contact(state));
     Extensions { are_known: true, hostname, group, ..Extensions::default() }
 }
@@ -99,14 +99,14 @@ fn gossip_about(state: &ClusterState, node: &ClusterNode) -> GossipNode {
 }
 
 /// What a peer of an older version does not know it logs for each packet, so it is not sent that.
-fn extensions_for(machine: &Machine, contact: &Contact) -> Extensions {
-    let myself = machine.state.myself();
+fn extensions_for(reader: Reader<'_, Peers>, contact: &Contact, ordered: &[OrderedSlots]) -> Extensions {
+    let myself = reader.state.myself();
     if !contact.takes_extensions {
-        return oldest_extensions(&machine.state);
+        return oldest_extensions(reader.state);
     }
-    let left_s = |ban: &Ban| ban.until_ms.saturating_sub(machine.peers.ticked_ms).div_ceil(1000);
+    let left_s = |ban: &Ban| ban.until_ms.saturating_sub(reader.own.ticked_ms).div_ceil(1000);
     let is_told = |ban: &Ban| contact.link.is_some() && contact.link <= ban.told_up_to;
-    let told = machine.peers.banned.iter().filter(|(_, ban)| is_told(ban)).take(BANS_TOLD_MAX);
+    let told = reader.own.banned.iter().filter(|(_, ban)| is_told(ban)).take(BANS_TOLD_MAX);
     Extensions {
         are_known: true,
         hostname: myself.hostname.clone(),
@@ -115,39 +115,60 @@ fn extensions_for(machine: &Machine, contact: &Contact) -> Extensions {
         shard: Some(myself.shard),
         announced: if contact.has_valkey_extensions() { myself.announced.clone() } else { Announced::default() },
         core_ports: myself.core_ports.clone().filter(|_| contact.is_kin),
-        ordered: if contact.is_kin { machine.ownership.ordered_slots() } else { Vec::new() },
-        group: group::own_group_contact(&machine.state),
+        ordered: if contact.is_kin { ordered.to_vec() } else { Vec::new() },
+        group: group::own_group_contact(reader.state),
+    }
+}
+
+/// Takes note of all that a member's ping or pong says beside its header and its bans.
+pub fn handle_member_gossip(
+    scope: &mut Scope<'_, Peers>,
+    now: Now,
+    sender: NodeIndex,
+    gossip: &Gossip,
+    is_first_answer: bool,
+) {
+    presence::note_own_flags(scope, sender, &gossip.nodes);
+    handle_gossip(scope, now, Some(sender), &gossip.nodes);
+    handle_extensions(scope, sender, &gossip.extensions);
+    // The first ping had no extensions, and did not show the sender that it is a member here.
+    if is_first_answer {
+        scope.ping(now, sender);
     }
 }
 
 /// Takes note of what a ping tells of other nodes. `sender` is `None` for a node that introduces itself: it brings new
 /// ones only to a node that is alone (`meetings`).
-pub(super) fn hear_gossip(machine: &mut Machine, now: Now, sender: Option<NodeIndex>, nodes: &[GossipNode]) {
-    let is_invitation = sender.is_none() && meetings::is_alone(&machine.state);
+pub(super) fn handle_gossip(scope: &mut Scope<'_, Peers>, now: Now, sender: Option<NodeIndex>, nodes: &[GossipNode]) {
+    let is_invitation = sender.is_none() && meetings::is_alone(scope.state);
     for told in nodes {
-        match machine.state.find(&told.id) {
-            Some(index) => hear_of_known(machine, now, sender, index, told),
-            None if sender.is_some() || is_invitation => hear_of_new(machine, now, told),
+        match scope.state.find(&told.id) {
+            Some(index) => handle_known_node(scope, now, sender, index, told),
+            None if sender.is_some() || is_invitation => handle_new_node(scope, now, told),
             None => {}
         }
     }
     if is_invitation {
-        meetings::choose_fallback(&mut machine.state, now);
+        meetings::choose_fallback(scope.state, now);
     }
 }
 
-fn hear_of_known(machine: &mut Machine, now: Now, sender: Option<NodeIndex>, index: NodeIndex, told: &GossipNode) {
+fn handle_known_node(
+    scope: &mut Scope<'_, Peers>,
+    now: Now,
+    sender: Option<NodeIndex>,
+    index: NodeIndex,
+    told: &GossipNode,
+) {
     if index == NodeIndex::MYSELF {
         return;
     }
     let is_bad = told.flags.has_any(NodeFlags::FAIL.and(NodeFlags::PFAIL));
-    if let Some(sender) =
-        sender.filter(|sender| machine.state.node(*sender).is_primary() || machine.state.is_in_group())
-    {
-        failure::note_report(machine, now, index, sender, is_bad);
+    if let Some(sender) = sender.filter(|sender| scope.state.node(*sender).is_primary() || scope.state.is_in_group()) {
+        failure::note_report(scope, now, index, sender, is_bad);
     }
-    let validity_ms = failure::report_validity_ms(&machine.state);
-    let node = machine.state.node_mut(index);
+    let validity_ms = failure::report_validity_ms(scope.state);
+    let node = scope.state.node_mut(index);
     if !is_bad && told.ping_sent_s == 0 && told.pong_received_s != 0 {
         node.contact.vouched_ms = now.ms;
     }
@@ -163,36 +184,40 @@ fn hear_of_known(machine: &mut Machine, now: Now, sender: Option<NodeIndex>, ind
     if !node.is_unreachable() && node.has_address() || is_bad || told.flags.has(NodeFlags::NO_ADDRESS) {
         return;
     }
-    let (address, node) = (address_told(&machine.state, told), machine.state.node(index));
+    let (address, node) = (address_told(scope.state, told), scope.state.node(index));
     if node.address != address {
         // The sender reaches it, elsewhere.
         if let Some(link) = node.contact.link {
-            links::close(&mut machine.peers_scope(), link);
+            links::close(scope, link);
         }
-        let node = machine.state.node_mut(index);
+        let node = scope.state.node_mut(index);
         node.address = address;
         node.flags = node.flags.without(NodeFlags::NO_ADDRESS);
-        machine.outbox.changed();
+        scope.outbox.changed();
     }
 }
 
 /// A node that a member tells of is a member, unless this node was told to forget it.
-fn hear_of_new(machine: &mut Machine, now: Now, told: &GossipNode) {
+fn handle_new_node(scope: &mut Scope<'_, Peers>, now: Now, told: &GossipNode) {
     let is_usable = !told.flags.has_any(NodeFlags::NO_ADDRESS.and(NodeFlags::HANDSHAKE)) && !told.ip.is_empty();
-    if !is_usable || machine.peers.banned.contains_key(&told.id) {
+    if !is_usable || scope.own.banned.contains_key(&told.id) {
         return;
     }
-    if machine.state.is_in_group() {
-        return group::meet_told_member(machine, now, address_told(&machine.state, told), told.flags);
+    if scope.state.is_in_group() {
+        // A member of a group knows no node by hearsay.
+        if !told.flags.has_any(NodeFlags::FAIL.and(NodeFlags::PFAIL)) {
+            _ = meetings::begin_handshake(scope, now, address_told(scope.state, told), NodeFlags::NONE);
+        }
+        return;
     }
     let role = NodeFlags(told.flags.0 & NodeFlags::PRIMARY.and(NodeFlags::REPLICA).0);
     // What else it is this node finds out by itself. Its shard it will say itself, if it knows shards.
-    let mut node = ClusterNode::new(told.id, HexId::random(&mut machine.random), role);
-    node.address = address_told(&machine.state, told);
+    let mut node = ClusterNode::new(told.id, HexId::random(scope.random), role);
+    node.address = address_told(scope.state, told);
     node.contact.begin(now.ms);
     node.contact.acquaintance = Acquaintance::Heard;
-    if machine.state.add(node).is_some() {
-        machine.outbox.changed();
+    if scope.state.add(node).is_some() {
+        scope.outbox.changed();
     }
 }
 
@@ -215,49 +240,50 @@ pub(super) fn address_of(state: &ClusterState, header: &Header, peer_ip: &str) -
 }
 
 /// Takes over what the sender says of itself beyond the header.
-pub fn hear_extensions(machine: &mut Machine, sender: NodeIndex, extensions: &Extensions) {
-    let node = machine.state.node_mut(sender);
+pub fn handle_extensions(scope: &mut Scope<'_, Peers>, sender: NodeIndex, extensions: &Extensions) {
+    let node = scope.state.node_mut(sender);
     node.contact.takes_extensions = node.contact.has_valkey_extensions() || extensions.shard.is_some();
     if node.contact.group != extensions.group {
         node.contact.group.clone_from(&extensions.group);
-        (machine.outbox.is_unjudged, machine.outbox.is_unpublished) = (true, true);
+        (scope.outbox.is_unjudged, scope.outbox.is_unpublished) = (true, true);
     }
-    if let Some(body) = group::deletions_for(&machine.state, sender) {
-        sending::send_to(machine, sender, body);
+    if let Some(body) = group::deletions_for(scope.state, sender) {
+        scope.send_to(sender, body);
     }
-    let node = machine.state.node_mut(sender);
+    let node = scope.state.node_mut(sender);
     let is_new = node.hostname != extensions.hostname || node.human_name != extensions.human_name;
     if is_new {
         node.hostname.clone_from(&extensions.hostname);
         node.human_name.clone_from(&extensions.human_name);
-        machine.outbox.changed();
+        scope.outbox.changed();
     }
-    let node = machine.state.node_mut(sender);
+    let node = scope.state.node_mut(sender);
     // Who does not know yet that this node is of its kind, as after a start, says neither that it has core ports nor that it has
     // none: its shard it tells along with them.
     let says_all = !node.contact.is_kin || extensions.shard.is_some();
     if says_all && node.core_ports != extensions.core_ports {
         node.core_ports.clone_from(&extensions.core_ports);
-        machine.outbox.is_unpublished = true;
+        scope.outbox.is_unpublished = true;
     }
-    note_announced(&mut machine.peers_scope(), sender, extensions);
+    note_announced(scope, sender, extensions);
 }
 
-/// Forgets the nodes that the sender was told to forget. This changes the indexes of other nodes.
-pub(super) fn hear_bans(machine: &mut Machine, now: Now, extensions: &Extensions) {
-    let ban_ms = machine.state.settings.ban_ms;
+/// Forgets the nodes that the sender was told to forget. This changes the indexes of other nodes. `claimants` are
+/// the nodes that may be about to claim slots of this one.
+pub fn handle_bans(scope: &mut Scope<'_, Peers>, now: Now, extensions: &Extensions, claimants: &[HexId]) {
+    let ban_ms = scope.state.settings.ban_ms;
     for (id, seconds) in &extensions.forgotten {
-        let Some(index) = machine.state.find(id) else { continue };
+        let Some(index) = scope.state.find(id) else { continue };
         let until_ms = now.ms + seconds.saturating_mul(1000).min(ban_ms.max(BAN_DEFAULT_MS));
-        let is_needed = index == NodeIndex::MYSELF || machine.state.myself().primary == Some(index);
+        let is_needed = index == NodeIndex::MYSELF || scope.state.myself().primary == Some(index);
         // It may serve slots of this node already. Without it, this node would take them back, with older data.
-        let is_needed = is_needed || machine.ownership.awaits_claim_of(&machine.state, index);
+        let is_needed = is_needed || claimants.contains(id);
         // This node has let it in since, and the sender has not heard of that.
-        let let_in_ms = machine.state.node(index).contact.let_in_ms;
+        let let_in_ms = scope.state.node(index).contact.let_in_ms;
         let is_lifted = let_in_ms.is_some_and(|let_in_ms| until_ms <= let_in_ms + ban_ms + BAN_ROUNDING_MS);
         if !is_needed && !is_lifted {
-            machine.peers.banned.insert(*id, Ban { until_ms, told_up_to: None });
-            links::remove_node(&mut machine.peers_scope(), index);
+            scope.own.banned.insert(*id, Ban { until_ms, told_up_to: None });
+            links::remove_node(scope, index);
         }
     }
 }

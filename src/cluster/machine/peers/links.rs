@@ -1,12 +1,10 @@
 //! Connections to the other nodes, pings, and what becomes of nodes that do not answer.
 
-use bytes::Bytes;
-
-use super::{Link, Peers, failure, gossip, meetings, sending};
+use super::{Link, Peers, failure, meetings};
 use crate::cluster::health::Doubt;
+use crate::cluster::machine::outbox::{Effect, GossipKind, Packet};
 use crate::cluster::machine::scope::Scope;
-use crate::cluster::machine::{Action, BusBytes, Ends, LinkId, Machine, Now, ownership};
-use crate::cluster::message::Body;
+use crate::cluster::machine::{Action, BusBytes, Ends, LinkId, Now};
 use crate::cluster::node::{NodeFlags, NodeIndex};
 use crate::cluster::state::ClusterState;
 
@@ -49,6 +47,11 @@ impl Peers {
         id
     }
 
+    /// Another node has opened a connection.
+    pub fn accept_link(&mut self, now: Now, ends: Ends) -> LinkId {
+        self.next_link(now, None, ends)
+    }
+
     /// Counts the bytes of packets that have come.
     pub fn count_received(&mut self, bytes: BusBytes) {
         let sums = &mut self.stats.received_bytes;
@@ -66,55 +69,42 @@ impl Peers {
     }
 }
 
-impl Machine {
-    /// Returns a PONG for every node, with its link. A node that cannot read the bus for a while sends these, so that the
-    /// others do not take it for failed.
-    pub fn signs_of_life(&mut self, now: Now) -> Vec<(LinkId, Bytes)> {
-        if self.peers.has_shown_life(&self.state, now) {
-            self.peers.shown_life_ms = now.ms;
-        }
-        let earlier = self.outbox.actions.len();
-        sending::broadcast_pong(self, |_, _| true);
-        let packet = |action| if let Action::Send { link, packet } = action { Some((link, packet)) } else { None };
-        self.outbox.actions.drain(earlier..).filter_map(packet).collect()
+/// Sends every node a pong. A node that cannot read the bus for a while does this, so that it is not taken for failed.
+pub fn show_life(scope: &mut Scope<'_, Peers>, now: Now) {
+    if scope.own.has_shown_life(scope.state, now) {
+        scope.own.shown_life_ms = now.ms;
     }
-
-    /// Another node has opened a connection.
-    pub fn accepted(&mut self, now: Now, ends: Ends) -> LinkId {
-        self.peers.next_link(now, None, ends)
-    }
+    scope.broadcast_pong(&|_| true);
 }
 
 /// Looks whether this process stood still for longer than the others wait. They did not fail, as far as anybody here knows; but they
 /// may well have found this node failing, and what it serves may be another's by now: it waits until it has heard. To be called
 /// before what clients have sent meanwhile is looked at.
-pub fn notice_standstill(machine: &mut Machine, now: Now) {
-    let slept_ms = now.ms.saturating_sub(machine.peers.ticked_ms);
-    if machine.peers.ticks > 0 && slept_ms > standstill_ms(machine.state.timeout_ms()) {
-        let has_shown_life = machine.state.is_in_group() && machine.peers.has_shown_life(&machine.state, now);
-        machine.peers.ticked_ms = now.ms;
-        if slept_ms <= machine.state.timeout_ms() / 10 * 9 || has_shown_life && slept_ms <= machine.state.timeout_ms() {
+pub fn notice_standstill(scope: &mut Scope<'_, Peers>, now: Now) {
+    let slept_ms = now.ms.saturating_sub(scope.own.ticked_ms);
+    if scope.own.ticks > 0 && slept_ms > standstill_ms(scope.state.timeout_ms()) {
+        let has_shown_life = scope.state.is_in_group() && scope.own.has_shown_life(scope.state, now);
+        scope.own.ticked_ms = now.ms;
+        if slept_ms <= scope.state.timeout_ms() / 10 * 9 || has_shown_life && slept_ms <= scope.state.timeout_ms() {
             // Nobody has taken it for failed, unless it is cut off. The node timeout is early enough to find that out.
-            return machine.in_sync.excuse_followers(now);
+            return scope.outbox.effects.push(Effect::StoodStill { now, is_long: false });
         }
-        wake_up(machine, now, slept_ms, if has_shown_life { Doubt::UntilAnswered } else { Doubt::UntilRejoined });
+        wake_up(scope, now, slept_ms, if has_shown_life { Doubt::UntilAnswered } else { Doubt::UntilRejoined });
     }
 }
 
-fn wake_up(machine: &mut Machine, now: Now, slept_ms: u64, doubt: Doubt) {
+fn wake_up(scope: &mut Scope<'_, Peers>, now: Now, slept_ms: u64, doubt: Doubt) {
     tracing::warn!("The node stood still for {slept_ms} ms, longer than the node timeout");
-    for index in machine.state.indexes().skip(1) {
-        machine.state.node_mut(index).contact.hear_anew(now.ms);
-        ping_anew(&mut machine.peers_scope(), now, index);
+    for index in scope.state.indexes().skip(1) {
+        scope.state.node_mut(index).contact.hear_anew(now.ms);
+        reconnect(scope, now, index);
     }
-    machine.outbox.is_unpublished |= machine.state.doubt(now.ms, doubt);
-    machine.in_sync.excuse_followers(now);
-    // Its votes may be too old: others may have won since.
-    machine.failover.forget_election();
+    scope.outbox.is_unpublished |= scope.state.doubt(now.ms, doubt);
+    scope.outbox.effects.push(Effect::StoodStill { now, is_long: true });
 }
 
 /// Pings a node over a new connection: in the old one may be answers from before.
-pub fn ping_anew(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
+pub fn reconnect(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     let node = scope.state.node(index);
     if let Some(link) = node.contact.link.filter(|_| node.is_connected && !node.is_in_handshake()) {
         close(scope, link);
@@ -140,16 +130,16 @@ pub(super) fn connect_if_needed(scope: &mut Scope<'_, Peers>, now: Now, index: N
 }
 
 /// A connection that was asked for is open. The first packet is a ping, or what introduces this node.
-pub fn link_up(machine: &mut Machine, now: Now, id: LinkId, ends: Ends) {
-    let Some(link) = machine.peers.links.get_mut(&id) else { return };
+pub fn link_up(scope: &mut Scope<'_, Peers>, now: Now, id: LinkId, ends: Ends) {
+    let Some(link) = scope.own.links.get_mut(&id) else { return };
     (link.is_up, link.ends, link.created_ms, link.created) = (true, ends, now.ms, now.unix);
     let Some(index) = link.node else { return };
-    let node = machine.state.node_mut(index);
+    let node = scope.state.node_mut(index);
     node.is_connected = true;
     let introduces = node.flags.has(NodeFlags::MEET);
     node.end_greeting();
-    let gossip = gossip::gossip_for(machine, index);
-    sending::send_to(machine, index, if introduces { Body::Meet(gossip) } else { Body::Ping(gossip) });
+    let kind = if introduces { GossipKind::Meet } else { GossipKind::FirstPing };
+    scope.outbox.packets.push(Packet::Gossip { link: id, to: node.id, kind });
 }
 
 /// A connection was lost, or could not be opened.
@@ -243,12 +233,12 @@ pub fn relink(scope: &mut Scope<'_, Peers>) {
 }
 
 /// Periodic work: opens links, pings, and suspects the nodes that do not answer.
-pub fn tick_links(machine: &mut Machine, now: Now) {
-    machine.state.indexes().skip(1).for_each(|node| connect_if_needed(&mut machine.peers_scope(), now, node));
-    if machine.peers.ticks.is_multiple_of(TICKS_PER_SECOND) && !machine.peers.faults.is_random_ping_disabled {
-        ping_a_quiet_one(machine, now);
+pub fn tick_links(scope: &mut Scope<'_, Peers>, now: Now) {
+    scope.state.indexes().skip(1).for_each(|node| connect_if_needed(scope, now, node));
+    if scope.own.ticks.is_multiple_of(TICKS_PER_SECOND) && !scope.own.faults.is_random_ping_disabled {
+        ping_a_quiet_one(scope, now);
     }
-    machine.state.indexes().skip(1).for_each(|node| watch(machine, now, node));
+    scope.state.indexes().skip(1).for_each(|node| watch(scope, now, node));
 }
 
 pub fn close_all_links(scope: &mut Scope<'_, Peers>) {
@@ -257,34 +247,24 @@ pub fn close_all_links(scope: &mut Scope<'_, Peers>) {
 }
 
 /// Pings one of a few nodes drawn at random.
-fn ping_a_quiet_one(machine: &mut Machine, now: Now) {
-    let count = machine.state.nodes().len() as u64;
-    let drawn = (0..PING_DRAWS).map(|_| NodeIndex(machine.random.below(count) as u16));
+fn ping_a_quiet_one(scope: &mut Scope<'_, Peers>, now: Now) {
+    let count = scope.state.nodes().len() as u64;
+    let drawn = (0..PING_DRAWS).map(|_| NodeIndex(scope.random.below(count) as u16));
     let quietest = drawn
         .filter(|index| {
-            let node = machine.state.node(*index);
+            let node = scope.state.node(*index);
             node.is_connected && node.contact.ping_sent_ms.is_none() && !node.is_in_handshake()
         })
-        .min_by_key(|index| machine.state.node(*index).contact.pong_ms);
+        .min_by_key(|index| scope.state.node(*index).contact.pong_ms);
     if let Some(index) = quietest {
-        ping(machine, now, index);
+        scope.ping(now, index);
     }
-}
-
-pub fn ping(machine: &mut Machine, now: Now, index: NodeIndex) {
-    if !machine.state.node(index).is_connected || machine.storing.is_unstored_member(&machine.state, index) {
-        return;
-    }
-    machine.state.node_mut(index).note_ping(now);
-    ownership::ask_for_granted(machine, index);
-    let gossip = gossip::gossip_for(machine, index);
-    sending::send_to(machine, index, Body::Ping(gossip));
 }
 
 /// Is a node heard often enough, and does it answer?
-fn watch(machine: &mut Machine, now: Now, index: NodeIndex) {
-    let timeout_ms = machine.state.timeout_ms();
-    let node = machine.state.node(index);
+fn watch(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
+    let timeout_ms = scope.state.timeout_ms();
+    let node = scope.state.node(index);
     if node.is_in_handshake() {
         return;
     }
@@ -292,33 +272,33 @@ fn watch(machine: &mut Machine, now: Now, index: NodeIndex) {
     let waited_ms = contact.ping_sent_ms.map(|sent_ms| now.ms.saturating_sub(sent_ms));
     let silent_ms = now.ms.saturating_sub(contact.data_ms);
     if let Some(link) = contact.link
-        && now.ms.saturating_sub(machine.peers.links[&link].created_ms) > timeout_ms
+        && now.ms.saturating_sub(scope.own.links[&link].created_ms) > timeout_ms
         && waited_ms.is_some_and(|waited_ms| waited_ms > timeout_ms / 2)
-        && (silent_ms > timeout_ms / 2 || !machine.peers.links[&link].is_up)
+        && (silent_ms > timeout_ms / 2 || !scope.own.links[&link].is_up)
     {
         // It may be the connection, not the node. One that never opens may lead to an address that the node has left.
-        close(&mut machine.peers_scope(), link);
+        close(scope, link);
     }
-    let node = machine.state.node(index);
-    let interval_ms = match machine.state.settings.ping_interval_ms {
+    let node = scope.state.node(index);
+    let interval_ms = match scope.state.settings.ping_interval_ms {
         0 => timeout_ms / 2,
         interval_ms => interval_ms,
     };
     let is_quiet = now.ms.saturating_sub(node.contact.pong_ms)
-        > interval_ms - machine.peers.ping_lead_ms(&machine.state, index, interval_ms);
+        > interval_ms - scope.own.ping_lead_ms(scope.state, index, interval_ms);
     // A ping that came to nothing although the node is heard is repeated: the answer may have been lost with a connection.
     let is_heard = silent_ms <= timeout_ms / 2;
     let is_overdue = is_heard && waited_ms.is_some() && now.ms.saturating_sub(node.contact.pinged_ms) > timeout_ms;
     let is_due = waited_ms.is_none() && is_quiet || is_overdue;
-    if node.is_connected && (is_due || machine.failover.is_handing_over_to(&node.id)) {
-        ping(machine, now, index);
+    if node.is_connected && (is_due || scope.others.heir == Some(node.id)) {
+        scope.ping(now, index);
     }
     // Whatever it sends shows that it lives: under much traffic a pong may be late.
-    let node = machine.state.node(index);
+    let node = scope.state.node(index);
     // A node whose address another one has taken cannot be pinged. It fails like any other, unless it reports back.
     let is_awaited = node.flags.has(NodeFlags::NO_ADDRESS) || waited_ms.is_some_and(|waited_ms| waited_ms > timeout_ms);
     if is_awaited && silent_ms > timeout_ms && !node.is_unreachable() {
-        failure::suspect(machine, now, index);
+        failure::suspect(scope, now, index);
     }
-    failure::fail_if_unused(&mut machine.peers_scope(), now, index);
+    failure::fail_if_unused(scope, now, index);
 }

@@ -20,7 +20,7 @@ use super::Peers;
 use super::{gossip, links, packets};
 use crate::base::hex::HexId;
 use crate::cluster::machine::scope::Scope;
-use crate::cluster::machine::{LinkId, Machine, Now, storing};
+use crate::cluster::machine::{LinkId, Now, group};
 use crate::cluster::message::{Gossip, Header};
 use crate::cluster::node::{Acquaintance, ClusterNode, Epoch, Meeting, NodeAddress, NodeFlags, NodeIndex};
 use crate::cluster::queries::is_up;
@@ -42,23 +42,13 @@ pub enum MeetRefusal {
     Full,
 }
 
-impl Machine {
-    /// CLUSTER MEET: asks the node at this address to be a member, or to take this node in.
-    ///
-    /// # Errors
-    /// The address is invalid, or there is no room for another node.
-    pub fn meet(&mut self, now: Now, ip: &str, port: i64, bus_port: i64) -> Result<(), MeetRefusal> {
-        let ip: IpAddr = ip.parse().map_err(|_| MeetRefusal::Address)?;
-        let is_port = |number: i64| u16::try_from(number).ok().filter(|port| *port != 0).ok_or(MeetRefusal::Address);
-        let (port, bus_port) = (is_port(port)?, is_port(bus_port)?);
-        let (port, tls_port) = if self.state.settings.tls_cluster { (0, port) } else { (port, 0) };
-        begin_handshake(
-            &mut self.peers_scope(),
-            now,
-            NodeAddress { ip: ip.to_string(), port, tls_port, bus_port },
-            NodeFlags::MEET,
-        )
-    }
+/// CLUSTER MEET: asks the node at this address to be a member, or to take this node in.
+pub fn meet(scope: &mut Scope<'_, Peers>, now: Now, ip: &str, port: i64, bus_port: i64) -> Result<(), MeetRefusal> {
+    let ip: IpAddr = ip.parse().map_err(|_| MeetRefusal::Address)?;
+    let is_port = |number: i64| u16::try_from(number).ok().filter(|port| *port != 0).ok_or(MeetRefusal::Address);
+    let (port, bus_port) = (is_port(port)?, is_port(bus_port)?);
+    let (port, tls_port) = if scope.state.settings.tls_cluster { (0, port) } else { (port, 0) };
+    begin_handshake(scope, now, NodeAddress { ip: ip.to_string(), port, tls_port, bus_port }, NodeFlags::MEET)
 }
 
 /// A stranger has sent MEET. It is asked for its id, over a link to the address that it gives.
@@ -109,7 +99,7 @@ fn drop_fallback(state: &mut ClusterState) {
     }
 }
 
-pub fn begin_handshake(
+pub(super) fn begin_handshake(
     scope: &mut Scope<'_, Peers>,
     now: Now,
     address: NodeAddress,
@@ -128,12 +118,12 @@ pub fn begin_handshake(
 }
 
 /// A node in handshake has answered with an id that is not known yet. It is a member from now on.
-pub(super) fn complete_handshake(machine: &mut Machine, now: Now, index: NodeIndex, header: &Header) {
+pub(super) fn complete_handshake(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex, header: &Header) {
     // A node that forgot this in a loss of power would take the cluster's pings for a stranger's, and never return.
-    storing::pledge_member(machine, header.sender);
-    drop_fallback(&mut machine.state);
-    machine.state.rename(index, header.sender);
-    let node = machine.state.node_mut(index);
+    scope.storing.pledge_member(scope.outbox, header.sender);
+    drop_fallback(scope.state);
+    scope.state.rename(index, header.sender);
+    let node = scope.state.node_mut(index);
     let role = NodeFlags(header.flags.0 & NodeFlags::PRIMARY.and(NodeFlags::REPLICA).0);
     node.flags = node.flags.without(NodeFlags::HANDSHAKE.and(NodeFlags::MEET)).and(role);
     let meeting =
@@ -143,12 +133,12 @@ pub(super) fn complete_handshake(machine: &mut Machine, now: Now, index: NodeInd
     tracing::debug!("Handshake with node {} completed.", header.sender);
     // An operator has ordered the meeting, so an earlier ban no longer counts.
     node.contact.let_in_ms = Some(now.ms);
-    machine.peers.banned.remove(&header.sender);
-    machine.outbox.changed();
+    scope.own.banned.remove(&header.sender);
+    scope.outbox.changed();
     let inbound =
-        machine.peers.links.iter().rev().find(|(_, link)| link.is_inbound && link.stranger == Some(header.sender));
+        scope.own.links.iter().rev().find(|(_, link)| link.is_inbound && link.stranger == Some(header.sender));
     if let Some(link) = inbound.map(|(id, _)| *id) {
-        packets::note_inbound(&mut machine.peers_scope(), link, index);
+        packets::note_inbound(scope, link, index);
     }
 }
 
@@ -169,6 +159,22 @@ pub fn tick_meetings(scope: &mut Scope<'_, Peers>, now: Now) {
             && is_over(meeting.since_ms)
         {
             repeat_meeting(scope, now, index, meeting);
+        }
+    }
+}
+
+/// Periodic work of a group's member: meets the nodes at the `listed` addresses, and forgets silent nodes that the group
+/// does not need.
+pub fn tick_group_meetings(scope: &mut Scope<'_, Peers>, now: Now, listed: Vec<NodeAddress>) {
+    for address in listed {
+        _ = begin_handshake(scope, now, address, NodeFlags::NONE);
+    }
+    // In reverse, because the last node takes the index of one that is removed.
+    for index in scope.state.indexes().skip(1).rev() {
+        let node = scope.state.node(index);
+        if node.is_unreachable() && !scope.state.is_voter(node) && !group::is_needed_for_data(scope.state, index) {
+            tracing::info!("Forgetting node {} ({}): it is silent, and no voter", node.id, node.log_name());
+            links::remove_node(scope, index);
         }
     }
 }
@@ -226,16 +232,11 @@ fn repeat_meeting(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex, meet
     );
     node.flags = node.flags.and(NodeFlags::MEET);
     // Some servers accept MEET only as the first packet of a link.
-    links::ping_anew(scope, now, index);
+    links::reconnect(scope, now, index);
 }
 
 /// A primary that can take this node in, if the node that was met is down and no member has ever known this node.
 fn substitute(state: &ClusterState) -> Option<NodeIndex> {
     let is_fit = |index: &NodeIndex| is_up(state.node(*index)) && state.node(*index).slots_count() > 0;
     state.indexes().skip(1).find(is_fit).filter(|_| mutual_members(state).next().is_none())
-}
-
-/// The node with this id, unless it is in handshake: such an id is made up, and is about to go.
-pub fn find_member(state: &ClusterState, id: &HexId) -> Option<NodeIndex> {
-    state.find(id).filter(|index| !state.node(*index).is_in_handshake())
 }

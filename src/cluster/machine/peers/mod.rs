@@ -1,14 +1,13 @@
 //! The part `peers`: the other nodes, and the bus that leads to them.
 //!
-//! `packets` takes each packet apart and hands its pieces to the parts that they concern. `links` opens connections
-//! and pings, and `sending` makes the packets. `meetings` and `gossip` add and remove members, and `failure` finds out
-//! which of them are down. `grace` delays that after a partition.
+//! `links` opens connections and pings, `packets` finds out who has sent a packet, and `sending` encodes those of this
+//! node. `meetings` and `gossip` add and remove members, and `failure` finds out which of them are down. `grace` delays
+//! that after a partition.
 
 mod failure;
 mod faults;
 mod gossip;
 mod grace;
-mod inquiries;
 mod links;
 mod meetings;
 mod packets;
@@ -19,30 +18,33 @@ pub use faults::{BusFaults, PacketFilter};
 pub use links::standstill_ms;
 pub use meetings::MeetRefusal;
 
-pub(super) use gossip::{gossip_for, oldest_extensions};
-pub(super) use grace::{is_checking_suspicions, tick_grace};
-pub(super) use inquiries::{ask_since, have_others_answered};
+pub(super) use failure::{handle_fail, note_pong, reports_count};
+pub(super) use faults::kill_links;
+pub(super) use gossip::{handle_bans, handle_member_gossip};
+pub(super) use grace::tick_grace;
 pub(super) use links::{
-    close_all_links, link_damaged, link_down, link_overran, link_up, notice_standstill, ping, ping_anew, relink,
-    remove_node, tick_links,
+    close_all_links, link_damaged, link_down, link_overran, link_up, notice_standstill, reconnect, relink, remove_node,
+    show_life, tick_links,
 };
-pub(super) use meetings::{begin_handshake, find_member, tick_meetings};
-pub(super) use packets::{lose_address, received};
+pub(super) use meetings::{meet, tick_group_meetings, tick_meetings};
+pub(super) use packets::{
+    PingKind, accept_packet, confirm_identity, handle_request, is_late, note_header, note_inbound, note_sender,
+    turn_away,
+};
 pub(super) use presence::{is_rejoining, tick_presence};
-pub(super) use sending::{broadcast, broadcast_pong, header, publish, send, send_message, send_to};
+pub(super) use sending::{publish, send_packets};
 
 #[cfg(test)]
-pub(super) use failure::hear_failure;
-#[cfg(test)]
-pub(super) use gossip::hear_extensions;
+pub(super) use gossip::{gossip_for, handle_extensions};
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use super::{BusStats, Ends, LinkId, Now};
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
-use crate::cluster::node::NodeIndex;
+use crate::cluster::node::{ClusterNode, NodeIndex};
 use crate::cluster::state::ClusterState;
 use presence::Presence;
 
@@ -154,6 +156,23 @@ impl Peers {
 
     pub(super) fn link(&self, id: LinkId) -> Option<&Link> {
         self.links.get(&id)
+    }
+
+    /// The node that this node has opened a link to. `None` for an inbound link.
+    pub(super) fn dialled_node(&self, id: LinkId) -> Option<NodeIndex> {
+        self.link(id).filter(|link| !link.is_inbound)?.node
+    }
+
+    /// The IP address at which a node is reached. The link has that of a member that announces a name.
+    pub(super) fn ip_of(&self, node: &ClusterNode) -> Option<IpAddr> {
+        let link = node.contact.link.and_then(|link| self.link(link)).filter(|link| link.is_up);
+        link.map_or(&node.address.ip, |link| &link.ends.peer_ip).parse().ok()
+    }
+
+    /// Whether a silent node may be paused, loading or cut off. One that has ended refuses connections, so each tick opens
+    /// a new link to it.
+    pub(super) fn may_run(&self, node: &ClusterNode, now: Now) -> bool {
+        node.contact.link.and_then(|link| self.link(link)).is_some_and(|link| link.is_up || link.created_ms < now.ms)
     }
 
     pub(super) fn stats(&self) -> &BusStats {

@@ -1,90 +1,45 @@
-//! A packet has come: what its header says of the sender, then what its kind is about.
-//!
-//! Only members are believed. Whoever is no member may introduce itself (MEET) and is asked who it is over a connection of our own;
-//! all else of strangers is answered, if it is a ping, and forgotten.
+//! What a packet says about its link and its sender: who that is, and where.
 
 use std::net::IpAddr;
 
 use super::Peers;
-use super::{failure, faults, gossip, grace, links, meetings, presence, sending};
+use super::{faults, gossip, grace, links, meetings};
+use crate::cluster::machine::outbox::Outbox;
 use crate::cluster::machine::scope::Scope;
-use crate::cluster::machine::{Action, LinkId, Machine, Now, consensus, failover, group, ownership, storing};
-use crate::cluster::message::{Body, Gossip, Header, Message};
+use crate::cluster::machine::{Action, LinkId, Now};
+use crate::cluster::message::{Body, Gossip, Header, Message, OrderedSlots};
 use crate::cluster::node::{Acquaintance, NodeFlags, NodeIndex};
 use crate::cluster::standing::Standing;
 use crate::cluster::state::ClusterState;
 
-/// The three kinds of pings.
+/// The three kinds of packets with gossip.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Contact {
+pub enum PingKind {
     Ping,
     Pong,
     Meet,
 }
 
-/// A packet has come over a connection.
-pub fn received(machine: &mut Machine, now: Now, link: LinkId, message: Message) {
-    if let Some(kind) = message.body.kind() {
-        machine.peers.stats.received[kind as usize] += 1;
+/// Counts a packet, and notes it in its link. Returns false if it must be ignored.
+pub fn accept_packet(scope: &mut Scope<'_, Peers>, now: Now, id: LinkId, Message { header, body }: &Message) -> bool {
+    if let Some(kind) = body.kind() {
+        scope.own.stats.received[kind as usize] += 1;
     }
-    if !machine.peers.links.contains_key(&link) || faults::drop_packet(&mut machine.peers_scope(), link, &message.body)
-    {
-        return;
+    if !scope.own.links.contains_key(&id) || faults::drop_packet(scope, id, body) {
+        return false;
     }
-    let Message { header, body } = message;
-    let sender = machine.state.find(&header.sender).filter(|sender| *sender != NodeIndex::MYSELF);
-    machine.peers.links.entry(link).and_modify(|link| {
-        link.is_heard = true;
-        link.pings_count = link.pings_count.saturating_add(u8::from(matches!(body, Body::Ping(_) | Body::Meet(_))));
-    });
-    if let Some(sender) = sender {
-        grace::note_packet(machine, now, sender);
-        hear_header(machine, now, link, sender, &header);
-        note_inbound(&mut machine.peers_scope(), link, sender);
-    } else if let Some(link) = machine.peers.links.get_mut(&link) {
-        link.stranger = Some(header.sender);
+    let Some(link) = scope.own.links.get_mut(&id) else { return false };
+    link.is_heard = true;
+    link.pings_count = link.pings_count.saturating_add(u8::from(matches!(body, Body::Ping(_) | Body::Meet(_))));
+    match scope.state.find(&header.sender).filter(|sender| *sender != NodeIndex::MYSELF) {
+        Some(sender) => grace::note_packet(scope, now, sender),
+        None => link.stranger = Some(header.sender),
     }
-    match (body, sender) {
-        (Body::Ping(gossip), _) => hear_ping(machine, now, link, Contact::Ping, &header, &gossip),
-        (Body::Pong(gossip), _) => hear_ping(machine, now, link, Contact::Pong, &header, &gossip),
-        (Body::Meet(gossip), _) => hear_ping(machine, now, link, Contact::Meet, &header, &gossip),
-        (_, None) => {}
-        (Body::Fail(id), Some(sender)) => {
-            if let Some(failing) = machine.state.find(&id) {
-                failure::hear_failure(machine, now, sender, failing);
-            }
-        }
-        (Body::Publish { channel, message }, _) => {
-            machine.outbox.actions.push(Action::Publish { channel, message, is_sharded: false });
-        }
-        (Body::PublishShard { channel, message }, _) => {
-            machine.outbox.actions.push(Action::Publish { channel, message, is_sharded: true });
-        }
-        (Body::VoteRequest, Some(sender)) => failover::consider_vote(machine, now, link, sender, &header),
-        (Body::Vote, Some(sender)) => machine.failover.count_vote(&machine.state, sender, &header),
-        (Body::Update { node, slots, .. }, Some(sender)) if node == machine.state.myself().id => {
-            machine.ownership.handle_offer(&mut machine.state, now, sender, &slots);
-        }
-        (Body::Update { node, config_epoch, slots }, Some(_)) => {
-            ownership::hear_update(machine, now, node, config_epoch, &slots)
-        }
-        (Body::ManualFailoverStart, Some(sender)) if machine.state.myself().primary == Some(sender) => {
-            failover::handle_takeover_request(machine, now, sender);
-        }
-        (Body::ManualFailoverStart, Some(sender)) => failover::begin_handing_over(machine, now, sender),
-        (Body::Sync(message), Some(sender)) => {
-            consensus::handle_sync_message(machine, now, (link, sender), &header, *message)
-        }
-        (Body::Module | Body::Unknown(_), _) => {}
-    }
-    if let Some(sender) = sender.and_then(|_| machine.state.find(&header.sender)) {
-        consensus::tell_version(machine, now, link, sender);
-        machine.in_sync.end_promise_to(&machine.state, sender);
-    }
+    true
 }
 
 /// Notes that a member is at the other end of a link, if that member has opened it.
-pub(super) fn note_inbound(scope: &mut Scope<'_, Peers>, id: LinkId, sender: NodeIndex) {
+pub fn note_inbound(scope: &mut Scope<'_, Peers>, id: LinkId, sender: NodeIndex) {
     let Some(link) = scope.own.links.get_mut(&id).filter(|link| link.is_inbound) else { return };
     // During a handshake, a node sends only the link's first ping. But other servers send the second one seconds
     // later, and may be told to forget this node before.
@@ -108,105 +63,82 @@ pub(super) fn note_inbound(scope: &mut Scope<'_, Peers>, id: LinkId, sender: Nod
     }
 }
 
-/// What every packet of a member says.
-fn hear_header(machine: &mut Machine, now: Now, link: LinkId, sender: NodeIndex, header: &Header) {
-    machine.state.current_epoch = machine.state.current_epoch.max(header.current_epoch);
+/// Takes over what every packet of a member says.
+pub fn note_header(state: &mut ClusterState, outbox: &mut Outbox, now: Now, sender: NodeIndex, header: &Header) {
+    state.current_epoch = state.current_epoch.max(header.current_epoch);
     let standing = Standing::told(header);
-    let node = machine.state.node_mut(sender);
-    node.contact.data_ms = now.ms;
-    node.contact.current_epoch = node.contact.current_epoch.max(header.current_epoch);
-    node.contact.note_server(header);
-    node.contact.lifecycle = header.kin.unwrap_or_default().lifecycle;
-    let had_data = node.contact.offset != 0;
-    (node.contact.standing, node.contact.offset) = (standing, standing.shown_offset());
+    let contact = &mut state.node_mut(sender).contact;
+    contact.data_ms = now.ms;
+    contact.current_epoch = contact.current_epoch.max(header.current_epoch);
+    contact.note_server(header);
+    contact.lifecycle = header.kin.unwrap_or_default().lifecycle;
     // A replica is shown to clients once it has data.
-    let shows = had_data != (node.contact.offset != 0);
-    machine.outbox.is_unpublished |= shows;
-    machine.data.note_history_of(&machine.state, sender, &standing);
-    if header.is_paused {
-        failover::note_paused_place(machine, now, link, sender, &standing);
+    outbox.is_unpublished |= (contact.offset != 0) != (standing.shown_offset() != 0);
+    outbox.is_unjudged |= contact.standing.stands_back != standing.stands_back;
+    (contact.standing, contact.offset) = (standing, standing.shown_offset());
+}
+
+/// Handles a PING or MEET before its sender is believed: learns this node's address from it, and answers a stranger.
+/// `ordered` are the slots that have come here by order.
+pub fn handle_request(
+    scope: &mut Scope<'_, Peers>,
+    now: Now,
+    (link, kind): (LinkId, PingKind),
+    header: &Header,
+    gossip: &Gossip,
+    ordered: &[OrderedSlots],
+) {
+    learn_own_address(scope, link, kind);
+    match scope.state.find(&header.sender) {
+        Some(NodeIndex::MYSELF) => {}
+        Some(_) => return,
+        None if scope.state.map().is_group() && scope.state.is_in_group() => {
+            meetings::handle_meet(scope, now, link, header)
+        }
+        // A new member meets only those that it has asked. It may have the old address of another group's member.
+        None if scope.state.is_in_group() => {}
+        None if kind == PingKind::Meet => {
+            meetings::handle_meet(scope, now, link, header);
+            gossip::handle_gossip(scope, now, None, &gossip.nodes);
+        }
+        None => meetings::handle_stranger_ping(scope, now, link, header),
+    }
+    let answer = gossip::gossip_for_stranger(scope, header, ordered);
+    scope.send(link, Body::Pong(answer));
+}
+
+/// Handles a packet from a node of a cluster or group that this node must have nothing to do with. A ping is answered
+/// with this node's group, so that its sender finds out too.
+pub fn turn_away(scope: &mut Scope<'_, Peers>, link: LinkId, kind: PingKind) {
+    match scope.own.dialled_node(link) {
+        _ if kind != PingKind::Pong => {
+            let extensions = gossip::oldest_extensions(scope.state);
+            scope.send(link, Body::Pong(Gossip { nodes: Vec::new(), extensions }));
+        }
+        Some(index) if scope.state.node(index).is_in_handshake() => links::remove_node(scope, index),
+        Some(index) => lose_address(scope, link, index),
+        None => {}
     }
 }
 
-fn hear_ping(machine: &mut Machine, now: Now, link: LinkId, kind: Contact, header: &Header, gossip: &Gossip) {
-    if !group::is_of_own_group(&machine.state, gossip.extensions.group.as_ref()) {
-        return group::turn_away(machine, now, link, kind != Contact::Pong);
+/// Takes over the flags and the address of a member that has sent gossip.
+pub fn note_sender(
+    scope: &mut Scope<'_, Peers>,
+    (link, kind): (LinkId, PingKind),
+    sender: NodeIndex,
+    header: &Header,
+    gossip: &Gossip,
+) {
+    note_flags(scope, sender, header);
+    meetings::note_company(scope.state, sender, header, gossip);
+    if kind == PingKind::Ping {
+        update_address(scope, link, sender, header);
     }
-    let mut sender = machine.state.find(&header.sender);
-    if kind != Contact::Pong {
-        learn_own_address(&mut machine.peers_scope(), link, kind);
-        if sender.is_none() && machine.state.is_in_group() {
-            // A new member meets only those that it has asked. It may have the old address of another group's member.
-            if machine.state.map().is_group() {
-                meetings::handle_meet(&mut machine.peers_scope(), now, link, header);
-            }
-        } else if sender.is_none() && kind == Contact::Meet {
-            meetings::handle_meet(&mut machine.peers_scope(), now, link, header);
-            gossip::hear_gossip(machine, now, None, &gossip.nodes);
-        } else if sender.is_none() {
-            meetings::handle_stranger_ping(&mut machine.peers_scope(), now, link, header);
-        }
-        if sender.is_none_or(|sender| sender == NodeIndex::MYSELF) {
-            let gossip = gossip::gossip_for_stranger(machine, header);
-            sending::send(machine, link, Body::Pong(gossip));
-        }
-    }
-    // What was just told of a node may have closed the connection to it.
-    let Some(is_inbound) = machine.peers.links.get(&link).map(|link| link.is_inbound) else { return };
-    let mut is_first_answer = false;
-    if !is_inbound {
-        match identify(machine, now, link, header) {
-            Some(known) => sender = Some(known),
-            None => return,
-        }
-        if kind == Contact::Pong
-            && let Some(index) = sender
-        {
-            is_first_answer = machine.state.node(index).contact.answered_ms == 0;
-            failure::note_pong(&mut machine.peers_scope(), now, index);
-        }
-    }
-    let Some(sender) = sender.filter(|sender| *sender != NodeIndex::MYSELF) else { return };
-    let is_late = is_late(&machine.state, now, sender, header) || ownership::is_of_other_map(&machine.state, header);
-    if !is_late {
-        ownership::note_failover_of_primary(machine, now, sender, header);
-        note_config_epoch(&mut machine.peers_scope(), sender, header);
-    }
-    note_flags(&mut machine.peers_scope(), sender, header);
-    meetings::note_company(&mut machine.state, sender, header, gossip);
-    if kind == Contact::Ping {
-        update_address(&mut machine.peers_scope(), link, sender, header);
-    }
-    if !is_late {
-        let (former_primary, shard) = (machine.state.node(sender).primary, gossip.extensions.shard);
-        ownership::note_role(machine, now, sender, header);
-        ownership::note_shard(&mut machine.ownership_scope(), now, sender, former_primary, header, shard);
-        machine.ownership.note_ordered(&machine.state, sender, &gossip.extensions);
-        if kind == Contact::Pong && !is_inbound {
-            machine.ownership.note_answer(&machine.state, sender, link, header.config_epoch, &header.slots);
-        }
-        ownership::note_claims(machine, now, link, sender, header);
-        if shard.is_some() {
-            ownership::follow_successor(machine, now, sender);
-        }
-    }
-    // Behind a correction of its claims: a node that comes back serves as soon as a majority has answered it.
-    if kind != Contact::Pong {
-        storing::answer_ping(machine, link, sender);
-    }
-    presence::note_own_flags(&mut machine.state, sender, &gossip.nodes);
-    gossip::hear_gossip(machine, now, Some(sender), &gossip.nodes);
-    gossip::hear_extensions(machine, sender, &gossip.extensions);
-    // The first ping had no extensions, and did not show the sender that it is a member here.
-    if is_first_answer {
-        links::ping(machine, now, sender);
-    }
-    gossip::hear_bans(machine, now, &gossip.extensions);
 }
 
 /// What a node said earlier may come later, by its other connection: that it is a replica, when it has taken over since. It had the epoch
 /// of its election by then, and named the slots as its primary's that are its own now.
-fn is_late(state: &ClusterState, now: Now, sender: NodeIndex, header: &Header) -> bool {
+pub fn is_late(state: &ClusterState, now: Now, sender: NodeIndex, header: &Header) -> bool {
     let node = state.node(sender);
     let has_just_won = || {
         let is_new = node.contact.leads_since_ms.is_some_and(|since_ms| now.ms < since_ms + state.timeout_ms());
@@ -216,20 +148,9 @@ fn is_late(state: &ClusterState, now: Now, sender: NodeIndex, header: &Header) -
     header.current_epoch < node.contact.current_epoch || header.primary.is_some() && has_just_won()
 }
 
-/// Only together with the claims that go with it. Otherwise this node would tell others that slots which the sender had before are
-/// claimed with its new epoch. A replica has its primary's epoch: where it has become a primary, its own counts, which may be older.
-fn note_config_epoch(scope: &mut Scope<'_, Peers>, sender: NodeIndex, header: &Header) {
-    let node = scope.state.node_mut(sender);
-    let leads_now = node.is_replica() && header.flags.has(NodeFlags::PRIMARY);
-    if header.config_epoch > node.config_epoch || leads_now && header.config_epoch != node.config_epoch {
-        node.config_epoch = header.config_epoch;
-        scope.outbox.changed();
-    }
-}
-
 /// Learns this node's address from the links that others open to it: from a MEET, or else from where most members
 /// reach it. So a node that restarts at another address corrects the one in its nodes.conf.
-fn learn_own_address(scope: &mut Scope<'_, Peers>, link: LinkId, kind: Contact) {
+fn learn_own_address(scope: &mut Scope<'_, Peers>, link: LinkId, kind: PingKind) {
     let (own_ip, known_ip) = (&scope.own.links[&link].ends.own_ip, &scope.state.myself().address.ip);
     if own_ip == known_ip || own_ip.is_empty() || !scope.state.settings.announce_ip.is_empty() {
         return;
@@ -245,54 +166,56 @@ fn learn_own_address(scope: &mut Scope<'_, Peers>, link: LinkId, kind: Contact) 
     // Other hosts cannot reach a loopback address, however many members on this host use it.
     let is_loopback = |ip: &String| ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     let is_as_good = !is_loopback(own_ip) || is_loopback(known_ip);
-    if kind == Contact::Meet || known_ip.is_empty() || is_as_good && members_at(own_ip) > members_at(known_ip) {
+    if kind == PingKind::Meet || known_ip.is_empty() || is_as_good && members_at(own_ip) > members_at(known_ip) {
         tracing::info!("IP address for this node updated to {own_ip}");
         scope.state.myself_mut().address.ip = own_ip.clone();
         scope.outbox.changed();
     }
 }
 
-/// Who is at the other end of a connection that this node has opened. `None`: it is not who it was taken for, and the connection
-/// is gone.
-fn identify(machine: &mut Machine, now: Now, link: LinkId, header: &Header) -> Option<NodeIndex> {
-    let index = machine.peers.links[&link].node?;
-    let known = machine.state.find(&header.sender);
-    if machine.state.node(index).is_in_handshake() {
-        machine.group.note_listed_member(&machine.state, index, header.sender);
+/// Checks who has answered on the link that this node has opened to `index`, and completes a handshake. Returns false if
+/// it is another node. The link is closed then.
+pub fn confirm_identity(
+    scope: &mut Scope<'_, Peers>,
+    now: Now,
+    (link, index): (LinkId, NodeIndex),
+    header: &Header,
+) -> bool {
+    let known = scope.state.find(&header.sender);
+    if scope.state.node(index).is_in_handshake() {
         if let Some(known) = known {
             // It is a member already, or this node itself.
             if known != NodeIndex::MYSELF {
-                update_address(&mut machine.peers_scope(), link, known, header);
+                update_address(scope, link, known, header);
             }
-            links::remove_node(&mut machine.peers_scope(), index);
-            return None;
+            links::remove_node(scope, index);
+            return false;
         }
-        meetings::complete_handshake(machine, now, index, header);
-        if machine.state.is_in_group() {
+        meetings::complete_handshake(scope, now, index, header);
+        if scope.state.is_in_group() {
             // Only its bus port was known. It meets this node by itself, when it is pinged.
-            let address = gossip::address_of(&machine.state, header, &machine.peers.links[&link].ends.peer_ip);
-            let node = machine.state.node_mut(index);
+            let address = gossip::address_of(scope.state, header, &scope.own.links[&link].ends.peer_ip);
+            let node = scope.state.node_mut(index);
             (node.address, node.contact.acquaintance) = (address, Acquaintance::Mutual);
         }
-        hear_header(machine, now, link, index, header);
-        return Some(index);
+        return true;
     }
     if known == Some(index) {
-        return Some(index);
+        return true;
     }
     // If all nodes have changed their addresses, this may be the only way to find a member again.
-    let is_reached = |link: LinkId| machine.peers.links[&link].is_heard;
+    let is_reached = |link: LinkId| scope.own.links[&link].is_heard;
     if let Some(known) = known.filter(|known| *known != NodeIndex::MYSELF)
-        && !machine.state.node(known).contact.link.is_some_and(is_reached)
+        && !scope.state.node(known).contact.link.is_some_and(is_reached)
     {
-        update_address(&mut machine.peers_scope(), link, known, header);
+        update_address(scope, link, known, header);
     }
-    lose_address(&mut machine.peers_scope(), link, index);
-    None
+    lose_address(scope, link, index);
+    false
 }
 
 /// Another node has answered at a node's address. Where the one that was meant is, others may know.
-pub fn lose_address(scope: &mut Scope<'_, Peers>, link: LinkId, index: NodeIndex) {
+fn lose_address(scope: &mut Scope<'_, Peers>, link: LinkId, index: NodeIndex) {
     let node = scope.state.node_mut(index);
     tracing::info!("PONG contains mismatching sender ID. About node {}, having flags {}", node.id, node.flags);
     node.flags = node.flags.and(NodeFlags::NO_ADDRESS);

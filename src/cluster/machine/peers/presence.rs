@@ -1,8 +1,9 @@
 //! How the other nodes see this one, and whether the whole cluster is starting. The readiness probe asks for both.
 
-use super::{Peers, links};
+use super::Peers;
 use crate::cluster::health::RETURN_DELAY_MS;
-use crate::cluster::machine::{Machine, Now};
+use crate::cluster::machine::Now;
+use crate::cluster::machine::scope::{Reader, Scope};
 use crate::cluster::message::GossipNode;
 use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
 use crate::cluster::queries::is_up;
@@ -40,36 +41,37 @@ impl Peers {
 }
 
 /// Whether this primary serves nothing yet after a start or a partition, although it reaches a majority.
-pub fn is_rejoining(machine: &Machine, now_ms: u64) -> bool {
-    let is_waiting = machine.state.may_be_replaced(now_ms) || machine.failover.has_lost_data(&machine.state);
-    machine.state.has_just_returned(now_ms) || is_waiting && machine.state.reaches_majority()
+pub fn is_rejoining(reader: Reader<'_, Peers>, now_ms: u64) -> bool {
+    let is_waiting = reader.state.may_be_replaced(now_ms) || reader.others.has_lost_data(reader.state);
+    reader.state.has_just_returned(now_ms) || is_waiting && reader.state.reaches_majority()
 }
 
 /// Notes what the gossip of a ping or pong says about this node.
-pub(super) fn note_own_flags(state: &mut ClusterState, sender: NodeIndex, gossip: &[GossipNode]) {
-    let own_id = state.myself().id;
+pub(super) fn note_own_flags(scope: &mut Scope<'_, Peers>, sender: NodeIndex, gossip: &[GossipNode]) {
+    let own_id = scope.state.myself().id;
     let has_failed = gossip.iter().any(|told| told.id == own_id && told.flags.has(NodeFlags::FAIL));
-    state.node_mut(sender).contact.sees_me_failed = has_failed;
+    let had_failed = std::mem::replace(&mut scope.state.node_mut(sender).contact.sees_me_failed, has_failed);
+    scope.outbox.is_unjudged |= has_failed != had_failed;
 }
 
-pub fn tick_presence(machine: &mut Machine, now: Now) {
-    let opened_ms = *machine.peers.presence.opened_ms.get_or_insert(now.ms);
+pub fn tick_presence(scope: &mut Scope<'_, Peers>, now: Now) {
+    let opened_ms = *scope.own.presence.opened_ms.get_or_insert(now.ms);
     let has_answered = |node: &ClusterNode| node.is_connected && node.contact.answered_ms >= opened_ms;
     let is_settled = |node: &ClusterNode| has_answered(node) && node.contact.inbound.is_some();
     // A node that is down must not keep this one from being ready, but it gets a moment to show that it is up.
     let is_absent =
         |node: &ClusterNode| !is_up(node) && now.ms >= node.contact.created_ms.max(opened_ms) + RETURN_DELAY_MS;
-    let has_slots = machine.state.votes() || other_voters(&machine.state).next().is_some();
-    let is_introduced = machine.peers.presence.is_introduced
-        || other_voters(&machine.state).all(|node| is_settled(node) || is_absent(node));
-    let has_seen_all = machine.peers.presence.has_seen_all_primaries || other_voters(&machine.state).all(has_answered);
-    machine.peers.presence.is_introduced = has_slots && is_introduced;
-    machine.peers.presence.has_seen_all_primaries = has_slots && has_seen_all;
-    if machine.peers.ticks.is_multiple_of(TICKS_PER_INQUIRY) {
-        for index in machine.state.indexes().skip(1) {
-            let node = machine.state.node(index);
-            if node.contact.sees_me_failed && machine.state.is_voter(node) && node.contact.ping_sent_ms.is_none() {
-                links::ping(machine, now, index);
+    let has_slots = scope.state.votes() || other_voters(scope.state).next().is_some();
+    let is_introduced =
+        scope.own.presence.is_introduced || other_voters(scope.state).all(|node| is_settled(node) || is_absent(node));
+    let has_seen_all = scope.own.presence.has_seen_all_primaries || other_voters(scope.state).all(has_answered);
+    scope.own.presence.is_introduced = has_slots && is_introduced;
+    scope.own.presence.has_seen_all_primaries = has_slots && has_seen_all;
+    if scope.own.ticks.is_multiple_of(TICKS_PER_INQUIRY) {
+        for index in scope.state.indexes().skip(1) {
+            let node = scope.state.node(index);
+            if node.contact.sees_me_failed && scope.state.is_voter(node) && node.contact.ping_sent_ms.is_none() {
+                scope.ping(now, index);
             }
         }
     }

@@ -1,124 +1,107 @@
-//! The header of this node's packets, and the ways to send them.
+//! Completes and encodes the packets that the rules have left in the outbox.
 
 use bytes::Bytes;
 
-use super::{Link, gossip};
-use crate::cluster::machine::{LinkId, Machine, data, ownership, step, storing};
-use crate::cluster::message::{Body, HEADER_BYTES, Header, Message, PACKET_BYTES_MAX};
+use super::{Peers, gossip};
+use crate::cluster::machine::data::Report;
+use crate::cluster::machine::outbox::{GossipKind, Packet};
+use crate::cluster::machine::scope::Scope;
+use crate::cluster::machine::storing::Intention;
+use crate::cluster::machine::{Action, LinkId, bus};
+use crate::cluster::message::{Body, HEADER_BYTES, Header, Message, OrderedSlots, PACKET_BYTES_MAX};
 use crate::cluster::node::NodeIndex;
-use crate::cluster::standing::{Kin, RESERVES_REVISION, Standing};
-use crate::cluster::state::Health;
-use crate::config::announced_ip;
+use crate::cluster::standing::Kin;
+use crate::cluster::state::ClusterState;
 
-/// What every packet of this node says of it.
-pub fn header(machine: &Machine) -> Header {
-    let myself = machine.state.myself();
-    let leader = myself.primary.map_or(myself, |primary| machine.state.node(primary));
-    let settings = &machine.state.settings;
-    let (mut port, mut other_port) = (myself.address.port, myself.address.tls_port);
-    if settings.tls_cluster {
-        std::mem::swap(&mut port, &mut other_port);
-    }
-    let data::Report { standing, lifecycle } = step::report(machine);
-    let Standing { offset, place, is_last_word, stands_back } = standing;
-    let (map_version, wants_sync) = (machine.state.map().version, settings.wants_sync);
-    Header {
-        sender: myself.id,
-        port,
-        other_port,
-        bus_port: myself.address.bus_port,
-        ip: announced_ip::for_bus(&settings.announce_ip).to_owned(),
-        flags: myself.flags,
-        current_epoch: machine.state.current_epoch,
-        config_epoch: leader.config_epoch,
-        slots: ownership::claimed_slots(&machine.state),
-        primary: myself.primary.map(|primary| machine.state.node(primary).id),
-        offset,
-        is_ok: machine.state.health() == Health::Ok,
-        is_paused: false,
-        is_ordered: false,
-        kin: Some(Kin {
-            place,
-            is_last_word,
-            stands_back,
-            lifecycle,
-            revision: RESERVES_REVISION,
-            map_version,
-            wants_sync,
-        }),
+/// Turns the packets of the outbox into actions, in order. `ordered` are the slots that have come here by order.
+pub fn send_packets(scope: &mut Scope<'_, Peers>, ordered: &[OrderedSlots]) {
+    for packet in std::mem::take(&mut scope.outbox.packets) {
+        match packet {
+            Packet::Message { links, message } => send(scope, &links, *message),
+            Packet::Gossip { link, to, kind } => {
+                if let Some(index) = scope.state.find(&to) {
+                    send_gossip(scope, (link, index), kind, ordered);
+                }
+            }
+        }
     }
 }
 
-/// Sends to a node that this one is connected to, else not at all.
-pub fn send_to(machine: &mut Machine, index: NodeIndex, body: Body) {
-    if let Some(link) = machine.state.node(index).contact.link {
-        send(machine, link, body);
+fn send_gossip(
+    scope: &mut Scope<'_, Peers>,
+    (link, to): (LinkId, NodeIndex),
+    kind: GossipKind,
+    ordered: &[OrderedSlots],
+) {
+    if let Some(header) = (kind == GossipKind::Ping).then(|| claim_before_grant(scope.state)).flatten() {
+        let body = Body::Ping(gossip::gossip_for(scope, to, ordered));
+        send(scope, &[link], Message { header, body });
     }
+    let gossip = gossip::gossip_for(scope, to, ordered);
+    let body = match kind {
+        GossipKind::Meet => Body::Meet(gossip),
+        GossipKind::FirstPing | GossipKind::Ping => Body::Ping(gossip),
+        GossipKind::Pong => Body::Pong(gossip),
+    };
+    send(scope, &[link], Message { header: bus::header(scope.state), body });
 }
 
-pub fn send(machine: &mut Machine, link: LinkId, body: Body) {
+/// A header that repeats the claim of slots which this primary has left out since it has granted them, with the epoch of
+/// then. A node that knows their new owner answers with an UPDATE, before its pong. `None` without such slots.
+fn claim_before_grant(state: &ClusterState) -> Option<Header> {
+    let myself = state.myself();
+    let own = myself.slots().filter(|_| myself.is_primary() && !state.unclaimed.is_empty())?;
+    let left_out = state.unclaimed.before(myself.config_epoch).common(own);
+    let config_epoch = left_out.iter().filter_map(|slot| state.unclaimed.epoch(slot)).min()?;
+    Some(Header { config_epoch, slots: Box::new(own.clone()), ..bus::header(state) })
+}
+
+/// Adds the report on this node's data to a message, and sends it over those of the links that are up.
+fn send(scope: &mut Scope<'_, Peers>, links: &[LinkId], mut message: Message) {
+    let Report { standing, lifecycle } = scope.others.report(scope.state);
+    let header = &mut message.header;
+    header.offset = standing.offset;
+    header.kin = header.kin.map(|kin| Kin {
+        place: standing.place,
+        is_last_word: standing.is_last_word,
+        stands_back: standing.stands_back,
+        lifecycle,
+        ..kin
+    });
     // Only one replica is told that writes have stopped. Others that have asked must not begin an election too.
-    let receiver = machine.peers.links.get(&link).and_then(|link| link.node);
-    let is_paused =
-        receiver.is_some_and(|receiver| machine.failover.is_handing_over_to(&machine.state.node(receiver).id));
-    send_message(machine, link, &Message { header: Header { is_paused, ..header(machine) }, body });
-}
-
-pub fn send_message(machine: &mut Machine, link: LinkId, message: &Message) {
-    let Some(Link { is_up: true, .. }) = machine.peers.links.get(&link) else { return };
-    if let Some(kind) = message.body.kind() {
-        machine.peers.stats.sent[kind as usize] += 1;
-    }
-    let packet = message.encode();
-    machine.peers.stats.sent_bytes.count(message.body.kind(), packet.len());
-    storing::send_packet(machine, link, &message.body, packet);
-}
-
-/// Sends the same to all nodes that `is_meant` and that this one is connected to.
-pub fn broadcast(machine: &mut Machine, message: &Message, is_meant: impl Fn(&Machine, NodeIndex) -> bool) {
-    let mut packet = None;
-    for index in machine.state.indexes().skip(1) {
-        let node = machine.state.node(index);
-        let Some(link) = node.contact.link.filter(|_| node.is_connected && !node.is_in_handshake()) else {
-            continue;
-        };
-        if !is_meant(machine, index) {
-            continue;
-        }
+    let heir = scope.others.heir.and_then(|id| scope.state.find(&id));
+    header.is_paused =
+        heir.is_some() && links.iter().all(|id| scope.own.link(*id).is_some_and(|link| link.node == heir));
+    let mut encoded = None;
+    for id in links {
+        let Some(receiver) = scope.own.link(*id).filter(|link| link.is_up).map(|link| link.node) else { continue };
+        let packet = encoded.get_or_insert_with(|| message.encode()).clone();
         if let Some(kind) = message.body.kind() {
-            machine.peers.stats.sent[kind as usize] += 1;
+            scope.own.stats.sent[kind as usize] += 1;
         }
-        let packet = packet.get_or_insert_with(|| message.encode()).clone();
-        machine.peers.stats.sent_bytes.count(message.body.kind(), packet.len());
-        storing::send_packet(machine, link, &message.body, packet);
-    }
-}
-
-/// Tells nodes, without being asked, how things stand here.
-pub fn broadcast_pong(machine: &mut Machine, is_meant: impl Fn(&Machine, NodeIndex) -> bool) {
-    for index in machine.state.indexes().skip(1) {
-        let node = machine.state.node(index);
-        if node.is_connected && !node.is_in_handshake() && is_meant(machine, index) {
-            let gossip = gossip::gossip_for(machine, index);
-            send_to(machine, index, Body::Pong(gossip));
+        scope.own.stats.sent_bytes.count(message.body.kind(), packet.len());
+        if !(matches!(message.body, Body::Pong(_)) && would_deny_win(scope, receiver)) {
+            let packet = scope.storing.pass(scope.state, *id, &message.body, packet);
+            scope.outbox.actions.extend(packet.map(|packet| Action::Send { link: *id, packet }));
         }
     }
 }
 
-/// A client has published: the other nodes' subscribers are to hear it; of a sharded message, those of this shard.
-pub fn publish(machine: &mut Machine, channel: Bytes, message: Bytes, is_sharded: bool) {
+/// Whether the receiver is this node's primary while the disk may have a won election. After a manual failover's time, the
+/// primary would take a replica's pong for proof that it has not won, and accept writes that a restart of it would lose.
+fn would_deny_win(scope: &Scope<'_, Peers>, receiver: Option<NodeIndex>) -> bool {
+    scope.storing.intends(&Intention::Win) && receiver.is_some() && receiver == scope.state.myself().primary
+}
+
+/// Sends a client's message to the subscribers on the other nodes. A sharded one goes only to this node's shard.
+pub fn publish(scope: &mut Scope<'_, Peers>, channel: Bytes, message: Bytes, is_sharded: bool) {
     if HEADER_BYTES + channel.len() + message.len() > PACKET_BYTES_MAX {
         tracing::warn!("A message of {} bytes is too long for the cluster bus", message.len());
         return;
     }
-    let header = header(machine);
-    let shard = machine.state.myself().shard;
+    let shard = scope.state.myself().shard;
     match is_sharded {
-        false => broadcast(machine, &Message { header, body: Body::Publish { channel, message } }, |_, _| true),
-        true => {
-            broadcast(machine, &Message { header, body: Body::PublishShard { channel, message } }, |machine, index| {
-                machine.state.node(index).shard == shard
-            })
-        }
+        false => scope.broadcast(Body::Publish { channel, message }, &|_| true),
+        true => scope.broadcast(Body::PublishShard { channel, message }, &|node| node.shard == shard),
     }
 }

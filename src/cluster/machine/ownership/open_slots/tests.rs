@@ -22,14 +22,15 @@ fn reports(machine: &mut Machine) -> Vec<(Slot, SetSlot)> {
 fn replica(primary_of_fourth: u8) -> (Machine, NodeIndex) {
     let mut machine = machine(&[2, 3, 4]);
     let [primary, target, fourth] = [2, 3, 4].map(|number| machine.state.find(&id(number)).unwrap());
-    slots::hear_update(&mut machine, NOW, id(2), Epoch(1), &slots(&[7, 8]));
-    slots::hear_update(&mut machine, NOW, id(3), Epoch(2), &slots(&[9]));
-    shards::set_shard(&mut machine.ownership_scope(), fourth, id(100 + primary_of_fourth));
+    machine.apply(|scope| slots::handle_update(scope, NOW, id(2), Epoch(1), &slots(&[7, 8])));
+    machine.apply(|scope| slots::handle_update(scope, NOW, id(3), Epoch(2), &slots(&[9])));
+    machine.apply(|scope| shards::set_shard(scope, fourth, id(100 + primary_of_fourth)));
     let node = machine.state.node_mut(fourth);
     (node.flags, node.contact.is_kin) = (NodeFlags::REPLICA, true);
     node.primary = Some(if primary_of_fourth == 2 { primary } else { target });
-    roles::become_replica_of(&mut machine, NOW, primary);
-    open_slots::apply_slot_changes(&mut machine, NOW, &SlotChanges::one(SLOT, SetSlot::Migrating(id(3))));
+    machine.apply(|scope| roles::become_replica_of(scope, NOW, primary));
+    machine
+        .apply(|scope| open_slots::apply_slot_changes(scope, NOW, &SlotChanges::one(SLOT, SetSlot::Migrating(id(3)))));
     (machine, fourth)
 }
 
@@ -44,7 +45,7 @@ fn a_primary_reports_every_change_once_whatever_its_cause() {
         machine.set_slot(NOW, SLOT, form, false).unwrap();
         assert_eq!(reports(&mut machine), [(SLOT, form)]);
     }
-    slots::hear_update(&mut machine, NOW, id(2), Epoch(5), &slots(&[7]));
+    machine.apply(|scope| slots::handle_update(scope, NOW, id(2), Epoch(5), &slots(&[7])));
     assert_eq!(reports(&mut machine), [(SLOT, SetSlot::Node(id(2)))]);
     machine.outbox.changed();
     assert_eq!(reports(&mut machine), []);
@@ -64,14 +65,14 @@ fn an_order_that_could_not_be_saved_is_not_reported() {
 fn the_whole_set_closes_the_slots_that_it_does_not_list() {
     let (mut machine, _) = replica(2);
     let open = vec![(Slot::new(9), SetSlot::Importing(id(3)))];
-    open_slots::apply_slot_changes(&mut machine, NOW, &SlotChanges::whole_set(open.clone()));
+    machine.apply(|scope| open_slots::apply_slot_changes(scope, NOW, &SlotChanges::whole_set(open.clone())));
     assert_eq!(open_slots::open_slots(&machine.state), open);
 }
 
 #[test]
 fn a_replica_keeps_its_open_slots_when_a_sibling_takes_over() {
     let (mut machine, sibling) = replica(2);
-    slots::hear_update(&mut machine, NOW, id(4), Epoch(5), &slots(&[7, 8]));
+    machine.apply(|scope| slots::handle_update(scope, NOW, id(4), Epoch(5), &slots(&[7, 8])));
     assert_eq!(machine.state.myself().primary, Some(sibling));
     assert_eq!(open_slots::open_slots(&machine.state), [(SLOT, SetSlot::Migrating(id(3)))]);
     machine.replicate(NOW, &id(3), true).unwrap();
@@ -82,16 +83,14 @@ fn a_replica_keeps_its_open_slots_when_a_sibling_takes_over() {
 fn the_stream_does_not_bring_back_a_target_that_was_replaced() {
     for is_old_target_alive in [false, true] {
         let (mut machine, heir) = replica(3);
-        slots::hear_update(&mut machine, NOW, id(4), Epoch(5), &slots(&[9]));
+        machine.apply(|scope| slots::handle_update(scope, NOW, id(4), Epoch(5), &slots(&[9])));
         if is_old_target_alive {
             let node = machine.state.node_mut(machine.state.find(&id(3)).unwrap());
             (node.flags, node.primary) = (NodeFlags::REPLICA, Some(heir));
         }
-        open_slots::apply_slot_changes(
-            &mut machine,
-            NOW,
-            &SlotChanges::whole_set(vec![(SLOT, SetSlot::Migrating(id(3)))]),
-        );
+        machine.apply(|scope| {
+            open_slots::apply_slot_changes(scope, NOW, &SlotChanges::whole_set(vec![(SLOT, SetSlot::Migrating(id(3)))]))
+        });
         assert_eq!(open_slots::open_slots(&machine.state), [(SLOT, SetSlot::Migrating(id(4)))]);
     }
 }

@@ -41,6 +41,14 @@ pub struct FileChanges {
     pub(super) last_unit: LastUnit,
 }
 
+impl FileChanges {
+    /// Whether a reply that shows keys of this core may have to wait for its file.
+    #[inline]
+    pub fn has_unsafe_changes(&self) -> bool {
+        self.changed.position_of(None) > self.safe
+    }
+}
+
 impl Core {
     /// The memory that this core has for its journal and its file, without what the log counts of that.
     pub fn recording_bytes(&self) -> u64 {
@@ -55,7 +63,7 @@ impl Core {
     #[inline]
     pub(super) fn note_file_dependency(&mut self, call: &Call<'_>, has_recorded: bool) {
         let files = &self.stamps.files;
-        let is_free = || files.changed.position_of(None) <= files.safe && !acts_as_write(call);
+        let is_free = || !files.has_unsafe_changes() && !acts_as_write(call);
         if has_recorded || !(files.last_waiter == Some(call.caller.client.id) || is_free()) {
             self.note_call_for_file(call, has_recorded);
         }

@@ -20,6 +20,7 @@ use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::cores::sleepers::SleepingKeys;
 use crate::runtime::io::wake::{Waker, Wakers};
 use crate::runtime::net::connection::{Connection, ConnectionParts};
 use crate::runtime::net::listen::Accepted;
@@ -125,6 +126,11 @@ pub trait Cores {
 
     /// How far the slowest core is behind this one's place in the order.
     fn watermark_lag_ms(&self) -> u64;
+
+    /// Takes the keys of another core, if that sleeps and has seen all that this core has. They must be returned at once.
+    fn borrow_sleeping_keys(&self, core: CoreId) -> Option<Box<SleepingKeys>>;
+
+    fn return_sleeping_keys(&self, core: CoreId, keys: Box<SleepingKeys>);
 
     /// Lets a thread wake this core.
     fn waker(&self) -> Waker;

@@ -22,6 +22,7 @@ use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::cores::sleepers::SleepingKeys;
 use crate::runtime::features::host::{
     Announcements, ClientOutputs, Clients, Cores, Host, MovingClient, Pending, Requests,
 };
@@ -91,6 +92,14 @@ impl Cores for CoreServer {
 
     fn watermark_lag_ms(&self) -> u64 {
         self.mesh.order.reading().saturating_sub(self.mesh.order.watermark()) / 1_000_000
+    }
+
+    fn borrow_sleeping_keys(&self, core: CoreId) -> Option<Box<SleepingKeys>> {
+        self.mesh.borrow_sleeping_keys(core)
+    }
+
+    fn return_sleeping_keys(&self, core: CoreId, keys: Box<SleepingKeys>) {
+        self.mesh.loans.sleepers.put(core, keys);
     }
 
     fn waker(&self) -> Waker {

@@ -17,6 +17,7 @@
 
 mod polling;
 mod receiving;
+mod sleeping;
 
 use std::cell::RefCell;
 use std::io;
@@ -93,6 +94,7 @@ struct Idle {
     /// Whether other cores have been told that this core sleeps.
     is_waiting: bool,
     polling: Polling,
+    keys: sleeping::Keys,
 }
 
 /// One core and its backend.
@@ -181,6 +183,7 @@ impl<B: Backend> Worker<B> {
     pub fn begin_step(&mut self) -> io::Result<Option<Step>> {
         if std::mem::take(&mut self.idle.is_waiting) {
             self.server.mesh.end_wait();
+            self.take_keys();
         }
         let phase = self.phase.0;
         self.backend.reap(if phase == Phase::Loan { &mut self.later } else { &mut self.completions });
@@ -338,6 +341,9 @@ impl<B: Backend> Worker<B> {
         // socket was full, that event may be the end of the nap.
         let want = sends.count + usize::from(!sends.has_more);
         self.idle.is_waiting = !is_busy && self.server.begin_wait();
+        if self.idle.is_waiting && features::search::may_leave_keys(&self.server) {
+            self.leave_keys();
+        }
         if self.idle.is_waiting { self.wait(want) } else { self.backend.submit(0) }
     }
 

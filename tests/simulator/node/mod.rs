@@ -19,6 +19,7 @@ mod queues;
 mod reply;
 mod scaling;
 mod script;
+mod search;
 mod split;
 mod stops;
 mod time;

@@ -21,6 +21,7 @@ use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::persistence::state::DiskView;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::cores::sleepers::SleepingKeys;
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{Driver, FeatureMessage, Features};
 use crate::runtime::io::wake::{Waker, Wakers};
@@ -131,6 +132,8 @@ impl<H: Host> Cores for First<'_, H> {
         fn is_heartbeat_missing(&self) -> bool;
         fn is_heartbeat_fresh(&self) -> bool;
         fn watermark_lag_ms(&self) -> u64;
+        fn borrow_sleeping_keys(&self, core: CoreId) -> Option<Box<SleepingKeys>>;
+        fn return_sleeping_keys(&self, core: CoreId, keys: Box<SleepingKeys>);
         fn waker(&self) -> Waker;
         fn wakers(&self) -> Wakers;
         fn is_stopping(&self) -> bool;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use super::links::{self, Ask};
+use super::sleepers::Allowance;
 use super::{SLICE_NS, SearchDriver, SearchMessage, cluster, follow_catalog, state, state_mut};
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
@@ -318,9 +319,13 @@ fn begin_round(host: &mut impl FirstHost, number: u64, Round { own, members, req
         );
     }
     let client = jobs.running[&number].requester.as_ref().map(|requester| requester.target.client);
-    if let Some((order, client)) = own.zip(client) {
-        for (index, order) in std::iter::repeat_n(order, cores_count).enumerate() {
-            SearchDriver::send(host, CoreId::new(index), SearchMessage::Order(number, Box::new(order), client));
+    let is_alone = jobs.running.len() == 1;
+    let Some((order, client)) = own.zip(client) else { return };
+    let mut allowance = Allowance::new(host, &order, is_alone);
+    for owner in (0..cores_count).map(CoreId::new) {
+        match allowance.run(host, owner, &order, client) {
+            Some(share) => state_mut(host).jobs.take_share(number, share),
+            None => SearchDriver::send(host, owner, SearchMessage::Order(number, Box::new(order.clone()), client)),
         }
     }
 }

@@ -1,11 +1,12 @@
 //! The driver of search. Every core indexes its writes and runs `tasks`. Core 0 runs the `jobs` of commands, has the `links` to
-//! other shards, and keeps their catalogs equal (`cluster`). It also reads and writes the `graph_files`. A node that never has
-//! an index only tests one flag.
+//! other shards, and keeps their catalogs equal (`cluster`). It also runs the short tasks of `sleepers`, and reads and writes the
+//! `graph_files`. A node that never has an index only tests one flag.
 
 mod cluster;
 mod graph_files;
 mod jobs;
 mod links;
+mod sleepers;
 mod tasks;
 
 use cluster::Gossip;
@@ -13,6 +14,7 @@ use graph_files::GraphFiles;
 use jobs::Jobs;
 pub use jobs::take_deferred;
 use links::Links;
+pub use sleepers::may_leave_keys;
 use tasks::Tasks;
 
 use super::host::{FirstHost, Host};

@@ -224,11 +224,12 @@ impl ClusterState {
         self.map().group.len() > 1 || self.nodes.iter().filter(|node| self.is_voter(node)).nth(1).is_some()
     }
 
-    /// Whether a replica of this primary would get the votes now. The flag FAIL outlasts a restart or a pause, and the writes
+    /// Whether a majority and an electable replica have this primary as failed. The flag FAIL outlasts a restart or a pause, and the writes
     /// that this node took during the election would be lost. With an in-sync set, the leases prevent that.
     fn is_about_to_be_replaced(&self) -> bool {
-        let stands =
-            |node: &ClusterNode| node.contact.is_kin && may_take_over(node) && !node.contact.standing.stands_back;
+        let stands = |node: &ClusterNode| {
+            node.contact.sees_me_failed && may_take_over(node) && !node.contact.standing.stands_back
+        };
         let would_vote = |node: &&ClusterNode| node.contact.sees_me_failed && self.is_voter(node) && is_up(node);
         self.nodes.iter().filter(would_vote).count() >= self.quorum()
             && self.own_set().is_none()
@@ -331,7 +332,7 @@ mod tests {
         let [first, second, replica] = [b'a', b'b', b'c'].map(|letter| {
             let id = HexId::parse(&[letter; 40]).unwrap();
             let index = state.add(ClusterNode::new(id, id, NodeFlags::PRIMARY)).unwrap();
-            (state.node_mut(index).is_connected, state.node_mut(index).contact.is_kin) = (true, true);
+            state.node_mut(index).is_connected = true;
             index
         });
         state.set_owner(Slot::new(100), Some(first));
@@ -339,6 +340,10 @@ mod tests {
         (state.node_mut(replica).flags, state.node_mut(replica).primary) =
             (NodeFlags::REPLICA, Some(NodeIndex::MYSELF));
         state.node_mut(first).contact.sees_me_failed = true;
+        state.node_mut(second).contact.sees_me_failed = true;
+        state.evaluate(0);
+        assert_eq!(state.outage(), None, "the replica has missed the failure, and does not stand");
+        state.node_mut(replica).contact.sees_me_failed = true;
         for (is_majority, stands_back, outage) in
             [(false, false, None), (true, true, None), (true, false, Some(Outage::Deposed))]
         {

@@ -13,8 +13,7 @@ use crate::config::announced_ip;
 impl<Part> Scope<'_, Part> {
     /// Sends a message over a link, if that is up.
     pub fn send(&mut self, link: LinkId, body: Body) {
-        let message = Box::new(Message { header: header(self.state), body });
-        self.outbox.packets.push(Packet::Message { links: vec![link], message });
+        self.queue(vec![link], Message { header: header(self.state), body });
     }
 
     /// Sends a message to a node, if this node is connected to it.
@@ -32,7 +31,12 @@ impl<Part> Scope<'_, Part> {
     /// Like `broadcast`, with a header that the caller has changed.
     pub fn broadcast_message(&mut self, message: Message, is_meant: &dyn Fn(&ClusterNode) -> bool) {
         let links = connected(self.state).filter(|(node, _)| is_meant(node)).map(|(_, link)| link).collect();
-        self.outbox.packets.push(Packet::Message { links, message: Box::new(message) });
+        self.queue(links, message);
+    }
+
+    fn queue(&mut self, links: Vec<LinkId>, message: Message) {
+        let last_pledge = self.storing.last_pledge();
+        self.outbox.packets.push(Packet::Message { links, message: Box::new(message), last_pledge });
     }
 
     /// Sends an unrequested pong to the connected members for which `is_meant` is true.

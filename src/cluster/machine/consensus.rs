@@ -241,7 +241,8 @@ fn abandoned_map(reader: Reader<'_, Consensus>, now: Now) -> Option<ShardMap> {
     (own.is_on() && is_silent && has_new_member()).then(|| accepted.clone())
 }
 
-/// Sends a request to the voters of the round. This node answers it last, if it is one of them.
+/// Sends a request to the voters of the round. This node answers it last, if it is one of them, so that the request does
+/// not wait until its own vote is stored.
 fn ask_voters(scope: &mut Scope<'_, Consensus>, now: Now, request: SyncMessage) {
     let voters = scope.own.proposer.round.iter().flat_map(|round| &round.voters);
     let voters: Vec<NodeIndex> = voters.filter_map(|id| scope.state.find(id)).collect();

@@ -1,4 +1,4 @@
-//! Gives a rule the scope of its part, and carries out what follows from it: first its effects, then its packets.
+//! Gives a rule the scope of its part, and carries out what follows from it: its effects, and its packets.
 
 use super::consensus::Consensus;
 use super::failover::Failover;
@@ -83,7 +83,8 @@ impl Machine {
     }
 }
 
-/// The effects come first, so that the packets report the data as they are afterwards.
+/// The packets leave after the first rule that an effect runs, or else after all effects. So they report the data as they are
+/// with the new role.
 fn empty_outbox(machine: &mut Machine) {
     for effect in std::mem::take(&mut machine.outbox.effects) {
         carry_out(machine, effect);

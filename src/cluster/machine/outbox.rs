@@ -48,8 +48,9 @@ pub(super) enum Effect {
 /// A packet that `peers` must complete and encode.
 #[derive(Clone, Debug)]
 pub(super) enum Packet {
-    /// The header has the role, the epochs and the slots that this node had when the rule made the message.
-    Message { links: Vec<LinkId>, message: Box<Message> },
+    /// The header has the role, the epochs and the slots that this node had when the rule made the message. So it
+    /// can tell only of the pledges up to `last_pledge`.
+    Message { links: Vec<LinkId>, message: Box<Message>, last_pledge: u64 },
     /// A packet with gossip for a member. It describes this node as it is after the rule.
     Gossip { link: LinkId, to: HexId, kind: GossipKind },
 }

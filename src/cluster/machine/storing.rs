@@ -205,18 +205,25 @@ impl Storing {
         is_stored.then(|| self.new_members.remove(0).1)
     }
 
-    /// Returns a packet with this body if it may leave now. Keeps it if it may tell of a pledge that is not stored.
-    pub(super) fn pass(&mut self, state: &ClusterState, link: LinkId, body: &Body, packet: Bytes) -> Option<Bytes> {
+    /// Returns a packet with this body if it may leave now. Keeps it if it may tell of the pledge `last`, and that is not stored.
+    pub(super) fn pass(
+        &mut self,
+        state: &ClusterState,
+        link: LinkId,
+        body: &Body,
+        packet: Bytes,
+        last: u64,
+    ) -> Option<Bytes> {
         use SyncMessage::{Accept, Accepted, Prepare, Promise};
         let tells_pledge = match body {
             Body::Sync(message) => matches!(**message, Prepare(_) | Promise(_) | Accept(_) | Accepted(_)),
             _ => matches!(body, Body::Vote | Body::VoteRequest),
         };
-        if !(tells_pledge && self.has_unstored_pledge()) {
+        if !tells_pledge || last <= self.last_stored_pledge {
             return Some(packet);
         }
         if has_room_beside(state, self.held.len()) {
-            self.held.push((self.last_pledge, link, packet));
+            self.held.push((last, link, packet));
         }
         None
     }

@@ -327,3 +327,21 @@ fn client_addresses_are_exchanged_only_with_slotcore_and_valkey() {
         assert_eq!(machine.state.node(peer).announced.port == 30_001, is_kin || is_valkey);
     }
 }
+
+/// Otherwise each step of a round would wait for two disks in turn.
+#[test]
+fn a_request_does_not_wait_for_the_pledge_that_follows_it() {
+    let mut random = Random::new(1);
+    let own = HexId::random(&mut random);
+    let now = Now { ms: 1_000, unix: UnixMillis(1_700_000_000_000) };
+    let mut machine = Machine::new(ClusterState::new(own, own, ClusterSettings::of(&Config::default())), random, now);
+    let link = machine.accepted(now, Ends::default());
+    machine.apply::<peers::Peers, _>(|scope| {
+        scope.send(link, Body::VoteRequest);
+        scope.pledge();
+        scope.send(link, Body::Vote);
+    });
+    assert_eq!(machine.outbox.take_actions().len(), 1);
+    machine.saved();
+    assert_eq!(machine.outbox.take_actions().len(), 1);
+}

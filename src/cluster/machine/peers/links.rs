@@ -136,6 +136,7 @@ pub fn link_up(scope: &mut Scope<'_, Peers>, now: Now, id: LinkId, ends: Ends) {
     let Some(index) = link.node else { return };
     let node = scope.state.node_mut(index);
     node.is_connected = true;
+    scope.outbox.is_unjudged |= node.contact.sees_me_failed;
     let introduces = node.flags.has(NodeFlags::MEET);
     node.end_greeting();
     let kind = if introduces { GossipKind::Meet } else { GossipKind::FirstPing };

@@ -17,7 +17,7 @@ use crate::cluster::state::ClusterState;
 pub fn send_packets(scope: &mut Scope<'_, Peers>, ordered: &[OrderedSlots]) {
     for packet in std::mem::take(&mut scope.outbox.packets) {
         match packet {
-            Packet::Message { links, message } => send(scope, &links, *message),
+            Packet::Message { links, message, last_pledge } => send(scope, &links, *message, last_pledge),
             Packet::Gossip { link, to, kind } => {
                 if let Some(index) = scope.state.find(&to) {
                     send_gossip(scope, (link, index), kind, ordered);
@@ -35,7 +35,7 @@ fn send_gossip(
 ) {
     if let Some(header) = (kind == GossipKind::Ping).then(|| claim_before_grant(scope.state)).flatten() {
         let body = Body::Ping(gossip::gossip_for(scope, to, ordered));
-        send(scope, &[link], Message { header, body });
+        send(scope, &[link], Message { header, body }, 0);
     }
     let gossip = gossip::gossip_for(scope, to, ordered);
     let body = match kind {
@@ -43,7 +43,7 @@ fn send_gossip(
         GossipKind::FirstPing | GossipKind::Ping => Body::Ping(gossip),
         GossipKind::Pong => Body::Pong(gossip),
     };
-    send(scope, &[link], Message { header: bus::header(scope.state), body });
+    send(scope, &[link], Message { header: bus::header(scope.state), body }, 0);
 }
 
 /// A header that repeats the claim of slots which this primary has left out since it has granted them, with the epoch of
@@ -56,8 +56,9 @@ fn claim_before_grant(state: &ClusterState) -> Option<Header> {
     Some(Header { config_epoch, slots: Box::new(own.clone()), ..bus::header(state) })
 }
 
-/// Adds the report on this node's data to a message, and sends it over those of the links that are up.
-fn send(scope: &mut Scope<'_, Peers>, links: &[LinkId], mut message: Message) {
+/// Adds the report on this node's data to a message, and sends it over those of the links that are up. It may tell of the
+/// pledges up to `last_pledge`.
+fn send(scope: &mut Scope<'_, Peers>, links: &[LinkId], mut message: Message, last_pledge: u64) {
     let Report { standing, lifecycle } = scope.others.report(scope.state);
     let header = &mut message.header;
     header.offset = standing.offset;
@@ -81,7 +82,7 @@ fn send(scope: &mut Scope<'_, Peers>, links: &[LinkId], mut message: Message) {
         }
         scope.own.stats.sent_bytes.count(message.body.kind(), packet.len());
         if !(matches!(message.body, Body::Pong(_)) && would_deny_win(scope, receiver)) {
-            let packet = scope.storing.pass(scope.state, *id, &message.body, packet);
+            let packet = scope.storing.pass(scope.state, *id, &message.body, packet, last_pledge);
             scope.outbox.actions.extend(packet.map(|packet| Action::Send { link: *id, packet }));
         }
     }

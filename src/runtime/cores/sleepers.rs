@@ -1,7 +1,7 @@
 //! Where a core leaves its keys while it sleeps, so that a short query can read them without waking it.
 //!
-//! Waking a core costs more than its share of a small query. The core takes its keys back when it wakes, and waits for a
-//! reader that has them, as it does in any loan.
+//! Waking a core costs more than its share of a small query. The core takes its keys back when it wakes, and yields its
+//! CPU until a reader has returned them. So a reader keeps them only for a moment.
 
 use std::sync::Arc;
 

@@ -147,6 +147,16 @@ pub struct Task {
     begun: Option<(u64, u64)>,
 }
 
+impl Order {
+    /// Whether it only reads, and can stop soon at any time. A search in a graph is one step, however long it takes.
+    pub fn has_short_steps(&self) -> bool {
+        match &self.work {
+            Work::Rows(plan, _) => plan.query.vectors.is_empty(),
+            work => !matches!(work, Work::Delete),
+        }
+    }
+}
+
 impl Task {
     pub fn new(order: Order) -> Task {
         Task { index: order.index, state: State::Arrived(order), scope: None, generation: None, begun: None }

@@ -1,12 +1,12 @@
 //! Core 0 runs the short tasks of sleeping cores itself (`cores::sleepers`).
 
-use super::state;
+use super::{SLICE_NS, state};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::search;
 use crate::keyspace::search::indexes;
 use crate::runtime::features::host::{FirstHost, Host};
-use crate::search::scan::{Failure, Order, Share, Task, Work};
+use crate::search::scan::{Failure, Order, Share, Task};
 
 /// Waking a core costs about so much CPU time. Cores whose tasks take longer on average are woken, and work side by side.
 const WAKE_NS: u64 = 40_000;
@@ -29,14 +29,20 @@ pub fn may_leave_keys(host: &impl Host) -> bool {
 
 /// The time that core 0 may still spend on the tasks of one round.
 pub struct Allowance {
+    /// What the tasks so far have saved, compared with waking their cores.
     left_ns: u64,
+    /// The end of the slice, by `Core::nanos`.
+    end_ns: u64,
 }
 
 impl Allowance {
     /// `is_alone` is false while other commands run. Then one wake-up serves several, and core 0 has work of its own.
     pub fn new(host: &impl Host, order: &Order, is_alone: bool) -> Allowance {
-        let may_run = is_alone && !matches!(order.work, Work::Delete) && !host.core().is_busy();
-        Allowance { left_ns: if may_run { TASK_MAX_NS - WAKE_NS } else { 0 } }
+        let may_run = is_alone && order.has_short_steps() && !host.core().is_busy();
+        Allowance {
+            left_ns: if may_run { TASK_MAX_NS - WAKE_NS } else { 0 },
+            end_ns: host.core().nanos.now_ns() + SLICE_NS,
+        }
     }
 
     /// Carries out an order on the keys of `owner`, if that sleeps and the task is short.
@@ -47,7 +53,8 @@ impl Allowance {
         order: &Order,
         client: ClientRef,
     ) -> Option<Result<Share, Failure>> {
-        let mut keys = (self.left_ns > 0).then(|| host.borrow_sleeping_keys(owner)).flatten()?;
+        let has_time = self.left_ns > 0 && host.core().nanos.now_ns() < self.end_ns;
+        let mut keys = has_time.then(|| host.borrow_sleeping_keys(owner)).flatten()?;
         let revision = host.node().search.catalog.definitions().revision();
         let mut result = None;
         if indexes(&keys.keyspace).and_then(|indexes| indexes.revision()) == Some(revision) {

@@ -22,6 +22,7 @@ impl<B: Backend> Worker<B> {
         let (core, mesh) = (&mut self.server.core, &self.server.mesh);
         let mut keys = match std::mem::replace(&mut self.idle.keys, Keys::Left) {
             Keys::Back(mut keys) => {
+                keys.keyspace.stats.dirty = core.keyspace.stats.dirty;
                 std::mem::swap(&mut keys.keyspace, &mut core.keyspace);
                 keys
             }

@@ -1,4 +1,4 @@
-//! Extended-precision numbers, for INCRBYFLOAT, HINCRBYFLOAT and INCREX.
+//! Extended-precision numbers, for INCRBYFLOAT, HINCRBYFLOAT, INCREX and AROP.
 //!
 //! Stock Redis adds increments as C `long double`, which on x86-64 has 64 bits of mantissa, and prints the sum with 17
 //! decimals. Doubles would show other digits, so this type does the same arithmetic in integers: read a decimal,
@@ -68,6 +68,26 @@ impl LongDouble {
         (!lost).then_some(LongDouble { negative: number.negative, kind })
     }
 
+    /// A double that is finite. Every such double is exact.
+    pub fn of_finite(value: f64) -> LongDouble {
+        const FRACTION_BITS: u32 = f64::MANTISSA_DIGITS - 1;
+        let bits = value.abs().to_bits();
+        let biased = (bits >> FRACTION_BITS) as i32;
+        let mantissa = bits % (1 << FRACTION_BITS) + (u64::from(biased > 0) << FRACTION_BITS);
+        let exponent = biased.max(1) + f64::MIN_EXP - 2 - FRACTION_BITS.cast_signed();
+        LongDouble { negative: value.is_sign_negative(), kind: round(mantissa.into(), exponent, false) }
+    }
+
+    /// The number without its fraction. `None` if the number lies outside the range of `i64`.
+    pub fn truncated(self) -> Option<i64> {
+        let Kind::Finite { mantissa, exponent } = self.kind else { return None };
+        if self.is_below(i64::MIN.into()) || LongDouble::from(i64::MAX).is_below(self) {
+            return None;
+        }
+        let magnitude = mantissa.unbounded_shr(exponent.unsigned_abs());
+        Some(if self.negative { magnitude.wrapping_neg() } else { magnitude }.cast_signed())
+    }
+
     /// The sum, rounded once. Infinities of both signs give not-a-number.
     #[must_use]
     pub fn plus(self, other: LongDouble) -> LongDouble {
@@ -135,6 +155,27 @@ impl LongDouble {
                     out.push(b'0');
                 }
             }
+        }
+    }
+
+    /// The number as C's `%.17Lg` shows it: 17 significant digits without trailing zeros, and with an exponent if that is
+    /// below -4 or above 16.
+    pub fn to_significant_digits(self) -> String {
+        let sign = if self.negative { "-" } else { "" };
+        let (digits, power) = match self.kind {
+            Kind::NotANumber => return "nan".to_owned(),
+            Kind::Infinite => return format!("{sign}inf"),
+            Kind::Finite { mantissa: 0, .. } => return format!("{sign}0"),
+            Kind::Finite { mantissa, exponent } => significant_digits(mantissa, exponent),
+        };
+        let with_point = |whole_count: usize| match digits.split_at_checked(whole_count) {
+            Some((whole, fraction)) if !fraction.is_empty() => format!("{sign}{whole}.{fraction}"),
+            _ => format!("{sign}{digits:0<whole_count$}"),
+        };
+        match power {
+            -4..0 => format!("{sign}0.{}{digits}", "0".repeat((-1 - power) as usize)),
+            0..17 => with_point(power as usize + 1),
+            _ => format!("{}e{power:+03}", with_point(1)),
         }
     }
 
@@ -257,6 +298,29 @@ fn format_fixed(mantissa: u64, shift: u32, out: &mut Vec<u8>) {
         let text = format!("{decimals:017}");
         out.extend_from_slice(text.trim_end_matches('0').as_bytes());
     }
+}
+
+/// `mantissa * 2^exponent`, which is not zero, rounded to 17 digits with ties to even. Returns the digits without trailing
+/// zeros, and the power of ten of the first one.
+fn significant_digits(mantissa: u64, exponent: i32) -> (String, i32) {
+    /// The highest power of 5 that fits into a word.
+    const FIVES_PER_WORD: u32 = 27;
+    // A division by 2^n is a multiplication by 5^n, with n more decimals.
+    let decimals_count = exponent.min(0).unsigned_abs();
+    let mut number = Big::from_shifted(mantissa, exponent.max(0).unsigned_abs());
+    (0..decimals_count / FIVES_PER_WORD).for_each(|_| number.multiply_add(5u64.pow(FIVES_PER_WORD), 0));
+    number.multiply_add(5u64.pow(decimals_count % FIVES_PER_WORD), 0);
+    let mut exact = Vec::new();
+    number.format(&mut exact);
+    let (kept, lost) = exact.split_at(exact.len().min(DECIMALS));
+    let kept = kept.iter().fold(0, |kept, digit| kept * 10 + u64::from(digit - b'0'));
+    let goes_up = match lost {
+        [b'5', rest @ ..] => kept % 2 == 1 || rest.iter().any(|digit| *digit != b'0'),
+        _ => lost.first().is_some_and(|digit| *digit > b'5'),
+    };
+    let digits = (kept + u64::from(goes_up)).to_string();
+    let power = (digits.len() + lost.len()) as i32 - 1 - decimals_count.cast_signed();
+    (digits.trim_end_matches('0').to_owned(), power)
 }
 
 /// A natural number of any size, least significant word first, without leading zero words.
@@ -417,6 +481,26 @@ mod tests {
 
     fn number(text: &str) -> LongDouble {
         LongDouble::parse(text.as_bytes()).unwrap_or_else(|| panic!("{text} is a number"))
+    }
+
+    #[test]
+    fn significant_digits_and_whole_parts_are_those_of_c() {
+        for (text, digits, whole) in [
+            ("-0.0", "-0", Some(0)),
+            ("-1.9", "-1.9", Some(-1)),
+            ("0.0001", "0.0001", Some(0)),
+            ("0.00001", "1e-05", Some(0)),
+            ("1e16", "10000000000000000", Some(10_000_000_000_000_000)),
+            ("99999999999999999.5", "1e+17", Some(99_999_999_999_999_999)),
+            ("123456789.123456789", "123456789.12345679", Some(123_456_789)),
+            ("-9223372036854775808", "-9.2233720368547758e+18", Some(i64::MIN)),
+            ("9223372036854775807.5", "9.2233720368547758e+18", None),
+            ("1.5e-4000", "1.5e-4000", Some(0)),
+            ("-inf", "-inf", None),
+        ] {
+            assert_eq!((&*number(text).to_significant_digits(), number(text).truncated()), (digits, whole));
+        }
+        assert_eq!([-0.375, 5e-324].map(LongDouble::of_finite), ["-0.375", "0x1p-1074"].map(number));
     }
 
     fn shown(number: LongDouble) -> String {

@@ -58,8 +58,7 @@ impl NotifyFlags {
     pub const OVERWRITTEN: u32 = 1 << 15;
     /// A command has replaced the value of a key with one of another type.
     pub const TYPE_CHANGED: u32 = 1 << 16;
-    /// The class of Redis 8's arrays. A node has none, so it has no events.
-    const ARRAY: u32 = 1 << 17;
+    pub const ARRAY: u32 = 1 << 17;
     /// Publish the events of fields on `__subkeyspace@<db>__:<key>`.
     pub const SUBKEYSPACE: u32 = 1 << 18;
     /// Publish the events of fields on `__subkeyevent@<db>__:<event>`.

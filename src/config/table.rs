@@ -28,7 +28,7 @@ const LONG: i128 = i64::MAX as i128;
 
 /// What a group of directives waits for.
 const CRASH: Applies = Later("crash reports");
-const ARRAYS: Applies = Never("there are no arrays");
+const ARRAYS: Applies = Never("the pages of arrays have a fixed size");
 const TEMPLATES: Applies = Never("each hash has its own field names");
 const FORKLESS: Applies = Never("a snapshot never forks");
 const VECTOR_THREADS: Applies = Never("a vector set is always searched on the core of its key");

@@ -6,7 +6,7 @@
 //! (a range that is removed, another value in its place): the value has to be sent anew. What is recorded of streams is about more
 //! than their ends: these are not followed.
 //!
-//! A module's value is sent as it was at the beginning, from a copy. The commands that change it meanwhile are kept, and follow it.
+//! A module's value, or an array, is sent as it was at the beginning, from a copy. The commands that change it meanwhile are kept, and follow it.
 
 use std::collections::BTreeMap;
 
@@ -171,7 +171,9 @@ impl Followed {
     pub fn note(&mut self, words: &[&[u8]]) {
         let Some((name, key)) = words.first().zip(words.get(1)) else { return };
         let spec = table().find_recorded(name, None).map(|command| command.spec());
-        if spec.is_some_and(|spec| spec.group == Group::Module && matches!(spec.keys, Keys::At(1, _))) {
+        if spec.is_some_and(|spec| {
+            matches!(spec.group, Group::Module | Group::Array) && matches!(spec.keys, Keys::At(1, _))
+        }) {
             if let Some(changed) = self.0.get_mut(*key).filter(|changed| !changed.is_broken) {
                 write_request(&mut changed.commands, words.iter().copied());
                 // A removal of the key takes its expiry along. Another type than the followed one comes only after that.

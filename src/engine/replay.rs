@@ -162,15 +162,8 @@ fn find(args: &Args<'_>) -> Result<CommandId, String> {
     let shown = || String::from_utf8_lossy(name.get(..128).unwrap_or(name)).into_owned();
     let unknown = || match args.get(1).filter(|_| table().find_recorded(name, None).is_some()) {
         Some(sub) => format!("Unknown command '{} {}'", shown(), user_data::value(sub.get(..128).unwrap_or(sub))),
-        None => match unsupported::describe_written_by(name).zip(args.get(1)) {
-            Some((what, key)) => {
-                format!("Unknown command '{}': {}", shown(), unsupported::refusal(key, what))
-            }
-            None if name.starts_with(b"FT.") => {
-                format!("Unknown command '{}': {}", shown(), unsupported::INDEXES_ADVICE)
-            }
-            None => format!("Unknown command '{}'", shown()),
-        },
+        None if name.starts_with(b"FT.") => format!("Unknown command '{}': {}", shown(), unsupported::INDEXES_ADVICE),
+        None => format!("Unknown command '{}'", shown()),
     };
     let command = table().find_recorded(name, args.get(1)).ok_or_else(unknown)?;
     if !command.spec().arity.accepts(args.len()) {

@@ -410,6 +410,7 @@ impl BitOr for Flags {
 /// The group in the documentation. For data types, it also determines the ACL category.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Group {
+    Array,
     Bitmap,
     Cluster,
     Connection,
@@ -435,6 +436,7 @@ pub enum Group {
 impl Group {
     pub const fn name(self) -> &'static str {
         match self {
+            Group::Array => "array",
             Group::Bitmap => "bitmap",
             Group::Cluster => "cluster",
             Group::Connection => "connection",
@@ -460,6 +462,7 @@ impl Group {
     /// The ACL category that the group implies, if any.
     pub const fn category(self) -> Option<&'static str> {
         match self {
+            Group::Array => Some("@array"),
             Group::Bitmap => Some("@bitmap"),
             Group::Connection => Some("@connection"),
             Group::Generic => Some("@keyspace"),
@@ -491,6 +494,7 @@ const CATEGORIES: &[&str] = &[
     "@list",
     "@hash",
     "@string",
+    "@array",
     "@bitmap",
     "@hyperloglog",
     "@geo",

@@ -73,11 +73,6 @@ struct Names {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct NameKey(u64, u64, u64);
 
-/// The commands of Redis 8 for arrays, which are not here. `rename-command` and the rules of users may
-/// name them, because files that harden a node turn commands off.
-pub const ABSENT: &str = "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset \
-    arnext arop arring arscan arseek arset";
-
 /// No row has a longer name; `rename-command` may give some. One byte of the key is the length, so that a NUL is not padding.
 const NAME_BYTES_MAX: usize = 23;
 
@@ -213,9 +208,8 @@ impl CommandTable {
     /// # Errors
     /// Which pair is wrong, and why.
     fn rename(&mut self, pairs: &[(&[u8], &[u8])]) -> Result<(), (usize, &'static str)> {
-        let present = names_of(self.rows).into_iter().map(|(name, id)| (name, Some(id)));
-        let mut names: Vec<_> = present.chain(ABSENT.split(' ').map(|name| (name.into(), None))).collect();
-        let place_of = |names: &[(Vec<u8>, Option<CommandId>)], name: &[u8]| {
+        let mut names = names_of(self.rows);
+        let place_of = |names: &[(Vec<u8>, CommandId)], name: &[u8]| {
             names.iter().position(|(known, _)| known.eq_ignore_ascii_case(name))
         };
         for (index, (old, new)) in pairs.iter().enumerate() {
@@ -227,12 +221,9 @@ impl CommandTable {
             if !new.is_empty() {
                 names.push((new.to_ascii_lowercase(), id));
             }
-            if let Some(id) = id {
-                self.renamed.retain(|(renamed, _)| *renamed != id);
-                self.renamed.push((id, new.to_ascii_lowercase()));
-            }
+            self.renamed.retain(|(renamed, _)| *renamed != id);
+            self.renamed.push((id, new.to_ascii_lowercase()));
         }
-        let names: Vec<_> = names.into_iter().filter_map(|(name, id)| Some((name, id?))).collect();
         self.own_names = Some(std::mem::replace(&mut self.names, Names::new(&names)));
         Ok(())
     }
@@ -415,15 +406,6 @@ mod tests {
         assert_eq!(name(table.find_recorded(b"flushall", None)), Some("flushall"));
         assert_eq!(name(table.find_recorded(b"Set2", Some(b"x"))), Some("set"));
         assert_eq!(table.top_level().count() + 1, CommandTable::new(crate::commands::FAMILIES).top_level().count());
-    }
-
-    #[test]
-    fn commands_of_redis_that_are_not_here_may_be_renamed() {
-        let mut table = CommandTable::new(crate::commands::FAMILIES);
-        table.rename(&[(b"ARSET", b"users"), (b"Users", b"")]).unwrap();
-        assert_eq!((table.find(b"arset"), table.find(b"users")), (None, None));
-        assert_eq!(table.top_level().count(), CommandTable::new(crate::commands::FAMILIES).top_level().count());
-        assert_eq!(table.rename(&[(b"get", b"arset")]), Err((0, "Target command name already exists")));
     }
 
     #[test]

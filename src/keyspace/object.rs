@@ -96,6 +96,7 @@ impl Object {
             Object::SortedSet(set) => set.encoding_name(),
             Object::Hash(hash) => hash.encoding_name(),
             Object::Stream(_) => "stream",
+            Object::Module(ModuleValue::Array(_)) => "sliced-array",
             Object::Module(_) => "raw",
         }
     }
@@ -107,6 +108,7 @@ impl Object {
             Object::Set(set) => set.is_empty(),
             Object::SortedSet(set) => set.is_empty(),
             Object::Hash(hash) => hash.is_empty(),
+            Object::Module(ModuleValue::Array(array)) => array.count() == 0,
             Object::Stream(_) | Object::Module(_) => false,
         }
     }

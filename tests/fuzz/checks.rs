@@ -52,6 +52,7 @@ pub const CHECKS: &[Check] = &[
     ("json_document", modules::json_document),
     ("json_path", modules::json_path),
     ("module_value", modules::module_value),
+    ("array_pattern", modules::array_pattern),
     ("vector_filter", modules::vector_filter),
     ("vector_graph", modules::vector_graph),
     ("search_command", search::search_command),

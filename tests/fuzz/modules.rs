@@ -1,7 +1,8 @@
-//! The checks of JSON documents, their paths, the stored values of modules, and vectors.
+//! The checks of JSON documents, their paths, the stored values of modules, the patterns of arrays, and vectors.
 
 use slotcore::base::murmur::murmur64a;
 use slotcore::base::steps;
+use slotcore::commands::data::arrays::{Pace, Regex};
 use slotcore::config::Config;
 use slotcore::keyspace::modules::ModuleValue;
 use slotcore::keyspace::modules::json::path::{Budget, Path};
@@ -100,6 +101,7 @@ pub fn module_value(input: &[u8]) {
     for item in input.chunks(7).take(8) {
         match &mut value {
             ModuleValue::Json(document) => return check_document(document.clone()),
+            ModuleValue::Array(_) => unreachable!("an array has another type byte"),
             ModuleValue::Bloom(filter) => assert!(filter.add(item, has_room).is_err() || filter.contains(item)),
             ModuleValue::Cuckoo(filter) => {
                 if filter.add(item, has_room).is_ok() {
@@ -131,6 +133,19 @@ fn change_vector_set(set: &mut VectorSet, name: &[u8]) {
     assert!(!steps::complete(set.nearest(&vector, &Search { count: 1, width: Some(1), filter: None })).is_empty());
     if set.rows_count() > 1 {
         set.remove(0);
+    }
+}
+
+/// A regular expression of ARGREP is refused, or can search any text. An alternative that never matches changes nothing.
+/// The input is the expression, a line end, and the text.
+pub fn array_pattern(input: &[u8]) {
+    let (pattern, text) = input.split_at(input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len()));
+    let matches = |pattern: &[u8]| {
+        let regex = Regex::compile(pattern, false, &mut { Regex::COMPILED_BYTES_MAX }).ok()?;
+        Some(steps::complete(regex.matcher().matches(text, &mut Pace::default())))
+    };
+    if let Some((plain, extended)) = matches(pattern).zip(matches(&[b".^.|", pattern].concat())) {
+        assert_eq!(plain, extended);
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Their handlers get a `DataContext`, so they cannot reach clients, the cluster or replication.
 
+pub mod arrays;
 pub mod bitmaps;
 pub mod collection_scan;
 mod elements;

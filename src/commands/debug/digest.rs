@@ -6,6 +6,7 @@ use sha1::{Digest as _, Sha1};
 use crate::base::clock::UnixMillis;
 use crate::base::number::format_double_by_digits;
 use crate::keyspace::list::End;
+use crate::keyspace::modules::array::{Array, INDEX_MAX};
 use crate::keyspace::modules::vector_set::VectorSet;
 use crate::keyspace::modules::{BlobPlace, Field, ModuleValue};
 use crate::keyspace::stream::{Log, StreamId};
@@ -95,6 +96,10 @@ impl Digest {
                 self.mix_number(6);
                 self.mix_log(&stream.log);
             }
+            Object::Module(ModuleValue::Array(array)) => {
+                self.mix_number(7);
+                self.mix_array(array);
+            }
             Object::Module(value) => {
                 self.mix_number(5);
                 if let ModuleValue::VectorSet(set) = value {
@@ -103,6 +108,21 @@ impl Digest {
                     self.mix_stored_form(value)
                 }
             }
+        }
+    }
+
+    /// Mixes in each index of an array, as Redis does, without the cursor. A long gap counts by its length instead, because
+    /// a visit of each of its indexes might never end.
+    fn mix_array(&mut self, array: &Array) {
+        const VISITED_GAP_MAX: u64 = 1024;
+        let mut next_index = 0;
+        for (index, value) in array.walk(0, INDEX_MAX) {
+            match index - next_index {
+                gap @ ..=VISITED_GAP_MAX => (0..gap).for_each(|_| self.mix(b"(null)")),
+                gap => self.add(&gap.to_le_bytes()),
+            }
+            self.mix(value.as_bytes(&mut Digits::new()));
+            next_index = index + 1;
         }
     }
 

@@ -4,15 +4,15 @@
 
 use crate::acl::{CommandRule, RuleFault, Selector};
 use crate::engine::spec::{Flags, category};
-use crate::engine::table::{ABSENT, CommandId, table};
+use crate::engine::table::{CommandId, table};
 use crate::resp::Args;
 
 /// Commands of Redis 8.8 and Valkey 9.1 that rules may name whether or not this node has them, so that their files load.
 const OPTIONAL: &str = "cluster|flushslot clusterscan delifeq delex digest increx msetex script|show hexpire hexpireat \
     hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl xackdel xcfgset xdelex \
     xidmprecord xnack";
-/// The same for the categories of arrays and of the modules that come with Redis 8, and the prefixes of their commands.
-const ABSENT_CATEGORIES: &str = "@array @search @timeseries @topk @tdigest";
+/// The same for the categories of the modules that come with Redis 8, and the prefixes of their commands.
+const ABSENT_CATEGORIES: &str = "@search @timeseries @topk @tdigest";
 const MODULE_PREFIXES: &str = "ft. _ft. search. json. ts. timeseries. bf. cf. cms. topk. tdigest.";
 
 /// The commands that a selector allows.
@@ -52,7 +52,7 @@ fn subject(rule: &CommandRule) -> Result<Subject<'_>, RuleFault> {
     }
     let is_of_module = MODULE_PREFIXES.split(' ').any(|prefix| name.starts_with(prefix.as_bytes()))
         && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"._".contains(byte));
-    if is_among(ABSENT) || is_among(OPTIONAL) || is_of_module {
+    if is_among(OPTIONAL) || is_of_module {
         return Ok(Subject::Absent);
     }
     let bar = name.iter().rposition(|byte| *byte == b'|').filter(|_| rule.allows).ok_or(RuleFault::UnknownCommand)?;

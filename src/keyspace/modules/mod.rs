@@ -3,7 +3,10 @@
 //! A new type is a file or folder here that implements `ModuleType`, a row in `module_types!`, and a family of commands.
 //! Everything else reads the table: TYPE and SCAN, files and payloads, digests, slot moves, the screening of replicas,
 //! ACL categories, and `check --for-replacement`. `config::modules` has the table of the modules themselves.
+//!
+//! Arrays are in the table too, because not every server has them. They belong to no module, and have their own stored form.
 
+pub mod array;
 pub mod bloom;
 pub mod count_min;
 pub mod cuckoo;
@@ -18,6 +21,7 @@ mod tests;
 
 use super::defragmentation::Mover;
 use super::object::{Collection, Object};
+use array::Array;
 use bloom::BloomFilter;
 use count_min::CountMinSketch;
 use cuckoo::CuckooFilter;
@@ -33,11 +37,11 @@ pub const LARGE_BYTES_MIN: usize = 64 << 10;
 /// The names of a type.
 #[derive(Debug)]
 pub struct TypeInfo {
-    /// What TYPE answers, and files store: nine characters.
+    /// What TYPE answers, and files store: nine characters for the type of a module.
     pub name: &'static str,
     /// The version of the stored form, 0 to 1023.
     pub version: u16,
-    /// The module of Redis that has the type.
+    /// The module of Redis that has the type. Empty if Redis has it in its core.
     pub module: &'static str,
     /// How the names of its commands begin, in lower case.
     pub prefix: &'static str,
@@ -200,6 +204,7 @@ macro_rules! module_types {
 
 module_types! {
     Json(Document) for Document,
+    Array(Box<Array>) for Array,
     Bloom(Box<BloomFilter>) for BloomFilter,
     Cuckoo(Box<CuckooFilter>) for CuckooFilter,
     CountMin(Box<CountMinSketch>) for CountMinSketch,

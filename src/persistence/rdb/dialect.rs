@@ -1,7 +1,7 @@
 //! Which form is written for which reader.
 //!
 //! Version 10 is written as long as the data fit it. It has no place for the expiries of hash fields. Redis and Valkey
-//! each have a later form with them, and neither reads the other's.
+//! each have a later form with them, and neither reads the other's. Arrays need the version of Redis 8.8.
 
 use super::types::*;
 use crate::config::{Config, RdbDialect};
@@ -36,10 +36,11 @@ impl Dialect {
     }
 
     /// The format that the header of a file must name.
-    pub fn format(self, has_expiring_fields: bool) -> Format {
+    pub fn format(self, has_expiring_fields: bool, has_arrays: bool) -> Format {
         match self {
-            Dialect::Redis8 if has_expiring_fields => Format::Redis(FIELD_EXPIRY_SINCE),
             Dialect::Valkey9 if has_expiring_fields => Format::Valkey(VALKEY_VERSION),
+            _ if has_arrays => Format::Redis(REDIS_VERSION_MAX),
+            Dialect::Redis8 if has_expiring_fields => Format::Redis(FIELD_EXPIRY_SINCE),
             _ => Format::Redis(WRITTEN_VERSION),
         }
     }

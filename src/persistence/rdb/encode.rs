@@ -6,6 +6,7 @@
 use std::ops::Bound;
 
 use super::active_times::{self, ActiveTimes};
+use super::array::ArrayParts;
 use super::dialect::{Dialect, written_version};
 use super::stream_state;
 use super::types::*;
@@ -15,6 +16,7 @@ use crate::base::number::parse_i64;
 use crate::keyspace::hash::Hash;
 use crate::keyspace::list::{List, Part};
 use crate::keyspace::listpack::{Digits, Element, Listpack};
+use crate::keyspace::modules::ModuleValue;
 use crate::keyspace::set::{Set, SetForm};
 use crate::keyspace::sorted_set::SortedSet;
 use crate::keyspace::stream::{Consumer, Group, Stream, StreamId};
@@ -170,6 +172,9 @@ impl Encoder {
             Value::Object(Object::SortedSet(set)) => self.sorted_set(set, out),
             Value::Object(Object::Hash(hash)) => self.hash(hash, out),
             Value::Object(Object::Stream(stream)) => self.stream(stream, form, out),
+            Value::Object(Object::Module(ModuleValue::Array(array))) => {
+                ArrayParts::begin(array, out).go_on(array, self, usize::MAX, out);
+            }
             Value::Object(Object::Module(value)) => self.module_value(value, out),
         }
     }
@@ -433,6 +438,7 @@ fn type_in_version_10(value: Value<'_>) -> u8 {
         Value::Object(Object::Hash(hash)) if hash.listpack().is_some() => HASH_LISTPACK,
         Value::Object(Object::Hash(_)) => HASH,
         Value::Object(Object::Stream(_)) => STREAM_2,
+        Value::Object(Object::Module(ModuleValue::Array(_))) => ARRAY,
         Value::Object(Object::Module(_)) => MODULE,
     }
 }

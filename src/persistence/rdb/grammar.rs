@@ -3,8 +3,9 @@
 //! The scan looks at lengths only and makes nothing. It stops where bytes are missing and goes on there once they have come,
 //! so that a value of any size is passed over once.
 
-use Part::{Bytes, Fields, Length, Repeat, Score, String};
+use Part::{ArrayElements, ArrayValue, Bytes, Fields, Length, Repeat, Score, String};
 
+use super::array;
 use super::cursor::{Stop, length, string_end};
 use super::module::field_end;
 use super::types::*;
@@ -21,6 +22,9 @@ pub(super) enum Part {
     Repeat(&'static [Part]),
     /// The fields of a module, up to their end.
     Fields,
+    /// The head of an array, and as many indexes and values as it announces.
+    ArrayElements,
+    ArrayValue,
 }
 
 /// Bytes of a time in milliseconds, a double, and the id of an entry of a stream.
@@ -55,6 +59,7 @@ pub(super) fn value_parts(kind: u8) -> Option<&'static [Part]> {
         LIST | SET | LIST_QUICKLIST => STRINGS,
         HASH => PAIRS,
         MODULE => &[Length, Fields],
+        ARRAY => &[ArrayElements],
         SORTED_SET => &[Repeat(&[String, Score])],
         SORTED_SET_2 => &[Repeat(&[String, DOUBLE])],
         LIST_QUICKLIST_2 => &[Repeat(&[Length, String])],
@@ -215,8 +220,12 @@ impl Scan {
                     frame.next += usize::from(is_last);
                     continue;
                 }
-                Repeat(parts) => {
-                    let (count, end) = length(bytes, *at)?;
+                ArrayValue => reach(array::value_end(bytes, *at)?)?,
+                Repeat(_) | ArrayElements => {
+                    let (parts, (count, end)) = match part {
+                        Repeat(parts) => (*parts, length(bytes, *at)?),
+                        _ => (&[Length, ArrayValue][..], array::head_end(bytes, *at)?),
+                    };
                     if count > bytes_max.saturating_sub(end as u64) {
                         return Err(Stop::Damage("more elements are announced than there are bytes for"));
                     }
@@ -273,7 +282,7 @@ mod tests {
     #[test]
     fn every_supported_type_has_its_parts() {
         for kind in 0..=255u8 {
-            assert_eq!(value_parts(kind).is_some(), matches!(kind, 0..=5 | 7 | 9..=22 | 24..=27 | 30 | 32), "{kind}");
+            assert_eq!(value_parts(kind).is_some(), matches!(kind, 0..=5 | 7 | 9..=22 | 24..=28 | 30 | 32), "{kind}");
             assert!(value_parts(kind).is_none() || opcode_parts(kind).is_none());
         }
     }

@@ -16,6 +16,7 @@
 //! allocated stays in proportion to the bytes at hand. An [`RdbError`] says where the damage is and what it is.
 
 pub mod active_times;
+mod array;
 mod blob;
 mod checksum;
 mod cursor;

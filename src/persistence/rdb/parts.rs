@@ -3,10 +3,12 @@
 //! [`Encoder::begin`] writes what stands before the elements, [`Encoder::go_on`] some elements more. The value must not change in
 //! between, which is the caller's to see to. The bytes are those of a value of the same elements, in some order of a file.
 
+use super::array::ArrayParts;
 use super::encode::{Encoder, GroupsPlace, StreamForm, put_length, put_stream_counters};
 use super::module::ModuleParts;
 use crate::base::clock::UnixMillis;
 use crate::keyspace::listpack::Digits;
+use crate::keyspace::modules::ModuleValue;
 use crate::keyspace::set::SetForm;
 use crate::keyspace::stream::{Stream, StreamId};
 use crate::keyspace::{Object, StoredAccess, Value};
@@ -23,6 +25,7 @@ const STEP_ELEMENTS: usize = 32;
 pub enum Parts {
     Elements(ElementParts),
     Module(ModuleParts),
+    Array(ArrayParts),
 }
 
 /// The same for a collection.
@@ -70,7 +73,11 @@ fn parts_count(value: Value<'_>) -> Option<u64> {
 impl Parts {
     /// How much of its budget the last part has used beyond the bytes that it has written.
     pub fn extra_work_bytes(&self) -> usize {
-        if let Parts::Module(parts) = self { parts.compressor_input_bytes } else { 0 }
+        match self {
+            Parts::Module(parts) => parts.compressor_input_bytes,
+            Parts::Array(parts) => parts.saved_bytes,
+            Parts::Elements(_) => 0,
+        }
     }
 
     /// Whether this can be the value that was begun with, as far as its size tells.
@@ -78,7 +85,8 @@ impl Parts {
         match (self, value) {
             (Parts::Elements(parts), value) => parts_count(value) == Some(parts.total),
             (Parts::Module(parts), Value::Object(Object::Module(value))) => parts.fits(value),
-            (Parts::Module(_), _) => false,
+            (Parts::Array(parts), Value::Object(Object::Module(ModuleValue::Array(array)))) => parts.fits(array),
+            (Parts::Module(_) | Parts::Array(_), _) => false,
         }
     }
 }
@@ -117,6 +125,9 @@ impl Encoder {
     fn begin_content(&self, value: Value<'_>, form: StreamForm, compresses_blobs: bool, out: &mut Vec<u8>) -> Parts {
         let total = parts_count(value).unwrap_or(0);
         match value {
+            Value::Object(Object::Module(ModuleValue::Array(array))) => {
+                return Parts::Array(ArrayParts::begin(array, out));
+            }
             Value::Object(Object::Module(value)) => {
                 return Parts::Module(ModuleParts::begin(value, compresses_blobs, out));
             }
@@ -137,7 +148,10 @@ impl Encoder {
             (Parts::Module(parts), Value::Object(Object::Module(value))) => {
                 return parts.go_on(value, &mut self.compressor, end, out);
             }
-            (Parts::Module(_), _) => panic!("a value does not change while it is encoded"),
+            (Parts::Array(parts), Value::Object(Object::Module(ModuleValue::Array(array)))) => {
+                return parts.go_on(array, self, end, out);
+            }
+            (Parts::Module(_) | Parts::Array(_), _) => panic!("a value does not change while it is encoded"),
         };
         while parts.left > 0 && out.len() < end {
             self.step(value, parts, out);

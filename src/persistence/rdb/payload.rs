@@ -10,8 +10,8 @@ use super::encode::{Encoder, string_head};
 use super::module::TypeId;
 use super::parts::Parts;
 use super::types::{
-    Format, HASH_LISTPACK_EX, HASH_WITH_EXPIRIES, MODULE, OP_FUNCTION, OP_FUNCTION_PRE_GA, STREAM_2, WRITTEN_VERSION,
-    form_name,
+    ARRAY, Format, HASH_LISTPACK_EX, HASH_WITH_EXPIRIES, MODULE, OP_FUNCTION, OP_FUNCTION_PRE_GA, STREAM_2,
+    WRITTEN_VERSION, form_name,
 };
 use crate::config::RdbVersionCheck;
 use crate::keyspace::modules::ModuleKind;
@@ -91,7 +91,11 @@ pub const HEAD_BYTES: usize = 10;
 
 /// The module type of the payload that begins with these bytes, if it has one that a node can hold.
 pub fn module_kind(head: &[u8]) -> Option<ModuleKind> {
-    TypeId(Cursor::new(head.strip_prefix(&[MODULE])?).length().ok()?).kind()
+    match head {
+        [ARRAY, ..] => Some(ModuleKind::Array),
+        [MODULE, id @ ..] => TypeId(Cursor::new(id).length().ok()?).kind(),
+        _ => None,
+    }
 }
 
 /// Whether a payload has a type that version 10 lacks.

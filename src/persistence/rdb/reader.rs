@@ -666,7 +666,7 @@ mod tests {
         );
         assert!(error(b"REDIS0012\x16\x01k").contains("the key 'k' is a value of the unknown type 22"));
         assert!(error(b"REDIS0012\xf0").ends_with("240 is no type of value and no opcode that is known"));
-        assert_eq!(error(b"REDIS0014\x1c\x01k"), "offset 9: the key 'k' is an array, which is not supported");
+        assert!(error(b"VALKEY081\x1c\x01k").contains("the key 'k' is a value of the unknown type 28"));
         assert!(error(b"REDIS0014\x07\x01k\x81\xbd\xe7\x2d\xa2\xbb\x1e\xb4\x01").contains("vectorset in version 1"));
         assert!(error(b"REDIS0014\xf3").contains("metadata of a module"));
         let module = b"REDIS0009\x07\x03key\x81\x00\x10\x83\x10\x51\x87\x20\x92\x0a";

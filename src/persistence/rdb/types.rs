@@ -78,6 +78,8 @@ impl Format {
     pub(super) fn has_type(self, kind: u8) -> bool {
         match kind {
             ..HASH_WITH_EXPIRIES => true,
+            // A node writes Valkey's header before arrays if the file also has Valkey's hashes.
+            ARRAY => matches!(self, Format::Redis(_) | Format::Valkey(VALKEY_VERSION)),
             HASH_NAMED_LISTPACK..=HASH_TEMPLATE => matches!(self, Format::Redis(TEMPLATES_SINCE..)),
             _ => (kind == HASH_WITH_EXPIRIES) == matches!(self, Format::Valkey(_)),
         }
@@ -91,6 +93,7 @@ impl Format {
             HASH_LISTPACK..=STREAM_2 => 10,
             SET_LISTPACK | STREAM_3 => 11,
             HASH_METADATA | HASH_LISTPACK_EX => FIELD_EXPIRY_SINCE,
+            ARRAY if self.has_type(kind) => REDIS_VERSION_MAX,
             HASH_NAMED_LISTPACK..=HASH_TEMPLATE if self.has_type(kind) => TEMPLATES_SINCE,
             _ if !self.is_later() => self.version(),
             _ if matches!(self, Format::Redis(_)) => REDIS_VERSION_MAX,
@@ -174,7 +177,7 @@ pub(super) const HASH_LISTPACK_EX: u8 = 25;
 pub(super) const STREAM_4: u8 = 26;
 /// Also with released entries.
 pub(super) const STREAM_5: u8 = 27;
-/// Redis 8.8's, which is not read.
+/// Redis 8.8's (`array`).
 pub(super) const ARRAY: u8 = 28;
 /// Hashes that share their field names (`templates`). Two types bring the names along, and two have an id for them.
 pub(super) const HASH_NAMED_LISTPACK: u8 = 29;
@@ -202,6 +205,7 @@ pub fn form_name(kind: u8) -> &'static str {
         STREAM | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => "Stream listpack",
         SET_LISTPACK => "Set listpack",
         MODULE => "Module value",
+        ARRAY => "Array",
         _ => "Value of unknown type",
     }
 }

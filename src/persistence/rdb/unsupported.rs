@@ -2,7 +2,7 @@
 
 use super::cursor::Cursor;
 use super::module::TypeId;
-use super::types::{ARRAY, MODULE, MODULE_PRE_GA};
+use super::types::{MODULE, MODULE_PRE_GA};
 use crate::base::user_data;
 use crate::keyspace::modules::ModuleKind;
 
@@ -41,11 +41,10 @@ pub const MODULE_RECORDS: &[ModuleRecord] = &[
     },
 ];
 
-/// Describes a value of the type `kind` that begins with `bytes`, such as "an array". Returns `None` for a type that is
+/// Describes a value of the type `kind` that begins with `bytes`, such as "a value of a module". Returns `None` for a type that is
 /// supported or unknown.
 pub fn describe(kind: u8, bytes: &[u8]) -> Option<String> {
     match kind {
-        ARRAY => Some("an array".to_owned()),
         MODULE => match Cursor::new(bytes).length().map(TypeId) {
             Ok(id) if id.kind().is_some() => None,
             Ok(id) if ModuleKind::named(id.name().as_bytes()).is_some() => {
@@ -55,14 +54,6 @@ pub fn describe(kind: u8, bytes: &[u8]) -> Option<String> {
             Err(_) => Some("a value of a module".to_owned()),
         },
         MODULE_PRE_GA => Some("a value of a module".to_owned()),
-        _ => None,
-    }
-}
-
-/// Describes the value that a write command of Redis 8 works on, if a node cannot hold it.
-pub fn describe_written_by(command: &[u8]) -> Option<&'static str> {
-    match command.to_ascii_uppercase().as_slice() {
-        b"ARDEL" | b"ARDELRANGE" | b"ARINSERT" | b"ARMSET" | b"ARRING" | b"ARSEEK" | b"ARSET" => Some("an array"),
         _ => None,
     }
 }

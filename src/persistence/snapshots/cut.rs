@@ -3,6 +3,7 @@
 use crate::base::client_ref::ClientRef;
 use crate::config::{Config, MaxmemoryPolicy};
 use crate::keyspace::Keyspace;
+use crate::keyspace::modules::ModuleKind;
 use crate::persistence::rdb::Dialect;
 
 /// A message between core 0 and another core. The numbers are those of cuts, and `B` is a buffer.
@@ -96,12 +97,14 @@ pub struct AtCut {
     pub changes: u64,
     /// Hashes that have fields with an expiry.
     pub expiring_hashes: u64,
+    pub has_arrays: bool,
 }
 
 impl AtCut {
     pub fn of(keyspace: &Keyspace) -> AtCut {
         let sizes = (0..keyspace.databases()).map(|db| (keyspace.len(db), keyspace.volatile_len(db))).collect();
-        AtCut { sizes, changes: keyspace.stats.dirty, expiring_hashes: keyspace.all_expiring_hashes() }
+        let has_arrays = keyspace.module_kinds().contains(ModuleKind::Array);
+        AtCut { sizes, changes: keyspace.stats.dirty, expiring_hashes: keyspace.all_expiring_hashes(), has_arrays }
     }
 
     /// Adds another core's.
@@ -112,6 +115,7 @@ impl AtCut {
         }
         self.changes += other.changes;
         self.expiring_hashes += other.expiring_hashes;
+        self.has_arrays |= other.has_arrays;
     }
 }
 

@@ -137,7 +137,8 @@ fn files_of_newer_servers_restore_or_name_what_is_not_supported() {
     restore(b"REDIS0014\x00\x01a\x01b\x14\x01t\x0a\x0a\0\0\0\x01\0\x81a\x02\xff", b"").must(0, &["Copied 2 keys"]);
     restore(&hash(b'h', -1), b"").must(0, &["Copied 1 key "]);
     restore(&hash(b'e', i64::MAX), b"").must(0, &["Copied 1 key "]);
-    restore(b"REDIS0014\x00\x01x\x01y\x1c\x06events", b"").must(1, &["the key 'events' is an array"]);
+    restore(b"REDIS0014\x1c\x06events\x01\x00\x05\x03\x01v", b"").must(0, &["Copied 1 key "]);
+    check(&mut target.connect(), &[("ARSCAN events 0 9", "[[:5, 'v']]")]);
     restore(b"REDIS0015\x00\x01l\x01m", b"").must(0, &["Copied 1 key "]);
     restore(&[b"VALKEY081", &hash(b'n', i64::MAX)[9..]].concat(), b"").must(0, &["Copied 1 key "]);
     restore(b"REDIS0015\x00\x01x\x01y\x63\x01k", b"").must(1, &["the key 'k' is a value of the unknown type 99"]);

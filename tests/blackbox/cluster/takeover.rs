@@ -41,23 +41,18 @@ fn streams_come_from_redis_8_and_go_back_with_their_state() {
 }
 
 #[test]
-fn what_a_node_cannot_hold_is_refused_by_name_and_stays_at_its_source() {
-    if !Kind::Redis8.is_there("what_a_node_cannot_hold_is_refused_by_name_and_stays_at_its_source") {
+fn an_array_of_redis_8_passes_the_check_and_migrates() {
+    if !Kind::Redis8.is_there("an_array_of_redis_8_passes_the_check_and_migrates") {
         return;
     }
     let (old, new) = (Server::start(Kind::Redis8, QUICK_SYNC), Server::slotcore(&[]));
     let check_old = || cluster(&["check", "--for-replacement", &old.address()]);
     old.connect().must("SET plain 1");
     check_old().must(0, &["runs Redis 8.", "supported types: string (1)", "Nothing was found"]);
-    new.connect().must("SET own 1");
     old.connect().must("ARSET a 0 x");
-    let refusal = "the key 'a' is an array, which is not supported";
-    let reply = old.connect().line(&format!("MIGRATE 127.0.0.1 {} a 0 30000", new.port)).to_string();
-    assert!(reply.contains(refusal), "{reply}");
-    check_old().must(1, &["commands that slotcore lacks", "such as 'a'"]);
-    new.connect().must(&format!("REPLICAOF 127.0.0.1 {}", old.port));
-    assert!(holds_within(LIMIT, || new.log().contains(refusal)), "{}", new.log());
-    check(&mut new.connect(), &[("REPLICAOF NO ONE", "+OK"), ("KEYS *", "['own']")]);
+    check_old().must(0, &["supported types: array (1), string (1)", "Nothing was found"]);
+    old.connect().must(&format!("MIGRATE 127.0.0.1 {} a 0 30000", new.port));
+    check(&mut new.connect(), &[("ARGET a 0", "'x'")]);
 }
 
 #[test]

@@ -160,6 +160,9 @@ fn documents_and_filters_are_shown_and_a_small_document_is_edited() {
     assert_eq!(shown("small"), ["0=[\n  1\n]"]);
     assert!(shown("bloom").contains(&"Number of items inserted=2".to_owned()));
     assert_eq!(shown("sketch"), ["width=9", "depth=2", "count=0"]);
+    client.pipeline(&[&format!("ARSET array 5{}", " a".repeat(200)), "ARSET array 18446744073709551614 z"]);
+    let array = shown("array");
+    assert_eq!((array.len(), &*array[0], &*array[200]), (201, "5=a", "18446744073709551614=z"));
     let edit = format!(r#","value":{},"old":{}"#, text("[2]"), text("[\n  1\n]"));
     user.edit("small", "ReJSON-RL", "put", &edit).json();
     assert!(user.edit("small", "ReJSON-RL", "put", &edit).body.contains("has changed"));

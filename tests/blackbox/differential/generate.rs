@@ -544,6 +544,8 @@ impl Generator {
             "<field>" | "<member>" => return super::sets::member(&mut self.random),
             "<stream>" if self.random.chance(3) => return self.key(),
             "<stream>" => return self.key_of('x'),
+            "<array>" if self.random.chance(3) => return self.key(),
+            "<array>" => return self.key_of('a'),
             "<val>" => return self.value(),
             "<payload>" => return PAYLOADS[self.random.index(PAYLOADS.len())].to_vec(),
             "<list>" if self.random.chance(3) => return self.key(),
@@ -612,7 +614,9 @@ impl Generator {
             "<name>" => self.random.pick(&["me", "you-2", "a b", "x\ny", "", "name!"]).to_owned(),
             "<unknown>" => self.random.pick(&["XNOSUCH", "xget", "X\r\nY", "Xé", "X'Y"]).to_owned(),
             "<hll>" | "<bad_hll>" => return self.hyperloglog_key(token),
-            other => bits::word(&mut self.random, other).unwrap_or_else(|| other.to_owned()),
+            other => bits::word(&mut self.random, other)
+                .or_else(|| super::arrays::word(&mut self.random, other))
+                .unwrap_or_else(|| other.to_owned()),
         };
         text.into_bytes()
     }

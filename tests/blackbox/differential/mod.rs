@@ -6,6 +6,7 @@
 //! requests that touched the key before it and both replies; the same seed repeats the run. `newer` does the same for
 //! the commands that Redis 8 and Valkey 9 have added. `known` has the differences that are allowed.
 
+mod arrays;
 mod bits;
 mod generate;
 mod geo;
@@ -369,6 +370,12 @@ impl Run {
                     let rest = rest.iter().map(|word| word.as_bytes().to_vec());
                     let args = words.chain([key.clone()]).chain(rest).collect();
                     requests.push(Request { args, compare: Compare::Exact });
+                }
+                if self.theirs.server.kind == Kind::Redis8 {
+                    for words in [&[&b"ARSCAN"[..], key, b"0", b"18446744073709551614"][..], &[b"ARNEXT", key]] {
+                        let args = words.iter().map(|word| word.to_vec()).collect();
+                        requests.push(Request { args, compare: Compare::Exact });
+                    }
                 }
                 for name in ["HGETALL", "SMEMBERS"] {
                     requests.push(Request {

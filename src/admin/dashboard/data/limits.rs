@@ -31,7 +31,7 @@ const UNBOUNDED: &str = "eval evalsha eval_ro evalsha_ro fcall fcall_ro lcs sort
 /// These have the flag `fast`, and return whole values.
 const FAST_BUT_WHOLE: &str = "get getex getdel getset mget hget hmget digest";
 /// These lack that flag, and still do little with a large key.
-const SLOW_BUT_BOUNDED: &str = "hscan sscan zscan lindex lset setrange setbit bitfield object|encoding object|freq \
+const SLOW_BUT_BOUNDED: &str = "arinfo hscan sscan zscan lindex lset setrange setbit bitfield object|encoding object|freq \
     object|idletime object|refcount xinfo|groups xinfo|consumers hrandfield srandmember zrandmember rename \
     geopos geodist geohash bf.exists bf.mexists bf.card bf.info bf.add bf.madd cf.exists cf.mexists cf.count cf.info \
     cf.add cf.addnx cf.del cms.query cms.info cms.incrby vadd vrem vismember vrandmember";

@@ -1,11 +1,12 @@
-//! One page of a JSON document, a filter, a vector set or suggestions.
+//! One page of a JSON document, a filter, a vector set, suggestions or an array.
 
 use serde::{Deserialize, Serialize};
 
-use super::values::{ELEMENT_BYTES, ELEMENTS_MAX, Row, STRING_BYTES, Text, Value};
-use super::{Error, Nodes};
+use super::values::{ELEMENT_BYTES, ELEMENTS_MAX, PAGE_BYTES, Row, STRING_BYTES, Text, Value};
+use super::{Error, Nodes, REPLY_BYTES_MAX};
 use crate::admin::reply::Reply;
 use crate::keyspace::modules::ModuleKind;
+use crate::keyspace::modules::array::INDEX_MAX;
 
 /// No command lists only some names of an object, so a larger one would block its node.
 const MEMBERS_MAX: u64 = 10_000;
@@ -41,6 +42,7 @@ pub fn read(
 ) -> Result<(), Error> {
     let (command, length_field) = match kind {
         ModuleKind::Json => return document(nodes, key, steps, cursor.parse().unwrap_or(0), value),
+        ModuleKind::Array => return array(nodes, key, cursor.parse().unwrap_or(0), value),
         ModuleKind::Bloom => ("BF.INFO", "Number of items inserted"),
         ModuleKind::Cuckoo => ("CF.INFO", "Number of items inserted"),
         ModuleKind::CountMin => ("CMS.INFO", "count"),
@@ -55,6 +57,29 @@ pub fn read(
         let word = Some(number.status()).filter(|word| !word.is_empty()).unwrap_or(b"none");
         let shown = number.count().map_or_else(|| word.to_vec(), |number| number.to_string().into_bytes());
         value.rows.push(Row::new(Text::whole(name.status()), vec![Text::whole(&shown)]));
+    }
+    Ok(())
+}
+
+/// Shows the elements from the index `first` on, without the gaps. The larger they are, the fewer make a page.
+fn array(nodes: &mut Nodes, key: &[u8], first: u64, value: &mut Value) -> Result<(), Error> {
+    let length = *value.length.insert(nodes.ask(key, &[b"ARCOUNT", key])?.count().unwrap_or(0));
+    let element_bytes = value.key.memory_bytes.unwrap_or(0) / length.max(1);
+    if element_bytes > REPLY_BYTES_MAX {
+        return Err("The elements are too large to show.".into());
+    }
+    let count = (PAGE_BYTES / element_bytes.max(1)).clamp(1, ELEMENTS_MAX);
+    // One more element tells where the next page begins.
+    let [first, last, limit] = [first, INDEX_MAX, count + 1].map(|number| number.to_string().into_bytes());
+    let reply = nodes.ask(key, &[b"ARSCAN", key, &first, &last, b"LIMIT", &limit])?;
+    for (pair, number) in reply.items().iter().zip(0..) {
+        let [index, element] = pair.items() else { continue };
+        let index = index.count().map_or_else(|| index.text(), |index| index.to_string());
+        if number == count {
+            value.next = Some(index);
+        } else {
+            value.rows.push(Row::new(Text::whole(index.as_bytes()), vec![Text::of(element)]));
+        }
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ pub(super) const STRING_BYTES: usize = 64 << 10;
 pub(super) const ELEMENT_BYTES: usize = 8 << 10;
 /// A page has so many elements, or as many of the mean size as fit into so many bytes.
 pub(super) const ELEMENTS_MAX: u64 = 100;
-const PAGE_BYTES: u64 = 256 << 10;
+pub(super) const PAGE_BYTES: u64 = 256 << 10;
 
 /// Bytes of a value, as the page shows them and sends them back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,7 +84,7 @@ pub struct Wanted {
 /// A key with a page of its value.
 #[derive(Debug, Serialize)]
 pub struct Value {
-    key: KeyFacts,
+    pub(super) key: KeyFacts,
     /// The bytes of a string, or the number of elements. `None` for a type that cannot be shown.
     pub(super) length: Option<u64>,
     /// The value is shown as one text, which is the only row of its page.

@@ -11,6 +11,7 @@ const KIND_NAMES = new Map([
   ["set", "set"],
   ["zset", "sorted set"],
   ["stream", "stream"],
+  ["array", "array"],
   ["ReJSON-RL", "JSON"],
   ["MBbloom--", "Bloom filter"],
   ["MBbloomCF", "cuckoo filter"],

@@ -19,6 +19,7 @@ const ELEMENTS = {
   set: { noun: "member", name: "Member" },
   zset: { noun: "member", name: "Member", value: "Score" },
   stream: { noun: "record", name: "Id", value: "Fields" },
+  array: { noun: "element", name: "Index", value: "Value", isReadOnly: true },
   "ReJSON-RL": { noun: "value", name: "Name or index", value: "Value", isReadOnly: true },
   "MBbloom--": FILTER,
   MBbloomCF: FILTER,

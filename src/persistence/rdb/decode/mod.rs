@@ -107,6 +107,7 @@ fn collection(
         SORTED_SET_LISTPACK => loaded(sorted_set_of(listpack(cursor)?, cursor, limits)?),
         SET_LISTPACK => loaded(set_of_listpack(listpack(cursor)?, cursor, limits)?),
         STREAM | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => loaded(Some(stream::stream(kind, cursor)?)),
+        ARRAY => loaded(Some(super::array::decode(cursor)?)),
         MODULE => Some(LoadedValue::Object(super::module::decode(cursor)?)),
         _ => return Err(cursor.error("the type of the value is not known")),
     })

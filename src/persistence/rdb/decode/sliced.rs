@@ -14,18 +14,20 @@ use super::{LoadLimits, MEMBER_TWICE, listpack};
 use crate::base::lzf;
 use crate::keyspace::hash::Hash;
 use crate::keyspace::list::{Incoming, List};
+use crate::keyspace::modules::array::Array;
 use crate::keyspace::modules::{Damage, LARGE_BYTES_MIN, Loader, RecordLoader};
 use crate::keyspace::packed_map::MapBuilder;
 use crate::keyspace::set::Set;
 use crate::keyspace::sorted_set::{AddRules, Added, SortedSet};
 use crate::keyspace::stream::Stream;
 use crate::keyspace::{Collection, LoadedValue, Object};
+use crate::persistence::rdb::array;
 use crate::persistence::rdb::cursor::{Cursor, StoredString};
 use crate::persistence::rdb::error::RdbError;
 use crate::persistence::rdb::module::{self, Opened};
 use crate::persistence::rdb::types::{
-    HASH, HASH_METADATA, HASH_WITH_EXPIRIES, LIST_QUICKLIST_2, MODULE, NODE_PACKED, NODE_PLAIN, SET, SORTED_SET_2,
-    STREAM, STREAM_2, STREAM_3, STREAM_4, STREAM_5,
+    ARRAY, HASH, HASH_METADATA, HASH_WITH_EXPIRIES, LIST_QUICKLIST_2, MODULE, NODE_PACKED, NODE_PLAIN, SET,
+    SORTED_SET_2, STREAM, STREAM_2, STREAM_3, STREAM_4, STREAM_5,
 };
 
 /// With fewer elements, or nodes of a list, a value is decoded at once.
@@ -170,6 +172,7 @@ enum Made {
     Set(MapBuilder),
     SortedSet(SortedSet),
     List(List),
+    Array(Array),
     /// With the type that it was written as.
     Stream(u8, Stream),
 }
@@ -180,13 +183,13 @@ impl SlicedElements {
         let (least, bytes_min) = match kind {
             HASH | HASH_WITH_EXPIRIES | HASH_METADATA | SORTED_SET_2 => (ELEMENTS_MIN, 2),
             SET => (ELEMENTS_MIN, 1),
+            ARRAY => (ELEMENTS_MIN, array::ELEMENT_BYTES_MIN),
             LIST_QUICKLIST_2 => (NODES_MIN, 1),
             STREAM | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => (NODES_MIN, 2),
             _ => return None,
         };
         let layout = Layout::read(kind, &mut cursor).ok()?;
         let left = cursor.count(bytes_min).ok().filter(|count| *count >= least)?;
-        let at = bytes.len() - cursor.rest().len();
         let is_small = |entries: u64| left as u64 <= entries;
         let made = match kind {
             HASH | HASH_WITH_EXPIRIES | HASH_METADATA if !is_small(limits.hash.entries) => {
@@ -204,10 +207,12 @@ impl SlicedElements {
                 set.expect(left, 0, limits.sorted_set);
                 Made::SortedSet(set)
             }
+            ARRAY => Made::Array(array::begin(&mut cursor).ok()?),
             LIST_QUICKLIST_2 => Made::List(List::large(limits.list)),
             STREAM | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => Made::Stream(kind, Stream::default()),
             _ => return None,
         };
+        let at = bytes.len() - cursor.rest().len();
         Some(SlicedElements { bytes, at, left, limits: *limits, made })
     }
 
@@ -247,6 +252,7 @@ impl SlicedElements {
                 list.built(self.limits.list);
                 list.into_object()
             }
+            Made::Array(array) => array.into_object(),
             Made::Stream(_, stream) => stream.into_object(),
         };
         Ok(LoadedValue::Object(object))
@@ -284,6 +290,7 @@ impl Made {
                 }
                 true
             }
+            Made::Array(array) => return array::read_element(cursor, array),
             Made::Stream(_, stream) => {
                 let (id, listpack) = stream::node(cursor)?;
                 stream.log.take_node(id, listpack).map_err(|_| start.error(stream::NODE_DAMAGED))?;

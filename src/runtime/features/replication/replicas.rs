@@ -36,6 +36,10 @@ const NEEDS_FIELD_EXPIRY: &str = "hash fields have expiries here, so a replica m
                                       current slotcore. For Redis 7.4, set rdb-dialect to redis on the primary";
 
 fn needs_module(kind: ModuleKind) -> String {
+    if kind == ModuleKind::Array {
+        let need = "keys have the type array here, so a replica must be a current slotcore, or Redis 8.8 or later";
+        return format!("{need}. If it is, set replica-modules on the primary");
+    }
     let (name, module) = (kind.info().name, kind.info().module);
     format!(
         "keys have the type {name} here, so a replica must be a current slotcore, or have Redis's module {module}. If \

@@ -76,7 +76,7 @@ impl Front {
             slot_imports: self.slot_imports,
         };
         let mut header = Vec::new();
-        file::header_in(self.dialect.format(at_cut.expiring_hashes > 0), &facts, &mut header);
+        file::header_in(self.dialect.format(at_cut.expiring_hashes > 0, at_cut.has_arrays), &facts, &mut header);
         if let Some(fork) = fork.filter(|_| facts.replication.is_some()) {
             file::auxiliary(file::FORK_FACT.as_bytes(), fork.to_string().as_bytes(), &mut header);
         }

@@ -4,7 +4,7 @@
 //!
 //! | Word | Becomes |
 //! |---|---|
-//! | `$s` `$l` `$h` `$e` `$z` `$x` `$p` `$g` | A key for a string, list, hash, set, sorted set, stream, HyperLogLog, places |
+//! | `$s` `$l` `$h` `$e` `$z` `$x` `$p` `$g` `$a` | A key for a string, list, hash, set, sorted set, stream, HyperLogLog, places, array |
 //! | `$foreign` | A key for a string in any slot, which a script does not declare |
 //! | `$k` | Any of these keys |
 //! | `$v`, `$n`, `$m` | A value that no other request has; a small number; one of a few members |
@@ -125,6 +125,9 @@ pub const ANYWHERE: &[(Feature, &str)] = &[
     (Collections, "ZADD|ZINCRBY $z $n $m"),
     (Collections, "ZRANGE $z 0 -1 WITHSCORES"),
     (Collections, "ZUNIONSTORE $z 2 $z $z"),
+    (Collections, "ARSET|ARMSET $a $n $v"),
+    (Collections, "ARRING $a 3|5 $v $v"),
+    (Collections, "ARDELRANGE|ARSCAN $a $n $n"),
     (Collections, "PFADD $p $v"),
     (Collections, "PFCOUNT $p"),
     (Collections, "GEOADD $g $n $n $m"),

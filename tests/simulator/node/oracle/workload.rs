@@ -360,7 +360,7 @@ impl Generator {
 
     fn fill(&mut self, word: &str, tag: &str) -> String {
         match word {
-            "$s" | "$l" | "$h" | "$e" | "$z" | "$x" | "$p" | "$g" => {
+            "$s" | "$l" | "$h" | "$e" | "$z" | "$x" | "$p" | "$g" | "$a" => {
                 format!("{tag}{}{}", &word[1..], self.pick(&["", "", "", "2"]))
             }
             "$foreign" => format!("{tag}s"),

@@ -157,6 +157,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     data::filters::bloom::COMMANDS,
     data::filters::cuckoo::COMMANDS,
     data::filters::count_min::COMMANDS,
+    data::time_series::COMMANDS,
     data::vector_sets::COMMANDS,
     data::suggestions::COMMANDS,
 ];

@@ -39,6 +39,20 @@ choices! {
         AllkeysLrm = "allkeys-lrm",
         NoEviction = "noeviction",
     }
+    /// `ts-duplicate-policy`: what becomes of a sample whose time is taken.
+    DuplicatePolicy {
+        Block = "block",
+        First = "first",
+        Last = "last",
+        Min = "min",
+        Max = "max",
+        Sum = "sum",
+    }
+    /// `ts-encoding`: how the stored form of a time series has its samples.
+    SeriesEncoding {
+        Compressed = "compressed",
+        Plain = "uncompressed",
+    }
     /// `replication-mode`: whether a write is answered before the replicas have it.
     ReplicationMode {
         Async = "async",

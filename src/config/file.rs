@@ -579,7 +579,7 @@ mod tests {
     #[test]
     fn settings_of_the_modules_of_redis_8_are_ignored_anywhere() {
         assert!(read("search-timeout 500\nloadmodule redisearch.so\nts-num-threads 3\n").is_ok());
-        let config = read("search-workers 4\nts-retention-policy 1000\n").unwrap().config;
+        let config = read("search-workers 4\nts-libmr-protocol INTERNAL\n").unwrap().config;
         assert_eq!(config.not_in_effect(|_| true)[0].0, "settings of modules");
         assert_eq!(reason("ts-port 6380"), BAD_DIRECTIVE);
     }

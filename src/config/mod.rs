@@ -26,6 +26,7 @@ mod rewrite;
 mod saved_tests;
 mod set;
 mod table;
+pub mod time_series;
 mod value;
 mod words;
 
@@ -33,10 +34,10 @@ use crate::base::glob;
 
 pub use args::Arguments;
 pub use choice::{
-    AclPubsubDefault, ActiveCores, AppendFsync, Cores, DisklessLoad, EndpointType, IoBackend, LogFormat, LogLevel,
-    LogTimestampFormat, MaxmemoryPolicy, OomScoreAdj, PropagationErrorBehavior, ProtectedAction, RdbDialect,
-    RdbVersionCheck, ReplicaModules, ReplicationMode, SanitizeDumpPayload, ShutdownOptions, Supervised, SyslogFacility,
-    TlsAuthClients, TlsClientUser,
+    AclPubsubDefault, ActiveCores, AppendFsync, Cores, DisklessLoad, DuplicatePolicy, EndpointType, IoBackend,
+    LogFormat, LogLevel, LogTimestampFormat, MaxmemoryPolicy, OomScoreAdj, PropagationErrorBehavior, ProtectedAction,
+    RdbDialect, RdbVersionCheck, ReplicaModules, ReplicationMode, SanitizeDumpPayload, SeriesEncoding, ShutdownOptions,
+    Supervised, SyslogFacility, TlsAuthClients, TlsClientUser,
 };
 pub use discovery::Discovery;
 pub use environment::{Environment, Variable, password_file, process_variable, process_variables};
@@ -246,6 +247,14 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("cf-max-iterations", "of the filter module of Redis 8"),
     ("cf-expansion-factor", "of the filter module of Redis 8"),
     ("cf-max-expansions", "of the filter module of Redis 8"),
+    ("ts-chunk-size-bytes", "of the time series module of Redis 8"),
+    ("ts-compaction-policy", "of the time series module of Redis 8"),
+    ("ts-duplicate-policy", "of the time series module of Redis 8"),
+    ("ts-encoding", "of the time series module of Redis 8"),
+    ("ts-ignore-max-time-diff", "of the time series module of Redis 8"),
+    ("ts-ignore-max-val-diff", "of the time series module of Redis 8"),
+    ("ts-num-threads", "of the time series module of Redis 8"),
+    ("ts-retention-policy", "of the time series module of Redis 8"),
     ("slots-rebalance", "ours: whether slots change their core by themselves"),
     ("server-cpulist", "a second name for server_cpulist, spelled like all others"),
 ];

@@ -47,6 +47,21 @@ pub const BUILT_IN_MODULES: &[BuiltInModule] = &[
         categories: &["@bloom", "@cuckoo", "@cms"],
         ..OF_VALUES
     },
+    BuiltInModule {
+        name: "timeseries",
+        file: "timeseries",
+        arguments: &[
+            ("CHUNK_SIZE_BYTES", "ts-chunk-size-bytes"),
+            ("COMPACTION_POLICY", "ts-compaction-policy"),
+            ("DUPLICATE_POLICY", "ts-duplicate-policy"),
+            ("ENCODING", "ts-encoding"),
+            ("IGNORE_MAX_TIME_DIFF", "ts-ignore-max-time-diff"),
+            ("IGNORE_MAX_VAL_DIFF", "ts-ignore-max-val-diff"),
+            ("RETENTION_POLICY", "ts-retention-policy"),
+        ],
+        categories: &["@timeseries"],
+        ..OF_VALUES
+    },
     BuiltInModule { name: "vectorset", version: 1, file: "vset", categories: &["@vectorset"], ..OF_VALUES },
     BuiltInModule {
         name: "search",

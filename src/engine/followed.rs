@@ -16,6 +16,7 @@ use super::table::table;
 use crate::base::hash::{HashMap, HashSet};
 use crate::keyspace::list::span;
 use crate::keyspace::modules::ModuleKind;
+use crate::keyspace::modules::time_series::TimeSeries;
 use crate::keyspace::{Object, Value};
 use crate::resp::write_request;
 
@@ -111,6 +112,8 @@ impl Followed {
     /// Whether values of this type can be followed.
     pub fn is_possible(value: Value<'_>) -> bool {
         match value {
+            // A rule changes keys that its command does not name.
+            _ if value.collection::<TimeSeries>().is_ok_and(|series| series.linked_keys().next().is_some()) => false,
             Value::Object(
                 Object::Hash(_) | Object::Set(_) | Object::SortedSet(_) | Object::List(_) | Object::Module(_),
             ) => true,
@@ -171,8 +174,9 @@ impl Followed {
     pub fn note(&mut self, words: &[&[u8]]) {
         let Some((name, key)) = words.first().zip(words.get(1)) else { return };
         let spec = table().find_recorded(name, None).map(|command| command.spec());
+        let has_one_key = |keys| matches!(keys, Keys::At(1, _) | Keys::Range { first: 1, last: 1, .. });
         if spec.is_some_and(|spec| {
-            matches!(spec.group, Group::Module | Group::Array) && matches!(spec.keys, Keys::At(1, _))
+            matches!(spec.group, Group::Module | Group::Array) && has_one_key(spec.keys)
         }) {
             if let Some(changed) = self.0.get_mut(*key).filter(|changed| !changed.is_broken) {
                 write_request(&mut changed.commands, words.iter().copied());

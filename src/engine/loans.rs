@@ -22,7 +22,8 @@ use super::watch::Watches;
 use crate::base::core_id::{CoreId, CoreSet, CoreSetIter};
 use crate::base::slot::{Slot, key_slot};
 use crate::cluster::view::SlotOwners;
-use crate::keyspace::Keyspace;
+use crate::keyspace::modules::time_series::TimeSeries;
+use crate::keyspace::{Key, Keyspace};
 use crate::resp::Args;
 
 /// What one core lends.
@@ -165,6 +166,9 @@ pub fn add_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>, slots: &mut V
     if !spec.run.is_for_owner() || !names_keys || may_roam {
         return None;
     }
+    if span::reaches_linked_keys(spec, args) && !core.cluster.enabled {
+        return None;
+    }
     slots.extend(keys::indexes(spec, args).ok()?.map(|index| key_slot(&args[index])));
     Some(())
 }
@@ -173,6 +177,23 @@ pub fn add_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>, slots: &mut V
 pub fn slots_of(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Vec<Slot>> {
     let mut slots = Vec::new();
     add_slots(core, spec, args, &mut slots).map(|()| slots)
+}
+
+/// The cores with the sources and destinations of the time series that a request names, whose rules must follow a RENAME. Only
+/// series that are at hand count, so a loan may show that a larger one is needed.
+pub fn linked_owners(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> CoreSet {
+    let mut owners = CoreSet::default();
+    if core.cluster.enabled || !(matches!(spec.name, "rename" | "renamenx") || spec.runs_script()) {
+        return owners;
+    }
+    // A transaction or a script may select any database.
+    let databases = 0..core.keyspace.databases();
+    for key in keys::indexes(spec, args).into_iter().flatten().map(|index| Key::new(&args[index])) {
+        let used = databases.clone().filter(|db| core.keyspace.has_module_values(*db, key.slot));
+        let all = used.filter_map(|db| core.keyspace.entry_as_it_is(db, key)?.value.collection::<TimeSeries>().ok());
+        owners.extend(all.flat_map(TimeSeries::linked_keys).map(|name| core.owners.owner(key_slot(name))).collect());
+    }
+    owners
 }
 
 /// Gives a core the loans of `lenders`, in their order. There must be at least one.

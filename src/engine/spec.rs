@@ -355,6 +355,9 @@ impl Flags {
     /// Every node serves the command, whatever slots its arguments have (SUNSUBSCRIBE).
     pub const ANY_NODE: Flags = Flags(1 << 33);
 
+    /// The command follows the compaction rules of time series to keys that it does not name (`gate::span`).
+    pub const LINKED: Flags = Flags(1 << 34);
+
     /// Commands with one of these flags may send something to replicas.
     pub const REPLICATES: Flags = Flags::WRITE.and(Flags::MAY_REPLICATE);
 
@@ -577,9 +580,10 @@ impl CommandSpec {
         matches!(self.keys, Keys::At(_, access) if !access.is_key())
     }
 
-    /// Whether the command is about keys of any type, as SCAN and FLUSHALL are.
+    /// Whether the command is about keys of any type, as SCAN and FLUSHALL are, or about all time series.
     pub fn is_about_keyspace(&self) -> bool {
-        self.group == Group::Generic || self.flags.has(Flags::KEYSPACE)
+        let selects_series = self.flags.has(Flags::LINKED) && matches!(self.keys, Keys::None);
+        self.group == Group::Generic || self.flags.has(Flags::KEYSPACE) || selects_series
     }
 
     /// Whether the command runs a script, as EVAL and FCALL do.

@@ -2,6 +2,7 @@
 
 use super::Keyspace;
 use super::modules::ModuleKinds;
+use super::modules::time_series::{IndexChange, LabelIndex, TimeSeries};
 use super::rare::{Class, DatabaseCounts, TableCounts};
 use super::slot_tables::{GROUP_SLOTS, GROUPS_COUNT, SlotTables};
 use super::table::{EntryPlace, SlotTable};
@@ -33,6 +34,8 @@ pub(super) struct Database {
     rare: DatabaseCounts,
     /// The slots that have hashes with expiring fields, and are not hidden, one bit each.
     with_expiring_hashes: Vec<u64>,
+    /// `None` while no time series has labels.
+    label_index: Option<Box<LabelIndex>>,
     /// The number that it had when the last snapshot began: SWAPDB exchanges whole databases.
     pub cut_number: usize,
 }
@@ -69,6 +72,11 @@ impl Database {
 
     pub fn module_kinds(&self) -> ModuleKinds {
         self.rare.module_kinds()
+    }
+
+    /// The time series with labels, also those in hidden slots.
+    pub fn label_index(&self) -> Option<&LabelIndex> {
+        self.label_index.as_deref()
     }
 
     #[inline]
@@ -149,6 +157,9 @@ impl Database {
     #[cold]
     fn follow_rare_counts(&mut self, slot: usize, before: TableCounts) {
         let now = self.table(slot).and_then(SlotTable::rare_counts).copied().unwrap_or_default();
+        if before.of(Class::TIME_SERIES) + now.of(Class::TIME_SERIES) > 0 {
+            self.follow_series(slot, before.of(Class::TIME_SERIES), now.of(Class::TIME_SERIES));
+        }
         if now == before {
             return;
         }
@@ -159,6 +170,34 @@ impl Database {
             self.with_expiring_hashes.resize(GROUPS_COUNT, 0);
             set_bit(&mut self.with_expiring_hashes[group], bit, now.of(Class::EXPIRING_HASH) > 0 && !is_hidden);
         }
+    }
+
+    /// Brings the label index up to date with a table that had `count_before` time series, and has `count` now.
+    fn follow_series(&mut self, slot: usize, count_before: u64, count: u64) {
+        let Some(table) = self.tables.get_mut(slot) else { return };
+        let changes = table.take_index_changes();
+        if changes.is_empty() && count == count_before {
+            return;
+        }
+        let index = self.label_index.get_or_insert_default();
+        let added_count = changes.iter().filter(|change| matches!(change, IndexChange::Added(..))).count() as u64;
+        if count_before + added_count == count + (changes.len() as u64 - added_count) {
+            for change in changes {
+                match change {
+                    IndexChange::Added(key, labels) => index.add(slot, &key, &labels),
+                    IndexChange::Removed(key) => index.remove(&key),
+                }
+            }
+        } else {
+            // The table has come or gone as a whole, or has been empty in between.
+            index.remove_slot(slot);
+            for entry in table.buckets().iter().filter(|_| count > 0).flat_map(|bucket| bucket.entries()) {
+                if let Ok(series) = entry.value().collection::<TimeSeries>() {
+                    index.add(slot, entry.key(), series.labels());
+                }
+            }
+        }
+        self.label_index.take_if(|index| index.is_empty());
     }
 
     #[cold]

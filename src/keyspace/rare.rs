@@ -2,19 +2,21 @@
 //! values of each module type.
 
 use super::entry::EntryRef;
+use super::modules::time_series::IndexChange;
 use super::modules::{ModuleKind, ModuleKinds};
 use super::{Object, Value};
 
 const CLASSES_COUNT: usize = 1 + ModuleKind::ALL.len();
 
 /// A class of rare values.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Class(usize);
 
 impl Class {
     pub const EXPIRING_HASH: Class = Class(0);
+    pub const TIME_SERIES: Class = Class::of_module(ModuleKind::TimeSeries);
 
-    fn of_module(kind: ModuleKind) -> Class {
+    const fn of_module(kind: ModuleKind) -> Class {
         Class(1 + kind as usize)
     }
 
@@ -24,6 +26,26 @@ impl Class {
         match entry.value() {
             Value::Object(Object::Module(value)) => Some(Class::of_module(value.kind())),
             _ => entry.field_expiry().map(|_| Class::EXPIRING_HASH),
+        }
+    }
+}
+
+/// What a table knows of its rare values.
+#[derive(Default)]
+pub(super) struct RareValues {
+    pub counts: TableCounts,
+    /// The time series that have come or gone since the database has last updated its label index.
+    pub index_changes: Vec<IndexChange>,
+}
+
+impl RareValues {
+    /// Notes that the value of an entry goes, if it is rare.
+    #[inline]
+    pub fn remove(&mut self, entry: EntryRef<'_>) {
+        let Some(class) = Class::of(entry) else { return };
+        self.counts.remove(class);
+        if class == Class::TIME_SERIES {
+            self.index_changes.push(IndexChange::Removed(entry.key().into()));
         }
     }
 }

@@ -14,8 +14,9 @@ use super::defragmentation::Mover;
 use super::entry::{EntryBox, EntryRef};
 use super::expiry::NEVER;
 use super::hash::Hash;
+use super::modules::time_series::{IndexChange, TimeSeries};
 use super::object::{Collection, Object};
-use super::rare::{Class, TableCounts};
+use super::rare::{Class, RareValues, TableCounts};
 use super::value::Value;
 use crate::base::random::Random;
 
@@ -61,7 +62,7 @@ pub struct SlotTable {
     len: u32,
     volatile: u32,
     /// From its first rare value on, until the table is empty.
-    rare: Option<Box<TableCounts>>,
+    rare: Option<Box<RareValues>>,
 }
 
 enum Root {
@@ -114,19 +115,24 @@ impl SlotTable {
     /// Hashes that have fields with an expiry.
     #[inline]
     pub fn expiring_hashes(&self) -> u64 {
-        self.rare.as_ref().map_or(0, |counts| counts.of(Class::EXPIRING_HASH))
+        self.rare.as_ref().map_or(0, |rare| rare.counts.of(Class::EXPIRING_HASH))
     }
 
     /// `None` if the table has had no rare value since it was empty.
     #[inline]
     pub(super) fn rare_counts(&self) -> Option<&TableCounts> {
-        self.rare.as_deref()
+        self.rare.as_ref().map(|rare| &rare.counts)
+    }
+
+    /// The time series that have come or gone since the last call. A table forgets them when it loses its last key.
+    pub(super) fn take_index_changes(&mut self) -> Vec<IndexChange> {
+        self.rare.as_mut().map(|rare| std::mem::take(&mut rare.index_changes)).unwrap_or_default()
     }
 
     /// Bytes of arrays and directory, without the table itself and its entries.
     pub(super) fn overhead_bytes(&self) -> usize {
         let buckets = self.buckets().iter();
-        let arrays = buckets.map(Bucket::allocated_bytes).sum::<usize>() + self.rare_counts().map_or(0, size_of_val);
+        let arrays = buckets.map(Bucket::allocated_bytes).sum::<usize>() + self.rare.as_deref().map_or(0, size_of_val);
         match &self.root {
             Root::One(_) => arrays,
             Root::Many(directory) => {
@@ -318,13 +324,27 @@ impl SlotTable {
         if let Some(expiry) = entry.field_expiry() {
             self.bucket_mut(place.bucket).note_expiry(expiry);
         }
-        self.rare.get_or_insert_default().add(class);
+        self.rare.get_or_insert_default().counts.add(class);
+        if class == Class::TIME_SERIES {
+            self.note_series(place);
+        }
+    }
+
+    /// Tells a time series that has come its key, and notes it for the label index.
+    #[cold]
+    fn note_series(&mut self, place: EntryPlace) {
+        let key: Box<[u8]> = self.entry(place).key().into();
+        let Some(series) = self.object_mut(place).and_then(TimeSeries::of_mut) else { return };
+        series.set_key(&key);
+        let change = IndexChange::Added(key, series.labels().clone());
+        self.rare.get_or_insert_default().index_changes.push(change);
     }
 
     /// Undoes [`SlotTable::count_rare`] for a value that is about to be changed or replaced.
     pub(super) fn uncount_rare(&mut self, place: EntryPlace) {
-        if let Some((class, counts)) = Class::of(self.entry(place)).zip(self.rare.as_mut()) {
-            counts.remove(class);
+        if let Some(mut rare) = self.rare.take() {
+            rare.remove(self.entry(place));
+            self.rare = Some(rare);
         }
     }
 
@@ -357,8 +377,8 @@ impl SlotTable {
     fn count_removed(&mut self, entry: &EntryBox) {
         self.len -= 1;
         self.volatile -= u32::from(entry.borrow().expiry().is_some());
-        if let Some(counts) = &mut self.rare {
-            Class::of(entry.borrow()).into_iter().for_each(|class| counts.remove(class));
+        if let Some(rare) = &mut self.rare {
+            rare.remove(entry.borrow());
             self.rare.take_if(|_| self.len == 0);
         }
     }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::entry::{EntryBox, NewValue, fits_embedded, is_best_embedded};
 use super::field_expiry::LAZY_FIELDS_MAX;
 use super::hash::Hash;
+use super::modules::time_series::{Labels, TimeSeries};
 use super::table::EntryPlace;
 use super::value::{Digits, Value, ValueKind};
 use super::{AccessPolicy, Collection, Disposal, Happening, Key, Keyspace, LoadedValue, StoredAccess, WrongKind};
@@ -244,6 +245,18 @@ impl<'a> Entry<'a> {
     pub fn edit_hash<R>(&mut self, change: impl FnOnce(&mut Hash) -> R) -> Option<R> {
         let place = self.place?;
         self.keyspace.databases[self.db].edit(self.key.slot.index(), |table| table.edit_hash(place, change))
+    }
+
+    /// Gives a time series other labels, also in the label index. [`Entry::commit`] must follow.
+    pub fn set_labels(&mut self, labels: Labels) {
+        let Some(place) = self.place else { return };
+        self.keyspace.databases[self.db].edit(self.key.slot.index(), |table| {
+            table.uncount_rare(place);
+            if let Some(series) = table.object_mut(place).and_then(TimeSeries::of_mut) {
+                series.set_labels(labels);
+            }
+            table.count_rare(place);
+        });
     }
 
     /// Stores a collection in place of what is there; the expiry stays. One without elements removes the key instead.

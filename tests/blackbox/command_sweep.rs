@@ -15,8 +15,8 @@ const REDIS_8_10: [&str; 4] = ["lmovem", "blmovem", "sunioncard", "sdiffcard"];
 const PAGE: &str = "docs/reference/commands.md";
 /// The last rows of the page. The peers run without modules, so they cannot be asked for these.
 const MISSING_OF_MODULES: &str = "\
-| Redis 8.8 with its modules | All that begin with `TS.`, `TOPK.` or `TDIGEST.` | \
-    Time series, top-k and t-digest are not supported |
+| Redis 8.8 with its modules | All that begin with `TOPK.` or `TDIGEST.` | \
+    Top-k and t-digest are not supported |
 | Redis 8.8 with its modules | Those of search that are not listed above, such as \
     `FT.PROFILE` and `FT.GET` | [Search](../guides/search.md) lacks them |
 ";

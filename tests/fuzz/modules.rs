@@ -3,10 +3,11 @@
 use slotcore::base::murmur::murmur64a;
 use slotcore::base::steps;
 use slotcore::commands::data::arrays::{Pace, Regex};
-use slotcore::config::Config;
+use slotcore::config::{Config, DuplicatePolicy};
 use slotcore::keyspace::modules::ModuleValue;
 use slotcore::keyspace::modules::json::path::{Budget, Path};
 use slotcore::keyspace::modules::json::{Document, Json, Location, Strictness, parse};
+use slotcore::keyspace::modules::time_series::{Sample, TimeSeries};
 use slotcore::keyspace::modules::vector_set::{Filter, Search, VectorSet};
 use slotcore::keyspace::{LoadedValue, Object, Value};
 use slotcore::persistence::rdb::{Encoder, LoadLimits, decode_value};
@@ -31,7 +32,19 @@ fn decoded(bytes: &[u8]) -> Option<ModuleValue> {
 /// A value is stored, loaded and stored as the same bytes again.
 fn check_stored_form(value: &ModuleValue) {
     let bytes = encoded(value);
-    assert_eq!(encoded(&decoded(&bytes).expect("a value of ours")), bytes);
+    match (value, decoded(&bytes).expect("a value of ours")) {
+        // Loading may end its chunks elsewhere.
+        (ModuleValue::TimeSeries(series), ModuleValue::TimeSeries(loaded)) => {
+            assert_eq!(content_of(&loaded), content_of(series))
+        }
+        (_, loaded) => assert_eq!(encoded(&loaded), bytes),
+    }
+}
+
+fn content_of(series: &TimeSeries) -> Vec<u8> {
+    let mut content = Vec::new();
+    series.digest(&mut |bytes| content.extend_from_slice(bytes));
+    content
 }
 
 /// A document knows the length of its text, and its text is read as the same document.
@@ -109,6 +122,7 @@ pub fn module_value(input: &[u8]) {
                 }
             }
             ModuleValue::CountMin(sketch) => assert_eq!(sketch.increment(item, 3), sketch.count(item)),
+            ModuleValue::TimeSeries(series) => change_series(series, item),
             ModuleValue::VectorSet(set) => change_vector_set(set, item),
             ModuleValue::Suggestions(all) => {
                 all.add(item, 1.0, true, None);
@@ -121,6 +135,17 @@ pub fn module_value(input: &[u8]) {
         }
     }
     check_stored_form(&value);
+}
+
+/// Adds a sample near the newest, and removes some before it.
+fn change_series(series: &mut TimeSeries, item: &[u8]) {
+    let distance = i64::from(item[0].cast_signed()) << (item[item.len() - 1] % 16);
+    let time = series.newest().unwrap_or_default().time.saturating_add(distance).max(0);
+    let added = series.add(Sample { time, value: 1.5 }, DuplicatePolicy::First, &mut Vec::new());
+    assert_eq!(added.is_ok(), time >= series.floor());
+    let count = series.count_and_oldest().0;
+    let removed_count = series.remove((time - 100).max(0), time - 1, &mut Vec::new());
+    assert_eq!(series.count_and_oldest().0, count - removed_count);
 }
 
 /// Adds an element with this name, searches for it, and removes another one.

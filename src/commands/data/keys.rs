@@ -1,12 +1,14 @@
 //! Whole keys, whatever their values: removing, counting, naming, copying and moving them. Times are in `expire`, walks
 //! over all keys in `scan`.
 
+use super::time_series;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{int, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::Disposal;
+use crate::keyspace::modules::time_series::TimeSeries;
 use crate::resp::Args;
 
 /// DEL key [key ...]: how many were there.
@@ -85,14 +87,18 @@ fn rename_unless(cx: &mut DataContext<'_>, args: &Args<'_>, taken: bool) -> Resu
     let db = cx.db();
     let (from, to) = (cx.key(&args[1]), cx.key(&args[2]));
     let keyspace = &mut cx.keyspace;
-    if keyspace.peek(db, from).is_none() {
-        return Err(CommandError::NoSuchKey);
-    }
+    let is_series = keyspace.peek(db, from).ok_or(CommandError::NoSuchKey)?.collection::<TimeSeries>().is_ok();
     if from.bytes == to.bytes || (taken && keyspace.peek(db, to).is_some()) {
         return Ok(false);
     }
-    let entry = keyspace.take(db, from).ok_or(CommandError::NoSuchKey)?;
-    let overwritten = keyspace.put(db, to, entry);
+    if is_series {
+        time_series::check_rename(cx, from, to)?;
+    }
+    let entry = cx.keyspace.take(db, from).ok_or(CommandError::NoSuchKey)?;
+    let overwritten = cx.keyspace.put(db, to, entry);
+    if is_series {
+        time_series::follow_rename(cx, from, to);
+    }
     cx.notify(NotifyFlags::GENERIC, "rename_from", from.bytes);
     cx.notify(NotifyFlags::GENERIC, "rename_to", to.bytes);
     if let Some(overwritten) = overwritten {
@@ -126,7 +132,9 @@ fn copy(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let copied = if free { keyspace.copy(db, from) } else { None };
     cx.reply.integer(i64::from(copied.is_some()));
     if let Some(entry) = copied {
+        let is_series = entry.value().collection::<TimeSeries>().is_ok();
         let overwritten = cx.keyspace.put(target_db, to, entry);
+        is_series.then(|| time_series::forget_links(cx, target_db, to));
         cx.notify_in(target_db, NotifyFlags::GENERIC, "copy_to", to.bytes);
         if let Some(overwritten) = overwritten {
             cx.keyspace.note(target_db, to.bytes, overwritten);
@@ -151,7 +159,9 @@ fn move_to(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let taken = if free { keyspace.take(db, key) } else { None };
     cx.reply.integer(i64::from(taken.is_some()));
     if let Some(entry) = taken {
+        let is_series = entry.value().collection::<TimeSeries>().is_ok();
         cx.keyspace.put(target_db, key, entry);
+        is_series.then(|| time_series::forget_links(cx, target_db, key));
         cx.notify(NotifyFlags::GENERIC, "move_from", key.bytes);
         cx.notify_in(target_db, NotifyFlags::GENERIC, "move_to", key.bytes);
     }

@@ -22,4 +22,5 @@ pub mod sorted_sets;
 pub mod streams;
 pub mod strings;
 pub mod suggestions;
+pub mod time_series;
 pub mod vector_sets;

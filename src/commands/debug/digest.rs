@@ -102,10 +102,14 @@ impl Digest {
             }
             Object::Module(value) => {
                 self.mix_number(5);
-                if let ModuleValue::VectorSet(set) = value {
-                    self.mix_vector_set(set)
-                } else {
-                    self.mix_stored_form(value)
+                match value {
+                    ModuleValue::VectorSet(set) => self.mix_vector_set(set),
+                    ModuleValue::TimeSeries(series) => {
+                        let mut hash = Sha1::new_with_prefix(value.kind().info().name);
+                        series.digest(&mut |bytes| hash.update(bytes));
+                        self.mix(&hash.finalize());
+                    }
+                    _ => self.mix_stored_form(value),
                 }
             }
         }

@@ -80,6 +80,12 @@ impl Rights {
         self.grants().any(|grant| reads_all(grant) && grant.check(request).is_ok())
     }
 
+    /// Whether a selector allows the request and may read this key, which the request does not name.
+    pub fn allows_reading(&self, request: &Request<'_>, key: &[u8]) -> bool {
+        let reads = |grant: &Grant| grant.keys.as_ref().is_none_or(|keys| keys.allow(key, KeyUse::READ));
+        self.grants().any(|grant| reads(grant) && grant.check(request).is_ok())
+    }
+
     /// Whether a selector allows the request, and this use of every key that begins with one of the prefixes.
     pub fn allows_prefixes(&self, request: &Request<'_>, prefixes: &[Box<[u8]>], wanted: KeyUse) -> bool {
         let covers = |keys: &KeyPatterns| prefixes.iter().all(|prefix| keys.allow_prefix(prefix, wanted));

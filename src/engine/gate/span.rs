@@ -34,8 +34,17 @@ pub fn has_key_patterns(spec: &CommandSpec, args: &Args<'_>) -> bool {
     spec.flags.has(Flags::SORTS) && args.iter().skip(2).any(|word| is_word(word, "BY") || is_word(word, "GET"))
 }
 
+/// Whether this is a command of time series that may use the source or the destinations of a compaction rule. In a cluster
+/// these have the slot of its own key.
+#[inline]
+pub fn reaches_linked_keys(spec: &CommandSpec, args: &Args<'_>) -> bool {
+    spec.flags.has(Flags::LINKED)
+        && (spec.flags.has(Flags::WRITE) || spec.name == "ts.info" || args.iter().any(|word| is_word(word, "LATEST")))
+}
+
 fn of_several_keys(spec: &CommandSpec, args: &Args<'_>) -> Span {
-    if has_key_patterns(spec, args) {
+    let may_use_others = spec.flags.has_any(Flags::SORTS.and(Flags::LINKED));
+    if may_use_others && (has_key_patterns(spec, args) || reaches_linked_keys(spec, args)) {
         return Span::AllKeys;
     }
     let Ok(indexes) = keys::indexes(spec, args) else { return Span::AllKeys };

@@ -14,6 +14,7 @@ pub mod json;
 mod pages;
 mod stored;
 pub mod suggestions;
+pub mod time_series;
 pub mod vector_set;
 
 #[cfg(test)]
@@ -29,6 +30,7 @@ use json::Document;
 pub use pages::{ChunkError, Dumped, FilterError, HasRoom};
 pub use stored::{BlobPlace, Damage, Field, FieldSource, Loader, RecordLoader};
 use suggestions::Suggestions;
+use time_series::TimeSeries;
 use vector_set::VectorSet;
 
 /// A value with so many stored bytes is encoded, decoded and moved in parts.
@@ -210,6 +212,7 @@ module_types! {
     CountMin(Box<CountMinSketch>) for CountMinSketch,
     VectorSet(Box<VectorSet>) for VectorSet,
     Suggestions(Box<Suggestions>) for Suggestions,
+    TimeSeries(Box<TimeSeries>) for TimeSeries,
 }
 
 impl ModuleKind {

@@ -281,6 +281,15 @@ impl Work {
             Work::Share { .. } => return None,
         };
         slots.iter().for_each(|slot| owners.insert(core.owners.owner(*slot)));
+        match self {
+            _ if !self.caller().needs_all_keys => {}
+            Work::Call { call, .. } => {
+                owners.extend(loans::linked_owners(core, call.command.spec(), &call.args.as_args()))
+            }
+            Work::Exec { exec, .. } => (exec.queue.iter())
+                .for_each(|one| owners.extend(loans::linked_owners(core, one.command.spec(), &one.args.as_args()))),
+            Work::Share { .. } => {}
+        }
         if self.may_write() && loans::has_ties(core) {
             owners.extend(blocking::partners(core, &slots));
         }

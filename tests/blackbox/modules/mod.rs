@@ -7,6 +7,7 @@ mod moves;
 mod replicas;
 mod replies;
 mod table;
+mod time_series;
 mod vector_sets;
 
 use crate::support::Server;

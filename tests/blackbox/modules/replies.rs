@@ -1,4 +1,4 @@
-//! Replies, as recorded from Redis 8.8 with JSON 2.8.3 and Bloom 2.8.2, and where slotcore differs on purpose.
+//! Replies, as recorded from Redis 8.8 with JSON 2.8.3, Bloom 2.8.2 and time series 1.12.2, and where slotcore differs on purpose.
 //!
 //! A line of a recording is `request => reply`, and then `=3> reply` if that of RESP3 is another one. A line that begins
 //! with `@` names a request that comes before each of the following ones.
@@ -40,6 +40,11 @@ fn filter_commands_reply_as_in_redis() {
 }
 
 #[test]
+fn time_series_commands_reply_as_in_redis() {
+    replay(include_str!("time_series.txt"));
+}
+
+#[test]
 fn an_error_changes_nothing_and_no_write_is_dropped() {
     let server = Server::slotcore(&[]);
     let table = [
@@ -73,7 +78,7 @@ fn the_node_names_the_modules_that_it_replaces() {
     let mut client = server.connect();
     let modules = client.must("MODULE LIST");
     let names = modules.items().iter().map(|module| module.field("name").expect("a name").text());
-    assert_eq!(Vec::from_iter(names), ["ReJSON", "bf", "vectorset", "search"]);
+    assert_eq!(Vec::from_iter(names), ["ReJSON", "bf", "timeseries", "vectorset", "search"]);
     assert!(client.must("INFO modules").text().contains("module:name=ReJSON,ver=80800"));
     check(
         &mut client,

@@ -48,7 +48,15 @@ fn each_module_has_its_directives_views_metrics_and_rights() {
 fn the_arguments_of_loadmodule_set_their_directives() {
     for module in BUILT_IN_MODULES {
         for (argument, directive) in module.arguments {
-            let value = if directive.ends_with("rate") { "0.125" } else { "3" };
+            let value = match *directive {
+                "bf-error-rate" => "0.125",
+                "ts-ignore-max-val-diff" => "0.125000",
+                "ts-compaction-policy" => "avg:1M:1d",
+                "ts-duplicate-policy" => "last",
+                "ts-encoding" => "uncompressed",
+                "ts-chunk-size-bytes" => "128",
+                _ => "3",
+            };
             let path = format!("/modules/redis{}.so", module.file);
             let server = Server::slotcore(&["--loadmodule", &path, argument, value]);
             let reply = server.connect().must(&format!("CONFIG GET {directive}"));

@@ -1,4 +1,4 @@
-"""JSON documents and Bloom filters: `tools/bench --only modules`.
+"""JSON documents, Bloom filters and time series: `tools/bench --only modules`.
 
 A peer takes part if it has the commands. `--redis` can name a command line that loads modules.
 """
@@ -6,6 +6,7 @@ A peer takes part if it has the commands. `--redis` can name a command line that
 import argparse
 import json
 import statistics
+from collections.abc import Iterable
 from random import randrange
 
 from benchmark.programs import WITH_IO_THREADS
@@ -13,12 +14,15 @@ from benchmark.resp import request
 from benchmark.rounds import Report
 from benchmark.server import Server
 from benchmark.speed import comparison
-from benchmark.workload import Workload
+from benchmark.workload import Command, Workload
 from benchmark.workloads import key, keys_of, one
 
 # The text of all documents whose memory is measured. With few keys, the tables of the slots would count too much.
 TEXT_BYTES = 40_000_000
 CHANGES_COUNT = 1000
+# The time of the first sample of each series, and the step to the next.
+FIRST_MS, STEP_MS = 1_700_000_000_000, 1000
+SERIES_COUNT, SAMPLES_COUNT = 100, 1000
 
 
 def user(number: int) -> dict[str, object]:
@@ -47,6 +51,30 @@ def loads_of(text: str) -> list[Workload]:
     ]
 
 
+def samples(name: str, count: int) -> Iterable[Command]:
+    """Creates a series whose values have two decimals, and change by up to 0.5 from sample to sample."""
+    yield ["TS.CREATE", name, "DUPLICATE_POLICY", "LAST", "LABELS", "room", name, "floor", 2, "type", "temperature"]
+    cents, words = 100_000, []
+    for number in range(count):
+        cents += randrange(-50, 51)
+        words += [name, FIRST_MS + number * STEP_MS, cents / 100]
+    yield ["TS.MADD", *words]
+
+
+def series() -> Iterable[Command]:
+    return (command for number in range(SERIES_COUNT) for command in samples(f"t:{number}", SAMPLES_COUNT))
+
+
+def on_series(command: str, *arguments: object) -> Command:
+    return [command, key("t", SERIES_COUNT), *arguments]
+
+
+SERIES_LOADS = (
+    one("TS.ADD", tuple, lambda: ["TS.ADD", key("t", 10_000), "*", randrange(10_000) / 100, "ON_DUPLICATE", "LAST"]),
+    one("TS.ADD, late", series, lambda: on_series("TS.ADD", FIRST_MS + randrange(SAMPLES_COUNT) * STEP_MS, 1000.25)),
+    one("TS.RANGE, 1,000 samples", series, lambda: on_series("TS.RANGE", "-", "+")),
+    one("TS.RANGE, their averages", series, lambda: on_series("TS.RANGE", "-", "+", "AGGREGATION", "avg", 60_000)),
+)
 filters = keys_of("f", 10, "BF.RESERVE", lambda: [0.01, 100_000])
 LOADS = (*loads_of(SMALL), *loads_of(LARGE), one("BF.ADD", filters, lambda: ["BF.ADD", key("f", 10), randrange(10**9)]))
 
@@ -56,6 +84,14 @@ def bytes_per_document(server: Server, text: str) -> float:
     server.ask("FLUSHALL", "SYNC")
     before, count = server.info("used_memory"), TEXT_BYTES // len(text)
     server.send_all([request("JSON.SET", f"j:{number}", "$", text) for number in range(count)])
+    return (server.info("used_memory") - before) / count
+
+
+def bytes_per_series(server: Server, samples_count: int) -> float:
+    """The growth of used_memory for each series."""
+    server.ask("FLUSHALL", "SYNC")
+    before, count = server.info("used_memory"), min(50_000, 2_000_000 // samples_count)
+    server.send_all([request(*words) for number in range(count) for words in samples(f"t:{number}", samples_count)])
     return (server.info("used_memory") - before) / count
 
 
@@ -72,15 +108,21 @@ def longest_change_us(server: Server) -> float:
     return float(server.info_section("latencystats")["latency_percentiles_usec_json.set"].removeprefix("p100="))
 
 
+def has_modules(server: Server) -> bool:
+    return all(name.encode() in server.ask("COMMAND", "INFO", name) for name in ("bf.add", "ts.add"))
+
+
 def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
     """CPU time per request of one core in microseconds, memory per key, and the longest change of a large document."""
     templates = {name: template for name, template in peers.items() if not name.endswith(WITH_IO_THREADS)}
     figures: dict[str, list[float]] = {}
     with comparison.running({comparison.SUBJECT: f"{slotcore} --cores 1", **templates}) as all_servers:
-        servers = [server for server in all_servers if b"bf.add" in server.ask("COMMAND", "INFO", "bf.add")]
+        servers = [server for server in all_servers if has_modules(server)]
         for text in (SMALL, LARGE):
             figures[f"Bytes per key, {len(text):,} bytes"] = [bytes_per_document(server, text) for server in servers]
-        for load in comparison.chosen(LOADS, options):
+        for count in (1, SAMPLES_COUNT, 10 * SAMPLES_COUNT):
+            figures[f"Bytes per series, {count:,} samples"] = [bytes_per_series(server, count) for server in servers]
+        for load in comparison.chosen((*LOADS, *SERIES_LOADS), options):
             results = comparison.compare(servers, load, options.rounds, options.seconds * comparison.COMMANDS_SHARE)
             times_ns = [[figure.cpu_ns for figure in results[server.name]] for server in servers]
             figures[f"{load.name}, µs"] = [statistics.median(times) / 1000 for times in times_ns]

@@ -47,6 +47,7 @@ pub fn read(
         ModuleKind::Cuckoo => ("CF.INFO", "Number of items inserted"),
         ModuleKind::CountMin => ("CMS.INFO", "count"),
         ModuleKind::VectorSet => ("VINFO", "size"),
+        ModuleKind::TimeSeries => ("TS.INFO", "totalSamples"),
         ModuleKind::Suggestions => return suggestions(nodes, key, value),
     };
     let reply = nodes.ask(key, &[command.as_bytes(), key])?;

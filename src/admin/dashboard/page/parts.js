@@ -16,6 +16,7 @@ const KIND_NAMES = new Map([
   ["MBbloom--", "Bloom filter"],
   ["MBbloomCF", "cuckoo filter"],
   ["CMSk-TYPE", "count-min sketch"],
+  ["TSDB-TYPE", "time series"],
   ["vectorset", "vector set"],
   ["trietype0", "suggestions"],
 ]);

@@ -24,6 +24,7 @@ const ELEMENTS = {
   "MBbloom--": FILTER,
   MBbloomCF: FILTER,
   "CMSk-TYPE": FILTER,
+  "TSDB-TYPE": { ...FILTER, noun: "sample" },
   vectorset: { ...FILTER, noun: "element" },
   trietype0: { noun: "suggestion", name: "Best suggestions", value: "Rank", isReadOnly: true },
 };

@@ -25,6 +25,7 @@ pub(super) fn reach_of_call(arguments: &Values<'_>) -> Reach {
     match (spec.run, spec.keys) {
         (Run::Anywhere(_) | Run::OnConnection(_), Keys::None) => Reach::DeclaredKeys,
         (_, Keys::None) if spec.is_publish() => Reach::DeclaredKeys,
+        _ if has_keys_of_owner(spec) && spec.flags.has(Flags::LINKED) => Reach::AnyKey,
         _ if has_keys_of_owner(spec) => reach_of_keys(spec.keys, arguments).unwrap_or(Reach::AnyKey),
         _ => Reach::WholeNode,
     }

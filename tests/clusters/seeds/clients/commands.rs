@@ -16,7 +16,7 @@ pub struct Family {
 /// The names of all keys in the patterns.
 pub const KEYS: &[&str] = &[
     "text", "text2", "count", "bits", "hll", "hash", "hash2", "list", "list2", "set", "set2", "zset", "zset2",
-    "stream", "doc", "doc2", "bloom", "cuckoo", "sketch", "sketch2",
+    "stream", "doc", "doc2", "bloom", "cuckoo", "sketch", "sketch2", "series", "series2",
 ];
 
 pub const FAMILIES: &[Family] = &[
@@ -114,6 +114,20 @@ pub const FAMILIES: &[Family] = &[
             "CMS.MERGE @sketch2 2 @sketch @sketch2",
         ],
         others: &["PEXPIRE @bloom %ms", "CF.INFO @cuckoo"],
+    },
+    Family {
+        name: "series",
+        repeatable: &[
+            "TS.ADD @series %n%n%n %n.%n DUPLICATE_POLICY sum LABELS kind raw",
+            "TS.MADD @series %n%n%n %n @series2 %n %n",
+            "TS.INCRBY @series %n TIMESTAMP 9%n%n",
+            "TS.CREATE @series2 RETENTION 500",
+            "TS.CREATERULE @series @series2 AGGREGATION avg 5%n",
+            "TS.DEL @series %n%n0 %n%n9",
+            "TS.RANGE @series2 - + LATEST AGGREGATION max 100",
+            "UNLINK @series2",
+        ],
+        others: &["PEXPIRE @series %ms", "TS.INFO @series"],
     },
     Family {
         name: "keys",

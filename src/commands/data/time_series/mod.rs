@@ -1,0 +1,232 @@
+//! The commands of time series, with the replies of Redis 8.
+//!
+//! A rule lets a command use keys that it does not name. In a cluster these have the slot of the named key. Without cluster mode
+//! they may be anywhere, so rows with the flag `LINKED` get all keys (`gate::span`).
+
+mod creation;
+mod links;
+mod queries;
+mod reads;
+mod writes;
+
+pub use links::{check_rename, follow_rename, forget_links};
+
+use crate::config::NotifyFlags;
+use crate::engine::context::DataContext;
+use crate::engine::error::CommandError;
+use crate::engine::spec::{Access, Arity, CommandSpec, Flags, Group, Keys, Run};
+use crate::keyspace::modules::time_series::{Refusal, TimeSeries};
+use crate::keyspace::{Key, Value};
+
+const NO_KEY: CommandError = CommandError::text_static("ERR TSDB: the key does not exist");
+const OTHER_TYPE: CommandError =
+    CommandError::text_static("ERR WRONGTYPE Operation against a key holding the wrong kind of value");
+
+fn refused(refusal: Refusal) -> CommandError {
+    CommandError::formatted(refusal.into_owned())
+}
+
+/// The series that a lookup has found.
+fn series_of(value: Option<Value<'_>>) -> Result<&TimeSeries, CommandError> {
+    value.ok_or(NO_KEY)?.collection().map_err(|_| OTHER_TYPE)
+}
+
+/// The series at a key. Counts no hit or miss.
+fn existing<'c>(cx: &'c mut DataContext<'_>, key: Key<'_>) -> Result<&'c TimeSeries, CommandError> {
+    series_of(cx.keyspace.peek(cx.db(), key))
+}
+
+/// Changes the series at a key, if there is one. `change` returns whether it has changed anything, and so does this.
+fn edit(cx: &mut DataContext<'_>, key: Key<'_>, change: &mut dyn FnMut(&mut TimeSeries) -> bool) -> bool {
+    let mut entry = cx.keyspace.write(cx.db(), key);
+    let has_changed = entry.collection_mut().ok().flatten().is_some_and(change);
+    entry.commit(has_changed.into());
+    has_changed
+}
+
+fn notify(cx: &mut DataContext<'_>, event: &'static str, key: &[u8]) {
+    cx.notify(NotifyFlags::MODULE, event, key);
+}
+
+/// The first argument. With `Keys::At`, the gate would not ask whether a request needs other keys.
+const fn first_key(access: Access) -> Keys {
+    Keys::Range { first: 1, last: 1, step: 1, access }
+}
+
+const GET: CommandSpec = CommandSpec {
+    name: "ts.get",
+    arity: Arity::AtLeast(2),
+    flags: Flags::READONLY.and(Flags::MODULE).and(Flags::LINKED),
+    keys: first_key(Access::READ),
+    group: Group::Module,
+    since: "8.0.0",
+    summary: "Returns the newest sample of a time series.",
+    complexity: "O(1)",
+    syntax: "key [LATEST]",
+    run: Run::OnKeys(reads::get),
+};
+
+const RANGE: CommandSpec = CommandSpec {
+    name: "ts.range",
+    arity: Arity::AtLeast(4),
+    flags: GET.flags.and(Flags::SLICED),
+    summary: "Returns the samples of a time series between two times, or their aggregates by bucket.",
+    complexity: "O(N) in the number of samples between the times",
+    syntax: "key from to [LATEST] [FILTER_BY_TS timestamp [timestamp ...]] [FILTER_BY_VALUE <lowest highest>] \
+        [COUNT count] [ALIGN alignment] [AGGREGATION <aggregators bucket>] [BUCKETTIMESTAMP edge] [EMPTY]",
+    run: Run::OnKeys(reads::range),
+    ..GET
+};
+
+const MRANGE: CommandSpec = CommandSpec {
+    name: "ts.mrange",
+    arity: Arity::AtLeast(4),
+    keys: Keys::None,
+    summary: "Returns a range of each time series with certain labels.",
+    complexity: "O(N) in the number of selected series and of their samples between the times",
+    syntax: "from to [LATEST] [FILTER_BY_TS timestamp [timestamp ...]] [FILTER_BY_VALUE <lowest highest>] \
+        [WITHLABELS | SELECTED_LABELS label [label ...]] [COUNT count] [ALIGN alignment] \
+        [AGGREGATION <aggregators bucket>] [BUCKETTIMESTAMP edge] [EMPTY] FILTER filter [filter ...] \
+        [GROUPBY <label REDUCE reducer>]",
+    run: queries::RANGE,
+    ..GET
+};
+
+const DEL: CommandSpec = CommandSpec {
+    name: "ts.del",
+    arity: Arity::Exactly(4),
+    flags: Flags::WRITE.and(Flags::MODULE).and(Flags::LINKED),
+    keys: first_key(Access::CHANGE_AND_RETURN),
+    summary: "Removes the samples of a time series between two times.",
+    complexity: "O(N) in the number of removed samples",
+    syntax: "key from to",
+    run: Run::OnKeys(writes::remove),
+    ..GET
+};
+
+const ADD: CommandSpec = CommandSpec {
+    name: "ts.add",
+    arity: Arity::AtLeast(4),
+    flags: DEL.flags.and(Flags::DENYOOM),
+    summary: "Adds a sample to a time series, which it creates if needed.",
+    complexity: "O(M) in the number of rules",
+    syntax: "key timestamp value [RETENTION milliseconds] [ENCODING encoding] [CHUNK_SIZE size] \
+        [DUPLICATE_POLICY policy] [ON_DUPLICATE override] [IGNORE <duration difference>] [LABELS <label value> \
+        [<label value> ...]]",
+    run: Run::OnKeys(writes::add),
+    ..DEL
+};
+
+const INCRBY: CommandSpec = CommandSpec {
+    name: "ts.incrby",
+    arity: Arity::AtLeast(3),
+    summary: "Adds a sample whose value is higher than the newest by a number.",
+    syntax: "key value [TIMESTAMP timestamp] [RETENTION milliseconds] [ENCODING encoding] [CHUNK_SIZE size] \
+        [DUPLICATE_POLICY policy] [IGNORE <duration difference>] [LABELS <label value> [<label value> ...]]",
+    run: Run::OnKeys(writes::increment),
+    ..ADD
+};
+
+const CREATE: CommandSpec = CommandSpec {
+    name: "ts.create",
+    arity: Arity::AtLeast(2),
+    flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::MODULE),
+    keys: Keys::At(1, Access::CHANGE_AND_RETURN),
+    summary: "Creates an empty time series.",
+    complexity: "O(1)",
+    syntax: "key [RETENTION milliseconds] [ENCODING encoding] [CHUNK_SIZE size] [DUPLICATE_POLICY policy] \
+        [IGNORE <duration difference>] [LABELS <label value> [<label value> ...]]",
+    run: Run::OnKeys(creation::create),
+    ..ADD
+};
+
+const CREATERULE: CommandSpec = CommandSpec {
+    name: "ts.createrule",
+    arity: Arity::AtLeast(6),
+    keys: Keys::Pair(1, Access::CHANGE_AND_RETURN, Access::CHANGE),
+    summary: "Lets one time series get the aggregates of another, one for each bucket of time.",
+    syntax: "sourcekey destkey AGGREGATION <aggregator bucket> [alignment]",
+    run: Run::OnKeys(links::create_rule),
+    ..ADD
+};
+
+/// The rows of this family.
+pub const COMMANDS: &[CommandSpec] = &[
+    GET,
+    RANGE,
+    MRANGE,
+    DEL,
+    ADD,
+    INCRBY,
+    CREATE,
+    CREATERULE,
+    CommandSpec {
+        name: "ts.revrange",
+        summary: "Returns a range of a time series, the newest sample first.",
+        run: Run::OnKeys(reads::reverse_range),
+        ..RANGE
+    },
+    CommandSpec {
+        name: "ts.info",
+        summary: "Returns the options, labels, rules and size of a time series.",
+        syntax: "key [DEBUG]",
+        run: Run::OnKeys(reads::info),
+        ..GET
+    },
+    CommandSpec {
+        name: "ts.mrevrange",
+        summary: "Returns a range of each time series with certain labels, the newest sample first.",
+        run: queries::REVERSE_RANGE,
+        ..MRANGE
+    },
+    CommandSpec {
+        name: "ts.mget",
+        arity: Arity::AtLeast(3),
+        summary: "Returns the newest sample of each time series with certain labels.",
+        complexity: "O(N) in the number of selected series",
+        syntax: "[LATEST] [WITHLABELS | SELECTED_LABELS label [label ...]] FILTER filter [filter ...]",
+        run: queries::NEWEST,
+        ..MRANGE
+    },
+    CommandSpec {
+        name: "ts.queryindex",
+        arity: Arity::AtLeast(2),
+        summary: "Returns the keys of the time series with certain labels.",
+        complexity: "O(N) in the number of selected series",
+        syntax: "filter [filter ...]",
+        run: queries::KEYS,
+        ..MRANGE
+    },
+    CommandSpec {
+        name: "ts.madd",
+        keys: Keys::Range { first: 1, last: -1, step: 3, access: Access::CHANGE_AND_RETURN },
+        summary: "Adds samples to time series that exist.",
+        complexity: "O(N * M) in the numbers of samples and of rules",
+        syntax: "<key timestamp value> [<key timestamp value> ...]",
+        run: Run::OnKeys(writes::add_many),
+        ..ADD
+    },
+    CommandSpec {
+        name: "ts.decrby",
+        summary: "Adds a sample whose value is lower than the newest by a number.",
+        run: Run::OnKeys(writes::decrement),
+        ..INCRBY
+    },
+    CommandSpec {
+        name: "ts.alter",
+        summary: "Changes the options or the labels of a time series.",
+        syntax: "key [RETENTION milliseconds] [CHUNK_SIZE size] [DUPLICATE_POLICY policy] \
+            [IGNORE <duration difference>] [LABELS <label value> [<label value> ...]]",
+        run: Run::OnKeys(creation::alter),
+        ..CREATE
+    },
+    CommandSpec {
+        name: "ts.deleterule",
+        arity: Arity::Exactly(3),
+        flags: DEL.flags,
+        summary: "Ends a compaction rule. Both time series stay.",
+        syntax: "sourcekey destkey",
+        run: Run::OnKeys(links::delete_rule),
+        ..CREATERULE
+    },
+];

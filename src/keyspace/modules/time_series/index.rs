@@ -1,0 +1,118 @@
+//! Finds the series of one database on one core by their labels.
+//!
+//! A table notes each series that comes or goes, and its database applies these notes here after every change of the table
+//! (`Database::edit`). So no command has to know about the index, and keys of other types never reach it.
+//!
+//! The index has *terms*: hashes of a label with its value, hashes of keys, and numbers of slots. Different labels may share
+//! a term, so a reader checks the labels of each series that it is given.
+
+use std::collections::BTreeSet;
+use std::hash::BuildHasher;
+
+use slab::Slab;
+
+use super::Labels;
+use crate::base::hash::SeededState;
+use crate::keyspace::entry::size_class;
+
+/// Set in each term that is a hash, and in no number of a slot.
+const HASHED: u32 = 1 << 31;
+/// The memory of one posting, in a tree whose nodes are a little over half full.
+const POSTING_BYTES: usize = 16;
+
+/// What has happened to a series of a table.
+pub enum IndexChange {
+    Added(Box<[u8]>, Labels),
+    Removed(Box<[u8]>),
+}
+
+/// The series that have labels.
+#[derive(Default)]
+pub struct LabelIndex {
+    /// Pairs of a term and the number of a member that has it.
+    postings: BTreeSet<(u32, u32)>,
+    members: Slab<Member>,
+    hasher: SeededState,
+}
+
+/// One series in one allocation: the number of its terms in two bytes, the terms, and its key.
+struct Member(Box<[u8]>);
+
+impl Member {
+    fn new(terms: &[u32], key: &[u8]) -> Member {
+        let mut bytes = Vec::with_capacity(size_of::<u16>() + size_of_val(terms) + key.len());
+        bytes.extend_from_slice(&(terms.len() as u16).to_le_bytes());
+        bytes.extend(terms.iter().flat_map(|term| term.to_le_bytes()));
+        bytes.extend_from_slice(key);
+        Member(bytes.into())
+    }
+
+    fn terms_and_key(&self) -> (&[[u8; 4]], &[u8]) {
+        let (count, rest) = self.0.split_first_chunk().expect("a member begins with the number of its terms");
+        let (terms, key) = rest.split_at(usize::from(u16::from_le_bytes(*count)) * size_of::<u32>());
+        (terms.as_chunks().0, key)
+    }
+}
+
+/// The memory that the index takes for one series, about.
+pub fn member_bytes(key: &[u8], labels: &Labels) -> usize {
+    match labels.iter().count() {
+        0 => 0,
+        count => size_of::<Member>() + size_class(2 + (count + 2) * 4 + key.len()) + (count + 2) * POSTING_BYTES,
+    }
+}
+
+impl LabelIndex {
+    pub fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    /// Adds a series of this slot, which must not be there.
+    pub fn add(&mut self, slot: usize, key: &[u8], labels: &Labels) {
+        let mut terms: Vec<u32> = labels.iter().map(|(name, value)| self.term_of(name, value)).collect();
+        if terms.is_empty() {
+            return;
+        }
+        terms.extend([self.term_of_key(key), slot as u32]);
+        let number = u32::try_from(self.members.insert(Member::new(&terms, key))).expect("a core has fewer series");
+        self.postings.extend(terms.into_iter().map(|term| (term, number)));
+    }
+
+    /// Removes a series, if it is there.
+    pub fn remove(&mut self, key: &[u8]) {
+        let found = self.members_from(self.term_of_key(key), 0).find(|(_, own)| *own == key).map(|(number, _)| number);
+        found.into_iter().for_each(|number| self.remove_member(number));
+    }
+
+    /// Removes all series of a slot.
+    pub fn remove_slot(&mut self, slot: usize) {
+        let numbers: Vec<u32> = self.members_from(slot as u32, 0).map(|(number, _)| number).collect();
+        numbers.into_iter().for_each(|number| self.remove_member(number));
+    }
+
+    /// The term of the series whose label `name` has this value.
+    pub fn term_of(&self, name: &[u8], value: &[u8]) -> u32 {
+        self.hasher.hash_one((name, value)) as u32 | HASHED
+    }
+
+    /// The numbers and keys of the series with a term, from the number `first` on. A series keeps its number while it exists.
+    pub fn members_from(&self, term: u32, first: u32) -> impl Iterator<Item = (u32, &[u8])> {
+        let numbers = self.postings.range((term, first)..=(term, u32::MAX)).map(|(_, number)| *number);
+        numbers.map(|number| (number, self.members[number as usize].terms_and_key().1))
+    }
+
+    /// The number of series with a term, or `limit` if that is less.
+    pub fn count_up_to(&self, term: u32, limit: usize) -> usize {
+        self.postings.range((term, 0)..=(term, u32::MAX)).take(limit).count()
+    }
+
+    fn term_of_key(&self, key: &[u8]) -> u32 {
+        self.hasher.hash_one(key) as u32 | HASHED
+    }
+
+    fn remove_member(&mut self, number: u32) {
+        for term in self.members.remove(number as usize).terms_and_key().0 {
+            self.postings.remove(&(u32::from_le_bytes(*term), number));
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! Seeded comparisons with a plain map of samples.
+
+use std::collections::BTreeMap;
+
+use super::range::{Aggregation, RangeReader};
+use super::replies::format_value;
+use super::*;
+use crate::base::random::Random;
+use crate::config::time_series::Aggregator;
+
+type Model = BTreeMap<i64, f64>;
+
+fn series(retention_ms: i64) -> TimeSeries {
+    let settings = Settings {
+        retention_ms,
+        chunk_bytes: 4096,
+        encoding: SeriesEncoding::Compressed,
+        duplicate_policy: None,
+        ignored_ms: 0,
+        ignored_difference: 0.0,
+    };
+    TimeSeries::new(settings, Labels::default())
+}
+
+fn below(random: &mut Random, end: i64) -> i64 {
+    random.below(end as u64) as i64
+}
+
+fn bits(samples: &[Sample]) -> Vec<(i64, u64)> {
+    samples.iter().map(|sample| (sample.time, sample.value.to_bits())).collect()
+}
+
+fn all_of(series: &TimeSeries) -> Vec<Sample> {
+    let mut all = Vec::new();
+    series.for_each(0, i64::MAX, &mut |run| all.extend_from_slice(run));
+    all
+}
+
+fn samples_of(model: &Model) -> Vec<Sample> {
+    model.iter().map(|(time, value)| Sample { time: *time, value: *value }).collect()
+}
+
+fn rows_of(series: &TimeSeries, query: &RangeQuery) -> Vec<Sample> {
+    let mut reader = RangeReader::new(query, series, None);
+    let mut rows = Vec::new();
+    while !reader.step(query, series, &mut rows).unwrap() {}
+    packing::plain_samples(&rows).collect()
+}
+
+fn range(from: i64, to: i64, direction: Direction, aggregation: Option<Aggregation>) -> RangeQuery {
+    RangeQuery { from, to, direction, wants_latest: false, times: None, values: None, rows_max: u64::MAX, aggregation }
+}
+
+fn by_bucket(aggregator: Aggregator, grid: Grid, reports_empty: bool) -> Option<Aggregation> {
+    Some(Aggregation { aggregators: vec![aggregator], grid, time_offset_ms: 0, reports_empty })
+}
+
+fn assert_close(found: &[Sample], expected: &[Sample], what: &str) {
+    let is_close = |(one, other): (&Sample, &Sample)| {
+        one.time == other.time && ((one.value - other.value).abs() < 1e-6 || one.value.is_nan() && other.value.is_nan())
+    };
+    assert!(
+        found.len() == expected.len() && found.iter().zip(expected).all(is_close),
+        "{what}: {found:?} {expected:?}"
+    );
+}
+
+#[test]
+fn both_codings_give_any_samples_back_to_the_bit() {
+    for seed in 0..300 {
+        let random = &mut Random::new(seed);
+        let step_end = 1 << below(random, 54);
+        let mut time = 0;
+        let mut sample = |_| {
+            time += 1 + below(random, step_end);
+            let value = match (seed % 5, random.below(200)) {
+                (0, _) | (_, 0) => f64::from_bits(random.next_u64()),
+                (_, 1) => [-0.0, f64::NAN, f64::INFINITY, f64::MAX, 9e18][below(random, 5) as usize],
+                (kind, _) => (below(random, 2000) - 1000) as f64 / [1.0, 100.0, 3.0, 1e9][kind as usize - 1],
+            };
+            Sample { time, value }
+        };
+        let samples: Vec<Sample> = (0..=seed).map(&mut sample).collect();
+        let mut unpacked = Vec::new();
+        packing::unpack(&packing::pack(&samples), samples.len(), samples[0].time, &mut unpacked);
+        assert_eq!(bits(&unpacked), bits(&samples), "seed {seed}");
+        let bytes: Vec<u8> = gorilla::encode(&samples).words.iter().flat_map(|word| word.to_le_bytes()).collect();
+        let decoded: Vec<Sample> = gorilla::Decoder::new(samples[0], &bytes).take(samples.len() - 1).collect();
+        assert_eq!(bits(&decoded), bits(&samples[1..]), "seed {seed}");
+    }
+}
+
+#[test]
+fn regular_samples_with_two_decimals_take_about_a_byte() {
+    let random = &mut Random::new(1);
+    let mut cents = 2000;
+    let mut sample = |number: i64| {
+        cents += below(random, 101) - 50;
+        Sample { time: 1_700_000_000_000 + 1000 * number, value: cents as f64 / 100.0 }
+    };
+    let samples: Vec<Sample> = (0..512).map(&mut sample).collect();
+    assert!(packing::pack(&samples).len() <= 528);
+}
+
+#[test]
+fn a_series_equals_a_map_after_late_samples_removals_and_retention() {
+    for seed in 0..20 {
+        let random = &mut Random::new(seed);
+        let retention_ms = [0, 2500][seed as usize % 2];
+        let mut own = TimeSeries { samples: Samples::new(seed % 3 == 0), ..series(retention_ms) };
+        let mut model = Model::new();
+        let mut shared = (own.samples.share(), 0);
+        for step in 0..1500 {
+            let newest = model.last_key_value().map_or(0, |(time, _)| *time);
+            let floor = if retention_ms > 0 { newest - retention_ms } else { 0 };
+            let time = if random.below(3) == 0 { below(random, newest + 1) } else { newest + below(random, 20) };
+            if random.below(150) == 0 {
+                let from = (time - below(random, 1500)).max(0);
+                let count_before = model.len();
+                model.retain(|own, _| !(from..=time).contains(own));
+                assert_eq!(own.remove(from, time, &mut Vec::new()), count_before - model.len(), "seed {seed}");
+                continue;
+            }
+            let added = own.add(Sample { time, value: step as f64 }, DuplicatePolicy::Sum, &mut Vec::new());
+            assert_eq!(added.is_ok(), time >= floor, "seed {seed}");
+            if added.is_ok() {
+                *model.entry(time).or_default() += step as f64;
+                model.retain(|own, _| retention_ms == 0 || *own >= time - retention_ms);
+            }
+            if step == 700 {
+                shared = (own.samples.share(), own.samples.count());
+            }
+        }
+        let mut expected = samples_of(&model);
+        assert_eq!(own.count_and_oldest(), (expected.len(), expected.first().copied()), "seed {seed}");
+        assert_eq!(rows_of(&own, &range(0, i64::MAX, Direction::Forward, None)), expected, "seed {seed}");
+        expected.retain(|sample| (3000..=6000).contains(&sample.time));
+        expected.reverse();
+        assert_eq!(rows_of(&own, &range(3000, 6000, Direction::Backward, None)), expected, "seed {seed}");
+        let copy = TimeSeries { samples: shared.0, ..series(0) };
+        assert_eq!(all_of(&copy).len(), shared.1, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_destination_equals_the_aggregated_range_of_its_source() {
+    for seed in 0..150 {
+        let random = &mut Random::new(seed);
+        let (aggregator, name) = Aggregator::ALL[seed as usize % Aggregator::ALL.len()];
+        let grid = Grid { bucket_ms: 1 + below(random, 60), alignment_ms: below(random, 100) };
+        let has_nan = aggregator != Aggregator::TimeWeightedAverage;
+        let mut source = series(0);
+        let mut destination = series(0);
+        source.add_rule(Rule::new(b"destination", aggregator, grid));
+        for _ in 0..200 {
+            let newest = source.newest().unwrap_or_default().time;
+            let time = if random.below(4) == 0 { below(random, newest + 1) } else { newest + below(random, 30) };
+            let value = if has_nan && random.below(5) == 0 { f64::NAN } else { below(random, 50) as f64 };
+            let mut updates = Vec::new();
+            match random.below(15) {
+                0 => _ = source.remove((time - below(random, 150)).max(0), time, &mut updates),
+                _ => _ = source.add(Sample { time, value }, DuplicatePolicy::Last, &mut updates).unwrap(),
+            }
+            updates.into_iter().for_each(|update| _ = destination.apply(update.change));
+            let mut found = all_of(&destination);
+            found.extend(source.rules()[0].latest());
+            let expected =
+                rows_of(&source, &range(0, i64::MAX, Direction::Forward, by_bucket(aggregator, grid, false)));
+            assert_close(&found, &expected, &format!("{name}, seed {seed}"));
+        }
+    }
+}
+
+#[test]
+fn a_reverse_range_has_the_buckets_of_the_forward_one() {
+    for seed in 0..300 {
+        let random = &mut Random::new(seed);
+        let (aggregator, name) = Aggregator::ALL[seed as usize % Aggregator::ALL.len()];
+        let mut own = series(0);
+        for _ in 0..random.below(300) {
+            let sample = Sample { time: below(random, 3000), value: below(random, 50) as f64 };
+            own.add(sample, DuplicatePolicy::Last, &mut Vec::new()).unwrap();
+        }
+        let grid = Grid { bucket_ms: 1 + below(random, 100), alignment_ms: below(random, 100) };
+        let aggregation = by_bucket(aggregator, grid, seed % 2 == 0);
+        let (from, to) = (below(random, 1500), below(random, 3500));
+        let mut backward = rows_of(&own, &range(from, to, Direction::Backward, aggregation.clone()));
+        backward.reverse();
+        assert_close(&backward, &rows_of(&own, &range(from, to, Direction::Forward, aggregation)), name);
+    }
+}
+
+#[test]
+fn the_highest_times_and_longest_buckets_overflow_nothing() {
+    let ends = [0, 1, i64::MAX - 1, i64::MAX];
+    for (bucket_ms, alignment_ms) in ends[2..].iter().flat_map(|bucket| ends.map(|alignment| (*bucket, alignment))) {
+        let grid = Grid { bucket_ms, alignment_ms };
+        let mut own = series(0);
+        own.add_rule(Rule::new(b"destination", Aggregator::TimeWeightedAverage, grid));
+        for time in [1, i64::MAX, 0, i64::MAX - 1] {
+            own.add(Sample { time, value: 2.0 }, DuplicatePolicy::Block, &mut Vec::new()).unwrap();
+        }
+        for direction in [Direction::Forward, Direction::Backward] {
+            let rows = rows_of(&own, &range(0, i64::MAX, direction, by_bucket(Aggregator::Count, grid, true)));
+            assert_eq!(rows.iter().map(|row| row.value).sum::<f64>(), 4.0);
+        }
+        assert_eq!(own.remove(0, i64::MAX, &mut Vec::new()), 4);
+    }
+}
+
+#[test]
+fn values_are_written_as_redis_writes_them_and_read_back() {
+    let text = |value, is_v2| {
+        let mut out = Vec::new();
+        format_value(value, is_v2, &mut out);
+        String::from_utf8(out).unwrap()
+    };
+    for expected in
+        "0 -0 100 -12.5 1.001 5E-1 -1.23E-2 1E-7 1.5E-7 123456.7891 1000000000000000 1E16 1.5E300 NaN".split(' ')
+    {
+        assert_eq!(text(expected.parse().unwrap(), true), expected);
+    }
+    let random = &mut Random::new(1);
+    for _ in 0..10_000 {
+        let digits_count = below(random, 16) as u32;
+        let value = below(random, 10i64.pow(digits_count)) as f64 / 10f64.powi(below(random, 6) as i32);
+        assert_eq!([true, false].map(|is_v2| text(value, is_v2).parse()), [Ok(value), Ok(value)]);
+    }
+}
+
+#[test]
+fn the_index_forgets_keys_and_slots() {
+    let mut index = LabelIndex::default();
+    let labels = |value: &str| Labels::new(&[b"room", value.as_bytes()]).unwrap();
+    for (slot, key, room) in [(1, "a", "hall"), (1, "b", "attic"), (2, "c", "hall"), (3, "d", "hall")] {
+        index.add(slot, key.as_bytes(), &labels(room));
+    }
+    index.remove(b"c");
+    index.remove_slot(1);
+    let keys: Vec<_> = index.members_from(index.term_of(b"room", b"hall"), 0).map(|(_, key)| key).collect();
+    assert_eq!(keys, [b"d"]);
+    index.remove(b"d");
+    assert!(index.is_empty());
+}

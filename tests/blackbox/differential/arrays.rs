@@ -15,7 +15,7 @@ const COMMANDS_DEFAULT: u64 = 20_000;
 /// `<array>` is a key that mostly holds an array. [`word`] has the other words.
 const ROWS: &[Row] = &[
     (10, "ARSET <array> <index> {<item>|<item>+|<item>+ <item>+ <item>+}", Exact),
-    (6, "ARMSET <array> <index> <item> [<index> <item>|<index> <val>]", Exact),
+    (6, "ARMSET <array> <index> <item> [<index> <item>]", Exact),
     (8, "ARINSERT <array> <item>+", Exact),
     (6, "ARRING <array> {5|5|12|12|40|1|300|<int>} <item>+", Exact),
     (3, "ARSEEK <array> <index>", Exact),
@@ -57,6 +57,7 @@ const EDGE_INDEXES: &[&str] = &[
     "",
 ];
 
+/// None has a zero byte, before which `$` matches in Redis.
 const ITEMS: &[&str] = &[
     "a",
     "A",

@@ -272,8 +272,9 @@ impl Translation<'_> {
                 self.out.push_str("(?:)");
             }
             b'x' => {
+                // As in Redis, such a byte matches only in its own case.
                 let byte = self.hexadecimal()?;
-                self.literal(byte);
+                _ = write!(self.out, "(?-i:\\x{byte:02x})");
             }
             b'Q' => {
                 self.has_operand = false;

@@ -1,7 +1,8 @@
 //! `check --for-replacement`: whether slotcore can take over from a running Redis or Valkey. Changes nothing.
 //!
 //! It looks at each node's version and modules, at the commands in its statistics, and at the type of every key of the
-//! primaries. Of each module type it reads one value, whose stored form may be newer than this release. The statistics do not tell which options a command had.
+//! primaries. Of each module type it reads one value, whose stored form may be newer than this release. Of a server that is
+//! newer than the tested ones, it reads one value of each type and encoding. The statistics do not tell which options a command had.
 
 use std::collections::BTreeMap;
 
@@ -22,11 +23,32 @@ use crate::keyspace::modules::ModuleKind;
 use crate::persistence::rdb::unsupported::{self, MODULE_RECORDS};
 use crate::persistence::rdb::{LoadLimits, payload};
 
-/// The newest releases whose files and replication stream are known, as major and minor version.
-const NEWEST_KNOWN: [(&str, (u64, u64)); 2] = [("Redis", (8, 8)), ("Valkey", (9, 1))];
+/// The newest releases that slotcore is tested with, as major and minor version. Later ones are judged by their values.
+const NEWEST_TESTED: [(&str, (u64, u64)); 2] = [("Redis", (8, 8)), ("Valkey", (9, 1))];
 /// Modules that are part of their server.
 const VALKEY_MODULES: [&str; 1] = ["lua"];
 const SCAN_COUNT: &str = "1000";
+
+/// What is known about the release that a server runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Release {
+    Tested,
+    Newer,
+    Unknown,
+}
+
+impl Release {
+    fn of(program: &str, version: &str) -> Release {
+        let mut numbers = version.split('.').map(|number| number.parse::<u64>().ok());
+        let own = numbers.next().flatten().zip(numbers.next().flatten());
+        match own.zip(NEWEST_TESTED.iter().find(|(known, _)| *known == program)) {
+            _ if program == "slotcore" => Release::Tested,
+            Some((own, (_, newest))) if own <= *newest => Release::Tested,
+            Some(_) => Release::Newer,
+            None => Release::Unknown,
+        }
+    }
+}
 
 /// The verdicts so far. Each is printed at once, because the look at the keys can take long.
 struct Report<'a> {
@@ -79,9 +101,16 @@ fn info(client: &mut Client, section: &str) -> Result<Info, Trouble> {
 fn check_node(client: &mut Client, commands: &[&str], report: &mut Report<'_>) -> Result<(), Trouble> {
     let (name, facts) = (client.name().to_owned(), info(client, "all")?);
     let (program, version) = facts.server();
-    let is_known = is_known(program, version);
-    let remark = if is_known { "." } else { ", whose formats this release of slotcore does not know" };
-    report.verdict(is_known, &format!("{name} runs {program} {}{remark}", printable(version.as_bytes())));
+    let release = Release::of(program, version);
+    let remark = match release {
+        Release::Tested => ".",
+        Release::Newer => ", which is newer than the tested releases. It is judged by samples of its values.",
+        Release::Unknown => ", whose formats this release of slotcore does not know",
+    };
+    report.verdict(
+        release != Release::Unknown,
+        &format!("{name} runs {program} {}{remark}", printable(version.as_bytes())),
+    );
 
     check_modules(client, &facts, report)?;
 
@@ -103,7 +132,7 @@ fn check_node(client: &mut Client, commands: &[&str], report: &mut Report<'_>) -
     }
 
     if !facts.is_replica() {
-        check_types(client, &facts, report)?;
+        check_types(client, &facts, release, report)?;
     }
     Ok(())
 }
@@ -165,50 +194,74 @@ fn is_small(client: &mut Client, key: &[u8]) -> Result<bool, Trouble> {
     Ok(client.raw(&[b"MEMORY", b"USAGE", key])?.count().is_some_and(|bytes| bytes <= SMALL_BYTES_MAX))
 }
 
-/// Why the value of a key cannot be loaded, if it cannot.
-fn fault_of_value(client: &mut Client, key: &[u8]) -> Result<Option<String>, Trouble> {
-    let reply = client.raw(&[b"DUMP", key])?;
-    let reply = client.accepted("DUMP", reply)?;
-    // The key may have gone.
-    let Some((&kind, value)) = reply.bytes().split_first() else { return Ok(None) };
-    let sealed = payload::open_with(reply.bytes(), false, RdbVersionCheck::Relaxed);
-    let is_loaded = sealed.is_ok_and(|sealed| sealed.value(&LoadLimits::of(&Config::default())).is_ok());
-    let what = || unsupported::describe(kind, value).unwrap_or_else(|| "stored in an unknown form".to_owned());
-    Ok((!is_loaded).then(|| format!("the key '{}' is {}, which is not supported", printable(key), what())))
+/// The values of one server that have been read.
+#[derive(Default)]
+struct Samples {
+    /// Their types and encodings.
+    forms: Vec<(String, String)>,
+    /// One of them has an RDB version that a node reads only with `rdb-version-check relaxed`.
+    has_later_version: bool,
 }
 
-fn is_known(program: &str, version: &str) -> bool {
-    let mut numbers = version.split('.').map(|number| number.parse::<u64>().ok());
-    let release = numbers.next().flatten().zip(numbers.next().flatten());
-    let is_covered =
-        |(known, newest): &(&str, (u64, u64))| *known == program && release.is_some_and(|own| own <= *newest);
-    program == "slotcore" || NEWEST_KNOWN.iter().any(is_covered)
+impl Samples {
+    /// Reads the value of a key if it is the first small one of its type and encoding, and reports it if it cannot be loaded.
+    fn take(
+        &mut self,
+        client: &mut Client,
+        key: &[u8],
+        form: (String, String),
+        report: &mut Report<'_>,
+    ) -> Result<(), Trouble> {
+        if self.forms.contains(&form) || !is_small(client, key)? {
+            return Ok(());
+        }
+        let reply = client.raw(&[b"DUMP", key])?;
+        let reply = client.accepted("DUMP", reply)?;
+        // The key may have gone.
+        let Some((&kind, value)) = reply.bytes().split_first() else { return Ok(()) };
+        self.forms.push(form);
+        let open = |check| payload::open_with(reply.bytes(), false, check);
+        if open(RdbVersionCheck::Relaxed).is_ok_and(|sealed| sealed.value(&LoadLimits::of(&Config::default())).is_ok())
+        {
+            self.has_later_version |= open(RdbVersionCheck::Strict).is_err();
+        } else {
+            let what = unsupported::describe(kind, value).unwrap_or_else(|| "stored in an unknown form".to_owned());
+            let fault = format!("the key '{}' is {what}, which is not supported", printable(key));
+            report.verdict(false, &format!("On {}, {fault}", client.name()));
+        }
+        Ok(())
+    }
+}
+
+fn is_supported(kind: &str) -> bool {
+    ValueKind::all().any(|known| known.type_name() == kind)
+}
+
+/// Sends a command for each key, and returns the replies.
+fn ask_each(client: &mut Client, command: &[&[u8]], keys: &[Reply]) -> Result<Vec<Reply>, Trouble> {
+    client.pipeline(&Vec::from_iter(keys.iter().map(|key| [command, &[key.bytes()]].concat())))
 }
 
 /// Asks for the type of every key, and names one key of each type that is not supported.
-fn check_types(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> Result<(), Trouble> {
+fn check_types(client: &mut Client, facts: &Info, release: Release, report: &mut Report<'_>) -> Result<(), Trouble> {
     // For each type: the number of keys, and the first of them.
     let mut types: BTreeMap<String, (usize, String)> = BTreeMap::new();
-    let mut sampled = Vec::new();
+    let mut samples = Samples::default();
+    let is_newer = release == Release::Newer;
     for (db, _) in facts.databases() {
         client.select(db)?;
         let mut cursor = "0".to_owned();
         loop {
             let reply = client.ask(&["SCAN", &cursor, "COUNT", SCAN_COUNT])?;
             let keys = reply.items().get(1).map_or(&[][..], Reply::items);
-            let questions: Vec<Vec<&[u8]>> = keys.iter().map(|key| vec![&b"TYPE"[..], key.bytes()]).collect();
-            for (key, kind) in keys.iter().zip(client.pipeline(&questions)?) {
-                let kind = client.accepted("TYPE", kind)?;
-                let (keys_count, _) =
-                    types.entry(printable(kind.bytes())).or_insert_with(|| (0, printable(key.bytes())));
-                *keys_count += 1;
-                if let Some(kind) = ModuleKind::named(kind.bytes()).filter(|kind| !sampled.contains(kind))
-                    && is_small(client, key.bytes())?
-                {
-                    sampled.push(kind);
-                    if let Some(fault) = fault_of_value(client, key.bytes())? {
-                        report.verdict(false, &format!("On {}, {fault}", client.name()));
-                    }
+            let kinds = ask_each(client, &[b"TYPE"], keys)?;
+            let encodings = if is_newer { ask_each(client, &[b"OBJECT", b"ENCODING"], keys)? } else { Vec::new() };
+            for (number, (key, kind)) in keys.iter().zip(kinds).enumerate() {
+                let kind = printable(client.accepted("TYPE", kind)?.bytes());
+                types.entry(kind.clone()).or_insert_with(|| (0, printable(key.bytes()))).0 += 1;
+                if is_newer && is_supported(&kind) || ModuleKind::named(kind.as_bytes()).is_some() {
+                    let encoding = encodings.get(number).map(Reply::text).unwrap_or_default();
+                    samples.take(client, key.bytes(), (kind, encoding), report)?;
                 }
             }
             cursor = reply.items().first().map_or_else(|| "0".to_owned(), Reply::text);
@@ -221,7 +274,7 @@ fn check_types(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> Re
     types.remove("none");
     let (name, mut supported) = (client.name(), Vec::new());
     for (kind, (keys_count, example)) in types {
-        if ValueKind::all().any(|known| known.type_name() == kind) {
+        if is_supported(&kind) {
             supported.push(format!("{kind} ({keys_count})"));
         } else {
             let keys = count(keys_count, "key");
@@ -231,6 +284,11 @@ fn check_types(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> Re
     if !supported.is_empty() {
         report.verdict(true, &format!("{name} has keys of these supported types: {}.", supported.join(", ")));
     }
+    if samples.has_later_version {
+        report
+            .output
+            .warning(&format!("{name} writes a later RDB version; start slotcore with rdb-version-check relaxed"));
+    }
     Ok(())
 }
 
@@ -239,16 +297,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn releases_after_the_tested_ones_are_not_known() {
+    fn releases_after_the_tested_ones_are_newer() {
         for (program, version, expected) in [
-            ("Redis", "6.2.14", true),
-            ("Redis", "8.8.3", true),
-            ("Redis", "8.10.0", false),
-            ("Valkey", "9.1.0", true),
-            ("Valkey", "10.0.0", false),
-            ("unknown", "", false),
+            ("Redis", "6.2.14", Release::Tested),
+            ("Redis", "8.8.3", Release::Tested),
+            ("Redis", "8.10.0", Release::Newer),
+            ("Valkey", "9.1.0", Release::Tested),
+            ("Valkey", "10.0.0", Release::Newer),
+            ("unknown", "", Release::Unknown),
         ] {
-            assert_eq!(is_known(program, version), expected, "{program} {version}");
+            assert_eq!(Release::of(program, version), expected, "{program} {version}");
         }
     }
 }

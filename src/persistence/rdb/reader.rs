@@ -398,7 +398,8 @@ impl<'w> Batch<'_, 'w> {
             (Some(_), _) if format.has_type(code) => KEY,
             _ if code < OPCODES_MIN => return Err(self.unsupported_value(code, at)),
             _ if code == OP_SLOT_IMPORT && matches!(format, Format::Redis(13..)) => {
-                return Err(Halt::Error(self.error(at, "a key has metadata of a module: modules are not supported")));
+                let what = "a key has metadata of a module: modules are not supported";
+                return Err(Halt::Error(self.error(at, unsupported::refusal_of_opcode(what))));
             }
             (None, Some(parts)) if code != OP_TEMPLATE || format.has_type(HASH_TEMPLATE) => parts,
             _ => return Err(Halt::Error(self.error(at, why_not(code)))),
@@ -533,7 +534,7 @@ impl<'w> Batch<'_, 'w> {
 fn why_not(code: u8) -> String {
     match code {
         OP_FUNCTION_PRE_GA => "functions in the format of before Redis 7.0: it is not supported".to_owned(),
-        _ => format!("{code} is no type of value and no opcode that is known"),
+        _ => unsupported::refusal_of_opcode(&format!("{code} is no type of value and no opcode that is known")),
     }
 }
 
@@ -665,15 +666,12 @@ mod tests {
             "offset 0: RDB version 0 is not supported (1 to 17 and Valkey's 80 and 81 are)"
         );
         assert!(error(b"REDIS0012\x16\x01k").contains("the key 'k' is a value of the unknown type 22"));
-        assert!(error(b"REDIS0012\xf0").ends_with("240 is no type of value and no opcode that is known"));
+        assert!(error(b"REDIS0012\xf0").contains("240 is no type of value and no opcode that is known"));
         assert!(error(b"VALKEY081\x1c\x01k").contains("the key 'k' is a value of the unknown type 28"));
         assert!(error(b"REDIS0014\x07\x01k\x81\xbd\xe7\x2d\xa2\xbb\x1e\xb4\x01").contains("vectorset in version 1"));
         assert!(error(b"REDIS0014\xf3").contains("metadata of a module"));
         let module = b"REDIS0009\x07\x03key\x81\x00\x10\x83\x10\x51\x87\x20\x92\x0a";
-        assert_eq!(
-            error(module),
-            "offset 9: the key 'key' is a value of the module type ABCDEFGHI, which is not supported"
-        );
+        assert!(error(module).starts_with("offset 9: the key 'key' is a value of the module type ABCDEFGHI, which"));
         let aux = b"REDIS0009\xf7\x81\x00\x10\x83\x10\x51\x87\x20\x92\x02\x02\x02\x01\x00";
         assert_eq!(error(aux), "offset 10: data of the module ABCDEFGHI: modules are not supported");
         for file in [&module[..], aux] {

@@ -7,6 +7,8 @@ use crate::base::user_data;
 use crate::keyspace::modules::ModuleKind;
 
 const SHOWN_KEY_BYTES: usize = 256;
+const KEY_ADVICE: &str = "; on the server that has it, delete it or store its data in a supported type, and try again \
+    ('slotcore cluster check --for-replacement' looks for more such keys)";
 
 /// The auxiliary records in which Redis and Valkey keep their search indexes. A node reads only those of Redis Stack 7.4.
 pub(super) const REDIS_INDEXES: &str = "ft_index0";
@@ -58,10 +60,18 @@ pub fn describe(kind: u8, bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// The sentence that refuses a key. `what` describes its value.
+/// The sentence that refuses a key. `what` describes its value. It ends with what to do.
 pub fn refusal(key: &[u8], what: &str) -> String {
     let key = user_data::value(key.get(..SHOWN_KEY_BYTES).unwrap_or(key).escape_ascii().to_string().as_bytes());
-    format!("the key '{key}' is {what}, which is not supported")
+    format!("the key '{key}' is {what}, which is not supported{KEY_ADVICE}")
+}
+
+/// The sentence that refuses an opcode. Its length is not known, so a key behind it cannot be found.
+pub(super) fn refusal_of_opcode(what: &str) -> String {
+    format!(
+        "{what}; the key that it may belong to cannot be read. If the file is not damaged, use a newer slotcore, or copy \
+         the keys one by one with MIGRATE, which fails for each key that a node cannot hold"
+    )
 }
 
 /// The sentence that refuses an auxiliary record with this name.

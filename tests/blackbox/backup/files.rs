@@ -141,7 +141,9 @@ fn files_of_newer_servers_restore_or_name_what_is_not_supported() {
     check(&mut target.connect(), &[("ARSCAN events 0 9", "[[:5, 'v']]")]);
     restore(b"REDIS0015\x00\x01l\x01m", b"").must(0, &["Copied 1 key "]);
     restore(&[b"VALKEY081", &hash(b'n', i64::MAX)[9..]].concat(), b"").must(0, &["Copied 1 key "]);
-    restore(b"REDIS0015\x00\x01x\x01y\x63\x01k", b"").must(1, &["the key 'k' is a value of the unknown type 99"]);
+    restore(b"REDIS0015\x00\x01x\x01y\x63\x01k", b"")
+        .must(1, &["the key 'k' is a value of the unknown type 99", "delete it or"]);
+    restore(b"REDIS0015\x00\x01x\x01y\xf0", b"").must(1, &["240 is no type", "copy the keys one by one"]);
     restore(b"REDIS0009\x00\x01x\x01y", b"*1\r\n").must(1, &["more data follows"]);
     check(&mut target.connect(), &[("MGET a l x", "['b', 'm', nil]"), ("SMEMBERS t", "['a']"), ("HGET h f", "'v'")]);
 }

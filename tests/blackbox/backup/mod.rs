@@ -4,6 +4,7 @@ mod files;
 mod folders;
 mod follow;
 mod indexes;
+mod newer_servers;
 mod peer;
 mod targets;
 

@@ -47,6 +47,12 @@ impl Peer {
         self.state.lock().unwrap().replies.insert(request.to_owned(), items(&mut spaced.split_whitespace()).concat());
     }
 
+    /// Sets the reply to a request to a string of any bytes.
+    pub fn answers_bytes(&self, request: &str, reply: &[u8]) {
+        let reply = [format!("${}\r\n", reply.len()).as_bytes(), reply, b"\r\n"].concat();
+        self.state.lock().unwrap().replies.insert(request.to_owned(), reply);
+    }
+
     /// Appends commands to the replication stream.
     pub fn replicate(&self, lines: &[&str]) {
         let bytes: Vec<u8> = lines.iter().flat_map(|line| encode(&split_line(line))).collect();

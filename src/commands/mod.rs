@@ -158,6 +158,8 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     data::filters::cuckoo::COMMANDS,
     data::filters::count_min::COMMANDS,
     data::time_series::COMMANDS,
+    data::filters::top_k::COMMANDS,
+    data::filters::t_digest::COMMANDS,
     data::vector_sets::COMMANDS,
     data::suggestions::COMMANDS,
 ];

@@ -44,7 +44,7 @@ pub const BUILT_IN_MODULES: &[BuiltInModule] = &[
             ("INITIAL_SIZE", "bf-initial-size"),
             ("CF_MAX_EXPANSIONS", "cf-max-expansions"),
         ],
-        categories: &["@bloom", "@cuckoo", "@cms"],
+        categories: &["@bloom", "@cuckoo", "@cms", "@topk", "@tdigest"],
         ..OF_VALUES
     },
     BuiltInModule {

@@ -175,9 +175,7 @@ impl Followed {
         let Some((name, key)) = words.first().zip(words.get(1)) else { return };
         let spec = table().find_recorded(name, None).map(|command| command.spec());
         let has_one_key = |keys| matches!(keys, Keys::At(1, _) | Keys::Range { first: 1, last: 1, .. });
-        if spec.is_some_and(|spec| {
-            matches!(spec.group, Group::Module | Group::Array) && has_one_key(spec.keys)
-        }) {
+        if spec.is_some_and(|spec| matches!(spec.group, Group::Module | Group::Array) && has_one_key(spec.keys)) {
             if let Some(changed) = self.0.get_mut(*key).filter(|changed| !changed.is_broken) {
                 write_request(&mut changed.commands, words.iter().copied());
                 // A removal of the key takes its expiry along. Another type than the followed one comes only after that.

@@ -303,7 +303,7 @@ mod tests {
         assert_eq!(lines(&handshake.begin()), "PING");
         let introduced = "AUTH u p w; REPLCONF listening-port 7001; REPLCONF ip-address 10.0.0.1; \
                           REPLCONF capa eof capa psync2 capa slot-states capa field-expiry \
-                          capa ReJSON-RL capa array capa MBbloom-- capa MBbloomCF capa CMSk-TYPE capa vectorset capa trietype0 capa TSDB-TYPE; REPLCONF version 9.0.0";
+                          capa ReJSON-RL capa array capa MBbloom-- capa MBbloomCF capa CMSk-TYPE capa vectorset capa trietype0 capa TSDB-TYPE capa TopK-TYPE capa TDIS-TYPE; REPLCONF version 9.0.0";
         assert_eq!(sent(handshake.answer(b"-NOAUTH Authentication required.")), introduced);
         assert_eq!(handshake.answer(b"+OK"), Next::Wait);
         assert_eq!(handshake.answer(b"-ERR what?"), Next::Wait);
@@ -321,7 +321,7 @@ mod tests {
         assert_eq!(
             sent(handshake.answer(b"+PONG")),
             "REPLCONF listening-port 1; REPLCONF capa eof capa psync2 capa slot-states capa field-expiry \
-             capa ReJSON-RL capa array capa MBbloom-- capa MBbloomCF capa CMSk-TYPE capa vectorset capa trietype0 capa TSDB-TYPE; REPLCONF version 9.0.0"
+             capa ReJSON-RL capa array capa MBbloom-- capa MBbloomCF capa CMSk-TYPE capa vectorset capa trietype0 capa TSDB-TYPE capa TopK-TYPE capa TDIS-TYPE; REPLCONF version 9.0.0"
         );
         assert_eq!(handshake.answer(b"+OK"), Next::Wait);
         assert_eq!(handshake.answer(b"+OK"), Next::Wait);

@@ -21,7 +21,8 @@ USERS = ("application", "replica", "sentinel", "exporter", "administrator", "bac
 # Redis 7.0 does not load a file that names a subcommand which it lacks.
 NOT_IN_REDIS_7_0 = ("+client|setinfo", "+cluster|syncslots")
 NOT_IN_EVERY_PEER = ("+cluster|getslotmigrations", "+commandlog", "+hotkeys", "+@json", "+@bloom", "+@cuckoo", "+@cms",
-                     "+@timeseries", "+@vectorset")
+                     "+@timeseries", "+@topk", "+@tdigest",
+                     "+@vectorset")
 
 
 class Refused(Exception):

@@ -7,6 +7,7 @@ use slotcore::config::{Config, DuplicatePolicy};
 use slotcore::keyspace::modules::ModuleValue;
 use slotcore::keyspace::modules::json::path::{Budget, Path};
 use slotcore::keyspace::modules::json::{Document, Json, Location, Strictness, parse};
+use slotcore::keyspace::modules::t_digest::TDigest;
 use slotcore::keyspace::modules::time_series::{Sample, TimeSeries};
 use slotcore::keyspace::modules::vector_set::{Filter, Search, VectorSet};
 use slotcore::keyspace::{LoadedValue, Object, Value};
@@ -123,6 +124,13 @@ pub fn module_value(input: &[u8]) {
             }
             ModuleValue::CountMin(sketch) => assert_eq!(sketch.increment(item, 3), sketch.count(item)),
             ModuleValue::TimeSeries(series) => change_series(series, item),
+            ModuleValue::TopK(sketch) => {
+                assert!(sketch.add(item, 100).is_none() || sketch.contains(item));
+                let mut listed_count = 0;
+                steps::complete(sketch.list(&mut |_, _| listed_count += 1));
+                assert_eq!(listed_count, sketch.leaders_count());
+            }
+            ModuleValue::TDigest(digest) => change_t_digest(digest, item),
             ModuleValue::VectorSet(set) => change_vector_set(set, item),
             ModuleValue::Suggestions(all) => {
                 all.add(item, 1.0, true, None);
@@ -146,6 +154,22 @@ fn change_series(series: &mut TimeSeries, item: &[u8]) {
     let count = series.count_and_oldest().0;
     let removed_count = series.remove((time - 100).max(0), time - 1, &mut Vec::new());
     assert_eq!(series.count_and_oldest().0, count - removed_count);
+}
+
+/// All estimates are within their ranges. Then the bytes are added as numbers, and the digest is added to itself.
+fn change_t_digest(digest: &mut TDigest, bytes: &[u8]) {
+    let values = Vec::from_iter(bytes.iter().map(|byte| f64::from(byte.cast_signed()).powi(131)));
+    if let Some((distribution, (min, max))) = digest.distribution().zip(digest.range()) {
+        for fraction in bytes.iter().map(|byte| f64::from(*byte) / 256.0) {
+            let value = distribution.quantile(fraction);
+            assert!((min..=max).contains(&value) && (0.0..=1.0).contains(&distribution.fraction_below(value)));
+            assert!(distribution.rank(value) >= 0 && distribution.reverse_rank(value) >= 0);
+            assert!(!distribution.trimmed_mean(fraction, 1.0).is_nan());
+        }
+    }
+    let before = digest.clone();
+    assert!(digest.add(&values).is_ok() || *digest == before);
+    let _ = digest.add_digest(&before);
 }
 
 /// Adds an element with this name, searches for it, and removes another one.

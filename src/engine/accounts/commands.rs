@@ -12,7 +12,7 @@ const OPTIONAL: &str = "cluster|flushslot clusterscan delifeq delex digest incre
     hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl xackdel xcfgset xdelex \
     xidmprecord xnack";
 /// The same for the categories of the modules that come with Redis 8, and the prefixes of their commands.
-const ABSENT_CATEGORIES: &str = "@search @topk @tdigest";
+const ABSENT_CATEGORIES: &str = "@search";
 const MODULE_PREFIXES: &str = "ft. _ft. search. json. ts. timeseries. bf. cf. cms. topk. tdigest.";
 
 /// The commands that a selector allows.

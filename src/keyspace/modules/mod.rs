@@ -11,10 +11,13 @@ pub mod bloom;
 pub mod count_min;
 pub mod cuckoo;
 pub mod json;
+mod logarithm;
 mod pages;
 mod stored;
 pub mod suggestions;
+pub mod t_digest;
 pub mod time_series;
+pub mod top_k;
 pub mod vector_set;
 
 #[cfg(test)]
@@ -30,7 +33,9 @@ use json::Document;
 pub use pages::{ChunkError, Dumped, FilterError, HasRoom};
 pub use stored::{BlobPlace, Damage, Field, FieldSource, Loader, RecordLoader};
 use suggestions::Suggestions;
+use t_digest::TDigest;
 use time_series::TimeSeries;
+use top_k::TopK;
 use vector_set::VectorSet;
 
 /// A value with so many stored bytes is encoded, decoded and moved in parts.
@@ -213,6 +218,8 @@ module_types! {
     VectorSet(Box<VectorSet>) for VectorSet,
     Suggestions(Box<Suggestions>) for Suggestions,
     TimeSeries(Box<TimeSeries>) for TimeSeries,
+    TopK(Box<TopK>) for TopK,
+    TDigest(Box<TDigest>) for TDigest,
 }
 
 impl ModuleKind {

@@ -84,9 +84,54 @@ impl Pages {
         }
     }
 
-    fn memory_bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         let rest_bytes = self.len % PAGE_BYTES;
         self.len - rest_bytes + size_class(rest_bytes) + self.pages.len() * size_of::<Page>()
+    }
+
+    /// See [`Object::free_effort`].
+    pub(super) fn free_effort(&self) -> usize {
+        self.pages.len() * EFFORT_PER_PAGE
+    }
+
+    /// Frees pages within a budget. Returns true when none is left.
+    pub(super) fn dismantle(&mut self, budget: &mut usize) -> bool {
+        while *budget > 0 && self.pages.pop().is_some() {
+            *budget = budget.saturating_sub(EFFORT_PER_PAGE);
+        }
+        self.pages.is_empty()
+    }
+
+    /// Only the last page can be small enough to move.
+    pub(super) fn defragment(&mut self, mover: &mut Mover<'_>) {
+        mover.list(&mut self.pages);
+        self.pages.last_mut().and_then(Page::unshared).into_iter().for_each(|page| mover.bytes(page));
+    }
+
+    /// Writes the array as a blob, see [`ModuleType::write_blob`]. The place is an offset.
+    pub(super) fn write_blob(&self, place: &mut BlobPlace, end: usize, out: &mut Vec<u8>) -> bool {
+        let offset = self.read(place.pop().unwrap_or(0), end.saturating_sub(out.len()), out);
+        place.extend((offset < self.len).then_some(offset));
+        offset == self.len
+    }
+
+    /// Copies more of a blob into a declared array of its length, within a budget. Returns true when it is complete.
+    pub(super) fn load(&mut self, blob: &[u8], budget_bytes: &mut usize) -> bool {
+        self.pages.reserve_exact(blob.len().div_ceil(PAGE_BYTES) - self.pages.len());
+        for page in blob.chunks(PAGE_BYTES).skip(self.pages.len()) {
+            if *budget_bytes == 0 {
+                return false;
+            }
+            self.pages.push(Box::<[u8]>::from(page).into());
+            *budget_bytes = budget_bytes.saturating_sub(page.len());
+        }
+        true
+    }
+}
+
+impl Share for Pages {
+    fn share(&mut self) -> Pages {
+        Pages { pages: self.pages.iter_mut().map(Share::share).collect(), len: self.len }
     }
 }
 
@@ -174,26 +219,18 @@ impl<T: Paged> ModuleType for Box<T> {
     }
 
     fn free_effort(&self) -> usize {
-        self.arrays().map(|array| array.pages.len() * EFFORT_PER_PAGE).sum()
+        self.arrays().map(Pages::free_effort).sum()
     }
 
     fn dismantle(&mut self, budget: &mut usize) -> bool {
-        (0..self.arrays_count()).all(|number| {
-            let pages = &mut self.array_mut(number).pages;
-            while *budget > 0 && pages.pop().is_some() {
-                *budget = budget.saturating_sub(EFFORT_PER_PAGE);
-            }
-            pages.is_empty()
-        })
+        (0..self.arrays_count()).all(|number| self.array_mut(number).dismantle(budget))
     }
 
-    /// A part is one array. Only its last page can be small enough to move.
+    /// A part is one array.
     fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
         let value = mover.with_first(part, self);
         if part < value.arrays_count() {
-            let pages = &mut value.array_mut(part).pages;
-            mover.list(pages);
-            pages.last_mut().and_then(Page::unshared).into_iter().for_each(|page| mover.bytes(page));
+            value.array_mut(part).defragment(mover);
         }
         part + 1 < value.arrays_count()
     }
@@ -203,7 +240,7 @@ impl<T: Paged> ModuleType for Box<T> {
         let arrays: Vec<Pages> = (0..self.arrays_count()).map(|number| take(self.array_mut(number))).collect();
         let mut copy = self.clone();
         for (number, mut array) in arrays.into_iter().enumerate() {
-            *copy.array_mut(number) = Pages { pages: array.pages.iter_mut().map(Share::share).collect(), ..array };
+            *copy.array_mut(number) = array.share();
             *self.array_mut(number) = array;
         }
         copy
@@ -218,10 +255,7 @@ impl<T: Paged> ModuleType for Box<T> {
     }
 
     fn write_blob(&self, number: usize, place: &mut BlobPlace, end: usize, out: &mut Vec<u8>) -> bool {
-        let array = self.array(number);
-        let offset = array.read(place.pop().unwrap_or(0), end.saturating_sub(out.len()), out);
-        place.extend((offset < array.len).then_some(offset));
-        offset == array.len
+        self.array(number).write_blob(place, end, out)
     }
 
     fn next_chunk(&self, iterator: usize) -> Option<(usize, Vec<u8>)> {
@@ -248,14 +282,8 @@ impl<T: Paged> Loader for PagesLoader<T> {
     fn go_on(&mut self, blobs: &[&[u8]], mut budget_bytes: usize) -> Result<Option<Object>, Damage> {
         let value = self.value.as_mut().expect("a loader is not used after its end");
         while let Some(blob) = blobs.get(self.number) {
-            let pages = &mut value.array_mut(self.number).pages;
-            pages.reserve_exact(blob.len().div_ceil(PAGE_BYTES) - pages.len());
-            for page in blob.chunks(PAGE_BYTES).skip(pages.len()) {
-                if budget_bytes == 0 {
-                    return Ok(None);
-                }
-                pages.push(Box::<[u8]>::from(page).into());
-                budget_bytes = budget_bytes.saturating_sub(page.len());
+            if !value.array_mut(self.number).load(blob, &mut budget_bytes) {
+                return Ok(None);
             }
             self.number += 1;
         }

@@ -17,6 +17,8 @@ fn a_filter_that_does_not_fit_is_refused_before_it_is_allocated() {
         "CMS.INITBYDIM k 100000000 5",
         "CMS.INITBYPROB k 0.00000001 0.01",
         "CMS.INITBYDIM k 9223372036854775807 9223372036854775807",
+        "TOPK.RESERVE k 10 100000000 5 0.9",
+        "TOPK.RESERVE k 100000 4294967295 1000 0.9",
     ] {
         assert!(client.line(line).is_error(), "{line}");
     }

@@ -6,6 +6,7 @@ mod limits;
 mod moves;
 mod replicas;
 mod replies;
+mod sketches;
 mod table;
 mod time_series;
 mod vector_sets;

@@ -5,7 +5,7 @@
 
 use crate::support::{Server, check};
 
-fn replay(recording: &str) {
+pub fn replay(recording: &str) {
     let server = Server::slotcore(&[]);
     for protocol in [2, 3] {
         let (mut client, mut before) = (server.connect(), "PING");

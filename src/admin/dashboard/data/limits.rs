@@ -34,7 +34,8 @@ const FAST_BUT_WHOLE: &str = "get getex getdel getset mget hget hmget digest";
 const SLOW_BUT_BOUNDED: &str = "arinfo hscan sscan zscan lindex lset setrange setbit bitfield object|encoding object|freq \
     object|idletime object|refcount xinfo|groups xinfo|consumers hrandfield srandmember zrandmember rename \
     geopos geodist geohash bf.exists bf.mexists bf.card bf.info bf.add bf.madd cf.exists cf.mexists cf.count cf.info \
-    cf.add cf.addnx cf.del cms.query cms.info cms.incrby ts.add ts.get ts.info vadd vrem vismember vrandmember";
+    cf.add cf.addnx cf.del cms.query cms.info cms.incrby ts.add ts.get ts.info topk.add topk.query topk.count tdigest.add \
+    vadd vrem vismember vrandmember";
 /// These take JSON paths behind their key, and use no more of a document than the values at those.
 const READ_AT_PATHS: &str = "json.get json.resp";
 /// These take one JSON path behind their key, and do little with the value at it.

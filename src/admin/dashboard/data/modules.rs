@@ -46,6 +46,8 @@ pub fn read(
         ModuleKind::Bloom => ("BF.INFO", "Number of items inserted"),
         ModuleKind::Cuckoo => ("CF.INFO", "Number of items inserted"),
         ModuleKind::CountMin => ("CMS.INFO", "count"),
+        ModuleKind::TopK => ("TOPK.INFO", "k"),
+        ModuleKind::TDigest => ("TDIGEST.INFO", "Observations"),
         ModuleKind::VectorSet => ("VINFO", "size"),
         ModuleKind::TimeSeries => ("TS.INFO", "totalSamples"),
         ModuleKind::Suggestions => return suggestions(nodes, key, value),
@@ -55,7 +57,7 @@ pub fn read(
         if name.status() == length_field.as_bytes() {
             value.length = number.count();
         }
-        let word = Some(number.status()).filter(|word| !word.is_empty()).unwrap_or(b"none");
+        let word = Some(number.bytes()).filter(|word| !word.is_empty()).unwrap_or(b"none");
         let shown = number.count().map_or_else(|| word.to_vec(), |number| number.to_string().into_bytes());
         value.rows.push(Row::new(Text::whole(name.status()), vec![Text::whole(&shown)]));
     }

@@ -17,6 +17,8 @@ const KIND_NAMES = new Map([
   ["MBbloomCF", "cuckoo filter"],
   ["CMSk-TYPE", "count-min sketch"],
   ["TSDB-TYPE", "time series"],
+  ["TopK-TYPE", "top-k sketch"],
+  ["TDIS-TYPE", "t-digest"],
   ["vectorset", "vector set"],
   ["trietype0", "suggestions"],
 ]);

@@ -25,6 +25,8 @@ const ELEMENTS = {
   MBbloomCF: FILTER,
   "CMSk-TYPE": FILTER,
   "TSDB-TYPE": { ...FILTER, noun: "sample" },
+  "TopK-TYPE": FILTER,
+  "TDIS-TYPE": FILTER,
   vectorset: { ...FILTER, noun: "element" },
   trietype0: { noun: "suggestion", name: "Best suggestions", value: "Rank", isReadOnly: true },
 };

@@ -1,4 +1,4 @@
-//! Bloom filters, cuckoo filters and count-min sketches: what their commands share.
+//! Bloom and cuckoo filters, count-min and top-k sketches, and t-digests: what their commands share.
 //!
 //! A command that creates a filter from the settings records the `RESERVE` that does the same, because replicas and later
 //! starts may have other settings.
@@ -6,6 +6,8 @@
 pub mod bloom;
 pub mod count_min;
 pub mod cuckoo;
+pub mod t_digest;
+pub mod top_k;
 
 use crate::base::number::parse_i64;
 use crate::config::NotifyFlags;

@@ -16,7 +16,7 @@ pub struct Family {
 /// The names of all keys in the patterns.
 pub const KEYS: &[&str] = &[
     "text", "text2", "count", "bits", "hll", "hash", "hash2", "list", "list2", "set", "set2", "zset", "zset2",
-    "stream", "doc", "doc2", "bloom", "cuckoo", "sketch", "sketch2", "series", "series2",
+    "stream", "doc", "doc2", "bloom", "cuckoo", "sketch", "sketch2", "series", "series2", "top", "digest", "digest2",
 ];
 
 pub const FAMILIES: &[Family] = &[
@@ -112,8 +112,14 @@ pub const FAMILIES: &[Family] = &[
             "CMS.INCRBY @sketch %n %n",
             "COPY @sketch @sketch2",
             "CMS.MERGE @sketch2 2 @sketch @sketch2",
+            "TOPK.RESERVE @top 3 2 2 0.9",
+            "TOPK.INCRBY @top %n %n %v 1",
+            "TDIGEST.CREATE @digest COMPRESSION 5",
+            "TDIGEST.ADD @digest %n %n.5",
+            "TDIGEST.QUANTILE @digest 0.5",
+            "TDIGEST.MERGE @digest2 1 @digest",
         ],
-        others: &["PEXPIRE @bloom %ms", "CF.INFO @cuckoo"],
+        others: &["PEXPIRE @bloom %ms", "CF.INFO @cuckoo", "TOPK.LIST @top"],
     },
     Family {
         name: "series",

@@ -27,7 +27,13 @@ const FENCES: &[&str] = &["READONLY", "MASTERDOWN"];
 /// What random commands may also be answered.
 const COMMAND_ERRORS: &[&str] = &["ERR", "NOGROUP", "BUSYGROUP"];
 /// Redis's whole errors for a filter's key that is missing or taken. They have no code.
-const FILTER_ERRORS: &[&str] = &["Not found", "CMS: key does not exist", "CMS: key already exists"];
+const FILTER_ERRORS: &[&str] = &[
+    "Not found",
+    "CMS: key does not exist",
+    "CMS: key already exists",
+    "TopK: key does not exist",
+    "TopK: key already exists",
+];
 
 /// A connection whose client has stopped waiting, but has left it open.
 pub struct Unanswered {

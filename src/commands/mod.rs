@@ -9,6 +9,7 @@ pub mod cluster;
 mod connection;
 pub mod data;
 pub mod debug;
+mod hash_import;
 mod keyspace;
 mod monitor;
 mod persistence;
@@ -90,6 +91,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     data::hashes::COMMANDS,
     data::hashes::numbers::COMMANDS,
     data::hashes::expiry::COMMANDS,
+    hash_import::COMMANDS,
     data::sets::COMMANDS,
     data::sets::operations::COMMANDS,
     data::sorted_sets::add::COMMANDS,

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use super::accounts::UserId;
 use super::error::CommandError;
+use super::fieldsets::Fieldsets;
 use super::memory_limit::Charge;
 use super::relocation::clients::Affinity;
 use super::spec::{CommandSpec, Keys};
@@ -290,6 +291,8 @@ pub struct Client {
     pub transaction: Option<Box<Transaction>>,
     /// CLIENT TRACKING.
     pub tracking: Option<Box<Tracking>>,
+    /// HIMPORT PREPARE.
+    pub fieldsets: Fieldsets,
     /// Cores on which the client watches keys.
     pub watch_cores: CoreSet,
     pub watched_keys: WatchedKeys,
@@ -387,6 +390,7 @@ impl Client {
             reply_mode: ReplyMode::On,
             transaction: None,
             tracking: None,
+            fieldsets: Fieldsets::default(),
             watch_cores: CoreSet::default(),
             watched_keys: WatchedKeys::default(),
             subscriptions: [0; 3],
@@ -433,10 +437,11 @@ impl Client {
         }
     }
 
-    /// Bytes that the client takes on all cores: its buffers, watches, subscriptions and tracked prefixes.
+    /// Bytes that the client takes on all cores: its buffers, watches, subscriptions, tracked prefixes and fieldsets.
     pub fn memory_bytes(&self) -> usize {
         let prefixes_bytes = self.tracking.as_ref().map_or(0, |tracking| tracking.prefixes_bytes);
-        CLIENT_BYTES + self.buffer_bytes() + self.watched_keys.memory_bytes() + self.subscribed_bytes + prefixes_bytes
+        let names_bytes = self.subscribed_bytes + prefixes_bytes + self.fieldsets.memory_bytes();
+        CLIENT_BYTES + self.buffer_bytes() + self.watched_keys.memory_bytes() + names_bytes
     }
 
     /// The memory of its input and output as last reported, and of what it has queued since MULTI.
@@ -522,6 +527,7 @@ impl Client {
         (self.db, self.resp, self.authenticated, self.routing) = (db, resp, authenticated, routing);
         (self.user, self.is_import_source) = (copy.user, copy.is_import_source);
         (self.no_evict, self.no_touch, self.reply_mode) = (copy.no_evict, copy.no_touch, copy.reply_mode);
+        self.fieldsets = copy.fieldsets;
     }
 
     /// Whether INFO and CLIENT LIST count it as blocked.
@@ -591,6 +597,7 @@ impl Client {
         self.monitor = false;
         self.transaction = None;
         self.tracking = None;
+        self.fieldsets.discard_all();
         self.watch_cores = CoreSet::default();
         self.watched_keys.clear();
         self.subscriptions = [0; 3];

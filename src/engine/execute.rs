@@ -9,6 +9,7 @@ use super::context::Context;
 use super::core::{Core, Effect};
 use super::emptied_documents;
 use super::error::CommandError;
+use super::fieldsets;
 use super::hot_keys;
 use super::key_moves;
 use super::loans;
@@ -470,7 +471,8 @@ fn observe(core: &mut Core, call: &Call<'_>, duration_ns: u64, reply_bytes: usiz
 /// Sends an entry to a command log of the client's core. Returns false for a command that is never logged.
 #[cold]
 fn log(core: &mut Core, call: &Call<'_>, kind: LogKind, value: u64) -> bool {
-    let Some(entry) = LogEntry::new(core, kind, value, call.command.spec(), &call.args) else { return false };
+    let args = fieldsets::as_sent(call);
+    let Some(entry) = LogEntry::new(core, kind, value, call.command.spec(), &args) else { return false };
     core.effects.push(Effect::Log { client: call.caller.client, entry: Box::new(entry) });
     true
 }

@@ -23,6 +23,7 @@ pub mod emptied_documents;
 pub mod error;
 mod events;
 pub mod execute;
+pub mod fieldsets;
 pub mod file_waits;
 pub mod flush;
 pub mod followed;

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::client::{Caller, Endpoint};
 use super::core::{Core, Effect};
 use super::execute::Call;
+use super::fieldsets;
 use super::redact::redacted;
 use super::spec::Flags;
 use crate::base::words::quote_into;
@@ -19,7 +20,7 @@ pub fn feed(core: &mut Core, call: &Call<'_>, peer: Option<&Endpoint>) {
     let spec = call.command.spec();
     if !spec.flags.has_any(Flags::SKIP_MONITOR.and(Flags::ADMIN)) {
         let shown = redacted(spec, &call.args);
-        send_line(core, &call.caller, &shown.as_ref().map_or(call.args, |args| args.as_args()), peer);
+        send_line(core, &call.caller, &shown.as_ref().map_or(fieldsets::as_sent(call), |args| args.as_args()), peer);
     }
 }
 

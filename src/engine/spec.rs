@@ -358,6 +358,9 @@ impl Flags {
     /// The command follows the compaction rules of time series to keys that it does not name (`gate::span`).
     pub const LINKED: Flags = Flags(1 << 34);
 
+    /// The command uses or changes the fieldsets of its client (`fieldsets`).
+    pub const FIELDSETS: Flags = Flags(1 << 34);
+
     /// Commands with one of these flags may send something to replicas.
     pub const REPLICATES: Flags = Flags::WRITE.and(Flags::MAY_REPLICATE);
 

@@ -15,6 +15,7 @@ use super::client::{Caller, Client};
 use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::{self, Call};
+use super::fieldsets::Fieldsets;
 use super::gate::{self, Place, Placed};
 use super::loans;
 use super::monitor;
@@ -63,6 +64,8 @@ pub struct Transaction {
     pub is_slot_open: bool,
     /// The database of the next command, if SELECT has been queued.
     pub selected_db: Option<u16>,
+    /// The fieldsets for the next command, if HIMPORT has been queued.
+    pub fieldsets: Option<Fieldsets>,
     /// The strongest objection of any core, at the barrier.
     pub objection: Option<Objection>,
 }

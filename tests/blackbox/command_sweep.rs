@@ -11,12 +11,10 @@ use std::time::Duration;
 use crate::support::{Client, Kind, Server, Value, holds_within, number_from_env, on_both};
 
 const EXCEPTIONS: &str = "tests/blackbox/command_exceptions.txt";
-const REDIS_8_10: [&str; 4] = ["lmovem", "blmovem", "sunioncard", "sdiffcard"];
+const REDIS_8_10: [&str; 5] = ["lmovem", "blmovem", "sunioncard", "sdiffcard", "himport"];
 const PAGE: &str = "docs/reference/commands.md";
 /// The last rows of the page. The peers run without modules, so they cannot be asked for these.
 const MISSING_OF_MODULES: &str = "\
-| Redis 8.8 with its modules | All that begin with `TOPK.` or `TDIGEST.` | \
-    Top-k and t-digest are not supported |
 | Redis 8.8 with its modules | Those of search that are not listed above, such as \
     `FT.PROFILE` and `FT.GET` | [Search](../guides/search.md) lacks them |
 ";
@@ -164,7 +162,9 @@ fn the_manual_lists_all_commands() {
         (false, true) => (2, "Valkey 9.1"),
         (false, false) if matches!(&name[..], "ft._define" | "ft._shard") => (5, "Neither: for slotcore's nodes"),
         (false, false) if name.contains('.') => (3, "Redis 8.8 with its modules"),
-        (false, false) if REDIS_8_10.contains(&&name[..]) => (4, "Neither: Redis 8.10"),
+        (false, false) if REDIS_8_10.iter().any(|newer| name.split('|').next() == Some(newer)) => {
+            (4, "Neither: Redis 8.10")
+        }
         (false, false) => (4, "Neither"),
     };
     // A container is shown by its sub-commands.

@@ -2,6 +2,7 @@
 //!
 //! Redis 7 has none of them, so the tables run on slotcore alone. `differential::newer` compares with the newer peers.
 
+mod hash_import;
 mod redis_8_10;
 mod since_redis_7;
 

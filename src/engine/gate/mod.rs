@@ -20,6 +20,7 @@ use super::arguments::{is_word, text};
 use super::client::{Client, CloseReason};
 use super::core::{Core, Effect};
 use super::error::CommandError;
+use super::fieldsets;
 use super::flush;
 use super::keys::for_each_key;
 use super::memory_limit;
@@ -116,6 +117,8 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         Verdict::Run { command, place, slot, is_slot_open } if client.transaction.is_some() => {
             match queues(command.spec()) {
                 true => {
+                    let uses_fieldsets = command.spec().flags.has(Flags::FIELDSETS);
+                    let bound = uses_fieldsets.then(|| fieldsets::queue(client, command.spec(), args));
                     let transaction = client.transaction.as_mut().expect("looked at above");
                     // A transaction that has failed will not run, so it needs no more commands. The slots of later keys
                     // do not matter either.
@@ -123,8 +126,8 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
                         let flags = core.scripting.flags_of(command.spec(), args);
                         let flushes = flush::drops_all_keys(command.spec()) && !client.port.is_of_core();
                         let needs_all_keys = *place == Place::AllKeys || flushes;
-                        let queued =
-                            Queued { command: *command, flags, slot: *slot, needs_all_keys, args: ArgsBuf::from(args) };
+                        let args = bound.unwrap_or_else(|| ArgsBuf::from(args));
+                        let queued = Queued { command: *command, flags, slot: *slot, needs_all_keys, args };
                         transaction.add(queued, core.config.databases_count());
                         let is_too_long = transaction.requests_bytes as u64 > core.config.client_query_buffer_limit;
                         // The source of a migration has run its transaction already.

@@ -23,9 +23,9 @@ use crate::engine::gate::{self, Awaited, Place, Verdict, disk_pressure};
 use crate::engine::keys::likely_key;
 use crate::engine::spec::Run;
 use crate::engine::spec::{Flags, Group};
-use crate::engine::{monitor, split, time};
+use crate::engine::{fieldsets, monitor, split, time};
 use crate::keyspace::{Key, search};
-use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
+use crate::resp::{Args, ArgsBuf, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::cores::batch::{Origin, OwnedCall, ReplyTarget};
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::migration;
@@ -220,10 +220,12 @@ impl CoreServer {
                     stamp,
                     ..caller
                 };
+                let bound = fieldsets::is_bound(command.spec()).then(|| own.fieldsets.bind(args));
                 if is_import && matches!(way, Way::Whole(Runner::Batch(_))) {
                     throttle::count_imported(self, args.wire_bytes());
                 }
-                self.begin(&Call { command, caller, slot, args: *args }, place, way);
+                let args = bound.as_ref().map_or(*args, ArgsBuf::as_args);
+                self.begin(&Call { command, caller, slot, args }, place, way);
             }
             Verdict::Refused { error, command } if is_wanted => {
                 self.replies().reply_here(client, |core, out| execute::refuse(core, command, &error, out));

@@ -21,7 +21,7 @@ use crate::keyspace::listpack::{Digits, Element};
 use crate::resp::{Args, Reply, RespVersion};
 
 /// When hashes leave their small form, by the configuration.
-pub(super) fn limits(config: &Config) -> HashLimits {
+pub fn limits(config: &Config) -> HashLimits {
     HashLimits { entries: config.hash_max_listpack_entries, value_bytes: config.hash_max_listpack_value }
 }
 

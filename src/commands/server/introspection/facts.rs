@@ -93,6 +93,7 @@ const TIPS: &[Tips] = &[
             "sunion",
         ],
     ),
+    (&[ALL_SHARDS], &["himport|discard", "himport|discardall", "himport|prepare"]),
     (&[ALL_SHARDS, SUM], &["dbsize"]),
     (&[MULTI_SHARD, SUM], &["del", "exists", "touch", "unlink"]),
     (

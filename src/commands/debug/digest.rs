@@ -153,7 +153,8 @@ impl Digest {
     fn mix_stored_form(&mut self, value: &ModuleValue) {
         const PIECE_BYTES: usize = 64 << 10;
         let (mut hash, mut blobs_count, mut piece) = (Sha1::new_with_prefix(value.kind().info().name), 0, Vec::new());
-        for field in value.fields() {
+        let records = (0..).map_while(|number| value.record(number)).flatten();
+        for field in value.fields().into_iter().chain(records) {
             hash.update(match field {
                 Field::Unsigned(number) => number.to_le_bytes(),
                 Field::Double(number) => number.to_le_bytes(),

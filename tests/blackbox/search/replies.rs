@@ -133,3 +133,12 @@ fn info_shows_the_definition_and_counts_what_cannot_be_indexed() {
     let text = "{+identifier: 't', +attribute: 'text', +type: +TEXT, +WEIGHT: ,1, +flags: [+NOSTEM]}";
     assert_eq!(info.field("attributes").expect("the fields").items()[0].to_string(), text);
 }
+
+#[test]
+fn the_digest_of_suggestions_covers_their_texts_and_scores() {
+    let server = Server::slotcore(&[]);
+    let mut client = server.connect();
+    client.pipeline(&["FT.SUGADD a one 1", "FT.SUGADD b one 1", "FT.SUGADD c two 1", "FT.SUGADD d one 2"]);
+    let [a, b, c, d] = ["a", "b", "c", "d"].map(|key| client.must(&format!("DEBUG DIGEST-VALUE {key}")).to_string());
+    assert!(a == b && a != c && a != d, "{a} {b} {c} {d}");
+}

@@ -32,6 +32,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/overview.js", SCRIPT, include_str!("page/overview.js")),
     ("/parts.js", SCRIPT, include_str!("page/parts.js")),
     ("/slow-log.js", SCRIPT, include_str!("page/slow-log.js")),
+    ("/plot.js", SCRIPT, include_str!("page/plot.js")),
     ("/value.js", SCRIPT, include_str!("page/value.js")),
 ];
 

@@ -170,6 +170,19 @@ fn documents_and_filters_are_shown_and_a_small_document_is_edited() {
 }
 
 #[test]
+fn a_time_series_has_pages_of_samples_and_a_plot_of_all() {
+    let server = Server::slotcore(&[]);
+    server.connect().pipeline(&(1..=900).map(|time| format!("TS.ADD series {time} {time}")).collect::<Vec<_>>());
+    let dashboard = start(&server, &["--allow-data"], 1);
+    let user = dashboard.log_in("", "");
+    let times = Vec::from_iter(user.rows("series").0.iter().map(|row| row.at("name.text").text()));
+    assert_eq!(times, Vec::from_iter((1..=900).rev().map(|time| time.to_string())));
+    let plot = user.post("0/value", r#"{"key":"series","cursor":"","path":[]}"#).json().at("plot").items();
+    let figures = |at: usize| ["time", "lowest", "mean", "highest"].map(|name| plot[at].at(name).number().unwrap());
+    assert_eq!((plot.len(), figures(0), figures(299)), (300, [1.0, 1.0, 2.0, 3.0], [898.0, 898.0, 899.0, 900.0]));
+}
+
+#[test]
 fn a_large_document_is_read_and_edited_in_parts() {
     let kinds = [Kind::Slotcore, Kind::Redis8].into_iter().filter(|kind| kind.is_there("parts of a document"));
     for server in kinds.map(|kind| Server::start(kind, &[])) {

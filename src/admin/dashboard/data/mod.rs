@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `keys` | The search for keys, and the deletion of what it finds |
 //! | `values`, `edits` | A page of a value, and changes to it |
+//! | `modules`, `series` | The same for the types of modules, and the plot of a time series |
 //! | `memory`, `families` | Memory by prefix and type |
 //! | `indexes` | Search indexes, and queries on them |
 //! | `console`, `limits` | Commands that the user types, and which of them may run |
@@ -20,6 +21,7 @@ pub mod keys;
 mod limits;
 pub mod memory;
 mod modules;
+mod series;
 pub mod values;
 
 use std::collections::BTreeMap;

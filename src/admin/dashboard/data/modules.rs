@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::values::{ELEMENT_BYTES, ELEMENTS_MAX, PAGE_BYTES, Row, STRING_BYTES, Text, Value};
-use super::{Error, Nodes, REPLY_BYTES_MAX};
+use super::{Error, Nodes, REPLY_BYTES_MAX, series};
 use crate::admin::reply::Reply;
 use crate::keyspace::modules::ModuleKind;
 use crate::keyspace::modules::array::INDEX_MAX;
@@ -49,7 +49,7 @@ pub fn read(
         ModuleKind::TopK => ("TOPK.INFO", "k"),
         ModuleKind::TDigest => ("TDIGEST.INFO", "Observations"),
         ModuleKind::VectorSet => ("VINFO", "size"),
-        ModuleKind::TimeSeries => ("TS.INFO", "totalSamples"),
+        ModuleKind::TimeSeries => return series::read(nodes, key, cursor, value),
         ModuleKind::Suggestions => return suggestions(nodes, key, value),
     };
     let reply = nodes.ask(key, &[command.as_bytes(), key])?;

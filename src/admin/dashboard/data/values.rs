@@ -92,6 +92,8 @@ pub struct Value {
     pub(super) rows: Vec<Row>,
     /// The cursor of the next page, if there is one.
     pub(super) next: Option<String>,
+    /// Of a time series, the oldest bucket first.
+    pub(super) plot: Vec<super::series::Bucket>,
     /// Why the rows are missing.
     problem: Option<String>,
 }
@@ -145,7 +147,8 @@ pub fn read(nodes: &mut Nodes, wanted: Wanted) -> Result<Value, Error> {
     let key = &unescaped(&wanted.key);
     let facts = KeyFacts::of(nodes, key)?;
     let (is_text, module_kind) = (facts.kind == "string", ModuleKind::named(facts.kind.as_bytes()));
-    let mut value = Value { key: facts, length: None, is_text, rows: Vec::new(), next: None, problem: None };
+    let mut value =
+        Value { key: facts, length: None, is_text, rows: Vec::new(), next: None, plot: Vec::new(), problem: None };
     if let Some(kind) = module_kind {
         value.problem = modules::read(nodes, kind, key, &wanted.path, &wanted.cursor, &mut value)
             .err()

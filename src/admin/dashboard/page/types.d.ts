@@ -231,7 +231,15 @@ interface KeyValue {
   is_text: boolean;
   rows: ValueRow[];
   next: string | null;
+  plot: PlotBucket[];
   problem: string | null;
+}
+
+interface PlotBucket {
+  time: number;
+  lowest: number;
+  mean: number;
+  highest: number;
 }
 
 interface ValueRow {

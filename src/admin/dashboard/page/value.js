@@ -5,6 +5,7 @@ import { confirm } from "./dialog.js";
 import { h, redraw } from "./dom.js";
 import { bytes, count, duration, exact, indentedJson } from "./format.js";
 import { button, field, hint, kindBadge, linkById, panel, problem, table } from "./parts.js";
+import { seriesPlot } from "./plot.js";
 
 /** A filter cannot list its items, so it shows its properties. */
 const FILTER = { noun: "item", name: "Property", value: "Value", isReadOnly: true };
@@ -24,7 +25,7 @@ const ELEMENTS = {
   "MBbloom--": FILTER,
   MBbloomCF: FILTER,
   "CMSk-TYPE": FILTER,
-  "TSDB-TYPE": { ...FILTER, noun: "sample" },
+  "TSDB-TYPE": { noun: "sample", name: "Timestamp", value: "Value", isReadOnly: true },
   "TopK-TYPE": FILTER,
   "TDIS-TYPE": FILTER,
   vectorset: { ...FILTER, noun: "element" },
@@ -146,6 +147,7 @@ export class ValueView {
       this.#path.length > 0 && this.#crumbs(),
       problem(error || (value.problem ?? "")),
       value.length === null && hint("The page cannot show values of this type. Use the console."),
+      seriesPlot(value.plot),
       element ? this.#elements(value, canChangeElements) : this.#string(value, allows_changes),
       this.#pages(value),
     );

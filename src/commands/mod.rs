@@ -155,6 +155,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     data::streams::release::COMMANDS,
     data::streams::idempotent::COMMANDS,
     search::COMMANDS,
+    search::series::COMMANDS,
     data::json::COMMANDS,
     data::filters::bloom::COMMANDS,
     data::filters::cuckoo::COMMANDS,

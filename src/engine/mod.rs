@@ -53,6 +53,7 @@ pub mod replay;
 pub mod routing;
 pub mod scripting;
 pub mod search;
+pub mod series_task;
 pub mod settings;
 pub mod slot_usage;
 pub mod spanning_units;

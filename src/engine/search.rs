@@ -10,21 +10,23 @@ use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::{self, Call};
 use super::gate::rules;
+use super::migration::MigrationView;
 use super::node::FirstCore;
+use super::series_task::SeriesTask;
 use super::{loans, routing};
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::SlotSet;
-use crate::cluster::view::Open;
+use crate::cluster::view::{ClusterView, Open, SlotOwners};
 use crate::config::NotifyFlags;
 use crate::keyspace::search::{indexes, with_indexes};
 use crate::keyspace::{Disposal, Key};
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 use crate::search::catalog::{Catalog, Update, Version};
 use crate::search::error::SearchError;
-use crate::search::index::Sizes;
-use crate::search::job::{Answers, Cursors, Job, Need, Outcome, Stand, Stop, Supply, Uses};
-use crate::search::scan::{Failure, Order, Progress, Share, Slice, SlotView, Task};
+use crate::search::index::{Indexes, Sizes};
+use crate::search::job::{Answers, Cursors, Job, Need, Order, Outcome, Stand, Stop, Supply, Uses};
+use crate::search::scan::{self, Failure, Progress, Share, Slice, SlotView};
 
 /// How long a job runs in its handler, if it need not end there.
 const HANDLER_SLICE_NS: u64 = 250_000;
@@ -132,6 +134,31 @@ pub enum Halt {
     InTask(Box<Task>),
 }
 
+/// The work of one core for one order.
+pub enum Task {
+    Index(scan::Task),
+    Series(SeriesTask),
+}
+
+impl Task {
+    pub fn new(order: Order) -> Task {
+        match order {
+            Order::Index(order) => Task::Index(scan::Task::new(order)),
+            Order::Series(order) => Task::Series(SeriesTask::new(order)),
+        }
+    }
+
+    /// The task, if it works on an index.
+    pub fn on_index(&self) -> Option<&scan::Task> {
+        if let Task::Index(task) = self { Some(task) } else { None }
+    }
+
+    /// Whether it deletes keys.
+    pub fn deletes(&self) -> bool {
+        self.on_index().is_some_and(scan::Task::deletes)
+    }
+}
+
 impl From<SearchError> for CommandError {
     fn from(error: SearchError) -> CommandError {
         CommandError::formatted(error.0)
@@ -237,24 +264,17 @@ pub fn run_task(
     client: ClientRef,
     end_ns: u64,
 ) -> Option<Result<Share, Failure>> {
+    let (is_down, is_replica) = (routing::is_down_for(core, false), core.replication.role.is_replica());
+    let task = match task {
+        Task::Index(task) => task,
+        Task::Series(task) => {
+            let slots = || slot_view((&core.cluster, &core.owners, &core.migration), owner, is_down, is_replica);
+            return task.run(core, &slots, end_ns).transpose();
+        }
+    };
     loop {
-        let is_down = routing::is_down_for(core, false);
-        let is_replica = core.replication.role.is_replica();
         let Core { keyspace, cluster, owners, migration, nanos, .. } = core;
-        let slots = || {
-            let mut view = SlotView::default();
-            if !is_down {
-                // As for keys, only a primary waits until its open slots are verified.
-                let unverified = migration.unverified.iter().filter(|_| !is_replica);
-                let unsure =
-                    migration.hidden.iter().chain(unverified).fold(SlotSet::new(), |all, slots| all.with(slots));
-                view.served = cluster.own_slots(owners, owner).without(&unsure);
-            }
-            for (slot, open) in cluster.open_slots().filter(|(slot, _)| owners.owner(*slot) == owner) {
-                (if open == Open::Importing { &mut view.arriving } else { &mut view.leaving }).insert(slot);
-            }
-            view
-        };
+        let slots = || slot_view((cluster, owners, migration), owner, is_down, is_replica);
         let is_over = || nanos.now_ns() >= end_ns;
         match with_indexes(keyspace.keyspace_of(owner), |indexes, documents| {
             task.run(Slice { indexes, documents, slots: &slots, is_over: &is_over })
@@ -267,6 +287,26 @@ pub fn run_task(
             return None;
         }
     }
+}
+
+/// The slots that `owner` has keys of now.
+fn slot_view(
+    (cluster, owners, migration): (&ClusterView, &SlotOwners, &MigrationView),
+    owner: CoreId,
+    is_down: bool,
+    is_replica: bool,
+) -> SlotView {
+    let mut view = SlotView::default();
+    if !is_down {
+        // As for keys, only a primary waits until its open slots are verified.
+        let unverified = migration.unverified.iter().filter(|_| !is_replica);
+        let unsure = migration.hidden.iter().chain(unverified).fold(SlotSet::new(), |all, slots| all.with(slots));
+        view.served = cluster.own_slots(owners, owner).without(&unsure);
+    }
+    for (slot, open) in cluster.open_slots().filter(|(slot, _)| owners.owner(*slot) == owner) {
+        (if open == Open::Importing { &mut view.arriving } else { &mut view.leaving }).insert(slot);
+    }
+    view
 }
 
 /// Why the gate would refuse a write now. The deletions of FT.DROPINDEX come long after it, and on other shards without it.
@@ -298,8 +338,9 @@ pub fn note_shown(core: &mut Core, client: ClientRef) {
 /// # Errors
 /// Those of the job, or [`CommandError::Deferred`] if the driver goes on with it.
 pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) -> Result<bool, CommandError> {
-    let may_defer = may_defer(&cx.core);
     let has_keys = has_all_documents(&cx.core);
+    // A task over borrowed keys must end before they go back.
+    let may_defer = may_defer(&cx.core) && !(has_keys && cx.core.is_borrowing());
     check_place(&cx.core)?;
     let end_ns = match errand.timeout_ms {
         _ if may_defer => cx.core.stats.last_instant_ns + HANDLER_SLICE_NS,
@@ -333,14 +374,16 @@ pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) ->
 /// Runs an order over all keyspaces, which this core has. Fails with the task that has not ended by `end_ns`.
 fn run_round(cx: &mut FirstContext<'_>, order: Option<Order>, end_ns: u64) -> Result<Answers, Box<Task>> {
     let mut answers = Answers::default();
-    let owners = loans::here(&cx.core).common(cx.core.slot_cores());
+    let is_on_index = matches!(order, Some(Order::Index(_)));
+    // One task of time series goes through all keyspaces, because a rule may lead from one to another.
+    let owners = if is_on_index { loans::here(&cx.core).common(cx.core.slot_cores()) } else { CoreSet::of(cx.core.id) };
     let revision = cx.core.node().search.catalog.definitions().revision();
     cx.core.memory.stop_buffering();
     for (owner, order) in
         owners.iter().zip(order.into_iter().flat_map(|order| std::iter::repeat_n(order, owners.iter().count())))
     {
         // A transaction may use an index before its definition has been sent to the cores.
-        if indexes(cx.core.keyspace.keyspace_of(owner)).and_then(|indexes| indexes.revision()) != Some(revision) {
+        if is_on_index && indexes(cx.core.keyspace.keyspace_of(owner)).and_then(Indexes::revision) != Some(revision) {
             let definitions = cx.core.node().search.catalog.definitions().clone();
             with_indexes(cx.core.keyspace.keyspace_of(owner), |indexes, _| indexes.follow(definitions));
         }

@@ -359,7 +359,7 @@ impl Flags {
     pub const LINKED: Flags = Flags(1 << 34);
 
     /// The command uses or changes the fieldsets of its client (`fieldsets`).
-    pub const FIELDSETS: Flags = Flags(1 << 34);
+    pub const FIELDSETS: Flags = Flags(1 << 35);
 
     /// Commands with one of these flags may send something to replicas.
     pub const REPLICATES: Flags = Flags::WRITE.and(Flags::MAY_REPLICATE);
@@ -583,10 +583,9 @@ impl CommandSpec {
         matches!(self.keys, Keys::At(_, access) if !access.is_key())
     }
 
-    /// Whether the command is about keys of any type, as SCAN and FLUSHALL are, or about all time series.
+    /// Whether the command is about keys of any type, as SCAN and FLUSHALL are.
     pub fn is_about_keyspace(&self) -> bool {
-        let selects_series = self.flags.has(Flags::LINKED) && matches!(self.keys, Keys::None);
-        self.group == Group::Generic || self.flags.has(Flags::KEYSPACE) || selects_series
+        self.group == Group::Generic || self.flags.has(Flags::KEYSPACE)
     }
 
     /// Whether the command runs a script, as EVAL and FCALL do.

@@ -20,7 +20,7 @@ mod load;
 mod markup;
 pub mod plan;
 pub mod query;
-mod rows;
+pub mod rows;
 pub mod scan;
 pub mod schema;
 #[cfg(test)]

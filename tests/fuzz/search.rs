@@ -10,7 +10,7 @@ use slotcore::search::catalog::{Catalog, Defined, Definitions, Update, Version, 
 use slotcore::search::document::{Document, Documents, Item, KeyType};
 use slotcore::search::index::Indexes;
 use slotcore::search::job::{
-    Answers, Asker, ClusterCall, Described, Job, Member, Need, Outcome, Part, Question, Stand, Subject, Supply,
+    self, Answers, Asker, ClusterCall, Described, Job, Member, Need, Outcome, Part, Question, Stand, Subject, Supply,
     Topology, Uses,
 };
 use slotcore::search::plan::{Defaults, QueryCommand, Request};
@@ -148,7 +148,8 @@ impl Node {
         }
     }
 
-    fn run_task(&mut self, order: Order) -> Result<Share, Failure> {
+    fn run_task(&mut self, order: job::Order) -> Result<Share, Failure> {
+        let job::Order::Index(order) = order else { panic!("a query of an index orders work on it") };
         // Where the other shard has the documents, this one has no slots.
         let served = if self.answer.is_some() { SlotSet::new() } else { SlotSet::full() };
         let slots = || SlotView { served: served.clone(), ..SlotView::default() };
@@ -263,7 +264,8 @@ fn check_question(bytes: &[u8]) {
         Part::Load(rows) => Work::Load(Box::new(plan), rows),
         Part::Delete => Work::Delete,
         Part::MayDelete => Work::Nothing,
-        Part::Figures | Part::Whole => Work::Figures,
+        Part::Figures | Part::Whole | Part::Series(_) => Work::Figures,
     };
-    assert!(node.run(Job::answer(Ok(Some(Order { index: INDEX, work, scope: Some(Box::new(scope)) })))).is_some());
+    let order = job::Order::Index(Order { index: INDEX, work, scope: Some(Box::new(scope)) });
+    assert!(node.run(Job::answer(Ok(Some(order)))).is_some());
 }

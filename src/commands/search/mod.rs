@@ -1,9 +1,10 @@
 //! The FT commands. All run on core 0, which has the catalog. `definitions` and `vocabulary` change that, `queries` starts
 //! jobs, `settings` is FT.CONFIG, and `shards` has the two commands that nodes send each other. Suggestions are keys, so their
-//! commands are among the data commands.
+//! commands are among the data commands. `series` has the commands of time series that need the same jobs.
 
 mod definitions;
 mod queries;
+pub mod series;
 mod settings;
 mod shards;
 mod vocabulary;

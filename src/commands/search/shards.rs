@@ -1,8 +1,8 @@
 //! FT._SHARD and FT._DEFINE, which nodes send each other as the user of `masteruser`. `search::job` has their arguments.
 
-use super::SearchCall;
 use super::definitions::apply_and_record;
 use super::queries::{self, Kind};
+use super::{SearchCall, series};
 use crate::acl::KeyUse;
 use crate::base::hex::HexId;
 use crate::engine::context::FirstContext;
@@ -13,9 +13,9 @@ use crate::engine::spec::CommandResult;
 use crate::engine::table::table;
 use crate::resp::Args;
 use crate::search::error::{Quoted, SearchError};
-use crate::search::job::{Job, Part, Question, UNKNOWN_SENDER, reply_to_exchange};
+use crate::search::job::{Job, Order, Part, Question, SeriesOrder, UNKNOWN_SENDER, reply_to_exchange};
 use crate::search::plan::Plan;
-use crate::search::scan::{Order, Work};
+use crate::search::scan::{self, Work};
 
 /// FT._SHARD question command [arg ...]. The command runs with the rights that its user has on this node.
 pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
@@ -24,7 +24,8 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     let command = args.skip(2);
     let spec = table().find_recorded(&command[0], None).map(|found| found.spec());
     let spec = spec
-        .filter(|spec| spec.group == super::READ.group && command.len() > 1 && spec.arity.accepts(command.len()))
+        .filter(|spec| (spec.group == super::READ.group) != matches!(part, Part::Series(_)))
+        .filter(|spec| command.len() > 1 && spec.arity.accepts(command.len()))
         .ok_or(CommandError::Syntax)?;
     if !cx.core.cluster.enabled {
         return Err(CommandError::ClusterDisabled);
@@ -46,6 +47,10 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::text_static("TRYAGAIN it is a replica"));
     }
     call.is_forwarded = false;
+    if let Part::Series(db) = part {
+        let order = SeriesOrder { scope: Some(Box::new(scope)), ..series::order(cx, &call, db) };
+        return call.run(cx, Job::answer(Ok(Some(Order::Series(order)))), None).map(drop);
+    }
     let mut timeout_ms = super::default_timeout_ms(cx).filter(|_| !matches!(part, Part::Delete));
     let order = (asker.digest == cx.core.node().search.catalog.digest()).then(|| {
         call.check_rights(cx, &command[1], KeyUse::READ)?;
@@ -71,9 +76,9 @@ pub fn answer(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
             Part::MayDelete => Work::Nothing,
             Part::Delete if spec.name == "ft.dropindex" => Work::Delete,
             Part::Figures => Work::Figures,
-            Part::Delete | Part::Whole => return Err(CommandError::Syntax),
+            Part::Delete | Part::Whole | Part::Series(_) => return Err(CommandError::Syntax),
         };
-        Ok(Order { index: listed.version, work, scope: Some(Box::new(scope)) })
+        Ok(Order::Index(scan::Order { index: listed.version, work, scope: Some(Box::new(scope)) }))
     });
     if order.is_none() {
         // This node asks for the other catalog itself, because it may refuse FT._DEFINE as it does other writes.

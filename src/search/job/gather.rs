@@ -1,17 +1,16 @@
-//! Gets the shares for one order, so that each document of the cluster is in exactly one of them.
+//! Gets the shares for one order, so that each key of the cluster is in exactly one of them.
 //!
 //! The primaries are asked for all slots that have no share yet: at first only those that are known to have slots. Two answers that claim the same slot are both dropped,
 //! because one of the nodes has not learned of a move or a failover. The remaining slots are asked for again.
 
-use super::Stop;
 use super::port::{Member, Port, Round, Topology};
 use super::wire::{Answer, Asker, Part, Question, UNREADABLE};
+use super::{Order, Stop};
 use crate::base::hex::HexId;
 use crate::base::slot::{SlotSet, key_slot};
 use crate::resp::ArgsBuf;
-use crate::search::catalog::Version;
 use crate::search::error::SearchError;
-use crate::search::scan::{Coverage, Failure, Order, Scope, Share, Work};
+use crate::search::scan::{Coverage, Failure, Scope, Share};
 
 /// How long slots are asked for again, and the longest pause between two rounds.
 const PATIENCE_MS: u64 = 5000;
@@ -28,11 +27,10 @@ pub struct ClusterCall {
     pub reads_replica: bool,
 }
 
-/// One order for all documents of an index.
+/// One order for all keys of the node, or of the cluster.
 pub(super) struct Gather<'a> {
     pub port: &'a Port,
-    pub index: Version,
-    pub work: Work,
+    pub order: Order,
     pub part: Part,
     pub cluster: Option<&'a ClusterCall>,
 }
@@ -50,7 +48,7 @@ type Silent = Vec<(HexId, String)>;
 impl Gather<'_> {
     pub async fn run(self) -> Result<Vec<Share>, Stop> {
         let Some(call) = self.cluster else {
-            return own_shares(self.port, Order { index: self.index, work: self.work, scope: None }).await;
+            return own_shares(self.port, self.order).await;
         };
         let mut topology = self.port.topology().await;
         let mut remaining =
@@ -69,11 +67,7 @@ impl Gather<'_> {
             let (answers, mut silent) = self.ask(call, &topology, scope, is_asked).await?;
             for answer in without_overlaps(answers) {
                 let searched = answer.coverage.searched.clone();
-                // The figures of FT.INFO need not count the keys that are on their way.
-                let follow_up = answer
-                    .coverage
-                    .into_follow_up()
-                    .filter(|_| matches!(self.work, Work::Rows(..) | Work::Load(..) | Work::Delete));
+                let follow_up = answer.coverage.into_follow_up().filter(|_| self.order.needs_moved_keys());
                 if let Some(scope) = follow_up {
                     let Some(moved) = self.follow_up(call, &topology, scope, answer.node, &mut silent).await? else {
                         continue;
@@ -106,7 +100,7 @@ impl Gather<'_> {
         source: Option<HexId>,
         silent: &mut Silent,
     ) -> Result<Option<Vec<Share>>, Stop> {
-        if let (Work::Delete, Some(keys)) = (&self.work, &mut scope.moved) {
+        if let Some(keys) = scope.moved.as_mut().filter(|_| self.order.deletes()) {
             // While MIGRATE runs, a key is on both nodes.
             keys.counted.clear();
         }
@@ -141,11 +135,7 @@ impl Gather<'_> {
         let request = if members.is_empty() { Vec::new() } else { question.to_request(call.command.as_args()) };
         // A primary that has become a replica meanwhile would claim the slots of its successor.
         let is_replaced = !call.reads_replica && topology.members.iter().any(|member| member.is_own_primary);
-        let own = (is_asked(None) && !is_replaced).then(|| Order {
-            index: self.index,
-            work: self.work.clone(),
-            scope: Some(Box::new(question.scope)),
-        });
+        let own = (is_asked(None) && !is_replaced).then(|| self.order.within(question.scope));
         let answers = self.port.round(Round { own, members, request, patience_ms: None }).await;
         let mut all = vec![NodeShares::new(None, accept(answers.own)?)];
         let mut silent = Vec::new();

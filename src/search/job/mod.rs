@@ -1,12 +1,13 @@
 //! The work of core 0 for a command: it orders shares from the cores and shards, merges them, and writes the reply.
 //!
-//! A [`Job`] asks for all that it needs through its `port`. `gather` gets the shares, `wire` has what shards say to each
+//! A [`Job`] asks for all that it needs through its `port`. `gather` gets the shares for an `order`, `wire` has what shards say to each
 //! other, and `exchange` keeps their catalogs equal. `replies`, `spelling` and `info` write, and `cursors` keeps what is left.
 
 mod cursors;
 mod exchange;
 mod gather;
 mod info;
+mod order;
 mod port;
 mod replies;
 mod spelling;
@@ -21,6 +22,7 @@ pub use exchange::{Exchanged, UNKNOWN_SENDER, reply_to_exchange};
 pub use gather::ClusterCall;
 use gather::Gather;
 pub use info::{Described, Uses};
+pub use order::{Order, SeriesOrder};
 use port::Port;
 pub use port::{Answers, Job, Member, Need, Round, Stand, Supply, Topology};
 use wire::Answer;
@@ -30,7 +32,7 @@ use super::catalog::Version;
 use super::error::SearchError;
 use super::plan::{Output, Plan, Request};
 use super::rows::{Collect, Collector, Row, Stage, check_bytes};
-use super::scan::{Figures, Order, Share, Statistics, Work};
+use super::scan::{self, Figures, Share, Statistics, Work};
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
 use crate::base::immutable::Immutable;
@@ -86,7 +88,8 @@ type Table = (VecDeque<Row>, u64);
 
 impl Subject {
     async fn gather(&self, port: &Port, work: Work, part: Part) -> Result<Vec<Share>, Stop> {
-        Gather { port, index: self.index, work, part, cluster: self.cluster.as_ref() }.run().await
+        let order = Order::Index(scan::Order { index: self.index, work, scope: None });
+        Gather { port, order, part, cluster: self.cluster.as_ref() }.run().await
     }
 
     /// Runs the plan with this index everywhere. Without `has_shown`, the rows lack their shown columns.
@@ -231,6 +234,20 @@ impl Job {
         })
     }
 
+    /// A command that selects time series. `merge` makes its reply from the partial results of all cores and shards.
+    pub fn series(
+        order: SeriesOrder,
+        cluster: Option<ClusterCall>,
+        merge: impl AsyncFnOnce(&[&[u8]]) -> Result<ReplyBuffer, SearchError> + 'static,
+    ) -> Job {
+        Job::new(async move |port| {
+            let (part, order) = (Part::Series(order.db), Order::Series(order));
+            let shares = Gather { port: &port, order, part, cluster: cluster.as_ref() }.run().await?;
+            let partials: Vec<&[u8]> = shares.iter().flat_map(|share| &share.rows).map(|row| &*row.key).collect();
+            Ok(Outcome::Reply(merge(&partials).await?))
+        })
+    }
+
     /// The first half of FT.DROPINDEX DD. No shard deletes a key before all have agreed.
     pub fn delete(subject: Subject) -> Job {
         Job::new(async move |port| {
@@ -287,7 +304,10 @@ impl Job {
 
 /// The shares of this node's cores as one.
 async fn node_share(port: &Port, order: Order) -> Result<Share, Stop> {
-    let collect = if let Work::Rows(plan, _) = &order.work { Some(plan.stage.collect.clone()) } else { None };
+    let collect = match &order {
+        Order::Index(scan::Order { work: Work::Rows(plan, _), .. }) => Some(plan.stage.collect.clone()),
+        _ => None,
+    };
     let mut shares = gather::own_shares(port, order).await?;
     let coverage = Some(Box::new(gather::take_coverage(&mut shares)));
     Ok(match collect {

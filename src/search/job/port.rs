@@ -9,10 +9,10 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use super::{Outcome, Stop};
+use super::{Order, Outcome, Stop};
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
-use crate::search::scan::{Failure, Order, Share};
+use crate::search::scan::{Failure, Share};
 
 /// The rows that a job handles between two offers to pause.
 const ROWS_PER_PAUSE: u32 = 64;
@@ -122,7 +122,8 @@ impl Job {
         self.port.0.supply.set(supply);
         match self.future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(outcome) => Stand::Ended(outcome),
-            Poll::Pending => Stand::Needs(self.port.0.need.take().expect("a job waits only for its port")),
+            // Without a need, it has stopped at a pause of `base::steps`.
+            Poll::Pending => Stand::Needs(self.port.0.need.take().unwrap_or(Need::Pause)),
         }
     }
 }

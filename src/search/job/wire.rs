@@ -4,11 +4,11 @@
 //! request   FT._SHARD, question, and then the words of the client's command, which the shard reads itself
 //! question  1, user, RESP version, default dialect, digest of the catalog, part, scope
 //! part      0 for all of the command | 1, plan | 2, plan, row of statistics | 3 for figures | 4 for deleting
-//!           | 5, plan, row of statistics | 6, count, row ... | 7 for the check before deleting
+//!           | 5, plan, row of statistics | 6, count, row ... | 7 for the check before deleting | 8, database
 //! answer    0, total, coverage, row ... | 1 if the catalogs differ | 2, error
 //! ```
 //!
-//! Releases before 0.6 answer the parts from 5 on with [`UNREADABLE`].
+//! Releases before 0.6 answer the parts from 5 on with [`UNREADABLE`], and releases before 0.7 the part 8.
 
 use crate::base::immutable::Immutable;
 use crate::resp::{Args, RespVersion, write_request};
@@ -49,6 +49,8 @@ pub enum Part {
     Load(Immutable<[Row]>),
     /// Only the checks of [`Part::Delete`].
     MayDelete,
+    /// The time series of this database that the command selects.
+    Series(usize),
 }
 
 /// The first argument of FT._SHARD.
@@ -98,6 +100,7 @@ impl Question {
                 rows.iter().for_each(|row| row.encode(&mut out));
             }
             Part::MayDelete => out.push(7),
+            Part::Series(db) => [8, *db as u64].into_iter().for_each(|number| put_number(number, &mut out)),
         }
         self.scope.encode(&mut out);
         let words: Vec<&[u8]> = [&b"FT._SHARD"[..], &out].into_iter().chain(command.iter()).collect();
@@ -133,6 +136,7 @@ impl Question {
             4 => Part::Delete,
             6 => Part::Load((0..reader.count()?).map(|_| Row::decode(reader)).collect::<Option<_>>()?),
             7 => Part::MayDelete,
+            8 => Part::Series(reader.number()?.try_into().ok()?),
             _ => return None,
         };
         Some(Question { asker, part, scope: Scope::decode(reader)? })

@@ -12,11 +12,11 @@ use crate::resp::{ArgsBuf, RespVersion};
 use crate::search::catalog::{Defined, Definitions, Version, Vocabulary};
 use crate::search::index::Indexes;
 use crate::search::job::{
-    Answers, Asker, ClusterCall, Job, Member, Need, Outcome, Part, Question, Round, Stand, Stop, Subject, Supply,
-    Topology,
+    Answers, Asker, ClusterCall, Job, Member, Need, Order, Outcome, Part, Question, Round, Stand, Stop, Subject,
+    Supply, Topology,
 };
 use crate::search::plan::{Defaults, Plan, QueryCommand, Request};
-use crate::search::scan::{Failure, Order, Progress, Share, Slice, SlotView, Task, Work};
+use crate::search::scan::{self, Failure, Progress, Share, Slice, SlotView, Task, Work};
 use crate::search::schema::Definition;
 use crate::search::words::Words;
 
@@ -360,12 +360,13 @@ impl World {
             Part::MayDelete => Work::Nothing,
             _ => Work::Delete,
         };
-        let job = Job::answer(Ok(Some(Order { index: INDEX, work, scope: Some(Box::new(scope)) })));
+        let job = Job::answer(Ok(Some(Order::Index(scan::Order { index: INDEX, work, scope: Some(Box::new(scope)) }))));
         let Ok(Outcome::Reply(reply)) = self.run_job(job, node, None) else { panic!("a shard always answers") };
         last_bulk(&reply.into_vec(), 1).to_vec()
     }
 
     fn run_task(&mut self, core: usize, order: Order) -> Result<Share, Failure> {
+        let Order::Index(order) = order else { panic!("this world has no time series") };
         let mut task = Task::new(order);
         loop {
             if self.random.below(100) < self.unrest_percent {

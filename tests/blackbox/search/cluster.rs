@@ -11,13 +11,13 @@ use crate::tls::authority::{Authority, Node};
 const DOCUMENTS_COUNT: u8 = 30;
 
 /// The first two nodes are primaries, and the third is a replica of the first. They have the index `i` with its documents.
-struct Shards {
-    nodes: [Node; 3],
+pub struct Shards {
+    pub nodes: [Node; 3],
     _authority: Authority,
 }
 
 impl Shards {
-    fn start() -> Shards {
+    pub fn start() -> Shards {
         let authority = Authority::new();
         let users = fs::read_to_string("conf/users.acl").expect("the shipped users");
         let users = users.replace("replica off", "replica on >x").replace("application off", "application on >x");
@@ -57,7 +57,7 @@ impl Shards {
         assert!(holds_within(LIMIT, || clients[2].info("master_link_status").is_some_and(|status| status == "up")));
     }
 
-    fn clients(&self, user: &str) -> [Client; 3] {
+    pub fn clients(&self, user: &str) -> [Client; 3] {
         self.nodes.each_ref().map(|node| {
             let mut client = node.server.connect();
             client.must(&format!("AUTH {user} x"));
@@ -66,7 +66,7 @@ impl Shards {
     }
 }
 
-fn wait_for(client: &mut Client, request: &str, reply: &str) {
+pub fn wait_for(client: &mut Client, request: &str, reply: &str) {
     holds_within(LIMIT, || client.line(request).to_string() == reply);
     check(client, &[(request, reply)]);
 }

@@ -6,6 +6,7 @@ mod graph_files;
 mod keys;
 mod replies;
 mod rights;
+mod series;
 
 use crate::support::{Client, Value, check};
 

@@ -1,11 +1,11 @@
 //! The commands of time series, with the replies of Redis 8.
 //!
 //! A rule lets a command use keys that it does not name. In a cluster these have the slot of the named key. Without cluster mode
-//! they may be anywhere, so rows with the flag `LINKED` get all keys (`gate::span`).
+//! they may be anywhere, so rows with the flag `LINKED` get all keys (`gate::span`). The commands that select by labels
+//! are in `commands::search::series`.
 
 mod creation;
 mod links;
-mod queries;
 mod reads;
 mod writes;
 
@@ -78,20 +78,6 @@ const RANGE: CommandSpec = CommandSpec {
     ..GET
 };
 
-const MRANGE: CommandSpec = CommandSpec {
-    name: "ts.mrange",
-    arity: Arity::AtLeast(4),
-    keys: Keys::None,
-    summary: "Returns a range of each time series with certain labels.",
-    complexity: "O(N) in the number of selected series and of their samples between the times",
-    syntax: "from to [LATEST] [FILTER_BY_TS timestamp [timestamp ...]] [FILTER_BY_VALUE <lowest highest>] \
-        [WITHLABELS | SELECTED_LABELS label [label ...]] [COUNT count] [ALIGN alignment] \
-        [AGGREGATION <aggregators bucket>] [BUCKETTIMESTAMP edge] [EMPTY] FILTER filter [filter ...] \
-        [GROUPBY <label REDUCE reducer>]",
-    run: queries::RANGE,
-    ..GET
-};
-
 const DEL: CommandSpec = CommandSpec {
     name: "ts.del",
     arity: Arity::Exactly(4),
@@ -154,7 +140,6 @@ const CREATERULE: CommandSpec = CommandSpec {
 pub const COMMANDS: &[CommandSpec] = &[
     GET,
     RANGE,
-    MRANGE,
     DEL,
     ADD,
     INCRBY,
@@ -172,30 +157,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key [DEBUG]",
         run: Run::OnKeys(reads::info),
         ..GET
-    },
-    CommandSpec {
-        name: "ts.mrevrange",
-        summary: "Returns a range of each time series with certain labels, the newest sample first.",
-        run: queries::REVERSE_RANGE,
-        ..MRANGE
-    },
-    CommandSpec {
-        name: "ts.mget",
-        arity: Arity::AtLeast(3),
-        summary: "Returns the newest sample of each time series with certain labels.",
-        complexity: "O(N) in the number of selected series",
-        syntax: "[LATEST] [WITHLABELS | SELECTED_LABELS label [label ...]] FILTER filter [filter ...]",
-        run: queries::NEWEST,
-        ..MRANGE
-    },
-    CommandSpec {
-        name: "ts.queryindex",
-        arity: Arity::AtLeast(2),
-        summary: "Returns the keys of the time series with certain labels.",
-        complexity: "O(N) in the number of selected series",
-        syntax: "filter [filter ...]",
-        run: queries::KEYS,
-        ..MRANGE
     },
     CommandSpec {
         name: "ts.madd",

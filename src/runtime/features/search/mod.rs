@@ -23,12 +23,14 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::immutable::Immutable;
 use crate::engine::client::Client;
+use crate::engine::search::Task;
 use crate::engine::spec::Group;
 use crate::keyspace::search::{indexes, with_indexes};
 use crate::runtime::io::backend::{Backend, Operation};
 use crate::search::catalog::Definitions;
 use crate::search::index::{GraphName, GraphRequest};
-use crate::search::scan::{Failure, Order, Share, Task};
+use crate::search::job::Order;
+use crate::search::scan::{Failure, Share};
 
 /// How long a core runs tasks or jobs in one turn.
 const SLICE_NS: u64 = 400_000;
@@ -131,7 +133,11 @@ impl Feature for SearchDriver {
     }
 
     fn client_left(host: &mut impl Host, client: &Client) {
-        if state(host).is_used && client.last_command.is_some_and(|spec| spec.group == Group::Search) {
+        if state(host).is_used
+            && client
+                .last_command
+                .is_some_and(|spec| matches!(spec.group, Group::Search | Group::Module) && spec.run.is_for_first_core())
+        {
             Self::send(host, CoreId::FIRST, SearchMessage::Left(client.id));
         }
     }

@@ -3,10 +3,11 @@
 use super::{SLICE_NS, state};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
-use crate::engine::search;
+use crate::engine::search::{self, Task};
 use crate::keyspace::search::indexes;
 use crate::runtime::features::host::{FirstHost, Host};
-use crate::search::scan::{Failure, Order, Share, Task};
+use crate::search::job::Order;
+use crate::search::scan::{Failure, Share};
 
 /// Waking a core costs about so much CPU time. Cores whose tasks take longer on average are woken, and work side by side.
 const WAKE_NS: u64 = 40_000;
@@ -57,7 +58,8 @@ impl Allowance {
         let mut keys = has_time.then(|| host.borrow_sleeping_keys(owner)).flatten()?;
         let revision = host.node().search.catalog.definitions().revision();
         let mut result = None;
-        if indexes(&keys.keyspace).and_then(|indexes| indexes.revision()) == Some(revision) {
+        let has_definitions = indexes(&keys.keyspace).and_then(|indexes| indexes.revision()) == Some(revision);
+        if has_definitions || matches!(order, Order::Series(_)) {
             let core = host.core_mut();
             let begun_ns = core.nanos.now_ns();
             core.memory.stop_buffering();

@@ -7,14 +7,14 @@ use super::{SLICE_NS, SearchDriver, SearchMessage, state_mut};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
-use crate::engine::search;
+use crate::engine::search::{self, Task};
 use crate::keyspace::search::{indexes, with_indexes};
 use crate::persistence::aof::changed_slots::KeyScope;
 use crate::runtime::features::Driver;
 use crate::runtime::features::host::Host;
 use crate::runtime::features::pace::Pace;
 use crate::search::index::{GraphRequest, Indexes};
-use crate::search::scan::{Failure, Task};
+use crate::search::scan::Failure;
 
 /// How long the queued writes are indexed between two turns, unless they are too many.
 const INDEXING_NS: u64 = 500_000;
@@ -48,7 +48,7 @@ impl Tasks {
 
     /// The bytes of the tasks' rows, about.
     pub fn memory_bytes(&self) -> usize {
-        self.queue.iter().map(|assigned| assigned.task.memory_bytes()).sum()
+        self.queue.iter().filter_map(|assigned| assigned.task.on_index()).map(|task| task.memory_bytes()).sum()
     }
 
     /// Whether the core has something to do at once.
@@ -72,7 +72,7 @@ impl Tasks {
         }
         core.memory.stop_buffering();
         let pace = self.pace.get_or_insert_with(|| Pace::begin(core));
-        let oldest_query = self.queue.iter().filter_map(|assigned| assigned.task.query_number()).min();
+        let oldest_query = self.queue.iter().filter_map(|assigned| assigned.task.on_index()?.query_number()).min();
         let place = place_of(core);
         let Core { keyspace, nanos, stats, .. } = core;
         let begun_ns = nanos.now_ns();

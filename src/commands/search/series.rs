@@ -1,0 +1,85 @@
+//! The commands that select time series by their labels. They answer for all cores and shards, as queries do.
+
+use super::SearchCall;
+use crate::engine::context::FirstContext;
+use crate::engine::error::CommandError;
+use crate::engine::gate::span;
+use crate::engine::series_task::{self, error_of};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::table::table;
+use crate::keyspace::modules::time_series::write_merged;
+use crate::resp::{Args, Reply, ReplyBuffer};
+use crate::search::job::{ClusterCall, Job, SeriesOrder};
+
+/// TS.MRANGE, TS.MREVRANGE, TS.MGET and TS.QUERYINDEX. A replica in a cluster asks its primary for its own shard, unless the
+/// client has sent READONLY.
+fn select(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
+    let call = SearchCall::new(cx, args);
+    let query = series_task::parse(args)?;
+    let follows_rules =
+        table().find_recorded(&args[0], None).is_some_and(|it| span::reaches_linked_keys(it.spec(), args));
+    if follows_rules && !cx.core.cluster.enabled && !cx.core.has_all_keys() {
+        // Only the gate can get it the keys of other cores, and the slots were spread after it had passed.
+        return Err(CommandError::text_static("TRYAGAIN The keys have moved to other cores during the command"));
+    }
+    let cluster = cx.core.cluster.enabled.then(|| {
+        let cluster = call.for_cluster(cx);
+        ClusterCall { reads_replica: cluster.reads_replica && cx.caller.routing.is_readonly(), ..cluster }
+    });
+    let resp = call.resp;
+    let job = Job::series(order(cx, &call, cx.caller.db.into()), cluster, async move |partials| {
+        let mut buffer = ReplyBuffer::new();
+        write_merged(&query, partials, &mut Reply::new(&mut buffer, resp)).await.map_err(error_of)?;
+        Ok(buffer)
+    });
+    call.run(cx, job, None).map(drop)
+}
+
+/// What the cores of this node must do for such a command.
+pub(super) fn order(cx: &FirstContext<'_>, call: &SearchCall<'_>, db: usize) -> SeriesOrder {
+    let accounts = &cx.core.accounts;
+    let user = (!accounts.trusts(call.user)).then(|| accounts.get(call.user).name[..].into());
+    SeriesOrder { command: (&call.args).into(), db, user, scope: None }
+}
+
+const MRANGE: CommandSpec = CommandSpec {
+    name: "ts.mrange",
+    arity: Arity::AtLeast(4),
+    flags: Flags::READONLY.and(Flags::MODULE).and(Flags::LINKED),
+    keys: Keys::None,
+    group: Group::Module,
+    since: "8.0.0",
+    summary: "Returns a range of each time series with certain labels.",
+    complexity: "O(N) in the number of selected series and of their samples between the times",
+    syntax: "from to [LATEST] [FILTER_BY_TS timestamp [timestamp ...]] [FILTER_BY_VALUE <lowest highest>] \
+        [WITHLABELS | SELECTED_LABELS label [label ...]] [COUNT count] [ALIGN alignment] \
+        [AGGREGATION <aggregators bucket>] [BUCKETTIMESTAMP edge] [EMPTY] FILTER filter [filter ...] \
+        [GROUPBY <label REDUCE reducer>]",
+    run: Run::OnFirstCore(select),
+};
+
+/// The rows of this family.
+pub const COMMANDS: &[CommandSpec] = &[
+    MRANGE,
+    CommandSpec {
+        name: "ts.mrevrange",
+        summary: "Returns a range of each time series with certain labels, the newest sample first.",
+        ..MRANGE
+    },
+    CommandSpec {
+        name: "ts.mget",
+        arity: Arity::AtLeast(3),
+        summary: "Returns the newest sample of each time series with certain labels.",
+        complexity: "O(N) in the number of selected series",
+        syntax: "[LATEST] [WITHLABELS | SELECTED_LABELS label [label ...]] FILTER filter [filter ...]",
+        ..MRANGE
+    },
+    CommandSpec {
+        name: "ts.queryindex",
+        arity: Arity::AtLeast(2),
+        summary: "Returns the keys of the time series with certain labels.",
+        complexity: "O(N) in the number of selected series",
+        syntax: "filter [filter ...]",
+        ..MRANGE
+    },
+];

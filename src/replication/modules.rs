@@ -65,8 +65,9 @@ pub fn question(login: Option<(&[u8], &[u8])>) -> Vec<u8> {
             |(user, password)| if user.is_empty() { vec![b"AUTH", password] } else { vec![b"AUTH", user, password] },
         ),
     );
-    let commands = ModuleKind::ALL.iter().map(|kind| kind.info().own_command.as_bytes());
-    requests.push([&b"COMMAND"[..], b"INFO"].into_iter().chain(commands).collect());
+    // Before a login, a request may have only ten words.
+    requests
+        .extend(ModuleKind::ALL.iter().map(|kind| vec![&b"COMMAND"[..], b"INFO", kind.info().own_command.as_bytes()]));
     requests.extend([vec![&b"INFO"[..], b"replication"], vec![b"QUIT"]]);
     let mut bytes = Vec::new();
     requests.into_iter().for_each(|words| write_request(&mut bytes, words.into_iter()));

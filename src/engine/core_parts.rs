@@ -61,6 +61,8 @@ pub struct CoreMemory {
     pub relocated_bytes: i64,
     /// Memory of the output that the targets of migrations have not read yet, as reported by the runtime (core 0 only).
     pub unread_bytes: u64,
+    /// Memory of the results that this core holds for queries and cursors, as reported by the runtime.
+    pub results_bytes: usize,
     /// The memory of the machine or of its container when the node started, in bytes.
     pub system_bytes: u64,
 }
@@ -137,6 +139,7 @@ impl CoreMemory {
             gained_bytes: 0,
             relocated_bytes: 0,
             unread_bytes: 0,
+            results_bytes: 0,
             client_sums: None,
             system_bytes,
         }

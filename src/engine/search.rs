@@ -53,14 +53,13 @@ pub struct SearchFigures {
 impl SearchFigures {
     /// Visits all segments of the core's indexes.
     pub fn of(core: &Core) -> SearchFigures {
-        let mut figures = SearchFigures::default();
+        let mut figures = SearchFigures { results_bytes: core.memory.results_bytes, ..SearchFigures::default() };
         if let Some(node) = &core.node {
             figures.indexes_count = node.search.catalog.definitions().count();
             figures.cursors_count = node.search.cursors.count(None);
         }
         if let Some(indexes) = indexes(&core.keyspace) {
             figures.sizes = indexes.sizes();
-            figures.results_bytes = indexes.results_bytes;
             figures.backlog = indexes.backlog();
             figures.is_building = indexes.is_walking();
             figures.failures_count = indexes.counters().failures;
@@ -118,6 +117,8 @@ pub struct Errand {
     pub timeout_ms: Option<u64>,
     /// A replica has forwarded the command. It gets the reply in this version, within a bulk string.
     pub forwarded_in: Option<RespVersion>,
+    /// The job reads keys of several cores together, so it must end while this core has all keys.
+    pub needs_all_keys: bool,
 }
 
 /// A job that its handler has not ended.
@@ -151,6 +152,14 @@ impl Task {
     /// The task, if it works on an index.
     pub fn on_index(&self) -> Option<&scan::Task> {
         if let Task::Index(task) = self { Some(task) } else { None }
+    }
+
+    /// The bytes of its rows, about.
+    pub fn memory_bytes(&self) -> usize {
+        match self {
+            Task::Index(task) => task.memory_bytes(),
+            Task::Series(task) => task.memory_bytes(),
+        }
     }
 
     /// Whether it deletes keys.
@@ -340,7 +349,7 @@ pub fn note_shown(core: &mut Core, client: ClientRef) {
 pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) -> Result<bool, CommandError> {
     let has_keys = has_all_documents(&cx.core);
     // A task over borrowed keys must end before they go back.
-    let may_defer = may_defer(&cx.core) && !(has_keys && cx.core.is_borrowing());
+    let may_defer = may_defer(&cx.core) && !(has_keys && (errand.needs_all_keys || cx.core.is_borrowing()));
     check_place(&cx.core)?;
     let end_ns = match errand.timeout_ms {
         _ if may_defer => cx.core.stats.last_instant_ns + HANDLER_SLICE_NS,

@@ -47,6 +47,11 @@ impl SeriesTask {
         SeriesTask { order, running: None }
     }
 
+    /// The bytes of its result so far.
+    pub fn memory_bytes(&self) -> usize {
+        self.running.as_ref().map_or(0, |running| running.selection.memory_bytes())
+    }
+
     /// Goes on in the core's keyspace, and in all that it has borrowed, until `Core::nanos` reads `end_ns`. `None` if the
     /// task has not ended. `slots` is only called in a cluster.
     pub fn run(&mut self, core: &Core, slots: &dyn Fn() -> SlotView, end_ns: u64) -> Result<Option<Share>, Failure> {

@@ -4,6 +4,7 @@ use super::SearchCall;
 use crate::engine::context::FirstContext;
 use crate::engine::error::CommandError;
 use crate::engine::gate::span;
+use crate::engine::search::{self, Errand};
 use crate::engine::series_task::{self, error_of};
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::engine::table::table;
@@ -32,7 +33,8 @@ fn select(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         write_merged(&query, partials, &mut Reply::new(&mut buffer, resp)).await.map_err(error_of)?;
         Ok(buffer)
     });
-    call.run(cx, job, None).map(drop)
+    let errand = Errand { job, timeout_ms: None, forwarded_in: None, needs_all_keys: follows_rules };
+    search::begin(cx, errand, call.attempt).map(drop)
 }
 
 /// What the cores of this node must do for such a command.

@@ -112,6 +112,7 @@ pub fn enter_spared(core: &mut Core) {
     });
     let spared_bytes = log_bytes.saturating_sub(backlog_bytes)
         + core.memory.unread_bytes
+        + core.memory.results_bytes as u64
         + spared_tables_bytes(core)
         + core.recording_bytes()
         + keyspace::search::spared_bytes(&core.keyspace)

@@ -92,8 +92,6 @@ pub struct Indexes {
     graph_files: GraphFiles,
     counters: Counters,
     record: Record,
-    /// The bytes of the results that this core holds for queries and cursors. Its driver sets them.
-    pub results_bytes: usize,
 }
 
 impl Indexes {
@@ -156,9 +154,9 @@ impl Indexes {
         sizes
     }
 
-    /// The allocated bytes that are no reason to evict keys, about: those of results, and those that upkeep will free.
+    /// The allocated bytes that are no reason to evict keys, about: those that upkeep will free.
     pub fn spared_bytes(&self) -> usize {
-        self.upkeep.garbage.memory_bytes + self.upkeep.waste_bytes + self.results_bytes
+        self.upkeep.garbage.memory_bytes + self.upkeep.waste_bytes
     }
 
     /// Drops the indexes that are gone and begins the new ones, unless the core has a later revision.

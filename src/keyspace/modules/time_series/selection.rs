@@ -16,6 +16,8 @@ use crate::keyspace::{Key, Keyspace};
 const PARTIAL_BYTES_MAX: usize = 1 << 30;
 /// A step looks at so many series, or reads so many parts of them.
 const STEP_UNITS: usize = 16;
+/// A step also ends when it has written so much.
+const STEP_BYTES: usize = 256 << 10;
 /// The filters are compared by the number of their series up to this.
 const COUNTED_SERIES_MAX: usize = 1024;
 
@@ -56,6 +58,11 @@ impl Selection {
         Selection { db, slots: slots.map(Box::new), holder: 0, place: None, reading: None, partial: Vec::new() }
     }
 
+    /// The bytes of the result so far.
+    pub fn memory_bytes(&self) -> usize {
+        self.partial.capacity()
+    }
+
     /// Runs one short step. Returns the partial result after the last, and must not be called after that. `may_read` tells
     /// whether the user may read a key.
     ///
@@ -67,7 +74,11 @@ impl Selection {
         keyspace: &Keyspace,
         may_read: &dyn Fn(&[u8]) -> bool,
     ) -> Result<Option<Vec<u8>>, Refusal> {
+        let end_bytes = self.partial.len() + STEP_BYTES;
         for _ in 0..STEP_UNITS {
+            if self.partial.len() > end_bytes {
+                break;
+            }
             if let Some(reading) = self.reading.take() {
                 self.read_on(query, keyspace, reading)?;
             } else if let Some(holder) = [keyspace].into_iter().chain(keyspace.borrowed()).nth(self.holder) {
@@ -112,7 +123,10 @@ impl Selection {
             self.partial.extend_from_slice(bytes);
         }
         let rows_at = self.partial.len();
-        let latest = query.range.wants_latest.then(|| series.latest(keyspace, self.db)).flatten();
+        // In a cluster, a rule between slots is not in force.
+        let may_follow = |source| self.slots.is_none() || Key::new(source).slot == key.slot;
+        let wants_latest = query.range.wants_latest && series.source().is_some_and(may_follow);
+        let latest = wants_latest.then(|| series.latest(keyspace, self.db)).flatten();
         match query.kind {
             QueryKind::Keys => {}
             QueryKind::Newest => {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::links::{self, Ask};
 use super::sleepers::Allowance;
+use super::tasks::LARGE_SHARE_BYTES;
 use super::{SLICE_NS, SearchDriver, SearchMessage, cluster, follow_catalog, state, state_mut};
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
@@ -54,8 +55,10 @@ struct Running {
     /// In monotonic milliseconds.
     deadline_ms: Option<u64>,
     state: State,
-    /// The bytes of all rows that cores and shards have given it, about.
+    /// The bytes that it has allocated, and those of the rows that it was given and no core counts, about.
     memory_bytes: usize,
+    /// Some core counts a share of this job until it hears of the job's end.
+    has_large_share: bool,
 }
 
 /// The jobs of a node, by their numbers.
@@ -100,11 +103,22 @@ impl Jobs {
             deadline_ms: None,
             state: State::Ready(Supply::Nothing),
             memory_bytes: 0,
+            has_large_share: false,
         });
         self.ready.push_back(number);
     }
 
-    pub fn take_share(&mut self, job: u64, share: Result<Share, Failure>) {
+    /// Takes the share of a task that has waited in a core's line.
+    pub fn receive_share(&mut self, job: u64, mut share: Result<Share, Failure>) {
+        if let (Ok(share), Some(running)) = (&mut share, self.running.get_mut(&job))
+            && share.memory_bytes >= LARGE_SHARE_BYTES
+        {
+            (share.memory_bytes, running.has_large_share) = (0, true);
+        }
+        self.take_share(job, share);
+    }
+
+    fn take_share(&mut self, job: u64, share: Result<Share, Failure>) {
         self.take_answer(job, share.as_ref().map_or(0, |share| share.memory_bytes), |answers| answers.own.push(share));
     }
 
@@ -143,8 +157,12 @@ impl Jobs {
         self.running.get_mut(&job).expect("the job runs").state = state;
     }
 
-    fn remove(&mut self, job: u64) -> Option<Running> {
-        self.running.remove(&job).inspect(|running| self.memory_bytes -= running.memory_bytes)
+    /// Counts what a step of a job has allocated, or freed if that is negative.
+    fn note_growth(&mut self, job: u64, grown_bytes: isize) {
+        let bytes = &mut self.running.get_mut(&job).expect("the job runs").memory_bytes;
+        self.memory_bytes -= *bytes;
+        *bytes = bytes.saturating_add_signed(grown_bytes);
+        self.memory_bytes += *bytes;
     }
 
     fn take_answer(&mut self, job: u64, bytes: usize, add: impl FnOnce(&mut Answers)) {
@@ -163,7 +181,7 @@ impl Jobs {
 /// Takes over the job that the handler of this call has left. Returns false if it has left none.
 pub fn take_deferred(host: &mut impl FirstHost, call: &Call<'_>, target: ReplyTarget) -> bool {
     let Some(deferred) = host.node_mut().search.deferred.take() else { return false };
-    let Deferred { errand: Errand { job, timeout_ms, forwarded_in }, attempt, stand } = *deferred;
+    let Deferred { errand: Errand { job, timeout_ms, forwarded_in, .. }, attempt, stand } = *deferred;
     let spent_ms = host.core().nanos.now_ns().saturating_sub(attempt.begun_ns) / 1_000_000;
     let deadline_ms =
         timeout_ms.map(|timeout_ms| (host.now_ms() + 1).saturating_add(timeout_ms.saturating_sub(spent_ms)));
@@ -171,7 +189,8 @@ pub fn take_deferred(host: &mut impl FirstHost, call: &Call<'_>, target: ReplyTa
     let in_round = State::InRound(Answers::default(), 1, host.node().search.layouts_count);
     let own = state_mut(host);
     own.is_used = true;
-    let number = own.jobs.add(Running { job, requester, deadline_ms, state: in_round, memory_bytes: 0 });
+    let number =
+        own.jobs.add(Running { job, requester, deadline_ms, state: in_round, memory_bytes: 0, has_large_share: false });
     match stand {
         Halt::InTask(task) => own.tasks.add(number, *task, target.client),
         Halt::At(stand) => follow(host, number, stand),
@@ -249,7 +268,9 @@ fn wake(host: &mut impl FirstHost, now_ms: u64) -> bool {
 
 fn resume(host: &mut impl FirstHost, number: u64) {
     let layouts_count = host.node().search.layouts_count;
-    let Some(running) = state_mut(host).jobs.running.get_mut(&number) else { return };
+    let (core, SearchDriver { jobs, .. }) = host.split();
+    let Some(running) = jobs.running.get_mut(&number) else { return };
+    core.memory.stop_buffering();
     let supply = match std::mem::replace(&mut running.state, State::Ready(Supply::Nothing)) {
         State::Ready(supply) => supply,
         State::InRound(mut answers, _, layout) => {
@@ -261,7 +282,9 @@ fn resume(host: &mut impl FirstHost, number: u64) {
         }
         State::Asleep(_) | State::Retry(_) => unreachable!("such a job is not in the line"),
     };
+    let before_bytes = core.memory.allocated_bytes();
     let stand = running.job.resume(supply);
+    jobs.note_growth(number, (core.memory.allocated_bytes() - before_bytes) as isize);
     follow(host, number, stand);
 }
 
@@ -336,7 +359,7 @@ fn run_again(host: &mut impl FirstHost, number: u64, note: impl FnOnce(&mut Atte
     let jobs = &mut state_mut(host).jobs;
     let Some(Requester { attempt, .. }) = jobs.running.get_mut(&number).and_then(|running| running.requester.as_mut())
     else {
-        return drop(jobs.remove(number));
+        return drop(remove(host, number));
     };
     note(attempt);
     let pause_ms = u64::from(attempt.earlier_count.saturating_sub(1)).min(RETRY_PAUSE_MAX_MS);
@@ -345,11 +368,7 @@ fn run_again(host: &mut impl FirstHost, number: u64, note: impl FnOnce(&mut Atte
 }
 
 fn retry(host: &mut impl FirstHost, number: u64) {
-    let Some(Requester { call, target, attempt, .. }) =
-        state_mut(host).jobs.remove(number).and_then(|running| running.requester)
-    else {
-        return;
-    };
+    let Some(Requester { call, target, attempt, .. }) = remove(host, number) else { return };
     host.node_mut().search.attempt = attempt;
     host.core_mut().stats.last_instant_ns = host.core().nanos.now_ns();
     host.run_call(&call.as_call(), target.sequence);
@@ -357,14 +376,21 @@ fn retry(host: &mut impl FirstHost, number: u64) {
     host.carry_out_effects();
 }
 
-/// Ends a job with a reply or an error.
-fn end(host: &mut impl FirstHost, number: u64, result: Result<Outcome, Stop>) {
-    let Running { requester, state, .. } = state_mut(host).jobs.remove(number).expect("the job runs");
-    if matches!(state, State::InRound(_, 1.., _)) {
-        state_mut(host).links.cancel(|ask| ask.job == number, "");
+/// Forgets a job, also on the cores and links that work for it. Returns whom it has run for.
+fn remove(host: &mut impl FirstHost, number: u64) -> Option<Requester> {
+    let SearchDriver { jobs, links, .. } = state_mut(host);
+    let Running { requester, state, memory_bytes, has_large_share, .. } = jobs.running.remove(&number)?;
+    jobs.memory_bytes -= memory_bytes;
+    if has_large_share || matches!(state, State::InRound(_, 1.., _)) {
+        links.cancel(|ask| ask.job == number, "");
         SearchDriver::send_to_all(host, || SearchMessage::Cancel(number));
     }
-    let Some(Requester { call, target, attempt, forwarded_in }) = requester else { return };
+    requester
+}
+
+/// Ends a job with a reply or an error.
+fn end(host: &mut impl FirstHost, number: u64, result: Result<Outcome, Stop>) {
+    let Some(Requester { call, target, attempt, forwarded_in }) = remove(host, number) else { return };
     let reply = search::reply_of(&mut host.first_core(), result, attempt, call.caller.resp, forwarded_in);
     let reply = search::count_call(host.core_mut(), &call.as_call(), attempt, reply);
     host.finish_request(ReplyScope::new(host.core(), KeyScope::None), target, reply);

@@ -25,7 +25,7 @@ use crate::base::immutable::Immutable;
 use crate::engine::client::Client;
 use crate::engine::search::Task;
 use crate::engine::spec::Group;
-use crate::keyspace::search::{indexes, with_indexes};
+use crate::keyspace::search::with_indexes;
 use crate::runtime::io::backend::{Backend, Operation};
 use crate::search::catalog::Definitions;
 use crate::search::index::{GraphName, GraphRequest};
@@ -74,7 +74,7 @@ impl Feature for SearchDriver {
             }
             SearchMessage::Order(job, order, client) => own.tasks.add(job, Task::new(*order), client),
             SearchMessage::Cancel(job) => own.tasks.cancel(job),
-            SearchMessage::Share(job, share) => own.jobs.take_share(job, *share),
+            SearchMessage::Share(job, share) => own.jobs.receive_share(job, *share),
             SearchMessage::Left(client_id) => own.jobs.abandon(client_id),
             SearchMessage::GraphFile(request) => host.on_first(|host| graph_files::carry_out(host, from, *request)),
             SearchMessage::Graph(name, bytes) => {
@@ -168,10 +168,7 @@ fn poll_used(host: &mut impl Host) -> bool {
     let has_worked = (has_run_tasks && run_jobs(host)) | has_run_tasks | has_run_jobs | graph_files::poll(host);
     let (core, own) = host.split::<SearchDriver>();
     let cursors_bytes = core.node.as_ref().map_or(0, |node| node.search.cursors.memory_bytes());
-    let bytes = own.tasks.memory_bytes() + own.jobs.memory_bytes() + cursors_bytes;
-    if indexes(&core.keyspace).is_some() {
-        with_indexes(&mut core.keyspace, |indexes, _| indexes.results_bytes = bytes);
-    }
+    core.memory.results_bytes = own.tasks.memory_bytes() + own.jobs.memory_bytes() + cursors_bytes;
     has_worked
 }
 

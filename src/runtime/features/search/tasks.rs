@@ -24,6 +24,10 @@ const BACKLOG_MAX: usize = 16_384;
 /// A slice of the work that nobody waits for.
 const UPKEEP_NS: u64 = 200_000;
 
+/// A share of this size counts among the results of its own core until its job ends. Counted by core 0, it would be a reason
+/// to evict keys while it is on its way there.
+pub const LARGE_SHARE_BYTES: usize = 16 << 10;
+
 struct Assigned {
     job: u64,
     task: Task,
@@ -34,6 +38,8 @@ struct Assigned {
 #[derive(Default)]
 pub struct Tasks {
     queue: VecDeque<Assigned>,
+    /// The jobs that have a large share of this core, with its bytes.
+    large_shares: Vec<(u64, usize)>,
     pace: Option<Pace>,
 }
 
@@ -44,11 +50,13 @@ impl Tasks {
 
     pub fn cancel(&mut self, job: u64) {
         self.queue.retain(|assigned| assigned.job != job);
+        self.large_shares.retain(|(own, _)| *own != job);
     }
 
-    /// The bytes of the tasks' rows, about.
+    /// The bytes of the tasks' rows and of the large shares, about.
     pub fn memory_bytes(&self) -> usize {
-        self.queue.iter().filter_map(|assigned| assigned.task.on_index()).map(|task| task.memory_bytes()).sum()
+        let sent = self.large_shares.iter().map(|(_, bytes)| *bytes);
+        self.queue.iter().map(|assigned| assigned.task.memory_bytes()).chain(sent).sum()
     }
 
     /// Whether the core has something to do at once.
@@ -134,6 +142,8 @@ pub fn run(host: &mut impl Host) -> bool {
         match result {
             None => own.tasks.queue.push_back(assigned),
             Some(result) => {
+                let bytes = result.as_ref().map_or(0, |share| share.memory_bytes);
+                own.tasks.large_shares.extend((bytes >= LARGE_SHARE_BYTES).then_some((job, bytes)));
                 search::note_shown(core, client);
                 core.depend_on_file(
                     client,

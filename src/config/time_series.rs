@@ -3,6 +3,9 @@
 use super::value::{Kind, Origin, Rewrite, single};
 use crate::base::number::{parse_f64, parse_i64};
 
+/// The most compaction rules of one source.
+pub const RULES_MAX: usize = 256;
+
 /// How the samples of a bucket become one value. The order is that of the numbers in Redis's stored form, from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aggregator {
@@ -151,8 +154,11 @@ impl Kind for CompactionRules {
 
     fn parse(&self, words: &[Vec<u8>], _old: &CompactionPolicy, _origin: Origin) -> Result<CompactionPolicy, String> {
         let text = String::from_utf8_lossy(single(words)?).into_owned();
-        let rules: Option<_> = text.split(';').filter(|rule| !rule.is_empty()).map(DefaultRule::parse).collect();
+        let rules: Option<Vec<_>> = text.split(';').filter(|rule| !rule.is_empty()).map(DefaultRule::parse).collect();
         let rules = rules.ok_or("argument must be rules like avg:1M:7d, separated by semicolons")?;
+        if rules.len() > RULES_MAX {
+            return Err(format!("argument must have at most {RULES_MAX} rules"));
+        }
         Ok(CompactionPolicy { rules, text })
     }
 

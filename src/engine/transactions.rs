@@ -217,6 +217,14 @@ pub fn needs_loan(core: &Core, queue: &[Queued], watch_cores: CoreSet) -> bool {
 
 /// The slots of the keys that a transaction uses. `None` if it may use any key, or needs core 0.
 pub fn slots_of(core: &Core, queue: &[Queued]) -> Option<Vec<Slot>> {
+    // `loans::linked_owners` cannot see the rules of a time series that the transaction itself restores.
+    let has = |is_it: fn(&CommandSpec) -> bool| queue.iter().any(|one| is_it(one.command.spec()));
+    if !core.cluster.enabled
+        && has(|spec| matches!(spec.name, "rename" | "renamenx"))
+        && has(|spec| spec.name.starts_with("restore") || spec.runs_script())
+    {
+        return None;
+    }
     let mut slots = Vec::new();
     queue.iter().try_for_each(|one| loans::add_slots(core, one.command.spec(), &one.args.as_args(), &mut slots))?;
     (!has_roaming_script(core, queue)).then_some(slots)

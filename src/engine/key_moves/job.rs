@@ -213,6 +213,8 @@ impl KeyMoves {
     pub fn is_written(&self, spec: &CommandSpec, args: &Args<'_>) -> bool {
         let mut is_written = false;
         if (spec.flags.has(Flags::WRITE) || spec.runs_script()) && !self.keys.is_empty() {
+            // A rule of a time series may write any key.
+            is_written = spec.flags.has(Flags::LINKED);
             // Who has no right keys fails by itself.
             let _ = keys::for_each_key(spec, args, &mut |key| {
                 is_written |= self.keys.contains_key(key);

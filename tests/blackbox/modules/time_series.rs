@@ -284,8 +284,60 @@ fn a_small_series_is_small_and_limits_are_refused_at_once() {
         (&format!("TS.CREATE k LABELS{}", " a b".repeat(1025)), "-ERR TSDB: a series may have 1024 labels..."),
         ("TS.INCRBY k x", "-ERR TSDB: invalid increase/decrease value"),
         ("EXISTS k", ":0"),
+        (&format!("CONFIG SET ts-compaction-policy {}", "min:1m:1h;".repeat(257)), "-ERR CONFIG SET failed..."),
     ];
     check(client, &table);
+}
+
+#[test]
+fn no_key_is_evicted_for_the_rows_of_a_query() {
+    let server = Server::slotcore(&["--maxmemory-policy", "allkeys-lru"]);
+    let client = &mut server.connect();
+    client.must("TS.CREATE k LABELS a 1");
+    client.must(&format!("TS.MADD{}", String::from_iter((1..=5000).map(|time| format!(" k {time} 1")))));
+    client.pipeline(&(1..100).map(|number| format!("COPY k k{number}")).collect::<Vec<_>>());
+    // The rows take 8 MB.
+    let limit_bytes = client.info_number("used_memory") + 2_000_000;
+    client.must(&format!("CONFIG SET maxmemory {limit_bytes}"));
+    let query = ("TS.MRANGE - + FILTER a=1 GROUPBY a REDUCE count", "[['a=1', [], [[:1, +100], ...");
+    check(client, &[query, ("DBSIZE", ":100")]);
+}
+
+#[test]
+fn a_late_sample_keeps_what_the_retention_has_removed_from_the_open_bucket() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    client.must("TS.CREATE source RETENTION 100 DUPLICATE_POLICY last");
+    let expected = [("count", 4), ("sum", 20), ("avg", 5), ("min", 1), ("max", 9), ("last", 9)];
+    for (name, _) in expected {
+        client
+            .pipeline(&[format!("TS.CREATE {name}"), format!("TS.CREATERULE source {name} AGGREGATION {name} 60000")]);
+    }
+    client.must("TS.MADD source 1 1 source 2 6 source 5000 2 source 4950 4 source 5000 9 source 60000 0");
+    for (name, value) in expected {
+        check(client, &[(&format!("TS.GET {name}"), &format!("[:0, +{value}]"))]);
+    }
+}
+
+#[test]
+fn a_rule_follows_a_rename_in_a_script_or_behind_a_restore() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    for round in 0..8 {
+        let [source, destination, renamed] = ["a", "b", "c"].map(|name| format!("{{{name}{round}}}"));
+        client.pipeline(&[format!("TS.CREATE {source}:x"), format!("TS.CREATE {destination}")]);
+        client.must(&format!("TS.CREATERULE {source}:x {destination} AGGREGATION sum 10"));
+        if round % 2 == 0 {
+            client.must(&format!(r#"EVAL "return redis.call('RENAME', KEYS[1]..':x', KEYS[2])" 2 {source} {renamed}"#));
+        } else {
+            let payload = client.must(&format!("DUMP {source}:x")).bytes().to_vec();
+            client.pipeline(&[&format!("DEL {source}:x"), "MULTI"]);
+            client.cmd(&[&b"RESTORE"[..], format!("{source}:x").as_bytes(), b"0", &payload]);
+            client.pipeline(&[&format!("RENAME {source}:x {renamed}"), "EXEC"]);
+        }
+        client.must(&format!("TS.MADD {renamed} 1 1 {renamed} 11 1"));
+        check(client, &[(&format!("TS.GET {destination}"), "[:0, +1]")]);
+    }
 }
 
 #[test]

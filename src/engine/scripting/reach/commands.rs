@@ -26,6 +26,8 @@ pub(super) fn reach_of_call(arguments: &Values<'_>) -> Reach {
         (Run::Anywhere(_) | Run::OnConnection(_), Keys::None) => Reach::DeclaredKeys,
         (_, Keys::None) if spec.is_publish() => Reach::DeclaredKeys,
         _ if has_keys_of_owner(spec) && spec.flags.has(Flags::LINKED) => Reach::AnyKey,
+        // The rules of a time series follow it.
+        _ if matches!(spec.name, "rename" | "renamenx") => Reach::AnyKey,
         _ if has_keys_of_owner(spec) => reach_of_keys(spec.keys, arguments).unwrap_or(Reach::AnyKey),
         _ => Reach::WholeNode,
     }

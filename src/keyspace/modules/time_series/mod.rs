@@ -33,7 +33,9 @@ pub use merge::write_merged;
 pub use query::{Query, QueryKind, find_word, parse_aggregation, parse_bounds, parse_range, wrong_arity};
 pub use range::{EMPTY_BUCKETS_MAX, RangeQuery};
 pub use replies::{write_labels, write_newest, write_range};
-pub use rules::{Change, RULES_MAX, Rule, Update};
+pub use rules::{Change, Rule, Update};
+
+pub use crate::config::time_series::RULES_MAX;
 pub use samples::{Direction, PartInfo, Sample};
 pub use selection::Selection;
 
@@ -159,8 +161,8 @@ impl TimeSeries {
                 return Ok(Added::Ignored(newest.time));
             }
             Some(newest) if sample.time <= newest.time => {
-                self.insert(sample, policy)?;
-                self.recompute_rules(sample.time, sample.time, updates);
+                let (old, value) = self.insert(sample, policy)?;
+                self.revise_rules(Sample { value, ..sample }, old, updates);
             }
             _ => {
                 self.push(sample);
@@ -274,12 +276,13 @@ impl TimeSeries {
         }
     }
 
-    fn insert(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<(), &'static str> {
+    /// Returns the value that the sample's time had, and the one that it has now.
+    fn insert(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<(Option<f64>, f64), &'static str> {
         if sample.time < self.floor() {
             return Err(TOO_OLD);
         }
         let new = sample.value;
-        self.samples.insert(sample, |old| match policy {
+        let resolve = |old: f64| match policy {
             DuplicatePolicy::Block => Err(BLOCKED),
             DuplicatePolicy::First => Ok(old),
             DuplicatePolicy::Last => Ok(new),
@@ -287,10 +290,12 @@ impl TimeSeries {
             DuplicatePolicy::Min => Ok(if new < old { new } else { old }),
             DuplicatePolicy::Max => Ok(if new > old { new } else { old }),
             DuplicatePolicy::Sum => Ok(old + new),
-        })?;
+        };
+        let mut values = (None, new);
+        self.samples.insert(sample, |old| resolve(old).inspect(|kept| values = (Some(old), *kept)))?;
         // The sample may have split a chunk, or sealed the tail.
         self.samples.remove_chunks_before(self.floor());
-        Ok(())
+        Ok(values)
     }
 }
 

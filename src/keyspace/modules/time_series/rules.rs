@@ -10,9 +10,6 @@ use super::aggregation::{Grid, Summary, interpolate};
 use super::{Direction, Sample, TimeSeries};
 use crate::config::time_series::Aggregator;
 
-/// The most rules of one source.
-pub const RULES_MAX: usize = 256;
-
 /// What ties a series to others.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Links {
@@ -71,6 +68,34 @@ impl Rule {
             self.add(&mut open, before, sample);
             self.open = open;
         }
+    }
+
+    /// Takes in a sample that is not after the `newest`, and has replaced the value `old`, if the summary of the open bucket
+    /// is enough for that. This takes constant time, and keeps the samples that the retention has removed. Returns false if
+    /// the bucket must be computed anew.
+    fn revise(&mut self, sample: Sample, old: Option<f64>, newest: Sample) -> bool {
+        use Aggregator::{Average, Count, CountAll, First, Last, Max, Min, Sum, TimeWeightedAverage};
+        let new = sample.value;
+        let Some((_, summary)) = self.open.as_mut().filter(|(start, _)| sample.time >= *start) else { return false };
+        if !(new.is_finite() && old.is_none_or(f64::is_finite)) {
+            return false;
+        }
+        match (self.aggregator, old) {
+            (First | TimeWeightedAverage, _) => return false,
+            (Last, _) if newest.value.is_nan() => return false,
+            (Last, _) => summary.last = newest.value,
+            (aggregator, None) if aggregator.accepts(new) => summary.add(new),
+            (Count | CountAll, Some(_)) => {}
+            // A sum has lost the small values beside a large one, so it cannot give that back.
+            (Sum | Average, Some(old)) if new.abs() >= old.abs() && (new - old).is_finite() => {
+                summary.sum += new - old;
+                summary.offsets_sum += new - old;
+            }
+            (Min, Some(old)) if new <= old || old > summary.min => summary.min = summary.min.min(new),
+            (Max, Some(old)) if new >= old || old < summary.max => summary.max = summary.max.max(new),
+            _ => return false,
+        }
+        true
     }
 
     /// Computes the buckets anew that a change of the source between `from` and `to` concerns. Buckets that lie wholly
@@ -208,6 +233,18 @@ impl TimeSeries {
             let keys = links.source.iter_mut().chain(links.rules.iter_mut().map(|rule| &mut rule.destination));
             keys.filter(|key| ***key == *from).for_each(|key| *key = to.into());
         }
+    }
+
+    /// Tells each rule of a stored sample that was late, or has replaced the value `old`.
+    pub(super) fn revise_rules(&mut self, sample: Sample, old: Option<f64>, updates: &mut Vec<Update>) {
+        let Some(mut links) = self.links.take() else { return };
+        let newest = self.newest().unwrap_or(sample);
+        for rule in &mut links.rules {
+            if !rule.revise(sample, old, newest) {
+                rule.recompute(self, sample.time, sample.time, updates);
+            }
+        }
+        self.links = Some(links);
     }
 
     /// Lets each rule compute its buckets between two times anew.

@@ -190,7 +190,7 @@ fn change_vector_set(set: &mut VectorSet, name: &[u8]) {
 pub fn array_pattern(input: &[u8]) {
     let (pattern, text) = input.split_at(input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len()));
     let matches = |pattern: &[u8]| {
-        let regex = Regex::compile(pattern, false, &mut { Regex::COMPILED_BYTES_MAX }).ok()?;
+        let regex = Regex::compile(pattern, false, 1, &mut { Regex::COMPILED_BYTES_MAX }).ok()?;
         Some(steps::complete(regex.matcher().matches(text, &mut Pace::default())))
     };
     if let Some((plain, extended)) = matches(pattern).zip(matches(&[b".^.|", pattern].concat())) {

@@ -14,6 +14,7 @@ use crate::engine::error::CommandError;
 use crate::engine::key_moves;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::hash::Hash;
+use crate::keyspace::modules::ModuleKind;
 use crate::keyspace::{Digits, Disposal, LoadedValue, StoredAccess};
 use crate::persistence::aof::format::values::field_expiry_commands;
 use crate::persistence::rdb::active_times::{self, ActiveTimes};
@@ -159,8 +160,11 @@ fn value_of<'a>(cx: &mut Context<'_>, args: &Args<'a>) -> Result<Option<LoadedVa
 /// Any other value in a later form is recorded in that of version 10.
 #[cold]
 fn journal_restored(cx: &mut Context<'_>, args: &Args<'_>, expiry: Option<UnixMillis>) {
-    let (mut portable, mut expiries) = (payload::with_older_version(&args[3]), Vec::<(Box<[u8]>, UnixMillis)>::new());
-    if (payload::has_later_type(&args[3]) || active_times::may_be_in(&args[3]))
+    let mut portable = payload::with_older_version(&args[3]).or_else(|| payload::with_known_version(&args[3]));
+    let mut expiries = Vec::<(Box<[u8]>, UnixMillis)>::new();
+    // An array has only one form.
+    let is_array = payload::module_kind(&args[3]) == Some(ModuleKind::Array);
+    if (payload::has_later_type(&args[3]) && !is_array || active_times::may_be_in(&args[3]))
         && let Some(entry) = cx.core.keyspace.entry_as_it_is(cx.db(), cx.key(&args[1]))
     {
         let mut encoder = Encoder::new(false).with_dialect(Dialect::Redis7);

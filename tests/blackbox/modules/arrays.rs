@@ -110,6 +110,21 @@ fn arrays_stay_the_same_through_replicas_files_and_payloads() {
 }
 
 #[test]
+fn a_restored_array_is_recorded_as_it_came() {
+    let (primary, replica) = (node(Kind::Slotcore, &[]), node(Kind::Slotcore, &[]));
+    follow(&replica, primary.port);
+    let mut client = primary.connect();
+    client.must(&format!("ARSET a 0 {}", "x".repeat(500_000)));
+    let payload = client.must("DUMP a").bytes().to_vec();
+    settle(&primary, &replica);
+    let offset = client.info_number("master_repl_offset");
+    assert!(!client.cmd(&[&b"RESTORE"[..], b"b", b"0", &payload]).is_error());
+    settle(&primary, &replica);
+    assert!(client.info_number("master_repl_offset") - offset < 50_000);
+    check(&mut replica.connect(), &[("ARCOUNT b", ":1")]);
+}
+
+#[test]
 fn a_file_with_the_hashes_of_valkey_keeps_its_arrays() {
     let server = node(Kind::Slotcore, &["--rdb-dialect", "valkey"]);
     let mut client = server.connect();
@@ -189,6 +204,8 @@ fn patterns_have_limits_and_take_linear_time() {
         (&format!("ARGREP a - + RE {}a{}", "(".repeat(1000), ")".repeat(1000)), too_complex),
         (&format!("ARGREP a - + RE {}", "a".repeat(2049)), "-ERR regular expression is too long..."),
         (&format!("ARGREP a - +{}", " EXACT a".repeat(251)), "-ERR too many predicates, maximum is 250"),
+        ("ARSET r 0 b ab aab", ":3"),
+        ("ARGREP r - + RE ^a{2}??b", "[:0, :2]"),
     ];
     check(&mut server.connect(), &table);
 }

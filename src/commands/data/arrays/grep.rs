@@ -72,7 +72,12 @@ impl Grep {
         }
         let mut room_bytes = Regex::COMPILED_BYTES_MAX;
         for (_, place) in grep.predicates.iter().filter(|(kind, _)| *kind == Kind::Regex) {
-            grep.regexes.push(Regex::compile(&args[*place], grep.ignores_case, &mut room_bytes)?);
+            grep.regexes.push(Regex::compile(
+                &args[*place],
+                grep.ignores_case,
+                grep.predicates.len(),
+                &mut room_bytes,
+            )?);
         }
         Ok(grep)
     }

@@ -43,11 +43,17 @@ impl Regex {
     /// The most memory of all compiled patterns of a request. It also bounds the time of compiling them.
     pub const COMPILED_BYTES_MAX: usize = 2 << 20;
 
-    /// Compiles a pattern, and takes its memory off `room_bytes`.
+    /// Compiles a pattern, and takes its memory off `room_bytes`. The request has `patterns_count` patterns, at least 1,
+    /// whose searches share as much memory again.
     ///
     /// # Errors
     /// The pattern is empty, invalid, has a back reference, is nested too deeply, or needs more than `room_bytes`.
-    pub fn compile(pattern: &[u8], ignores_case: bool, room_bytes: &mut usize) -> Result<Regex, CommandError> {
+    pub fn compile(
+        pattern: &[u8],
+        ignores_case: bool,
+        patterns_count: usize,
+        room_bytes: &mut usize,
+    ) -> Result<Regex, CommandError> {
         if pattern.is_empty() {
             return Err(CommandError::text_static("ERR regular expression is empty"));
         }
@@ -60,8 +66,9 @@ impl Regex {
         }
         let bytes = syntax::Config::new().unicode(false).utf8(false).dot_matches_new_line(true);
         let automaton = thompson::Config::new().utf8(false).which_captures(WhichCaptures::None);
+        let cache_bytes = CACHE_BYTES.min(Regex::COMPILED_BYTES_MAX / patterns_count);
         let dfa = DFA::builder()
-            .configure(DFA::config().cache_capacity(CACHE_BYTES).skip_cache_capacity_check(true))
+            .configure(DFA::config().cache_capacity(cache_bytes).skip_cache_capacity_check(true))
             .syntax(bytes.case_insensitive(ignores_case).nest_limit(NESTING_MAX))
             .thompson(automaton.nfa_size_limit(Some(*room_bytes)))
             .build(&translation.out)
@@ -167,7 +174,7 @@ impl Translation<'_> {
         _ = write!(self.out, "\\x{byte:02x}");
     }
 
-    /// Without an operand, the empty text is repeated. A lazy repetition matches the same elements as a greedy one.
+    /// Without an operand, the empty text is repeated. The `?` of a lazy repetition is kept, because another may follow it.
     fn repetition(&mut self, operator: u8, has_operand: bool) -> Result<(), Fault> {
         if !has_operand {
             self.out.push_str("(?:)");
@@ -177,7 +184,9 @@ impl Translation<'_> {
         } else {
             self.out.push(operator.into());
         }
-        if !self.take(b"?") && matches!(self.rest, [b'*' | b'+', ..]) {
+        if self.take(b"?") {
+            self.out.push('?');
+        } else if matches!(self.rest, [b'*' | b'+', ..]) {
             return Err("Invalid use of repetition operators");
         }
         Ok(())

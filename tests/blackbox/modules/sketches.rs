@@ -110,6 +110,23 @@ fn a_refused_command_changes_nothing_and_sizes_have_limits() {
 }
 
 #[test]
+fn a_digest_with_more_centroids_than_its_capacity_loads() {
+    // Values to add, or M to merge the digest into itself.
+    const STEPS: &str = "1 2 3; 1; 5 -4; -5 0; 4; -1 -7; M; -9 6 0 -2; M; M; 3 -12 14; M; -11 14; M; M; M; M; M; 17 14 -5; -21 2; -19; M; \
+        M; M; 9 5 -22; M; 12 13 -10; -2 -29 7; M; 16 6; M; M; M; 36 29 -31; M; -39 16; M; -32 29 13; -8; M; M; \
+        M; -44 -39 45 -14; -47; M; M; M; -34 21; M; M; M; 6 -15 -42 -51; M; -8 -10 18; M; M; M; 23; M; 36 -32 33 \
+        -35; -32 57; M; 25; -5 -1; -10 36 64; -23 -23 25 47; M; M; 62 -46; 72 12 1 53; -58 -17 -1 -6; M; M";
+    let server = Server::slotcore(&["--enable-debug-command", "yes"]);
+    let mut client = server.connect();
+    client.must("TDIGEST.CREATE t COMPRESSION 1");
+    for step in STEPS.split("; ") {
+        client.must(&if step == "M" { "TDIGEST.MERGE t 1 t".to_owned() } else { format!("TDIGEST.ADD t {step}") });
+    }
+    let info = ("TDIGEST.INFO t", "[+Compression, :1, +Capacity, :16, +Merged nodes, :17, ...");
+    check(&mut client, &[info, ("DEBUG RELOAD", "+OK"), info]);
+}
+
+#[test]
 fn a_long_list_is_complete_and_in_order() {
     let server = Server::slotcore(&[]);
     let counts: String = (1..=3000).map(|number| format!(" {number} {number}")).collect();

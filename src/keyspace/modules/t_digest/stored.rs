@@ -58,7 +58,9 @@ impl ModuleType for Box<TDigest> {
 
     fn fields(&self) -> Vec<Field> {
         let mut fields = Vec::from([self.compression.into(), self.min, self.max].map(Field::Double));
-        fields.extend([self.capacity() as u64, self.centroids.len() as u64, 0, self.merges_count].map(Field::Unsigned));
+        // With the compression 1, a heavy digest can have more centroids than its capacity.
+        let capacity = self.capacity().max(self.centroids.len());
+        fields.extend([capacity as u64, self.centroids.len() as u64, 0, self.merges_count].map(Field::Unsigned));
         fields.extend([self.observations_count as f64, 0.0].map(Field::Double));
         fields.extend(self.centroids.iter().map(|centroid| Field::Double(centroid.mean)));
         fields.extend(self.centroids.iter().map(|centroid| Field::Double(centroid.weight as f64)));
@@ -85,7 +87,7 @@ fn read(mut fields: Fields<'_>) -> Result<TDigest, Damage> {
     let (centroids_count, buffered_count): (usize, u64) = (fields.unsigned()?, fields.unsigned()?);
     digest.merges_count = fields.unsigned()?;
     let _weights = (fields.double()?, fields.double()?);
-    if centroids_count > digest.capacity().min(fields.0.len() / 2) {
+    if centroids_count > fields.0.len() / 2 {
         return Err(UNSOUND);
     }
     digest.centroids.reserve_exact(centroids_count);

@@ -28,6 +28,9 @@ fn several_elements_move_in_either_order_also_on_an_older_replica() {
         ("EXPIREAT c 4102444800", ":1"),
         ("LMOVEM c c LEFT LEFT EXACTLY 2 OBO", "['y', 'x']"),
         ("LMOVEM c c RIGHT RIGHT COUNT 3 OBO", "['z', 'x', 'y']"),
+        // This move is recorded as several pushes.
+        (&format!("RPUSH d {}", ["1", "2", "3"].map(|digit| digit.repeat(600_000)).join(" ")), ":3"),
+        ("LMOVEM d d LEFT LEFT COUNT 3 OBO", "['333..."),
         ("SET text v", "+OK"),
         ("LMOVEM c text LEFT LEFT", "-WRONGTYPE..."),
         ("LMOVEM c b LEFT LEFT COUNT 0 OBO", "-ERR count should be greater than 0"),

@@ -15,6 +15,10 @@ use crate::keyspace::ValueKind;
 use crate::keyspace::list::{End, Incoming, List, ListLimits};
 use crate::resp::Args;
 
+/// A recorded push ends after so many bytes, because the reader of files refuses a command of 4 GiB.
+const PUSH_BYTES: usize = 1 << 20;
+const FRAMING_BYTES: usize = 16;
+
 /// What a command asks for.
 struct Move {
     from: End,
@@ -132,10 +136,23 @@ impl Move {
         let pops_front = if is_replaced { self.to == End::Back } else { self.from == End::Front };
         let count = pushed.len().to_string();
         let pop: [&[u8]; 3] = [if pops_front { b"LPOP" } else { b"RPOP" }, source, count.as_bytes()];
+        if !is_replaced {
+            cx.journal_as(&pop);
+        }
         let mut push: Vec<&[u8]> = vec![if self.to == End::Front { b"LPUSH" } else { b"RPUSH" }, destination];
-        push.extend(pushed.iter().map(Vec::as_slice));
-        let commands: [&[&[u8]]; 2] = if is_replaced { [&push, &pop] } else { [&pop, &push] };
-        commands.into_iter().for_each(|words| cx.journal_as(words));
+        let mut push_bytes = 0;
+        for (number, element) in pushed.iter().enumerate() {
+            push.push(element);
+            push_bytes += element.len() + FRAMING_BYTES;
+            if push_bytes >= PUSH_BYTES || number + 1 == pushed.len() {
+                cx.journal_as(&push);
+                push.truncate(2);
+                push_bytes = 0;
+            }
+        }
+        if is_replaced {
+            cx.journal_as(&pop);
+        }
     }
 }
 

@@ -301,6 +301,12 @@ impl Totals {
         self.left_count > 0 && (!self.has_entry || reply.output_bytes() < self.end_bytes)
     }
 
+    /// No more entries than so many have room.
+    fn entries_max(&self, reply: &Reply<'_>) -> usize {
+        const ENTRY_BYTES_MIN: usize = 16;
+        self.left_count.min(1 + self.end_bytes.saturating_sub(reply.output_bytes()) / ENTRY_BYTES_MIN)
+    }
+
     /// Counts an entry that is about to be written. Returns false if there is no room for it.
     fn take_entry(&mut self, reply: &Reply<'_>) -> bool {
         let has_room = self.have_room(reply);
@@ -363,7 +369,10 @@ fn read_as_consumer(
     let (consumer, is_created) = group.consumer_or_new(consumer_name, now_ms);
     group.consumer_mut(consumer).seen_ms = now_ms;
     let (idle, due_in_ms) = match request.min_idle_ms.filter(|_| after.is_none()) {
-        Some(min_idle_ms) => idle_entries(log, group, min_idle_ms, request.count, now_ms),
+        Some(min_idle_ms) => {
+            let count = at_most(request.count).min(answer.totals.entries_max(&cx.reply));
+            idle_entries(log, group, min_idle_ms, count, now_ms)
+        }
         None => (Vec::new(), None),
     };
     let is_served =
@@ -393,18 +402,18 @@ fn read_as_consumer(
     Ok(due_in_ms)
 }
 
-/// Returns the pending entries that CLAIM takes, at most `count` (0: all), and in how many milliseconds the next one is
+/// Returns the pending entries that CLAIM takes, at most `count`, and in how many milliseconds the next one is
 /// due. Entries that the stream no longer has stay pending.
 fn idle_entries<'a>(
     log: &'a Log,
     group: &mut stream::Group,
     min_idle_ms: i64,
-    count: u64,
+    count: usize,
     now_ms: i64,
 ) -> (Vec<(Entry<'a>, Pending)>, Option<u64>) {
     let mut idle = Vec::new();
     for (id, pending) in group.longest_idle_first() {
-        if idle.len() >= at_most(count) {
+        if idle.len() >= count {
             break;
         }
         if !pending.is_idle_for(min_idle_ms, now_ms) {

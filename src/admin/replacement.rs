@@ -199,6 +199,8 @@ fn is_small(client: &mut Client, key: &[u8]) -> Result<bool, Trouble> {
 struct Samples {
     /// Their types and encodings.
     forms: Vec<(String, String)>,
+    /// The types and encodings of values that were too large to read, or whose size the server did not tell.
+    skipped: Vec<(String, String)>,
     /// One of them has an RDB version that a node reads only with `rdb-version-check relaxed`.
     has_later_version: bool,
 }
@@ -212,7 +214,13 @@ impl Samples {
         form: (String, String),
         report: &mut Report<'_>,
     ) -> Result<(), Trouble> {
-        if self.forms.contains(&form) || !is_small(client, key)? {
+        if self.forms.contains(&form) {
+            return Ok(());
+        }
+        if !is_small(client, key)? {
+            if !self.skipped.contains(&form) {
+                self.skipped.push(form);
+            }
             return Ok(());
         }
         let reply = client.raw(&[b"DUMP", key])?;
@@ -283,6 +291,13 @@ fn check_types(client: &mut Client, facts: &Info, release: Release, report: &mut
     }
     if !supported.is_empty() {
         report.verdict(true, &format!("{name} has keys of these supported types: {}.", supported.join(", ")));
+    }
+    for (kind, encoding) in samples.skipped.iter().filter(|form| !samples.forms.contains(form)) {
+        // A key that has gone has no encoding.
+        if is_newer && !encoding.is_empty() {
+            let fault = "was read: each is too large, or MEMORY USAGE is refused";
+            report.verdict(false, &format!("On {name}, no {kind} with the encoding {encoding} {fault}"));
+        }
     }
     if samples.has_later_version {
         report

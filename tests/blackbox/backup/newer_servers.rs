@@ -32,4 +32,6 @@ fn a_newer_server_can_be_replaced_unless_one_of_its_encodings_is_unknown() {
     check_with(WITH_SHARED_NAMES, 15).must(0, &["judged by samples", "hash (2)", "Nothing was found"]);
     check_with(b"\x63\x01", 15).must(1, &["the key 'b' is stored in an unknown form"]);
     check_with(PLAIN, 18).must(0, &["rdb-version-check relaxed"]);
+    peer.answers("MEMORY USAGE b", ":100000000");
+    check_with(PLAIN, 15).must(1, &["no hash with the encoding other was read"]);
 }

@@ -206,7 +206,7 @@ impl Part {
         decoded: Option<LoadedValue<'static>>,
     ) -> Fate {
         let (bytes, db) = (parcel.value_of(item), usize::from(item.db));
-        let offset = parcel.chunk.offset + item.value.start as u64;
+        let offset = parcel.chunk.offset + if item.is_expanded { 0 } else { item.value.start as u64 };
         let decoded = if decoded.is_some() { Ok(decoded) } else { decode_value(item.kind, bytes, &self.limits) };
         let mut value = match decoded {
             Ok(Some(value)) => value,

@@ -261,6 +261,24 @@ fn the_append_only_files_of_format_14_open_whole() {
     fs::remove_dir_all(&dir).expect("the folder can be removed");
 }
 
+/// Format 15 adds arrays, time series, top-k and t-digest. Each is in both files.
+#[test]
+fn the_append_only_files_of_format_15_open_whole() {
+    let dir = dir_with("format-15");
+    let server = Server::slotcore(&["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"]);
+    wait_until_loaded(&server);
+    let table = [
+        ("ARSCAN array 0 100000", "[[:5, 'a'], [:6, '1.5'], [:70000, 'b']]"),
+        ("TS.MRANGE - + FILTER room=hall", "[['series', [], [[:1, +1.5], [:2, +2], [:11, +4]]]]"),
+        ("TS.RANGE sums - + LATEST", "[[:0, +3.5], [:10, +4]]"),
+        ("TOPK.LIST top WITHCOUNT", "['b', :3, 'a', :1]"),
+        ("TDIGEST.BYRANK digest 0 1 2", "['1', '2', '3']"),
+    ];
+    check(&mut server.connect(), &table);
+    drop(server);
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
+}
+
 /// Redis with the search module 2.10 wrote this snapshot.
 #[test]
 fn the_indexes_and_suggestions_of_redis_stack_open_whole() {

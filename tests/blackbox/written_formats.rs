@@ -41,6 +41,12 @@ const COMMANDS: &[&str] = &[
     "CMS.INITBYDIM sketch 2 2",
     "VADD vectors VALUES 2 1 0 a SETATTR {}",
     "FT.SUGADD suggestions a 1.5 PAYLOAD b",
+    "ARSET array 70000 a 1 1.5 LONG",
+    "TS.ADD series 5 1.5 RETENTION 100 LABELS a b",
+    "TOPK.RESERVE top 1 2 2 0.9",
+    "TOPK.ADD top a",
+    "TDIGEST.CREATE digest COMPRESSION 10",
+    "TDIGEST.ADD digest 1.5 2",
 ];
 
 /// The header of an RDB file, and the names of the fields that follow it.

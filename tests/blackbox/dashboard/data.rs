@@ -173,7 +173,7 @@ fn documents_and_filters_are_shown_and_a_small_document_is_edited() {
 fn a_time_series_has_pages_of_samples_and_a_plot_of_all() {
     let server = Server::slotcore(&[]);
     server.connect().pipeline(&(1..=900).map(|time| format!("TS.ADD series {time} {time}")).collect::<Vec<_>>());
-    let dashboard = start(&server, &["--allow-data"], 1);
+    let dashboard = start(&server, &[], 1);
     let user = dashboard.log_in("", "");
     let times = Vec::from_iter(user.rows("series").0.iter().map(|row| row.at("name.text").text()));
     assert_eq!(times, Vec::from_iter((1..=900).rev().map(|time| time.to_string())));

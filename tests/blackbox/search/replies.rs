@@ -136,7 +136,7 @@ fn info_shows_the_definition_and_counts_what_cannot_be_indexed() {
 
 #[test]
 fn the_digest_of_suggestions_covers_their_texts_and_scores() {
-    let server = Server::slotcore(&[]);
+    let server = Server::slotcore(&["--enable-debug-command", "yes"]);
     let mut client = server.connect();
     client.pipeline(&["FT.SUGADD a one 1", "FT.SUGADD b one 1", "FT.SUGADD c two 1", "FT.SUGADD d one 2"]);
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|key| client.must(&format!("DEBUG DIGEST-VALUE {key}")).to_string());

@@ -26,9 +26,10 @@ const REFUSALS: &[&str] =
 const FENCES: &[&str] = &["READONLY", "MASTERDOWN"];
 /// What random commands may also be answered.
 const COMMAND_ERRORS: &[&str] = &["ERR", "NOGROUP", "BUSYGROUP"];
-/// Redis's whole errors for a filter's key that is missing or taken. They have no code.
-const FILTER_ERRORS: &[&str] = &[
+/// Redis's whole errors for a filter's key that is missing or taken, and for a late TS.INCRBY. They have no code.
+const MODULE_ERRORS: &[&str] = &[
     "Not found",
+    "TSDB: timestamp must be equal to or higher than the maximum existing timestamp",
     "CMS: key does not exist",
     "CMS: key already exists",
     "TopK: key does not exist",
@@ -230,7 +231,7 @@ fn answer(life: Life, request: &Request, replies: &[(Duration, Value)]) -> Answe
     for (call, result) in request.calls.iter().zip(&results) {
         if let Value::Error(error) = result {
             let is_random = matches!(call.meaning, Meaning::Modelled | Meaning::Free);
-            let is_expected = is_one_of(COMMAND_ERRORS, error) || FILTER_ERRORS.contains(&error.as_str());
+            let is_expected = is_one_of(COMMAND_ERRORS, error) || MODULE_ERRORS.contains(&error.as_str());
             assert!(is_random && is_expected, "an unexpected error: {error} for {}", call.command);
         }
     }

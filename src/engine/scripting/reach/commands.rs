@@ -26,8 +26,13 @@ pub(super) fn reach_of_call(arguments: &Values<'_>) -> Reach {
         (Run::Anywhere(_) | Run::OnConnection(_), Keys::None) => Reach::DeclaredKeys,
         (_, Keys::None) if spec.is_publish() => Reach::DeclaredKeys,
         _ if has_keys_of_owner(spec) && spec.flags.has(Flags::LINKED) => Reach::AnyKey,
-        // The rules of a time series follow it.
-        _ if matches!(spec.name, "rename" | "renamenx") => Reach::AnyKey,
+        // The rules of a time series follow a RENAME. A loan covers only those of declared keys that exist before the script.
+        _ if spec.name == "restore" => Reach::AnyKey,
+        _ if matches!(spec.name, "rename" | "renamenx")
+            && reach_of_keys(spec.keys, arguments) != Some(Reach::DeclaredKeys) =>
+        {
+            Reach::AnyKey
+        }
         _ if has_keys_of_owner(spec) => reach_of_keys(spec.keys, arguments).unwrap_or(Reach::AnyKey),
         _ => Reach::WholeNode,
     }

@@ -1,5 +1,6 @@
 //! Who may take over, with which data, and when: one replica, with its primary and siblings as packets would describe them.
 
+use super::scope::Others;
 use super::{DataFacts, FailoverKind, LinkId, Machine, Now, UpstreamFacts, data, failover, ownership, peers, step};
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
@@ -75,26 +76,26 @@ fn an_offset_counts_once_replica_and_primary_have_synchronised() {
     for was_in_shard in [false, true] {
         let Case { mut machine, primary, .. } = Case::new(was_in_shard);
         machine.note_data(facts(at(BEFORE, 1000), false));
-        let standing = machine.others().report(&machine.state).standing;
+        let standing = Others::of(&machine).report(&machine.state).standing;
         assert_eq!((standing.offset, standing.place), (0, at(BEFORE, 1000).filter(|_| was_in_shard)));
         assert_eq!(machine.data.may_be_elected(&machine.state).is_ok(), was_in_shard);
         machine.note_data(facts(at(PRESENT, 5), true));
         assert_eq!(
             (
-                machine.others().report(&machine.state).standing.offset,
+                Others::of(&machine).report(&machine.state).standing.offset,
                 machine.data.may_be_elected(&machine.state).is_ok()
             ),
             (5, true)
         );
         // The link is lost, and the primary has begun another history since.
         machine.note_data(facts(at(PRESENT, 6), false));
-        assert_eq!(machine.others().report(&machine.state).standing.offset, 6);
+        assert_eq!(Others::of(&machine).report(&machine.state).standing.offset, 6);
         machine.data.note_history_of(
             &machine.state,
             primary,
             &Standing { place: at(HistoryMark(3), 1), ..Standing::default() },
         );
-        assert_eq!(machine.others().report(&machine.state).standing.offset, 0);
+        assert_eq!(Others::of(&machine).report(&machine.state).standing.offset, 0);
     }
 }
 
@@ -118,7 +119,7 @@ fn who_was_never_in_step_leaves_it_to_a_sibling_that_was_for_one_election() {
         case.machine.note_data(facts(place, false));
         case.fail_primary(2_000);
         assert_eq!(case.asks_at_ms(2_000), None);
-        assert!(case.machine.others().report(&case.machine.state).standing.stands_back);
+        assert!(Others::of(&case.machine).report(&case.machine.state).standing.stands_back);
     }
 }
 
@@ -200,7 +201,7 @@ fn an_ordered_failover_without_votes_does_not_hold_up_the_next_election() {
 fn a_replica_whose_data_are_to_come_anew_takes_over_when_its_sibling_is_too_old() {
     let mut case = Case::new(true);
     case.machine.note_data(facts(None, false));
-    assert!(!case.machine.others().report(&case.machine.state).standing.stands_back);
+    assert!(!Others::of(&case.machine).report(&case.machine.state).standing.stands_back);
     let too_old = Standing { offset: 10, place: at(PRESENT, 10), is_last_word: true, stands_back: true };
     case.sibling_says(too_old);
     case.fail_primary(2_000);
@@ -232,10 +233,10 @@ fn nothing_is_acknowledged_behind_the_last_word() {
     case.fail_primary(2_000);
     assert!(
         data::holds_acknowledgements(&case.machine.state)
-            && case.machine.others().report(&case.machine.state).standing.is_last_word
+            && Others::of(&case.machine).report(&case.machine.state).standing.is_last_word
     );
     case.machine.note_data(facts(at(PRESENT, 40), true));
-    assert_eq!(case.machine.others().report(&case.machine.state).standing.offset, 20);
+    assert_eq!(Others::of(&case.machine).report(&case.machine.state).standing.offset, 20);
     // Without siblings nobody else can take over.
     case.machine.apply(|scope| peers::remove_node(scope, case.sibling));
     assert!(!data::holds_acknowledgements(&case.machine.state));

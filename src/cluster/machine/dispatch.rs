@@ -75,11 +75,14 @@ impl Machine {
 
     /// What a query of one part gets.
     pub(super) fn read<P: Part>(&self) -> Reader<'_, P> {
-        Reader { own: P::of(self), state: &self.state, others: self.others() }
+        Reader { own: P::of(self), state: &self.state, others: Others::of(self) }
     }
+}
 
-    pub(super) fn others(&self) -> Others<'_> {
-        others!(self)
+impl Others<'_> {
+    /// The view that each part has of the others.
+    pub(super) fn of(machine: &Machine) -> Others<'_> {
+        others!(machine)
     }
 }
 

@@ -151,7 +151,7 @@ impl Machine {
     }
 
     /// CLUSTER FLUSHSLOTS.
-    pub fn release_own_slots(&mut self) {
+    pub fn flush_slots(&mut self) {
         self.apply(ownership::flush_slots);
     }
 

@@ -130,7 +130,7 @@ impl OwnershipView<'_> {
     }
 
     pub fn may_lack_keys(self, now: Now) -> bool {
-        self.0.others().may_lack_keys(&self.0.state, now)
+        super::scope::Others::of(self.0).may_lack_keys(&self.0.state, now)
     }
 
     pub fn knows_own_epoch(self, id: &HexId) -> bool {

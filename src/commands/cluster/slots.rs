@@ -155,7 +155,7 @@ fn flush_slots_closed(cx: &mut FirstContext<'_>, keys_count: u64) -> CommandResu
     let own = membership(cx)?.state().myself().slots().cloned().unwrap_or_default();
     refuse_beside(cx.core.node().migrations.moving_any_of(&own))?;
     membership(cx)?.machine().ownership().may_order_slots(&own).then_some(()).ok_or(IN_SYNC_MODE)?;
-    super::order(cx, |machine, _| machine.release_own_slots())?;
+    super::order(cx, |machine, _| machine.flush_slots())?;
     cx.reply.ok();
     Ok(())
 }

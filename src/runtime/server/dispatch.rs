@@ -8,7 +8,7 @@ use super::routing::{self, Request, enter_lane};
 use super::waits::Until;
 use super::way::{Runner, Way};
 use super::work::Work;
-use super::{CoreServer, PREFETCH_MIN, reruns, splitting, tick};
+use super::{CoreServer, PREFETCH_MIN, listeners, reruns, splitting, tick};
 use crate::base::assertions::test_assert;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -169,7 +169,7 @@ impl CoreServer {
     pub(super) fn request(&mut self, run: InputRun, args: &Args<'_>) -> bool {
         let (client, index) = (run.client, run.client.index);
         let earlier = routing::earlier_requests(&mut self.core, self.connections.at(index), index, args);
-        let earlier = earlier.or_else(|| self.wait_for_script(index, args));
+        let earlier = earlier.or_else(|| listeners::wait_for_script(&self.core, &mut self.connections, index, args));
         if let Some(until) = earlier.or_else(|| self.prepare_listener(client, args)) {
             self.waiting().begin(client, until);
             return false;

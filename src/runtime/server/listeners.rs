@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::CoreServer;
+use super::connections::Connections;
 use super::message::{Departure, Message};
 use super::resting::Audience;
 use super::routing::{awaits_script, enter_lane};
@@ -96,6 +97,21 @@ pub fn catch_up_with_pushes(
     mesh.order.next_place();
     mesh.multicast(messages.into_iter().chain([(client.core, Message::CatchUp(client))]));
     Until::MergeHasCaughtUp
+}
+
+/// Returns the wait of a request that must not begin while a script waits for other cores. A listener catches up again
+/// afterwards, because the pushes of that script come before its request.
+#[inline]
+pub(super) fn wait_for_script(
+    core: &Core,
+    connections: &mut Connections,
+    index: u32,
+    args: &Args<'_>,
+) -> Option<Until> {
+    awaits_script(core, index, args).then(|| {
+        connections.at(index).has_caught_up = false;
+        Until::DetourEnds
+    })
 }
 
 impl CoreServer {
@@ -201,16 +217,6 @@ impl CoreServer {
             core.are_slots_spread() && enter_lane(core, &mut self.mesh.order, (client, connection), None, is_throttled)
         };
         (must_pin && !pin()).then_some(Until::RequestsHaveRun)
-    }
-
-    /// Returns the wait of a request that must not begin while a script waits for other cores. A listener catches up again
-    /// afterwards, because the pushes of that script come before its request.
-    #[inline]
-    pub(super) fn wait_for_script(&mut self, index: u32, args: &Args<'_>) -> Option<Until> {
-        awaits_script(&self.core, index, args).then(|| {
-            self.connections.at(index).has_caught_up = false;
-            Until::DetourEnds
-        })
     }
 
     /// Lets a listener whose input has ended get its pushes so far. Returns false if it has them, or is no listener.

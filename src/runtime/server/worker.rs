@@ -341,7 +341,7 @@ impl<B: Backend> Worker<B> {
         // socket was full, that event may be the end of the nap.
         let want = sends.count + usize::from(!sends.has_more);
         self.idle.is_waiting = !is_busy && self.server.begin_wait();
-        if self.idle.is_waiting && features::search::may_leave_keys(&self.server) {
+        if self.idle.is_waiting && features::leaves_keys(&self.server) {
             self.leave_keys();
         }
         if self.idle.is_waiting { self.wait(want) } else { self.backend.submit(0) }

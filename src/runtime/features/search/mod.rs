@@ -14,7 +14,6 @@ use graph_files::GraphFiles;
 use jobs::Jobs;
 pub use jobs::take_deferred;
 use links::Links;
-pub use sleepers::may_leave_keys;
 use tasks::Tasks;
 
 use super::host::{FirstHost, Host};
@@ -117,6 +116,11 @@ impl Feature for SearchDriver {
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
         own.is_used && (own.tasks.has_work(host.core()) || own.jobs.has_work(host.core()) || own.links.has_work())
+    }
+
+    #[inline]
+    fn leaves_keys(host: &impl Host) -> bool {
+        sleepers::may_leave_keys(host)
     }
 
     #[inline]

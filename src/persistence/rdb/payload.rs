@@ -317,6 +317,13 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_type_of_a_later_valkey_never_becomes_an_array() {
+        let mut payload = Vec::new();
+        seal(super::super::types::ARRAY, b"", Format::Valkey(81), &mut payload);
+        assert_eq!(payload[1..3], 81u16.to_le_bytes());
+    }
+
+    #[test]
     fn a_payload_made_in_parts_is_opened_as_any_other() {
         let limits = LoadLimits::of(&crate::config::Config::default());
         let text = Bytes::from(vec![b'x'; 300_000]);

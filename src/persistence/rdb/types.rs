@@ -86,7 +86,7 @@ impl Format {
     }
 
     /// The oldest version that has this type of value, so that as many servers as possible accept its payload. It is
-    /// never later than the versions that are read.
+    /// later than the versions that are read only if these have another type with that number.
     pub(super) fn payload_version(self, kind: u8) -> u16 {
         match kind {
             ..=STREAM => 9,
@@ -94,6 +94,8 @@ impl Format {
             SET_LISTPACK | STREAM_3 => 11,
             HASH_METADATA | HASH_LISTPACK_EX => FIELD_EXPIRY_SINCE,
             ARRAY if self.has_type(kind) => REDIS_VERSION_MAX,
+            // With Valkey's known version, the number would stand for an array.
+            ARRAY => self.version(),
             HASH_NAMED_LISTPACK..=HASH_TEMPLATE if self.has_type(kind) => TEMPLATES_SINCE,
             _ if !self.is_later() => self.version(),
             _ if matches!(self, Format::Redis(_)) => REDIS_VERSION_MAX,

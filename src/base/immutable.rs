@@ -31,6 +31,11 @@ impl<T> Immutable<T> {
         Arc::strong_count(&self.0) > 1
     }
 
+    /// How many handles the value has. Other threads may change that at any time.
+    pub fn handles_count(&self) -> usize {
+        Arc::strong_count(&self.0)
+    }
+
     /// Whether both are handles of one value.
     pub fn is_same(&self, other: &Immutable<T>) -> bool {
         Arc::ptr_eq(&self.0, &other.0)

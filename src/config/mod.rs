@@ -137,6 +137,8 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("active-cores", "ours: how many of them get clients and slots"),
     ("io-backend", "ours: io_uring or epoll"),
     ("busy-poll-us", "ours: how long a core may poll before it sleeps"),
+    ("value-compression", "ours: whether cold values are compressed"),
+    ("debug-compress-all", "ours: for tests of that"),
     ("core-ports", "ours: a port for each core"),
     ("core-port-base", "ours: where those ports begin"),
     ("cluster-discovery", "ours: where a node finds the others by itself"),

@@ -473,6 +473,9 @@ directives! {
     io_backend: IoBackend = IoBackend::Auto; "io-backend", choice(), [IMMUTABLE], Now;
     /// How long a core with few, quick clients may poll for their next request. 0 is never.
     busy_poll_us: u32 = 50; "busy-poll-us", integer(0, 10_000), [], Now;
+    value_compression: bool = false; "value-compression", YesNo, [], Now;
+    /// For tests: each value is compressed right after its change, even if it grows.
+    debug_compress_all: bool = false; "debug-compress-all", YesNo, [HIDDEN], Now;
     core_ports: bool = false; "core-ports", YesNo, [IMMUTABLE], Now;
     /// The first core's port; 0 is `port` + 100.
     core_port_base: u16 = 0; "core-port-base", integer(0, 65535), [IMMUTABLE], Now;

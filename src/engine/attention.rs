@@ -112,6 +112,7 @@ pub fn settings_changed(core: &mut Core) {
         missed: flags.has(NotifyFlags::KEY_MISS),
         created: flags.has(NotifyFlags::NEW),
         overwritten: flags.has_any(NotifyFlags::OVERWRITTEN | NotifyFlags::TYPE_CHANGED),
+        packs_changed: core.config.debug_compress_all,
         ..core.keyspace.notes_wanted()
     };
     core.keyspace.set_notes(wanted);

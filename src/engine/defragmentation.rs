@@ -99,6 +99,8 @@ pub struct Defragmenter {
     /// The reading before the last round of this run, and what that round has done.
     last_round: Option<(Reading, Outcome)>,
     effort_percent: u32,
+    /// See [`Defragmenter::expect_waste`].
+    expects_waste: bool,
 }
 
 impl DefragStats {
@@ -114,6 +116,12 @@ impl Defragmenter {
     /// The share of a busy core's time that the rounds take. 0 if there are none.
     pub fn effort_percent(&self) -> u32 {
         self.effort_percent
+    }
+
+    /// Notes that there is waste which will stay, because values have moved to smaller blocks. The next round begins at a
+    /// fraction of the usual threshold, and even in a pause.
+    pub fn expect_waste(&mut self) {
+        (self.expects_waste, self.pause) = (true, (0, 0));
     }
 
     /// Takes a periodic reading.
@@ -158,7 +166,9 @@ impl Defragmenter {
             self.phase = Phase::Release;
             return Some(Order::Release);
         }
-        let Some(reading) = reading.filter(|reading| self.is_round_due(*reading, config)) else {
+        let due = reading.filter(|reading| self.is_round_due(*reading, config));
+        self.expects_waste &= self.last_round.is_some();
+        let Some(reading) = due else {
             (self.phase, self.effort_percent, self.last_round, self.fruitless_count) = (Phase::Idle, 0, None, 0);
             self.released_bytes = reading.map_or(0, |reading| reading.waste_bytes);
             // A release during a pause must not renew it. The tolerated waste would grow without end.
@@ -179,7 +189,8 @@ impl Defragmenter {
     }
 
     fn has_much_waste(&self, now: Reading, config: &Config) -> bool {
-        now.waste_bytes.saturating_sub(self.floor_bytes) > threshold_bytes(now, config)
+        let divisor = if self.expects_waste { GOAL_DIVISOR } else { 1 };
+        now.waste_bytes.saturating_sub(self.floor_bytes) > threshold_bytes(now, config) / divisor
     }
 
     fn is_round_due(&mut self, now: Reading, config: &Config) -> bool {
@@ -247,6 +258,16 @@ mod tests {
         assert_eq!(machine.on_reading(wasted(90), &config), None);
         assert_eq!(machine.on_reading(wasted(500), &config), Some(Order::Release));
         assert_eq!(machine.advance(Some(wasted(5)), &config), None);
+    }
+
+    #[test]
+    fn expected_waste_lowers_the_threshold_once() {
+        let (mut machine, config) = (Defragmenter::default(), Config::default());
+        machine.expect_waste();
+        assert_eq!(machine.on_reading(wasted(50), &config), Some(Order::Release));
+        assert!(matches!(machine.advance(Some(wasted(50)), &config), Some(Order::Round { .. })));
+        assert!(!goes_on(&mut machine, 0, wasted(5)));
+        assert_eq!(machine.on_reading(wasted(51), &config), None);
     }
 
     #[test]

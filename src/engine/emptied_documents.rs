@@ -7,9 +7,9 @@ use super::execute::Call;
 use super::keys;
 use super::spec::{Flags, Group};
 use crate::base::number::parse_i64;
-use crate::keyspace::Key;
 use crate::keyspace::modules::ModuleKind;
 use crate::keyspace::modules::json::{Document, Json};
+use crate::keyspace::{Key, ValueKind};
 
 /// Must precede each command of a file or a primary. Removes the empty documents that it cannot have met where it first ran.
 #[inline]
@@ -53,6 +53,9 @@ fn remove_in_the_way(core: &mut Core, call: &Call<'_>, db: usize) {
     };
     let indexes = keys::indexes(spec, args).into_iter().flatten();
     for key in indexes.filter(|index| only_key.is_none_or(|only| *index == only)).map(|index| Key::new(&args[index])) {
+        if core.keyspace.kind_of(db, key) != Some(ValueKind::Module(ModuleKind::Json)) {
+            continue;
+        }
         let document = core.keyspace.glance(db, key).and_then(|value| value.collection::<Document>().ok());
         if matches!(document.map(Document::view), Some(Json::Object(entries) | Json::Array(entries)) if entries.is_empty())
         {

@@ -7,7 +7,7 @@
 //! (`headroom_bytes`), so that one round makes room for several writes.
 //!
 //! What waits to be freed goes first: before a key is evicted or a command refused this core frees what it has of that, and what the
-//! others have counts as free. What waits for readers (replicas, files, the walk of a snapshot) is no reason to evict either: it is
+//! others have counts as free. Then it packs values that are still plain (`keyspace::packing`). What waits for readers (replicas, files, the walk of a snapshot) is no reason to evict either: it is
 //! not counted, and bounded where it is kept.
 //!
 //! `execute` asks [`refuses`] before a command, the runtime calls [`end_turn`]. The cores' counters are
@@ -93,7 +93,7 @@ pub fn end_turn(core: &mut Core) -> bool {
     if pressure == Pressure::None {
         *core.ledger.excess_trend() = ExcessTrend::default();
     }
-    pressure == Pressure::Easing && is_asked(core)
+    pressure == Pressure::Easing && (is_asked(core) || core.keyspace.packing.is_sweeping() && bytes_to_evict(core) > 0)
 }
 
 /// Makes room unless other cores already do. Returns true if the node is above its limit and nothing can go.
@@ -127,6 +127,10 @@ fn relieve(core: &mut Core) -> Pressure {
     // replicas would hear of an eviction.
     let obeys = core.replication.role.is_replica() && core.config.replica_ignore_maxmemory;
     if obeys || core.disk.loading || core.pause.until(core.clock.unix()).is_some() {
+        // Packing changes no data, and a replica needs it to hold what its primary holds.
+        if core.keyspace.packing.wants_sweep() {
+            sweep(core, core.nanos.now_ns());
+        }
         return Pressure::None;
     }
     if core.is_busy() {
@@ -163,15 +167,55 @@ fn free_waste(core: &mut Core, begun_ns: u64) -> bool {
     true
 }
 
+/// Packs values as long as the node is above its limit. Returns true if the time is over, and further sweeping is likely to
+/// make the room before the node has grown much. Otherwise keys must go, or writes be refused.
+#[cold]
+fn sweep(core: &mut Core, begun_ns: u64) -> bool {
+    /// While writes add more than the usual time frees, they wait for up to so long.
+    const LAGGING_TIME_NS: u64 = 25_000_000;
+    let (limit_bytes, time_ns) = (core.config.maxmemory.bytes, time_limit_ns(core.config.maxmemory_eviction_tenacity));
+    let can_evict = eviction_rule(core).is_some_and(|rule| core.keyspace.evictable_len(rule) > 0);
+    let core_bytes = usize::try_from(limit_bytes).unwrap_or(usize::MAX) / core.owners.cores_count();
+    loop {
+        let excess_bytes = excess_bytes(core);
+        if excess_bytes <= 0 {
+            return false;
+        }
+        let (is_lagging, spent_ns) =
+            (is_lagging(&mut *core.ledger, &core.config, excess_bytes), core.nanos.now_ns().saturating_sub(begun_ns));
+        if core.keyspace.packing.is_sweeping()
+            && spent_ns > if is_lagging { time_ns.max(LAGGING_TIME_NS) } else { time_ns }
+        {
+            // Without compression, a sweep frees too little to take back a large excess.
+            let can_recover =
+                can_evict || core.keyspace.packing.compresses() || excess_bytes <= tolerance_bytes(limit_bytes);
+            return can_recover && !is_lagging;
+        }
+        if !core.keyspace.packer().sweep(can_evict, core_bytes) {
+            return false;
+        }
+    }
+}
+
 fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
     enter_spared(core);
-    if !free_waste(core, begun_ns) {
+    if !free_waste(core, begun_ns) || core.keyspace.packing.wants_sweep() && sweep(core, begun_ns) {
         return Pressure::Easing;
     }
     // Other cores allocate meanwhile, so the node can be above its limit again while this core still has garbage.
     let is_above = excess_bytes(core) > 0;
     if is_above && (core.keyspace.has_garbage() || bytes_to_evict(core) <= 0) {
         return Pressure::Easing;
+    }
+    if is_above && core.keyspace.packing.compresses() {
+        // Other cores may sleep on values that are still plain.
+        let (own, excess_bytes) = (core.keys_owner(), excess_bytes(core));
+        let packers = slot_cores(core).filter(|other| *other != own && core.ledger.would_pack(*other));
+        let effects_count = core.effects.len();
+        core.effects.extend(packers.filter(|other| *other != core.id).map(Effect::FreeMemory));
+        if core.effects.len() > effects_count && !is_lagging(&mut *core.ledger, &core.config, excess_bytes) {
+            return Pressure::Easing;
+        }
     }
     let Some(rule) = eviction_rule(core) else {
         core.ledger.answer(core.keys_owner(), core.ledger.asked(core.keys_owner()));
@@ -207,7 +251,7 @@ fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
 /// Asks cores for what is above the limit and nobody is asked for yet. False when no core has a key to evict.
 fn share_out(core: &mut Core, rule: EvictionRule) -> bool {
     let excess_bytes = bytes_to_evict(core);
-    let is_lagging = is_lagging(core, excess_bytes);
+    let is_lagging = is_lagging(&mut *core.ledger, &core.config, excess_bytes);
     let offers = || slot_cores(core).map(|other| core.ledger.offered(other, rule));
     if !is_lagging && offers().any(|offer| offer.is_none()) {
         // New settings have not reached a core, which may have the coldest keys. It shares the excess out when they do.
@@ -237,8 +281,8 @@ fn slot_cores(core: &Core) -> impl Iterator<Item = CoreId> + use<> {
 }
 
 /// Whether the writes have got so far ahead of eviction that the limit matters more than the choice of keys.
-fn is_lagging(core: &mut Core, excess_bytes: i64) -> bool {
-    core.ledger.excess_trend().observe(excess_bytes) > tolerance_bytes(core.config.maxmemory.bytes)
+fn is_lagging(ledger: &mut dyn Ledger, config: &Config, excess_bytes: i64) -> bool {
+    ledger.excess_trend().observe(excess_bytes) > tolerance_bytes(config.maxmemory.bytes)
 }
 
 /// Compares the samples of the cores. While eviction lags, the cores that are far behind are left out, unless all are.
@@ -260,7 +304,7 @@ fn threshold(core: &mut Core, rule: EvictionRule, excess_bytes: i64) -> Option<u
     if !core.are_slots_spread() {
         return Some(0);
     }
-    let is_lagging = is_lagging(core, excess_bytes);
+    let is_lagging = is_lagging(&mut *core.ledger, &core.config, excess_bytes);
     if is_lagging && core.ledger.asked(core.keys_owner()) > tolerance_bytes(core.config.maxmemory.bytes) {
         // The other cores no longer compare their keys with those of this one.
         return Some(0);
@@ -320,7 +364,10 @@ fn free_one(core: &mut Core, rule: EvictionRule, excess_bytes: i64, known_thresh
     loop {
         *known_threshold = known_threshold.or_else(|| threshold(core, rule, excess_bytes));
         match evict_one(core, rule, (*known_threshold)?) {
-            Ok(freed_bytes) => return Some(freed_bytes),
+            Ok(freed_bytes) => {
+                core.keyspace.packing.shorten_rest(freed_bytes as usize);
+                return Some(freed_bytes);
+            }
             Err(NoVictim::NoKeys) => return None,
             Err(NoVictim::TooHot) => {
                 // A new sample finds a colder key, lowers the threshold, or shows that this core has no cold key.
@@ -412,6 +459,9 @@ fn offer(core: &mut Core) {
 }
 
 fn offer_own(core: &mut Core) {
+    if core.keyspace.packing.compresses() {
+        core.ledger.offer_packing(core.keys_owner(), !core.keyspace.packing.is_resting() && !core.is_busy());
+    }
     let Some(rule) = eviction_rule(core).filter(|_| core.config.maxmemory.bytes != 0) else {
         return core.ledger.offer(core.keys_owner(), None, 0);
     };
@@ -425,6 +475,7 @@ fn offer_own(core: &mut Core) {
 /// The settings have changed.
 pub fn settings_changed(core: &mut Core) {
     core.stats.memory_full_at_us = 0;
+    core.keyspace.packing.forget_sweeps();
     offer(core);
     if core.config.maxmemory.bytes == 0 {
         note_exceeded(core, Pressure::None);

@@ -201,7 +201,7 @@ impl KeysSeen {
         keys::for_each_key(spec, args, &mut |bytes| {
             let first = self.first.get_or_insert_with(|| bytes.to_vec());
             self.has_several |= first != bytes;
-            match core.keyspace.glance(usize::from(db), Key::new(bytes)) {
+            match core.keyspace.kind_of(usize::from(db), Key::new(bytes)) {
                 Some(_) => self.existing += 1,
                 None => self.missing += 1,
             }

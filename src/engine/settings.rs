@@ -10,6 +10,7 @@ use super::memory_limit;
 use super::node::FirstCore;
 use super::slot_usage;
 use crate::config::{Config, MaxmemoryPolicy};
+use crate::keyspace::packing::{PackMode, PackSettings};
 use crate::keyspace::{AccessPolicy, Disposal, LazyFree};
 
 impl FirstCore<'_> {
@@ -63,6 +64,9 @@ impl Core {
     pub fn settings_changed(&mut self) {
         self.keyspace.set_access_policy(super::settings::access_policy(&self.config));
         self.keyspace.lazy_free = lazy_free(&self.config);
+        let packing = pack_settings(self);
+        self.keyspace.packing.configure(packing);
+        self.keyspace.packing.set_counter(self.memory.counter);
         self.observed.command_logs.trim(&self.config);
         self.observed.slot_usage.measure(slot_usage::is_wanted(&self.config));
         self.update_thresholds();
@@ -88,6 +92,27 @@ impl Core {
             if measures_all { 0 } else { bytes(self.config.commandlog_reply_larger_than).min(charged_bytes) };
         self.observed.large_request_bytes = bytes(self.config.commandlog_request_larger_than);
     }
+}
+
+/// What the directives say about the packing of a core's values.
+pub fn pack_settings(core: &Core) -> PackSettings {
+    /// The samples of all cores take at most this fraction of `maxmemory`, and none is larger than this.
+    const SAMPLES_DIVISOR: u64 = 32;
+    const SAMPLE_BYTES_MAX: u64 = 1 << 20;
+    let config = &core.config;
+    let mode = match (config.debug_compress_all, config.value_compression, config.activedefrag) {
+        (true, ..) => PackMode::CompressAll,
+        (_, true, _) => PackMode::Compress,
+        (_, _, true) => PackMode::Collections,
+        _ => PackMode::Off,
+    };
+    let sample_bytes = match config.maxmemory.bytes {
+        0 => SAMPLE_BYTES_MAX,
+        bytes => (bytes / SAMPLES_DIVISOR / core.owners.cores_count() as u64).min(SAMPLE_BYTES_MAX),
+    };
+    // Data that have fitted into `maxmemory` packed must fit again after a restart.
+    let packs_loaded = mode >= PackMode::Compress || config.maxmemory.bytes != 0;
+    PackSettings { mode, packs_loaded, sample_bytes: sample_bytes as usize }
 }
 
 /// How what expires and what is replaced is freed.

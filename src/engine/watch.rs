@@ -127,7 +127,7 @@ impl Watches {
             return;
         }
         clients.push(client_id);
-        let was_there = keyspace.glance(db, key).is_some();
+        let was_there = keyspace.kind_of(db, key).is_some();
         keyspace.mark(db, key.bytes);
         self.by_client.entry(client_id).or_default().keys.push(Watched { place, was_there });
     }
@@ -149,7 +149,7 @@ impl Watches {
     /// A key that has expired counts as changed. It is not removed here, because a suspended script may still see it.
     pub fn are_intact(&self, keyspace: &Keyspace, client_id: u64) -> Option<bool> {
         let watching = self.by_client.get(&client_id)?;
-        let has_gone = |watched: &Watched| keyspace.glance(watched.place.0, Key::new(&watched.place.1)).is_none();
+        let has_gone = |watched: &Watched| keyspace.kind_of(watched.place.0, Key::new(&watched.place.1)).is_none();
         Some(!watching.touched && !watching.keys.iter().any(|watched| watched.was_there && has_gone(watched)))
     }
 

@@ -6,7 +6,8 @@
 //! policy does not rewrite words.
 
 use crate::base::clock::{
-    LFU_INIT_VAL, LRU_CLOCK_MAX, UnixMillis, lfu_decayed, lfu_incremented, lfu_minutes, lru_clock, lru_idle_ms,
+    LFU_INIT_VAL, LRU_CLOCK_MAX, UnixMillis, lfu_decayed, lfu_elapsed_minutes, lfu_incremented, lfu_minutes, lru_clock,
+    lru_idle_ms,
 };
 
 /// What access words record: `maxmemory-policy` chooses.
@@ -88,6 +89,19 @@ impl AccessClock {
     /// Seconds since the last access, for a word kept under LRU or LRM.
     pub fn idle_seconds(&self, word: u32) -> u64 {
         lru_idle_ms(self.seconds, word) / 1000
+    }
+
+    /// Whether an entry has not been used for about so long. LFU knows only minutes, so a shorter time is also true of an
+    /// entry that has been used at most once.
+    #[inline]
+    pub fn is_idle_for(&self, word: u32, seconds: u64) -> bool {
+        match self.policy {
+            AccessPolicy::Lru | AccessPolicy::Lrm => self.idle_seconds(word) >= seconds,
+            AccessPolicy::Lfu { .. } => {
+                let minutes = u64::from(lfu_elapsed_minutes(self.minutes, (word >> 8) as u16));
+                minutes > seconds / 60 || seconds < 60 && word as u8 <= LFU_INIT_VAL + 1
+            }
+        }
     }
 
     /// The counter as of now, for a word kept under LFU.

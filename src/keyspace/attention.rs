@@ -52,6 +52,8 @@ pub enum Happening {
 pub struct NotesWanted {
     /// Every change of every key (clients that track key prefixes).
     pub changed: bool,
+    /// The same, so that each value is packed right after its change (`PackMode::CompressAll`).
+    pub packs_changed: bool,
     pub expired: bool,
     pub missed: bool,
     pub created: bool,
@@ -116,8 +118,11 @@ impl Attention {
 
     fn renew_flag(&mut self) {
         let has_indexes = self.indexes.as_ref().is_some_and(|indexes| !indexes.is_empty());
-        self.notes_changes =
-            self.wanted.changed || !self.marks.is_empty() || self.readers.keys_count() > 0 || has_indexes;
+        self.notes_changes = self.wanted.changed
+            || self.wanted.packs_changed
+            || !self.marks.is_empty()
+            || self.readers.keys_count() > 0
+            || has_indexes;
     }
 
     /// Puts the indexes back after any of them may have been created or dropped.
@@ -164,7 +169,7 @@ impl Attention {
             indexes.note_change(key.bytes, key.slot, now);
         }
         let is_marked = || self.marks.find(hash, |mark| mark.is(db, key.bytes)).is_some();
-        if self.wanted.changed || is_marked() || self.readers.contains(db, key, hash) {
+        if self.wanted.changed || self.wanted.packs_changed || is_marked() || self.readers.contains(db, key, hash) {
             self.note(db, key.bytes, Happening::Changed);
         }
     }

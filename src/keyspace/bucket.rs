@@ -621,6 +621,6 @@ mod tests {
         }));
         assert!(result.is_err());
         assert_eq!(find(&bucket, 9, 1), Some(0));
-        assert_eq!(bucket.entry(0).value().string().unwrap().len(), 100);
+        assert_eq!(bucket.entry(0).plain().unwrap().string().unwrap().len(), 100);
     }
 }

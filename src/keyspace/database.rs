@@ -1,11 +1,11 @@
 //! One database on one core: a table for each slot, and what is known about all of them together.
 
-use super::Keyspace;
 use super::modules::ModuleKinds;
 use super::modules::time_series::{IndexChange, LabelIndex, TimeSeries};
 use super::rare::{Class, DatabaseCounts, TableCounts};
 use super::slot_tables::{GROUP_SLOTS, GROUPS_COUNT, SlotTables};
 use super::table::{EntryPlace, SlotTable};
+use super::{Keyspace, Value};
 use crate::base::slot::SlotSet;
 
 /// Databases with a lower number keep their tables in groups from their first key on, which is faster.
@@ -192,7 +192,7 @@ impl Database {
             // The table has come or gone as a whole, or has been empty in between.
             index.remove_slot(slot);
             for entry in table.buckets().iter().filter(|_| count > 0).flat_map(|bucket| bucket.entries()) {
-                if let Ok(series) = entry.value().collection::<TimeSeries>() {
+                if let Some(Ok(series)) = entry.plain().map(Value::collection::<TimeSeries>) {
                     index.add(slot, entry.key(), series.labels());
                 }
             }

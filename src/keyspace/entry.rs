@@ -3,20 +3,21 @@
 //! ```text
 //! offset  size  field
 //!      0     4  access word (24 bits: LRU seconds or LFU, see `base::clock`) << 8 | kind
-//!      4     1  flags: EXPIRY, WIDE_KEY, RAW, CUT
+//!      4     1  flags: EXPIRY, WIDE_KEY, RAW, CUT, WAS_PACKED, TRIED, WAS_COMPRESSED
 //!      5     1  length of the key (0 with WIDE_KEY)
 //!      6     2  length of an embedded value
 //!      8     8  expiry in Unix milliseconds               (only with EXPIRY)
-//!      +  0/8/32  payload: nothing, an i64, an `Object` or a `Bytes`  (by kind)
+//!      +  0/8/32  payload: nothing, an i64, an `Origin`, an `Object` or a `Bytes`  (by kind)
 //!      +     4  length of the key                         (only with WIDE_KEY)
 //!      +     n  key
-//!      +     m  embedded value                            (kind Embedded)
+//!      +     m  embedded value, or the body of a packed one  (kinds Embedded, Packed and Compressed)
 //! ```
 //!
 //! Every request to the allocator is rounded up to a size class first ([`size_class`]), so a value that changes
 //! within its class is rewritten where it stands.
 //!
-//! All collections are one kind: an [`Object`], so a small one takes only one more allocation.
+//! All collections are one kind: an [`Object`], so a small one takes only one more allocation. A packed one takes none
+//! (`packing`).
 //!
 //! Used by `bucket` and the doors of the keyspace; knows nothing about tables, clocks or statistics.
 //! This file and `bucket.rs` are the only ones of the keyspace with `unsafe`.
@@ -30,9 +31,11 @@ use bytes::Bytes;
 use super::defragmentation::Mover;
 use super::hash::Hash;
 use super::object::Object;
-use super::value::{StringValue, Value};
+use super::packing::{Origin, PackedValue};
+use super::value::{StringValue, Value, ValueKind};
 use crate::base::assertions::test_assert;
 use crate::base::block_size::block_bytes;
+use crate::base::immutable::Immutable;
 use crate::base::sharing::Share;
 
 /// Bytes of the header, which every entry begins with.
@@ -56,6 +59,13 @@ const WIDE_KEY: u8 = 2;
 const RAW: u8 = 4;
 /// The parity of the last snapshot that the entry was handed out to, or is too new for (see `snapshot`).
 const CUT: u8 = 8;
+/// The value is packed, or an earlier value of this entry was.
+const WAS_PACKED: u8 = 16;
+/// Two bits: the generation of the dictionary with which the value did not shrink, or 0.
+const TRIED: u8 = 3 << TRIED_SHIFT;
+const TRIED_SHIFT: u32 = 5;
+/// The value is compressed, or an earlier value of this entry was.
+const WAS_COMPRESSED: u8 = 128;
 
 /// How the value of an entry is kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,12 +79,17 @@ enum Kind {
     Heap = 2,
     /// A collection.
     Object = 3,
+    /// Any value, as a body behind the key.
+    Packed = 4,
+    /// The same with compressed content.
+    Compressed = 5,
 }
 
 impl Kind {
     fn payload_bytes(self) -> usize {
         match self {
-            Kind::Embedded => 0,
+            Kind::Embedded | Kind::Packed => 0,
+            Kind::Compressed => size_of::<Immutable<Origin>>(),
             Kind::Integer => size_of::<i64>(),
             Kind::Heap => size_of::<Bytes>(),
             Kind::Object => size_of::<Object>(),
@@ -89,6 +104,12 @@ pub(super) enum NewValue<'a> {
     Embedded(&'a [u8]),
     Heap(Bytes),
     Object(Object),
+}
+
+/// The value of an entry where it lies.
+pub(super) enum Stored<'a> {
+    Plain(Value<'a>),
+    Packed(PackedValue<'a>),
 }
 
 impl NewValue<'_> {
@@ -114,6 +135,7 @@ enum OldPayload {
     Nothing,
     Heap(#[expect(dead_code, reason = "held to be dropped")] Bytes),
     Object(#[expect(dead_code, reason = "held to be dropped")] Object),
+    Origin(#[expect(dead_code, reason = "held to be dropped")] Immutable<Origin>),
 }
 
 /// Whether a string of `value_len` bytes under a key of `key_len` bytes is kept inside the entry. An expiry is
@@ -137,9 +159,16 @@ fn saves_embedded(key_len: usize, value_len: usize) -> bool {
         && size_class(joined_bytes) <= size_class(bare_bytes + Kind::Heap.payload_bytes()) + size_class(value_len)
 }
 
+/// The memory that an entry would take with a packed value whose body has so many bytes.
+pub(super) fn packed_entry_bytes(entry: EntryRef<'_>, body_bytes: usize, is_compressed: bool) -> usize {
+    let (kind, key_len) = (if is_compressed { Kind::Compressed } else { Kind::Packed }, entry.key().len());
+    size_class(Header::new(kind, entry.header().flags, 0, key_len, 0).used_bytes(key_len) + body_bytes)
+}
+
 // The length of an embedded value is kept in 16 bits.
 const _: () = assert!(SAVING_ENTRY_MAX_BYTES <= u16::MAX as usize);
 const _: () = assert!(size_of::<Header>() == 8 && align_of::<Bytes>() <= 8);
+const _: () = assert!(size_of::<Immutable<Origin>>() == 8);
 const _: () = assert!(size_of::<Object>() == 32 && align_of::<Object>() == 8);
 
 /// Up to here the size classes are the allocator's.
@@ -186,7 +215,9 @@ impl Header {
             0 => Kind::Embedded,
             1 => Kind::Integer,
             2 => Kind::Heap,
-            _ => Kind::Object,
+            3 => Kind::Object,
+            4 => Kind::Packed,
+            _ => Kind::Compressed,
         }
     }
 
@@ -212,6 +243,7 @@ impl Header {
         self.key_offset() + key_len + usize::from(self.value_len)
     }
 
+    #[inline]
     fn layout(self, key_len: usize) -> Layout {
         Layout::from_size_align(size_class(self.used_bytes(key_len)), align_of::<u64>())
             .expect("keys are shorter than isize::MAX")
@@ -281,17 +313,78 @@ impl<'a> EntryRef<'a> {
         unsafe { std::slice::from_raw_parts(self.at(header.key_offset()).as_ptr(), key_len) }
     }
 
+    /// The embedded value, or the body of a packed one.
     #[inline]
-    pub fn value(self) -> Value<'a> {
+    fn tail(self, header: Header) -> &'a [u8] {
+        let offset = header.key_offset() + self.key_len(header);
+        // SAFETY: `value_len` initialised bytes follow the key, unchanged during 'a.
+        unsafe { std::slice::from_raw_parts(self.at(offset).as_ptr(), usize::from(header.value_len)) }
+    }
+
+    #[inline]
+    fn origin(self, header: Header) -> Option<&'a Immutable<Origin>> {
+        // SAFETY: a Compressed's payload is an initialised handle at an offset that is a multiple of 8; nobody replaces it
+        // during 'a.
+        (header.kind() == Kind::Compressed).then(|| unsafe { self.at(header.payload_offset()).cast().as_ref() })
+    }
+
+    #[inline]
+    pub fn is_packed(self) -> bool {
+        matches!(self.header().kind(), Kind::Packed | Kind::Compressed)
+    }
+
+    /// Whether the value is packed, or an earlier one was.
+    pub fn was_packed(self) -> bool {
+        self.header().has(WAS_PACKED)
+    }
+
+    /// Whether the value is compressed, or an earlier one was.
+    pub fn was_compressed(self) -> bool {
+        self.header().has(WAS_COMPRESSED)
+    }
+
+    /// What [`EntryBox::set_tried`] has left. A new value begins with 0.
+    #[inline]
+    pub fn tried(self) -> u8 {
+        (self.header().flags & TRIED) >> TRIED_SHIFT
+    }
+
+    /// Whether the value is surely a string. A packed one may be one too.
+    #[inline]
+    pub fn is_plain_string(self) -> bool {
+        matches!(self.header().kind(), Kind::Embedded | Kind::Integer | Kind::Heap)
+    }
+
+    /// The type of the value, packed or not.
+    #[inline]
+    pub fn value_kind(self) -> ValueKind {
+        match self.stored() {
+            Stored::Plain(value) => value.kind(),
+            Stored::Packed(packed) => packed.kind(),
+        }
+    }
+
+    #[inline]
+    pub fn stored(self) -> Stored<'a> {
+        match self.plain() {
+            Some(value) => Stored::Plain(value),
+            None => Stored::Packed(self.packed()),
+        }
+    }
+
+    #[inline(never)]
+    fn packed(self) -> PackedValue<'a> {
         let header = self.header();
-        match header.kind() {
-            Kind::Embedded => {
-                let offset = header.key_offset() + self.key_len(header);
-                // SAFETY: `value_len` initialised bytes follow the key, unchanged during 'a.
-                Value::String(StringValue::Bytes(unsafe {
-                    std::slice::from_raw_parts(self.at(offset).as_ptr(), usize::from(header.value_len))
-                }))
-            }
+        PackedValue { body: self.tail(header), origin: self.origin(header).map(|origin| &**origin) }
+    }
+
+    /// The value, unless it is packed.
+    #[inline]
+    pub fn plain(self) -> Option<Value<'a>> {
+        let header = self.header();
+        Some(match header.kind() {
+            Kind::Packed | Kind::Compressed => return None,
+            Kind::Embedded => Value::String(StringValue::Bytes(self.tail(header))),
             // SAFETY: an Integer's payload is an initialised i64 at an offset that is a multiple of 8.
             Kind::Integer => {
                 Value::String(StringValue::Integer(unsafe { self.at(header.payload_offset()).cast::<i64>().read() }))
@@ -304,7 +397,7 @@ impl<'a> EntryRef<'a> {
             // SAFETY: an Object's payload is initialised, at an offset that is a multiple of 8; nobody replaces it
             // during 'a.
             Kind::Object => Value::Object(unsafe { self.at(header.payload_offset()).cast::<Object>().as_ref() }),
-        }
+        })
     }
 
     /// Unix milliseconds.
@@ -339,9 +432,32 @@ impl<'a> EntryRef<'a> {
         size_class(header.used_bytes(self.key_len(header)))
     }
 
+    /// A new entry with this one's expiry and access word, and with a body of less than 64 KiB as its value.
+    #[inline(never)]
+    fn with_packed(self, key: &[u8], body: &[u8], origin: Option<Immutable<Origin>>, flags: u8) -> EntryBox {
+        let kind = if origin.is_some() { Kind::Compressed } else { Kind::Packed };
+        let body_len = u16::try_from(body.len()).expect("only small values are packed");
+        let header = Header::new(kind, flags, self.access(), key.len(), body_len);
+        let mut entry = EntryBox { pointer: allocate(header.layout(key.len())) };
+        entry.write_header(header);
+        self.expiry().into_iter().for_each(|expiry| entry.write_expiry(expiry));
+        // SAFETY: the allocation has room for the key and for the payload at these offsets, the latter a multiple of 8.
+        unsafe {
+            ptr::copy_nonoverlapping(key.as_ptr(), entry.at(header.key_offset()).as_ptr(), key.len());
+            origin.into_iter().for_each(|origin| entry.at(header.payload_offset()).cast().write(origin));
+        }
+        // A body lies where an embedded value does.
+        entry.write_value(header, key.len(), NewValue::Embedded(body));
+        entry
+    }
+
     /// A copy under `key`: value, expiry and access word. Heap values share their buffer, collections are copied.
     pub fn duplicate(self, key: &[u8]) -> EntryBox {
-        let value = match self.value() {
+        let Some(value) = self.plain() else {
+            let header = self.header();
+            return self.with_packed(key, self.tail(header), self.origin(header).cloned(), header.flags & !CUT);
+        };
+        let value = match value {
             Value::String(StringValue::Integer(integer)) => NewValue::Integer(integer),
             Value::String(StringValue::Bytes(bytes)) if is_best_embedded(key.len(), bytes.len()) => {
                 NewValue::Embedded(bytes)
@@ -421,16 +537,37 @@ impl EntryBox {
         self.write_header(header);
     }
 
+    /// Notes the generation, 1 to 3, of a dictionary with which the value has not shrunk.
+    pub fn set_tried(&mut self, generation: u8) {
+        let mut header = self.borrow().header();
+        header.flags = (header.flags & !TRIED) | (generation << TRIED_SHIFT & TRIED);
+        self.write_header(header);
+    }
+
+    /// Replaces the value with its packed form. All that is known about the value stays.
+    pub fn pack(&mut self, body: &[u8], origin: Option<Immutable<Origin>>) {
+        let flags = self.borrow().header().flags | WAS_PACKED | if origin.is_some() { WAS_COMPRESSED } else { 0 };
+        *self = self.borrow().with_packed(self.borrow().key(), body, origin, flags);
+    }
+
+    /// The first bytes of the body, if the value is packed.
+    pub fn body_header_mut<const BYTES: usize>(&mut self) -> Option<&mut [u8; BYTES]> {
+        let (entry, header) = (self.borrow(), self.borrow().header());
+        let start = self.at(header.key_offset() + entry.key_len(header));
+        // SAFETY: `value_len` initialised bytes follow the key, and nobody else uses them while the box is borrowed.
+        (entry.is_packed() && usize::from(header.value_len) >= BYTES).then(|| unsafe { start.cast().as_mut() })
+    }
+
     /// Replaces the value. Key, expiry and access word stay. Allocates only when the size class changes.
     pub fn set_value(&mut self, value: NewValue<'_>, raw: bool) {
         let old = self.borrow().header();
         let key_len = self.borrow().key_len(old);
-        let flags = (old.flags & !RAW) | if raw { RAW } else { 0 };
+        let flags = (old.flags & !(RAW | TRIED)) | if raw { RAW } else { 0 };
         let new = Header::new(value.kind(), flags, old.access_and_kind >> 8, key_len, value.embedded_len());
         // SAFETY: the payload is overwritten or freed unread below.
         let old_payload = unsafe { self.take_payload(old) };
-        let (old_layout, new_layout) = (old.layout(key_len), new.layout(key_len));
-        if old_layout == new_layout {
+        let (old_bytes, new_bytes) = (old.used_bytes(key_len), new.used_bytes(key_len));
+        if old_bytes == new_bytes || size_class(old_bytes) == size_class(new_bytes) {
             if old.key_offset() != new.key_offset() {
                 // SAFETY: both ranges lie within the allocation, whose size serves both headers; the ranges may
                 // overlap, which `copy` allows.
@@ -439,7 +576,8 @@ impl EntryBox {
                 }
             }
         } else {
-            let moved = EntryBox { pointer: allocate(new_layout) };
+            let old_layout = old.layout(key_len);
+            let moved = EntryBox { pointer: allocate(new.layout(key_len)) };
             // SAFETY: two distinct allocations; `payload_offset` bytes (header and expiry) and the key are
             // initialised in the old one and have room in the new one. The old allocation was made with
             // `old_layout`, and its payload was moved out above.
@@ -500,7 +638,8 @@ impl EntryBox {
         // SAFETY: a payload of each kind is initialised, at an offset that is a multiple of 8.
         unsafe {
             match header.kind() {
-                Kind::Embedded | Kind::Integer => OldPayload::Nothing,
+                Kind::Embedded | Kind::Integer | Kind::Packed => OldPayload::Nothing,
+                Kind::Compressed => OldPayload::Origin(payload.cast::<Immutable<Origin>>().read()),
                 Kind::Heap => OldPayload::Heap(payload.cast::<Bytes>().read()),
                 Kind::Object => OldPayload::Object(payload.cast::<Object>().read()),
             }
@@ -570,6 +709,7 @@ impl EntryBox {
     }
 
     /// Writes the payload, a wide key's length and an embedded value. The key stands already where `header` says.
+    #[inline(always)]
     fn write_value(&mut self, header: Header, key_len: usize, value: NewValue<'_>) {
         let payload = self.at(header.payload_offset());
         // SAFETY: the allocation was made for `header` and `key_len`, so that the offsets are within it; the
@@ -650,7 +790,7 @@ mod tests {
     }
 
     fn bytes_of(entry: &EntryBox) -> Vec<u8> {
-        entry.borrow().value().string().expect("only strings are made here").to_vec()
+        entry.borrow().plain().unwrap().string().expect("only strings are made here").to_vec()
     }
 
     #[test]

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use hashbrown::HashSet;
 
 use super::scan::scan_table;
+use super::snapshot::facts;
 use super::table::KeyHash;
-use super::{Key, Keyspace, Object, SnapshotEntry};
-use crate::base::clock::UnixMillis;
+use super::{Key, Keyspace, Object, SnapshotEntry, Value};
 use crate::base::slot::{Slot, SlotSet};
 
 /// Where a walk over a slot goes on.
@@ -80,15 +80,7 @@ impl Keyspace {
     ) -> Option<SlotPlace> {
         let table = self.databases[db].table(slot.index()).filter(|table| !table.is_empty())?;
         let next = scan_table(table, from.0, count, &self.hasher, &mut |entry| {
-            visit(&SnapshotEntry {
-                db,
-                slot,
-                key: entry.key(),
-                value: entry.value(),
-                expiry: entry.expiry().map(UnixMillis),
-                idle_seconds: self.access.idle_seconds(entry.access()),
-                frequency: self.access.frequency(entry.access()),
-            });
+            self.packing.unpacker.with_value(entry, |value| visit(&facts(db, slot, entry, value, &self.access)));
         });
         next.map(SlotPlace)
     }
@@ -97,7 +89,14 @@ impl Keyspace {
     pub fn share_module_value(&mut self, db: usize, key: Key<'_>) -> Option<Object> {
         let (hash, holder) = (self.hasher.hash(key.bytes), self.holder_mut(key.slot));
         let table = holder.databases[db].table_mut(key.slot.index())?;
-        let Object::Module(value) = table.object_mut(table.find(hash, key.bytes)?)? else { return None };
+        let place = table.find(hash, key.bytes)?;
+        if table.entry(place).is_packed() {
+            return holder.packing.unpacker.with_value(table.entry(place), |value| match value {
+                Value::Object(object @ Object::Module(_)) => Some(object.clone()),
+                _ => None,
+            });
+        }
+        let Object::Module(value) = table.object_mut(place)? else { return None };
         Some(Object::Module(value.shared_copy()))
     }
 
@@ -105,21 +104,14 @@ impl Keyspace {
     pub fn entry_as_it_is(&self, db: usize, key: Key<'_>) -> Option<SnapshotEntry<'_>> {
         let table = self.holder(key.slot).databases[db].table(key.slot.index())?;
         let entry = table.entry(table.find(self.hasher.hash(key.bytes), key.bytes)?);
-        Some(SnapshotEntry {
-            db,
-            slot: key.slot,
-            key: entry.key(),
-            value: entry.value(),
-            expiry: entry.expiry().map(UnixMillis),
-            idle_seconds: self.access.idle_seconds(entry.access()),
-            frequency: self.access.frequency(entry.access()),
-        })
+        Some(facts(db, key.slot, entry, self.holder(key.slot).packing.unpacker.value(entry), &self.access))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::clock::UnixMillis;
     use crate::keyspace::{AccessPolicy, Disposal, KeyspaceOptions};
 
     fn set(keyspace: &mut Keyspace, key: &str, value: &str) {

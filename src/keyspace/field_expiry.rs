@@ -36,8 +36,9 @@ impl Keyspace {
         if holder.databases[db].expiring_hashes() > 0 && !holder.expire_for_reader(db, key, place) {
             return Ok(None);
         }
-        let hash = holder.hash_at(db, key, place).ok_or(WrongKind)?;
-        Ok(Some(LiveHash::new(hash, holder.time_of_fields())))
+        let now = holder.time_of_fields();
+        let hash = holder.value_at(db, key.slot, place, true).ok_or(WrongKind)?.collection()?;
+        Ok(Some(LiveHash::new(hash, now)))
     }
 
     /// Removes one field of a hash if it has expired. A write that only reads the field needs this, because replicas and
@@ -70,9 +71,10 @@ impl Keyspace {
         if self.expires_nothing { BEFORE_ALL } else { self.expiry_time }
     }
 
+    /// `None` for a packed hash too. No field of such a hash has an expiry.
     #[inline]
     fn hash_at(&self, db: usize, key: Key<'_>, place: EntryPlace) -> Option<&Hash> {
-        self.databases[db].table(key.slot.index())?.entry(place).value().collection().ok()
+        self.databases[db].table(key.slot.index())?.entry(place).plain()?.collection().ok()
     }
 
     pub(super) fn has_expired_fields(&self, db: usize, key: Key<'_>, place: EntryPlace) -> bool {
@@ -167,6 +169,6 @@ impl EntryRef<'_> {
     /// The earliest expiry of a field in Unix milliseconds, if the value is a hash with expiring fields.
     #[inline]
     pub(super) fn field_expiry(self) -> Option<i64> {
-        self.value().collection::<Hash>().ok()?.earliest_expiry().map(UnixMillis::get)
+        self.plain()?.collection::<Hash>().ok()?.earliest_expiry().map(UnixMillis::get)
     }
 }

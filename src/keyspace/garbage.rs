@@ -109,7 +109,7 @@ impl Garbage {
 
     /// Frees the entry, or queues what is big of it; whether it did the latter.
     fn queue_if_big(&mut self, mut entry: EntryBox) -> bool {
-        let is_big = matches!(entry.borrow().value(), Value::Object(object) if object.free_effort() > EFFORT_MAX);
+        let is_big = matches!(entry.borrow().plain(), Some(Value::Object(object)) if object.free_effort() > EFFORT_MAX);
         let big = if is_big { entry.take_object() } else { None };
         big.into_iter().for_each(|object| self.queue(object));
         is_big
@@ -171,7 +171,7 @@ impl Keyspace {
 
 /// Memory of an entry. A large collection is judged by some of its elements, the same ones each time.
 pub(super) fn entry_bytes(entry: EntryRef<'_>) -> u64 {
-    (entry.allocated_bytes() + entry.value().apart_bytes(SAMPLES_OF_VALUE)) as u64
+    (entry.allocated_bytes() + entry.plain().map_or(0, |value| value.apart_bytes(SAMPLES_OF_VALUE))) as u64
 }
 
 /// Memory of the entries in these tables, about: judged by some of them.

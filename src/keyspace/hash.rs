@@ -142,6 +142,11 @@ impl Hash {
         if let Form::Small(listpack) = &self.form { Some(listpack) } else { None }
     }
 
+    /// The pairs, if the hash is large and no field has an expiry.
+    pub(super) fn map(&self) -> Option<&PackedMap> {
+        if let Form::Large(map, None) = &self.form { Some(map) } else { None }
+    }
+
     /// Whether the hash has left its small forms.
     #[inline]
     pub fn is_large(&self) -> bool {

@@ -78,6 +78,42 @@ impl IntSet {
         &self.bytes
     }
 
+    /// Appends the form that packed values have. For few integers that is the width, and then each integer as its distance
+    /// from the one before or from 0, seven bits to a byte. For more it is a zero and the bytes of the format, which are quick
+    /// to read.
+    pub(super) fn write_packed(&self, out: &mut Vec<u8>) {
+        const DISTANCES_COUNT_MAX: usize = 64;
+        if !(1..=DISTANCES_COUNT_MAX).contains(&self.len()) {
+            out.push(0);
+            return out.extend_from_slice(&self.bytes);
+        }
+        out.push(self.bytes[0]);
+        let mut previous = 0i64;
+        for integer in self.iter() {
+            let mut distance = integer.wrapping_sub(std::mem::replace(&mut previous, integer)).cast_unsigned();
+            while distance >= 0x80 {
+                out.push(distance as u8 | 0x80);
+                distance >>= 7;
+            }
+            out.push(distance as u8);
+        }
+    }
+
+    /// The set from which [`IntSet::write_packed`] has made these bytes.
+    pub(super) fn from_packed(packed: &[u8]) -> IntSet {
+        let [width @ (1..), distances @ ..] = packed else { return IntSet { bytes: packed[1..].into() } };
+        let (width, count) = (usize::from(*width), distances.iter().filter(|byte| **byte < 0x80).count());
+        let (mut bytes, mut integer) = (header(width, count), 0i64);
+        for groups in distances.split_inclusive(|byte| *byte < 0x80) {
+            let distance = groups.iter().rev().fold(0, |distance, byte| distance << 7 | u64::from(byte & 0x7f));
+            integer = integer.wrapping_add_unsigned(distance);
+            bytes.extend_from_slice(&integer.to_le_bytes()[..width]);
+        }
+        let mut set = IntSet::new();
+        set.put(bytes, count);
+        set
+    }
+
     /// Bytes allocated.
     pub fn memory_bytes(&self) -> usize {
         self.bytes.len()

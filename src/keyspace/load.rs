@@ -61,7 +61,8 @@ impl Keyspace {
             return false;
         }
         let (expiry, access) = (expiry.map(UnixMillis::get), self.access.stored(access));
-        let entry = value.place(key.bytes.len(), |value| EntryBox::new(key.bytes, value, false, expiry, access));
+        let mut entry = value.place(key.bytes.len(), |value| EntryBox::new(key.bytes, value, false, expiry, access));
+        self.packing.loaded(&mut entry);
         self.put_in(db, key.slot, hash, entry);
         true
     }

@@ -5,7 +5,7 @@ use super::expiry::{NEVER, coarse};
 use super::garbage::Disposal;
 use super::scan::{ScanCursor, scan_table};
 use super::table::SlotTable;
-use super::value::Value;
+use super::value::ValueKind;
 use super::{Key, Keyspace};
 use crate::base::random::Random;
 use crate::base::slot::{SLOTS_COUNT, Slot};
@@ -49,7 +49,7 @@ impl Keyspace {
         db: usize,
         cursor: ScanCursor,
         count: usize,
-        visit: &mut dyn FnMut(Slot, &[u8], &Value<'_>),
+        visit: &mut dyn FnMut(Slot, &[u8], ValueKind),
     ) -> ScanCursor {
         self.scan_until(db, cursor, SLOTS_COUNT, count, visit)
     }
@@ -61,14 +61,14 @@ impl Keyspace {
         cursor: ScanCursor,
         end_slot: usize,
         count: usize,
-        visit: &mut dyn FnMut(Slot, &[u8], &Value<'_>),
+        visit: &mut dyn FnMut(Slot, &[u8], ValueKind),
     ) -> ScanCursor {
         let mut expired = Vec::new();
         let next = self.scan_entries(db, cursor, end_slot, count, &mut |slot, entry| {
             if entry.expiry().is_some_and(|expiry| self.is_due(expiry)) {
                 expired.push((slot, entry.key().to_vec()));
             } else {
-                visit(slot, entry.key(), &entry.value());
+                visit(slot, entry.key(), entry.value_kind());
             }
         });
         for (slot, key) in expired {
@@ -110,18 +110,18 @@ impl Keyspace {
     }
 
     /// Visits all keys of a database that are not expired, in order of slots.
-    pub fn for_each(&self, db: usize, visit: &mut dyn FnMut(Slot, &[u8], &Value<'_>)) {
+    pub fn for_each(&self, db: usize, visit: &mut dyn FnMut(Slot, &[u8], ValueKind)) {
         let mut next = self.databases[db].next_occupied(0);
         while let Some(slot) = next {
-            self.for_each_in_slot(db, slot_of(slot), usize::MAX, &mut |key, value| {
-                visit(slot_of(slot), key, value);
+            self.for_each_in_slot(db, slot_of(slot), usize::MAX, &mut |key, kind| {
+                visit(slot_of(slot), key, kind);
             });
             next = self.databases[db].next_occupied(slot + 1);
         }
     }
 
     /// Visits up to `limit` keys of a slot that are not expired.
-    pub fn for_each_in_slot(&self, db: usize, slot: Slot, limit: usize, visit: &mut dyn FnMut(&[u8], &Value<'_>)) {
+    pub fn for_each_in_slot(&self, db: usize, slot: Slot, limit: usize, visit: &mut dyn FnMut(&[u8], ValueKind)) {
         let Some(table) = self.databases[db].table(slot.index()) else {
             return;
         };
@@ -131,7 +131,7 @@ impl Keyspace {
             .flat_map(|bucket| bucket.entries())
             .filter(|entry| !entry.expiry().is_some_and(|expiry| self.is_due(expiry)))
             .take(limit)
-            .for_each(|entry| visit(entry.key(), &entry.value()));
+            .for_each(|entry| visit(entry.key(), entry.value_kind()));
     }
 
     /// The keys of a slot that have expired and are still there.
@@ -207,6 +207,9 @@ impl Keyspace {
         if db.is_none_or(|db| db == 0) {
             self.attention.indexes.iter_mut().for_each(|indexes| indexes.restart());
         }
+        if self.used_databases().is_empty() {
+            self.packing.forget_dictionary();
+        }
         self.stats.dirty += removed;
         removed
     }
@@ -244,28 +247,6 @@ impl Keyspace {
             self.attention.indexes.iter_mut().for_each(|indexes| indexes.restart());
         }
         [a, b].into_iter().for_each(|db| self.note_marked(db, None));
-    }
-
-    /// Takes a slot out as a whole, for another core. Counts no change. While a snapshot is walked, the slot's entries are
-    /// handed out first.
-    pub fn take_slot(&mut self, db: usize, slot: Slot) -> SlotTable {
-        if self.slot_len(db, slot) == 0 {
-            return SlotTable::new();
-        }
-        self.keep_slot(db, slot);
-        let table = self.databases[db].edit(slot.index(), std::mem::take);
-        super::search::note_replaced_slot(self, db, slot);
-        table
-    }
-
-    /// Puts a slot in that another core with the same hash seeds gave; the slot must be empty here.
-    pub fn put_slot(&mut self, db: usize, slot: Slot, mut table: SlotTable) {
-        assert_eq!(self.slot_len(db, slot), 0, "a slot has one owner");
-        if !table.is_empty() {
-            self.snapshot.adopt(&mut table);
-            self.databases[db].edit(slot.index(), |place| *place = table);
-            super::search::note_replaced_slot(self, db, slot);
-        }
     }
 
     /// Frees up to `budget` allocations of what was removed in the background; whether there is more.

@@ -24,7 +24,7 @@
 //! `garbage` decides whether a value is freed in the background. `dropped` has the keys of slots that
 //! have left this node. `attention` and `readers` know who must hear of changes. `borrowed` leads to the keys of other cores.
 //! `staging` takes a snapshot in beside the keys that are served. `search` connects the keys with their indexes.
-//! `undo` takes the changes of a script back.
+//! `undo` takes the changes of a script back. `packing` keeps cold values in less memory.
 
 mod access;
 mod attention;
@@ -50,6 +50,7 @@ mod maintenance;
 pub mod modules;
 mod object;
 pub mod packed_map;
+pub mod packing;
 mod rare;
 mod readers;
 mod relocation;
@@ -64,7 +65,6 @@ pub mod stream;
 mod table;
 pub mod undo;
 mod value;
-mod view;
 mod write;
 
 #[cfg(test)]
@@ -80,8 +80,10 @@ use access::AccessClock;
 use attention::Attention;
 use database::Database;
 use dropped::DroppedSlots;
+use entry::EntryRef;
 use eviction::EvictionPool;
 use garbage::Garbage;
+use packing::Packing;
 use snapshot::Snapshot;
 use table::{EntryPlace, KeyHash, tag_of};
 
@@ -103,6 +105,7 @@ pub use readers::{ReadKey, Readers};
 pub use relocation::MovedTables;
 pub use scan::ScanCursor;
 pub use snapshot::{Lane, SnapshotEntry, SnapshotSink};
+pub use staging::exchange_keys;
 pub use table::SlotTable;
 pub use value::{Digits, StringValue, Value, ValueKind};
 pub use write::{Entry, OwnedEntry};
@@ -158,6 +161,13 @@ pub struct KeyspaceStats {
     pub evicted_keys: u64,
 }
 
+/// What can be said of a key without a look at its value.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyFacts {
+    pub kind: ValueKind,
+    pub expiry: Option<UnixMillis>,
+}
+
 /// The value of a key and its properties.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyInfo<'a> {
@@ -194,6 +204,7 @@ pub struct Keyspace {
     pub is_dumping: bool,
     /// How expired and replaced values are freed.
     pub lazy_free: LazyFree,
+    pub packing: Packing,
     databases: Vec<Database>,
     hasher: Seeded,
     /// The time by which keys expire. It is never later than `request_time`.
@@ -228,6 +239,7 @@ impl Keyspace {
             expires_nothing: false,
             is_dumping: false,
             lazy_free: LazyFree::default(),
+            packing: Packing::default(),
             databases: (0..databases).map(Database::new).collect(),
             hasher: Seeded(ahash::RandomState::with_seeds(a, b, c, d)),
             expiry_time: now,
@@ -338,8 +350,18 @@ impl Keyspace {
         };
         holder.stats.hits += 1;
         holder.touch(db, key, place);
-        let table = holder.databases[db].table(key.slot.index())?;
-        Some(table.entry(place).value())
+        holder.value_at(db, key.slot, place, true)
+    }
+
+    /// The value at a place. If the read `is_use` of the key, a packed value that is read often becomes plain.
+    #[inline(always)]
+    fn value_at(&mut self, db: usize, slot: Slot, place: EntryPlace, is_use: bool) -> Option<Value<'_>> {
+        let table = self.databases[db].table_mut(slot.index())?;
+        if table.entry(place).is_packed() {
+            std::hint::cold_path();
+            return Some(self.packing.read(table, place, self.request_time, is_use && !self.no_touch));
+        }
+        table.entry(place).plain()
     }
 
     /// Like [`Keyspace::read`], for a collection of one type.
@@ -351,9 +373,9 @@ impl Keyspace {
         self.read(db, key).map(Value::collection).transpose()
     }
 
-    /// Reads the value and the properties of a key (EXISTS, TYPE, TTL). Removes the key if it has expired and
+    /// Reads the type and the expiry of a key (EXISTS, TYPE, TTL). Removes the key if it has expired and
     /// counts a hit or a miss, but does not update the access time.
-    pub fn inspect(&mut self, db: usize, key: Key<'_>) -> Option<KeyInfo<'_>> {
+    pub fn inspect(&mut self, db: usize, key: Key<'_>) -> Option<KeyFacts> {
         let holder = self.holder_mut(key.slot);
         let hash = holder.hasher.hash(key.bytes);
         let Some(place) = holder.look(db, key, hash) else {
@@ -361,14 +383,16 @@ impl Keyspace {
             return None;
         };
         holder.stats.hits += 1;
-        holder.info(db, key, place)
+        let entry = holder.databases[db].table(key.slot.index())?.entry(place);
+        Some(KeyFacts { kind: entry.value_kind(), expiry: entry.expiry().map(UnixMillis) })
     }
 
-    /// Like [`Keyspace::inspect`], without counting (OBJECT, DEBUG OBJECT).
+    /// Like [`Keyspace::peek`], with the properties of the key (OBJECT, DEBUG OBJECT).
     pub fn peek_info(&mut self, db: usize, key: Key<'_>) -> Option<KeyInfo<'_>> {
         let holder = self.holder_mut(key.slot);
         let hash = holder.hasher.hash(key.bytes);
         let place = holder.look(db, key, hash)?;
+        holder.packing.unpacker.clear();
         holder.info(db, key, place)
     }
 
@@ -377,16 +401,25 @@ impl Keyspace {
         let holder = self.holder_mut(key.slot);
         let hash = holder.hasher.hash(key.bytes);
         let place = holder.look(db, key, hash)?;
-        let table = holder.databases[db].table(key.slot.index())?;
-        Some(table.entry(place).value())
+        holder.value_at(db, key.slot, place, false)
     }
 
     /// Reads a value without any change: counts nothing, does not update the access time, and leaves an expired key
     /// where it is. An expired key has no value.
     pub fn glance(&self, db: usize, key: Key<'_>) -> Option<Value<'_>> {
+        Some(self.holder(key.slot).packing.unpacker.value(self.live_entry(db, key)?))
+    }
+
+    /// Like [`Keyspace::glance`], for the type of the value.
+    pub fn kind_of(&self, db: usize, key: Key<'_>) -> Option<ValueKind> {
+        self.live_entry(db, key).map(EntryRef::value_kind)
+    }
+
+    #[inline]
+    fn live_entry(&self, db: usize, key: Key<'_>) -> Option<EntryRef<'_>> {
         let table = self.holder(key.slot).databases[db].table(key.slot.index())?;
         let entry = table.entry(table.find(self.hasher.hash(key.bytes), key.bytes)?);
-        (!entry.expiry().is_some_and(|expiry| self.is_due(expiry))).then(|| entry.value())
+        (!entry.expiry().is_some_and(|expiry| self.is_due(expiry))).then_some(entry)
     }
 
     /// Loads what the search for these keys needs into the CPU's cache. This is worth it from about four keys on,
@@ -424,6 +457,7 @@ impl Keyspace {
         let hash = holder.hasher.hash(key.bytes);
         let place = holder.locate(db, key, hash);
         if let Some(place) = place {
+            holder.packing.unpacker.clear();
             holder.keep(db, key.slot, place);
             holder.touch(db, key, place);
         }
@@ -472,7 +506,7 @@ impl Keyspace {
         let hash = holder.hasher.hash(key.bytes);
         let mut overwritten = None;
         if let Some(place) = holder.locate(db, key, hash) {
-            overwritten = holder.overwrite_with(db, key, place, owned.value().kind());
+            overwritten = holder.overwrite_with(db, key, place, owned.kind());
             holder.discard(db, key.slot, place, holder.lazy_free.replaced);
         }
         let mut entry = owned.0.rekeyed(key.bytes);
@@ -480,6 +514,7 @@ impl Keyspace {
             entry.set_access(holder.access.fresh());
         }
         holder.put_in(db, key.slot, hash, entry);
+        holder.packing.note_news();
         holder.created(db, key);
         holder.changed(db, key, 1);
         overwritten
@@ -488,7 +523,7 @@ impl Keyspace {
     /// The note for the replacement of the value at `place` with one of this kind, if such notes are wanted.
     fn overwrite_with(&self, db: usize, key: Key<'_>, place: EntryPlace, kind: ValueKind) -> Option<Happening> {
         let table = self.databases[db].table(key.slot.index()).filter(|_| self.attention.wanted().overwritten)?;
-        Some(Happening::Overwritten { has_other_type: table.entry(place).value().kind() != kind })
+        Some(Happening::Overwritten { has_other_type: table.entry(place).value_kind() != kind })
     }
 
     /// Counts a hit or a miss, as [`Keyspace::read`] does, for a command that has looked the key up in another way.
@@ -536,10 +571,17 @@ impl Keyspace {
         self.attention.notes_mut()
     }
 
-    /// Returns the notes in order and removes them.
+    /// Returns the notes in order and removes them. With [`NotesWanted::packs_changed`], their keys are packed now.
     pub fn take_notes(&mut self) -> Vec<Note> {
         self.collect_borrowed();
-        self.attention.take()
+        let notes = self.attention.take();
+        if self.attention.wanted().packs_changed {
+            for note in notes.iter().filter(|note| note.what == Happening::Changed) {
+                let key = Key::new(&note.key);
+                self.holder_mut(key.slot).packer().pack_key(note.db, key);
+            }
+        }
+        notes
     }
 
     fn mark_of(&self, db: usize, key: &[u8]) -> u64 {
@@ -611,7 +653,11 @@ impl Keyspace {
         let place = holder.look(db, key, hash)?;
         let table = holder.databases[db].table(key.slot.index())?;
         let entry = table.entry(place);
-        Some(entry.allocated_bytes() + entry.value().apart_bytes(samples) + table.share_bytes(place))
+        Some(
+            entry.allocated_bytes()
+                + entry.plain().map_or(0, |value| value.apart_bytes(samples))
+                + table.share_bytes(place),
+        )
     }
 
     /// The memory of a database's tables and directories in bytes, without the entries (MEMORY STATS). Visits every
@@ -652,7 +698,7 @@ impl Keyspace {
 
     fn info(&self, db: usize, key: Key<'_>, place: EntryPlace) -> Option<KeyInfo<'_>> {
         let entry = self.databases[db].table(key.slot.index())?.entry(place);
-        let value = entry.value();
+        let value = self.packing.unpacker.value(entry);
         Some(KeyInfo {
             value,
             expiry: entry.expiry().map(UnixMillis),

@@ -194,7 +194,9 @@ pub(super) fn apply(keyspace: &mut Keyspace, model: &mut Model, db: usize, name:
             assert_eq!((keyspace.stats.hits, keyspace.stats.misses), (hits + hit, misses + 1 - hit));
         }
         Inspect => {
-            let info = keyspace.inspect(db, key).map(|info| ModelValue {
+            let expiry = keyspace.inspect(db, key).map(|facts| facts.expiry);
+            assert_eq!(expiry, keyspace.peek_info(db, key).map(|info| info.expiry));
+            let info = keyspace.peek_info(db, key).map(|info| ModelValue {
                 bytes: text(info.value),
                 encoding: info.encoding_name,
                 expiry: info.expiry.map(UnixMillis::get),
@@ -251,10 +253,13 @@ pub(super) fn apply(keyspace: &mut Keyspace, model: &mut Model, db: usize, name:
             }
         }
         MoveSlot => {
-            let table = keyspace.take_slot(db, key.slot);
-            assert_eq!(keyspace.slot_len(db, key.slot), 0);
-            check(keyspace);
-            keyspace.put_slot(db, key.slot, table);
+            let slots = [key.slot].into_iter().collect();
+            if keyspace.walk_first(&slots) {
+                let moved = keyspace.take_slots(&slots);
+                assert_eq!(keyspace.slot_len(db, key.slot), 0);
+                check(keyspace);
+                keyspace.put_slots(moved);
+            }
         }
         FlushSlot => {
             keyspace.flush_slot(db, key.slot, Disposal::Background);
@@ -276,9 +281,9 @@ pub(super) fn apply(keyspace: &mut Keyspace, model: &mut Model, db: usize, name:
             let mut seen = BTreeMap::new();
             let mut cursor = ScanCursor::START;
             loop {
-                let next = keyspace.scan(db, cursor, count, &mut |slot, key, value| {
+                let next = keyspace.scan(db, cursor, count, &mut |slot, key, kind| {
                     assert_eq!(slot, key_slot(key));
-                    assert!(seen.insert(key.to_vec(), text(*value)).is_none(), "nothing changed: once");
+                    assert!(seen.insert(key.to_vec(), kind).is_none(), "nothing changed: once");
                 });
                 assert!(next == ScanCursor::START || next > cursor);
                 cursor = next;
@@ -290,7 +295,7 @@ pub(super) fn apply(keyspace: &mut Keyspace, model: &mut Model, db: usize, name:
                 .keys
                 .iter()
                 .filter(|((of, _), _)| *of == db)
-                .map(|((_, name), value)| (name.clone(), value.bytes.clone()))
+                .map(|((_, name), _)| (name.clone(), ValueKind::String))
                 .collect();
             assert_eq!(seen, expected);
             let mut walked = 0;
@@ -590,21 +595,22 @@ fn access_is_dated_by_reads_and_writes_only() {
     keyspace.write(0, key).set_string(b"v");
     keyspace.set_clock(UnixMillis(START_MS + 10_000), false);
     keyspace.peek(0, key);
-    assert_eq!(keyspace.inspect(0, key).unwrap().idle_seconds, 10);
+    keyspace.inspect(0, key);
+    assert_eq!(keyspace.peek_info(0, key).unwrap().idle_seconds, 10);
     keyspace.no_touch = true;
     keyspace.read(0, key);
     keyspace.write(0, key);
-    assert_eq!(keyspace.inspect(0, key).unwrap().idle_seconds, 10);
+    assert_eq!(keyspace.peek_info(0, key).unwrap().idle_seconds, 10);
     keyspace.no_touch = false;
     keyspace.read(0, key);
-    assert_eq!(keyspace.inspect(0, key).unwrap().idle_seconds, 0);
+    assert_eq!(keyspace.peek_info(0, key).unwrap().idle_seconds, 0);
     keyspace.write(0, key).set_access(StoredAccess::Idle { seconds: 77 });
-    assert_eq!(keyspace.inspect(0, key).unwrap().idle_seconds, 77);
+    assert_eq!(keyspace.peek_info(0, key).unwrap().idle_seconds, 77);
     keyspace.set_access_policy(AccessPolicy::Lfu { log_factor: 10, decay_minutes: 1 });
     keyspace.write(0, Key::new(b"new")).set_string(b"v");
-    assert_eq!(keyspace.inspect(0, Key::new(b"new")).unwrap().frequency, 5);
+    assert_eq!(keyspace.peek_info(0, Key::new(b"new")).unwrap().frequency, 5);
     keyspace.read(0, Key::new(b"new"));
-    assert_eq!(keyspace.inspect(0, Key::new(b"new")).unwrap().frequency, 6);
+    assert_eq!(keyspace.peek_info(0, Key::new(b"new")).unwrap().frequency, 6);
 }
 
 #[test]

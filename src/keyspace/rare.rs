@@ -1,10 +1,10 @@
 //! Counts the values that most nodes have none of, and that some work must know about: hashes with expiring fields, and
 //! values of each module type.
 
+use super::ValueKind;
 use super::entry::EntryRef;
 use super::modules::time_series::IndexChange;
 use super::modules::{ModuleKind, ModuleKinds};
-use super::{Object, Value};
 
 const CLASSES_COUNT: usize = 1 + ModuleKind::ALL.len();
 
@@ -23,8 +23,8 @@ impl Class {
     /// The class of an entry's value, if that is rare.
     #[inline]
     pub fn of(entry: EntryRef<'_>) -> Option<Class> {
-        match entry.value() {
-            Value::Object(Object::Module(value)) => Some(Class::of_module(value.kind())),
+        match entry.value_kind() {
+            ValueKind::Module(kind) => Some(Class::of_module(kind)),
             _ => entry.field_expiry().map(|_| Class::EXPIRING_HASH),
         }
     }

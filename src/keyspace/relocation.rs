@@ -87,6 +87,7 @@ impl Keyspace {
         for (slot, of_slot) in moved.readers {
             self.attention.change_readers(|readers| readers.put_slot(slot, of_slot));
         }
+        self.packing.note_news();
         for MovedTable { db, slot, mut table } in moved.tables {
             self.snapshot.adopt(&mut table);
             self.databases[db].edit(slot.index(), |place| {

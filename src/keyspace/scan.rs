@@ -9,7 +9,7 @@
 use super::bucket::Bucket;
 use super::entry::EntryRef;
 use super::table::{KeyHash, MAX_DEPTH, SlotTable};
-use super::{Keyspace, Value};
+use super::{Keyspace, ValueKind};
 use crate::base::slot::{SLOTS_COUNT, Slot};
 
 const SLOT_BITS: u32 = SLOTS_COUNT.ilog2();
@@ -76,14 +76,14 @@ impl Keyspace {
         db: usize,
         cursor: ScanCursor,
         left: &mut usize,
-        visit: &mut dyn FnMut(&[u8], &Value<'_>),
+        visit: &mut dyn FnMut(&[u8], ValueKind),
     ) -> Option<ScanCursor> {
         let table = self.databases[db].table(cursor.slot).filter(|table| !table.is_empty())?;
         let count = *left;
         let stopped = scan_table(table, cursor.hash, count, &self.hasher, &mut |entry| {
             *left = left.saturating_sub(1);
             if !entry.expiry().is_some_and(|expiry| self.is_due(expiry)) {
-                visit(entry.key(), &entry.value());
+                visit(entry.key(), entry.value_kind());
             }
         });
         stopped.map(|hash| ScanCursor::at(cursor.slot, hash))

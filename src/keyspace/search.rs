@@ -100,7 +100,7 @@ struct Keys<'a>(&'a Keyspace);
 
 impl Documents for Keys<'_> {
     fn read(&self, key: &[u8], slot: Slot, key_type: KeyType, visit: &mut dyn FnMut(&dyn Document)) {
-        let Keyspace { databases, hasher, .. } = self.0;
+        let Keyspace { databases, hasher, packing, .. } = self.0;
         let entry =
             databases[0].table(slot.index()).and_then(|table| Some(table.entry(table.find(hasher.hash(key), key)?)));
         let Some(entry) = entry else { return };
@@ -108,19 +108,19 @@ impl Documents for Keys<'_> {
         if expiry.is_some_and(|expiry| expiry < self.now()) {
             return;
         }
-        match key_type {
-            KeyType::Hash if let Ok(hash) = entry.value().collection::<Hash>() => {
+        packing.unpacker.with_value(entry, |value| match key_type {
+            KeyType::Hash if let Ok(hash) = value.collection::<Hash>() => {
                 let fields = LiveHash::new(hash, self.now());
                 // A hash whose last field has expired does not exist any more.
                 if !hash.has_expiries() || fields.count() > 0 {
                     visit(&HashDocument { hash, fields, expiry, now: self.now() });
                 }
             }
-            KeyType::Json if let Ok(document) = entry.value().collection::<json::Document>() => {
+            KeyType::Json if let Ok(document) = value.collection::<json::Document>() => {
                 visit(&JsonDocument { root: document.view(), expiry })
             }
             _ => {}
-        }
+        });
     }
 
     fn walk(&self, slot: Slot, place: u64, visit: &mut dyn FnMut(&[u8])) -> Option<u64> {

@@ -75,7 +75,7 @@ fn entries_of(keyspace: &Keyspace) -> Entries {
     for (db, database) in keyspace.databases.iter().enumerate() {
         let tables = (0..crate::base::slot::SLOTS_COUNT).filter_map(|slot| database.table(slot));
         for entry in tables.flat_map(SlotTable::buckets).flat_map(|bucket| bucket.entries()) {
-            entries.insert((db, entry.key().to_vec()), (text(entry.value()), entry.expiry()));
+            entries.insert((db, entry.key().to_vec()), (text(entry.plain().unwrap()), entry.expiry()));
         }
     }
     entries

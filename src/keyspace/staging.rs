@@ -32,6 +32,13 @@ impl Keyspace {
     }
 }
 
+/// Exchanges a keyspace with its staging keyspace. The core's state of packing stays in its place, so that both have their
+/// values packed alike.
+pub fn exchange_keys(served: &mut Keyspace, staging: &mut Keyspace) {
+    std::mem::swap(served, staging);
+    std::mem::swap(&mut served.packing, &mut staging.packing);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,7 +17,6 @@ use super::hash::Hash;
 use super::modules::time_series::{IndexChange, TimeSeries};
 use super::object::{Collection, Object};
 use super::rare::{Class, RareValues, TableCounts};
-use super::value::Value;
 use crate::base::random::Random;
 
 /// Most bits of the hash that choose a bucket: what fits in a scan cursor. 2^28 buckets hold 2 * 10^10 keys; past that
@@ -357,11 +356,11 @@ impl SlotTable {
         }
         self.len += 1;
         self.volatile += u32::from(entry.borrow().expiry().is_some());
-        let is_collection = matches!(entry.borrow().value(), Value::Object(_));
+        let may_be_rare = !entry.borrow().is_plain_string();
         let tag = tag_of(hash);
         let place = EntryPlace { bucket, index: self.bucket(bucket).lower_bound(tag) };
         self.bucket_mut(bucket).insert(place.index, tag, entry);
-        if is_collection {
+        if may_be_rare {
             self.count_rare(place);
         }
         place

@@ -44,8 +44,9 @@ impl<'a> Entry<'a> {
     }
 
     /// The value, `None` when the key is not there.
+    #[inline]
     pub fn value(&self) -> Option<Value<'_>> {
-        self.entry().map(|entry| entry.value())
+        self.entry().map(|entry| self.keyspace.packing.unpacker.value(entry))
     }
 
     /// When the key expires; `None` when it never does or is not there.
@@ -177,7 +178,9 @@ impl<'a> Entry<'a> {
             scratch.extend_from_slice(value.as_bytes(&mut Digits::new()));
         }
         let (result, changed) = change(&mut scratch);
-        if !changed && !self.exists() {
+        // A packed string that is raw already has no need to become plain.
+        let is_packed_raw = || self.entry().is_some_and(|entry| entry.is_packed() && entry.is_raw());
+        if !changed && (!self.exists() || is_packed_raw()) {
             self.keyspace.scratch = scratch;
         } else if fits_embedded(self.key.bytes.len(), scratch.len()) {
             self.place_value(NewValue::Embedded(&scratch), true, changed);
@@ -202,9 +205,12 @@ impl<'a> Entry<'a> {
     /// [`WrongKind`]: the value is of another kind.
     pub fn collection_mut<T: Collection>(&mut self) -> Result<Option<&mut T>, WrongKind> {
         let Some(place) = self.place else { return Ok(None) };
-        let table = self.keyspace.databases[self.db].table_mut(self.key.slot.index());
-        let Some(object) = table.and_then(|table| table.object_mut(place)) else { return Err(WrongKind) };
-        T::of_mut(object).map(Some).ok_or(WrongKind)
+        let table = self.keyspace.databases[self.db].table_mut(self.key.slot.index()).ok_or(WrongKind)?;
+        if table.entry(place).is_packed() {
+            std::hint::cold_path();
+            table.with_entry(place, |entry| self.keyspace.packing.unpack_if(entry, |object| T::of(object).is_some()));
+        }
+        table.object_mut(place).and_then(T::of_mut).map(Some).ok_or(WrongKind)
     }
 
     /// The collection to be changed, an empty one when the key is not there. [`Entry::commit`] must follow: it notes the
@@ -222,6 +228,7 @@ impl<'a> Entry<'a> {
                 self.keyspace.access.fresh(),
             );
             self.place = Some(self.keyspace.put_in(self.db, self.key.slot, self.hash, entry));
+            self.keyspace.packing.note_news();
             self.keyspace.created(self.db, self.key);
         }
         Ok(self.collection_mut()?.expect("it is there now"))
@@ -244,6 +251,7 @@ impl<'a> Entry<'a> {
     /// Changes a hash whose fields have or get expiries. `None` if there is no hash. [`Entry::commit`] must follow.
     pub fn edit_hash<R>(&mut self, change: impl FnOnce(&mut Hash) -> R) -> Option<R> {
         let place = self.place?;
+        self.collection_mut::<Hash>().ok()?;
         self.keyspace.databases[self.db].edit(self.key.slot.index(), |table| table.edit_hash(place, change))
     }
 
@@ -267,6 +275,7 @@ impl<'a> Entry<'a> {
         } else {
             self.note_overwrite(object.kind());
             self.store(NewValue::Object(object), false);
+            self.keyspace.packing.note_news();
         }
     }
 
@@ -274,7 +283,7 @@ impl<'a> Entry<'a> {
     /// True when it was removed.
     pub fn commit(&mut self, changes: u64) -> bool {
         let Some(place) = self.place else { return false };
-        let entry = self.entry().map(|entry| entry.value());
+        let entry = self.entry().and_then(|entry| entry.plain());
         let spent = matches!(entry, Some(Value::Object(object)) if object.is_spent());
         if spent {
             self.keyspace.discard(self.db, self.key.slot, place, Disposal::Now);
@@ -327,6 +336,10 @@ impl<'a> Entry<'a> {
     /// Stores what was loaded in place of what is there; the expiry stays. Not for a collection without elements.
     pub fn set_loaded(&mut self, value: LoadedValue<'_>) {
         value.place(self.key.bytes.len(), |value| self.store(value, false));
+        let table = self.keyspace.databases[self.db].table_mut(self.key.slot.index());
+        if let Some((table, place)) = table.zip(self.place) {
+            table.with_entry(place, |entry| self.keyspace.packing.loaded(entry));
+        }
     }
 
     /// Dates the last access back, or sets the access counter (RESTORE ... IDLETIME, FREQ).
@@ -335,7 +348,7 @@ impl<'a> Entry<'a> {
         self.with_entry(|entry| entry.set_access(word));
     }
 
-    #[inline]
+    #[inline(always)]
     fn entry(&self) -> Option<super::entry::EntryRef<'_>> {
         let place = self.place?;
         let table = self.keyspace.databases[self.db].table(self.key.slot.index())?;
@@ -424,9 +437,9 @@ impl<'a> Entry<'a> {
 pub struct OwnedEntry(pub(super) EntryBox);
 
 impl OwnedEntry {
-    /// The value.
-    pub fn value(&self) -> Value<'_> {
-        self.0.borrow().value()
+    /// The type of the value.
+    pub fn kind(&self) -> ValueKind {
+        self.0.borrow().value_kind()
     }
 
     /// When it expires.

@@ -22,6 +22,7 @@ mod cluster;
 mod cluster_databases;
 mod cluster_one_node;
 mod command_sweep;
+mod compression;
 mod connection;
 mod containers_config;
 mod crash;

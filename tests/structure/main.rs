@@ -114,7 +114,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("base/simulated.rs", "AtomicBool", "a simulation of whole clusters replaces the clocks of all threads"),
     ("base/user_data.rs", "AtomicBool", "the process has one log, and every thread words messages for it"),
     ("base/sharing.rs", "Arc", "a slot may move to another core while a snapshot still reads parts of its values"),
-    ("base/immutable.rs", "Arc", "all cores read one catalog of search, and the frozen parts of its indexes"),
+    ("base/immutable.rs", "Arc", "all cores read the catalog and the frozen indexes of search, and dictionaries"),
     ("tls/", "Arc", "rustls shares its settings between sessions, and they never change"),
     ("engine/table.rs", "OnceLock", "the table of commands is built once and never changes"),
 ];

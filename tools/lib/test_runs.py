@@ -35,7 +35,8 @@ class Failure:
 
     def settings(self):
         cores, _, variant = self.cores.partition(":")
-        others = {"": {}, "saturated": {"SLOTCORE_TEST_SATURATED": "1"}}.get(variant, {"SLOTCORE_TEST_IO_BACKEND": variant})
+        named = {"": {}, "saturated": {"SLOTCORE_TEST_SATURATED": "1"}, "compressed": {"SLOTCORE_TEST_COMPRESSED": "1"}}
+        others = named.get(variant, {"SLOTCORE_TEST_IO_BACKEND": variant})
         return {"SLOTCORE_TEST_CORES": cores, **others, **self.seeds}
 
     def __str__(self):

@@ -129,8 +129,8 @@ fn scan(
 ) -> Option<ScanCursor> {
     let (core, mut left) = (&*cx.core, options.count);
     loop {
-        let stopped = core.keyspace.scan_slot(cx.db(), cursor, &mut left, &mut |key, value| {
-            if options.wants(key, value.type_name()) {
+        let stopped = core.keyspace.scan_slot(cx.db(), cursor, &mut left, &mut |key, kind| {
+            if options.wants(key, kind.type_name()) {
                 Reply::append_bulk(&mut found.bulks, key);
                 found.count += 1;
             }

@@ -7,8 +7,9 @@ use crate::engine::arguments::{int, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::Disposal;
+use crate::keyspace::modules::ModuleKind;
 use crate::keyspace::modules::time_series::TimeSeries;
+use crate::keyspace::{Disposal, ValueKind};
 use crate::resp::Args;
 
 /// DEL key [key ...]: how many were there.
@@ -64,7 +65,7 @@ fn touch(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn type_of(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let info = cx.keyspace.inspect(cx.db(), key);
-    cx.reply.simple(info.map_or("none", |info| info.value.type_name()));
+    cx.reply.simple(info.map_or("none", |info| info.kind.type_name()));
     Ok(())
 }
 
@@ -132,7 +133,7 @@ fn copy(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let copied = if free { keyspace.copy(db, from) } else { None };
     cx.reply.integer(i64::from(copied.is_some()));
     if let Some(entry) = copied {
-        let is_series = entry.value().collection::<TimeSeries>().is_ok();
+        let is_series = entry.kind() == ValueKind::Module(ModuleKind::TimeSeries);
         let overwritten = cx.keyspace.put(target_db, to, entry);
         is_series.then(|| time_series::forget_links(cx, target_db, to));
         cx.notify_in(target_db, NotifyFlags::GENERIC, "copy_to", to.bytes);
@@ -159,7 +160,7 @@ fn move_to(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let taken = if free { keyspace.take(db, key) } else { None };
     cx.reply.integer(i64::from(taken.is_some()));
     if let Some(entry) = taken {
-        let is_series = entry.value().collection::<TimeSeries>().is_ok();
+        let is_series = entry.kind() == ValueKind::Module(ModuleKind::TimeSeries);
         cx.keyspace.put(target_db, key, entry);
         is_series.then(|| time_series::forget_links(cx, target_db, key));
         cx.notify(NotifyFlags::GENERIC, "move_from", key.bytes);

@@ -80,7 +80,7 @@ fn help(cx: &mut DataContext<'_>, _: &Args<'_>) -> CommandResult {
 /// Counts a hit or a miss, but publishes no `keymiss`.
 fn look<'a>(cx: &'a mut DataContext<'_>, args: &Args<'_>) -> Option<KeyInfo<'a>> {
     let key = cx.key(&args[2]);
-    let is_found = cx.keyspace.glance(cx.db(), key).is_some();
+    let is_found = cx.keyspace.kind_of(cx.db(), key).is_some();
     cx.keyspace.stats.hits += u64::from(is_found);
     cx.keyspace.stats.misses += u64::from(!is_found);
     cx.keyspace.peek_info(cx.db(), key)

@@ -122,8 +122,8 @@ fn scan_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
         None => (scan.cursor, SLOTS_COUNT),
     };
     let next =
-        cx.core.keyspace.scan_until(cx.caller.db as usize, cursor, end_slot, scan.count, &mut |slot, key, value| {
-            if scan.wants(key, value.type_name()) {
+        cx.core.keyspace.scan_until(cx.caller.db as usize, cursor, end_slot, scan.count, &mut |slot, key, kind| {
+            if scan.wants(key, kind.type_name()) {
                 found.push(slot, key);
             }
         });

@@ -351,6 +351,7 @@ fn reset_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> 
         dirty_at_flush: stats.dirty_at_flush,
         ..Default::default()
     };
+    cx.core.keyspace.packing.reset_stats();
     Ok(Part::done())
 }
 

@@ -135,7 +135,7 @@ fn offer_key(core: &mut Core, copy: At, place: &KeyInDb, exhausted: &mut HashSet
     {
         return;
     }
-    let kind = core.keyspace.glance(place.0, Key::new(&place.1)).map(|value| value.kind());
+    let kind = core.keyspace.kind_of(place.0, Key::new(&place.1));
     let waiter = home.get(core);
     if let Some(redirection) = redirection(core, waiter, kind.is_none()) {
         refuse(core, home, &redirection);

@@ -67,6 +67,11 @@ pub trait Ledger {
     /// How many keys a core could evict. `None` if its last entry is for another rule.
     fn offered(&self, core: CoreId, rule: EvictionRule) -> Option<u64>;
 
+    /// Enters whether a core would pack values before it evicts a key.
+    fn offer_packing(&self, core: CoreId, would_pack: bool);
+
+    fn would_pack(&self, core: CoreId) -> bool;
+
     /// Enters a sample of the keys that a core could evict.
     fn offer_sample(&self, core: CoreId, sample: &KeySample);
 

@@ -145,6 +145,16 @@ impl<'a> Item<'a> {
 }
 
 impl List {
+    /// A list in its small form.
+    pub(super) fn from_listpack(listpack: Listpack) -> List {
+        List { form: Form::Small(listpack) }
+    }
+
+    /// The elements, while the list is small.
+    pub(super) fn listpack(&self) -> Option<&Listpack> {
+        if let Form::Small(listpack) = &self.form { Some(listpack) } else { None }
+    }
+
     /// What OBJECT ENCODING answers.
     pub fn encoding_name(&self) -> &'static str {
         match self.form {

@@ -128,8 +128,14 @@ pub(super) static ENTRY_BYTES: [u8; 256] = {
 /// Bytes of the encoding and data that `bytes` begin with; None when they are cut off or no element.
 #[inline]
 pub(super) fn checked_size(bytes: &[u8]) -> Option<usize> {
+    size_of_element(bytes).filter(|size| size + backlen_size(*size) <= bytes.len())
+}
+
+/// The same by the element's first bytes alone.
+#[inline]
+pub(super) fn size_of_element(bytes: &[u8]) -> Option<usize> {
     let first = *bytes.first()?;
-    let size = match first >> 4 {
+    Some(match first >> 4 {
         0..=7 => 1,
         8..=11 => 1 + usize::from(first & 0x3f),
         12 | 13 => 2,
@@ -145,8 +151,7 @@ pub(super) fn checked_size(bytes: &[u8]) -> Option<usize> {
             4 => 9,
             _ => return None,
         },
-    };
-    (size + backlen_size(size) <= bytes.len()).then_some(size)
+    })
 }
 
 /// Bytes of the backward length of `size`.

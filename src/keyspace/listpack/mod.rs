@@ -21,6 +21,7 @@
 //! the elements mean, and leaves the limits (elements, bytes) to them.
 
 mod adopted;
+mod bare;
 mod encoding;
 mod room;
 #[cfg(test)]

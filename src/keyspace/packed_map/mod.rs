@@ -64,9 +64,18 @@ impl PackedMap {
 
     /// An empty map that is about to get so many entries. It will split no bucket for them.
     pub fn for_entries(count: usize) -> PackedMap {
+        PackedMap::with_buckets(count.div_ceil(LOAD_MAX))
+    }
+
+    /// An empty map. If it gets the entries of a map with as many buckets in their order, it has that order too.
+    pub(super) fn with_buckets(count: usize) -> PackedMap {
         let mut map = PackedMap::default();
-        (0..count.div_ceil(LOAD_MAX)).for_each(|_| map.push_bucket(Bucket::default()));
+        (0..count).for_each(|_| map.push_bucket(Bucket::default()));
         map
+    }
+
+    pub(super) fn buckets_count(&self) -> usize {
+        self.buckets_count
     }
 
     #[inline]

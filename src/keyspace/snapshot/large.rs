@@ -9,10 +9,9 @@
 
 use std::collections::VecDeque;
 
-use super::{VISIT_BYTES, Walk, facts};
+use super::{EntryReader, VISIT_BYTES, Walk, facts, large_value};
 use crate::base::sharing::Share;
 use crate::base::slot::Slot;
-use crate::keyspace::access::AccessClock;
 use crate::keyspace::entry::{EntryBox, EntryRef};
 use crate::keyspace::garbage::{Disposal, entry_bytes};
 use crate::keyspace::table::{EntryPlace, KeyHash, SlotTable};
@@ -122,9 +121,9 @@ fn is_worth_sharing(value: Value<'_>) -> bool {
 
 impl Walk {
     /// Hands out an entry that is about to change, or keeps a copy of it if it is large.
-    pub(super) fn keep(&mut self, db: usize, slot: Slot, entry: &mut EntryBox, access: &AccessClock) {
-        if !self.is_large(entry.borrow()) || !is_worth_sharing(entry.borrow().value()) {
-            return self.give(db, slot, entry.borrow(), access);
+    pub(super) fn keep(&mut self, db: usize, slot: Slot, entry: &mut EntryBox, reader: EntryReader<'_>) {
+        if !self.is_large(entry.borrow()) || !is_worth_sharing(large_value(entry.borrow())) {
+            return self.give(db, slot, entry.borrow(), reader);
         }
         let (large, copy) = (&mut self.large, entry.share());
         large.copies_bytes += entry_bytes(copy.borrow());
@@ -135,20 +134,20 @@ impl Walk {
     }
 
     /// Hands out an entry at once, or the rest of it.
-    pub(super) fn give(&mut self, db: usize, slot: Slot, entry: EntryRef<'_>, access: &AccessClock) {
+    pub(super) fn give(&mut self, db: usize, slot: Slot, entry: EntryRef<'_>, reader: EntryReader<'_>) {
         let Some(sink) = &mut self.sink else { return };
         match self.large.lane_of(db, entry.key()) {
             Some(lane) => {
-                sink.part(lane, entry.value(), None);
+                sink.part(lane, large_value(entry), None);
                 self.large.open[lane as usize] = None;
             }
-            None => _ = sink.entry(&facts(db, slot, entry, access)),
+            None => _ = reader.give(sink.as_mut(), db, slot, entry),
         }
     }
 
     /// Whether the sink takes this entry in parts.
     pub(super) fn is_large(&self, entry: EntryRef<'_>) -> bool {
-        self.sink.as_ref().is_some_and(|sink| sink.is_large(entry.value()))
+        self.sink.as_ref().zip(entry.plain()).is_some_and(|(sink, value)| sink.is_large(value))
     }
 
     /// Takes over a large entry that has left its table, and that the sink does not have whole.
@@ -217,14 +216,15 @@ impl Keyspace {
         *left = left.saturating_sub(VISIT_BYTES);
         let (parity, access) = (self.snapshot.parity, self.access);
         if let Some(((db, slot, copy), sink)) = walk.large.copies.pop_front().zip(walk.sink.as_mut()) {
-            sink.begin(Lane::Ahead, &facts(db, slot, copy.borrow(), &access));
+            sink.begin(Lane::Ahead, &facts(db, slot, copy.borrow(), large_value(copy.borrow()), &access));
             walk.large.open[Lane::Ahead as usize] = Some(Open::Copy(copy));
         } else if let Some(name) = walk.large.awaited.pop_front()
             && let Some((table, place)) = self.find_named(&name)
             && let entry = table.entry(place)
-            && let Some(sink) = walk.sink.as_mut().filter(|sink| entry.cut() != parity && sink.is_large(entry.value()))
+            && let Some(value) = entry.plain()
+            && let Some(sink) = walk.sink.as_mut().filter(|sink| entry.cut() != parity && sink.is_large(value))
         {
-            sink.begin(Lane::Ahead, &facts(name.db, name.slot, entry, &access));
+            sink.begin(Lane::Ahead, &facts(name.db, name.slot, entry, value, &access));
             walk.large.begun(Lane::Ahead, name);
         }
     }
@@ -235,7 +235,7 @@ impl Keyspace {
             let (Some((db, slot, entry)), Some(sink)) = (walk.large.removed.pop_front(), &mut walk.sink) else {
                 return false;
             };
-            sink.begin(Lane::InTurn, &facts(db, slot, entry.borrow(), &self.access));
+            sink.begin(Lane::InTurn, &facts(db, slot, entry.borrow(), large_value(entry.borrow()), &self.access));
             walk.large.open[Lane::InTurn as usize] = Some(Open::Removed(entry));
         }
         self.open_step(walk, Lane::InTurn, left);
@@ -247,7 +247,7 @@ impl Keyspace {
         let (open, parity) = (&mut walk.large.open[lane as usize], self.snapshot.parity);
         let sink = walk.sink.as_mut().expect("nothing is open once a snapshot is given up");
         let mut has_more = |entry: EntryRef<'_>| {
-            let (given, more) = sink.part(lane, entry.value(), Some(*left));
+            let (given, more) = sink.part(lane, large_value(entry), Some(*left));
             *left = left.saturating_sub(VISIT_BYTES + given);
             more
         };

@@ -38,6 +38,7 @@ use super::entry::{EntryBox, EntryRef};
 use super::flushed::FlushedTables;
 use super::garbage::{Disposal, Garbage};
 use super::maintenance::slot_of;
+use super::packing::{Packing, Unpacker};
 use super::table::{EntryPlace, KeyHash, SlotTable, Visited};
 use super::{Keyspace, Value, undo};
 use crate::base::clock::UnixMillis;
@@ -130,7 +131,7 @@ impl Walk {
     }
 
     /// Goes on with what was flushed. False when nothing is left of it.
-    fn flushed_step(&mut self, parity: bool, garbage: &mut Garbage, access: &AccessClock, left: &mut usize) -> bool {
+    fn flushed_step(&mut self, parity: bool, garbage: &mut Garbage, reader: EntryReader<'_>, left: &mut usize) -> bool {
         if self.flushed.is_empty() {
             return false;
         }
@@ -151,19 +152,51 @@ impl Walk {
             return true;
         }
         if let Some(sink) = self.sink.as_mut().filter(|_| is_unseen) {
-            *left = left.saturating_sub(sink.entry(&facts(db, slot, entry.borrow(), access)));
+            *left = left.saturating_sub(reader.give(sink.as_mut(), db, slot, entry.borrow()));
         }
         garbage.dispose_entry(entry, Disposal::Background);
         true
     }
 }
 
-fn facts<'a>(db: usize, slot: Slot, entry: EntryRef<'a>, access: &AccessClock) -> SnapshotEntry<'a> {
+/// What it takes to show an entry to a sink.
+#[derive(Clone, Copy)]
+struct EntryReader<'a> {
+    access: &'a AccessClock,
+    unpacker: &'a Unpacker,
+}
+
+impl<'a> EntryReader<'a> {
+    #[inline]
+    fn new(access: &'a AccessClock, packing: &'a Packing) -> Self {
+        EntryReader { access, unpacker: &packing.unpacker }
+    }
+
+    /// Hands out an entry whole. Returns what [`SnapshotSink::entry`] does.
+    #[inline]
+    fn give(self, sink: &mut dyn SnapshotSink, db: usize, slot: Slot, entry: EntryRef<'_>) -> usize {
+        self.unpacker.with_value(entry, |value| sink.entry(&facts(db, slot, entry, value, self.access)))
+    }
+}
+
+/// The value of an entry that a sink takes in parts.
+fn large_value(entry: EntryRef<'_>) -> Value<'_> {
+    entry.plain().expect("a large value is never packed")
+}
+
+#[inline]
+pub(super) fn facts<'a>(
+    db: usize,
+    slot: Slot,
+    entry: EntryRef<'a>,
+    value: Value<'a>,
+    access: &AccessClock,
+) -> SnapshotEntry<'a> {
     SnapshotEntry {
         db,
         slot,
         key: entry.key(),
-        value: entry.value(),
+        value,
         expiry: entry.expiry().map(UnixMillis),
         idle_seconds: access.idle_seconds(entry.access()),
         frequency: access.frequency(entry.access()),
@@ -212,19 +245,16 @@ impl Snapshot {
     pub fn adopt(&self, table: &mut SlotTable) {
         let first = table.buckets().iter().flat_map(|bucket| bucket.entries()).next();
         if first.is_some_and(|entry| entry.cut() != self.parity) {
-            mark_table(table, self.parity, &mut |_| {});
+            mark_table(table, self.parity);
         }
     }
 }
 
-/// Gives all entries of a table a parity, and shows those to `visit` that had the other.
-fn mark_table(table: &mut SlotTable, parity: bool, visit: &mut dyn FnMut(EntryRef<'_>)) {
+/// Gives all entries of a table a parity.
+fn mark_table(table: &mut SlotTable, parity: bool) {
     let mut next = Some(0);
     while let Some(hash) = next {
-        table.mark_bucket(hash, parity, &mut 0, &mut |entry| {
-            visit(entry);
-            Visited::GoOn
-        });
+        table.mark_bucket(hash, parity, &mut 0, &mut |_| Visited::GoOn);
         next = table.hash_behind(hash);
     }
 }
@@ -310,7 +340,12 @@ impl Keyspace {
             if self.large_step(&mut walk, &mut left) {
                 continue;
             }
-            if walk.flushed_step(self.snapshot.parity, &mut self.garbage, &self.access, &mut left) {
+            if walk.flushed_step(
+                self.snapshot.parity,
+                &mut self.garbage,
+                EntryReader::new(&self.access, &self.packing),
+                &mut left,
+            ) {
                 continue;
             }
             if let Some(slot) = walk.urgent.front().copied() {
@@ -383,18 +418,17 @@ impl Keyspace {
     fn bucket_step(&mut self, walk: &mut Walk, slot: usize, left: &mut usize) {
         let database = self.databases.iter_mut().find(|database| database.cut_number == walk.db);
         let Some(table) = database.and_then(|database| database.table_mut(slot)) else { return };
-        let (db, access, sink) = (walk.db, &self.access, &mut walk.sink);
+        let (db, reader, sink) = (walk.db, EntryReader::new(&self.access, &self.packing), &mut walk.sink);
         let (mut skipped, mut large) = (1, None);
         let through = table.mark_bucket(walk.hash, self.snapshot.parity, &mut skipped, &mut |entry| {
             let mut spent = VISIT_BYTES;
             if let Some(sink) = sink {
-                let facts = facts(db, slot_of(slot), entry, access);
-                if sink.is_large(facts.value) {
-                    sink.begin(Lane::InTurn, &facts);
-                    large = Some(Box::from(facts.key));
+                if let Some(value) = entry.plain().filter(|value| sink.is_large(*value)) {
+                    sink.begin(Lane::InTurn, &facts(db, slot_of(slot), entry, value, reader.access));
+                    large = Some(Box::from(entry.key()));
                     return Visited::StopUnmarked;
                 }
-                spent += sink.entry(&facts);
+                spent += reader.give(sink.as_mut(), db, slot_of(slot), entry);
             }
             *left = left.saturating_sub(spent);
             if *left > 0 { Visited::GoOn } else { Visited::Stop }
@@ -429,7 +463,7 @@ impl Keyspace {
         let Some(table) = self.databases[db].table_mut(slot.index()) else { return };
         if table.entry(place).cut() != *parity {
             table.with_entry(place, |entry| {
-                walk.keep(number, slot, entry, &self.access);
+                walk.keep(number, slot, entry, EntryReader::new(&self.access, &self.packing));
                 entry.set_cut(*parity);
             });
         }
@@ -440,18 +474,8 @@ impl Keyspace {
     fn keep_removed(&mut self, db: usize, slot: Slot, entry: &mut EntryBox) {
         let Snapshot { parity, walk: Some(walk) } = &mut self.snapshot else { return };
         if entry.borrow().cut() != *parity {
-            walk.keep(self.databases[db].cut_number, slot, entry, &self.access);
+            walk.keep(self.databases[db].cut_number, slot, entry, EntryReader::new(&self.access, &self.packing));
         }
-    }
-
-    /// The same for all entries of a slot.
-    pub(super) fn keep_slot(&mut self, db: usize, slot: Slot) {
-        let Snapshot { parity, walk: Some(walk) } = &mut self.snapshot else { return };
-        let (number, access) = (self.databases[db].cut_number, &self.access);
-        let Some(table) = self.databases[db].table_mut(slot.index()) else { return };
-        mark_table(table, *parity, &mut |entry| {
-            walk.give(number, slot, entry, access);
-        });
     }
 
     /// Frees an entry that has just left its table. A snapshot that has yet to see it sees it now, or takes it over.

@@ -144,6 +144,7 @@ fn restore(keyspace: &mut Keyspace, step: Step) {
         let place = place.expect("the later steps have brought the key back");
         keyspace.keep(db, slot, place);
         keyspace.databases[db].edit(slot.index(), |table| {
+            table.with_entry(place, |entry| keyspace.packing.unpack_if(entry, |_| true));
             part.restore(table.object_mut(place).expect("only collections have parts"));
             table.set_expiry(place, expiry_ms);
         });
@@ -231,9 +232,9 @@ pub(super) fn save_missing(log: &mut UndoLog, db: usize, slot: Slot, hash: u64, 
 }
 
 fn copy_of(entry: &mut EntryBox) -> EntryBox {
-    match entry.borrow().value() {
+    match entry.borrow().plain() {
         // The shared copy of such a value only has to serve a snapshot.
-        Value::Object(Object::Module(_)) => entry.borrow().duplicate(entry.borrow().key()),
+        Some(Value::Object(Object::Module(_))) => entry.borrow().duplicate(entry.borrow().key()),
         _ => entry.share(),
     }
 }

@@ -30,6 +30,14 @@ const LIMITS: Source = Source::InfoBy(
     "buffer",
     &[("query", "client_query_buffer_limit_disconnections"), ("output", "client_output_buffer_limit_disconnections")],
 );
+const COMPRESSION_OPERATIONS: Source = Source::InfoBy(
+    "operation",
+    &[
+        ("compress", "total_compressions"),
+        ("decompress", "total_decompressions"),
+        ("train", "total_dictionary_trainings"),
+    ],
+);
 const CPU_MODES: Source = Source::InfoBy("mode", &[("user", "used_cpu_user"), ("system", "used_cpu_sys")]);
 const SYNCS: Source = Source::InfoBy(
     "kind",
@@ -129,6 +137,30 @@ pub(super) const FAMILIES: &[Family] = &[
         "defrag_seconds_total",
         milliseconds("total_active_defrag_time"),
         "Time during which defragmentation was under way.",
+    ),
+    gauge("compressed_values", field("compressed_values"), "Values that are compressed."),
+    gauge("compression_saved_bytes", field("compression_saved_bytes"), "Memory that the compression of values saves."),
+    gauge("compression_dictionaries", field("compression_dictionaries"), "Dictionaries for the compression of values."),
+    gauge(
+        "compression_dictionaries_bytes",
+        field("compression_dictionaries_bytes"),
+        "Memory of the compression dictionaries.",
+    ),
+    counter(
+        "compression_operations_total",
+        COMPRESSION_OPERATIONS,
+        "Compressions and decompressions of values, and trainings of dictionaries.",
+    ),
+    counter("compression_seconds_total", microseconds("total_compression_usec"), "Time spent compressing values."),
+    counter(
+        "decompression_seconds_total",
+        microseconds("total_decompression_usec"),
+        "Time spent decompressing values.",
+    ),
+    counter(
+        "dictionary_training_seconds_total",
+        microseconds("total_dictionary_training_usec"),
+        "Time spent training compression dictionaries.",
     ),
     // CPU and cores.
     counter("cpu_seconds_total", CPU_MODES, "CPU time of all threads."),
@@ -332,7 +364,7 @@ pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
         "a name, a setting or a clock, and no measurement",
         "os process_id process_supervised run_id tcp_port server_time_usec hz configured_hz lru_clock executable \
          config_file listener loading_rdb_used_mem slave_priority slave_read_only replica_announced master_replid \
-         master_replid2 second_repl_offset active_cores_reason",
+         master_replid2 second_repl_offset active_cores_reason value_compression",
     ),
     (
         "a detail or another name that Redis 8 or Valkey 9 has for what other metrics show",
@@ -347,6 +379,6 @@ pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
         "active_defrag_running active_defrag_misses active_defrag_key_hits active_defrag_key_misses \
          current_active_defrag_time",
     ),
-    ("it lasts for seconds only", "shutdown_in_milliseconds master_failover_state"),
+    ("it lasts for seconds only", "shutdown_in_milliseconds master_failover_state packing_in_progress"),
     ("it is always 0 or empty", "aof_pending_rewrite used_cpu_sys_children used_cpu_user_children module"),
 ];

@@ -34,6 +34,8 @@ struct CoreLine {
     offered: AtomicU64,
     /// The `EvictionRule::code` that `offered` and `sample` are for, or 0.
     rule_code: AtomicU8,
+    /// Whether it would pack values before it evicts a key.
+    would_pack: AtomicBool,
     sample: SampleLines,
     /// Bytes that it is asked to free.
     asked_bytes: AtomicI64,
@@ -222,6 +224,14 @@ impl Ledger for CoreLedger {
     fn offered(&self, core: CoreId, rule: EvictionRule) -> Option<u64> {
         let line = self.line(core);
         (line.rule_code.load(Ordering::Acquire) == rule.code()).then(|| line.offered.load(Ordering::Relaxed))
+    }
+
+    fn offer_packing(&self, core: CoreId, would_pack: bool) {
+        self.line(core).would_pack.store(would_pack, Ordering::Relaxed);
+    }
+
+    fn would_pack(&self, core: CoreId) -> bool {
+        self.line(core).would_pack.load(Ordering::Relaxed)
     }
 
     fn offer_sample(&self, core: CoreId, sample: &KeySample) {

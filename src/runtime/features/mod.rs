@@ -8,7 +8,8 @@
 //! A function that needs the node's state takes a [`FirstHost`] instead, which exists only on core 0.
 //!
 //! Drivers have an order, which `tests/structure/drivers.rs` states. A driver may call those below it. It reaches those
-//! above it only through `events`, and never sees another's state. `disk`, `pace`, `replies` and `retired` serve all.
+//! above it only through `events`, and never sees another's state. `disk`, `pace`, `replies`, `retired` and
+//! `time_credit` serve all.
 //!
 //! A new feature needs a driver that implements [`Feature`], a line in the table at the end of this file, and a place
 //! in the order.
@@ -27,6 +28,7 @@ mod long_reads;
 pub mod metrics;
 pub mod migration;
 mod pace;
+mod packing;
 pub mod relocation;
 pub mod replication;
 pub mod replies;
@@ -35,6 +37,7 @@ mod scaling;
 pub mod search;
 pub mod shutdown;
 pub mod snapshots;
+mod time_credit;
 pub mod tls;
 mod tracking;
 
@@ -381,6 +384,7 @@ features! {
     relocation: relocation::RelocationDriver,
     tracking: tracking::TrackingDriver,
     defragmentation: defragmentation::DefragDriver,
+    packing: packing::PackingDriver,
     metrics: metrics::MetricsDriver,
     // Last, because its `end_turn` may end the recording.
     aof_relay: aof::relay::RelayDriver,

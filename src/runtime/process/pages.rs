@@ -34,6 +34,13 @@ pub fn configure() {
         // SAFETY: this only stores a number, and no other thread reads it yet.
         unsafe { mi_option_set_default(option, value) };
     }
+    // zstd trains with glibc's allocator. That would keep the large blocks of a training once it has seen one freed, unless
+    // it has a fixed size from which it maps them.
+    #[cfg(target_env = "gnu")]
+    // SAFETY: this only stores a number.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 128 << 10);
+    }
 }
 
 /// Runs `work`, and returns each page that it empties to the system at once. Thousands of them at a later moment would

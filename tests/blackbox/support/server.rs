@@ -195,6 +195,7 @@ impl Server {
         own.filter(|name| name.as_encoded_bytes().starts_with(b"SLOTCORE_"))
             .for_each(|name| _ = command.env_remove(name));
         command.envs(std::env::var_os("SLOTCORE_TEST_IO_BACKEND").map(|backend| ("SLOTCORE_IO_BACKEND", backend)));
+        command.envs(std::env::var_os("SLOTCORE_TEST_COMPRESSED").map(|_| ("SLOTCORE_DEBUG_COMPRESS_ALL", "yes")));
         let forced = (!saturation::is_wanted()).then(|| "all".into());
         let active_cores = std::env::var_os("SLOTCORE_TEST_ACTIVE_CORES").or(forced);
         command.envs(active_cores.map(|setting| ("SLOTCORE_ACTIVE_CORES", setting)));

@@ -50,6 +50,7 @@ const SETTINGS: &Settings = &[
             "--hash-max-listpack-entries 2 --zset-max-listpack-entries 2 --list-max-listpack-size 2",
         )],
     ),
+    (40, &[("compress-all", "--debug-compress-all yes")]),
     // These widen the moments in which a fault can meet something half done.
     (40, &[("slow-disks", "")]),
     (30, &[("slow-snapshots", "--rdb-key-save-delay 5000 --key-load-delay 1000")]),

@@ -11,6 +11,7 @@ use crate::config::NotifyFlags;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::keyspace::ValueKind;
 use crate::keyspace::hash::{FieldEdit, Hash, LiveHash};
 use crate::keyspace::listpack::Digits;
 use crate::resp::Args;
@@ -65,8 +66,8 @@ fn has_passed(cx: &DataContext<'_>, expiry: UnixMillis) -> bool {
 
 /// Redis looks at the type of the key before it reads the other arguments, so a wrong type is the error of both.
 fn type_first<T>(cx: &DataContext<'_>, key: &[u8], parsed: Result<T, CommandError>) -> Result<T, CommandError> {
-    parsed.map_err(|error| match cx.keyspace.glance(cx.db(), cx.key(key)) {
-        Some(value) if value.collection::<Hash>().is_err() => CommandError::WrongType,
+    parsed.map_err(|error| match cx.keyspace.kind_of(cx.db(), cx.key(key)) {
+        Some(kind) if kind != ValueKind::Hash => CommandError::WrongType,
         _ => error,
     })
 }

@@ -225,7 +225,7 @@ fn sources<'k>(keyspace: &'k mut Keyspace, db: usize, keys: &[Key<'_>]) -> Resul
         keyspace.read_as::<Set>(db, *key)?;
     }
     let keyspace = &*keyspace;
-    let sets = keys.iter().map(|key| keyspace.view(db, *key).map(Value::collection).transpose());
+    let sets = keys.iter().map(|key| keyspace.glance(db, *key).map(Value::collection).transpose());
     Ok(sets.collect::<Result<_, _>>()?)
 }
 

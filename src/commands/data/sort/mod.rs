@@ -310,12 +310,9 @@ fn store<'e>(
         }
         for pattern in get {
             let found = pattern.look_up(cx.keyspace, db, element, &mut name);
-            let shared = match found {
-                Some(Found::String(StringValue::Shared(bytes))) => Some(bytes.clone()),
-                _ => None,
-            };
+            // A copy, because the buffer of a string may be a short-lived one that counts for no limit.
             let bytes = found.map_or(&b""[..], |found| found.as_bytes(&mut digits));
-            list.push(End::Back, Incoming { bytes, shared });
+            list.push(End::Back, Incoming::copied(bytes));
         }
     }
     list.built(limits);

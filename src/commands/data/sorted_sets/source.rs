@@ -28,7 +28,7 @@ pub fn look_up<'k>(keyspace: &'k mut Keyspace, db: usize, keys: &[Key<'_>]) -> R
         Source::of(keyspace.read(db, *key))?;
     }
     let keyspace = &*keyspace;
-    keys.iter().map(|key| Source::of(keyspace.view(db, *key))).collect()
+    keys.iter().map(|key| Source::of(keyspace.glance(db, *key))).collect()
 }
 
 impl<'a> Source<'a> {

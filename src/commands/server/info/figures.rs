@@ -20,6 +20,7 @@ use crate::engine::spec::Part;
 use crate::engine::stats::CoreStats;
 use crate::engine::table::table;
 use crate::engine::verdict;
+use crate::keyspace::packing::PackStats;
 use crate::keyspace::{Keyspace, KeyspaceStats};
 use crate::persistence::aof::books::{AppendFigures, RewriteFigures};
 use crate::persistence::loading::Loading;
@@ -61,13 +62,20 @@ struct CoreMemory {
     held: HeldMemory,
 }
 
+/// The counters of one core's keyspace, and its work in the background.
+#[derive(Clone)]
+struct KeyspaceFigures {
+    stats: KeyspaceStats,
+    lazyfree_pending: u64,
+    packing: PackStats,
+}
+
 /// One core's share.
 #[derive(Clone)]
 pub struct Share {
     pub verdict: Verdict,
     stats: CoreStats,
-    keyspace: KeyspaceStats,
-    lazyfree_pending: u64,
+    keyspace: KeyspaceFigures,
     memory: CoreMemory,
     clients: ClientFigures,
     waits: WaitFigures,
@@ -147,6 +155,7 @@ pub struct Figures<'a> {
     pub stats: CoreStats,
     pub keyspace: KeyspaceStats,
     pub lazyfree_pending: u64,
+    pub packing: PackStats,
     pub clients: ClientFigures,
     pub waits: WaitFigures,
     /// Keys of which clients keep copies, and pairs of such a key and a client.
@@ -235,8 +244,11 @@ impl Share {
             verdict,
             search: if wanted.search { SearchFigures::of(core) } else { SearchFigures::default() },
             stats: core.stats.copy(wanted.commands || wanted.latencies, wanted.latencies),
-            keyspace: core.keyspace.stats,
-            lazyfree_pending: core.keyspace.lazyfree_pending(),
+            keyspace: KeyspaceFigures {
+                stats: core.keyspace.stats,
+                lazyfree_pending: core.keyspace.lazyfree_pending(),
+                packing: core.keyspace.packing.stats(),
+            },
             memory: CoreMemory {
                 allocated_bytes,
                 startup_bytes: core.memory.startup_bytes,
@@ -339,6 +351,7 @@ impl<'a> Figures<'a> {
             stats: CoreStats::new(table().len()),
             keyspace: KeyspaceStats::default(),
             lazyfree_pending: 0,
+            packing: PackStats::default(),
             clients: ClientFigures::default(),
             waits: WaitFigures::default(),
             tracked_keys: 0,
@@ -374,7 +387,7 @@ impl<'a> Figures<'a> {
     }
 
     fn add(&mut self, share: &Share) {
-        let (ours, theirs) = (&mut self.keyspace, share.keyspace);
+        let (ours, theirs) = (&mut self.keyspace, share.keyspace.stats);
         ours.dirty += theirs.dirty;
         *ours.dirty_at_flush.get_or_insert(0) += theirs.dirty_at_flush.unwrap_or(0);
         // A share from before the last CONFIG RESETSTAT adds no counts, or else the sums would fall in several steps.
@@ -388,7 +401,8 @@ impl<'a> Figures<'a> {
             ours.lazyfreed_objects += theirs.lazyfreed_objects;
             ours.evicted_keys += theirs.evicted_keys;
         }
-        self.lazyfree_pending += share.lazyfree_pending;
+        self.lazyfree_pending += share.keyspace.lazyfree_pending;
+        self.packing.add(&share.keyspace.packing, share.resets_count() == self.stats.resets_count);
         self.clients.add(share.clients);
         self.waits.add(share.waits);
         self.tracked_keys += share.tracked.0;

@@ -106,7 +106,13 @@ impl Document {
         Document(container.packed().map_or_else(|| Form::Container(Box::new(container)), Form::Packed))
     }
 
-    fn as_packed(&self) -> Option<&[u8]> {
+    /// A copy of what [`Document::as_packed`] has returned.
+    pub(in crate::keyspace) fn from_packed(bytes: &[u8]) -> Document {
+        Document(Form::Packed(bytes.into()))
+    }
+
+    /// The bytes of a document that is one allocation.
+    pub(in crate::keyspace) fn as_packed(&self) -> Option<&[u8]> {
         if let Form::Packed(bytes) = &self.0 { Some(bytes) } else { None }
     }
 

@@ -4,6 +4,7 @@ mod releaser;
 
 use releaser::Releaser;
 
+use super::time_credit::TimeCredit;
 use crate::base::core_id::CoreId;
 use crate::base::{simulated, system_memory};
 use crate::engine::defragmentation::{Defragmenter, FOREIGN_WINDOWS_COUNT, Order, Outcome, Reading};
@@ -11,8 +12,6 @@ use crate::keyspace::MoveCounts;
 use crate::runtime::features::{Driver, Feature, Host};
 use crate::runtime::process::pages;
 
-/// The length of a slice while no request waits.
-const SLICE_NS: i64 = 50_000;
 /// Blocks between two looks at the clock.
 const BLOCKS_PER_LOOK: usize = 64;
 /// While no key changes, core 0 reads the resident size only so often.
@@ -24,6 +23,8 @@ const COLLECT_PAUSE_FACTOR: u64 = 20;
 pub enum DefragMessage {
     Order(Order),
     Answer(Outcome),
+    /// See [`expect_waste`].
+    ExpectWaste,
 }
 
 /// One core's state.
@@ -47,12 +48,11 @@ pub struct DefragDriver {
     last_reading: (u64, u64),
 }
 
-/// One core's part in a round. Time that passes earns credit, and slices spend it.
+/// One core's part in a round.
 struct Round {
     window: u64,
     effort_percent: u32,
-    credit_ns: i64,
-    credited_at_ns: u64,
+    credit: TimeCredit,
     outcome: Outcome,
 }
 
@@ -70,14 +70,15 @@ impl Feature for DefragDriver {
                 Self::send(host, CoreId::FIRST, DefragMessage::Answer(Outcome::default()));
             }
             DefragMessage::Order(Order::Round { number, effort_percent }) => {
-                let (window, credited_at_ns) = (number % FOREIGN_WINDOWS_COUNT, core.nanos.now_ns());
-                own.round =
-                    Some(Round { window, effort_percent, credit_ns: 0, credited_at_ns, outcome: Outcome::default() });
-                own.collect_at_ns = (core.facts.cores_count > 1).then_some(credited_at_ns);
+                let (window, now_ns) = (number % FOREIGN_WINDOWS_COUNT, core.nanos.now_ns());
+                let credit = TimeCredit::new(now_ns);
+                own.round = Some(Round { window, effort_percent, credit, outcome: Outcome::default() });
+                own.collect_at_ns = (core.facts.cores_count > 1).then_some(now_ns);
             }
             DefragMessage::Order(Order::Effort(percent)) => {
                 own.round.iter_mut().for_each(|round| round.effort_percent = percent)
             }
+            DefragMessage::ExpectWaste => own.machine.expect_waste(),
             DefragMessage::Answer(outcome) => {
                 if own.machine.on_answer(outcome, core.facts.cores_count) {
                     let (reading, (core, own)) = (read(host), host.split::<Self>());
@@ -117,7 +118,7 @@ impl Feature for DefragDriver {
 
     #[inline]
     fn has_work(host: &impl Host) -> bool {
-        host.state::<Self>().round.as_ref().is_some_and(|round| round.credit_ns >= SLICE_NS)
+        host.state::<Self>().round.as_ref().is_some_and(|round| round.credit.has_slice())
     }
 
     #[inline]
@@ -133,31 +134,30 @@ impl Feature for DefragDriver {
     }
 }
 
+/// Tells core 0 that this core has just moved many values to smaller blocks.
+pub fn expect_waste(host: &mut impl Host) {
+    DefragDriver::send(host, CoreId::FIRST, DefragMessage::ExpectWaste);
+}
+
 /// Does a slice of the round, if there is credit for one.
 #[cold]
 fn work(host: &mut impl Host, is_asked: bool) {
     let (core, own) = host.split::<DefragDriver>();
     let (Some(round), begun_ns) = (&mut own.round, core.nanos.now_ns()) else { return };
     let percent = if is_asked { round.effort_percent } else { core.config.active_defrag_cycle_max };
-    let passed_ns = begun_ns.saturating_sub(std::mem::replace(&mut round.credited_at_ns, begun_ns));
-    let credit_max_ns = (i64::from(core.config.active_defrag_cycle_us) * 1000).max(2 * SLICE_NS);
-    round.credit_ns = credit_max_ns.min(round.credit_ns + (passed_ns * u64::from(percent) / 100).cast_signed());
-    // Requests wait for a slice only if the core has had no idle moment for it.
-    let (needed_ns, slice_ns) = if is_asked { (2 * SLICE_NS, round.credit_ns) } else { (SLICE_NS, SLICE_NS) };
+    let slice_ns = round.credit.slice_ns(begun_ns, percent, core.config.active_defrag_cycle_us, is_asked);
     // Parts that a snapshot shares for a moment could not move, and the round would seem fruitless.
-    if round.credit_ns < needed_ns || core.keyspace.is_snapshot_awaited() {
-        return;
-    }
+    let Some(slice_ns) = slice_ns.filter(|_| !core.keyspace.is_snapshot_awaited()) else { return };
     let (mut counts, mut has_more, mut spent_ns) = (MoveCounts::default(), core.config.activedefrag, 0);
     pages::releasing_at_once(|| {
-        while has_more && spent_ns < slice_ns.unsigned_abs() {
+        while has_more && spent_ns < slice_ns {
             let deferred_count = &mut round.outcome.deferred_count;
             has_more =
                 pages::defragment(&mut core.keyspace, BLOCKS_PER_LOOK, round.window, &mut counts, deferred_count);
             spent_ns = core.nanos.now_ns().saturating_sub(begun_ns);
         }
     });
-    round.credit_ns -= spent_ns.cast_signed();
+    round.credit.spend(spent_ns);
     round.outcome.counts.add(counts);
     core.stats.defrag.counts.add(counts);
     core.note_latency("active-defrag-cycle", spent_ns);

@@ -43,7 +43,7 @@ use crate::engine::error::CommandError;
 use crate::engine::scripting::libraries;
 use crate::engine::search;
 use crate::engine::tracking;
-use crate::keyspace::{Disposal, Keyspace};
+use crate::keyspace::{self, Disposal, Keyspace};
 use crate::persistence::loading::Reload;
 use crate::persistence::loading::machine::{Action, Facts, LoadFor, Loader, ReloadRefusal};
 use crate::persistence::snapshots::saving::SaveFor;
@@ -245,9 +245,9 @@ fn load_slice(host: &mut impl Host, mut part: Box<Part>) -> bool {
     let came_to = match host.split() {
         (core, LoadingDriver { staging: Some(staging), .. }) => {
             staging.set_clock(core.keyspace.now(), false);
-            std::mem::swap(&mut core.keyspace, staging);
+            keyspace::exchange_keys(&mut core.keyspace, staging);
             let came_to = part.slice(core);
-            std::mem::swap(&mut core.keyspace, staging);
+            keyspace::exchange_keys(&mut core.keyspace, staging);
             came_to
         }
         (core, _) => part.slice(core),

@@ -80,10 +80,12 @@ pub fn time_until(time: UnixMillis) -> Duration {
 
 /// Fills `history`. Panics if a check fails.
 pub fn run(workload: &Workload, history: &mut History) {
+    // The replay never compresses, so a difference shows.
+    let compresses = if workload.seed.is_multiple_of(3) { "yes" } else { "no" };
     let node = TestNode::with(&Options {
         seed: workload.seed,
         cores_count: workload.cores_count,
-        directives: &workload.directives(),
+        directives: &format!("{}\ndebug-compress-all {compresses}", workload.directives()),
         has_short_io: workload.has(Feature::ShortIo),
         clock_reading_ns: 5_000,
     });

@@ -1,0 +1,145 @@
+//! Compresses the values of one core, and decides when a new dictionary is worth a try.
+//!
+//! The first values become an untrained dictionary at once, so that a load or a full cache never waits for training. After
+//! that the compressor takes a sample whenever the values compress worse than they did, and at growing intervals.
+
+use zstd::zstd_safe::CCtx;
+
+use super::Effort;
+use super::dictionary::{Dictionary, Encoder, Sample, new_context};
+use super::form::BODY_HEADER_BYTES;
+use crate::base::clock::NanoClock;
+use crate::base::immutable::Immutable;
+
+/// The size of the untrained dictionary.
+const FIRST_SAMPLE_BYTES: usize = 32 << 10;
+/// A smaller sample trains no better dictionary than that.
+const SAMPLE_BYTES_MIN: usize = 96 << 10;
+/// The ratio of compression is measured over so many bytes of input.
+const WINDOW_BYTES: usize = if cfg!(test) { 256 << 10 } else { 2 << 20 };
+/// The data have changed if a window gives so many percent of the output of the best one.
+const CHANGED_PERCENT: usize = 120;
+/// The regular samples are at first so many windows apart. The interval doubles up to the second number.
+const FIRST_INTERVAL_WINDOWS: u32 = 8;
+const LAST_INTERVAL_WINDOWS: u32 = 1024;
+
+/// A body with compressed content.
+pub struct Compressed<'a> {
+    pub body: &'a [u8],
+    pub dictionary: &'a Immutable<Dictionary>,
+}
+
+pub struct Compressor {
+    context: CCtx<'static>,
+    /// `None` until the first sample has ended.
+    encoder: Option<Encoder>,
+    /// The sample that is being taken.
+    sample: Option<Sample>,
+    is_sample_complete: bool,
+    trend: Trend,
+    clock: NanoClock,
+    output: Vec<u8>,
+}
+
+/// How well the dictionary in use fits the values.
+#[derive(Default)]
+struct Trend {
+    input_bytes: usize,
+    output_bytes: usize,
+    /// The least output of a window since the last sample, in thousandths of its input.
+    best_ratio: Option<usize>,
+    /// Windows since the last sample, and samples since the last new dictionary.
+    windows_count: u32,
+    samples_count: u32,
+}
+
+impl Trend {
+    /// Counts a value. Returns true if it is time for a sample.
+    fn observe(&mut self, input_bytes: usize, output_bytes: usize) -> bool {
+        self.input_bytes += input_bytes;
+        self.output_bytes += output_bytes;
+        if self.input_bytes < WINDOW_BYTES {
+            return false;
+        }
+        let ratio = std::mem::take(&mut self.output_bytes) * 1000 / std::mem::take(&mut self.input_bytes);
+        let best_ratio = *self.best_ratio.insert(self.best_ratio.map_or(ratio, |best| best.min(ratio)));
+        self.windows_count += 1;
+        let interval = FIRST_INTERVAL_WINDOWS.saturating_mul(2u32.saturating_pow(self.samples_count));
+        ratio * 100 > best_ratio * CHANGED_PERCENT || self.windows_count >= interval.min(LAST_INTERVAL_WINDOWS)
+    }
+}
+
+impl Default for Compressor {
+    fn default() -> Compressor {
+        Compressor {
+            context: new_context(),
+            encoder: None,
+            sample: Some(Sample::default()),
+            is_sample_complete: false,
+            trend: Trend::default(),
+            clock: NanoClock::new(),
+            output: Vec::new(),
+        }
+    }
+}
+
+impl Compressor {
+    pub fn is_trained(&self) -> bool {
+        self.encoder.as_ref().is_some_and(|encoder| encoder.dictionary.is_trained)
+    }
+
+    /// Whether the first sample has not ended yet.
+    pub fn is_waiting(&self) -> bool {
+        self.encoder.is_none()
+    }
+
+    /// Adds a body to the sample, if one is being taken. A complete one has `sample_bytes`.
+    pub fn offer(&mut self, body: &[u8], sample_bytes: usize) {
+        let Some(sample) = &mut self.sample else { return };
+        let sample_bytes = sample_bytes.max(SAMPLE_BYTES_MIN);
+        sample.add(&body[BODY_HEADER_BYTES..], sample_bytes);
+        self.is_sample_complete = sample.bytes_count() >= sample_bytes;
+        if sample.bytes_count() >= FIRST_SAMPLE_BYTES {
+            self.end_first_sample();
+        }
+    }
+
+    /// Makes the untrained dictionary from the values so far, unless there is a dictionary.
+    pub fn end_first_sample(&mut self) {
+        if self.encoder.is_none() {
+            self.encoder = self.sample.as_ref().map(Sample::untrained);
+        }
+    }
+
+    /// `None` while there is no dictionary.
+    pub fn compress(&mut self, body: &[u8], effort: &mut Effort) -> Option<Compressed<'_>> {
+        let (encoder, begun_ns) = (self.encoder.as_ref()?, self.clock.now_ns());
+        let (header, content) = body.split_at(BODY_HEADER_BYTES);
+        self.output.clear();
+        self.output.extend_from_slice(header);
+        encoder.compress(&mut self.context, content, &mut self.output);
+        *effort = effort.plus(Effort::once(self.clock.now_ns().saturating_sub(begun_ns)));
+        if self.trend.observe(body.len(), self.output.len()) {
+            self.sample.get_or_insert_default();
+        }
+        Some(Compressed { body: &self.output, dictionary: &encoder.dictionary })
+    }
+
+    /// See `Packing::take_sample`.
+    pub fn take_sample(&mut self, is_quiet: bool) -> Option<Sample> {
+        let is_ready =
+            |sample: &mut Sample| self.is_sample_complete || is_quiet && sample.bytes_count() >= SAMPLE_BYTES_MIN;
+        let mut sample = self.sample.take_if(is_ready)?;
+        sample.rival = self.encoder.clone();
+        self.is_sample_complete = false;
+        self.trend = Trend { samples_count: self.trend.samples_count + 1, ..Trend::default() };
+        Some(sample)
+    }
+
+    pub fn adopt(&mut self, encoder: Encoder) {
+        self.encoder = Some(encoder);
+        self.sample = None;
+        self.is_sample_complete = false;
+        self.trend = Trend::default();
+    }
+}

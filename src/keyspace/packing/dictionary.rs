@@ -1,0 +1,166 @@
+//! Dictionaries of zstd: how they are made from samples, and how long they live.
+//!
+//! A dictionary never changes, and all cores may read it. Each compressed value holds a handle of its [`Origin`], and
+//! so of its dictionary. A value can therefore go to another core, into a snapshot or into an undo log as it is.
+
+use hashbrown::HashMap;
+use zstd::zstd_safe::{self, CCtx, CDict, CParameter, DDict, FrameFormat};
+
+use super::PackStats;
+use crate::base::immutable::Immutable;
+
+const LEVEL: i32 = 3;
+/// A sample takes only the beginning of a long value. Its rest compresses well enough by itself.
+const SAMPLED_BYTES_MAX: usize = 4096;
+/// A trained dictionary has this fraction of its sample's size.
+const SAMPLE_BYTES_PER_DICTIONARY_BYTE: usize = 16;
+/// One in so many values of a sample is kept out of the training, to compare the new dictionary with the old one.
+const TEST_STRIDE: usize = 8;
+/// A new dictionary replaces a trained one only if its output is at most so many percent of that one's.
+const BETTER_PERCENT: usize = 92;
+
+/// What decompression needs.
+pub struct Dictionary {
+    pub(super) tables: DDict<'static>,
+    /// False for the first dictionary of a core, which is only a row of values.
+    pub(super) is_trained: bool,
+}
+
+/// A dictionary with what compression needs. A clone shares both.
+#[derive(Clone)]
+pub struct Encoder {
+    pub(super) dictionary: Immutable<Dictionary>,
+    tables: Immutable<CDict<'static>>,
+}
+
+impl Encoder {
+    fn new(bytes: &[u8], is_trained: bool) -> Option<Encoder> {
+        let dictionary = Immutable::new(Dictionary { tables: DDict::try_create(bytes)?, is_trained });
+        Some(Encoder { dictionary, tables: Immutable::new(CDict::try_create(bytes, LEVEL)?) })
+    }
+
+    /// Appends the compressed `content` to `out`. `context` comes from [`new_context`].
+    pub(super) fn compress(&self, context: &mut CCtx<'static>, content: &[u8], out: &mut Vec<u8>) {
+        let start = out.len();
+        out.resize(start + zstd_safe::compress_bound(content.len()), 0);
+        let written = context.compress_with_cdict(&mut out[start..], content, &self.tables);
+        out.truncate(start + written.expect("with room for its worst case, zstd fails only for lack of memory"));
+    }
+}
+
+/// A context whose frames have nothing that an entry knows anyway.
+pub(super) fn new_context() -> CCtx<'static> {
+    use CParameter::{ContentSizeFlag, DictIdFlag, Format};
+    let mut context = CCtx::create();
+    for parameter in [Format(FrameFormat::Magicless), DictIdFlag(false), ContentSizeFlag(false)] {
+        context.set_parameter(parameter).expect("zstd has these parameters");
+    }
+    context
+}
+
+/// The contents of some values, from which a dictionary can be made.
+#[derive(Default)]
+pub struct Sample {
+    bytes: Vec<u8>,
+    lengths: Vec<usize>,
+    /// The dictionary that a new one must beat.
+    pub(super) rival: Option<Encoder>,
+}
+
+impl Sample {
+    /// Adds a value, unless the sample has `bytes_max` already.
+    pub(super) fn add(&mut self, content: &[u8], bytes_max: usize) {
+        let part = &content[..content.len().min(SAMPLED_BYTES_MAX)];
+        if self.bytes.len() < bytes_max {
+            if self.bytes.capacity() - self.bytes.len() < part.len() {
+                // Doubling could take twice the limit.
+                let capacity = (2 * self.bytes.len()).min(bytes_max) + SAMPLED_BYTES_MAX;
+                self.bytes.reserve_exact(capacity - self.bytes.len());
+            }
+            self.bytes.extend_from_slice(part);
+            self.lengths.push(part.len());
+        }
+    }
+
+    pub(super) fn bytes_count(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn values(&self) -> impl Iterator<Item = &[u8]> {
+        self.lengths.iter().scan(&self.bytes[..], |rest, length| rest.split_off(..*length))
+    }
+
+    /// A dictionary that is just the sample. It is ready in a fraction of a millisecond.
+    pub(super) fn untrained(&self) -> Encoder {
+        // zstd would take bytes that begin with its magic number for a trained dictionary.
+        Encoder::new(&[&[0; 8], &self.bytes[..]].concat(), false).expect("any bytes are a dictionary")
+    }
+
+    /// Trains a dictionary. That takes some 100 ms for each MiB, so a core must not call it. `None` if the sample is too
+    /// small for zstd, or if the dictionary in use is about as good.
+    pub fn train(&self) -> Option<Encoder> {
+        let is_for_test = |index: usize| index.is_multiple_of(TEST_STRIDE);
+        let mut training = Sample::default();
+        for (_, value) in self.values().enumerate().filter(|(index, _)| !is_for_test(*index)) {
+            training.add(value, self.bytes.len());
+        }
+        let mut bytes = Vec::with_capacity(self.bytes.len() / SAMPLE_BYTES_PER_DICTIONARY_BYTE);
+        zstd_safe::train_from_buffer(&mut bytes, &training.bytes, &training.lengths).ok()?;
+        let trained = Encoder::new(&bytes, true)?;
+        let Some(rival) = self.rival.as_ref().filter(|rival| rival.dictionary.is_trained) else { return Some(trained) };
+        let mut context = new_context();
+        let mut output_bytes = |encoder: &Encoder| {
+            bytes.clear();
+            self.values().step_by(TEST_STRIDE).for_each(|value| encoder.compress(&mut context, value, &mut bytes));
+            bytes.len()
+        };
+        (output_bytes(&trained) * 100 <= output_bytes(rival) * BETTER_PERCENT).then_some(trained)
+    }
+}
+
+/// What many compressed values have in common. The number of its handles is the number of these values. So the node knows
+/// what compression saves, although values are freed in many places and by any core.
+pub struct Origin {
+    pub(super) dictionary: Immutable<Dictionary>,
+    /// How much more memory each of the values would take without compression.
+    pub(super) saved_bytes: usize,
+}
+
+/// The origins that one core has made.
+#[derive(Default)]
+pub(super) struct Origins {
+    /// Those of the dictionary in use, by their saved bytes. These are differences of block sizes, so there are few.
+    current: Option<Box<HashMap<usize, Immutable<Origin>>>>,
+    retired: Vec<Immutable<Origin>>,
+}
+
+impl Origins {
+    /// A handle for one more value. `dictionary` must be the same in all calls until [`Origins::retire`].
+    pub fn get(&mut self, dictionary: &Immutable<Dictionary>, saved_bytes: usize) -> Immutable<Origin> {
+        let new = || Immutable::new(Origin { dictionary: dictionary.clone(), saved_bytes });
+        self.current.get_or_insert_default().entry(saved_bytes).or_insert_with(new).clone()
+    }
+
+    /// Notes that the dictionary in use is replaced.
+    pub fn retire(&mut self) {
+        self.retired.extend(self.current.take().into_iter().flat_map(|current| current.into_values()));
+        self.free_unused();
+    }
+
+    pub fn free_unused(&mut self) {
+        self.retired.retain(Immutable::is_shared);
+    }
+
+    /// Adds the values and the dictionaries to `stats`.
+    pub fn count(&self, stats: &mut PackStats) {
+        for origin in self.current.iter().flat_map(|current| current.values()).chain(&self.retired) {
+            let values_count = origin.handles_count() as u64 - 1;
+            stats.compressed_count += values_count;
+            stats.saved_bytes += values_count * origin.saved_bytes as u64;
+            let address = std::ptr::from_ref::<Dictionary>(&origin.dictionary).addr();
+            if values_count > 0 && stats.dictionaries.last().is_none_or(|(last, _)| *last != address) {
+                stats.dictionaries.push((address, origin.dictionary.tables.sizeof() as u64));
+            }
+        }
+    }
+}

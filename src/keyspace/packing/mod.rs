@@ -1,0 +1,446 @@
+//! Cold values in less memory.
+//!
+//! A *packed* value is one run of bytes inside its entry (`form`). That alone saves a small collection its `Object` and its
+//! second allocation. With `value-compression`, the bytes are also *compressed* with a dictionary (`compressor`,
+//! `dictionary`). A value that is neither is *plain*.
+//!
+//! - `walk` finds the values to pack. Its callers give it the time, and say whether memory is short.
+//! - A read gets a plain copy that lives until the keyspace is next used (`unpacker`, `copies`). So reading adds no memory.
+//! - A value becomes plain again when a command changes it in place, or when it is read often and there is room.
+//! - `estimate` tells what compression would save on a sample.
+//!
+//! Packing is no change of a key: it counts nothing, notes nothing and leaves the access word. Packed bytes never leave the
+//! process, and nothing outside of the keyspace sees them.
+
+mod compressor;
+mod copies;
+mod dictionary;
+mod estimate;
+mod form;
+mod unpacker;
+mod walk;
+
+#[cfg(test)]
+mod tests;
+
+use compressor::Compressor;
+pub(super) use dictionary::Origin;
+use dictionary::Origins;
+pub use dictionary::{Encoder, Sample};
+pub use estimate::{Footprint, compressible_bytes, estimate};
+pub(super) use form::PackedValue;
+use form::{BODY_HEADER_BYTES, Form, Unpacked};
+pub(super) use unpacker::Unpacker;
+pub use walk::{Packer, Progress, Step, Urgency};
+
+use super::entry::{EntryBox, EntryRef, Stored, packed_entry_bytes};
+use super::garbage::entry_bytes;
+use super::table::{EntryPlace, SlotTable};
+use super::{Object, Value};
+use crate::base::clock::UnixMillis;
+use crate::base::immutable::Immutable;
+
+/// Values with this many bytes or more are never compressed: that would take longer than a request should wait.
+pub const VALUE_BYTES_MAX: usize = 64 << 10;
+/// Shorter values cannot pay for the 16 bytes that a compressed one needs beside its content.
+const COMPRESSED_BYTES_MIN: usize = 48;
+/// Compression must save at least this fraction of an entry's memory.
+const SAVING_DIVISOR: usize = 10;
+
+/// Which values are packed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PackMode {
+    #[default]
+    Off,
+    /// Cold small collections, without compression.
+    Collections,
+    /// Cold values of all forms, with compression where that saves memory.
+    Compress,
+    /// For tests: each value is compressed right after its change, even if it grows, and reads never make it plain.
+    CompressAll,
+}
+
+/// What the directives say about packing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PackSettings {
+    pub mode: PackMode,
+    /// Whether values from a file or from RESTORE are packed as they come.
+    pub packs_loaded: bool,
+    /// The size of a complete sample for training.
+    pub sample_bytes: usize,
+}
+
+/// How often something was done since the last CONFIG RESETSTAT, and how long all of that took.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Effort {
+    pub count: u64,
+    pub time_ns: u64,
+}
+
+impl Effort {
+    pub fn plus(self, other: Effort) -> Effort {
+        Effort { count: self.count + other.count, time_ns: self.time_ns + other.time_ns }
+    }
+
+    /// One action that took so long.
+    pub fn once(time_ns: u64) -> Effort {
+        Effort { count: 1, time_ns }
+    }
+}
+
+/// What INFO shows. A value counts on the core that has compressed it, so only the sum of all cores is exact.
+#[derive(Clone, Debug, Default)]
+pub struct PackStats {
+    pub compressed_count: u64,
+    /// How much more memory the compressed values would take without compression.
+    pub saved_bytes: u64,
+    /// The address and the memory of each dictionary in use.
+    pub dictionaries: Vec<(usize, u64)>,
+    /// Whether a pass of the walk is under way, or due.
+    pub has_work: bool,
+    /// Attempts, also those that have saved nothing.
+    pub compressions: Effort,
+    pub decompressions: Effort,
+    pub trainings: Effort,
+}
+
+impl PackStats {
+    pub fn dictionaries_bytes(&self) -> u64 {
+        self.dictionaries.iter().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Adds the figures of another core. Its efforts are left out unless `with_efforts` is set.
+    pub fn add(&mut self, other: &PackStats, with_efforts: bool) {
+        self.compressed_count += other.compressed_count;
+        self.saved_bytes += other.saved_bytes;
+        self.dictionaries.extend(&other.dictionaries);
+        self.dictionaries.sort_unstable();
+        self.dictionaries.dedup();
+        self.has_work |= other.has_work;
+        if with_efforts {
+            self.compressions = self.compressions.plus(other.compressions);
+            self.decompressions = self.decompressions.plus(other.decompressions);
+            self.trainings = self.trainings.plus(other.trainings);
+        }
+    }
+}
+
+/// One keyspace's state of packing.
+#[derive(Default)]
+pub struct Packing {
+    settings: PackSettings,
+    pub(super) unpacker: Unpacker,
+    /// Exists from the first attempt to compress until all keys have gone, or compression is off and no value has it.
+    compressor: Option<Box<Compressor>>,
+    origins: Origins,
+    walks: walk::Walks,
+    /// The memory that values may still take by becoming plain when they are read often.
+    room_bytes: usize,
+    /// Such a value has found too little room.
+    lacks_room: bool,
+    are_passes_paused: bool,
+    /// 1 to 3. It changes with the dictionary, so that values which did not shrink get another attempt.
+    generation: u8,
+    compressions: Effort,
+    trainings: Effort,
+    /// The body of the value that is being packed.
+    body: Vec<u8>,
+}
+
+impl Packing {
+    pub fn configure(&mut self, settings: PackSettings) {
+        if std::mem::replace(&mut self.settings, settings).mode < settings.mode {
+            self.note_news();
+            self.forget_sweeps();
+        }
+    }
+
+    /// Sets the function with which the copies of reads are taken out of the thread's balance of memory.
+    pub fn set_counter(&mut self, counter: copies::Counter) {
+        self.unpacker.set_counter(counter);
+    }
+
+    #[inline]
+    pub fn mode(&self) -> PackMode {
+        self.settings.mode
+    }
+
+    #[inline]
+    pub fn compresses(&self) -> bool {
+        self.settings.mode >= PackMode::Compress
+    }
+
+    /// Notes that there may be new values to pack.
+    #[inline]
+    pub fn note_news(&mut self) {
+        self.walks.note_news();
+    }
+
+    /// Whether a pass of the walk is under way, or could find something.
+    pub fn has_work(&self) -> bool {
+        self.settings.mode != PackMode::Off && !self.are_passes_paused && self.walks.has_pass_work()
+    }
+
+    /// While passes are paused, [`Packing::has_work`] is false.
+    pub fn pause_passes(&mut self, are_paused: bool) {
+        self.are_passes_paused = are_paused;
+    }
+
+    /// Whether [`Packing::end_turn`] has anything to do.
+    #[inline]
+    pub fn has_copies(&self) -> bool {
+        self.unpacker.has_copies()
+    }
+
+    /// Frees the copies that reads have made. Returns true if a value that is read often waits for
+    /// [`Packing::set_room`].
+    pub fn end_turn(&mut self) -> bool {
+        self.unpacker.clear();
+        std::mem::take(&mut self.lacks_room)
+    }
+
+    /// Lets values that are read often take so many bytes more, in place of what earlier calls have allowed.
+    pub fn set_room(&mut self, bytes: usize) {
+        self.room_bytes = bytes;
+    }
+
+    /// Returns a sample if it is time to train a dictionary. With `is_quiet`, no more values are expected soon, and a part
+    /// of a sample will do.
+    pub fn take_sample(&mut self, is_quiet: bool) -> Option<Sample> {
+        let compresses = self.compresses();
+        self.compressor.as_mut().filter(|_| compresses)?.take_sample(is_quiet)
+    }
+
+    /// Compresses with this dictionary from now on.
+    pub fn adopt(&mut self, encoder: Encoder) {
+        if self.compresses() {
+            self.origins.retire();
+            self.compressor.get_or_insert_default().adopt(encoder);
+            self.generation = self.generation() % 3 + 1;
+            self.note_news();
+        }
+    }
+
+    /// Drops the sample and the current dictionary, which have parts of the values. A dictionary stays in memory while
+    /// a value needs it.
+    pub fn forget_dictionary(&mut self) {
+        self.compressor = None;
+        self.origins.retire();
+        self.unpacker.forget_last();
+        self.body = Vec::new();
+    }
+
+    /// Frees the dictionaries that no value needs any more.
+    pub fn free_unused(&mut self) {
+        self.origins.free_unused();
+        self.unpacker.forget_last();
+        if !self.compresses() && self.compressor.is_some() && self.stats().compressed_count == 0 {
+            self.forget_dictionary();
+        }
+    }
+
+    /// Counts the training of a dictionary.
+    pub fn note_training(&mut self, time_ns: u64) {
+        self.trainings = self.trainings.plus(Effort::once(time_ns));
+    }
+
+    /// How many values this keyspace has tried to compress.
+    pub fn compressions_count(&self) -> u64 {
+        self.compressions.count
+    }
+
+    pub fn stats(&self) -> PackStats {
+        let mut stats = PackStats {
+            has_work: self.has_work(),
+            compressions: self.compressions,
+            decompressions: self.unpacker.effort(),
+            trainings: self.trainings,
+            ..PackStats::default()
+        };
+        self.origins.count(&mut stats);
+        stats
+    }
+
+    pub fn reset_stats(&mut self) {
+        self.compressions = Effort::default();
+        self.trainings = Effort::default();
+        self.unpacker.reset_effort();
+    }
+
+    fn has_dictionary(&self) -> bool {
+        self.compressor.as_ref().is_some_and(|compressor| !compressor.is_waiting())
+    }
+
+    /// Whether this value may be compressed. After compression is turned off, that is still true of those that have been,
+    /// if memory is short. Else a command that has only made them plain could cost keys.
+    #[inline]
+    fn may_compress(&self, entry: EntryRef<'_>, is_urgent: bool) -> bool {
+        self.compresses() || is_urgent && entry.was_compressed() && self.compressor.is_some()
+    }
+
+    fn generation(&self) -> u8 {
+        self.generation.max(1)
+    }
+
+    /// Returns the value of a packed entry for a command that reads it. If the read `counts` as a use, the value may
+    /// become plain.
+    #[inline(never)]
+    pub(super) fn read<'a>(
+        &'a mut self,
+        table: &'a mut SlotTable,
+        place: EntryPlace,
+        now: UnixMillis,
+        counts: bool,
+    ) -> Value<'a> {
+        self.unpacker.clear();
+        if counts && self.settings.mode != PackMode::CompressAll {
+            table.with_entry(place, |entry| {
+                if entry.body_header_mut().is_some_and(|header| form::count_read(header, now)) {
+                    self.unpack_if_room(entry);
+                }
+            });
+        }
+        self.unpacker.value(table.entry(place))
+    }
+
+    fn unpack_if_room(&mut self, entry: &mut EntryBox) {
+        let Stored::Packed(packed) = entry.borrow().stored() else { return };
+        if self.room_bytes > packed.origin.map_or(0, |origin| origin.saved_bytes) {
+            let copy = self.unpacker.unpack(packed);
+            if let Some(left_bytes) = self.room_bytes.checked_sub(copy.memory_bytes()) {
+                self.room_bytes = left_bytes;
+                copy.store(entry);
+                return self.note_news();
+            }
+        }
+        self.lacks_room = true;
+    }
+
+    /// Makes the value of an entry plain, if it is packed and `is_wanted` for its collection.
+    #[inline(never)]
+    pub(super) fn unpack_if(&mut self, entry: &mut EntryBox, is_wanted: fn(&Object) -> bool) {
+        if let Stored::Packed(packed) = entry.borrow().stored()
+            && let Unpacked::Object(object) = self.unpacker.unpack(packed)
+            && is_wanted(&object)
+        {
+            Unpacked::Object(object).store(entry);
+            self.note_news();
+        }
+    }
+
+    /// Packs a value that has just been loaded, if the settings ask for that.
+    #[inline]
+    pub(super) fn loaded(&mut self, entry: &mut EntryBox) {
+        self.note_news();
+        if self.settings.packs_loaded && self.is_candidate(entry.borrow(), false) {
+            self.pack(entry, false);
+        }
+    }
+
+    /// Whether an attempt to pack this value may succeed. Does not read its content.
+    #[inline]
+    fn is_candidate(&self, entry: EntryRef<'_>, is_urgent: bool) -> bool {
+        let may_compress = self.may_compress(entry, is_urgent) && entry.tried() != self.generation();
+        match (entry.stored(), self.settings.mode) {
+            (_, PackMode::Off) if !may_compress => false,
+            (Stored::Plain(value), PackMode::CompressAll) => Form::of(value).is_some(),
+            (Stored::Plain(Value::String(_)), PackMode::Collections) if !may_compress => false,
+            (Stored::Plain(value), _) => Form::of(value).is_some_and(|(form, bytes)| {
+                let is_worth_compressing = may_compress && bytes >= COMPRESSED_BYTES_MIN && !form::is_shared(value);
+                is_worth_compressing || form.pays_uncompressed(bytes) && self.would_shrink(entry, bytes)
+            }),
+            (Stored::Packed(packed), _) => {
+                let is_trained = || self.compressor.as_ref().is_some_and(|compressor| compressor.is_trained());
+                may_compress
+                    && match packed.origin {
+                        Some(origin) => !origin.dictionary.is_trained && is_trained(),
+                        None => packed.content().len() >= COMPRESSED_BYTES_MIN,
+                    }
+            }
+        }
+    }
+
+    /// Whether an entry surely takes less memory with a packed value of at most so many bytes. One larger block can be more
+    /// than two smaller ones.
+    fn would_shrink(&self, entry: EntryRef<'_>, content_bytes: usize) -> bool {
+        packed_entry_bytes(entry, BODY_HEADER_BYTES + content_bytes, false) < entry_bytes(entry) as usize
+    }
+
+    /// Gives the value of an entry the smallest form that the settings allow. Returns the bytes that this has freed.
+    #[inline(never)]
+    fn pack(&mut self, entry: &mut EntryBox, is_urgent: bool) -> usize {
+        let (mut body, compresses) = (std::mem::take(&mut self.body), self.may_compress(entry.borrow(), is_urgent));
+        body.clear();
+        let freed_bytes = self.pack_with(entry, &mut body, compresses);
+        self.body = body;
+        freed_bytes
+    }
+
+    fn pack_with(&mut self, entry: &mut EntryBox, body: &mut Vec<u8>, compresses: bool) -> usize {
+        let old_bytes = entry_bytes(entry.borrow()) as usize;
+        // What the entry would take without compression, and whether it must be packed for that.
+        let (mut uncompressed_bytes, mut packs) = (old_bytes, false);
+        match entry.borrow().stored() {
+            Stored::Plain(value) => {
+                let Some(form) = form::write_body(value, body) else {
+                    entry.set_tried(self.generation());
+                    return 0;
+                };
+                let packed_bytes = packed_entry_bytes(entry.borrow(), body.len(), false);
+                if form.pays_uncompressed(body.len() - BODY_HEADER_BYTES) && packed_bytes < old_bytes {
+                    (uncompressed_bytes, packs) = (packed_bytes, true);
+                }
+            }
+            Stored::Packed(packed) => {
+                self.unpacker.write_body(packed, body);
+                uncompressed_bytes += packed.origin.map_or(0, |origin| origin.saved_bytes);
+            }
+        }
+        let is_worth_compressing = body.len() - BODY_HEADER_BYTES >= COMPRESSED_BYTES_MIN
+            && entry.borrow().tried() != self.generation()
+            || self.settings.mode == PackMode::CompressAll;
+        if compresses && !is_worth_compressing {
+            entry.set_tried(self.generation());
+        } else if compresses && let Some(new_bytes) = self.compress(entry, body, old_bytes, uncompressed_bytes) {
+            return old_bytes.saturating_sub(new_bytes);
+        }
+        if !packs {
+            return 0;
+        }
+        entry.pack(body, None);
+        old_bytes - uncompressed_bytes
+    }
+
+    /// Stores the compressed `body` in the entry if that saves enough, and returns the entry's new size. Else it marks the
+    /// entry as tried, unless there is no dictionary yet.
+    fn compress(
+        &mut self,
+        entry: &mut EntryBox,
+        body: &[u8],
+        old_bytes: usize,
+        uncompressed_bytes: usize,
+    ) -> Option<usize> {
+        let (is_forced, generation) = (self.settings.mode == PackMode::CompressAll, self.generation());
+        let compressor = self.compressor.get_or_insert_default();
+        // A node that is full must find the memory for reading already taken.
+        self.unpacker.prepare();
+        compressor.offer(body, self.settings.sample_bytes);
+        if is_forced {
+            compressor.end_first_sample();
+        }
+        let Some(compressed) = compressor.compress(body, &mut self.compressions) else {
+            self.walks.note_news();
+            return None;
+        };
+        let new_bytes = packed_entry_bytes(entry.borrow(), compressed.body.len(), true);
+        let pays = new_bytes <= old_bytes && new_bytes <= uncompressed_bytes - uncompressed_bytes / SAVING_DIVISOR;
+        if !(pays || is_forced) || compressed.body.len() > usize::from(u16::MAX) {
+            entry.set_tried(generation);
+            return None;
+        }
+        let origin: Immutable<Origin> =
+            self.origins.get(compressed.dictionary, uncompressed_bytes.saturating_sub(new_bytes));
+        entry.pack(compressed.body, Some(origin));
+        Some(new_bytes)
+    }
+}

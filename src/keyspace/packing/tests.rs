@@ -1,0 +1,341 @@
+//! Packed values equal their plain ones, and the walk, the reads and the dictionaries keep to their rules.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::base::random::Random;
+use crate::base::slot::SlotSet;
+use crate::keyspace::hash::{Hash, HashLimits};
+use crate::keyspace::list::{End, Incoming, List};
+use crate::keyspace::listpack::Element;
+use crate::keyspace::model_tests::{START_MS, check, keyspace, text};
+use crate::keyspace::modules::json::{self, Document, Strictness};
+use crate::keyspace::modules::{ModuleKind, ModuleKinds};
+use crate::keyspace::set::{Set, SetLimits};
+use crate::keyspace::sorted_set::{Limits, SortedSet};
+use crate::keyspace::{Collection, Disposal, Key, Keyspace, LoadedValue, Object, StoredAccess};
+
+const SAMPLE_BYTES: usize = 128 << 10;
+const HASH_LIMITS: HashLimits = HashLimits { entries: 128, value_bytes: 64 };
+
+fn packing_keyspace(mode: PackMode) -> Keyspace {
+    let mut keyspace = keyspace(1);
+    keyspace.packing.configure(PackSettings { mode, packs_loaded: false, sample_bytes: SAMPLE_BYTES });
+    keyspace
+}
+
+fn wait_seconds(keyspace: &mut Keyspace, seconds: i64) {
+    keyspace.set_clock(keyspace.now().plus(seconds * 1000), false);
+}
+
+fn pass(keyspace: &mut Keyspace, urgency: Urgency) {
+    while keyspace.packer().step(urgency, 50).ended_pass.is_none() {}
+}
+
+/// Lets all values become cold, and packs them.
+fn pack_cold(keyspace: &mut Keyspace) {
+    wait_seconds(keyspace, 100);
+    (0..3).for_each(|_| pass(keyspace, Urgency::Low));
+    assert!(!keyspace.packing.has_work());
+}
+
+/// Sweeps until a rest begins. A core may use a MiB.
+fn sweep(keyspace: &mut Keyspace) {
+    while keyspace.packer().sweep(false, 1 << 20) {}
+}
+
+fn is_packed(keyspace: &Keyspace, name: &str) -> bool {
+    keyspace.live_entry(0, Key::new(name.as_bytes())).unwrap().is_packed()
+}
+
+fn set(keyspace: &mut Keyspace, name: &str, value: &[u8]) {
+    keyspace.write(0, Key::new(name.as_bytes())).set_string(value);
+}
+
+fn record(number: usize) -> Vec<u8> {
+    let fields = (0..12).map(|field| format!("\"attribute_number_{field}\":\"{}\"", number * (field + 7) % 1009));
+    format!("{{{}}}", fields.collect::<Vec<_>>().join(",")).into_bytes()
+}
+
+fn log_line(number: usize) -> Vec<u8> {
+    format!(
+        "GET /catalog/items/{number} HTTP/1.1 Mozilla/5.0 (X11; Linux x86_64) Gecko/20100101 Firefox/128.0; Accept: \
+             text/html,application/xhtml+xml; Referer: https://shop.example/search?page={}",
+        number % 97
+    )
+    .into_bytes()
+}
+
+fn fill(keyspace: &mut Keyspace, numbers: std::ops::Range<usize>, value_of: fn(usize) -> Vec<u8>) {
+    numbers.for_each(|number| set(keyspace, &number.to_string(), &value_of(number)));
+}
+
+/// All that a client can see of a value, with its elements in their order.
+fn shown(value: Value<'_>) -> String {
+    let Value::Object(object) = value else { return format!("{:?}", text(value)) };
+    let content = match object {
+        Object::List(list) => format!("{:?}", list.listpack().unwrap().as_bytes()),
+        Object::SortedSet(set) => format!("{:?}", set.iter().collect::<Vec<_>>()),
+        Object::Set(set) => format!("{:?}", set.iter().collect::<Vec<_>>()),
+        Object::Hash(hash) => format!("{:?} {}", hash.iter().collect::<Vec<_>>(), hash.scan(0, 1, &mut |_, _| {})),
+        _ => format!("{:?}", Document::of(object).unwrap().view().to_text()),
+    };
+    format!("{} {content}", object.encoding_name())
+}
+
+/// A value of each type with these elements.
+fn values_of(elements: &[Vec<u8>]) -> Vec<LoadedValue<'static>> {
+    let set_limits = SetLimits { intset_entries: 512, listpack_entries: 128, listpack_value_bytes: 64 };
+    let (mut list, mut hash, mut set) = (List::default(), Hash::default(), Set::default());
+    for (element, next) in elements.iter().zip(elements.iter().rev()) {
+        list.push(End::Back, Incoming::copied(element));
+        hash.set(element, next, HASH_LIMITS);
+        set.add(Element::Bytes(element), set_limits);
+    }
+    let members =
+        elements.iter().enumerate().map(|(at, element)| (at as f64 / 4.0, [element, &[at as u8][..]].concat()));
+    let sorted_set = SortedSet::from_entries(members.collect(), Limits { entries: 128, value_bytes: 9000 });
+    let lengths: Vec<usize> = elements.iter().map(Vec::len).collect();
+    let document = json::parse(format!("{{\"a\":{lengths:?}}}").as_bytes(), Strictness::Client).unwrap().document;
+    let objects =
+        [list.into_object(), hash.into_object(), set.into_object(), sorted_set.into_object(), document.into_object()];
+    objects
+        .into_iter()
+        .map(LoadedValue::Object)
+        .chain([LoadedValue::Bytes([&elements.concat(), &b"x"[..]].concat().into())])
+        .collect()
+}
+
+fn elements() -> impl Strategy<Value = Vec<Vec<u8>>> {
+    let integer = || (any::<i64>(), 0..64u32).prop_map(|(integer, shift)| (integer >> shift).to_string().into_bytes());
+    let bytes = |lengths: std::ops::Range<usize>| prop::collection::vec(any::<u8>(), lengths);
+    prop_oneof![
+        prop::collection::vec(integer(), 1..100),
+        prop::collection::vec(prop_oneof![integer(), bytes(0..64)], 1..40),
+        prop::collection::vec(prop_oneof![8 => bytes(0..300), 1 => bytes(4090..4100)], 1..12),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: crate::base::assertions::repetitions(60), failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_value_of_any_form_comes_back_as_it_was(elements in elements(), key_bytes in 0usize..300, expires: bool) {
+        let (mut keyspace, name) = (packing_keyspace(PackMode::CompressAll), "k".repeat(key_bytes));
+        let key = Key::new(name.as_bytes());
+        for value in values_of(&elements) {
+            keyspace.remove(0, key, Disposal::Now);
+            keyspace.load(0, key, value, None, StoredAccess::Idle { seconds: 7 });
+            let before = (shown(keyspace.glance(0, key).unwrap()), keyspace.kind_of(0, key), keyspace.module_kinds());
+            keyspace.packer().pack_key(0, key);
+            prop_assert!(is_packed(&keyspace, &name));
+            prop_assert_eq!(keyspace.peek_info(0, key).unwrap().idle_seconds, 7);
+            keyspace.write(0, key).set_expiry(expires.then_some(UnixMillis(START_MS + 1000)));
+            let copy = keyspace.copy(0, key).unwrap();
+            keyspace.put(0, key, copy);
+            prop_assert!(is_packed(&keyspace, &name));
+            let after = (shown(keyspace.read(0, key).unwrap()), keyspace.kind_of(0, key), keyspace.module_kinds());
+            prop_assert_eq!(&after, &before);
+            let is_hash = keyspace.write(0, key).collection_mut::<Hash>().is_ok();
+            prop_assert_eq!(is_packed(&keyspace, &name), !is_hash);
+            keyspace.packing.configure(PackSettings::default());
+            keyspace.packing.set_room(1 << 20);
+            (0..4).for_each(|_| _ = keyspace.read(0, key));
+            keyspace.packing.configure(PackSettings { mode: PackMode::CompressAll, ..PackSettings::default() });
+            prop_assert!(!is_packed(&keyspace, &name));
+            prop_assert_eq!(shown(keyspace.read(0, key).unwrap()), before.0);
+            prop_assert_eq!(keyspace.packing.stats().compressed_count, 0);
+            check(&keyspace);
+        }
+    }
+}
+
+#[test]
+fn without_compression_only_cold_small_collections_are_packed() {
+    let mut keyspace = packing_keyspace(PackMode::Collections);
+    for (name, fields_count) in [("small", 12), ("hot", 12), ("large", 120)] {
+        let mut entry = keyspace.write(0, Key::new(name.as_bytes()));
+        let hash = entry.collection_or_new::<Hash>().unwrap();
+        (0..fields_count).for_each(|field| _ = hash.set(format!("field{field}").as_bytes(), &[b'v'; 20], HASH_LIMITS));
+        entry.commit(1);
+    }
+    set(&mut keyspace, "string", &record(1));
+    let (stats, plain_bytes) = (keyspace.stats, keyspace.memory_usage(0, Key::new(b"small"), 0).unwrap());
+    wait_seconds(&mut keyspace, 2);
+    keyspace.write(0, Key::new(b"hot"));
+    pass(&mut keyspace, Urgency::Low);
+    assert_eq!(["small", "hot", "large", "string"].map(|name| is_packed(&keyspace, name)), [true, false, false, false]);
+    assert!(keyspace.memory_usage(0, Key::new(b"small"), 0).unwrap() + 32 <= plain_bytes);
+    assert!(keyspace.packing.has_work(), "the hot one may become cold");
+    assert_eq!((keyspace.stats, keyspace.packing.stats().compressions.count), (stats, 0));
+}
+
+#[test]
+fn the_saved_bytes_are_exact_wherever_values_go() {
+    let (mut keyspace, mut other) = (packing_keyspace(PackMode::Compress), packing_keyspace(PackMode::Off));
+    fill(&mut keyspace, 0..500, record);
+    let memory_of = |keyspace: &Keyspace, numbers: std::ops::Range<usize>| -> u64 {
+        numbers
+            .map(|number| entry_bytes(keyspace.live_entry(0, Key::new(number.to_string().as_bytes())).unwrap()))
+            .sum()
+    };
+    let plain_bytes = memory_of(&keyspace, 100..500);
+    pack_cold(&mut keyspace);
+    other.put_slots(keyspace.take_slots(&SlotSet::full()));
+    keyspace.packing.forget_dictionary();
+    (0..100).for_each(|number| assert!(other.remove(0, Key::new(number.to_string().as_bytes()), Disposal::Now)));
+    let (stats, compressed_bytes) = (keyspace.packing.stats(), memory_of(&other, 100..500));
+    assert_eq!((stats.compressed_count, stats.saved_bytes), (400, plain_bytes - compressed_bytes));
+    assert!(compressed_bytes < plain_bytes / 2 && stats.dictionaries.len() == 1);
+    assert_eq!(other.read(0, Key::new(b"499")).map(text), Some(record(499)));
+    other.flush(None, Disposal::Now);
+    let stats = keyspace.packing.stats();
+    assert_eq!((stats.compressed_count, stats.saved_bytes, stats.dictionaries_bytes()), (0, 0, 0));
+}
+
+#[test]
+fn a_value_becomes_plain_when_it_is_read_often_and_there_is_room() {
+    let mut keyspace = packing_keyspace(PackMode::Compress);
+    fill(&mut keyspace, 0..200, record);
+    pack_cold(&mut keyspace);
+    let read = |keyspace: &mut Keyspace| assert_eq!(keyspace.read(0, Key::new(b"7")).map(text), Some(record(7)));
+    keyspace.packing.set_room(1 << 20);
+    for _ in 0..20 {
+        read(&mut keyspace);
+        wait_seconds(&mut keyspace, 1);
+    }
+    assert!(is_packed(&keyspace, "7") && !keyspace.packing.end_turn());
+    keyspace.packing.set_room(100);
+    (0..20).for_each(|_| read(&mut keyspace));
+    assert!(is_packed(&keyspace, "7") && keyspace.packing.end_turn());
+    keyspace.packing.set_room(1000);
+    read(&mut keyspace);
+    assert!(!is_packed(&keyspace, "7"));
+    pass(&mut keyspace, Urgency::High);
+    wait_seconds(&mut keyspace, 30);
+    pass(&mut keyspace, Urgency::Low);
+    assert!(!is_packed(&keyspace, "7"), "it has been hot");
+    pass(&mut keyspace, Urgency::High);
+    assert!(is_packed(&keyspace, "7"));
+}
+
+#[test]
+fn many_packed_values_can_be_held_at_once() {
+    let mut keyspace = packing_keyspace(PackMode::Compress);
+    fill(&mut keyspace, 0..200, record);
+    pack_cold(&mut keyspace);
+    for _ in 0..2 {
+        let held: Vec<_> = (0..200).map(|number| keyspace.glance(0, Key::new(number.to_string().as_bytes()))).collect();
+        assert!(held.into_iter().flatten().map(text).eq((0..200).map(record)));
+        let before = keyspace.packing.stats().decompressions.count;
+        (0..50).for_each(|_| assert_eq!(keyspace.glance(0, Key::new(b"99")).map(text), Some(record(99))));
+        assert_eq!(keyspace.packing.stats().decompressions.count, before);
+        keyspace.write(0, Key::new(b"0"));
+        assert!(!keyspace.packing.has_copies());
+    }
+}
+
+#[test]
+fn a_value_that_does_not_shrink_is_tried_once_until_it_changes() {
+    let (mut keyspace, mut random) = (packing_keyspace(PackMode::Compress), Random::new(1));
+    fill(&mut keyspace, 0..200, record);
+    pack_cold(&mut keyspace);
+    let noise: Vec<u8> = (0..500).map(|_| random.next_u32() as u8).collect();
+    set(&mut keyspace, "noise", &noise);
+    let before = keyspace.packing.compressions_count();
+    pack_cold(&mut keyspace);
+    sweep(&mut keyspace);
+    assert!(!is_packed(&keyspace, "noise"));
+    assert_eq!(keyspace.packing.compressions_count(), before + 1);
+    set(&mut keyspace, "noise", &record(1));
+    sweep(&mut keyspace);
+    assert!(is_packed(&keyspace, "noise"));
+}
+
+#[test]
+fn a_sweep_finds_few_values_among_many_and_then_rests() {
+    let mut keyspace = packing_keyspace(PackMode::Compress);
+    fill(&mut keyspace, 0..4000, |_| b"short".to_vec());
+    fill(&mut keyspace, 0..3, record);
+    assert!(keyspace.packing.wants_sweep());
+    sweep(&mut keyspace);
+    assert_eq!(keyspace.packing.stats().compressed_count, 3);
+    assert!((400..500).contains(&(0..1000).take_while(|_| !keyspace.packing.wants_sweep()).count()));
+    sweep(&mut keyspace);
+    assert!(!keyspace.packing.wants_sweep() && keyspace.packing.shorten_rest(64 << 10));
+}
+
+#[test]
+fn with_compression_turned_off_only_a_sweep_compresses_and_only_what_has_been() {
+    let mut keyspace = packing_keyspace(PackMode::Compress);
+    fill(&mut keyspace, 0..200, record);
+    pack_cold(&mut keyspace);
+    keyspace.packing.configure(PackSettings { mode: PackMode::Collections, ..PackSettings::default() });
+    fill(&mut keyspace, 199..201, record);
+    pass(&mut keyspace, Urgency::Low);
+    assert!(!is_packed(&keyspace, "199"));
+    sweep(&mut keyspace);
+    assert_eq!(["199", "200"].map(|name| is_packed(&keyspace, name)), [true, false]);
+}
+
+#[test]
+fn other_data_get_another_dictionary_and_old_values_keep_theirs() {
+    let mut keyspace = packing_keyspace(PackMode::Compress);
+    let train = |keyspace: &mut Keyspace, numbers, value_of| {
+        fill(keyspace, numbers, value_of);
+        pack_cold(keyspace);
+        let encoder = keyspace.packing.take_sample(false).map(|sample| sample.train());
+        encoder.iter().flatten().for_each(|encoder| keyspace.packing.adopt(encoder.clone()));
+        pack_cold(keyspace);
+        encoder.map(|encoder| encoder.is_some())
+    };
+    assert_eq!(train(&mut keyspace, 0..600, record), Some(true));
+    assert_eq!(train(&mut keyspace, 600..2000, record), None, "the dictionary still fits");
+    assert_eq!(train(&mut keyspace, 2000..6000, log_line), Some(true));
+    fill(&mut keyspace, 6000..6001, log_line);
+    pack_cold(&mut keyspace);
+    let bytes_of = |keyspace: &mut Keyspace, name: &[u8]| entry_bytes(keyspace.live_entry(0, Key::new(name)).unwrap());
+    assert!(bytes_of(&mut keyspace, b"6000") * 2 <= bytes_of(&mut keyspace, b"5999"));
+    assert_eq!(keyspace.read(0, Key::new(b"1999")).map(text), Some(record(1999)));
+    assert_eq!(train(&mut keyspace, 6001..20_000, log_line), Some(false), "a regular sample finds nothing better");
+}
+
+#[test]
+fn a_first_value_that_looks_like_a_dictionary_is_only_bytes() {
+    let mut keyspace = packing_keyspace(PackMode::Compress);
+    let value = [&[0x37, 0xa4, 0x30, 0xec][..], &[0xff; 200]].concat();
+    set(&mut keyspace, "magic", &value);
+    pack_cold(&mut keyspace);
+    assert!(is_packed(&keyspace, "magic"));
+    assert_eq!(keyspace.read(0, Key::new(b"magic")).map(text), Some(value));
+}
+
+#[test]
+fn loaded_values_are_compressed_at_once_and_documents_stay_counted() {
+    let mut keyspace = keyspace(1);
+    keyspace.packing.configure(PackSettings { mode: PackMode::Compress, packs_loaded: true, sample_bytes: 0 });
+    for number in 0..300 {
+        let document = json::parse(&record(number), Strictness::Client).unwrap().document;
+        let value = LoadedValue::Object(document.into_object());
+        keyspace.load(0, Key::new(number.to_string().as_bytes()), value, None, StoredAccess::Unknown);
+    }
+    assert!(is_packed(&keyspace, "299") && keyspace.module_kinds().contains(ModuleKind::Json));
+    (0..300).for_each(|number| set(&mut keyspace, &number.to_string(), b"x"));
+    assert_eq!(keyspace.module_kinds(), ModuleKinds::NONE);
+}
+
+#[test]
+fn the_estimate_promises_nothing_for_random_bytes() {
+    let mut random = Random::new(2);
+    let value_of = |number| match number % 2 {
+        0 => record(number),
+        _ => (0..400).map(|_| random.next_u32() as u8).collect(),
+    };
+    let sample: Vec<_> = (0..600).map(value_of).map(|bytes| (10, LoadedValue::Bytes(bytes.into()))).collect();
+    for (number, Footprint { plain_bytes, compressed_bytes }) in estimate(&sample).into_iter().enumerate() {
+        assert!(
+            if number % 2 == 0 { compressed_bytes <= plain_bytes / 2 } else { compressed_bytes == plain_bytes },
+            "{number}"
+        );
+    }
+}

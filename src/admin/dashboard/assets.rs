@@ -19,6 +19,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/app.js", SCRIPT, include_str!("page/app.js")),
     ("/changes.js", SCRIPT, include_str!("page/changes.js")),
     ("/charts.js", SCRIPT, include_str!("page/charts.js")),
+    ("/compression.js", SCRIPT, include_str!("page/compression.js")),
     ("/console.js", SCRIPT, include_str!("page/console.js")),
     ("/dialog.js", SCRIPT, include_str!("page/dialog.js")),
     ("/dom.js", SCRIPT, include_str!("page/dom.js")),

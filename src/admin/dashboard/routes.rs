@@ -55,6 +55,8 @@ pub enum Action {
     Edit,
     DeleteKeys,
     Memory,
+    /// Returns what `value-compression` would save.
+    Compression,
     Indexes,
     Query,
     Console,
@@ -88,6 +90,7 @@ pub const ROUTES: &[(&str, &str, Right, Action)] = &[
     ("POST", "data/DATABASE/keys", Right::ReadData, Action::Keys),
     ("POST", "data/DATABASE/value", Right::ReadData, Action::Value),
     ("POST", "data/DATABASE/memory", Right::ReadData, Action::Memory),
+    ("POST", "data/DATABASE/compression", Right::ReadData, Action::Compression),
     ("POST", "data/DATABASE/indexes", Right::ReadData, Action::Indexes),
     ("POST", "data/DATABASE/query", Right::ReadData, Action::Query),
     ("POST", "data/DATABASE/help", Right::ReadData, Action::Help),

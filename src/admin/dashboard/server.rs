@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use super::accounts::Account;
 use super::assets;
 use super::changes::{self, Changes, Newcomer, Progress, Wish};
-use super::data::{self, Nodes, console, edits, indexes, keys, memory, values};
+use super::data::{self, Nodes, compression, console, edits, indexes, keys, memory, values};
 use super::gate::{ACCOUNT_HEADER, Gate, needs_login};
 use super::guard::{Refusal, text_of};
 use super::routes::{self, Action, Parameters, Right};
@@ -154,6 +154,7 @@ impl Dashboard {
             Action::Edit => with_nodes(nodes(), body(request)?, edits::apply).await,
             Action::DeleteKeys => with_nodes(nodes(), body(request)?, keys::delete).await,
             Action::Memory => with_nodes(nodes(), body(request)?, memory::measure).await,
+            Action::Compression => with_nodes(nodes(), (), |nodes, ()| Ok(compression::estimate(nodes))).await,
             Action::Indexes => with_nodes(nodes(), (), |nodes, ()| indexes::list(nodes)).await,
             Action::Query => with_nodes(nodes(), body(request)?, indexes::query).await,
             Action::Console => {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::model::{Core, Failures, Group, GroupMember, Load, Stats, SyncSet};
+use super::model::{Compression, Core, Failures, Group, GroupMember, Load, Stats, SyncSet};
 use super::text::{is_host, printable};
 use crate::admin::client::HostPort;
 use crate::base::sorting::CompactSort;
@@ -188,6 +188,20 @@ impl Info {
                 errors,
             },
         }
+    }
+
+    /// Returns the figures of `value-compression`, if the node has that directive.
+    pub fn compression(&self) -> Option<Compression> {
+        let number = |name| self.number(name).unwrap_or(0);
+        Some(Compression {
+            is_on: self.is_set("value_compression"),
+            values: self.number("compressed_values")?,
+            saved_bytes: number("compression_saved_bytes"),
+            dictionaries_bytes: number("compression_dictionaries_bytes"),
+            compression_us: number("total_compression_usec"),
+            decompression_us: number("total_decompression_usec"),
+            training_us: number("total_dictionary_training_usec"),
+        })
     }
 
     /// Returns the node's failover group, with the members' ports for TLS or without. `None` outside of a group.

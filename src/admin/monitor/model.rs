@@ -168,6 +168,8 @@ pub struct Node {
     pub replication: Option<Replication>,
     /// For a node that answers, with `replication-mode sync`.
     pub sync: Option<SyncSet>,
+    /// For a node that answers, and that has the directive `value-compression`.
+    pub compression: Option<Compression>,
 }
 
 impl Node {
@@ -294,6 +296,20 @@ pub struct SyncSet {
     pub is_member: bool,
     /// From when on no acknowledged write is lost, in Unix seconds. 0 before.
     pub since_s: u64,
+}
+
+/// What `value-compression` saves on a node, and the time that it has taken since the statistics were reset.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Compression {
+    /// Whether the directive is `yes`. Values stay compressed after it is turned off.
+    pub is_on: bool,
+    /// The values that are compressed now.
+    pub values: u64,
+    pub saved_bytes: u64,
+    pub dictionaries_bytes: u64,
+    pub compression_us: u64,
+    pub decompression_us: u64,
+    pub training_us: u64,
 }
 
 /// What has gone wrong on a node.

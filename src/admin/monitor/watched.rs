@@ -78,6 +78,7 @@ impl Watched {
             stats: current.map(|report| report.stats.clone()),
             replication: current.filter(|report| report.info.is_replica()).map(|report| replication(report, primary)),
             sync: current.and_then(|report| report.info.sync_set()),
+            compression: current.and_then(|report| report.info.compression()),
         }
     }
 

@@ -8,13 +8,13 @@ use crate::cluster::nodes::CLUSTER;
 use crate::support::{Kind, Server, holds_within};
 
 /// A user who has logged in to the nodes.
-struct User<'a> {
+pub struct User<'a> {
     dashboard: &'a Dashboard,
     token: String,
 }
 
 impl Dashboard {
-    fn log_in(&self, user: &str, password: &str) -> User<'_> {
+    pub(super) fn log_in(&self, user: &str, password: &str) -> User<'_> {
         let token =
             self.post("/api/data/login", &format!(r#"{{"user":"{user}","password":"{password}"}}"#)).json().text();
         User { dashboard: self, token }
@@ -27,7 +27,7 @@ fn text(text: &str) -> String {
 }
 
 impl User<'_> {
-    fn post(&self, what: &str, body: &str) -> Response {
+    pub fn post(&self, what: &str, body: &str) -> Response {
         self.send(&format!("POST /api/data/{what}"), body)
     }
 
@@ -81,7 +81,7 @@ impl User<'_> {
     }
 }
 
-fn start(node: &Server, options: &[&str], nodes_count: usize) -> Dashboard {
+pub fn start(node: &Server, options: &[&str], nodes_count: usize) -> Dashboard {
     let dashboard = Dashboard::start(node, &[&["--allow-data"], options].concat());
     let is_up = |shard: &Json| shard.at("service").text() == "full";
     dashboard.wait_for("all shards", |state| {

@@ -1,8 +1,9 @@
-//! `slotcore dashboard`: its API beside slotcore, Redis and Valkey (`api`, `data`), and its page in headless Chromium
+//! `slotcore dashboard`: its API beside slotcore, Redis and Valkey (`api`, `data`, `compression`), and its page in headless Chromium
 //! (`page`).
 
 mod api;
 pub mod browser;
+mod compression;
 mod data;
 pub mod http;
 mod page;

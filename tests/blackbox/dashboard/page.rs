@@ -12,7 +12,7 @@ fn row(role: &str, status: &str, id: &str) -> String {
     format!(".node[data-role={role}][data-status={status}] a[href='#node/{id}']")
 }
 
-fn assert_fits_a_phone(browser: &Browser) {
+pub fn assert_fits_a_phone(browser: &Browser) {
     browser.set_width(360);
     browser.wait_for("innerWidth === 360 && document.documentElement.scrollWidth <= 360");
     browser.set_width(1400);

@@ -30,13 +30,15 @@ pub struct Measured {
     is_cut: bool,
     kind: String,
     pub memory_bytes: u64,
+    /// What compression would save. 0 unless it was estimated.
+    pub saved_bytes: u64,
 }
 
 impl Measured {
     /// `kind` is what TYPE says.
     pub fn new(name: &[u8], kind: String, memory_bytes: u64) -> Measured {
         let is_cut = name.len() > NAME_BYTES_MAX;
-        Measured { name: name[..name.len().min(NAME_BYTES_MAX)].to_vec(), is_cut, kind, memory_bytes }
+        Measured { name: name[..name.len().min(NAME_BYTES_MAX)].to_vec(), is_cut, kind, memory_bytes, saved_bytes: 0 }
     }
 }
 
@@ -48,8 +50,10 @@ pub struct Group {
     /// The character after each part but the last.
     separators: String,
     kind: String,
-    keys: usize,
+    pub keys: usize,
     memory_bytes: u64,
+    /// The sum of [`Measured::saved_bytes`].
+    pub saved_bytes: u64,
 }
 
 /// A part of a name, or `None` for any text, with the separator after it. The last part has none.
@@ -92,6 +96,7 @@ fn add_groups<'a>(members: Vec<Member<'a>>, named_bytes_min: f64, prefix: &mut V
             kind: kind.to_owned(),
             keys: members.len(),
             memory_bytes: memory_bytes(&members),
+            saved_bytes: members.iter().map(|(key, _)| key.saved_bytes).sum(),
         }));
         return;
     }
@@ -133,7 +138,7 @@ mod tests {
             keys.push(key(&format!("celery-task-meta-{id:08x}-1a-{id}"), "string", 5));
             keys.push(key(&format!("views/products/{id}-2026/a.html"), "string", 4));
         }
-        let shown = |Group { path, separators, kind, keys, memory_bytes }: Group| {
+        let shown = |Group { path, separators, kind, keys, memory_bytes, .. }: Group| {
             let ends = separators.chars().chain([' ']);
             let name: String =
                 path.iter().zip(ends).map(|(part, end)| format!("{}{end}", part.as_deref().unwrap_or("*"))).collect();

@@ -10,9 +10,11 @@
 //! | `values`, `edits` | A page of a value, and changes to it |
 //! | `modules`, `series` | The same for the types of modules, and the plot of a time series |
 //! | `memory`, `families` | Memory by prefix and type |
+//! | `compression` | What `value-compression` would save |
 //! | `indexes` | Search indexes, and queries on them |
 //! | `console`, `limits` | Commands that the user types, and which of them may run |
 
+pub mod compression;
 pub mod console;
 pub mod edits;
 mod families;
@@ -27,7 +29,7 @@ pub mod values;
 use std::collections::BTreeMap;
 
 use crate::admin::client::{Client, Credentials, HostPort, Trouble};
-use crate::admin::monitor::model::{Node, Range, Snapshot};
+use crate::admin::monitor::model::{Node, Range, Snapshot, Status};
 use crate::admin::monitor::text::printable;
 use crate::admin::reply::Reply;
 use crate::base::slot::{Slot, key_slot};
@@ -44,6 +46,10 @@ struct Member {
     address: HostPort,
     /// Whether it is the primary of a shard that has keys.
     has_keys: bool,
+    /// Whether the monitor has tried it and got no answer.
+    is_unreachable: bool,
+    /// Whether `value-compression` is on.
+    is_compressing: bool,
     slots: Vec<Range>,
 }
 
@@ -97,6 +103,8 @@ impl Nodes {
                 id: node.id.clone(),
                 address: HostPort { host: node.host.clone(), port: node.port },
                 has_keys: has_keys && node.id == shard.primary.id,
+                is_unreachable: node.stats.is_none() && !matches!(node.status, Status::Busy | Status::Connecting),
+                is_compressing: node.compression.is_some_and(|compression| compression.is_on),
                 slots: shard.slots.clone(),
             };
             shard.nodes().map(member)

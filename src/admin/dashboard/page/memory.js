@@ -1,6 +1,7 @@
 // Memory by prefix and type: a map in which areas are memory, and the same as a table.
 
 import { accountToken, databaseField, dataQuery, withAccount } from "./account.js";
+import { compressionEstimate, compressionInUse } from "./compression.js";
 import { h, redraw } from "./dom.js";
 import { amount, bytes, count, exact, literal, percent } from "./format.js";
 import { bar, button, form, hint, keysAddress, kindBadge, kindColour, panel, problem, table } from "./parts.js";
@@ -55,6 +56,8 @@ class Measurement {
     this.database = database;
     /** @type {import("./api.js").Query<MemoryUsage>} */
     this.query = dataQuery(database, "memory");
+    /** @type {import("./api.js").Query<Savings>} */
+    this.savings = dataQuery(database, "compression");
   }
 
   get isComplete() {
@@ -118,6 +121,7 @@ export class MemoryPage {
       this.#measurement = new Measurement(Number(text("db")));
       this.#indexes = this.#measurement.database === 0 ? dataQuery(0, "indexes") : undefined;
       void this.#measurement.run();
+      void this.#measurement.savings.load();
       void this.#indexes?.load();
     };
     const { usage, query, database = 0 } = this.#measurement ?? {};
@@ -131,9 +135,21 @@ export class MemoryPage {
         h("button.primary", {}, "Measure"),
       ),
       [query?.error ?? "", ...(usage?.problems ?? [])].map(problem),
-      usage && usage.memory_bytes > 0 && [this.#map(usage), this.#table(usage)],
+      usage && usage.memory_bytes > 0 && this.#map(usage),
+      compressionInUse(state.snapshot),
+      this.#savings(state.snapshot),
+      usage && usage.memory_bytes > 0 && this.#table(usage),
       this.#indexTable(),
     ]);
+  }
+
+  /** @param {Snapshot} snapshot */
+  #savings(snapshot) {
+    if (!this.#measurement) return null;
+    const { savings, usage, isComplete } = this.#measurement;
+    return compressionEstimate(snapshot, savings, isComplete ? usage.memory_bytes : undefined, (group) =>
+      this.#link(group),
+    );
   }
 
   /** The memory of search indexes, which belongs to no key. */
@@ -151,7 +167,8 @@ export class MemoryPage {
 
   #progress() {
     const measurement = this.#measurement;
-    if (!measurement) return hint("Measures every key that this user may read, in small steps.");
+    if (!measurement)
+      return hint("Measures every key that this user may read, in small steps, and what compression would save.");
     const { sampled, hidden, total } = measurement.usage;
     const unread = hidden > 0 ? ` This user may not read ${count(hidden, "more key")}.` : "";
     if (measurement.isComplete) return hint(`Measured ${count(sampled, "key")}.${unread}`);
@@ -173,6 +190,11 @@ export class MemoryPage {
       pattern: nameOf(group, literal),
       kind: group.kind,
     });
+  }
+
+  /** @param {MemoryGroup} group */
+  #link(group) {
+    return h("a", { href: this.#address(group) }, h("code", {}, nameOf(group)));
   }
 
   /** @param {MemoryUsage} usage */
@@ -199,7 +221,7 @@ export class MemoryPage {
   /** @param {MemoryUsage} usage */
   #table({ groups, memory_bytes }) {
     const row = (/** @type {MemoryGroup} */ group) => [
-      h("a", { href: this.#address(group) }, h("code", {}, nameOf(group))),
+      this.#link(group),
       kindBadge(group.kind),
       amount(group.keys),
       bytes(group.memory_bytes),

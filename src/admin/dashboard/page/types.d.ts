@@ -56,6 +56,17 @@ interface Server {
   stats: Stats | null;
   replication: Replication | null;
   sync: SyncSet | null;
+  compression: Compression | null;
+}
+
+interface Compression {
+  is_on: boolean;
+  values: number;
+  saved_bytes: number;
+  dictionaries_bytes: number;
+  compression_us: number;
+  decompression_us: number;
+  training_us: number;
 }
 
 interface Verdict {
@@ -270,6 +281,17 @@ interface MemoryGroup {
   kind: string;
   keys: number;
   memory_bytes: number;
+  saved_bytes: number;
+}
+
+interface Savings {
+  total: number;
+  sampled: number;
+  values: number;
+  values_min: number;
+  saved_bytes: number | null;
+  groups: MemoryGroup[];
+  problems: string[];
 }
 
 interface SearchIndex {

@@ -9,7 +9,7 @@ from benchmark.cluster import full_load
 from benchmark.cores import curve, projection, scaling, steps
 from benchmark.files import backup
 from benchmark.measurements import PEERS, TABLE
-from benchmark.memory import hit_rates
+from benchmark.memory import hit_rates, records
 from benchmark.search import parts as search
 from benchmark.speed import floor, tls_and_users
 
@@ -24,6 +24,7 @@ WITH_OPTIONS = (
     full_load,
     backup,
     hit_rates,
+    records,
     projection,
     floor,
     search,
@@ -32,7 +33,8 @@ WITH_OPTIONS = (
 # The measurements that have a column for `--before`.
 WITH_BEFORE = ("redis-benchmark", "shards", "mixes", "commands", "scaling")
 POSITIVE = "rounds seconds clients keyspace io_threads load_threads cycles steady_seconds cache_mib".split()
-POSITIVE += "search_cores search_documents search_wait_documents".split()
+POSITIVE += "search_cores search_documents search_wait_documents record_keys record_cache_mib".split()
+POSITIVE += ["record_pipeline"]
 DESCRIPTION = """\
 Measures slotcore beside Redis and Valkey: throughput, latency, CPU per request, memory per key.
 
@@ -68,7 +70,7 @@ def core_counts(text: str) -> list[int | str]:
 
 
 def make_parser() -> argparse.ArgumentParser:
-    listing = "".join(f"\n  {'*' if one.beside == PEERS else ' '} {one.name:<18}{one.help}" for one in TABLE)
+    listing = "".join(f"\n  {'*' if one.beside == PEERS else ' '} {one.name:<21}{one.help}" for one in TABLE)
     parser = argparse.ArgumentParser(
         description=DESCRIPTION + listing, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -78,7 +80,7 @@ def make_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--command",
         help="only rows that contain this: of commands, shards, mixes, projection, scaling, defaults, "
-        "redis-benchmark, complexity, growth and pauses",
+        "redis-benchmark, complexity, growth, pauses, shapes, compression, compressed-cache and compression-latency",
     )
     parser.add_argument("--pipelines", type=number_list, help="default 1,16,64; with --tls 1,16")
     parser.add_argument(

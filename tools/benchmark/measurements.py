@@ -8,7 +8,7 @@ from benchmark.cluster import failover, full_load, reshard, slot_migration
 from benchmark.cores import core_ports, curve, projection, scaling, slot_handover, slots_rebalance, steps
 from benchmark.costs import complexity, pauses
 from benchmark.files import backup, everysec, persistence
-from benchmark.memory import hit_rates, policy_model, resident, sizes
+from benchmark.memory import compressed_cache, compression, hit_rates, policy_model, resident, shapes, sizes
 from benchmark.replicas import group_port, replication, stream, sync_mode
 from benchmark.rounds import Report
 from benchmark.run import Run
@@ -117,6 +117,14 @@ TABLE = (
                 lambda run: comparison.memory_table(run.options, run.slotcore, run.peers), page="memory"),
     Measurement("hit-rates", "full caches with the same resident size (--cache-mib)", PEERS,
                 lambda run: hit_rates.table(run.options, run.slotcore, run.peers), page="hit-rates"),
+    Measurement("shapes", "memory per key of small hashes, sets, sorted sets and lists (--record-keys)", PEERS,
+                lambda run: shapes.table(run.options, run.slotcore, run.peers), page="shapes"),
+    Measurement("compression", "memory per key with value-compression (--records, --record-keys)", PEERS,
+                lambda run: compression.sizes_table(run.options, run.slotcore, run.peers), page="compression"),
+    Measurement("compressed-cache", "misses and CPU time of full caches of records (--record-cache-mib)", PEERS,
+                lambda run: compressed_cache.table(run.options, run.slotcore, run.peers), page="compressed-cache"),
+    Measurement("compression-latency", "latency at a fixed --rate while a node compresses its data", NOTHING,
+                lambda run: compression.latency_table(run.options, run.slotcore), page="compression-latency"),
     Measurement("projection", "projected throughput of a shard on 1 to 64 cores, with projection-costs", PEERS,
                 lambda run: projection.curves_table(run.options, run.projection_costs, projection.SHARDS),
                 page="projection"),

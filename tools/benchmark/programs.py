@@ -140,6 +140,10 @@ def with_io_threads(template: str, count: int) -> str:
     return f"{template} --io-threads {count} --io-threads-do-reads yes"
 
 
+def without_io_threads(templates: dict[str, str]) -> dict[str, str]:
+    return {name: template for name, template in templates.items() if not name.endswith(WITH_IO_THREADS)}
+
+
 def peers(options: argparse.Namespace) -> dict[str, str]:
     """The command lines of the peers that are chosen and found, by name. The baseline is the first."""
     found = {BASELINE: command_line(options.redis8) if options.redis8 and not options.redis else system_redis(options)}

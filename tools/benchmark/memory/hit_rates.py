@@ -9,7 +9,7 @@ import contextlib
 import itertools
 import statistics
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from benchmark import programs
 from benchmark.memory import traces
@@ -38,18 +38,20 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 class Cache:
     """A server and its client."""
 
-    def __init__(self, server: Server, connection: Connection, goal_bytes: int) -> None:
-        self.server, self.connection, self.goal_bytes = server, connection, goal_bytes
-        self.limit_bytes = self.evicted_count = self.misses_count = 0
+    def __init__(self, server: Server, connection: Connection, goal_bytes: int, field: str = "VmRSS") -> None:
+        """`field` of /proc/PID/status is the size that approaches the goal."""
+        self.server, self.connection, self.goal_bytes, self.field = server, connection, goal_bytes, field
+        self.limit_bytes = self.evicted_count = self.misses_count = self.reads_count = self.cpu_ns = 0
         self.resident_mib: list[float] = []
         self.writes = b""
-        if server.resident_bytes() > goal_bytes // 2:
-            raise Failure(f"{server.name} takes more than half of --cache-mib without keys")
         self.raise_limit(0.75)
+
+    def resident_bytes(self) -> int:
+        return self.server.resident_bytes(self.field)
 
     def raise_limit(self, share: float) -> None:
         """Adds a share of what the resident size lacks. Lowering would not work: allocators keep their pages."""
-        self.limit_bytes += max(0, int((self.goal_bytes - self.server.resident_bytes()) * share))
+        self.limit_bytes += max(0, int((self.goal_bytes - self.resident_bytes()) * share))
         self.server.send_all([request("CONFIG", "SET", "maxmemory", self.limit_bytes)])
 
     def approach_goal(self) -> None:
@@ -75,36 +77,53 @@ class Cache:
         self.writes = b"".join([SETS[traces.value_bytes(key)] % key for key in missing])
 
 
-def play(caches: list[Cache], trace: Iterator[int], length: int) -> None:
-    """Leaves the misses and the resident sizes of the second half in `caches`."""
-    begun, pipelines_count = time.monotonic(), length // PIPELINE
+def play(
+    caches: Sequence[Cache],
+    trace: Iterator[int],
+    length: int,
+    read: bytes = GET,
+    pipeline: int = PIPELINE,
+    warm_up_share: float = 0.5,
+) -> None:
+    """Leaves the reads, the misses, the CPU time and the resident sizes after the warm-up in `caches`."""
+    begun, pipelines_count = time.monotonic(), length // pipeline
+    first_warm = int(pipelines_count * warm_up_share)
+    pipelines_per_look = max(1, pipelines_count // LOOKS_COUNT)
     for number in range(pipelines_count):
-        keys = list(itertools.islice(trace, PIPELINE))
-        reads = GET * len(keys) % tuple(keys)
-        is_warm, is_look = number >= pipelines_count // 2, number % (pipelines_count // LOOKS_COUNT) == 0
+        keys = list(itertools.islice(trace, pipeline))
+        reads = read * len(keys) % tuple(keys)
+        is_warm, is_look = number >= first_warm, number % pipelines_per_look == 0
         for cache in caches:
+            if number == first_warm:
+                cache.cpu_ns = -cache.server.cpu_ns()
             cache.send(reads)
         for cache in caches:
             cache.receive(keys)
-            if not is_warm:
+            if is_warm:
+                cache.reads_count += len(keys)
+            else:
                 cache.misses_count = 0
             if is_look and is_warm:
-                cache.resident_mib.append(cache.server.resident_bytes() / MIB)
+                cache.resident_mib.append(cache.resident_bytes() / MIB)
             elif is_look:
                 cache.approach_goal()
         time.sleep(max(0, begun + TRACE_S_MIN * number / pipelines_count - time.monotonic()))
+    for cache in caches:
+        cache.cpu_ns += cache.server.cpu_ns()
 
 
 @contextlib.contextmanager
 def started(name: str, template: str, policy: str, goal_bytes: int) -> Iterator[Cache]:
     with Server(name, f"{template} --maxmemory-policy {policy}", True) as server, server.connect() as connection:
+        if server.resident_bytes() > goal_bytes // 2:
+            raise Failure(f"{server.name} takes more than half of --cache-mib without keys")
         yield Cache(server, connection, goal_bytes)
 
 
 def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
     """A cell has the hits in percent, and the mean resident MiB meanwhile."""
     templates = {"1 core": f"{slotcore} --cores 1", "8 cores": f"{slotcore} --cores 8 --active-cores all"}
-    templates |= {name: line for name, line in peers.items() if not name.endswith(programs.WITH_IO_THREADS)}
+    templates |= programs.without_io_threads(peers)
     length, goal_bytes = options.cache_mib * traces.LENGTH_PER_MIB, options.cache_mib * MIB
     report: Report = ([("Hits, % (resident MiB)", *templates)], [])
     for title, trace in traces.TRACES.items():

@@ -12,6 +12,7 @@ import random
 import time
 from collections.abc import Callable, Iterable, Iterator
 
+from benchmark.memory import packing
 from benchmark.resp import receive, request
 from benchmark.rounds import Report
 from benchmark.server import Failure, Server, key
@@ -141,7 +142,7 @@ def collections(templates: Templates) -> Rows:
     for title, requests in loads.items():
         with started(templates) as servers:
             send(servers, requests)
-            time.sleep(1)
+            packing.settle(servers)
             yield f"{title}: MiB", cells(sizes(servers))
             anonymous = (server.resident_bytes("RssAnon") / MIB for server in servers)
             yield f"{title}, without the program's files: MiB", cells(anonymous)

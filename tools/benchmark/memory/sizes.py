@@ -1,7 +1,6 @@
 """Memory per key and per element: `tools/bench --only memory,elements`."""
 
-import time
-
+from benchmark.memory import packing
 from benchmark.resp import request
 from benchmark.run import Figures, Run
 from benchmark.server import Server
@@ -38,7 +37,7 @@ def element_memory(server: Server, kind: str, word: str, count: int, keys: int) 
     used, resident = server.info("used_memory"), server.resident_bytes()
     for number in range(keys):
         server.send_all(element_requests(kind, word, f"{kind}:{number:011d}", count))
-    time.sleep(3)  # the connection gives its buffers back
+    packing.settle([server])  # meanwhile the connection gives its buffers back
     return {
         "used": (server.info("used_memory") - used) / (count * keys),
         "resident": (server.resident_bytes() - resident) / (count * keys),

@@ -15,10 +15,10 @@ def value_bytes(number: int) -> int:
     return VALUE_BYTES[number % len(VALUE_BYTES)]
 
 
-def zipf(length: int) -> Iterator[int]:
-    """`length` requests for as many keys. The popularity of a key falls with a power of its number."""
+def zipf(length: int, keys_count: int | None = None) -> Iterator[int]:
+    """`length` requests, by default for as many keys. The popularity of a key falls with a power of its number."""
     chance, power = random.Random(1).random, 1 - ZIPF_EXPONENT
-    span = length**power - 1
+    span = (keys_count or length) ** power - 1
     return (int((1 + span * chance()) ** (1 / power)) for _ in range(length))
 
 

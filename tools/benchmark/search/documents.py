@@ -9,6 +9,7 @@ import statistics
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from benchmark.memory import packing
 from benchmark.rounds import Report, in_order, median_and_range, ratios
 from benchmark.run import Run
 from benchmark.search import corpus
@@ -43,7 +44,9 @@ def fill(server: Server, batches: Sequence[bytes], count: int, has_index: bool) 
         if replies(server, [corpus.search(f"@serial:[{count - 1} {count - 1}]")])[0][0] != 1:
             raise Failure(f"{server.name} does not find the last document")
         wait_for_index(server, count)
-    cost = Cost((server.cpu_ns() - before_ns) / count / 1000, server.resident_bytes() / count)
+    cpu_us = (server.cpu_ns() - before_ns) / count / 1000
+    packing.settle([server])
+    cost = Cost(cpu_us, server.resident_bytes() / count)
     print(f"search: {server.name} {'with' if has_index else 'without'} index  CPU us {cost.cpu_us:.1f}", flush=True)
     return cost
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from benchmark.load import SPREAD_S, Generator
+from benchmark.memory import packing
 from benchmark.programs import WITH_IO_THREADS, earlier_slotcore
 from benchmark.resp import request
 from benchmark.rounds import Item, Report, in_order
@@ -80,7 +81,7 @@ def memory(server: Server, count: int) -> dict[str, float]:
     """Growth of used_memory and of resident memory, in bytes per key."""
     used, resident = server.info("used_memory"), server.resident_bytes()
     server.load(count)
-    time.sleep(0.3)
+    packing.settle([server], quiet_s=0.3)
     return {
         "used": (server.info("used_memory") - used) / count,
         "resident": (server.resident_bytes() - resident) / count,

@@ -108,6 +108,7 @@ mod tests {
                 ["data", "slow-log" | "keys" | "value" | "memory" | "indexes" | "query" | "help" | "console"] => {
                     "401 403 403 reader reader 401"
                 }
+                ["data", "compression"] => "401 403 403 reader reader 401",
                 ["data", "edit" | "delete-keys"] => "401 403 403 403 reader 401",
                 _ => panic!("this test does not say who may use {path}"),
             };

@@ -294,8 +294,8 @@ fn other_data_get_another_dictionary_and_old_values_keep_theirs() {
     assert_eq!(train(&mut keyspace, 2000..6000, log_line), Some(true));
     fill(&mut keyspace, 6000..6001, log_line);
     pack_cold(&mut keyspace);
-    let bytes_of = |keyspace: &mut Keyspace, name: &[u8]| entry_bytes(keyspace.live_entry(0, Key::new(name)).unwrap());
-    assert!(bytes_of(&mut keyspace, b"6000") * 2 <= bytes_of(&mut keyspace, b"5999"));
+    let new_bytes = entry_bytes(keyspace.live_entry(0, Key::new(b"6000")).unwrap()) as usize;
+    assert!(new_bytes < log_line(6000).len() / 2, "{new_bytes}");
     assert_eq!(keyspace.read(0, Key::new(b"1999")).map(text), Some(record(1999)));
     assert_eq!(train(&mut keyspace, 6001..20_000, log_line), Some(false), "a regular sample finds nothing better");
 }

@@ -177,10 +177,11 @@ impl<'a> Entry<'a> {
         if let Some(Value::String(value)) = self.value() {
             scratch.extend_from_slice(value.as_bytes(&mut Digits::new()));
         }
+        let old_len = scratch.len();
         let (result, changed) = change(&mut scratch);
-        // A packed string that is raw already has no need to become plain.
+        // A packed string that is raw already has no need to become plain. But BITFIELD may grow it and report no change.
         let is_packed_raw = || self.entry().is_some_and(|entry| entry.is_packed() && entry.is_raw());
-        if !changed && (!self.exists() || is_packed_raw()) {
+        if !changed && (!self.exists() || scratch.len() == old_len && is_packed_raw()) {
             self.keyspace.scratch = scratch;
         } else if fits_embedded(self.key.bytes.len(), scratch.len()) {
             self.place_value(NewValue::Embedded(&scratch), true, changed);

@@ -34,8 +34,6 @@ struct CoreLine {
     offered: AtomicU64,
     /// The `EvictionRule::code` that `offered` and `sample` are for, or 0.
     rule_code: AtomicU8,
-    /// Whether it would pack values before it evicts a key.
-    would_pack: AtomicBool,
     sample: SampleLines,
     /// Bytes that it is asked to free.
     asked_bytes: AtomicI64,
@@ -63,6 +61,8 @@ struct CoreLine {
 struct SampleLines {
     scores: [AtomicU64; SAMPLED_KEYS],
     key_bytes: AtomicU64,
+    /// Whether the core would pack values before it evicts one of these keys.
+    would_pack: AtomicBool,
 }
 
 impl NodeLedger {
@@ -227,11 +227,11 @@ impl Ledger for CoreLedger {
     }
 
     fn offer_packing(&self, core: CoreId, would_pack: bool) {
-        self.line(core).would_pack.store(would_pack, Ordering::Relaxed);
+        self.line(core).sample.would_pack.store(would_pack, Ordering::Relaxed);
     }
 
     fn would_pack(&self, core: CoreId) -> bool {
-        self.line(core).would_pack.load(Ordering::Relaxed)
+        self.line(core).sample.would_pack.load(Ordering::Relaxed)
     }
 
     fn offer_sample(&self, core: CoreId, sample: &KeySample) {

@@ -193,7 +193,7 @@ fn a_writer_that_outruns_the_index_is_slowed_down() {
 
 #[test]
 fn eviction_frees_the_memory_of_vectors() {
-    for algorithm in ["FLAT 6", "HNSW 8 EF_CONSTRUCTION 10"] {
+    for algorithm in ["FLAT 6", "HNSW 10 EF_CONSTRUCTION 10 EF_RUNTIME 2000"] {
         let server = Server::slotcore(&["--maxmemory-policy", "allkeys-random"]);
         let client = &mut server.connect();
         let empty_bytes = client.info_number("used_memory");

@@ -199,6 +199,8 @@ impl Core {
                 self.disk = view;
                 self.note_end_of_files();
                 if has_loaded {
+                    // Requests follow in this turn, and must not count as replayed ones.
+                    self.keyspace.expires_nothing = false;
                     super::blocking::look_again(self);
                 }
             }

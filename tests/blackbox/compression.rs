@@ -14,6 +14,9 @@ const SOON: Duration = Duration::from_secs(60);
 const DEBUG: [&str; 4] = ["--enable-debug-command", "yes", "--save", ""];
 const LIMIT_BYTES: i64 = 16 << 20;
 const LIMITED: [&str; 4] = ["--value-compression", "yes", "--maxmemory", "16mb"];
+/// A cache that never runs out of time. Others evict a few keys if the core that could make room gets no CPU for a while.
+const PATIENT_CACHE: [&str; 6] =
+    ["--cores", "1", "--maxmemory-policy", "allkeys-lru", "--maxmemory-eviction-tenacity", "100"];
 /// So many records take more than twice that limit while they are plain.
 const RECORDS_COUNT: usize = 36_000;
 
@@ -132,7 +135,7 @@ fn one_command_that_reads_all_values_evicts_no_key() {
 
 #[test]
 fn few_large_values_among_many_small_keys_are_compressed_before_a_key_is_evicted() {
-    let server = Server::slotcore(&[&DEBUG[..], &["--maxmemory-policy", "allkeys-lru"]].concat());
+    let server = Server::slotcore(&[&DEBUG[..], &PATIENT_CACHE].concat());
     let mut client = server.connect();
     client.must("DEBUG POPULATE 50000");
     let set_large = |client: &mut Client, numbers| {
@@ -146,7 +149,7 @@ fn few_large_values_among_many_small_keys_are_compressed_before_a_key_is_evicted
 
 #[test]
 fn writes_that_change_nothing_evict_no_key_after_the_directive_is_turned_off() {
-    let server = Server::slotcore(&[&LIMITED[..], &["--maxmemory-policy", "allkeys-lru"]].concat());
+    let server = Server::slotcore(&[&LIMITED[..], &PATIENT_CACHE].concat());
     let mut client = server.connect();
     for_each(&mut client, 0..20_000, |number| vec!["HSET".into(), format!("h{number}"), "a".into(), record(number)]);
     wait_until_packed(&mut client, 20_000);

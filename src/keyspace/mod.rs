@@ -35,6 +35,7 @@ mod database;
 mod defragmentation;
 mod dropped;
 mod entry;
+mod entry_layout;
 mod eviction;
 mod expiry;
 mod export;

@@ -23,6 +23,8 @@ const COLLECT_PAUSE_FACTOR: u64 = 20;
 pub enum DefragMessage {
     Order(Order),
     Answer(Outcome),
+    /// The last round has ended: the cores return all empty pages, and do not answer.
+    Purge,
     /// See [`expect_waste`].
     ExpectWaste,
 }
@@ -31,6 +33,8 @@ pub enum DefragMessage {
 #[derive(Default)]
 pub struct DefragDriver {
     round: Option<Round>,
+    /// True from the end of a round until the release behind it.
+    has_ended_round: bool,
     /// While any core is in a round: when this one next takes in its blocks that others have freed, in monotonic
     /// nanoseconds.
     collect_at_ns: Option<u64>,
@@ -65,7 +69,11 @@ impl Feature for DefragDriver {
             DefragMessage::Order(Order::Release) => {
                 own.collect_at_ns = None;
                 let begun_ns = core.nanos.now_ns();
-                pages::purge();
+                match std::mem::take(&mut own.has_ended_round) {
+                    // A round returns the pages that it empties. A purge would walk all blocks that it has freed.
+                    true => pages::releasing_at_once(pages::collect),
+                    false => pages::purge(),
+                }
                 core.note_latency("active-defrag-cycle", core.nanos.now_ns().saturating_sub(begun_ns));
                 Self::send(host, CoreId::FIRST, DefragMessage::Answer(Outcome::default()));
             }
@@ -78,6 +86,11 @@ impl Feature for DefragDriver {
             DefragMessage::Order(Order::Effort(percent)) => {
                 own.round.iter_mut().for_each(|round| round.effort_percent = percent)
             }
+            DefragMessage::Purge => {
+                let begun_ns = core.nanos.now_ns();
+                pages::purge();
+                core.note_latency("active-defrag-cycle", core.nanos.now_ns().saturating_sub(begun_ns));
+            }
             DefragMessage::ExpectWaste => own.machine.expect_waste(),
             DefragMessage::Answer(outcome) => {
                 if own.machine.on_answer(outcome, core.facts.cores_count) {
@@ -86,6 +99,7 @@ impl Feature for DefragDriver {
                     let order = own.machine.advance(reading, &core.config);
                     if had_rounds && order.is_none() {
                         own.untouched_bytes = 0;
+                        Self::send_to_all(host, || DefragMessage::Purge);
                     }
                     give(host, order);
                 }
@@ -162,6 +176,7 @@ fn work(host: &mut impl Host, is_asked: bool) {
     core.stats.defrag.counts.add(counts);
     core.note_latency("active-defrag-cycle", spent_ns);
     if let Some(round) = own.round.take_if(|_| !has_more) {
+        own.has_ended_round = true;
         core.keyspace.rewind_defragmentation();
         DefragDriver::send(host, CoreId::FIRST, DefragMessage::Answer(round.outcome));
     }

@@ -1,5 +1,8 @@
 //! The sizes of the blocks that the allocator, mimalloc, hands out.
 
+/// Adds to the bytes that this thread has allocated, and returns how many they are then.
+pub type Counter = fn(i64) -> i64;
+
 /// The step between block sizes up to 64 bytes. It is 16 if the program is built without `.cargo/config.toml`.
 pub const SMALL_STEP_BYTES: usize = if cfg!(fine_blocks) { 8 } else { 16 };
 

@@ -1,6 +1,7 @@
 //! The parts of a core that have no module of their own.
 
 use super::long_reads::LongRead;
+use crate::base::block_size::Counter;
 use crate::base::client_ref::ClientRef;
 use crate::base::hash::HashMap;
 use crate::engine::blocking::Wait;
@@ -12,7 +13,6 @@ use crate::engine::latency::LatencyEvents;
 use crate::engine::memory_limit::{BufferGauge, TurnReplies};
 use crate::engine::slot_usage::SlotUsage;
 use crate::engine::tracking::{Prefixes, Redirects};
-use crate::script::Counter;
 
 /// The allocator's counters for one thread or for the whole process.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,6 +47,8 @@ pub struct CoreMemory {
     pub startup_bytes: i64,
     /// Bytes that it had allocated when it last compared the node's memory with `maxmemory`.
     pub judged_bytes: i64,
+    /// When it may next wake the cores that can make room by packing, in monotonic microseconds.
+    pub wake_packers_at_us: u64,
     /// `None` while buffers count like data.
     pub buffers: Option<BufferGauge>,
     /// What this turn has charged against `maxmemory-clients`.
@@ -133,6 +135,7 @@ impl CoreMemory {
             counter,
             startup_bytes: 0,
             judged_bytes: 0,
+            wake_packers_at_us: 0,
             buffers: None,
             replies: None,
             has_shared_keys: false,

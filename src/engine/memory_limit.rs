@@ -7,7 +7,7 @@
 //! (`headroom_bytes`), so that one round makes room for several writes.
 //!
 //! What waits to be freed goes first: before a key is evicted or a command refused this core frees what it has of that, and what the
-//! others have counts as free. Then it packs values that are still plain (`keyspace::packing`). What waits for readers (replicas, files, the walk of a snapshot) is no reason to evict either: it is
+//! others have counts as free. Then it packs values that are still plain (`packing`). What waits for readers (replicas, files, the walk of a snapshot) is no reason to evict either: it is
 //! not counted, and bounded where it is kept.
 //!
 //! `execute` asks [`refuses`] before a command, the runtime calls [`end_turn`]. The cores' counters are
@@ -18,6 +18,7 @@ mod buffers;
 mod by_core;
 mod clients;
 mod ledger;
+mod packing;
 mod room;
 mod shares;
 
@@ -93,7 +94,7 @@ pub fn end_turn(core: &mut Core) -> bool {
     if pressure == Pressure::None {
         *core.ledger.excess_trend() = ExcessTrend::default();
     }
-    pressure == Pressure::Easing && (is_asked(core) || core.keyspace.packing.is_sweeping() && bytes_to_evict(core) > 0)
+    pressure == Pressure::Easing && (is_asked(core) || packing::is_under_way(core) && bytes_to_evict(core) > 0)
 }
 
 /// Makes room unless other cores already do. Returns true if the node is above its limit and nothing can go.
@@ -128,9 +129,10 @@ fn relieve(core: &mut Core) -> Pressure {
     let obeys = core.replication.role.is_replica() && core.config.replica_ignore_maxmemory;
     if obeys || core.disk.loading || core.pause.until(core.clock.unix()).is_some() {
         // Packing changes no data, and a replica needs it to hold what its primary holds.
-        if core.keyspace.packing.wants_sweep() {
-            sweep(core, core.nanos.now_ns());
+        if core.keyspace.packing.may_make_room() {
+            packing::make_room(core, core.nanos.now_ns());
         }
+        core.stamps.files.pressure.awaits_packing = false;
         return Pressure::None;
     }
     if core.is_busy() {
@@ -167,55 +169,15 @@ fn free_waste(core: &mut Core, begun_ns: u64) -> bool {
     true
 }
 
-/// Packs values as long as the node is above its limit. Returns true if the time is over, and further sweeping is likely to
-/// make the room before the node has grown much. Otherwise keys must go, or writes be refused.
-#[cold]
-fn sweep(core: &mut Core, begun_ns: u64) -> bool {
-    /// While writes add more than the usual time frees, they wait for up to so long.
-    const LAGGING_TIME_NS: u64 = 25_000_000;
-    let (limit_bytes, time_ns) = (core.config.maxmemory.bytes, time_limit_ns(core.config.maxmemory_eviction_tenacity));
-    let can_evict = eviction_rule(core).is_some_and(|rule| core.keyspace.evictable_len(rule) > 0);
-    let core_bytes = usize::try_from(limit_bytes).unwrap_or(usize::MAX) / core.owners.cores_count();
-    loop {
-        let excess_bytes = excess_bytes(core);
-        if excess_bytes <= 0 {
-            return false;
-        }
-        let (is_lagging, spent_ns) =
-            (is_lagging(&mut *core.ledger, &core.config, excess_bytes), core.nanos.now_ns().saturating_sub(begun_ns));
-        if core.keyspace.packing.is_sweeping()
-            && spent_ns > if is_lagging { time_ns.max(LAGGING_TIME_NS) } else { time_ns }
-        {
-            // Without compression, a sweep frees too little to take back a large excess.
-            let can_recover =
-                can_evict || core.keyspace.packing.compresses() || excess_bytes <= tolerance_bytes(limit_bytes);
-            return can_recover && !is_lagging;
-        }
-        if !core.keyspace.packer().sweep(can_evict, core_bytes) {
-            return false;
-        }
-    }
-}
-
 fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
     enter_spared(core);
-    if !free_waste(core, begun_ns) || core.keyspace.packing.wants_sweep() && sweep(core, begun_ns) {
+    if !free_waste(core, begun_ns) || core.keyspace.packing.may_make_room() && packing::make_room(core, begun_ns) {
         return Pressure::Easing;
     }
     // Other cores allocate meanwhile, so the node can be above its limit again while this core still has garbage.
     let is_above = excess_bytes(core) > 0;
     if is_above && (core.keyspace.has_garbage() || bytes_to_evict(core) <= 0) {
         return Pressure::Easing;
-    }
-    if is_above && core.keyspace.packing.compresses() {
-        // Other cores may sleep on values that are still plain.
-        let (own, excess_bytes) = (core.keys_owner(), excess_bytes(core));
-        let packers = slot_cores(core).filter(|other| *other != own && core.ledger.would_pack(*other));
-        let effects_count = core.effects.len();
-        core.effects.extend(packers.filter(|other| *other != core.id).map(Effect::FreeMemory));
-        if core.effects.len() > effects_count && !is_lagging(&mut *core.ledger, &core.config, excess_bytes) {
-            return Pressure::Easing;
-        }
     }
     let Some(rule) = eviction_rule(core) else {
         core.ledger.answer(core.keys_owner(), core.ledger.asked(core.keys_owner()));
@@ -459,9 +421,7 @@ fn offer(core: &mut Core) {
 }
 
 fn offer_own(core: &mut Core) {
-    if core.keyspace.packing.compresses() {
-        core.ledger.offer_packing(core.keys_owner(), !core.keyspace.packing.is_resting() && !core.is_busy());
-    }
+    packing::offer(core);
     let Some(rule) = eviction_rule(core).filter(|_| core.config.maxmemory.bytes != 0) else {
         return core.ledger.offer(core.keys_owner(), None, 0);
     };

@@ -243,6 +243,7 @@ impl Keyspace {
         // What was under a name and what is there now: both may matter to whoever watches it.
         [a, b].into_iter().for_each(|db| self.note_marked(db, None));
         self.databases.swap(a, b);
+        self.packing.note_news();
         if a == 0 || b == 0 {
             self.attention.indexes.iter_mut().for_each(|indexes| indexes.restart());
         }

@@ -84,7 +84,7 @@ use dropped::DroppedSlots;
 use entry::EntryRef;
 use eviction::EvictionPool;
 use garbage::Garbage;
-use packing::Packing;
+use packing::{KeyAddress, Packing};
 use snapshot::Snapshot;
 use table::{EntryPlace, KeyHash, tag_of};
 
@@ -360,7 +360,9 @@ impl Keyspace {
         let table = self.databases[db].table_mut(slot.index())?;
         if table.entry(place).is_packed() {
             std::hint::cold_path();
-            return Some(self.packing.read(table, place, self.request_time, is_use && !self.no_touch));
+            let address_of = |key: &[u8]| KeyAddress::new(db, slot, self.hasher.hash(key));
+            let used_at = (is_use && !self.no_touch).then_some(self.request_time);
+            return Some(self.packing.read(table, place, used_at, &address_of));
         }
         table.entry(place).plain()
     }

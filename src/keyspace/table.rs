@@ -195,6 +195,12 @@ impl SlotTable {
         Some(EntryPlace { bucket, index })
     }
 
+    /// Like [`SlotTable::find`], for a caller that has only the hash of the key.
+    pub(super) fn find_by(&self, hash: u64, matches: impl FnMut(EntryRef<'_>) -> bool) -> Option<EntryPlace> {
+        let bucket = self.bucket_index(hash);
+        Some(EntryPlace { bucket, index: self.bucket(bucket).find(tag_of(hash), matches)? })
+    }
+
     #[inline]
     pub(super) fn entry(&self, place: EntryPlace) -> EntryRef<'_> {
         self.bucket(place.bucket).entry(place.index)

@@ -6,6 +6,7 @@ use super::entry::{EntryBox, NewValue, fits_embedded, is_best_embedded};
 use super::field_expiry::LAZY_FIELDS_MAX;
 use super::hash::Hash;
 use super::modules::time_series::{Labels, TimeSeries};
+use super::packing::KeyAddress;
 use super::table::EntryPlace;
 use super::value::{Digits, Value, ValueKind};
 use super::{AccessPolicy, Collection, Disposal, Happening, Key, Keyspace, LoadedValue, StoredAccess, WrongKind};
@@ -44,7 +45,7 @@ impl<'a> Entry<'a> {
     }
 
     /// The value, `None` when the key is not there.
-    #[inline]
+    #[inline(always)]
     pub fn value(&self) -> Option<Value<'_>> {
         self.entry().map(|entry| self.keyspace.packing.unpacker.value(entry))
     }
@@ -209,7 +210,10 @@ impl<'a> Entry<'a> {
         let table = self.keyspace.databases[self.db].table_mut(self.key.slot.index()).ok_or(WrongKind)?;
         if table.entry(place).is_packed() {
             std::hint::cold_path();
-            table.with_entry(place, |entry| self.keyspace.packing.unpack_if(entry, |object| T::of(object).is_some()));
+            let (packing, address) = (&mut self.keyspace.packing, KeyAddress::new(self.db, self.key.slot, self.hash));
+            if table.with_entry(place, |entry| packing.unpack_if(entry, |object| T::of(object).is_some())) {
+                packing.note_plain(address, table.entry(place));
+            }
         }
         table.object_mut(place).and_then(T::of_mut).map(Some).ok_or(WrongKind)
     }
@@ -229,7 +233,7 @@ impl<'a> Entry<'a> {
                 self.keyspace.access.fresh(),
             );
             self.place = Some(self.keyspace.put_in(self.db, self.key.slot, self.hash, entry));
-            self.keyspace.packing.note_news();
+            self.keyspace.packing.note_new_collection();
             self.keyspace.created(self.db, self.key);
         }
         Ok(self.collection_mut()?.expect("it is there now"))
@@ -276,7 +280,7 @@ impl<'a> Entry<'a> {
         } else {
             self.note_overwrite(object.kind());
             self.store(NewValue::Object(object), false);
-            self.keyspace.packing.note_news();
+            self.keyspace.packing.note_new_collection();
         }
     }
 
@@ -293,6 +297,7 @@ impl<'a> Entry<'a> {
         if changes > 0 {
             self.counted = true;
             self.date_change();
+            self.list_for_packing();
             self.keyspace.changed(self.db, self.key, changes);
         }
         spent
@@ -414,8 +419,25 @@ impl<'a> Entry<'a> {
                 keyspace.created(self.db, self.key);
             }
         }
+        self.list_for_packing();
         if changed {
             self.changed();
+        }
+    }
+
+    /// Tells a keyspace that compresses of the value which has just been written.
+    #[inline(always)]
+    fn list_for_packing(&mut self) {
+        if self.keyspace.packing.has_compression() {
+            self.note_plain();
+        }
+    }
+
+    #[cold]
+    fn note_plain(&mut self) {
+        let Keyspace { databases, packing, .. } = self.keyspace;
+        if let Some((table, place)) = databases[self.db].table(self.key.slot.index()).zip(self.place) {
+            packing.note_plain(KeyAddress::new(self.db, self.key.slot, self.hash), table.entry(place));
         }
     }
 

@@ -8,7 +8,7 @@ use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 
 use super::machine::{Job, LuaState, Outcome};
-use super::memory::Counter;
+use crate::base::block_size::Counter;
 use crate::resp::{ArgsBuf, ReplyBuffer, RespVersion};
 
 /// Address space of the stack; the system gives it memory as it is used. Lua's pattern matching and its parser recurse, as does the

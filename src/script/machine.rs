@@ -12,11 +12,12 @@ use super::api::{self, Context};
 use super::digest::Digest;
 use super::engine::{Demand, Edge, Supply};
 use super::library::{FunctionFacts, Registered, Registry, key_of};
-use super::memory::{self, Apart, Counter};
+use super::memory::{self, Apart};
 use super::reply::{ReplyFormat, Stopped};
 use super::running::{Callee, Inputs, Runner};
 use super::watchdog::{Kill, Watchdog};
 use super::{compiler, stdlib, values};
+use crate::base::block_size::Counter;
 use crate::resp::ReplyBuffer;
 
 /// After so many scripts the machine collects garbage for a while, rather than all of it at once some time.

@@ -13,9 +13,7 @@ use std::rc::Rc;
 use mlua::{Lua, ffi};
 
 use super::watchdog::{Kill, LARGE_BLOCK_BYTES, Watchdog};
-
-/// Adds to the bytes that this thread has allocated, and returns how many they are then.
-pub type Counter = fn(i64) -> i64;
+use crate::base::block_size::Counter;
 
 /// The longest string that a function of Lua's library makes, and the longest code that is compiled.
 pub const STRING_BYTES_MAX: usize = 1 << 30;

@@ -48,6 +48,5 @@ pub use engine::Replication;
 pub use engine::{Command, Demand, Engine, Supply};
 pub use library::{FunctionFacts, FunctionFlags, Shebang};
 pub use machine::{Job, Outcome};
-pub use memory::Counter;
 pub use reply::ReplyFormat;
 pub use running::Inputs;

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::cluster::migrate_slots::moves;
+use crate::cluster::moving::tags;
 use crate::cluster::nodes::{join, node};
 use crate::support::client::encode;
 use crate::support::random::Random;
@@ -14,9 +15,7 @@ const SOON: Duration = Duration::from_secs(60);
 const DEBUG: [&str; 4] = ["--enable-debug-command", "yes", "--save", ""];
 const LIMIT_BYTES: i64 = 16 << 20;
 const LIMITED: [&str; 4] = ["--value-compression", "yes", "--maxmemory", "16mb"];
-/// A cache that never runs out of time. Others evict a few keys if the core that could make room gets no CPU for a while.
-const PATIENT_CACHE: [&str; 6] =
-    ["--cores", "1", "--maxmemory-policy", "allkeys-lru", "--maxmemory-eviction-tenacity", "100"];
+const CACHE: [&str; 2] = ["--maxmemory-policy", "allkeys-lru"];
 /// So many records take more than twice that limit while they are plain.
 const RECORDS_COUNT: usize = 36_000;
 
@@ -98,7 +97,7 @@ fn a_value_that_is_read_often_becomes_plain() {
 
 #[test]
 fn a_full_cache_compresses_first_and_loses_no_key_to_reads_or_to_the_directive() {
-    let server = Server::slotcore(&[&DEBUG[..], &LIMITED, &["--maxmemory-policy", "allkeys-lru"]].concat());
+    let server = Server::slotcore(&[&DEBUG[..], &LIMITED, &CACHE].concat());
     let mut client = server.connect();
     set_records(&mut client, 0..RECORDS_COUNT);
     assert_eq!(client.info_number("evicted_keys"), 0);
@@ -113,11 +112,12 @@ fn a_full_cache_compresses_first_and_loses_no_key_to_reads_or_to_the_directive()
     assert_eq!((client.must("DBSIZE").integer(), client.info_number("evicted_keys")), (RECORDS_COUNT as i64, 0));
     assert!(client.info_number("used_memory") - client.info_number("mem_not_counted_for_evict") <= limit_bytes);
     assert_eq!(client.must("GET k35999").text(), record(35_999));
+    assert!(holds_within(SOON, || server.log().contains("value-compression is off, and the plain data need")));
 }
 
 #[test]
 fn one_command_that_reads_all_values_evicts_no_key() {
-    let server = Server::slotcore(&[&LIMITED[..], &["--maxmemory-policy", "allkeys-lru"]].concat());
+    let server = Server::slotcore(&[&LIMITED[..], &CACHE].concat());
     let mut client = server.connect();
     let members =
         |number: usize| (0..100).map(move |member| format!("a member with a rather long name, {}", number + member));
@@ -135,7 +135,7 @@ fn one_command_that_reads_all_values_evicts_no_key() {
 
 #[test]
 fn few_large_values_among_many_small_keys_are_compressed_before_a_key_is_evicted() {
-    let server = Server::slotcore(&[&DEBUG[..], &PATIENT_CACHE].concat());
+    let server = Server::slotcore(&[&DEBUG[..], &CACHE].concat());
     let mut client = server.connect();
     client.must("DEBUG POPULATE 50000");
     let set_large = |client: &mut Client, numbers| {
@@ -148,8 +148,64 @@ fn few_large_values_among_many_small_keys_are_compressed_before_a_key_is_evicted
 }
 
 #[test]
+fn writes_wait_while_the_core_with_the_plain_values_gets_no_cpu() {
+    for policy in ["allkeys-lru", "noeviction"] {
+        let cores = ["--cores", "2", "--core-ports", "yes", "--maxmemory-policy", policy];
+        let server = node(Kind::Slotcore, &[&DEBUG[..], &cores].concat());
+        join(&[&server]);
+        let connect = |core: u16| Client::connect(&format!("127.0.0.1:{}", server.port + 100 + core)).unwrap();
+        let [mut first, mut second] = [0, 1].map(connect);
+        let [first_tag, second_tag] = [(0, 63), (64, 127)].map(|(from, to)| tags(from, to, 1).swap_remove(0));
+        for_each(&mut second, 0..20_000, |number| vec!["SET".into(), format!("{second_tag}{number}"), record(number)]);
+        let mut whole = server.connect();
+        let limit_bytes = whole.info_number("used_memory");
+        second.must(&format!("CONFIG SET value-compression yes maxmemory {limit_bytes}"));
+        second.send(b"DEBUG SLEEP 1\r\n");
+        // These values are too large to be compressed.
+        for number in 0..70 {
+            first.must(&format!("SETRANGE {first_tag}{number} 100000 x"));
+        }
+        assert_eq!((whole.must("DBSIZE").integer(), whole.info_number("evicted_keys")), (20_070, 0), "{policy}");
+        assert!(whole.info_number("used_memory_peak") < limit_bytes + (5 << 20), "{policy}");
+    }
+}
+
+#[test]
+fn large_requests_fill_a_node_with_short_slices_before_one_is_refused() {
+    let slow = ["--cores", "1", "--hz", "1", "--maxmemory-eviction-tenacity", "0"];
+    let server = Server::slotcore(&[&LIMITED[..], &slow].concat());
+    let mut client = server.connect();
+    let set_large = |number| vec!["SET".into(), format!("k{number}"), record(number).repeat(50)];
+    for_each(&mut client, 0..800, set_large);
+    let is_refused = |number: usize| {
+        let pairs = (0..500).flat_map(|at| [format!("{number}:{at}"), record(at)]);
+        client.cmd(&["MSET".to_owned()].into_iter().chain(pairs).collect::<Vec<_>>()).is_error()
+    };
+    assert!((40..400).contains(&(0..400).position(is_refused).expect("the node becomes full")));
+}
+
+#[test]
+fn values_that_do_not_shrink_hold_no_write_up() {
+    let server = Server::slotcore(&CACHE);
+    let mut client = server.connect();
+    let set_noise = |numbers: Range<usize>, client: &mut Client| {
+        for number in numbers {
+            let mut random = Random::new(number as u64);
+            let noise: Vec<u8> = (0..20_000).map(|_| random.below(256) as u8).collect();
+            assert_eq!(client.cmd(&[&b"SET"[..], format!("k{number}").as_bytes(), &noise]).to_string(), "+OK");
+        }
+    };
+    set_noise(0..1000, &mut client);
+    client.must("CONFIG SET value-compression yes maxmemory 16mb");
+    set_noise(1000..1500, &mut client);
+    assert!(holds_within(SOON, || client.must("DBSIZE").integer() < LIMIT_BYTES / 20_000));
+    // The first values of each core are its first dictionary.
+    assert!(client.info_number("compressed_values") < 100);
+}
+
+#[test]
 fn writes_that_change_nothing_evict_no_key_after_the_directive_is_turned_off() {
-    let server = Server::slotcore(&[&LIMITED[..], &PATIENT_CACHE].concat());
+    let server = Server::slotcore(&[&LIMITED[..], &CACHE].concat());
     let mut client = server.connect();
     for_each(&mut client, 0..20_000, |number| vec!["HSET".into(), format!("h{number}"), "a".into(), record(number)]);
     wait_until_packed(&mut client, 20_000);
@@ -205,6 +261,20 @@ fn restored_and_moved_values_are_compressed_as_they_come() {
     assert_eq!(target.cmd(&[b"RESTORE", &b"{b}new"[..], b"0", payload.bytes()]).to_string(), "+OK");
     assert!(usage(&mut target, "{b}new") < 450);
     assert_eq!(target.must("GET {b}new").text(), record(7));
+}
+
+#[test]
+fn the_buffers_of_a_slot_move_do_not_fill_a_target_that_has_room_for_the_keys() {
+    let nodes =
+        [node(Kind::Slotcore, &[]), node(Kind::Slotcore, &["--value-compression", "yes", "--maxmemory", "9mb"])];
+    join(&nodes.each_ref());
+    // The tags are of slots 3300 and 7365. With two cores, one of them is not on the core of the connection.
+    for (tag, slot) in [("b", 3300), ("c", 7365)] {
+        let set = |number| vec!["SET".into(), format!("{{{tag}}}{number}"), record(number)];
+        for_each(&mut nodes[0].connect(), 0..12_000, set);
+        assert_eq!(moves(&nodes[0], &nodes[1], slot, slot), "success");
+    }
+    assert_eq!(nodes[1].connect().must("DBSIZE").integer(), 24_000);
 }
 
 #[test]

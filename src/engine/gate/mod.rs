@@ -4,12 +4,12 @@
 //! that runs later or on another core passes `late` if the node may have changed since. The one exception is
 //! `fast_path`: it accepts most requests with fewer steps, and leaves all others to `check`.
 
-pub mod disk_pressure;
 pub mod fast_path;
 pub mod late;
 pub mod order;
 pub mod rules;
 pub mod span;
+pub mod write_pressure;
 
 use rules::Asked;
 
@@ -65,8 +65,10 @@ pub enum Awaited {
     EndOfPause,
     /// The moment at which all cores stand between two requests.
     Barrier,
-    /// The disk, which is behind.
-    Disk,
+    /// The disk or compression, which is behind.
+    RoomForWrites,
+    /// The end of the client's earlier requests, whose buffers count as used memory.
+    EarlierRequests,
 }
 
 /// Where an accepted request runs.
@@ -283,8 +285,8 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if core.migration.may_hold_requests() && migration::is_held(core, client, spec, args, slot) {
         return Verdict::Wait(Awaited::EndOfPause);
     }
-    if disk_pressure::holds_writes(core) && disk_pressure::concerns(core, client, asked) {
-        return Verdict::Wait(Awaited::Disk);
+    if write_pressure::holds_writes(core) && write_pressure::concerns(core, client, asked) {
+        return Verdict::Wait(Awaited::RoomForWrites);
     }
     Verdict::Run { command, place, slot, is_slot_open }
 }

@@ -67,7 +67,7 @@ pub trait Ledger {
     /// How many keys a core could evict. `None` if its last entry is for another rule.
     fn offered(&self, core: CoreId, rule: EvictionRule) -> Option<u64>;
 
-    /// Enters whether a core would pack values before it evicts a key.
+    /// Enters whether a core can make room by compressing values, so that no core should evict a key yet.
     fn offer_packing(&self, core: CoreId, would_pack: bool);
 
     fn would_pack(&self, core: CoreId) -> bool;

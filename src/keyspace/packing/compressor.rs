@@ -1,7 +1,8 @@
 //! Compresses the values of one core, and decides when a new dictionary is worth a try.
 //!
 //! The first values become an untrained dictionary at once, so that a load or a full cache never waits for training. After
-//! that the compressor takes a sample whenever the values compress worse than they did, and at growing intervals.
+//! that the compressor takes a sample whenever the values compress otherwise than they did, and at growing intervals. Better
+//! counts too: the dictionary may have been trained on values that do not shrink.
 
 use zstd::zstd_safe::CCtx;
 
@@ -17,10 +18,11 @@ const FIRST_SAMPLE_BYTES: usize = 32 << 10;
 const SAMPLE_BYTES_MIN: usize = 96 << 10;
 /// The ratio of compression is measured over so many bytes of input.
 const WINDOW_BYTES: usize = if cfg!(test) { 256 << 10 } else { 2 << 20 };
-/// The data have changed if a window gives so many percent of the output of the best one.
+/// The data have changed if the highest ratio is more than so many percent of the lowest one.
 const CHANGED_PERCENT: usize = 120;
-/// The regular samples are at first so many windows apart. The interval doubles up to the second number.
-const FIRST_INTERVAL_WINDOWS: u32 = 8;
+/// The regular samples are at first so many windows apart. The interval doubles up to the second number. They are rare,
+/// because a training delays requests if it must share a CPU with a core.
+const FIRST_INTERVAL_WINDOWS: u32 = if cfg!(test) { 8 } else { 64 };
 const LAST_INTERVAL_WINDOWS: u32 = 1024;
 
 /// A body with compressed content.
@@ -36,9 +38,20 @@ pub struct Compressor {
     /// The sample that is being taken.
     sample: Option<Sample>,
     is_sample_complete: bool,
+    /// The sample that has been handed over, until its training has ended.
+    in_training: Option<SampleKind>,
+    /// The address of the dictionary that the one in use has replaced, if that was far worse. Otherwise 0.
+    replaced: usize,
     trend: Trend,
     clock: NanoClock,
     output: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SampleKind {
+    /// It gives the first trained dictionary.
+    First,
+    Later,
 }
 
 /// How well the dictionary in use fits the values.
@@ -46,8 +59,8 @@ pub struct Compressor {
 struct Trend {
     input_bytes: usize,
     output_bytes: usize,
-    /// The least output of a window since the last sample, in thousandths of its input.
-    best_ratio: Option<usize>,
+    /// The least and the most output in thousandths of the input: of the windows since the last sample, and of the training.
+    ratios: Option<(usize, usize)>,
     /// Windows since the last sample, and samples since the last new dictionary.
     windows_count: u32,
     samples_count: u32,
@@ -62,10 +75,16 @@ impl Trend {
             return false;
         }
         let ratio = std::mem::take(&mut self.output_bytes) * 1000 / std::mem::take(&mut self.input_bytes);
-        let best_ratio = *self.best_ratio.insert(self.best_ratio.map_or(ratio, |best| best.min(ratio)));
+        let (least, most) = self.ratios.map_or((ratio, ratio), |(least, most)| (least.min(ratio), most.max(ratio)));
+        self.ratios = Some((least, most));
         self.windows_count += 1;
-        let interval = FIRST_INTERVAL_WINDOWS.saturating_mul(2u32.saturating_pow(self.samples_count));
-        ratio * 100 > best_ratio * CHANGED_PERCENT || self.windows_count >= interval.min(LAST_INTERVAL_WINDOWS)
+        // Data that change all the time must not be trained on all the time.
+        let factor = 2u32.saturating_pow(self.samples_count);
+        self.windows_count
+            >= match most * 100 > least * CHANGED_PERCENT {
+                true => factor.min(FIRST_INTERVAL_WINDOWS),
+                false => FIRST_INTERVAL_WINDOWS.saturating_mul(factor).min(LAST_INTERVAL_WINDOWS),
+            }
     }
 }
 
@@ -76,6 +95,8 @@ impl Default for Compressor {
             encoder: None,
             sample: Some(Sample::default()),
             is_sample_complete: false,
+            in_training: None,
+            replaced: 0,
             trend: Trend::default(),
             clock: NanoClock::new(),
             output: Vec::new(),
@@ -86,6 +107,26 @@ impl Default for Compressor {
 impl Compressor {
     pub fn is_trained(&self) -> bool {
         self.encoder.as_ref().is_some_and(|encoder| encoder.dictionary.is_trained)
+    }
+
+    /// Whether the values with this dictionary may shrink with the one in use. That is true of an untrained one, and of the
+    /// last one if it has got values that it does not fit.
+    pub fn supersedes(&self, dictionary: &Dictionary) -> bool {
+        self.is_trained() && (!dictionary.is_trained || std::ptr::from_ref(dictionary).addr() == self.replaced)
+    }
+
+    /// The sample that is in training, or is complete and about to be.
+    pub fn awaited_sample(&self) -> Option<SampleKind> {
+        self.in_training.or(self.is_sample_complete.then(|| self.sample_kind()))
+    }
+
+    fn sample_kind(&self) -> SampleKind {
+        if !self.is_trained() && self.trend.samples_count == 0 { SampleKind::First } else { SampleKind::Later }
+    }
+
+    /// Notes that a training has ended without a new dictionary.
+    pub fn keep_dictionary(&mut self) {
+        self.in_training = None;
     }
 
     /// Whether the first sample has not ended yet.
@@ -111,15 +152,15 @@ impl Compressor {
         }
     }
 
-    /// `None` while there is no dictionary.
-    pub fn compress(&mut self, body: &[u8], effort: &mut Effort) -> Option<Compressed<'_>> {
+    /// `None` while there is no dictionary. Only a value that `is_new` can be the reason for a sample.
+    pub fn compress(&mut self, body: &[u8], is_new: bool, effort: &mut Effort) -> Option<Compressed<'_>> {
         let (encoder, begun_ns) = (self.encoder.as_ref()?, self.clock.now_ns());
         let (header, content) = body.split_at(BODY_HEADER_BYTES);
         self.output.clear();
         self.output.extend_from_slice(header);
         encoder.compress(&mut self.context, content, &mut self.output);
         *effort = effort.plus(Effort::once(self.clock.now_ns().saturating_sub(begun_ns)));
-        if self.trend.observe(body.len(), self.output.len()) {
+        if is_new && self.trend.observe(body.len(), self.output.len()) {
             self.sample.get_or_insert_default();
         }
         Some(Compressed { body: &self.output, dictionary: &encoder.dictionary })
@@ -131,15 +172,18 @@ impl Compressor {
             |sample: &mut Sample| self.is_sample_complete || is_quiet && sample.bytes_count() >= SAMPLE_BYTES_MIN;
         let mut sample = self.sample.take_if(is_ready)?;
         sample.rival = self.encoder.clone();
+        self.in_training = self.in_training.or(Some(self.sample_kind()));
         self.is_sample_complete = false;
         self.trend = Trend { samples_count: self.trend.samples_count + 1, ..Trend::default() };
         Some(sample)
     }
 
     pub fn adopt(&mut self, encoder: Encoder) {
-        self.encoder = Some(encoder);
+        self.trend = Trend { ratios: encoder.expected_ratio.map(|ratio| (ratio, ratio)), ..Trend::default() };
+        let is_far_better = encoder.is_far_better;
+        let old = self.encoder.replace(encoder).filter(|_| is_far_better);
+        self.replaced = old.map_or(0, |old| std::ptr::from_ref::<Dictionary>(&old.dictionary).addr());
         self.sample = None;
-        self.is_sample_complete = false;
-        self.trend = Trend::default();
+        (self.is_sample_complete, self.in_training) = (false, None);
     }
 }

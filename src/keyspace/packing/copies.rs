@@ -10,16 +10,13 @@ use hashbrown::HashMap;
 
 use super::dictionary::Dictionary;
 use super::form::{Form, PackedValue, Unpacked};
-use crate::base::block_size::block_bytes;
+use crate::base::block_size::{Counter, block_bytes};
 use crate::base::immutable::Immutable;
 use crate::keyspace::{StringValue, Value};
 use crate::resp::SHARED_BYTES_MIN;
 
 /// The room of the first part of the list, which is never freed.
 const FIRST_COPIES_COUNT: usize = 8;
-
-/// Adds bytes to the running thread's balance of memory, and returns the balance.
-pub type Counter = fn(i64) -> i64;
 
 pub struct Copies {
     list: List,

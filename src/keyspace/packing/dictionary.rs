@@ -18,6 +18,8 @@ const SAMPLE_BYTES_PER_DICTIONARY_BYTE: usize = 16;
 const TEST_STRIDE: usize = 8;
 /// A new dictionary replaces a trained one only if its output is at most so many percent of that one's.
 const BETTER_PERCENT: usize = 92;
+/// With at most so many percent, the values that have the old one are compressed once more.
+const FAR_BETTER_PERCENT: usize = 75;
 
 /// What decompression needs.
 pub struct Dictionary {
@@ -31,12 +33,21 @@ pub struct Dictionary {
 pub struct Encoder {
     pub(super) dictionary: Immutable<Dictionary>,
     tables: Immutable<CDict<'static>>,
+    /// Its output for values like those that it was trained on, in thousandths of the input.
+    pub(super) expected_ratio: Option<usize>,
+    /// Whether the dictionary that it replaces does far worse on these values.
+    pub(super) is_far_better: bool,
 }
 
 impl Encoder {
     fn new(bytes: &[u8], is_trained: bool) -> Option<Encoder> {
         let dictionary = Immutable::new(Dictionary { tables: DDict::try_create(bytes)?, is_trained });
-        Some(Encoder { dictionary, tables: Immutable::new(CDict::try_create(bytes, LEVEL)?) })
+        Some(Encoder {
+            dictionary,
+            tables: Immutable::new(CDict::try_create(bytes, LEVEL)?),
+            expected_ratio: None,
+            is_far_better: false,
+        })
     }
 
     /// Appends the compressed `content` to `out`. `context` comes from [`new_context`].
@@ -96,25 +107,33 @@ impl Sample {
         Encoder::new(&[&[0; 8], &self.bytes[..]].concat(), false).expect("any bytes are a dictionary")
     }
 
-    /// Trains a dictionary. That takes some 100 ms for each MiB, so a core must not call it. `None` if the sample is too
-    /// small for zstd, or if the dictionary in use is about as good.
-    pub fn train(&self) -> Option<Encoder> {
+    /// Trains a dictionary. That takes some 100 ms for each MiB, so a core must not call it. `None` if the dictionary in
+    /// use is about as good.
+    ///
+    /// # Errors
+    /// zstd's reason, mostly that the sample has too few values.
+    pub fn train(&self) -> Result<Option<Encoder>, &'static str> {
         let is_for_test = |index: usize| index.is_multiple_of(TEST_STRIDE);
         let mut training = Sample::default();
         for (_, value) in self.values().enumerate().filter(|(index, _)| !is_for_test(*index)) {
             training.add(value, self.bytes.len());
         }
         let mut bytes = Vec::with_capacity(self.bytes.len() / SAMPLE_BYTES_PER_DICTIONARY_BYTE);
-        zstd_safe::train_from_buffer(&mut bytes, &training.bytes, &training.lengths).ok()?;
-        let trained = Encoder::new(&bytes, true)?;
-        let Some(rival) = self.rival.as_ref().filter(|rival| rival.dictionary.is_trained) else { return Some(trained) };
-        let mut context = new_context();
+        zstd_safe::train_from_buffer(&mut bytes, &training.bytes, &training.lengths)
+            .map_err(zstd_safe::get_error_name)?;
+        let mut trained = Encoder::new(&bytes, true).ok_or("zstd cannot load its own dictionary")?;
+        let (mut context, test_values) = (new_context(), || self.values().step_by(TEST_STRIDE));
         let mut output_bytes = |encoder: &Encoder| {
             bytes.clear();
-            self.values().step_by(TEST_STRIDE).for_each(|value| encoder.compress(&mut context, value, &mut bytes));
+            test_values().for_each(|value| encoder.compress(&mut context, value, &mut bytes));
             bytes.len()
         };
-        (output_bytes(&trained) * 100 <= output_bytes(rival) * BETTER_PERCENT).then_some(trained)
+        let new_bytes = output_bytes(&trained);
+        let old_bytes = self.rival.as_ref().filter(|rival| rival.dictionary.is_trained).map(output_bytes);
+        let is_within = |percent: usize| old_bytes.is_none_or(|old_bytes| new_bytes * 100 <= old_bytes * percent);
+        trained.expected_ratio = (new_bytes * 1000).checked_div(test_values().map(<[u8]>::len).sum());
+        trained.is_far_better = is_within(FAR_BETTER_PERCENT);
+        Ok(is_within(BETTER_PERCENT).then_some(trained))
     }
 }
 

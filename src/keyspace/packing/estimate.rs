@@ -65,6 +65,6 @@ fn trained_without(entries: &[EntryBox], part: usize) -> Packing {
         }
     }
     let mut packing = packing(PackMode::Compress);
-    packing.adopt(sample.train().unwrap_or_else(|| sample.untrained()));
+    packing.adopt(sample.train().ok().flatten().unwrap_or_else(|| sample.untrained()));
     packing
 }

@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use super::{Origin, VALUE_BYTES_MAX};
 use crate::base::clock::UnixMillis;
-use crate::keyspace::entry::{EntryBox, NewValue, is_best_embedded, size_class};
+use crate::keyspace::entry::{EntryBox, EntryRef, NewValue, is_best_embedded, size_class};
 use crate::keyspace::hash::Hash;
 use crate::keyspace::intset::IntSet;
 use crate::keyspace::list::List;
@@ -133,8 +133,8 @@ fn source_of(value: Value<'_>) -> Option<(Form, Source<'_>)> {
 
 /// Whether a reply or another key has the same buffer. Packing the value would then add memory.
 #[inline]
-pub fn is_shared(value: Value<'_>) -> bool {
-    matches!(value, Value::String(StringValue::Shared(bytes)) if !bytes.is_unique())
+pub(super) fn is_shared(entry: EntryRef<'_>) -> bool {
+    matches!(entry.plain(), Some(Value::String(StringValue::Shared(bytes))) if !bytes.is_unique())
 }
 
 /// Appends the uncompressed body of a value to the empty `out`. `None` if the value cannot be packed.

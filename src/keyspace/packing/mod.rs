@@ -4,7 +4,7 @@
 //! second allocation. With `value-compression`, the bytes are also *compressed* with a dictionary (`compressor`,
 //! `dictionary`). A value that is neither is *plain*.
 //!
-//! - `walk` finds the values to pack. Its callers give it the time, and say whether memory is short.
+//! - `recent` lists the values that writes have left plain, and `walk` finds all others. Their callers give them the time.
 //! - A read gets a plain copy that lives until the keyspace is next used (`unpacker`, `copies`). So reading adds no memory.
 //! - A value becomes plain again when a command changes it in place, or when it is read often and there is room.
 //! - `estimate` tells what compression would save on a sample.
@@ -17,6 +17,8 @@ mod copies;
 mod dictionary;
 mod estimate;
 mod form;
+mod patience;
+mod recent;
 mod unpacker;
 mod walk;
 
@@ -30,13 +32,16 @@ pub use dictionary::{Encoder, Sample};
 pub use estimate::{Footprint, compressible_bytes, estimate};
 pub(super) use form::PackedValue;
 use form::{BODY_HEADER_BYTES, Form, Unpacked};
+pub use recent::Budget;
+pub(super) use recent::KeyAddress;
 pub(super) use unpacker::Unpacker;
-pub use walk::{Packer, Progress, Step, Urgency};
+pub use walk::{Packer, Progress};
 
 use super::entry::{EntryBox, EntryRef, Stored, packed_entry_bytes};
 use super::garbage::entry_bytes;
 use super::table::{EntryPlace, SlotTable};
 use super::{Object, Value};
+use crate::base::block_size::Counter;
 use crate::base::clock::UnixMillis;
 use crate::base::immutable::Immutable;
 
@@ -134,6 +139,7 @@ pub struct Packing {
     compressor: Option<Box<Compressor>>,
     origins: Origins,
     walks: walk::Walks,
+    recent: recent::RecentKeys,
     /// The memory that values may still take by becoming plain when they are read often.
     room_bytes: usize,
     /// Such a value has found too little room.
@@ -149,14 +155,15 @@ pub struct Packing {
 
 impl Packing {
     pub fn configure(&mut self, settings: PackSettings) {
-        if std::mem::replace(&mut self.settings, settings).mode < settings.mode {
+        if std::mem::replace(&mut self.settings, settings).mode != settings.mode {
+            self.recent.clear();
             self.note_news();
             self.forget_sweeps();
         }
     }
 
     /// Sets the function with which the copies of reads are taken out of the thread's balance of memory.
-    pub fn set_counter(&mut self, counter: copies::Counter) {
+    pub fn set_counter(&mut self, counter: Counter) {
         self.unpacker.set_counter(counter);
     }
 
@@ -170,10 +177,32 @@ impl Packing {
         self.settings.mode >= PackMode::Compress
     }
 
-    /// Notes that there may be new values to pack.
+    /// Whether values are compressed to make room. That outlasts the directive while any value is compressed.
+    #[inline]
+    pub fn has_compression(&self) -> bool {
+        self.compresses() || self.compressor.is_some()
+    }
+
+    /// Notes that there may be values to pack which only a walk finds.
     #[inline]
     pub fn note_news(&mut self) {
         self.walks.note_news();
+    }
+
+    /// Notes that keys have changed. That can make other values fit for compression, as when one of two keys with the same
+    /// buffer is removed. A pass finds them in time.
+    pub fn note_changes(&mut self) {
+        if self.compresses() {
+            self.walks.note_pass_news();
+        }
+    }
+
+    /// Notes that a key has got a new collection, which its write lists if the node compresses.
+    #[inline]
+    pub(super) fn note_new_collection(&mut self) {
+        if !self.lists_writes() {
+            self.note_news();
+        }
     }
 
     /// Whether a pass of the walk is under way, or could find something.
@@ -213,18 +242,26 @@ impl Packing {
 
     /// Compresses with this dictionary from now on.
     pub fn adopt(&mut self, encoder: Encoder) {
+        self.keep_dictionary();
         if self.compresses() {
             self.origins.retire();
             self.compressor.get_or_insert_default().adopt(encoder);
             self.generation = self.generation() % 3 + 1;
             self.note_news();
+            self.forget_sweeps();
         }
     }
 
-    /// Drops the sample and the current dictionary, which have parts of the values. A dictionary stays in memory while
-    /// a value needs it.
+    /// Notes that a training has ended without a new dictionary.
+    pub fn keep_dictionary(&mut self) {
+        self.compressor.iter_mut().for_each(|compressor| compressor.keep_dictionary());
+    }
+
+    /// Drops the sample and the current dictionary, which have parts of the values, and the list of recent keys. A
+    /// dictionary stays in memory while a value needs it.
     pub fn forget_dictionary(&mut self) {
         self.compressor = None;
+        self.recent.clear();
         self.origins.retire();
         self.unpacker.forget_last();
         self.body = Vec::new();
@@ -282,57 +319,61 @@ impl Packing {
         self.generation.max(1)
     }
 
-    /// Returns the value of a packed entry for a command that reads it. If the read `counts` as a use, the value may
-    /// become plain.
+    /// Returns the value of a packed entry for a command that reads it. If the read counts as a use, at the time `used_at`,
+    /// the value may become plain.
     #[inline(never)]
     pub(super) fn read<'a>(
         &'a mut self,
         table: &'a mut SlotTable,
         place: EntryPlace,
-        now: UnixMillis,
-        counts: bool,
+        used_at: Option<UnixMillis>,
+        address_of: &dyn Fn(&[u8]) -> KeyAddress,
     ) -> Value<'a> {
         self.unpacker.clear();
-        if counts && self.settings.mode != PackMode::CompressAll {
+        if let Some(now) = used_at.filter(|_| self.settings.mode != PackMode::CompressAll) {
             table.with_entry(place, |entry| {
-                if entry.body_header_mut().is_some_and(|header| form::count_read(header, now)) {
-                    self.unpack_if_room(entry);
+                let is_hot = entry.body_header_mut().is_some_and(|header| form::count_read(header, now));
+                if is_hot && self.unpack_if_room(entry) {
+                    self.note_plain(address_of(entry.borrow().key()), entry.borrow());
                 }
             });
         }
         self.unpacker.value(table.entry(place))
     }
 
-    fn unpack_if_room(&mut self, entry: &mut EntryBox) {
-        let Stored::Packed(packed) = entry.borrow().stored() else { return };
+    /// Returns true if the value has become plain.
+    fn unpack_if_room(&mut self, entry: &mut EntryBox) -> bool {
+        let Stored::Packed(packed) = entry.borrow().stored() else { return false };
         if self.room_bytes > packed.origin.map_or(0, |origin| origin.saved_bytes) {
             let copy = self.unpacker.unpack(packed);
             if let Some(left_bytes) = self.room_bytes.checked_sub(copy.memory_bytes()) {
                 self.room_bytes = left_bytes;
                 copy.store(entry);
-                return self.note_news();
+                return true;
             }
         }
         self.lacks_room = true;
+        false
     }
 
-    /// Makes the value of an entry plain, if it is packed and `is_wanted` for its collection.
+    /// Makes the value of an entry plain, if it is packed and `is_wanted` for its collection. Returns true if it has.
     #[inline(never)]
-    pub(super) fn unpack_if(&mut self, entry: &mut EntryBox, is_wanted: fn(&Object) -> bool) {
-        if let Stored::Packed(packed) = entry.borrow().stored()
-            && let Unpacked::Object(object) = self.unpacker.unpack(packed)
-            && is_wanted(&object)
-        {
-            Unpacked::Object(object).store(entry);
-            self.note_news();
+    pub(super) fn unpack_if(&self, entry: &mut EntryBox, is_wanted: fn(&Object) -> bool) -> bool {
+        let Stored::Packed(packed) = entry.borrow().stored() else { return false };
+        let copy = self.unpacker.unpack(packed);
+        let is_wanted = matches!(&copy, Unpacked::Object(object) if is_wanted(object));
+        if is_wanted {
+            copy.store(entry);
         }
+        is_wanted
     }
 
     /// Packs a value that has just been loaded, if the settings ask for that.
     #[inline]
     pub(super) fn loaded(&mut self, entry: &mut EntryBox) {
-        self.note_news();
-        if self.settings.packs_loaded && self.is_candidate(entry.borrow(), false) {
+        if !self.settings.packs_loaded {
+            self.note_news();
+        } else if self.is_candidate(entry.borrow(), false) {
             self.pack(entry, false);
         }
     }
@@ -340,20 +381,25 @@ impl Packing {
     /// Whether an attempt to pack this value may succeed. Does not read its content.
     #[inline]
     fn is_candidate(&self, entry: EntryRef<'_>, is_urgent: bool) -> bool {
+        self.is_candidate_unless_shared(entry, is_urgent)
+            && (self.settings.mode == PackMode::CompressAll || !form::is_shared(entry))
+    }
+
+    #[inline]
+    fn is_candidate_unless_shared(&self, entry: EntryRef<'_>, is_urgent: bool) -> bool {
         let may_compress = self.may_compress(entry, is_urgent) && entry.tried() != self.generation();
         match (entry.stored(), self.settings.mode) {
             (_, PackMode::Off) if !may_compress => false,
             (Stored::Plain(value), PackMode::CompressAll) => Form::of(value).is_some(),
             (Stored::Plain(Value::String(_)), PackMode::Collections) if !may_compress => false,
             (Stored::Plain(value), _) => Form::of(value).is_some_and(|(form, bytes)| {
-                let is_worth_compressing = may_compress && bytes >= COMPRESSED_BYTES_MIN && !form::is_shared(value);
+                let is_worth_compressing = may_compress && bytes >= COMPRESSED_BYTES_MIN;
                 is_worth_compressing || form.pays_uncompressed(bytes) && self.would_shrink(entry, bytes)
             }),
             (Stored::Packed(packed), _) => {
-                let is_trained = || self.compressor.as_ref().is_some_and(|compressor| compressor.is_trained());
                 may_compress
                     && match packed.origin {
-                        Some(origin) => !origin.dictionary.is_trained && is_trained(),
+                        Some(origin) => self.compressor.as_ref().is_some_and(|own| own.supersedes(&origin.dictionary)),
                         None => packed.content().len() >= COMPRESSED_BYTES_MIN,
                     }
             }
@@ -424,11 +470,15 @@ impl Packing {
         let compressor = self.compressor.get_or_insert_default();
         // A node that is full must find the memory for reading already taken.
         self.unpacker.prepare();
-        compressor.offer(body, self.settings.sample_bytes);
+        // A dictionary for the values that are compressed once more would replace the one for the new data, and so on for ever.
+        let is_new = !matches!(entry.borrow().stored(), Stored::Packed(PackedValue { origin: Some(_), .. }));
+        if is_new {
+            compressor.offer(body, self.settings.sample_bytes);
+        }
         if is_forced {
             compressor.end_first_sample();
         }
-        let Some(compressed) = compressor.compress(body, &mut self.compressions) else {
+        let Some(compressed) = compressor.compress(body, is_new, &mut self.compressions) else {
             self.walks.note_news();
             return None;
         };

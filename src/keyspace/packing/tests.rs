@@ -19,8 +19,9 @@ const SAMPLE_BYTES: usize = 128 << 10;
 const HASH_LIMITS: HashLimits = HashLimits { entries: 128, value_bytes: 64 };
 
 fn packing_keyspace(mode: PackMode) -> Keyspace {
-    let mut keyspace = keyspace(1);
+    let mut keyspace = keyspace(2);
     keyspace.packing.configure(PackSettings { mode, packs_loaded: false, sample_bytes: SAMPLE_BYTES });
+    keyspace.packing.set_budget(Budget { bytes: 1 << 30, has_room: true });
     keyspace
 }
 
@@ -28,20 +29,24 @@ fn wait_seconds(keyspace: &mut Keyspace, seconds: i64) {
     keyspace.set_clock(keyspace.now().plus(seconds * 1000), false);
 }
 
-fn pass(keyspace: &mut Keyspace, urgency: Urgency) {
-    while keyspace.packer().step(urgency, 50).ended_pass.is_none() {}
+fn pass(keyspace: &mut Keyspace) {
+    while keyspace.packer().step(50).is_none() {}
 }
 
 /// Lets all values become cold, and packs them.
 fn pack_cold(keyspace: &mut Keyspace) {
     wait_seconds(keyspace, 100);
-    (0..3).for_each(|_| pass(keyspace, Urgency::Low));
+    (0..3).for_each(|_| pass(keyspace));
     assert!(!keyspace.packing.has_work());
 }
 
 /// Sweeps until a rest begins. A core may use a MiB.
 fn sweep(keyspace: &mut Keyspace) {
     while keyspace.packer().sweep(false, 1 << 20) {}
+}
+
+fn compress_from_now(keyspace: &mut Keyspace) {
+    keyspace.packing.configure(PackSettings { mode: PackMode::Compress, ..keyspace.packing.settings });
 }
 
 fn is_packed(keyspace: &Keyspace, name: &str) -> bool {
@@ -64,6 +69,11 @@ fn log_line(number: usize) -> Vec<u8> {
         number % 97
     )
     .into_bytes()
+}
+
+fn noise(number: usize) -> Vec<u8> {
+    let mut random = Random::new(number as u64);
+    (0..400).map(|_| random.next_u32() as u8).collect()
 }
 
 fn fill(keyspace: &mut Keyspace, numbers: std::ops::Range<usize>, value_of: fn(usize) -> Vec<u8>) {
@@ -163,7 +173,7 @@ fn without_compression_only_cold_small_collections_are_packed() {
     let (stats, plain_bytes) = (keyspace.stats, keyspace.memory_usage(0, Key::new(b"small"), 0).unwrap());
     wait_seconds(&mut keyspace, 2);
     keyspace.write(0, Key::new(b"hot"));
-    pass(&mut keyspace, Urgency::Low);
+    pass(&mut keyspace);
     assert_eq!(["small", "hot", "large", "string"].map(|name| is_packed(&keyspace, name)), [true, false, false, false]);
     assert!(keyspace.memory_usage(0, Key::new(b"small"), 0).unwrap() + 32 <= plain_bytes);
     assert!(keyspace.packing.has_work(), "the hot one may become cold");
@@ -211,11 +221,12 @@ fn a_value_becomes_plain_when_it_is_read_often_and_there_is_room() {
     keyspace.packing.set_room(1000);
     read(&mut keyspace);
     assert!(!is_packed(&keyspace, "7"));
-    pass(&mut keyspace, Urgency::High);
+    while keyspace.packer().sweep(true, 1 << 20) {}
     wait_seconds(&mut keyspace, 30);
-    pass(&mut keyspace, Urgency::Low);
+    pass(&mut keyspace);
     assert!(!is_packed(&keyspace, "7"), "it has been hot");
-    pass(&mut keyspace, Urgency::High);
+    wait_seconds(&mut keyspace, 30);
+    pass(&mut keyspace);
     assert!(is_packed(&keyspace, "7"));
 }
 
@@ -254,15 +265,138 @@ fn a_value_that_does_not_shrink_is_tried_once_until_it_changes() {
 
 #[test]
 fn a_sweep_finds_few_values_among_many_and_then_rests() {
-    let mut keyspace = packing_keyspace(PackMode::Compress);
+    let mut keyspace = packing_keyspace(PackMode::Collections);
     fill(&mut keyspace, 0..4000, |_| b"short".to_vec());
     fill(&mut keyspace, 0..3, record);
-    assert!(keyspace.packing.wants_sweep());
+    compress_from_now(&mut keyspace);
+    assert!(keyspace.packing.wants_sweep(true));
     sweep(&mut keyspace);
     assert_eq!(keyspace.packing.stats().compressed_count, 3);
-    assert!((400..500).contains(&(0..1000).take_while(|_| !keyspace.packing.wants_sweep()).count()));
+    assert!((0..1000).all(|_| !keyspace.packing.wants_sweep(true)), "no value can have become plain");
+    keyspace.packing.note_news();
+    assert!((400..500).contains(&(0..1000).take_while(|_| !keyspace.packing.wants_sweep(true)).count()));
     sweep(&mut keyspace);
-    assert!(!keyspace.packing.wants_sweep() && keyspace.packing.shorten_rest(64 << 10));
+    keyspace.packing.note_news();
+    assert!(!keyspace.packing.wants_sweep(true) && keyspace.packing.shorten_rest(64 << 10));
+}
+
+#[test]
+fn only_a_sweep_that_frees_memory_is_worth_waiting_for() {
+    let promises_count = |value_of| {
+        let mut keyspace = packing_keyspace(PackMode::Collections);
+        fill(&mut keyspace, 0..1000, value_of);
+        compress_from_now(&mut keyspace);
+        // No training is awaited.
+        keyspace.packing.settings.sample_bytes = 1 << 30;
+        let mut count = 0;
+        while keyspace.packing.promises_room(true) && keyspace.packer().sweep(true, 1 << 20) {
+            count += 1;
+        }
+        (count, keyspace.packing.is_sweeping())
+    };
+    assert!(matches!(promises_count(record), (1000.., false)));
+    assert!(matches!(promises_count(noise), (..200, true)));
+    let mut keyspace = short_keyspace();
+    fill(&mut keyspace, 200..1000, noise);
+    assert!(keyspace.packing.promises_room(false));
+    (0..200).for_each(|_| keyspace.packer().pack_oldest(false));
+    assert!(!keyspace.packing.promises_room(false) && keyspace.packing.is_list_due(false));
+}
+
+/// A keyspace that is short of memory, has compressed 200 values and has no walk to do. About 20 values may be plain.
+fn short_keyspace() -> Keyspace {
+    let mut keyspace = packing_keyspace(PackMode::Compress);
+    keyspace.packing.settings.sample_bytes = 1 << 30;
+    fill(&mut keyspace, 0..200, record);
+    pack_cold(&mut keyspace);
+    sweep(&mut keyspace);
+    keyspace.packing.forget_sweeps();
+    keyspace.packing.set_budget(Budget { bytes: 9000, has_room: false });
+    keyspace
+}
+
+fn pack_recent(keyspace: &mut Keyspace) {
+    while keyspace.packing.is_over_budget() {
+        keyspace.packer().pack_oldest(true);
+    }
+}
+
+#[test]
+fn written_values_are_compressed_without_a_walk_and_a_hot_one_stays_plain() {
+    let mut keyspace = short_keyspace();
+    let before = keyspace.packing.compressions_count();
+    for number in 200..1200 {
+        set(&mut keyspace, "7", &record(number));
+        fill(&mut keyspace, number..number + 1, record);
+        pack_recent(&mut keyspace);
+        assert!(!is_packed(&keyspace, "7"));
+    }
+    let plain: Vec<_> = (200..1200).filter(|number| !is_packed(&keyspace, &number.to_string())).collect();
+    assert!((15..25).contains(&plain.len()) && plain[0] == 1200 - plain.len(), "{plain:?}");
+    assert_eq!(keyspace.packing.compressions_count() - before, 1000 - plain.len() as u64);
+    assert!(!keyspace.packing.wants_sweep(true) && keyspace.packing.promises_room(false));
+    sweep(&mut keyspace);
+    assert_eq!(keyspace.packing.stats().compressed_count, 1200);
+}
+
+#[test]
+fn hot_values_stay_plain_beyond_the_budget_while_the_node_has_room() {
+    let mut keyspace = short_keyspace();
+    keyspace.packing.set_budget(Budget { bytes: 9000, has_room: true });
+    fill(&mut keyspace, 0..200, record);
+    pack_recent(&mut keyspace);
+    assert_eq!(keyspace.packing.stats().compressed_count, 0);
+}
+
+#[test]
+fn a_sweep_finds_a_value_however_it_has_become_plain() {
+    fn key(name: &str) -> Key<'_> {
+        Key::new(name.as_bytes())
+    }
+    fn add_field(keyspace: &mut Keyspace, name: &str, number: usize) {
+        let mut entry = keyspace.write(0, key(name));
+        entry.collection_or_new::<Hash>().unwrap().set(number.to_string().as_bytes(), &[b'v'; 60], HASH_LIMITS);
+        entry.commit(1);
+    }
+    let ways: [fn(&mut Keyspace); 9] = [
+        |keyspace| set(keyspace, "k", &record(1)),
+        |keyspace| _ = keyspace.write(0, key("7")).append(b"more"),
+        |keyspace| {
+            let argument = bytes::Bytes::from(record(1).repeat(9));
+            keyspace.write(0, key("k")).set_shared(argument.clone());
+        },
+        |keyspace| {
+            keyspace.packing.configure(PackSettings { mode: PackMode::Collections, ..keyspace.packing.settings });
+            sweep(keyspace);
+            keyspace.packing.forget_sweeps();
+            keyspace.write(0, key("7")).append(b"more");
+        },
+        |keyspace| (0..9).for_each(|number| add_field(keyspace, "k", number)),
+        |keyspace| _ = keyspace.write(0, key("hash")).collection_mut::<Hash>(),
+        |keyspace| (0..9).for_each(|_| _ = keyspace.read(0, key("7"))),
+        |keyspace| {
+            set(keyspace, "k", &record(1));
+            let taken = keyspace.take(0, key("k")).unwrap();
+            keyspace.put(1, key("other"), taken);
+        },
+        |keyspace| {
+            set(keyspace, "k", &record(1));
+            keyspace.swap_databases(0, 1);
+        },
+    ];
+    for (number, way) in ways.into_iter().enumerate() {
+        let mut keyspace = short_keyspace();
+        (0..9).for_each(|number| add_field(&mut keyspace, "hash", number));
+        sweep(&mut keyspace);
+        keyspace.packing.set_room(1 << 20);
+        way(&mut keyspace);
+        let plain_count =
+            |keyspace: &Keyspace| keyspace.len(0) + keyspace.len(1) - keyspace.packing.stats().compressed_count;
+        assert_eq!(plain_count(&keyspace), 1, "way {number}");
+        assert!(keyspace.packing.promises_room(false), "way {number}");
+        sweep(&mut keyspace);
+        assert_eq!(plain_count(&keyspace), 0, "way {number}");
+    }
 }
 
 #[test]
@@ -272,7 +406,7 @@ fn with_compression_turned_off_only_a_sweep_compresses_and_only_what_has_been() 
     pack_cold(&mut keyspace);
     keyspace.packing.configure(PackSettings { mode: PackMode::Collections, ..PackSettings::default() });
     fill(&mut keyspace, 199..201, record);
-    pass(&mut keyspace, Urgency::Low);
+    pass(&mut keyspace);
     assert!(!is_packed(&keyspace, "199"));
     sweep(&mut keyspace);
     assert_eq!(["199", "200"].map(|name| is_packed(&keyspace, name)), [true, false]);
@@ -284,7 +418,7 @@ fn other_data_get_another_dictionary_and_old_values_keep_theirs() {
     let train = |keyspace: &mut Keyspace, numbers, value_of| {
         fill(keyspace, numbers, value_of);
         pack_cold(keyspace);
-        let encoder = keyspace.packing.take_sample(false).map(|sample| sample.train());
+        let encoder = keyspace.packing.take_sample(false).map(|sample| sample.train().unwrap());
         encoder.iter().flatten().for_each(|encoder| keyspace.packing.adopt(encoder.clone()));
         pack_cold(keyspace);
         encoder.map(|encoder| encoder.is_some())
@@ -292,12 +426,45 @@ fn other_data_get_another_dictionary_and_old_values_keep_theirs() {
     assert_eq!(train(&mut keyspace, 0..600, record), Some(true));
     assert_eq!(train(&mut keyspace, 600..2000, record), None, "the dictionary still fits");
     assert_eq!(train(&mut keyspace, 2000..6000, log_line), Some(true));
+    assert!(keyspace.packing.take_sample(true).is_none(), "the old values were tried again, and are no new data");
     fill(&mut keyspace, 6000..6001, log_line);
     pack_cold(&mut keyspace);
     let new_bytes = entry_bytes(keyspace.live_entry(0, Key::new(b"6000")).unwrap()) as usize;
     assert!(new_bytes < log_line(6000).len() / 2, "{new_bytes}");
     assert_eq!(keyspace.read(0, Key::new(b"1999")).map(text), Some(record(1999)));
     assert_eq!(train(&mut keyspace, 6001..20_000, log_line), Some(false), "a regular sample finds nothing better");
+}
+
+#[test]
+fn a_dictionary_of_values_that_do_not_shrink_is_replaced_and_its_values_shrink_again() {
+    let memory_of_record = |first_value_of: fn(usize) -> Vec<u8>| {
+        let mut keyspace = packing_keyspace(PackMode::Compress);
+        for (numbers, value_of) in [(0..600, first_value_of), (600..2000, record)] {
+            fill(&mut keyspace, numbers, value_of);
+            pack_cold(&mut keyspace);
+            let encoder = keyspace.packing.take_sample(false).and_then(|sample| sample.train().unwrap());
+            encoder.into_iter().for_each(|encoder| keyspace.packing.adopt(encoder));
+        }
+        pack_cold(&mut keyspace);
+        entry_bytes(keyspace.live_entry(0, Key::new(b"700")).unwrap())
+    };
+    assert!(memory_of_record(noise) <= memory_of_record(record) + 16);
+}
+
+#[test]
+fn a_cache_waits_only_for_its_first_training() {
+    let mut keyspace = packing_keyspace(PackMode::Compress);
+    for (numbers, is_first) in [(0..600, true), (600..20_000, false)] {
+        fill(&mut keyspace, numbers, record);
+        pack_cold(&mut keyspace);
+        sweep(&mut keyspace);
+        assert_eq!(keyspace.packing.promises_room(true), is_first);
+        assert!(keyspace.packing.take_sample(false).is_some());
+        assert_eq!(keyspace.packing.promises_room(true), is_first);
+        assert!(keyspace.packing.promises_room(false));
+        keyspace.packing.keep_dictionary();
+        assert!(!keyspace.packing.promises_room(false));
+    }
 }
 
 #[test]

@@ -6,10 +6,11 @@ use std::cell::{OnceCell, RefCell};
 
 use zstd::zstd_safe::{DCtx, DParameter, FrameFormat};
 
-use super::copies::{Copies, Counter};
+use super::copies::Copies;
 use super::dictionary::Dictionary;
 use super::form::{PackedValue, Unpacked};
 use super::{Effort, VALUE_BYTES_MAX};
+use crate::base::block_size::Counter;
 use crate::base::clock::NanoClock;
 use crate::base::immutable::Immutable;
 use crate::keyspace::Value;

@@ -1,24 +1,28 @@
 //! Finds the values to pack, in two walks through all keys that are independent of each other.
 //!
 //! - A *pass* is routine work. It spares what is in use.
-//! - A *sweep* makes room in a node that is above `maxmemory`. It goes on only while room is needed. No key is evicted and no
-//!   write refused until a whole sweep has freed little. A *rest* follows then, so that a full cache does not walk all the time.
+//! - A *sweep* makes room in a node that is above `maxmemory`. It goes on only while room is needed. One that has freed little
+//!   is followed by a *rest*, so that a full cache does not walk all the time.
 //!
 //! A walk stays valid whatever happens to the keys, although it may then miss a key or see it twice.
 
+use super::compressor::SampleKind;
+use super::patience::Patience;
+use super::recent::{self, KeyAddress};
 use super::{PackMode, Packing};
 use crate::base::slot::SLOTS_COUNT;
 use crate::keyspace::access::AccessClock;
 use crate::keyspace::database::Database;
 use crate::keyspace::entry::EntryRef;
+use crate::keyspace::garbage::entry_bytes;
 use crate::keyspace::table::KeyHash;
 use crate::keyspace::{Key, Keyspace, Seeded};
 
 /// A value is cold if it has not been used for so long,
-const COLD_SECONDS: u64 = 1;
+pub(super) const COLD_SECONDS: u64 = 1;
 /// or for so long if it has been packed before and has come back.
 const COLD_AGAIN_SECONDS: u64 = 60;
-/// While memory is short, one in so many keys may stay plain because it is hot, and a few more.
+/// Without a list of recent keys, a sweep spares one in so many keys because it is hot, and a few more.
 const KEYS_PER_SPARED: u64 = 32;
 const SPARED_COUNT_MIN: u64 = 16;
 /// Keys of one step of a sweep.
@@ -32,7 +36,7 @@ const ENTRIES_AHEAD: usize = 8;
 
 /// Which values a step may pack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Urgency {
+enum Urgency {
     /// Cold ones.
     Low,
     /// All but a few hot ones, because memory is short.
@@ -41,7 +45,7 @@ pub enum Urgency {
     Utmost,
 }
 
-/// What a walk, or a step of it, has done.
+/// What a walk has done.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     pub visits_count: u64,
@@ -51,13 +55,6 @@ pub struct Progress {
     pub freed_bytes: usize,
     /// Values that are left for a later walk.
     pub spared_count: u64,
-}
-
-/// What [`Packer::step`] has done, and what the whole pass has if it has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Step {
-    pub progress: Progress,
-    pub ended_pass: Option<Progress>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -73,6 +70,7 @@ struct Cursor {
 struct Walk {
     cursor: Cursor,
     progress: Progress,
+    patience: Patience,
 }
 
 #[derive(Default)]
@@ -94,46 +92,98 @@ impl Walks {
         (self.has_pass_news, self.has_sweep_news) = (true, true);
     }
 
+    pub fn note_pass_news(&mut self) {
+        self.has_pass_news = true;
+    }
+
     pub fn has_pass_work(&self) -> bool {
         self.has_pass_news || self.pass.is_some()
     }
 }
 
 impl Walk {
-    /// Whether a value that could be packed must stay plain for now.
-    fn spares(&self, entry: EntryRef<'_>, access: &AccessClock, urgency: Urgency) -> bool {
-        let is_idle_for = |seconds| access.is_idle_for(entry.access(), seconds);
-        match urgency {
+    /// Whether a value that could be packed stays plain for now. `address` tells where its key is.
+    fn spares(
+        &mut self,
+        packing: &mut Packing,
+        (entry, address): (EntryRef<'_>, impl FnOnce() -> KeyAddress),
+        access: &AccessClock,
+        urgency: Urgency,
+    ) -> bool {
+        let Progress { spared_count, visits_count, .. } = &mut self.progress;
+        let is_left = match urgency {
             _ if entry.is_packed() => false,
-            Urgency::Low => !is_idle_for(if entry.was_packed() { COLD_AGAIN_SECONDS } else { COLD_SECONDS }),
+            Urgency::Low => {
+                !access.is_idle_for(entry.access(), if entry.was_packed() { COLD_AGAIN_SECONDS } else { COLD_SECONDS })
+            }
+            Urgency::High if packing.lists_writes() => {
+                let (list, address) = (&mut packing.recent, address());
+                return list.contains(address)
+                    || recent::is_hot(entry, access) && !list.is_over_budget() && list.add(address, entry);
+            }
             Urgency::High => {
-                entry.was_packed()
-                    && !is_idle_for(COLD_SECONDS + 1)
-                    && self.progress.spared_count < SPARED_COUNT_MIN + self.progress.visits_count / KEYS_PER_SPARED
+                recent::is_hot(entry, access) && *spared_count < SPARED_COUNT_MIN + *visits_count / KEYS_PER_SPARED
             }
             Urgency::Utmost => false,
-        }
+        };
+        *spared_count += u64::from(is_left);
+        is_left
+    }
+
+    /// Counts an attempt to pack an entry of so many bytes.
+    fn count_attempt(&mut self, entry_bytes: u64, freed_bytes: usize) {
+        self.progress.attempts_count += 1;
+        self.progress.packed_count += u64::from(freed_bytes > 0);
+        self.progress.freed_bytes += freed_bytes;
+        self.patience.count_attempt(entry_bytes, freed_bytes);
     }
 }
 
 impl Packing {
+    /// False if neither this core nor another one has a reason to sweep.
+    #[inline]
+    pub fn may_make_room(&self) -> bool {
+        self.has_compression() || self.is_sweeping() || self.has_sweep_news()
+    }
+
     /// Whether a node that is above its limit should call [`Packer::sweep`] now. Each call shortens a rest by about one
     /// key.
+    pub fn wants_sweep(&mut self, can_evict: bool) -> bool {
+        self.is_sweeping()
+            || self.is_list_due(can_evict)
+            || self.has_sweep_news() && self.shorten_rest(self.walks.rest_step_bytes)
+    }
+
+    /// Whether [`Packer::sweep`] has work that is worth waiting for, or may have after a training. That depends on what it
+    /// has found, and not on time. A cache waits only for its first training.
+    pub fn promises_room(&self, can_evict: bool) -> bool {
+        let sample = self.compressor.as_ref().filter(|_| self.lists_writes()).and_then(|own| own.awaited_sample());
+        sample == Some(SampleKind::First)
+            || !can_evict && (sample.is_some() || self.recent.promises_room())
+            || match &self.walks.sweep {
+                Some(sweep) => sweep.patience.lasts(),
+                None => self.has_sweep_news() && self.walks.rest_bytes == 0,
+            }
+    }
+
+    /// Whether the sweep under way has lately freed next to nothing.
+    pub fn is_sweep_vain(&self) -> bool {
+        self.walks.sweep.is_some_and(|sweep| !sweep.patience.lasts())
+    }
+
     #[inline]
-    pub fn wants_sweep(&mut self) -> bool {
-        // Nothing notes a new string, which only compression packs.
-        let has_news = self.compresses() || self.walks.has_sweep_news && self.can_pack();
-        self.is_sweeping() || has_news && self.shorten_rest(self.walks.rest_step_bytes)
+    fn has_sweep_news(&self) -> bool {
+        self.walks.has_sweep_news && (self.settings.mode != PackMode::Off || self.compressor.is_some())
+    }
+
+    /// Whether a sweep begins with the recent keys. Those that cannot be evicted are not spared for being recent.
+    pub fn is_list_due(&self, can_evict: bool) -> bool {
+        if can_evict { self.recent.is_over_budget() } else { !self.recent.is_empty() }
     }
 
     #[inline]
     pub fn is_sweeping(&self) -> bool {
         self.walks.sweep.is_some()
-    }
-
-    /// Whether the last sweep has freed little, and the next one is not due yet.
-    pub fn is_resting(&self) -> bool {
-        self.walks.rest_bytes > 0
     }
 
     /// Notes that new values have taken the place of so many bytes. Returns true if the rest is over.
@@ -149,18 +199,14 @@ impl Packing {
         walks.has_sweep_news |= walks.sweep.take().is_some();
         (walks.rest_bytes, walks.vain_sweeps_count) = (0, 0);
     }
-
-    fn can_pack(&self) -> bool {
-        self.settings.mode != PackMode::Off || self.compressor.is_some()
-    }
 }
 
 /// The parts of a keyspace that packing works on.
 pub struct Packer<'a> {
-    packing: &'a mut Packing,
-    databases: &'a mut [Database],
-    hasher: &'a Seeded,
-    access: AccessClock,
+    pub(super) packing: &'a mut Packing,
+    pub(super) databases: &'a mut [Database],
+    pub(super) hasher: &'a Seeded,
+    pub(super) access: AccessClock,
 }
 
 impl Keyspace {
@@ -172,31 +218,35 @@ impl Keyspace {
 }
 
 impl Packer<'_> {
-    /// Goes on with the pass, or begins one. Ends after the first attempt to pack a value, after `visits_max` keys, or with
-    /// the pass.
-    pub fn step(&mut self, urgency: Urgency, visits_max: usize) -> Step {
+    /// Goes on with the pass, or begins one. Stops after the first attempt to pack a value, or after `visits_max` keys.
+    /// Returns what the pass has done if it has ended.
+    pub fn step(&mut self, visits_max: usize) -> Option<Progress> {
         let walks = &mut self.packing.walks;
         walks.has_pass_news &= walks.pass.is_some();
         let mut pass = walks.pass.take().unwrap_or_default();
-        let before = pass.progress;
-        let has_ended = self.advance(&mut pass, urgency, visits_max);
-        let now = pass.progress;
-        self.packing.walks.pass = (!has_ended).then_some(pass);
-        self.packing.walks.has_pass_news |= now.spared_count > 0;
-        let progress = Progress {
-            visits_count: now.visits_count - before.visits_count,
-            attempts_count: now.attempts_count - before.attempts_count,
-            packed_count: now.packed_count - before.packed_count,
-            freed_bytes: now.freed_bytes - before.freed_bytes,
-            spared_count: now.spared_count - before.spared_count,
-        };
-        Step { progress, ended_pass: has_ended.then_some(now) }
+        let has_ended = self.advance(&mut pass, Urgency::Low, visits_max);
+        let walks = &mut self.packing.walks;
+        walks.pass = (!has_ended).then_some(pass);
+        walks.has_pass_news |= pass.progress.spared_count > 0;
+        if !walks.has_pass_work() {
+            // All values are packed.
+            self.packing.recent.clear();
+        }
+        has_ended.then_some(pass.progress)
     }
 
-    /// Does a step of the sweep, or begins one. Returns false if it has ended, and has freed little of the `core_bytes` that
-    /// this core may use. A key that cannot be evicted is not spared for being hot.
+    /// Packs the oldest recent value if that is due. Else it does a step of the sweep, or begins one. Returns false if
+    /// nothing is left to do, or if the sweep has freed little of the `core_bytes` that this core may use. A key that
+    /// cannot be evicted is not spared for being hot.
     #[inline(never)]
     pub fn sweep(&mut self, can_evict: bool, core_bytes: usize) -> bool {
+        if self.packing.is_list_due(can_evict) {
+            self.pack_oldest(can_evict);
+            return true;
+        }
+        if !(self.packing.is_sweeping() || self.packing.has_sweep_news() && self.packing.walks.rest_bytes == 0) {
+            return false;
+        }
         let had_no_dictionary = self.packing.compresses() && !self.packing.has_dictionary();
         let walks = &mut self.packing.walks;
         walks.has_sweep_news &= walks.sweep.is_some();
@@ -211,6 +261,7 @@ impl Packer<'_> {
         walks.has_sweep_news |= progress.spared_count > 0;
         if had_no_dictionary && progress.attempts_count > 0 {
             // Its values have only made the first dictionary.
+            walks.has_sweep_news = true;
             return true;
         }
         let rest_bytes = (core_bytes / REST_DIVISOR) << walks.vain_sweeps_count;
@@ -227,7 +278,7 @@ impl Packer<'_> {
 
     /// Moves a walk on as [`Packer::step`] says. Returns true at its end.
     fn advance(&mut self, walk: &mut Walk, urgency: Urgency, visits_max: usize) -> bool {
-        let Packer { packing, databases, access, .. } = self;
+        let Packer { packing, databases, hasher, access } = self;
         let (last_visit, is_urgent) = (walk.progress.visits_count + visits_max as u64, urgency != Urgency::Low);
         loop {
             let cursor = &mut walk.cursor;
@@ -261,17 +312,14 @@ impl Packer<'_> {
                 bucket.prefetch_at(index + ENTRIES_AHEAD);
                 walk.cursor.index += 1;
                 walk.progress.visits_count += 1;
-                if !packing.is_candidate(bucket.entry(index), is_urgent) {
+                walk.patience.count_visit();
+                let (entry, db) = (bucket.entry(index), walk.cursor.db);
+                let address = || KeyAddress::in_table(db, slot, hasher.hash(entry.key()));
+                if !packing.is_candidate(entry, is_urgent) || walk.spares(packing, (entry, address), access, urgency) {
                     continue;
                 }
-                if walk.spares(bucket.entry(index), access, urgency) {
-                    walk.progress.spared_count += 1;
-                    continue;
-                }
-                let freed_bytes = bucket.with_entry(index, |entry| packing.pack(entry, is_urgent));
-                walk.progress.attempts_count += 1;
-                walk.progress.packed_count += u64::from(freed_bytes > 0);
-                walk.progress.freed_bytes += freed_bytes;
+                let old_bytes = entry_bytes(entry);
+                walk.count_attempt(old_bytes, bucket.with_entry(index, |entry| packing.pack(entry, is_urgent)));
                 return false;
             }
             (walk.cursor.bucket, walk.cursor.index) = (walk.cursor.bucket + 1, 0);

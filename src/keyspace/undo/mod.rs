@@ -139,6 +139,7 @@ fn restore(keyspace: &mut Keyspace, step: Step) {
     let place = table.and_then(|table| table.find(step.hash, step.key()));
     // Search indexes and migrations must look at the key again.
     keyspace.changed(step.db, Key { bytes: step.key(), slot: step.slot }, 0);
+    keyspace.packing.note_news();
     let Step { db, slot, hash, old } = step;
     if let OldState::Partial { expiry_ms, part, .. } = old {
         let place = place.expect("the later steps have brought the key back");

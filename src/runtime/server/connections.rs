@@ -6,7 +6,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::hash::HashSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
-use crate::engine::gate::disk_pressure;
+use crate::engine::gate::write_pressure;
 use crate::persistence::aof::budget::queue_bytes_max;
 use crate::runtime::net::connection::Connection;
 
@@ -195,7 +195,7 @@ impl Connections {
 /// The core receives no more from a client that waits and has so many bytes of input. All writers may wait for the files at
 /// once, so they share a budget.
 fn waiting_input_max_bytes(core: &Core) -> usize {
-    if disk_pressure::holds_writes(core) {
+    if write_pressure::holds_writes(core) {
         return WAITING_INPUT_MIN_BYTES;
     }
     queue_bytes_max(&core.config, core.clients.len() * core.active_cores)

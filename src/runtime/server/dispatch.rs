@@ -19,7 +19,7 @@ use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::fast_path::{self, FastPath};
 use crate::engine::gate::order::Order;
-use crate::engine::gate::{self, Awaited, Place, Verdict, disk_pressure};
+use crate::engine::gate::{self, Awaited, Place, Verdict, write_pressure};
 use crate::engine::keys::likely_key;
 use crate::engine::spec::Run;
 use crate::engine::spec::{Flags, Group};
@@ -130,10 +130,10 @@ impl CoreServer {
             };
         }
         if may_write {
-            disk_pressure::update(&mut self.core);
+            write_pressure::update(&mut self.core);
             // The gate holds this core's own clients.
-            let is_held = disk_pressure::holds_writes(&self.core) && caller.client.core != self.core.id;
-            for_writers = for_writers.or(is_held.then_some(Until::DiskHasRoom));
+            let is_held = write_pressure::holds_writes(&self.core) && caller.client.core != self.core.id;
+            for_writers = for_writers.or(is_held.then_some(Until::WritesHaveRoom));
         }
         let full = self.mesh.take_filled().map(Until::QueueHasRoom);
         let for_indexes = (may_write && search::slows_writer(&mut self.core.keyspace)).then_some(Until::NextTurn);
@@ -151,7 +151,7 @@ impl CoreServer {
     pub(super) fn may_slow_writers(&self) -> bool {
         self.core.journal.feeds_first_core()
             && (self.mesh.is_full(CoreId::FIRST) || self.mesh.records.is_merge_behind || throttle::is_on(self))
-            || disk_pressure::holds_writes(&self.core)
+            || write_pressure::holds_writes(&self.core)
             || search::is_behind(&self.core.keyspace)
     }
 
@@ -177,7 +177,10 @@ impl CoreServer {
         let is_import = self.core.clients[index as usize].migration.is_some();
         let verdict = match is_import {
             false => gate::check(&mut self.core, index, args),
-            true => migration::judge(self, index, args),
+            true => {
+                let has_running = self.connections.at(index).pending.has_running();
+                migration::judge(self, index, args, has_running)
+            }
         };
         let way = match verdict {
             Verdict::Run { command, place, is_slot_open, .. } => {
@@ -191,7 +194,8 @@ impl CoreServer {
             }
             Verdict::Wait(Awaited::Barrier) => Err(Until::Barrier),
             Verdict::Wait(Awaited::EndOfPause) => Err(Until::PauseEnds),
-            Verdict::Wait(Awaited::Disk) => Err(Until::DiskHasRoom),
+            Verdict::Wait(Awaited::RoomForWrites) => Err(Until::WritesHaveRoom),
+            Verdict::Wait(Awaited::EarlierRequests) => Err(Until::RequestsHaveRun),
             Verdict::Refused { .. } | Verdict::Queued | Verdict::Dropped => Ok(Way::Connection),
         };
         let Ok(way) = way.inspect_err(|until| self.waiting().begin(client, *until)) else { return false };

@@ -19,7 +19,7 @@ use crate::cluster::view::SyncRole;
 use crate::config::AppendFsync;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
-use crate::engine::gate::disk_pressure;
+use crate::engine::gate::write_pressure;
 use crate::engine::spec::Flags;
 use crate::replication::machine::CommitPoint;
 use crate::runtime::features::replication::commit;
@@ -263,12 +263,12 @@ impl HeldOutput<'_> {
     /// While the disk stalls, closes the clients that wait for it in vain: those that have gone, and on a hung disk those whose
     /// output is held.
     pub(super) fn close_stalled_clients(&mut self) {
-        if disk_pressure::behind_us(self.core) < STALL_US && !self.core.disk.is_hung {
+        if write_pressure::behind_us(self.core) < STALL_US && !self.core.disk.is_hung {
             return;
         }
         let (core, now_us) = (&*self.core, self.core.clock.monotonic_us());
         let has_gone = |index: u32| (core.facts.has_gone)(core.clients[index as usize].caller(core.id).descriptor);
-        let at_gate = self.waits.line(Until::DiskHasRoom).filter(|wait| wait.client.core == core.id);
+        let at_gate = self.waits.line(Until::WritesHaveRoom).filter(|wait| wait.client.core == core.id);
         let mut stalled: Vec<u32> = at_gate.map(|wait| wait.client.index).filter(|index| has_gone(*index)).collect();
         for &index in &self.awaiting.indexes {
             // The commit point of an in-sync set waits for the disk too.

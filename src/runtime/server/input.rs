@@ -10,7 +10,7 @@ use crate::base::client_ref::ClientRef;
 use crate::engine::client::{Client, CloseReason, WaitState};
 use crate::engine::command_log;
 use crate::engine::core::Core;
-use crate::engine::gate::disk_pressure;
+use crate::engine::gate::write_pressure;
 use crate::resp::{
     ArgsBuf, LOOKAHEAD_MAX, Parse, ProtocolError, REQUEST_BYTES_MAX, Reply, RequestLimits, RespVersion, Stopped,
 };
@@ -118,7 +118,7 @@ impl CoreServer {
     #[inline]
     pub(super) fn begin_run(&mut self, client: ClientRef) -> InputRun {
         self.core.begin_requests();
-        disk_pressure::update(&mut self.core);
+        write_pressure::update(&mut self.core);
         self.mesh.take_filled();
         InputRun { client, output_max_bytes: self.connections.at(client.index).unsent_bytes() + OUTPUT_PER_RUN_BYTES }
     }

@@ -8,6 +8,7 @@ use super::waits::{Wait, Waits};
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect};
+use crate::engine::gate::write_pressure;
 use crate::engine::memory_limit::{self, Buffers, Charge};
 use crate::resp::SHARED_BYTES_MIN;
 
@@ -32,8 +33,10 @@ pub struct Limits {
 impl Limits {
     /// Whether a turn without events must still apply the limits. Resumed clients may have made output in it.
     #[inline]
-    pub fn is_due(&self, connections: &Connections) -> bool {
-        self.is_evicting || self.is_charging && !connections.dirty.is_empty()
+    pub fn is_due(&self, core: &Core, connections: &Connections) -> bool {
+        self.is_evicting
+            || core.stamps.files.pressure.awaits_packing
+            || self.is_charging && !connections.dirty.is_empty()
     }
 
     /// Brings the charge of one client up to date.
@@ -125,6 +128,7 @@ impl CoreServer {
             count_buffers(self);
         }
         self.limits.is_evicting = false;
+        let has_awaited_packing = std::mem::take(&mut self.core.stamps.files.pressure.awaits_packing);
         // What is being loaded is all loaded.
         if self.core.config.maxmemory.bytes != 0 && !self.core.disk.loading {
             self.limits.is_evicting = memory_limit::end_turn(&mut self.core);
@@ -134,6 +138,9 @@ impl CoreServer {
                 self.send_collected_invalidations();
                 count_buffers(self);
             }
+        }
+        if has_awaited_packing {
+            write_pressure::update(&mut self.core);
         }
     }
 

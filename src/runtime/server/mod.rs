@@ -93,7 +93,7 @@ use super::cores::mesh::Mesh;
 use super::features::replication::throttle;
 use super::features::{self, Features, loading, migration};
 use crate::engine::core::Core;
-use crate::engine::gate::disk_pressure;
+use crate::engine::gate::write_pressure;
 use crate::engine::pubsub::Tally;
 use crate::engine::{blocking, flush, tracking};
 use crate::persistence::snapshots::saving::ShutdownOptions;
@@ -245,7 +245,7 @@ impl CoreServer {
         self.connections.has_work()
             || self.waits.has_over()
             || self.waits.first(Until::WritesAreAllowed).is_some() && !throttle::is_on(self)
-            || self.waits.first(Until::DiskHasRoom).is_some() && !disk_pressure::holds_writes(&self.core)
+            || self.waits.first(Until::WritesHaveRoom).is_some() && !write_pressure::holds_writes(&self.core)
             || self.has_pause_changed
             || self.limits.is_evicting
             || self.maintenance.is_due(&self.core)

@@ -8,7 +8,7 @@ use super::waits::{Until, Wait};
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::WaitState;
-use crate::engine::gate::disk_pressure;
+use crate::engine::gate::write_pressure;
 use crate::runtime::features::relocation;
 use crate::runtime::features::replication::throttle;
 
@@ -33,9 +33,9 @@ impl CoreServer {
         self.resume_ended_waits();
         if self.waits.has_lines() {
             resume_in_turn(self, Until::WritesAreAllowed, |server| !throttle::is_spent(server));
-            resume_in_turn(self, Until::DiskHasRoom, |server| {
-                disk_pressure::update(&mut server.core);
-                !disk_pressure::holds_writes(&server.core)
+            resume_in_turn(self, Until::WritesHaveRoom, |server| {
+                write_pressure::update(&mut server.core);
+                !write_pressure::holds_writes(&server.core)
             });
             self.waits.end_all(|until| until == Until::NextTurn);
         }

@@ -114,7 +114,7 @@ impl CoreServer {
             blocking::on_demotion(&mut self.core);
         }
         // The gate may redirect or refuse these writes now.
-        self.waits.end_all(|until| until == Until::DiskHasRoom);
+        self.waits.end_all(|until| until == Until::WritesHaveRoom);
         self.mesh.advance_state_version();
     }
 

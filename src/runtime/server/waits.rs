@@ -48,8 +48,8 @@ pub enum Until {
     MergeHasRoom,
     /// The core may write again under the limit that a slow replica has set, and it is this client's turn.
     WritesAreAllowed,
-    /// The disk has caught up and it is this client's turn, or the state of the node changes.
-    DiskHasRoom,
+    /// The disk or compression has caught up and it is this client's turn, or the state of the node changes.
+    WritesHaveRoom,
     /// Some of the client's output that has waited for files or for the in-sync set is released.
     OutputIsReleased,
     /// The next turn. The output limits are applied before it, and queued writes are indexed.
@@ -65,7 +65,7 @@ impl Until {
             Until::QueueHasRoom(_)
                 | Until::MergeHasRoom
                 | Until::WritesAreAllowed
-                | Until::DiskHasRoom
+                | Until::WritesHaveRoom
                 | Until::OutputIsReleased
                 | Until::NextTurn
         )

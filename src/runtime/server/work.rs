@@ -363,7 +363,7 @@ impl CoreServer {
             // All cores wait for work at the barrier.
             let may_slow_down = work.is_for_keys() && !self.core.pause.is_at_barrier && lack.is_none();
             // A disk that stalls stops no reads.
-            let may_slow_down = may_slow_down && (wait.until != Until::DiskHasRoom || work.may_write());
+            let may_slow_down = may_slow_down && (wait.until != Until::WritesHaveRoom || work.may_write());
             if !wait.work.is_empty() || wait.until.is_backpressure() && !wait.is_over() && may_slow_down {
                 let until = wait.until;
                 return self.replies().hold(work, until);

@@ -306,7 +306,7 @@ impl<B: Backend> Worker<B> {
         worked |= self.server.end_disk_waits();
         self.server.settle();
         worked |= self.server.tell_dropped(DROPPED_KEYS_PER_TURN);
-        if worked || self.server.limits.is_due(&self.server.connections) {
+        if worked || self.server.limits.is_due(&self.server.core, &self.server.connections) {
             worked = true;
             self.server.keep_limits();
         }

@@ -8,7 +8,7 @@ use std::convert::Infallible;
 
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
-use crate::engine::gate::disk_pressure;
+use crate::engine::gate::write_pressure;
 use crate::engine::journal::JournalReader;
 use crate::persistence::aof::budget::transit_bytes_max;
 use crate::runtime::features::{Feature, Host};
@@ -42,7 +42,7 @@ fn renew_budget(core: &mut Core) {
     if core.relays_records() {
         let max_bytes = core.journal.recorded_bytes() + transit_bytes_max(&core.config, core.active_cores) as u64;
         core.stamps.files.pressure.recorded_bytes_max = core.journal.has_file().then_some(max_bytes);
-        disk_pressure::update(core);
+        write_pressure::update(core);
     }
 }
 

@@ -40,7 +40,7 @@ use crate::commands::cluster::migration as words;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::error::CommandError;
-use crate::engine::gate::Verdict;
+use crate::engine::gate::{Awaited, Verdict};
 use crate::engine::migration::{MigrationMessage, MigrationView, Order, bundle};
 use crate::resp::{Args, ArgsBuf, write_request};
 use crate::runtime::process::allocator::Uncounted;
@@ -241,10 +241,14 @@ pub fn carry_out(host: &mut impl Host, order: Order) {
     }
 }
 
-/// The gate of a connection to the other node. What it refuses ends the job.
+/// The gate of a connection to the other node. What it refuses ends the job. `has_running` is true while other cores
+/// have earlier requests of this connection.
 #[cold]
-pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>) -> Verdict {
+pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>, has_running: bool) -> Verdict {
     let verdict = words::judge(host.core_mut(), index, args);
+    if has_running && matches!(verdict, Verdict::Refused { error: CommandError::OutOfMemory, .. }) {
+        return Verdict::Wait(Awaited::EarlierRequests);
+    }
     if let Verdict::Refused { error, .. } = &verdict {
         let client = host.core().clients[index as usize].caller(host.core().id).client;
         let name = args.get(0).unwrap_or_default();

@@ -3,8 +3,8 @@
 //! A core packs values for three reasons:
 //!
 //! - A *pass* in the background packs cold values, with a share of the core's time.
-//! - With compression, writes that add memory are followed by packing that frees as much. So plain values never fill the
-//!   node, and leave no sparse pages behind when they are compressed.
+//! - With compression, the oldest of the recently written values are compressed between turns. So plain values never fill
+//!   the node, and leave no sparse pages behind.
 //! - Above `maxmemory`, the command that needs room sweeps before it evicts keys (`engine::memory_limit`).
 
 mod trainer;
@@ -15,9 +15,10 @@ use super::defragmentation;
 use super::time_credit::TimeCredit;
 use crate::base::core_id::CoreId;
 use crate::base::simulated;
+use crate::base::system_memory::MAXMEMORY_ADVISED_PERCENT;
 use crate::engine::core::Core;
 use crate::engine::settings::pack_settings;
-use crate::keyspace::packing::{Encoder, PackMode, Progress, Sample, Urgency};
+use crate::keyspace::packing::{Budget, Encoder, PackMode, Progress, Sample};
 use crate::runtime::features::{Driver, Feature, Host};
 use crate::runtime::process::pages;
 
@@ -34,13 +35,10 @@ const PAUSE_DOUBLINGS_MAX: u32 = 5;
 /// A pass counts as at least so long for each key, because writes may have done most of it.
 const VISIT_NS: u64 = 100;
 
-/// Writes must have added so much memory before values are packed for them.
-const GROWTH_BYTES_MIN: i64 = 4 << 10;
-/// For each change, at most so many keys are looked at, and for each of these bytes at most one.
-const VISITS_PER_CHANGE: u64 = 1024;
-const GROWTH_BYTES_PER_VISIT: i64 = 16;
-/// For each change, at most so many values are tried.
-const ATTEMPTS_PER_CHANGE: u64 = 2;
+/// Recently written values may stay plain in this fraction of the node's memory. Each core allows at least so many bytes,
+/// if the limit is large enough.
+const RECENT_DIVISOR: i64 = 16;
+const RECENT_BYTES_MIN: i64 = 256 << 10;
 /// The longest packing after one turn's writes. While memory is short it must keep up with any pipeline.
 const CALM_SLICE_NS: u64 = 300_000;
 const URGENT_SLICE_NS: u64 = 25_000_000;
@@ -60,7 +58,8 @@ const QUIET_MS: u64 = 500;
 pub enum PackingMessage {
     /// To core 0, which has it trained.
     Train(Box<Sample>),
-    Adopt(Encoder),
+    /// A training has ended. `None` if the dictionary in use stays.
+    Trained(Option<Encoder>),
 }
 
 /// One core's state.
@@ -72,16 +71,14 @@ pub struct PackingDriver {
     /// Monotonic milliseconds.
     next_pass_ms: u64,
     vain_passes_count: u32,
-    /// The core's memory at its last look at the writes.
-    seen_bytes: i64,
-    /// The node's memory and the core's count of changes after it has last packed values for writes.
-    paid: (i64, u64),
     /// The node's memory when the core has last forgotten its sweeps.
     swept_bytes: i64,
     /// The counts of changes and of evicted keys at the last tick.
     ticked: (u64, u64),
     /// The count of compressions when a tick has last found it changed, and the time of that tick.
     last_compression: (u64, u64),
+    /// `value-compression` at the last tick.
+    has_compressed: bool,
     /// Core 0 only.
     trainer: Trainer,
 }
@@ -93,7 +90,8 @@ impl Feature for PackingDriver {
         let (core, own) = host.split::<Self>();
         match message {
             PackingMessage::Train(sample) => own.trainer.add(sample),
-            PackingMessage::Adopt(encoder) => core.keyspace.packing.adopt(encoder),
+            PackingMessage::Trained(Some(encoder)) => core.keyspace.packing.adopt(encoder),
+            PackingMessage::Trained(None) => core.keyspace.packing.keep_dictionary(),
         }
     }
 
@@ -105,8 +103,11 @@ impl Feature for PackingDriver {
         let is_small = settings.mode == PackMode::Collections
             && (simulated::must_repeat() || used_bytes <= core.config.active_defrag_ignore_bytes.cast_signed());
         let data_bytes = used_bytes - core.ledger.spared_bytes();
+        if std::mem::replace(&mut own.has_compressed, core.config.value_compression) && !own.has_compressed {
+            warn_if_plain_data_exceed(core, data_bytes);
+        }
         let has_drifted = data_bytes.abs_diff(own.swept_bytes) > core.config.maxmemory.bytes / DRIFT_DIVISOR;
-        let free_bytes = room_bytes(core, used_bytes);
+        let (free_bytes, budget) = (room_bytes(core, used_bytes), budget(core, used_bytes));
         let (stats, packing) = (&core.keyspace.stats, &mut core.keyspace.packing);
         if has_drifted && (!packing.is_sweeping() || free_bytes > 0) {
             own.swept_bytes = data_bytes;
@@ -116,12 +117,13 @@ impl Feature for PackingDriver {
             std::mem::replace(&mut own.ticked, (stats.dirty, stats.evicted_keys));
         let changes_count = stats.dirty.saturating_sub(old_changes_count);
         packing.configure(settings);
+        packing.set_budget(budget);
         packing.pause_passes(is_small || settings.mode == PackMode::CompressAll);
         let earned_bytes =
             if stats.evicted_keys > old_evicted_count { changes_count * ROOM_BYTES_PER_CHANGE } else { 0 };
         packing.set_room(free_bytes.max(earned_bytes.min(ROOM_BYTES_MAX.unsigned_abs()) as usize));
-        if changes_count > 0 && packing.compresses() {
-            packing.note_news();
+        if changes_count > 0 {
+            packing.note_changes();
         }
         if !packing.has_work() {
             own.vain_passes_count = 0;
@@ -132,14 +134,13 @@ impl Feature for PackingDriver {
 
     #[inline]
     fn has_work(host: &impl Host) -> bool {
-        let own = host.state::<Self>();
-        own.pass.as_ref().is_some_and(TimeCredit::has_slice)
-            || compresses_for_writes(host.core()) && host.core().allocated_bytes() - own.seen_bytes >= GROWTH_BYTES_MIN
+        host.state::<Self>().pass.as_ref().is_some_and(TimeCredit::has_slice) || is_over_budget(host.core())
     }
 
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
-        host.state::<Self>().pass.is_some()
+        // Other cores do not say when they have made room.
+        host.state::<Self>().pass.is_some() || host.core().stamps.files.pressure.awaits_packing
     }
 
     #[inline]
@@ -147,23 +148,35 @@ impl Feature for PackingDriver {
         if host.core().keyspace.packing.has_copies() {
             end_reads(host);
         }
-        if compresses_for_writes(host.core()) {
-            pack_for_writes(host);
+        if is_over_budget(host.core()) {
+            pack_recent(host);
         }
-        if Self::needs_short_timer(host) {
+        if host.state::<Self>().pass.is_some() {
             continue_pass(host, is_asked);
         }
     }
 }
 
 #[inline]
-fn compresses_for_writes(core: &Core) -> bool {
-    core.keyspace.packing.mode() == PackMode::Compress
+fn is_over_budget(core: &Core) -> bool {
+    core.keyspace.packing.lists_writes() && core.keyspace.packing.is_over_budget() && !core.is_busy()
 }
 
-/// `maxmemory`, or else the memory of the machine or the container.
+/// What the recently written values of this core may take, if the node has `used_bytes`.
+fn budget(core: &Core, used_bytes: i64) -> Budget {
+    let share_of = |bytes: i64| bytes / RECENT_DIVISOR / core.owners.cores_count() as i64;
+    let bytes = share_of(used_bytes).max(RECENT_BYTES_MIN).min(share_of(limit_bytes(core)));
+    Budget { bytes: bytes as usize, has_room: !core.disk.loading && room_bytes(core, used_bytes) > 0 }
+}
+
+/// `maxmemory`, or else the memory of the machine or the container. Plain values can be several times as large as compressed
+/// ones, so with compression only the advised part of that memory counts.
 fn limit_bytes(core: &Core) -> i64 {
-    let bytes = if core.config.maxmemory.bytes == 0 { core.memory.system_bytes } else { core.config.maxmemory.bytes };
+    let bytes = match core.config.maxmemory.bytes {
+        0 if core.config.value_compression => core.memory.system_bytes / 100 * MAXMEMORY_ADVISED_PERCENT,
+        0 => core.memory.system_bytes,
+        bytes => bytes,
+    };
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
@@ -172,6 +185,20 @@ fn limit_bytes(core: &Core) -> i64 {
 fn room_bytes(core: &Core, used_bytes: i64) -> usize {
     let free_bytes = limit_bytes(core) - limit_bytes(core) / RESERVE_DIVISOR - used_bytes.max(0);
     (free_bytes / (2 * core.owners.cores_count() as i64)).clamp(0, ROOM_BYTES_MAX) as usize
+}
+
+/// Tells the operator who has turned compression off if a restart would no longer fit into `maxmemory`. Core 0 takes its own
+/// savings for those of each core in use.
+fn warn_if_plain_data_exceed(core: &Core, data_bytes: i64) {
+    let saved_bytes = core.keyspace.packing.stats().saved_bytes * core.active_cores as u64;
+    let (plain_bytes, limit_bytes) = (data_bytes.unsigned_abs() + saved_bytes, core.config.maxmemory.bytes);
+    if core.id == CoreId::FIRST && saved_bytes > 0 && (1..plain_bytes).contains(&limit_bytes) {
+        tracing::warn!(
+            "value-compression is off, and the plain data need about {} MiB, which is more than maxmemory. \
+             After a restart, keys are evicted or writes refused. Raise maxmemory before that.",
+            plain_bytes >> 20
+        );
+    }
 }
 
 /// Frees the copies of packed values, and gives hot values more room if they have asked for it.
@@ -186,39 +213,20 @@ fn end_reads(host: &mut impl Host) {
     }
 }
 
-/// Packs values until that has freed what the last writes have added, or has cost too much.
+/// Compresses the oldest of the recently written values until the others are within their budget, or the time is over.
 #[inline(never)]
-fn pack_for_writes(host: &mut impl Host) {
-    let (core, own) = host.split::<PackingDriver>();
-    own.seen_bytes = core.allocated_bytes();
-    // The core of a connection allocates a large value, and not the core that stores it. So the whole node counts.
-    let (used_bytes, changes_count) = (core.ledger.settle(own.seen_bytes), core.keyspace.stats.dirty);
-    let mut debt_bytes = used_bytes - own.paid.0;
-    if (0..GROWTH_BYTES_MIN).contains(&debt_bytes) {
-        return;
+fn pack_recent(host: &mut impl Host) {
+    let core = host.core_mut();
+    let used_bytes = core.ledger.settle(core.allocated_bytes());
+    core.keyspace.packing.set_budget(budget(core, used_bytes));
+    let is_short = core.disk.loading || used_bytes >= limit_bytes(core) / 2;
+    let slice_ns = if is_short { URGENT_SLICE_NS } else { CALM_SLICE_NS };
+    let (begun_ns, mut spent_ns) = (core.nanos.now_ns(), 0);
+    while core.keyspace.packing.is_over_budget() && spent_ns < slice_ns {
+        core.keyspace.packer().pack_oldest(true);
+        spent_ns = core.nanos.now_ns().saturating_sub(begun_ns);
     }
-    // Loading counts no changes.
-    let new_count = if core.disk.loading { u64::MAX } else { changes_count.saturating_sub(own.paid.1) };
-    if debt_bytes > 0 && new_count > 0 && !core.is_busy() {
-        let is_short = core.disk.loading || used_bytes >= limit_bytes(core) / 2;
-        let (urgency, slice_ns) =
-            if is_short { (Urgency::High, URGENT_SLICE_NS) } else { (Urgency::Low, CALM_SLICE_NS) };
-        let mut visits_left = new_count.saturating_mul(VISITS_PER_CHANGE);
-        let mut attempts_left = new_count.saturating_mul(ATTEMPTS_PER_CHANGE);
-        let (begun_ns, mut spent_ns, mut ends_count) = (core.nanos.now_ns(), 0, 0);
-        while debt_bytes > 0 && visits_left > 0 && attempts_left > 0 && spent_ns < slice_ns && ends_count < 2 {
-            let step = core.keyspace.packer().step(urgency, visits_left.min(VISITS_PER_LOOK as u64) as usize);
-            let Progress { visits_count, attempts_count, freed_bytes, .. } = step.progress;
-            debt_bytes -= freed_bytes as i64 + visits_count.cast_signed() * GROWTH_BYTES_PER_VISIT;
-            visits_left -= visits_count;
-            attempts_left -= attempts_count;
-            ends_count += u32::from(step.ended_pass.is_some());
-            spent_ns = core.nanos.now_ns().saturating_sub(begun_ns);
-        }
-        core.note_latency("packing-cycle", spent_ns);
-    }
-    own.seen_bytes = core.allocated_bytes();
-    own.paid = (core.ledger.settle(own.seen_bytes), changes_count);
+    core.note_latency("packing-cycle", spent_ns);
     send_sample(host, false);
 }
 
@@ -241,7 +249,7 @@ fn continue_pass(host: &mut impl Host, is_asked: bool) {
     let (mut ended_pass, mut spent_ns) = (None, 0);
     pages::releasing_at_once(|| {
         while ended_pass.is_none() && spent_ns < slice_ns {
-            ended_pass = core.keyspace.packer().step(Urgency::Low, VISITS_PER_LOOK).ended_pass;
+            ended_pass = core.keyspace.packer().step(VISITS_PER_LOOK);
             spent_ns = core.nanos.now_ns().saturating_sub(begun_ns);
         }
     });
@@ -282,9 +290,7 @@ fn tend_dictionaries(host: &mut impl Host) {
     core.keyspace.packing.free_unused();
     if let Some(training) = own.trainer.take_result() {
         core.keyspace.packing.note_training(training.time_ns);
-        if let Some(encoder) = training.encoder {
-            PackingDriver::send_to_all(host, || PackingMessage::Adopt(encoder.clone()));
-        }
+        PackingDriver::send_to_all(host, || PackingMessage::Trained(training.encoder.clone()));
     }
     send_sample(host, is_quiet);
 }

@@ -20,6 +20,8 @@ pub struct Trainer {
     thread: Option<JoinHandle<(Training, MemoryFigures)>>,
     /// The last sample that has come while the thread was at work.
     waiting: Option<Box<Sample>>,
+    /// A sample has got no thread.
+    has_dropped: bool,
 }
 
 impl Trainer {
@@ -28,13 +30,21 @@ impl Trainer {
     pub fn add(&mut self, sample: Box<Sample>) {
         if self.thread.is_some() {
             self.waiting = Some(sample);
-        } else if !simulated::must_repeat() {
-            self.thread = threads::spawn("train", move || (train(sample), allocator::figures())).ok();
+            return;
         }
+        if !simulated::must_repeat() {
+            self.thread = threads::spawn("train", move || (train(sample), allocator::figures()))
+                .inspect_err(|error| tracing::warn!("Cannot start the training of a compression dictionary: {error}"))
+                .ok();
+        }
+        self.has_dropped = self.thread.is_none();
     }
 
-    /// Returns each training once, when it has ended.
+    /// Returns each training once, when it has ended or could not begin.
     pub fn take_result(&mut self) -> Option<Training> {
+        if std::mem::take(&mut self.has_dropped) {
+            return Some(Training { encoder: None, time_ns: 0 });
+        }
         let thread = self.thread.take_if(|thread| thread.is_finished())?;
         let (training, figures) = thread.join().expect("a panic ends the process");
         allocator::take_over(figures);
@@ -52,7 +62,10 @@ fn train(sample: Box<Sample>) -> Training {
     priority::lower();
     let clock = NanoClock::new();
     let begun_ns = clock.now_ns();
-    let encoder = sample.train();
+    let encoder = sample.train().unwrap_or_else(|reason| {
+        tracing::info!("The values give no new compression dictionary, so the old one stays: {reason}");
+        None
+    });
     // The thread ends, so nothing else would return the pages of its copies.
     pages::purge();
     Training { encoder, time_ns: clock.now_ns().saturating_sub(begun_ns) }

@@ -1,5 +1,5 @@
-//! Makes writes wait before they run while the disk is behind. That bounds the memory of their records, however many clients
-//! write.
+//! Makes writes wait before they run, while the disk or compression is behind. That bounds the memory of their records and of
+//! their plain values, however many clients write. `memory_limit::packing` decides for compression.
 //!
 //! | The disk | Writes | Decided by |
 //! |---|---|---|
@@ -14,12 +14,14 @@ use crate::engine::spec::{CommandSpec, Flags};
 
 /// One core's state.
 #[derive(Default)]
-pub struct DiskPressure {
+pub struct WritePressure {
     /// The budget of this core's file is used up when `Journal::recorded_bytes` reaches this. A core that relays its records
     /// has a budget for each turn. `None` without a file.
     pub recorded_bytes_max: Option<u64>,
     /// Since when the board shows a file that is behind, in monotonic microseconds.
     behind_since_us: Option<u64>,
+    /// The node is above `maxmemory`, and writes have got ahead of the compression that makes room for them.
+    pub awaits_packing: bool,
     /// It changes only between requests of the slow path, so that the fast path and the gate agree.
     holds_writes: bool,
 }
@@ -49,7 +51,8 @@ pub fn follow_board(core: &mut Core) {
 pub fn update(core: &mut Core) {
     let pressure = &mut core.stamps.files.pressure;
     let is_spent = pressure.recorded_bytes_max.is_some_and(|max_bytes| core.journal.recorded_bytes() >= max_bytes);
-    pressure.holds_writes = (is_spent || pressure.behind_since_us.is_some()) && core.disk.refusal.is_none();
+    let awaits_disk = (is_spent || pressure.behind_since_us.is_some()) && core.disk.refusal.is_none();
+    pressure.holds_writes = awaits_disk | pressure.awaits_packing;
 }
 
 /// Whether this request is one of those that wait. Other nodes have their own limits.

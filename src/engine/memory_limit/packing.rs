@@ -1,0 +1,86 @@
+//! Room by packing values (`keyspace::packing`). It comes before eviction, and before writes are refused.
+//!
+//! A core sweeps for no longer at a time than it would evict. What happens if the node is still above its limit then does not
+//! depend on how much CPU time the cores get:
+//!
+//! | Writes | Compression frees much, on any core | Otherwise |
+//! |---|---|---|
+//! | Are slower than the sweeps | Run | Evict keys. Without such keys, they run while this core sweeps |
+//! | Are faster | Wait at the gate (`gate::write_pressure`) | Evict keys, or are refused |
+
+use super::account::excess_bytes;
+use super::shares::tolerance_bytes;
+use super::{eviction_rule, is_lagging, slot_cores, time_limit_ns};
+use crate::engine::core::{Core, Effect};
+use crate::engine::loans;
+
+/// The least time between two messages that wake the other cores. More would fill the queue to a core that is busy.
+const WAKE_INTERVAL_US: u64 = 2000;
+
+/// Packs values for one slice that has begun at `begun_ns`, while the node is above its limit. Returns true if it still
+/// is, and further packing is likely to make the room. Sets `awaits_packing` if writes must wait for that.
+#[cold]
+pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> bool {
+    let (limit_bytes, time_ns) = (core.config.maxmemory.bytes, time_limit_ns(core.config.maxmemory_eviction_tenacity));
+    let core_bytes = usize::try_from(limit_bytes).unwrap_or(usize::MAX) / core.owners.cores_count();
+    let (here, mut has_work) = (loans::here(core), false);
+    for owner in here.iter() {
+        has_work |= loans::as_owner(core, owner, |core| {
+            let can_evict = can_evict(core);
+            let mut has_work = core.keyspace.packing.wants_sweep(can_evict);
+            while has_work && excess_bytes(core) > 0 {
+                // Beside evictions, a sweep that frees nothing gets only single steps.
+                has_work = core.keyspace.packer().sweep(can_evict, core_bytes)
+                    && !(can_evict && core.keyspace.packing.is_sweep_vain());
+                if core.nanos.now_ns().saturating_sub(begun_ns) > time_ns {
+                    break;
+                }
+            }
+            offer(core);
+            has_work
+        });
+    }
+    let excess_bytes = excess_bytes(core);
+    if excess_bytes <= 0 {
+        return false;
+    }
+    let is_lagging = is_lagging(&mut *core.ledger, &core.config, excess_bytes);
+    if !core.keyspace.packing.has_compression() {
+        // Without compression, a sweep frees too little to take back a large excess.
+        return has_work && !is_lagging && (can_evict(core) || excess_bytes <= tolerance_bytes(limit_bytes));
+    }
+    let (now_us, mut is_awaited) = (core.clock.monotonic_us(), false);
+    let may_wake = now_us >= core.memory.wake_packers_at_us;
+    for packer in slot_cores(core).filter(|other| core.ledger.would_pack(*other)) {
+        is_awaited = true;
+        if may_wake && !here.contains(packer) {
+            // It may sleep on values that are still plain.
+            core.effects.push(Effect::FreeMemory(packer));
+            core.memory.wake_packers_at_us = now_us + WAKE_INTERVAL_US;
+        }
+    }
+    if is_awaited {
+        // No key is evicted meanwhile, and a request that stayed open would keep this core awake.
+        core.ledger.answer(core.keys_owner(), core.ledger.asked(core.keys_owner()));
+    }
+    core.stamps.files.pressure.awaits_packing = is_awaited && is_lagging;
+    is_awaited || has_work && !is_lagging
+}
+
+/// Whether this core has packing to go on with, if the node is above its limit.
+pub(super) fn is_under_way(core: &Core) -> bool {
+    core.keyspace.packing.is_sweeping() || core.keyspace.packing.is_list_due(can_evict(core))
+}
+
+/// Tells all cores whether this one's sweep is worth waiting for.
+#[inline]
+pub(super) fn offer(core: &Core) {
+    let packing = &core.keyspace.packing;
+    let would_pack = packing.has_compression() && !core.is_busy() && packing.promises_room(can_evict(core));
+    core.ledger.offer_packing(core.keys_owner(), would_pack);
+}
+
+/// Whether the policy evicts keys. Under a volatile one, that takes a key with an expiry on this core.
+fn can_evict(core: &Core) -> bool {
+    eviction_rule(core).is_some_and(|rule| !rule.volatile_only || core.keyspace.evictable_len(rule) > 0)
+}

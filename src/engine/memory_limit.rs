@@ -171,11 +171,15 @@ fn free_waste(core: &mut Core, begun_ns: u64) -> bool {
 
 fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
     enter_spared(core);
-    if !free_waste(core, begun_ns) || core.keyspace.packing.may_make_room() && packing::make_room(core, begun_ns) {
+    if !free_waste(core, begun_ns) {
         return Pressure::Easing;
     }
     // Other cores allocate meanwhile, so the node can be above its limit again while this core still has garbage.
-    let is_above = excess_bytes(core) > 0;
+    let is_above = match core.keyspace.packing.may_make_room().then(|| packing::make_room(core, begun_ns)) {
+        Some(packing::Outcome::UnderWay) => return Pressure::Easing,
+        Some(packing::Outcome::HasRoom) => false,
+        Some(packing::Outcome::NoHelp) | None => excess_bytes(core) > 0,
+    };
     if is_above && (core.keyspace.has_garbage() || bytes_to_evict(core) <= 0) {
         return Pressure::Easing;
     }

@@ -17,10 +17,21 @@ use crate::engine::loans;
 /// The least time between two messages that wake the other cores. More would fill the queue to a core that is busy.
 const WAKE_INTERVAL_US: u64 = 2000;
 
-/// Packs values for one slice that has begun at `begun_ns`, while the node is above its limit. Returns true if it still
-/// is, and further packing is likely to make the room. Sets `awaits_packing` if writes must wait for that.
+/// How the node stands to its limit after a slice of packing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Outcome {
+    /// Within it. If another core takes it above again a moment later, packing comes first again.
+    HasRoom,
+    /// Above it, and further packing is likely to make the room.
+    UnderWay,
+    /// Above it, and keys must go or writes be refused.
+    NoHelp,
+}
+
+/// Packs values for one slice that has begun at `begun_ns`, while the node is above its limit. Sets `awaits_packing` if
+/// writes must wait for further slices.
 #[cold]
-pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> bool {
+pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> Outcome {
     let (limit_bytes, time_ns) = (core.config.maxmemory.bytes, time_limit_ns(core.config.maxmemory_eviction_tenacity));
     let core_bytes = usize::try_from(limit_bytes).unwrap_or(usize::MAX) / core.owners.cores_count();
     let (here, mut has_work) = (loans::here(core), false);
@@ -42,12 +53,13 @@ pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> bool {
     }
     let excess_bytes = excess_bytes(core);
     if excess_bytes <= 0 {
-        return false;
+        return Outcome::HasRoom;
     }
+    let outcome = |will_help| if will_help { Outcome::UnderWay } else { Outcome::NoHelp };
     let is_lagging = is_lagging(&mut *core.ledger, &core.config, excess_bytes);
-    if !core.keyspace.packing.has_compression() {
+    if !core.keyspace.packing.has_ever_compressed() {
         // Without compression, a sweep frees too little to take back a large excess.
-        return has_work && !is_lagging && (can_evict(core) || excess_bytes <= tolerance_bytes(limit_bytes));
+        return outcome(has_work && !is_lagging && (can_evict(core) || excess_bytes <= tolerance_bytes(limit_bytes)));
     }
     let (now_us, mut is_awaited) = (core.clock.monotonic_us(), false);
     let may_wake = now_us >= core.memory.wake_packers_at_us;
@@ -64,7 +76,7 @@ pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> bool {
         core.ledger.answer(core.keys_owner(), core.ledger.asked(core.keys_owner()));
     }
     core.stamps.files.pressure.awaits_packing = is_awaited && is_lagging;
-    is_awaited || has_work && !is_lagging
+    outcome(is_awaited || has_work && !is_lagging)
 }
 
 /// Whether this core has packing to go on with, if the node is above its limit.

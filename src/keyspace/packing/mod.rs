@@ -145,6 +145,7 @@ pub struct Packing {
     /// Such a value has found too little room.
     lacks_room: bool,
     are_passes_paused: bool,
+    has_ever_compressed: bool,
     /// 1 to 3. It changes with the dictionary, so that values which did not shrink get another attempt.
     generation: u8,
     compressions: Effort,
@@ -155,6 +156,7 @@ pub struct Packing {
 
 impl Packing {
     pub fn configure(&mut self, settings: PackSettings) {
+        self.has_ever_compressed |= settings.mode >= PackMode::Compress;
         if std::mem::replace(&mut self.settings, settings).mode != settings.mode {
             self.recent.clear();
             self.note_news();
@@ -181,6 +183,12 @@ impl Packing {
     #[inline]
     pub fn has_compression(&self) -> bool {
         self.compresses() || self.compressor.is_some()
+    }
+
+    /// Whether the directive has ever been on. Other cores may compress to make room then, even if this one does not.
+    #[inline]
+    pub fn has_ever_compressed(&self) -> bool {
+        self.has_ever_compressed
     }
 
     /// Notes that there may be values to pack which only a walk finds.
@@ -267,11 +275,12 @@ impl Packing {
         self.body = Vec::new();
     }
 
-    /// Frees the dictionaries that no value needs any more.
-    pub fn free_unused(&mut self) {
+    /// Frees the dictionaries that no value needs any more. Unless the node `has_room`, the one in use stays, because
+    /// values that have become plain may need it again.
+    pub fn free_unused(&mut self, has_room: bool) {
         self.origins.free_unused();
         self.unpacker.forget_last();
-        if !self.compresses() && self.compressor.is_some() && self.stats().compressed_count == 0 {
+        if has_room && !self.compresses() && self.compressor.is_some() && self.stats().compressed_count == 0 {
             self.forget_dictionary();
         }
     }

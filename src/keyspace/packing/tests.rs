@@ -413,6 +413,19 @@ fn with_compression_turned_off_only_a_sweep_compresses_and_only_what_has_been() 
 }
 
 #[test]
+fn with_compression_turned_off_the_dictionary_stays_until_the_plain_values_have_room() {
+    for has_room in [false, true] {
+        let mut keyspace = short_keyspace();
+        keyspace.packing.configure(PackSettings::default());
+        fill(&mut keyspace, 0..200, record);
+        keyspace.packing.free_unused(has_room);
+        assert!(keyspace.packing.may_make_room(), "other cores may still compress");
+        sweep(&mut keyspace);
+        assert_eq!(keyspace.packing.stats().compressed_count, if has_room { 0 } else { 200 });
+    }
+}
+
+#[test]
 fn other_data_get_another_dictionary_and_old_values_keep_theirs() {
     let mut keyspace = packing_keyspace(PackMode::Compress);
     let train = |keyspace: &mut Keyspace, numbers, value_of| {

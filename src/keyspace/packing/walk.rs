@@ -143,7 +143,7 @@ impl Packing {
     /// False if neither this core nor another one has a reason to sweep.
     #[inline]
     pub fn may_make_room(&self) -> bool {
-        self.has_compression() || self.is_sweeping() || self.has_sweep_news()
+        self.has_ever_compressed || self.is_sweeping() || self.has_sweep_news()
     }
 
     /// Whether a node that is above its limit should call [`Packer::sweep`] now. Each call shortens a rest by about one

@@ -32,8 +32,8 @@ const MANY_PACKED_COUNT: u64 = 1000;
 /// Another pass is followed by a pause of so many times its length. That doubles with each further one, up to so many times.
 const PAUSE_FACTOR: u64 = 10;
 const PAUSE_DOUBLINGS_MAX: u32 = 5;
-/// A pass counts as at least so long for each key, because writes may have done most of it.
-const VISIT_NS: u64 = 100;
+/// A pass counts as so long for each key. Its real time would include the packing, and whatever else has had the CPU.
+const VISIT_NS: u64 = 200;
 
 /// Recently written values may stay plain in this fraction of the node's memory. Each core allows at least so many bytes,
 /// if the limit is large enough.
@@ -65,9 +65,8 @@ pub enum PackingMessage {
 /// One core's state.
 #[derive(Default)]
 pub struct PackingDriver {
-    /// The time that the pass under way has earned, and what it has spent.
+    /// The time that the pass under way has earned.
     pass: Option<TimeCredit>,
-    pass_ns: u64,
     /// Monotonic milliseconds.
     next_pass_ms: u64,
     vain_passes_count: u32,
@@ -118,6 +117,7 @@ impl Feature for PackingDriver {
         let changes_count = stats.dirty.saturating_sub(old_changes_count);
         packing.configure(settings);
         packing.set_budget(budget);
+        packing.free_unused(budget.has_room);
         packing.pause_passes(is_small || settings.mode == PackMode::CompressAll);
         let earned_bytes =
             if stats.evicted_keys > old_evicted_count { changes_count * ROOM_BYTES_PER_CHANGE } else { 0 };
@@ -128,7 +128,7 @@ impl Feature for PackingDriver {
         if !packing.has_work() {
             own.vain_passes_count = 0;
         } else if own.pass.is_none() && now_ms >= own.next_pass_ms {
-            (own.pass, own.pass_ns) = (Some(TimeCredit::new(core.nanos.now_ns())), 0);
+            own.pass = Some(TimeCredit::new(core.nanos.now_ns()));
         }
     }
 
@@ -255,10 +255,9 @@ fn continue_pass(host: &mut impl Host, is_asked: bool) {
     });
     credit.spend(spent_ns);
     core.note_latency("packing-cycle", spent_ns);
-    own.pass_ns += spent_ns;
     if let Some(Progress { visits_count, packed_count, .. }) = ended_pass {
         let is_fruitful = packed_count > visits_count / FRUITFUL_DIVISOR;
-        let pass_ns = own.pass_ns.max(visits_count * VISIT_NS);
+        let pass_ns = visits_count * VISIT_NS;
         let pause_ns = if is_fruitful { 0 } else { (pass_ns * PAUSE_FACTOR) << own.vain_passes_count };
         own.vain_passes_count = if is_fruitful { 0 } else { (own.vain_passes_count + 1).min(PAUSE_DOUBLINGS_MAX) };
         (own.pass, own.next_pass_ms) = (None, now_ms + pause_ns / 1_000_000);
@@ -275,7 +274,7 @@ fn send_sample(host: &mut impl Host, is_quiet: bool) {
     }
 }
 
-/// Sends this core's sample if it is ready, drops what no value needs, and on core 0 hands out a new dictionary.
+/// Sends this core's sample if it is ready, drops the dictionary of an empty keyspace, and on core 0 hands out a new dictionary.
 fn tend_dictionaries(host: &mut impl Host) {
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<PackingDriver>());
     let compressions_count = core.keyspace.packing.compressions_count();
@@ -287,7 +286,6 @@ fn tend_dictionaries(host: &mut impl Host) {
     {
         core.keyspace.packing.forget_dictionary();
     }
-    core.keyspace.packing.free_unused();
     if let Some(training) = own.trainer.take_result() {
         core.keyspace.packing.note_training(training.time_ns);
         PackingDriver::send_to_all(host, || PackingMessage::Trained(training.encoder.clone()));

@@ -91,6 +91,8 @@ fn who_saves_or_loads_again_during_a_rewrite_is_answered_after_it() {
         // It comes to no end.
         client.must("CONFIG SET rdb-key-save-delay 10000000");
         client.must("BGREWRITEAOF");
+        // Until its snapshot has begun, a rewrite gives way to the command.
+        assert!(holds_within(LIMIT, || server.log().contains("append only file rewriting started")));
         client.must("SET new key");
         other.send(format!("{line}\r\n").as_bytes());
         wait_until_asked(&mut client, command);

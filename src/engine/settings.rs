@@ -100,19 +100,16 @@ pub fn pack_settings(core: &Core) -> PackSettings {
     const SAMPLES_DIVISOR: u64 = 32;
     const SAMPLE_BYTES_MAX: u64 = 1 << 20;
     let config = &core.config;
-    let mode = match (config.debug_compress_all, config.value_compression, config.activedefrag) {
-        (true, ..) => PackMode::CompressAll,
-        (_, true, _) => PackMode::Compress,
-        (_, _, true) => PackMode::Collections,
+    let mode = match (config.debug_compress_all, config.value_compression) {
+        (true, _) => PackMode::CompressAll,
+        (_, true) => PackMode::Compress,
         _ => PackMode::Off,
     };
     let sample_bytes = match config.maxmemory.bytes {
         0 => SAMPLE_BYTES_MAX,
         bytes => (bytes / SAMPLES_DIVISOR / core.owners.cores_count() as u64).min(SAMPLE_BYTES_MAX),
     };
-    // Data that have fitted into `maxmemory` packed must fit again after a restart.
-    let packs_loaded = mode >= PackMode::Compress || config.maxmemory.bytes != 0;
-    PackSettings { mode, packs_loaded, sample_bytes: sample_bytes as usize }
+    PackSettings { mode, sample_bytes: sample_bytes as usize }
 }
 
 /// How what expires and what is replaced is freed.

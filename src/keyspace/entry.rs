@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::defragmentation::Mover;
 use super::entry_layout::{
-    CUT, EXPIRY, HEADER_BYTES, Header, Kind, RAW, TRIED, TRIED_SHIFT, WAS_COMPRESSED, WAS_PACKED, WIDE_BYTES, WIDE_KEY,
+    CUT, EXPIRY, HEADER_BYTES, Header, Kind, RAW, TRIED, TRIED_SHIFT, WAS_PACKED, WIDE_BYTES, WIDE_KEY,
 };
 pub(super) use super::entry_layout::{fits_embedded, is_best_embedded, room_for, size_class};
 use super::hash::Hash;
@@ -67,9 +67,9 @@ enum OldPayload {
 }
 
 /// The memory that an entry would take with a packed value whose body has so many bytes.
-pub(super) fn packed_entry_bytes(entry: EntryRef<'_>, body_bytes: usize, is_compressed: bool) -> usize {
-    let (kind, key_len) = (if is_compressed { Kind::Compressed } else { Kind::Packed }, entry.key().len());
-    size_class(Header::new(kind, entry.header().flags, 0, key_len, 0).used_bytes(key_len) + body_bytes)
+pub(super) fn packed_entry_bytes(entry: EntryRef<'_>, body_bytes: usize) -> usize {
+    let key_len = entry.key().len();
+    size_class(Header::new(Kind::Compressed, entry.header().flags, 0, key_len, 0).used_bytes(key_len) + body_bytes)
 }
 
 fn allocate(layout: Layout) -> NonNull<u8> {
@@ -144,25 +144,21 @@ impl<'a> EntryRef<'a> {
     }
 
     #[inline]
-    fn origin(self, header: Header) -> Option<&'a Immutable<Origin>> {
+    fn origin(self, header: Header) -> &'a Immutable<Origin> {
+        assert!(header.kind() == Kind::Compressed);
         // SAFETY: a Compressed's payload is an initialised handle at an offset that is a multiple of 8; nobody replaces it
         // during 'a.
-        (header.kind() == Kind::Compressed).then(|| unsafe { self.at(header.payload_offset()).cast().as_ref() })
+        unsafe { self.at(header.payload_offset()).cast().as_ref() }
     }
 
     #[inline]
     pub fn is_packed(self) -> bool {
-        matches!(self.header().kind(), Kind::Packed | Kind::Compressed)
+        self.header().kind() == Kind::Compressed
     }
 
     /// Whether the value is packed, or an earlier one was.
     pub fn was_packed(self) -> bool {
         self.header().has(WAS_PACKED)
-    }
-
-    /// Whether the value is compressed, or an earlier one was.
-    pub fn was_compressed(self) -> bool {
-        self.header().has(WAS_COMPRESSED)
     }
 
     /// What [`EntryBox::set_tried`] has left. A new value begins with 0.
@@ -197,7 +193,7 @@ impl<'a> EntryRef<'a> {
     #[inline(never)]
     fn packed(self) -> PackedValue<'a> {
         let header = self.header();
-        PackedValue { body: self.tail(header), origin: self.origin(header).map(|origin| &**origin) }
+        PackedValue { body: self.tail(header), origin: self.origin(header) }
     }
 
     /// The value, unless it is packed.
@@ -205,7 +201,7 @@ impl<'a> EntryRef<'a> {
     pub fn plain(self) -> Option<Value<'a>> {
         let header = self.header();
         Some(match header.kind() {
-            Kind::Packed | Kind::Compressed => return None,
+            Kind::Compressed => return None,
             Kind::Embedded => Value::String(StringValue::Bytes(self.tail(header))),
             // SAFETY: an Integer's payload is an initialised i64 at an offset that is a multiple of 8.
             Kind::Integer => {
@@ -256,17 +252,16 @@ impl<'a> EntryRef<'a> {
 
     /// A new entry with this one's expiry and access word, and with a body of less than 64 KiB as its value.
     #[inline(never)]
-    fn with_packed(self, key: &[u8], body: &[u8], origin: Option<Immutable<Origin>>, flags: u8) -> EntryBox {
-        let kind = if origin.is_some() { Kind::Compressed } else { Kind::Packed };
+    fn with_packed(self, key: &[u8], body: &[u8], origin: Immutable<Origin>, flags: u8) -> EntryBox {
         let body_len = u16::try_from(body.len()).expect("only small values are packed");
-        let header = Header::new(kind, flags, self.access(), key.len(), body_len);
+        let header = Header::new(Kind::Compressed, flags, self.access(), key.len(), body_len);
         let mut entry = EntryBox { pointer: allocate(header.layout(key.len())) };
         entry.write_header(header);
         self.expiry().into_iter().for_each(|expiry| entry.write_expiry(expiry));
         // SAFETY: the allocation has room for the key and for the payload at these offsets, the latter a multiple of 8.
         unsafe {
             ptr::copy_nonoverlapping(key.as_ptr(), entry.at(header.key_offset()).as_ptr(), key.len());
-            origin.into_iter().for_each(|origin| entry.at(header.payload_offset()).cast().write(origin));
+            entry.at(header.payload_offset()).cast().write(origin);
         }
         // A body lies where an embedded value does.
         entry.write_value(header, key.len(), NewValue::Embedded(body));
@@ -277,7 +272,7 @@ impl<'a> EntryRef<'a> {
     pub fn duplicate(self, key: &[u8]) -> EntryBox {
         let Some(value) = self.plain() else {
             let header = self.header();
-            return self.with_packed(key, self.tail(header), self.origin(header).cloned(), header.flags & !CUT);
+            return self.with_packed(key, self.tail(header), self.origin(header).clone(), header.flags & !CUT);
         };
         let value = match value {
             Value::String(StringValue::Integer(integer)) => NewValue::Integer(integer),
@@ -367,8 +362,8 @@ impl EntryBox {
     }
 
     /// Replaces the value with its packed form. All that is known about the value stays.
-    pub fn pack(&mut self, body: &[u8], origin: Option<Immutable<Origin>>) {
-        let flags = self.borrow().header().flags | WAS_PACKED | if origin.is_some() { WAS_COMPRESSED } else { 0 };
+    pub fn pack(&mut self, body: &[u8], origin: Immutable<Origin>) {
+        let flags = self.borrow().header().flags | WAS_PACKED;
         *self = self.borrow().with_packed(self.borrow().key(), body, origin, flags);
     }
 
@@ -460,7 +455,7 @@ impl EntryBox {
         // SAFETY: a payload of each kind is initialised, at an offset that is a multiple of 8.
         unsafe {
             match header.kind() {
-                Kind::Embedded | Kind::Integer | Kind::Packed => OldPayload::Nothing,
+                Kind::Embedded | Kind::Integer => OldPayload::Nothing,
                 Kind::Compressed => OldPayload::Origin(payload.cast::<Immutable<Origin>>().read()),
                 Kind::Heap => OldPayload::Heap(payload.cast::<Bytes>().read()),
                 Kind::Object => OldPayload::Object(payload.cast::<Object>().read()),

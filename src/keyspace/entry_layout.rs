@@ -3,14 +3,14 @@
 //! ```text
 //! offset  size  field
 //!      0     4  access word (24 bits: LRU seconds or LFU, see `base::clock`) << 8 | kind
-//!      4     1  flags: EXPIRY, WIDE_KEY, RAW, CUT, WAS_PACKED, TRIED, WAS_COMPRESSED
+//!      4     1  flags: EXPIRY, WIDE_KEY, RAW, CUT, WAS_PACKED, TRIED
 //!      5     1  length of the key (0 with WIDE_KEY)
 //!      6     2  length of an embedded value
 //!      8     8  expiry in Unix milliseconds               (only with EXPIRY)
 //!      +  0/8/32  payload: nothing, an i64, an `Origin`, an `Object` or a `Bytes`  (by kind)
 //!      +     4  length of the key                         (only with WIDE_KEY)
 //!      +     n  key
-//!      +     m  embedded value, or the body of a packed one  (kinds Embedded, Packed and Compressed)
+//!      +     m  embedded value, or the body of a packed one  (kinds Embedded and Compressed)
 //! ```
 //!
 //! Every request to the allocator is rounded up to a size class first ([`size_class`]), so a value that changes
@@ -51,8 +51,6 @@ pub(super) const WAS_PACKED: u8 = 16;
 /// Two bits: the generation of the dictionary with which the value did not shrink, or 0.
 pub(super) const TRIED: u8 = 3 << TRIED_SHIFT;
 pub(super) const TRIED_SHIFT: u32 = 5;
-/// The value is compressed, or an earlier value of this entry was.
-pub(super) const WAS_COMPRESSED: u8 = 128;
 
 /// How the value of an entry is kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,17 +64,15 @@ pub(super) enum Kind {
     Heap = 2,
     /// A collection.
     Object = 3,
-    /// Any value, as a body behind the key.
-    Packed = 4,
-    /// The same with compressed content.
-    Compressed = 5,
+    /// Any value, as a compressed body behind the key.
+    Compressed = 4,
 }
 
 impl Kind {
     #[inline]
     fn payload_bytes(self) -> usize {
         match self {
-            Kind::Embedded | Kind::Packed => 0,
+            Kind::Embedded => 0,
             Kind::Compressed => size_of::<Immutable<Origin>>(),
             Kind::Integer => size_of::<i64>(),
             Kind::Heap => size_of::<Bytes>(),
@@ -159,7 +155,6 @@ impl Header {
             1 => Kind::Integer,
             2 => Kind::Heap,
             3 => Kind::Object,
-            4 => Kind::Packed,
             _ => Kind::Compressed,
         }
     }

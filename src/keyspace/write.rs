@@ -233,7 +233,6 @@ impl<'a> Entry<'a> {
                 self.keyspace.access.fresh(),
             );
             self.place = Some(self.keyspace.put_in(self.db, self.key.slot, self.hash, entry));
-            self.keyspace.packing.note_new_collection();
             self.keyspace.created(self.db, self.key);
         }
         Ok(self.collection_mut()?.expect("it is there now"))
@@ -280,7 +279,6 @@ impl<'a> Entry<'a> {
         } else {
             self.note_overwrite(object.kind());
             self.store(NewValue::Object(object), false);
-            self.keyspace.packing.note_new_collection();
         }
     }
 

@@ -1,4 +1,4 @@
-//! `value-compression`, and the packing of cold collections. No peer has either. That replies stay the same is shown by the
+//! `value-compression`, which no peer has. That replies stay the same is shown by the
 //! runs of other tests with `debug-compress-all` (`tests/cores.txt`).
 
 use std::ops::Range;
@@ -275,21 +275,4 @@ fn the_buffers_of_a_slot_move_do_not_fill_a_target_that_has_room_for_the_keys() 
         assert_eq!(moves(&nodes[0], &nodes[1], slot, slot), "success");
     }
     assert_eq!(nodes[1].connect().must("DBSIZE").integer(), 24_000);
-}
-
-#[test]
-fn cold_small_collections_are_packed_unless_activedefrag_is_off() {
-    let server = Server::slotcore(&[&DEBUG[..], &["--activedefrag", "no"]].concat());
-    let mut client = server.connect();
-    let fields = || (0..10).flat_map(|field| [format!("field{field}"), "some value".to_owned()]);
-    for_each(&mut client, 0..20_000, |number| {
-        ["HSET".into(), format!("h{number}")].into_iter().chain(fields()).collect()
-    });
-    let (digest, plain_bytes) = (client.must("DEBUG DIGEST"), usage(&mut client, "h1"));
-    assert_eq!(client.info_number("packing_in_progress"), 0);
-    client.must("CONFIG SET activedefrag yes");
-    assert!(holds_within(SOON, || usage(&mut client, "h1") <= plain_bytes - 32));
-    assert_eq!((client.must("DEBUG DIGEST"), client.info_number("total_compressions")), (digest, 0));
-    assert_eq!(client.must("HSET h1 other value").integer(), 1);
-    assert_eq!(client.must("HLEN h1").integer(), 11);
 }

@@ -9,7 +9,6 @@
 //! | Are faster | Wait at the gate (`gate::write_pressure`) | Evict keys, or are refused |
 
 use super::account::excess_bytes;
-use super::shares::tolerance_bytes;
 use super::{eviction_rule, is_lagging, slot_cores, time_limit_ns};
 use crate::engine::core::{Core, Effect};
 use crate::engine::loans;
@@ -57,10 +56,6 @@ pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> Outcome {
     }
     let outcome = |will_help| if will_help { Outcome::UnderWay } else { Outcome::NoHelp };
     let is_lagging = is_lagging(&mut *core.ledger, &core.config, excess_bytes);
-    if !core.keyspace.packing.has_ever_compressed() {
-        // Without compression, a sweep frees too little to take back a large excess.
-        return outcome(has_work && !is_lagging && (can_evict(core) || excess_bytes <= tolerance_bytes(limit_bytes)));
-    }
     let (now_us, mut is_awaited) = (core.clock.monotonic_us(), false);
     let may_wake = now_us >= core.memory.wake_packers_at_us;
     for packer in slot_cores(core).filter(|other| core.ledger.would_pack(*other)) {

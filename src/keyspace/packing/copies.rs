@@ -46,7 +46,7 @@ type KnownCopies = HashMap<Box<[u8]>, Known>;
 
 struct Known {
     form: Form,
-    dictionary: Option<Immutable<Dictionary>>,
+    dictionary: Immutable<Dictionary>,
     index: usize,
 }
 
@@ -107,14 +107,12 @@ impl Copies {
         let index = self.count.get();
         if index >= FIRST_COPIES_COUNT {
             let mut known = self.known.get_or_init(Box::default).borrow_mut();
-            let (form, dictionary) = (packed.form(), packed.origin.map(|origin| &origin.dictionary));
-            let address = |dictionary: Option<&Immutable<Dictionary>>| dictionary.map(|handle| &raw const **handle);
-            let is_same =
-                |other: &&Known| other.form == form && address(other.dictionary.as_ref()) == address(dictionary);
+            let (form, dictionary) = (packed.form(), &packed.origin.dictionary);
+            let is_same = |other: &&Known| other.form == form && other.dictionary.is_same(dictionary);
             if let Some(same) = known.get(packed.content()).filter(is_same) {
                 return same.index;
             }
-            known.insert(packed.content().into(), Known { form, dictionary: dictionary.cloned(), index });
+            known.insert(packed.content().into(), Known { form, dictionary: dictionary.clone(), index });
         }
         self.count.set(index + 1);
         index

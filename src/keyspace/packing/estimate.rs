@@ -15,7 +15,6 @@ const SAMPLE_BYTES_MAX: usize = 1 << 20;
 /// Memory of one key with its value, without its share of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Footprint {
-    /// When the key is cold on a node without compression.
     pub plain_bytes: usize,
     pub compressed_bytes: usize,
 }
@@ -38,20 +37,12 @@ pub fn estimate(sample: &[(usize, LoadedValue<'_>)]) -> Vec<Footprint> {
     };
     let mut entries: Vec<EntryBox> = sample.iter().map(entry_of).collect();
     let mut packings: Vec<Packing> = (0..PARTS_COUNT).map(|part| trained_without(&entries, part)).collect();
-    let mut uncompressed = packing(PackMode::Collections);
     let measure = |(index, entry): (usize, &mut EntryBox)| {
-        uncompressed.loaded(entry);
         let plain_bytes = entry_bytes(entry.borrow()) as usize;
         packings[index % PARTS_COUNT].loaded(entry);
         Footprint { plain_bytes, compressed_bytes: entry_bytes(entry.borrow()) as usize }
     };
     entries.iter_mut().enumerate().map(measure).collect()
-}
-
-fn packing(mode: PackMode) -> Packing {
-    let mut packing = Packing::default();
-    packing.configure(PackSettings { mode, packs_loaded: true, sample_bytes: 0 });
-    packing
 }
 
 /// A state that compresses with a dictionary from all entries but those of one part.
@@ -64,7 +55,8 @@ fn trained_without(entries: &[EntryBox], part: usize) -> Packing {
             sample.add(&body[BODY_HEADER_BYTES..], SAMPLE_BYTES_MAX);
         }
     }
-    let mut packing = packing(PackMode::Compress);
+    let mut packing = Packing::default();
+    packing.configure(PackSettings { mode: PackMode::Compress, sample_bytes: 0 });
     packing.adopt(sample.train().ok().flatten().unwrap_or_else(|| sample.untrained()));
     packing
 }

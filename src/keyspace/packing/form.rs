@@ -4,7 +4,7 @@
 //! offset  size  field
 //!      0     1  form
 //!      1     1  reads: the period of the last one (5 bits), and how many that period has had (3 bits)
-//!      2     n  content, which may be compressed
+//!      2     n  content, compressed
 //!
 //! form                       content
 //! String                     its bytes
@@ -34,8 +34,6 @@ use crate::keyspace::sorted_set::SortedSet;
 use crate::keyspace::{Collection, Object, StringValue, Value, ValueKind};
 
 pub const BODY_HEADER_BYTES: usize = 2;
-/// Without compression, packing saves a larger collection about 1 %, and each read would copy it.
-const UNCOMPRESSED_BYTES_MAX: usize = 2048;
 /// Each read of a packed table inserts all of its entries again.
 const TABLE_ENTRIES_MAX: usize = 128;
 /// Each read of a packed text parses it.
@@ -96,13 +94,6 @@ impl Form {
             }
         };
         (bytes < VALUE_BYTES_MAX).then_some((form, bytes))
-    }
-
-    /// Whether content of this form and length is packed even without compression.
-    #[inline]
-    pub fn pays_uncompressed(self, content_bytes: usize) -> bool {
-        matches!(self, Form::List | Form::IntSet | Form::Set | Form::Hash | Form::SortedSet)
-            && content_bytes <= UNCOMPRESSED_BYTES_MAX
     }
 }
 
@@ -211,8 +202,7 @@ pub fn count_read(header: &mut [u8; BODY_HEADER_BYTES], now: UnixMillis) -> bool
 #[derive(Clone, Copy)]
 pub struct PackedValue<'a> {
     pub body: &'a [u8],
-    /// `None` if the content is not compressed.
-    pub origin: Option<&'a Origin>,
+    pub origin: &'a Origin,
 }
 
 impl<'a> PackedValue<'a> {

@@ -1,8 +1,7 @@
 //! Cold values in less memory.
 //!
-//! A *packed* value is one run of bytes inside its entry (`form`). That alone saves a small collection its `Object` and its
-//! second allocation. With `value-compression`, the bytes are also *compressed* with a dictionary (`compressor`,
-//! `dictionary`). A value that is neither is *plain*.
+//! With `value-compression`, a value is *packed*: written as one run of bytes (`form`), compressed with a dictionary
+//! (`compressor`, `dictionary`), and stored inside its entry. Any other value is *plain*.
 //!
 //! - `recent` lists the values that writes have left plain, and `walk` finds all others. Their callers give them the time.
 //! - A read gets a plain copy that lives until the keyspace is next used (`unpacker`, `copies`). So reading adds no memory.
@@ -57,9 +56,7 @@ const SAVING_DIVISOR: usize = 10;
 pub enum PackMode {
     #[default]
     Off,
-    /// Cold small collections, without compression.
-    Collections,
-    /// Cold values of all forms, with compression where that saves memory.
+    /// Cold values, where that saves memory.
     Compress,
     /// For tests: each value is compressed right after its change, even if it grows, and reads never make it plain.
     CompressAll,
@@ -69,8 +66,6 @@ pub enum PackMode {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PackSettings {
     pub mode: PackMode,
-    /// Whether values from a file or from RESTORE are packed as they come.
-    pub packs_loaded: bool,
     /// The size of a complete sample for training.
     pub sample_bytes: usize,
 }
@@ -144,7 +139,6 @@ pub struct Packing {
     room_bytes: usize,
     /// Such a value has found too little room.
     lacks_room: bool,
-    are_passes_paused: bool,
     has_ever_compressed: bool,
     /// 1 to 3. It changes with the dictionary, so that values which did not shrink get another attempt.
     generation: u8,
@@ -185,12 +179,6 @@ impl Packing {
         self.compresses() || self.compressor.is_some()
     }
 
-    /// Whether the directive has ever been on. Other cores may compress to make room then, even if this one does not.
-    #[inline]
-    pub fn has_ever_compressed(&self) -> bool {
-        self.has_ever_compressed
-    }
-
     /// Notes that there may be values to pack which only a walk finds.
     #[inline]
     pub fn note_news(&mut self) {
@@ -205,22 +193,9 @@ impl Packing {
         }
     }
 
-    /// Notes that a key has got a new collection, which its write lists if the node compresses.
-    #[inline]
-    pub(super) fn note_new_collection(&mut self) {
-        if !self.lists_writes() {
-            self.note_news();
-        }
-    }
-
     /// Whether a pass of the walk is under way, or could find something.
     pub fn has_work(&self) -> bool {
-        self.settings.mode != PackMode::Off && !self.are_passes_paused && self.walks.has_pass_work()
-    }
-
-    /// While passes are paused, [`Packing::has_work`] is false.
-    pub fn pause_passes(&mut self, are_paused: bool) {
-        self.are_passes_paused = are_paused;
+        self.settings.mode == PackMode::Compress && self.walks.has_pass_work()
     }
 
     /// Whether [`Packing::end_turn`] has anything to do.
@@ -321,7 +296,7 @@ impl Packing {
     /// if memory is short. Else a command that has only made them plain could cost keys.
     #[inline]
     fn may_compress(&self, entry: EntryRef<'_>, is_urgent: bool) -> bool {
-        self.compresses() || is_urgent && entry.was_compressed() && self.compressor.is_some()
+        self.compresses() || is_urgent && entry.was_packed() && self.compressor.is_some()
     }
 
     fn generation(&self) -> u8 {
@@ -353,7 +328,7 @@ impl Packing {
     /// Returns true if the value has become plain.
     fn unpack_if_room(&mut self, entry: &mut EntryBox) -> bool {
         let Stored::Packed(packed) = entry.borrow().stored() else { return false };
-        if self.room_bytes > packed.origin.map_or(0, |origin| origin.saved_bytes) {
+        if self.room_bytes > packed.origin.saved_bytes {
             let copy = self.unpacker.unpack(packed);
             if let Some(left_bytes) = self.room_bytes.checked_sub(copy.memory_bytes()) {
                 self.room_bytes = left_bytes;
@@ -377,13 +352,11 @@ impl Packing {
         is_wanted
     }
 
-    /// Packs a value that has just been loaded, if the settings ask for that.
+    /// Packs a value that has just been loaded, if the node compresses.
     #[inline]
     pub(super) fn loaded(&mut self, entry: &mut EntryBox) {
-        if !self.settings.packs_loaded {
-            self.note_news();
-        } else if self.is_candidate(entry.borrow(), false) {
-            self.pack(entry, false);
+        if self.is_candidate(entry.borrow(), false) {
+            self.pack(entry);
         }
     }
 
@@ -396,91 +369,55 @@ impl Packing {
 
     #[inline]
     fn is_candidate_unless_shared(&self, entry: EntryRef<'_>, is_urgent: bool) -> bool {
-        let may_compress = self.may_compress(entry, is_urgent) && entry.tried() != self.generation();
-        match (entry.stored(), self.settings.mode) {
-            (_, PackMode::Off) if !may_compress => false,
-            (Stored::Plain(value), PackMode::CompressAll) => Form::of(value).is_some(),
-            (Stored::Plain(Value::String(_)), PackMode::Collections) if !may_compress => false,
-            (Stored::Plain(value), _) => Form::of(value).is_some_and(|(form, bytes)| {
-                let is_worth_compressing = may_compress && bytes >= COMPRESSED_BYTES_MIN;
-                is_worth_compressing || form.pays_uncompressed(bytes) && self.would_shrink(entry, bytes)
-            }),
-            (Stored::Packed(packed), _) => {
-                may_compress
-                    && match packed.origin {
-                        Some(origin) => self.compressor.as_ref().is_some_and(|own| own.supersedes(&origin.dictionary)),
-                        None => packed.content().len() >= COMPRESSED_BYTES_MIN,
-                    }
+        if !self.may_compress(entry, is_urgent) || entry.tried() == self.generation() {
+            return false;
+        }
+        match entry.stored() {
+            Stored::Plain(value) => Form::of(value).is_some_and(|(_, bytes)| self.is_long_enough(bytes)),
+            Stored::Packed(packed) => {
+                self.compressor.as_ref().is_some_and(|own| own.supersedes(&packed.origin.dictionary))
             }
         }
     }
 
-    /// Whether an entry surely takes less memory with a packed value of at most so many bytes. One larger block can be more
-    /// than two smaller ones.
-    fn would_shrink(&self, entry: EntryRef<'_>, content_bytes: usize) -> bool {
-        packed_entry_bytes(entry, BODY_HEADER_BYTES + content_bytes, false) < entry_bytes(entry) as usize
+    fn is_long_enough(&self, content_bytes: usize) -> bool {
+        content_bytes >= COMPRESSED_BYTES_MIN || self.settings.mode == PackMode::CompressAll
     }
 
-    /// Gives the value of an entry the smallest form that the settings allow. Returns the bytes that this has freed.
+    /// Compresses the value of a candidate, if that saves enough. Returns the bytes that this has freed.
     #[inline(never)]
-    fn pack(&mut self, entry: &mut EntryBox, is_urgent: bool) -> usize {
-        let (mut body, compresses) = (std::mem::take(&mut self.body), self.may_compress(entry.borrow(), is_urgent));
+    fn pack(&mut self, entry: &mut EntryBox) -> usize {
+        let mut body = std::mem::take(&mut self.body);
         body.clear();
-        let freed_bytes = self.pack_with(entry, &mut body, compresses);
+        let saved_bytes = match entry.borrow().stored() {
+            Stored::Plain(value) => form::write_body(value, &mut body).map(|_| 0),
+            Stored::Packed(packed) => {
+                self.unpacker.write_body(packed, &mut body);
+                Some(packed.origin.saved_bytes)
+            }
+        };
+        let freed_bytes = match saved_bytes.filter(|_| self.is_long_enough(body.len() - BODY_HEADER_BYTES)) {
+            Some(saved_bytes) => self.compress(entry, &body, saved_bytes),
+            None => {
+                entry.set_tried(self.generation());
+                0
+            }
+        };
         self.body = body;
         freed_bytes
     }
 
-    fn pack_with(&mut self, entry: &mut EntryBox, body: &mut Vec<u8>, compresses: bool) -> usize {
+    /// Stores the compressed `body` in an entry that saves `saved_bytes` so far, and returns the bytes that this has freed.
+    /// If that would save too little, it marks the entry as tried.
+    fn compress(&mut self, entry: &mut EntryBox, body: &[u8], saved_bytes: usize) -> usize {
         let old_bytes = entry_bytes(entry.borrow()) as usize;
-        // What the entry would take without compression, and whether it must be packed for that.
-        let (mut uncompressed_bytes, mut packs) = (old_bytes, false);
-        match entry.borrow().stored() {
-            Stored::Plain(value) => {
-                let Some(form) = form::write_body(value, body) else {
-                    entry.set_tried(self.generation());
-                    return 0;
-                };
-                let packed_bytes = packed_entry_bytes(entry.borrow(), body.len(), false);
-                if form.pays_uncompressed(body.len() - BODY_HEADER_BYTES) && packed_bytes < old_bytes {
-                    (uncompressed_bytes, packs) = (packed_bytes, true);
-                }
-            }
-            Stored::Packed(packed) => {
-                self.unpacker.write_body(packed, body);
-                uncompressed_bytes += packed.origin.map_or(0, |origin| origin.saved_bytes);
-            }
-        }
-        let is_worth_compressing = body.len() - BODY_HEADER_BYTES >= COMPRESSED_BYTES_MIN
-            && entry.borrow().tried() != self.generation()
-            || self.settings.mode == PackMode::CompressAll;
-        if compresses && !is_worth_compressing {
-            entry.set_tried(self.generation());
-        } else if compresses && let Some(new_bytes) = self.compress(entry, body, old_bytes, uncompressed_bytes) {
-            return old_bytes.saturating_sub(new_bytes);
-        }
-        if !packs {
-            return 0;
-        }
-        entry.pack(body, None);
-        old_bytes - uncompressed_bytes
-    }
-
-    /// Stores the compressed `body` in the entry if that saves enough, and returns the entry's new size. Else it marks the
-    /// entry as tried, unless there is no dictionary yet.
-    fn compress(
-        &mut self,
-        entry: &mut EntryBox,
-        body: &[u8],
-        old_bytes: usize,
-        uncompressed_bytes: usize,
-    ) -> Option<usize> {
+        let uncompressed_bytes = old_bytes + saved_bytes;
         let (is_forced, generation) = (self.settings.mode == PackMode::CompressAll, self.generation());
         let compressor = self.compressor.get_or_insert_default();
         // A node that is full must find the memory for reading already taken.
         self.unpacker.prepare();
         // A dictionary for the values that are compressed once more would replace the one for the new data, and so on for ever.
-        let is_new = !matches!(entry.borrow().stored(), Stored::Packed(PackedValue { origin: Some(_), .. }));
+        let is_new = !entry.borrow().is_packed();
         if is_new {
             compressor.offer(body, self.settings.sample_bytes);
         }
@@ -489,17 +426,17 @@ impl Packing {
         }
         let Some(compressed) = compressor.compress(body, is_new, &mut self.compressions) else {
             self.walks.note_news();
-            return None;
+            return 0;
         };
-        let new_bytes = packed_entry_bytes(entry.borrow(), compressed.body.len(), true);
+        let new_bytes = packed_entry_bytes(entry.borrow(), compressed.body.len());
         let pays = new_bytes <= old_bytes && new_bytes <= uncompressed_bytes - uncompressed_bytes / SAVING_DIVISOR;
         if !(pays || is_forced) || compressed.body.len() > usize::from(u16::MAX) {
             entry.set_tried(generation);
-            return None;
+            return 0;
         }
         let origin: Immutable<Origin> =
             self.origins.get(compressed.dictionary, uncompressed_bytes.saturating_sub(new_bytes));
-        entry.pack(compressed.body, Some(origin));
-        Some(new_bytes)
+        entry.pack(compressed.body, origin);
+        old_bytes.saturating_sub(new_bytes)
     }
 }

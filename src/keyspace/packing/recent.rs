@@ -175,7 +175,7 @@ impl Packer<'_> {
             }
             if !(spares_hot && chances_count > 0 && is_hot(entry, access) && packing.recent.add(address, entry)) {
                 let old_bytes = entry_bytes(entry);
-                let freed_bytes = table.with_entry(place, |entry| packing.pack(entry, false));
+                let freed_bytes = table.with_entry(place, |entry| packing.pack(entry));
                 return packing.recent.patience.count_attempt(old_bytes, freed_bytes);
             }
         }

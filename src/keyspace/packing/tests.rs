@@ -20,7 +20,7 @@ const HASH_LIMITS: HashLimits = HashLimits { entries: 128, value_bytes: 64 };
 
 fn packing_keyspace(mode: PackMode) -> Keyspace {
     let mut keyspace = keyspace(2);
-    keyspace.packing.configure(PackSettings { mode, packs_loaded: false, sample_bytes: SAMPLE_BYTES });
+    keyspace.packing.configure(PackSettings { mode, sample_bytes: SAMPLE_BYTES });
     keyspace.packing.set_budget(Budget { bytes: 1 << 30, has_room: true });
     keyspace
 }
@@ -135,7 +135,9 @@ proptest! {
         let key = Key::new(name.as_bytes());
         for value in values_of(&elements) {
             keyspace.remove(0, key, Disposal::Now);
+            keyspace.packing.configure(PackSettings::default());
             keyspace.load(0, key, value, None, StoredAccess::Idle { seconds: 7 });
+            keyspace.packing.configure(PackSettings { mode: PackMode::CompressAll, ..PackSettings::default() });
             let before = (shown(keyspace.glance(0, key).unwrap()), keyspace.kind_of(0, key), keyspace.module_kinds());
             keyspace.packer().pack_key(0, key);
             prop_assert!(is_packed(&keyspace, &name));
@@ -158,26 +160,6 @@ proptest! {
             check(&keyspace);
         }
     }
-}
-
-#[test]
-fn without_compression_only_cold_small_collections_are_packed() {
-    let mut keyspace = packing_keyspace(PackMode::Collections);
-    for (name, fields_count) in [("small", 12), ("hot", 12), ("large", 120)] {
-        let mut entry = keyspace.write(0, Key::new(name.as_bytes()));
-        let hash = entry.collection_or_new::<Hash>().unwrap();
-        (0..fields_count).for_each(|field| _ = hash.set(format!("field{field}").as_bytes(), &[b'v'; 20], HASH_LIMITS));
-        entry.commit(1);
-    }
-    set(&mut keyspace, "string", &record(1));
-    let (stats, plain_bytes) = (keyspace.stats, keyspace.memory_usage(0, Key::new(b"small"), 0).unwrap());
-    wait_seconds(&mut keyspace, 2);
-    keyspace.write(0, Key::new(b"hot"));
-    pass(&mut keyspace);
-    assert_eq!(["small", "hot", "large", "string"].map(|name| is_packed(&keyspace, name)), [true, false, false, false]);
-    assert!(keyspace.memory_usage(0, Key::new(b"small"), 0).unwrap() + 32 <= plain_bytes);
-    assert!(keyspace.packing.has_work(), "the hot one may become cold");
-    assert_eq!((keyspace.stats, keyspace.packing.stats().compressions.count), (stats, 0));
 }
 
 #[test]
@@ -265,7 +247,7 @@ fn a_value_that_does_not_shrink_is_tried_once_until_it_changes() {
 
 #[test]
 fn a_sweep_finds_few_values_among_many_and_then_rests() {
-    let mut keyspace = packing_keyspace(PackMode::Collections);
+    let mut keyspace = packing_keyspace(PackMode::Off);
     fill(&mut keyspace, 0..4000, |_| b"short".to_vec());
     fill(&mut keyspace, 0..3, record);
     compress_from_now(&mut keyspace);
@@ -283,7 +265,7 @@ fn a_sweep_finds_few_values_among_many_and_then_rests() {
 #[test]
 fn only_a_sweep_that_frees_memory_is_worth_waiting_for() {
     let promises_count = |value_of| {
-        let mut keyspace = packing_keyspace(PackMode::Collections);
+        let mut keyspace = packing_keyspace(PackMode::Off);
         fill(&mut keyspace, 0..1000, value_of);
         compress_from_now(&mut keyspace);
         // No training is awaited.
@@ -366,7 +348,7 @@ fn a_sweep_finds_a_value_however_it_has_become_plain() {
             keyspace.write(0, key("k")).set_shared(argument.clone());
         },
         |keyspace| {
-            keyspace.packing.configure(PackSettings { mode: PackMode::Collections, ..keyspace.packing.settings });
+            keyspace.packing.configure(PackSettings { mode: PackMode::Off, ..keyspace.packing.settings });
             sweep(keyspace);
             keyspace.packing.forget_sweeps();
             keyspace.write(0, key("7")).append(b"more");
@@ -404,7 +386,7 @@ fn with_compression_turned_off_only_a_sweep_compresses_and_only_what_has_been() 
     let mut keyspace = packing_keyspace(PackMode::Compress);
     fill(&mut keyspace, 0..200, record);
     pack_cold(&mut keyspace);
-    keyspace.packing.configure(PackSettings { mode: PackMode::Collections, ..PackSettings::default() });
+    keyspace.packing.configure(PackSettings { mode: PackMode::Off, ..PackSettings::default() });
     fill(&mut keyspace, 199..201, record);
     pass(&mut keyspace);
     assert!(!is_packed(&keyspace, "199"));
@@ -493,7 +475,7 @@ fn a_first_value_that_looks_like_a_dictionary_is_only_bytes() {
 #[test]
 fn loaded_values_are_compressed_at_once_and_documents_stay_counted() {
     let mut keyspace = keyspace(1);
-    keyspace.packing.configure(PackSettings { mode: PackMode::Compress, packs_loaded: true, sample_bytes: 0 });
+    keyspace.packing.configure(PackSettings { mode: PackMode::Compress, sample_bytes: 0 });
     for number in 0..300 {
         let document = json::parse(&record(number), Strictness::Client).unwrap().document;
         let value = LoadedValue::Object(document.into_object());

@@ -101,7 +101,7 @@ impl Unpacker {
     }
 
     fn with_content<R>(&self, packed: PackedValue<'_>, visit: impl FnOnce(&[u8]) -> R) -> R {
-        let Some(origin) = packed.origin else { return visit(packed.content()) };
+        let origin = packed.origin;
         let Decoder { context, content, frame, dictionary, clock, effort } = &mut *self.decoder().borrow_mut();
         if dictionary.as_ref().is_some_and(|last| last.is_same(&origin.dictionary)) && frame[..] == *packed.content() {
             return visit(content);

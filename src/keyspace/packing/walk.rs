@@ -6,10 +6,10 @@
 //!
 //! A walk stays valid whatever happens to the keys, although it may then miss a key or see it twice.
 
+use super::Packing;
 use super::compressor::SampleKind;
 use super::patience::Patience;
 use super::recent::{self, KeyAddress};
-use super::{PackMode, Packing};
 use crate::base::slot::SLOTS_COUNT;
 use crate::keyspace::access::AccessClock;
 use crate::keyspace::database::Database;
@@ -143,7 +143,7 @@ impl Packing {
     /// False if neither this core nor another one has a reason to sweep.
     #[inline]
     pub fn may_make_room(&self) -> bool {
-        self.has_ever_compressed || self.is_sweeping() || self.has_sweep_news()
+        self.has_ever_compressed
     }
 
     /// Whether a node that is above its limit should call [`Packer::sweep`] now. Each call shortens a rest by about one
@@ -173,7 +173,7 @@ impl Packing {
 
     #[inline]
     fn has_sweep_news(&self) -> bool {
-        self.walks.has_sweep_news && (self.settings.mode != PackMode::Off || self.compressor.is_some())
+        self.walks.has_sweep_news && self.has_compression()
     }
 
     /// Whether a sweep begins with the recent keys. Those that cannot be evicted are not spared for being recent.
@@ -319,7 +319,7 @@ impl Packer<'_> {
                     continue;
                 }
                 let old_bytes = entry_bytes(entry);
-                walk.count_attempt(old_bytes, bucket.with_entry(index, |entry| packing.pack(entry, is_urgent)));
+                walk.count_attempt(old_bytes, bucket.with_entry(index, |entry| packing.pack(entry)));
                 return false;
             }
             (walk.cursor.bucket, walk.cursor.index) = (walk.cursor.bucket + 1, 0);
@@ -331,7 +331,7 @@ impl Packer<'_> {
         let Some(table) = self.databases[db].table_mut(key.slot.index()) else { return };
         let place = table.find(self.hasher.hash(key.bytes), key.bytes);
         if let Some(place) = place.filter(|place| self.packing.is_candidate(table.entry(*place), false)) {
-            table.with_entry(place, |entry| self.packing.pack(entry, false));
+            table.with_entry(place, |entry| self.packing.pack(entry));
         }
     }
 }

@@ -3,7 +3,7 @@
 //! A core packs values for three reasons:
 //!
 //! - A *pass* in the background packs cold values, with a share of the core's time.
-//! - With compression, the oldest of the recently written values are compressed between turns. So plain values never fill
+//! - The oldest of the recently written values are compressed between turns. So plain values never fill
 //!   the node, and leave no sparse pages behind.
 //! - Above `maxmemory`, the command that needs room sweeps before it evicts keys (`engine::memory_limit`).
 
@@ -14,17 +14,16 @@ use trainer::Trainer;
 use super::defragmentation;
 use super::time_credit::TimeCredit;
 use crate::base::core_id::CoreId;
-use crate::base::simulated;
 use crate::base::system_memory::MAXMEMORY_ADVISED_PERCENT;
 use crate::engine::core::Core;
 use crate::engine::settings::pack_settings;
-use crate::keyspace::packing::{Budget, Encoder, PackMode, Progress, Sample};
+use crate::keyspace::packing::{Budget, Encoder, Progress, Sample};
 use crate::runtime::features::{Driver, Feature, Host};
 use crate::runtime::process::pages;
 
 /// Keys between two looks at the clock.
 const VISITS_PER_LOOK: usize = 64;
-/// The share of time that a pass with compression gets while requests wait.
+/// The share of time that a pass gets while requests wait.
 const BUSY_PERCENT: u32 = 10;
 /// A pass is fruitful if it packs one in so many of the keys. It leaves sparse pages if these are so many.
 const FRUITFUL_DIVISOR: u64 = 16;
@@ -98,9 +97,6 @@ impl Feature for PackingDriver {
         tend_dictionaries(host);
         let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
         let (settings, used_bytes) = (pack_settings(core), core.ledger.settle(core.allocated_bytes()));
-        // The memory of simulated nodes differs from run to run.
-        let is_small = settings.mode == PackMode::Collections
-            && (simulated::must_repeat() || used_bytes <= core.config.active_defrag_ignore_bytes.cast_signed());
         let data_bytes = used_bytes - core.ledger.spared_bytes();
         if std::mem::replace(&mut own.has_compressed, core.config.value_compression) && !own.has_compressed {
             warn_if_plain_data_exceed(core, data_bytes);
@@ -118,7 +114,6 @@ impl Feature for PackingDriver {
         packing.configure(settings);
         packing.set_budget(budget);
         packing.free_unused(budget.has_room);
-        packing.pause_passes(is_small || settings.mode == PackMode::CompressAll);
         let earned_bytes =
             if stats.evicted_keys > old_evicted_count { changes_count * ROOM_BYTES_PER_CHANGE } else { 0 };
         packing.set_room(free_bytes.max(earned_bytes.min(ROOM_BYTES_MAX.unsigned_abs()) as usize));
@@ -238,11 +233,7 @@ fn continue_pass(host: &mut impl Host, is_asked: bool) {
         own.pass = None;
     }
     let (Some(credit), begun_ns) = (&mut own.pass, core.nanos.now_ns()) else { return };
-    let percent = match (is_asked, core.keyspace.packing.compresses()) {
-        (false, _) => core.config.active_defrag_cycle_max,
-        (true, true) => core.config.active_defrag_cycle_max.min(BUSY_PERCENT),
-        (true, false) => core.config.active_defrag_cycle_min,
-    };
+    let percent = core.config.active_defrag_cycle_max.min(if is_asked { BUSY_PERCENT } else { 100 });
     let Some(slice_ns) = credit.slice_ns(begun_ns, percent, core.config.active_defrag_cycle_us, is_asked) else {
         return;
     };

@@ -8,6 +8,7 @@ mod grep;
 pub mod ranges;
 pub mod reads;
 mod regex;
+mod regex_shape;
 pub mod writes;
 
 pub use regex::Regex;

@@ -11,6 +11,7 @@ use regex_automata::nfa::thompson::{self, WhichCaptures};
 use regex_automata::util::syntax;
 
 use super::Pace;
+use super::regex_shape::{Piece, Shape};
 use crate::engine::error::CommandError;
 
 /// The highest count in braces, as in Redis.
@@ -19,6 +20,8 @@ const REPETITIONS_MAX: u32 = 255;
 const NESTING_MAX: u32 = 100;
 /// The memory for the states that a search has met. It is cleared when it is full.
 const CACHE_BYTES: usize = 256 << 10;
+/// Opens the group of a byte that was written as `\xHH`. No other group has these flags.
+const EXACT_BYTE: &str = "(?s-i:";
 const CLASS_NAMES: &str = "alnum alpha blank cntrl digit graph lower print punct space upper xdigit";
 
 /// Why a pattern is invalid, in Redis's words.
@@ -63,6 +66,9 @@ impl Regex {
             .map_err(|fault| CommandError::formatted(format!("ERR invalid regular expression: {fault}")))?;
         if translation.has_back_reference {
             return Err(CommandError::text_static("ERR regular expression backreferences are not supported"));
+        }
+        if ignores_case && translation.shape.is_only_texts() {
+            translation.out = translation.out.replace(EXACT_BYTE, "(?:");
         }
         let bytes = syntax::Config::new().unicode(false).utf8(false).dot_matches_new_line(true);
         let automaton = thompson::Config::new().utf8(false).which_captures(WhichCaptures::None);
@@ -120,6 +126,7 @@ struct Translation<'a> {
     /// Whether `out` ends with something that can be repeated.
     has_operand: bool,
     has_back_reference: bool,
+    shape: Shape,
 }
 
 impl Translation<'_> {
@@ -132,9 +139,11 @@ impl Translation<'_> {
                 b')' if self.groups.contains(&Group::Written) => _ = self.close_group(),
                 b'|' => {
                     self.has_operand = false;
-                    self.out.push('|');
+                    self.operator('|', Piece::Or);
                 }
-                b'.' | b'^' | b'$' => self.out.push(byte.into()),
+                b'.' => self.operator('.', Piece::Other),
+                b'^' => self.operator('^', Piece::Start),
+                b'$' => self.operator('$', Piece::End),
                 b'[' => self.bracket()?,
                 b'\\' => self.escape()?,
                 _ => self.literal(byte),
@@ -147,6 +156,7 @@ impl Translation<'_> {
     fn close_group(&mut self) -> bool {
         while let Some(group) = self.groups.pop() {
             self.out.push(')');
+            self.shape.close_group();
             if group == Group::Written {
                 return true;
             }
@@ -170,12 +180,19 @@ impl Translation<'_> {
         Some(text.iter().copied().map(char::from).collect())
     }
 
+    fn operator(&mut self, operator: char, piece: Piece) {
+        self.out.push(operator);
+        self.shape.push(piece);
+    }
+
     fn literal(&mut self, byte: u8) {
+        self.shape.push(Piece::Byte);
         _ = write!(self.out, "\\x{byte:02x}");
     }
 
     /// Without an operand, the empty text is repeated. The `?` of a lazy repetition is kept, because another may follow it.
     fn repetition(&mut self, operator: u8, has_operand: bool) -> Result<(), Fault> {
+        self.shape.push(Piece::Other);
         if !has_operand {
             self.out.push_str("(?:)");
         }
@@ -221,6 +238,7 @@ impl Translation<'_> {
     fn group(&mut self) -> Result<(), Fault> {
         self.has_operand = false;
         if self.take(b"?#") {
+            self.shape.push(Piece::Other);
             return self.take_until(b")").map(drop).ok_or(INVALID);
         }
         let has_flags = self.take(b"?");
@@ -232,6 +250,10 @@ impl Translation<'_> {
         } else {
             return Err(INVALID);
         }
+        if flag == "-i" {
+            self.shape.push(Piece::Other);
+        }
+        self.shape.push(Piece::Open { captures: !has_flags });
         _ = write!(self.out, "(?{flag}:");
         Ok(())
     }
@@ -240,6 +262,10 @@ impl Translation<'_> {
     fn bracket(&mut self) -> Result<(), Fault> {
         let opening = if self.take(b"^") { "[^" } else { "[" };
         self.out.push_str(opening);
+        self.shape.push(Piece::Open { captures: false });
+        if opening == "[^" {
+            self.shape.push(Piece::Other);
+        }
         loop {
             match *self.rest {
                 [low, b'-', high, ..] if high != b']' => {
@@ -248,9 +274,11 @@ impl Translation<'_> {
                     }
                     _ = write!(self.out, "\\x{low:02x}-\\x{high:02x}");
                     self.rest = &self.rest[3..];
+                    self.shape.push(if low == high { Piece::Byte } else { Piece::Other });
                 }
                 [b'[', b'.' | b'=', ..] => return Err("Unknown collating element"),
                 [b'[', b':', ..] => {
+                    self.shape.push(Piece::Other);
                     let class = self.take_until(b":]").unwrap_or_default();
                     let name = CLASS_NAMES.split(' ').find(|name| class.get(2..) == Some(name));
                     _ = write!(self.out, "[:{}:]", name.ok_or("Unknown character class name")?);
@@ -263,29 +291,36 @@ impl Translation<'_> {
             match *self.rest {
                 [b']', ..] => break,
                 [b'-', next, ..] if next != b']' && next != b'-' => return Err(BAD_RANGE),
-                _ => {}
+                _ => self.shape.push(Piece::Or),
             }
         }
         self.next();
         self.out.push(']');
+        self.shape.close_group();
         Ok(())
     }
 
     /// Translates what follows a backslash outside of brackets.
     fn escape(&mut self) -> Result<(), Fault> {
         match self.next().ok_or("Trailing backslash")? {
-            letter if b"dDsSwWbB<>afnrt".contains(&letter) => _ = write!(self.out, "(?:\\{})", char::from(letter)),
+            letter if b"dDsSwWbB<>afnrt".contains(&letter) => {
+                self.shape.push(if b"afnrt".contains(&letter) { Piece::Byte } else { Piece::Other });
+                _ = write!(self.out, "(?:\\{})", char::from(letter));
+            }
             b'e' => self.literal(0x1b),
             b'0'..=b'9' => {
                 self.has_back_reference = true;
                 self.out.push_str("(?:)");
             }
             b'x' => {
-                // As in Redis, such a byte matches only in its own case.
+                // As in Redis, such a byte matches only in its own case, unless the pattern has only texts.
                 let byte = self.hexadecimal()?;
-                _ = write!(self.out, "(?-i:\\x{byte:02x})");
+                self.out.push_str(EXACT_BYTE);
+                self.literal(byte);
+                self.out.push(')');
             }
             b'Q' => {
+                self.shape.push(Piece::Other);
                 self.has_operand = false;
                 while !self.take(b"\\E")
                     && let Some(byte) = self.next()

@@ -20,6 +20,7 @@ use crate::engine::accounts::Accounts;
 use crate::engine::blocking::Blocked;
 use crate::engine::client::Client;
 use crate::engine::commits::Commits;
+use crate::engine::gate::stalls::{Stall, Stalls};
 use crate::engine::journal::{Journal, JournalReader, Route};
 use crate::engine::key_moves::KeyMoves;
 use crate::engine::keys::likely_key;
@@ -29,7 +30,6 @@ use crate::engine::memory_limit::Ledger;
 use crate::engine::migration::MigrationView;
 use crate::engine::node::Node;
 use crate::engine::own_expiries::OwnExpiries;
-use crate::engine::pause::Pause;
 use crate::engine::pubsub::Subscriptions;
 use crate::engine::relocation::Layout;
 use crate::engine::scripting::Scripting;
@@ -128,7 +128,8 @@ pub struct Core {
     pub subscriptions: Subscriptions,
     /// Clients of any core in MONITOR mode.
     pub monitors: Vec<ClientRef>,
-    pub pause: Pause,
+    /// Why writers wait.
+    pub stalls: Stalls,
     pub debug: DebugSwitches,
     pub memory: CoreMemory,
     pub running: RunningCommand,
@@ -146,20 +147,7 @@ impl Core {
     /// Whether a request that has already passed the gate must not write now: writes are paused, they are held because
     /// slots are being handed over, or a slow script runs.
     pub fn holds_late_writes(&self) -> bool {
-        self.pause.holds_late(true, self.clock.unix()) || self.migration.held.is_some() || self.is_busy()
-    }
-
-    /// Whether any pause or hold makes requests wait at the gate.
-    pub fn has_pause_or_hold(&self) -> bool {
-        self.pause.until(self.clock.unix()).is_some()
-            || self.migration.held.is_some()
-            || self.disk.is_load_awaited(self.clock.monotonic_us())
-    }
-
-    /// Whether CLIENT PAUSE makes requests wait, and the node itself does not.
-    pub fn has_only_client_pause(&self) -> bool {
-        let is_held = self.pause.is_of_node() || self.migration.held.is_some();
-        self.pause.until(self.clock.unix()).is_some() && !is_held
+        self.stalls.pauses_late(true, self.clock.unix()) || self.migration.held.is_some() || self.is_busy()
     }
 
     /// Whether a request has left anything for the runtime to do.
@@ -173,7 +161,7 @@ impl Core {
     #[inline]
     pub fn has_waiters_to_serve(&self) -> bool {
         self.blocked.has_ready()
-            && !self.pause.is_at_barrier
+            && !self.running.is_at_barrier
             && !self.journal.ordering.is_in_part()
             && !self.is_any_script_half_done()
     }
@@ -223,7 +211,7 @@ impl Core {
         let becomes_replica = view.role.is_replica() && !self.replication.role.is_replica();
         self.replication = view;
         self.follow_call_notes();
-        if self.pause.hold_writes(view.holds_writes) {
+        if self.stalls.set(Stall::Handover, view.holds_writes) {
             self.effects.push(Effect::PauseChanged);
         }
         if view.role.is_replica() {

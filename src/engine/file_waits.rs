@@ -9,7 +9,6 @@
 
 use super::core::Core;
 use super::execute::Call;
-use super::gate::write_pressure::WritePressure;
 use super::journal::JournalReader;
 use super::spanning_units::{self, LastUnit};
 use super::spec::{Flags, Keys, Run};
@@ -37,7 +36,6 @@ pub struct FileChanges {
     pub waits_count: u64,
     /// On a replica's core 0: the last number of any core that an acknowledgement waits for.
     pub acknowledged: u64,
-    pub pressure: WritePressure,
     pub(super) last_unit: LastUnit,
 }
 

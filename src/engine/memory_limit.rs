@@ -34,6 +34,7 @@ use shares::{Contender, Shares, headroom_bytes, tolerance_bytes};
 
 use super::core::{Core, Effect};
 use super::flush;
+use super::gate::stalls::Stall;
 use super::loans;
 use super::spec::Flags;
 use crate::base::block_size::block_bytes;
@@ -127,12 +128,12 @@ fn relieve(core: &mut Core) -> Pressure {
     // CLIENT PAUSE keeps the data as they are, and so does a replica: its primary evicts. During a load, neither files nor
     // replicas would hear of an eviction.
     let obeys = core.replication.role.is_replica() && core.config.replica_ignore_maxmemory;
-    if obeys || core.disk.loading || core.pause.until(core.clock.unix()).is_some() {
+    if obeys || core.disk.loading || core.stalls.is_paused(core.clock.unix()) {
         // Packing changes no data, and a replica needs it to hold what its primary holds.
         if core.keyspace.packing.may_make_room() {
             packing::make_room(core, core.nanos.now_ns());
         }
-        core.stamps.files.pressure.awaits_packing = false;
+        core.stalls.set(Stall::Compression, false);
         return Pressure::None;
     }
     if core.is_busy() {

@@ -43,7 +43,6 @@ pub mod migration;
 pub mod monitor;
 pub mod node;
 pub mod own_expiries;
-pub mod pause;
 pub mod primary_stream;
 pub mod pubsub;
 pub mod readiness;

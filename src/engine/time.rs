@@ -68,7 +68,7 @@ impl Core {
         let time_of_keys = self.keyspace.now();
         let (now, now_ns) = self.core_clock.now(&mut self.nanos);
         self.set_clock(now);
-        if self.pause.is_at_barrier {
+        if self.running.is_at_barrier {
             self.set_time_of_keys(time_of_keys);
         }
         self.stats.last_instant_ns = now_ns;
@@ -103,7 +103,7 @@ impl Core {
             && self.stats.turn_ns() > (if order.is_pinned { SLOW_PINNED_TURN_NS } else { SLOW_TURN_NS })
         {
             order.pass(self.clock.unix());
-            if !self.pause.is_at_barrier {
+            if !self.running.is_at_barrier {
                 self.reset_time_of_keys();
             }
         }
@@ -124,7 +124,7 @@ impl Core {
         // The wall clock may have been set back.
         let slow_until = self.order_time.map_or(UnixMillis(0), |last| last.slow_until.min(self.clock.unix()));
         self.order_time = Some(OrderTime { time, is_pinned, slow_until });
-        if !self.pause.is_at_barrier {
+        if !self.running.is_at_barrier {
             self.reset_time_of_keys();
         }
     }
@@ -149,7 +149,7 @@ impl Core {
         let keeps_expired = self.replication.role.is_replica()
             || self.config.import_mode
             || self.is_busy()
-            || self.pause.until(self.clock.unix()).is_some();
+            || self.stalls.is_paused(self.clock.unix());
         self.keyspace.set_clock(now, keeps_expired);
     }
 }

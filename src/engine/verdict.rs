@@ -17,7 +17,7 @@ pub fn of_core(core: &Core) -> Verdict {
     let mut verdict = Verdict::default();
     for (question, writes) in [(Question::Reads, false), (Question::Writes, true)] {
         verdict.add(question, rules::reason(core, writes));
-        verdict.add(question, core.pause.reason(writes, core.clock.unix()));
+        verdict.add(question, core.stalls.pause_reason(writes, core.clock.unix()));
         verdict.add(question, routing::is_down_for(core, writes).then_some(Reason::ClusterDown));
         verdict.add(question, core.migration.may_hold(writes).then_some(Reason::Migration));
     }

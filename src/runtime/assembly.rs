@@ -38,8 +38,8 @@ use crate::cluster::view::{ClusterView, SlotOwners};
 use crate::config::Config;
 use crate::engine::accounts::Accounts;
 use crate::engine::core::{Core, CoreMemory, NodeFacts};
+use crate::engine::gate::stalls::Stalls;
 use crate::engine::node::Node;
-use crate::engine::pause::Pause;
 use crate::engine::relocation::Layout;
 use crate::engine::stamps::Stamps;
 use crate::engine::stats::CoreStats;
@@ -284,7 +284,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         scripting: Default::default(),
         subscriptions: Default::default(),
         monitors: Vec::new(),
-        pause: Pause::default(),
+        stalls: Stalls::default(),
         debug: Default::default(),
         memory: CoreMemory::new(
             allocator::figures,

@@ -79,12 +79,17 @@ fn writers_are_slowed_down_so_that_a_slow_replica_keeps_its_link() {
                 assert!(begun.elapsed() < Duration::from_millis(10), "a client that hardly writes has waited");
             }
         });
+        let observed = primary.clone();
+        let observer =
+            thread::spawn(move || wait_until("INFO names it", || observed.info("write_stalls") == "replica"));
         write_all(&primary, if seed == 3 { "PUBLISH" } else { "SET" }, seed > 3);
+        observer.join().unwrap();
         reads.join().unwrap();
         assert_eq!(primary.info(CLOSED), "0");
         assert_ne!(primary.info("repl_writes_throttled_ms"), "0");
         assert!(replica.join().unwrap() >= all_bytes);
         wait_until("the limit ends", || primary.info("repl_write_limit_bytes_per_sec") == "0");
+        wait_until("all cores know that", || primary.info("write_stalls") == "none");
     });
 }
 

@@ -19,7 +19,7 @@ pub(super) fn pause_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, 
         Some(_) => return Err(CommandError::text_static("ERR CLIENT PAUSE mode must be WRITE or ALL")),
     };
     let until = deadline(&args[2], now)?;
-    cx.core.pause.begin(until, everything, now);
+    cx.core.stalls.pause_clients(until, everything, now);
     cx.core.effects.push(Effect::PauseChanged);
     Ok(Part::done())
 }
@@ -39,7 +39,7 @@ fn deadline(timeout: &[u8], now: UnixMillis) -> Result<UnixMillis, CommandError>
 }
 
 pub(super) fn unpause_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {
-    cx.core.pause.end();
+    cx.core.stalls.unpause_clients();
     cx.core.effects.push(Effect::PauseChanged);
     Ok(Part::done())
 }

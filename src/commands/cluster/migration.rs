@@ -21,7 +21,8 @@ use crate::engine::client::MigrationEnd;
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
-use crate::engine::gate::{self, Awaited, Place, Verdict, write_pressure};
+use crate::engine::gate::stalls::Stall;
+use crate::engine::gate::{self, Awaited, Place, Verdict};
 use crate::engine::keys;
 use crate::engine::memory_limit;
 use crate::engine::migration::{Order, bundle};
@@ -514,7 +515,7 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if core.config.maxmemory.bytes != 0 && memory_limit::refuses(core, spec.flags) {
         return refusal(CommandError::OutOfMemory);
     }
-    if core.stamps.files.pressure.awaits_packing && write_pressure::holds_writes(core) {
+    if core.stalls.has(Stall::Compression) && core.stalls.lacks_room() {
         return Verdict::Wait(Awaited::RoomForWrites);
     }
     run(Place::Core(core.owners.owner(slot)), Some(slot))

@@ -263,7 +263,7 @@ pub fn time_out(core: &mut Core) {
         nothing_came(core, index);
     }
     // Such a request may write.
-    let is_paused = core.is_handing_over() || core.pause.holds(true, Clock::read().unix());
+    let is_paused = core.is_handing_over() || core.stalls.is_paused(Clock::read().unix());
     let must_wait = is_paused || core.is_busy() || core.disk.loading;
     while let Some((at_ms, index)) = core.blocked.retries.first().copied()
         && at_ms <= now_ms

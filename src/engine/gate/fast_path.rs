@@ -7,7 +7,7 @@
 use std::rc::Rc;
 
 use super::span::{self, Span};
-use super::{Place, Verdict, common_slot, rules};
+use super::{Place, Verdict, common_slot, rules, stalls};
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
 use crate::engine::accounts::Account;
@@ -52,8 +52,7 @@ impl<'a> FastPath<'a> {
             && !client.is_in_series
             && !client.is_listening();
         let is_node_ordinary = rules::accept_data_commands(core)
-            && core.pause.until(core.clock.unix()).is_none()
-            && core.migration.held.is_none()
+            && !stalls::has_pause_or_migration(core)
             && core.monitors.is_empty()
             && !core.key_moves.is_active();
         if !is_client_ordinary || !is_node_ordinary {

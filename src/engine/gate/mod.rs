@@ -9,7 +9,7 @@ pub mod late;
 pub mod order;
 pub mod rules;
 pub mod span;
-pub mod write_pressure;
+pub mod stalls;
 
 use rules::Asked;
 
@@ -24,7 +24,6 @@ use super::fieldsets;
 use super::flush;
 use super::keys::for_each_key;
 use super::memory_limit;
-use super::migration;
 use super::routing::{self, Standing};
 use super::spec::{CommandSpec, Flags, Group, Keys, Run};
 use super::table::{CommandId, table};
@@ -179,7 +178,7 @@ fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
     let client = &core.clients[index as usize];
     let queue = queue_of_exec(client, command.spec());
     let needs_barrier = core.facts.cores_count > 1
-        && !core.pause.is_at_barrier
+        && !core.running.is_at_barrier
         && (command.spec().flags.has(Flags::AT_BARRIER)
             || flush::is_flush_shared(core) && !client.port.is_of_core() && flush::drops_all_keys(command.spec())
             || is_exec(command.spec()) && transactions::needs_barrier(core, queue));
@@ -189,30 +188,6 @@ fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
 /// Whether a transaction queues this command. The others run or are refused at once.
 fn queues(spec: &CommandSpec) -> bool {
     !matches!(spec.name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
-}
-
-/// Whether this request has been held before, and CLIENT PAUSE still holds it. It gets no reply until that pause ends,
-/// even if the node would refuse it now. Sentinel relies on this, to close the client of a demoted primary first.
-#[cold]
-fn stays_paused(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    client.paused_request == Some(client.traffic.requests_count) && is_held_by_pause(core, client, spec, args)
-}
-
-/// Replicas are never held: their acknowledgements show that they live.
-#[cold]
-fn is_held_by_pause(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    const WRITES: u64 = Flags::WRITE.0 | Flags::MAY_REPLICATE.0;
-    let writes = |spec: &CommandSpec, args: &Args<'_>| {
-        spec.flags.0 & WRITES != 0 && !(spec.runs_script() && core.scripting.only_reads(spec, args))
-    };
-    let mut queue = queue_of_exec(client, spec).iter();
-    let executes_writes = queue.any(|queued| writes(queued.command.spec(), &queued.args.as_args()));
-    // The primary of an in-sync set could not answer a read that runs while its successor is elected.
-    let reads = || spec.flags.has(Flags::READONLY) || spec.runs_script() || !queue_of_exec(client, spec).is_empty();
-    let is_too_late = core.commits.is_on && core.pause.holds_all_writes() && reads();
-    core.pause.holds(writes(spec, args) || executes_writes || is_too_late, core.clock.unix())
-        && !client.monitor
-        && !client.is_replica
 }
 
 /// The commands that this request is to run, if it is EXEC.
@@ -241,7 +216,9 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     };
     let spec = command.spec();
     let client = &core.clients[index as usize];
-    if core.pause.is_by_client(core.clock.unix()) && stays_paused(core, client, spec, args) {
+    if core.stalls.is_paused_by_client(core.clock.unix())
+        && stalls::stays_paused(core, client, Asked { spec, args, queue: queue_of_exec(client, spec) })
+    {
         return Verdict::Wait(Awaited::EndOfPause);
     }
     if let Some(error) = refusal(core, client, spec) {
@@ -279,14 +256,8 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         }
         return Verdict::Refused { error, command: Some(command) };
     }
-    if core.pause.until(core.clock.unix()).is_some() && is_held_by_pause(core, client, spec, args) {
-        return Verdict::Wait(Awaited::EndOfPause);
-    }
-    if core.migration.may_hold_requests() && migration::is_held(core, client, spec, args, slot) {
-        return Verdict::Wait(Awaited::EndOfPause);
-    }
-    if write_pressure::holds_writes(core) && write_pressure::concerns(core, client, asked) {
-        return Verdict::Wait(Awaited::RoomForWrites);
+    if let Some(awaited) = stalls::awaited(core, client, asked, slot) {
+        return Verdict::Wait(awaited);
     }
     Verdict::Run { command, place, slot, is_slot_open }
 }

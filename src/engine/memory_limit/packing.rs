@@ -6,11 +6,12 @@
 //! | Writes | Compression frees much, on any core | Otherwise |
 //! |---|---|---|
 //! | Are slower than the sweeps | Run | Evict keys. Without such keys, they run while this core sweeps |
-//! | Are faster | Wait at the gate (`gate::write_pressure`) | Evict keys, or are refused |
+//! | Are faster | Wait at the gate (`gate::stalls`) | Evict keys, or are refused |
 
 use super::account::excess_bytes;
 use super::{eviction_rule, is_lagging, slot_cores, time_limit_ns};
 use crate::engine::core::{Core, Effect};
+use crate::engine::gate::stalls::Stall;
 use crate::engine::loans;
 
 /// The least time between two messages that wake the other cores. More would fill the queue to a core that is busy.
@@ -27,7 +28,7 @@ pub(super) enum Outcome {
     NoHelp,
 }
 
-/// Packs values for one slice that has begun at `begun_ns`, while the node is above its limit. Sets `awaits_packing` if
+/// Packs values for one slice that has begun at `begun_ns`, while the node is above its limit. Reports a stall if
 /// writes must wait for further slices.
 #[cold]
 pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> Outcome {
@@ -70,7 +71,7 @@ pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> Outcome {
         // No key is evicted meanwhile, and a request that stayed open would keep this core awake.
         core.ledger.answer(core.keys_owner(), core.ledger.asked(core.keys_owner()));
     }
-    core.stamps.files.pressure.awaits_packing = is_awaited && is_lagging;
+    core.stalls.set(Stall::Compression, is_awaited && is_lagging);
     outcome(is_awaited || has_work && !is_lagging)
 }
 

@@ -21,6 +21,7 @@ use crate::engine::client::Caller;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, Share};
+use crate::engine::gate::stalls::Stall;
 use crate::engine::loans;
 use crate::engine::spanning_units;
 use crate::engine::table::table;
@@ -282,7 +283,7 @@ impl Core {
 
     /// Whether writes wait until this node, or some of its slots, are handed over.
     pub fn is_handing_over(&self) -> bool {
-        self.pause.holds_all_writes() || self.migration.held.is_some()
+        self.stalls.has(Stall::Handover) || self.migration.held.is_some()
     }
 
     /// Whether there is such a script, and it may go on: it might write, and is not to while the node or some of its slots are being handed

@@ -148,7 +148,7 @@ pub fn flushed(core: &mut Core, has_all_keys: bool) {
         return;
     }
     invalidate_all_here(core);
-    if core.pause.is_at_barrier {
+    if core.running.is_at_barrier {
         return;
     }
     // Another core may have flushed earlier, and its clients may have read keys here since it told them.

@@ -364,7 +364,7 @@ pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
         "a name, a setting or a clock, and no measurement",
         "os process_id process_supervised run_id tcp_port server_time_usec hz configured_hz lru_clock executable \
          config_file listener loading_rdb_used_mem slave_priority slave_read_only replica_announced master_replid \
-         master_replid2 second_repl_offset active_cores_reason value_compression",
+         master_replid2 second_repl_offset active_cores_reason value_compression write_stalls",
     ),
     (
         "a detail or another name that Redis 8 or Valkey 9 has for what other metrics show",

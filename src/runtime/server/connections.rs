@@ -6,7 +6,6 @@ use crate::base::client_ref::ClientRef;
 use crate::base::hash::HashSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
-use crate::engine::gate::write_pressure;
 use crate::persistence::aof::budget::queue_bytes_max;
 use crate::runtime::net::connection::Connection;
 
@@ -195,7 +194,7 @@ impl Connections {
 /// The core receives no more from a client that waits and has so many bytes of input. All writers may wait for the files at
 /// once, so they share a budget.
 fn waiting_input_max_bytes(core: &Core) -> usize {
-    if write_pressure::holds_writes(core) {
+    if core.stalls.lacks_room() {
         return WAITING_INPUT_MIN_BYTES;
     }
     queue_bytes_max(&core.config, core.clients.len() * core.active_cores)

@@ -8,7 +8,7 @@ use super::routing::{self, Request, enter_lane};
 use super::waits::Until;
 use super::way::{Runner, Way};
 use super::work::Work;
-use super::{CoreServer, PREFETCH_MIN, listeners, reruns, splitting, tick};
+use super::{CoreServer, PREFETCH_MIN, listeners, reruns, splitting, tick, writers};
 use crate::base::assertions::test_assert;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -19,12 +19,12 @@ use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::fast_path::{self, FastPath};
 use crate::engine::gate::order::Order;
-use crate::engine::gate::{self, Awaited, Place, Verdict, write_pressure};
+use crate::engine::gate::{self, Awaited, Place, Verdict};
 use crate::engine::keys::likely_key;
 use crate::engine::spec::Run;
 use crate::engine::spec::{Flags, Group};
 use crate::engine::{fieldsets, monitor, split, time};
-use crate::keyspace::{Key, search};
+use crate::keyspace::Key;
 use crate::resp::{Args, ArgsBuf, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::cores::batch::{Origin, OwnedCall, ReplyTarget};
 use crate::runtime::cores::mesh::Mesh;
@@ -49,7 +49,7 @@ impl CoreServer {
             let first = place;
             let is_spread = self.core.are_slots_spread();
             // The fast path cannot make a writer wait.
-            if let Some(fast) = &mut FastPath::of(&self.core, index, !self.may_slow_writers()) {
+            if let Some(fast) = &mut FastPath::of(&self.core, index, !writers::may_be_slowed(self)) {
                 let is_throttled = throttle::is_on(self);
                 let (core, mesh, connection) = (&mut self.core, &mut self.mesh, self.connections.at(index));
                 let has_ties = is_spread && !mesh.tied_slots.is_empty();
@@ -120,39 +120,16 @@ impl CoreServer {
     pub(super) fn after_request(&mut self, caller: &Caller, may_write: bool) {
         self.carry_out_effects();
         self.core.advance_clock();
-        let mut for_writers = None;
-        if may_write && self.core.journal.feeds_first_core() {
-            // The journal goes to core 0 only at the end of the turn.
-            self.mesh.count(CoreId::FIRST, 0);
-            for_writers = match throttle::slows_writer(self, caller.client.id) {
-                true => Some(Until::WritesAreAllowed),
-                false => self.mesh.records.is_merge_behind.then_some(Until::MergeHasRoom),
-            };
-        }
-        if may_write {
-            write_pressure::update(&mut self.core);
-            // The gate holds this core's own clients.
-            let is_held = write_pressure::holds_writes(&self.core) && caller.client.core != self.core.id;
-            for_writers = for_writers.or(is_held.then_some(Until::WritesHaveRoom));
-        }
+        let for_writers = may_write.then(|| writers::wait_after_write(self, caller)).flatten();
         let full = self.mesh.take_filled().map(Until::QueueHasRoom);
-        let for_indexes = (may_write && search::slows_writer(&mut self.core.keyspace)).then_some(Until::NextTurn);
-        if let Some(until) = for_writers.or(full).or(for_indexes)
-            && !self.core.pause.is_at_barrier
+        // A wait for the indexes is the shortest.
+        if let Some(until) = for_writers.filter(|until| *until != Until::NextTurn).or(full).or(for_writers)
+            && !self.core.running.is_at_barrier
             // The steps of a migration count on its writes having run. Its source is slowed down instead.
             && (caller.client.core == self.core.id || !caller.is_import)
         {
             self.waiting().begin(caller.client, until);
         }
-    }
-
-    /// Whether `after_request` may make a client wait because of what it has written.
-    #[inline]
-    pub(super) fn may_slow_writers(&self) -> bool {
-        self.core.journal.feeds_first_core()
-            && (self.mesh.is_full(CoreId::FIRST) || self.mesh.records.is_merge_behind || throttle::is_on(self))
-            || write_pressure::holds_writes(&self.core)
-            || search::is_behind(&self.core.keyspace)
     }
 
     /// Like `after_request`, on the client's core. Also ends a run that has made much output.
@@ -300,7 +277,7 @@ impl CoreServer {
             };
         }
         let sequence = connection.pending.reserve(call.caller.wants_reply);
-        if self.core.pause.is_at_barrier {
+        if self.core.running.is_at_barrier {
             // All pushes from now on come from this request or from later ones.
             connection.pending.note_effect(connection.pending.len() - 1);
         }

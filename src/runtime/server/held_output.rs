@@ -19,7 +19,7 @@ use crate::cluster::view::SyncRole;
 use crate::config::AppendFsync;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
-use crate::engine::gate::write_pressure;
+use crate::engine::gate::stalls::{self, Stall};
 use crate::engine::spec::Flags;
 use crate::replication::machine::CommitPoint;
 use crate::runtime::features::replication::commit;
@@ -245,7 +245,7 @@ impl HeldOutput<'_> {
             return;
         }
         // After a handover, all that has run is committed, and later requests wait at the gate.
-        let is_handover = self.core.pause.holds_all_writes() && point.number >= board.last_for_log();
+        let is_handover = self.core.stalls.has(Stall::Handover) && point.number >= board.last_for_log();
         let is_doubtful = |client: &Client, connection: &Connection| {
             let is_administering = client.last_command.is_some_and(|spec| spec.flags.has(Flags::ADMIN));
             let has_data_requests = connection.pending.len() > usize::from(is_administering);
@@ -263,7 +263,7 @@ impl HeldOutput<'_> {
     /// While the disk stalls, closes the clients that wait for it in vain: those that have gone, and on a hung disk those whose
     /// output is held.
     pub(super) fn close_stalled_clients(&mut self) {
-        if write_pressure::behind_us(self.core) < STALL_US && !self.core.disk.is_hung {
+        if stalls::disk_behind_us(self.core) < STALL_US && !self.core.disk.is_hung {
             return;
         }
         let (core, now_us) = (&*self.core, self.core.clock.monotonic_us());

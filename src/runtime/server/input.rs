@@ -10,7 +10,7 @@ use crate::base::client_ref::ClientRef;
 use crate::engine::client::{Client, CloseReason, WaitState};
 use crate::engine::command_log;
 use crate::engine::core::Core;
-use crate::engine::gate::write_pressure;
+use crate::engine::gate::stalls;
 use crate::resp::{
     ArgsBuf, LOOKAHEAD_MAX, Parse, ProtocolError, REQUEST_BYTES_MAX, Reply, RequestLimits, RespVersion, Stopped,
 };
@@ -118,7 +118,7 @@ impl CoreServer {
     #[inline]
     pub(super) fn begin_run(&mut self, client: ClientRef) -> InputRun {
         self.core.begin_requests();
-        write_pressure::update(&mut self.core);
+        stalls::update(&mut self.core);
         self.mesh.take_filled();
         InputRun { client, output_max_bytes: self.connections.at(client.index).unsent_bytes() + OUTPUT_PER_RUN_BYTES }
     }
@@ -276,7 +276,7 @@ impl CoreServer {
         }
         let is_paused =
             own.wait == WaitState::Paused && wait.is_some_and(|wait| !wait.is_over() && wait.work.is_empty());
-        if is_paused && self.core.has_only_client_pause() && !self.has_pause_changed {
+        if is_paused && stalls::has_only_client_pause(&self.core) && !self.has_pause_changed {
             // As in Redis, requests that CLIENT PAUSE holds do not run if the client has gone.
             self.departures().close(index, CloseReason::AfterReply);
         } else if own.may_be_blocked() {

@@ -8,7 +8,7 @@ use super::waits::{Wait, Waits};
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect};
-use crate::engine::gate::write_pressure;
+use crate::engine::gate::stalls::{self, Stall};
 use crate::engine::memory_limit::{self, Buffers, Charge};
 use crate::resp::SHARED_BYTES_MIN;
 
@@ -34,9 +34,7 @@ impl Limits {
     /// Whether a turn without events must still apply the limits. Resumed clients may have made output in it.
     #[inline]
     pub fn is_due(&self, core: &Core, connections: &Connections) -> bool {
-        self.is_evicting
-            || core.stamps.files.pressure.awaits_packing
-            || self.is_charging && !connections.dirty.is_empty()
+        self.is_evicting || core.stalls.has(Stall::Compression) || self.is_charging && !connections.dirty.is_empty()
     }
 
     /// Brings the charge of one client up to date.
@@ -128,7 +126,7 @@ impl CoreServer {
             count_buffers(self);
         }
         self.limits.is_evicting = false;
-        let has_awaited_packing = std::mem::take(&mut self.core.stamps.files.pressure.awaits_packing);
+        let has_awaited_packing = self.core.stalls.set(Stall::Compression, false);
         // What is being loaded is all loaded.
         if self.core.config.maxmemory.bytes != 0 && !self.core.disk.loading {
             self.limits.is_evicting = memory_limit::end_turn(&mut self.core);
@@ -140,7 +138,7 @@ impl CoreServer {
             }
         }
         if has_awaited_packing {
-            write_pressure::update(&mut self.core);
+            stalls::update(&mut self.core);
         }
     }
 

@@ -8,6 +8,7 @@ use super::limits::evict_client;
 use super::message::Message;
 use super::replies::replies_at_once;
 use super::work::Work;
+use super::writers;
 use super::{CoreServer, PREFETCH_MIN, exec, reruns, resting};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
@@ -16,6 +17,7 @@ use crate::engine::core::Core;
 use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
+use crate::engine::gate::stalls::Stall;
 use crate::engine::scripting::cache;
 use crate::engine::spanning_units;
 use crate::engine::spec::Flags;
@@ -57,7 +59,7 @@ impl CoreServer {
 
     /// Draws a reading, and collects the envelopes below it. Returns true if there was anything to do before that.
     pub(super) fn collect_envelopes(&mut self, may_lend: bool) -> bool {
-        let is_free = !(self.mesh.loans.is_waiting() || self.core.pause.is_at_barrier);
+        let is_free = !(self.mesh.loans.is_waiting() || self.core.running.is_at_barrier);
         let worked = is_free && replication::stream::apply_if_due(self);
         self.mesh.collect();
         if self.mesh.records.has_published() {
@@ -118,7 +120,7 @@ impl CoreServer {
             }
         }
         self.run_batch(source, requests, begin..requests.len());
-        if self.core.active_cores > 1 && !self.core.pause.is_at_barrier {
+        if self.core.active_cores > 1 && !self.core.running.is_at_barrier {
             // Within the numbers of this batch, so that no client begins or ends its tracking between those of two cores.
             self.send_collected_invalidations();
         }
@@ -167,7 +169,7 @@ impl CoreServer {
             Message::Listeners(copy) => self.take_listeners(from, copy),
             Message::CaughtUp(client) => self.on_caught_up(client),
             Message::LogCaughtUp(client) => self.on_log_caught_up(client),
-            Message::MergeIsBehind(is_behind) => self.mesh.records.is_merge_behind = is_behind,
+            Message::MergeIsBehind(is_behind) => _ = self.core.stalls.set(Stall::Merge, is_behind),
             Message::Reply { target, reply } => self.replies().answer_at_once(target, reply),
             Message::Progress(target, progress) => self.replies().report(target, progress),
             Message::Share { gather, share } => self.on_share(from, gather, share),
@@ -363,7 +365,7 @@ impl CoreServer {
             || self.lending.has_work()
             || self.lending.reruns.is_any_awaited()
             || loans::has_ties(core)
-            || self.may_slow_writers();
+            || writers::may_be_slowed(self);
         checked_version == self.mesh.state_version() && !(late::has_own_objections(core) || may_wait)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::message::Message;
 use crate::engine::core::Core;
+use crate::engine::gate::stalls::Stall;
 use crate::persistence::aof::budget::transit_bytes_max;
 use crate::runtime::cores::merge::Merge;
 use crate::runtime::cores::mesh::Mesh;
@@ -67,13 +68,12 @@ fn behind_bytes(core: &Core) -> usize {
 
 /// Tells all cores when the merge falls behind, and when it has caught up. It is never behind because of records above
 /// the watermark alone: that may advance only when the writers go on.
-pub fn limit_writers(core: &Core, mesh: &mut Mesh<Message>, watermark: u64) {
+pub fn limit_writers(core: &mut Core, mesh: &mut Mesh<Message>, watermark: u64) {
     let ordering = &core.journal.ordering;
-    let was_behind = mesh.records.is_merge_behind;
+    let was_behind = core.stalls.has(Stall::Merge);
     let is_behind = ordering.unmerged_bytes() > if was_behind { behind_bytes(core) / 2 } else { behind_bytes(core) }
         && ordering.first_unmerged().is_some_and(|first| first.ns <= watermark);
-    if is_behind != was_behind {
-        mesh.records.is_merge_behind = is_behind;
+    if core.stalls.set(Stall::Merge, is_behind) {
         mesh.send_to_others(|| Message::MergeIsBehind(is_behind));
     }
 }

@@ -13,7 +13,7 @@
 //! - `mail`, `message`, `work`: requests that run on another core, and their second check
 //! - `gather`, `state_updates`, `exec`, `at_barrier`, `lending`: requests that concern several cores
 //! - `resting`: the cores that a request need not wake
-//! - `waits`, `waiting`, `resuming`, `busy_script`: requests that cannot go on at once
+//! - `waits`, `waiting`, `resuming`, `writers`, `busy_script`: requests that cannot go on at once
 //! - `effects`, `pushes`, `listeners`: what handlers leave to the runtime
 //! - `replies`, `held_output`, `output`: what clients are sent, and how much may wait for them
 //!
@@ -65,6 +65,7 @@ mod waits;
 mod way;
 mod work;
 pub mod worker;
+mod writers;
 
 use std::sync::Arc;
 
@@ -86,14 +87,12 @@ use message::Message;
 use precautions::Precautions;
 use state_updates::Publishing;
 use turn_progress::TurnProgress;
-use waits::{Until, Waits};
+use waits::Waits;
 
 use super::cores::census::Census;
 use super::cores::mesh::Mesh;
-use super::features::replication::throttle;
 use super::features::{self, Features, loading, migration};
 use crate::engine::core::Core;
-use crate::engine::gate::write_pressure;
 use crate::engine::pubsub::Tally;
 use crate::engine::{blocking, flush, tracking};
 use crate::persistence::snapshots::saving::ShutdownOptions;
@@ -244,8 +243,7 @@ impl CoreServer {
     pub fn has_more_to_do(&self) -> bool {
         self.connections.has_work()
             || self.waits.has_over()
-            || self.waits.first(Until::WritesAreAllowed).is_some() && !throttle::is_on(self)
-            || self.waits.first(Until::WritesHaveRoom).is_some() && !write_pressure::holds_writes(&self.core)
+            || writers::can_resume(self)
             || self.has_pause_changed
             || self.limits.is_evicting
             || self.maintenance.is_due(&self.core)

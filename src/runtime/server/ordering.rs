@@ -61,7 +61,7 @@ impl CoreServer {
 
     /// Puts into the envelopes what otherwise goes there at the end of a turn.
     pub(super) fn collect_for_others(&mut self) {
-        if !self.core.pause.is_at_barrier {
+        if !self.core.running.is_at_barrier {
             self.send_collected_invalidations();
         }
         replication::feed::flush_journal(self);
@@ -123,7 +123,7 @@ impl CoreServer {
             }
         }
         if self.core.id == CoreId::FIRST {
-            limit_writers(&self.core, &mut self.mesh, watermark);
+            limit_writers(&mut self.core, &mut self.mesh, watermark);
         }
         while let Some((from, message)) = self.merging.messages.pop(watermark) {
             worked = true;

@@ -90,7 +90,7 @@ impl Precautions {
         client: ClientRef,
         is_stalled: bool,
     ) -> Option<Until> {
-        let is_needed = core.are_slots_spread() && !core.pause.is_at_barrier;
+        let is_needed = core.are_slots_spread() && !core.running.is_at_barrier;
         if !is_needed || self.lockers.contains(&client) {
             return None;
         }
@@ -107,7 +107,7 @@ impl Precautions {
         let waited = self.awaited_turns_us.remove(&client.id);
         let before_us = waited.map_or(slow_before_us, |(_, before_us)| before_us);
         let must_wait = !spec.flags.has(Flags::ALLOW_BUSY)
-            && !core.pause.is_at_barrier
+            && !core.running.is_at_barrier
             && mesh.order.is_any_in_turn_since(before_us);
         if must_wait {
             self.awaited_turns_us.insert(client.id, (client, before_us));
@@ -158,7 +158,10 @@ impl CoreServer {
     #[cold]
     fn await_log(&mut self, client: ClientRef, spec: &CommandSpec, args: &Args<'_>) -> Option<Until> {
         let view = &self.core.replication;
-        if !view.feeds || view.role.is_replica() || self.core.pause.is_at_barrier || !commands::shows_offset(spec, args)
+        if !view.feeds
+            || view.role.is_replica()
+            || self.core.running.is_at_barrier
+            || !commands::shows_offset(spec, args)
         {
             return None;
         }

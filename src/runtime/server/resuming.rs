@@ -8,7 +8,7 @@ use super::waits::{Until, Wait};
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::WaitState;
-use crate::engine::gate::write_pressure;
+use crate::engine::gate::stalls::{self, Stall};
 use crate::runtime::features::relocation;
 use crate::runtime::features::replication::throttle;
 
@@ -20,13 +20,17 @@ impl CoreServer {
         if self.waits.has_lines() {
             let (core, mesh, has_orders) = (&self.core, &self.mesh, relocation::has_orders(self));
             self.waits.end_all(|until| match until {
-                Until::PauseEnds => has_pause_changed || !core.has_pause_or_hold(),
+                Until::PauseEnds => {
+                    has_pause_changed
+                        || !(stalls::has_pause_or_migration(core)
+                            || core.disk.is_load_awaited(core.clock.monotonic_us()))
+                }
                 Until::ValuesAreSaved => !core.keyspace.is_snapshot_awaited(),
                 Until::SlotsHaveMoved => !has_orders,
                 Until::ScriptEnds => !core.is_busy(),
                 Until::DetourEnds => !core.scripting.holds_requests(),
                 Until::QueueHasRoom(other) => !mesh.is_full(other),
-                Until::MergeHasRoom => !mesh.records.is_merge_behind,
+                Until::MergeHasRoom => !core.stalls.has(Stall::Merge),
                 _ => false,
             });
         }
@@ -34,8 +38,8 @@ impl CoreServer {
         if self.waits.has_lines() {
             resume_in_turn(self, Until::WritesAreAllowed, |server| !throttle::is_spent(server));
             resume_in_turn(self, Until::WritesHaveRoom, |server| {
-                write_pressure::update(&mut server.core);
-                !write_pressure::holds_writes(&server.core)
+                stalls::update(&mut server.core);
+                !server.core.stalls.lacks_room()
             });
             self.waits.end_all(|until| until == Until::NextTurn);
         }

@@ -123,8 +123,7 @@ fn follow_role_with_oom_score(core: &Core) {
 /// Goes on with a round through the keys with a time to live, for about so long, and deletes those whose time has come, unless they are
 /// loaded or CLIENT PAUSE keeps them as they are. A replica deletes its own ones alone. True when there is more to do before the next tick.
 pub fn expire(core: &mut Core, round: &mut ExpireRound, time_ns: u64) -> bool {
-    if core.disk.loading || !core.debug.active_expire || core.is_busy() || core.pause.until(core.clock.unix()).is_some()
-    {
+    if core.disk.loading || !core.debug.active_expire || core.is_busy() || core.stalls.is_paused(core.clock.unix()) {
         return false;
     }
     if core.replication.role.is_replica() {

@@ -241,7 +241,7 @@ impl Work {
                 Work::Call { call, .. } | Work::Share { call, .. } => reads(call.command.spec()),
                 Work::Exec { exec, .. } => exec.queue.iter().any(|queued| reads(queued.command.spec())),
             };
-        core.pause.holds_late(writes, core.clock.unix()) || (writes || may_be_stale) && core.migration.held.is_some()
+        core.stalls.pauses_late(writes, core.clock.unix()) || (writes || may_be_stale) && core.migration.held.is_some()
     }
 
     /// Whether MIGRATE or RESTORE has locked keys that the work needs.
@@ -361,7 +361,7 @@ impl CoreServer {
         let (caller, lack) = (*work.caller(), if is_queued { Some(Lack::Loan) } else { work.lack(&self.core) });
         if let Some(wait) = self.waits.get(caller.client.id) {
             // All cores wait for work at the barrier.
-            let may_slow_down = work.is_for_keys() && !self.core.pause.is_at_barrier && lack.is_none();
+            let may_slow_down = work.is_for_keys() && !self.core.running.is_at_barrier && lack.is_none();
             // A disk that stalls stops no reads.
             let may_slow_down = may_slow_down && (wait.until != Until::WritesHaveRoom || work.may_write());
             if !wait.work.is_empty() || wait.until.is_backpressure() && !wait.is_over() && may_slow_down {
@@ -376,7 +376,7 @@ impl CoreServer {
             return self.replies().hold(work, Until::ScriptEnds);
         }
         // As at the gate, not even a refusal ends the wait for CLIENT PAUSE.
-        let is_by_client = has_waited && self.core.pause.is_by_client(self.core.clock.unix());
+        let is_by_client = has_waited && self.core.stalls.is_paused_by_client(self.core.clock.unix());
         if is_by_client && work.target().is_some() && work.is_paused(&self.core) {
             return self.replies().hold(work, Until::PauseEnds);
         }
@@ -388,11 +388,11 @@ impl CoreServer {
         {
             return self.replies().hold(work, Until::PauseEnds);
         }
-        let is_behind = self.backlog.is_stalled() && !self.core.is_under_script() && !self.core.pause.is_at_barrier;
+        let is_behind = self.backlog.is_stalled() && !self.core.is_under_script() && !self.core.running.is_at_barrier;
         if let Some(until) = verdict.as_ref().ok().and_then(|_| work.obstacle(&self.core, has_waited, is_behind)) {
             return self.replies().hold(work, until);
         }
-        let may_defer = !has_waited && verdict.is_ok() && !self.core.pause.is_at_barrier && !self.core.is_borrowing();
+        let may_defer = !has_waited && verdict.is_ok() && !self.core.running.is_at_barrier && !self.core.is_borrowing();
         if may_defer && throttle::defers_write(self, || work.deferrable_write_bytes()) {
             return self.replies().hold(work, Until::WritesAreAllowed);
         }

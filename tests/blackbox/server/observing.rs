@@ -146,3 +146,13 @@ fn info_shows_pauses_subscribers_and_the_cluster() {
         assert!(text.contains("\r\ncluster_voting_nodes_fail:0\r\n"), "{text}");
     });
 }
+
+#[test]
+fn info_says_why_writes_wait() {
+    let server = Server::slotcore(&[]);
+    let mut client = server.connect();
+    client.must("CLIENT PAUSE 100000 WRITE");
+    assert_eq!(client.info("write_stalls").as_deref(), Some("client_pause"));
+    client.must("CLIENT UNPAUSE");
+    assert_eq!(client.info("write_stalls").as_deref(), Some("none"));
+}

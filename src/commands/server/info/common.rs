@@ -1,7 +1,7 @@
 //! The figures of INFO that are the same on all cores, so that one core can give them.
 
 use crate::engine::core::Core;
-use crate::engine::pause::Pause;
+use crate::engine::gate::stalls::{self, StallSet, Stalls};
 use crate::engine::pubsub::Kind;
 use crate::engine::relocation::Layout;
 use crate::tls::{self, CertificateFacts, Which};
@@ -19,9 +19,9 @@ pub struct CommonFigures {
     pub patterns_count: usize,
     pub shard_channels_count: usize,
     pub tracking_prefixes_count: usize,
-    pub pause: Pause,
-    /// Writes to some slots wait for a migration.
-    pub holds_slots: bool,
+    pub stalls: Stalls,
+    /// The stalls of this core, and after the merge those of all cores.
+    pub present_stalls: StallSet,
     pub layout: Layout,
     pub active_cores_reason: &'static str,
     /// The certificates in use, each with its purpose: `server`, `client` or `ca`.
@@ -45,8 +45,8 @@ impl CommonFigures {
             patterns_count: core.subscriptions.names(Kind::Pattern).len(),
             shard_channels_count: core.subscriptions.names(Kind::Shard).len(),
             tracking_prefixes_count: core.caching.prefixes.prefixes_count(),
-            pause: core.pause,
-            holds_slots: core.migration.held.is_some(),
+            stalls: core.stalls,
+            present_stalls: stalls::present(core),
             layout: core.layout(),
             active_cores_reason: core.active_cores_reason,
             certificates: certificates.collect(),

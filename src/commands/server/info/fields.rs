@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use crate::base::verdict::Question::{Promotion, Reads, Writes};
 use crate::cluster::machine::SyncProgress;
 use crate::engine::accounts::log::Reason;
+use crate::engine::gate::stalls::Stall;
 use Coming::Persistence;
 use Section::{
     Clients, Cluster, ClusterInfo, Commandstats, Cores, Cpu, Debug as Debugging, Errorstats, Group, Keyspace,
@@ -255,8 +256,9 @@ pub const FIELDS: &[Field] = &[
     is(Clients, "paused_reason", |f| paused_reason(f).to_owned()),
     is(Clients, "paused_actions", |f| paused_actions(f).to_owned()),
     is(Clients, "paused_timeout_milliseconds", |f| {
-        f.common.pause.client_pause_left_ms(f.clock.unix()).unwrap_or(0).max(f.replication.hold_left_ms).to_string()
+        f.common.stalls.client_pause_left_ms(f.clock.unix()).unwrap_or(0).max(f.replication.hold_left_ms).to_string()
     }),
+    is(Clients, "write_stalls", |f| f.common.present_stalls.to_string()),
     //
     integer(Memory, "used_memory", |f, n| n.format(f.used_bytes())),
     is(Memory, "used_memory_human", |f| human(f.used_bytes())),
@@ -635,20 +637,20 @@ fn role(f: &Figures<'_>) -> String {
 }
 
 fn paused_reason(f: &Figures<'_>) -> &'static str {
-    match f.common.pause.holds_all_writes() {
+    match f.common.stalls.has(Stall::Handover) {
         true if f.replication.leaves_in_ms.is_some() => "shutdown_in_progress",
         true => "failover_in_progress",
-        false if f.common.holds_slots => "slot_migration_in_progress",
-        false if f.common.pause.client_pause_left_ms(f.clock.unix()).is_some() => "client_pause",
+        false if f.common.present_stalls.has(Stall::Migration) => "slot_migration_in_progress",
+        false if f.common.stalls.client_pause_left_ms(f.clock.unix()).is_some() => "client_pause",
         false => "none",
     }
 }
 
 fn paused_actions(f: &Figures<'_>) -> &'static str {
-    match [false, true].map(|writes| f.common.pause.holds_late(writes, f.clock.unix())) {
+    match [false, true].map(|writes| f.common.stalls.pauses_late(writes, f.clock.unix())) {
         [true, _] => "all",
         [false, true] => "write",
-        [false, false] if f.common.holds_slots => "write",
+        [false, false] if f.common.present_stalls.has(Stall::Migration) => "write",
         [false, false] => "none",
     }
 }

@@ -11,6 +11,7 @@ use crate::engine::blocking::WaitFigures;
 use crate::engine::client_figures::ClientFigures;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, NodeFacts};
+use crate::engine::gate::stalls::{self, StallSet};
 use crate::engine::host::{CpuTimes, ProcessMemory};
 use crate::engine::memory_limit::HeldMemory;
 use crate::engine::readiness::{self, ProbeFailure};
@@ -74,6 +75,7 @@ struct KeyspaceFigures {
 #[derive(Clone)]
 pub struct Share {
     pub verdict: Verdict,
+    stalls: StallSet,
     stats: CoreStats,
     keyspace: KeyspaceFigures,
     memory: CoreMemory,
@@ -242,6 +244,7 @@ impl Share {
         });
         Share {
             verdict,
+            stalls: stalls::present(core),
             search: if wanted.search { SearchFigures::of(core) } else { SearchFigures::default() },
             stats: core.stats.copy(wanted.commands || wanted.latencies, wanted.latencies),
             keyspace: KeyspaceFigures {
@@ -419,6 +422,7 @@ impl<'a> Figures<'a> {
         self.allocated_bytes += share.memory.allocated_bytes;
         self.startup_bytes += share.memory.startup_bytes;
         self.verdict.merge(share.verdict);
+        self.common.present_stalls.extend(share.stalls);
         if let Some(node) = &share.node {
             self.memory = node.memory;
             self.cpu = node.cpu;

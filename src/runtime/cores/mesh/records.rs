@@ -37,8 +37,6 @@ pub struct RecordQueues {
     from: Vec<Receiver<Record>>,
     /// How often this core has published.
     pub published_count: u64,
-    /// Core 0 has said that it merges more slowly than the cores write. Writers wait meanwhile.
-    pub is_merge_behind: bool,
     /// Core 0's copy of `Shared::is_polled`.
     is_polling: bool,
     /// Core 0's timer runs.
@@ -57,7 +55,6 @@ impl RecordQueues {
             to_first,
             from: std::mem::take(&mut from),
             published_count: 0,
-            is_merge_behind: false,
             is_polling: false,
             has_timer: false,
             has_collected: false,

@@ -8,7 +8,7 @@ use std::convert::Infallible;
 
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
-use crate::engine::gate::write_pressure;
+use crate::engine::gate::stalls;
 use crate::engine::journal::JournalReader;
 use crate::persistence::aof::budget::transit_bytes_max;
 use crate::runtime::features::{Feature, Host};
@@ -41,8 +41,8 @@ impl Feature for RelayDriver {
 fn renew_budget(core: &mut Core) {
     if core.relays_records() {
         let max_bytes = core.journal.recorded_bytes() + transit_bytes_max(&core.config, core.active_cores) as u64;
-        core.stamps.files.pressure.recorded_bytes_max = core.journal.has_file().then_some(max_bytes);
-        write_pressure::update(core);
+        core.stalls.set_disk_budget(core.journal.has_file().then_some(max_bytes));
+        stalls::update(core);
     }
 }
 

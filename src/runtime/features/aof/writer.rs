@@ -15,7 +15,7 @@ use crate::cluster::machine::Event as ClusterEvent;
 use crate::cluster::view::SyncRole;
 use crate::config::AppendFsync;
 use crate::engine::core::Core;
-use crate::engine::gate::write_pressure;
+use crate::engine::gate::stalls;
 use crate::engine::journal::JournalReader;
 use crate::engine::{blocking, spanning_units};
 use crate::persistence::aof::batching::{Batching, Due, Facts};
@@ -107,7 +107,7 @@ impl Feature for WriterDriver {
     #[inline]
     fn begin_turn(host: &mut impl Host) {
         host.core_mut().follow_safe_batches();
-        write_pressure::follow_board(host.core_mut());
+        stalls::follow_board(host.core_mut());
     }
 
     #[inline]
@@ -354,11 +354,11 @@ fn enter_receipts(host: &mut impl Host) {
 fn enter_pressure(host: &mut impl Host) {
     let (core, WriterDriver { recorder, taken_bytes, .. }) = host.split();
     let free_bytes = recorder.is_recording().then(|| recorder.free_bytes());
-    core.stamps.files.pressure.recorded_bytes_max = free_bytes.map(|free_bytes| *taken_bytes + free_bytes);
+    core.stalls.set_disk_budget(free_bytes.map(|free_bytes| *taken_bytes + free_bytes));
     if core.stamps.board.enter_behind(free_bytes.is_some_and(|bytes| bytes == 0 || core.append_figures.is_stalled)) {
         core.stamps.to_wake.extend(CoreSet::first(core.active_cores));
     }
-    write_pressure::follow_board(core);
+    stalls::follow_board(core);
 }
 
 /// Tells core 0 when this core's disk has made no progress for too long, and when it does again.

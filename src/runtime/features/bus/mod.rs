@@ -42,6 +42,7 @@ use crate::cluster::view::{GroupRole, SyncRole};
 use crate::engine::accounts;
 use crate::engine::core::StateUpdate;
 use crate::engine::flush;
+use crate::engine::gate::stalls::Stall;
 use crate::engine::liveness::Watchdog;
 use crate::engine::node::Lifeline;
 use crate::engine::pubsub;
@@ -104,7 +105,7 @@ impl Feature for BusDriver {
     #[inline]
     fn after_poll(host: &mut impl Host) {
         if std::mem::take(&mut state_mut(host).hears_first_again) {
-            host.core_mut().pause.cut_off(false);
+            host.core_mut().stalls.set(Stall::CutOff, false);
             host.resume_paused_clients();
         }
     }
@@ -280,9 +281,9 @@ fn look_for_standstill(host: &mut impl Host) {
 fn listen_to_first(host: &mut impl Host) {
     let is_silent = if host.core().id == CoreId::FIRST { state(host).is_silent } else { host.is_heartbeat_missing() };
     let (core, own) = host.split::<BusDriver>();
-    if is_silent != core.pause.is_cut_off() {
+    if is_silent != core.stalls.has(Stall::CutOff) {
         match is_silent {
-            true => core.pause.cut_off(true),
+            true => _ = core.stalls.set(Stall::CutOff, true),
             // What it has said by now is heard first: this node may have been replaced.
             false => own.hears_first_again = true,
         }

@@ -487,7 +487,7 @@ fn finish_if_due(host: &mut impl FirstHost) {
         return;
     }
     let swaps = own.staging.is_some() && own.reading.as_ref().is_some_and(|reading| reading.shared.failure().is_none());
-    if !swaps || core.hides_data() || !core.pause.is_by_client(core.clock.unix()) {
+    if !swaps || core.hides_data() || !core.stalls.is_paused_by_client(core.clock.unix()) {
         step(host, Loader::finish);
     } else if !core.disk.is_swap_held && !host.is_publishing() {
         tracing::info!("MASTER <-> REPLICA sync: The new data are loaded, and wait for the end of CLIENT PAUSE");

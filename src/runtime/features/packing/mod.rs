@@ -16,6 +16,7 @@ use super::time_credit::TimeCredit;
 use crate::base::core_id::CoreId;
 use crate::base::system_memory::MAXMEMORY_ADVISED_PERCENT;
 use crate::engine::core::Core;
+use crate::engine::gate::stalls::Stall;
 use crate::engine::settings::pack_settings;
 use crate::keyspace::packing::{Budget, Encoder, Progress, Sample};
 use crate::runtime::features::{Driver, Feature, Host};
@@ -135,7 +136,7 @@ impl Feature for PackingDriver {
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
         // Other cores do not say when they have made room.
-        host.state::<Self>().pass.is_some() || host.core().stamps.files.pressure.awaits_packing
+        host.state::<Self>().pass.is_some() || host.core().stalls.has(Stall::Compression)
     }
 
     #[inline]

@@ -36,6 +36,7 @@ use crate::base::core_id::CoreId;
 use crate::commands::replication::upstream;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::StateUpdate;
+use crate::engine::gate::stalls::Stall;
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::history::HistoryFacts;
 use crate::replication::machine::{
@@ -227,7 +228,7 @@ impl Feature for ReplicationDriver {
         throttle::is_on(host)
             || state(host).dealer.has_queued()
             || state(host).last_send.is_next_put_off
-            || host.core().pause.awaits_log()
+            || host.core().stalls.has(Stall::SlowCore)
     }
 
     fn pauses_receiving(host: &impl Host, index: u32) -> bool {

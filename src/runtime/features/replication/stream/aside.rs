@@ -73,7 +73,7 @@ pub fn wants_barrier(host: &impl Host) -> bool {
 /// Whether the stream waits only for the keys of the other cores.
 #[inline]
 pub fn wants_loan(host: &impl Host) -> bool {
-    wants_barrier(host) && !host.core().cluster.enabled && !host.core().pause.is_at_barrier
+    wants_barrier(host) && !host.core().cluster.enabled && !host.core().running.is_at_barrier
 }
 
 /// Whether this is the connection to the primary, and what was put aside of it may need a loan. It must not be removed
@@ -99,7 +99,7 @@ pub(super) fn may_apply(host: &impl Host) -> bool {
 /// Whether CLIENT PAUSE keeps the data of this replica as they are.
 #[inline]
 pub fn is_paused_by_client(host: &impl Host) -> bool {
-    host.core().pause.is_by_client(host.core().clock.unix())
+    host.core().stalls.is_paused_by_client(host.core().clock.unix())
 }
 
 fn deal_put_aside(host: &mut impl FirstHost, may_wait: bool) {

@@ -1,0 +1,321 @@
+//! Why writers wait. Each reason is a [`Stall`]. A feature reports its own here, and the gate, the server and INFO ask here.
+//!
+//! | Kind | Who waits | Stalls |
+//! |---|---|---|
+//! | Pause | Whatever may change data or be replicated, at the gate. No key expires or is evicted | `ClientPause`, `Handover`, `CutOff`, `SlowCore` |
+//! | No room | Writes, at the gate. That bounds their memory, however many clients write | `Disk`, `Compression` |
+//! | Slowdown | A client that has just written (`runtime::server::writers`) | `Merge`, `Replica`, `Search` |
+//! | Some keys | Writes to these keys | `Migration`, `Snapshot` |
+//!
+//! A stall ends by itself. For states in which writes are refused instead, such as a failed disk, see `rules`.
+
+use std::fmt;
+
+use super::Awaited;
+use super::rules::{self, Asked};
+use crate::base::clock::UnixMillis;
+use crate::base::slot::Slot;
+use crate::base::verdict::Reason;
+use crate::engine::client::Client;
+use crate::engine::core::Core;
+use crate::engine::migration;
+use crate::engine::spec::{CommandSpec, Flags};
+use crate::keyspace::search;
+use crate::resp::Args;
+
+/// A reason for which writers wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stall {
+    /// CLIENT PAUSE, in either mode.
+    ClientPause,
+    /// The node hands over to a replica, or ends.
+    Handover,
+    /// Core 0 has not spoken with the cluster for a while. Writes would be lost if a replica took over.
+    CutOff,
+    /// A slow core keeps the writes of this one from the replicas.
+    SlowCore,
+    /// The append-only file of any core is behind, or this core has used up its budget of records.
+    Disk,
+    /// The node is above `maxmemory`, and writes have got ahead of the compression that makes room for them.
+    Compression,
+    /// Core 0 merges records more slowly than the cores write them.
+    Merge,
+    /// A slow replica limits the rate of writes.
+    Replica,
+    /// Search indexes are behind their documents.
+    Search,
+    /// Slots are being handed over to another node.
+    Migration,
+    /// A snapshot must save large values before they change.
+    Snapshot,
+}
+
+/// The names in INFO.
+const NAMES: [(Stall, &str); 11] = [
+    (Stall::ClientPause, "client_pause"),
+    (Stall::Handover, "handover"),
+    (Stall::CutOff, "cut_off"),
+    (Stall::SlowCore, "slow_core"),
+    (Stall::Disk, "disk"),
+    (Stall::Compression, "compression"),
+    (Stall::Merge, "merge"),
+    (Stall::Replica, "replica"),
+    (Stall::Search, "search"),
+    (Stall::Migration, "migration"),
+    (Stall::Snapshot, "snapshot"),
+];
+
+const NODE_PAUSES: StallSet = StallSet::NONE.with(Stall::Handover).with(Stall::CutOff).with(Stall::SlowCore);
+const NO_ROOM: StallSet = StallSet::NONE.with(Stall::Disk).with(Stall::Compression);
+/// These concern only a core whose records go to core 0.
+const OF_RECORDS: StallSet = StallSet::NONE.with(Stall::Merge).with(Stall::Replica);
+
+/// A set of stalls. It prints as their names with commas between them, or as `none`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StallSet(u16);
+
+impl StallSet {
+    const NONE: StallSet = StallSet(0);
+
+    const fn with(self, stall: Stall) -> StallSet {
+        StallSet(self.0 | 1 << stall as u16)
+    }
+
+    #[inline]
+    fn has_any(self, others: StallSet) -> bool {
+        self.0 & others.0 != 0
+    }
+
+    #[inline]
+    fn set(&mut self, stall: Stall, is_on: bool) {
+        self.0 = self.0 & !(1 << stall as u16) | u16::from(is_on) << stall as u16;
+    }
+
+    #[inline]
+    pub fn has(self, stall: Stall) -> bool {
+        self.has_any(StallSet::NONE.with(stall))
+    }
+
+    pub fn extend(&mut self, others: StallSet) {
+        self.0 |= others.0;
+    }
+}
+
+impl fmt::Display for StallSet {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut names = NAMES.iter().filter(|(stall, _)| self.has(*stall)).map(|(_, name)| *name);
+        out.write_str(names.next().unwrap_or("none"))?;
+        names.try_for_each(|name| write!(out, ",{name}"))
+    }
+}
+
+/// The stalls of one core.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Stalls {
+    /// Those that have been reported. [`present`] adds those that follow from the time or from the keys.
+    reported: StallSet,
+    /// Whether `reported` had one of `NO_ROOM` at the last [`update`]. It changes only between requests of the slow path, so
+    /// that the fast path and the gate agree.
+    lacks_room: bool,
+    client_pause_end: Option<UnixMillis>,
+    pauses_reads: bool,
+    recorded_bytes_max: Option<u64>,
+    /// Since when the board shows a file that is behind, in monotonic microseconds.
+    disk_behind_since_us: Option<u64>,
+}
+
+impl Stalls {
+    /// Reports that a stall has begun or ended. Returns true if this is a change.
+    ///
+    /// # Panics
+    /// The stall is one that only [`present`] knows.
+    #[inline]
+    pub fn set(&mut self, stall: Stall, is_on: bool) -> bool {
+        let was_on = self.has(stall);
+        self.reported.set(stall, is_on);
+        was_on != is_on
+    }
+
+    /// Whether a stall has been reported. Panics like [`Stalls::set`].
+    #[inline]
+    pub fn has(&self, stall: Stall) -> bool {
+        assert!(!matches!(stall, Stall::ClientPause | Stall::Search | Stall::Migration | Stall::Snapshot));
+        self.reported.has(stall)
+    }
+
+    /// Whether writes wait at the gate for the disk or for compression.
+    #[inline]
+    pub fn lacks_room(&self) -> bool {
+        self.lacks_room
+    }
+
+    /// Whether the merge or a replica may slow down a client whose records go to core 0.
+    #[inline]
+    pub fn slows_records(&self) -> bool {
+        self.reported.has_any(OF_RECORDS)
+    }
+
+    /// Lets writes wait for the disk once `Journal::recorded_bytes` reaches `max_bytes`. `None` without a file.
+    #[inline]
+    pub fn set_disk_budget(&mut self, max_bytes: Option<u64>) {
+        self.recorded_bytes_max = max_bytes;
+    }
+
+    /// Begins or extends CLIENT PAUSE. A second call does not free the reads, and the later end wins, as in Redis.
+    pub fn pause_clients(&mut self, until: UnixMillis, pauses_reads: bool, now: UnixMillis) {
+        let running = self.client_pause_end.filter(|end| *end > now);
+        self.pauses_reads = pauses_reads || running.is_some() && self.pauses_reads;
+        self.client_pause_end = Some(running.map_or(until, |end| end.max(until)));
+    }
+
+    pub fn unpause_clients(&mut self) {
+        self.client_pause_end = None;
+    }
+
+    /// The milliseconds that CLIENT PAUSE still lasts.
+    pub fn client_pause_left_ms(&self, now: UnixMillis) -> Option<i64> {
+        self.client_pause_end.filter(|end| *end > now).map(|end| end.since(now))
+    }
+
+    /// Whether CLIENT PAUSE is in force.
+    #[inline]
+    pub fn is_paused_by_client(&self, now: UnixMillis) -> bool {
+        self.client_pause_end.is_some_and(|end| end > now)
+    }
+
+    /// Whether any pause is in force. The data must not change then.
+    #[inline]
+    pub fn is_paused(&self, now: UnixMillis) -> bool {
+        self.reported.has_any(NODE_PAUSES) || self.is_paused_by_client(now)
+    }
+
+    /// Whether a pause holds a request at the gate. With `writes`, the request may change data or be replicated.
+    fn pauses(&self, writes: bool, now: UnixMillis) -> bool {
+        if writes { self.is_paused(now) } else { self.pauses_late(false, now) }
+    }
+
+    /// Whether a pause holds a request that has passed the gate before. A core that is cut off ends what it has begun.
+    pub fn pauses_late(&self, writes: bool, now: UnixMillis) -> bool {
+        self.has(Stall::Handover) && writes || self.is_paused_by_client(now) && (self.pauses_reads || writes)
+    }
+
+    /// What the node's verdict says of the pause that holds reads, or with `writes` writes.
+    pub fn pause_reason(&self, writes: bool, now: UnixMillis) -> Option<Reason> {
+        self.pauses(writes, now).then(|| match () {
+            () if self.is_paused_by_client(now) => Reason::Paused,
+            () if self.has(Stall::Handover) => Reason::Handover,
+            () => Reason::CutOff,
+        })
+    }
+}
+
+/// All stalls of this core.
+pub fn present(core: &Core) -> StallSet {
+    let mut stalls = core.stalls.reported;
+    stalls.set(Stall::ClientPause, core.stalls.is_paused_by_client(core.clock.unix()));
+    stalls.set(Stall::Search, search::is_behind(&core.keyspace));
+    stalls.set(Stall::Migration, core.migration.held.is_some());
+    stalls.set(Stall::Snapshot, core.keyspace.is_snapshot_awaited());
+    stalls
+}
+
+/// What a request must wait for that the gate would accept. `slot` is that of its keys.
+#[inline]
+pub(super) fn awaited(core: &Core, client: &Client, asked: Asked<'_>, slot: Option<Slot>) -> Option<Awaited> {
+    if core.stalls.is_paused(core.clock.unix()) && is_held_by_pause(core, client, asked)
+        || core.migration.may_hold_requests() && migration::is_held(core, client, asked.spec, asked.args, slot)
+    {
+        return Some(Awaited::EndOfPause);
+    }
+    (core.stalls.lacks_room && needs_room(core, client, asked)).then_some(Awaited::RoomForWrites)
+}
+
+/// Whether a pause or a migration may make requests wait at the gate.
+#[inline]
+pub fn has_pause_or_migration(core: &Core) -> bool {
+    core.stalls.is_paused(core.clock.unix()) || core.migration.held.is_some()
+}
+
+/// Whether CLIENT PAUSE makes requests wait, and the node itself does not.
+pub fn has_only_client_pause(core: &Core) -> bool {
+    let is_held = core.stalls.reported.has_any(NODE_PAUSES) || core.migration.held.is_some();
+    core.stalls.is_paused_by_client(core.clock.unix()) && !is_held
+}
+
+/// For how long the disk has been behind without a break, in microseconds.
+pub fn disk_behind_us(core: &Core) -> u64 {
+    core.stalls.disk_behind_since_us.map_or(0, |since_us| core.clock.monotonic_us().saturating_sub(since_us))
+}
+
+/// Reads from the board (`stamps`) whether the disk is behind.
+#[inline]
+pub fn follow_board(core: &mut Core) {
+    let is_behind = core.journal.has_file() && core.stamps.board.is_any_behind();
+    let since_us = &mut core.stalls.disk_behind_since_us;
+    *since_us = is_behind.then(|| since_us.unwrap_or(core.clock.monotonic_us()));
+    update(core);
+}
+
+/// Decides whether the writes that come next have room.
+#[inline]
+pub fn update(core: &mut Core) {
+    let stalls = &mut core.stalls;
+    let is_spent = stalls.recorded_bytes_max.is_some_and(|max_bytes| core.journal.recorded_bytes() >= max_bytes);
+    stalls.set(Stall::Disk, (is_spent || stalls.disk_behind_since_us.is_some()) && core.disk.refusal.is_none());
+    stalls.lacks_room = stalls.reported.has_any(NO_ROOM);
+}
+
+/// Whether this request waits while there is no room. Other nodes have their own limits.
+#[cold]
+fn needs_room(core: &Core, client: &Client, asked: Asked<'_>) -> bool {
+    let writes = |spec: &CommandSpec, flags: Flags| {
+        flags.has(Flags::WRITE) || spec.runs_script() && flags.has(Flags::MAY_REPLICATE)
+    };
+    let may_write = match client.transaction {
+        Some(_) => asked.queue.iter().any(|queued| writes(queued.command.spec(), queued.flags)),
+        None => writes(asked.spec, core.scripting.flags_of(asked.spec, asked.args)),
+    };
+    may_write && !(client.is_node() || core.running.is_at_barrier || rules::is_read_only(core))
+}
+
+/// Whether this request has been held before, and CLIENT PAUSE still holds it. It gets no reply until that pause ends,
+/// even if the node would refuse it now. Sentinel relies on this, to close the client of a demoted primary first.
+#[cold]
+pub(super) fn stays_paused(core: &Core, client: &Client, asked: Asked<'_>) -> bool {
+    client.paused_request == Some(client.traffic.requests_count) && is_held_by_pause(core, client, asked)
+}
+
+/// Replicas are never held: their acknowledgements show that they live.
+#[cold]
+fn is_held_by_pause(core: &Core, client: &Client, asked: Asked<'_>) -> bool {
+    const WRITES: u64 = Flags::WRITE.0 | Flags::MAY_REPLICATE.0;
+    let writes = |spec: &CommandSpec, args: &Args<'_>| {
+        spec.flags.0 & WRITES != 0 && !(spec.runs_script() && core.scripting.only_reads(spec, args))
+    };
+    let Asked { spec, args, queue } = asked;
+    let executes_writes = queue.iter().any(|queued| writes(queued.command.spec(), &queued.args.as_args()));
+    // The primary of an in-sync set could not answer a read that runs while its successor is elected.
+    let reads = || spec.flags.has(Flags::READONLY) || spec.runs_script() || !queue.is_empty();
+    let is_too_late = core.commits.is_on && core.stalls.has(Stall::Handover) && reads();
+    core.stalls.pauses(writes(spec, args) || executes_writes || is_too_late, core.clock.unix())
+        && !client.monitor
+        && !client.is_replica
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stalls_begin_and_end_one_by_one() {
+        let mut stalls = Stalls::default();
+        assert_eq!(stalls.reported.to_string(), "none");
+        assert!(stalls.set(Stall::Replica, true) && stalls.set(Stall::CutOff, true));
+        assert!(!stalls.set(Stall::CutOff, true));
+        stalls.unpause_clients();
+        assert_eq!(stalls.reported.to_string(), "cut_off,replica");
+        assert!(stalls.is_paused(UnixMillis(0)) && !stalls.pauses_late(true, UnixMillis(0)));
+        assert!(stalls.set(Stall::CutOff, false));
+        assert!(stalls.slows_records() && !stalls.is_paused(UnixMillis(0)));
+    }
+}

@@ -1,0 +1,46 @@
+//! Slows down clients that have written, for the reasons that `gate::stalls` lists.
+
+use super::CoreServer;
+use super::waits::Until;
+use crate::base::core_id::CoreId;
+use crate::engine::client::Caller;
+use crate::engine::gate::stalls::{self, Stall};
+use crate::keyspace::search;
+use crate::runtime::features::replication::throttle;
+
+/// Whether a client may have to wait because of what it has written. The fast path takes no writes then.
+#[inline]
+pub fn may_be_slowed(CoreServer { core, mesh, .. }: &CoreServer) -> bool {
+    core.journal.feeds_first_core() && (mesh.is_full(CoreId::FIRST) || core.stalls.slows_records())
+        || core.stalls.lacks_room()
+        || search::is_behind(&core.keyspace)
+}
+
+/// Charges a client for the write that has just run here. Returns what its next request on this core must wait for.
+#[inline]
+pub fn wait_after_write(server: &mut CoreServer, caller: &Caller) -> Option<Until> {
+    stalls::update(&mut server.core);
+    let has_outrun_indexes = search::slows_writer(&mut server.core.keyspace);
+    if server.core.journal.feeds_first_core() {
+        // The journal goes to core 0 only at the end of the turn.
+        server.mesh.count(CoreId::FIRST, 0);
+        if throttle::slows_writer(server, caller.client.id) {
+            return Some(Until::WritesAreAllowed);
+        }
+        if server.core.stalls.has(Stall::Merge) {
+            return Some(Until::MergeHasRoom);
+        }
+    }
+    // The gate holds this core's own clients.
+    if server.core.stalls.lacks_room() && caller.client.core != server.core.id {
+        return Some(Until::WritesHaveRoom);
+    }
+    has_outrun_indexes.then_some(Until::NextTurn)
+}
+
+/// Whether writers wait in line although their stall has ended.
+#[inline]
+pub fn can_resume(CoreServer { core, waits, .. }: &CoreServer) -> bool {
+    waits.first(Until::WritesAreAllowed).is_some() && !core.stalls.has(Stall::Replica)
+        || waits.first(Until::WritesHaveRoom).is_some() && !core.stalls.lacks_room()
+}

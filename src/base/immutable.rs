@@ -26,6 +26,14 @@ impl<T> Immutable<T> {
         Arc::get_mut(&mut self.0)
     }
 
+    /// Mutable access. If the value has another handle, this one gets a copy first.
+    pub fn make_mut(&mut self) -> &mut T
+    where
+        T: Clone,
+    {
+        Arc::make_mut(&mut self.0)
+    }
+
     /// Whether the value has another handle.
     pub fn is_shared(&self) -> bool {
         Arc::strong_count(&self.0) > 1
@@ -36,13 +44,15 @@ impl<T> Immutable<T> {
         Arc::strong_count(&self.0)
     }
 
+    pub fn observer(&self) -> Observer<T> {
+        Observer(Arc::downgrade(&self.0))
+    }
+}
+
+impl<T: ?Sized> Immutable<T> {
     /// Whether both are handles of one value.
     pub fn is_same(&self, other: &Immutable<T>) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
-    }
-
-    pub fn observer(&self) -> Observer<T> {
-        Observer(Arc::downgrade(&self.0))
     }
 }
 
@@ -80,6 +90,12 @@ impl<T: ?Sized> Deref for Immutable<T> {
 impl<T> From<Vec<T>> for Immutable<[T]> {
     fn from(items: Vec<T>) -> Self {
         Immutable(items.into())
+    }
+}
+
+impl From<&[u8]> for Immutable<[u8]> {
+    fn from(bytes: &[u8]) -> Self {
+        Immutable(bytes.into())
     }
 }
 

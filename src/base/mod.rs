@@ -38,6 +38,7 @@ pub mod system_memory;
 pub mod tally;
 pub mod text;
 pub mod timestamp;
+pub mod trie;
 pub mod user_data;
 pub mod vectors;
 pub mod verdict;

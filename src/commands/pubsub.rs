@@ -1,6 +1,6 @@
 //! The commands of Pub/Sub.
 //!
-//! Subscribing runs on every core in use, because each keeps the whole table. Publishing runs on the client's core.
+//! Subscribing runs on every core in use, because each has its own view of the table. Publishing runs on the client's core.
 
 use bytes::Bytes;
 
@@ -69,7 +69,7 @@ fn unsubscribe(cx: &mut Context<'_>, args: &Args<'_>, kind: Kind) -> Result<Part
     let client = cx.caller.client;
     let mut names: Vec<Vec<u8>> = args.iter().skip(1).map(<[u8]>::to_vec).collect();
     if names.is_empty() {
-        names = cx.core.subscriptions.names_of(kind, client.id).into_iter().map(Vec::from).collect();
+        names = cx.core.subscriptions.names_of(kind, client.id).iter().map(|name| name.to_vec()).collect();
     }
     let mut confirmations: Vec<Confirmation> = Vec::with_capacity(names.len());
     for name in names {
@@ -112,13 +112,15 @@ fn channels(cx: &mut Context<'_>, args: &Args<'_>, kind: Kind) -> CommandResult 
         let before = "ERR unknown subcommand or wrong number of arguments for '";
         return Err(CommandError::quoting(before, &args[1], "'. Try PUBSUB HELP."));
     }
-    let fitting = |name: &&bytes::Bytes| args.get(2).is_none_or(|pattern| glob::matches(pattern, name, false));
+    let fitting = |name: &[u8]| args.get(2).is_none_or(|pattern| glob::matches(pattern, name, false));
     let array = cx.reply.begin_array();
     let mut count = 0;
-    for name in cx.core.subscriptions.names(kind).filter(fitting) {
-        cx.reply.bulk(name);
-        count += 1;
-    }
+    cx.core.subscriptions.for_each_name(kind, |name| {
+        if fitting(name) {
+            cx.reply.bulk(name);
+            count += 1;
+        }
+    });
     cx.reply.finish(array, count);
     Ok(())
 }
@@ -135,7 +137,7 @@ fn subscribers(cx: &mut Context<'_>, args: &Args<'_>, kind: Kind) -> CommandResu
 
 /// PUBSUB NUMPAT: patterns that somebody has subscribed to.
 fn patterns_count(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    cx.reply.integer(cx.core.subscriptions.names(Kind::Pattern).len() as i64);
+    cx.reply.integer(cx.core.subscriptions.names_count(Kind::Pattern) as i64);
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 mod keyspace_events;
 
+use crate::cluster::nodes::LIMIT;
 use crate::cluster_one_node::own_all_slots;
 use crate::support::{Client, Server, check, holds_within, on_both, on_both_with};
 
@@ -237,4 +238,26 @@ fn expiry_misses_and_new_keys_are_events_when_asked_for() {
         client.must("SET b 1");
         assert!(events(&mut listener, server).is_empty());
     });
+}
+
+#[test]
+fn a_subscription_is_stored_once_on_many_cores() {
+    const COUNT: usize = 10_000;
+    let server = Server::slotcore(&["--cores", "8", "--active-cores", "8"]);
+    let mut admin = server.connect();
+    for (subscribe, publish) in [("SUBSCRIBE", "PUBLISH"), ("PSUBSCRIBE", "PUBLISH"), ("SSUBSCRIBE", "SPUBLISH")] {
+        let before = admin.info_number("used_memory");
+        let mut subscriber = server.connect();
+        for first in (0..COUNT).step_by(100) {
+            subscriber.must(&(first..first + 100).fold(subscribe.to_owned(), |line, n| format!("{line} {{a}}{n}")));
+            (1..100).for_each(|_| _ = subscriber.read());
+        }
+        let mut falls_to = |bytes| holds_within(LIMIT, || admin.info_number("used_memory") < before + bytes);
+        assert!(falls_to(3_500_000), "{subscribe}");
+        for _ in 0..8 {
+            check(&mut server.connect(), &[(&format!("{publish} {{a}}77 hello"), ":1")]);
+        }
+        drop(subscriber);
+        assert!(falls_to(1_000_000), "after {subscribe}");
+    }
 }

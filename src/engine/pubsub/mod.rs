@@ -1,11 +1,13 @@
 //! Pub/Sub: channels, patterns and shard channels.
 //!
-//! Every core in use keeps the whole table (`subscriptions`), so any of them can publish. Messages leave as `Effect::Deliver`.
+//! Every core in use sees the whole table (`subscriptions`), so any of them can publish. Messages leave as `Effect::Deliver`.
 
+mod delivery;
 pub mod subscriptions;
 mod tally;
 
-pub use subscriptions::{Delivery, Kind, Subscriptions, encoded_invalidation};
+pub use delivery::{Delivery, encoded_invalidation};
+pub use subscriptions::{Kind, Subscriptions};
 pub use tally::Tally;
 
 use super::client::Client;
@@ -59,8 +61,12 @@ fn deliver(core: &mut Core, mut to: Vec<ClientRef>, delivery: Delivery) {
 /// Ends subscriptions to shard channels of slots whose messages do not come here any more. Every core does so; each tells its own
 /// clients.
 pub fn leave_slots(core: &mut Core) {
-    let names = core.subscriptions.names(Kind::Shard);
-    let left: Vec<bytes::Bytes> = names.filter(|name| !routing::hears_channel(core, name)).cloned().collect();
+    let mut left = Vec::new();
+    core.subscriptions.for_each_name(Kind::Shard, |name| {
+        if !routing::hears_channel(core, name) {
+            left.push(name.clone());
+        }
+    });
     for name in left {
         for to in core.subscriptions.remove_name(Kind::Shard, &name) {
             let Some(client) = update_client(core, to) else { continue };
@@ -75,7 +81,7 @@ pub fn leave_slots(core: &mut Core) {
 /// Copies the number and the memory of a client's subscriptions into the client, and returns that if it is on this core.
 pub fn update_client(core: &mut Core, client: ClientRef) -> Option<&mut Client> {
     let counts = core.subscriptions.counts_of(client.id);
-    let bytes = core.subscriptions.memory_bytes_of(client.id) * core.active_cores;
+    let bytes = core.subscriptions.memory_bytes_of(client.id);
     let own = core.own_client(client)?;
     own.subscriptions = counts;
     own.subscribed_bytes = bytes;

@@ -1,13 +1,18 @@
-//! Who listens to what. Every core in use keeps the whole table, so that a message is published on its sender's core, to
-//! the right number of receivers, without asking another core.
+//! Who listens to what. Every core in use has a copy of the whole table, and changes it at its own place in the order. So a
+//! message is published on its sender's core, to the right number of receivers, without a lock or a question to another core.
+//!
+//! The copies share their memory (`base::trie`). `runtime::server::subscriptions` sees to that after changes.
+
+use std::hash::BuildHasher;
 
 use bytes::Bytes;
 
+use super::Delivery;
 use crate::base::client_ref::ClientRef;
 use crate::base::glob;
-use crate::base::hash::{HashMap, HashSet};
-use crate::base::sparse::Sparse;
-use crate::resp::{Reply, ReplyBuffer, RespVersion};
+use crate::base::hash::SeededState;
+use crate::base::immutable::Immutable;
+use crate::base::trie::{Adopt, Trie};
 
 /// The three kinds of subscriptions, each with its own names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,152 +22,143 @@ pub enum Kind {
     Shard,
 }
 
-/// About what the protocol adds to a message.
-const FRAME_BYTES: usize = 64;
-/// About what a subscription takes in the tables of one core, beside its name.
-const SUBSCRIPTION_BYTES: usize = 320;
+const KINDS: [Kind; 3] = [Kind::Channel, Kind::Pattern, Kind::Shard];
+/// About what a subscription takes, beside its name.
+const SUBSCRIPTION_BYTES: usize = 200;
 
-type Names = HashMap<Bytes, HashMap<u64, ClientRef>>;
+/// A channel or a pattern.
+pub type Name = Immutable<[u8]>;
 
-/// Everything that the clients of the node have subscribed to.
-#[derive(Default)]
+/// Everything that the clients of the node have subscribed to. A clone takes constant time.
+#[derive(Clone, Default)]
 pub struct Subscriptions {
-    names: [Names; 3],
-    by_client: HashMap<u64, Subscriber>,
+    /// By kind.
+    topics: [Trie<Topic>; 3],
+    subscribers: Trie<Subscriber>,
+    /// It is the same on all cores.
+    hasher: SeededState,
+    changed_bytes: u64,
 }
 
-#[derive(Default)]
+#[derive(Clone)]
+struct Topic {
+    name: Name,
+    clients: Trie<ClientRef>,
+}
+
+#[derive(Clone, Default)]
 struct Subscriber {
-    /// The names, by kind.
-    sets: [HashSet<Bytes>; 3],
+    id: u64,
+    /// By kind.
+    names: [Trie<Name>; 3],
     memory_bytes: usize,
 }
 
 impl Subscriptions {
     /// False when the client had subscribed to it already.
     pub fn add(&mut self, kind: Kind, name: &[u8], client: ClientRef) -> bool {
-        let name = Bytes::copy_from_slice(name);
-        let Subscriber { sets, memory_bytes } = self.by_client.entry(client.id).or_default();
-        if !sets[kind as usize].insert(name.clone()) {
-            return false;
+        let is_new = !self.includes(self.topic(kind, name), client.id);
+        if is_new {
+            let stored = self.set_client(kind, name, client.id, Some(client));
+            self.set_name(kind, name, client.id, Some(stored));
         }
-        *memory_bytes += SUBSCRIPTION_BYTES + name.len();
-        self.names[kind as usize].entry(name).or_default().insert(client.id, client);
-        true
+        is_new
     }
 
     /// False when the client had not subscribed to it.
     pub fn remove(&mut self, kind: Kind, name: &[u8], client_id: u64) -> bool {
-        let Some(Subscriber { sets, memory_bytes }) = self.by_client.get_mut(&client_id) else { return false };
-        if !sets[kind as usize].remove(name) {
-            return false;
+        let exists = self.includes(self.topic(kind, name), client_id);
+        if exists {
+            self.set_client(kind, name, client_id, None);
+            self.set_name(kind, name, client_id, None);
         }
-        *memory_bytes -= SUBSCRIPTION_BYTES + name.len();
-        sets[kind as usize].shrink_if_sparse();
-        if sets.iter().all(HashSet::is_empty) {
-            self.by_client.remove(&client_id);
-            self.by_client.shrink_if_sparse();
-        }
-        if let Some(clients) = self.names[kind as usize].get_mut(name) {
-            clients.remove(&client_id);
-            clients.shrink_if_sparse();
-            if clients.is_empty() {
-                self.names[kind as usize].remove(name);
-                self.names[kind as usize].shrink_if_sparse();
-            }
-        }
-        true
+        exists
     }
 
     /// Ends all subscriptions to a name; whose they were.
     pub fn remove_name(&mut self, kind: Kind, name: &[u8]) -> Vec<ClientRef> {
-        let clients: Vec<ClientRef> =
-            self.names[kind as usize].get(name).map_or(Vec::new(), |clients| clients.values().copied().collect());
+        let clients = self.topic(kind, name).map_or(Vec::new(), |topic| topic.clients.to_vec());
         clients.iter().for_each(|client| _ = self.remove(kind, name, client.id));
         clients
     }
 
     /// The client has gone.
     pub fn remove_client(&mut self, client_id: u64) {
-        for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
-            for name in self.names_of(kind, client_id) {
-                self.remove(kind, &name, client_id);
-            }
+        if self.set_in_all_topics(client_id, None) {
+            self.subscribers.update(self.hasher.hash_one(client_id), |own| own.id == client_id, |_| None);
         }
     }
 
     /// A client has moved to another core, and has this address now.
     pub fn move_client(&mut self, client: ClientRef) {
-        let Some(subscriber) = self.by_client.get(&client.id) else { return };
-        for (names, subscribed) in self.names.iter_mut().zip(&subscriber.sets) {
-            for name in subscribed {
-                names.get_mut(name).map(|clients| clients.insert(client.id, client));
-            }
-        }
+        self.set_in_all_topics(client.id, Some(client));
     }
 
     /// Whether no client has any subscription.
     pub fn is_empty(&self) -> bool {
-        self.by_client.is_empty()
+        self.subscribers.is_empty()
     }
 
-    /// There are no more subscriptions than this.
-    pub fn count_bound(&self) -> usize {
-        self.by_client.len().saturating_mul(self.names.iter().map(Names::len).sum())
+    /// The number of subscriptions. It visits every subscriber.
+    pub fn count(&self) -> usize {
+        let mut count = 0;
+        self.subscribers.for_each(|own| count += own.names.iter().map(Trie::len).sum::<usize>());
+        count
     }
 
-    /// Every subscription of every client.
-    pub fn all(&self) -> impl Iterator<Item = (Kind, Bytes, ClientRef)> {
-        [Kind::Channel, Kind::Pattern, Kind::Shard].into_iter().flat_map(|kind| {
-            let names = self.names[kind as usize].iter();
-            names.flat_map(move |(name, clients)| clients.values().map(move |client| (kind, name.clone(), *client)))
-        })
+    /// About the memory of all subscriptions that have ever begun, moved or ended. It only grows.
+    pub fn changed_bytes(&self) -> u64 {
+        self.changed_bytes
     }
 
     /// What a client has subscribed to.
-    pub fn names_of(&self, kind: Kind, client_id: u64) -> Vec<Bytes> {
-        self.by_client.get(&client_id).map_or(Vec::new(), |own| own.sets[kind as usize].iter().cloned().collect())
+    pub fn names_of(&self, kind: Kind, client_id: u64) -> Vec<Name> {
+        self.subscriber(client_id).map_or(Vec::new(), |own| own.names[kind as usize].to_vec())
     }
 
     /// Channels, patterns and shard channels of a client.
     pub fn counts_of(&self, client_id: u64) -> [usize; 3] {
-        self.by_client.get(&client_id).map_or([0; 3], |own| own.sets.each_ref().map(HashSet::len))
+        self.subscriber(client_id).map_or([0; 3], |own| own.names.each_ref().map(Trie::len))
     }
 
-    /// About the memory that a client's subscriptions take on this core.
+    /// About the memory that a client's subscriptions take.
     pub fn memory_bytes_of(&self, client_id: u64) -> usize {
-        self.by_client.get(&client_id).map_or(0, |own| own.memory_bytes)
+        self.subscriber(client_id).map_or(0, |own| own.memory_bytes)
     }
 
-    /// Channels of one kind that somebody has subscribed to.
-    pub fn names(&self, kind: Kind) -> impl ExactSizeIterator<Item = &Bytes> {
-        self.names[kind as usize].keys()
+    /// How many names of one kind have subscribers.
+    pub fn names_count(&self, kind: Kind) -> usize {
+        self.topics[kind as usize].len()
+    }
+
+    /// Visits these names.
+    pub fn for_each_name(&self, kind: Kind, mut visit: impl FnMut(&Name)) {
+        self.topics[kind as usize].for_each(|topic| visit(&topic.name));
     }
 
     /// Subscribers of one name.
     pub fn subscribers_count(&self, kind: Kind, name: &[u8]) -> usize {
-        self.names[kind as usize].get(name).map_or(0, HashMap::len)
+        self.topic(kind, name).map_or(0, |topic| topic.clients.len())
     }
 
     /// Returns a test of whether a client, by its id, has the subscription that this message is for.
     pub fn test_for<'a>(&'a self, delivery: &Delivery) -> impl Fn(u64) -> bool + use<'a> {
-        let subscribers = match delivery {
-            Delivery::Message { pattern: Some(pattern), .. } => self.names[Kind::Pattern as usize].get(pattern),
-            Delivery::Message { channel, .. } => self.names[Kind::Channel as usize].get(channel),
-            Delivery::ShardMessage { channel, .. } => self.names[Kind::Shard as usize].get(channel),
+        let topic = match delivery {
+            Delivery::Message { pattern: Some(pattern), .. } => self.topic(Kind::Pattern, pattern),
+            Delivery::Message { channel, .. } => self.topic(Kind::Channel, channel),
+            Delivery::ShardMessage { channel, .. } => self.topic(Kind::Shard, channel),
             _ => None,
         };
-        move |client_id| subscribers.is_some_and(|subscribers| subscribers.contains_key(&client_id))
+        move |client_id| self.includes(topic, client_id)
     }
 
     /// Whether anyone at all listens to channels or patterns.
     #[inline]
     pub fn is_anyone_listening(&self) -> bool {
-        !self.names[Kind::Channel as usize].is_empty() || !self.names[Kind::Pattern as usize].is_empty()
+        !self.topics[Kind::Channel as usize].is_empty() || !self.topics[Kind::Pattern as usize].is_empty()
     }
 
-    /// The deliveries of a message to a channel: one for its subscribers, then one for each pattern that matches. The
-    /// patterns are sorted, because each core's table has its own order.
+    /// The deliveries of a message to a channel: one for its subscribers, then one for each pattern that matches, sorted.
     pub fn deliveries(&self, channel: &[u8], payload: &[u8]) -> Vec<(Vec<ClientRef>, Delivery)> {
         let mut deliveries = Vec::new();
         let message = |pattern| Delivery::Message {
@@ -170,140 +166,106 @@ impl Subscriptions {
             channel: Bytes::copy_from_slice(channel),
             payload: Bytes::copy_from_slice(payload),
         };
-        if let Some(clients) = self.names[Kind::Channel as usize].get(channel) {
-            deliveries.push((clients.values().copied().collect(), message(None)));
+        if let Some(topic) = self.topic(Kind::Channel, channel) {
+            deliveries.push((topic.clients.to_vec(), message(None)));
         }
-        let patterns = self.names[Kind::Pattern as usize].iter();
-        let mut matching: Vec<_> = patterns.filter(|(pattern, _)| glob::matches(pattern, channel, false)).collect();
-        matching.sort_unstable_by_key(|(pattern, _)| *pattern);
-        for (pattern, clients) in matching {
-            deliveries.push((clients.values().copied().collect(), message(Some(pattern.clone()))));
+        let mut matching = Vec::new();
+        self.topics[Kind::Pattern as usize].for_each(|topic| {
+            if glob::matches(&topic.name, channel, false) {
+                matching.push(topic);
+            }
+        });
+        matching.sort_unstable_by_key(|topic| &*topic.name);
+        for topic in matching {
+            // A handle would make all publishing cores write to one counter.
+            deliveries.push((topic.clients.to_vec(), message(Some(Bytes::copy_from_slice(&topic.name)))));
         }
         deliveries
     }
 
     /// The delivery of a message to a shard channel, if anyone listens.
     pub fn shard_delivery(&self, channel: &[u8], payload: &[u8]) -> Option<(Vec<ClientRef>, Delivery)> {
-        let clients = self.names[Kind::Shard as usize].get(channel)?;
+        let topic = self.topic(Kind::Shard, channel)?;
         let (channel, payload) = (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(payload));
-        Some((clients.values().copied().collect(), Delivery::ShardMessage { channel, payload }))
-    }
-}
-
-/// What is delivered to many clients, in whichever version of the protocol each speaks.
-#[derive(Clone, Debug)]
-pub enum Delivery {
-    Message {
-        pattern: Option<Bytes>,
-        channel: Bytes,
-        payload: Bytes,
-    },
-    ShardMessage {
-        channel: Bytes,
-        payload: Bytes,
-    },
-    /// Keys that have changed, each with the client that did it, for clients that keep copies (see `tracking`).
-    Invalidate {
-        keys: Vec<(Bytes, u64)>,
-        bcast: bool,
-    },
-    /// All keys have gone. `is_again`: only for who has read something since it was told so.
-    InvalidateAll {
-        is_again: bool,
-    },
-    /// Keys that have changed (None: all) for a client to which another, `from`, has what it is told redirected.
-    Redirected {
-        keys: Option<Vec<Bytes>>,
-        from: ClientRef,
-    },
-    /// The client that was told in the receiver's place has gone.
-    RedirectBroken {
-        to: u64,
-    },
-}
-
-impl Delivery {
-    /// The bytes of the channel and the message, or of the keys.
-    pub fn payload_bytes(&self) -> usize {
-        match self {
-            Delivery::Message { channel, payload, .. } | Delivery::ShardMessage { channel, payload } => {
-                channel.len() + payload.len()
-            }
-            Delivery::Invalidate { keys, .. } => keys.iter().map(|(key, _)| key.len()).sum(),
-            Delivery::Redirected { keys, .. } => keys.iter().flatten().map(Bytes::len).sum(),
-            Delivery::InvalidateAll { .. } | Delivery::RedirectBroken { .. } => 0,
-        }
+        Some((topic.clients.to_vec(), Delivery::ShardMessage { channel, payload }))
     }
 
-    /// About the memory of the payload.
-    pub fn memory_bytes(&self) -> usize {
-        /// A key's place in its list, the header by which it is shared, and the rest of its block.
-        const KEY_BYTES: usize = 80;
-        let keys_count = match self {
-            Delivery::Invalidate { keys, .. } => keys.len(),
-            Delivery::Redirected { keys: Some(keys), .. } => keys.len(),
-            _ => 0,
+    fn topic(&self, kind: Kind, name: &[u8]) -> Option<&Topic> {
+        self.topics[kind as usize].find(self.hasher.hash_one(name), |topic| *topic.name == *name)
+    }
+
+    fn subscriber(&self, id: u64) -> Option<&Subscriber> {
+        self.subscribers.find(self.hasher.hash_one(id), |own| own.id == id)
+    }
+
+    fn includes(&self, topic: Option<&Topic>, id: u64) -> bool {
+        topic.is_some_and(|topic| topic.clients.find(self.hasher.hash_one(id), |client| client.id == id).is_some())
+    }
+
+    /// Enters a client in a topic, or with `None` removes it. Returns the topic's name.
+    fn set_client(&mut self, kind: Kind, name: &[u8], id: u64, client: Option<ClientRef>) -> Name {
+        self.changed_bytes += (SUBSCRIPTION_BYTES + name.len()) as u64;
+        let mut stored = None;
+        let change = |old: Option<Topic>| {
+            let mut topic = old.unwrap_or_else(|| Topic { name: name.into(), clients: Trie::default() });
+            topic.clients.update(self.hasher.hash_one(id), |client| client.id == id, |_| client);
+            stored = Some(topic.name.clone());
+            (!topic.clients.is_empty()).then_some(topic)
         };
-        self.payload_bytes() + keys_count * KEY_BYTES
+        self.topics[kind as usize].update(self.hasher.hash_one(name), |topic| *topic.name == *name, change);
+        stored.expect("an update makes its change")
     }
 
-    /// Whether it is for clients that keep copies of keys: what each is told depends on what it has set.
-    pub fn is_about_copies(&self) -> bool {
-        !matches!(self, Delivery::Message { .. } | Delivery::ShardMessage { .. })
-    }
-
-    /// The bytes on the wire.
-    pub fn encoded(&self, version: RespVersion) -> Bytes {
-        let mut buffer = ReplyBuffer::new();
-        buffer.append(|out| out.reserve_exact(self.payload_bytes() + FRAME_BYTES));
-        let mut reply = Reply::new(&mut buffer, version);
-        match self {
-            Delivery::Message { pattern: None, channel, payload } => bulks(&mut reply, &[b"message", channel, payload]),
-            Delivery::Message { pattern: Some(pattern), channel, payload } => {
-                bulks(&mut reply, &[b"pmessage", pattern, channel, payload]);
-            }
-            Delivery::ShardMessage { channel, payload } => bulks(&mut reply, &[b"smessage", channel, payload]),
-            Delivery::Invalidate { keys, .. } => {
-                let keys: Vec<Bytes> = keys.iter().map(|(key, _)| key.clone()).collect();
-                return encoded_invalidation(Some(&keys), version);
-            }
-            Delivery::InvalidateAll { .. } => return encoded_invalidation(None, version),
-            Delivery::Redirected { keys, .. } => return encoded_invalidation(keys.as_deref(), version),
-            Delivery::RedirectBroken { to } => {
-                reply.push(2);
-                reply.bulk(b"tracking-redir-broken");
-                reply.integer(*to as i64);
-            }
+    /// Like `set_client`, for each subscription of a client. Returns false if it has none.
+    fn set_in_all_topics(&mut self, id: u64, client: Option<ClientRef>) -> bool {
+        let Some(own) = self.subscriber(id).cloned() else { return false };
+        for kind in KINDS {
+            own.names[kind as usize].for_each(|name| _ = self.set_client(kind, name, id, client));
         }
-        Bytes::from(buffer.into_vec())
+        true
+    }
+
+    /// Gives a subscriber a name that it lacks, or with `None` takes one that it has.
+    fn set_name(&mut self, kind: Kind, name: &[u8], id: u64, stored: Option<Name>) {
+        let change = |old: Option<Subscriber>| {
+            let mut own = old.unwrap_or_else(|| Subscriber { id, ..Subscriber::default() });
+            let bytes = SUBSCRIPTION_BYTES + name.len();
+            own.memory_bytes = if stored.is_some() { own.memory_bytes + bytes } else { own.memory_bytes - bytes };
+            own.names[kind as usize].update(self.hasher.hash_one(name), |own| **own == *name, |_| stored);
+            (own.memory_bytes > 0).then_some(own)
+        };
+        self.subscribers.update(self.hasher.hash_one(id), |own| own.id == id, change);
     }
 }
 
-/// Tells that keys (None: all) have changed: a push, or in version 2 a message on the channel for that.
-pub fn encoded_invalidation(keys: Option<&[Bytes]>, version: RespVersion) -> Bytes {
-    let mut buffer = ReplyBuffer::new();
-    let mut reply = Reply::new(&mut buffer, version);
-    if version == RespVersion::V3 {
-        reply.push(2);
-        reply.bulk(b"invalidate");
-    } else {
-        reply.push(3);
-        reply.bulk(b"message");
-        reply.bulk(b"__redis__:invalidate");
+impl Adopt for Subscriptions {
+    fn adopt(&mut self, other: &Self) -> bool {
+        self.topics.adopt(&other.topics) & self.subscribers.adopt(&other.subscribers)
     }
-    match keys {
-        Some(keys) => {
-            reply.array(keys.len());
-            keys.iter().for_each(|key| reply.bulk(key));
-        }
-        None => reply.null(),
-    }
-    Bytes::from(buffer.to_vec())
 }
 
-fn bulks(reply: &mut Reply<'_>, parts: &[&[u8]]) {
-    reply.push(parts.len());
-    parts.iter().for_each(|part| reply.bulk(part));
+impl Adopt for Topic {
+    fn adopt(&mut self, other: &Self) -> bool {
+        self.name.adopt(&other.name) && self.clients.adopt(&other.clients)
+    }
+}
+
+impl Adopt for Subscriber {
+    fn adopt(&mut self, other: &Self) -> bool {
+        self.id == other.id && self.names.adopt(&other.names)
+    }
+}
+
+impl Adopt for Name {
+    fn adopt(&mut self, other: &Self) -> bool {
+        self.is_same(other) || (**self == **other).then(|| self.clone_from(other)).is_some()
+    }
+}
+
+impl Adopt for ClientRef {
+    fn adopt(&mut self, other: &Self) -> bool {
+        self == other
+    }
 }
 
 #[cfg(test)]
@@ -348,9 +310,23 @@ mod tests {
     }
 
     #[test]
-    fn versions_differ_in_the_first_byte() {
-        let delivery = Delivery::ShardMessage { channel: Bytes::from_static(b"c"), payload: Bytes::from_static(b"p") };
-        assert_eq!(delivery.encoded(RespVersion::V2), "*3\r\n$8\r\nsmessage\r\n$1\r\nc\r\n$1\r\np\r\n");
-        assert_eq!(delivery.encoded(RespVersion::V3), ">3\r\n$8\r\nsmessage\r\n$1\r\nc\r\n$1\r\np\r\n");
+    fn copies_with_the_same_changes_share_their_memory_again() {
+        let before = allocator::count(0);
+        let mut copies: [Subscriptions; 4] = Default::default();
+        for (own, table) in (0..).zip(&mut copies) {
+            // Each has another order, and one subscription that the others lack.
+            for number in (0..2000).map(|number| (number + own * 77) % 2000) {
+                table.add(Kind::Shard, format!("user:{number}").as_bytes(), client(number % 3));
+                table.add(Kind::Channel, b"all", client(number));
+            }
+            table.add(Kind::Channel, b"all", client(9000 + own));
+        }
+        let apart_bytes = allocator::count(0) - before;
+        let [first, others @ ..] = &mut copies;
+        for (id, table) in (9001..).zip(others) {
+            assert!(!table.adopt(first));
+            assert_eq!([table.counts_of(id), table.counts_of(9000)], [[1, 0, 0], [0; 3]]);
+        }
+        assert!(allocator::count(0) - before < apart_bytes * 3 / 10);
     }
 }

@@ -244,6 +244,9 @@ impl CoreServer {
         if !spec.may_write() && !matches!(spec.group, Group::PubSub | Group::Scripting) {
             share.counted_bytes = grown_bytes.max(0);
         }
+        if spec.is_subscription() {
+            self.listeners.offers.after_change(&self.core, &mut self.mesh, &self.census);
+        }
         // The files and the replicas must learn of a flush before anything else is recorded.
         let flushed = self.core.effects.extract_if(.., |effect| matches!(effect, Effect::Flushed { .. })).next();
         if let Some(Effect::Flushed { db }) = flushed {

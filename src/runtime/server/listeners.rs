@@ -7,7 +7,7 @@
 //!
 //! Only the cores in use know the listeners and what they listen to, so that a core that was never active costs a
 //! listener nothing. A core gets a copy when it comes into use. All cores stand still for that, so all come into use
-//! before the copy would be large.
+//! before the copy would be large. Subscriptions do not count for that, because their copies share memory.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use super::connections::Connections;
 use super::message::{Departure, Message};
 use super::resting::Audience;
 use super::routing::{awaits_script, enter_lane};
+use super::subscriptions::Offers;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -28,14 +29,14 @@ use crate::engine::arguments::is_word;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::gate::order;
-use crate::engine::pubsub::Kind;
+use crate::engine::pubsub::Subscriptions;
 use crate::engine::tracking::{self, Redirect};
 use crate::resp::Args;
 use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::replication::throttle;
 
-/// With more subscriptions, prefixes and redirects than this, all cores come into use.
-const COPIED_SUBSCRIPTIONS_MAX: usize = 1000;
+/// With more listeners, prefixes and redirects than this, all cores come into use.
+const COPIED_ENTRIES_MAX: usize = 1000;
 
 /// What one core knows about listeners.
 #[derive(Default)]
@@ -44,12 +45,13 @@ pub struct Listeners {
     ids: HashSet<u64>,
     /// The places of this core's clients that catch up, in order. The watermark must stay below the first.
     places_ns: VecDeque<u64>,
+    pub(super) offers: Offers,
 }
 
 /// The listeners and the subscriptions of the node, for the cores that come into use.
 pub struct ListenersCopy {
     ids: Vec<u64>,
-    subscriptions: Vec<(Kind, Bytes, ClientRef)>,
+    subscriptions: Subscriptions,
     prefixes: Vec<(Bytes, ClientRef)>,
     redirects: Vec<Redirect>,
     monitors: Vec<ClientRef>,
@@ -130,10 +132,10 @@ impl CoreServer {
 
     /// Whether the cores that are not in use must get their copy now, before it grows.
     pub(super) fn must_copy_listeners(&self) -> bool {
-        let Core { subscriptions, caching, facts, .. } = &self.core;
+        let Core { caching, facts, .. } = &self.core;
         let count =
-            || subscriptions.count_bound() + caching.prefixes.listeners().count() + caching.redirects.iter().count();
-        self.used_cores_count() < facts.cores_count && count() > COPIED_SUBSCRIPTIONS_MAX
+            || self.listeners.ids.len() + caching.prefixes.listeners().count() + caching.redirects.iter().count();
+        self.used_cores_count() < facts.cores_count && count() > COPIED_ENTRIES_MAX
     }
 
     /// Brings the first `count` cores into use, or all if that is due. No message may be in flight.
@@ -144,7 +146,7 @@ impl CoreServer {
         if !unused.is_empty() {
             let copy = Arc::new(ListenersCopy {
                 ids: self.listeners.ids.iter().copied().collect(),
-                subscriptions: self.core.subscriptions.all().collect(),
+                subscriptions: self.core.subscriptions.clone(),
                 prefixes: self.core.caching.prefixes.all().collect(),
                 redirects: self.core.caching.redirects.iter().copied().collect(),
                 monitors: self.core.monitors.clone(),
@@ -156,9 +158,7 @@ impl CoreServer {
     /// This core comes into use.
     pub(super) fn take_listeners(&mut self, from: CoreId, copy: Arc<ListenersCopy>) {
         self.listeners.ids = copy.ids.iter().copied().collect();
-        for (kind, name, client) in &copy.subscriptions {
-            self.core.subscriptions.add(*kind, name, *client);
-        }
+        self.core.subscriptions.clone_from(&copy.subscriptions);
         let caching = &mut self.core.caching;
         copy.prefixes.iter().for_each(|(prefix, client)| caching.prefixes.add_prefix(prefix, *client));
         copy.redirects.iter().for_each(|redirect| caching.redirects.set(redirect.from.id, Some(*redirect)));

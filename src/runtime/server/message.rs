@@ -8,12 +8,13 @@ use super::accepting::StandbyMessage;
 use super::listeners::ListenersCopy;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
+use crate::base::immutable::Immutable;
 use crate::engine::accounts::log::Refusal;
 use crate::engine::client::{Caller, Client};
 use crate::engine::command_log::LogEntry;
 use crate::engine::core::StateUpdate;
 use crate::engine::execute::Share;
-use crate::engine::pubsub::Delivery;
+use crate::engine::pubsub::{Delivery, Subscriptions};
 use crate::engine::scripting::cache::ScriptUse;
 use crate::engine::tracking::Redirect;
 use crate::engine::transactions::{Exec, Objection, Queued};
@@ -79,6 +80,8 @@ pub enum Message {
     LogCaughtUp(ClientRef),
     /// Whether core 0's merge is so far behind that writers must wait.
     MergeIsBehind(bool),
+    /// Core 0's subscriptions, whose memory the receiver may share.
+    Subscriptions(Immutable<Subscriptions>),
     /// A value from core 0 for every core. The receiver takes it over and sends `Published`.
     Publish {
         ticket: u32,
@@ -236,6 +239,7 @@ impl Mail for Message {
             self,
             Message::Work(Work::Share { gather: None, .. })
                 | Message::Listener { .. }
+                | Message::Subscriptions(_)
                 | Message::EndWait { .. }
                 | Message::QuietDeparture(..)
                 | Message::ReceiverQuits(_)

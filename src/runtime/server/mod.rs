@@ -14,7 +14,7 @@
 //! - `gather`, `state_updates`, `exec`, `at_barrier`, `lending`: requests that concern several cores
 //! - `resting`: the cores that a request need not wake
 //! - `waits`, `waiting`, `resuming`, `writers`, `busy_script`: requests that cannot go on at once
-//! - `effects`, `pushes`, `listeners`: what handlers leave to the runtime
+//! - `effects`, `pushes`, `listeners`, `subscriptions`: what handlers leave to the runtime
 //! - `replies`, `held_output`, `output`: what clients are sent, and how much may wait for them
 //!
 //! Only code that may run a request gets the whole server. The rest gets a view of the parts that it needs, such as
@@ -57,6 +57,7 @@ mod resuming;
 mod routing;
 mod splitting;
 mod state_updates;
+mod subscriptions;
 mod tick;
 mod turn_progress;
 mod upkeep;

@@ -308,7 +308,7 @@ impl Node {
 
     /// How many subscriptions a core knows of.
     pub fn subscriptions_count(&self, core: usize) -> usize {
-        self.cores[core].worker.server.core.subscriptions.all().count()
+        self.cores[core].worker.server.core.subscriptions.count()
     }
 
     /// How many changes of keys all cores have made.

@@ -203,7 +203,7 @@ fn info_shows_at_once_what_has_happened_on_a_resting_core() {
 }
 
 #[test]
-fn many_subscriptions_reach_all_cores_early_and_end_on_all() {
+fn many_subscriptions_reach_the_cores_that_come_into_use_and_end_on_all() {
     let mut node = TestNode::new(4, "active-cores 1");
     let (admin, subscriber) = (node.client(0), node.client(0));
     let counts = |node: &TestNode| [0, 1, 2, 3].map(|core| node.subscriptions_count(core));
@@ -215,8 +215,9 @@ fn many_subscriptions_reach_all_cores_early_and_end_on_all() {
     send(&mut node, "SUBSCRIBE first");
     assert_eq!(counts(&node), [1, 1, 0, 0]);
     send(&mut node, &(0..1000).fold("SUBSCRIBE".to_owned(), |line, number| format!("{line} {number}")));
-    assert_eq!(counts(&node), [1001; 4]);
+    assert_eq!(counts(&node), [1001, 1001, 0, 0]);
     set_active(&mut node, admin, 4);
+    assert_eq!(counts(&node), [1001; 4]);
     set_active(&mut node, admin, 1);
     send(&mut node, "UNSUBSCRIBE");
     assert_eq!(counts(&node), [0; 4]);

@@ -1,0 +1,68 @@
+//! Keeps the subscriptions stored once, although each core changes its own copy of their table.
+//!
+//! After changes, core 0 *offers* its copy to the other cores in use. They adopt the parts that equal their own, and free
+//! those. An offer never changes what a core sees, so it needs no place in the order and wakes nobody.
+
+use super::message::Message;
+use super::resting::Audience;
+use crate::base::core_id::CoreId;
+use crate::base::immutable::Immutable;
+use crate::base::trie::Adopt;
+use crate::engine::core::Core;
+use crate::engine::pubsub::Subscriptions;
+use crate::runtime::cores::census::Census;
+use crate::runtime::cores::mesh::Mesh;
+
+/// An offer is due at once when `Subscriptions::changed_bytes` has grown by this much. Otherwise it waits for the tick.
+const URGENT_BYTES: u64 = 64 << 10;
+
+/// One core's offers.
+#[derive(Default)]
+pub struct Offers {
+    /// On core 0: those that another core may still have. So their memory is freed by the core that is charged for it.
+    made: Vec<Immutable<Subscriptions>>,
+    /// On other cores: the last one. It may have come before the changes that it contains.
+    received: Option<Immutable<Subscriptions>>,
+    /// `Subscriptions::changed_bytes` at the last offer or adoption.
+    shared_at_bytes: u64,
+}
+
+impl Offers {
+    /// Makes an offer if this is core 0, and its subscriptions have changed much.
+    pub fn after_change(&mut self, core: &Core, mesh: &mut Mesh<Message>, census: &Census) {
+        self.make(core, mesh, census, URGENT_BYTES);
+    }
+
+    /// Makes an offer if this is core 0, and its subscriptions have changed at all.
+    pub fn tick(&mut self, core: &Core, mesh: &mut Mesh<Message>, census: &Census) {
+        self.make(core, mesh, census, 1);
+    }
+
+    /// Adopts an offer of core 0.
+    pub fn receive(&mut self, own: &mut Subscriptions, offer: Immutable<Subscriptions>) {
+        own.adopt(&offer);
+        self.shared_at_bytes = own.changed_bytes();
+        self.received = Some(offer);
+    }
+
+    /// Adopts the last offer again, if this core has made changes since.
+    pub fn catch_up(&mut self, own: &mut Subscriptions) {
+        if let Some(offer) = self.received.take_if(|_| own.changed_bytes() != self.shared_at_bytes) {
+            self.receive(own, offer);
+        }
+    }
+
+    fn make(&mut self, core: &Core, mesh: &mut Mesh<Message>, census: &Census, changed_bytes_min: u64) {
+        // The cores give offers up in their order.
+        let unused_count = self.made.iter().take_while(|offer| !offer.is_shared()).count();
+        self.made.drain(..unused_count);
+        let changed_bytes = core.subscriptions.changed_bytes();
+        let is_due = changed_bytes >= self.shared_at_bytes + changed_bytes_min;
+        if is_due && core.id == CoreId::FIRST && core.facts.cores_count > 1 {
+            self.shared_at_bytes = changed_bytes;
+            let offer = Immutable::new(core.subscriptions.clone());
+            mesh.multicast(Audience::of(core, census).others(|| Message::Subscriptions(offer.clone())));
+            self.made.push(offer);
+        }
+    }
+}

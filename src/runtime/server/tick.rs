@@ -23,6 +23,10 @@ const ONE_DEAD_IN: u64 = 10;
 const LOOKS_AT_ONCE: usize = 500;
 /// A connection quiet for so long gives its buffers back.
 const SHRINK_AFTER_MS: i64 = 2_000;
+/// Any other gives its output buffers back this often, if they take more than `KEPT_OUTPUT_BYTES`. To allocate them again costs
+/// less than to note with each send how much of them is used.
+const SHRINK_EVERY_MS: u64 = 2_000;
+const KEPT_OUTPUT_BYTES: usize = 4 << 10;
 
 impl CoreServer {
     /// Does the periodic work, `hz` times a second.
@@ -72,6 +76,11 @@ impl CoreServer {
             }
             connection.input.shrink();
             if now.since(client.last_interaction) > SHRINK_AFTER_MS {
+                connection.input.release();
+                connection.shrink();
+            } else if is_shrink_due(index, now_ms, unheard_ms)
+                && connection.output_memory_bytes() + connection.pending.spare_bytes() > KEPT_OUTPUT_BYTES
+            {
                 connection.shrink();
             }
             let may_time_out = may_time_out(client, connection);
@@ -112,6 +121,11 @@ impl CoreServer {
         }
         self.core.stats.ticks_ns += self.core.nanos.now_ns().saturating_sub(begun_ns);
     }
+}
+
+/// Whether the turn of the connection at `index` has come in the last `elapsed_ms`. The turns are spread over the ticks.
+fn is_shrink_due(index: usize, now_ms: u64, elapsed_ms: u64) -> bool {
+    (now_ms + index as u64) % SHRINK_EVERY_MS < elapsed_ms
 }
 
 /// Applies `oom-score-adj` at the start, and after each change of the node's role.

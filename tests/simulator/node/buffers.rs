@@ -288,3 +288,23 @@ fn the_largest_client_is_closed_although_another_core_passes_the_limit() {
     node.send_bytes(small, b"\n");
     assert_eq!(node.reply(small).text().len(), 600_000);
 }
+
+#[test]
+fn the_buffers_of_a_busy_connection_shrink() {
+    let mut node = TestNode::new(2, "");
+    let client = node.client(0);
+    let memory_bytes = |node: &mut TestNode| {
+        let line = node.call(client, "CLIENT INFO").text();
+        line.split(' ').find_map(|field| field.strip_prefix("tot-mem=")).unwrap().parse::<usize>().unwrap()
+    };
+    let before = memory_bytes(&mut node);
+    for _ in 0..2 {
+        node.call(client, &format!("ECHO {}", "x".repeat(15_000)));
+    }
+    assert!(memory_bytes(&mut node) > before + 15_000);
+    for _ in 0..25 {
+        node.expect(client, "PING", &["+PONG"]);
+        node.advance(Duration::from_millis(100));
+    }
+    assert!(memory_bytes(&mut node) < before + 4096);
+}

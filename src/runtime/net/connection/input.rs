@@ -6,7 +6,7 @@ use std::ops::Range;
 use crate::resp::{ArgsBuf, RequestParser};
 
 /// `shrink` keeps buffers up to this size.
-const KEPT_BYTES: usize = 32 * 1024;
+const KEPT_BYTES: usize = 4 * 1024;
 
 /// First come the requests in `parsed`, then the bytes in the buffer.
 #[derive(Default)]

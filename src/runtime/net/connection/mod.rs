@@ -395,12 +395,14 @@ impl Connection {
         self.input.memory_bytes() + self.encryption.as_ref().map_or(0, |encryption| encryption.input_memory_bytes())
     }
 
-    /// Releases what an idle connection does not need.
+    /// Frees the output buffers that are empty.
     pub fn shrink(&mut self) {
-        self.input.release();
         self.pending.release();
-        if self.is_drained() && self.sending.is_empty() && !self.has_held_output() {
+        // The two buffers take turns, so this reaches both even if a send is always under way.
+        if self.output.is_empty() {
             self.output.release();
+        }
+        if self.is_drained() && self.sending.is_empty() && !self.has_held_output() {
             self.held = None;
             self.sending.release();
             self.pieces = Vec::new();

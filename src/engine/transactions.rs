@@ -477,6 +477,7 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
             core.scripting.may_park = true;
             execute::run(core, &call, output);
             core.scripting.may_park = false;
+            core.scripting.attempt.end_command(&core.memory);
         }
     }
     if !core.monitors.is_empty() {

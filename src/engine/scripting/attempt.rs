@@ -8,30 +8,42 @@
 //!
 //! An attempt runs without a pause, so no other request sees its changes. Watches, blocked clients, client-side caches and
 //! the log learn of them at the commit. A transaction with such a script is one attempt as a whole.
+//!
+//! The writes of an attempt may add only so much memory. That is measured, because old states also take memory where no record
+//! shows it: in removed values, and in shared parts that a write copies. A run with all keys keeps no old states.
 
 use super::run::{log, now_us};
 use super::{changed_parts, reach};
 use crate::base::client_ref::ClientRef;
 use crate::config::Config;
 use crate::engine::attention;
-use crate::engine::core::{Core, Effect};
+use crate::engine::core::{Core, CoreMemory, Effect};
 use crate::engine::journal::Savepoint;
-use crate::engine::spec::{CommandSpec, Group, Run};
+use crate::engine::spec::{CommandSpec, Flags, Group, Run};
 use crate::engine::stats::StatsBackup;
 use crate::engine::table::CommandId;
 use crate::engine::tracking;
-use crate::keyspace::undo::{self, UndoLog};
+use crate::keyspace::undo::{self, Room, UndoLog};
 use crate::keyspace::{Note, NotesWanted};
 use crate::resp::Args;
 
 /// The longest attempt, in microseconds. A fifth of `busy-reply-threshold` is the limit if that is less.
 const DURATION_MAX_US: u64 = 1_000_000;
+/// What the attempts of all cores may add together, unless `maxmemory` divided by the next constant is less.
+const NODE_BYTES_MAX: u64 = 8 << 20;
+const MAXMEMORY_DIVISOR: u64 = 16;
+/// Each core may add at least this much, so that ordinary scripts need no loan.
+const CORE_BYTES_MIN: u64 = 256 << 10;
 
 /// A core's attempt. Between two attempts it keeps only memory.
 #[derive(Default)]
 pub struct Attempt {
     state: State,
     deadline_us: u64,
+    /// The memory that its writes have added. 0 between attempts.
+    added_bytes: i64,
+    /// What the core had allocated before the running command, if that is a write of an attempt.
+    bytes_before_write: Option<i64>,
     /// Each with the number of effects that came before it.
     held: Vec<(usize, Held)>,
     /// The number of effects that came before the attempt.
@@ -81,6 +93,14 @@ impl Attempt {
         std::mem::take(&mut self.state) == State::Undone
     }
 
+    /// Counts the memory of the command that has just run, if it was a write.
+    #[inline]
+    pub fn end_command(&mut self, memory: &CoreMemory) {
+        if let Some(before_bytes) = self.bytes_before_write.take() {
+            self.added_bytes += memory.allocated_bytes() - before_bytes;
+        }
+    }
+
     /// Makes the running attempt end with an undo.
     pub(super) fn fail(&mut self) {
         self.state = State::Failed;
@@ -98,6 +118,20 @@ pub(super) fn duration_max_us(config: &Config) -> u64 {
         0 => DURATION_MAX_US,
         threshold_ms => threshold_ms.saturating_mul(1000 / 5).min(DURATION_MAX_US),
     }
+}
+
+/// The most memory that the writes of an attempt may add.
+fn added_bytes_max(core: &Core) -> i64 {
+    let node_bytes = match core.config.maxmemory.bytes {
+        0 => NODE_BYTES_MAX,
+        limit_bytes => NODE_BYTES_MAX.min(limit_bytes / MAXMEMORY_DIVISOR),
+    };
+    (node_bytes / core.owners.cores_count() as u64).max(CORE_BYTES_MIN).cast_signed()
+}
+
+/// Whether the running attempt has used most of that memory.
+pub(super) fn is_large(core: &Core) -> bool {
+    core.scripting.attempt.added_bytes > added_bytes_max(core) / 2
 }
 
 /// Whether a script without a proof needs an attempt here, because this core lacks keys.
@@ -126,7 +160,16 @@ pub fn begin(core: &mut Core, tracks: bool) {
 /// Whether a command can be part of an attempt, provided that its keys are on this core. Saves what it is about to change.
 pub(super) fn can_undo(core: &mut Core, db: u16, spec: &CommandSpec, args: &Args<'_>) -> bool {
     match spec.run {
-        Run::OnKeys(_) => changed_parts::save(core, usize::from(db), spec, args),
+        Run::OnKeys(_) if spec.flags.has(Flags::WRITE) => {
+            let room_bytes = usize::try_from(added_bytes_max(core) - core.scripting.attempt.added_bytes);
+            let attempt = &mut core.scripting.attempt;
+            attempt.bytes_before_write = attempt.is_on().then(|| core.memory.allocated_bytes());
+            room_bytes.is_ok_and(|bytes| changed_parts::save(core, usize::from(db), spec, args, &mut Room(bytes)))
+        }
+        Run::OnKeys(_) => {
+            undo::begin_command(&mut core.keyspace);
+            true
+        }
         // These change only their client, or leave effects.
         Run::Anywhere(_) | Run::OnConnection(_) | Run::ContainerOr(_) => true,
         Run::OnOwner(_) => spec.runs_script() && !reach::is_function(spec) || spec.group == Group::PubSub,
@@ -169,6 +212,8 @@ pub fn end(core: &mut Core) {
     core.scripting.attempt.state = if has_failed { State::Undone } else { State::Off };
     let log = if has_failed { roll_back(core) } else { commit(core) };
     core.scripting.attempt.spare_log = Some(log);
+    core.scripting.attempt.added_bytes = 0;
+    core.scripting.attempt.bytes_before_write = None;
     core.journal.end_transaction();
     tracking::prefixes_changed(core);
 }

@@ -250,6 +250,7 @@ impl Run {
             Where::OnEveryCore { .. } | Where::OnFirstCoreAfterAll { .. } => execute::run_alone(core, &call, reply),
             _ => execute::run(core, &call, reply),
         }
+        core.scripting.attempt.end_command(&core.memory);
         if !core.monitors.is_empty() {
             monitor::feed(core, &call, None);
         }
@@ -267,6 +268,7 @@ impl Run {
     ) -> Result<Supply, Interruption> {
         match halt {
             Halt::Refused(text) => {
+                core.scripting.attempt.end_command(&core.memory);
                 core.stats.commands[command.index()].rejected += 1;
                 Ok(refuse(core, text))
             }

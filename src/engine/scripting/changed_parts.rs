@@ -10,23 +10,23 @@ use crate::config::Config;
 use crate::engine::arguments::is_word;
 use crate::engine::core::Core;
 use crate::engine::keys;
-use crate::engine::spec::{CommandSpec, Flags, Group};
+use crate::engine::spec::{CommandSpec, Group};
 use crate::keyspace::list::{End, List, ListLimits, position, span};
 use crate::keyspace::sorted_set::{ScoreRange, SortedSet};
 use crate::keyspace::stream::Log;
-use crate::keyspace::undo::{self, Part};
+use crate::keyspace::undo::{self, Part, Room};
 use crate::keyspace::{Key, Object, Value};
 use crate::resp::Args;
 
 /// A command that changes a list further from its end gets no part.
 const LIST_DEPTH_MAX: usize = 1024;
 
-/// Saves the parts that a command is about to change, if an undo log is open. Returns false if undoing the command would
-/// need a slow copy.
-pub(super) fn save(core: &mut Core, db: usize, spec: &CommandSpec, args: &Args<'_>) -> bool {
+/// Saves the parts that a write is about to change, if an undo log is open. Returns false if undoing the command would
+/// need a slow copy, or more than `room`.
+pub(super) fn save(core: &mut Core, db: usize, spec: &CommandSpec, args: &Args<'_>, room: &mut Room) -> bool {
     undo::begin_command(&mut core.keyspace);
     // Removed entries move into the log.
-    if !spec.flags.has(Flags::WRITE) || matches!(spec.name, "del" | "unlink") {
+    if matches!(spec.name, "del" | "unlink") {
         return true;
     }
     // XREADGROUP changes what its row says it reads.
@@ -39,34 +39,46 @@ pub(super) fn save(core: &mut Core, db: usize, spec: &CommandSpec, args: &Args<'
             // The copy shares the string's buffer, until a command changes that in place.
             Value::String(_) if !matches!(spec.name, "append" | "setrange" | "setbit" | "bitfield") => return true,
             _ if undo::has_whole(&core.keyspace, db, key) => return true,
-            Value::Object(object) if object.free_effort() > 1 => part_of(object, spec.name, args, at, &core.config),
+            Value::Object(object) if object.free_effort() > 1 => {
+                part_of(object, spec.name, args, at, &core.config, room)
+            }
             _ => None,
         };
-        let Some(part) = part else { return undo::is_cheap_to_copy(entry.value) };
+        let Some(part) = part else { return undo::is_cheap_to_copy(entry.value, room) };
         undo::save_part(&mut core.keyspace, db, key, part);
         true
     })
 }
 
 /// The part that the command `name` may change of the collection at its argument `key_at`.
-fn part_of(object: &Object, name: &str, args: &Args<'_>, key_at: usize, config: &Config) -> Option<Part> {
+fn part_of(
+    object: &Object,
+    name: &str,
+    args: &Args<'_>,
+    key_at: usize,
+    config: &Config,
+    room: &mut Room,
+) -> Option<Part> {
     let words = args.iter().skip(2);
     match (name, object) {
         // The keyspace counts these values by their expiries and types.
         (_, Object::Module(_)) => None,
         (_, Object::Hash(hash)) if hash.has_expiries() => None,
         ("expire" | "pexpire" | "expireat" | "pexpireat" | "persist", _) => Some(Part::NoElements),
-        ("hset" | "hmset" | "hsetnx" | "hincrby" | "hincrbyfloat", _) => Part::of_names(object, words.step_by(2)),
-        ("hdel" | "sadd" | "srem" | "zrem", _) => Part::of_names(object, words),
+        ("hset" | "hmset" | "hsetnx" | "hincrby" | "hincrbyfloat", _) => Part::of_names(object, words.step_by(2), room),
+        ("hdel" | "sadd" | "srem" | "zrem", _) => Part::of_names(object, words, room),
         // The pairs end with the last argument. Options count as members, which does no harm.
-        ("zadd", _) => Part::of_names(object, words.skip(1 - args.len() % 2).step_by(2)),
-        ("zincrby" | "smove", _) => Part::of_names(object, words.skip(1)),
-        (_, Object::SortedSet(set)) => removed_ranks(set, name, args).map(|ranks| Part::of_ranks(set, ranks)),
+        ("zadd", _) => Part::of_names(object, words.skip(1 - args.len() % 2).step_by(2), room),
+        ("zincrby" | "smove", _) => Part::of_names(object, words.skip(1), room),
+        (_, Object::SortedSet(set)) => {
+            removed_ranks(set, name, args).and_then(|ranks| Part::of_ranks(set, ranks, room))
+        }
         (_, Object::List(list)) => {
             let limits = ListLimits { size: config.list_max_listpack_size, compress_depth: config.list_compress_depth };
-            changed_end(list, name, args, key_at).map(|(end, count)| Part::of_list_end(list, end, count, limits))
+            changed_end(list, name, args, key_at)
+                .and_then(|(end, count)| Part::of_list_end(list, end, count, limits, room))
         }
-        ("xadd" | "xtrim", Object::Stream(stream)) => changed_ends(&stream.log, name == "xadd", args),
+        ("xadd" | "xtrim", Object::Stream(stream)) => changed_ends(&stream.log, name == "xadd", args, room.0),
         _ => None,
     }
 }
@@ -142,7 +154,7 @@ fn last_match(list: &List, count: i64, element: &[u8]) -> (End, usize) {
 }
 
 /// The nodes that XADD or XTRIM may change. `None` with other options than NOMKSTREAM and MAXLEN.
-fn changed_ends(log: &Log, is_adding: bool, args: &Args<'_>) -> Option<Part> {
+fn changed_ends(log: &Log, is_adding: bool, args: &Args<'_>, room_bytes: usize) -> Option<Part> {
     let mut words = args.iter().skip(2).peekable();
     words.next_if(|word| is_word(word, "NOMKSTREAM"));
     let mut length_max = u64::MAX;
@@ -153,6 +165,6 @@ fn changed_ends(log: &Log, is_adding: bool, args: &Args<'_>) -> Option<Part> {
     }
     let is_id = |word: &[u8]| word == b"*" || word.first().is_some_and(u8::is_ascii_digit);
     let is_understood = if is_adding { words.next().is_some_and(is_id) } else { words.next().is_none() };
-    let ends = is_understood.then(|| log.save_ends(is_adding, length_max, keeps_nodes_whole))??;
+    let ends = is_understood.then(|| log.save_ends(is_adding, length_max, keeps_nodes_whole, room_bytes))??;
     Some(Part::StreamEnds(Box::new(ends)))
 }

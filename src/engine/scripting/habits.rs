@@ -27,8 +27,8 @@ pub struct Habit {
 pub(super) enum Ending {
     Committed,
     Undone,
-    /// It was undone for taking too long, which wastes more than a loan costs.
-    Overdue,
+    /// It was undone after it had taken much time or memory, which wastes more than a loan costs.
+    Costly,
     /// It had all keys, and an attempt would have failed.
     NeededLoan,
     NeedlessLoan,
@@ -40,7 +40,7 @@ impl Habit {
         match ending {
             Ending::Committed => self.failures_count = self.failures_count.saturating_sub(1),
             Ending::Undone => self.failures_count += 1,
-            Ending::Overdue => self.failures_count = FAILURES_MAX,
+            Ending::Costly => self.failures_count = FAILURES_MAX,
             Ending::NeededLoan => self.needless_loans_count = self.needless_loans_count.saturating_sub(1),
             Ending::NeedlessLoan => self.needless_loans_count += 1,
         }
@@ -76,7 +76,7 @@ impl Scripting {
 
 #[cfg(test)]
 mod tests {
-    use super::Ending::{Committed, NeededLoan, NeedlessLoan, Overdue, Undone};
+    use super::Ending::{Committed, Costly, NeededLoan, NeedlessLoan, Undone};
     use super::*;
 
     /// The first change of a new habit in 1,000 calls that repeat these endings: its call, counted from 1, and its value.
@@ -89,7 +89,7 @@ mod tests {
     fn a_habit_changes_only_if_most_calls_speak_against_it() {
         assert_eq!(first_change(&[Undone, NeededLoan]), Some((63, true)));
         assert_eq!(first_change(&[Undone, NeededLoan, Committed]), None);
-        assert_eq!(first_change(&[Committed, Overdue]), Some((2, true)));
+        assert_eq!(first_change(&[Committed, Costly]), Some((2, true)));
         assert_eq!(first_change(&[NeedlessLoan]), Some((8, false)));
         assert_eq!(first_change(&[NeedlessLoan, NeededLoan]), None);
     }

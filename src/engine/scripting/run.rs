@@ -271,7 +271,7 @@ fn ending_of(core: &Core, run: &Run, begun_us: u64) -> Ending {
     let is_slow = || now_us().saturating_sub(begun_us) >= attempt::duration_max_us(&core.config);
     match core.scripting.attempt.is_on() {
         true if !core.scripting.attempt.has_failed() => Ending::Committed,
-        true if is_slow() => Ending::Overdue,
+        true if is_slow() || attempt::is_large(core) => Ending::Costly,
         true => Ending::Undone,
         false if run.needs_loan || is_slow() => Ending::NeededLoan,
         false => Ending::NeedlessLoan,

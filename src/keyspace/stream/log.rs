@@ -310,9 +310,19 @@ impl Log {
     }
 
     /// Copies what changes if an entry is added (`is_adding`), and the stream is then trimmed to `length_max` entries.
-    /// `None` if that would remove more nodes than can be copied quickly.
-    pub fn save_ends(&self, is_adding: bool, length_max: u64, keeps_nodes_whole: bool) -> Option<LogEnds> {
+    /// `None` if that would remove more nodes than can be copied quickly, or the copies would exceed `room_bytes`.
+    pub fn save_ends(
+        &self,
+        is_adding: bool,
+        length_max: u64,
+        keeps_nodes_whole: bool,
+        mut room_bytes: usize,
+    ) -> Option<LogEnds> {
         const COPIED_NODES_MAX: usize = 256;
+        let mut copy = |node: &Node| {
+            room_bytes = room_bytes.checked_sub(node.listpack().total_bytes())?;
+            Some(node.clone())
+        };
         let mut nodes = Vec::new();
         let mut excess_count = (self.length + u64::from(is_adding)).saturating_sub(length_max);
         for (id, node) in self.nodes.iter() {
@@ -322,11 +332,13 @@ impl Log {
             if nodes.len() == COPIED_NODES_MAX {
                 return None;
             }
-            nodes.push((id, node.clone()));
+            nodes.push((id, copy(node)?));
             excess_count = excess_count.saturating_sub(node.live());
         }
         let last = self.nodes.at_or_before(StreamId::MAX).and_then(|place| self.nodes.get(place));
-        nodes.extend(last.filter(|_| is_adding).map(|(id, node)| (id, node.clone())));
+        if let Some((id, node)) = last.filter(|_| is_adding) {
+            nodes.push((id, copy(node)?));
+        }
         let Log { length, first_id, last_id, entries_added, .. } = *self;
         Some(LogEnds { nodes, last_node_id: last.map(|(id, _)| id), length, first_id, last_id, entries_added })
     }

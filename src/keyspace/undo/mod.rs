@@ -9,7 +9,7 @@ mod parts;
 
 use hashbrown::HashTable;
 
-pub use parts::Part;
+pub use parts::{Part, Room};
 
 use super::entry::EntryBox;
 use super::table::{EntryPlace, KeyHash};
@@ -21,6 +21,8 @@ use crate::base::slot::Slot;
 const CHEAP_BYTES_MAX: usize = 64 << 10;
 /// So are collections of up to this many allocations, which the copy shares.
 const CHEAP_PARTS_MAX: usize = 256;
+/// The size of a collection is judged by this many elements.
+const SAMPLES_COUNT: usize = 16;
 /// A closed log keeps room for this many steps.
 const KEPT_STEPS_COUNT: usize = 64;
 
@@ -159,13 +161,14 @@ fn restore(keyspace: &mut Keyspace, step: Step) {
     }
 }
 
-/// Whether copying this value takes at most a few microseconds.
-pub fn is_cheap_to_copy(value: Value<'_>) -> bool {
+/// Whether copying this value takes at most a few microseconds, and a collection fits into `room`, which it then takes.
+pub fn is_cheap_to_copy(value: Value<'_>, room: &mut Room) -> bool {
     match value {
         Value::String(string) => string.len() <= CHEAP_BYTES_MAX,
         Value::Object(object) if object.free_effort() > CHEAP_PARTS_MAX => false,
         Value::Object(Object::Module(value)) => value.memory_bytes() <= CHEAP_BYTES_MAX,
-        Value::Object(_) => true,
+        // One command may change all the parts that the copy shares.
+        Value::Object(object) => room.take(object.memory_bytes(SAMPLES_COUNT)).is_some(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Copies of the elements of a large collection that one command may change.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use crate::keyspace::Object;
 use crate::keyspace::hash::HashLimits;
@@ -9,6 +9,9 @@ use crate::keyspace::listpack::Element;
 use crate::keyspace::set::SetLimits;
 use crate::keyspace::sorted_set::{AddRules, Limits, SortedSet};
 use crate::keyspace::stream::LogEnds;
+
+/// About what the copy of an element takes beside its bytes.
+const ELEMENT_BYTES: usize = 48;
 
 /// The old state of some elements. It can be restored whether or not the command has changed them.
 pub enum Part {
@@ -30,34 +33,66 @@ pub enum Part {
     StreamEnds(Box<LogEnds>),
 }
 
+/// How many bytes may still be copied.
+pub struct Room(pub usize);
+
+impl Room {
+    /// Takes `bytes` off the room. `None` if it has fewer.
+    pub fn take(&mut self, bytes: usize) -> Option<()> {
+        self.0.checked_sub(bytes).map(|left_bytes| self.0 = left_bytes)
+    }
+
+    fn copy(&mut self, element: Element<'_>) -> Option<Vec<u8>> {
+        let bytes = if let Element::Bytes(bytes) = element { bytes.len() } else { 0 };
+        self.take(ELEMENT_BYTES + bytes).map(|()| element.to_vec())
+    }
+}
+
+/// Each constructor takes its copies off `room`, and returns `None` before it makes one that does not fit.
 impl Part {
     /// Copies the fields or members with these names. `None` for other types, and for a hash whose fields expire.
-    pub fn of_names<'a>(object: &Object, names: impl Iterator<Item = &'a [u8]>) -> Option<Part> {
-        Some(match object {
+    pub fn of_names<'a>(object: &Object, names: impl Iterator<Item = &'a [u8]>, room: &mut Room) -> Option<Part> {
+        match object {
             Object::Hash(hash) if !hash.has_expiries() => {
-                Part::Fields(names.map(|name| (name.to_vec(), hash.get(name).map(|value| value.to_vec()))).collect())
+                let field = |name| {
+                    let value = match hash.get(name) {
+                        Some(value) => Some(room.copy(value)?),
+                        None => None,
+                    };
+                    Some((room.copy(Element::Bytes(name))?, value))
+                };
+                names.map(field).collect::<Option<_>>().map(Part::Fields)
             }
             Object::Set(set) => {
-                Part::Members(names.map(|name| (name.to_vec(), set.contains(Element::Bytes(name)))).collect())
+                let member = |name| Some((room.copy(name)?, set.contains(name)));
+                names.map(Element::Bytes).map(member).collect::<Option<_>>().map(Part::Members)
             }
-            Object::SortedSet(set) => Part::Scores(names.map(|name| (name.to_vec(), set.score(name))).collect()),
-            _ => return None,
-        })
+            Object::SortedSet(set) => {
+                let member = |name| Some((room.copy(Element::Bytes(name))?, set.score(name)));
+                names.map(member).collect::<Option<_>>().map(Part::Scores)
+            }
+            _ => None,
+        }
     }
 
     /// Copies the members with these ranks.
-    pub fn of_ranks(set: &SortedSet, ranks: Range<usize>) -> Part {
-        Part::Scores(set.walk(ranks, false).map(|(member, score)| (member.to_vec(), Some(score))).collect())
+    pub fn of_ranks(set: &SortedSet, ranks: Range<usize>, room: &mut Room) -> Option<Part> {
+        let members = set.walk(ranks, false).map(|(member, score)| Some((room.copy(member)?, Some(score))));
+        members.collect::<Option<_>>().map(Part::Scores)
     }
 
     /// Copies up to `count` elements at one end. The command may also add elements there.
-    pub fn of_list_end(list: &List, end: End, count: usize, limits: ListLimits) -> Part {
+    pub fn of_list_end(list: &List, end: End, count: usize, limits: ListLimits, room: &mut Room) -> Option<Part> {
         let count = count.min(list.len());
         let kept_count = list.len() - count;
-        let mut elements = Vec::with_capacity(count);
+        let mut elements = Vec::new();
         let start = if end == End::Front { 0 } else { kept_count };
-        list.for_each(start, count, end, |item| elements.push(item.to_vec()));
-        Part::ListEnd { end, elements, kept_count, limits }
+        list.walk(start, count, end, |item| {
+            let Some(element) = room.copy(item.element()) else { return ControlFlow::Break(()) };
+            elements.push(element);
+            ControlFlow::Continue(())
+        });
+        (elements.len() == count).then_some(Part::ListEnd { end, elements, kept_count, limits })
     }
 
     /// Gives the elements their old state. The collection must have had its large form, which needs no limits.

@@ -155,3 +155,31 @@ fn a_transaction_runs_once_if_its_script_arrives_while_it_waits() {
     assert!(node.reply(runner).to_string().ends_with(":100002]"));
     node.expect(loader, &format!("GET {c}"), &["'1'"]);
 }
+
+#[test]
+fn a_script_whose_undo_log_would_be_large_runs_with_all_keys() {
+    // How to fill, how to change, how often, and the reruns that this takes.
+    for (fill, change, count, reruns_count) in [
+        ("'RPUSH', k, v", "'LSET', k, i, v", 5, 0),
+        ("'RPUSH', k, v", "'LSET', k, i, v", 50, 1),
+        ("'RPUSH', k, v", "'LTRIM', k, 0, 0", 1, 1),
+        ("'RPUSH', k, v", "'LINSERT', k, 'BEFORE', v, 1", 1, 1),
+        ("'ZADD', k, i, v", "'ZREMRANGEBYRANK', k, 1, -1", 1, 1),
+        ("'XADD', k, '*', 'f', v", "'XTRIM', k, 'MAXLEN', 1", 1, 1),
+        ("'HSET', k, i, v", "'HSET', k, 1, v", 200, 1),
+        ("'SET', k .. i, v", "'SET', k .. i, v", 200, 1),
+        ("'SET', k, v", "'SET', k, v", 200, 0),
+    ] {
+        let (mut node, [observer, client, ..], [_, b, ..]) = started("maxmemory 32mb");
+        let script = |call: &str, count: usize| {
+            let step = format!("local k, v = ARGV[1], i .. string.rep('v', 4000) redis.call({call})");
+            format!(
+                "EVAL \"local n = redis.call('INCR', KEYS[1]) for i = 1, {count} do {step} end return n\" 1 {b} {{{b}}}k"
+            )
+        };
+        node.expect(client, &script(fill, 200), &[":1"]);
+        let before = info(&mut node, observer, "script_reruns")[0];
+        node.expect(client, &script(change, count).replace("return n", "return -n"), &[":-2"]);
+        assert_eq!(info(&mut node, observer, "script_reruns")[0] - before, reruns_count, "{count} times {change}");
+    }
+}

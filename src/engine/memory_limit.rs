@@ -34,9 +34,9 @@ use shares::{Contender, Shares, headroom_bytes, tolerance_bytes};
 
 use super::core::{Core, Effect};
 use super::flush;
-use super::gate::stalls::Stall;
 use super::loans;
 use super::spec::Flags;
+use super::stalls::Stall;
 use crate::base::block_size::block_bytes;
 use crate::base::core_id::CoreId;
 use crate::base::slot::key_slot;

@@ -58,6 +58,7 @@ pub mod slot_usage;
 pub mod spanning_units;
 pub mod spec;
 pub mod split;
+pub mod stalls;
 pub mod stamps;
 pub mod stats;
 pub mod table;

@@ -7,7 +7,7 @@
 use std::rc::Rc;
 
 use super::span::{self, Span};
-use super::{Place, Verdict, common_slot, rules, stalls};
+use super::{Place, Verdict, common_slot, rules};
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
 use crate::engine::accounts::Account;
@@ -18,6 +18,7 @@ use crate::engine::execute::Call;
 use crate::engine::spec::CommandSpec;
 use crate::engine::spec::{Flags, Keys, Run};
 use crate::engine::split;
+use crate::engine::stalls;
 use crate::engine::table::{CommandTable, table};
 use crate::keyspace::Key;
 use crate::resp::Args;

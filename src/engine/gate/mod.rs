@@ -9,7 +9,7 @@ pub mod late;
 pub mod order;
 pub mod rules;
 pub mod span;
-pub mod stalls;
+mod stalled;
 
 use rules::Asked;
 
@@ -217,7 +217,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     let spec = command.spec();
     let client = &core.clients[index as usize];
     if core.stalls.is_paused_by_client(core.clock.unix())
-        && stalls::stays_paused(core, client, Asked { spec, args, queue: queue_of_exec(client, spec) })
+        && stalled::stays_paused(core, client, Asked { spec, args, queue: queue_of_exec(client, spec) })
     {
         return Verdict::Wait(Awaited::EndOfPause);
     }
@@ -256,7 +256,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         }
         return Verdict::Refused { error, command: Some(command) };
     }
-    if let Some(awaited) = stalls::awaited(core, client, asked, slot) {
+    if let Some(awaited) = stalled::awaited(core, client, asked, slot) {
         return Verdict::Wait(awaited);
     }
     Verdict::Run { command, place, slot, is_slot_open }

@@ -6,13 +6,13 @@
 //! | Writes | Compression frees much, on any core | Otherwise |
 //! |---|---|---|
 //! | Are slower than the sweeps | Run | Evict keys. Without such keys, they run while this core sweeps |
-//! | Are faster | Wait at the gate (`gate::stalls`) | Evict keys, or are refused |
+//! | Are faster | Wait at the gate (`stalls`) | Evict keys, or are refused |
 
 use super::account::excess_bytes;
 use super::{eviction_rule, is_lagging, slot_cores, time_limit_ns};
 use crate::engine::core::{Core, Effect};
-use crate::engine::gate::stalls::Stall;
 use crate::engine::loans;
+use crate::engine::stalls::Stall;
 
 /// The least time between two messages that wake the other cores. More would fill the queue to a core that is busy.
 const WAKE_INTERVAL_US: u64 = 2000;

@@ -120,6 +120,10 @@ impl CoreServer {
     pub(super) fn after_request(&mut self, caller: &Caller, may_write: bool) {
         self.carry_out_effects();
         self.core.advance_clock();
+        if may_write && self.core.journal.feeds_first_core() {
+            // The journal goes to core 0 only at the end of the turn.
+            self.mesh.count(CoreId::FIRST, 0);
+        }
         let for_writers = may_write.then(|| writers::wait_after_write(self, caller)).flatten();
         let full = self.mesh.take_filled().map(Until::QueueHasRoom);
         // A wait for the indexes is the shortest.

@@ -10,7 +10,7 @@ use crate::base::client_ref::ClientRef;
 use crate::engine::client::{Client, CloseReason, WaitState};
 use crate::engine::command_log;
 use crate::engine::core::Core;
-use crate::engine::gate::stalls;
+use crate::engine::stalls;
 use crate::resp::{
     ArgsBuf, LOOKAHEAD_MAX, Parse, ProtocolError, REQUEST_BYTES_MAX, Reply, RequestLimits, RespVersion, Stopped,
 };

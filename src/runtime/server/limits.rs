@@ -8,8 +8,8 @@ use super::waits::{Wait, Waits};
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect};
-use crate::engine::gate::stalls::{self, Stall};
 use crate::engine::memory_limit::{self, Buffers, Charge};
+use crate::engine::stalls::{self, Stall};
 use crate::resp::SHARED_BYTES_MIN;
 
 /// One core's state of the memory limits.

@@ -1,8 +1,10 @@
 //! What waits on one core for the watermark: when the core wakes for it, and how much may wait. `ordering` releases it.
 
 use super::message::Message;
+use crate::config::Config;
 use crate::engine::core::Core;
-use crate::engine::gate::stalls::Stall;
+use crate::engine::journal::Journal;
+use crate::engine::stalls::{Stall, Stalls};
 use crate::persistence::aof::budget::transit_bytes_max;
 use crate::runtime::cores::merge::Merge;
 use crate::runtime::cores::mesh::Mesh;
@@ -54,7 +56,7 @@ impl Merging {
 
     /// Lets the senders of the opened envelopes send more, unless too much waits here.
     pub fn confirm_envelopes(&mut self, core: &Core, mesh: &mut Mesh<Message>) {
-        if self.messages.len_bytes() + core.journal.ordering.unmerged_bytes() <= 2 * behind_bytes(core) {
+        if self.messages.len_bytes() + core.journal.ordering.unmerged_bytes() <= 2 * behind_bytes(&core.config) {
             mesh.confirm();
         }
     }
@@ -62,18 +64,25 @@ impl Merging {
 
 /// Writers wait when core 0 has more bytes than this to merge, until half of them are left. This limit holds for the whole node,
 /// so their wait and the lag of replicas do not grow with the number of cores.
-fn behind_bytes(core: &Core) -> usize {
-    transit_bytes_max(&core.config, 1)
+fn behind_bytes(config: &Config) -> usize {
+    transit_bytes_max(config, 1)
 }
 
 /// Tells all cores when the merge falls behind, and when it has caught up. It is never behind because of records above
 /// the watermark alone: that may advance only when the writers go on.
-pub fn limit_writers(core: &mut Core, mesh: &mut Mesh<Message>, watermark: u64) {
-    let ordering = &core.journal.ordering;
-    let was_behind = core.stalls.has(Stall::Merge);
-    let is_behind = ordering.unmerged_bytes() > if was_behind { behind_bytes(core) / 2 } else { behind_bytes(core) }
+pub fn limit_writers(
+    stalls: &mut Stalls,
+    journal: &Journal,
+    config: &Config,
+    mesh: &mut Mesh<Message>,
+    watermark: u64,
+) {
+    let ordering = &journal.ordering;
+    let was_behind = stalls.has(Stall::Merge);
+    let is_behind = ordering.unmerged_bytes()
+        > if was_behind { behind_bytes(config) / 2 } else { behind_bytes(config) }
         && ordering.first_unmerged().is_some_and(|first| first.ns <= watermark);
-    if core.stalls.set(Stall::Merge, is_behind) {
+    if stalls.set(Stall::Merge, is_behind) {
         mesh.send_to_others(|| Message::MergeIsBehind(is_behind));
     }
 }

@@ -123,7 +123,7 @@ impl CoreServer {
             }
         }
         if self.core.id == CoreId::FIRST {
-            limit_writers(&mut self.core, &mut self.mesh, watermark);
+            limit_writers(&mut self.core.stalls, &self.core.journal, &self.core.config, &mut self.mesh, watermark);
         }
         while let Some((from, message)) = self.merging.messages.pop(watermark) {
             worked = true;

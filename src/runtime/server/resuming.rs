@@ -8,7 +8,7 @@ use super::waits::{Until, Wait};
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::WaitState;
-use crate::engine::gate::stalls::{self, Stall};
+use crate::engine::stalls::{self, Stall};
 use crate::runtime::features::relocation;
 use crate::runtime::features::replication::throttle;
 

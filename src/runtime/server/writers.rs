@@ -1,11 +1,12 @@
-//! Slows down clients that have written, for the reasons that `gate::stalls` lists.
+//! Slows down clients that have written, for the reasons that `stalls` lists.
 
 use super::CoreServer;
 use super::waits::Until;
 use crate::base::core_id::CoreId;
 use crate::engine::client::Caller;
-use crate::engine::gate::stalls::{self, Stall};
+use crate::engine::stalls::{self, Stall};
 use crate::keyspace::search;
+use crate::runtime::features::host::Host;
 use crate::runtime::features::replication::throttle;
 
 /// Whether a client may have to wait because of what it has written. The fast path takes no writes then.
@@ -18,21 +19,19 @@ pub fn may_be_slowed(CoreServer { core, mesh, .. }: &CoreServer) -> bool {
 
 /// Charges a client for the write that has just run here. Returns what its next request on this core must wait for.
 #[inline]
-pub fn wait_after_write(server: &mut CoreServer, caller: &Caller) -> Option<Until> {
-    stalls::update(&mut server.core);
-    let has_outrun_indexes = search::slows_writer(&mut server.core.keyspace);
-    if server.core.journal.feeds_first_core() {
-        // The journal goes to core 0 only at the end of the turn.
-        server.mesh.count(CoreId::FIRST, 0);
-        if throttle::slows_writer(server, caller.client.id) {
+pub fn wait_after_write(host: &mut impl Host, caller: &Caller) -> Option<Until> {
+    stalls::update(host.core_mut());
+    let has_outrun_indexes = search::slows_writer(&mut host.core_mut().keyspace);
+    if host.core().journal.feeds_first_core() {
+        if throttle::slows_writer(host, caller.client.id) {
             return Some(Until::WritesAreAllowed);
         }
-        if server.core.stalls.has(Stall::Merge) {
+        if host.core().stalls.has(Stall::Merge) {
             return Some(Until::MergeHasRoom);
         }
     }
     // The gate holds this core's own clients.
-    if server.core.stalls.lacks_room() && caller.client.core != server.core.id {
+    if host.core().stalls.lacks_room() && caller.client.core != host.core().id {
         return Some(Until::WritesHaveRoom);
     }
     has_outrun_indexes.then_some(Until::NextTurn)

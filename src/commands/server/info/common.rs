@@ -1,9 +1,9 @@
 //! The figures of INFO that are the same on all cores, so that one core can give them.
 
 use crate::engine::core::Core;
-use crate::engine::gate::stalls::{self, StallSet, Stalls};
 use crate::engine::pubsub::Kind;
 use crate::engine::relocation::Layout;
+use crate::engine::stalls::{self, StallSet, Stalls};
 use crate::tls::{self, CertificateFacts, Which};
 
 /// A copy of what every core knows about the node.

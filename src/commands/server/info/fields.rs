@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use crate::base::verdict::Question::{Promotion, Reads, Writes};
 use crate::cluster::machine::SyncProgress;
 use crate::engine::accounts::log::Reason;
-use crate::engine::gate::stalls::Stall;
+use crate::engine::stalls::Stall;
 use Coming::Persistence;
 use Section::{
     Clients, Cluster, ClusterInfo, Commandstats, Cores, Cpu, Debug as Debugging, Errorstats, Group, Keyspace,

@@ -8,8 +8,8 @@ use std::convert::Infallible;
 
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
-use crate::engine::gate::stalls;
 use crate::engine::journal::JournalReader;
+use crate::engine::stalls;
 use crate::persistence::aof::budget::transit_bytes_max;
 use crate::runtime::features::{Feature, Host};
 

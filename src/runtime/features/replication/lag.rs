@@ -5,7 +5,7 @@
 //! may be core 0.
 
 use super::state_mut;
-use crate::engine::gate::stalls::Stall;
+use crate::engine::stalls::Stall;
 use crate::runtime::cores::heartbeat::SILENCE_MAX_MS;
 use crate::runtime::features::Host;
 

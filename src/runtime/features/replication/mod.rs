@@ -36,7 +36,7 @@ use crate::base::core_id::CoreId;
 use crate::commands::replication::upstream;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::StateUpdate;
-use crate::engine::gate::stalls::Stall;
+use crate::engine::stalls::Stall;
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::history::HistoryFacts;
 use crate::replication::machine::{

@@ -2,7 +2,7 @@
 
 use super::{ReplicationDriver, state, state_mut};
 use crate::engine::core::Core;
-use crate::engine::gate::stalls::Stall;
+use crate::engine::stalls::Stall;
 use crate::replication::throttle::{Allowances, WriteBudget};
 use crate::runtime::features::Host;
 

@@ -7,21 +7,14 @@
 //! | Slowdown | A client that has just written (`runtime::server::writers`) | `Merge`, `Replica`, `Search` |
 //! | Some keys | Writes to these keys | `Migration`, `Snapshot` |
 //!
-//! A stall ends by itself. For states in which writes are refused instead, such as a failed disk, see `rules`.
+//! A stall ends by itself. For states in which writes are refused instead, such as a failed disk, see `gate::rules`.
 
 use std::fmt;
 
-use super::Awaited;
-use super::rules::{self, Asked};
+use super::core::Core;
 use crate::base::clock::UnixMillis;
-use crate::base::slot::Slot;
 use crate::base::verdict::Reason;
-use crate::engine::client::Client;
-use crate::engine::core::Core;
-use crate::engine::migration;
-use crate::engine::spec::{CommandSpec, Flags};
 use crate::keyspace::search;
-use crate::resp::Args;
 
 /// A reason for which writers wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -190,7 +183,7 @@ impl Stalls {
     }
 
     /// Whether a pause holds a request at the gate. With `writes`, the request may change data or be replicated.
-    fn pauses(&self, writes: bool, now: UnixMillis) -> bool {
+    pub fn pauses(&self, writes: bool, now: UnixMillis) -> bool {
         if writes { self.is_paused(now) } else { self.pauses_late(false, now) }
     }
 
@@ -217,17 +210,6 @@ pub fn present(core: &Core) -> StallSet {
     stalls.set(Stall::Migration, core.migration.held.is_some());
     stalls.set(Stall::Snapshot, core.keyspace.is_snapshot_awaited());
     stalls
-}
-
-/// What a request must wait for that the gate would accept. `slot` is that of its keys.
-#[inline]
-pub(super) fn awaited(core: &Core, client: &Client, asked: Asked<'_>, slot: Option<Slot>) -> Option<Awaited> {
-    if core.stalls.is_paused(core.clock.unix()) && is_held_by_pause(core, client, asked)
-        || core.migration.may_hold_requests() && migration::is_held(core, client, asked.spec, asked.args, slot)
-    {
-        return Some(Awaited::EndOfPause);
-    }
-    (core.stalls.lacks_room && needs_room(core, client, asked)).then_some(Awaited::RoomForWrites)
 }
 
 /// Whether a pause or a migration may make requests wait at the gate.
@@ -263,43 +245,6 @@ pub fn update(core: &mut Core) {
     let is_spent = stalls.recorded_bytes_max.is_some_and(|max_bytes| core.journal.recorded_bytes() >= max_bytes);
     stalls.set(Stall::Disk, (is_spent || stalls.disk_behind_since_us.is_some()) && core.disk.refusal.is_none());
     stalls.lacks_room = stalls.reported.has_any(NO_ROOM);
-}
-
-/// Whether this request waits while there is no room. Other nodes have their own limits.
-#[cold]
-fn needs_room(core: &Core, client: &Client, asked: Asked<'_>) -> bool {
-    let writes = |spec: &CommandSpec, flags: Flags| {
-        flags.has(Flags::WRITE) || spec.runs_script() && flags.has(Flags::MAY_REPLICATE)
-    };
-    let may_write = match client.transaction {
-        Some(_) => asked.queue.iter().any(|queued| writes(queued.command.spec(), queued.flags)),
-        None => writes(asked.spec, core.scripting.flags_of(asked.spec, asked.args)),
-    };
-    may_write && !(client.is_node() || core.running.is_at_barrier || rules::is_read_only(core))
-}
-
-/// Whether this request has been held before, and CLIENT PAUSE still holds it. It gets no reply until that pause ends,
-/// even if the node would refuse it now. Sentinel relies on this, to close the client of a demoted primary first.
-#[cold]
-pub(super) fn stays_paused(core: &Core, client: &Client, asked: Asked<'_>) -> bool {
-    client.paused_request == Some(client.traffic.requests_count) && is_held_by_pause(core, client, asked)
-}
-
-/// Replicas are never held: their acknowledgements show that they live.
-#[cold]
-fn is_held_by_pause(core: &Core, client: &Client, asked: Asked<'_>) -> bool {
-    const WRITES: u64 = Flags::WRITE.0 | Flags::MAY_REPLICATE.0;
-    let writes = |spec: &CommandSpec, args: &Args<'_>| {
-        spec.flags.0 & WRITES != 0 && !(spec.runs_script() && core.scripting.only_reads(spec, args))
-    };
-    let Asked { spec, args, queue } = asked;
-    let executes_writes = queue.iter().any(|queued| writes(queued.command.spec(), &queued.args.as_args()));
-    // The primary of an in-sync set could not answer a read that runs while its successor is elected.
-    let reads = || spec.flags.has(Flags::READONLY) || spec.runs_script() || !queue.is_empty();
-    let is_too_late = core.commits.is_on && core.stalls.has(Stall::Handover) && reads();
-    core.stalls.pauses(writes(spec, args) || executes_writes || is_too_late, core.clock.unix())
-        && !client.monitor
-        && !client.is_replica
 }
 
 #[cfg(test)]

@@ -44,11 +44,12 @@ fn hashes() -> Keyspace {
     for number in 0..KEYS {
         let name = name(number);
         let mut entry = keyspace.write(0, Key::new(&name));
-        if let Ok(hash) = entry.collection_or_new::<Hash>() {
+        let fill = |hash: &mut Hash| {
             for field in ["name", "age", "town", "street", "number"] {
                 hash.set(field.as_bytes(), number.to_string().as_bytes(), limits);
             }
-        }
+        };
+        entry.edit_or_new(fill).expect("the key is new");
         entry.commit(1);
     }
     keyspace

@@ -10,8 +10,7 @@
 //! `min_expiry` is a lower bound of the expiries of the keys inside and of their fields (see `expiry::coarse`): it may be
 //! too early once keys went away, never too late.
 //!
-//! Used by `table`; knows nothing about hashes but the tag that it is told. With `entry.rs` the only file of the
-//! keyspace with `unsafe`.
+//! Used by `table`; knows nothing about hashes but the tag that it is told.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::ptr::{self, NonNull};
@@ -335,7 +334,7 @@ impl Bucket {
         change(&mut lent.entry)
     }
 
-    /// The collection of the entry, to be changed. It lies in a box of its own: the entry does not move.
+    /// The collection of the entry, to be changed, unless it is inline or compressed.
     pub fn object_mut(&mut self, index: usize) -> Option<&mut Object> {
         assert!(index < self.len());
         let word = self.words()[index];

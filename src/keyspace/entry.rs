@@ -1,10 +1,10 @@
 //! One key with its value: a single allocation, of 40 bytes for 16 + 16 (`entry_layout`).
 //!
-//! All collections are one kind: an [`Object`], so a small one takes only one more allocation. A packed one takes none
-//! (`packing`).
+//! A small collection lies in that allocation too (`inline`), and so does a compressed value (`packing`). Any other
+//! collection is an [`Object`].
 //!
 //! Used by `bucket` and the doors of the keyspace; knows nothing about tables, clocks or statistics.
-//! This file and `bucket.rs` are the only ones of the keyspace with `unsafe`.
+//! This file, `bucket.rs` and `inline` are the only parts of the keyspace with `unsafe`.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::marker::PhantomData;
@@ -17,9 +17,10 @@ use super::entry_layout::{
     CUT, EXPIRY, HEADER_BYTES, Header, Kind, RAW, TRIED, TRIED_SHIFT, WAS_PACKED, WIDE_BYTES, WIDE_KEY,
 };
 pub(super) use super::entry_layout::{fits_embedded, is_best_embedded, room_for, size_class};
-use super::hash::Hash;
+use super::inline::{InlineForm, InlineValue};
 use super::object::Object;
 use super::packing::{Origin, PackedValue};
+use super::set::Set;
 use super::value::{StringValue, Value, ValueKind};
 use crate::base::assertions::test_assert;
 use crate::base::immutable::Immutable;
@@ -31,12 +32,15 @@ pub(super) enum NewValue<'a> {
     /// At most what [`is_best_embedded`] allows.
     Embedded(&'a [u8]),
     Heap(Bytes),
+    /// [`Object::place`] chooses between these two.
     Object(Object),
+    Inline(InlineValue<'a>),
 }
 
 /// The value of an entry where it lies.
 pub(super) enum Stored<'a> {
     Plain(Value<'a>),
+    Inline(InlineValue<'a>),
     Packed(PackedValue<'a>),
 }
 
@@ -47,12 +51,15 @@ impl NewValue<'_> {
             NewValue::Embedded(_) => Kind::Embedded,
             NewValue::Heap(_) => Kind::Heap,
             NewValue::Object(_) => Kind::Object,
+            NewValue::Inline(_) => Kind::Inline,
         }
     }
 
     fn embedded_len(&self) -> u16 {
         match self {
-            NewValue::Embedded(bytes) => u16::try_from(bytes.len()).expect("only short values are embedded"),
+            NewValue::Embedded(bytes) | NewValue::Inline(InlineValue { bytes, .. }) => {
+                u16::try_from(bytes.len()).expect("only short values are embedded")
+            }
             _ => 0,
         }
     }
@@ -135,7 +142,7 @@ impl<'a> EntryRef<'a> {
         unsafe { std::slice::from_raw_parts(self.at(header.key_offset()).as_ptr(), key_len) }
     }
 
-    /// The embedded value, or the body of a packed one.
+    /// The embedded or inline value, or the body of a packed one.
     #[inline]
     fn tail(self, header: Header) -> &'a [u8] {
         let offset = header.key_offset() + self.key_len(header);
@@ -167,10 +174,11 @@ impl<'a> EntryRef<'a> {
         (self.header().flags & TRIED) >> TRIED_SHIFT
     }
 
-    /// Whether the value is surely a string. A packed one may be one too.
+    /// False if the value is surely of no class that `rare` counts.
     #[inline]
-    pub fn is_plain_string(self) -> bool {
-        matches!(self.header().kind(), Kind::Embedded | Kind::Integer | Kind::Heap)
+    pub fn may_be_rare(self) -> bool {
+        matches!(self.header().kind(), Kind::Object | Kind::Compressed)
+            || self.header().inline_form() == Some(InlineForm::ExpiringHash)
     }
 
     /// The type of the value, packed or not.
@@ -178,6 +186,7 @@ impl<'a> EntryRef<'a> {
     pub fn value_kind(self) -> ValueKind {
         match self.stored() {
             Stored::Plain(value) => value.kind(),
+            Stored::Inline(inline) => inline.form.kind(),
             Stored::Packed(packed) => packed.kind(),
         }
     }
@@ -186,7 +195,29 @@ impl<'a> EntryRef<'a> {
     pub fn stored(self) -> Stored<'a> {
         match self.plain() {
             Some(value) => Stored::Plain(value),
-            None => Stored::Packed(self.packed()),
+            None => self.inline().map_or_else(|| Stored::Packed(self.packed()), Stored::Inline),
+        }
+    }
+
+    /// The value, if it is a collection inside the entry.
+    #[inline(always)]
+    pub fn inline(self) -> Option<InlineValue<'a>> {
+        let header = self.header();
+        Some(InlineValue { form: header.inline_form()?, bytes: self.tail(header) })
+    }
+
+    /// Whether [`EntryRef::plain`] has the value.
+    #[inline(always)]
+    pub fn is_plain(self) -> bool {
+        !matches!(self.header().kind(), Kind::Compressed | Kind::Inline)
+    }
+
+    /// Whether the value is a collection whose key must go, because it is empty.
+    #[inline(always)]
+    pub fn is_spent(self) -> bool {
+        match self.inline() {
+            Some(inline) => inline.is_empty(),
+            None => matches!(self.plain(), Some(Value::Object(object)) if object.is_spent()),
         }
     }
 
@@ -196,12 +227,12 @@ impl<'a> EntryRef<'a> {
         PackedValue { body: self.tail(header), origin: self.origin(header) }
     }
 
-    /// The value, unless it is packed.
+    /// The value, unless it is packed or inline. `Unpacker` gives those too.
     #[inline]
     pub fn plain(self) -> Option<Value<'a>> {
         let header = self.header();
         Some(match header.kind() {
-            Kind::Compressed => return None,
+            Kind::Compressed | Kind::Inline => return None,
             Kind::Embedded => Value::String(StringValue::Bytes(self.tail(header))),
             // SAFETY: an Integer's payload is an initialised i64 at an offset that is a multiple of 8.
             Kind::Integer => {
@@ -270,6 +301,9 @@ impl<'a> EntryRef<'a> {
 
     /// A copy under `key`: value, expiry and access word. Heap values share their buffer, collections are copied.
     pub fn duplicate(self, key: &[u8]) -> EntryBox {
+        if let Some(inline) = self.inline() {
+            return EntryBox::new(key, NewValue::Inline(inline), false, self.expiry(), self.access());
+        }
         let Some(value) = self.plain() else {
             let header = self.header();
             return self.with_packed(key, self.tail(header), self.origin(header).clone(), header.flags & !CUT);
@@ -418,6 +452,7 @@ impl EntryBox {
     ///
     /// # Safety
     /// `pointer` came from [`EntryBox::into_pointer`], and for all of `'a` nobody else uses the entry.
+    #[inline]
     pub unsafe fn object_of<'a>(pointer: NonNull<u8>) -> Option<&'a mut Object> {
         // SAFETY: the entry is there and nobody changes it.
         let header = unsafe { EntryRef::from_pointer(pointer) }.header();
@@ -428,11 +463,62 @@ impl EntryBox {
         Some(unsafe { pointer.add(header.payload_offset()).cast::<Object>().as_mut() })
     }
 
-    /// The collection of the entry, moved out: an empty one stays in its place.
-    pub fn take_object(&mut self) -> Option<Object> {
+    /// The collection, unless it is inline or compressed.
+    #[inline(always)]
+    pub fn object_mut(&mut self) -> Option<&mut Object> {
         // SAFETY: the box owns the entry, and nobody else uses it while the box is borrowed.
-        let object = unsafe { EntryBox::object_of(self.pointer) }?;
-        Some(std::mem::replace(object, Object::Hash(Hash::default())))
+        unsafe { EntryBox::object_of(self.pointer) }
+    }
+
+    /// The same, moved out: an empty one stays in its place.
+    pub fn take_object(&mut self) -> Option<Object> {
+        Some(std::mem::replace(self.object_mut()?, Object::Set(Set::default())))
+    }
+
+    /// Lends `edit` an inline collection with the rest of the allocation, which is filled with zeros. It also gets the
+    /// collection's length, and returns the new one. The entry moves if a smaller size class holds it then.
+    ///
+    /// # Panics
+    /// The value is not inline, or the new length exceeds what was lent.
+    #[inline(always)]
+    pub fn edit_inline<R>(&mut self, edit: impl FnOnce(&mut [u8], usize) -> (usize, R)) -> R {
+        let header = self.borrow().header();
+        assert!(header.kind() == Kind::Inline);
+        let offset = header.key_offset() + self.borrow().key_len(header);
+        let len = usize::from(header.value_len);
+        let room_len = size_class(offset + len) - offset;
+        // SAFETY: the allocation has `offset + room_len` bytes. `len` of them are initialised from `offset` on, and the
+        // others are written here. Nobody else uses them while the box is borrowed.
+        let room = unsafe {
+            self.at(offset + len).write_bytes(0, room_len - len);
+            std::slice::from_raw_parts_mut(self.at(offset).as_ptr(), room_len)
+        };
+        let (new_len, result) = edit(room, len);
+        if new_len != len {
+            assert!(new_len <= room_len);
+            let new = Header { value_len: u16::try_from(new_len).expect("inline values are short"), ..header };
+            if new_len < len && size_class(offset + new_len) < offset + room_len {
+                self.move_to_fit(new);
+            } else {
+                self.write_header(new);
+            }
+        }
+        result
+    }
+
+    /// Moves the entry to a new allocation. `new` is its header from now on, in which only `value_len` may be less.
+    #[inline(never)]
+    fn move_to_fit(&mut self, new: Header) {
+        let header = self.borrow().header();
+        let key_len = self.borrow().key_len(header);
+        let old = std::mem::replace(&mut self.pointer, allocate(new.layout(key_len)));
+        // SAFETY: two distinct allocations that both have the bytes which `new` uses. The old one was made with this
+        // layout. Each payload may be moved bit by bit.
+        unsafe {
+            ptr::copy_nonoverlapping(old.as_ptr(), self.pointer.as_ptr(), new.used_bytes(key_len));
+            dealloc(old.as_ptr(), header.layout(key_len));
+        }
+        self.write_header(new);
     }
 
     /// Value, expiry and access word under another key. Unlike [`EntryRef::duplicate`] it moves collections: O(1).
@@ -455,7 +541,7 @@ impl EntryBox {
         // SAFETY: a payload of each kind is initialised, at an offset that is a multiple of 8.
         unsafe {
             match header.kind() {
-                Kind::Embedded | Kind::Integer => OldPayload::Nothing,
+                Kind::Embedded | Kind::Integer | Kind::Inline => OldPayload::Nothing,
                 Kind::Compressed => OldPayload::Origin(payload.cast::<Immutable<Origin>>().read()),
                 Kind::Heap => OldPayload::Heap(payload.cast::<Bytes>().read()),
                 Kind::Object => OldPayload::Object(payload.cast::<Object>().read()),
@@ -541,6 +627,11 @@ impl EntryBox {
                 NewValue::Integer(integer) => payload.cast::<i64>().write(integer),
                 NewValue::Heap(bytes) => payload.cast::<Bytes>().write(bytes),
                 NewValue::Object(object) => payload.cast::<Object>().write(object),
+                NewValue::Inline(InlineValue { form, bytes }) => {
+                    self.write_header(header.with_inline_form(form));
+                    let tail = self.at(header.key_offset() + key_len);
+                    ptr::copy_nonoverlapping(bytes.as_ptr(), tail.as_ptr(), bytes.len());
+                }
                 NewValue::Embedded(bytes) => ptr::copy_nonoverlapping(
                     bytes.as_ptr(),
                     self.at(header.key_offset() + key_len).as_ptr(),
@@ -553,15 +644,8 @@ impl EntryBox {
     /// Moves the allocations that `mover` picks.
     pub(super) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
         let header = self.borrow().header();
-        let key_len = self.borrow().key_len(header);
-        let layout = header.layout(key_len);
-        if mover.picks(self.pointer.as_ptr(), layout.size()) {
-            let old = std::mem::replace(&mut self.pointer, allocate(layout));
-            // SAFETY: two distinct allocations of this layout. A Bytes and an Object may be moved bit by bit.
-            unsafe {
-                ptr::copy_nonoverlapping(old.as_ptr(), self.pointer.as_ptr(), header.used_bytes(key_len));
-                dealloc(old.as_ptr(), layout);
-            }
+        if mover.picks(self.pointer.as_ptr(), self.borrow().allocated_bytes()) {
+            self.move_to_fit(header);
         }
         if header.kind() == Kind::Heap {
             // SAFETY: the payload is an initialised and aligned Bytes, and nobody else uses it while the box is borrowed.
@@ -572,8 +656,7 @@ impl EntryBox {
 
 impl Share for EntryBox {
     fn share(&mut self) -> Self {
-        // SAFETY: the box owns the entry, and is borrowed mutably.
-        let object = unsafe { Self::object_of(self.pointer) }.map(Share::share);
+        let object = self.object_mut().map(Share::share);
         let entry = self.borrow();
         match object {
             Some(object) => EntryBox::new(entry.key(), NewValue::Object(object), false, entry.expiry(), entry.access()),

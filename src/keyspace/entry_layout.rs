@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! offset  size  field
-//!      0     4  access word (24 bits: LRU seconds or LFU, see `base::clock`) << 8 | kind
+//!      0     4  access word (24 bits: LRU seconds or LFU, see `base::clock`) << 8 | kind; for Inline, plus its form
 //!      4     1  flags: EXPIRY, WIDE_KEY, RAW, CUT, WAS_PACKED, TRIED
 //!      5     1  length of the key (0 with WIDE_KEY)
 //!      6     2  length of an embedded value
@@ -10,7 +10,7 @@
 //!      +  0/8/32  payload: nothing, an i64, an `Origin`, an `Object` or a `Bytes`  (by kind)
 //!      +     4  length of the key                         (only with WIDE_KEY)
 //!      +     n  key
-//!      +     m  embedded value, or the body of a packed one  (kinds Embedded and Compressed)
+//!      +     m  embedded string, compressed body, or small collection  (kinds Embedded, Compressed and Inline)
 //! ```
 //!
 //! Every request to the allocator is rounded up to a size class first ([`size_class`]), so a value that changes
@@ -20,6 +20,7 @@ use std::alloc::Layout;
 
 use bytes::Bytes;
 
+use super::inline::InlineForm;
 use super::object::Object;
 use super::packing::Origin;
 use crate::base::block_size::block_bytes;
@@ -62,17 +63,19 @@ pub(super) enum Kind {
     Integer = 1,
     /// A string in a buffer of its own.
     Heap = 2,
-    /// A collection.
+    /// A collection with allocations of its own.
     Object = 3,
     /// Any value, as a compressed body behind the key.
     Compressed = 4,
+    /// A small collection, its bytes behind the key.
+    Inline = 5,
 }
 
 impl Kind {
     #[inline]
     fn payload_bytes(self) -> usize {
         match self {
-            Kind::Embedded => 0,
+            Kind::Embedded | Kind::Inline => 0,
             Kind::Compressed => size_of::<Immutable<Origin>>(),
             Kind::Integer => size_of::<i64>(),
             Kind::Heap => size_of::<Bytes>(),
@@ -155,8 +158,20 @@ impl Header {
             1 => Kind::Integer,
             2 => Kind::Heap,
             3 => Kind::Object,
-            _ => Kind::Compressed,
+            4 => Kind::Compressed,
+            _ => Kind::Inline,
         }
+    }
+
+    /// `None` unless the kind is Inline.
+    #[inline(always)]
+    pub fn inline_form(self) -> Option<InlineForm> {
+        (self.access_and_kind as u8).checked_sub(Kind::Inline as u8).map(InlineForm::from_number)
+    }
+
+    #[inline]
+    pub fn with_inline_form(self, form: InlineForm) -> Header {
+        Header { access_and_kind: (self.access_and_kind & !0xff) | (Kind::Inline as u32 + form as u32), ..self }
     }
 
     #[inline]

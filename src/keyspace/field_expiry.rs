@@ -6,6 +6,7 @@
 
 use super::entry::EntryRef;
 use super::hash::{BEFORE_ALL, Hash, LiveHash};
+use super::inline::InlineForm;
 use super::maintenance::slot_of;
 use super::table::{EntryPlace, KeyHash};
 use super::{Disposal, Happening, Key, Keyspace, WrongKind};
@@ -49,7 +50,7 @@ impl Keyspace {
             return;
         }
         let Some(place) = holder.look(db, key, holder.hasher.hash(key.bytes)) else { return };
-        let expiry = holder.hash_at(db, key, place).and_then(|hash| hash.expiry(field));
+        let expiry = holder.entry_at(db, key, place).and_then(|entry| entry.ask_hash(|hash| hash.expiry(field)));
         if expiry.is_some_and(|expiry| expiry < holder.time_of_fields()) {
             holder.expire_fields(db, key, place, std::iter::once(field), 0);
         }
@@ -71,23 +72,22 @@ impl Keyspace {
         if self.expires_nothing { BEFORE_ALL } else { self.expiry_time }
     }
 
-    /// `None` for a packed hash too. No field of such a hash has an expiry.
     #[inline]
-    fn hash_at(&self, db: usize, key: Key<'_>, place: EntryPlace) -> Option<&Hash> {
-        self.databases[db].table(key.slot.index())?.entry(place).plain()?.collection().ok()
+    fn entry_at(&self, db: usize, key: Key<'_>, place: EntryPlace) -> Option<EntryRef<'_>> {
+        Some(self.databases[db].table(key.slot.index())?.entry(place))
     }
 
     pub(super) fn has_expired_fields(&self, db: usize, key: Key<'_>, place: EntryPlace) -> bool {
-        let earliest = self.hash_at(db, key, place).and_then(Hash::earliest_expiry);
-        earliest.is_some_and(|earliest| earliest < self.time_of_fields())
+        let earliest = self.entry_at(db, key, place).and_then(EntryRef::field_expiry);
+        earliest.is_some_and(|earliest| earliest < self.time_of_fields().get())
     }
 
     /// Whether there are expired fields that can be removed without harm. A change would make a snapshot take a large
     /// hash at once, and would make MIGRATE begin with it again.
     fn can_expire_fields(&self, db: usize, key: Key<'_>, place: EntryPlace) -> bool {
-        let is_large = || self.hash_at(db, key, place).is_some_and(|hash| hash.len() >= DUMPED_IN_PARTS_MIN);
+        let count = || self.entry_at(db, key, place)?.ask_hash(|hash| Some(hash.len()));
         self.has_expired_fields(db, key, place)
-            && !(self.is_dumping && is_large())
+            && !(self.is_dumping && count().is_some_and(|count| count >= DUMPED_IN_PARTS_MIN))
             && !self.is_large_in_snapshot(db, key)
     }
 
@@ -169,6 +169,15 @@ impl EntryRef<'_> {
     /// The earliest expiry of a field in Unix milliseconds, if the value is a hash with expiring fields.
     #[inline]
     pub(super) fn field_expiry(self) -> Option<i64> {
-        self.plain()?.collection::<Hash>().ok()?.earliest_expiry().map(UnixMillis::get)
+        self.ask_hash(Hash::earliest_expiry).map(UnixMillis::get)
+    }
+
+    /// Shows `ask` the value, if that is a hash in a form that can have expiring fields.
+    #[inline]
+    fn ask_hash<R>(self, ask: impl FnOnce(&Hash) -> Option<R>) -> Option<R> {
+        match self.inline() {
+            Some(inline) if inline.form == InlineForm::ExpiringHash => ask(inline.view().value().collection().ok()?),
+            _ => ask(self.plain()?.collection().ok()?),
+        }
     }
 }

@@ -76,7 +76,7 @@ fn keyspace() -> Keyspace {
 /// Makes a hash of `count` fields that expire in a second.
 fn fill(keyspace: &mut Keyspace, key: &[u8], count: u64) {
     let mut entry = keyspace.write(0, Key::new(key));
-    entry.collection_or_new::<Hash>().expect("a hash");
+    entry.edit_or_new(|_: &mut Hash| ()).expect("a hash");
     for field in 0..count {
         entry.edit_hash(|hash| hash.set_expiring(&field.to_le_bytes(), b"v", UnixMillis(START_MS + 1000), LIMITS));
     }

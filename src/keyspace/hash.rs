@@ -22,6 +22,7 @@ pub use live::LiveHash;
 use small_expiring::{Record, SmallExpiring};
 
 use super::defragmentation::Mover;
+use super::inline::{Block, Editable, InlineForm, InlineValue};
 use super::listpack::{self, At, Element, Listpack, Needle};
 use super::packed_map::{self, PackedMap};
 use crate::base::clock::UnixMillis;
@@ -138,6 +139,7 @@ impl Hash {
     }
 
     /// The pairs as a listpack, while the hash is small and no field has an expiry.
+    #[inline]
     pub fn listpack(&self) -> Option<&Listpack> {
         if let Form::Small(listpack) = &self.form { Some(listpack) } else { None }
     }
@@ -436,7 +438,7 @@ impl Hash {
             Form::Small(old) if may_fit(old.total_bytes()) => {
                 Some(SmallExpiring::of_pairs(old).with_all(pairs, expiry))
             }
-            Form::SmallExpiring(old) if !old.has_outgrown() && may_fit(old.memory_bytes()) => {
+            Form::SmallExpiring(old) if !old.has_outgrown() && may_fit(old.as_bytes().len()) => {
                 Some(old.with_all(pairs, expiry))
             }
             _ => None,
@@ -506,7 +508,7 @@ impl Hash {
     fn set_within(&mut self, field: &[u8], value: &[u8], expiry: Option<UnixMillis>, limits: HashLimits) -> bool {
         let total_bytes = match &self.form {
             Form::Small(listpack) => listpack.total_bytes(),
-            Form::SmallExpiring(small) => small.memory_bytes(),
+            Form::SmallExpiring(small) => small.as_bytes().len(),
             Form::Large(..) => {
                 let is_new = self.store(field, value, expiry);
                 self.compact_if_tiny();
@@ -599,6 +601,27 @@ impl Hash {
                 mover.with_first(part, map).move_part(part, mover)
                     | expiring.as_mut().is_some_and(|expiring| mover.with_first(part, expiring).move_part(part, mover))
             }
+        }
+    }
+}
+
+impl Editable for Hash {
+    const FORMS: &[InlineForm] = &[InlineForm::Hash, InlineForm::ExpiringHash];
+
+    #[inline(always)]
+    fn in_block(form: InlineForm, block: Block, len: usize) -> Hash {
+        match form {
+            InlineForm::Hash => Hash { form: Form::Small(Listpack::in_block(block, len)) },
+            _ => Hash { form: Form::SmallExpiring(SmallExpiring::in_block(block.truncated(len))) },
+        }
+    }
+
+    #[inline(always)]
+    fn as_inline(&self) -> Option<InlineValue<'_>> {
+        match &self.form {
+            Form::Small(listpack) => Some(InlineValue { form: InlineForm::Hash, bytes: listpack.as_bytes() }),
+            Form::SmallExpiring(small) => Some(InlineValue { form: InlineForm::ExpiringHash, bytes: small.as_bytes() }),
+            Form::Large(..) => None,
         }
     }
 }

@@ -11,6 +11,8 @@
 //! is too long to stay one.
 
 use super::defragmentation::Mover;
+use super::entry::room_for;
+use super::inline::Block;
 use super::listpack::Damaged;
 
 const HEADER_BYTES: usize = 8;
@@ -18,15 +20,35 @@ const HEADER_BYTES: usize = 8;
 pub const INTSET_MAX_LEN: usize = 1 << 30;
 
 /// A sorted set of integers. One that never had an integer has no allocation.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
+#[derive(Default, Debug)]
 pub struct IntSet {
-    /// Exactly the bytes of the format, or nothing.
-    bytes: Box<[u8]>,
+    /// The bytes of the format, and room behind them. Nothing, or only zeros, until there has been an integer.
+    bytes: Block,
 }
+
+impl Clone for IntSet {
+    fn clone(&self) -> IntSet {
+        IntSet { bytes: self.as_bytes().to_vec().into() }
+    }
+}
+
+impl PartialEq for IntSet {
+    fn eq(&self, other: &IntSet) -> bool {
+        self.as_bytes() == other.as_bytes()
+    }
+}
+
+impl Eq for IntSet {}
 
 impl IntSet {
     pub fn new() -> IntSet {
         IntSet::default()
+    }
+
+    /// The set that a block begins with. Its bytes are not checked.
+    #[inline(always)]
+    pub(super) fn in_block(bytes: Block) -> IntSet {
+        IntSet { bytes }
     }
 
     /// Takes over bytes from outside after a look at every integer of them.
@@ -43,7 +65,7 @@ impl IntSet {
         if !matches!(width, 2 | 4 | 8) || total != Some(bytes.len()) {
             return Err(Damaged);
         }
-        let set = IntSet { bytes: bytes.into_boxed_slice() };
+        let set = IntSet { bytes: bytes.into() };
         let ascending = set.iter().zip(set.iter().skip(1)).all(|(one, next)| one < next);
         if ascending { Ok(set) } else { Err(Damaged) }
     }
@@ -74,8 +96,15 @@ impl IntSet {
     }
 
     /// The bytes of the format; none for a set that never had an integer.
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
-        &self.bytes
+        if self.width() == 0 { &self.bytes[..0] } else { &self.bytes[..self.end()] }
+    }
+
+    /// The offset behind the last integer.
+    #[inline]
+    fn end(&self) -> usize {
+        HEADER_BYTES + self.len() * self.width()
     }
 
     /// Appends the form that packed values have. For few integers that is the width, and then each integer as its distance
@@ -85,7 +114,7 @@ impl IntSet {
         const DISTANCES_COUNT_MAX: usize = 64;
         if !(1..=DISTANCES_COUNT_MAX).contains(&self.len()) {
             out.push(0);
-            return out.extend_from_slice(&self.bytes);
+            return out.extend_from_slice(self.as_bytes());
         }
         out.push(self.bytes[0]);
         let mut previous = 0i64;
@@ -101,7 +130,7 @@ impl IntSet {
 
     /// The set from which [`IntSet::write_packed`] has made these bytes.
     pub(super) fn from_packed(packed: &[u8]) -> IntSet {
-        let [width @ (1..), distances @ ..] = packed else { return IntSet { bytes: packed[1..].into() } };
+        let [width @ (1..), distances @ ..] = packed else { return IntSet { bytes: packed[1..].to_vec().into() } };
         let (width, count) = (usize::from(*width), distances.iter().filter(|byte| **byte < 0x80).count());
         let (mut bytes, mut integer) = (header(width, count), 0i64);
         for groups in distances.split_inclusive(|byte| *byte < 0x80) {
@@ -116,7 +145,7 @@ impl IntSet {
 
     /// Bytes allocated.
     pub fn memory_bytes(&self) -> usize {
-        self.bytes.len()
+        self.bytes.memory_bytes()
     }
 
     #[inline]
@@ -171,7 +200,7 @@ impl IntSet {
 
     /// All integers, ascending.
     pub fn to_vec(&self) -> Vec<i64> {
-        let integers = self.bytes.get(HEADER_BYTES..).unwrap_or_default();
+        let integers = self.bytes.get(HEADER_BYTES..self.end()).unwrap_or_default();
         match self.width() {
             2 => integers.as_chunks().0.iter().map(|bytes| i16::from_le_bytes(*bytes).into()).collect(),
             4 => integers.as_chunks().0.iter().map(|bytes| i32::from_le_bytes(*bytes).into()).collect(),
@@ -193,13 +222,11 @@ impl IntSet {
         let Err(index) = self.search(integer) else { return false };
         let (width, len) = (self.width(), self.len());
         let offset = HEADER_BYTES + index * width;
-        let mut bytes = std::mem::take(&mut self.bytes).into_vec();
-        bytes.reserve_exact(width);
-        let end = bytes.len();
-        bytes.resize(end + width, 0);
-        bytes.copy_within(offset..end, offset + width);
-        bytes[offset..offset + width].copy_from_slice(&integer.to_le_bytes()[..width]);
-        self.put(bytes, len + 1);
+        let end = self.end();
+        self.reserve(end + width);
+        self.bytes.copy_within(offset..end, offset + width);
+        self.bytes[offset..offset + width].copy_from_slice(&integer.to_le_bytes()[..width]);
+        self.set_len(len + 1);
         true
     }
 
@@ -208,15 +235,15 @@ impl IntSet {
         let Ok(index) = self.search(integer) else { return false };
         let (width, len) = (self.width(), self.len());
         let offset = HEADER_BYTES + index * width;
-        let mut bytes = std::mem::take(&mut self.bytes).into_vec();
-        bytes.drain(offset..offset + width);
-        self.put(bytes, len - 1);
+        let end = self.end();
+        self.bytes.copy_within(offset + width..end, offset);
+        self.set_len(len - 1);
         true
     }
 
     /// Where an integer stands, or would.
     fn search(&self, integer: i64) -> Result<usize, usize> {
-        let integers = self.bytes.get(HEADER_BYTES..).unwrap_or_default();
+        let integers = self.bytes.get(HEADER_BYTES..self.end()).unwrap_or_default();
         let outside = Err(if integer < 0 { 0 } else { self.len() });
         match self.width() {
             2 => integer
@@ -229,7 +256,7 @@ impl IntSet {
         }
     }
 
-    /// Bytes of one integer; 0 as long as nothing is allocated.
+    /// Bytes of one integer; 0 until there has been one.
     #[inline]
     fn width(&self) -> usize {
         self.bytes.first().map_or(0, |width| usize::from(*width))
@@ -249,22 +276,38 @@ impl IntSet {
     /// Lays all integers out anew in a larger width.
     fn widen(&mut self, width: usize) {
         let len = self.len();
-        let mut bytes = header(width, len + 1);
-        for integer in self.iter() {
-            bytes.extend_from_slice(&integer.to_le_bytes()[..width]);
+        self.reserve(HEADER_BYTES + (len + 1) * width);
+        // From the last one on, so that none is overwritten before it is read.
+        for index in (0..len).rev() {
+            let integer = self.at(index);
+            self.bytes[HEADER_BYTES + index * width..][..width].copy_from_slice(&integer.to_le_bytes()[..width]);
         }
-        self.put(bytes, len);
+        self.bytes[0] = width as u8;
     }
 
-    fn put(&mut self, mut bytes: Vec<u8>, len: usize) {
+    /// Makes room for so many bytes in all.
+    #[inline]
+    fn reserve(&mut self, total_bytes: usize) {
+        if total_bytes > self.bytes.len() {
+            let mut larger = Block::zeroed(room_for(total_bytes));
+            larger[..self.bytes.len()].copy_from_slice(&self.bytes);
+            self.bytes = larger;
+        }
+    }
+
+    fn put(&mut self, bytes: Vec<u8>, len: usize) {
+        self.bytes = bytes.into();
+        self.set_len(len);
+    }
+
+    fn set_len(&mut self, len: usize) {
         let count = u32::try_from(len).expect("sets keep intsets far below 2^32 integers");
-        bytes[4..8].copy_from_slice(&count.to_le_bytes());
-        self.bytes = bytes.into_boxed_slice();
+        self.bytes[4..8].copy_from_slice(&count.to_le_bytes());
     }
 
     /// Moves the allocations that `mover` picks.
     pub(super) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
-        mover.bytes(&mut self.bytes);
+        self.bytes.move_blocks(mover);
     }
 }
 

@@ -36,7 +36,7 @@ impl LoadedValue<'_> {
     pub(super) fn place<R>(self, key_len: usize, store: impl FnOnce(NewValue<'_>) -> R) -> R {
         match self {
             LoadedValue::Integer(integer) => store(NewValue::Integer(integer)),
-            LoadedValue::Object(object) => store(NewValue::Object(object)),
+            LoadedValue::Object(object) => object.place(store),
             LoadedValue::Bytes(bytes) => match parse_i64(&bytes) {
                 Some(integer) => store(NewValue::Integer(integer)),
                 None if is_best_embedded(key_len, bytes.len()) => store(NewValue::Embedded(&bytes)),

@@ -20,7 +20,7 @@
 //!
 //! In memory, `table` and `bucket` find entries, and `entry` defines their layout. Strings are part of their entry.
 //! Each collection is an `Object`: `list`, `hash`, `set`, `sorted_set`, `stream`, or one of the `modules`. Most of them
-//! use a `listpack` while they are small.
+//! use a `listpack` while they are small, which then is part of the entry too (`inline`).
 //! `garbage` decides whether a value is freed in the background. `dropped` has the keys of slots that
 //! have left this node. `attention` and `readers` know who must hear of changes. `borrowed` leads to the keys of other cores.
 //! `staging` takes a snapshot in beside the keys that are served. `search` connects the keys with their indexes.
@@ -43,6 +43,7 @@ mod field_expiry;
 mod flushed;
 mod garbage;
 pub mod hash;
+mod inline;
 pub mod intset;
 pub mod list;
 pub mod listpack;
@@ -99,6 +100,7 @@ pub use defragmentation::MoveCounts;
 pub use eviction::{Evicted, EvictionOrder, EvictionRule, KeySample, NoVictim, SAMPLED_KEYS};
 pub use export::SlotPlace;
 pub use garbage::{Disposal, LazyFree};
+pub use inline::Editable;
 pub use load::LoadedValue;
 pub use maintenance::ExpireRound;
 pub use object::{Collection, Object, WrongKind};
@@ -358,13 +360,16 @@ impl Keyspace {
     #[inline(always)]
     fn value_at(&mut self, db: usize, slot: Slot, place: EntryPlace, is_use: bool) -> Option<Value<'_>> {
         let table = self.databases[db].table_mut(slot.index())?;
+        if table.entry(place).is_plain() {
+            return table.entry(place).plain();
+        }
         if table.entry(place).is_packed() {
             std::hint::cold_path();
             let address_of = |key: &[u8]| KeyAddress::new(db, slot, self.hasher.hash(key));
             let used_at = (is_use && !self.no_touch).then_some(self.request_time);
             return Some(self.packing.read(table, place, used_at, &address_of));
         }
-        table.entry(place).plain()
+        Some(self.packing.unpacker.only_view(table.entry(place).inline()?))
     }
 
     /// Like [`Keyspace::read`], for a collection of one type.

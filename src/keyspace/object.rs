@@ -33,14 +33,19 @@ pub struct WrongKind;
 
 /// One kind of collection, as [`super::Keyspace::read_as`] and the write door give it out.
 pub trait Collection: Sized {
+    /// Whether it lies inside its entry while it is small.
+    const CAN_BE_INLINE: bool = false;
+
     fn of(object: &Object) -> Option<&Self>;
     fn of_mut(object: &mut Object) -> Option<&mut Self>;
     fn into_object(self) -> Object;
 }
 
 macro_rules! collection {
-    ($kind:ident) => {
+    ($kind:ident, can_be_inline: $can_be_inline:literal) => {
         impl Collection for $kind {
+            const CAN_BE_INLINE: bool = $can_be_inline;
+
             #[inline]
             fn of(object: &Object) -> Option<&Self> {
                 if let Object::$kind(collection) = object { Some(collection) } else { None }
@@ -56,11 +61,26 @@ macro_rules! collection {
     };
 }
 
-collection!(List);
-collection!(Set);
-collection!(SortedSet);
-collection!(Hash);
-collection!(Stream);
+collection!(List, can_be_inline: true);
+collection!(Set, can_be_inline: true);
+collection!(SortedSet, can_be_inline: true);
+collection!(Hash, can_be_inline: true);
+collection!(Stream, can_be_inline: false);
+
+/// A collection of any kind.
+impl Collection for Object {
+    const CAN_BE_INLINE: bool = true;
+
+    fn of(object: &Object) -> Option<&Object> {
+        Some(object)
+    }
+    fn of_mut(object: &mut Object) -> Option<&mut Object> {
+        Some(object)
+    }
+    fn into_object(self) -> Object {
+        self
+    }
+}
 
 /// What all parts of a collection of `total` elements take, judged by the first that hold `samples` of them. Each part is
 /// given as its elements and its bytes.

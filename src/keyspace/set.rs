@@ -81,6 +81,7 @@ impl Set {
     }
 
     /// A set in the form in which it was stored. That a listpack has no member twice is the caller's to check.
+    #[inline]
     pub fn from_intset(integers: IntSet) -> Set {
         Set { form: Form::Integers(integers) }
     }
@@ -122,6 +123,7 @@ impl Set {
     }
 
     /// See [`Set::from_intset`].
+    #[inline]
     pub fn from_listpack(listpack: Listpack) -> Set {
         Set { form: Form::Small(listpack) }
     }
@@ -168,6 +170,7 @@ impl Set {
         Set { form: Form::Large(Box::new(map)) }
     }
 
+    #[inline]
     pub fn form(&self) -> SetForm<'_> {
         match &self.form {
             Form::Integers(integers) => SetForm::Integers(integers),

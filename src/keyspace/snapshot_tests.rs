@@ -318,8 +318,10 @@ fn what_a_walk_has_kept_is_freed_in_the_background_however_it_was_flushed() {
     for is_abandoned in [true, false] {
         let mut keyspace = keyspace(1);
         let mut entry = keyspace.write(0, Key::new(b"large"));
-        let set = entry.collection_or_new::<Set>().unwrap();
-        (0..1000).for_each(|number| _ = set.add(Element::Bytes(format!("member {number}").as_bytes()), limits));
+        let fill = |set: &mut Set| {
+            (0..1000).for_each(|number| _ = set.add(Element::Bytes(format!("member {number}").as_bytes()), limits));
+        };
+        entry.edit_or_new(fill).unwrap();
         entry.commit(1000);
         keyspace.begin_snapshot(Box::new(Nobody));
         keyspace.flush(None, Disposal::Now);
@@ -358,7 +360,7 @@ fn collections_are_handed_out_as_they_were() {
     let mut keyspace = keyspace(1);
     let add = |keyspace: &mut Keyspace, member: &[u8]| {
         let mut entry = keyspace.write(0, Key::new(b"set"));
-        entry.collection_or_new::<Set>().unwrap().add(Element::Bytes(member), limits);
+        entry.edit_or_new(|set: &mut Set| set.add(Element::Bytes(member), limits)).unwrap();
         entry.commit(1);
     };
     add(&mut keyspace, b"one");

@@ -249,7 +249,7 @@ impl SlotTable {
         self.bucket_mut(place.bucket).with_entry(place.index, change)
     }
 
-    /// The collection at a place, to be changed.
+    /// The collection at a place, to be changed, unless it is inline or compressed.
     pub(super) fn object_mut(&mut self, place: EntryPlace) -> Option<&mut Object> {
         self.bucket_mut(place.bucket).object_mut(place.index)
     }
@@ -316,7 +316,7 @@ impl SlotTable {
     /// Changes the hash at a place in any way, also the expiries of its fields. `None` if the value is no hash.
     pub(super) fn edit_hash<R>(&mut self, place: EntryPlace, change: impl FnOnce(&mut Hash) -> R) -> Option<R> {
         self.uncount_rare(place);
-        let result = self.object_mut(place).and_then(Hash::of_mut).map(change);
+        let result = self.with_entry(place, |entry| entry.edit(change)).ok();
         self.count_rare(place);
         result
     }
@@ -362,7 +362,7 @@ impl SlotTable {
         }
         self.len += 1;
         self.volatile += u32::from(entry.borrow().expiry().is_some());
-        let may_be_rare = !entry.borrow().is_plain_string();
+        let may_be_rare = entry.borrow().may_be_rare();
         let tag = tag_of(hash);
         let place = EntryPlace { bucket, index: self.bucket(bucket).lower_bound(tag) };
         self.bucket_mut(bucket).insert(place.index, tag, entry);

@@ -5,11 +5,14 @@ use bytes::Bytes;
 use super::entry::{EntryBox, NewValue, fits_embedded, is_best_embedded};
 use super::field_expiry::LAZY_FIELDS_MAX;
 use super::hash::Hash;
+use super::inline::{Editable, edit_new};
 use super::modules::time_series::{Labels, TimeSeries};
 use super::packing::KeyAddress;
-use super::table::EntryPlace;
+use super::table::{EntryPlace, SlotTable};
 use super::value::{Digits, Value, ValueKind};
-use super::{AccessPolicy, Collection, Disposal, Happening, Key, Keyspace, LoadedValue, StoredAccess, WrongKind};
+use super::{
+    AccessPolicy, Collection, Disposal, Happening, Key, Keyspace, LoadedValue, Object, StoredAccess, WrongKind,
+};
 use crate::base::clock::UnixMillis;
 use crate::base::number::parse_i64;
 
@@ -201,39 +204,71 @@ impl<'a> Entry<'a> {
         self.value().map(Value::collection).transpose()
     }
 
-    /// The collection to be changed; `None` when the key is not there. What was changed is noted with [`Entry::commit`].
+    /// Changes a list, set, hash or sorted set where it lies. `None` when the key is not there. What was changed is noted
+    /// with [`Entry::commit`].
+    ///
+    /// # Errors
+    /// [`WrongKind`]: the value is of another kind.
+    #[inline(always)]
+    pub fn edit<T: Editable, R>(&mut self, change: impl FnOnce(&mut T) -> R) -> Result<Option<R>, WrongKind> {
+        let Some(place) = self.place else { return Ok(None) };
+        let table = self.unpacked_table(place, |object| T::of(object).is_some()).ok_or(WrongKind)?;
+        table
+            .with_entry(
+                place,
+                #[inline(always)]
+                |entry| entry.edit(change),
+            )
+            .map(Some)
+    }
+
+    /// Like [`Entry::edit`], with an empty collection when the key is not there. [`Entry::commit`] must follow: it notes the
+    /// change, and removes the key if the collection has stayed empty.
+    ///
+    /// # Errors
+    /// [`WrongKind`]: the value is of another kind.
+    #[inline(always)]
+    pub fn edit_or_new<T: Editable, R>(&mut self, change: impl FnOnce(&mut T) -> R) -> Result<R, WrongKind> {
+        match self.place {
+            Some(_) => self.edit(change)?.ok_or(WrongKind),
+            None => Ok(edit_new(change, |value| self.create(value, false))),
+        }
+    }
+
+    /// The stream or the value of a module, to be changed; `None` when the key is not there. What was changed is noted with
+    /// [`Entry::commit`].
     ///
     /// # Errors
     /// [`WrongKind`]: the value is of another kind.
     pub fn collection_mut<T: Collection>(&mut self) -> Result<Option<&mut T>, WrongKind> {
+        const { assert!(!T::CAN_BE_INLINE, "use Entry::edit for this type") };
         let Some(place) = self.place else { return Ok(None) };
-        let table = self.keyspace.databases[self.db].table_mut(self.key.slot.index()).ok_or(WrongKind)?;
-        if table.entry(place).is_packed() {
-            std::hint::cold_path();
-            let (packing, address) = (&mut self.keyspace.packing, KeyAddress::new(self.db, self.key.slot, self.hash));
-            if table.with_entry(place, |entry| packing.unpack_if(entry, |object| T::of(object).is_some())) {
-                packing.note_plain(address, table.entry(place));
-            }
-        }
+        let table = self.unpacked_table(place, |object| T::of(object).is_some()).ok_or(WrongKind)?;
         table.object_mut(place).and_then(T::of_mut).map(Some).ok_or(WrongKind)
     }
 
-    /// The collection to be changed, an empty one when the key is not there. [`Entry::commit`] must follow: it notes the
-    /// change, and removes the key if the collection has stayed empty.
+    /// The table of the key. A packed collection that `is_wanted` is unpacked first.
+    #[inline(always)]
+    fn unpacked_table(&mut self, place: EntryPlace, is_wanted: fn(&Object) -> bool) -> Option<&mut SlotTable> {
+        let table = self.keyspace.databases[self.db].table_mut(self.key.slot.index())?;
+        if table.entry(place).is_packed() {
+            std::hint::cold_path();
+            let (packing, address) = (&mut self.keyspace.packing, KeyAddress::new(self.db, self.key.slot, self.hash));
+            if table.with_entry(place, |entry| packing.unpack_if(entry, is_wanted)) {
+                packing.note_plain(address, table.entry(place));
+            }
+        }
+        Some(table)
+    }
+
+    /// Like [`Entry::collection_mut`], with an empty value when the key is not there. [`Entry::commit`] must follow: it
+    /// notes the change, and removes the key if the collection has stayed empty.
     ///
     /// # Errors
     /// [`WrongKind`]: the value is of another kind.
     pub fn collection_or_new<T: Collection + Default>(&mut self) -> Result<&mut T, WrongKind> {
         if self.place.is_none() {
-            let entry = EntryBox::new(
-                self.key.bytes,
-                NewValue::Object(T::default().into_object()),
-                false,
-                None,
-                self.keyspace.access.fresh(),
-            );
-            self.place = Some(self.keyspace.put_in(self.db, self.key.slot, self.hash, entry));
-            self.keyspace.created(self.db, self.key);
+            self.create(NewValue::Object(T::default().into_object()), false);
         }
         Ok(self.collection_mut()?.expect("it is there now"))
     }
@@ -255,8 +290,16 @@ impl<'a> Entry<'a> {
     /// Changes a hash whose fields have or get expiries. `None` if there is no hash. [`Entry::commit`] must follow.
     pub fn edit_hash<R>(&mut self, change: impl FnOnce(&mut Hash) -> R) -> Option<R> {
         let place = self.place?;
-        self.collection_mut::<Hash>().ok()?;
+        self.unpacked_table(place, |object| Hash::of(object).is_some())?;
         self.keyspace.databases[self.db].edit(self.key.slot.index(), |table| table.edit_hash(place, change))
+    }
+
+    /// Like [`Entry::edit_hash`], with an empty hash when the key is not there.
+    ///
+    /// # Errors
+    /// [`WrongKind`]: the value is no hash.
+    pub fn edit_hash_or_new<R>(&mut self, change: impl FnOnce(&mut Hash) -> R) -> Result<R, WrongKind> {
+        if self.exists() { self.edit_hash(change).ok_or(WrongKind) } else { self.edit_or_new(change) }
     }
 
     /// Gives a time series other labels, also in the label index. [`Entry::commit`] must follow.
@@ -278,7 +321,7 @@ impl<'a> Entry<'a> {
             self.remove();
         } else {
             self.note_overwrite(object.kind());
-            self.store(NewValue::Object(object), false);
+            object.place(|value| self.store(value, false));
         }
     }
 
@@ -286,8 +329,7 @@ impl<'a> Entry<'a> {
     /// True when it was removed.
     pub fn commit(&mut self, changes: u64) -> bool {
         let Some(place) = self.place else { return false };
-        let entry = self.entry().and_then(|entry| entry.plain());
-        let spent = matches!(entry, Some(Value::Object(object)) if object.is_spent());
+        let spent = self.entry().is_some_and(|entry| entry.is_spent());
         if spent {
             self.keyspace.discard(self.db, self.key.slot, place, Disposal::Now);
             self.place = None;
@@ -389,7 +431,8 @@ impl<'a> Entry<'a> {
         let slot = self.key.slot.index();
         match self.place {
             Some(place) => {
-                let (access, is_collection) = (keyspace.access, matches!(value, NewValue::Object(_)));
+                let (access, is_collection) =
+                    (keyspace.access, matches!(value, NewValue::Object(_) | NewValue::Inline(_)));
                 if keyspace.databases[self.db].has_rare_values() {
                     keyspace.databases[self.db].uncount_rare(slot, place);
                 }
@@ -410,17 +453,20 @@ impl<'a> Entry<'a> {
                     keyspace.databases[self.db].count_rare(slot, place);
                 }
             }
-            None => {
-                let access = keyspace.access.fresh();
-                let entry = EntryBox::new(self.key.bytes, value, raw, None, access);
-                self.place = Some(keyspace.put_in(self.db, self.key.slot, self.hash, entry));
-                keyspace.created(self.db, self.key);
-            }
+            None => self.create(value, raw),
         }
         self.list_for_packing();
         if changed {
             self.changed();
         }
+    }
+
+    /// Inserts the key, which is not there.
+    #[inline(always)]
+    fn create(&mut self, value: NewValue<'_>, raw: bool) {
+        let entry = EntryBox::new(self.key.bytes, value, raw, None, self.keyspace.access.fresh());
+        self.place = Some(self.keyspace.put_in(self.db, self.key.slot, self.hash, entry));
+        self.keyspace.created(self.db, self.key);
     }
 
     /// Tells a keyspace that compresses of the value which has just been written.

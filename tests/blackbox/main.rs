@@ -69,6 +69,7 @@ mod server;
 mod service;
 mod sets;
 mod settings;
+mod small_collections;
 mod snapshot;
 mod sort;
 mod sorted_sets;

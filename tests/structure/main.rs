@@ -52,6 +52,8 @@ const UNSAFE_FILES: &[&str] = &[
     "base/vectors.rs",
     "keyspace/bucket.rs",
     "keyspace/entry.rs",
+    "keyspace/inline/block.rs",
+    "keyspace/inline/views.rs",
     "search/vectors/avx2.rs",
     "runtime/cores/mailbox.rs",
     "runtime/process/allocator.rs",

@@ -7,7 +7,7 @@ use crate::engine::arguments::integer;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{CommandResult, Part};
-use crate::keyspace::{Digits, Key, Object, ScanCursor, StringValue, Value};
+use crate::keyspace::{Digits, Editable, Key, Object, ScanCursor, StringValue, Value};
 use crate::resp::Args;
 
 /// Keys looked at between two changes of the cursor.
@@ -141,6 +141,7 @@ fn address_of(value: &Value<'_>) -> usize {
         Value::String(StringValue::Integer(_)) => 0,
         Value::String(StringValue::Bytes(bytes)) => bytes.as_ptr().addr(),
         Value::String(StringValue::Shared(bytes)) => bytes.as_ptr().addr(),
+        Value::Object(object) if let Some(inline) = object.as_inline() => inline.bytes.as_ptr().addr(),
         Value::Object(object) => std::ptr::from_ref::<Object>(object).addr(),
     }
 }
@@ -149,6 +150,7 @@ fn address_of(value: &Value<'_>) -> usize {
 fn serialized_bytes(value: &Value<'_>) -> usize {
     match value {
         Value::String(string) => serialized_string_bytes(string),
+        Value::Object(object) if let Some(inline) = object.as_inline() => inline.bytes.len(),
         Value::Object(object) => object.memory_bytes(usize::MAX),
     }
 }

@@ -289,7 +289,7 @@ mod tests {
 
     fn edit(keyspace: &mut Keyspace, edit: impl FnOnce(&mut Hash)) {
         let mut entry = keyspace.write(0, key());
-        edit(entry.collection_or_new::<Hash>().expect("a hash"));
+        entry.edit_or_new(edit).expect("a hash");
         entry.commit(1);
     }
 
@@ -392,8 +392,10 @@ mod tests {
             steps_count += 1;
             if steps_count == 5 {
                 let mut entry = keyspace.write(2, key());
-                let hash = entry.collection_or_new::<Hash>().expect("a hash");
-                (0..FIELDS).for_each(|number| _ = hash.set(format!("other{number}").as_bytes(), b"new", LIMITS));
+                let fill = |hash: &mut Hash| {
+                    (0..FIELDS).for_each(|number| _ = hash.set(format!("other{number}").as_bytes(), b"new", LIMITS));
+                };
+                entry.edit_or_new(fill).expect("a hash");
                 entry.commit(1);
                 let copy = keyspace.copy(2, key()).expect("it is there");
                 keyspace.put(0, key(), copy);
@@ -440,7 +442,7 @@ mod tests {
             let mut model: VecDeque<String> = (0..30_000).map(|number| format!("e{number}")).collect();
             let change = |keyspace: &mut Keyspace, change: &mut dyn FnMut(&mut List)| {
                 let mut entry = keyspace.write(0, key);
-                change(entry.collection_or_new::<List>().expect("a list"));
+                entry.edit_or_new(change).expect("a list");
                 entry.commit(1);
             };
             let push = |list: &mut List, end, element: &str| {

@@ -1,4 +1,4 @@
-//! A small hash in which some fields have an expiry: records in one allocation, without spare room.
+//! A small hash in which some fields have an expiry: records in one run of bytes, which each change writes anew.
 //!
 //! ```text
 //! hash     header (4 bytes, little-endian), records
@@ -16,6 +16,7 @@ use super::expiring::{EXPIRY_BYTES, clamped};
 use super::{Decide, FieldEdit};
 use crate::base::clock::UnixMillis;
 use crate::keyspace::defragmentation::Mover;
+use crate::keyspace::inline::Block;
 use crate::keyspace::listpack::{Digits, Element, Listpack, Needle};
 
 const HEADER_BYTES: usize = size_of::<u32>();
@@ -27,7 +28,7 @@ pub type Record<'a> = (&'a [u8], &'a [u8], Option<UnixMillis>);
 type Located = (Range<usize>, Option<UnixMillis>);
 
 #[derive(Clone, Debug)]
-pub struct SmallExpiring(Box<[u8]>);
+pub struct SmallExpiring(Block);
 
 impl SmallExpiring {
     /// The fields and values of a small hash, all without an expiry.
@@ -72,7 +73,18 @@ impl SmallExpiring {
 
     /// Bytes allocated.
     pub fn memory_bytes(&self) -> usize {
-        self.0.len()
+        self.0.memory_bytes()
+    }
+
+    /// The records that fill a block. They are not checked.
+    #[inline]
+    pub fn in_block(block: Block) -> SmallExpiring {
+        SmallExpiring(block)
+    }
+
+    #[inline]
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
     }
 
     pub fn get(&self, field: &[u8]) -> Option<Record<'_>> {
@@ -121,7 +133,7 @@ impl SmallExpiring {
     }
 
     /// The bytes of this hash with a record at the place of its expiry, and without the record that was `found` for its field.
-    fn with_record(&self, (field, value, expiry): Record<'_>, found: Option<Located>) -> Box<[u8]> {
+    fn with_record(&self, (field, value, expiry): Record<'_>, found: Option<Located>) -> Block {
         let first_later = |from| {
             self.locate(from, |(.., other)| rank(other) > rank(expiry)).map_or(self.0.len(), |(later, _)| later.start)
         };
@@ -236,7 +248,7 @@ impl SmallExpiring {
     }
 
     pub(in crate::keyspace) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
-        mover.bytes(&mut self.0);
+        self.0.move_blocks(mover);
     }
 
     /// The first record that `is_wanted`, from the one at the offset `from` on.
@@ -358,7 +370,7 @@ mod tests {
             assert!(small.insert(&text, &text, expiry));
             total_bytes += record_bytes((&text, &text, expiry));
             assert_eq!(
-                (small.iter().next(), small.memory_bytes()),
+                (small.iter().next(), small.as_bytes().len()),
                 (Some((&text[..], &text[..], expiry)), total_bytes)
             );
         }

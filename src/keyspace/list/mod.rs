@@ -146,11 +146,13 @@ impl<'a> Item<'a> {
 
 impl List {
     /// A list in its small form.
+    #[inline]
     pub(super) fn from_listpack(listpack: Listpack) -> List {
         List { form: Form::Small(listpack) }
     }
 
     /// The elements, while the list is small.
+    #[inline]
     pub(super) fn listpack(&self) -> Option<&Listpack> {
         if let Form::Small(listpack) = &self.form { Some(listpack) } else { None }
     }
@@ -209,7 +211,8 @@ impl List {
         let fill = Fill::new(limits.size);
         let bytes = listpack.total_bytes().saturating_add(added_bytes);
         if fill.is_exceeded(bytes, listpack.len().saturating_add(added_count)) {
-            let listpack = std::mem::take(listpack);
+            // A copy, because the bytes may belong to an entry.
+            let listpack = listpack.clone();
             self.form = Form::Large(Box::new(Quicklist::new(limits, listpack)));
         }
     }
@@ -348,7 +351,6 @@ impl List {
             Form::Small(listpack) => match listpack.seek(index) {
                 Some(at) => {
                     listpack.replace(at, new.bytes);
-                    listpack.trim();
                     true
                 }
                 None => false,
@@ -385,7 +387,6 @@ impl List {
             Form::Small(listpack) => {
                 if let Some(at) = i64::try_from(start).ok().and_then(|start| listpack.seek(start)) {
                     listpack.remove_range(at, count);
-                    listpack.trim();
                 }
             }
             Form::Large(quicklist) => quicklist.remove_range(start, count),
@@ -408,11 +409,7 @@ impl List {
     pub fn remove_matching(&mut self, element: &[u8], nearest: End, max: usize) -> usize {
         let needle = Needle::new(element);
         match &mut self.form {
-            Form::Small(listpack) => {
-                let removed = node::remove_from_listpack(listpack, needle, nearest, max);
-                listpack.trim();
-                removed
-            }
+            Form::Small(listpack) => node::remove_from_listpack(listpack, needle, nearest, max),
             Form::Large(quicklist) => quicklist.remove_matching(needle, nearest, max),
         }
     }

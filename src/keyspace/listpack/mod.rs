@@ -36,6 +36,7 @@ use encoding::{
 
 use crate::base::number::parse_i64;
 use crate::keyspace::defragmentation::Mover;
+use crate::keyspace::inline::Block;
 use room::Room;
 
 const HEADER_BYTES: usize = 6;
@@ -146,7 +147,7 @@ pub struct At(usize);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Damaged;
 
-/// An owned listpack.
+/// A listpack, in memory of its own or inside an entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Listpack {
     bytes: Room,
@@ -159,9 +160,18 @@ impl Default for Listpack {
 }
 
 impl Listpack {
+    /// The bytes of a listpack without elements.
+    pub(super) const EMPTY: [u8; HEADER_BYTES + 1] = [HEADER_BYTES as u8 + 1, 0, 0, 0, 0, 0, END];
+
     /// Without elements.
     pub fn new() -> Listpack {
-        Listpack { bytes: Room::with_capacity(&[HEADER_BYTES as u8 + 1, 0, 0, 0, 0, 0, END], 16) }
+        Listpack { bytes: Room::with_capacity(&Listpack::EMPTY, 16) }
+    }
+
+    /// The listpack that the first `len` bytes of a block are. They are not checked.
+    #[inline(always)]
+    pub(super) fn in_block(block: Block, len: usize) -> Listpack {
+        Listpack { bytes: Room::in_block(block, len) }
     }
 
     /// Takes over bytes from outside after a look at every element of them.
@@ -236,6 +246,7 @@ impl Listpack {
     }
 
     /// The bytes of the format.
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -247,8 +258,9 @@ impl Listpack {
     }
 
     /// Bytes allocated.
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
-        self.bytes.capacity()
+        self.bytes.memory_bytes()
     }
 
     /// Gives back what growing has left over.

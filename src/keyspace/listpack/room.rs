@@ -6,17 +6,20 @@
 //!         unused, up to the end of the allocation
 //! ```
 //!
+//! Bytes that are borrowed from an entry have room only at their end, and move to an allocation when that is used up.
+//!
 //! Used by the listpack alone, which says what the bytes mean.
 
 use std::ops::{Deref, DerefMut};
 
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::room_for;
+use crate::keyspace::inline::Block;
 
 /// Bytes that grow and shrink anywhere.
 #[derive(Debug)]
 pub(super) struct Room {
-    memory: Box<[u8]>,
+    memory: Block,
     length: u32,
     start: u16,
     _spare: Spare,
@@ -36,12 +39,25 @@ impl Room {
     pub fn with_capacity(bytes: &[u8], capacity: usize) -> Room {
         let mut memory = vec![0; capacity.max(bytes.len())];
         memory[..bytes.len()].copy_from_slice(bytes);
-        Room { memory: memory.into_boxed_slice(), length: length_of(bytes.len()), start: 0, _spare: Spare::Unused }
+        Room::in_block(memory.into(), bytes.len())
+    }
+
+    /// The first `length` bytes of a block.
+    #[inline(always)]
+    pub fn in_block(memory: Block, length: usize) -> Room {
+        Room { memory, length: length_of(length), start: 0, _spare: Spare::Unused }
+    }
+
+    /// The bytes with the room at both ends.
+    #[inline]
+    pub fn capacity(&self) -> usize {
+        self.memory.len()
     }
 
     /// Bytes allocated.
-    pub fn capacity(&self) -> usize {
-        self.memory.len()
+    #[inline]
+    pub fn memory_bytes(&self) -> usize {
+        self.memory.memory_bytes()
     }
 
     /// Makes `old` bytes at `offset` to `new` bytes, whose content is anything. What stands in front and behind keeps its order;
@@ -50,7 +66,7 @@ impl Room {
     pub fn resize_gap(&mut self, offset: usize, old: usize, new: usize) {
         let (start, length) = (usize::from(self.start), self.len());
         let behind = length - offset - old;
-        let is_front_shorter = offset < behind;
+        let is_front_shorter = offset < behind && !self.memory.is_borrowed();
         if new > old {
             let more = new - old;
             if is_front_shorter && more <= start {
@@ -63,7 +79,7 @@ impl Room {
                 self.move_apart(offset, old, more);
             }
             self.length = length_of(length + more);
-        } else {
+        } else if new < old {
             let less = old - new;
             if is_front_shorter && start + less <= usize::from(u16::MAX) {
                 self.memory.copy_within(start..start + offset, start + less);
@@ -82,7 +98,7 @@ impl Room {
     fn move_apart(&mut self, offset: usize, old: usize, more: usize) {
         let (start, length) = (usize::from(self.start), self.len());
         let behind = length - offset - old;
-        let is_front_shorter = offset < behind;
+        let is_front_shorter = offset < behind && !self.memory.is_borrowed();
         let from = start + offset + old;
         let left = self.memory.len().checked_sub(length + more);
         match left {
@@ -107,7 +123,7 @@ impl Room {
                 let room = if is_front_shorter { capacity - length - more } else { 0 };
                 let new_start = room.min(usize::from(u16::MAX));
                 let new_from = new_start + offset + old + more;
-                let mut memory = vec![0; capacity].into_boxed_slice();
+                let mut memory = Block::zeroed(capacity);
                 memory[new_start..new_start + offset + old].copy_from_slice(&self.memory[start..from]);
                 memory[new_from..new_from + behind].copy_from_slice(&self.memory[from..from + behind]);
                 self.memory = memory;
@@ -129,27 +145,28 @@ impl Room {
 
     /// Gives back the room at both ends.
     pub fn shrink_to_fit(&mut self) {
-        if self.memory.len() > self.len() {
-            self.memory = self[..].into();
+        if self.memory.len() > self.len() && !self.memory.is_borrowed() {
+            self.memory = self.to_vec().into();
             self.start = 0;
         }
     }
 
     /// Moves the allocations that `mover` picks.
     pub(in crate::keyspace) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
-        mover.bytes(&mut self.memory);
+        self.memory.move_blocks(mover);
     }
 }
 
 /// The length of a listpack has 32 bits in its own format.
+#[inline(always)]
 fn length_of(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("collections keep listpacks far below 4 GiB")
 }
 
 impl From<Vec<u8>> for Room {
     fn from(bytes: Vec<u8>) -> Room {
-        let length = length_of(bytes.len());
-        Room { memory: bytes.into_boxed_slice(), length, start: 0, _spare: Spare::Unused }
+        let length = bytes.len();
+        Room::in_block(bytes.into(), length)
     }
 }
 

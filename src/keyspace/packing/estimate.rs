@@ -47,15 +47,15 @@ pub fn estimate(sample: &[(usize, LoadedValue<'_>)]) -> Vec<Footprint> {
 
 /// A state that compresses with a dictionary from all entries but those of one part.
 fn trained_without(entries: &[EntryBox], part: usize) -> Packing {
+    let mut packing = Packing::default();
     let (mut sample, mut body) = (Sample::default(), Vec::new());
     for (_, entry) in entries.iter().enumerate().filter(|(index, _)| index % PARTS_COUNT != part) {
         body.clear();
-        let form = entry.borrow().plain().and_then(|value| form::write_body(value, &mut body));
+        let form = packing.unpacker.with_value(entry.borrow(), |value| form::write_body(value, &mut body));
         if form.is_some() && body.len() - BODY_HEADER_BYTES >= COMPRESSED_BYTES_MIN {
             sample.add(&body[BODY_HEADER_BYTES..], SAMPLE_BYTES_MAX);
         }
     }
-    let mut packing = Packing::default();
     packing.configure(PackSettings { mode: PackMode::Compress, sample_bytes: 0 });
     packing.adopt(sample.train().ok().flatten().unwrap_or_else(|| sample.untrained()));
     packing

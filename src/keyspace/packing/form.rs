@@ -274,7 +274,7 @@ impl Unpacked {
                 entry.set_value(NewValue::Embedded(&bytes), is_raw);
             }
             Unpacked::String(bytes) => entry.set_value(NewValue::Heap(Bytes::from(bytes)), is_raw),
-            Unpacked::Object(object) => entry.set_value(NewValue::Object(object), is_raw),
+            Unpacked::Object(object) => entry.set_object(object),
         }
     }
 }

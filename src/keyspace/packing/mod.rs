@@ -374,6 +374,9 @@ impl Packing {
         }
         match entry.stored() {
             Stored::Plain(value) => Form::of(value).is_some_and(|(_, bytes)| self.is_long_enough(bytes)),
+            Stored::Inline(inline) => {
+                Form::of(inline.view().value()).is_some_and(|(_, bytes)| self.is_long_enough(bytes))
+            }
             Stored::Packed(packed) => {
                 self.compressor.as_ref().is_some_and(|own| own.supersedes(&packed.origin.dictionary))
             }
@@ -391,6 +394,7 @@ impl Packing {
         body.clear();
         let saved_bytes = match entry.borrow().stored() {
             Stored::Plain(value) => form::write_body(value, &mut body).map(|_| 0),
+            Stored::Inline(inline) => form::write_body(inline.view().value(), &mut body).map(|_| 0),
             Stored::Packed(packed) => {
                 self.unpacker.write_body(packed, &mut body);
                 Some(packed.origin.saved_bytes)

@@ -1,4 +1,4 @@
-//! Gives readers plain copies of packed values, and leaves the entries as they are.
+//! Gives readers plain copies of packed values and views of inline ones, and leaves the entries as they are.
 //!
 //! [`Unpacker::value`] keeps its copy (`copies`). A walk over many keys uses [`Unpacker::with_value`], which keeps none.
 
@@ -15,6 +15,7 @@ use crate::base::clock::NanoClock;
 use crate::base::immutable::Immutable;
 use crate::keyspace::Value;
 use crate::keyspace::entry::{EntryRef, Stored};
+use crate::keyspace::inline::{InlineValue, Views};
 
 /// From this size on, a value that is read several times in a row is decompressed once.
 const REMEMBERED_BYTES_MIN: usize = 2048;
@@ -22,6 +23,7 @@ const REMEMBERED_BYTES_MIN: usize = 2048;
 #[derive(Default)]
 pub struct Unpacker {
     copies: Copies,
+    views: Views,
     decoder: OnceCell<Box<RefCell<Decoder>>>,
 }
 
@@ -37,21 +39,35 @@ struct Decoder {
 }
 
 impl Unpacker {
-    /// The value of an entry. If it is packed, its copy stays until [`Unpacker::clear`].
+    /// The value of an entry. A copy or a view stays until [`Unpacker::clear`].
     #[inline]
     pub(in crate::keyspace) fn value<'a>(&'a self, entry: EntryRef<'a>) -> Value<'a> {
         match entry.stored() {
             Stored::Plain(value) => value,
+            Stored::Inline(inline) => self.views.add(inline),
             Stored::Packed(packed) => self.keep_copy(packed),
         }
+    }
+
+    /// The view of an inline collection, for a reader that holds no other value.
+    #[inline(always)]
+    pub(in crate::keyspace) fn only_view<'a>(&'a mut self, inline: InlineValue<'a>) -> Value<'a> {
+        if !self.views.is_empty() {
+            self.free();
+        }
+        self.views.only(inline)
     }
 
     /// Lends the value of an entry to `visit`.
     #[inline]
     pub(in crate::keyspace) fn with_value<R>(&self, entry: EntryRef<'_>, visit: impl FnOnce(Value<'_>) -> R) -> R {
-        let copy;
+        let (copy, view);
         visit(match entry.stored() {
             Stored::Plain(value) => value,
+            Stored::Inline(inline) => {
+                view = inline.view();
+                view.value()
+            }
             Stored::Packed(packed) => {
                 copy = self.unpack(packed);
                 copy.value()
@@ -66,13 +82,21 @@ impl Unpacker {
 
     #[inline]
     pub fn has_copies(&self) -> bool {
-        !self.copies.is_empty()
+        !(self.copies.is_empty() & self.views.is_empty())
     }
 
-    /// Frees the copies.
+    /// Frees the copies and the views.
     #[inline]
     pub fn clear(&mut self) {
         if self.has_copies() {
+            self.free();
+        }
+    }
+
+    #[cold]
+    fn free(&mut self) {
+        self.views.clear();
+        if !self.copies.is_empty() {
             self.copies.clear();
         }
     }

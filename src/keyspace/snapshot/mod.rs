@@ -181,7 +181,7 @@ impl<'a> EntryReader<'a> {
 
 /// The value of an entry that a sink takes in parts.
 fn large_value(entry: EntryRef<'_>) -> Value<'_> {
-    entry.plain().expect("a large value is never packed")
+    entry.plain().expect("a large value is never packed or inline")
 }
 
 #[inline]

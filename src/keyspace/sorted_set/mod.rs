@@ -86,6 +86,7 @@ pub struct NotANumber;
 
 impl SortedSet {
     /// Takes over a listpack of members and scores in order (what a dump has).
+    #[inline]
     pub fn from_listpack(listpack: Listpack) -> SortedSet {
         SortedSet { form: Form::Packed(Packed::of(listpack)) }
     }
@@ -183,6 +184,7 @@ impl SortedSet {
     }
 
     /// The compact form's bytes, members and scores in turn.
+    #[inline]
     pub fn listpack(&self) -> Option<&Listpack> {
         match &self.form {
             Form::Packed(packed) => Some(packed.listpack()),

@@ -22,10 +22,12 @@ pub struct Packed {
 
 impl Packed {
     /// Takes over members and scores that stand in order, one behind the other.
+    #[inline]
     pub fn of(listpack: Listpack) -> Packed {
         Packed { listpack }
     }
 
+    #[inline]
     pub fn listpack(&self) -> &Listpack {
         &self.listpack
     }

@@ -148,7 +148,9 @@ fn restore(keyspace: &mut Keyspace, step: Step) {
         keyspace.keep(db, slot, place);
         keyspace.databases[db].edit(slot.index(), |table| {
             table.with_entry(place, |entry| keyspace.packing.unpack_if(entry, |_| true));
-            part.restore(table.object_mut(place).expect("only collections have parts"));
+            table
+                .with_entry(place, |entry| entry.edit(|object| part.restore(object)))
+                .expect("only collections have parts");
             table.set_expiry(place, expiry_ms);
         });
         return;

@@ -208,14 +208,13 @@ fn hsetex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if !is_allowed {
         return Ok(());
     }
-    entry.collection_or_new::<Hash>()?;
     let pairs = words.as_chunks::<2>().0;
-    entry.edit_hash(|hash| match lifetime {
+    entry.edit_hash_or_new(|hash| match lifetime {
         _ if deletes => fields().for_each(|field| _ = hash.remove(field)),
         Lifetime::Keep => pairs.iter().for_each(|[field, value]| _ = hash.update(field, value, limits)),
         Lifetime::Persist => pairs.iter().for_each(|[field, value]| _ = hash.set(field, value, limits)),
         Lifetime::Until(expiry) => hash.set_all_expiring(pairs, expiry, limits),
-    });
+    })?;
     let keeps_expiry = matches!(lifetime, Lifetime::Keep)
         && entry.collection::<Hash>()?.is_some_and(|hash| fields().any(|field| hash.expiry(field).is_some()));
     let count = words.len() / 2;

@@ -46,11 +46,11 @@ fn set_all(cx: &mut DataContext<'_>, args: &Args<'_>, command: &'static str) -> 
     let limits = limits(cx.config);
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
-    let hash = entry.collection_or_new::<Hash>()?;
-    let added = match hash.has_expiries() {
-        false => set_pairs(hash, args, limits),
-        true => set_pairs_among_expiring(&mut entry, args, limits)?,
-    };
+    let added =
+        match entry.edit_or_new(|hash: &mut Hash| (!hash.has_expiries()).then(|| set_pairs(hash, args, limits)))? {
+            Some(added) => added,
+            None => set_pairs_among_expiring(&mut entry, args, limits)?,
+        };
     entry.commit((args.len() - 2) as u64 / 2);
     cx.notify_fields("hset", &args[1], (2..args.len()).step_by(2).map(|at| &args[at]));
     Ok(added)
@@ -70,8 +70,7 @@ fn set_pairs(hash: &mut Hash, args: &Args<'_>, limits: HashLimits) -> u64 {
 #[inline(never)]
 fn set_pairs_among_expiring(entry: &mut Entry<'_>, args: &Args<'_>, limits: HashLimits) -> Result<u64, CommandError> {
     entry.expire_fields(args.iter().skip(2).step_by(2));
-    entry.collection_or_new::<Hash>()?;
-    entry.edit_hash(|hash| set_pairs(hash, args, limits)).ok_or(CommandError::WrongType)
+    Ok(entry.edit_hash_or_new(|hash| set_pairs(hash, args, limits))?)
 }
 
 /// HSETNX key field value: 1 when it was set, 0 when the field was there.
@@ -80,12 +79,14 @@ fn hsetnx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
     entry.expire_fields(args.get(2).into_iter());
-    let hash = entry.collection_or_new::<Hash>()?;
-    let absent = !hash.contains(&args[2]);
-    if absent {
-        hash.make_room(args.iter().skip(2), limits);
-        hash.set(&args[2], &args[3], limits);
-    }
+    let absent = entry.edit_or_new(|hash: &mut Hash| {
+        let absent = !hash.contains(&args[2]);
+        if absent {
+            hash.make_room(args.iter().skip(2), limits);
+            hash.set(&args[2], &args[3], limits);
+        }
+        absent
+    })?;
     entry.commit(u64::from(absent));
     cx.reply.integer(i64::from(absent));
     if absent {
@@ -182,8 +183,8 @@ fn hdel(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         let removed = args.iter().skip(2).filter(|field| hash.remove(field));
         removed.inspect(|field| named.extend(names_fields.then_some(*field))).count() as u64
     };
-    let removed = match entry.collection_mut::<Hash>()? {
-        Some(hash) if !hash.has_expiries() => remove(hash),
+    let removed = match entry.edit(|hash: &mut Hash| (!hash.has_expiries()).then(|| remove(hash)))? {
+        Some(Some(removed)) => removed,
         _ => entry.edit_hash(remove).unwrap_or(0),
     };
     let emptied = entry.commit(removed);

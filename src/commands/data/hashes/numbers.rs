@@ -7,9 +7,8 @@ use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::Entry;
-use crate::keyspace::hash::{Hash, HashLimits};
-use crate::keyspace::listpack::{Digits, Element};
+use crate::keyspace::hash::Hash;
+use crate::keyspace::listpack::Digits;
 use crate::resp::Args;
 
 /// HINCRBY key field increment: a missing field counts as 0.
@@ -19,12 +18,17 @@ fn hincrby(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
     entry.expire_fields(args.get(2).into_iter());
-    let before = match value(&entry, &args[2])? {
-        None => 0,
-        Some(value) => value.integer().ok_or(CommandError::text_static("ERR hash value is not an integer"))?,
-    };
-    let after = before.checked_add(delta).ok_or(CommandError::IncrementOverflow)?;
-    set(&mut entry, &args[2], Digits::new().format(after).as_bytes(), limits)?;
+    // The field keeps its expiry, so the table has nothing to count. In a new hash, nothing can fail.
+    let after = entry.edit_or_new(|hash: &mut Hash| {
+        let before = match hash.get(&args[2]) {
+            None => 0,
+            Some(value) => value.integer().ok_or(CommandError::text_static("ERR hash value is not an integer"))?,
+        };
+        let after = before.checked_add(delta).ok_or(CommandError::IncrementOverflow)?;
+        hash.update(&args[2], Digits::new().format(after).as_bytes(), limits);
+        Ok::<_, CommandError>(after)
+    })??;
+    entry.commit(1);
     cx.reply.integer(after);
     cx.notify_fields("hincrby", &args[1], [&args[2]]);
     Ok(())
@@ -40,7 +44,7 @@ fn hincrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
     entry.expire_fields(args.get(2).into_iter());
-    let before = match value(&entry, &args[2])? {
+    let before = match entry.collection::<Hash>()?.and_then(|hash| hash.get(&args[2])) {
         None => LongDouble::ZERO,
         Some(value) => LongDouble::parse(value.as_bytes(&mut Digits::new()))
             .ok_or(CommandError::text_static("ERR hash value is not a float"))?,
@@ -51,25 +55,17 @@ fn hincrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     let mut text = Vec::new();
     after.format_human(&mut text);
-    set(&mut entry, &args[2], &text, limits)?;
-    let has_expiry = entry.collection::<Hash>()?.is_some_and(|hash| hash.expiry(&args[2]).is_some());
+    let has_expiry = entry.edit_or_new(|hash: &mut Hash| {
+        hash.update(&args[2], &text, limits);
+        hash.expiry(&args[2]).is_some()
+    })?;
+    entry.commit(1);
     cx.reply.bulk(&text);
     cx.notify_fields("hincrbyfloat", &args[1], [&args[2]]);
     match has_expiry {
         true => journal_fields(cx, &[b"HSETEX", &args[1], b"KEEPTTL"], 1, &[&args[2], &text]),
         false => cx.journal_with(args, &[(0, b"HSET"), (3, &text)]),
     }
-    Ok(())
-}
-
-fn value<'e>(entry: &'e Entry<'_>, field: &[u8]) -> Result<Option<Element<'e>>, CommandError> {
-    Ok(entry.collection::<Hash>()?.and_then(|hash| hash.get(field)))
-}
-
-/// The field keeps its expiry, so the table has nothing to count.
-fn set(entry: &mut Entry<'_>, field: &[u8], value: &[u8], limits: HashLimits) -> CommandResult {
-    entry.collection_or_new::<Hash>()?.update(field, value, limits);
-    entry.commit(1);
     Ok(())
 }
 

@@ -82,17 +82,20 @@ impl Move {
         } else if self.is_exact && length < self.count {
             return Ok(false);
         }
-        let list = entry.collection_mut::<List>()?.expect("it has just been read");
-        let pushed = self.take(list, self.count.min(length));
         let is_one_list = source == destination;
-        if is_one_list {
-            push_all(list, self.to, &pushed, limits);
-        }
-        list.shrunk(limits);
+        let pushed = entry.edit(|list: &mut List| {
+            let pushed = self.take(list, self.count.min(length));
+            if is_one_list {
+                push_all(list, self.to, &pushed, limits);
+            }
+            list.shrunk(limits);
+            pushed
+        })?;
+        let pushed = pushed.expect("it has just been read");
         let is_gone = entry.commit(1);
         if !is_one_list {
             let mut entry = cx.keyspace.write(db, destination_key);
-            push_all(entry.collection_or_new::<List>()?, self.to, &pushed, limits);
+            entry.edit_or_new(|list| push_all(list, self.to, &pushed, limits))?;
             entry.commit(1);
             uncount_one(cx);
         }

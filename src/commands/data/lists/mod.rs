@@ -82,12 +82,13 @@ fn push(cx: &mut DataContext<'_>, args: &Args<'_>, end: End, create: bool) -> Co
         cx.reply.integer(0);
         return Ok(());
     }
-    let list = entry.collection_or_new::<List>()?;
     let added = args.len() - 2;
     let bytes = args.iter().skip(2).map(<[u8]>::len).fold(0, usize::saturating_add);
-    list.grow_for(added, bytes, limits);
-    (2..args.len()).for_each(|index| list.push(end, incoming(args, index)));
-    cx.reply.integer(list.len() as i64);
+    entry.edit_or_new(|list: &mut List| {
+        list.grow_for(added, bytes, limits);
+        (2..args.len()).for_each(|index| list.push(end, incoming(args, index)));
+        cx.reply.integer(list.len() as i64);
+    })?;
     entry.commit(added as u64);
     cx.notify(NotifyFlags::LIST, push_event(end), &args[1]);
     Ok(())
@@ -102,19 +103,16 @@ fn linsert(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     };
     let (db, key, limits) = (cx.db(), cx.key(&args[1]), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
-    let Some(list) = entry.collection_mut::<List>()? else {
-        cx.reply.integer(0);
-        return Ok(());
-    };
-    // Before the pivot is found: the encoding changes even if it is not, as in Redis.
-    list.grow_for(1, args[4].len(), limits);
-    if !list.insert(&args[3], side, incoming(args, 4)) {
-        cx.reply.integer(-1);
-        return Ok(());
+    let length = entry.edit(|list: &mut List| {
+        // Before the pivot is found: the encoding changes even if it is not, as in Redis.
+        list.grow_for(1, args[4].len(), limits);
+        if list.insert(&args[3], side, incoming(args, 4)) { list.len() as i64 } else { -1 }
+    })?;
+    cx.reply.integer(length.unwrap_or(0));
+    if length.is_some_and(i64::is_positive) {
+        entry.commit(1);
+        cx.notify(NotifyFlags::LIST, "linsert", &args[1]);
     }
-    cx.reply.integer(list.len() as i64);
-    entry.commit(1);
-    cx.notify(NotifyFlags::LIST, "linsert", &args[1]);
     Ok(())
 }
 
@@ -162,13 +160,16 @@ fn lrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn lset(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key, limits) = (cx.db(), cx.key(&args[1]), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
-    let list = entry.collection_mut::<List>()?.ok_or(CommandError::NoSuchKey)?;
-    let index = integer(&args[2])?;
-    list.grow_for(1, args[3].len(), limits);
-    if !list.set(index, incoming(args, 3)) {
-        return Err(CommandError::IndexOutOfRange);
-    }
-    list.shrunk(limits);
+    let outcome = entry.edit(|list: &mut List| {
+        let index = integer(&args[2])?;
+        list.grow_for(1, args[3].len(), limits);
+        if !list.set(index, incoming(args, 3)) {
+            return Err(CommandError::IndexOutOfRange);
+        }
+        list.shrunk(limits);
+        Ok(())
+    })?;
+    outcome.ok_or(CommandError::NoSuchKey)??;
     entry.commit(1);
     cx.reply.ok();
     cx.notify(NotifyFlags::LIST, "lset", &args[1]);
@@ -186,14 +187,16 @@ fn lrem(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     };
     let (db, key, limits) = (cx.db(), cx.key(&args[1]), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
-    let Some(list) = entry.collection_mut::<List>()? else {
-        cx.reply.integer(0);
-        return Ok(());
+    let remove = |list: &mut List| {
+        let removed = list.remove_matching(&args[3], nearest, max);
+        if removed > 0 {
+            list.shrunk(limits);
+        }
+        removed
     };
-    let removed = list.remove_matching(&args[3], nearest, max);
+    let removed = entry.edit(remove)?.unwrap_or(0);
     cx.reply.integer(removed as i64);
     if removed > 0 {
-        list.shrunk(limits);
         let gone = entry.commit(removed as u64);
         cx.notify(NotifyFlags::LIST, "lrem", &args[1]);
         if gone {
@@ -208,16 +211,18 @@ fn ltrim(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (start, stop) = (integer(&args[2])?, integer(&args[3])?);
     let (db, key, limits) = (cx.db(), cx.key(&args[1]), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
-    let Some(list) = entry.collection_mut::<List>()? else {
+    let trim = |list: &mut List| {
+        let before = list.len();
+        let (first, kept) = span(start, stop, before);
+        list.remove_range(first + kept, before - first - kept);
+        list.remove_range(0, first);
+        list.shrunk(limits);
+        before - kept
+    };
+    let Some(removed) = entry.edit(trim)? else {
         cx.reply.ok();
         return Ok(());
     };
-    let before = list.len();
-    let (first, kept) = span(start, stop, before);
-    list.remove_range(first + kept, before - first - kept);
-    list.remove_range(0, first);
-    list.shrunk(limits);
-    let removed = before - kept;
     // The key is touched even when nothing is cut off.
     let gone = entry.commit(removed.max(1) as u64);
     if removed == 0 {

@@ -77,17 +77,21 @@ fn move_one(
     let (source_key, destination_key) = (cx.key(source), cx.key(destination));
     let wrong = cx.keyspace.peek(db, destination_key).is_some_and(|value| value.kind() != ValueKind::List);
     let mut entry = cx.keyspace.write(db, source_key);
-    let Some(list) = entry.collection_mut::<List>()? else { return Ok(false) };
-    if wrong {
+    if wrong && entry.exists() {
         return Err(CommandError::WrongType);
     }
-    let element = Taken::from(list, from);
-    list.shrunk(limits);
+    let taken = entry.edit(|list: &mut List| {
+        let element = Taken::from(list, from);
+        list.shrunk(limits);
+        element
+    })?;
+    let Some(element) = taken else { return Ok(false) };
     let gone = entry.commit(1);
     let mut entry = cx.keyspace.write(db, destination_key);
-    let list = entry.collection_or_new::<List>()?;
-    list.grow_for(1, element.incoming().bytes.len(), limits);
-    list.push(to, element.incoming());
+    entry.edit_or_new(|list: &mut List| {
+        list.grow_for(1, element.incoming().bytes.len(), limits);
+        list.push(to, element.incoming());
+    })?;
     entry.commit(1);
     // One change in two keys.
     uncount_one(cx);
@@ -104,11 +108,14 @@ fn move_one(
 fn rotate(cx: &mut DataContext<'_>, name: &[u8], from: End, to: End) -> Result<bool, CommandError> {
     let (db, key, limits) = (cx.db(), cx.key(name), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
-    let Some(list) = entry.collection_mut::<List>()? else { return Ok(false) };
-    let element = Taken::from(list, from);
-    list.grow_for(1, element.incoming().bytes.len(), limits);
-    list.push(to, element.incoming());
-    list.shrunk(limits);
+    let moved = entry.edit(|list: &mut List| {
+        let element = Taken::from(list, from);
+        list.grow_for(1, element.incoming().bytes.len(), limits);
+        list.push(to, element.incoming());
+        list.shrunk(limits);
+        element
+    })?;
+    let Some(element) = moved else { return Ok(false) };
     entry.commit(1);
     cx.reply.bulk(element.incoming().bytes);
     cx.notify(NotifyFlags::LIST, push_event(to), name);

@@ -65,14 +65,16 @@ fn take(
 ) -> Result<Option<usize>, CommandError> {
     let (db, key, limits) = (cx.db(), cx.key(name), limits(cx));
     let mut entry = cx.keyspace.write(db, key);
-    let Some(list) = entry.collection_mut::<List>()? else { return Ok(None) };
-    let count = count.min(list.len());
-    write(&mut cx.reply, list, end, count);
-    if count == 0 {
-        return Ok(Some(0));
-    }
-    list.remove_end(end, count);
-    list.shrunk(limits);
+    let taken = entry.edit(|list: &mut List| {
+        let count = count.min(list.len());
+        write(&mut cx.reply, list, end, count);
+        if count > 0 {
+            list.remove_end(end, count);
+            list.shrunk(limits);
+        }
+        count
+    })?;
+    let Some(count @ 1..) = taken else { return Ok(taken) };
     let gone = entry.commit(count as u64);
     cx.notify(NotifyFlags::LIST, pop_event(end), name);
     if gone {

@@ -34,14 +34,15 @@ fn sadd(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let limits = limits(cx.config);
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
-    let set = entry.collection_or_new::<Set>()?;
-    let count = args.len() - 2;
-    if set.is_empty() {
-        *set = Set::for_first(&args[2], count, limits);
-    } else {
-        set.make_room(count, limits);
-    }
-    let added = args.iter().skip(2).map(|member| u64::from(set.add(Element::Bytes(member), limits))).sum();
+    let added = entry.edit_or_new(|set: &mut Set| {
+        let count = args.len() - 2;
+        if set.is_empty() {
+            *set = Set::for_first(&args[2], count, limits);
+        } else {
+            set.make_room(count, limits);
+        }
+        args.iter().skip(2).map(|member| u64::from(set.add(Element::Bytes(member), limits))).sum()
+    })?;
     entry.commit(added);
     cx.reply.integer(added as i64);
     if added > 0 {
@@ -54,10 +55,8 @@ fn sadd(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn srem(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
-    let mut removed = 0;
-    if let Some(set) = entry.collection_mut::<Set>()? {
-        removed = args.iter().skip(2).map(|member| u64::from(set.remove(Element::Bytes(member)))).sum();
-    }
+    let remove = |set: &mut Set| args.iter().skip(2).map(|member| u64::from(set.remove(Element::Bytes(member)))).sum();
+    let removed = entry.edit(remove)?.unwrap_or(0);
     let emptied = entry.commit(removed);
     cx.reply.integer(removed as i64);
     if removed > 0 {
@@ -88,20 +87,19 @@ fn smove(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         return Ok(());
     }
     let mut entry = cx.keyspace.write(db, source);
-    if let Some(set) = entry.collection_mut::<Set>()? {
-        set.remove(member);
-    }
+    entry.edit(|set: &mut Set| set.remove(member))?;
     let emptied = entry.commit(1);
     cx.notify(NotifyFlags::SET, "srem", &args[1]);
     if emptied {
         cx.notify(NotifyFlags::GENERIC, "del", &args[1]);
     }
     let mut entry = cx.keyspace.write(db, destination);
-    let set = entry.collection_or_new::<Set>()?;
-    if set.is_empty() {
-        *set = Set::for_first(&args[3], 1, limits);
-    }
-    let added = set.add(member, limits);
+    let added = entry.edit_or_new(|set: &mut Set| {
+        if set.is_empty() {
+            *set = Set::for_first(&args[3], 1, limits);
+        }
+        set.add(member, limits)
+    })?;
     entry.commit(u64::from(added));
     if added {
         cx.notify(NotifyFlags::SET, "sadd", &args[2]);
@@ -183,11 +181,10 @@ fn spop_one(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let random = &mut *cx.random;
     let mut entry = cx.keyspace.write(db, key);
-    let Some(set) = entry.collection_mut::<Set>()? else {
+    let Some(popped) = entry.edit(|set| pop(set, random, &mut cx.reply))? else {
         cx.reply.null();
         return Ok(());
     };
-    let popped = pop(set, random, &mut cx.reply);
     let emptied = entry.commit(1);
     cx.notify(NotifyFlags::SET, "spop", &args[1]);
     if emptied {
@@ -237,25 +234,28 @@ fn spop_several(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let random = &mut *cx.random;
     let mut entry = cx.keyspace.write(db, key);
-    let Some(set) = entry.collection_mut::<Set>()?.filter(|_| count > 0) else {
+    let mut gone = Gone(journals.then(Vec::new));
+    let mut take = |set: &mut Set| {
+        let popped = count.min(set.len());
+        let left = set.len() - popped;
+        if left == 0 {
+            reply_all(&mut cx.reply, set, limits);
+            *set = Set::default();
+        } else if popped < left.saturating_mul(KEEP_FACTOR) {
+            cx.reply.set(popped);
+            pop_few(set, popped, random, &mut cx.reply, &mut gone);
+        } else {
+            let kept = take_kept(set, left, limits, random);
+            reply_members(&mut cx.reply, set);
+            set.iter().for_each(|member| gone.note(member));
+            *set = kept;
+        }
+        popped
+    };
+    let Some(popped) = entry.edit(|set| (count > 0).then(|| take(set)))?.flatten() else {
         cx.reply.set(0);
         return Ok(());
     };
-    let popped = count.min(set.len());
-    let left = set.len() - popped;
-    let mut gone = Gone(journals.then(Vec::new));
-    if left == 0 {
-        reply_all(&mut cx.reply, set, limits);
-        *set = Set::default();
-    } else if popped < left.saturating_mul(KEEP_FACTOR) {
-        cx.reply.set(popped);
-        pop_few(set, popped, random, &mut cx.reply, &mut gone);
-    } else {
-        let kept = take_kept(set, left, limits, random);
-        reply_members(&mut cx.reply, set);
-        set.iter().for_each(|member| gone.note(member));
-        *set = kept;
-    }
     let emptied = entry.commit(popped as u64);
     cx.notify(NotifyFlags::SET, "spop", &args[1]);
     if emptied {

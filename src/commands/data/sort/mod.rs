@@ -152,10 +152,7 @@ fn gather(
 /// Redis makes a sorted set large for good before it sorts it, and OBJECT ENCODING tells.
 fn enlarge(cx: &mut DataContext<'_>, name: &[u8]) {
     let (db, key, limits) = (cx.db(), cx.key(name), super::sorted_sets::limits(cx));
-    let mut entry = cx.keyspace.write(db, key);
-    if let Ok(Some(set)) = entry.collection_mut::<SortedSet>() {
-        set.expect(usize::MAX, 0, limits);
-    }
+    _ = cx.keyspace.write(db, key).edit(|set: &mut SortedSet| set.expect(usize::MAX, 0, limits));
 }
 
 // ---- order --------------------------------------------------------------------------------------------------------------

@@ -7,7 +7,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::sorted_set::{AddRules, Added, SortedSet};
+use crate::keyspace::sorted_set::{AddRules, Added, NotANumber, SortedSet};
 use crate::resp::Args;
 
 /// ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...].
@@ -104,21 +104,26 @@ pub fn apply<'a>(
     let (key, db, limits) = (cx.key(name), cx.db(), limits(cx));
     let mut done = Done { new: 0, updated: 0, last: Added::Skipped };
     let mut entry = cx.keyspace.write(db, key);
-    let set = if rules.xx { entry.collection_mut()? } else { Some(entry.collection_or_new::<SortedSet>()?) };
-    let Some(set) = set else { return Ok(done) };
+    if rules.xx && !entry.exists() {
+        return Ok(done);
+    }
     let first_bytes = scored.clone().next().map_or(0, |(_, member)| member.len());
-    set.expect(scored.len(), first_bytes, limits);
-    for (score, member) in scored {
-        let Ok(added) = set.add(score, member, rules, limits) else {
-            entry.commit(0);
-            return Err(CommandError::text_static("ERR resulting score is not a number (NaN)"));
-        };
-        match added {
-            Added::New(_) => done.new += 1,
-            Added::Updated(_) => done.updated += 1,
-            Added::Same(_) | Added::Skipped => {}
+    let outcome = entry.edit_or_new(|set: &mut SortedSet| {
+        set.expect(scored.len(), first_bytes, limits);
+        for (score, member) in scored {
+            let added = set.add(score, member, rules, limits)?;
+            match added {
+                Added::New(_) => done.new += 1,
+                Added::Updated(_) => done.updated += 1,
+                Added::Same(_) | Added::Skipped => {}
+            }
+            done.last = added;
         }
-        done.last = added;
+        Ok(())
+    })?;
+    if let Err(NotANumber) = outcome {
+        entry.commit(0);
+        return Err(CommandError::text_static("ERR resulting score is not a number (NaN)"));
     }
     let changes = done.new + done.updated;
     entry.commit(changes);

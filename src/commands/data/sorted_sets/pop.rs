@@ -65,33 +65,36 @@ fn pop_first<'a>(
     for name in keys {
         let (key, db) = (cx.key(name), cx.db());
         let mut entry = cx.keyspace.write(db, key);
-        let Some(set) = entry.collection_mut::<SortedSet>()? else { continue };
-        let count = count.min(set.len());
-        let is_max = end == End::Max;
-        let ranks = if is_max { set.len() - count..set.len() } else { 0..count };
-        match layout {
-            Layout::Flat => cx.reply.array(count * 2),
-            Layout::Pairs => cx.reply.array(count),
-            Layout::KeyAndFlat => {
-                cx.reply.array(1 + count * 2);
-                cx.reply.bulk(name);
+        let popped = entry.edit(|set: &mut SortedSet| {
+            let count = count.min(set.len());
+            let is_max = end == End::Max;
+            let ranks = if is_max { set.len() - count..set.len() } else { 0..count };
+            match layout {
+                Layout::Flat => cx.reply.array(count * 2),
+                Layout::Pairs => cx.reply.array(count),
+                Layout::KeyAndFlat => {
+                    cx.reply.array(1 + count * 2);
+                    cx.reply.bulk(name);
+                }
+                Layout::KeyAndPairs => {
+                    cx.reply.array(2);
+                    cx.reply.bulk(name);
+                    cx.reply.array(count);
+                }
             }
-            Layout::KeyAndPairs => {
-                cx.reply.array(2);
-                cx.reply.bulk(name);
-                cx.reply.array(count);
+            let mut scores = Scores::default();
+            for (member, score) in set.walk(ranks.clone(), is_max) {
+                if matches!(layout, Layout::Pairs | Layout::KeyAndPairs) {
+                    cx.reply.array(2);
+                }
+                reply_element(&mut cx.reply, member);
+                scores.reply(&mut cx.reply, score);
             }
-        }
-        let mut scores = Scores::default();
-        for (member, score) in set.walk(ranks.clone(), is_max) {
-            if matches!(layout, Layout::Pairs | Layout::KeyAndPairs) {
-                cx.reply.array(2);
-            }
-            reply_element(&mut cx.reply, member);
-            scores.reply(&mut cx.reply, score);
-        }
-        let members = if journals_elements { names(set, ranks.clone()) } else { Vec::new() };
-        set.remove_ranks(ranks);
+            let members = if journals_elements { names(set, ranks.clone()) } else { Vec::new() };
+            set.remove_ranks(ranks);
+            (count, members)
+        })?;
+        let Some((count, members)) = popped else { continue };
         let is_gone = entry.commit(count as u64);
         cx.journal_elements(name, members);
         if count > 0 {

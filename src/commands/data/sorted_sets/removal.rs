@@ -61,7 +61,7 @@ fn remove(
 ) -> CommandResult {
     let (key, db) = (cx.key(&args[1]), cx.db());
     let mut entry = cx.keyspace.write(db, key);
-    let removed = entry.collection_mut::<SortedSet>()?.map_or(0, change);
+    let removed = entry.edit(change)?.unwrap_or(0);
     let is_gone = entry.commit(removed as u64);
     cx.reply.integer(removed as i64);
     if removed > 0 {

@@ -65,7 +65,9 @@ pub enum SetForm<'a> {
 impl Set {
     /// An empty set in the form of a listpack, which its first integers do not make an intset.
     pub fn small() -> Set {
-        Set { form: Form::Small(Listpack::new()) }
+        /// Spare room is dropped when the set is stored.
+        const FIRST_BYTES: usize = 256;
+        Set::from_listpack(Listpack::with_capacity(FIRST_BYTES))
     }
 
     /// An empty set in the form that suits `first` and about `count` members more at once.

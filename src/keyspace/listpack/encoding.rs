@@ -9,14 +9,34 @@ pub(super) struct Encoded<'a> {
 }
 
 impl Encoded<'_> {
+    #[inline]
     pub fn size(&self) -> usize {
         self.head.len() + self.data.len()
+    }
+
+    /// Writes the element with its backward length. `out` has exactly the room for that.
+    #[inline(always)]
+    pub fn write(&self, out: &mut [u8]) {
+        let (encoding, backlen) = out.split_at_mut(self.size());
+        let (head, data) = encoding.split_at_mut(self.head.len());
+        match (head, self.head) {
+            ([to], [from]) => *to = *from,
+            (to, from) => to.copy_from_slice(from),
+        }
+        if !data.is_empty() {
+            data.copy_from_slice(self.data);
+        }
+        match backlen {
+            [only] => *only = self.size() as u8,
+            _ => encode_backlen(self.size(), backlen),
+        }
     }
 }
 
 /// Room for the longest encoding without a string's data: an integer of 64 bits.
 pub(super) const SCRATCH_BYTES: usize = 9;
 
+#[inline]
 pub(super) fn encoded<'a>(element: &Element<'a>, scratch: &'a mut [u8; SCRATCH_BYTES]) -> Encoded<'a> {
     let (length, data) = match *element {
         Element::Integer(integer) => (encode_integer(integer, scratch), &[][..]),
@@ -44,10 +64,11 @@ pub(super) fn encode_integer(integer: i64, out: &mut [u8; SCRATCH_BYTES]) -> usi
         _ => (0b1111_0100, 8),
     };
     out[0] = mark;
-    out[1..=bytes].copy_from_slice(&little[..bytes]);
+    out[1..].copy_from_slice(&little);
     1 + bytes
 }
 
+#[inline]
 pub(super) fn encode_length(length: usize, out: &mut [u8; SCRATCH_BYTES]) -> usize {
     if length < 64 {
         out[0] = 0b1000_0000 | length as u8;

@@ -165,7 +165,12 @@ impl Listpack {
 
     /// Without elements.
     pub fn new() -> Listpack {
-        Listpack { bytes: Room::with_capacity(&Listpack::EMPTY, 16) }
+        Listpack::with_capacity(16)
+    }
+
+    /// Without elements, with room for so many bytes.
+    pub fn with_capacity(bytes: usize) -> Listpack {
+        Listpack { bytes: Room::with_capacity(&Listpack::EMPTY, bytes) }
     }
 
     /// The listpack that the first `len` bytes of a block are. They are not checked.
@@ -483,11 +488,7 @@ impl Listpack {
         };
         self.bytes.resize_gap(offset, old, size);
         if size > 0 {
-            let (head, data) = (encoding.head, encoding.data);
-            let place = &mut self.bytes[offset..offset + size];
-            place[..head.len()].copy_from_slice(head);
-            place[head.len()..head.len() + data.len()].copy_from_slice(data);
-            encode_backlen(head.len() + data.len(), &mut place[head.len() + data.len()..]);
+            encoding.write(&mut self.bytes[offset..offset + size]);
         }
         match count {
             Some(count) => self.finish(count),
@@ -496,12 +497,14 @@ impl Listpack {
         At(offset)
     }
 
+    #[inline]
     fn finish(&mut self, count: usize) {
         let count = u16::try_from(count).unwrap_or(COUNT_UNKNOWN);
         self.bytes[4..6].copy_from_slice(&count.to_le_bytes());
         self.finish_length();
     }
 
+    #[inline]
     fn finish_length(&mut self) {
         let total = u32::try_from(self.bytes.len()).expect("collections keep listpacks far below 4 GiB");
         self.bytes[..4].copy_from_slice(&total.to_le_bytes());
@@ -614,13 +617,9 @@ impl Listpack {
         self.bytes.resize_gap(at, 0, more);
         let bytes = &mut self.bytes[..];
         elements.for_each(|needle| {
-            let Encoded { head, data } = encoded(&needle.element, &mut scratch);
-            let size = head.len() + data.len();
-            let end = at + size + backlen_size(size);
-            let (encoding, backlen) = bytes[at..end].split_at_mut(size);
-            encoding[..head.len()].copy_from_slice(head);
-            encoding[head.len()..].copy_from_slice(data);
-            encode_backlen(size, backlen);
+            let encoding = encoded(&needle.element, &mut scratch);
+            let end = at + encoding.size() + backlen_size(encoding.size());
+            encoding.write(&mut bytes[at..end]);
             at = end;
         });
         // What is not counted stays uncounted: counting would walk all elements at every call.

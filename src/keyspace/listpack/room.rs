@@ -16,6 +16,9 @@ use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::room_for;
 use crate::keyspace::inline::Block;
 
+/// Bytes that leave their entry get so much more room, for the rest of the command.
+const SPILL_BYTES: usize = 128;
+
 /// Bytes that grow and shrink anywhere.
 #[derive(Debug)]
 pub(super) struct Room {
@@ -119,7 +122,7 @@ impl Room {
                 self.memory.copy_within(from..from + behind, from + more);
             }
             _ => {
-                let capacity = room_for(length + more);
+                let capacity = room_for(length + more + if self.memory.is_borrowed() { SPILL_BYTES } else { 0 });
                 let room = if is_front_shorter { capacity - length - more } else { 0 };
                 let new_start = room.min(usize::from(u16::MAX));
                 let new_from = new_start + offset + old + more;

@@ -14,7 +14,7 @@ use crate::runtime::cores::census::Census;
 use crate::runtime::cores::mesh::Mesh;
 
 /// An offer is due at once when `Subscriptions::changed_bytes` has grown by this much. Otherwise it waits for the tick.
-const URGENT_BYTES: u64 = 64 << 10;
+const URGENT_BYTES: u64 = 8 << 10;
 
 /// One core's offers.
 #[derive(Default)]
@@ -30,7 +30,10 @@ pub struct Offers {
 impl Offers {
     /// Makes an offer if this is core 0, and its subscriptions have changed much.
     pub fn after_change(&mut self, core: &Core, mesh: &mut Mesh<Message>, census: &Census) {
-        self.make(core, mesh, census, URGENT_BYTES);
+        // The changes after an offer must copy their nodes again. The copy of the standby core alone is not worth that.
+        if core.active_cores > 1 || census.used_cores_count(1) > CoreId::STANDBY.index() + 1 {
+            self.make(core, mesh, census, URGENT_BYTES);
+        }
     }
 
     /// Makes an offer if this is core 0, and its subscriptions have changed at all.

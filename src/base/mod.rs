@@ -3,6 +3,7 @@
 //! Pure values and functions. Nothing here knows of connections, commands or keys beyond their bytes, and nothing
 //! here does I/O but `clock` (reads the clock), `random` (reads a seed once), `folder` (syncs one) and `text` (reads a
 //! file).
+pub mod account;
 pub mod assertions;
 pub mod bits;
 pub mod block_size;

@@ -16,17 +16,18 @@ use super::core_parts::{CoreMemory, RunningCommand};
 use super::error::CommandError;
 use super::journal::{Journal, removal};
 use super::long_reads::{self, LongRead};
-use super::memory_limit::{Ledger, Room};
+use super::memory_limit::{Ledger, Room, WorkBudget};
 use super::node::FirstCore;
 use super::spec::CommandResult;
 use super::table::table;
+use crate::base::account::Account;
 use crate::base::random::Random;
 use crate::base::slot::Slot;
 use crate::base::steps;
 use crate::config::{Config, NotifyFlags};
 use crate::keyspace::{Collection, Happening, Key, Keyspace};
 use crate::persistence::aof::format::values::UNLINK_MOVED;
-use crate::resp::{Args, Reply, ReplyBuffer};
+use crate::resp::{Args, Reply};
 
 /// One call of a command that may use the whole core.
 pub struct Context<'a, C = &'a mut Core> {
@@ -134,7 +135,13 @@ impl<C: DerefMut<Target = Core>> Context<'_, C> {
     }
 }
 
-impl DataContext<'_> {
+impl<'a> DataContext<'a> {
+    /// The budget that a handler checks before it copies or indexes a whole value. `None` if the command must not fail,
+    /// because it has run before, or other writes depend on it.
+    pub fn work_budget(&self) -> Option<&'a WorkBudget> {
+        Some(&self.memory.work).filter(|work| work.may_refuse(self.caller) && !self.obeys())
+    }
+
     /// Calls `work` with the index and the key of every `step`th argument from the first one on. Keys are loaded into the
     /// CPU's cache in groups, so that the command does not wait for the memory of each by itself.
     #[inline]
@@ -229,9 +236,11 @@ impl DataContext<'_> {
     /// Ends a handler that has found nothing: its client waits. In a transaction, the client is told at once that nothing
     /// has come.
     pub fn wait(&mut self, wait: Wait) -> CommandResult {
+        let _scope = Account::Work.enter();
         match self.caller.must_not_wait {
             true => wait.nothing.write(&mut self.reply),
-            false => self.running.wait = Some(wait),
+            // The handler has allocated the original as data.
+            false => self.running.wait = Some(wait.clone()),
         }
         Ok(())
     }
@@ -257,13 +266,17 @@ impl DataContext<'_> {
         if !(may_wait && may_be_long(value)) {
             return steps::complete(read(value, args, &mut self.reply));
         }
-        let mut buffer = ReplyBuffer::new();
+        let mut buffer = self.reply.new_buffer();
         let tried = long_reads::try_at_once(read(value, args, &mut Reply::new(&mut buffer, self.reply.version())));
         if let Some(result) = tried {
             return result.map(|()| self.reply.append(&mut buffer));
         }
+        if buffer.is_cut_off() {
+            self.reply.append(&mut buffer);
+            return Ok(());
+        }
         let copy = self.keyspace.share_module_value(db, key).expect("the value of a module has just been read");
-        self.running.long_read = Some(LongRead::new(copy, args, self.reply.version(), timeout_ms, read));
+        self.running.long_read = Some(LongRead::new(copy, args, &self.reply, timeout_ms, read));
         Ok(())
     }
 
@@ -322,6 +335,7 @@ impl DataContext<'_> {
     #[inline]
     fn journal_words<'w>(&mut self, words: impl ExactSizeIterator<Item = &'w [u8]>) {
         if self.journals() {
+            let _scope = Account::Work.enter();
             if self.keyspace.has_notes() {
                 attention::record_expired(self.keyspace, self.journal, self.config);
             }
@@ -333,6 +347,7 @@ impl DataContext<'_> {
     /// Like [`DataContext::journal_as`], for a command in any database.
     pub fn journal_in(&mut self, db: usize, words: &[&[u8]]) {
         if self.journals() {
+            let _scope = Account::Work.enter();
             attention::record_expired(self.keyspace, self.journal, self.config);
             *self.is_recorded = true;
             // Databases are numbered with 16 bits.
@@ -343,6 +358,7 @@ impl DataContext<'_> {
     /// Like [`DataContext::journal_as`], but not in one transaction with the commands recorded before, unless the client
     /// runs one. A replica that does not know this command would drop the whole transaction.
     pub fn journal_apart(&mut self, words: &[&[u8]]) {
+        let _scope = Account::Work.enter();
         self.journal.close_unit();
         self.journal_as(words);
     }
@@ -362,6 +378,7 @@ impl DataContext<'_> {
         if args.shared_buffers().is_empty() || !self.journals() {
             return self.journal_as_number(words, number);
         }
+        let _scope = Account::Work.enter();
         attention::record_expired(self.keyspace, self.journal, self.config);
         *self.is_recorded = true;
         let mut digits = itoa::Buffer::new();
@@ -397,6 +414,7 @@ impl DataContext<'_> {
 
     /// Tells the journal which elements of a value have changed, if the request does not name them.
     pub fn journal_elements(&mut self, key: &[u8], elements: Vec<Box<[u8]>>) {
+        let _scope = Account::Work.enter();
         self.journal.tell_elements(self.db(), key, elements);
     }
 }

@@ -1,5 +1,7 @@
 //! The parts of a core that have no module of their own.
 
+use std::cell::Cell;
+
 use super::long_reads::LongRead;
 use crate::base::block_size::Counter;
 use crate::base::client_ref::ClientRef;
@@ -10,7 +12,7 @@ use crate::engine::client_figures::TickSums;
 use crate::engine::command_log::CommandLogs;
 use crate::engine::hot_keys::Session;
 use crate::engine::latency::LatencyEvents;
-use crate::engine::memory_limit::{BufferGauge, TurnReplies};
+use crate::engine::memory_limit::{TurnReplies, WorkBudget};
 use crate::engine::slot_usage::SlotUsage;
 use crate::engine::tracking::{Prefixes, Redirects};
 
@@ -20,6 +22,8 @@ pub struct MemoryFigures {
     /// Bytes that this core has allocated, minus those that it has freed. May be negative, because a core can free what
     /// another core has allocated.
     pub allocated_bytes: i64,
+    /// The part of them that is data (`base::account`).
+    pub data_bytes: i64,
 }
 
 /// What DEBUG has switched, for tests.
@@ -45,12 +49,13 @@ pub struct CoreMemory {
     pub counter: Counter,
     /// Bytes that this core had allocated before the first client came.
     pub startup_bytes: i64,
-    /// Bytes that it had allocated when it last compared the node's memory with `maxmemory`.
-    pub judged_bytes: i64,
+    /// Work memory that was set aside when `maxmemory` last changed (core 0 only).
+    pub reserved_bytes: i64,
+    /// Its part of the counted bytes when it last compared the node's memory with `maxmemory`.
+    pub judged_bytes: Cell<i64>,
     /// When it may next wake the cores that can make room by packing, in monotonic microseconds.
     pub wake_packers_at_us: u64,
-    /// `None` while buffers count like data.
-    pub buffers: Option<BufferGauge>,
+    pub work: WorkBudget,
     /// What this turn has charged against `maxmemory-clients`.
     pub replies: Option<Box<TurnReplies>>,
     /// What the clients took at the last tick, if they were many.
@@ -61,8 +66,6 @@ pub struct CoreMemory {
     pub gained_bytes: i64,
     /// About the memory of the slots that have come from other cores, minus that of those that have left.
     pub relocated_bytes: i64,
-    /// Memory of the output that the targets of migrations have not read yet, as reported by the runtime (core 0 only).
-    pub unread_bytes: u64,
     /// Memory of the results that this core holds for queries and cursors, as reported by the runtime.
     pub results_bytes: usize,
     /// The memory of the machine or of its container when the node started, in bytes.
@@ -102,6 +105,8 @@ pub struct Observations {
     pub slow_threshold_ns: u64,
     /// Calls with a reply of at least this size are observed (`execute::observe`). 0 while every call is measured.
     pub reply_bytes: usize,
+    /// Whether any limit applies to a reply while it grows.
+    pub limits_replies: bool,
     /// Requests of at least this size are logged.
     pub large_request_bytes: usize,
 }
@@ -136,14 +141,14 @@ impl CoreMemory {
             figures,
             counter,
             startup_bytes: 0,
-            judged_bytes: 0,
+            judged_bytes: Cell::new(0),
             wake_packers_at_us: 0,
-            buffers: None,
+            work: WorkBudget::default(),
             replies: None,
             has_shared_keys: false,
             gained_bytes: 0,
             relocated_bytes: 0,
-            unread_bytes: 0,
+            reserved_bytes: 0,
             results_bytes: 0,
             client_sums: None,
             system_bytes,
@@ -156,19 +161,10 @@ impl CoreMemory {
         (self.figures)().allocated_bytes
     }
 
-    /// What the core allocates from now on is buffers, until it writes or evicts keys.
+    /// The part of them that is work. Only the difference of two results has a meaning.
     #[inline]
-    pub fn start_buffering(&mut self) {
-        if let Some(gauge) = &mut self.buffers {
-            gauge.start((self.figures)().allocated_bytes);
-        }
-    }
-
-    /// What the core allocates from now on is data.
-    #[inline]
-    pub fn stop_buffering(&mut self) {
-        if let Some(gauge) = self.buffers.as_mut().filter(|gauge| gauge.is_filling()) {
-            gauge.stop((self.figures)().allocated_bytes);
-        }
+    pub fn work_bytes(&self) -> isize {
+        let figures = (self.figures)();
+        (figures.allocated_bytes - figures.data_bytes) as isize
     }
 }

@@ -22,6 +22,7 @@ use super::slot_usage::SlotCost;
 use super::spec::{CommandResult, Flags, Group, Part, Run};
 use super::table::CommandId;
 use super::tracking;
+use crate::base::account::Account;
 use crate::base::slot::Slot;
 use crate::base::user_data;
 use crate::persistence::aof::changed_slots::KeyScope;
@@ -102,10 +103,17 @@ fn run_with<const IS_CALL: bool>(core: &mut Core, call: &Call<'_>, output: &mut 
     timed_with(core, call, 0, output, IS_CALL, |cx| handle(cx, call));
 }
 
-/// Calls the handler of a command that runs on one core, with the context that its row names.
+/// Calls the handler of a command that runs on one core, with the context that its row names. What a data command
+/// allocates is data if it may write.
 #[inline(always)]
 fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
-    match call.command.spec().run {
+    let spec = call.command.spec();
+    match spec.run {
+        Run::OnKeys(handler) if spec.flags.has_any(Flags::REPLICATES) => {
+            cx.reply.allocate();
+            let _scope = Account::Data.enter();
+            handler(&mut cx.data(), &call.args)
+        }
         Run::OnKeys(handler) | Run::Anywhere(handler) => handler(&mut cx.data(), &call.args),
         Run::OnOwner(handler) if cx.core.is_borrowing() && call.command.spec().group == Group::Cluster => {
             handle_as_owner(cx, call, handler)
@@ -332,14 +340,19 @@ fn timed_with(
     core.running.client_id = call.caller.client.id;
     let dirty_before = core.keyspace.stats.dirty;
     let sent_before = output.len_bytes();
-    let reply_bytes_max = reply_bytes_max(core, &call.caller);
-    reply_bytes_max.inspect(|bytes| output.allow(*bytes));
+    let is_limited = core.observed.limits_replies;
+    if is_limited {
+        output.allow(memory_limit::allowance_of(core, call));
+    }
     let reply = Reply::new(output, call.caller.resp);
     let mut cx = Context::new(core, call.caller, call.slot, reply);
     let mut outcome = handler(&mut cx);
     let Context { is_recorded, is_error_counted, .. } = cx;
-    if reply_bytes_max.is_some() && output.end_allowance() && outcome.is_ok() {
-        outcome = note_cut_reply(core, &call.caller);
+    if is_limited
+        && let Some(overrun) = output.end_allowance()
+        && outcome.is_ok()
+    {
+        outcome = memory_limit::handle_overrun(core, &call.caller, overrun);
     }
     let failed = outcome.is_err();
     if let Err(error) = outcome {
@@ -436,14 +449,13 @@ pub(super) fn note_cut_reply(core: &mut Core, caller: &Caller) -> Result<(), Com
     Ok(())
 }
 
-/// Observes a call whose reply is the last `reply_bytes` of `output`, and applies `maxmemory-clients` to that reply.
+/// Observes a call whose reply is the last `reply_bytes` of `output`, and applies the limits of memory to that reply.
 #[inline(never)]
 fn observe_reply(core: &mut Core, call: &Call<'_>, duration_ns: u64, output: &mut ReplyBuffer, reply_bytes: usize) {
     observe(core, call, duration_ns, reply_bytes);
-    if !memory_limit::keeps_reply(core, &call.caller, reply_bytes) {
+    if let Err(error) = memory_limit::charge_reply(core, call, output, reply_bytes) {
         output.drop_last(reply_bytes);
-        // The client is closed before it gets this, but every request needs a reply.
-        write_error(core, &CommandError::text_static("ERR the reply exceeds maxmemory-clients"), true, output);
+        write_error(core, &error, true, output);
     }
 }
 

@@ -224,7 +224,7 @@ pub fn borrow(core: &mut Core, lenders: CoreSet, loans: Vec<Loan>) {
 /// The core has borrowed nothing.
 pub fn end(core: &mut Core) -> Vec<Loan> {
     // What a flush has left to be freed is no reason to evict keys.
-    super::memory_limit::enter_spared(core);
+    super::memory_limit::publish(core);
     for place in take(&mut core.blocked.ready) {
         users_of(core, holder(core, &place.1)).blocked.ready.push_back(place);
     }

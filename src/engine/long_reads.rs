@@ -8,14 +8,14 @@ use std::collections::VecDeque;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 
-use super::core::Effect;
+use super::client::Caller;
+use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::Call;
+use super::memory_limit::{self, WorkBudget};
 use super::spec::CommandResult;
-use super::stats::CoreStats;
 use super::table::CommandId;
-use crate::base::client_ref::ClientRef;
-use crate::base::clock::{NanoClock, monotonic_us};
+use crate::base::clock::monotonic_us;
 use crate::base::steps;
 use crate::keyspace::{Collection, Object};
 use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer, RespVersion};
@@ -44,9 +44,11 @@ pub struct LongRead {
 struct Running {
     read: LongRead,
     command: CommandId,
-    client: ClientRef,
+    caller: Caller,
     sequence: u32,
     begun_ns: u64,
+    /// What its slices have allocated.
+    memory_bytes: usize,
 }
 
 /// The reads of one core. They take turns.
@@ -58,18 +60,19 @@ pub struct LongReads {
 }
 
 impl LongRead {
-    /// `value` must be a `T`.
+    /// `value` must be a `T`. The result has the version and the limits of `reply`.
     pub(super) fn new<T: Collection + 'static>(
         value: Object,
         args: &Args<'_>,
-        resp: RespVersion,
+        reply: &Reply<'_>,
         timeout_ms: u64,
         read: impl AsyncFnOnce(&T, &Args<'_>, &mut Reply<'_>) -> CommandResult + 'static,
     ) -> LongRead {
         let (value, args) = (Rc::new(value), ArgsBuf::from(args));
         let own = value.clone();
+        let resp = reply.version();
+        let mut buffer = reply.new_buffer();
         let computation = Box::pin(async move {
-            let mut buffer = ReplyBuffer::new();
             let value = T::of(&own).expect("the copy has the type of the value");
             read(value, &args.as_args(), &mut Reply::new(&mut buffer, resp)).await?;
             Ok(buffer)
@@ -90,54 +93,35 @@ pub(super) fn try_at_once(read: impl Future<Output = CommandResult>) -> Option<C
 }
 
 impl LongReads {
-    /// Whether [`LongReads::run_slice`] has anything to do.
+    /// Whether [`run_slice`] has anything to do.
     #[inline]
-    pub fn has_work(&self) -> bool {
-        !self.running.is_empty() || !self.garbage.is_empty()
+    pub fn has_work(&self, budget: &WorkBudget) -> bool {
+        !self.running.is_empty() && self.next(budget).is_some() || !self.garbage.is_empty()
+    }
+
+    /// The place of the first read that need not wait for memory.
+    #[inline(never)]
+    fn next(&self, budget: &WorkBudget) -> Option<usize> {
+        let oldest = self.running.iter().map(|running| (running.begun_ns, running.caller.client.id)).min()?;
+        let is_oldest = |running: &Running| running.caller.client.id == oldest.1;
+        self.running.iter().position(|running| budget.may_grow(running.memory_bytes, || is_oldest(running)))
     }
 
     /// Takes the read that the handler of this call has left.
     pub(super) fn admit(&mut self, read: LongRead, call: &Call<'_>, sequence: u32, begun_ns: u64) {
-        self.running.push_back(Running { read, command: call.command, client: call.caller.client, sequence, begun_ns });
-    }
-
-    /// Runs the next read for one slice. Returns its answer if it has ended.
-    pub fn run_slice(&mut self, nanos: &NanoClock, stats: &mut CoreStats) -> Option<Effect> {
-        let slice_begun_ns = nanos.now_ns();
-        // No read ends while a copy waits, so copies cannot pile up.
-        while !self.garbage.is_empty() {
-            self.garbage.pop_if(|value| value.dismantle(&mut { FREE_EFFORT_PER_STEP }));
-            if nanos.now_ns().saturating_sub(slice_begun_ns) >= SLICE_NS {
-                return None;
-            }
-        }
-        let mut running = self.running.pop_front()?;
-        let (result, now_ns) = loop {
-            let (result, now_ns) = (steps::resume(running.read.computation.as_mut()), nanos.now_ns());
-            if result.is_some() || now_ns.saturating_sub(slice_begun_ns) >= SLICE_NS {
-                break (result, now_ns);
-            }
-        };
-        stats.add_time(running.command, now_ns.saturating_sub(slice_begun_ns));
-        let is_overdue = (1..=now_ns.saturating_sub(running.begun_ns) / 1_000_000).contains(&running.read.timeout_ms);
-        let Some(result) = result.or_else(|| is_overdue.then_some(Err(TIMED_OUT))) else {
-            self.running.push_back(running);
-            return None;
-        };
-        let reply = Box::new(result.unwrap_or_else(|error| {
-            let mut reply = ReplyBuffer::new();
-            stats.commands[running.command.index()].failed += 1;
-            stats.error(error.line());
-            Reply::new(&mut reply, RespVersion::V2).error(error.line());
-            reply
-        }));
-        self.discard(running.read);
-        Some(Effect::Answer { to: running.client, sequence: running.sequence, reply, has_run: true })
+        self.running.push_back(Running {
+            read,
+            command: call.command,
+            caller: call.caller,
+            sequence,
+            begun_ns,
+            memory_bytes: 0,
+        });
     }
 
     /// Ends the read of a client that has gone.
     pub(super) fn forget(&mut self, client_id: u64) {
-        let position = self.running.iter().position(|running| running.client.id == client_id);
+        let position = self.running.iter().position(|running| running.caller.client.id == client_id);
         if let Some(running) = position.and_then(|position| self.running.remove(position)) {
             self.discard(running.read);
         }
@@ -147,4 +131,44 @@ impl LongReads {
         drop(read.computation);
         self.garbage.extend(Rc::into_inner(read.value));
     }
+}
+
+/// Runs the next read of a core for one slice. If it ends, its answer is among the core's effects.
+pub fn run_slice(core: &mut Core) {
+    let Core { long_reads: reads, nanos, memory, stats, .. } = core;
+    let slice_begun_ns = nanos.now_ns();
+    // No read ends while a copy waits, so copies cannot pile up.
+    while !reads.garbage.is_empty() {
+        reads.garbage.pop_if(|value| value.dismantle(&mut { FREE_EFFORT_PER_STEP }));
+        if nanos.now_ns().saturating_sub(slice_begun_ns) >= SLICE_NS {
+            return;
+        }
+    }
+    let Some(mut running) = reads.next(&memory.work).and_then(|place| reads.running.remove(place)) else { return };
+    let before_bytes = memory.work_bytes();
+    let (result, now_ns) = loop {
+        let (result, now_ns) = (steps::resume(running.read.computation.as_mut()), nanos.now_ns());
+        let has_grown = memory.work_bytes() >= before_bytes.saturating_add_unsigned(memory.work.step_bytes());
+        if result.is_some() || has_grown || now_ns.saturating_sub(slice_begun_ns) >= SLICE_NS {
+            break (result, now_ns);
+        }
+    };
+    running.memory_bytes = running.memory_bytes.saturating_add_signed(memory.work_bytes() - before_bytes);
+    stats.add_time(running.command, now_ns.saturating_sub(slice_begun_ns));
+    let is_overdue = (1..=now_ns.saturating_sub(running.begun_ns) / 1_000_000).contains(&running.read.timeout_ms);
+    let failure = || memory.work.check(running.memory_bytes).err().or(is_overdue.then_some(TIMED_OUT));
+    let Some(result) = result.or_else(|| failure().map(Err)) else { return reads.running.push_back(running) };
+    reads.discard(running.read);
+    let result = result.and_then(|mut reply| match reply.end_allowance() {
+        Some(overrun) => memory_limit::handle_overrun(core, &running.caller, overrun).map(|()| reply),
+        None => Ok(reply),
+    });
+    let reply = Box::new(result.unwrap_or_else(|error| {
+        let mut reply = ReplyBuffer::new();
+        core.stats.commands[running.command.index()].failed += 1;
+        core.stats.error(error.line());
+        Reply::new(&mut reply, RespVersion::V2).error(error.line());
+        reply
+    }));
+    core.effects.push(Effect::Answer { to: running.caller.client, sequence: running.sequence, reply, has_run: true });
 }

@@ -1,4 +1,5 @@
-//! `maxmemory`: keys go when the node has more memory than it may, and commands that need more are refused when none can go.
+//! `maxmemory`: keys go when the node has more data than it may, and commands that add data are refused when none can go.
+//! Only data count (`account`). All other memory is work, which has a budget of its own (`work`).
 //!
 //! The limit is the node's, the keys are the cores'. A core that finds the node above its limit asks the cores with the
 //! coldest keys to free the excess (`shares`). A core works off what it is asked for before its next command and at the
@@ -7,43 +8,47 @@
 //! (`headroom_bytes`), so that one round makes room for several writes.
 //!
 //! What waits to be freed goes first: before a key is evicted or a command refused this core frees what it has of that, and what the
-//! others have counts as free. Then it packs values that are still plain (`packing`). What waits for readers (replicas, files, the walk of a snapshot) is no reason to evict either: it is
-//! not counted, and bounded where it is kept.
+//! others have counts as free. Then it packs values that are still plain (`packing`).
 //!
 //! `execute` asks [`refuses`] before a command, the runtime calls [`end_turn`]. The cores' counters are
-//! behind [`Ledger`], which the runtime implements. While there is no limit only [`enter_spared`] is.
+//! behind [`Ledger`], which the runtime implements. While there is no limit only [`publish`] is.
 
 mod account;
-mod buffers;
+mod admission;
 mod by_core;
 mod clients;
 mod ledger;
 mod packing;
+mod replies;
 mod room;
 mod shares;
+mod work;
 
-pub use account::{admits, allow_buffers, allowance_bytes, buffering, enter_spared, note_peak, set_buffers};
 use account::{bytes_to_evict, excess_bytes};
-pub use buffers::{BufferGauge, Buffers};
+pub use account::{counted_bytes, publish, reserve_for_idle_work};
+pub use admission::{is_large_call, may_exceed, may_queue};
 pub use by_core::HeldMemory;
-pub use clients::{CHARGED_REPLY_BYTES_MIN, Charge, TurnReplies, clients_limit_bytes, keeps_reply, limits_clients};
+pub use clients::{CHARGED_REPLY_BYTES_MIN, Charge, TurnReplies, clients_limit_bytes, limits_clients};
 pub use ledger::{CutContents, Ledger};
+pub use replies::{allowance_of, charge_reply, handle_overrun};
 pub use room::Room;
 pub use shares::ExcessTrend;
 use shares::{Contender, Shares, headroom_bytes, tolerance_bytes};
+pub use work::{LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, WorkBudget, budget_bytes, note_growth, update_budget};
 
 use super::core::{Core, Effect};
+use super::execute::Call;
 use super::flush;
 use super::loans;
 use super::spec::Flags;
 use super::stalls::Stall;
-use crate::base::block_size::block_bytes;
+use crate::base::account::data_bytes;
 use crate::base::core_id::CoreId;
 use crate::base::slot::key_slot;
 use crate::base::system_memory::{MAXMEMORY_ADVISED_PERCENT, is_maxmemory_unsafe};
 use crate::config::{Config, NotifyFlags};
 use crate::keyspace::search;
-use crate::keyspace::{Disposal, EvictionRule, NoVictim};
+use crate::keyspace::{Disposal, EvictionRule, NoVictim, retained_bytes};
 
 /// A core that is asked for this much is woken; for less it waits until it does something anyway.
 const WAKE_BYTES: i64 = 4 << 10;
@@ -70,6 +75,13 @@ enum Pressure {
 #[inline]
 pub fn refuses(core: &mut Core, flags: Flags) -> bool {
     is_full(core) && flags.has(Flags::DENYOOM)
+}
+
+/// Makes room for a call, and returns false if it must be refused. Call it only when there is a limit.
+#[inline(never)]
+pub fn admits(core: &mut Core, call: &Call<'_>) -> bool {
+    // A transaction is refused as a whole.
+    call.caller.must_not_wait || !refuses(core, call.command.spec().flags)
 }
 
 /// Makes room, if the node is above its limit, and says whether it still lacks memory. Never within a transaction or a script: their
@@ -171,7 +183,7 @@ fn free_waste(core: &mut Core, begun_ns: u64) -> bool {
 }
 
 fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
-    enter_spared(core);
+    publish(core);
     if !free_waste(core, begun_ns) {
         return Pressure::Easing;
     }
@@ -314,7 +326,7 @@ fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> bool {
             }
         }
         // The sum falls first. Otherwise another core would ask for these bytes again.
-        enter_spared(core);
+        publish(core);
         core.ledger.answer(core.keys_owner(), if left_bytes <= 0 { asked_bytes } else { due_bytes - left_bytes });
         if core.nanos.now_ns().saturating_sub(begun_ns) > time_ns {
             break;
@@ -347,10 +359,7 @@ fn free_one(core: &mut Core, rule: EvictionRule, excess_bytes: i64, known_thresh
 
 /// Does some work, and also returns the bytes that it has freed, or left to a snapshot or to the upkeep of indexes.
 fn freed_by<T>(core: &mut Core, work: impl FnOnce(&mut Core) -> T) -> (T, i64) {
-    let counted_bytes = |core: &Core| {
-        let spared_bytes = core.keyspace.kept_for_snapshot_bytes() + search::spared_bytes(&core.keyspace);
-        core.allocated_bytes() - spared_bytes.cast_signed()
-    };
+    let counted_bytes = |core: &Core| data_bytes() - retained_bytes(&core.keyspace).cast_signed();
     let before_bytes = counted_bytes(core);
     let result = work(core);
     (result, before_bytes - counted_bytes(core))
@@ -360,7 +369,7 @@ fn freed_by<T>(core: &mut Core, work: impl FnOnce(&mut Core) -> T) -> (T, i64) {
 fn evict_one(core: &mut Core, rule: EvictionRule, threshold: u64) -> Result<i64, NoVictim> {
     let disposal = if core.config.lazyfree_lazy_eviction { Disposal::Background } else { Disposal::Now };
     let begun_ns = if core.config.latency_monitor_threshold > 0 { core.nanos.now_ns() } else { 0 };
-    let (evicted, mut freed_bytes) = freed_by(core, |core| {
+    let (evicted, freed_bytes) = freed_by(core, |core| {
         let evicted = core.keyspace.evict(rule, core.config.maxmemory_samples, threshold, disposal);
         evicted.inspect(|evicted| search::remove_evicted(&mut core.keyspace, evicted.db, &evicted.key))
     });
@@ -369,8 +378,7 @@ fn evict_one(core: &mut Core, rule: EvictionRule, threshold: u64) -> Result<i64,
         core.note_latency("eviction-del", core.nanos.now_ns().saturating_sub(begun_ns));
     }
     if core.keyspace.has_notes() {
-        // This frees the note of the change, and what tracking knows of the key.
-        freed_bytes += freed_by(core, Core::settle).1.max(0);
+        core.settle();
     }
     // Databases are numbered with 16 bits.
     let db = evicted.db as u16;
@@ -382,7 +390,7 @@ fn evict_one(core: &mut Core, rule: EvictionRule, threshold: u64) -> Result<i64,
             core.note_change(Some(key_slot(&evicted.key)));
         }
     }
-    Ok((freed_bytes + block_bytes(evicted.key.len()) as i64).max(0))
+    Ok(freed_bytes.max(0))
 }
 
 /// How long one round of freeing may take: up to tenacity 10 half a millisecond, then 15 % longer for each step, at 100
@@ -440,6 +448,8 @@ fn offer_own(core: &mut Core) {
 /// The settings have changed.
 pub fn settings_changed(core: &mut Core) {
     core.stats.memory_full_at_us = 0;
+    core.memory.work.configure(&core.config);
+    update_budget(core);
     core.keyspace.packing.forget_sweeps();
     offer(core);
     if core.config.maxmemory.bytes == 0 {
@@ -448,7 +458,7 @@ pub fn settings_changed(core: &mut Core) {
 }
 
 /// Tells the operator that a new limit is less than what is in use.
-pub fn warn_if_exceeded(core: &mut Core) {
+pub fn warn_if_exceeded(core: &Core) {
     if core.config.maxmemory.bytes != 0 && excess_bytes(core) > 0 {
         tracing::warn!(
             "maxmemory ({} bytes) is less than what is in use: keys are evicted or writes refused, as maxmemory-policy says",

@@ -13,7 +13,7 @@ use super::gate::rules;
 use super::migration::MigrationView;
 use super::node::FirstCore;
 use super::series_task::SeriesTask;
-use super::{loans, routing};
+use super::{loans, memory_limit, routing};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::SlotSet;
@@ -126,6 +126,8 @@ pub struct Deferred {
     pub errand: Errand,
     pub attempt: Attempt,
     pub stand: Halt,
+    /// What the job or its task has allocated so far.
+    pub memory_bytes: usize,
 }
 
 /// Where a handler has left a job.
@@ -264,8 +266,9 @@ pub fn note_loading(core: &mut Core) {
     }
 }
 
-/// Runs a task over the keys of `owner`, which is this core or a lender, until `Core::nanos` reads `end_ns`. `None` if the
-/// task has not ended. Keys are deleted in the name of `client`.
+/// Runs a task over the keys of `owner`, which is this core or a lender, until `Core::nanos` reads `end_ns`, or for one
+/// step of memory. `None` if the task has not ended. It fails if its rows exceed `maxmemory-work`. Keys are deleted
+/// in the name of `client`.
 pub fn run_task(
     core: &mut Core,
     owner: CoreId,
@@ -274,28 +277,36 @@ pub fn run_task(
     end_ns: u64,
 ) -> Option<Result<Share, Failure>> {
     let (is_down, is_replica) = (routing::is_down_for(core, false), core.replication.role.is_replica());
-    let task = match task {
-        Task::Index(task) => task,
-        Task::Series(task) => {
-            let slots = || slot_view((&core.cluster, &core.owners, &core.migration), owner, is_down, is_replica);
-            return task.run(core, &slots, end_ns).transpose();
-        }
-    };
     loop {
-        let Core { keyspace, cluster, owners, migration, nanos, .. } = core;
-        let slots = || slot_view((cluster, owners, migration), owner, is_down, is_replica);
-        let is_over = || nanos.now_ns() >= end_ns;
-        match with_indexes(keyspace.keyspace_of(owner), |indexes, documents| {
-            task.run(Slice { indexes, documents, slots: &slots, is_over: &is_over })
-        }) {
+        let end_bytes = core.memory.work_bytes().saturating_add_unsigned(core.memory.work.step_bytes());
+        let is_over = || core.nanos.now_ns() >= end_ns || core.memory.work_bytes() > end_bytes;
+        let slots = || slot_view((&core.cluster, &core.owners, &core.migration), owner, is_down, is_replica);
+        let progress = match task {
+            Task::Series(task) => task.run(core, &slots, &is_over).transpose().map_or(Progress::Paused, Progress::Done),
+            Task::Index(task) => with_indexes(core.keyspace.keyspace_of(owner), |indexes, documents| {
+                task.run(Slice { indexes, documents, slots: &slots, is_over: &is_over })
+            }),
+        };
+        match progress {
             Progress::Done(result) => return Some(result),
-            Progress::Paused => return None,
             Progress::Delete(keys) => delete(core, &keys, client),
+            Progress::Paused => {
+                // The other cores have about as many rows, if the budget is used up.
+                let cores_count = if core.memory.work.free_bytes() == 0 { core.slot_cores().iter().count() } else { 1 };
+                let checked = check_rows(core, task.memory_bytes().saturating_mul(cores_count));
+                return checked.err().map(|error| Err(Failure::Refused(error)));
+            }
         }
         if core.nanos.now_ns() >= end_ns {
             return None;
         }
     }
+}
+
+/// # Errors
+/// A query whose rows take so many bytes exceeds `maxmemory-work`.
+pub fn check_rows(core: &Core, bytes: usize) -> Result<(), SearchError> {
+    core.memory.work.check(bytes).map_err(|error| SearchError(error.text().into_owned()))
 }
 
 /// The slots that `owner` has keys of now.
@@ -355,11 +366,16 @@ pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) ->
         _ if may_defer => cx.core.stats.last_instant_ns + HANDLER_SLICE_NS,
         timeout_ms => attempt.begun_ns.saturating_add(timeout_ms.unwrap_or(u64::MAX).saturating_mul(1_000_000)),
     };
+    // Only the driver can let a task wait for memory.
+    let runs_tasks = has_keys && !(may_defer && cx.core.memory.work.is_short());
     let mut supply = Supply::Nothing;
+    let before_bytes = cx.core.memory.work_bytes();
+    let grown_bytes = |core: &Core| usize::try_from(core.memory.work_bytes() - before_bytes).unwrap_or(0);
     let stand = loop {
+        check_rows(&cx.core, grown_bytes(&cx.core))?;
         supply = match errand.job.resume(supply) {
             Stand::Needs(Need::Pause) if cx.core.nanos.now_ns() < end_ns => Supply::Nothing,
-            Stand::Needs(Need::Round(round)) if has_keys => match run_round(cx, round.own, end_ns) {
+            Stand::Needs(Need::Round(round)) if runs_tasks => match run_round(cx, round.own, end_ns) {
                 Ok(answers) => Supply::Answers(answers),
                 Err(task) => break Halt::InTask(task),
             },
@@ -376,7 +392,9 @@ pub fn begin(cx: &mut FirstContext<'_>, mut errand: Errand, attempt: Attempt) ->
     if !may_defer {
         return Err(timed_out().into());
     }
-    cx.core.node_mut().search.deferred = Some(Box::new(Deferred { errand, attempt, stand }));
+    let memory_bytes = grown_bytes(&cx.core);
+    memory_limit::note_growth(&mut cx.core, memory_bytes.cast_signed());
+    cx.core.node_mut().search.deferred = Some(Box::new(Deferred { errand, attempt, stand, memory_bytes }));
     Err(CommandError::Deferred)
 }
 
@@ -387,7 +405,6 @@ fn run_round(cx: &mut FirstContext<'_>, order: Option<Order>, end_ns: u64) -> Re
     // One task of time series goes through all keyspaces, because a rule may lead from one to another.
     let owners = if is_on_index { loans::here(&cx.core).common(cx.core.slot_cores()) } else { CoreSet::of(cx.core.id) };
     let revision = cx.core.node().search.catalog.definitions().revision();
-    cx.core.memory.stop_buffering();
     for (owner, order) in
         owners.iter().zip(order.into_iter().flat_map(|order| std::iter::repeat_n(order, owners.iter().count())))
     {
@@ -397,10 +414,13 @@ fn run_round(cx: &mut FirstContext<'_>, order: Option<Order>, end_ns: u64) -> Re
             with_indexes(cx.core.keyspace.keyspace_of(owner), |indexes, _| indexes.follow(definitions));
         }
         let mut task = Task::new(order);
-        match run_task(&mut cx.core, owner, &mut task, cx.caller.client, end_ns) {
-            Some(result) => answers.own.push(result),
-            None => return Err(Box::new(task)),
-        }
+        answers.own.push(loop {
+            match run_task(&mut cx.core, owner, &mut task, cx.caller.client, end_ns) {
+                Some(result) => break result,
+                None if cx.core.nanos.now_ns() >= end_ns => return Err(Box::new(task)),
+                None => {}
+            }
+        });
     }
     Ok(answers)
 }
@@ -425,13 +445,8 @@ pub fn reply_of(
         }
         Ok(Outcome::Page(reply, cursor)) => {
             let now_ms = core.clock.monotonic_us() / 1000;
-            let maxmemory_bytes = core.config.maxmemory.bytes;
-            core.node_mut()
-                .search
-                .cursors
-                .keep(cursor, now_ms, maxmemory_bytes)
-                .map(|()| reply)
-                .map_err(CommandError::from)
+            let limit_bytes = core.memory.work.limit_bytes();
+            core.node_mut().search.cursors.keep(cursor, now_ms, limit_bytes).map(|()| reply).map_err(CommandError::from)
         }
         Err(Stop::Refused(error)) => Err(error.into()),
         _ => unreachable!("the command runs again after these"),
@@ -447,7 +462,7 @@ pub fn wrapped(reply: Result<ReplyBuffer, CommandError>) -> ReplyBuffer {
         reply
     });
     let mut outer = ReplyBuffer::new();
-    Reply::new(&mut outer, RespVersion::V2).bulk_shared(&inner.into_vec().into());
+    Reply::new(&mut outer, RespVersion::V2).bulk_owned(inner.into_vec());
     outer
 }
 

@@ -52,9 +52,14 @@ impl SeriesTask {
         self.running.as_ref().map_or(0, |running| running.selection.memory_bytes())
     }
 
-    /// Goes on in the core's keyspace, and in all that it has borrowed, until `Core::nanos` reads `end_ns`. `None` if the
+    /// Goes on in the core's keyspace, and in all that it has borrowed, until its slice `is_over`. `None` if the
     /// task has not ended. `slots` is only called in a cluster.
-    pub fn run(&mut self, core: &Core, slots: &dyn Fn() -> SlotView, end_ns: u64) -> Result<Option<Share>, Failure> {
+    pub fn run(
+        &mut self,
+        core: &Core,
+        slots: &dyn Fn() -> SlotView,
+        is_over: &dyn Fn() -> bool,
+    ) -> Result<Option<Share>, Failure> {
         let (order, args) = (&self.order, self.order.command.as_args());
         let running = match &mut self.running {
             Some(running) => running,
@@ -72,7 +77,7 @@ impl SeriesTask {
             let step = running.selection.step(&running.query, &core.keyspace, &may_read);
             match step.map_err(|refusal| Failure::Refused(error_of(refusal)))? {
                 Some(partial) => break partial,
-                None if core.nanos.now_ns() >= end_ns => return Ok(None),
+                None if is_over() => return Ok(None),
                 None => {}
             }
         };

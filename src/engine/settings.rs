@@ -22,6 +22,7 @@ impl FirstCore<'_> {
         self.apply(config.clone());
         self.effects.push(Effect::Publish(config));
         if changed.contains(&"maxmemory") {
+            memory_limit::reserve_for_idle_work(self);
             memory_limit::warn_if_exceeded(self);
             let limit_bytes = self.node().host.memory().container_limit_bytes;
             memory_limit::warn_of_container(&self.config, limit_bytes);
@@ -86,8 +87,10 @@ impl Core {
         let bytes = |setting: i64| usize::try_from(setting).map_or(OFF, |bytes| bytes.min(OFF));
         let measures_all = self.observed.slot_usage.is_measured() || hot_keys::is_active(self);
         self.observed.slow_threshold_ns = slow_threshold_ns(&self.config);
-        let charged_bytes =
-            if memory_limit::limits_clients(&self.config) { memory_limit::CHARGED_REPLY_BYTES_MIN } else { OFF };
+        let is_charged =
+            memory_limit::limits_clients(&self.config) || memory_limit::budget_bytes(&self.config).is_some();
+        let charged_bytes = if is_charged { memory_limit::CHARGED_REPLY_BYTES_MIN } else { OFF };
+        self.observed.limits_replies = is_charged || self.config.client_output_buffer_limit.normal.hard_bytes != 0;
         self.observed.reply_bytes =
             if measures_all { 0 } else { bytes(self.config.commandlog_reply_larger_than).min(charged_bytes) };
         self.observed.large_request_bytes = bytes(self.config.commandlog_request_larger_than);

@@ -6,6 +6,7 @@
 //! | No room | Writes, at the gate. That bounds their memory, however many clients write | `Disk`, `Compression` |
 //! | Slowdown | A client that has just written (`runtime::server::writers`) | `Merge`, `Replica`, `Search` |
 //! | Some keys | Writes to these keys | `Migration`, `Snapshot` |
+//! | Large requests | Those with large replies or arguments (`runtime::server::congestion`) | `WorkMemory` |
 //!
 //! A stall ends by itself. For states in which writes are refused instead, such as a failed disk, see `gate::rules`.
 
@@ -41,10 +42,12 @@ pub enum Stall {
     Migration,
     /// A snapshot must save large values before they change.
     Snapshot,
+    /// Large requests, reads too, wait for room in `maxmemory-work`.
+    WorkMemory,
 }
 
 /// The names in INFO.
-const NAMES: [(Stall, &str); 11] = [
+const NAMES: [(Stall, &str); 12] = [
     (Stall::ClientPause, "client_pause"),
     (Stall::Handover, "handover"),
     (Stall::CutOff, "cut_off"),
@@ -56,6 +59,7 @@ const NAMES: [(Stall, &str); 11] = [
     (Stall::Search, "search"),
     (Stall::Migration, "migration"),
     (Stall::Snapshot, "snapshot"),
+    (Stall::WorkMemory, "work_memory"),
 ];
 
 const NODE_PAUSES: StallSet = StallSet::NONE.with(Stall::Handover).with(Stall::CutOff).with(Stall::SlowCore);

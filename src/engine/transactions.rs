@@ -416,23 +416,34 @@ pub fn run(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
     if exec.may_be_undone && attempt::lacks_keys(core) {
         attempt::begin(core, exec.caller.tracks);
     }
-    go_on(core, exec, output)
+    run_queue(core, exec, output, true)
 }
 
 /// Runs what is left of a transaction. Its changes are one unit of the journal.
 pub fn go_on(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
+    run_queue(core, exec, output, false)
+}
+
+/// A read whose reply exceeds `maxmemory-work` aborts the transaction while that `has_only_read`. After the last write it
+/// fails alone. Between two writes it gets its memory, because the second one may remove what it has read.
+fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has_only_read: bool) -> Ran {
+    let last_write = exec.queue.iter().rposition(|queued| queued.command.spec().may_write());
+    let mut is_aborted = false;
     core.running.guest = exec.guest.take();
     core.journal.begin_transaction();
     let dirty_before = core.keyspace.stats.dirty;
-    let stands_at = exec.queue.iter().position(|queued| {
+    let stands_at = exec.queue.iter().enumerate().position(|(place, queued)| {
         core.scripting.follows_writes = exec.has_written || core.keyspace.stats.dirty != dirty_before;
+        has_only_read &= queued.command.spec().flags.has(Flags::READONLY);
+        core.memory.work.begin_part(has_only_read || last_write < Some(place));
         run_queued(core, exec, queued, output);
+        is_aborted = core.memory.work.end_part() && has_only_read;
         if execute::reply_bytes_max(core, &exec.caller).is_some_and(|max_bytes| output.len_bytes() > max_bytes) {
             // The transaction runs to its end, but its client is closed.
             output.clear();
             core.effects.extend(exec.caller.wants_reply.then_some(Effect::Overran(exec.caller.client)));
         }
-        core.has_parked_script() || core.scripting.attempt.has_failed()
+        is_aborted || core.has_parked_script() || core.scripting.attempt.has_failed()
     });
     core.scripting.follows_writes = false;
     if core.scripting.attempt.is_on() {
@@ -444,7 +455,13 @@ pub fn go_on(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran 
     if core.scripting.attempt.take_undone() {
         return Ran::Undone;
     }
-    let Some(place) = stands_at else {
+    if is_aborted {
+        output.clear();
+        let reason = core.memory.work.refusal();
+        let error = CommandError::formatted(format!("EXECABORT Transaction discarded because of: {}", reason.text()));
+        execute::refuse(core, None, &error, output);
+    }
+    let Some(place) = stands_at.filter(|_| !is_aborted) else {
         feed_exec(core, exec);
         return Ran::ToItsEnd;
     };

@@ -10,6 +10,7 @@ use hashbrown::HashTable;
 use super::Key;
 use super::export::Touched;
 use super::readers::Readers;
+use crate::base::account::Account;
 use crate::base::clock::UnixMillis;
 use crate::base::slot::Slot;
 use crate::base::sparse;
@@ -165,6 +166,7 @@ impl Attention {
 
     #[cold]
     pub fn note_change(&mut self, db: usize, key: Key<'_>, hash: u64, now: UnixMillis) {
+        let _scope = Account::Work.enter();
         if let Some(indexes) = self.indexes.as_mut().filter(|_| db == 0) {
             indexes.note_change(key.bytes, key.slot, now);
         }
@@ -176,6 +178,7 @@ impl Attention {
 
     #[cold]
     pub fn note(&mut self, db: usize, key: &[u8], what: Happening) {
+        let _scope = Account::Work.enter();
         self.notes.push(Note { db, key: key.into(), what });
     }
 

@@ -4,6 +4,7 @@
 //! all pages of the smaller sizes resident: a tenth of the memory of small keys.
 
 use super::Keyspace;
+use crate::base::account::Account;
 
 /// A round begins when the number of keys has changed by this fraction since the last one began.
 const CHANGE_DIVISOR: u64 = 64;
@@ -38,6 +39,7 @@ impl Keyspace {
     /// Looks at up to `budget` buckets of the round. `is_sparse` gets the address of each array, which is a live
     /// allocation. If it returns true, the array is allocated anew.
     pub fn compact_some(&mut self, mut budget: usize, is_sparse: &mut dyn FnMut(*const u8) -> bool) {
+        let _scope = Account::Data.enter();
         let Some((mut db, mut slot, mut bucket)) = self.compaction.cursor.take() else { return };
         while let Some(database) = self.databases.get_mut(db) {
             let Some(next) = database.next_occupied(slot) else {

@@ -1,11 +1,12 @@
 //! One database on one core: a table for each slot, and what is known about all of them together.
 
+use super::Value;
 use super::modules::ModuleKinds;
 use super::modules::time_series::{IndexChange, LabelIndex, TimeSeries};
 use super::rare::{Class, DatabaseCounts, TableCounts};
 use super::slot_tables::{GROUP_SLOTS, GROUPS_COUNT, SlotTables};
 use super::table::{EntryPlace, SlotTable};
-use super::{Keyspace, Value};
+use crate::base::account::Account;
 use crate::base::slot::SlotSet;
 
 /// Databases with a lower number keep their tables in groups from their first key on, which is faster.
@@ -98,6 +99,7 @@ impl Database {
 
     /// For changes of any kind: the counts follow.
     pub fn edit<R>(&mut self, slot: usize, change: impl FnOnce(&mut SlotTable) -> R) -> R {
+        let _scope = Account::Data.enter();
         if self.occupied.is_empty() {
             self.make_room_for_counts();
         }
@@ -293,11 +295,6 @@ impl Database {
         let tables: usize = occupied.filter_map(|slot| self.table(slot)).map(SlotTable::overhead_bytes).sum();
         bitmaps + self.tables.memory_bytes() + tables
     }
-}
-
-/// The memory of the tables of the low databases, without buckets and entries. Eviction frees little of it.
-pub fn tables_bytes(keyspace: &Keyspace) -> u64 {
-    keyspace.databases.iter().take(FAST_DATABASES).map(|database| database.tables.memory_bytes() as u64).sum()
 }
 
 /// Finds the slots of several keys in one pass over the counts of a database.

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::Keyspace;
 use super::bucket::Bucket;
 use super::entry::reallocate;
+use crate::base::account::{Account, DataBuffer};
 
 /// A larger block has pages of its own.
 const BLOCK_BYTES_MAX: usize = 64 << 10;
@@ -77,9 +78,9 @@ impl Mover<'_> {
     }
 
     /// A buffer that a reply or another key shares stays: a copy would add to it.
-    pub fn shared(&mut self, bytes: &mut Bytes) {
+    pub fn shared(&mut self, bytes: &mut DataBuffer) {
         if bytes.is_unique() && self.picks(bytes.as_ptr(), bytes.len()) {
-            *bytes = Bytes::copy_from_slice(bytes);
+            *bytes = DataBuffer::new(Bytes::copy_from_slice(bytes));
         }
     }
 
@@ -127,6 +128,7 @@ impl Keyspace {
         picks: &mut dyn FnMut(*const u8) -> bool,
         counts: &mut MoveCounts,
     ) -> bool {
+        let _scope = Account::Data.enter();
         let (mut mover, cursor) = (Mover { picks, budget, counts: MoveCounts::default() }, &mut self.defragmentation);
         let has_more = loop {
             let Some(database) = self.databases.get_mut(cursor.db) else {

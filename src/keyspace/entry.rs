@@ -22,6 +22,7 @@ use super::object::Object;
 use super::packing::{Origin, PackedValue};
 use super::set::Set;
 use super::value::{StringValue, Value, ValueKind};
+use crate::base::account::DataBuffer;
 use crate::base::assertions::test_assert;
 use crate::base::immutable::Immutable;
 use crate::base::sharing::Share;
@@ -68,7 +69,7 @@ impl NewValue<'_> {
 /// A payload that has left its entry: there to be dropped.
 enum OldPayload {
     Nothing,
-    Heap(#[expect(dead_code, reason = "held to be dropped")] Bytes),
+    Heap(#[expect(dead_code, reason = "held to be dropped")] DataBuffer),
     Object(#[expect(dead_code, reason = "held to be dropped")] Object),
     Origin(#[expect(dead_code, reason = "held to be dropped")] Immutable<Origin>),
 }
@@ -543,7 +544,7 @@ impl EntryBox {
             match header.kind() {
                 Kind::Embedded | Kind::Integer | Kind::Inline => OldPayload::Nothing,
                 Kind::Compressed => OldPayload::Origin(payload.cast::<Immutable<Origin>>().read()),
-                Kind::Heap => OldPayload::Heap(payload.cast::<Bytes>().read()),
+                Kind::Heap => OldPayload::Heap(payload.cast::<DataBuffer>().read()),
                 Kind::Object => OldPayload::Object(payload.cast::<Object>().read()),
             }
         }
@@ -590,7 +591,7 @@ impl EntryBox {
         let header = self.borrow().header();
         (header.kind() == Kind::Heap).then(|| {
             // SAFETY: a Heap's payload is an initialised Bytes; another one takes its place.
-            unsafe { self.at(header.payload_offset()).cast::<Bytes>().replace(Bytes::new()) }
+            unsafe { self.at(header.payload_offset()).cast::<DataBuffer>().as_mut().take() }
         })
     }
 
@@ -625,7 +626,7 @@ impl EntryBox {
             }
             match value {
                 NewValue::Integer(integer) => payload.cast::<i64>().write(integer),
-                NewValue::Heap(bytes) => payload.cast::<Bytes>().write(bytes),
+                NewValue::Heap(bytes) => payload.cast::<DataBuffer>().write(DataBuffer::new(bytes)),
                 NewValue::Object(object) => payload.cast::<Object>().write(object),
                 NewValue::Inline(InlineValue { form, bytes }) => {
                     self.write_header(header.with_inline_form(form));
@@ -649,7 +650,7 @@ impl EntryBox {
         }
         if header.kind() == Kind::Heap {
             // SAFETY: the payload is an initialised and aligned Bytes, and nobody else uses it while the box is borrowed.
-            mover.shared(unsafe { self.at(header.payload_offset()).cast::<Bytes>().as_mut() });
+            mover.shared(unsafe { self.at(header.payload_offset()).cast::<DataBuffer>().as_mut() });
         }
     }
 }

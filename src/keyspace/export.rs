@@ -15,6 +15,7 @@ use super::scan::scan_table;
 use super::snapshot::facts;
 use super::table::KeyHash;
 use super::{Key, Keyspace, Object, SnapshotEntry, Value};
+use crate::base::account::Account;
 use crate::base::slot::{Slot, SlotSet};
 
 /// Where a walk over a slot goes on.
@@ -64,6 +65,7 @@ impl Keyspace {
     /// Notes a key of the slot, which has changed, or has to be sent again all the same.
     #[cold]
     pub fn note_touched(&mut self, db: usize, key: Key<'_>) {
+        let _scope = Account::Work.enter();
         if let Some(touched) = self.attention.touched.as_mut().filter(|touched| touched.slot == key.slot) {
             touched.keys.entry(db).or_default().get_or_insert_with(key.bytes, |bytes| bytes.into());
         }

@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 
-use super::Keyspace;
 use super::entry::{EntryBox, EntryRef};
 use super::object::Object;
 use super::stream::{Group, Stream};
 use super::table::SlotTable;
 use super::value::Value;
+use super::{Key, Keyspace};
 
 /// A collection whose freeing takes more allocations than this goes to the background.
 const EFFORT_MAX: usize = 64;
@@ -167,6 +167,18 @@ impl Keyspace {
         stream.groups.create(b"", group);
         self.garbage.dispose_content(&mut Object::Stream(stream));
     }
+}
+
+/// About the bytes of removed keys and documents that cannot be freed yet, because a snapshot or a search index has them.
+#[inline]
+pub fn retained_bytes(keyspace: &Keyspace) -> u64 {
+    let in_indexes = super::search::indexes(keyspace).map_or(0, |indexes| indexes.retained_bytes());
+    keyspace.kept_for_snapshot_bytes() + in_indexes as u64
+}
+
+/// About the memory of a key with its value, or 0 if it does not exist. Changes nothing.
+pub fn stored_bytes(keyspace: &Keyspace, db: usize, key: Key<'_>) -> usize {
+    keyspace.live_entry(db, key).map_or(0, |entry| entry_bytes(entry) as usize)
 }
 
 /// Memory of an entry. A large collection is judged by some of its elements, the same ones each time.

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::entry::{EntryBox, NewValue, is_best_embedded};
 use super::table::KeyHash;
 use super::{Key, Keyspace, Object, StoredAccess, ValueKind};
+use crate::base::account::Account;
 use crate::base::clock::UnixMillis;
 use crate::base::number::parse_i64;
 
@@ -56,6 +57,7 @@ impl Keyspace {
         expiry: Option<UnixMillis>,
         access: StoredAccess,
     ) -> bool {
+        let _scope = Account::Data.enter();
         let hash = self.hasher.hash(key.bytes);
         if self.databases[db].table(key.slot.index()).is_some_and(|table| table.find(hash, key.bytes).is_some()) {
             return false;

@@ -95,11 +95,10 @@ use crate::base::slot::{Slot, SlotSet, key_slot};
 
 pub use access::{AccessPolicy, StoredAccess};
 pub use attention::{Happening, Note, NotesWanted};
-pub use database::tables_bytes;
 pub use defragmentation::MoveCounts;
 pub use eviction::{Evicted, EvictionOrder, EvictionRule, KeySample, NoVictim, SAMPLED_KEYS};
 pub use export::SlotPlace;
-pub use garbage::{Disposal, LazyFree};
+pub use garbage::{Disposal, LazyFree, retained_bytes, stored_bytes};
 pub use inline::Editable;
 pub use load::LoadedValue;
 pub use maintenance::ExpireRound;

@@ -29,12 +29,6 @@ pub fn with_indexes<R>(keyspace: &mut Keyspace, work: impl FnOnce(&mut Indexes, 
     result
 }
 
-/// The bytes of search that are no reason to evict keys, about: results, and what the indexes will free by themselves.
-#[inline]
-pub fn spared_bytes(keyspace: &Keyspace) -> u64 {
-    indexes(keyspace).map_or(0, |indexes| indexes.spared_bytes() as u64)
-}
-
 /// The records in which Redis keeps the definitions of search.
 #[derive(Clone, Copy)]
 pub enum PeerRecord {

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::table::SlotTable;
+use crate::base::account::Account;
 use crate::base::slot::SLOTS_COUNT;
 
 /// The slots of one group. Its tables take 2 KiB.
@@ -64,7 +65,9 @@ impl SlotTables {
             self.make_room();
         }
         match self.groups.get_mut(slot / GROUP_SLOTS) {
-            Some(group) => &mut group.get_or_insert_with(|| new_group(&mut self.groups_count))[slot % GROUP_SLOTS],
+            Some(group) => {
+                &mut group.get_or_insert_with(|| new_group(&mut self.groups_count, self.few_max))[slot % GROUP_SLOTS]
+            }
             None => self.few.entry(slot).or_default(),
         }
     }
@@ -119,8 +122,11 @@ impl SlotTables {
     }
 }
 
+/// A database without `few` needs all its groups for a few hundred keys. Eviction hardly frees them, and they could fill
+/// a small cache. So they are work, whose limit is the number of such databases.
 #[cold]
-fn new_group(groups_count: &mut usize) -> Box<Group> {
+fn new_group(groups_count: &mut usize, few_max: usize) -> Box<Group> {
+    let _scope = if few_max == 0 { Account::Work } else { Account::Data }.enter();
     *groups_count += 1;
     Box::new([const { SlotTable::new() }; GROUP_SLOTS])
 }

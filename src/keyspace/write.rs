@@ -13,6 +13,7 @@ use super::value::{Digits, Value, ValueKind};
 use super::{
     AccessPolicy, Collection, Disposal, Happening, Key, Keyspace, LoadedValue, Object, StoredAccess, WrongKind,
 };
+use crate::base::account::Account;
 use crate::base::clock::UnixMillis;
 use crate::base::number::parse_i64;
 
@@ -381,6 +382,7 @@ impl<'a> Entry<'a> {
 
     /// Stores what was loaded in place of what is there; the expiry stays. Not for a collection without elements.
     pub fn set_loaded(&mut self, value: LoadedValue<'_>) {
+        let _scope = Account::Data.enter();
         value.place(self.key.bytes.len(), |value| self.store(value, false));
         let table = self.keyspace.databases[self.db].table_mut(self.key.slot.index());
         if let Some((table, place)) = table.zip(self.place) {

@@ -209,8 +209,6 @@ pub struct Gap {
 pub struct Replicas {
     /// Where the log ended when they were last given its new bytes.
     pub fed_offset: u64,
-    /// The memory that their connections then had for copies of the log. 0 without `maxmemory`.
-    pub copied_bytes: u64,
     pub write_limit: WriteLimit,
     /// The dialect of the last snapshot for replicas.
     pub snapshot_dialect: Dialect,

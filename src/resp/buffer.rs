@@ -6,8 +6,10 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use crate::base::account::{Account, DataBuffer};
+
 /// A bulk of at least this many bytes is shared instead of copied, when its owner can share it.
-pub const SHARED_BYTES_MIN: usize = 16 * 1024;
+pub const SHARED_BYTES_MIN: usize = DataBuffer::MOVED_BYTES_MIN;
 /// The tail becomes a piece when it has come near the room that a tail behind a piece gets.
 const PIECE_MIN_BYTES: usize = 240 * 1024;
 const PIECE_ROOM_BYTES: usize = 256 * 1024;
@@ -29,6 +31,13 @@ impl Piece {
         }
     }
 
+    fn borrowed_bytes(&self) -> usize {
+        match self {
+            Piece::Shared(bytes) if !bytes.is_unique() => bytes.len(),
+            _ => 0,
+        }
+    }
+
     fn memory_bytes(&self) -> usize {
         match self {
             Piece::Owned(bytes) => bytes.capacity(),
@@ -47,18 +56,36 @@ pub struct ReplyBuffer {
     taken: usize,
     length: usize,
     /// What one reply may come to. Looked at where a piece ends: a reply grows beyond it by less than a piece.
-    allowance: Allowance,
+    limit: Limit,
 }
 
-/// How far the reply that is being written may grow.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Allowance {
+/// How far a reply may grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Allowance {
+    pub length_bytes: usize,
+    /// The same without bytes that have another owner too, such as a key.
+    pub memory_bytes: usize,
+}
+
+impl Allowance {
+    pub const UNLIMITED: Allowance = Allowance { length_bytes: usize::MAX, memory_bytes: usize::MAX };
+}
+
+/// Which part of its [`Allowance`] a reply has exceeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Overrun {
+    Length,
+    Memory,
+}
+
+#[derive(Clone, Copy, Default)]
+enum Limit {
     #[default]
-    Unlimited,
-    /// The length of the buffer from which on what is written is dropped.
-    UpTo(usize),
-    /// It was reached: the reply is of no use any more.
-    Spent,
+    None,
+    /// The lengths of the buffer from which on what is written is dropped.
+    UpTo(Allowance),
+    /// The reply is of no use any more.
+    Exceeded(Overrun),
 }
 
 /// A place in a buffer that only grew since.
@@ -71,7 +98,16 @@ pub struct Mark {
 
 impl ReplyBuffer {
     pub const fn new() -> ReplyBuffer {
-        ReplyBuffer { pieces: VecDeque::new(), tail: Vec::new(), taken: 0, length: 0, allowance: Allowance::Unlimited }
+        ReplyBuffer { pieces: VecDeque::new(), tail: Vec::new(), taken: 0, length: 0, limit: Limit::None }
+    }
+
+    /// Allocates the tail, if that has no memory. It then stays work while it grows in the scope of data.
+    #[inline(always)]
+    pub fn allocate(&mut self) {
+        if self.tail.capacity() == 0 {
+            std::hint::cold_path();
+            self.tail.reserve(1);
+        }
     }
 
     #[inline]
@@ -99,7 +135,8 @@ impl ReplyBuffer {
 
     #[cold]
     fn close_tail(&mut self) {
-        if self.allowance == Allowance::Spent {
+        let _scope = Account::Work.enter();
+        if self.is_cut_off() {
             self.length -= self.tail.len();
             self.tail.clear();
             return;
@@ -111,40 +148,77 @@ impl ReplyBuffer {
 
     /// Appends bytes without copying them.
     pub fn push_shared(&mut self, bytes: Bytes) {
-        if bytes.is_empty() || self.allowance == Allowance::Spent {
+        let _scope = Account::Work.enter();
+        if bytes.is_empty() || self.is_cut_off() {
             return;
         }
         self.length += bytes.len();
         if !self.tail.is_empty() {
             self.pieces.push_back(Piece::Owned(std::mem::take(&mut self.tail)));
         }
-        self.pieces.push_back(Piece::Shared(bytes));
+        let piece = Piece::Shared(bytes);
+        if let Limit::UpTo(end) = &mut self.limit {
+            end.memory_bytes = end.memory_bytes.saturating_add(piece.borrowed_bytes());
+        }
+        self.pieces.push_back(piece);
         self.spend();
     }
 
     /// Notes when the allowance is used up.
     fn spend(&mut self) {
-        if let Allowance::UpTo(length) = self.allowance
-            && self.length > length
-        {
-            self.allowance = Allowance::Spent;
+        match self.limit {
+            Limit::UpTo(end) if self.length > end.length_bytes => self.limit = Limit::Exceeded(Overrun::Length),
+            Limit::UpTo(end) if self.length > end.memory_bytes => self.limit = Limit::Exceeded(Overrun::Memory),
+            _ => {}
         }
     }
 
-    /// Lets what follows grow by about `bytes` at most; what is written beyond is dropped, until `end_allowance`.
-    pub fn allow(&mut self, bytes: usize) {
-        self.allowance = Allowance::UpTo(self.length.saturating_add(bytes));
+    /// Lets what follows grow by about so much at most; what is written beyond is dropped, until `end_allowance`.
+    #[inline]
+    pub fn allow(&mut self, allowance: Allowance) {
+        self.limit = Limit::UpTo(Allowance {
+            length_bytes: self.length.saturating_add(allowance.length_bytes),
+            memory_bytes: self.length.saturating_add(allowance.memory_bytes),
+        });
+    }
+
+    /// An empty buffer that may grow as far as this one still may.
+    pub fn with_same_allowance(&self) -> ReplyBuffer {
+        let mut other = ReplyBuffer::new();
+        if let Limit::UpTo(end) = self.limit {
+            other.allow(Allowance {
+                length_bytes: end.length_bytes.saturating_sub(self.length),
+                memory_bytes: end.memory_bytes.saturating_sub(self.length),
+            });
+        }
+        other
     }
 
     /// Whether something was dropped, or will be: whoever writes may stop.
     #[inline]
     pub fn is_cut_off(&self) -> bool {
-        self.allowance == Allowance::Spent
+        matches!(self.limit, Limit::Exceeded(_))
     }
 
-    /// Ends what `allow` began; true when the reply was cut off.
-    pub fn end_allowance(&mut self) -> bool {
-        std::mem::take(&mut self.allowance) == Allowance::Spent
+    /// Ends what `allow` began, and says why the reply was cut off, if it was.
+    #[inline]
+    pub fn end_allowance(&mut self) -> Option<Overrun> {
+        if let Limit::Exceeded(overrun) = std::mem::take(&mut self.limit) { Some(overrun) } else { None }
+    }
+
+    /// How many of the last `count` bytes have no other owner.
+    #[inline]
+    pub fn own_bytes_of_last(&self, count: usize) -> usize {
+        let mut own_bytes = count;
+        let mut seen_bytes = self.tail.len();
+        for piece in self.pieces.iter().rev() {
+            seen_bytes += piece.bytes().len();
+            if seen_bytes > count {
+                break;
+            }
+            own_bytes -= piece.borrowed_bytes();
+        }
+        own_bytes
     }
 
     /// Bytes that wait.
@@ -166,10 +240,7 @@ impl ReplyBuffer {
 
     /// About the part of that memory which has another owner too, such as a key.
     pub fn borrowed_bytes(&self) -> usize {
-        self.estimate(|piece| match piece {
-            Piece::Shared(bytes) if !bytes.is_unique() => bytes.len(),
-            _ => 0,
-        })
+        self.estimate(Piece::borrowed_bytes)
     }
 
     fn pieces_bytes(&self) -> usize {
@@ -187,9 +258,9 @@ impl ReplyBuffer {
         (bytes as u128 * self.pieces_bytes() as u128 / sampled_bytes.max(1) as u128) as usize
     }
 
-    /// The sizes of the allocations that the buffer owns. Shared bytes are not among them.
+    /// The sizes of the allocations that the buffer owns. Bytes that have another owner too are not among them.
     pub fn allocations(&self) -> impl Iterator<Item = usize> {
-        let owned = self.pieces.iter().filter(|piece| matches!(piece, Piece::Owned(_))).map(Piece::memory_bytes);
+        let owned = self.pieces.iter().filter(|piece| piece.borrowed_bytes() == 0).map(Piece::memory_bytes);
         owned.chain([self.tail.capacity(), self.pieces.capacity() * size_of::<Piece>()])
     }
 
@@ -267,6 +338,10 @@ impl ReplyBuffer {
 
     /// Moves all bytes of `other` to the end. They are copied only if some were taken from its front.
     pub fn take_all_of(&mut self, other: &mut ReplyBuffer) {
+        let _scope = Account::Work.enter();
+        if other.is_cut_off() {
+            self.limit = other.limit;
+        }
         if other.taken > 0 || other.is_empty() {
             return other.drain_into(self, other.length);
         }
@@ -426,7 +501,7 @@ mod tests {
             let mut buffer = ReplyBuffer::new();
             buffer.extend(b"before");
             let mark = buffer.mark();
-            buffer.allow(1 << 20);
+            buffer.allow(Allowance { length_bytes: 1 << 20, ..Allowance::UNLIMITED });
             for _ in 0..100 {
                 let value = vec![b'x'; 100_000];
                 if shared {
@@ -445,13 +520,13 @@ mod tests {
                 buffer.len_bytes()
             );
             assert!(buffer.memory_bytes() < 3 << 20);
-            assert!(buffer.end_allowance() && !buffer.is_cut_off());
+            assert!(buffer.end_allowance() == Some(Overrun::Length) && !buffer.is_cut_off());
             assert_eq!(buffer.to_vec().len(), buffer.len_bytes());
             // The end of one reply; the next is another matter.
             buffer.truncate_to(mark);
-            buffer.allow(1 << 20);
+            buffer.allow(Allowance { length_bytes: 1 << 20, ..Allowance::UNLIMITED });
             buffer.extend(b" and after");
-            assert!(!buffer.end_allowance());
+            assert!(buffer.end_allowance().is_none());
             assert_eq!(buffer.to_vec(), b"before and after");
         }
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::buffer::{Mark, ReplyBuffer, SHARED_BYTES_MIN};
+use crate::base::account::Account;
 use crate::base::assertions::test_assert;
 use crate::base::number::{format_double, format_double_resp3};
 
@@ -43,6 +44,17 @@ impl<'a> Reply<'a> {
     #[inline]
     pub fn reborrow(&mut self) -> Reply<'_> {
         Reply::new(self.buffer, self.version)
+    }
+
+    /// See [`ReplyBuffer::allocate`].
+    #[inline(always)]
+    pub fn allocate(&mut self) {
+        self.buffer.allocate();
+    }
+
+    /// See [`ReplyBuffer::with_same_allowance`].
+    pub fn new_buffer(&self) -> ReplyBuffer {
+        self.buffer.with_same_allowance()
     }
 
     pub fn version(&self) -> RespVersion {
@@ -136,8 +148,18 @@ impl<'a> Reply<'a> {
         if bytes.len() < SHARED_BYTES_MIN {
             return self.bulk(bytes);
         }
+        self.bulk_piece(bytes.clone());
+    }
+
+    /// A bulk that was made for this reply. A large one is not copied.
+    pub fn bulk_owned(&mut self, bytes: Vec<u8>) {
+        if bytes.len() < SHARED_BYTES_MIN { self.bulk(&bytes) } else { self.bulk_piece(bytes.into()) }
+    }
+
+    fn bulk_piece(&mut self, bytes: Bytes) {
+        let _scope = Account::Work.enter();
         self.header(b'$', bytes.len() as i64);
-        self.buffer.push_shared(bytes.clone());
+        self.buffer.push_shared(bytes);
         self.buffer.extend(b"\r\n");
     }
 
@@ -249,6 +271,10 @@ impl<'a> Reply<'a> {
 
     /// A reply that was written elsewhere.
     pub fn append(&mut self, other: &mut ReplyBuffer) {
+        if other.is_cut_off() {
+            // This reply is cut off too, then.
+            return self.buffer.take_all_of(other);
+        }
         let length = other.len_bytes();
         other.drain_into(self.buffer, length);
     }

@@ -1,6 +1,6 @@
 //! Memory of a Lua machine: left out of what its core's thread counts, and collected.
 //!
-//! A script's memory is no reason to evict keys or to refuse writes. mlua takes what Lua wants from the program's allocator, which counts
+//! As in Redis, a script's memory is no part of `used_memory`. mlua takes what Lua wants from the program's allocator, which counts
 //! it. [`Apart`] stands between the two and takes it off again. It also keeps small blocks that Lua has freed, because each script
 //! allocates the same sizes as the one before. It refuses huge blocks, and reports large ones to the watchdog.
 

@@ -68,7 +68,7 @@ fn size_of_index(world: &World) -> (usize, usize) {
     let indexes = &world.cores[0].indexes;
     let parts = || indexes.get(INDEX).unwrap().parts().map(|(_, part)| part);
     let bytes: usize = parts().map(|part| part.sizes().memory_bytes()).sum();
-    (parts().map(|view| view.part.segments().count()).sum(), bytes + indexes.spared_bytes())
+    (parts().map(|view| view.part.segments().count()).sum(), bytes + indexes.retained_bytes())
 }
 
 #[test]

@@ -46,6 +46,7 @@ const RUNTIME_ONLY: &[&str] = &[
 const UNSAFE_FILES: &[&str] = &[
     "main.rs",
     "admin/backup/follow.rs",
+    "base/account/blocks.rs",
     "base/folder.rs",
     "base/hyperloglog/dense_avx2.rs",
     "base/byte_window.rs",
@@ -114,6 +115,10 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("admin/", "mpsc", "the threads of the dashboard and of top report to the one that shows the model"),
     ("base/simulated.rs", "thread_local", "a simulation replaces the clocks of its own thread only"),
     ("base/simulated.rs", "AtomicBool", "a simulation of whole clusters replaces the clocks of all threads"),
+    ("base/account/mod.rs", "thread_local", "the allocator takes no argument that could name an account"),
+    ("base/account/blocks.rs", "AtomicBool", "any thread may free a block, and must find its account"),
+    ("base/account/blocks.rs", "AtomicPtr", "any thread may free a block, and must find its account"),
+    ("base/account/blocks.rs", "AtomicU64", "any thread may free a block, and must find its account"),
     ("base/user_data.rs", "AtomicBool", "the process has one log, and every thread words messages for it"),
     ("base/sharing.rs", "Arc", "a slot may move to another core while a snapshot still reads parts of its values"),
     ("base/immutable.rs", "Arc", "all cores read the catalog and the frozen indexes of search, and dictionaries"),

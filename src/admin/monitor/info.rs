@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::model::{Compression, Core, Failures, Group, GroupMember, Load, Stats, SyncSet};
+use super::model::{
+    Compression, Core, Failures, Group, GroupMember, Load, MemoryAccounts, ProcessMemory, Stats, SyncSet,
+};
 use super::text::{is_host, printable};
 use crate::admin::client::HostPort;
 use crate::base::sorting::CompactSort;
@@ -175,9 +177,17 @@ impl Info {
             clients: number("connected_clients"),
             clients_max: number("maxclients"),
             memory_max_bytes: number("maxmemory"),
-            container_limit_bytes: number("container_memory_limit"),
             memory_policy: printable(self.text("maxmemory_policy").as_bytes()),
-            resident_bytes: number("used_memory_rss"),
+            process: ProcessMemory {
+                container_limit_bytes: number("container_memory_limit"),
+                memory_accounts: self.number("used_memory_data").map(|data_bytes| MemoryAccounts {
+                    data_bytes,
+                    work_bytes: number("used_memory_work"),
+                    work_max_bytes: number("maxmemory_work"),
+                    uncounted_bytes: number("mem_not_counted_for_evict"),
+                }),
+                resident_bytes: number("used_memory_rss"),
+            },
             cpu_percent: None,
             load: Load { memory_bytes: Some(number("used_memory") as f64), ..Load::default() },
             cores: self.numbered("core").into_iter().map(core).collect(),

@@ -271,9 +271,8 @@ pub struct Stats {
     /// `maxmemory`; 0 for no limit.
     pub memory_max_bytes: u64,
     pub memory_policy: String,
-    /// The limit of the node's cgroup; 0 for none.
-    pub container_limit_bytes: u64,
-    pub resident_bytes: u64,
+    #[serde(flatten)]
+    pub process: ProcessMemory,
     /// CPU time per time: 100 is one busy CPU. `None` until there are two replies.
     pub cpu_percent: Option<f64>,
     pub load: Load,
@@ -282,6 +281,37 @@ pub struct Stats {
     /// The time until the first of its certificates expires. `None` without TLS, or if the node does not say.
     pub certificate_left_s: Option<u64>,
     pub failures: Failures,
+}
+
+impl Stats {
+    /// The memory that the node compares with `maxmemory`.
+    pub fn counted_bytes(&self) -> Option<f64> {
+        Some(
+            self.load.memory_bytes?
+                - self.process.memory_accounts.map_or(0.0, |accounts| accounts.uncounted_bytes as f64),
+        )
+    }
+}
+
+/// The memory of a node's process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+pub struct ProcessMemory {
+    /// The limit of the node's cgroup; 0 for none.
+    pub container_limit_bytes: u64,
+    pub resident_bytes: u64,
+    /// `None` if the node does not tell data from work.
+    pub memory_accounts: Option<MemoryAccounts>,
+}
+
+/// What a node's memory is used for.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub struct MemoryAccounts {
+    pub data_bytes: u64,
+    pub work_bytes: u64,
+    /// `maxmemory-work`; 0 for no limit.
+    pub work_max_bytes: u64,
+    /// What does not count against `maxmemory`.
+    pub uncounted_bytes: u64,
 }
 
 /// The in-sync set of a node's shard, as that node knows it.

@@ -1,6 +1,7 @@
 //! The sub-commands of DEBUG that look at keys or make them. Each core looks at its own.
 
 use super::digest::Digest;
+use crate::base::account::Account;
 use crate::base::clock::{UnixMillis, lru_clock};
 use crate::commands::server::info::DatabaseFigures;
 use crate::engine::arguments::integer;
@@ -245,6 +246,7 @@ pub fn populate(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandEr
     cx.core.debug.has_changed_data = true;
     let prefix = args.get(3).unwrap_or(b"key");
     let db = cx.db();
+    let _scope = Account::Data.enter();
     for index in 0..count {
         let bytes = [prefix, b":", index.to_string().as_bytes()].concat();
         let Some(key) = own_key(cx, &bytes) else { continue };

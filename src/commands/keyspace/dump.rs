@@ -3,8 +3,6 @@
 //! A large value is made in slices between which the core serves others (`key_moves::Restore`): RESTORE is run twice then, the first time to
 //! look whether it may and to begin, the second time with the value.
 
-use bytes::Bytes;
-
 use crate::base::clock::UnixMillis;
 use crate::base::user_data;
 use crate::config::NotifyFlags;
@@ -15,7 +13,7 @@ use crate::engine::key_moves;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::hash::Hash;
 use crate::keyspace::modules::ModuleKind;
-use crate::keyspace::{Digits, Disposal, LoadedValue, StoredAccess};
+use crate::keyspace::{Digits, Disposal, LoadedValue, StoredAccess, stored_bytes};
 use crate::persistence::aof::format::values::field_expiry_commands;
 use crate::persistence::rdb::active_times::{self, ActiveTimes};
 use crate::persistence::rdb::payload::{self, PayloadError};
@@ -28,12 +26,16 @@ fn dump(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut encoder = Encoder::new(cx.config.rdbcompression)
         .with_dialect(Dialect::of(cx.config))
         .with_active_times(ActiveTimes::InFact);
+    if let Some(budget) = cx.work_budget() {
+        // A payload has no tables and no unused room.
+        budget.check(stored_bytes(cx.keyspace, cx.db(), key) / 2)?;
+    }
     match cx.keyspace.read(cx.db(), key) {
         None => cx.reply.null(),
         Some(value) => {
             let mut payload = Vec::new();
             payload::write(value, &mut encoder, &mut payload);
-            cx.reply.bulk_shared(&Bytes::from(payload));
+            cx.reply.bulk_owned(payload);
         }
     }
     Ok(())

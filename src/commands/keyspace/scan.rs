@@ -152,8 +152,10 @@ fn keys_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
     let pattern = &args[1];
     let all = pattern == b"*";
     let mut found = Found::default();
+    let work = &cx.core.memory.work;
+    let bytes_max = if work.may_refuse(&cx.caller) { work.limit_bytes() } else { usize::MAX };
     let mut visit = |slot: Slot, key: &[u8]| {
-        if all || glob::matches(pattern, key, false) {
+        if found.bulks.len() <= bytes_max && (all || glob::matches(pattern, key, false)) {
             found.push(slot, key);
         }
     };
@@ -164,7 +166,7 @@ fn keys_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
         Some(slot) => keyspace.for_each_in_slot(db, slot, usize::MAX, &mut |key, _| visit(slot, key)),
         None => keyspace.for_each(db, &mut |slot, key, _| visit(slot, key)),
     }
-    Ok(Part::new(found))
+    if found.bulks.len() > bytes_max { Err(work.refusal()) } else { Ok(Part::new(found)) }
 }
 
 fn keys_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {

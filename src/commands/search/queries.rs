@@ -94,7 +94,7 @@ pub(super) fn run_for(cx: &mut FirstContext<'_>, call: &SearchCall<'_>, kind: Ki
                 Err(error) => return call.exchange_first(cx).and(Err(error.into())),
             };
             if matches!(request.output, Output::Aggregate { cursor: Some(_), .. }) {
-                own.cursors.check_room(cx.core.config.maxmemory.bytes)?;
+                own.cursors.check_room(cx.core.memory.work.limit_bytes())?;
                 // Shards read the command again for each page, and an alias may name another index by then.
                 let words = [&call.args[0], listed.name].into_iter().chain(call.args.iter().skip(2));
                 subject.cluster.iter_mut().for_each(|cluster| cluster.command = words.clone().collect());

@@ -240,6 +240,12 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         return Verdict::Refused { error: CommandError::OutOfMemory, command: Some(command) };
     }
     let client = &core.clients[index as usize];
+    if let Some(transaction) = &client.transaction
+        && spec.run.is_for_owner()
+        && !memory_limit::may_queue(core, transaction.memory_bytes())
+    {
+        return Verdict::Refused { error: core.memory.work.refusal(), command: Some(command) };
+    }
     let asked = Asked { spec, args, queue: queue_of_exec(client, spec) };
     if client.routing.follows_redirects()
         && let Some(error) = rules::redirection(core, asked, client.routing)

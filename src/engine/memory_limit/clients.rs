@@ -1,47 +1,24 @@
 //! What each client is charged with, and `maxmemory-clients`.
 
-use super::Buffers;
 use crate::base::hash::HashMap;
-use crate::config::{BytesOrPercent, Config, NotifyFlags};
-use crate::engine::client::{Caller, Client};
+use crate::config::{BytesOrPercent, Config};
+use crate::engine::client::Caller;
 use crate::engine::core::{Core, Effect};
 
 /// Replies from this size on are charged on the core that makes them, and the others when they reach their connection.
 pub const CHARGED_REPLY_BYTES_MIN: usize = 1024;
 /// The least that `maxmemory-clients` limits to: with less there would be no talking to the node.
 const CLIENTS_BYTES_MIN: u64 = 128 << 10;
-/// So much output of a client that hears of evictions evicts no keys. One that keeps up with its messages has less.
-const NEWS_BYTES_MAX: usize = 256 << 10;
 
 /// A client's part in the sums of its core.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Charge {
     /// What counts against `maxmemory-clients`.
     pub limited_bytes: i64,
-    pub buffers: Buffers,
-}
-
-impl Charge {
-    /// Goes by the buffers that were last reported. `borrowed_bytes` of the output take no memory of their own: if they
-    /// were spared, keys would fill their place.
-    pub fn of(client: &Client, borrowed_bytes: usize, config: &Config) -> Charge {
-        if client.is_upstream || client.is_replica {
-            // Their buffers are those of the log, which has its own limits.
-            return Charge::default();
-        }
-        if client.is_gone() {
-            let own_bytes = client.memory_bytes().saturating_sub(borrowed_bytes);
-            return Charge { limited_bytes: 0, buffers: Buffers::exempt(own_bytes as i64) };
-        }
-        let hears_evictions = client.tracking.is_some()
-            || client.is_receiver
-            || client.is_listening() && config.notify_keyspace_events.has(NotifyFlags::EVICTED);
-        let output_bytes = client.traffic.output_memory_bytes.saturating_sub(borrowed_bytes);
-        let exempt_bytes = if hears_evictions { output_bytes.min(NEWS_BYTES_MAX) as i64 } else { 0 };
-        let own_bytes = client.buffer_bytes().saturating_sub(borrowed_bytes);
-        let buffers = Buffers { ordinary_bytes: own_bytes as i64 - exempt_bytes, exempt_bytes };
-        Charge { limited_bytes: client.memory_bytes() as i64, buffers }
-    }
+    /// Its large replies and arguments that are in transit (`work`).
+    pub transit_bytes: i64,
+    /// The large argument that it sends has been let in.
+    pub may_upload: bool,
 }
 
 /// The replies that a core has made in one turn, for clients of any core. None of them has been sent yet.
@@ -74,10 +51,8 @@ impl TurnReplies {
 
 /// Charges a reply that this core has just made. Returns false if it must be dropped. Its client is closed then.
 #[inline]
-pub fn keeps_reply(core: &mut Core, caller: &Caller, reply_bytes: usize) -> bool {
-    let is_charged =
-        reply_bytes >= CHARGED_REPLY_BYTES_MIN && caller.wants_reply && !caller.no_evict && !core.running.in_script;
-    let Some(limit_bytes) = is_charged.then(|| clients_limit_bytes(&core.config)).flatten() else { return true };
+pub(super) fn keeps_reply(core: &mut Core, caller: &Caller, reply_bytes: usize) -> bool {
+    let Some(limit_bytes) = clients_limit_bytes(&core.config).filter(|_| !caller.no_evict) else { return true };
     let fits = core.memory.replies.get_or_insert_default().charge(caller.client.id, reply_bytes as u64, limit_bytes);
     core.effects.extend((!fits).then_some(Effect::Evict(caller.client)));
     fits
@@ -90,6 +65,7 @@ pub fn limits_clients(config: &Config) -> bool {
 }
 
 /// Bytes that all clients together may take (`maxmemory-clients`).
+#[inline]
 pub fn clients_limit_bytes(config: &Config) -> Option<u64> {
     let bytes = match config.maxmemory_clients {
         BytesOrPercent::Bytes(0) => return None,

@@ -1,6 +1,6 @@
 //! The counters that the cores share, as the engine sees them. The runtime implements them.
 
-use super::{Buffers, ExcessTrend};
+use super::ExcessTrend;
 use crate::base::core_id::CoreId;
 use crate::keyspace::modules::ModuleKinds;
 use crate::keyspace::{EvictionRule, KeySample};
@@ -17,40 +17,34 @@ pub struct CutContents {
 pub trait Ledger {
     /// Enters what this core has allocated, and returns what all cores together have, small recent changes of the others not
     /// included.
-    fn settle(&mut self, own_bytes: i64) -> i64;
+    fn settle(&self, own_bytes: i64) -> i64;
 
     /// As `settle`, and remembers the largest sum that there was at a call of this.
-    fn note_peak(&mut self, own_bytes: i64);
+    fn note_peak(&self, own_bytes: i64);
 
     /// Raises the peak to a sum that a client is shown.
     fn raise_peak(&self, all_bytes: i64);
 
-    /// Enters what this core keeps that is no reason to evict: what waits for its append-only file, for a snapshot, and, on core 0,
-    /// for replicas and for nodes that slots are on their way to.
-    /// `allocated_bytes`: all that it has, so that nobody takes what is spared no more, because it is freed, for keys.
-    fn spare(&mut self, own_bytes: i64, allocated_bytes: i64);
+    /// As `settle`, for the bytes that count against `maxmemory`. The result is without what keyspaces retain.
+    fn settle_counted(&self, own_bytes: i64) -> i64;
 
-    /// Sets how many bytes of the node's ordinary buffers are spared. With `None`, no buffers are.
-    fn allow_buffers(&mut self, allowance_bytes: Option<i64>);
+    /// Enters the removed data of this core, or of one whose keys it has borrowed: what must be retained, and the waste
+    /// that can be freed at any time. Also calls `settle_counted`, in such an order that no core takes either for live data.
+    fn enter_removed(&self, core: CoreId, retained_bytes: i64, waste_bytes: i64, own_bytes: i64);
 
-    /// Enters this core's buffers. `allocated_bytes` is as for `spare`.
-    fn enter_buffers(&mut self, own: Buffers, allocated_bytes: i64);
+    /// As `settle`, for the large requests and replies in transit (`work`).
+    fn settle_transit(&self, own_bytes: i64) -> i64;
 
-    /// As `settle`, without what is spared.
-    fn counted_bytes(&mut self, own_bytes: i64) -> i64 {
-        // Another core may fill or free a buffer between two of these reads.
-        let spared_bytes = self.spared_bytes();
-        self.settle(own_bytes) - self.spared_bytes().max(spared_bytes)
-    }
+    /// Enters since when work of this core waits for memory, in monotonic milliseconds.
+    fn enter_work_wait(&self, since_ms: Option<u64>);
 
-    /// What all cores keep that is no reason to evict.
-    fn spared_bytes(&self) -> i64;
+    /// The earliest such time of all cores.
+    fn earliest_work_wait_ms(&self) -> Option<u64>;
 
-    /// Enters what waits to be freed on this core, or on one whose keys it has borrowed.
-    fn enter_waste(&self, core: CoreId, bytes: i64);
+    /// Enters the number of the query that goes on while memory is short (core 0).
+    fn set_oldest_query(&self, number: u64);
 
-    /// Whether the last entry for this core says that something waits to be freed.
-    fn has_waste(&self) -> bool;
+    fn oldest_query(&self) -> u64;
 
     /// What waits to be freed on the other cores.
     fn waste_elsewhere(&self) -> i64;
@@ -133,7 +127,7 @@ pub trait Ledger {
     fn cut_contents(&self) -> CutContents;
 
     /// Enters what this core's clients take, and returns what those of all cores take.
-    fn settle_clients(&mut self, own_bytes: i64) -> i64;
+    fn settle_clients(&self, own_bytes: i64) -> i64;
 
     /// Enters what the largest client of this core takes that may be closed.
     fn offer_client(&self, largest_bytes: u64);

@@ -1,6 +1,7 @@
 //! Whether a command may allocate much more than its request has, as BF.RESERVE does. It must ask before.
 
 use super::Ledger;
+use super::account::own_bytes;
 use crate::config::Config;
 use crate::engine::core_parts::CoreMemory;
 use crate::keyspace::{EvictionRule, Keyspace};
@@ -44,7 +45,7 @@ impl<'a> Room<'a> {
             let all_bytes = self.ledger.settle(self.memory.allocated_bytes());
             let with_these = |used_bytes: i64| used_bytes.max(0).unsigned_abs().saturating_add(bytes as u64);
             let fits_limit = |limit: u64| {
-                with_these(all_bytes - self.ledger.spared_bytes()) <= limit
+                with_these(self.ledger.settle_counted(own_bytes(self.memory))) <= limit
                     || self.can_evict && command_bytes as u64 <= limit / 2
             };
             with_these(all_bytes) <= self.memory.system_bytes
@@ -63,13 +64,10 @@ impl<'a> Room<'a> {
         if bytes < PROBED_BYTES_MIN {
             return true;
         }
-        let before_bytes = self.memory.allocated_bytes();
         let mut probe = Vec::<u8>::new();
         // In several blocks, the same bytes take more address space.
         let fits = probe.try_reserve_exact(bytes.saturating_add(bytes / 4)).is_ok();
         drop(std::hint::black_box(probe));
-        // The allocator also counts an allocation that fails.
-        (self.memory.counter)(before_bytes - self.memory.allocated_bytes());
         fits
     }
 }

@@ -12,7 +12,6 @@ pub use tally::Tally;
 
 use super::client::Client;
 use super::core::{Core, Effect};
-use super::memory_limit;
 use super::routing;
 use super::slot_usage::SlotCost;
 use crate::base::client_ref::ClientRef;
@@ -24,12 +23,10 @@ pub fn publish(core: &mut Core, channel: &[u8], payload: &[u8]) -> usize {
     if !core.subscriptions.is_anyone_listening() {
         return 0;
     }
-    memory_limit::buffering(core, |core| {
-        let deliveries = core.subscriptions.deliveries(channel, payload);
-        let receivers = deliveries.iter().map(|(to, _)| to.len()).sum();
-        deliveries.into_iter().for_each(|(to, delivery)| deliver(core, to, delivery));
-        receivers
-    })
+    let deliveries = core.subscriptions.deliveries(channel, payload);
+    let receivers = deliveries.iter().map(|(to, _)| to.len()).sum();
+    deliveries.into_iter().for_each(|(to, delivery)| deliver(core, to, delivery));
+    receivers
 }
 
 /// Delivers a message to whoever has subscribed to a shard channel; how many receivers there are.

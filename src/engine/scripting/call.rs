@@ -81,8 +81,7 @@ pub(super) struct Run {
     /// The slot of the keys that the request names.
     named_slot: Option<Slot>,
     reads_only: bool,
-    /// Earlier commands of its transaction have changed data.
-    follows_writes: bool,
+    unit: Unit,
     /// The node became a replica while the script was suspended.
     is_demoted: bool,
     allows_oom: bool,
@@ -96,6 +95,16 @@ pub(super) struct Run {
     attempt_slot: Option<Slot>,
     /// It has called a command that such an attempt cannot run.
     pub needs_loan: bool,
+}
+
+/// Whether a script is part of a transaction or a stream, and where it stands there.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unit {
+    /// It is not, so nothing changes if it fails before its first write.
+    Own,
+    BeforeWrites,
+    /// Earlier commands of its transaction have changed data.
+    AfterWrites,
 }
 
 impl Run {
@@ -120,7 +129,11 @@ impl Run {
             used_slots: cx.slot.map_or(UsedSlots::None, UsedSlots::One),
             named_slot: cx.slot,
             reads_only: order.reads_only || has(FunctionFlags::NO_WRITES),
-            follows_writes: core.scripting.follows_writes,
+            unit: match () {
+                () if core.scripting.follows_writes => Unit::AfterWrites,
+                () if is_in_transaction || core.obeys() => Unit::BeforeWrites,
+                () => Unit::Own,
+            },
             is_demoted: false,
             allows_oom: has(FunctionFlags::ALLOW_OOM),
             allows_cross_slot: !core.cluster.enabled || flags.is_none() || has(FunctionFlags::ALLOW_CROSS_SLOT),
@@ -177,7 +190,7 @@ impl Run {
 
     /// Whether the script or its transaction has written. Nobody must see that before both have ended.
     pub fn is_half_done(&self) -> bool {
-        self.has_written || self.follows_writes
+        self.has_written || self.unit == Unit::AfterWrites
     }
 
     /// For whom the script runs.
@@ -246,10 +259,12 @@ impl Run {
         core.scripting.has_muted_calls |= is_muted;
         let db = self.db(core);
         let call = Call { command, caller: Caller { db, resp: version, is_muted, ..self.caller }, slot, args };
+        core.memory.work.begin_part(self.unit == Unit::Own && !self.has_written);
         match command.spec().run {
             Where::OnEveryCore { .. } | Where::OnFirstCoreAfterAll { .. } => execute::run_alone(core, &call, reply),
             _ => execute::run(core, &call, reply),
         }
+        core.memory.work.end_part();
         core.scripting.attempt.end_command(&core.memory);
         if !core.monitors.is_empty() {
             monitor::feed(core, &call, None);
@@ -355,7 +370,7 @@ impl Run {
         if !spec.flags.has(Flags::WRITE) || self.has_written || core.obeys() {
             return Ok(());
         }
-        let refusal = rules::script_write_refusal(core, self.follows_writes);
+        let refusal = rules::script_write_refusal(core, self.unit == Unit::AfterWrites);
         refusal.map_or(Ok(()), |error| Err(format!("-{}", error.text())))
     }
 

@@ -16,7 +16,6 @@ use super::client::Client;
 use super::core::{Core, Effect};
 use super::execute::Call;
 use super::keys;
-use super::memory_limit;
 use super::pubsub::Delivery;
 use super::spec::{Flags, Group};
 use crate::base::client_ref::ClientRef;
@@ -104,7 +103,7 @@ pub(super) fn add_reader(core: &mut Core, db: usize, key: &[u8], client: ClientR
 pub fn key_changed(core: &mut Core, db: usize, key: &[u8]) {
     let by = core.running.client_id;
     if core.caching.prefixes.has_prefixes() {
-        memory_limit::buffering(core, |core| core.caching.prefixes.key_changed(key, by));
+        core.caching.prefixes.key_changed(key, by);
     }
     if let Some(read) = core.keyspace.take_readers(db, key) {
         invalidate(core, &read, by);
@@ -112,9 +111,7 @@ pub fn key_changed(core: &mut Core, db: usize, key: &[u8]) {
 }
 
 fn invalidate(core: &mut Core, read: &ReadKey, by: u64) {
-    memory_limit::buffering(core, |core| {
-        send(core, read.readers(), vec![(Bytes::copy_from_slice(read.key()), by)], false);
-    });
+    send(core, read.readers(), vec![(Bytes::copy_from_slice(read.key()), by)], false);
 }
 
 /// Sends an invalidation to tracking clients, or to those that they redirect it to.
@@ -132,7 +129,6 @@ fn send(core: &mut Core, mut to: Vec<ClientRef>, keys: Vec<(Bytes, u64)>, bcast:
 
 /// Tells those who listen to prefixes what has changed in this turn.
 pub fn broadcast(core: &mut Core) {
-    core.memory.start_buffering();
     for changes in core.caching.prefixes.take_news() {
         send(core, changes.to, changes.keys, true);
     }

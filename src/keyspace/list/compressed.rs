@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::super::listpack::Listpack;
+use crate::base::account::DataBuffer;
 use crate::base::lzf::{self, Compressor};
 use crate::keyspace::defragmentation::Mover;
 
@@ -12,7 +13,7 @@ const SAVED_MIN_BYTES: usize = 64;
 /// A compressed listpack. Clones share the bytes.
 #[derive(Clone, Debug)]
 pub struct Compressed {
-    bytes: Bytes,
+    bytes: DataBuffer,
     packed_bytes: usize,
 }
 
@@ -21,7 +22,8 @@ impl Compressed {
     pub(super) fn of(listpack: &Listpack) -> Option<Compressed> {
         let packed_bytes = listpack.total_bytes();
         let bytes_max = packed_bytes.checked_sub(SAVED_MIN_BYTES)?;
-        let bytes = Bytes::copy_from_slice(Compressor::default().compress(listpack.as_bytes(), bytes_max)?);
+        let bytes =
+            DataBuffer::new(Bytes::copy_from_slice(Compressor::default().compress(listpack.as_bytes(), bytes_max)?));
         Some(Compressed { bytes, packed_bytes })
     }
 

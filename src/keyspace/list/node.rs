@@ -11,6 +11,7 @@ use super::compressed::Compressed;
 use super::fill::Fill;
 use super::walk::walk_listpack;
 use super::{End, Incoming, Item, Part};
+use crate::base::account::DataBuffer;
 use crate::base::sharing::{CopyOnWrite, Share};
 use crate::keyspace::defragmentation::Mover;
 
@@ -39,7 +40,7 @@ pub(super) struct Node {
 enum Body {
     Packed(CopyOnWrite<Listpack>),
     Compressed(Box<Compressed>),
-    Plain(Box<Bytes>),
+    Plain(Box<DataBuffer>),
 }
 
 /// Nodes stand side by side in a deque that is moved when it grows.
@@ -51,7 +52,7 @@ impl Node {
         if new.bytes.len() < PLAIN_MIN_BYTES {
             return Node::packed(listpack_of(new.bytes));
         }
-        let bytes = new.shared.unwrap_or_else(|| Bytes::copy_from_slice(new.bytes));
+        let bytes = DataBuffer::new(new.shared.unwrap_or_else(|| Bytes::copy_from_slice(new.bytes)));
         Node { body: Body::Plain(Box::new(bytes)), count: 1, is_incompressible: false }
     }
 

@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 
 use super::{EntryReader, VISIT_BYTES, Walk, facts, large_value};
+use crate::base::account::Account;
 use crate::base::sharing::Share;
 use crate::base::slot::Slot;
 use crate::keyspace::entry::{EntryBox, EntryRef};
@@ -122,6 +123,7 @@ fn is_worth_sharing(value: Value<'_>) -> bool {
 impl Walk {
     /// Hands out an entry that is about to change, or keeps a copy of it if it is large.
     pub(super) fn keep(&mut self, db: usize, slot: Slot, entry: &mut EntryBox, reader: EntryReader<'_>) {
+        let _scope = Account::Work.enter();
         if !self.is_large(entry.borrow()) || !is_worth_sharing(large_value(entry.borrow())) {
             return self.give(db, slot, entry.borrow(), reader);
         }
@@ -152,6 +154,7 @@ impl Walk {
 
     /// Takes over a large entry that has left its table, and that the sink does not have whole.
     pub(super) fn take_over(&mut self, db: usize, slot: Slot, entry: EntryBox) {
+        let _scope = Account::Work.enter();
         let large = &mut self.large;
         large.removed_bytes += entry_bytes(entry.borrow());
         match large.lane_of(db, entry.borrow().key()) {

@@ -14,6 +14,7 @@ pub use parts::{Part, Room};
 use super::entry::EntryBox;
 use super::table::{EntryPlace, KeyHash};
 use super::{Disposal, Key, Keyspace, KeyspaceStats, Object, Value};
+use crate::base::account::Account;
 use crate::base::sharing::Share;
 use crate::base::slot::Slot;
 
@@ -137,6 +138,7 @@ pub fn roll_back(keyspace: &mut Keyspace) -> Box<UndoLog> {
 }
 
 fn restore(keyspace: &mut Keyspace, step: Step) {
+    let _scope = Account::Data.enter();
     let table = keyspace.databases[step.db].table(step.slot.index());
     let place = table.and_then(|table| table.find(step.hash, step.key()));
     // Search indexes and migrations must look at the key again.

@@ -68,7 +68,11 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     counter("connections_received_total", field("total_connections_received"), "Accepted connections."),
     counter("connections_rejected_total", field("rejected_connections"), "Refused connections."),
-    counter("evicted_clients_total", field("evicted_clients"), "Clients closed because of maxmemory-clients."),
+    counter(
+        "evicted_clients_total",
+        field("evicted_clients"),
+        "Clients closed because of maxmemory-clients or maxmemory-work.",
+    ),
     counter("limit_disconnections_total", LIMITS, "Clients closed because a buffer has exceeded its limit."),
     gauge("pubsub_clients", field("pubsub_clients"), "Clients with subscriptions."),
     gauge("watching_clients", field("watching_clients"), "Clients that watch keys."),
@@ -113,6 +117,17 @@ pub(super) const FAMILIES: &[Family] = &[
     // Memory.
     gauge("memory_used_bytes", field("used_memory"), "Memory allocated for keys, clients and buffers."),
     gauge("memory_max_bytes", field("maxmemory"), "The setting maxmemory. 0 means no limit."),
+    gauge(
+        "memory_data_bytes",
+        field("used_memory_data"),
+        "Memory of keys, values and indexes. Only this leads to eviction.",
+    ),
+    gauge(
+        "memory_work_bytes",
+        field("used_memory_work"),
+        "Memory of buffers, replies, queries and all else that is not data.",
+    ),
+    gauge("memory_work_max_bytes", field("maxmemory_work"), "The setting maxmemory-work. 0 means no limit."),
     gauge("memory_peak_bytes", field("used_memory_peak"), "The most memory that has been allocated."),
     gauge("memory_resident_bytes", field("used_memory_rss"), "Physical memory of the process."),
     gauge("memory_system_bytes", field("total_system_memory"), "Physical memory of the machine."),

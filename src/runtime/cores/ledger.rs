@@ -3,11 +3,12 @@
 //! One per node, with a handle for each core ([`CoreLedger`]), through which `engine::memory_limit` reads and writes it. A core
 //! enters its own changes in steps, so that the sum's cache line is not fought over.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, Ordering};
 
 use crate::base::core_id::CoreId;
-use crate::engine::memory_limit::{Buffers, CutContents, ExcessTrend, Ledger};
+use crate::engine::memory_limit::{CutContents, ExcessTrend, Ledger};
 use crate::keyspace::modules::ModuleKinds;
 use crate::keyspace::{EvictionRule, KeySample, SAMPLED_KEYS};
 
@@ -19,10 +20,9 @@ pub struct NodeLedger {
     allocated_bytes: AtomicI64,
     allocated_peak_bytes: AtomicI64,
     clients_bytes: AtomicI64,
-    spared_bytes: AtomicI64,
-    /// The fields of [`Buffers`].
-    ordinary_bytes: AtomicI64,
-    exempt_bytes: AtomicI64,
+    counted_bytes: AtomicI64,
+    transit_bytes: AtomicI64,
+    oldest_query: AtomicU64,
     cores: Vec<CoreLine>,
 }
 
@@ -37,10 +37,9 @@ struct CoreLine {
     sample: SampleLines,
     /// Bytes that it is asked to free.
     asked_bytes: AtomicI64,
-    /// Bytes that it will free in any case.
-    waste_bytes: AtomicI64,
-    /// Bytes that it keeps for a snapshot.
-    held_bytes: AtomicU64,
+    removed: Removed,
+    /// Since when its work waits for memory, in monotonic milliseconds. 0 if none does.
+    work_wait_ms: AtomicU64,
     /// The largest of its clients that may be closed.
     largest_client_bytes: AtomicU64,
     /// Changes since its start.
@@ -53,6 +52,34 @@ struct CoreLine {
     module_kinds: AtomicU16,
     cut_uses_other_databases: AtomicBool,
     cut_module_kinds: AtomicU16,
+}
+
+/// The memory of one core's removed keys.
+#[derive(Default)]
+struct Removed {
+    /// What it can free at any time.
+    waste_bytes: AtomicI64,
+    /// What a snapshot or an index still has. It is taken off the node's counted bytes.
+    retained_bytes: AtomicI64,
+    /// What a slow reader of a snapshot costs.
+    held_bytes: AtomicU64,
+}
+
+/// One core's part of a sum, as it was last entered.
+#[derive(Default)]
+struct Entered(Cell<i64>);
+
+impl Entered {
+    /// Enters `own_bytes` if they have changed by `step_bytes` or more. Returns the sum with them in any case.
+    #[inline]
+    fn settle(&self, sum: &AtomicI64, own_bytes: i64, step_bytes: i64) -> i64 {
+        let change = own_bytes - self.0.get();
+        if change.abs() < step_bytes {
+            return sum.load(Ordering::Relaxed) + change;
+        }
+        self.0.set(own_bytes);
+        sum.fetch_add(change, Ordering::Relaxed) + change
+    }
 }
 
 /// A [`KeySample`]. It changes rarely, so it shares no cache line with the counters.
@@ -71,9 +98,9 @@ impl NodeLedger {
             allocated_bytes: AtomicI64::new(0),
             allocated_peak_bytes: AtomicI64::new(0),
             clients_bytes: AtomicI64::new(0),
-            spared_bytes: AtomicI64::new(0),
-            ordinary_bytes: AtomicI64::new(0),
-            exempt_bytes: AtomicI64::new(0),
+            counted_bytes: AtomicI64::new(0),
+            transit_bytes: AtomicI64::new(0),
+            oldest_query: AtomicU64::new(0),
             cores: (0..cores_count).map(|_| CoreLine::default()).collect(),
         }
     }
@@ -89,11 +116,10 @@ pub struct CoreLedger {
     node: Arc<NodeLedger>,
     id: CoreId,
     /// What this core has entered in the sums.
-    entered_bytes: i64,
-    entered_clients_bytes: i64,
-    entered_spared_bytes: i64,
-    entered_buffers: Buffers,
-    allowance_bytes: Option<i64>,
+    allocated: Entered,
+    counted: Entered,
+    transit: Entered,
+    clients: Entered,
     excess_trend: ExcessTrend,
 }
 
@@ -102,11 +128,10 @@ impl CoreLedger {
         CoreLedger {
             node,
             id,
-            entered_bytes: 0,
-            entered_clients_bytes: 0,
-            entered_spared_bytes: 0,
-            entered_buffers: Buffers::default(),
-            allowance_bytes: None,
+            allocated: Entered::default(),
+            counted: Entered::default(),
+            transit: Entered::default(),
+            clients: Entered::default(),
             excess_trend: ExcessTrend::default(),
         }
     }
@@ -118,16 +143,11 @@ impl CoreLedger {
 
 impl Ledger for CoreLedger {
     #[inline]
-    fn settle(&mut self, own_bytes: i64) -> i64 {
-        let change = own_bytes - self.entered_bytes;
-        if change.abs() < STEP_BYTES {
-            return self.node.allocated_bytes.load(Ordering::Relaxed) + change;
-        }
-        self.entered_bytes = own_bytes;
-        self.node.allocated_bytes.fetch_add(change, Ordering::Relaxed) + change
+    fn settle(&self, own_bytes: i64) -> i64 {
+        self.allocated.settle(&self.node.allocated_bytes, own_bytes, STEP_BYTES)
     }
 
-    fn note_peak(&mut self, own_bytes: i64) {
+    fn note_peak(&self, own_bytes: i64) {
         let allocated_bytes = self.settle(own_bytes);
         self.raise_peak(allocated_bytes);
     }
@@ -136,62 +156,51 @@ impl Ledger for CoreLedger {
         self.node.allocated_peak_bytes.fetch_max(all_bytes, Ordering::Relaxed);
     }
 
-    fn spare(&mut self, own_bytes: i64, allocated_bytes: i64) {
-        let change = own_bytes - self.entered_spared_bytes;
-        if change < 0 {
-            self.settle(allocated_bytes);
-        }
-        if change != 0 {
-            self.entered_spared_bytes = own_bytes;
-            self.node.spared_bytes.fetch_add(change, Ordering::Relaxed);
-        }
-    }
-
-    fn allow_buffers(&mut self, allowance_bytes: Option<i64>) {
-        self.allowance_bytes = allowance_bytes;
-    }
-
-    fn enter_buffers(&mut self, own: Buffers, allocated_bytes: i64) {
-        let change = own - self.entered_buffers;
-        if change.ordinary_bytes.abs() + change.exempt_bytes.abs() < STEP_BYTES {
-            return;
-        }
-        self.entered_buffers = own;
-        let add = |node: &NodeLedger, sign: i64| {
-            let sums = [(&node.ordinary_bytes, change.ordinary_bytes), (&node.exempt_bytes, change.exempt_bytes)];
-            for (sum, bytes) in sums.into_iter().filter(|(_, bytes)| bytes.signum() == sign) {
-                sum.fetch_add(bytes, Ordering::Relaxed);
-            }
-        };
-        // In this order, no other core takes a buffer for data.
-        add(&self.node, 1);
-        if change.ordinary_bytes < 0 || change.exempt_bytes < 0 {
-            self.settle(allocated_bytes);
-            add(&self.node, -1);
-        }
-    }
-
     #[inline]
-    fn spared_bytes(&self) -> i64 {
-        let of_buffers = self.allowance_bytes.map_or(0, |allowance_bytes| {
-            let ordinary_bytes = self.node.ordinary_bytes.load(Ordering::Relaxed);
-            let exempt_bytes = self.node.exempt_bytes.load(Ordering::Relaxed);
-            Buffers { ordinary_bytes, exempt_bytes }.spared_bytes(allowance_bytes)
-        });
-        self.node.spared_bytes.load(Ordering::Relaxed) + of_buffers
+    fn settle_counted(&self, own_bytes: i64) -> i64 {
+        self.counted.settle(&self.node.counted_bytes, own_bytes, STEP_BYTES)
     }
 
-    fn enter_waste(&self, core: CoreId, bytes: i64) {
-        self.line(core).waste_bytes.store(bytes, Ordering::Release);
+    fn enter_removed(&self, core: CoreId, retained_bytes: i64, waste_bytes: i64, own_bytes: i64) {
+        let removed = &self.line(core).removed;
+        let retained_change = retained_bytes - removed.retained_bytes.load(Ordering::Relaxed);
+        if retained_change == 0 {
+            self.settle_counted(own_bytes);
+        } else {
+            removed.retained_bytes.store(retained_bytes, Ordering::Relaxed);
+            // A snapshot passes what it has retained on to the waste.
+            removed.waste_bytes.fetch_max(waste_bytes, Ordering::Release);
+            let own_change = own_bytes - self.counted.0.replace(own_bytes);
+            self.node.counted_bytes.fetch_add(own_change - retained_change, Ordering::Relaxed);
+        }
+        removed.waste_bytes.store(waste_bytes, Ordering::Release);
     }
 
-    fn has_waste(&self) -> bool {
-        self.line(self.id).waste_bytes.load(Ordering::Relaxed) > 0
+    fn settle_transit(&self, own_bytes: i64) -> i64 {
+        self.transit.settle(&self.node.transit_bytes, own_bytes, STEP_BYTES)
+    }
+
+    fn enter_work_wait(&self, since_ms: Option<u64>) {
+        self.line(self.id).work_wait_ms.store(since_ms.map_or(0, |ms| ms.max(1)), Ordering::Relaxed);
+    }
+
+    fn earliest_work_wait_ms(&self) -> Option<u64> {
+        self.node.cores.iter().map(|line| line.work_wait_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0).min()
+    }
+
+    fn set_oldest_query(&self, number: u64) {
+        if self.oldest_query() != number {
+            self.node.oldest_query.store(number, Ordering::Relaxed);
+        }
+    }
+
+    fn oldest_query(&self) -> u64 {
+        self.node.oldest_query.load(Ordering::Relaxed)
     }
 
     fn waste_elsewhere(&self) -> i64 {
         let others = self.node.cores.iter().enumerate().filter(|(core, _)| *core != self.id.index());
-        others.map(|(_, line)| line.waste_bytes.load(Ordering::Acquire)).sum()
+        others.map(|(_, line)| line.removed.waste_bytes.load(Ordering::Acquire)).sum()
     }
 
     fn enter_tracked_keys(&self, core: CoreId, count: u64) {
@@ -207,11 +216,11 @@ impl Ledger for CoreLedger {
     }
 
     fn hold(&self, own_bytes: u64) {
-        self.line(self.id).held_bytes.store(own_bytes, Ordering::Relaxed);
+        self.line(self.id).removed.held_bytes.store(own_bytes, Ordering::Relaxed);
     }
 
     fn held_bytes(&self) -> u64 {
-        self.node.cores.iter().map(|line| line.held_bytes.load(Ordering::Relaxed)).sum()
+        self.node.cores.iter().map(|line| line.removed.held_bytes.load(Ordering::Relaxed)).sum()
     }
 
     fn offer(&self, core: CoreId, rule: Option<EvictionRule>, keys_count: u64) {
@@ -327,10 +336,8 @@ impl Ledger for CoreLedger {
         }
     }
 
-    fn settle_clients(&mut self, own_bytes: i64) -> i64 {
-        let change = own_bytes - self.entered_clients_bytes;
-        self.entered_clients_bytes = own_bytes;
-        self.node.clients_bytes.fetch_add(change, Ordering::Relaxed) + change
+    fn settle_clients(&self, own_bytes: i64) -> i64 {
+        self.clients.settle(&self.node.clients_bytes, own_bytes, 1)
     }
 
     fn clients_bytes(&self) -> i64 {
@@ -361,7 +368,7 @@ mod tests {
 
     #[test]
     fn the_sum_has_every_core_s_steps_and_one_s_own_bytes() {
-        let mut cores = handles(2);
+        let cores = handles(2);
         assert_eq!(cores[0].settle(10_000), 10_000);
         assert_eq!(cores[1].settle(5_000), 15_000);
         assert_eq!(cores[1].settle(5_100), 15_100);
@@ -374,29 +381,20 @@ mod tests {
     }
 
     #[test]
-    fn what_is_spared_is_what_every_core_entered_last() {
-        let mut cores = handles(2);
-        cores[0].spare(1000, 1000);
-        cores[1].spare(50, 50);
-        cores[0].spare(400, 400);
-        assert_eq!((cores[0].spared_bytes(), cores[1].spared_bytes()), (450, 450));
-    }
-
-    #[test]
-    fn what_is_spared_no_more_and_freed_counts_for_nobody() {
-        let mut cores = handles(2);
-        cores[0].spare(1_000_000, 1_000_000);
-        assert_eq!(cores[0].settle(1_000_000), 1_000_000);
-        cores[0].spare(0, 0);
-        assert_eq!((cores[1].settle(0), cores[1].spared_bytes()), (0, 0));
+    fn retained_bytes_do_not_count_whichever_core_frees_them() {
+        let cores = handles(3);
+        cores[0].enter_removed(CoreId::FIRST, 40_000, 0, 100_000);
+        assert_eq!(cores[2].settle_counted(0), 60_000);
+        cores[1].enter_removed(CoreId::FIRST, 0, 0, -40_000);
+        assert_eq!(cores[2].settle_counted(0), 60_000);
     }
 
     #[test]
     fn waste_is_what_the_other_cores_have() {
         let cores = handles(3);
-        cores[0].enter_waste(CoreId::new(0), 100);
-        cores[1].enter_waste(CoreId::new(1), 30);
-        cores[1].enter_waste(CoreId::new(1), 20);
+        cores[0].enter_removed(CoreId::new(0), 0, 100, 0);
+        cores[1].enter_removed(CoreId::new(1), 0, 30, 0);
+        cores[1].enter_removed(CoreId::new(1), 0, 20, 0);
         assert_eq!([0, 1, 2].map(|core: usize| cores[core].waste_elsewhere()), [20, 100, 120]);
     }
 
@@ -422,7 +420,7 @@ mod tests {
 
     #[test]
     fn the_largest_client_is_another_core_s() {
-        let mut cores = handles(3);
+        let cores = handles(3);
         assert_eq!(cores[0].settle_clients(1000), 1000);
         assert_eq!(cores[1].settle_clients(500), 1500);
         cores[0].offer_client(900);

@@ -34,12 +34,6 @@ impl<M> Merge<M> {
         self.len_bytes
     }
 
-    /// That sum, and the memory of the queues.
-    pub fn memory_bytes(&self) -> usize {
-        let places_count: usize = self.queues.iter().map(VecDeque::capacity).sum();
-        self.len_bytes + places_count * size_of::<(Timestamp, usize, M)>()
-    }
-
     pub fn push(&mut self, from: CoreId, timestamp: Timestamp, bytes: usize, message: M) {
         let queue = &mut self.queues[from.index()];
         let place = match queue.back().is_none_or(|(last, ..)| *last <= timestamp) {

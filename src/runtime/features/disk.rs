@@ -14,6 +14,7 @@ use std::thread::JoinHandle;
 use super::{Driver, Feature, FirstHost, Host};
 use crate::base::core_id::CoreId;
 use crate::base::simulated;
+use crate::engine::core::MemoryFigures;
 use crate::runtime::process::{allocator, threads};
 
 /// Kinds of jobs that must not wait for each other.
@@ -50,7 +51,8 @@ impl Feature for DiskDriver {
 
     fn begin_tick(host: &mut impl Host) {
         for thread in host.state::<Self>().threads.iter().flatten() {
-            allocator::count(thread.allocated_bytes.swap(0, Ordering::Relaxed));
+            let [allocated_bytes, data_bytes] = thread.balance.each_ref().map(|bytes| bytes.swap(0, Ordering::Relaxed));
+            allocator::take_over(MemoryFigures { allocated_bytes, data_bytes });
         }
     }
 
@@ -78,22 +80,25 @@ impl DiskDriver {
 
 struct DiskThread {
     jobs: Sender<Job>,
-    /// What the thread has allocated, less what it has freed, since core 0 last took that over.
-    allocated_bytes: Arc<AtomicI64>,
+    /// What the thread has allocated, less what it has freed, since core 0 last took that over: all bytes, and data.
+    balance: Arc<[AtomicI64; 2]>,
     handle: JoinHandle<()>,
 }
 
 impl DiskThread {
     fn start(name: &str) -> Option<DiskThread> {
         let (jobs, queued) = channel::<Job>();
-        let allocated_bytes = Arc::<AtomicI64>::default();
-        let balance = allocated_bytes.clone();
+        let balance = Arc::<[AtomicI64; 2]>::default();
+        let shared = balance.clone();
         let handle = threads::spawn(name, move || {
-            while let (Ok(()), bytes) = allocator::measure(|| queued.recv().map(|job| job())) {
-                balance.fetch_add(bytes, Ordering::Relaxed);
+            for job in queued {
+                job();
+                let figures = allocator::take_figures();
+                shared[0].fetch_add(figures.allocated_bytes, Ordering::Relaxed);
+                shared[1].fetch_add(figures.data_bytes, Ordering::Relaxed);
             }
         });
-        Some(DiskThread { jobs, allocated_bytes, handle: handle.ok()? })
+        Some(DiskThread { jobs, balance, handle: handle.ok()? })
     }
 }
 

@@ -301,9 +301,6 @@ pub trait ClientOutputs {
     /// The bytes that wait to be sent. `None` if there is no such connection.
     fn unsent_bytes(&self, index: u32) -> Option<usize>;
 
-    /// About the memory of the output that has no other owner.
-    fn own_output_bytes(&self, index: u32) -> usize;
-
     /// The bytes that have been sent, and that the peer's host has not received yet. This costs a system call.
     fn socket_bytes(&self, index: u32) -> usize;
 

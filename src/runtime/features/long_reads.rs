@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use super::{Feature, Host};
+use crate::engine::long_reads;
 
 #[derive(Default)]
 pub struct LongReadsDriver;
@@ -14,10 +15,7 @@ impl Feature for LongReadsDriver {
     fn poll(host: &mut impl Host) -> bool {
         let has_work = Self::has_work(host);
         if has_work {
-            let core = host.core_mut();
-            if let Some(answer) = core.long_reads.run_slice(&core.nanos, &mut core.stats) {
-                core.effects.push(answer);
-            }
+            long_reads::run_slice(host.core_mut());
             host.carry_out_effects();
         }
         has_work
@@ -25,6 +23,6 @@ impl Feature for LongReadsDriver {
 
     #[inline]
     fn has_work(host: &impl Host) -> bool {
-        host.core().long_reads.has_work()
+        host.core().long_reads.has_work(&host.core().memory.work)
     }
 }

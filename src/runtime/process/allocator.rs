@@ -3,21 +3,35 @@
 //! A core may free what another one allocated (a batch that crossed the mesh); a thread's balance may then be negative, the
 //! sum over all threads is right. Counting costs an addition on a thread's own cache line.
 //!
-//! What waits for the reader of a snapshot, or on its way to the log of replicas or to another node, is in no balance ([`Uncounted`]): it
-//! is no reason to evict keys. Nor has one what Lua machines take (`script::memory`).
+//! Each thread has a second heap for data (`base::account`). So a page has blocks of one account, and short-lived blocks
+//! leave no holes between the keys.
+//!
+//! `used_memory` leaves out what waits for the reader of a snapshot or for another node ([`Uncounted`]), and what Lua machines
+//! take (`script::memory`).
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
+use std::ffi::{c_int, c_void};
 use std::ops::Deref;
+use std::ptr::null_mut;
 
-use libmimalloc_sys::{mi_free, mi_malloc, mi_realloc};
-use mimalloc::MiMalloc;
+use libmimalloc_sys::{
+    mi_free, mi_heap_get_default, mi_heap_malloc, mi_heap_malloc_aligned, mi_heap_realloc, mi_heap_realloc_aligned,
+    mi_heap_t, mi_heap_zalloc_aligned, mi_malloc,
+};
 
+use crate::base::account::{self, Account};
 use crate::base::block_size::block_bytes;
 use crate::engine::core::MemoryFigures;
 
 thread_local! {
     static ALLOCATED_BYTES: Cell<i64> = const { Cell::new(0) };
+    static DATA_HEAP: Cell<*mut mi_heap_t> = const { Cell::new(null_mut()) };
+}
+
+unsafe extern "C" {
+    /// From mimalloc.h. Its Rust bindings lack it.
+    fn mi_heap_new_ex(tag: c_int, allow_destroy: bool, arena: c_int) -> *mut mi_heap_t;
 }
 
 /// The counting allocator; `main` installs it.
@@ -45,52 +59,104 @@ pub fn count(bytes: i64) -> i64 {
     counted.unwrap_or_default()
 }
 
-// SAFETY: every call is passed on to mimalloc, for at least the size and the alignment that are asked for. Counting
-// touches only a thread-local integer.
+/// This thread's heap for an account. It lives as long as the thread.
+#[inline(always)]
+pub(super) fn heap_of(account: Account) -> *mut mi_heap_t {
+    match account {
+        // SAFETY: takes no arguments.
+        Account::Work => unsafe { mi_heap_get_default() },
+        Account::Data if DATA_HEAP.get().is_null() => new_data_heap(),
+        Account::Data => DATA_HEAP.get(),
+    }
+}
+
+#[cold]
+fn new_data_heap() -> *mut mi_heap_t {
+    // mimalloc gives the pages of a thread that has ended to a heap with the same tag. The default heap has 0.
+    const TAG: c_int = 1;
+    const ANY_ARENA: c_int = 0;
+    // SAFETY: takes no pointers.
+    let heap = unsafe { mi_heap_new_ex(TAG, false, ANY_ARENA) };
+    if heap.is_null() {
+        std::process::abort();
+    }
+    DATA_HEAP.set(heap);
+    heap
+}
+
+/// Counts the result of an allocation, unless that has failed.
+#[inline(always)]
+fn count_allocated(block: *mut c_void, layout: Layout, account: Account) -> *mut u8 {
+    if !block.is_null() {
+        count(counted_layout(layout));
+        account::note_allocated(block.addr(), counted_layout(layout) as usize, account);
+    }
+    block.cast()
+}
+
+/// Counts a block before it is freed. After that, another thread may have its address.
+#[inline(always)]
+fn count_freed(block: *mut u8, layout: Layout) {
+    count(-counted_layout(layout));
+    account::note_freed(block.addr(), counted_layout(layout) as usize);
+}
+
+// SAFETY: every call is passed on to mimalloc, with a heap of this thread, for at least the size and the alignment that are
+// asked for. Counting does not use this allocator.
 unsafe impl GlobalAlloc for CountingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(counted_layout(layout));
+        let account = Account::current();
+        let size = layout.pad_to_align().size();
         // SAFETY: the caller's contract is mimalloc's.
-        unsafe {
-            match layout.align() {
-                ..=PLAIN_ALIGN => mi_malloc(layout.pad_to_align().size()).cast(),
-                _ => MiMalloc.alloc(layout.pad_to_align()),
+        let block = unsafe {
+            match (layout.align(), account) {
+                (..=PLAIN_ALIGN, Account::Work) => mi_malloc(size),
+                (..=PLAIN_ALIGN, Account::Data) => mi_heap_malloc(heap_of(account), size),
+                (align, _) => mi_heap_malloc_aligned(heap_of(account), size, align),
             }
-        }
+        };
+        count_allocated(block, layout, account)
     }
 
     #[inline]
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        count(-counted_layout(layout));
+        count_freed(pointer, layout);
         // SAFETY: the caller's contract is mimalloc's.
-        unsafe { MiMalloc.dealloc(pointer, layout.pad_to_align()) }
+        unsafe { mi_free(pointer.cast()) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        count(counted_layout(layout));
+        let account = Account::current();
         // SAFETY: the caller's contract is mimalloc's.
-        unsafe { MiMalloc.alloc_zeroed(layout.pad_to_align()) }
+        let block = unsafe { mi_heap_zalloc_aligned(heap_of(account), layout.pad_to_align().size(), layout.align()) };
+        count_allocated(block, layout, account)
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        let account = account::account_of(pointer.addr(), counted_layout(layout) as usize);
+        let heap = heap_of(account);
+        count_freed(pointer, layout);
         // SAFETY: the caller vouches that the new size makes a layout. The rest of its contract is mimalloc's.
         unsafe {
             let new = Layout::from_size_align_unchecked(new_size, layout.align()).pad_to_align();
-            count(counted_layout(new) - counted_layout(layout));
-            match layout.align() {
+            let block = match layout.align() {
                 // mimalloc would keep a block of up to twice the size, which would waste what no count shows.
-                ..=PLAIN_ALIGN if layout.size() <= SHRUNK_BYTES_MAX && counted_layout(new) < counted_layout(layout) => {
-                    let smaller = mi_malloc(new.size()).cast::<u8>();
+                align if layout.size() <= SHRUNK_BYTES_MAX && counted_layout(new) < counted_layout(layout) => {
+                    let smaller = mi_heap_malloc_aligned(heap, new.size(), align);
                     if !smaller.is_null() {
-                        smaller.copy_from_nonoverlapping(pointer, new_size);
+                        smaller.cast::<u8>().copy_from_nonoverlapping(pointer, new_size);
                         mi_free(pointer.cast());
                     }
                     smaller
                 }
-                ..=PLAIN_ALIGN => mi_realloc(pointer.cast(), new.size()).cast(),
-                _ => MiMalloc.realloc(pointer, layout.pad_to_align(), new.size()),
+                ..=PLAIN_ALIGN => mi_heap_realloc(heap, pointer.cast(), new.size()),
+                align => mi_heap_realloc_aligned(heap, pointer.cast(), new.size(), align),
+            };
+            if block.is_null() {
+                count_allocated(pointer.cast(), layout, account);
             }
+            count_allocated(block, new, account)
         }
     }
 }
@@ -153,9 +219,17 @@ pub fn counted(capacity: usize) -> i64 {
     if capacity == 0 { 0 } else { block_bytes(capacity) as i64 }
 }
 
-/// Takes the balance of a thread that has ended over.
+/// Takes the balance of another thread over.
 pub fn take_over(figures: MemoryFigures) {
     count(figures.allocated_bytes);
+    account::count_data(figures.data_bytes);
+}
+
+/// Returns this thread's balance, and sets it to zero.
+pub fn take_figures() -> MemoryFigures {
+    let own = figures();
+    take_over(MemoryFigures { allocated_bytes: -own.allocated_bytes, data_bytes: -own.data_bytes });
+    own
 }
 
 /// Returns what `work` returns, and by how much it has changed this thread's balance.
@@ -166,12 +240,13 @@ pub fn measure<R>(work: impl FnOnce() -> R) -> (R, i64) {
 
 /// This thread's balance.
 pub fn figures() -> MemoryFigures {
-    MemoryFigures { allocated_bytes: ALLOCATED_BYTES.with(Cell::get) }
+    MemoryFigures { allocated_bytes: ALLOCATED_BYTES.with(Cell::get), data_bytes: account::data_bytes() }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::account::DataBuffer;
 
     /// As in the program: else nothing would be counted but what `Uncounted` takes off.
     /// The address sanitizer sees only the blocks of the system's allocator.
@@ -192,6 +267,45 @@ mod tests {
             CountingAllocator.dealloc(block, Layout::from_size_align(5000, 8).unwrap());
         }
         assert_eq!(figures().allocated_bytes, before);
+    }
+
+    #[test]
+    fn a_block_keeps_its_account_through_each_size_and_on_any_thread() {
+        for (own, other) in [(Account::Data, Account::Work), (Account::Work, Account::Data)] {
+            let before = account::data_bytes();
+            let scope = own.enter();
+            let mut block = vec![0u8; 10];
+            drop(scope);
+            let share = i64::from(own == Account::Data);
+            for bytes in [100, 15_000, 40_000, 20_000, 9000, 40 << 20, 30 << 20, 24] {
+                let _scope = other.enter();
+                block.resize(bytes, 0);
+                block.shrink_to_fit();
+                assert_eq!(account::data_bytes() - before, share * counted(bytes), "{own:?}, {bytes}");
+            }
+            let elsewhere = std::thread::spawn(move || {
+                drop(block);
+                account::data_bytes()
+            });
+            assert_eq!(elsewhere.join().unwrap(), -share * counted(24));
+        }
+    }
+
+    #[test]
+    fn a_large_buffer_is_data_while_any_key_has_it() {
+        for bytes in [DataBuffer::MOVED_BYTES_MIN, 20_000, 70_000, 40 << 20] {
+            let before = account::data_bytes();
+            let arguments = [(); 3].map(|()| bytes::Bytes::from(vec![0; bytes]));
+            let first = DataBuffer::new(arguments[1].clone());
+            let mut second = first.clone();
+            let _part = DataBuffer::new(arguments[0].slice(8..));
+            drop(first);
+            assert_eq!(account::data_bytes() - before, counted(bytes));
+            let reply = second.take();
+            assert_eq!(account::data_bytes(), before);
+            drop((reply, second, arguments));
+            assert_eq!(account::data_bytes(), before);
+        }
     }
 
     #[test]

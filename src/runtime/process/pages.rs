@@ -10,10 +10,12 @@ use std::ptr::null_mut;
 use std::sync::OnceLock;
 
 use libmimalloc_sys::{
-    mi_collect, mi_heap_get_default, mi_heap_t, mi_is_in_heap_region, mi_option_get, mi_option_set,
-    mi_option_set_default, mi_option_t, mi_unsafe_heap_page_is_under_utilized,
+    mi_heap_collect, mi_heap_t, mi_is_in_heap_region, mi_option_get, mi_option_set, mi_option_set_default, mi_option_t,
+    mi_unsafe_heap_page_is_under_utilized,
 };
 
+use super::allocator::heap_of;
+use crate::base::account::Account;
 use crate::engine::defragmentation::FOREIGN_WINDOWS_COUNT;
 use crate::keyspace::{Keyspace, MoveCounts};
 
@@ -60,17 +62,20 @@ pub fn releasing_at_once(work: impl FnOnce()) {
 
 /// Returns this thread's free pages to the system (MEMORY PURGE).
 pub fn purge() {
-    // A thread that has never allocated has no heap, and would collect nothing.
-    drop(std::hint::black_box(Box::new(0u8)));
-    // SAFETY: takes no pointers; collects the calling thread's own heap.
-    unsafe { mi_collect(true) }
+    collect_heaps(true);
 }
 
 /// Takes in the blocks of this thread that other threads have freed, so that empty pages can serve any thread. A thread
 /// that allocates does that by itself.
 pub fn collect() {
-    // SAFETY: takes no pointers; collects the calling thread's own heap.
-    unsafe { mi_collect(false) }
+    collect_heaps(false);
+}
+
+fn collect_heaps(returns_pages: bool) {
+    for account in [Account::Data, Account::Work] {
+        // SAFETY: the heap is this thread's own.
+        unsafe { mi_heap_collect(heap_of(account), returns_pages) }
+    }
 }
 
 /// Moves arrays of the keyspace out of this thread's pages that are partly empty: one slice of the round.
@@ -78,7 +83,8 @@ pub fn compact(keyspace: &mut Keyspace) {
     const BUCKETS_COUNT: usize = 256;
     const USED_PERCENT: usize = 75;
     // SAFETY: the array is a live allocation.
-    keyspace.compact_some(BUCKETS_COUNT, &mut |array| unsafe { is_sparse(array, mi_heap_get_default(), USED_PERCENT) });
+    keyspace
+        .compact_some(BUCKETS_COUNT, &mut |array| unsafe { is_sparse(array, heap_of(Account::Data), USED_PERCENT) });
 }
 
 /// Moves blocks out of sparse pages, as [`Keyspace::defragment`]. Pages of other threads must be nearly empty, or lie in
@@ -96,7 +102,7 @@ pub fn defragment(
             return false;
         }
         let is_due = block.addr() as u64 / WINDOW_STRIPE_BYTES % FOREIGN_WINDOWS_COUNT == window
-            || is_sparse(block, mi_heap_get_default(), SPARSE_PERCENT)
+            || is_sparse(block, heap_of(Account::Data), SPARSE_PERCENT)
             || is_sparse(block, null_mut(), 100 / FOREIGN_WINDOWS_COUNT as usize);
         *deferred_count += u64::from(!is_due);
         is_due

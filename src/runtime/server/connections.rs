@@ -106,10 +106,15 @@ impl Connections {
     }
 
     /// Whether the core may receive more from a client. It always does from one that may be blocked, as Redis does:
-    /// it would not see the client leave otherwise.
+    /// it would not see the client leave otherwise. Nor does it stop one that may wait for memory until it has read its
+    /// output: many libraries read only when they have sent their whole pipeline.
     pub fn may_receive(&self, core: &Core, index: u32) -> bool {
         let is_full = |found: &Connection| found.is_waiting && found.input.len_bytes() > waiting_input_max_bytes(core);
-        self.get(index).is_some_and(|found| !is_full(found) || core.clients[index as usize].may_be_blocked())
+        self.get(index).is_some_and(|found| {
+            !is_full(found)
+                || found.is_stalled && core.memory.work.is_on()
+                || core.clients[index as usize].may_be_blocked()
+        })
     }
 
     /// Makes the end of the turn receive from a client again, if it has stopped.
@@ -194,7 +199,7 @@ impl Connections {
 /// The core receives no more from a client that waits and has so many bytes of input. All writers may wait for the files at
 /// once, so they share a budget.
 fn waiting_input_max_bytes(core: &Core) -> usize {
-    if core.stalls.lacks_room() {
+    if core.stalls.lacks_room() || core.memory.work.is_congested() {
         return WAITING_INPUT_MIN_BYTES;
     }
     queue_bytes_max(&core.config, core.clients.len() * core.active_cores)

@@ -337,10 +337,6 @@ impl ClientOutputs for &mut Connections {
         Some(self.get(index)?.output_bytes())
     }
 
-    fn own_output_bytes(&self, index: u32) -> usize {
-        self.get(index).map_or(0, |own| own.output_memory_bytes().saturating_sub(own.borrowed_output_bytes()))
-    }
-
     fn socket_bytes(&self, index: u32) -> usize {
         self.get(index).map_or(0, Connection::socket_bytes)
     }

@@ -79,10 +79,10 @@ impl CoreServer {
             }
         } else if own.closing.is_none() {
             replication::stream::apply_if_due(self);
-            self.core.memory.start_buffering();
             let connection = self.connections.at(index);
             if connection.is_waiting {
-                connection.input.append(chunk);
+                let taken = connection.input.parser.feed_large(chunk);
+                connection.input.append(&chunk[taken..]);
             } else {
                 let run = self.begin_run(client);
                 self.parse(run, chunk);
@@ -147,7 +147,7 @@ impl CoreServer {
         self.connections.mark_dirty(index);
         self.carry_out_effects();
         if self.limits.is_charging {
-            limits::after_run(self, index);
+            limits::after_run(self, client);
         }
     }
 

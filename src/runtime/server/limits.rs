@@ -1,14 +1,13 @@
-//! Keeps the account of what one core's clients take, and applies `maxmemory` and `maxmemory-clients`.
+//! Keeps the account of what one core's clients take, and applies `maxmemory`, `maxmemory-work` and `maxmemory-clients`.
 
-use super::CoreServer;
 use super::connections::Connections;
-use super::message::{Message, work_bytes};
+use super::message::Message;
 use super::tick::report;
-use super::waits::{Wait, Waits};
+use super::{CoreServer, congestion};
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect};
-use crate::engine::memory_limit::{self, Buffers, Charge};
+use crate::engine::memory_limit::{self, Charge};
 use crate::engine::stalls::{self, Stall};
 use crate::resp::SHARED_BYTES_MIN;
 
@@ -19,9 +18,9 @@ pub struct Limits {
     pub is_evicting: bool,
     /// Whether clients are charged. They are while one of the next two fields is set.
     pub is_charging: bool,
-    /// `maxmemory-clients` and the allowance for buffers, as they were at the end of the last turn.
+    /// `maxmemory-clients` and whether there was a budget for work, at the end of the last turn.
     clients_limit_bytes: Option<u64>,
-    allowance_bytes: Option<i64>,
+    has_budget: bool,
     /// The sum of this core's clients.
     charged: Charge,
     /// No client of this core that may be closed takes more. Other cores compare their clients with it.
@@ -34,21 +33,38 @@ impl Limits {
     /// Whether a turn without events must still apply the limits. Resumed clients may have made output in it.
     #[inline]
     pub fn is_due(&self, core: &Core, connections: &Connections) -> bool {
-        self.is_evicting || core.stalls.has(Stall::Compression) || self.is_charging && !connections.dirty.is_empty()
+        self.is_evicting
+            || core.memory.work.has_waiters()
+            || core.stalls.has(Stall::Compression)
+            || self.is_charging && !connections.dirty.is_empty()
     }
 
     /// Brings the charge of one client up to date.
     #[inline]
     pub fn account(&mut self, core: &mut Core, connections: &Connections, index: u32) {
-        if self.is_charging {
+        if self.is_charging && self.concerns(core, connections, index) {
             self.account_one(core, connections, index as usize);
         }
+    }
+
+    /// Whether the charge of a client cannot wait for the next tick. The budget for work concerns only large clients.
+    #[inline]
+    fn concerns(&self, core: &Core, connections: &Connections, index: u32) -> bool {
+        let Some((client, connection)) = core.clients.get(index as usize).zip(connections.get(index)) else {
+            return false;
+        };
+        self.clients_limit_bytes.is_some()
+            || client.charge.transit_bytes != 0
+            || congestion::is_large(client, connection)
     }
 
     /// As `account`, after a send. Small buffers are kept for the next replies, so nothing has changed for them.
     #[inline]
     pub fn account_sent(&mut self, core: &mut Core, connections: &Connections, index: u32) {
-        let is_large = |client: &Client| client.charge.buffers.bytes() >= SHARED_BYTES_MIN as i64;
+        let is_large = |client: &Client| {
+            client.charge.transit_bytes != 0
+                || self.clients_limit_bytes.is_some() && client.buffer_bytes() >= SHARED_BYTES_MIN
+        };
         if self.is_charging && core.clients.get(index as usize).is_some_and(is_large) {
             self.account_one(core, connections, index as usize);
         }
@@ -65,7 +81,7 @@ impl Limits {
         }
     }
 
-    fn offer_largest(&mut self, core: &mut Core, bytes: u64) {
+    fn offer_largest(&mut self, core: &Core, bytes: u64) {
         self.largest_bytes = bytes;
         core.ledger.offer_client(bytes);
     }
@@ -88,9 +104,15 @@ impl Limits {
         if !client.is_replica {
             report(client, connection);
         }
-        let mut charge = Charge::of(client, connection.borrowed_output_bytes(), &core.config);
-        // The node keeps this room by its own choice, so it is no reason to close the client.
-        charge.buffers.ordinary_bytes += connection.pending.spare_bytes() as i64;
+        let mut charge = Charge::default();
+        // The buffers of a primary and of replicas are those of the log, which has its own limits.
+        if !(client.is_upstream || client.is_replica || client.is_gone()) {
+            charge = Charge {
+                limited_bytes: client.memory_bytes() as i64,
+                transit_bytes: congestion::transit_bytes(client, connection) as i64,
+                ..client.charge
+            };
+        }
         self.replace(std::mem::replace(&mut client.charge, charge), charge);
         // Before the sum of the node grows. Otherwise another core would close a smaller client for this one.
         let closable_bytes = if client.no_evict { 0 } else { charge.limited_bytes.unsigned_abs() };
@@ -101,16 +123,15 @@ impl Limits {
 
     fn replace(&mut self, old: Charge, new: Charge) {
         self.charged.limited_bytes += new.limited_bytes - old.limited_bytes;
-        self.charged.buffers += new.buffers - old.buffers;
+        self.charged.transit_bytes += new.transit_bytes - old.transit_bytes;
     }
 
     #[inline]
     fn follow_settings(&mut self, core: &mut Core, connections: &Connections) {
-        let settings = (memory_limit::clients_limit_bytes(&core.config), memory_limit::allowance_bytes(&core.config));
-        if settings != (self.clients_limit_bytes, self.allowance_bytes) {
-            (self.clients_limit_bytes, self.allowance_bytes) = settings;
-            self.is_charging = settings != (None, None);
-            memory_limit::allow_buffers(core, self.allowance_bytes);
+        let settings = (memory_limit::clients_limit_bytes(&core.config), core.memory.work.is_on());
+        if settings != (self.clients_limit_bytes, self.has_budget) {
+            (self.clients_limit_bytes, self.has_budget) = settings;
+            self.is_charging = settings != (None, false);
             self.account_all(core, connections);
         }
     }
@@ -123,7 +144,13 @@ impl CoreServer {
         if self.limits.is_charging {
             self.core.memory.replies = None;
             self.evict_clients();
-            count_buffers(self);
+            measure_work(self);
+            if self.core.memory.work.is_short()
+                && let Some(client) =
+                    congestion::victim(&self.core, &self.connections, self.connections.dirty.iter().copied())
+            {
+                evict_client(self, client);
+            }
         }
         self.limits.is_evicting = false;
         let has_awaited_packing = self.core.stalls.set(Stall::Compression, false);
@@ -134,7 +161,6 @@ impl CoreServer {
             if self.core.has_effects() || self.core.caching.prefixes.has_news() {
                 self.carry_out_effects();
                 self.send_collected_invalidations();
-                count_buffers(self);
             }
         }
         if has_awaited_packing {
@@ -154,25 +180,42 @@ impl CoreServer {
             self.limits.account(&mut self.core, &self.connections, index);
         }
         if self.core.ledger.settle_clients(self.limits.charged.limited_bytes) >= limit_bytes {
-            memory_limit::note_peak(&mut self.core);
+            self.core.ledger.note_peak(self.core.allocated_bytes());
             evict_largest(self, limit_bytes);
         }
         self.limits.checked_bytes = self.core.allocated_bytes();
     }
 }
 
-/// Charges a client for a run of its requests, and closes clients if that cannot wait for the end of the turn.
-pub fn after_run(server: &mut CoreServer, index: u32) {
+/// Charges a client for a run of its requests, and lets it wait if it takes too much. Closes clients if that cannot wait for
+/// the end of the turn.
+#[inline]
+pub fn after_run(server: &mut CoreServer, client: ClientRef) {
+    let index = client.index;
+    if !server.limits.concerns(&server.core, &server.connections, index) {
+        return;
+    }
+    let had_upload = server.core.clients[index as usize].charge.may_upload;
+    if let Some(until) = congestion::wait_after_run(
+        &server.core.memory.work,
+        &mut server.core.clients[index as usize],
+        server.connections.at(index),
+    ) {
+        server.waiting().begin(client, until);
+    }
     // Dirty connections are charged together, before a limit is applied.
     if !server.connections.at(index).is_dirty {
         server.limits.account(&mut server.core, &server.connections, index);
+    }
+    if !had_upload && server.core.clients[index as usize].charge.may_upload {
+        measure_work(server);
     }
     if server.limits.is_check_due(&server.core) {
         server.evict_clients();
     }
 }
 
-/// Closes a client of any core because of `maxmemory-clients`, and frees the output whose send has not begun.
+/// Closes a client of any core for a limit of memory, and frees the output whose send has not begun.
 pub fn evict_client(server: &mut CoreServer, client: ClientRef) {
     if client.core != server.core.id {
         return server.mesh.send(client.core, Message::Evict(client));
@@ -190,7 +233,7 @@ fn evict_largest(server: &mut CoreServer, limit_bytes: i64) {
     let mut clients: Vec<(u64, ClientRef)> = closable_clients(&server.core).collect();
     clients.sort_unstable_by_key(|(bytes, client)| (*bytes, client.index));
     loop {
-        server.limits.offer_largest(&mut server.core, clients.last().map_or(0, |(bytes, _)| *bytes));
+        server.limits.offer_largest(&server.core, clients.last().map_or(0, |(bytes, _)| *bytes));
         let ledger = &mut server.core.ledger;
         let total_bytes = ledger.settle_clients(server.limits.charged.limited_bytes);
         let (elsewhere_bytes, elsewhere) = ledger.largest_client_elsewhere();
@@ -204,24 +247,17 @@ fn evict_largest(server: &mut CoreServer, limit_bytes: i64) {
     }
 }
 
-/// Counts the buffers of this core: those of its connections, of the mesh, of its merge, and of waiting requests.
-fn count_buffers(server: &mut CoreServer) {
-    let CoreServer { core, mesh, connections, limits, merging, waits, .. } = server;
-    if limits.allowance_bytes.is_some() {
+/// Counts what this core has in transit, and brings its view of the budget for work up to date.
+pub fn measure_work(server: &mut CoreServer) {
+    let CoreServer { core, mesh, connections, limits, merging, .. } = server;
+    if limits.has_budget {
         connections.dirty.iter().for_each(|index| limits.account(core, connections, *index));
-        let merged = Buffers::exempt(merging.messages.memory_bytes() as i64);
-        memory_limit::set_buffers(core, limits.charged.buffers + mesh.buffers() + merged + waiting_work(waits));
+        core.ledger.settle_clients(limits.charged.limited_bytes);
+        core.memory
+            .work
+            .set_transit(limits.charged.transit_bytes + mesh.transit_bytes() + merging.messages.len_bytes() as i64);
+        memory_limit::update_budget(core);
     }
-}
-
-/// About the memory of the requests that wait here while a client of another core does. The first one of each client stands
-/// for its others.
-fn waiting_work(waits: &Waits) -> Buffers {
-    let bytes_of = |wait: &Wait| {
-        let first = wait.work.front()?;
-        Some(work_bytes(first) * wait.work.len() as i64 + (size_of_val(first) * wait.work.capacity()) as i64)
-    };
-    Buffers::ordinary(if waits.has_any_foreign() { waits.with_work().filter_map(bytes_of).sum() } else { 0 })
 }
 
 /// The clients that may be closed, each with the bytes that it takes.

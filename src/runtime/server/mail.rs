@@ -106,7 +106,6 @@ impl CoreServer {
         self.enter_time(stamp, ticket.has_pinned());
         self.backlog.place_ns = stamp;
         stamps.iter().for_each(|stamp| self.core.add_stamp(*stamp));
-        self.core.memory.start_buffering();
         replies.drain(|heads, buffer| self.replies().on_replies(heads, buffer));
         let mut begin = 0;
         for Letter { requests_before, due, message } in messages.drain(..) {
@@ -114,7 +113,6 @@ impl CoreServer {
             match due {
                 Due::AtPlace(place) => self.handle_letter(source, Timestamp::at(stamp + u64::from(place)), message),
                 Due::InOrder(timestamp) => {
-                    self.core.memory.start_buffering();
                     self.merging.messages.push(from, timestamp, message.queued_bytes(), message);
                 }
             }
@@ -125,7 +123,6 @@ impl CoreServer {
             self.send_collected_invalidations();
         }
         if !self.mesh.own_replies.is_empty() {
-            self.core.memory.start_buffering();
             let mut replies = std::mem::take(&mut self.mesh.own_replies);
             replies.drain(|heads, buffer| self.replies().on_replies(heads, buffer));
             replies.clear();
@@ -362,6 +359,7 @@ impl CoreServer {
         let core = &self.core;
         let may_wait = core.key_moves.is_active()
             || core.keyspace.is_in_snapshot()
+            || core.memory.work.is_congested()
             || self.waits.has_any_foreign()
             || self.lending.has_work()
             || self.lending.reruns.is_any_awaited()

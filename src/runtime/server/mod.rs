@@ -28,6 +28,7 @@ pub mod at_barrier;
 mod backlog;
 mod busy_script;
 mod clients;
+mod congestion;
 mod connections;
 mod departures;
 mod disk_waits;
@@ -144,7 +145,8 @@ pub struct CoreServer {
 
 impl CoreServer {
     pub fn new(mut core: Core, mesh: Mesh<Message>, census: Arc<Census>) -> CoreServer {
-        core.memory.startup_bytes = (core.memory.figures)().allocated_bytes;
+        let figures = (core.memory.figures)();
+        core.memory.startup_bytes = figures.allocated_bytes - figures.data_bytes;
         CoreServer {
             waits: Waits::new(core.id),
             awaiting: Awaiting::default(),

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::CoreServer;
+use super::congestion;
 use super::connections::Connections;
 use super::listeners::catch_up_with_pushes;
 use super::message::Message;
@@ -140,6 +141,9 @@ impl CoreServer {
         args: &Args<'_>,
         place: Place,
     ) -> Option<Until> {
+        if congestion::lists_keys(spec, args) && !congestion::may_list_keys(self) {
+            return Some(Until::KeysAreListed);
+        }
         let CoreServer { core, mesh, precautions, backlog, .. } = self;
         match place {
             Place::Every if precautions.awaits_slow_core(core, mesh, client, spec) => Some(Until::NextTick),

@@ -29,7 +29,6 @@ pub struct Pushes<'a> {
 impl CoreServer {
     pub(super) fn pushes(&mut self) -> Pushes<'_> {
         let CoreServer { core, mesh, connections, tallies, .. } = self;
-        core.memory.start_buffering();
         Pushes { core, mesh, connections, tallies }
     }
 }

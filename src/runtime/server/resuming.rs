@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use super::CoreServer;
 use super::message::Departure;
 use super::waits::{Until, Wait};
 use super::work::Work;
+use super::{CoreServer, congestion, limits};
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::WaitState;
 use crate::engine::stalls::{self, Stall};
@@ -33,6 +33,7 @@ impl CoreServer {
                 Until::MergeHasRoom => !core.stalls.has(Stall::Merge),
                 _ => false,
             });
+            congestion::end_waits_for_reading(&self.core, &self.connections, &mut self.waits);
         }
         self.resume_ended_waits();
         if self.waits.has_lines() {
@@ -41,6 +42,11 @@ impl CoreServer {
                 stalls::update(&mut server.core);
                 !server.core.stalls.lacks_room()
             });
+            resume_in_turn(self, Until::WorkHasRoom, |server| {
+                limits::measure_work(server);
+                server.core.memory.work.may_grow(usize::MAX, || true)
+            });
+            resume_in_turn(self, Until::KeysAreListed, |server| congestion::may_list_keys(server));
             self.waits.end_all(|until| until == Until::NextTurn);
         }
     }

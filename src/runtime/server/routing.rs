@@ -196,11 +196,21 @@ impl Request<'_> {
             || matches!(need, Need::Core(_)) && self.may_be_undone(core)
         {
             Pinning::Excluded
-        } else if mesh.order.is_obstructed() || depends_on_limits && limits_writes(core, self.is_throttled) {
+        } else if mesh.order.is_obstructed()
+            || self.may_lack_memory(core)
+            || depends_on_limits && limits_writes(core, self.is_throttled)
+        {
             Pinning::Refused
         } else {
             Pinning::Allowed
         }
+    }
+
+    /// Whether it must be able to wait for memory. A request takes many times its size when it is split.
+    fn may_lack_memory(&self, core: &Core) -> bool {
+        const PART_BYTES: usize = 512;
+        let work = &core.memory.work;
+        work.is_congested() || self.place == Place::AllKeys && self.args.len() * PART_BYTES > work.limit_bytes() / 32
     }
 
     fn may_be_undone(&self, core: &Core) -> bool {

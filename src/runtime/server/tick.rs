@@ -1,7 +1,7 @@
 //! The periodic work of one core that is not about a single request: expiry, idle clients, buffers that have grown.
 
-use super::CoreServer;
 use super::waits::Until;
+use super::{CoreServer, congestion, limits};
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::client_figures::{ClientFigures, MANY_CLIENTS, TickSums};
@@ -101,6 +101,9 @@ impl CoreServer {
         let kept = |sums| Box::new(TickSums { sums, clients_count, made_us: self.core.clock.monotonic_us() });
         self.core.memory.client_sums = sums.filter(|_| clients_count >= MANY_CLIENTS).map(kept);
         self.limits.account_all(&mut self.core, &self.connections);
+        if let Some(client) = congestion::tick(&self.core, &mut self.connections) {
+            limits::evict_client(self, client);
+        }
         self.mesh.release_spares();
         self.core.journal.trim(self.core.config.hz.clamp(1, 500) as usize);
         self.mesh.limit_queues(transit_bytes_max(&self.core.config, self.core.active_cores));

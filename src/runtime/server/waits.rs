@@ -52,6 +52,12 @@ pub enum Until {
     WritesHaveRoom,
     /// Some of the client's output that has waited for files or for the in-sync set is released.
     OutputIsReleased,
+    /// The client has read most of its output.
+    OutputIsRead,
+    /// The budget for work has room for a large request, and it is this client's turn.
+    WorkHasRoom,
+    /// The same, and no other client of this core lists all keys.
+    KeysAreListed,
     /// The next turn. The output limits are applied before it, and queued writes are indexed.
     NextTurn,
     NextTick,
@@ -67,6 +73,7 @@ impl Until {
                 | Until::WritesAreAllowed
                 | Until::WritesHaveRoom
                 | Until::OutputIsReleased
+                | Until::OutputIsRead
                 | Until::NextTurn
         )
     }

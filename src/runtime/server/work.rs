@@ -3,9 +3,9 @@
 //! The gate has accepted the work by the state of the node at that moment. [`CoreServer::admit`] checks it again by the
 //! same rules (`gate::late`). Then it runs, is refused, or waits.
 
-use super::CoreServer;
 use super::message::Departure;
 use super::waits::Until;
+use super::{CoreServer, congestion};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::{Slot, SlotSet, key_slot};
@@ -348,6 +348,7 @@ impl CoreServer {
         awaits_keys(&self.core, call)
             || self.lending.has_work_of(call.caller.client) && spec.run.is_for_owner()
             || self.lending.reruns.holds(call.caller.client) && spec.run.is_for_owner()
+            || self.core.memory.work.is_congested() && spec.run.is_for_owner()
             || self.backlog.is_stalled() && spec.run.is_for_owner()
             || throttle::defers_write(self, || call.args.wire_bytes()) && spec.run.is_for_owner() && spec.may_write()
     }
@@ -391,6 +392,12 @@ impl CoreServer {
         let is_behind = self.backlog.is_stalled() && !self.core.is_under_script() && !self.core.running.is_at_barrier;
         if let Some(until) = verdict.as_ref().ok().and_then(|_| work.obstacle(&self.core, has_waited, is_behind)) {
             return self.replies().hold(work, until);
+        }
+        if self.core.memory.work.is_congested()
+            && verdict.is_ok()
+            && congestion::holds(&mut self.core, &self.waits, &work)
+        {
+            return self.replies().hold(work, Until::WorkHasRoom);
         }
         let may_defer = !has_waited && verdict.is_ok() && !self.core.running.is_at_barrier && !self.core.is_borrowing();
         if may_defer && throttle::defers_write(self, || work.deferrable_write_bytes()) {

@@ -28,6 +28,7 @@ use self::polling::Polling;
 use super::CoreServer;
 use super::accepting::StandbyAcceptor;
 use super::at_barrier::BarrierStep;
+use super::congestion;
 use crate::engine::memory_limit;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::runtime::features::{self, host::Host};
@@ -314,7 +315,7 @@ impl<B: Backend> Worker<B> {
         self.stream_share.end_turn(|| core.nanos.now_ns().saturating_sub(core.stats.turn_begun_ns));
         features::end_turn(&mut self.server);
         features::write_journal(&mut self.server, &mut self.backend);
-        memory_limit::enter_spared(&mut self.server.core);
+        memory_limit::publish(&self.server.core);
         self.update_receives();
         self.resume_starved();
         self.close_connections();
@@ -330,7 +331,10 @@ impl<B: Backend> Worker<B> {
         self.start_deadline_timer();
         let sends = std::mem::take(&mut self.sends);
         if !self.timers.is_napping
-            && (sends.count > 0 || features::needs_short_timer(&self.server) || self.server.wants_loan())
+            && (sends.count > 0
+                || features::needs_short_timer(&self.server)
+                || self.server.wants_loan()
+                || congestion::has_waiters(&self.server))
         {
             self.start_nap_timer(NAP);
         }

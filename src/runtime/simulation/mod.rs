@@ -40,6 +40,7 @@ use crate::cluster::membership::Membership;
 use crate::cluster::view::ClusterView;
 use crate::commands::FAMILIES;
 use crate::config::{self, Config, Loaded, Sources};
+use crate::engine::core::MemoryFigures;
 use crate::engine::table;
 use crate::tls::{self, Credentials};
 
@@ -79,7 +80,7 @@ pub struct ClientId {
 struct SimulatedCore {
     worker: Worker<SimulatedBackend>,
     /// What the allocator's counter of the core's own thread would show.
-    allocated_bytes: i64,
+    balance: MemoryFigures,
     is_held: bool,
     has_stopped: bool,
 }
@@ -135,12 +136,13 @@ impl Node {
             ..FirstCoreSetup::new(MemoryListener { port: setup.config.port })
         });
         let assemble = |(index, (backend, mesh))| {
-            let (id, mut allocated_bytes) = (CoreId::new(index), 0);
-            let mut worker = counted_in(&mut allocated_bytes, || {
+            let id = CoreId::new(index);
+            let mut balance = MemoryFigures::default();
+            let mut worker = counted_in(&mut balance, || {
                 assembly::assemble_core(id, backend, &setup, mesh, first.take(), None, Random::from_entropy())
             });
             worker.server.begun_requests = Some(Vec::new());
-            SimulatedCore { worker, allocated_bytes, is_held: false, has_stopped: false }
+            SimulatedCore { worker, balance, is_held: false, has_stopped: false }
         };
         let cores = backends.into_iter().zip(meshes).enumerate().map(assemble).collect();
         let has_short_io = options.has_short_io;
@@ -171,10 +173,10 @@ impl Node {
         }
         self.cores[0].worker.server.census.note_used_cores(core + 1);
         let client = self.new_client(false);
-        let SimulatedCore { worker, allocated_bytes, .. } = &mut self.cores[0];
+        let SimulatedCore { worker, balance, .. } = &mut self.cores[0];
         let accepted = MemoryListener { port: worker.server.core.config.port }.accepted(client, None);
         worker.server.census.place(CoreId::new(core));
-        counted_in(allocated_bytes, || worker.server.assign(CoreId::new(core), accepted));
+        counted_in(balance, || worker.server.assign(CoreId::new(core), accepted));
         worker.server.mesh.waker().wake();
         client
     }
@@ -233,8 +235,8 @@ impl Node {
     pub fn step(&mut self, core: usize) -> bool {
         let is_awake = self.is_awake(core);
         if is_awake {
-            let SimulatedCore { worker, allocated_bytes, has_stopped, .. } = &mut self.cores[core];
-            *has_stopped = !matches!(counted_in(allocated_bytes, || worker.step()), Ok(Step::Running));
+            let SimulatedCore { worker, balance, has_stopped, .. } = &mut self.cores[core];
+            *has_stopped = !matches!(counted_in(balance, || worker.step()), Ok(Step::Running));
         }
         is_awake
     }
@@ -318,7 +320,7 @@ impl Node {
 
     /// The memory of all cores. It is only counted if the program has installed the node's allocator.
     pub fn allocated_bytes(&self) -> i64 {
-        self.cores.iter().map(|core| core.allocated_bytes).sum()
+        self.cores.iter().map(|core| core.balance.allocated_bytes).sum()
     }
 
     /// Names what the node still keeps for clients. Nothing may be left when all have gone.
@@ -348,12 +350,12 @@ impl Node {
 }
 
 /// Runs `work` with `balance` as this thread's count of allocated bytes.
-fn counted_in<R>(balance: &mut i64, work: impl FnOnce() -> R) -> R {
-    let outside_bytes = allocator::count(0);
-    allocator::count(*balance - outside_bytes);
+fn counted_in<R>(balance: &mut MemoryFigures, work: impl FnOnce() -> R) -> R {
+    let outside = allocator::take_figures();
+    allocator::take_over(*balance);
     let result = work();
-    *balance = allocator::count(0);
-    allocator::count(outside_bytes - *balance);
+    *balance = allocator::take_figures();
+    allocator::take_over(outside);
     result
 }
 

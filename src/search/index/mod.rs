@@ -49,6 +49,7 @@ use walk::Walk;
 
 use super::catalog::{Definitions, Version};
 use super::document::Documents;
+use crate::base::account::Account;
 use crate::base::clock::UnixMillis;
 use crate::base::immutable::Immutable;
 use crate::base::slot::{Slot, SlotSet};
@@ -106,6 +107,7 @@ impl Indexes {
 
     /// Makes sure that [`Indexes::get`] finds an index. Returns false if it is not defined.
     pub fn open(&mut self, version: Version) -> bool {
+        let _scope = Account::Data.enter();
         open(&mut self.all, self.definitions.as_deref(), version).is_some()
     }
 
@@ -155,12 +157,13 @@ impl Indexes {
     }
 
     /// The allocated bytes that are no reason to evict keys, about: those that upkeep will free.
-    pub fn spared_bytes(&self) -> usize {
+    pub fn retained_bytes(&self) -> usize {
         self.upkeep.garbage.memory_bytes + self.upkeep.waste_bytes
     }
 
     /// Drops the indexes that are gone and begins the new ones, unless the core has a later revision.
     pub fn follow(&mut self, definitions: Immutable<Definitions>) {
+        let _scope = Account::Data.enter();
         let first_new = self.revision().map_or(0, |revision| revision + 1);
         if definitions.revision() < first_new {
             return;
@@ -230,6 +233,7 @@ impl Indexes {
 
     /// Removes the documents of an evicted key at once, so that eviction sees what it has freed.
     pub fn evict(&mut self, key: &[u8], slot: Slot, documents: &dyn Documents) {
+        let _scope = Account::Data.enter();
         for version in self.definitions.iter().flat_map(|definitions| definitions.indexes_of(key)) {
             let Some(index) = self.all.get_mut(&version) else { continue };
             index.evict(key, slot);
@@ -258,11 +262,13 @@ impl Indexes {
 
     /// Indexes the oldest queued change. Returns false if there is none.
     pub fn index_next(&mut self, documents: &dyn Documents) -> bool {
+        let _scope = Account::Data.enter();
         self.queue.pop().map(|change| self.apply(&change, false, documents)).is_some()
     }
 
     /// Takes a step that brings an index nearer to [`Indexes::is_complete`].
     pub fn complete_some(&mut self, version: Version, documents: &dyn Documents) {
+        let _scope = Account::Data.enter();
         self.apply_removed_slots();
         match self.all.get_mut(&version).filter(|index| index.is_stale()) {
             Some(index) => {
@@ -285,6 +291,7 @@ impl Indexes {
     /// Takes a step of the work that no query waits for. `oldest_query` is the number of the oldest query that has begun and
     /// not ended.
     pub fn keep_up(&mut self, documents: &dyn Documents, oldest_query: Option<u64>) {
+        let _scope = Account::Data.enter();
         self.apply_removed_slots();
         self.upkeep.garbage.free_some();
         self.walk_some(documents);

@@ -138,13 +138,12 @@ impl Cursors {
         self.open.contains_key(&id)
     }
 
-    /// `maxmemory_bytes` is 0 without a limit. No key is evicted for cursors, so they may take only half as much.
+    /// `work_bytes_max` is the limit of all work memory. Cursors may take half of it.
     ///
     /// # Errors
     /// There is no room for another cursor.
-    pub fn check_room(&self, maxmemory_bytes: u64) -> SearchResult<()> {
-        let share_bytes = if maxmemory_bytes == 0 { BYTES_MAX } else { (maxmemory_bytes / 2) as usize };
-        let bytes_max = share_bytes.clamp(BYTES_ALWAYS_ALLOWED, BYTES_MAX);
+    pub fn check_room(&self, work_bytes_max: usize) -> SearchResult<()> {
+        let bytes_max = (work_bytes_max / 2).clamp(BYTES_ALWAYS_ALLOWED, BYTES_MAX);
         match () {
             () if self.open.len() >= CURSORS_MAX => Err(SearchError::too_many("cursors", CURSORS_MAX)),
             () if self.memory_bytes >= bytes_max => Err(SearchError::too_many("bytes in cursors", bytes_max)),
@@ -156,9 +155,9 @@ impl Cursors {
     ///
     /// # Errors
     /// It is new, and others have taken its room since its query began.
-    pub fn keep(&mut self, cursor: Rc<Cursor>, now_ms: u64, maxmemory_bytes: u64) -> SearchResult<()> {
+    pub fn keep(&mut self, cursor: Rc<Cursor>, now_ms: u64, work_bytes_max: usize) -> SearchResult<()> {
         let id = cursor.id;
-        let room = if self.contains(id) || cursor.has_ended() { Ok(()) } else { self.check_room(maxmemory_bytes) };
+        let room = if self.contains(id) || cursor.has_ended() { Ok(()) } else { self.check_room(work_bytes_max) };
         let is_over = cursor.has_ended() || room.is_err();
         let (bytes, end_ms) = (cursor.memory_bytes.get(), now_ms + cursor.idle_max_ms);
         self.memory_bytes = self.memory_bytes + bytes - cursor.counted_bytes.replace(bytes);

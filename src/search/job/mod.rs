@@ -296,7 +296,7 @@ impl Job {
                 Err(error) => Answer::Refused(error),
             };
             let mut reply = ReplyBuffer::new();
-            Reply::new(&mut reply, RespVersion::V2).bulk_shared(&answer.encode(&port).await.into());
+            Reply::new(&mut reply, RespVersion::V2).bulk_owned(answer.encode(&port).await);
             Ok(Outcome::Reply(reply))
         })
     }

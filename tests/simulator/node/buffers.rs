@@ -88,10 +88,11 @@ impl Cache {
         value.expect("INFO has the field").parse().expect("the field is a number")
     }
 
-    /// Sets `maxmemory` to the memory in use, once the buffers of idle clients are free.
+    /// Sets `maxmemory` to the memory in use, once the buffers of idle clients are free. A new limit sets up to 1 MiB of
+    /// work aside.
     fn fill_up(&mut self) {
         self.node.advance(Duration::from_secs(3));
-        self.limit_bytes = self.info("used_memory") - self.info("mem_not_counted_for_evict");
+        self.limit_bytes = self.info("used_memory") - (self.info("used_memory_work") - MIB).max(0);
         self.node.expect(self.control, &format!("CONFIG SET maxmemory {}", self.limit_bytes), &["+OK"]);
         (self.peak_bytes, self.written_bytes) = (0, 0);
         self.run();
@@ -146,16 +147,14 @@ fn the_journal_evicts_no_keys() {
 }
 
 #[test]
-fn unread_replies_evict_keys_only_beyond_the_allowance() {
+fn unread_replies_evict_no_keys() {
     for cores_count in [1, 3] {
         let mut cache = Cache::new(cores_count, "");
         let request = format!("LINDEX {} 0\n", cache.list(1));
         let clients = cache.connect(1, &request);
         cache.fill_up();
-        (0..15).for_each(|_| cache.send(&clients, &request.repeat(5)));
-        cache.check(MIB, "within the allowance");
-        (0..25).for_each(|_| cache.send(&clients, &request.repeat(5)));
-        assert!(cache.info("evicted_keys") > 2000 && cache.peak_bytes < cache.limit_bytes + 2 * MIB);
+        (0..40).for_each(|_| cache.send(&clients, &request.repeat(5)));
+        cache.check(3 * MIB, "unread replies");
     }
 }
 
@@ -272,7 +271,7 @@ fn unread_replies_that_share_a_value_make_no_room_for_keys() {
     cache.node.call(cache.control, &format!("SET large {}", "x".repeat(1 << 20)));
     cache.fill_up();
     cache.connect(20, "CLIENT TRACKING ON\nGET large");
-    assert!(cache.info("mem_not_counted_for_evict") < MIB);
+    assert!(cache.info("used_memory") - cache.info("mem_not_counted_for_evict") > cache.limit_bytes - SLACK_BYTES);
 }
 
 #[test]

@@ -156,15 +156,10 @@ fn a_random_policy_gives_large_and_small_keys_of_all_cores_the_same_chance() {
         let mut cache = Cache::new("volatile-random", 0);
         cache.set(1, 0..600, 100, &["EX", "600"]);
         cache.set(2, 0..300, 3000, &["EX", "600"]);
-        // Buffers are only told apart from data while there is a limit.
-        cache.limit(1 << 30);
-        let spared_bytes = cache.info("mem_not_counted_for_evict");
-        cache.limit(if is_limit_lowered { -500_000 } else { 0 } - spared_bytes);
+        cache.limit(if is_limit_lowered { -500_000 } else { 0 });
         if !is_limit_lowered {
             (0..450).for_each(|number| cache.set(0, number..number + 1, VALUE_BYTES, &[]));
         }
-        // The buffers of the requests that count would evict more keys.
-        cache.node.expect(cache.client, "CONFIG SET maxmemory 0", &["+OK"]);
         let left_percent = [cache.count(1, 0..600) / 6, cache.count(2, 0..300) / 3];
         assert!(left_percent.iter().all(|percent| (35..65).contains(percent)), "{left_percent:?}");
     }

@@ -119,6 +119,8 @@ function facts(node, shard, isCluster) {
     return known ? nodeLink(known) : h("code", { title: id }, id.slice(0, 12));
   };
   /** @type {[string, Child][]} */
+  const accounts = stats?.memory_accounts;
+  const budget = accounts?.work_max_bytes ? `, budget ${bytes(accounts.work_max_bytes)}` : "";
   const rows = [
     ["Server", stats?.server],
     ["Id", isCluster && h("code", { title: node.id }, node.id.slice(0, 12))],
@@ -127,6 +129,8 @@ function facts(node, shard, isCluster) {
     ["Keys", stats && exact(stats.keys)],
     ["CPU", stats && percent(stats.cpu_percent === null ? null : Math.round(stats.cpu_percent) / 100)],
     ["Resident", stats && bytes(stats.resident_bytes)],
+    ["Data", accounts && bytes(accounts.data_bytes)],
+    ["Work memory", accounts && bytes(accounts.work_bytes) + budget],
     [
       "maxmemory",
       stats && (stats.memory_max_bytes ? `${bytes(stats.memory_max_bytes)}, ${stats.memory_policy}` : "none"),

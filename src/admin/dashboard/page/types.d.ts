@@ -87,6 +87,7 @@ interface Stats {
   keys: number;
   clients: number;
   memory_max_bytes: number;
+  memory_accounts: { data_bytes: number; work_bytes: number; work_max_bytes: number } | null;
   memory_policy: string;
   resident_bytes: number;
   cpu_percent: number | null;

@@ -233,8 +233,7 @@ impl Findings<'_> {
         let share = |used: f64, limit: u64| Some(used / limit as f64).filter(|share| limit > 0 && *share >= NEAR_LIMIT);
         // A replica ignores its limit, and its primary has the finding.
         let memory = stats
-            .load
-            .memory_bytes
+            .counted_bytes()
             .filter(|_| !node.is_replica && node.reason(Question::Writes) != Some(Reason::OutOfMemory));
         if let Some(share) = memory.and_then(|used| share(used, stats.memory_max_bytes)) {
             let (severity, advice) = match stats.memory_policy.as_str() {
@@ -254,9 +253,12 @@ impl Findings<'_> {
             let raised_mb = (stats.memory_max_bytes as f64 * share.max(1.0) * 1.5 / f64::from(1 << 20)).ceil();
             self.add(severity, title, advice, self.cli(node, &format!("config set maxmemory {raised_mb}mb")));
         }
-        if stats.container_limit_bytes > 0 && is_maxmemory_unsafe(stats.memory_max_bytes, stats.container_limit_bytes) {
+        if stats.process.container_limit_bytes > 0
+            && is_maxmemory_unsafe(stats.memory_max_bytes, stats.process.container_limit_bytes)
+        {
             let fault = if stats.memory_max_bytes == 0 { "no maxmemory" } else { "too high a maxmemory" };
-            let title = format!("{address} has {fault} for its container of {} MiB", stats.container_limit_bytes >> 20);
+            let title =
+                format!("{address} has {fault} for its container of {} MiB", stats.process.container_limit_bytes >> 20);
             let advice = "The kernel kills or throttles a node above its container's limit. Leave room for buffers. \
                           If the data are larger than the new limit, keys are evicted or writes fail.";
             let command = self.cli(node, &format!("config set maxmemory {MAXMEMORY_ADVISED_PERCENT}%"));

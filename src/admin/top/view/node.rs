@@ -94,7 +94,7 @@ fn draw_head(shard: &Shard, node: &Node, area: Rect, buffer: &mut Buffer) {
         fact("clients", stats.clients.to_string().into()),
     ];
     let memory = [
-        fact("resident", format::bytes(stats.resident_bytes as f64).into()),
+        fact("resident", format::bytes(stats.process.resident_bytes as f64).into()),
         [fact("maxmemory", Span::default()), memory_limit(stats)].concat(),
         fact("policy", stats.memory_policy.clone().into()),
     ];
@@ -106,7 +106,7 @@ fn memory_limit(stats: &Stats) -> Vec<Span<'static>> {
         return vec!["none".into()];
     }
     let limit = stats.memory_max_bytes as f64;
-    let share = stats.load.memory_bytes.unwrap_or(0.0) / limit;
+    let share = stats.counted_bytes().unwrap_or(0.0) / limit;
     [vec![(format::bytes(limit) + " ").into()], gauge(share, BAR_WIDTH), vec![format!(" {:.0}%", share * 100.0).into()]]
         .concat()
 }

@@ -117,7 +117,7 @@ fn columns<'a>(snapshot: &Snapshot, is_tree: bool) -> Vec<Column<'static, NodeRo
     ];
     if snapshot.nodes().any(|node| node.stats.as_ref().is_some_and(|stats| stats.memory_max_bytes > 0)) {
         let used = |stats: &Stats| {
-            Some(stats.load.memory_bytes? / stats.memory_max_bytes as f64).filter(|share| share.is_finite())
+            Some(stats.counted_bytes()? / stats.memory_max_bytes as f64).filter(|share| share.is_finite())
         };
         columns.insert(11, share("Of limit", 11, used));
     }

@@ -229,7 +229,7 @@ fn scan_dump(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (next, chunk) = next_chunk(filter, iterator).unwrap_or_default();
     reply.array(2);
     reply.integer(next);
-    reply.bulk_shared(&chunk.into());
+    reply.bulk_owned(chunk);
     Ok(())
 }
 

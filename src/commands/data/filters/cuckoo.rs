@@ -217,7 +217,7 @@ fn scan_dump(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     reply.array(2);
     if let Some((next, chunk)) = next_chunk(filter, iterator).filter(|_| filter.items_count > 0) {
         reply.integer(next);
-        reply.bulk_shared(&chunk.into());
+        reply.bulk_owned(chunk);
     } else {
         reply.integer(0);
         reply.null();

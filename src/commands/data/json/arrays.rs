@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use super::get::reply_text;
 use super::targets::{Growth, Update, copies, reply_length};
 use super::{PathText, integer, parse_value};
 use crate::engine::context::DataContext;
@@ -88,7 +87,7 @@ pub fn pop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         true
     });
     let write = |reply: &mut Reply<'_>, element: Option<Vec<u8>>| match element {
-        Some(element) => reply_text(reply, element),
+        Some(element) => reply.bulk_owned(element),
         None => reply.null(),
     };
     update.reply(&mut cx.reply, results, write, || text.missing(NO_ARRAY))

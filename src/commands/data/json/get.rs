@@ -101,15 +101,10 @@ fn text_of(
     if text.len() > bytes_max { Err(REPLY_TOO_LARGE) } else { Ok(Some(text)) }
 }
 
-pub fn reply_text(reply: &mut Reply<'_>, text: Vec<u8>) {
-    /// From this size on, a copy costs more than to share the bytes.
-    const SHARED_BYTES_MIN: usize = 64 << 10;
-    if text.len() < SHARED_BYTES_MIN { reply.bulk(&text) } else { reply.bulk_shared(&text.into()) }
-}
-
 /// JSON.GET key [INDENT indent] [NEWLINE newline] [SPACE space] [path [path ...]].
 pub fn get(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (options, limit) = (Options::parse(args, cx.reply.version())?, bytes_max(cx));
+    let work_budget = cx.work_budget();
     let (root, reply) = read(cx, &args[1])?;
     let Some(root) = root else {
         reply.null();
@@ -117,12 +112,15 @@ pub fn get(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     };
     let bytes_max = reply_bytes_max(limit, root);
     let paths = if options.paths.is_empty() { &[PathText(b".")] } else { &options.paths[..] };
+    if let Some(budget) = work_budget.filter(|_| paths.iter().any(|path| matches!(path.0, b"." | b"$"))) {
+        budget.check(root.size_bytes())?;
+    }
     match (paths, options.format) {
         ([path], Format::Text) => {
             let text = text_of(&path.parse()?, root, &options.layout, bytes_max, &mut { Budget::BASE })?;
-            reply_text(reply, text.ok_or_else(|| path.missing(""))?);
+            reply.bulk_owned(text.ok_or_else(|| path.missing(""))?);
         }
-        (_, Format::Text) => reply_text(reply, text_of_several(paths, root, &options.layout, bytes_max)?),
+        (_, Format::Text) => reply.bulk_owned(text_of_several(paths, root, &options.layout, bytes_max)?),
         (_, format) => {
             let lists = select_for_each(paths, root, usize::MAX, bytes_max)?;
             reply.array(lists.len());
@@ -183,7 +181,7 @@ pub fn get_several(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         let root = read(cx, key).ok().and_then(|(root, _)| root);
         let text = root.map(|root| text_of(&path, root, &Layout::default(), reply_bytes_max(limit, root), &mut budget));
         match text.transpose()?.flatten() {
-            Some(text) => reply_text(&mut cx.reply, text),
+            Some(text) => cx.reply.bulk_owned(text),
             None => cx.reply.null(),
         }
         if cx.reply.is_cut_off() {
@@ -215,7 +213,7 @@ fn reply_children(reply: &mut Reply<'_>, value: Json<'_>, mut reply_child: impl 
 fn reply_expanded(reply: &mut Reply<'_>, value: Json<'_>, format: Format) {
     match value {
         Json::Array(_) | Json::Object(_) if format == Format::ExpandScalars => {
-            return reply_text(reply, value.to_text());
+            return reply.bulk_owned(value.to_text());
         }
         Json::Array(entries) => reply.array(entries.len()),
         Json::Object(entries) => reply.map(entries.len()),

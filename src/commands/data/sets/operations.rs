@@ -161,6 +161,9 @@ fn sunion(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         there.iter().flat_map(|set| set.iter()).filter(is_new).filter(|member| seen.insert(Member::of(*member)));
     let (deferred, mut count) = (cx.reply.begin_set(), 0);
     for member in largest.into_iter().flat_map(Set::iter).chain(others) {
+        if cx.reply.is_cut_off() {
+            break;
+        }
         reply_element(&mut cx.reply, member);
         count += 1;
     }

@@ -13,6 +13,7 @@ use std::cmp::Ordering;
 use options::{Options, Reach};
 use pattern::{Found, Pattern};
 
+use crate::base::account::Account;
 use crate::base::number::parse_f64;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{is_word, text};
@@ -96,7 +97,7 @@ impl Texts {
 /// places the wanted ones stand once the elements are in order.
 ///
 /// # Errors
-/// `WrongType`.
+/// `WrongType`, or sorting would exceed `maxmemory-work`.
 fn gather(
     cx: &mut DataContext<'_>,
     name: &[u8],
@@ -106,11 +107,15 @@ fn gather(
     let (db, key) = (cx.db(), cx.key(name));
     let mut texts = Texts::default();
     let mut digits = Digits::new();
+    let budget = cx.work_budget();
     let object = match cx.keyspace.read(db, key) {
         None => return Ok((texts, 0..0)),
         Some(Value::Object(object)) => object,
         Some(Value::String(_)) => return Err(CommandError::WrongType),
     };
+    if let Some(budget) = budget.filter(|_| !options.unsorted) {
+        budget.check(sorting_bytes(object))?;
+    }
     let is_sorted_set = object.kind() == ValueKind::SortedSet;
     match object {
         Object::List(list) if options.unsorted => {
@@ -149,8 +154,21 @@ fn gather(
     Ok((texts, wanted))
 }
 
+/// About the least memory that sorting takes: for each element a copy, its end, its weight and its place.
+fn sorting_bytes(object: &Object) -> usize {
+    const SAMPLES_COUNT: usize = 1024;
+    let count = match object {
+        Object::List(list) => list.len(),
+        Object::Set(set) => set.len(),
+        Object::SortedSet(set) => set.len(),
+        _ => return 0,
+    };
+    (object.memory_bytes(SAMPLES_COUNT) / 2).max(count * 3 * size_of::<usize>())
+}
+
 /// Redis makes a sorted set large for good before it sorts it, and OBJECT ENCODING tells.
 fn enlarge(cx: &mut DataContext<'_>, name: &[u8]) {
+    let _scope = Account::Data.enter();
     let (db, key, limits) = (cx.db(), cx.key(name), super::sorted_sets::limits(cx));
     _ = cx.keyspace.write(db, key).edit(|set: &mut SortedSet| set.expect(usize::MAX, 0, limits));
 }

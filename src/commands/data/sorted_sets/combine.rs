@@ -155,6 +155,7 @@ fn combine(cx: &mut DataContext<'_>, args: &Args<'_>, form: Form) -> CommandResu
     let keys_count = keys_count.ok_or(CommandError::Syntax)?;
     let keys: Vec<Key<'_>> = args.iter().skip(first).take(keys_count).map(|name| cx.key(name)).collect();
     let (db, limits) = (cx.db(), limits(cx));
+    let budget = cx.work_budget().filter(|_| result == ResultKind::Members);
     let sources = look_up(cx.keyspace, db, &keys)?;
     let options = Options::parse(args, first + keys_count, keys_count, form)?;
     let weights = options.weights.iter().copied().chain(std::iter::repeat(1.0));
@@ -171,6 +172,10 @@ fn combine(cx: &mut DataContext<'_>, args: &Args<'_>, form: Form) -> CommandResu
         });
         cx.reply.integer(count as i64);
         return Ok(());
+    }
+    if let Some((budget, largest)) = budget.zip(inputs.last()).filter(|_| operation == Operation::Union) {
+        // A table and a list of all members.
+        budget.check(2 * largest.source.len() * size_of::<Entry<'_>>())?;
     }
     let mut entries = match operation {
         Operation::Union => union(&inputs, options.aggregate),

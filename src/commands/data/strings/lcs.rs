@@ -49,6 +49,10 @@ fn lcs(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let a = a?;
     let options = Options::parse(args)?;
     let limit_bytes = cx.config.proto_max_bulk_len;
+    let table_bytes = (a.len() + 1).saturating_mul(b.len() + 1).saturating_mul(size_of::<u32>());
+    if let Some(budget) = cx.work_budget().filter(|_| table_bytes as u64 <= limit_bytes) {
+        budget.check(table_bytes)?;
+    }
     let table = Table::new(&a, &b, limit_bytes, |bytes| cx.keyspace_with_room().1.can_allocate(bytes))?;
     let length = i64::from(table.at(a.len(), b.len()));
     if options.idx {

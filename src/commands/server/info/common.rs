@@ -13,8 +13,6 @@ pub struct CommonFigures {
     pub libraries_count: usize,
     /// Bytes of the code of all libraries.
     pub libraries_bytes: u64,
-    /// Bytes that do not count against `maxmemory`.
-    pub spared_bytes: u64,
     pub channels_count: usize,
     pub patterns_count: usize,
     pub shard_channels_count: usize,
@@ -40,7 +38,6 @@ impl CommonFigures {
             functions_count: core.scripting.libraries().functions_count(),
             libraries_count: core.scripting.libraries().iter().len(),
             libraries_bytes: core.scripting.libraries().code_bytes() as u64,
-            spared_bytes: core.ledger.spared_bytes().max(0).unsigned_abs(),
             channels_count: core.subscriptions.names_count(Kind::Channel),
             patterns_count: core.subscriptions.names_count(Kind::Pattern),
             shard_channels_count: core.subscriptions.names_count(Kind::Shard),

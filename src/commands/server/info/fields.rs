@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use crate::base::verdict::Question::{Promotion, Reads, Writes};
 use crate::cluster::machine::SyncProgress;
 use crate::engine::accounts::log::Reason;
+use crate::engine::memory_limit::budget_bytes;
 use crate::engine::stalls::Stall;
 use Coming::Persistence;
 use Section::{
@@ -303,7 +304,7 @@ pub const FIELDS: &[Field] = &[
     always(Memory, "rss_overhead_bytes", "0", "see allocator_resident"),
     is(Memory, "mem_fragmentation_ratio", |f| two_decimals(f.fragmentation_ratio())),
     integer(Memory, "mem_fragmentation_bytes", |f, n| n.format(f.fragmentation_bytes())),
-    integer(Memory, "mem_not_counted_for_evict", |f, n| n.format(f.common.spared_bytes)),
+    integer(Memory, "mem_not_counted_for_evict", |f, n| n.format(f.uncounted_bytes())),
     integer(Memory, "mem_replication_backlog", |f, n| n.format(f.replication.log.backlog_memory_bytes())),
     integer(Memory, "mem_total_replication_buffers", |f, n| n.format(f.replication.log.memory_bytes)),
     integer(Memory, "mem_clients_slaves", |f, n| n.format(f.replicas_bytes())),
@@ -321,6 +322,9 @@ pub const FIELDS: &[Field] = &[
     integer(Memory, "active_defrag_running", |f, n| n.format(f.stats.defrag.effort_percent)),
     integer(Memory, "lazyfree_pending_objects", |f, n| n.format(f.lazyfree_pending)),
     integer(Memory, "lazyfreed_objects", |f, n| n.format(f.keyspace.lazyfreed_objects)),
+    integer(Memory, "used_memory_data", |f, n| n.format(f.data_bytes())),
+    integer(Memory, "used_memory_work", |f, n| n.format(f.work_bytes())),
+    integer(Memory, "maxmemory_work", |f, n| n.format(budget_bytes(f.config).unwrap_or(0))),
     integer(Memory, "packing_in_progress", |f, n| n.format(u8::from(f.packing.has_work))),
     integer(Memory, "value_compression", |f, n| n.format(u8::from(f.config.value_compression))),
     integer(Memory, "compressed_values", |f, n| n.format(f.packing.compressed_count)),

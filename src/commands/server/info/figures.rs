@@ -1,6 +1,7 @@
 //! What INFO and MEMORY know: each core's share, and the figures of the whole node once the shares are merged.
 
 use super::common::CommonFigures;
+use crate::base::account;
 use crate::base::clock::Clock;
 use crate::base::leadership::Condition;
 use crate::base::verdict::Verdict;
@@ -12,7 +13,7 @@ use crate::engine::client_figures::ClientFigures;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, NodeFacts};
 use crate::engine::host::{CpuTimes, ProcessMemory};
-use crate::engine::memory_limit::HeldMemory;
+use crate::engine::memory_limit::{self, HeldMemory};
 use crate::engine::readiness::{self, ProbeFailure};
 use crate::engine::scripting::ScriptFigures;
 use crate::engine::search::SearchFigures;
@@ -22,6 +23,7 @@ use crate::engine::stats::CoreStats;
 use crate::engine::table::table;
 use crate::engine::verdict;
 use crate::keyspace::packing::PackStats;
+use crate::keyspace::retained_bytes;
 use crate::keyspace::{Keyspace, KeyspaceStats};
 use crate::persistence::aof::books::{AppendFigures, RewriteFigures};
 use crate::persistence::loading::Loading;
@@ -59,6 +61,9 @@ struct CoreMemory {
     /// What its thread has allocated and not freed, now and before the first client came.
     allocated_bytes: i64,
     startup_bytes: i64,
+    /// The part of the allocated bytes that is data, and the part that counts against `maxmemory`.
+    data_bytes: i64,
+    counted_bytes: i64,
     /// What it holds. Messages from and to other cores make the difference.
     held: HeldMemory,
 }
@@ -193,6 +198,8 @@ pub struct Figures<'a> {
     pub cores: Vec<CoreFigures>,
     allocated_bytes: i64,
     startup_bytes: i64,
+    data_bytes: i64,
+    counted_bytes: i64,
 }
 
 impl Share {
@@ -206,6 +213,10 @@ impl Share {
         if cx.caller.needs_all_keys && cx.core.facts.cores_count > 1 {
             // A script gets no other share.
             share.memory.allocated_bytes = cx.core.ledger.settle(cx.core.allocated_bytes());
+            // The ledger does not tell the data of other cores from what they had at their start.
+            let counted_bytes = memory_limit::counted_bytes(cx.core);
+            share.memory.data_bytes +=
+                counted_bytes - std::mem::replace(&mut share.memory.counted_bytes, counted_bytes);
             cx.core.ledger.raise_peak(share.memory.allocated_bytes);
             for keyspace in cx.core.keyspace.borrowed() {
                 for (db, figures) in share.databases.iter_mut().enumerate() {
@@ -220,6 +231,7 @@ impl Share {
     pub fn with_clients(core: &Core, wanted: Wanted, clients: ClientFigures) -> Share {
         // Before anything is copied, so that INFO does not count its own memory.
         let allocated_bytes = (core.memory.figures)().allocated_bytes;
+        let data_bytes = account::data_bytes() - retained_bytes(&core.keyspace).cast_signed();
         let verdict = verdict::of_core(core);
         let node = core.node.as_ref().map(|node| NodeShare {
             memory: if wanted.memory { node.host.memory() } else { ProcessMemory::default() },
@@ -255,6 +267,8 @@ impl Share {
             memory: CoreMemory {
                 allocated_bytes,
                 startup_bytes: core.memory.startup_bytes,
+                data_bytes,
+                counted_bytes: data_bytes + core.memory.startup_bytes + core.memory.reserved_bytes,
                 held: HeldMemory::of(core, allocated_bytes),
             },
             clients: ClientFigures { watched_keys_count: core.watches.keys_count() as u64, ..clients },
@@ -381,6 +395,8 @@ impl<'a> Figures<'a> {
             cores: Vec::new(),
             allocated_bytes: 0,
             startup_bytes: 0,
+            data_bytes: 0,
+            counted_bytes: 0,
         };
         figures.stats.resets_count = shares.clone().map(Share::resets_count).max().unwrap_or(0);
         let held = HeldMemory::divide(shares.clone().map(|share| share.memory.held));
@@ -420,6 +436,8 @@ impl<'a> Figures<'a> {
             ours.add(*theirs);
         }
         self.allocated_bytes += share.memory.allocated_bytes;
+        self.data_bytes += share.memory.data_bytes;
+        self.counted_bytes += share.memory.counted_bytes;
         self.startup_bytes += share.memory.startup_bytes;
         self.verdict.merge(share.verdict);
         self.common.present_stalls.extend(share.stalls);
@@ -487,6 +505,21 @@ impl<'a> Figures<'a> {
     /// Bytes that were allocated before the first client came.
     pub fn startup_bytes(&self) -> u64 {
         self.startup_bytes.max(0).unsigned_abs()
+    }
+
+    /// Bytes of keys, values, their tables and their indexes.
+    pub fn data_bytes(&self) -> u64 {
+        self.data_bytes.max(0).unsigned_abs()
+    }
+
+    /// All other bytes that have come since the start.
+    pub fn work_bytes(&self) -> u64 {
+        self.used_bytes().saturating_sub(self.startup_bytes() + self.data_bytes())
+    }
+
+    /// Bytes that do not count against `maxmemory`.
+    pub fn uncounted_bytes(&self) -> u64 {
+        self.used_bytes().saturating_sub(self.counted_bytes.max(0).unsigned_abs())
     }
 
     pub fn peak_bytes(&self) -> u64 {

@@ -18,6 +18,7 @@ use super::cursor::{Cursor, Text};
 use super::error::RdbError;
 use super::grammar::{SCORE_INFINITY, SCORE_NAN, SCORE_NEGATIVE_INFINITY};
 use super::types::*;
+use crate::base::account::Account;
 use crate::base::number::parse_f64;
 use crate::config::Config;
 use crate::keyspace::hash::{Hash, HashLimits};
@@ -64,6 +65,7 @@ impl LoadLimits {
 /// The bytes are no such value; the offset counts from their beginning.
 #[inline]
 pub fn decode_value<'a>(kind: u8, bytes: &'a [u8], limits: &LoadLimits) -> Result<Option<LoadedValue<'a>>, RdbError> {
+    let _scope = Account::Data.enter();
     let mut cursor = Cursor::new(bytes);
     let value = if kind == STRING { Some(string(&mut cursor)?) } else { collection(kind, &mut cursor, limits)? };
     cursor.finish()?;

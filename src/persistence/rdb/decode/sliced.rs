@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::hashes::Layout;
 use super::stream;
 use super::{LoadLimits, MEMBER_TWICE, listpack};
+use crate::base::account::Account;
 use crate::base::lzf;
 use crate::keyspace::hash::Hash;
 use crate::keyspace::list::{Incoming, List};
@@ -56,6 +57,7 @@ impl Sliced {
 
     /// Begins with the value of this type that `bytes` are. `None` where it is not worth it, or not sound at its beginning.
     pub fn begin(kind: u8, bytes: Bytes, limits: &LoadLimits) -> Option<Sliced> {
+        let _scope = Account::Data.enter();
         if kind != MODULE {
             return SlicedElements::begin(kind, bytes, limits).map(Box::new).map(Sliced::Elements);
         }
@@ -71,6 +73,7 @@ impl Sliced {
     /// # Errors
     /// The bytes are no such value.
     pub fn go_on(&mut self, count: usize) -> Result<bool, RdbError> {
+        let _scope = Account::Data.enter();
         match self {
             Sliced::Elements(elements) => return elements.go_on(count),
             Sliced::Module(module) => {
@@ -102,6 +105,7 @@ impl Sliced {
     /// # Errors
     /// There are bytes behind it, it has an element twice, or it is an empty list.
     pub fn finish(self) -> Result<LoadedValue<'static>, RdbError> {
+        let _scope = Account::Data.enter();
         match self {
             Sliced::Elements(elements) => elements.finish(),
             Sliced::Module(_) | Sliced::Records(..) => Err(RdbError::new(0, "the value is not complete")),

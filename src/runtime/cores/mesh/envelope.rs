@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use crate::base::timestamp::Timestamp;
-use crate::engine::memory_limit::Buffers;
 use crate::engine::stamps::ClientStamp;
 use crate::persistence::snapshots::cut::Cut;
 use crate::runtime::cores::batch::{ReplyBatch, RequestBatch};
@@ -15,8 +14,6 @@ use crate::runtime::process::allocator::{counted, counted_list};
 /// An empty envelope keeps room for so many messages and stamps.
 const KEPT_MESSAGES_COUNT: usize = 64;
 const KEPT_STAMPS_COUNT: usize = 256;
-/// An envelope is larger than this only in a burst, which the limit of its queue ends. The rest evicts no keys.
-const ORDINARY_BYTES_MAX: i64 = 32 << 10;
 
 /// What the mesh must know about the messages that it carries.
 pub trait Mail {
@@ -64,8 +61,6 @@ pub struct Envelope<M> {
     pub(super) confirmed_bytes: usize,
     /// The memory that changes its core with the envelope.
     pub(super) counted_bytes: i64,
-    /// About the memory of the messages that have no count of their own. Pushes are shared by several envelopes.
-    shared_bytes: i64,
     /// For the clients of the receiver whose writes the sender has recorded.
     pub stamps: Vec<ClientStamp>,
     pub replies: ReplyBatch,
@@ -83,7 +78,6 @@ impl<M> Default for Envelope<M> {
             queued_bytes: 0,
             confirmed_bytes: 0,
             counted_bytes: 0,
-            shared_bytes: 0,
             stamps: Vec::new(),
             replies: ReplyBatch::default(),
             requests: RequestBatch::default(),
@@ -119,25 +113,12 @@ impl<M: Mail> Envelope<M> {
         self.messages.shrink_to(KEPT_MESSAGES_COUNT);
     }
 
-    /// The result of the last [`Envelope::weigh`].
-    pub(super) fn weight(&self) -> Buffers {
-        let ordinary_bytes = self.counted_bytes.min(ORDINARY_BYTES_MAX);
-        Buffers { ordinary_bytes, exempt_bytes: self.counted_bytes - ordinary_bytes + self.shared_bytes }
-    }
-
     /// Notes the memory of the envelope and its content, and returns it.
-    pub(super) fn weigh(&mut self) -> Buffers {
-        let mut messages_bytes = 0;
-        self.shared_bytes = 0;
-        for Letter { message, .. } in &self.messages {
-            match message.counted_bytes() {
-                0 => self.shared_bytes += message.queued_bytes() as i64,
-                bytes => messages_bytes += bytes,
-            }
-        }
+    pub(super) fn weigh(&mut self) -> i64 {
+        let messages_bytes: i64 = self.messages.iter().map(|letter| letter.message.counted_bytes()).sum();
         let batches_bytes = self.replies.counted_bytes() + self.requests.counted_bytes() + counted_list(&self.stamps);
         self.counted_bytes = counted(size_of::<Self>()) + batches_bytes + counted_list(&self.messages) + messages_bytes;
-        self.weight()
+        self.counted_bytes
     }
 }
 
@@ -195,12 +176,6 @@ impl<M: Mail> Spares<M> {
             let content = if has_buffers { Content::Batch } else { Content::Other };
             self.stacks[content as usize].envelopes.push(envelope);
         }
-    }
-
-    /// The memory of all. Each is weighed once after it has been emptied.
-    pub fn weight(&mut self) -> Buffers {
-        let all = self.stacks.iter_mut().flat_map(|stack| &mut stack.envelopes);
-        all.map(|spare| if spare.counted_bytes == 0 { spare.weigh() } else { spare.weight() }).sum()
     }
 
     /// Frees those that were not needed since the last call.

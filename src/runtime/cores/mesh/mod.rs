@@ -44,7 +44,6 @@ use super::order::Sequencer;
 use super::sleepers::{Sleepers, SleepingKeys};
 use super::tied_slots::TiedSlots;
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::engine::memory_limit::Buffers;
 use crate::persistence::snapshots::cut::Cut;
 use crate::runtime::io::wake::{Waker, Wakers};
 use crate::runtime::process::allocator::measure;
@@ -118,8 +117,8 @@ pub struct Mesh<M> {
     beats: Option<(u64, bool)>,
     pub traffic: Traffic,
     gained_bytes: i64,
-    /// The buffers that have left with envelopes and records, minus those that have come.
-    sent: Buffers,
+    /// The memory of the envelopes that have left, minus that of those that have come.
+    sent_bytes: i64,
     /// By core: its memory that others have freed in `drop_from`.
     freed_bytes: Arc<[AtomicI64]>,
 }
@@ -164,7 +163,7 @@ impl<M: Mail> Mesh<M> {
             beats: None,
             traffic: Traffic::default(),
             gained_bytes: 0,
-            sent: Buffers::default(),
+            sent_bytes: 0,
             freed_bytes: freed_bytes.clone(),
         };
         Barrier::build(count, &wakers)
@@ -221,14 +220,11 @@ impl<M: Mail> Mesh<M> {
         self.gained_bytes - self.freed_bytes[self.me.index()].load(Ordering::Relaxed)
     }
 
-    /// The mesh's part in this core's allocated bytes. The sum of all cores is the memory of all envelopes.
-    pub fn buffers(&mut self) -> Buffers {
+    /// This core's part of the memory of all envelopes that have not been opened. It may be negative.
+    pub fn transit_bytes(&mut self) -> i64 {
         let outgoing =
             self.addressed.iter().filter_map(|core| Some(self.links[core.index()].outgoing.as_mut()?.weigh()));
-        outgoing.sum::<Buffers>()
-            + self.sent
-            + self.spares.weight()
-            + Buffers::ordinary(self.own_replies.counted_bytes())
+        outgoing.sum::<i64>() + self.sent_bytes
     }
 
     /// Drops what a message of `from` has shared with other cores. Only now is it known which core frees it.

@@ -54,7 +54,7 @@ impl<M: Mail> Mesh<M> {
             next.requests.prefetch();
         }
         self.gained_bytes += envelope.counted_bytes;
-        self.sent -= envelope.weight();
+        self.sent_bytes -= envelope.counted_bytes;
         let link = &mut self.links[from.index()];
         link.queued_bytes -= envelope.confirmed_bytes;
         link.sent_bytes -= envelope.confirmed_bytes;

@@ -99,7 +99,6 @@ impl<M: Mail> Mesh<M> {
         // Core 0 frees the rings that a full queue adds.
         let grown_bytes = measure(|| counted.for_each(|record| self.records.to_first.push(record))).1;
         self.gained_bytes -= grown_bytes;
-        self.sent.exempt_bytes += grown_bytes;
         let link = &mut self.links[CoreId::FIRST.index()];
         link.queued_bytes += bytes;
         link.sent_bytes += bytes;
@@ -118,7 +117,6 @@ impl<M: Mail> Mesh<M> {
             loop {
                 let (record, grown_bytes) = measure(|| self.records.from[core.index()].pop_if(|_| true));
                 self.gained_bytes -= grown_bytes;
-                self.sent.exempt_bytes += grown_bytes;
                 let Some(record) = record else { break };
                 bytes += record.memory_bytes();
                 take(core, record);

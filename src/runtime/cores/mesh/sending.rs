@@ -206,7 +206,7 @@ impl<M: Mail> Mesh<M> {
             let is_quiet = envelope.is_quiet() && link.queued_bytes < link.max_bytes / 2;
             if is_quiet { &mut quiet } else { &mut woken }.insert(core);
             (envelope.cut, envelope.ticket) = (self.cut, Some(ticket.clone()));
-            self.sent += envelope.weigh();
+            self.sent_bytes += envelope.weigh();
             self.gained_bytes -= envelope.counted_bytes;
             link.to.push(envelope);
         }

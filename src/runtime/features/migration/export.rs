@@ -6,10 +6,9 @@ use bytes::Bytes;
 
 use super::link::{Peer, Report, Settings, TargetAttempt};
 use super::{
-    MigrationDriver, Said, TICK_MS, is_handing_over, job_named, ownership, publish, safeguard, say_words, state,
-    state_mut, step, tell_first,
+    MigrationDriver, Said, TICK_MS, is_handing_over, job_named, ownership, publish, safeguard, say_words, state_mut,
+    step, tell_first,
 };
-use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
@@ -45,8 +44,6 @@ pub(super) struct Exporting {
     pace: Pace,
     /// Core 0 only.
     attempts: Vec<(HexId, TargetAttempt)>,
-    /// The connections to targets, also those of jobs that are over.
-    targets: Vec<ClientRef>,
     /// Jobs whose target has asked for the grant, and does not know this node's epoch yet.
     asking: Vec<HexId>,
 }
@@ -82,20 +79,12 @@ fn exporting(host: &mut impl Host) -> &mut Exporting {
     &mut state_mut(host).exporting
 }
 
-/// Sends core 0 what this core has for targets. Core 0 counts what waits in their connections, until these are gone.
+/// Sends core 0 what this core has for targets.
 #[inline]
 pub(super) fn end_turn(host: &mut impl Host) {
     let (core, own) = host.split::<MigrationDriver>();
     if !own.exporting.exports.is_empty() {
         own.exporting.exports.take_news(core).into_iter().for_each(|message| tell_first(host, message));
-    }
-    let (core, own) = host.split::<MigrationDriver>();
-    if !own.exporting.targets.is_empty() {
-        own.exporting.targets.retain(|target| core.own_client(*target).is_some());
-        let targets = state(host).exporting.targets.iter();
-        let connections = targets.filter_map(|target| host.connection(target.index));
-        host.core_mut().memory.unread_bytes =
-            connections.map(|connection| connection.output_memory_bytes() as u64).sum();
     }
 }
 
@@ -184,7 +173,6 @@ fn established(host: &mut impl FirstHost, job: HexId, socket: Transport, mut res
     match host.add_link(socket, &mut rest, prepare) {
         Ok(client) => {
             state_mut(host).traffic.connected(job, client);
-            exporting(host).targets.push(client);
             step(host, job, Event::Established);
             safeguard::offer_patience(host, job);
             offer_bundles(host, job);
@@ -220,7 +208,6 @@ pub(super) fn chunk_came(host: &mut impl FirstHost, from: CoreId, job: HexId, by
     if traffic.put(job, from, bytes.len())
         && let Some(end) = traffic.end_of(job)
     {
-        host.core_mut().memory.unread_bytes += bytes.len() as u64;
         let bytes = Bytes::from(bytes.into_counted());
         if bytes.len() < SHARED_BYTES_MIN {
             host.push(end, &bytes);

@@ -98,7 +98,7 @@ impl Feature for PackingDriver {
         tend_dictionaries(host);
         let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
         let (settings, used_bytes) = (pack_settings(core), core.ledger.settle(core.allocated_bytes()));
-        let data_bytes = used_bytes - core.ledger.spared_bytes();
+        let data_bytes = crate::engine::memory_limit::counted_bytes(core);
         if std::mem::replace(&mut own.has_compressed, core.config.value_compression) && !own.has_compressed {
             warn_if_plain_data_exceed(core, data_bytes);
         }

@@ -154,10 +154,6 @@ fn send_to_replicas_now(host: &mut impl FirstHost) {
     };
     let has_limit_changed = machine::feed(&mut node.replication, config, clock.monotonic(), &mut outputs);
     let write_rate = node.replication.replicas.write_limit.rate;
-    let is_spared = |replica: &&Replica| config.maxmemory.bytes != 0 && replica.state == ReplicaState::Online;
-    let links = node.replication.replicas.list.iter().filter(is_spared);
-    let copied_bytes = links.map(|replica| outputs.connections.own_output_bytes(replica.client.index) as u64).sum();
-    node.replication.replicas.copied_bytes = copied_bytes;
     let (overrun, unfit) = outputs.into_closed();
     if has_limit_changed {
         ReplicationDriver::send_to_all(host, || ReplicationMessage::LimitWrites(write_rate));

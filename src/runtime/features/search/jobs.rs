@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use super::links::{self, Ask};
 use super::sleepers::Allowance;
-use super::tasks::LARGE_SHARE_BYTES;
 use super::{SLICE_NS, SearchDriver, SearchMessage, cluster, follow_catalog, state, state_mut};
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
+use crate::engine::memory_limit;
 use crate::engine::search::{self, Attempt, Deferred, Errand, Halt};
 use crate::persistence::aof::changed_slots::KeyScope;
 use crate::resp::RespVersion;
@@ -55,10 +55,10 @@ struct Running {
     /// In monotonic milliseconds.
     deadline_ms: Option<u64>,
     state: State,
-    /// The bytes that it has allocated, and those of the rows that it was given and no core counts, about.
+    /// The bytes that it has allocated, and those of the rows that it was given, about.
     memory_bytes: usize,
-    /// Some core counts a share of this job until it hears of the job's end.
-    has_large_share: bool,
+    /// How many tasks on this node it waits for.
+    tasks_count: usize,
 }
 
 /// The jobs of a node, by their numbers.
@@ -75,9 +75,26 @@ pub struct Jobs {
 
 impl Jobs {
     pub fn has_work(&self, core: &Core) -> bool {
-        !self.ready.is_empty()
+        self.next_ready(core).is_some()
             || self.next_ms.is_some_and(|next_ms| next_ms <= core.clock.monotonic_us() / 1000)
             || core.node.as_ref().is_some_and(|node| node.search.cursors.has_garbage())
+    }
+
+    /// The number of the job that goes on while memory is short, or 0. A job that waits only for other shards is passed over,
+    /// because they may wait for a later job of this node.
+    pub fn oldest(&self) -> u64 {
+        let works_here = |running: &Running| match running.state {
+            State::Ready(_) | State::InRound(_, 0, _) => true,
+            State::InRound(..) => running.tasks_count > 0,
+            State::Asleep(_) | State::Retry(_) => false,
+        };
+        self.running.iter().find(|(_, running)| works_here(running)).map_or(0, |(number, _)| *number)
+    }
+
+    /// The place in the line of the first job that need not wait for memory.
+    fn next_ready(&self, core: &Core) -> Option<usize> {
+        let bytes_of = |job: &u64| self.running.get(job).map_or(0, |running| running.memory_bytes);
+        self.ready.iter().position(|job| core.memory.work.may_grow(bytes_of(job), || *job == self.oldest()))
     }
 
     /// The bytes of the jobs' rows, about.
@@ -103,22 +120,16 @@ impl Jobs {
             deadline_ms: None,
             state: State::Ready(Supply::Nothing),
             memory_bytes: 0,
-            has_large_share: false,
+            tasks_count: 0,
         });
         self.ready.push_back(number);
     }
 
-    /// Takes the share of a task that has waited in a core's line.
-    pub fn receive_share(&mut self, job: u64, mut share: Result<Share, Failure>) {
-        if let (Ok(share), Some(running)) = (&mut share, self.running.get_mut(&job))
-            && share.memory_bytes >= LARGE_SHARE_BYTES
-        {
-            (share.memory_bytes, running.has_large_share) = (0, true);
+    /// Takes the result of a task.
+    pub fn take_share(&mut self, job: u64, share: Result<Share, Failure>) {
+        if let Some(running) = self.running.get_mut(&job) {
+            running.tasks_count = running.tasks_count.saturating_sub(1);
         }
-        self.take_share(job, share);
-    }
-
-    fn take_share(&mut self, job: u64, share: Result<Share, Failure>) {
         self.take_answer(job, share.as_ref().map_or(0, |share| share.memory_bytes), |answers| answers.own.push(share));
     }
 
@@ -181,7 +192,7 @@ impl Jobs {
 /// Takes over the job that the handler of this call has left. Returns false if it has left none.
 pub fn take_deferred(host: &mut impl FirstHost, call: &Call<'_>, target: ReplyTarget) -> bool {
     let Some(deferred) = host.node_mut().search.deferred.take() else { return false };
-    let Deferred { errand: Errand { job, timeout_ms, forwarded_in, .. }, attempt, stand } = *deferred;
+    let Deferred { errand: Errand { job, timeout_ms, forwarded_in, .. }, attempt, stand, memory_bytes } = *deferred;
     let spent_ms = host.core().nanos.now_ns().saturating_sub(attempt.begun_ns) / 1_000_000;
     let deadline_ms =
         timeout_ms.map(|timeout_ms| (host.now_ms() + 1).saturating_add(timeout_ms.saturating_sub(spent_ms)));
@@ -190,10 +201,13 @@ pub fn take_deferred(host: &mut impl FirstHost, call: &Call<'_>, target: ReplyTa
     let own = state_mut(host);
     own.is_used = true;
     let number =
-        own.jobs.add(Running { job, requester, deadline_ms, state: in_round, memory_bytes: 0, has_large_share: false });
+        own.jobs.add(Running { job, requester, deadline_ms, state: in_round, memory_bytes: 0, tasks_count: 1 });
     match stand {
-        Halt::InTask(task) => own.tasks.add(number, *task, target.client),
-        Halt::At(stand) => follow(host, number, stand),
+        Halt::InTask(task) => own.tasks.add(number, *task, target.client, memory_bytes),
+        Halt::At(stand) => {
+            own.jobs.note_growth(number, memory_bytes.cast_signed());
+            follow(host, number, stand);
+        }
     }
     true
 }
@@ -213,7 +227,8 @@ pub fn run(host: &mut impl FirstHost) -> bool {
         return has_woken;
     }
     let end_ns = host.core().nanos.now_ns() + SLICE_NS;
-    while let Some(number) = state_mut(host).jobs.ready.pop_front() {
+    while let Some(place) = state(host).jobs.next_ready(host.core()) {
+        let number = state_mut(host).jobs.ready.remove(place).expect("the place is in the line");
         resume(host, number);
         if host.core().nanos.now_ns() >= end_ns {
             break;
@@ -270,7 +285,6 @@ fn resume(host: &mut impl FirstHost, number: u64) {
     let layouts_count = host.node().search.layouts_count;
     let (core, SearchDriver { jobs, .. }) = host.split();
     let Some(running) = jobs.running.get_mut(&number) else { return };
-    core.memory.stop_buffering();
     let supply = match std::mem::replace(&mut running.state, State::Ready(Supply::Nothing)) {
         State::Ready(supply) => supply,
         State::InRound(mut answers, _, layout) => {
@@ -282,10 +296,15 @@ fn resume(host: &mut impl FirstHost, number: u64) {
         }
         State::Asleep(_) | State::Retry(_) => unreachable!("such a job is not in the line"),
     };
-    let before_bytes = core.memory.allocated_bytes();
+    let before_bytes = core.memory.work_bytes();
     let stand = running.job.resume(supply);
-    jobs.note_growth(number, (core.memory.allocated_bytes() - before_bytes) as isize);
-    follow(host, number, stand);
+    let grown_bytes = core.memory.work_bytes() - before_bytes;
+    jobs.note_growth(number, grown_bytes);
+    memory_limit::note_growth(core, grown_bytes);
+    match search::check_rows(core, jobs.running[&number].memory_bytes) {
+        Err(error) if matches!(stand, Stand::Needs(_)) => end(host, number, Err(error.into())),
+        _ => follow(host, number, stand),
+    }
 }
 
 /// Gets a job what it needs, or handles its end.
@@ -327,6 +346,7 @@ fn begin_round(host: &mut impl FirstHost, number: u64, Round { own, members, req
     let deadline_ms = patience_ms.map(|patience_ms| host.now_ms() + patience_ms);
     let (core, SearchDriver { jobs, links, .. }) = host.split();
     jobs.set_state(number, in_round);
+    jobs.running.get_mut(&number).expect("the job runs").tasks_count = cores_count;
     let request = Bytes::from(request);
     for (index, member) in members.into_iter().enumerate() {
         links.ask(
@@ -379,9 +399,9 @@ fn retry(host: &mut impl FirstHost, number: u64) {
 /// Forgets a job, also on the cores and links that work for it. Returns whom it has run for.
 fn remove(host: &mut impl FirstHost, number: u64) -> Option<Requester> {
     let SearchDriver { jobs, links, .. } = state_mut(host);
-    let Running { requester, state, memory_bytes, has_large_share, .. } = jobs.running.remove(&number)?;
+    let Running { requester, state, memory_bytes, .. } = jobs.running.remove(&number)?;
     jobs.memory_bytes -= memory_bytes;
-    if has_large_share || matches!(state, State::InRound(_, 1.., _)) {
+    if matches!(state, State::InRound(_, 1.., _)) {
         links.cancel(|ask| ask.job == number, "");
         SearchDriver::send_to_all(host, || SearchMessage::Cancel(number));
     }

@@ -71,9 +71,9 @@ impl Feature for SearchDriver {
             SearchMessage::Follow(definitions) => {
                 with_indexes(&mut core.keyspace, |indexes, _| indexes.follow(definitions))
             }
-            SearchMessage::Order(job, order, client) => own.tasks.add(job, Task::new(*order), client),
+            SearchMessage::Order(job, order, client) => own.tasks.add(job, Task::new(*order), client, 0),
             SearchMessage::Cancel(job) => own.tasks.cancel(job),
-            SearchMessage::Share(job, share) => own.jobs.receive_share(job, *share),
+            SearchMessage::Share(job, share) => own.jobs.take_share(job, *share),
             SearchMessage::Left(client_id) => own.jobs.abandon(client_id),
             SearchMessage::GraphFile(request) => host.on_first(|host| graph_files::carry_out(host, from, *request)),
             SearchMessage::Graph(name, bytes) => {
@@ -171,6 +171,9 @@ fn poll_used(host: &mut impl Host) -> bool {
     let has_run_tasks = tasks::run(host);
     let has_worked = (has_run_tasks && run_jobs(host)) | has_run_tasks | has_run_jobs | graph_files::poll(host);
     let (core, own) = host.split::<SearchDriver>();
+    if core.id == CoreId::FIRST {
+        core.ledger.set_oldest_query(own.jobs.oldest());
+    }
     let cursors_bytes = core.node.as_ref().map_or(0, |node| node.search.cursors.memory_bytes());
     core.memory.results_bytes = own.tasks.memory_bytes() + own.jobs.memory_bytes() + cursors_bytes;
     has_worked

@@ -62,7 +62,6 @@ impl Allowance {
         if has_definitions || matches!(order, Order::Series(_)) {
             let core = host.core_mut();
             let begun_ns = core.nanos.now_ns();
-            core.memory.stop_buffering();
             std::mem::swap(&mut core.keyspace, &mut keys.keyspace);
             core.set_clock(core.clock);
             result = search::run_task(core, owner, &mut Task::new(order.clone()), client, begun_ns + TASK_MAX_NS);

@@ -7,6 +7,7 @@ use super::{SLICE_NS, SearchDriver, SearchMessage, state_mut};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::core::Core;
+use crate::engine::memory_limit::{self, LARGE_WORK_BYTES};
 use crate::engine::search::{self, Task};
 use crate::keyspace::search::{indexes, with_indexes};
 use crate::persistence::aof::changed_slots::KeyScope;
@@ -24,44 +25,40 @@ const BACKLOG_MAX: usize = 16_384;
 /// A slice of the work that nobody waits for.
 const UPKEEP_NS: u64 = 200_000;
 
-/// A share of this size counts among the results of its own core until its job ends. Counted by core 0, it would be a reason
-/// to evict keys while it is on its way there.
-pub const LARGE_SHARE_BYTES: usize = 16 << 10;
-
 struct Assigned {
     job: u64,
     task: Task,
     client: ClientRef,
+    /// What its slices have allocated.
+    memory_bytes: usize,
 }
 
 /// The tasks of one core. They take turns, so a long one does not hold up short ones.
 #[derive(Default)]
 pub struct Tasks {
     queue: VecDeque<Assigned>,
-    /// The jobs that have a large share of this core, with its bytes.
-    large_shares: Vec<(u64, usize)>,
+    /// The last job for which a task here has become large.
+    last_large_job: u64,
     pace: Option<Pace>,
 }
 
 impl Tasks {
-    pub fn add(&mut self, job: u64, task: Task, client: ClientRef) {
-        self.queue.push_back(Assigned { job, task, client });
+    pub fn add(&mut self, job: u64, task: Task, client: ClientRef, memory_bytes: usize) {
+        self.queue.push_back(Assigned { job, task, client, memory_bytes });
     }
 
     pub fn cancel(&mut self, job: u64) {
         self.queue.retain(|assigned| assigned.job != job);
-        self.large_shares.retain(|(own, _)| *own != job);
     }
 
-    /// The bytes of the tasks' rows and of the large shares, about.
+    /// The bytes of the tasks' rows, about.
     pub fn memory_bytes(&self) -> usize {
-        let sent = self.large_shares.iter().map(|(_, bytes)| *bytes);
-        self.queue.iter().map(|assigned| assigned.task.memory_bytes()).chain(sent).sum()
+        self.queue.iter().map(|assigned| assigned.memory_bytes).sum()
     }
 
     /// Whether the core has something to do at once.
     pub fn has_work(&self, core: &Core) -> bool {
-        self.queue.iter().any(|assigned| may_run(core, &assigned.task))
+        self.queue.iter().any(|assigned| self.may_run(core, assigned))
             || indexes(&core.keyspace).is_some_and(|indexes| {
                 indexes.backlog() > 0 || indexes.has_upkeep() && self.pace.is_none_or(|pace| pace.has_time())
             })
@@ -78,7 +75,6 @@ impl Tasks {
         if !indexes(&core.keyspace).is_some_and(|indexes| indexes.backlog() > 0 || indexes.has_upkeep()) {
             return Vec::new();
         }
-        core.memory.stop_buffering();
         let pace = self.pace.get_or_insert_with(|| Pace::begin(core));
         let oldest_query = self.queue.iter().filter_map(|assigned| assigned.task.on_index()?.query_number()).min();
         let place = place_of(core);
@@ -110,11 +106,17 @@ impl Tasks {
         core.note_latency("search-indexing", spent_ns);
         requests
     }
-}
 
-/// No task sees half of a script, and none deletes while writes are held.
-fn may_run(core: &Core, task: &Task) -> bool {
-    !(core.is_busy() || task.deletes() && core.holds_late_writes())
+    /// No task sees half of a script, and none deletes while writes are held. A large one may have to wait for memory. So does
+    /// any task once large ones have nearly used that up, because its first step may be large too.
+    fn may_run(&self, core: &Core, assigned: &Assigned) -> bool {
+        let work = &core.memory.work;
+        let oldest_job = core.ledger.oldest_query();
+        let is_used_up = work.free_bytes() < work.limit_bytes() / 3 && self.last_large_job > oldest_job;
+        let bytes = if is_used_up { usize::MAX } else { assigned.memory_bytes };
+        !(core.is_busy() || assigned.task.deletes() && core.holds_late_writes())
+            && work.may_grow(bytes, || assigned.job == oldest_job)
+    }
 }
 
 /// Runs tasks for a slice. Returns true if there were any.
@@ -123,27 +125,34 @@ pub fn run(host: &mut impl Host) -> bool {
     if count == 0 {
         return false;
     }
-    host.core_mut().memory.stop_buffering();
     let end_ns = host.core().nanos.now_ns() + SLICE_NS;
     for _ in 0..count {
         let (core, own) = host.split::<SearchDriver>();
         let Some(mut assigned) = own.tasks.queue.pop_front() else { break };
-        let Assigned { job, ref mut task, client } = assigned;
+        let may_run = own.tasks.may_run(core, &assigned);
+        let before_bytes = core.memory.work_bytes();
+        let Assigned { job, ref mut task, client, .. } = assigned;
         let deletes = task.deletes();
         let result = match () {
             () if deletes && core.replication.role.is_replica() => Some(Err(Failure::Interrupted)),
             () if deletes && let Some(error) = search::write_refusal(core) => Some(Err(Failure::Refused(error))),
-            () if may_run(core, task) => search::run_task(core, core.id, task, client, end_ns),
+            () if may_run => search::run_task(core, core.id, task, client, end_ns),
             () => None,
         };
         if deletes {
             core.settle();
+        } else {
+            let grown_bytes = core.memory.work_bytes() - before_bytes;
+            assigned.memory_bytes = assigned.memory_bytes.saturating_add_signed(grown_bytes);
+            memory_limit::note_growth(core, grown_bytes);
+        }
+        if assigned.memory_bytes >= LARGE_WORK_BYTES {
+            own.tasks.last_large_job = own.tasks.last_large_job.max(job);
         }
         match result {
             None => own.tasks.queue.push_back(assigned),
-            Some(result) => {
-                let bytes = result.as_ref().map_or(0, |share| share.memory_bytes);
-                own.tasks.large_shares.extend((bytes >= LARGE_SHARE_BYTES).then_some((job, bytes)));
+            Some(mut result) => {
+                result.iter_mut().for_each(|share| share.memory_bytes = assigned.memory_bytes);
                 search::note_shown(core, client);
                 core.depend_on_file(
                     client,

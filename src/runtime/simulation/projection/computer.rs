@@ -122,7 +122,7 @@ impl Computer {
     /// Lets a core do the next half of a pass, or fall asleep.
     fn run_core(&mut self, index: usize) -> Result<Vec<(RawFd, u64)>, String> {
         let (Timeline { state, cpu_ns, queued_ns, .. }, costs) = (self.timelines[index], self.machine.costs);
-        let SimulatedCore { worker, allocated_bytes, .. } = &mut self.node.cores[index];
+        let SimulatedCore { worker, balance, .. } = &mut self.node.cores[index];
         if state != State::InTurn && !worker.backend.is_ready(self.now_ns) {
             let due_ns = worker.backend.next_timer_ns().unwrap_or(u64::MAX).max(self.now_ns + 1);
             self.schedule(index, State::Asleep, due_ns);
@@ -130,7 +130,7 @@ impl Computer {
         }
         let scheduler = Scheduler { cpu_ns, queued_ns, idle_cpus: Some(self.sample.idle_cpus) };
         let (traffic, mut step) = (worker.server.mesh.traffic, Ok(None));
-        let own_ns = counted_in(allocated_bytes, || {
+        let own_ns = counted_in(balance, || {
             self.node.environment.run_at(self.now_ns, scheduler, self.machine.is_measured, || {
                 step = if state == State::InTurn { worker.end_step().map(Some) } else { worker.begin_step() };
             })

@@ -96,8 +96,8 @@ fn follow(replica: &mut Node, wire: &Wire, start: FullSync) -> Option<()> {
 
 /// Acts on core 0 between two turns, and lets the node come to rest.
 fn on_first_core<R>(node: &mut Node, action: impl FnOnce(&mut CoreServer) -> R) -> R {
-    let SimulatedCore { worker, allocated_bytes, .. } = &mut node.cores[0];
-    let result = counted_in(allocated_bytes, || action(&mut worker.server));
+    let SimulatedCore { worker, balance, .. } = &mut node.cores[0];
+    let result = counted_in(balance, || action(&mut worker.server));
     worker.server.mesh.waker().wake();
     node.settle();
     result

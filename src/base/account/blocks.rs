@@ -1,0 +1,154 @@
+//! Finds the account of a block by its address.
+//!
+//! The allocator keeps the accounts on separate pages, so one flag for each 64 KiB serves all small blocks. A large block
+//! has a record of its own. The tables take at most 0.05 % of the memory that they describe, and are never freed.
+//!
+//! A thread that uses a block has got it from the thread that allocated it, which orders their accesses here too.
+
+#![allow(unsafe_code)]
+
+use std::alloc::{GlobalAlloc, Layout, System, handle_alloc_error};
+use std::ptr::null_mut;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64};
+
+use super::{Account, count_data};
+
+/// Blocks from this size on are large. No two of them begin in one aligned range of this size.
+pub const LARGE_BYTES_MIN: usize = 16 << 10;
+/// Each page of the allocator is a multiple of this size, and aligned to it.
+const PAGE_BYTES: usize = 64 << 10;
+const REGION_BYTES: usize = 2 << 30;
+/// Linux gives a process higher addresses only if it asks for them.
+const REGIONS_COUNT: usize = (1 << 48) / REGION_BYTES;
+
+static REGIONS: [AtomicPtr<Region>; REGIONS_COUNT] = [const { AtomicPtr::new(null_mut()) }; REGIONS_COUNT];
+
+/// The tables for one range of addresses.
+struct Region {
+    has_data: [AtomicBool; REGION_BYTES / PAGE_BYTES],
+    records: [AtomicU64; REGION_BYTES / LARGE_BYTES_MIN],
+}
+
+/// What is known of a large block, or 0 if there is none.
+///
+/// ```text
+/// bits   field
+///     0  the block is data
+///  1-11  its offset in its range, in units of 8 bytes
+/// 12-37  its size, which is a multiple of 4 KiB
+/// 38-63  how many `DataBuffer`s have it
+/// ```
+#[derive(Clone, Copy)]
+struct Record(u64);
+
+impl Record {
+    const IS_DATA: u64 = 1;
+    const OFFSET: u64 = (1 << 12) - 2;
+    const SIZE: u64 = Record::ONE_HOLDER - (1 << 12);
+    const ONE_HOLDER: u64 = 1 << 38;
+
+    fn new(address: usize, bytes: usize, account: Account) -> Record {
+        let size = (bytes as u64).min(Record::SIZE) & Record::SIZE;
+        Record(size | (address as u64 >> 2) & Record::OFFSET | u64::from(account == Account::Data))
+    }
+
+    fn begins_at(self, address: usize) -> bool {
+        self.0 != 0 && (self.0 & Record::OFFSET) << 2 == (address % LARGE_BYTES_MIN) as u64
+    }
+
+    fn data_bytes(self) -> i64 {
+        ((self.0 & Record::SIZE) * (self.0 & Record::IS_DATA)).cast_signed()
+    }
+
+    fn with_more_holders(self, count: i64) -> Record {
+        let bits = self.0.wrapping_add_signed(count * Record::ONE_HOLDER.cast_signed());
+        Record(bits & !Record::IS_DATA | u64::from(bits >= Record::ONE_HOLDER))
+    }
+}
+
+/// Notes a new block. `bytes` is its `block_size::block_bytes`, and its page has blocks of no other account.
+#[inline(always)]
+pub fn note_allocated(address: usize, bytes: usize, account: Account) {
+    if bytes >= LARGE_BYTES_MIN {
+        return replace_record(address, Record::new(address, bytes, account));
+    }
+    let is_data = account == Account::Data;
+    let flag = flag_of(address);
+    // A store would take the line out of the caches of other threads.
+    if flag.load(Relaxed) != is_data {
+        flag.store(is_data, Relaxed);
+    }
+    if is_data {
+        count_data(bytes as i64);
+    }
+}
+
+/// Notes that a block is about to be freed.
+#[inline(always)]
+pub fn note_freed(address: usize, bytes: usize) {
+    if bytes >= LARGE_BYTES_MIN {
+        replace_record(address, Record(0));
+    } else if flag_of(address).load(Relaxed) {
+        count_data(-(bytes as i64));
+    }
+}
+
+/// The account of a live block.
+#[inline]
+pub fn account_of(address: usize, bytes: usize) -> Account {
+    let is_data = match bytes {
+        ..LARGE_BYTES_MIN => flag_of(address).load(Relaxed),
+        _ => record_of(address).load(Relaxed) & Record::IS_DATA != 0,
+    };
+    if is_data { Account::Data } else { Account::Work }
+}
+
+/// Adds 1 or -1 to the holders of the large block that begins at `address`, if there is one. From then on the block is
+/// data while it has holders.
+#[inline(never)]
+pub(super) fn add_holders(address: usize, count: i64) {
+    let change = |bits| Record(bits).begins_at(address).then(|| Record(bits).with_more_holders(count).0);
+    if let Ok(old) = record_of(address).fetch_update(Relaxed, Relaxed, change).map(Record) {
+        count_data(old.with_more_holders(count).data_bytes() - old.data_bytes());
+    }
+}
+
+#[cold]
+fn replace_record(address: usize, new: Record) {
+    let old = Record(record_of(address).swap(new.0, Relaxed));
+    count_data(new.data_bytes() - old.data_bytes());
+}
+
+#[inline(always)]
+fn flag_of(address: usize) -> &'static AtomicBool {
+    &region_of(address).has_data[address % REGION_BYTES / PAGE_BYTES]
+}
+
+fn record_of(address: usize) -> &'static AtomicU64 {
+    &region_of(address).records[address % REGION_BYTES / LARGE_BYTES_MIN]
+}
+
+#[inline(always)]
+fn region_of(address: usize) -> &'static Region {
+    let entry = &REGIONS[address / REGION_BYTES % REGIONS_COUNT];
+    // SAFETY: an entry is null, or points to a region that is never freed.
+    unsafe { entry.load(Acquire).as_ref() }.unwrap_or_else(|| add_region(entry))
+}
+
+/// Takes the tables from the C library, which maps them: only the parts in use become resident.
+#[cold]
+fn add_region(entry: &AtomicPtr<Region>) -> &'static Region {
+    let layout = Layout::new::<Region>();
+    // SAFETY: the layout is not empty, and all zeros are a valid region. It is freed only if no other thread has seen it.
+    unsafe {
+        let new = System.alloc_zeroed(layout);
+        if new.is_null() {
+            handle_alloc_error(layout);
+        }
+        if entry.compare_exchange(null_mut(), new.cast(), AcqRel, Acquire).is_err() {
+            System.dealloc(new, layout);
+        }
+        &*entry.load(Acquire)
+    }
+}

@@ -1,0 +1,73 @@
+//! The two accounts of memory: data and work.
+//!
+//! A block belongs to the account in whose [`Scope`] it was allocated, whichever thread resizes or frees it. So a block in
+//! the wrong account is an error only while it lives, and errors do not add up. Outside of any scope, blocks are work.
+//!
+//! Only large buffers change their account. Requests, replies and the journal share them with keys, and they are data
+//! exactly while a key has them ([`DataBuffer`]).
+//!
+//! The allocator (`runtime::process::allocator`) reports each block here. `engine::memory_limit` applies the limits.
+
+mod blocks;
+mod buffer;
+
+use std::cell::Cell;
+use std::marker::PhantomData;
+
+pub use blocks::{account_of, note_allocated, note_freed};
+pub use buffer::DataBuffer;
+
+thread_local! {
+    static CURRENT: Cell<Account> = const { Cell::new(Account::Work) };
+    static DATA_BYTES: Cell<i64> = const { Cell::new(0) };
+}
+
+/// What a block of memory is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Account {
+    /// Buffers, replies, rows of queries, subscriptions, and all else that is not data.
+    Work,
+    /// Keys, values, their tables and their indexes.
+    Data,
+}
+
+impl Account {
+    /// The account of the blocks that this thread allocates now.
+    #[inline(always)]
+    pub fn current() -> Account {
+        CURRENT.get()
+    }
+
+    /// Makes this the current account until the result is dropped. No computation may pause meanwhile.
+    #[inline(always)]
+    pub fn enter(self) -> Scope {
+        Scope { outer: CURRENT.replace(self), thread: PhantomData }
+    }
+}
+
+/// Restores the earlier account when it is dropped.
+#[must_use]
+pub struct Scope {
+    outer: Account,
+    thread: PhantomData<*const ()>,
+}
+
+impl Drop for Scope {
+    #[inline(always)]
+    fn drop(&mut self) {
+        CURRENT.set(self.outer);
+    }
+}
+
+/// Bytes of data that this thread has allocated, minus those that it has freed. Threads free each other's blocks, so the
+/// result may be negative, and only the sum of all threads is the size of the data.
+#[inline(always)]
+pub fn data_bytes() -> i64 {
+    DATA_BYTES.get()
+}
+
+/// Adds to [`data_bytes`].
+#[inline(always)]
+pub fn count_data(bytes: i64) {
+    DATA_BYTES.set(DATA_BYTES.get() + bytes);
+}

@@ -1,0 +1,91 @@
+//! Which requests are large, and wait while the node is congested (`work`).
+//!
+//! A read is tried out, so a short range of a large value never waits. Any other request is judged by the values of its keys.
+//! A wrong guess costs only time.
+
+use super::work::LARGE_REQUEST_BYTES;
+use crate::engine::client::Caller;
+use crate::engine::context::Context;
+use crate::engine::core::Core;
+use crate::engine::execute::Call;
+use crate::engine::keys;
+use crate::engine::spec::{CommandSpec, DataHandler, Flags, Group, Run};
+use crate::keyspace::{Key, NotesWanted, stored_bytes};
+use crate::resp::{Allowance, Args, Reply, ReplyBuffer};
+
+/// A reply and the lists that it is made from take about so many times the memory of a value.
+const GROWTH_FACTOR: usize = 4;
+/// A fast command with at most so many arguments returns few elements, or frees those that it returns.
+const FEW_ARGUMENTS: usize = 7;
+
+/// Whether a read has a large reply, or another call may need more than `free_bytes`.
+pub fn is_large_call(core: &mut Core, call: &Call<'_>, free_bytes: usize) -> bool {
+    let spec = call.command.spec();
+    match spec.run {
+        _ if core.memory.work.recent_bytes_of(call.caller.client.id) >= LARGE_REQUEST_BYTES => true,
+        Run::OnKeys(handler) if !(spec.flags.has_any(Flags::REPLICATES) || core.is_borrowing()) => {
+            has_large_reply(core, call, handler)
+        }
+        _ => may_exceed(core, call.caller.db, [(spec, call.args)], free_bytes),
+    }
+}
+
+/// Whether these commands together are large, and may need more than `free_bytes`.
+pub fn may_exceed<'a>(
+    core: &Core,
+    db: u16,
+    commands: impl IntoIterator<Item = (&'a CommandSpec, Args<'a>)>,
+    free_bytes: usize,
+) -> bool {
+    let mut values_bytes = 0;
+    for (spec, args) in
+        commands.into_iter().filter(|(spec, args)| !spec.flags.has(Flags::FAST) || args.len() > FEW_ARGUMENTS)
+    {
+        // A request with wrong keys fails by itself.
+        let indexes = keys::indexes(spec, &args).into_iter().flatten();
+        // XCLAIM returns entries although its row says that it only changes them.
+        let may_claim = spec.group == Group::Stream && !spec.flags.has(Flags::DENYOOM);
+        let read = indexes.filter(|index| may_claim || keys::access_at(spec, &args, *index).key_use().reads);
+        for key in read.filter_map(|index| args.get(index)) {
+            values_bytes += stored_bytes(&core.keyspace, db.into(), Key::new(key));
+        }
+    }
+    values_bytes.saturating_mul(GROWTH_FACTOR) > free_bytes.max(LARGE_REQUEST_BYTES)
+}
+
+/// Whether a transaction whose queue has so many bytes may add to it. Waiting would free nothing, so large queues fail when
+/// the clients alone exceed the limit.
+#[inline]
+pub fn may_queue(core: &Core, queue_bytes: usize) -> bool {
+    let work = &core.memory.work;
+    let is_overrun = || work.free_bytes() == 0 && core.ledger.clients_bytes() > work.limit_bytes() as i64;
+    queue_bytes < work.limit_bytes() / 16 || queue_bytes <= work.limit_bytes() && !is_overrun()
+}
+
+/// Runs the handler of a read, and drops its reply. That counts nothing, announces nothing and removes no expired key.
+fn has_large_reply(core: &mut Core, call: &Call<'_>, handler: DataHandler) -> bool {
+    let keyspace = &mut core.keyspace;
+    let stats = keyspace.stats;
+    let wanted = keyspace.notes_wanted();
+    let keeps_expired = keyspace.keeps_expired();
+    let expiry_time = keyspace.expiry_time();
+    keyspace.no_touch = true;
+    keyspace.set_notes(NotesWanted { missed: false, ..wanted });
+    keyspace.set_clock(keyspace.now(), true);
+    let mut output = ReplyBuffer::new();
+    output.allow(Allowance { memory_bytes: LARGE_REQUEST_BYTES / 2, ..Allowance::UNLIMITED });
+    let caller = Caller { tracks: false, ..call.caller };
+    core.running.may_read_long = true;
+    // The real call has the same error.
+    _ = handler(&mut Context::new(core, caller, call.slot, Reply::new(&mut output, caller.resp)).data(), &call.args);
+    core.running.may_read_long = false;
+    core.running.wait = None;
+    // A long read waits between its slices, but a client that caches gets none.
+    let is_too_long = core.running.long_read.take().is_some() && call.caller.tracks;
+    let keyspace = &mut core.keyspace;
+    keyspace.set_clock(keyspace.now(), keeps_expired);
+    keyspace.expire_as_of(expiry_time);
+    keyspace.set_notes(wanted);
+    keyspace.stats = stats;
+    is_too_long || output.is_cut_off()
+}

@@ -1,0 +1,79 @@
+//! The limits of a reply while it grows: `client-output-buffer-limit`, `maxmemory-clients` and `maxmemory-work`.
+
+use super::clients::{CHARGED_REPLY_BYTES_MIN, clients_limit_bytes, keeps_reply};
+use super::work::update_budget;
+use crate::engine::client::Caller;
+use crate::engine::core::{Core, Effect};
+use crate::engine::error::CommandError;
+use crate::engine::execute::{self, Call};
+use crate::engine::spec::Flags;
+use crate::resp::{Allowance, Overrun, ReplyBuffer};
+
+/// The client is closed before it gets this, but every request needs a reply.
+const EVICTED: CommandError = CommandError::text_static("ERR the reply exceeds maxmemory-clients");
+
+/// How far the reply to a call may grow.
+#[inline]
+pub fn allowance_of(core: &Core, call: &Call<'_>) -> Allowance {
+    let output_bytes = execute::reply_bytes_max(core, &call.caller).unwrap_or(usize::MAX);
+    let memory_bytes = if may_refuse(core, call) { core.memory.work.limit_bytes() } else { usize::MAX };
+    Allowance { length_bytes: output_bytes.min(client_bytes_max(core, &call.caller)), memory_bytes }
+}
+
+/// Handles a reply that has outgrown [`allowance_of`]. For a limit of clients, its client is closed.
+///
+/// # Errors
+/// What replaces the reply.
+#[cold]
+pub fn handle_overrun(core: &mut Core, caller: &Caller, overrun: Overrun) -> Result<(), CommandError> {
+    if overrun == Overrun::Memory {
+        return Err(core.memory.work.refusal());
+    }
+    if execute::reply_bytes_max(core, caller).is_some_and(|bytes| bytes <= client_bytes_max(core, caller)) {
+        return execute::note_cut_reply(core, caller);
+    }
+    core.effects.push(Effect::Evict(caller.client));
+    Err(EVICTED)
+}
+
+/// Charges the reply to a call, which is the last `reply_bytes` of `output`.
+///
+/// # Errors
+/// What replaces the reply, because it is too much beside the others of this turn.
+#[inline]
+pub fn charge_reply(
+    core: &mut Core,
+    call: &Call<'_>,
+    output: &ReplyBuffer,
+    reply_bytes: usize,
+) -> Result<(), CommandError> {
+    if reply_bytes < CHARGED_REPLY_BYTES_MIN || !call.caller.wants_reply || core.running.in_script {
+        return Ok(());
+    }
+    if !keeps_reply(core, &call.caller, reply_bytes) {
+        return Err(EVICTED);
+    }
+    let client_id = call.caller.client.id;
+    if core.memory.work.is_overrun_by(client_id) && may_refuse(core, call) {
+        return handle_overrun(core, &call.caller, Overrun::Memory);
+    }
+    if core.memory.work.is_on() && core.memory.work.note_reply(client_id, output.own_bytes_of_last(reply_bytes)) {
+        update_budget(core);
+    }
+    Ok(())
+}
+
+/// Whether nothing is lost if a call gets an error in place of its reply.
+#[inline]
+fn may_refuse(core: &Core, call: &Call<'_>) -> bool {
+    call.command.spec().flags.has(Flags::READONLY)
+        && core.memory.work.may_refuse(&call.caller)
+        && !core.journal.ordering.is_in_part()
+}
+
+/// What `maxmemory-clients` allows one reply of this caller.
+#[inline]
+fn client_bytes_max(core: &Core, caller: &Caller) -> usize {
+    let is_limited = || caller.wants_reply && !caller.no_evict && !core.running.in_script;
+    clients_limit_bytes(&core.config).filter(|_| is_limited()).map_or(usize::MAX, |bytes| bytes as usize)
+}

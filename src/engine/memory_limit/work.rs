@@ -1,0 +1,258 @@
+//! `maxmemory-work`: the node's budget for all memory that is not data.
+//!
+//! The work is measured: all allocated bytes, less those that count against `maxmemory`. It may take the budget, and the
+//! part of `maxmemory` that data leave free. Small work always runs. Large work depends on the [`Level`]:
+//!
+//! | Level | A request with a large reply or argument | A query or a long read |
+//! |---|---|---|
+//! | Roomy | Runs | Runs beside the others |
+//! | Short | Runs | Only the oldest one goes on |
+//! | Congested | Waits (`admission`) | Waits |
+//!
+//! Work that stays, such as subscriptions or the replication backlog, can make memory short for ever. Congestion always
+//! ends: it takes requests and replies *in transit*, and the runtime closes a client that keeps others waiting.
+
+use std::cell::Cell;
+
+use super::account::counted_bytes;
+use crate::config::{BytesOrPercent, Config};
+use crate::engine::client::Caller;
+use crate::engine::core::Core;
+use crate::engine::error::CommandError;
+use crate::engine::stalls::Stall;
+
+/// Work from this size on may have to wait.
+pub const LARGE_WORK_BYTES: usize = 64 << 10;
+/// The same for one request, or for the replies to consecutive requests of one client.
+pub const LARGE_REQUEST_BYTES: usize = 256 << 10;
+/// The smallest budget that a percentage gives, and that a number of bytes does.
+const SHARE_BYTES_MIN: u64 = 16 << 20;
+const BYTES_MIN: u64 = 1 << 20;
+
+/// How the work stands to its limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Level {
+    /// It takes at most half. The other half is for the work that begins now, whose size is not known yet.
+    #[default]
+    Roomy,
+    Short,
+    /// Memory is short, and more than a quarter of the limit is in transit.
+    Congested,
+}
+
+/// One core's view of the budget.
+#[derive(Default)]
+pub struct WorkBudget {
+    /// 0 without a budget.
+    budget_bytes: usize,
+    /// The node's figures at the last [`update_budget`].
+    limit_bytes: usize,
+    used_bytes: usize,
+    transit_bytes: usize,
+    level: Level,
+    /// This core's part of the bytes in transit, and its replies since the last update. The former may be negative.
+    own_transit_bytes: i64,
+    new_reply_bytes: usize,
+    /// The client of the last reply that was noted, and the sum of its consecutive replies in this turn.
+    client_id: u64,
+    client_bytes: usize,
+    /// Work of this core has had to wait in this congestion.
+    has_waiters: Cell<bool>,
+    /// The running command of a transaction or a script may fail for lack of memory, because no write depends on it.
+    may_refuse_part: bool,
+    has_refused_part: Cell<bool>,
+}
+
+/// The bytes that `maxmemory-work` stands for. `None` if that or `maxmemory` is 0.
+pub fn budget_bytes(config: &Config) -> Option<u64> {
+    match (config.maxmemory.bytes, config.maxmemory_work) {
+        (0, _) | (_, BytesOrPercent::Bytes(0) | BytesOrPercent::Percent(0)) => None,
+        (_, BytesOrPercent::Bytes(bytes)) => Some(bytes.max(BYTES_MIN)),
+        (bytes, BytesOrPercent::Percent(percent)) => Some((bytes / 100 * u64::from(percent)).max(SHARE_BYTES_MIN)),
+    }
+}
+
+impl WorkBudget {
+    /// Takes the budget from new settings. [`update_budget`] must follow.
+    pub(super) fn configure(&mut self, config: &Config) {
+        self.budget_bytes = budget_bytes(config).map_or(0, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+    }
+
+    /// Whether the node has a budget.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.budget_bytes != 0
+    }
+
+    /// The most bytes that all work may take now. A single request that needs more is refused.
+    #[inline]
+    pub fn limit_bytes(&self) -> usize {
+        if self.is_on() { self.limit_bytes } else { usize::MAX }
+    }
+
+    /// The part of the limit that is free.
+    pub fn free_bytes(&self) -> usize {
+        self.limit_bytes().saturating_sub(self.used_bytes)
+    }
+
+    /// Whether the work takes more than half of its limit.
+    #[inline]
+    pub fn is_short(&self) -> bool {
+        self.level != Level::Roomy
+    }
+
+    /// Whether all large work must wait.
+    #[inline]
+    pub fn is_congested(&self) -> bool {
+        self.level == Level::Congested
+    }
+
+    /// Whether a query or a long read that has so many bytes may go on now.
+    #[inline]
+    pub fn may_grow(&self, own_bytes: usize, is_oldest: impl FnOnce() -> bool) -> bool {
+        match self.level {
+            Level::Roomy => true,
+            _ if own_bytes < LARGE_WORK_BYTES => true,
+            Level::Short => is_oldest(),
+            Level::Congested => {
+                self.note_waiter();
+                false
+            }
+        }
+    }
+
+    /// How much a query or a long read may allocate before it asks again.
+    #[inline]
+    pub fn step_bytes(&self) -> usize {
+        if self.is_short() { LARGE_WORK_BYTES } else { self.limit_bytes() / 32 }
+    }
+
+    /// Notes that work waits for the end of the congestion.
+    pub fn note_waiter(&self) {
+        self.has_waiters.set(true);
+    }
+
+    /// Whether work of this core has had to wait in this congestion. No other core tells this one when that ends.
+    #[inline]
+    pub fn has_waiters(&self) -> bool {
+        self.has_waiters.get()
+    }
+
+    /// Takes the runtime's count of this core's bytes in transit, which includes all replies so far.
+    #[inline]
+    pub fn set_transit(&mut self, own_bytes: i64) {
+        self.own_transit_bytes = own_bytes;
+        self.new_reply_bytes = 0;
+        self.client_bytes = 0;
+    }
+
+    /// Notes the memory of a reply that this core has made. Returns true if [`update_budget`] is due.
+    #[inline]
+    pub(super) fn note_reply(&mut self, client_id: u64, bytes: usize) -> bool {
+        self.client_bytes = self.recent_bytes_of(client_id) + bytes;
+        self.client_id = client_id;
+        self.new_reply_bytes += bytes;
+        self.new_reply_bytes >= LARGE_WORK_BYTES
+    }
+
+    /// The memory of the last consecutive replies of this turn, if they were for this client.
+    #[inline]
+    pub fn recent_bytes_of(&self, client_id: u64) -> usize {
+        if self.client_id == client_id { self.client_bytes } else { 0 }
+    }
+
+    /// Whether this client's replies have taken the node beyond the limit. Its requests could not wait, then: they are
+    /// those of a transaction, or have their place in the order of several cores.
+    #[inline]
+    pub(super) fn is_overrun_by(&self, client_id: u64) -> bool {
+        self.is_congested()
+            && self.transit_bytes > self.limit_bytes
+            && self.recent_bytes_of(client_id) > self.limit_bytes / 2
+    }
+
+    /// Comes before each command of a transaction or a script.
+    #[inline]
+    pub fn begin_part(&mut self, may_refuse: bool) {
+        self.may_refuse_part = may_refuse;
+    }
+
+    /// Comes after that command. Returns true if it has got the [`WorkBudget::refusal`].
+    #[inline]
+    pub fn end_part(&mut self) -> bool {
+        self.may_refuse_part = false;
+        self.has_refused_part.take()
+    }
+
+    /// Whether a command of this caller that has changed nothing may fail for lack of memory.
+    #[inline]
+    pub fn may_refuse(&self, caller: &Caller) -> bool {
+        self.is_on() && (!caller.must_not_wait || self.may_refuse_part)
+    }
+
+    /// # Errors
+    /// Work of this size does not fit even if it runs alone.
+    #[inline]
+    pub fn check(&self, bytes: usize) -> Result<(), CommandError> {
+        if bytes > self.limit_bytes() { Err(self.refusal()) } else { Ok(()) }
+    }
+
+    /// The error for work that does not fit.
+    #[cold]
+    pub fn refusal(&self) -> CommandError {
+        self.has_refused_part.set(self.may_refuse_part);
+        let bytes = self.budget_bytes;
+        CommandError::formatted(format!("OOM command needs more memory than 'maxmemory-work' allows ({bytes} bytes)"))
+    }
+}
+
+/// Takes note of a step of a query, which has allocated so many bytes.
+pub fn note_growth(core: &mut Core, bytes: isize) {
+    if core.memory.work.is_on() && bytes >= LARGE_WORK_BYTES as isize / 4 {
+        update_budget(core);
+    }
+}
+
+/// Measures the node's work, and sets this core's level.
+pub fn update_budget(core: &mut Core) {
+    let counted_bytes = counted_bytes(core);
+    let used_bytes = core.ledger.settle(core.allocated_bytes()) - counted_bytes;
+    let size = |bytes: i64| usize::try_from(bytes).unwrap_or(0);
+    let work = &mut core.memory.work;
+    work.own_transit_bytes += std::mem::take(&mut work.new_reply_bytes) as i64;
+    work.transit_bytes = size(core.ledger.settle_transit(work.own_transit_bytes));
+    // An argument that has been announced is in transit before it is allocated.
+    work.used_bytes = size(used_bytes).max(work.transit_bytes);
+    let unused_bytes = (core.config.maxmemory.bytes as usize).saturating_sub(size(counted_bytes));
+    work.limit_bytes = work.budget_bytes.saturating_add(unused_bytes);
+    work.level = match work.limit_bytes() {
+        limit_bytes if work.used_bytes <= limit_bytes / 2 => Level::Roomy,
+        limit_bytes if work.transit_bytes <= limit_bytes / 4 => Level::Short,
+        _ => Level::Congested,
+    };
+    let has_waiters = work.has_waiters() && work.is_congested();
+    work.has_waiters.set(has_waiters);
+    if core.stalls.set(Stall::WorkMemory, has_waiters) {
+        core.ledger.enter_work_wait(has_waiters.then(|| core.clock.monotonic_us() / 1000));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_budget_is_bytes_or_a_share_of_maxmemory() {
+        use BytesOrPercent::{Bytes, Percent};
+        for (maxmemory_bytes, maxmemory_work, expected) in [
+            (0, Bytes(1 << 30), None),
+            (1 << 30, Bytes(0), None),
+            (1 << 30, Bytes(5), Some(1 << 20)),
+            (1 << 20, Percent(25), Some(16 << 20)),
+            (400 << 20, Percent(25), Some(100 << 20)),
+        ] {
+            let mut config = Config { maxmemory_work, ..Config::default() };
+            config.maxmemory.bytes = maxmemory_bytes;
+            assert_eq!(budget_bytes(&config), expected);
+        }
+    }
+}

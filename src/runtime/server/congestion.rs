@@ -1,0 +1,180 @@
+//! Keeps clients within the budget for work (`engine::memory_limit::work`): who waits, and who is closed.
+
+use super::CoreServer;
+use super::connections::Connections;
+use super::waits::{Until, Waits};
+use super::work::Work;
+use crate::base::client_ref::ClientRef;
+use crate::base::number::parse_i64;
+use crate::engine::arguments::is_word;
+use crate::engine::client::Client;
+use crate::engine::core::Core;
+use crate::engine::memory_limit::{self, LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, WorkBudget};
+use crate::engine::spec::{CommandSpec, Flags};
+use crate::resp::Args;
+use crate::runtime::net::connection::Connection;
+
+/// When work has waited for so long, a client is closed that has neither read nor written for `SILENCE_MS`.
+const PATIENCE_MS: u64 = 1000;
+const SILENCE_MS: i64 = 5000;
+/// After so long, one that is only slow is closed too.
+const WAIT_MS_MAX: u64 = 15_000;
+const MANY_KEYS_COUNT: i64 = 1000;
+
+/// Whether work that could run now must wait for memory. Call it only while the node is congested.
+#[cold]
+pub fn holds(core: &mut Core, waits: &Waits, work: &Work) -> bool {
+    // Free memory is for those that have waited.
+    let free_bytes = if waits.first(Until::WorkHasRoom).is_some() { 0 } else { core.memory.work.free_bytes() / 2 };
+    let is_large = match work {
+        _ if core.running.is_at_barrier || core.is_under_script() => false,
+        Work::Call { call, .. } if call.command.spec().run.is_for_owner() && !call.caller.must_not_wait => {
+            memory_limit::is_large_call(core, &call.as_call(), free_bytes)
+        }
+        Work::Exec { exec, .. } if !exec.caller.is_import => {
+            let commands = exec.queue.iter().map(|queued| (queued.command.spec(), queued.args.as_args()));
+            memory_limit::may_exceed(core, exec.caller.db, commands, free_bytes)
+        }
+        Work::Call { .. } | Work::Exec { .. } | Work::Share { .. } => false,
+    };
+    if is_large {
+        core.memory.work.note_waiter();
+    }
+    is_large
+}
+
+/// Whether the shares of a request are the names of all keys, or of many. No share can wait, so the request does.
+#[inline]
+pub fn lists_keys(spec: &CommandSpec, args: &Args<'_>) -> bool {
+    let is_large_count = |(name, count)| is_word(name, "COUNT") && parse_i64(count) >= Some(MANY_KEYS_COUNT);
+    spec.flags.has(Flags::READONLY.and(Flags::BY_CORE))
+        && (spec.flags.has(Flags::DANGEROUS) || args.iter().zip(args.iter().skip(1)).any(is_large_count))
+}
+
+/// Whether such a command may begin. A core gathers one at a time.
+pub fn may_list_keys(server: &CoreServer) -> bool {
+    let work = &server.core.memory.work;
+    let is_alone = || {
+        !server.gathers.iter().any(|(_, gather)| lists_keys(gather.call.command.spec(), &gather.call.args.as_args()))
+    };
+    !work.is_on() || server.core.running.is_at_barrier || work.may_grow(usize::MAX, || true) && is_alone()
+}
+
+/// Whether anything on this core waits for memory. The core then only naps, because no other one tells it of free memory.
+#[inline]
+pub fn has_waiters(CoreServer { core, waits, .. }: &CoreServer) -> bool {
+    core.memory.work.has_waiters()
+        || waits.has_lines() && waits.first(Until::WorkHasRoom).or(waits.first(Until::KeysAreListed)).is_some()
+}
+
+/// Whether a connection has enough in its buffers to matter for the budget.
+#[inline]
+pub fn is_large(client: &Client, connection: &Connection) -> bool {
+    connection.output_bytes() + connection.input.len_bytes() >= LARGE_WORK_BYTES
+        || client.transaction.as_ref().is_some_and(|transaction| transaction.memory_bytes() >= LARGE_WORK_BYTES)
+}
+
+/// The memory of a client that others may wait for: it is freed without any further work of the node, or else by closing
+/// the client.
+pub fn transit_bytes(client: &Client, connection: &Connection) -> usize {
+    if client.no_evict || !asks_for_output(client) {
+        return 0;
+    }
+    // The memory of a large output is freed with its last byte.
+    let is_sending = unread_bytes(connection) >= if client.charge.transit_bytes > 0 { 1 } else { LARGE_WORK_BYTES };
+    let output_bytes = || {
+        (connection.output_memory_bytes() - connection.pending.memory_bytes())
+            .saturating_sub(connection.borrowed_output_bytes())
+    };
+    let is_uploading = client.charge.may_upload && !connection.is_waiting;
+    (if is_sending { output_bytes() } else { 0 }) + if is_uploading { upload_bytes(connection) } else { 0 }
+}
+
+/// What a client must wait for after a run of its requests. Lets it go on with a large argument if there is room for that.
+pub fn wait_after_run(work: &WorkBudget, client: &mut Client, connection: &Connection) -> Option<Until> {
+    let has_upload = upload_bytes(connection) >= LARGE_REQUEST_BYTES;
+    client.charge.may_upload = has_upload && (client.charge.may_upload || !work.is_congested());
+    if !asks_for_output(client) || client.closing.is_some() {
+        return None;
+    }
+    if has_upload && !client.charge.may_upload {
+        work.note_waiter();
+        return Some(Until::WorkHasRoom);
+    }
+    must_read_first(work, connection).then_some(Until::OutputIsRead)
+}
+
+/// Ends the waits of the clients that have read enough of their output.
+pub fn end_waits_for_reading(core: &Core, connections: &Connections, waits: &mut Waits) {
+    let may_go_on =
+        |client: &ClientRef| connections.get(client.index).is_none_or(|own| !must_read_first(&core.memory.work, own));
+    let clients: Vec<ClientRef> = waits.line(Until::OutputIsRead).map(|wait| wait.client).filter(may_go_on).collect();
+    clients.into_iter().for_each(|client| waits.end(client.id));
+}
+
+/// Receives again from the clients that send before they read. Returns the [`victim`] among all clients.
+pub fn tick(core: &Core, connections: &mut Connections) -> Option<ClientRef> {
+    if !core.memory.work.is_on() {
+        return None;
+    }
+    for place in 0..connections.dirty.len() {
+        let index = connections.dirty[place];
+        if connections.get(index).is_some_and(|connection| connection.is_stalled && connection.is_waiting) {
+            connections.resume_receiving(index);
+        }
+    }
+    victim(core, connections, core.clients.iter().map(|(_, client)| client.index))
+}
+
+/// The largest of these clients that must be closed now: it keeps others waiting, or it grows although it cannot be made
+/// to wait.
+pub fn victim(core: &Core, connections: &Connections, indexes: impl Iterator<Item = u32>) -> Option<ClientRef> {
+    let work = &core.memory.work;
+    let half_bytes = work.limit_bytes() / 2;
+    let is_overrun = work.free_bytes() == 0 && core.ledger.clients_bytes() > half_bytes as i64;
+    let since_ms = work.is_congested().then(|| core.ledger.earliest_work_wait_ms()).flatten();
+    let waited_ms = since_ms.map_or(0, |since_ms| (core.clock.monotonic_us() / 1000).saturating_sub(since_ms));
+    if !is_overrun && waited_ms < PATIENCE_MS {
+        return None;
+    }
+    let is_in_the_way = |client: &Client, connection: &Connection| {
+        let is_silent = core.clock.monotonic().since(client.last_interaction) >= SILENCE_MS;
+        client.charge.transit_bytes > 0
+            && (connection.is_stalled || client.charge.may_upload)
+            && waited_ms >= if is_silent { PATIENCE_MS } else { WAIT_MS_MAX }
+    };
+    let hoards = |client: &Client, connection: &Connection| {
+        let gets_pushes = !asks_for_output(client) || client.tracking.is_some();
+        let names_bytes = client.memory_bytes() - client.buffer_bytes();
+        let waiting_bytes = connection.input.len_bytes() - connection.input.parser.memory_bytes();
+        gets_pushes && connection.is_stalled && is_large(client, connection)
+            || names_bytes > work.limit_bytes()
+            || connection.is_stalled && waiting_bytes > half_bytes
+    };
+    let clients = indexes.filter_map(|index| core.clients.get(index as usize).zip(connections.get(index)));
+    let closable = clients.filter(|(client, _)| !(client.no_evict || client.is_node() || client.is_gone()));
+    let due = closable.filter(|(client, own)| is_in_the_way(client, own) || is_overrun && hoards(client, own));
+    let (client, _) = due.max_by_key(|(client, _)| client.charge.limited_bytes.max(client.charge.transit_bytes))?;
+    Some(ClientRef { core: core.id, index: client.index, id: client.id })
+}
+
+/// Whether a client's output stops growing when its requests wait.
+fn asks_for_output(client: &Client) -> bool {
+    !(client.is_node() || client.is_listening() || client.monitor || client.is_receiver)
+}
+
+/// Whether a client has so much unread output that its next request waits. That saves nothing once its input is larger.
+fn must_read_first(work: &WorkBudget, connection: &Connection) -> bool {
+    let bytes_max = if work.is_congested() { LARGE_WORK_BYTES } else { work.limit_bytes() / 8 };
+    connection.output_bytes() > bytes_max && unread_bytes(connection) > bytes_max.max(connection.input.len_bytes())
+}
+
+/// The output that waits for no earlier reply, without the values that it shares with keys.
+fn unread_bytes(connection: &Connection) -> usize {
+    (connection.output_bytes() - connection.pending.len_bytes()).saturating_sub(connection.borrowed_output_bytes())
+}
+
+/// About what the large arguments of the request that is arriving will take.
+fn upload_bytes(connection: &Connection) -> usize {
+    connection.input.parser.large_length().max(connection.input.parser.collected_bytes())
+}

@@ -27,15 +27,15 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use chaos::Plan;
+use node::memory::peak::PeakAllocator;
 use slotcore::base::slot::Slot;
 use slotcore::cluster::machine::{Event as ClusterEvent, FailoverKind, Grant};
 use slotcore::cluster::state::Health;
-use slotcore::runtime::process::allocator::CountingAllocator;
 use world::{FAIR, Order, Weather, World};
 
 /// Lets a simulated node count its memory.
 #[global_allocator]
-static ALLOCATOR: CountingAllocator = CountingAllocator;
+static ALLOCATOR: PeakAllocator = PeakAllocator;
 
 const SEEDS_DEFAULT: u32 = 60;
 

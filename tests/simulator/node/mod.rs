@@ -9,6 +9,7 @@ mod blocking;
 mod buffers;
 mod eviction;
 mod large_arguments;
+pub mod memory;
 mod oracle;
 mod order;
 mod projected;

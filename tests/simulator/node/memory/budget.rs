@@ -1,0 +1,177 @@
+//! What waits, what fails and who is closed when work reaches `maxmemory-work`.
+
+use std::time::Duration;
+
+use super::super::script::encode;
+use super::{BUDGET_BYTES, Cache};
+
+const REFUSAL: &str = "OOM command needs more memory than 'maxmemory-work' allows (5242880 bytes)";
+
+fn full_caches(keys: &[&str]) -> impl Iterator<Item = Cache> {
+    [1, 3].into_iter().map(|cores_count| {
+        let mut cache = Cache::new(cores_count, "");
+        keys.iter().for_each(|key| cache.create(key));
+        cache.fill_up();
+        cache
+    })
+}
+
+impl Cache {
+    /// The start of the reply to the last of these requests.
+    fn last_reply(&mut self, lines: &str) -> String {
+        self.node.send(self.control, lines);
+        self.read(&[self.control], lines.lines().count())[0].to_string().chars().take(200).collect()
+    }
+}
+
+#[test]
+fn a_reply_that_can_never_fit_is_an_error_and_changes_nothing() {
+    for mut cache in full_caches(&["set", "array"]) {
+        for request in [
+            "SRANDMEMBER set -9999999",
+            "MULTI\nSRANDMEMBER set -9999999\nDEL set\nEXEC",
+            &format!("MULTI\n{}DEL set\nEXEC", "SMEMBERS set\n".repeat(40)),
+            "EVAL \"redis.call('SRANDMEMBER', KEYS[1], -9999999) redis.call('DEL', KEYS[1])\" 1 set",
+            &format!("ARMGET array {}", "1 ".repeat(30_000)),
+        ] {
+            let reply = cache.last_reply(request);
+            assert!(reply.starts_with('-') && reply.contains(REFUSAL), "{request:.50}: {reply}");
+            assert_eq!(cache.must("DBSIZE").integer(), 2);
+            assert!(cache.peak_bytes - cache.limit_bytes < BUDGET_BYTES * 3 / 2, "{request:.50}");
+        }
+    }
+}
+
+#[test]
+fn a_command_that_would_copy_too_large_a_value_fails_before_it_does() {
+    let mut cache = Cache::new(1, "maxmemory-work 1mb");
+    cache.run_code("zset", "for i = 1, 50000 do r('ZADD', i, i .. string.rep('x', 80)) end");
+    cache.run_code("json", "r('JSON.SET', '$', cjson.encode({string.rep('x', 3000000)}))");
+    cache.must("SETRANGE string 2000 x");
+    cache.fill_up();
+    for request in ["DUMP zset", "SORT zset ALPHA LIMIT 0 1", "ZUNION 1 zset", "JSON.GET json", "LCS string string"] {
+        assert!(cache.last_reply(request).contains("'maxmemory-work'"), "{request}");
+        assert!(cache.peak_bytes < cache.limit_bytes, "{request}");
+    }
+}
+
+#[test]
+fn a_read_between_two_writes_gets_its_reply() {
+    for mut cache in full_caches(&["set"]) {
+        let reply = cache.last_reply("MULTI\nEXPIRE set 99\nSRANDMEMBER set -30000\nDEL set\nEXEC");
+        assert!(reply.contains("xxxx") && !reply.contains("OOM"), "{reply}");
+    }
+}
+
+#[test]
+fn work_may_use_what_data_leave_free_and_has_no_limit_without_maxmemory() {
+    for setting in ["maxmemory 50mb", "maxmemory 0", "maxmemory-work 0"] {
+        let mut cache = full_caches(&["set"]).next().unwrap();
+        cache.must(&format!("CONFIG SET {setting}"));
+        assert!(cache.last_reply("SRANDMEMBER set -30000").contains("xxxx"), "{setting}");
+    }
+}
+
+#[test]
+fn a_string_that_is_larger_than_the_budget_can_be_read_and_replaced() {
+    let mut cache = Cache::new(1, "");
+    let request = encode(&["SET", "large", &"x".repeat(2 * BUDGET_BYTES as usize), "GET"]);
+    cache.node.send_bytes(cache.control, &request);
+    cache.node.reply(cache.control);
+    cache.fill_up();
+    cache.node.send_bytes(cache.control, &request);
+    assert_eq!(cache.node.reply(cache.control).bytes().len() as i64, 2 * BUDGET_BYTES);
+    assert_eq!(cache.must("GET large").bytes().len() as i64, 2 * BUDGET_BYTES);
+}
+
+#[test]
+fn large_arguments_take_turns() {
+    for cores_count in [1, 3] {
+        let mut cache = Cache::new(cores_count, "maxmemory-work 32mb");
+        let clients = cache.connect(12);
+        cache.fill_up();
+        let request = encode(&["SISMEMBER", "set", &"x".repeat(6 << 20)]);
+        clients.iter().for_each(|client| cache.node.send_bytes(*client, &request));
+        cache.read(&clients, 1);
+        assert!(cache.peak_bytes - cache.limit_bytes < 32 << 20, "{}", cache.peak_bytes);
+    }
+}
+
+#[test]
+fn a_query_or_a_long_read_that_can_never_fit_is_an_error() {
+    for cores_count in [1, 3] {
+        let mut cache = Cache::new(cores_count, "maxmemory-work 1mb\nsearch-timeout 0");
+        cache.must("FT.CREATE i SCHEMA n NUMERIC");
+        cache.run_code("none", "each(function(i, m) redis.call('HSET', i, 'n', i, 'text', m:rep(8)) end)");
+        cache.run_code("series", "r('TS.CREATE', 'LABELS', 'a', 'b') for i = 1, 60000 do r('TS.ADD', i, i / 7) end");
+        cache.fill_up();
+        for request in ["FT.AGGREGATE i * LOAD 1 @text", "TS.RANGE series - +", "TS.MRANGE - + FILTER a=b"] {
+            assert!(cache.last_reply(request).contains("'maxmemory-work'"), "{request}");
+        }
+        assert_eq!(cache.info("evicted_keys"), 0);
+    }
+}
+
+#[test]
+fn a_pipeline_whose_replies_exceed_the_budget_runs_as_they_are_read() {
+    for mut cache in full_caches(&["list"]) {
+        for client in cache.connect(3) {
+            cache.node.send(client, &"LRANGE list 0 39\n".repeat(1500));
+            assert_eq!(cache.read(&[client], 1500)[0].items().len(), 40);
+            assert_eq!(cache.fault(), None);
+        }
+    }
+}
+
+#[test]
+fn a_client_that_does_not_read_delays_only_large_requests_and_is_closed_for_them() {
+    for mut cache in full_caches(&["set", "list"]) {
+        let [other, stuck] = cache.connect(2)[..] else { unreachable!() };
+        cache.node.send(stuck, "SRANDMEMBER set -13000");
+        cache.node.advance(Duration::from_secs(20));
+        assert_eq!(cache.must("LRANGE list 0 9").items().len(), 10);
+        cache.must("LPUSH list new");
+        assert!(!cache.node.is_closed(stuck));
+        cache.node.send(other, "SMEMBERS set");
+        cache.node.advance(Duration::from_millis(500));
+        assert!(cache.node.take_output(other).is_empty() && cache.must("INFO").text().contains("work_memory"));
+        assert_eq!(cache.read(&[other], 1)[0].items().len(), 2000);
+        assert!(cache.node.is_closed(stuck));
+        assert_eq!((cache.info("keyspace_hits"), cache.fault()), (3, None));
+    }
+}
+
+#[test]
+fn subscribers_that_do_not_read_are_closed_at_the_budget() {
+    for mut cache in full_caches(&["list"]) {
+        cache.connect(6).into_iter().for_each(|client| _ = cache.node.call(client, "SUBSCRIBE news"));
+        (0..800).for_each(|_| _ = cache.last_reply(&format!("PUBLISH news {}", "x".repeat(10_000))));
+        assert_eq!([cache.info("evicted_clients"), cache.info("evicted_keys")], [6, 0]);
+        assert!(cache.peak_bytes - cache.limit_bytes < BUDGET_BYTES * 3 / 2);
+    }
+}
+
+#[test]
+fn a_transaction_whose_queue_exceeds_the_budget_is_discarded() {
+    for mut cache in full_caches(&["list"]) {
+        let requests = format!("MULTI\nDEL list\n{}", format!("EXISTS {}\n", "x".repeat(10_000)).repeat(700));
+        assert!(cache.last_reply(&requests).contains(REFUSAL));
+        assert!(cache.last_reply("EXEC").starts_with("-EXECABORT"));
+        assert_eq!(cache.must("DBSIZE").integer(), 1);
+    }
+}
+
+#[test]
+fn limits_of_clients_hold_while_a_reply_grows() {
+    for limit in ["maxmemory-clients 512kb", "client-output-buffer-limit normal 512kb 0 0"] {
+        let mut cache = Cache::new(1, limit);
+        ["set", "array"].into_iter().for_each(|key| cache.create(key));
+        for request in ["SRANDMEMBER set -9999999", "ARGETRANGE array 0 999998"] {
+            let client = cache.connect(1)[0];
+            let before_bytes = cache.node.allocated_bytes();
+            cache.node.send(client, request);
+            cache.run();
+            assert!(cache.node.is_closed(client) && cache.peak_bytes - before_bytes < 2 << 20, "{limit}, {request}");
+        }
+    }
+}

@@ -9,7 +9,7 @@ from benchmark.cluster import full_load
 from benchmark.cores import curve, projection, scaling, steps
 from benchmark.files import backup
 from benchmark.measurements import PEERS, TABLE
-from benchmark.memory import hit_rates, records
+from benchmark.memory import container, hit_rates, records
 from benchmark.search import parts as search
 from benchmark.speed import floor, tls_and_users
 
@@ -24,6 +24,7 @@ WITH_OPTIONS = (
     full_load,
     backup,
     hit_rates,
+    container,
     records,
     projection,
     floor,

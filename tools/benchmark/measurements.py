@@ -8,7 +8,7 @@ from benchmark.cluster import failover, full_load, reshard, slot_migration
 from benchmark.cores import core_ports, curve, projection, scaling, slot_handover, slots_rebalance, steps
 from benchmark.costs import complexity, pauses
 from benchmark.files import backup, everysec, persistence
-from benchmark.memory import compressed_cache, compression, hit_rates, policy_model, resident, shapes, sizes
+from benchmark.memory import compressed_cache, compression, container, hit_rates, policy_model, resident, shapes, sizes
 from benchmark.replicas import group_port, replication, stream, sync_mode
 from benchmark.rounds import Report
 from benchmark.run import Run
@@ -150,6 +150,8 @@ TABLE = (
                 lambda run: defaults.table(run.options, run.slotcore, run.peers)),
     Measurement("resident", "resident size after deletes, of caches and of collections", PEERS,
                 lambda run: resident.table(run.options, run.slotcore, run.peers)),
+    Measurement("container", "peak resident size of a full cache under large reads (--container-seconds)", NOTHING,
+                lambda run: container.table(run.options, run.slotcore)),
     Measurement("policy-model", "LRU, LFU, S3-FIFO and TinyLFU on the same traces, in a model", NOTHING,
                 lambda _: policy_model.table()),
     Measurement("steps", "from idle to saturation and back, with append-only files and a replica", NOTHING,

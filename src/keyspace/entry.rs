@@ -4,7 +4,7 @@
 //! collection is an [`Object`].
 //!
 //! Used by `bucket` and the doors of the keyspace; knows nothing about tables, clocks or statistics.
-//! This file, `bucket.rs` and `inline` are the only parts of the keyspace with `unsafe`.
+//! This file, `block.rs`, `bucket.rs` and `inline/views.rs` are the only ones of the keyspace with `unsafe`.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::marker::PhantomData;
@@ -12,6 +12,7 @@ use std::ptr::{self, NonNull};
 
 use bytes::Bytes;
 
+use super::block::Block;
 use super::defragmentation::Mover;
 use super::entry_layout::{
     CUT, EXPIRY, HEADER_BYTES, Header, Kind, RAW, TRIED, TRIED_SHIFT, WAS_PACKED, WIDE_BYTES, WIDE_KEY,
@@ -482,19 +483,23 @@ impl EntryBox {
     /// # Panics
     /// The value is not inline, or the new length exceeds what was lent.
     #[inline(always)]
-    pub fn edit_inline<R>(&mut self, edit: impl FnOnce(&mut [u8], usize) -> (usize, R)) -> R {
+    pub fn edit_inline<R>(&mut self, edit: impl FnOnce(Block, usize) -> (usize, R)) -> R {
         let header = self.borrow().header();
         assert!(header.kind() == Kind::Inline);
         let offset = header.key_offset() + self.borrow().key_len(header);
         let len = usize::from(header.value_len);
         let room_len = size_class(offset + len) - offset;
-        // SAFETY: the allocation has `offset + room_len` bytes. `len` of them are initialised from `offset` on, and the
+        // SAFETY: the allocation has `offset + room_len` bytes. The first `offset + len` are initialised, and the
         // others are written here. Nobody else uses them while the box is borrowed.
         let room = unsafe {
             self.at(offset + len).write_bytes(0, room_len - len);
-            std::slice::from_raw_parts_mut(self.at(offset).as_ptr(), room_len)
+            std::slice::from_raw_parts_mut(self.at(offset - 1).as_ptr(), 1 + room_len)
         };
-        let (new_len, result) = edit(room, len);
+        let (new_len, result) = Block::lend(
+            room,
+            #[inline(always)]
+            |block| edit(block, len),
+        );
         if new_len != len {
             assert!(new_len <= room_len);
             let new = Header { value_len: u16::try_from(new_len).expect("inline values are short"), ..header };

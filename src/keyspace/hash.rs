@@ -21,8 +21,8 @@ pub(super) use live::BEFORE_ALL;
 pub use live::LiveHash;
 use small_expiring::{Record, SmallExpiring};
 
+use super::block::Block;
 use super::defragmentation::Mover;
-use super::inline::{Block, Editable, InlineForm, InlineValue};
 use super::listpack::{self, At, Element, Listpack, Needle};
 use super::packed_map::{self, PackedMap};
 use crate::base::clock::UnixMillis;
@@ -93,6 +93,24 @@ impl Hash {
     /// A hash of the pairs in a listpack, `None` when their number is odd. That no field stands twice is the caller's to check.
     pub fn from_listpack(listpack: Listpack) -> Option<Hash> {
         listpack.len().is_multiple_of(2).then_some(Hash { form: Form::Small(listpack) })
+    }
+
+    /// The same for a listpack that has been a hash.
+    #[inline]
+    pub(super) fn small(pairs: Listpack) -> Hash {
+        Hash { form: Form::Small(pairs) }
+    }
+
+    /// The hash whose [`Hash::records`] fill this block.
+    #[inline]
+    pub(super) fn small_expiring(records: Block) -> Hash {
+        Hash { form: Form::SmallExpiring(SmallExpiring::in_block(records)) }
+    }
+
+    /// The bytes of a small hash in which a field has an expiry.
+    #[inline]
+    pub(super) fn records(&self) -> Option<&[u8]> {
+        if let Form::SmallExpiring(small) = &self.form { Some(small.as_bytes()) } else { None }
     }
 
     /// A hash of fields and values that were stored one by one, in the form that Redis chooses for them when it loads
@@ -601,27 +619,6 @@ impl Hash {
                 mover.with_first(part, map).move_part(part, mover)
                     | expiring.as_mut().is_some_and(|expiring| mover.with_first(part, expiring).move_part(part, mover))
             }
-        }
-    }
-}
-
-impl Editable for Hash {
-    const FORMS: &[InlineForm] = &[InlineForm::Hash, InlineForm::ExpiringHash];
-
-    #[inline(always)]
-    fn in_block(form: InlineForm, block: Block, len: usize) -> Hash {
-        match form {
-            InlineForm::Hash => Hash { form: Form::Small(Listpack::in_block(block, len)) },
-            _ => Hash { form: Form::SmallExpiring(SmallExpiring::in_block(block.truncated(len))) },
-        }
-    }
-
-    #[inline(always)]
-    fn as_inline(&self) -> Option<InlineValue<'_>> {
-        match &self.form {
-            Form::Small(listpack) => Some(InlineValue { form: InlineForm::Hash, bytes: listpack.as_bytes() }),
-            Form::SmallExpiring(small) => Some(InlineValue { form: InlineForm::ExpiringHash, bytes: small.as_bytes() }),
-            Form::Large(..) => None,
         }
     }
 }

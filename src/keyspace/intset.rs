@@ -10,9 +10,9 @@
 //! The width is that of the widest integer ever added: removing does not narrow. Used by sets, which decide when an intset
 //! is too long to stay one.
 
+use super::block::Block;
 use super::defragmentation::Mover;
 use super::entry::room_for;
-use super::inline::Block;
 use super::listpack::Damaged;
 
 const HEADER_BYTES: usize = 8;

@@ -28,6 +28,7 @@
 
 mod access;
 mod attention;
+mod block;
 mod borrowed;
 mod bucket;
 mod compaction;

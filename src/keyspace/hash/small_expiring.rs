@@ -15,8 +15,8 @@ use std::ops::Range;
 use super::expiring::{EXPIRY_BYTES, clamped};
 use super::{Decide, FieldEdit};
 use crate::base::clock::UnixMillis;
+use crate::keyspace::block::Block;
 use crate::keyspace::defragmentation::Mover;
-use crate::keyspace::inline::Block;
 use crate::keyspace::listpack::{Digits, Element, Listpack, Needle};
 
 const HEADER_BYTES: usize = size_of::<u32>();

@@ -32,9 +32,9 @@ impl EntryBox {
         let mut moved = None;
         let result = self.edit_inline(
             #[inline(always)]
-            |room, len| {
-                let room_len = room.len().min(INLINE_BYTES_MAX);
-                edit_in(&mut room[..room_len], form, len, &mut moved, change)
+            |block, len| {
+                let room_len = block.len().min(INLINE_BYTES_MAX);
+                edit_in(block.truncated(room_len), form, len, &mut moved, change)
             },
         );
         if let Some(object) = moved {
@@ -71,41 +71,35 @@ pub(in crate::keyspace) fn edit_new<T: Editable, R>(
 ) -> R {
     let form = T::FORMS[0];
     let empty: &[u8] = if form == InlineForm::IntSet { &[] } else { &Listpack::EMPTY };
-    let mut room = [0; NEW_ROOM_BYTES];
-    room[..empty.len()].copy_from_slice(empty);
+    let mut room = [0; 1 + NEW_ROOM_BYTES];
+    room[1..][..empty.len()].copy_from_slice(empty);
     let mut moved = None;
-    let (len, result) = edit_in(&mut room, form, empty.len(), &mut moved, change);
+    let (len, result) = Block::lend(&mut room, |block| edit_in(block, form, empty.len(), &mut moved, change));
     match moved {
-        None => store(NewValue::Inline(InlineValue { form, bytes: &room[..len] })),
+        None => store(NewValue::Inline(InlineValue { form, bytes: &room[1..][..len] })),
         Some(object) => object.place(store),
     }
     result
 }
 
-/// Changes the collection that the first `len` bytes of `room` are, and returns its new length. If it has left the room,
+/// Changes the collection that the first `len` bytes of `block` are, and returns its new length. If it has left the block,
 /// it is in `moved`, and the length is the old one.
 #[inline(always)]
 fn edit_in<T: Editable, R>(
-    room: &mut [u8],
+    block: Block,
     form: InlineForm,
     len: usize,
     moved: &mut Option<Object>,
     change: impl FnOnce(&mut T) -> R,
 ) -> (usize, R) {
-    Block::lend(
-        room,
-        #[inline(always)]
-        |block| {
-            let start = block.as_ptr();
-            let mut collection = T::in_block(form, block, len);
-            let result = change(&mut collection);
-            match collection.as_inline() {
-                Some(inline) if inline.bytes.as_ptr() == start => (inline.bytes.len(), result),
-                _ => {
-                    *moved = Some(collection.into_object());
-                    (len, result)
-                }
-            }
-        },
-    )
+    let start = block.as_ptr();
+    let mut collection = T::in_block(form, block, len);
+    let result = change(&mut collection);
+    match collection.as_inline() {
+        Some(inline) if inline.bytes.as_ptr() == start => (inline.bytes.len(), result),
+        _ => {
+            *moved = Some(collection.into_object());
+            (len, result)
+        }
+    }
 }

@@ -7,16 +7,15 @@
 //! The code of the collections serves both, because its memory is a [`Block`], which can borrow the bytes of an entry.
 //! Readers get such a collection from `views`, and writers from `edit`. New values pass [`Object::place`].
 
-mod block;
 mod edit;
 #[cfg(test)]
 mod tests;
 mod views;
 
-pub use block::Block;
 pub(super) use edit::edit_new;
 pub use views::Views;
 
+use super::block::Block;
 use super::entry::{NewValue, room_for};
 use super::hash::Hash;
 use super::intset::IntSet;
@@ -120,6 +119,26 @@ macro_rules! editable_listpack {
 
 editable_listpack!(List);
 editable_listpack!(SortedSet);
+
+impl Editable for Hash {
+    const FORMS: &[InlineForm] = &[InlineForm::Hash, InlineForm::ExpiringHash];
+
+    #[inline(always)]
+    fn in_block(form: InlineForm, block: Block, len: usize) -> Hash {
+        match form {
+            InlineForm::Hash => Hash::small(Listpack::in_block(block, len)),
+            _ => Hash::small_expiring(block.truncated(len)),
+        }
+    }
+
+    #[inline(always)]
+    fn as_inline(&self) -> Option<InlineValue<'_>> {
+        Some(match self.listpack() {
+            Some(pairs) => InlineValue { form: InlineForm::Hash, bytes: pairs.as_bytes() },
+            None => InlineValue { form: InlineForm::ExpiringHash, bytes: self.records()? },
+        })
+    }
+}
 
 impl Editable for Set {
     const FORMS: &[InlineForm] = &[InlineForm::IntSet, InlineForm::Set];

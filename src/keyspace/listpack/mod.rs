@@ -35,8 +35,8 @@ use encoding::{
 };
 
 use crate::base::number::parse_i64;
+use crate::keyspace::block::Block;
 use crate::keyspace::defragmentation::Mover;
-use crate::keyspace::inline::Block;
 use room::Room;
 
 const HEADER_BYTES: usize = 6;

@@ -12,9 +12,9 @@
 
 use std::ops::{Deref, DerefMut};
 
+use crate::keyspace::block::Block;
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::room_for;
-use crate::keyspace::inline::Block;
 
 /// Bytes that leave their entry get so much more room, for the rest of the command.
 const SPILL_BYTES: usize = 128;

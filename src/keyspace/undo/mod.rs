@@ -13,7 +13,7 @@ pub use parts::{Part, Room};
 
 use super::entry::EntryBox;
 use super::table::{EntryPlace, KeyHash};
-use super::{Disposal, Key, Keyspace, KeyspaceStats, Object, Value};
+use super::{Disposal, Editable, Key, Keyspace, KeyspaceStats, Object, Value};
 use crate::base::account::Account;
 use crate::base::sharing::Share;
 use crate::base::slot::Slot;
@@ -171,6 +171,7 @@ pub fn is_cheap_to_copy(value: Value<'_>, room: &mut Room) -> bool {
         Value::String(string) => string.len() <= CHEAP_BYTES_MAX,
         Value::Object(object) if object.free_effort() > CHEAP_PARTS_MAX => false,
         Value::Object(Object::Module(value)) => value.memory_bytes() <= CHEAP_BYTES_MAX,
+        Value::Object(object) if let Some(inline) = object.as_inline() => room.take(inline.bytes.len()).is_some(),
         // One command may change all the parts that the copy shares.
         Value::Object(object) => room.take(object.memory_bytes(SAMPLES_COUNT)).is_some(),
     }

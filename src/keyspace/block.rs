@@ -1,9 +1,8 @@
 //! The memory of a small collection: an allocation of its own, or bytes that it borrows from an entry.
 //!
 //! Collections have no lifetime in their type, so the compiler cannot check such a borrow. For writers, [`Block::lend`]
-//! checks it at run time. Readers get only a shared reference (`views`), from which no block can be moved out.
+//! checks it at run time. Readers get only a shared reference (`inline`), from which no block can be moved out.
 
-use std::cell::Cell;
 use std::ops::{Deref, DerefMut};
 use std::ptr::{self, NonNull};
 
@@ -22,18 +21,18 @@ unsafe impl Send for Block {}
 // SAFETY: all of these are `Sync` too.
 unsafe impl Sync for Block {}
 
-thread_local! {
-    /// The start of the block that [`Block::lend`] has made last, until that block is dropped.
-    static LENT: Cell<Option<NonNull<u8>>> = const { Cell::new(None) };
+/// Ends a call of [`Block::lend`], also one that unwinds.
+struct Loan {
+    /// The byte in front of the block, which the block inverts when it is dropped.
+    mark: NonNull<u8>,
+    original: u8,
 }
-
-/// Ends a call of [`Block::lend`], also one that unwinds. It has the earlier value of [`LENT`].
-struct Loan(Option<NonNull<u8>>);
 
 impl Drop for Loan {
     #[inline(always)]
     fn drop(&mut self) {
-        if LENT.replace(self.0).is_some() {
+        // SAFETY: `lend` has borrowed this byte for longer than the loan lives, and the block gives nobody access to it.
+        if unsafe { self.mark.replace(self.original) } == self.original {
             abort_for_kept_block();
         }
     }
@@ -46,16 +45,19 @@ extern "C" fn abort_for_kept_block() {
 }
 
 impl Block {
+    #[inline]
     pub fn zeroed(len: usize) -> Block {
         vec![0; len].into()
     }
 
-    /// Gives `borrower` a block that stands for `bytes`. Aborts the process unless that block is dropped during the call.
+    /// Gives `borrower` a block that stands for `bytes[1..]`. Aborts the process unless that block is dropped during
+    /// the call. The first byte serves for this check, and has its old value afterwards.
     #[inline(always)]
     pub(super) fn lend<R>(bytes: &mut [u8], borrower: impl FnOnce(Block) -> R) -> R {
-        let block = Block { size: bytes.len() << 1 | 1, start: NonNull::from(bytes).cast() };
-        let _loan = Loan(LENT.replace(Some(block.start)));
-        borrower(block)
+        let size = bytes[1..].len() << 1 | 1;
+        let loan = Loan { original: bytes[0], mark: NonNull::from(bytes).cast() };
+        // SAFETY: the slice has at least one byte.
+        borrower(Block { start: unsafe { loan.mark.add(1) }, size })
     }
 
     /// # Safety
@@ -85,7 +87,7 @@ impl Block {
     }
 
     /// Moves the allocation if `mover` picks it.
-    pub(in crate::keyspace) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
+    pub(super) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
         if !self.is_borrowed() && mover.picks(self.as_ptr(), self.len()) {
             *self = self.clone();
         }
@@ -142,8 +144,9 @@ impl Drop for Block {
         if !self.is_borrowed() {
             // SAFETY: these are the parts of the box that `from` has leaked.
             drop(unsafe { Box::from_raw(ptr::slice_from_raw_parts_mut(self.start.as_ptr(), self.size >> 1)) });
-        } else if LENT.get() == Some(self.start) {
-            LENT.set(None);
+        } else {
+            // SAFETY: a borrowed block that is dropped comes from `lend`, whose slice includes the byte in front of it.
+            unsafe { *self.start.sub(1).as_ptr() ^= u8::MAX };
         }
     }
 }

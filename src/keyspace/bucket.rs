@@ -45,6 +45,7 @@ const ADDRESS_MASK: usize = (1 << ADDRESS_BITS) - 1;
 struct Word(*mut u8);
 
 impl Word {
+    #[inline]
     fn new(tag: u16, entry: EntryBox) -> Self {
         let pointer = entry.into_pointer().as_ptr();
         assert!(pointer.addr() <= ADDRESS_MASK, "user addresses fit in 48 bits");
@@ -319,6 +320,7 @@ impl Bucket {
             entry: std::mem::ManuallyDrop<EntryBox>,
         }
         impl Drop for Lent<'_> {
+            #[inline(always)]
             fn drop(&mut self) {
                 // SAFETY: taken once, here, and the guard is not used again.
                 let entry = unsafe { std::mem::ManuallyDrop::take(&mut self.entry) };

@@ -395,14 +395,19 @@ impl List {
 
     /// Removes up to `count` elements at an end.
     pub fn remove_end(&mut self, end: End, count: usize) {
-        if let Form::Large(quicklist) = &mut self.form {
-            return quicklist.remove_end(end, count);
+        match &mut self.form {
+            Form::Large(quicklist) => quicklist.remove_end(end, count),
+            Form::Small(listpack) => {
+                let start = match end {
+                    End::Front => listpack.first(),
+                    End::Back if count == 1 => listpack.last(),
+                    End::Back => listpack.seek(listpack.len().saturating_sub(count) as i64),
+                };
+                if let Some(at) = start {
+                    listpack.remove_range(at, count);
+                }
+            }
         }
-        let start = match end {
-            End::Front => 0,
-            End::Back => self.len().saturating_sub(count),
-        };
-        self.remove_range(start, count);
     }
 
     /// Removes up to `max` elements that are `element`, those nearest to an end; returns how many it removed.

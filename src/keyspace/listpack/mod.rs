@@ -30,8 +30,8 @@ mod tests;
 use std::cmp::Ordering;
 
 use encoding::{
-    ENTRY_BYTES, Encoded, SCRATCH_BYTES, backlen_size, checked_size, decode, decode_backlen, encode_backlen,
-    encode_integer, encoded, has_two_backlens,
+    ENTRY_BYTES, SCRATCH_BYTES, backlen_size, checked_size, decode, decode_backlen, encode_backlen, encode_integer,
+    encoded, has_two_backlens,
 };
 
 use crate::base::number::parse_i64;
@@ -370,67 +370,67 @@ impl Listpack {
 
     /// The first element from `from` on that is the needle, looking at every `skip + 1`th only (1: keys of pairs).
     pub fn find(&self, from: At, needle: Needle<'_>, skip: usize) -> Option<At> {
-        let (bytes, end) = (&self.bytes[..], self.end());
-        let (mut at, mut skipped) = (from.0, skip);
-        while at < end {
-            let is_wanted = skipped == skip;
-            skipped = if is_wanted { 0 } else { skipped + 1 };
-            // Most elements are short strings: a look at their length and last byte rules nearly all of them out.
-            let first = bytes[at];
+        let bytes = &self.bytes[..self.end()];
+        // Most elements are short strings: a look at their first and last byte rules nearly all of them out.
+        let (head, wanted) = match needle.element {
+            Element::Bytes(wanted) if wanted.len() <= usize::from(!SHORT_STRING_MASK) => {
+                (SHORT_STRING | wanted.len() as u8, wanted)
+            }
+            _ => (END, &[][..]),
+        };
+        let last = wanted.last().copied().unwrap_or(head);
+        let mut at = from.0;
+        while let Some(&first) = bytes.get(at) {
             if first & SHORT_STRING_MASK == SHORT_STRING {
                 let length = usize::from(first & !SHORT_STRING_MASK);
-                let data = &bytes[at + 1..at + 1 + length];
-                if is_wanted
-                    && let Element::Bytes(wanted) = needle.element
-                    && wanted.len() == length
-                    && data.last() == wanted.last()
-                    && data == wanted
-                {
+                if first == head && bytes[at + length] == last && bytes[at + 1..][..length] == *wanted {
                     return Some(At(at));
                 }
                 at += length + 2;
+            } else if needle.is(decode(&bytes[at..])) {
+                return Some(At(at));
             } else {
-                if is_wanted && needle.is(decode(&bytes[at..])) {
-                    return Some(At(at));
-                }
-                at += self.entry_bytes(At(at));
+                at += self.bytes_by_first(first, At(at));
+            }
+            for _ in 0..skip {
+                at += self.bytes_by_first(*bytes.get(at)?, At(at));
             }
         }
         None
     }
 
     pub fn push_back(&mut self, bytes: &[u8]) -> At {
-        self.splice(self.end(), 0, Some(Needle::new(bytes).element), 1)
+        self.splice(self.end(), 0, Needle::new(bytes).element, 1)
     }
 
     pub fn push_front(&mut self, bytes: &[u8]) -> At {
-        self.splice(HEADER_BYTES, 0, Some(Needle::new(bytes).element), 1)
+        self.splice(HEADER_BYTES, 0, Needle::new(bytes).element, 1)
     }
 
     pub fn push_back_integer(&mut self, integer: i64) -> At {
-        self.splice(self.end(), 0, Some(Element::Integer(integer)), 1)
+        self.splice(self.end(), 0, Element::Integer(integer), 1)
     }
 
     /// Inserts in front of `at`; returns where the new element stands.
     pub fn insert_before(&mut self, at: At, bytes: &[u8]) -> At {
-        self.splice(at.0, 0, Some(Needle::new(bytes).element), 1)
+        self.splice(at.0, 0, Needle::new(bytes).element, 1)
     }
 
     /// Inserts behind `at`; returns where the new element stands.
     pub fn insert_after(&mut self, at: At, bytes: &[u8]) -> At {
         let behind = at.0 + self.entry_bytes(at);
-        self.splice(behind, 0, Some(Needle::new(bytes).element), 1)
+        self.splice(behind, 0, Needle::new(bytes).element, 1)
     }
 
     /// Puts another element in place of the one at `at`, which keeps its place.
     pub fn replace(&mut self, at: At, bytes: &[u8]) -> At {
         let old = self.entry_bytes(at);
-        self.splice(at.0, old, Some(Needle::new(bytes).element), 0)
+        self.splice(at.0, old, Needle::new(bytes).element, 0)
     }
 
     pub fn replace_integer(&mut self, at: At, integer: i64) -> At {
         let old = self.entry_bytes(at);
-        self.splice(at.0, old, Some(Element::Integer(integer)), 0)
+        self.splice(at.0, old, Element::Integer(integer), 0)
     }
 
     /// Removes the element; returns the one behind it.
@@ -440,15 +440,17 @@ impl Listpack {
 
     /// Removes up to `count` elements from `at` on; returns the one behind them.
     pub fn remove_range(&mut self, at: At, count: usize) -> Option<At> {
-        let (mut end, mut removed) = (Some(at), 0);
+        let bytes = &self.bytes[..self.end()];
+        let (mut end, mut removed) = (at.0, 0);
         while removed < count
-            && let Some(here) = end
+            && let Some(&first) = bytes.get(end)
         {
-            end = self.next(here);
+            end += self.bytes_by_first(first, At(end));
             removed += 1;
         }
-        let old = end.map_or(self.end(), |end| end.0) - at.0;
-        self.splice(at.0, old, None, -(removed as i64));
+        let left = self.len() - removed;
+        self.bytes.resize_gap(at.0, end - at.0, 0);
+        self.finish(left);
         self.checked(at.0)
     }
 
@@ -474,22 +476,14 @@ impl Listpack {
         self.finish(count);
     }
 
-    /// Replaces `old` bytes at `offset` by an element or nothing; the number of elements changes by `change`.
-    fn splice(&mut self, offset: usize, old: usize, new: Option<Element<'_>>, change: i64) -> At {
+    /// Replaces `old` bytes at `offset` by an element. There are `added` elements more then.
+    fn splice(&mut self, offset: usize, old: usize, new: Element<'_>, added: usize) -> At {
         let mut scratch = [0; SCRATCH_BYTES];
-        let count = if change == 0 { None } else { Some((self.len() as i64 + change) as usize) };
-        let (encoding, size) = match &new {
-            None => (Encoded { head: &[], data: &[] }, 0),
-            Some(element) => {
-                let encoding = encoded(element, &mut scratch);
-                let size = encoding.size();
-                (encoding, size + backlen_size(size))
-            }
-        };
+        let count = (added > 0).then(|| self.len() + added);
+        let encoding = encoded(&new, &mut scratch);
+        let size = encoding.size() + backlen_size(encoding.size());
         self.bytes.resize_gap(offset, old, size);
-        if size > 0 {
-            encoding.write(&mut self.bytes[offset..offset + size]);
-        }
+        encoding.write(&mut self.bytes[offset..offset + size]);
         match count {
             Some(count) => self.finish(count),
             None => self.finish_length(),
@@ -532,7 +526,13 @@ impl Listpack {
     /// Bytes of the element at `at` with its backward length.
     #[inline(always)]
     fn entry_bytes(&self, at: At) -> usize {
-        match self.bytes[at.0] {
+        self.bytes_by_first(self.bytes[at.0], at)
+    }
+
+    /// The same for a caller that has read the element's first byte.
+    #[inline(always)]
+    fn bytes_by_first(&self, first: u8, at: At) -> usize {
+        match first {
             first if first & SHORT_STRING_MASK == SHORT_STRING => usize::from(first & !SHORT_STRING_MASK) + 2,
             first => match ENTRY_BYTES[usize::from(first)] {
                 0 => self.other_entry_bytes(at),

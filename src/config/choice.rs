@@ -53,6 +53,12 @@ choices! {
         Compressed = "compressed",
         Plain = "uncompressed",
     }
+    /// `value-compression`. `auto` is as the data were at their source.
+    ValueCompression {
+        Yes = "yes",
+        No = "no",
+        Auto = "auto",
+    }
     /// `replication-mode`: whether a write is answered before the replicas have it.
     ReplicationMode {
         Async = "async",

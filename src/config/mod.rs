@@ -37,7 +37,7 @@ pub use choice::{
     AclPubsubDefault, ActiveCores, AppendFsync, Cores, DisklessLoad, DuplicatePolicy, EndpointType, IoBackend,
     LogFormat, LogLevel, LogTimestampFormat, MaxmemoryPolicy, OomScoreAdj, PropagationErrorBehavior, ProtectedAction,
     RdbDialect, RdbVersionCheck, ReplicaModules, ReplicationMode, SanitizeDumpPayload, SeriesEncoding, ShutdownOptions,
-    Supervised, SyslogFacility, TlsAuthClients, TlsClientUser,
+    Supervised, SyslogFacility, TlsAuthClients, TlsClientUser, ValueCompression,
 };
 pub use discovery::Discovery;
 pub use environment::{Environment, Variable, password_file, process_variable, process_variables};
@@ -294,6 +294,15 @@ const fn length_bit(length: usize) -> u64 {
 }
 
 impl Config {
+    /// Whether cold values are compressed.
+    pub fn compresses(&self) -> bool {
+        match self.value_compression {
+            ValueCompression::Yes => true,
+            ValueCompression::No => false,
+            ValueCompression::Auto => self.are_data_compressed,
+        }
+    }
+
     /// How many databases the node has: `cluster-databases` in cluster mode, else `databases`.
     #[inline]
     pub fn databases_count(&self) -> u32 {

@@ -74,6 +74,8 @@ macro_rules! directives {
             pub started_in: String,
             /// What this process itself may say in place of a password: only its own threads know it.
             pub own_secret: Vec<u8>,
+            /// What the files and the replication stream last said of `value-compression`.
+            pub are_data_compressed: bool,
         }
 
         impl Default for Config {
@@ -88,6 +90,7 @@ macro_rules! directives {
                     option_password: None,
                     started_in: working_directory(),
                     own_secret: Vec::new(),
+                    are_data_compressed: false,
                 }
             }
         }
@@ -474,7 +477,7 @@ directives! {
     io_backend: IoBackend = IoBackend::Auto; "io-backend", choice(), [IMMUTABLE], Now;
     /// How long a core with few, quick clients may poll for their next request. 0 is never.
     busy_poll_us: u32 = 50; "busy-poll-us", integer(0, 10_000), [], Now;
-    value_compression: bool = false; "value-compression", YesNo, [], Now;
+    value_compression: ValueCompression = ValueCompression::Auto; "value-compression", choice(), [], Now;
     /// For tests: each value is compressed right after its change, even if it grows.
     debug_compress_all: bool = false; "debug-compress-all", YesNo, [HIDDEN], Now;
     core_ports: bool = false; "core-ports", YesNo, [IMMUTABLE], Now;

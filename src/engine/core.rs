@@ -190,6 +190,9 @@ impl Core {
                     // Requests follow in this turn, and must not count as replayed ones.
                     self.keyspace.expires_nothing = false;
                     super::blocking::look_again(self);
+                    if self.keyspace.total_len() > 0 {
+                        self.keyspace.packing.expect_misfit();
+                    }
                 }
             }
             StateUpdate::Replication(view) => self.follow_role(view),
@@ -209,6 +212,9 @@ impl Core {
     /// Takes over the node's role and the rest of the view of replication.
     fn follow_role(&mut self, view: ReplicationView) {
         let becomes_replica = view.role.is_replica() && !self.replication.role.is_replica();
+        if self.replication.role.is_replica() && !view.role.is_replica() {
+            self.keyspace.packing.expect_misfit();
+        }
         self.replication = view;
         self.follow_call_notes();
         if self.stalls.set(Stall::Handover, view.holds_writes) {

@@ -12,6 +12,7 @@ pub mod client;
 pub mod client_figures;
 pub mod command_log;
 pub mod commits;
+pub mod compression;
 pub mod context;
 pub mod core;
 mod core_parts;

@@ -42,6 +42,8 @@ pub enum Action {
     SlotChanges(Box<SlotChanges>),
     /// REPLCONF capa with the users of a failover group.
     Users,
+    /// REPLCONF capa that says whether the primary compresses its values.
+    Compression(bool),
     /// REPLCONF GETACK: the primary wants to know how far the replica is.
     Acknowledge,
     /// CLUSTER FAILOVER FORCE REPLICAID: a primary of Valkey ends, and the replica with this id is to take over.
@@ -338,6 +340,9 @@ fn action(args: &Args<'_>, routes: &Routes) -> Option<Action> {
                 Some(changes) => Action::SlotChanges(Box::new(changes)),
                 None => Action::Wrong("the list of open slots is damaged".to_owned()),
             });
+        }
+        if let Some(is_on) = args.get(2).and_then(super::compression::setting::in_capability) {
+            return Some(Action::Compression(is_on));
         }
         if args.get(2).is_some_and(accounts::group::is_list) {
             return Some(Action::Users);

@@ -4,6 +4,7 @@
 //! anew whatever has changed. Whoever keeps something new that depends on a setting adds it to one of the two; the rest of the code reads
 //! the settings when it needs them.
 
+use super::compression;
 use super::core::{Core, Effect, StateUpdate};
 use super::hot_keys;
 use super::memory_limit;
@@ -17,6 +18,7 @@ impl FirstCore<'_> {
     /// Gives every core the settings that core 0 has now, and what it makes of them for all. `changed`: the directives that have
     /// another value.
     pub fn publish_settings(&mut self, changed: &[&'static str]) {
+        compression::setting::record_directive(self);
         let config = StateUpdate::Config(Box::new(self.node().config.clone()));
         // At once here, so that the slow log judges this very call by the new threshold.
         self.apply(config.clone());
@@ -67,6 +69,10 @@ impl Core {
         self.keyspace.lazy_free = lazy_free(&self.config);
         let packing = pack_settings(self);
         self.keyspace.packing.configure(packing);
+        if self.keyspace.packing.has_compression() {
+            let data_bytes = memory_limit::counted_bytes(self);
+            self.keyspace.packing.set_budget(compression::budget(self, data_bytes));
+        }
         self.keyspace.packing.set_counter(self.memory.counter);
         self.observed.command_logs.trim(&self.config);
         self.observed.slot_usage.measure(slot_usage::is_wanted(&self.config));
@@ -103,7 +109,7 @@ pub fn pack_settings(core: &Core) -> PackSettings {
     const SAMPLES_DIVISOR: u64 = 32;
     const SAMPLE_BYTES_MAX: u64 = 1 << 20;
     let config = &core.config;
-    let mode = match (config.debug_compress_all, config.value_compression) {
+    let mode = match (config.debug_compress_all, config.compresses()) {
         (true, _) => PackMode::CompressAll,
         (_, true) => PackMode::Compress,
         _ => PackMode::Off,

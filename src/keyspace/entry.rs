@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::block::Block;
 use super::defragmentation::Mover;
 use super::entry_layout::{
-    CUT, EXPIRY, HEADER_BYTES, Header, Kind, RAW, TRIED, TRIED_SHIFT, WAS_PACKED, WIDE_BYTES, WIDE_KEY,
+    CUT, EXPIRY, HEADER_BYTES, Header, Kind, RAW, REUSED, TRIED, TRIED_SHIFT, WAS_PACKED, WIDE_BYTES, WIDE_KEY,
 };
 pub(super) use super::entry_layout::{fits_embedded, is_best_embedded, room_for, size_class};
 use super::inline::{InlineForm, InlineValue};
@@ -168,6 +168,12 @@ impl<'a> EntryRef<'a> {
     /// Whether the value is packed, or an earlier one was.
     pub fn was_packed(self) -> bool {
         self.header().has(WAS_PACKED)
+    }
+
+    /// What [`EntryBox::set_reused`] has left. A new key begins with `false`, and so does a value that is packed.
+    #[inline]
+    pub fn is_reused(self) -> bool {
+        self.header().has(REUSED)
     }
 
     /// What [`EntryBox::set_tried`] has left. A new value begins with 0.
@@ -390,6 +396,12 @@ impl EntryBox {
         self.write_header(header);
     }
 
+    pub fn set_reused(&mut self, is_reused: bool) {
+        let mut header = self.borrow().header();
+        header.flags = (header.flags & !REUSED) | if is_reused { REUSED } else { 0 };
+        self.write_header(header);
+    }
+
     /// Notes the generation, 1 to 3, of a dictionary with which the value has not shrunk.
     pub fn set_tried(&mut self, generation: u8) {
         let mut header = self.borrow().header();
@@ -399,7 +411,7 @@ impl EntryBox {
 
     /// Replaces the value with its packed form. All that is known about the value stays.
     pub fn pack(&mut self, body: &[u8], origin: Immutable<Origin>) {
-        let flags = self.borrow().header().flags | WAS_PACKED;
+        let flags = (self.borrow().header().flags & !REUSED) | WAS_PACKED;
         *self = self.borrow().with_packed(self.borrow().key(), body, origin, flags);
     }
 

@@ -3,7 +3,7 @@
 //! ```text
 //! offset  size  field
 //!      0     4  access word (24 bits: LRU seconds or LFU, see `base::clock`) << 8 | kind; for Inline, plus its form
-//!      4     1  flags: EXPIRY, WIDE_KEY, RAW, CUT, WAS_PACKED, TRIED
+//!      4     1  flags: EXPIRY, WIDE_KEY, RAW, CUT, WAS_PACKED, TRIED, REUSED
 //!      5     1  length of the key (0 with WIDE_KEY)
 //!      6     2  length of an embedded value
 //!      8     8  expiry in Unix milliseconds               (only with EXPIRY)
@@ -52,6 +52,8 @@ pub(super) const WAS_PACKED: u8 = 16;
 /// Two bits: the generation of the dictionary with which the value did not shrink, or 0.
 pub(super) const TRIED: u8 = 3 << TRIED_SHIFT;
 pub(super) const TRIED_SHIFT: u32 = 5;
+/// In a node that compresses: the plain value has been used since it was written, or since packing has last looked at it.
+pub(super) const REUSED: u8 = 128;
 
 /// How the value of an entry is kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

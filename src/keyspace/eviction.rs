@@ -8,8 +8,8 @@
 
 mod pool;
 
-pub(super) use pool::EvictionPool;
-use pool::{Candidate, sample_runs};
+use pool::Candidate;
+pub(super) use pool::{EvictionPool, sample_runs};
 
 use super::access::AccessClock;
 use super::database::Database;
@@ -152,7 +152,7 @@ impl Keyspace {
     }
 
     /// Removes the key with the highest score, judging by `samples` keys of each database and those of the calls
-    /// before.
+    /// before. With compression, a new value that nobody has used may go first (`packing::turnover`).
     ///
     /// # Errors
     /// There is no key that the rule allows, or the score is below `threshold`.
@@ -165,12 +165,14 @@ impl Keyspace {
     ) -> Result<Evicted, NoVictim> {
         self.eviction.begin(rule);
         let ranking = Ranking::new(rule, self);
-        let victim = match rule.order {
-            EvictionOrder::Random => self.sample_any(rule, self.evictable_len(rule)),
+        let unused = if self.packing.has_compression() { self.packer().propose_victim(rule) } else { None };
+        let victim = match (unused, rule.order) {
+            (Some((db, slot, place)), _) => Some(Candidate::new(db, slot, place)),
+            (None, EvictionOrder::Random) => self.sample_any(rule, self.evictable_len(rule)),
             _ => self.eviction.take_best(&mut self.databases, &ranking, samples, &mut self.random),
         };
         let victim = victim.ok_or(NoVictim::NoKeys)?;
-        if victim.score < threshold {
+        if victim.score < threshold && unused.is_none() {
             return Err(NoVictim::TooHot);
         }
         let Candidate { slot, place, .. } = victim;

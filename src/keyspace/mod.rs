@@ -468,6 +468,9 @@ impl Keyspace {
             holder.packing.unpacker.clear();
             holder.keep(db, key.slot, place);
             holder.touch(db, key, place);
+            if holder.packing.has_compression() {
+                holder.packer().before_write(db, key.slot, place);
+            }
         }
         Entry::new(holder, db, key, hash, place)
     }
@@ -617,6 +620,7 @@ impl Keyspace {
     #[inline]
     fn missed(&mut self, db: usize, key: Key<'_>) {
         self.stats.misses += 1;
+        self.packing.note_miss(|| self.hasher.hash(key.bytes));
         if self.attention.wanted().missed {
             self.attention.note(db, key.bytes, Happening::Missed);
         }
@@ -728,6 +732,9 @@ impl Keyspace {
             // line.
             if new != old {
                 table.with_entry(place, |entry| entry.set_access(new));
+            }
+            if self.packing.has_compression() {
+                packing::note_use(table, place);
             }
         }
     }

@@ -181,7 +181,7 @@ fn user_of<'a>(core: &'a Core, name: &[u8]) -> Option<&'a User> {
 }
 
 /// The stream of a replica is its primary's, and a replica that takes over has been told where this one ends.
-fn may_write_stream(core: &FirstCore<'_>) -> bool {
+pub fn may_write_stream(core: &FirstCore<'_>) -> bool {
     let replication = &core.node().replication;
     replication.upstream.is_none() && !replication.are_writes_held_for(Hold::Cluster)
 }

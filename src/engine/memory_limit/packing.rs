@@ -47,6 +47,9 @@ pub(super) fn make_room(core: &mut Core, begun_ns: u64) -> Outcome {
                     break;
                 }
             }
+            if !has_work && !core.disk.loading && excess_bytes(core) > 0 {
+                core.keyspace.packing.note_excess(can_evict);
+            }
             offer(core);
             has_work
         });

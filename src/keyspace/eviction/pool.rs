@@ -148,7 +148,7 @@ impl EvictionPool {
 
 /// Calls `found` with the slots and places of up to `count` keys that the rule allows, and at least one if there is any.
 /// Each key has roughly the same chance. `count` is more than 0.
-pub(super) fn sample_runs(
+pub(in crate::keyspace) fn sample_runs(
     database: &mut Database,
     rule: EvictionRule,
     count: u64,

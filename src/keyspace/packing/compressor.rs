@@ -110,9 +110,18 @@ impl Compressor {
     }
 
     /// Whether the values with this dictionary may shrink with the one in use. That is true of an untrained one, and of the
-    /// last one if it has got values that it does not fit.
+    /// last one if it has got values that it does not fit. After a survey, it is true of any other one.
     pub fn supersedes(&self, dictionary: &Dictionary) -> bool {
         self.is_trained() && (!dictionary.is_trained || std::ptr::from_ref(dictionary).addr() == self.replaced)
+            || self.encoder.as_ref().is_some_and(|encoder| encoder.is_of_survey) && !self.uses(dictionary)
+    }
+
+    pub fn uses(&self, dictionary: &Dictionary) -> bool {
+        self.encoder.as_ref().is_some_and(|encoder| std::ptr::eq(&*encoder.dictionary, dictionary))
+    }
+
+    pub fn encoder(&self) -> Option<Encoder> {
+        self.encoder.clone()
     }
 
     /// The sample that is in training, or is complete and about to be.

@@ -20,6 +20,9 @@ const TEST_STRIDE: usize = 8;
 const BETTER_PERCENT: usize = 92;
 /// With at most so many percent, the values that have the old one are compressed once more.
 const FAR_BETTER_PERCENT: usize = 75;
+/// A survey (`refit`) has values of many kinds, so its dictionary is larger. It is the last means, so a small gain counts.
+const SURVEY_BYTES_PER_DICTIONARY_BYTE: usize = 8;
+const SURVEY_BETTER_PERCENT: usize = 98;
 
 /// What decompression needs.
 pub struct Dictionary {
@@ -37,6 +40,8 @@ pub struct Encoder {
     pub(super) expected_ratio: Option<usize>,
     /// Whether the dictionary that it replaces does far worse on these values.
     pub(super) is_far_better: bool,
+    /// Whether it was trained on values of all dictionaries.
+    pub(super) is_of_survey: bool,
 }
 
 impl Encoder {
@@ -47,6 +52,7 @@ impl Encoder {
             tables: Immutable::new(CDict::try_create(bytes, LEVEL)?),
             expected_ratio: None,
             is_far_better: false,
+            is_of_survey: false,
         })
     }
 
@@ -76,9 +82,30 @@ pub struct Sample {
     lengths: Vec<usize>,
     /// The dictionary that a new one must beat.
     pub(super) rival: Option<Encoder>,
+    is_survey: bool,
 }
 
 impl Sample {
+    pub(super) fn for_survey(rival: Option<Encoder>) -> Sample {
+        Sample { rival, is_survey: true, ..Sample::default() }
+    }
+
+    pub fn is_survey(&self) -> bool {
+        self.is_survey
+    }
+
+    /// Joins the parts that the cores have drawn.
+    pub fn of_parts(parts: Vec<Sample>) -> Sample {
+        let mut whole = Sample::for_survey(None);
+        whole.bytes.reserve_exact(parts.iter().map(Sample::bytes_count).sum());
+        for part in parts {
+            whole.bytes.extend(part.bytes);
+            whole.lengths.extend(part.lengths);
+            whole.rival = whole.rival.or(part.rival);
+        }
+        whole
+    }
+
     /// Adds a value, unless the sample has `bytes_max` already.
     pub(super) fn add(&mut self, content: &[u8], bytes_max: usize) {
         let part = &content[..content.len().min(SAMPLED_BYTES_MAX)];
@@ -118,7 +145,11 @@ impl Sample {
         for (_, value) in self.values().enumerate().filter(|(index, _)| !is_for_test(*index)) {
             training.add(value, self.bytes.len());
         }
-        let mut bytes = Vec::with_capacity(self.bytes.len() / SAMPLE_BYTES_PER_DICTIONARY_BYTE);
+        let (divisor, better_percent) = match self.is_survey {
+            true => (SURVEY_BYTES_PER_DICTIONARY_BYTE, SURVEY_BETTER_PERCENT),
+            false => (SAMPLE_BYTES_PER_DICTIONARY_BYTE, BETTER_PERCENT),
+        };
+        let mut bytes = Vec::with_capacity(self.bytes.len() / divisor);
         zstd_safe::train_from_buffer(&mut bytes, &training.bytes, &training.lengths)
             .map_err(zstd_safe::get_error_name)?;
         let mut trained = Encoder::new(&bytes, true).ok_or("zstd cannot load its own dictionary")?;
@@ -133,7 +164,8 @@ impl Sample {
         let is_within = |percent: usize| old_bytes.is_none_or(|old_bytes| new_bytes * 100 <= old_bytes * percent);
         trained.expected_ratio = (new_bytes * 1000).checked_div(test_values().map(<[u8]>::len).sum());
         trained.is_far_better = is_within(FAR_BETTER_PERCENT);
-        Ok(is_within(BETTER_PERCENT).then_some(trained))
+        trained.is_of_survey = self.is_survey;
+        Ok(is_within(better_percent).then_some(trained))
     }
 }
 

@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use super::{Origin, VALUE_BYTES_MAX};
 use crate::base::clock::UnixMillis;
-use crate::keyspace::entry::{EntryBox, EntryRef, NewValue, is_best_embedded, size_class};
+use crate::keyspace::entry::{EntryBox, EntryRef, NewValue, is_best_embedded};
 use crate::keyspace::hash::Hash;
 use crate::keyspace::intset::IntSet;
 use crate::keyspace::list::List;
@@ -255,15 +255,6 @@ impl Unpacked {
             Unpacked::String(bytes) => Value::String(StringValue::Bytes(bytes)),
             Unpacked::Object(object) => Value::Object(object),
         }
-    }
-
-    /// At most so much memory does [`Unpacked::store`] add.
-    pub fn memory_bytes(&self) -> usize {
-        size_of::<Object>()
-            + size_class(match self {
-                Unpacked::String(bytes) => bytes.len(),
-                Unpacked::Object(object) => object.memory_bytes(usize::MAX),
-            })
     }
 
     /// Makes this the value of the entry from which it was unpacked.

@@ -5,7 +5,9 @@
 //!
 //! - `recent` lists the values that writes have left plain, and `walk` finds all others. Their callers give them the time.
 //! - A read gets a plain copy that lives until the keyspace is next used (`unpacker`, `copies`). So reading adds no memory.
-//! - A value becomes plain again when a command changes it in place, or when it is read often and there is room.
+//! - A value becomes plain again when a command changes it in place, or when it is read often.
+//! - `turnover` spares a full cache the compression of values that nobody reads.
+//! - `refit` makes data fit again that have lost their dictionaries.
 //! - `estimate` tells what compression would save on a sample.
 //!
 //! Packing is no change of a key: it counts nothing, notes nothing and leaves the access word. Packed bytes never leave the
@@ -17,7 +19,10 @@ mod dictionary;
 mod estimate;
 mod form;
 mod patience;
+mod queue;
 mod recent;
+mod refit;
+mod turnover;
 mod unpacker;
 mod walk;
 
@@ -31,8 +36,9 @@ pub use dictionary::{Encoder, Sample};
 pub use estimate::{Footprint, compressible_bytes, estimate};
 pub(super) use form::PackedValue;
 use form::{BODY_HEADER_BYTES, Form, Unpacked};
+pub(super) use queue::KeyAddress;
 pub use recent::Budget;
-pub(super) use recent::KeyAddress;
+pub(super) use recent::note_use;
 pub(super) use unpacker::Unpacker;
 pub use walk::{Packer, Progress};
 
@@ -135,10 +141,8 @@ pub struct Packing {
     origins: Origins,
     walks: walk::Walks,
     recent: recent::RecentKeys,
-    /// The memory that values may still take by becoming plain when they are read often.
-    room_bytes: usize,
-    /// Such a value has found too little room.
-    lacks_room: bool,
+    turnover: turnover::Turnover,
+    refit: refit::Refit,
     has_ever_compressed: bool,
     /// 1 to 3. It changes with the dictionary, so that values which did not shrink get another attempt.
     generation: u8,
@@ -173,10 +177,16 @@ impl Packing {
         self.settings.mode >= PackMode::Compress
     }
 
+    /// Whether `value-compression` decides what is packed.
+    #[inline]
+    fn is_routine(&self) -> bool {
+        self.settings.mode == PackMode::Compress
+    }
+
     /// Whether values are compressed to make room. That outlasts the directive while any value is compressed.
     #[inline]
     pub fn has_compression(&self) -> bool {
-        self.compresses() || self.compressor.is_some()
+        self.has_ever_compressed && (self.compresses() || self.compressor.is_some())
     }
 
     /// Notes that there may be values to pack which only a walk finds.
@@ -193,9 +203,9 @@ impl Packing {
         }
     }
 
-    /// Whether a pass of the walk is under way, or could find something.
+    /// Whether a pass of the walk is under way, or could find something. A cache that evicts needs none: it sweeps.
     pub fn has_work(&self) -> bool {
-        self.settings.mode == PackMode::Compress && self.walks.has_pass_work()
+        self.is_routine() && !self.turnover.is_evicting() && self.walks.has_pass_work()
     }
 
     /// Whether [`Packing::end_turn`] has anything to do.
@@ -204,23 +214,16 @@ impl Packing {
         self.unpacker.has_copies()
     }
 
-    /// Frees the copies that reads have made. Returns true if a value that is read often waits for
-    /// [`Packing::set_room`].
-    pub fn end_turn(&mut self) -> bool {
+    /// Frees the copies that reads have made.
+    pub fn end_turn(&mut self) {
         self.unpacker.clear();
-        std::mem::take(&mut self.lacks_room)
-    }
-
-    /// Lets values that are read often take so many bytes more, in place of what earlier calls have allowed.
-    pub fn set_room(&mut self, bytes: usize) {
-        self.room_bytes = bytes;
     }
 
     /// Returns a sample if it is time to train a dictionary. With `is_quiet`, no more values are expected soon, and a part
     /// of a sample will do.
     pub fn take_sample(&mut self, is_quiet: bool) -> Option<Sample> {
-        let compresses = self.compresses();
-        self.compressor.as_mut().filter(|_| compresses)?.take_sample(is_quiet)
+        let is_wanted = self.compresses() && self.refit != refit::Refit::Awaited;
+        self.compressor.as_mut().filter(|_| is_wanted)?.take_sample(is_quiet)
     }
 
     /// Compresses with this dictionary from now on.
@@ -244,15 +247,17 @@ impl Packing {
     /// dictionary stays in memory while a value needs it.
     pub fn forget_dictionary(&mut self) {
         self.compressor = None;
+        self.turnover = turnover::Turnover::default();
         self.recent.clear();
         self.origins.retire();
         self.unpacker.forget_last();
         self.body = Vec::new();
     }
 
-    /// Frees the dictionaries that no value needs any more. Unless the node `has_room`, the one in use stays, because
+    /// Frees the dictionaries that no value needs any more. Unless the node has room, the one in use stays, because
     /// values that have become plain may need it again.
-    pub fn free_unused(&mut self, has_room: bool) {
+    pub fn free_unused(&mut self) {
+        let has_room = self.recent.budget.room_bytes > 0;
         self.origins.free_unused();
         self.unpacker.forget_last();
         if has_room && !self.compresses() && self.compressor.is_some() && self.stats().compressed_count == 0 {
@@ -317,27 +322,15 @@ impl Packing {
         if let Some(now) = used_at.filter(|_| self.settings.mode != PackMode::CompressAll) {
             table.with_entry(place, |entry| {
                 let is_hot = entry.body_header_mut().is_some_and(|header| form::count_read(header, now));
-                if is_hot && self.unpack_if_room(entry) {
+                if self.promotes(entry.borrow(), is_hot)
+                    && let Stored::Packed(packed) = entry.borrow().stored()
+                {
+                    self.unpacker.unpack(packed).store(entry);
                     self.note_plain(address_of(entry.borrow().key()), entry.borrow());
                 }
             });
         }
         self.unpacker.value(table.entry(place))
-    }
-
-    /// Returns true if the value has become plain.
-    fn unpack_if_room(&mut self, entry: &mut EntryBox) -> bool {
-        let Stored::Packed(packed) = entry.borrow().stored() else { return false };
-        if self.room_bytes > packed.origin.saved_bytes {
-            let copy = self.unpacker.unpack(packed);
-            if let Some(left_bytes) = self.room_bytes.checked_sub(copy.memory_bytes()) {
-                self.room_bytes = left_bytes;
-                copy.store(entry);
-                return true;
-            }
-        }
-        self.lacks_room = true;
-        false
     }
 
     /// Makes the value of an entry plain, if it is packed and `is_wanted` for its collection. Returns true if it has.
@@ -356,7 +349,8 @@ impl Packing {
     #[inline]
     pub(super) fn loaded(&mut self, entry: &mut EntryBox) {
         if self.is_candidate(entry.borrow(), false) {
-            self.pack(entry);
+            let freed_bytes = self.pack(entry);
+            self.count_misfit(freed_bytes);
         }
     }
 

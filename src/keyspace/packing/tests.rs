@@ -13,15 +13,20 @@ use crate::keyspace::modules::json::{self, Document, Strictness};
 use crate::keyspace::modules::{ModuleKind, ModuleKinds};
 use crate::keyspace::set::{Set, SetLimits};
 use crate::keyspace::sorted_set::{Limits, SortedSet};
-use crate::keyspace::{Collection, Disposal, Key, Keyspace, LoadedValue, Object, StoredAccess};
+use crate::keyspace::{
+    Collection, Disposal, EvictionOrder, EvictionRule, Key, Keyspace, LoadedValue, Object, StoredAccess,
+};
 
 const SAMPLE_BYTES: usize = 128 << 10;
 const HASH_LIMITS: HashLimits = HashLimits { entries: 128, value_bytes: 64 };
+/// Each queue has room for about 20 records.
+const SHORT: Budget = Budget { new_bytes: 9000, hot_bytes: 9000, room_bytes: 0, spare_bytes: 1 << 30 };
+const ROOMY: Budget = Budget { room_bytes: 1 << 30, ..SHORT };
 
 fn packing_keyspace(mode: PackMode) -> Keyspace {
     let mut keyspace = keyspace(2);
     keyspace.packing.configure(PackSettings { mode, sample_bytes: SAMPLE_BYTES });
-    keyspace.packing.set_budget(Budget { bytes: 1 << 30, has_room: true });
+    keyspace.packing.set_budget(Budget { new_bytes: 1 << 30, ..ROOMY });
     keyspace
 }
 
@@ -151,7 +156,6 @@ proptest! {
             let is_hash = keyspace.write(0, key).edit(|_: &mut Hash| ()).is_ok();
             prop_assert_eq!(is_packed(&keyspace, &name), !is_hash);
             keyspace.packing.configure(PackSettings::default());
-            keyspace.packing.set_room(1 << 20);
             (0..4).for_each(|_| _ = keyspace.read(0, key));
             keyspace.packing.configure(PackSettings { mode: PackMode::CompressAll, ..PackSettings::default() });
             prop_assert!(!is_packed(&keyspace, &name));
@@ -191,19 +195,17 @@ fn a_value_becomes_plain_when_it_is_read_often_and_there_is_room() {
     fill(&mut keyspace, 0..200, record);
     pack_cold(&mut keyspace);
     let read = |keyspace: &mut Keyspace| assert_eq!(keyspace.read(0, Key::new(b"7")).map(text), Some(record(7)));
-    keyspace.packing.set_room(1 << 20);
     for _ in 0..20 {
         read(&mut keyspace);
         wait_seconds(&mut keyspace, 1);
     }
-    assert!(is_packed(&keyspace, "7") && !keyspace.packing.end_turn());
-    keyspace.packing.set_room(100);
+    assert!(is_packed(&keyspace, "7"));
+    keyspace.packing.set_budget(Budget { spare_bytes: 0, ..SHORT });
     (0..20).for_each(|_| read(&mut keyspace));
-    assert!(is_packed(&keyspace, "7") && keyspace.packing.end_turn());
-    keyspace.packing.set_room(1000);
+    assert!(is_packed(&keyspace, "7"));
+    keyspace.packing.set_budget(SHORT);
     read(&mut keyspace);
     assert!(!is_packed(&keyspace, "7"));
-    while keyspace.packer().sweep(true, 1 << 20) {}
     wait_seconds(&mut keyspace, 30);
     pass(&mut keyspace);
     assert!(!is_packed(&keyspace, "7"), "it has been hot");
@@ -293,7 +295,7 @@ fn short_keyspace() -> Keyspace {
     pack_cold(&mut keyspace);
     sweep(&mut keyspace);
     keyspace.packing.forget_sweeps();
-    keyspace.packing.set_budget(Budget { bytes: 9000, has_room: false });
+    keyspace.packing.set_budget(SHORT);
     keyspace
 }
 
@@ -316,7 +318,7 @@ fn written_values_are_compressed_without_a_walk_and_a_hot_one_stays_plain() {
     let plain: Vec<_> = (200..1200).filter(|number| !is_packed(&keyspace, &number.to_string())).collect();
     assert!((15..25).contains(&plain.len()) && plain[0] == 1200 - plain.len(), "{plain:?}");
     assert_eq!(keyspace.packing.compressions_count() - before, 1000 - plain.len() as u64);
-    assert!(!keyspace.packing.wants_sweep(true) && keyspace.packing.promises_room(false));
+    assert!([true, false].into_iter().all(|can_evict| keyspace.packing.promises_room(can_evict)));
     sweep(&mut keyspace);
     assert_eq!(keyspace.packing.stats().compressed_count, 1200);
 }
@@ -324,7 +326,7 @@ fn written_values_are_compressed_without_a_walk_and_a_hot_one_stays_plain() {
 #[test]
 fn hot_values_stay_plain_beyond_the_budget_while_the_node_has_room() {
     let mut keyspace = short_keyspace();
-    keyspace.packing.set_budget(Budget { bytes: 9000, has_room: true });
+    keyspace.packing.set_budget(ROOMY);
     fill(&mut keyspace, 0..200, record);
     pack_recent(&mut keyspace);
     assert_eq!(keyspace.packing.stats().compressed_count, 0);
@@ -370,7 +372,6 @@ fn a_sweep_finds_a_value_however_it_has_become_plain() {
         let mut keyspace = short_keyspace();
         (0..9).for_each(|number| add_field(&mut keyspace, "hash", number));
         sweep(&mut keyspace);
-        keyspace.packing.set_room(1 << 20);
         way(&mut keyspace);
         let plain_count =
             |keyspace: &Keyspace| keyspace.len(0) + keyspace.len(1) - keyspace.packing.stats().compressed_count;
@@ -399,8 +400,10 @@ fn with_compression_turned_off_the_dictionary_stays_until_the_plain_values_have_
     for has_room in [false, true] {
         let mut keyspace = short_keyspace();
         keyspace.packing.configure(PackSettings::default());
+        keyspace.packing.set_budget(ROOMY);
         fill(&mut keyspace, 0..200, record);
-        keyspace.packing.free_unused(has_room);
+        keyspace.packing.set_budget(if has_room { ROOMY } else { SHORT });
+        keyspace.packing.free_unused();
         assert!(keyspace.packing.may_make_room(), "other cores may still compress");
         sweep(&mut keyspace);
         assert_eq!(keyspace.packing.stats().compressed_count, if has_room { 0 } else { 200 });
@@ -500,4 +503,56 @@ fn the_estimate_promises_nothing_for_random_bytes() {
             "{number}"
         );
     }
+}
+
+#[test]
+fn a_row_of_writes_leaves_no_more_values_plain_than_the_budget_and_the_free_memory_allow() {
+    for budget in [SHORT, Budget { hot_bytes: 1 << 30, spare_bytes: 5000, ..SHORT }] {
+        let mut keyspace = short_keyspace();
+        keyspace.packing.set_budget(budget);
+        fill(&mut keyspace, 0..200, record);
+        assert!((170..190).contains(&keyspace.packing.stats().compressed_count), "{budget:?}");
+    }
+}
+
+/// Writes 300 new keys into a full cache, and evicts one for each. `before` runs before each write, with the key. Returns how
+/// many values were compressed.
+fn turn_over(volatile_only: bool, before: fn(&mut Keyspace, Key<'_>)) -> u64 {
+    let (mut keyspace, rule) =
+        (short_keyspace(), EvictionRule { volatile_only, order: EvictionOrder::LeastRecentlyUsed });
+    let before_count = keyspace.packing.compressions_count();
+    for number in 200..500 {
+        // No value is read often enough to be hot.
+        wait_seconds(&mut keyspace, 1);
+        before(&mut keyspace, Key::new(number.to_string().as_bytes()));
+        fill(&mut keyspace, number..number + 1, record);
+        pack_recent(&mut keyspace);
+        assert_eq!(keyspace.evict(rule, 5, 0, Disposal::Now).is_err(), volatile_only);
+        keyspace.packing.pass_time(1, 200);
+    }
+    keyspace.packing.compressions_count() - before_count
+}
+
+#[test]
+fn a_full_cache_compresses_no_value_that_was_fetched_after_one_miss_and_never_read() {
+    fn hit(keyspace: &mut Keyspace, _: Key<'_>) {
+        assert!(keyspace.read(0, Key::new(b"7")).is_some());
+    }
+    fn miss(keyspace: &mut Keyspace, key: Key<'_>) {
+        assert!(keyspace.read(0, key).is_none());
+    }
+    fn hit_and_miss(keyspace: &mut Keyspace, key: Key<'_>) {
+        hit(keyspace, key);
+        miss(keyspace, key);
+    }
+    assert!(turn_over(false, hit_and_miss) <= 1);
+    assert!(turn_over(false, hit) > 250, "the client may have no other copy");
+    assert!(turn_over(false, miss) > 250, "nobody reads the old values");
+    assert!(
+        turn_over(false, |keyspace, key| {
+            hit_and_miss(keyspace, key);
+            miss(keyspace, key);
+        }) > 250
+    );
+    assert!(turn_over(true, hit_and_miss) > 250, "no key has an expiry");
 }

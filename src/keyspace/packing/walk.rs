@@ -9,7 +9,7 @@
 use super::Packing;
 use super::compressor::SampleKind;
 use super::patience::Patience;
-use super::recent::{self, KeyAddress};
+use super::queue::KeyAddress;
 use crate::base::slot::SLOTS_COUNT;
 use crate::keyspace::access::AccessClock;
 use crate::keyspace::database::Database;
@@ -19,12 +19,9 @@ use crate::keyspace::table::KeyHash;
 use crate::keyspace::{Key, Keyspace, Seeded};
 
 /// A value is cold if it has not been used for so long,
-pub(super) const COLD_SECONDS: u64 = 1;
+const COLD_SECONDS: u64 = 1;
 /// or for so long if it has been packed before and has come back.
 const COLD_AGAIN_SECONDS: u64 = 60;
-/// Without a list of recent keys, a sweep spares one in so many keys because it is hot, and a few more.
-const KEYS_PER_SPARED: u64 = 32;
-const SPARED_COUNT_MIN: u64 = 16;
 /// Keys of one step of a sweep.
 const SWEEP_STEP_VISITS: usize = 128;
 /// A sweep has freed little if that is less than this fraction of the core's memory. The rest lasts until as much has been
@@ -39,9 +36,9 @@ const ENTRIES_AHEAD: usize = 8;
 enum Urgency {
     /// Cold ones.
     Low,
-    /// All but a few hot ones, because memory is short.
+    /// All but the recent ones, in a cache that evicts anyway.
     High,
-    /// All, because a write would be refused otherwise.
+    /// All, because a write would be refused otherwise, or the first key evicted.
     Utmost,
 }
 
@@ -110,23 +107,21 @@ impl Walk {
         access: &AccessClock,
         urgency: Urgency,
     ) -> bool {
-        let Progress { spared_count, visits_count, .. } = &mut self.progress;
         let is_left = match urgency {
             _ if entry.is_packed() => false,
             Urgency::Low => {
                 !access.is_idle_for(entry.access(), if entry.was_packed() { COLD_AGAIN_SECONDS } else { COLD_SECONDS })
             }
-            Urgency::High if packing.lists_writes() => {
-                let (list, address) = (&mut packing.recent, address());
-                return list.contains(address)
-                    || recent::is_hot(entry, access) && !list.is_over_budget() && list.add(address, entry);
-            }
             Urgency::High => {
-                recent::is_hot(entry, access) && *spared_count < SPARED_COUNT_MIN + *visits_count / KEYS_PER_SPARED
+                let (recent, address) = (&mut packing.recent, address());
+                let is_hot = entry.was_packed() && !access.is_idle_for(entry.access(), COLD_SECONDS + 1);
+                return recent.new.contains(address)
+                    || recent.hot.contains(address)
+                    || is_hot && !recent.has_too_many_hot() && recent.hot.add(address, entry, false);
             }
             Urgency::Utmost => false,
         };
-        *spared_count += u64::from(is_left);
+        self.progress.spared_count += u64::from(is_left);
         is_left
     }
 
@@ -157,9 +152,15 @@ impl Packing {
     /// Whether [`Packer::sweep`] has work that is worth waiting for, or may have after a training. That depends on what it
     /// has found, and not on time. A cache waits only for its first training.
     pub fn promises_room(&self, can_evict: bool) -> bool {
-        let sample = self.compressor.as_ref().filter(|_| self.lists_writes()).and_then(|own| own.awaited_sample());
+        self.promises_refit() || self.promises_packing(can_evict)
+    }
+
+    pub(super) fn promises_packing(&self, can_evict: bool) -> bool {
+        let sample = self.compressor.as_ref().filter(|_| self.is_routine()).and_then(|own| own.awaited_sample());
         sample == Some(SampleKind::First)
-            || !can_evict && (sample.is_some() || self.recent.promises_room())
+            || !can_evict && sample.is_some()
+            || self.recent.has_debt() && !self.turnover.is_evicting()
+            || !self.spares_recent(can_evict) && self.recent.promises_room()
             || match &self.walks.sweep {
                 Some(sweep) => sweep.patience.lasts(),
                 None => self.has_sweep_news() && self.walks.rest_bytes == 0,
@@ -176,9 +177,17 @@ impl Packing {
         self.walks.has_sweep_news && self.has_compression()
     }
 
-    /// Whether a sweep begins with the recent keys. Those that cannot be evicted are not spared for being recent.
+    /// Whether a sweep begins with the recent keys.
     pub fn is_list_due(&self, can_evict: bool) -> bool {
-        if can_evict { self.recent.is_over_budget() } else { !self.recent.is_empty() }
+        match self.spares_recent(can_evict) {
+            true => self.recent.is_over_budget() || self.recent.has_debt(),
+            false => !self.recent.is_empty(),
+        }
+    }
+
+    /// Recent values stay plain at the cost of other keys only if the data do not fit anyway.
+    fn spares_recent(&self, can_evict: bool) -> bool {
+        can_evict && self.turnover.is_full()
     }
 
     #[inline]
@@ -236,12 +245,12 @@ impl Packer<'_> {
     }
 
     /// Packs the oldest recent value if that is due. Else it does a step of the sweep, or begins one. Returns false if
-    /// nothing is left to do, or if the sweep has freed little of the `core_bytes` that this core may use. A key that
-    /// cannot be evicted is not spared for being hot.
+    /// nothing is left to do, or if the sweep has freed little of the `core_bytes` that this core may use.
     #[inline(never)]
     pub fn sweep(&mut self, can_evict: bool, core_bytes: usize) -> bool {
+        let spares_recent = self.packing.spares_recent(can_evict);
         if self.packing.is_list_due(can_evict) {
-            self.pack_oldest(can_evict);
+            self.pack_oldest(spares_recent);
             return true;
         }
         if !(self.packing.is_sweeping() || self.packing.has_sweep_news() && self.packing.walks.rest_bytes == 0) {
@@ -252,7 +261,7 @@ impl Packer<'_> {
         walks.has_sweep_news &= walks.sweep.is_some();
         let mut sweep = walks.sweep.take().unwrap_or_default();
         let has_ended =
-            self.advance(&mut sweep, if can_evict { Urgency::High } else { Urgency::Utmost }, SWEEP_STEP_VISITS);
+            self.advance(&mut sweep, if spares_recent { Urgency::High } else { Urgency::Utmost }, SWEEP_STEP_VISITS);
         let (walks, progress) = (&mut self.packing.walks, sweep.progress);
         if !has_ended {
             walks.sweep = Some(sweep);

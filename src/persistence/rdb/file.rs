@@ -45,6 +45,9 @@ pub const OPEN_SLOTS_FACT: &str = "slotcore-open-slots";
 /// The auxiliary field with the place at which the history has left the one before it (`replication::divergence`).
 pub const FORK_FACT: &str = "slotcore-fork";
 
+/// The auxiliary field that has `yes` if the node has compressed its values in memory.
+pub const COMPRESSION_FACT: &str = "slotcore-compression";
+
 /// The auxiliary field with the definitions of search indexes (`search::catalog`). Absent if there are none.
 pub const INDEXES_FACT: &str = "slotcore-search";
 

@@ -94,7 +94,7 @@ function howToTurnOn(snapshot, primaries) {
       h(
         "div",
         {},
-        hint(`To turn it on${snapshot.is_cluster ? "" : ", on each node"}:`),
+        hint(`To turn it on${snapshot.is_cluster ? "" : ", on the primary"}:`),
         h("code.command", {}, command),
       ),
   ];

@@ -326,7 +326,7 @@ pub const FIELDS: &[Field] = &[
     integer(Memory, "used_memory_work", |f, n| n.format(f.work_bytes())),
     integer(Memory, "maxmemory_work", |f, n| n.format(budget_bytes(f.config).unwrap_or(0))),
     integer(Memory, "packing_in_progress", |f, n| n.format(u8::from(f.packing.has_work))),
-    integer(Memory, "value_compression", |f, n| n.format(u8::from(f.config.value_compression))),
+    integer(Memory, "value_compression", |f, n| n.format(u8::from(f.config.compresses()))),
     integer(Memory, "compressed_values", |f, n| n.format(f.packing.compressed_count)),
     integer(Memory, "compression_saved_bytes", |f, n| n.format(f.packing.saved_bytes)),
     integer(Memory, "compression_dictionaries", |f, n| n.format(f.packing.dictionaries.len())),

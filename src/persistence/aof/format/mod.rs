@@ -97,6 +97,16 @@ pub fn flush_at(unix_s: i64) -> String {
     timestamp(unix_s) + "*1\r\n$8\r\nFLUSHALL\r\n"
 }
 
+/// The annotation that says whether the node compresses its values from here on. Other servers pass over it.
+pub fn compression_annotation(is_on: bool) -> &'static str {
+    if is_on { "#slotcore-compression yes\r\n" } else { "#slotcore-compression no\r\n" }
+}
+
+/// What an annotation says of compression, if anything.
+pub fn compression_in(annotation: &[u8]) -> Option<bool> {
+    [true, false].into_iter().find(|is_on| compression_annotation(*is_on).as_bytes() == annotation)
+}
+
 /// An annotation about an import of slots begins so. Other servers pass over it.
 const IMPORT_MARK: &str = "#slotcore-slot-import ";
 

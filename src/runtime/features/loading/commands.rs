@@ -4,7 +4,7 @@ use super::section::{self, Content, Section};
 use super::window::Window;
 use crate::engine::replay::{Destination, Routes};
 use crate::persistence::aof::format::{
-    CommandReader, Coverage, Damage, OffsetMark, Step, UnitMark, Units, import_fact,
+    CommandReader, Coverage, Damage, OffsetMark, Step, UnitMark, Units, compression_in, import_fact,
 };
 use crate::resp::Args;
 
@@ -41,6 +41,8 @@ pub struct Findings {
     pub has_torn_unit: bool,
     /// The last mark of the replication offset.
     pub offset_mark: Option<OffsetMark>,
+    /// What it has last said of `value-compression`.
+    pub compression: Option<bool>,
 }
 
 impl<'r> CommandCutter<'r> {
@@ -86,6 +88,11 @@ impl<'r> CommandCutter<'r> {
         }
     }
 
+    /// What has been found so far.
+    pub fn findings(&self) -> &Findings {
+        &self.findings
+    }
+
     /// All sections have been taken.
     ///
     /// # Errors
@@ -125,6 +132,7 @@ impl<'r> CommandCutter<'r> {
                 Ok(Step::Annotation { bytes }) if self.is_torn(&data[..bytes])? => self.findings.has_torn_unit = true,
                 Ok(Step::Annotation { bytes }) => {
                     self.findings.offset_mark = OffsetMark::parse(&data[..bytes]).or(self.findings.offset_mark);
+                    self.findings.compression = compression_in(&data[..bytes]).or(self.findings.compression);
                     self.findings.coverage.annotation(&data[..bytes]);
                     self.findings.imports.extend(import_fact(&data[..bytes]).map(str::to_owned));
                     self.units.annotation(offset + bytes as u64);

@@ -29,7 +29,7 @@ use super::aof::Folder;
 use super::aof::completeness::LastRun;
 use super::aof::manager;
 use super::events::{Condition, Event, NodeEvent, emit, emit_on_first};
-use super::host::Pending;
+use super::host::{Announcements, Pending};
 use super::replies::{error_reply, ok_reply};
 use super::{Driver, Feature, FirstHost, Host, bus, snapshots};
 use crate::base::core_id::CoreId;
@@ -38,6 +38,7 @@ use crate::base::user_data;
 use crate::cluster::machine::{Event as ClusterEvent, Fact};
 use crate::cluster::slot_changes::SlotChanges;
 use crate::config::{Config, DisklessLoad};
+use crate::engine::compression;
 use crate::engine::core::{Core, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::scripting::libraries;
@@ -257,6 +258,9 @@ fn load_slice(host: &mut impl Host, mut part: Box<Part>) -> bool {
     if let Some(host) = &mut host.first() {
         note_progress(host);
     }
+    if let Some(is_on) = part.compression() {
+        follow_compression(host, is_on);
+    }
     if came_to == Slice::Ended {
         host.core_mut().suspend_journal(false);
         let slots = host.core().config.has_bus().then(|| Box::new(slots_with_keys(host.core())));
@@ -267,6 +271,18 @@ fn load_slice(host: &mut impl Host, mut part: Box<Part>) -> bool {
     host.core_mut().settle();
     host.carry_out_effects();
     came_to != Slice::Idle
+}
+
+/// Does what the files say of `value-compression`. No core waits for core 0 to publish that: it would load plain values meanwhile.
+fn follow_compression(host: &mut impl Host, is_on: bool) {
+    if let Some(host) = &mut host.first()
+        && compression::setting::note_loaded(&mut host.first_core(), is_on)
+    {
+        host.publish_effects();
+    }
+    if std::mem::replace(&mut host.core_mut().config.are_data_compressed, is_on) != is_on {
+        host.core_mut().settings_changed();
+    }
 }
 
 /// Tells core 0 that this core's journal is written, or cannot be written now.

@@ -58,6 +58,8 @@ pub struct Shared {
     history: Mutex<HistoryFacts>,
     /// The slots that were open when the snapshot was made, if there were any.
     pub open_slots: OnceLock<SlotChanges>,
+    /// What the files have last said of `value-compression`.
+    compression: Mutex<Option<bool>>,
     reader: OnceLock<Thread>,
 }
 
@@ -88,6 +90,7 @@ impl Shared {
             indexes: Mutex::new(None),
             history: Mutex::new(HistoryFacts::default()),
             open_slots: OnceLock::new(),
+            compression: Mutex::new(None),
             reader: OnceLock::new(),
         }
     }
@@ -105,6 +108,17 @@ impl Shared {
 
     pub fn take_folder(&self) -> Option<(Folder, Vec<AppendFile>)> {
         self.folder.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
+    }
+
+    /// `None` changes nothing.
+    pub fn note_compression(&self, is_on: Option<bool>) {
+        if is_on.is_some() {
+            *self.compression.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = is_on;
+        }
+    }
+
+    pub fn compression(&self) -> Option<bool> {
+        *self.compression.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     pub fn note_import(&self, import: String) {

@@ -88,6 +88,11 @@ impl Part {
         self.current.is_some() || !self.inbox.is_empty()
     }
 
+    /// What the files have last said of `value-compression`.
+    pub fn compression(&self) -> Option<bool> {
+        self.inbox.shared.compression()
+    }
+
     /// Works for a millisecond at most, or until `loading-process-events-interval-bytes` are done.
     pub fn slice(&mut self, core: &mut Core) -> Slice {
         let (begun_ns, mut bytes_left) =

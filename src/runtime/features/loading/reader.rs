@@ -213,6 +213,7 @@ impl FileReader {
         let begun = Instant::now();
         let (tracks, files): (_, Vec<_>) =
             indexed.into_iter().map(|index| (index.track, (index.file, index.findings))).unzip();
+        files.iter().for_each(|(_, findings)| self.dealer.shared.note_compression(findings.compression));
         for section in interleave(tracks) {
             let bytes = self.dealer.buffer();
             self.deal(sorters, Section { bytes, ..section })?;
@@ -240,6 +241,7 @@ impl FileReader {
         let routes = self.routes.clone();
         let mut cutter = CommandCutter::new(window, &routes, self.settings.corrupt_bytes_max);
         while let Some(section) = cutter.next_section(self.dealer.buffer(), |_, _| Ok(()))? {
+            self.dealer.shared.note_compression(cutter.findings().compression);
             self.deal(sorters, section)?;
         }
         self.settle(sorters)?;

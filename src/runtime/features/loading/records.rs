@@ -11,7 +11,7 @@ use super::section::{Content, Records, Section, damage};
 use super::window::Window;
 use crate::base::hex::HexId;
 use crate::cluster::slot_changes::SlotChanges;
-use crate::persistence::rdb::file::{FORK_FACT, INDEXES_FACT, OPEN_SLOTS_FACT, SLOT_IMPORT_FACT};
+use crate::persistence::rdb::file::{COMPRESSION_FACT, FORK_FACT, INDEXES_FACT, OPEN_SLOTS_FACT, SLOT_IMPORT_FACT};
 use crate::persistence::rdb::{ChecksumVerdict, RdbError, ReaderOptions, Record, RecordReader, active_times};
 use crate::replication::divergence::Fork;
 use crate::search::catalog::Update;
@@ -127,6 +127,7 @@ impl Notes<'_> {
             name if name == FORK_FACT.as_bytes() => {
                 self.shared.note_history(|history| history.fork = Fork::parse(&text))
             }
+            name if name == COMPRESSION_FACT.as_bytes() => self.shared.note_compression(Some(value == b"yes")),
             name if name == SLOT_IMPORT_FACT.as_bytes() => self.shared.note_import(text.into_owned()),
             name if name == OPEN_SLOTS_FACT.as_bytes() => match SlotChanges::parse(value) {
                 Some(open) => _ = self.shared.open_slots.set(open),

@@ -17,6 +17,7 @@ use crate::cluster::migration::ownership::may_be_slotcore;
 use crate::cluster::migration::traffic::{Backlog, QUEUED_BYTES_MAX};
 use crate::cluster::migration::{End, Event, State, TargetFacts, Word};
 use crate::engine::client::{Client, MigrationEnd, ReplyMode};
+use crate::engine::compression;
 use crate::engine::core::Core;
 use crate::engine::migration::bundle;
 use crate::engine::migration::export::{Exports, WINDOW_BYTES};
@@ -175,7 +176,7 @@ fn established(host: &mut impl FirstHost, job: HexId, socket: Transport, mut res
             state_mut(host).traffic.connected(job, client);
             step(host, job, Event::Established);
             safeguard::offer_patience(host, job);
-            offer_bundles(host, job);
+            tell_capabilities(host, job);
             if !rest.is_empty() {
                 host.handle_input(client.index, &rest);
             }
@@ -185,11 +186,14 @@ fn established(host: &mut impl FirstHost, job: HexId, socket: Transport, mut res
 }
 
 /// The walks do not wait for the answer, because earlier releases give none.
-fn offer_bundles(host: &mut impl FirstHost, job: HexId) {
+fn tell_capabilities(host: &mut impl FirstHost, job: HexId) {
     let target = job_named(host, job).and_then(|job| job.target);
     let state = ownership::cluster(host).map(|cluster| cluster.state());
     if state.and_then(|state| Some(state.node(state.find(&target?)?))).is_some_and(may_be_slotcore) {
         say_words(host, job, &bundle::OFFER);
+        if host.core().config.compresses() {
+            say_words(host, job, &compression::setting::MIGRATION_WORDS);
+        }
     }
 }
 

@@ -38,6 +38,7 @@ use crate::cluster::migration::traffic::Traffic;
 use crate::cluster::migration::{Act, End, Event, Job, Moment, Word};
 use crate::commands::cluster::migration as words;
 use crate::engine::client::{Client, CloseReason};
+use crate::engine::compression;
 use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::gate::{Awaited, Verdict};
@@ -340,6 +341,9 @@ fn hear_word(host: &mut impl FirstHost, client: ClientRef, words: &ArgsBuf) {
                 true => say_words(host, job, &bundle::OFFER),
                 false => MigrationDriver::send_to_all(host, || Said::UseBundles(job)),
             };
+        }
+        (Some(_), None) if args.iter().skip(2).eq(compression::setting::MIGRATION_WORDS) => {
+            return super::packing::expect_compressed_slots(host);
         }
         // Nothing else that it might name is supported yet.
         (_, None) if said.eq_ignore_ascii_case(b"CAPA") => return,

@@ -14,12 +14,13 @@ use trainer::Trainer;
 use super::defragmentation;
 use super::time_credit::TimeCredit;
 use crate::base::core_id::CoreId;
-use crate::base::system_memory::MAXMEMORY_ADVISED_PERCENT;
+use crate::engine::compression::{budget, limit_bytes, setting, survey_bytes};
 use crate::engine::core::Core;
+use crate::engine::memory_limit::counted_bytes;
 use crate::engine::settings::pack_settings;
 use crate::engine::stalls::Stall;
-use crate::keyspace::packing::{Budget, Encoder, Progress, Sample};
-use crate::runtime::features::{Driver, Feature, Host};
+use crate::keyspace::packing::{Encoder, Progress, Sample};
+use crate::runtime::features::{Driver, Feature, FirstHost, Host};
 use crate::runtime::process::pages;
 
 /// Keys between two looks at the clock.
@@ -35,20 +36,10 @@ const PAUSE_DOUBLINGS_MAX: u32 = 5;
 /// A pass counts as so long for each key. Its real time would include the packing, and whatever else has had the CPU.
 const VISIT_NS: u64 = 200;
 
-/// Recently written values may stay plain in this fraction of the node's memory. Each core allows at least so many bytes,
-/// if the limit is large enough.
-const RECENT_DIVISOR: i64 = 16;
-const RECENT_BYTES_MIN: i64 = 256 << 10;
 /// The longest packing after one turn's writes. While memory is short it must keep up with any pipeline.
 const CALM_SLICE_NS: u64 = 300_000;
 const URGENT_SLICE_NS: u64 = 25_000_000;
 
-/// The most that values which are read often may take at a time by becoming plain.
-const ROOM_BYTES_MAX: i64 = 256 << 10;
-/// They leave this fraction of the limit free, for buffers and for what the cores have not told each other yet.
-const RESERVE_DIVISOR: i64 = 8;
-/// A cache that evicts for writes has no free memory. Its hot values get so many bytes for each change.
-const ROOM_BYTES_PER_CHANGE: u64 = 64;
 /// What a sweep has found is out of date when the node's memory is this fraction of the limit away from where it was then.
 const DRIFT_DIVISOR: u64 = 16;
 /// A sample that has got no value for so long is complete.
@@ -60,6 +51,15 @@ pub enum PackingMessage {
     Train(Box<Sample>),
     /// A training has ended. `None` if the dictionary in use stays.
     Trained(Option<Encoder>),
+    /// Slots are about to come that were compressed with other dictionaries.
+    ExpectMisfit,
+    /// To core 0, which sends `DrawSurvey` to all cores unless a refit is under way.
+    WantSurvey,
+    DrawSurvey,
+    /// One core's part, to core 0.
+    Surveyed(Box<Sample>),
+    /// As `Trained`, for the survey.
+    Refitted(Option<Encoder>),
 }
 
 /// One core's state.
@@ -72,7 +72,7 @@ pub struct PackingDriver {
     vain_passes_count: u32,
     /// The node's memory when the core has last forgotten its sweeps.
     swept_bytes: i64,
-    /// The counts of changes and of evicted keys at the last tick.
+    /// The count of changes at the last tick, and its time.
     ticked: (u64, u64),
     /// The count of compressions when a tick has last found it changed, and the time of that tick.
     last_compression: (u64, u64),
@@ -88,37 +88,50 @@ impl Feature for PackingDriver {
     fn receive(host: &mut impl Host, _: CoreId, message: PackingMessage) {
         let (core, own) = host.split::<Self>();
         match message {
-            PackingMessage::Train(sample) => own.trainer.add(sample),
+            PackingMessage::Train(sample) => own.trainer.add(*sample),
             PackingMessage::Trained(Some(encoder)) => core.keyspace.packing.adopt(encoder),
             PackingMessage::Trained(None) => core.keyspace.packing.keep_dictionary(),
+            PackingMessage::ExpectMisfit => core.keyspace.packing.expect_misfit(),
+            PackingMessage::WantSurvey => {
+                if own.trainer.begin_survey() {
+                    Self::send_to_all(host, || PackingMessage::DrawSurvey);
+                }
+            }
+            PackingMessage::DrawSurvey => {
+                let bytes = survey_bytes(core);
+                let part = core.keyspace.packer().survey(bytes, &mut core.random);
+                Self::send(host, CoreId::FIRST, PackingMessage::Surveyed(Box::new(part)));
+            }
+            PackingMessage::Surveyed(part) => own.trainer.add_part(*part, core.facts.cores_count),
+            PackingMessage::Refitted(encoder) => core.keyspace.packing.end_refit(encoder),
         }
     }
 
     fn tick(host: &mut impl Host) {
         tend_dictionaries(host);
+        if let Some(core) = &mut host.core_mut().first() {
+            setting::record_directive(core);
+        }
         let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
-        let (settings, used_bytes) = (pack_settings(core), core.ledger.settle(core.allocated_bytes()));
-        let data_bytes = crate::engine::memory_limit::counted_bytes(core);
-        if std::mem::replace(&mut own.has_compressed, core.config.value_compression) && !own.has_compressed {
+        let settings = pack_settings(core);
+        let data_bytes = counted_bytes(core);
+        if std::mem::replace(&mut own.has_compressed, core.config.compresses()) && !own.has_compressed {
             warn_if_plain_data_exceed(core, data_bytes);
         }
         let has_drifted = data_bytes.abs_diff(own.swept_bytes) > core.config.maxmemory.bytes / DRIFT_DIVISOR;
-        let (free_bytes, budget) = (room_bytes(core, used_bytes), budget(core, used_bytes));
+        let budget = budget(core, data_bytes);
+        let keys_count = if core.keyspace.packing.has_compression() { core.keyspace.total_len() } else { 0 };
         let (stats, packing) = (&core.keyspace.stats, &mut core.keyspace.packing);
-        if has_drifted && (!packing.is_sweeping() || free_bytes > 0) {
+        if has_drifted && (!packing.is_sweeping() || budget.room_bytes > 0) {
             own.swept_bytes = data_bytes;
             packing.forget_sweeps();
         }
-        let (old_changes_count, old_evicted_count) =
-            std::mem::replace(&mut own.ticked, (stats.dirty, stats.evicted_keys));
-        let changes_count = stats.dirty.saturating_sub(old_changes_count);
+        let (old_changes_count, ticked_ms) = std::mem::replace(&mut own.ticked, (stats.dirty, now_ms));
         packing.configure(settings);
         packing.set_budget(budget);
-        packing.free_unused(budget.has_room);
-        let earned_bytes =
-            if stats.evicted_keys > old_evicted_count { changes_count * ROOM_BYTES_PER_CHANGE } else { 0 };
-        packing.set_room(free_bytes.max(earned_bytes.min(ROOM_BYTES_MAX.unsigned_abs()) as usize));
-        if changes_count > 0 {
+        packing.pass_time(now_ms.saturating_sub(ticked_ms), keys_count);
+        packing.free_unused();
+        if stats.dirty > old_changes_count {
             packing.note_changes();
         }
         if !packing.has_work() {
@@ -142,7 +155,7 @@ impl Feature for PackingDriver {
     #[inline]
     fn work_between_turns(host: &mut impl Host, is_asked: bool) {
         if host.core().keyspace.packing.has_copies() {
-            end_reads(host);
+            host.core_mut().keyspace.packing.end_turn();
         }
         if is_over_budget(host.core()) {
             pack_recent(host);
@@ -155,32 +168,14 @@ impl Feature for PackingDriver {
 
 #[inline]
 fn is_over_budget(core: &Core) -> bool {
-    core.keyspace.packing.lists_writes() && core.keyspace.packing.is_over_budget() && !core.is_busy()
+    core.keyspace.packing.is_over_budget() && !core.is_busy()
 }
 
-/// What the recently written values of this core may take, if the node has `used_bytes`.
-fn budget(core: &Core, used_bytes: i64) -> Budget {
-    let share_of = |bytes: i64| bytes / RECENT_DIVISOR / core.owners.cores_count() as i64;
-    let bytes = share_of(used_bytes).max(RECENT_BYTES_MIN).min(share_of(limit_bytes(core)));
-    Budget { bytes: bytes as usize, has_room: !core.disk.loading && room_bytes(core, used_bytes) > 0 }
-}
-
-/// `maxmemory`, or else the memory of the machine or the container. Plain values can be several times as large as compressed
-/// ones, so with compression only the advised part of that memory counts.
-fn limit_bytes(core: &Core) -> i64 {
-    let bytes = match core.config.maxmemory.bytes {
-        0 if core.config.value_compression => core.memory.system_bytes / 100 * MAXMEMORY_ADVISED_PERCENT,
-        0 => core.memory.system_bytes,
-        bytes => bytes,
-    };
-    i64::try_from(bytes).unwrap_or(i64::MAX)
-}
-
-/// What the hot values of this core may take by becoming plain, if the node has `used_bytes`. They get only a part of the
-/// memory that is free, so that reads never take the node above its limit.
-fn room_bytes(core: &Core, used_bytes: i64) -> usize {
-    let free_bytes = limit_bytes(core) - limit_bytes(core) / RESERVE_DIVISOR - used_bytes.max(0);
-    (free_bytes / (2 * core.owners.cores_count() as i64)).clamp(0, ROOM_BYTES_MAX) as usize
+/// The source of a slot migration has said that it compresses its values.
+pub fn expect_compressed_slots(host: &mut impl FirstHost) {
+    setting::follow(&mut host.first_core(), true);
+    host.publish_effects();
+    PackingDriver::send_to_all(host, || PackingMessage::ExpectMisfit);
 }
 
 /// Tells the operator who has turned compression off if a restart would no longer fit into `maxmemory`. Core 0 takes its own
@@ -197,25 +192,13 @@ fn warn_if_plain_data_exceed(core: &Core, data_bytes: i64) {
     }
 }
 
-/// Frees the copies of packed values, and gives hot values more room if they have asked for it.
-#[inline(never)]
-fn end_reads(host: &mut impl Host) {
-    let core = host.core_mut();
-    if core.keyspace.packing.end_turn() {
-        let used_bytes = core.ledger.settle(core.allocated_bytes());
-        if let bytes @ 1.. = room_bytes(core, used_bytes) {
-            core.keyspace.packing.set_room(bytes);
-        }
-    }
-}
-
 /// Compresses the oldest of the recently written values until the others are within their budget, or the time is over.
 #[inline(never)]
 fn pack_recent(host: &mut impl Host) {
     let core = host.core_mut();
-    let used_bytes = core.ledger.settle(core.allocated_bytes());
-    core.keyspace.packing.set_budget(budget(core, used_bytes));
-    let is_short = core.disk.loading || used_bytes >= limit_bytes(core) / 2;
+    let data_bytes = counted_bytes(core);
+    core.keyspace.packing.set_budget(budget(core, data_bytes));
+    let is_short = core.disk.loading || data_bytes >= limit_bytes(core) / 2;
     let slice_ns = if is_short { URGENT_SLICE_NS } else { CALM_SLICE_NS };
     let (begun_ns, mut spent_ns) = (core.nanos.now_ns(), 0);
     while core.keyspace.packing.is_over_budget() && spent_ns < slice_ns {
@@ -280,7 +263,11 @@ fn tend_dictionaries(host: &mut impl Host) {
     }
     if let Some(training) = own.trainer.take_result() {
         core.keyspace.packing.note_training(training.time_ns);
-        PackingDriver::send_to_all(host, || PackingMessage::Trained(training.encoder.clone()));
+        let message = if training.is_of_survey { PackingMessage::Refitted } else { PackingMessage::Trained };
+        PackingDriver::send_to_all(host, || message(training.encoder.clone()));
+    }
+    if host.core_mut().keyspace.packing.take_wish_for_survey() {
+        PackingDriver::send(host, CoreId::FIRST, PackingMessage::WantSurvey);
     }
     send_sample(host, is_quiet);
 }

@@ -37,12 +37,14 @@ pub struct Front {
     indexes: Option<Vec<u8>>,
     slot_imports: Vec<String>,
     open_slots: Vec<(Slot, SetSlot)>,
+    compresses: bool,
 }
 
 impl Front {
     pub fn of(core: &FirstCore<'_>, dialect: Dialect) -> Front {
         Front {
             dialect,
+            compresses: core.config.compresses(),
             stream_db: core.node().replication.stream_db,
             functions: core.scripting.libraries().iter().map(|library| library.code.clone()).collect(),
             indexes: Some(&core.node().search.catalog).filter(|catalog| !catalog.is_empty()).map(Catalog::encode),
@@ -83,6 +85,9 @@ impl Front {
         if !self.open_slots.is_empty() {
             let text = SlotChanges::whole_set(self.open_slots).to_string();
             file::auxiliary(file::OPEN_SLOTS_FACT.as_bytes(), text.as_bytes(), &mut header);
+        }
+        if self.compresses {
+            file::auxiliary(file::COMPRESSION_FACT.as_bytes(), b"yes", &mut header);
         }
         if let Some(indexes) = &self.indexes {
             file::auxiliary(file::INDEXES_FACT.as_bytes(), indexes, &mut header);

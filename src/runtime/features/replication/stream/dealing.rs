@@ -9,6 +9,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::engine::arguments::is_word;
 use crate::engine::client::{Caller, CloseReason};
+use crate::engine::compression;
 use crate::engine::execute::Call;
 use crate::engine::primary_stream::{Action, Item, Stream};
 use crate::engine::replay::Destination;
@@ -238,6 +239,10 @@ fn run_item(
         }
         Action::SlotState => cluster::follow_set_slot(host, args),
         Action::SlotChanges(changes) => bus::apply_slot_changes(host, changes),
+        Action::Compression(is_on) => {
+            compression::setting::follow(&mut host.first_core(), *is_on);
+            host.publish_effects();
+        }
         Action::Users => {
             accounts::group::follow(&mut host.first_core(), &args[2], args.get(4), client);
             host.publish_effects();

@@ -1,6 +1,9 @@
 //! `value-compression`, which no peer has. That replies stay the same is shown by the
 //! runs of other tests with `debug-compress-all` (`tests/cores.txt`).
 
+mod plain_values;
+mod travel;
+
 use std::ops::Range;
 use std::time::Duration;
 
@@ -42,6 +45,14 @@ fn wait_until_packed(client: &mut Client, count: usize) {
     let is_done =
         || client.info_number("compressed_values") >= count as i64 && client.info_number("packing_in_progress") == 0;
     assert!(holds_within(SOON, is_done), "{}", client.must("INFO memory").text());
+}
+
+/// Sets `maxmemory` so that the node is so many percent full.
+fn fill_to(client: &mut Client, percent: i64) -> i64 {
+    let limit_bytes =
+        (client.info_number("used_memory") - client.info_number("mem_not_counted_for_evict")) * 100 / percent;
+    client.must(&format!("CONFIG SET maxmemory {limit_bytes}"));
+    limit_bytes
 }
 
 fn usage(client: &mut Client, key: &str) -> i64 {

@@ -7,6 +7,7 @@ use crate::engine::loans;
 use crate::engine::memory_limit;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::engine::transactions::{out_of_memory, plan};
+use crate::keyspace::Lookup;
 use crate::resp::Args;
 
 /// MULTI. The gate lets no second one through to here but with its own error.
@@ -55,7 +56,7 @@ fn watch(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         let core = &mut *cx.core;
         // One whose time has come goes first: that is no change to who watches it from now on. A script that stands still may look at it.
         if !core.is_busy() {
-            core.keyspace.peek(db, key);
+            core.keyspace.inspect(db, key, Lookup::Quiet);
             core.settle();
         }
         loans::as_owner(core, core.owners.owner(key.slot), |core| {

@@ -22,8 +22,9 @@ use super::watch::Watches;
 use crate::base::core_id::{CoreId, CoreSet, CoreSetIter};
 use crate::base::slot::{Slot, key_slot};
 use crate::cluster::view::SlotOwners;
+use crate::keyspace::modules::ModuleKind;
 use crate::keyspace::modules::time_series::TimeSeries;
-use crate::keyspace::{Key, Keyspace};
+use crate::keyspace::{Key, Keyspace, ValueKind};
 use crate::resp::Args;
 
 /// What one core lends.
@@ -190,6 +191,9 @@ pub fn linked_owners(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> CoreSe
     let databases = 0..core.keyspace.databases();
     for key in keys::indexes(spec, args).into_iter().flatten().map(|index| Key::new(&args[index])) {
         let used = databases.clone().filter(|db| core.keyspace.has_module_values(*db, key.slot));
+        // A value of another type may be compressed. An expired key has no type here, but can still have links.
+        let series = ValueKind::Module(ModuleKind::TimeSeries);
+        let used = used.filter(|db| core.keyspace.kind_of(*db, key).is_none_or(|kind| kind == series));
         let all = used.filter_map(|db| core.keyspace.entry_as_it_is(db, key)?.value.collection::<TimeSeries>().ok());
         owners.extend(all.flat_map(TimeSeries::linked_keys).map(|name| core.owners.owner(key_slot(name))).collect());
     }

@@ -12,7 +12,7 @@ use super::keys;
 use super::loans;
 use crate::base::hash::HashSet;
 use crate::base::slot::{SlotSet, key_slot};
-use crate::keyspace::Key;
+use crate::keyspace::{Key, Lookup};
 
 /// Keys that are looked at between two looks at the clock.
 const LOOKS_AT_ONCE: usize = 100;
@@ -68,7 +68,11 @@ pub fn written(core: &mut Core, call: &Call<'_>) {
 
     // What could not be found is in no key either.
     let _ = keys::for_each_key(call.command.spec(), &call.args, &mut |key| {
-        if core.keyspace.peek_info(usize::from(db), Key::new(key)).is_some_and(|info| info.expiry.is_some()) {
+        if core
+            .keyspace
+            .inspect(usize::from(db), Key::new(key), Lookup::Quiet)
+            .is_some_and(|info| info.expiry.is_some())
+        {
             loans::as_owner(core, loans::holder(core, key), |core| core.own_expiries.add((db, key.into())));
         }
         Ok(())
@@ -85,7 +89,7 @@ pub fn expire(core: &mut Core, time_ns: u64) -> bool {
     let (mut looked, mut gone, mut has_time) = (0, 0, true);
     while looked < count && has_time {
         let Some(name) = core.own_expiries.queue.pop_front() else { break };
-        let found = core.keyspace.peek_info(usize::from(name.0), Key::new(&name.1));
+        let found = core.keyspace.inspect(usize::from(name.0), Key::new(&name.1), Lookup::Quiet);
         if found.is_some_and(|info| info.expiry.is_some()) {
             core.own_expiries.queue.push_back(name);
         } else {

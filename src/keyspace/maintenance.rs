@@ -6,7 +6,7 @@ use super::garbage::Disposal;
 use super::scan::{ScanCursor, scan_table};
 use super::table::SlotTable;
 use super::value::ValueKind;
-use super::{Key, Keyspace};
+use super::{Key, Keyspace, Lookup};
 use crate::base::random::Random;
 use crate::base::slot::{SLOTS_COUNT, Slot};
 
@@ -72,7 +72,7 @@ impl Keyspace {
             }
         });
         for (slot, key) in expired {
-            self.peek(db, Key { bytes: &key, slot });
+            self.inspect(db, Key { bytes: &key, slot }, Lookup::Quiet);
         }
         next
     }

@@ -169,6 +169,20 @@ pub struct KeyspaceStats {
 pub struct KeyFacts {
     pub kind: ValueKind,
     pub expiry: Option<UnixMillis>,
+    /// As in [`KeyInfo`].
+    pub idle_seconds: u64,
+    pub frequency: u8,
+}
+
+/// What [`Keyspace::inspect`] does beside finding the key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lookup {
+    /// Nothing, like [`Keyspace::peek`].
+    Quiet,
+    /// It counts a hit or a miss (EXISTS, TYPE, TTL).
+    Counted,
+    /// It also updates the access time, like [`Keyspace::read`].
+    Touching,
 }
 
 /// The value of a key and its properties.
@@ -381,18 +395,25 @@ impl Keyspace {
         self.read(db, key).map(Value::collection).transpose()
     }
 
-    /// Reads the type and the expiry of a key (EXISTS, TYPE, TTL). Removes the key if it has expired and
-    /// counts a hit or a miss, but does not update the access time.
-    pub fn inspect(&mut self, db: usize, key: Key<'_>) -> Option<KeyFacts> {
+    /// Finds a key for a command that does not need its value, which may be compressed. Removes the key if it has expired.
+    #[inline]
+    pub fn inspect(&mut self, db: usize, key: Key<'_>, lookup: Lookup) -> Option<KeyFacts> {
         let holder = self.holder_mut(key.slot);
         let hash = holder.hasher.hash(key.bytes);
-        let Some(place) = holder.look(db, key, hash) else {
-            holder.missed(db, key);
-            return None;
-        };
-        holder.stats.hits += 1;
-        let entry = holder.databases[db].table(key.slot.index())?.entry(place);
-        Some(KeyFacts { kind: entry.value_kind(), expiry: entry.expiry().map(UnixMillis) })
+        let place = holder.look(db, key, hash);
+        if lookup != Lookup::Quiet {
+            holder.count_read(db, key, place.is_some());
+        }
+        if lookup == Lookup::Touching {
+            holder.touch(db, key, place?);
+        }
+        let entry = holder.databases[db].table(key.slot.index())?.entry(place?);
+        Some(KeyFacts {
+            kind: entry.value_kind(),
+            expiry: entry.expiry().map(UnixMillis),
+            idle_seconds: holder.access.idle_seconds(entry.access()),
+            frequency: holder.access.frequency(entry.access()),
+        })
     }
 
     /// Like [`Keyspace::peek`], with the properties of the key (OBJECT, DEBUG OBJECT).

@@ -194,7 +194,7 @@ pub(super) fn apply(keyspace: &mut Keyspace, model: &mut Model, db: usize, name:
             assert_eq!((keyspace.stats.hits, keyspace.stats.misses), (hits + hit, misses + 1 - hit));
         }
         Inspect => {
-            let expiry = keyspace.inspect(db, key).map(|facts| facts.expiry);
+            let expiry = keyspace.inspect(db, key, Lookup::Counted).map(|facts| facts.expiry);
             assert_eq!(expiry, keyspace.peek_info(db, key).map(|info| info.expiry));
             let info = keyspace.peek_info(db, key).map(|info| ModelValue {
                 bytes: text(info.value),
@@ -595,7 +595,7 @@ fn access_is_dated_by_reads_and_writes_only() {
     keyspace.write(0, key).set_string(b"v");
     keyspace.set_clock(UnixMillis(START_MS + 10_000), false);
     keyspace.peek(0, key);
-    keyspace.inspect(0, key);
+    keyspace.inspect(0, key, Lookup::Counted);
     assert_eq!(keyspace.peek_info(0, key).unwrap().idle_seconds, 10);
     keyspace.no_touch = true;
     keyspace.read(0, key);

@@ -19,7 +19,7 @@ use crate::engine::error::CommandError;
 use crate::engine::migration::Order;
 use crate::engine::node::{FirstCore, Node};
 use crate::engine::spec::{CommandResult, Part};
-use crate::keyspace::Key;
+use crate::keyspace::{Key, Lookup};
 use crate::resp::{Args, write_request};
 
 const IN_SYNC_MODE: CommandError = CommandError::text_static(
@@ -211,7 +211,7 @@ pub fn count_keys_of_slot(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part,
     let mut keys_count = 0;
     for db in cx.core.keyspace.used_databases() {
         for key in cx.core.keyspace.expired_in_slot(db, slot) {
-            cx.core.keyspace.peek(db, Key::new(&key));
+            cx.core.keyspace.inspect(db, Key::new(&key), Lookup::Quiet);
         }
         keys_count += cx.core.keyspace.slot_len(db, slot);
     }

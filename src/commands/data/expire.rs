@@ -6,7 +6,7 @@ use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::Digits;
+use crate::keyspace::{Digits, Lookup};
 use crate::resp::Args;
 
 /// Milliseconds of the unit in which a command counts.
@@ -172,7 +172,7 @@ fn rounded_seconds(millis: i64) -> i64 {
 /// -2 without the key, -1 without an expiry.
 fn reply_expiry(cx: &mut DataContext<'_>, args: &Args<'_>, answer: impl FnOnce(UnixMillis) -> i64) -> CommandResult {
     let key = cx.key(&args[1]);
-    let number = match cx.keyspace.inspect(cx.db(), key) {
+    let number = match cx.keyspace.inspect(cx.db(), key, Lookup::Counted) {
         None => -2,
         Some(info) => info.expiry.map_or(-1, answer),
     };

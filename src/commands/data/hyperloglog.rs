@@ -9,7 +9,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::{Digits, Entry, Value};
+use crate::keyspace::{Digits, Entry, Lookup, Value};
 use crate::resp::Args;
 
 const NOT_ONE: CommandError = CommandError::text_static("WRONGTYPE Key is not a valid HyperLogLog string value.");
@@ -78,7 +78,7 @@ fn pfcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let count = if args.len() == 2 {
         let key = cx.key(&args[1]);
         // `write` would remove an expired key, which a replica must keep.
-        let found = cx.keyspace.peek(cx.db(), key).is_some();
+        let found = cx.keyspace.inspect(cx.db(), key, Lookup::Quiet).is_some();
         cx.keyspace.count_read(cx.db(), key, found);
         if found { count_one(cx.keyspace.write(cx.db(), key))? } else { 0 }
     } else {

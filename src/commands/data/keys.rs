@@ -8,8 +8,7 @@ use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::modules::ModuleKind;
-use crate::keyspace::modules::time_series::TimeSeries;
-use crate::keyspace::{Disposal, ValueKind};
+use crate::keyspace::{Disposal, Lookup, ValueKind};
 use crate::resp::Args;
 
 /// DEL key [key ...]: how many were there.
@@ -46,7 +45,9 @@ fn remove(cx: &mut DataContext<'_>, args: &Args<'_>, disposal: Disposal) -> Comm
 /// EXISTS key [key ...]: a key named twice counts twice.
 fn exists(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut found = 0;
-    cx.for_each_key(args, 1, |cx, _, key| found += i64::from(cx.keyspace.inspect(cx.db(), key).is_some()));
+    cx.for_each_key(args, 1, |cx, _, key| {
+        found += i64::from(cx.keyspace.inspect(cx.db(), key, Lookup::Counted).is_some())
+    });
     cx.reply.integer(found);
     Ok(())
 }
@@ -56,7 +57,9 @@ fn touch(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut found = 0;
     // The command is there to date accesses, whatever CLIENT NO-TOUCH says.
     cx.keyspace.no_touch = false;
-    cx.for_each_key(args, 1, |cx, _, key| found += i64::from(cx.keyspace.read(cx.db(), key).is_some()));
+    cx.for_each_key(args, 1, |cx, _, key| {
+        found += i64::from(cx.keyspace.inspect(cx.db(), key, Lookup::Touching).is_some())
+    });
     cx.reply.integer(found);
     Ok(())
 }
@@ -64,7 +67,7 @@ fn touch(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// TYPE key.
 fn type_of(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let info = cx.keyspace.inspect(cx.db(), key);
+    let info = cx.keyspace.inspect(cx.db(), key, Lookup::Counted);
     cx.reply.simple(info.map_or("none", |info| info.kind.type_name()));
     Ok(())
 }
@@ -88,8 +91,9 @@ fn rename_unless(cx: &mut DataContext<'_>, args: &Args<'_>, taken: bool) -> Resu
     let db = cx.db();
     let (from, to) = (cx.key(&args[1]), cx.key(&args[2]));
     let keyspace = &mut cx.keyspace;
-    let is_series = keyspace.peek(db, from).ok_or(CommandError::NoSuchKey)?.collection::<TimeSeries>().is_ok();
-    if from.bytes == to.bytes || (taken && keyspace.peek(db, to).is_some()) {
+    let is_series = keyspace.inspect(db, from, Lookup::Quiet).ok_or(CommandError::NoSuchKey)?.kind
+        == ValueKind::Module(ModuleKind::TimeSeries);
+    if from.bytes == to.bytes || (taken && keyspace.inspect(db, to, Lookup::Quiet).is_some()) {
         return Ok(false);
     }
     if is_series {
@@ -129,7 +133,8 @@ fn copy(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::SameObject);
     }
     let keyspace = &mut cx.keyspace;
-    let free = keyspace.read(db, from).is_some() && (replace || keyspace.peek(target_db, to).is_none());
+    let free = keyspace.inspect(db, from, Lookup::Touching).is_some()
+        && (replace || keyspace.inspect(target_db, to, Lookup::Quiet).is_none());
     let copied = if free { keyspace.copy(db, from) } else { None };
     cx.reply.integer(i64::from(copied.is_some()));
     if let Some(entry) = copied {
@@ -156,7 +161,7 @@ fn move_to(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     let key = cx.key(&args[1]);
     let keyspace = &mut cx.keyspace;
-    let free = keyspace.peek(target_db, key).is_none();
+    let free = keyspace.inspect(target_db, key, Lookup::Quiet).is_none();
     let taken = if free { keyspace.take(db, key) } else { None };
     cx.reply.integer(i64::from(taken.is_some()));
     if let Some(entry) = taken {

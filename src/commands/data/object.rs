@@ -3,12 +3,13 @@
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::{AccessPolicy, KeyInfo};
+use crate::keyspace::{AccessPolicy, KeyFacts, Lookup};
 use crate::resp::Args;
 
 /// OBJECT ENCODING key.
 fn encoding(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    match look(cx, args) {
+    let (db, key) = (cx.db(), cx.key(&args[2]));
+    match look(cx, args).and_then(|_| cx.keyspace.peek_info(db, key)) {
         None => cx.reply.null(),
         Some(info) => {
             let name = info.encoding_name;
@@ -78,12 +79,12 @@ fn help(cx: &mut DataContext<'_>, _: &Args<'_>) -> CommandResult {
 }
 
 /// Counts a hit or a miss, but publishes no `keymiss`.
-fn look<'a>(cx: &'a mut DataContext<'_>, args: &Args<'_>) -> Option<KeyInfo<'a>> {
+fn look(cx: &mut DataContext<'_>, args: &Args<'_>) -> Option<KeyFacts> {
     let key = cx.key(&args[2]);
-    let is_found = cx.keyspace.kind_of(cx.db(), key).is_some();
-    cx.keyspace.stats.hits += u64::from(is_found);
-    cx.keyspace.stats.misses += u64::from(!is_found);
-    cx.keyspace.peek_info(cx.db(), key)
+    let facts = cx.keyspace.inspect(cx.db(), key, Lookup::Quiet);
+    cx.keyspace.stats.hits += u64::from(facts.is_some());
+    cx.keyspace.stats.misses += u64::from(facts.is_none());
+    facts
 }
 
 pub const COMMANDS: &[CommandSpec] = &[

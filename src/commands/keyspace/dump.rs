@@ -13,7 +13,7 @@ use crate::engine::key_moves;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::hash::Hash;
 use crate::keyspace::modules::ModuleKind;
-use crate::keyspace::{Digits, Disposal, LoadedValue, StoredAccess, stored_bytes};
+use crate::keyspace::{Digits, Disposal, LoadedValue, Lookup, StoredAccess, stored_bytes};
 use crate::persistence::aof::format::values::field_expiry_commands;
 use crate::persistence::rdb::active_times::{self, ActiveTimes};
 use crate::persistence::rdb::payload::{self, PayloadError};
@@ -88,7 +88,7 @@ fn error(text: &'static str) -> CommandError {
 fn restore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let options = Options::parse(args)?;
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    if !options.replace && cx.core.keyspace.peek(db, key).is_some() {
+    if !options.replace && cx.core.keyspace.inspect(db, key, Lookup::Quiet).is_some() {
         return Err(error("BUSYKEY Target key name already exists."));
     }
     let ttl = integer(&args[2])?;

@@ -5,6 +5,7 @@ use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::key_moves::{Login, Order};
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::keyspace::Lookup;
 use crate::resp::Args;
 
 /// The time limit in place of one that is none.
@@ -74,7 +75,7 @@ fn migrate(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let mut keys: Vec<Box<[u8]>> = Vec::new();
     for name in options.keys(args) {
         let key = cx.key(name);
-        if cx.core.keyspace.read(db, key).is_some() {
+        if cx.core.keyspace.inspect(db, key, Lookup::Touching).is_some() {
             keys.push(name.into());
         }
     }

@@ -47,3 +47,43 @@ fn a_hot_value_is_plain_near_the_limit() {
     }
     assert_eq!(client.info_number("evicted_keys"), 0);
 }
+
+/// `a` and `b` are compressed values, and `none` is no key.
+const WITHOUT_VALUE: &str = "COPY a b; COPY a b REPLACE; DBSIZE; DEL a; DELEX a; EXISTS a; EXPIRE a 900; EXPIRE a -1; \
+    EXPIREAT a 4102444800; EXPIRETIME a; FLUSHALL; FLUSHDB; KEYS *; MOVE a 1; OBJECT FREQ a; OBJECT HELP; OBJECT IDLETIME a; \
+    OBJECT REFCOUNT a; PERSIST a; PEXPIRE a 900000; PEXPIREAT a 4102444800000; PEXPIRETIME a; PTTL a; RANDOMKEY; RENAME a b; \
+    RENAMENX a b; RESTORE a 0 x; RESTORE-ASKING a 0 x; SCAN 0 TYPE hash; SWAPDB 0 1; TOUCH a; TTL a; TYPE a; UNLINK a; WATCH a; \
+    MEMORY USAGE a; SET a 1; SET a 1 NX; SET a 1 XX KEEPTTL; SETNX a 1; SETEX a 900 1; PSETEX a 900000 1; MSET a 1; MSETNX a 1; \
+    MSETEX 1 a 1 NX; SUNIONSTORE a none; SINTERSTORE a none; SDIFFSTORE a none; ZUNIONSTORE a 1 none; ZINTERSTORE a 1 none; \
+    ZDIFFSTORE a 1 none; ZRANGESTORE a none 0 1; BITOP OR a none; SORT none STORE a; TS.CREATE a";
+const WITH_VALUE: [&str; 3] = ["dump", "migrate", "object|encoding"];
+/// These need a cluster, and take the ways of SCAN and of a flush.
+const OF_SLOTS: [&str; 3] = ["clusterscan", "cluster|flushslot", "trimslots"];
+
+#[test]
+fn commands_that_need_no_value_decompress_none() {
+    let server = Server::slotcore(&["--debug-compress-all", "yes", "--appendonly", "yes", "--save", ""]);
+    let mut client = server.connect();
+    let has_example = |name: &str| {
+        let start = name.to_uppercase().replace('|', " ") + " ";
+        WITH_VALUE.contains(&name)
+            || OF_SLOTS.contains(&name)
+            || WITHOUT_VALUE.split("; ").any(|line| format!("{line} ").starts_with(&start))
+    };
+    let names = client.must("COMMAND LIST FILTERBY ACLCAT keyspace");
+    let mut faults: Vec<_> = names.items().iter().map(|name| name.text()).filter(|name| !has_example(name)).collect();
+    for line in WITHOUT_VALUE.split("; ") {
+        for write in ["SET a text", "HSET a field text", "RPUSH a text", "JSON.SET a $ [1]"] {
+            for line in ["FLUSHALL SYNC", write, "COPY a b", "CONFIG RESETSTAT"] {
+                client.must(line);
+            }
+            assert!(client.info_number("compressed_values") >= 2);
+            let reply = client.pipeline(&[line])[0].to_string();
+            let is_refused = reply.starts_with('-') && !["exists", "LFU"].iter().any(|word| reply.contains(word));
+            if is_refused || client.info_number("total_decompressions") > 0 {
+                faults.push(format!("{line} after {write}: {reply}"));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "these lack an example, fail, or decompress: {faults:#?}");
+}

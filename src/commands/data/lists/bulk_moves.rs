@@ -11,8 +11,8 @@ use crate::engine::blocking::{Nothing, Timeout, Wait};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::ValueKind;
 use crate::keyspace::list::{End, Incoming, List, ListLimits};
+use crate::keyspace::{Lookup, ValueKind};
 use crate::resp::Args;
 
 /// A recorded push ends after so many bytes, because the reader of files refuses a command of 4 GiB.
@@ -74,7 +74,8 @@ impl Move {
     fn run(&self, cx: &mut DataContext<'_>, source: &[u8], destination: &[u8]) -> Result<bool, CommandError> {
         let (db, limits) = (cx.db(), limits(cx));
         let (source_key, destination_key) = (cx.key(source), cx.key(destination));
-        let is_wrong = cx.keyspace.peek(db, destination_key).is_some_and(|value| value.kind() != ValueKind::List);
+        let is_wrong =
+            cx.keyspace.inspect(db, destination_key, Lookup::Quiet).is_some_and(|facts| facts.kind != ValueKind::List);
         let mut entry = cx.keyspace.write(db, source_key);
         let Some(length) = entry.collection::<List>()?.map(List::len) else { return Ok(false) };
         if is_wrong {

@@ -8,8 +8,8 @@ use crate::engine::blocking::{Nothing, Timeout, Wait};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::ValueKind;
 use crate::keyspace::list::{End, Incoming, Item, List};
+use crate::keyspace::{Lookup, ValueKind};
 use crate::resp::Args;
 
 /// LMOVE source destination LEFT|RIGHT LEFT|RIGHT: the element, null without the source.
@@ -75,7 +75,8 @@ fn move_one(
         return rotate(cx, source, from, to);
     }
     let (source_key, destination_key) = (cx.key(source), cx.key(destination));
-    let wrong = cx.keyspace.peek(db, destination_key).is_some_and(|value| value.kind() != ValueKind::List);
+    let wrong =
+        cx.keyspace.inspect(db, destination_key, Lookup::Quiet).is_some_and(|facts| facts.kind != ValueKind::List);
     let mut entry = cx.keyspace.write(db, source_key);
     if wrong && entry.exists() {
         return Err(CommandError::WrongType);

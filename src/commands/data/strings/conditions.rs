@@ -10,7 +10,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::{Digits, Disposal, Value};
+use crate::keyspace::{Digits, Disposal, Lookup, Value, ValueKind};
 use crate::resp::Args;
 
 const DIGEST_DIGITS: usize = 16;
@@ -76,15 +76,15 @@ fn delex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::WrongArity("delex".into()));
     }
     let key = cx.key(&args[1]);
-    let removes = match (cx.keyspace.peek(cx.db(), key), args.get(2)) {
+    let removes = match (cx.keyspace.inspect(cx.db(), key, Lookup::Quiet), args.get(2)) {
         (None, _) => false,
         (Some(_), None) => true,
-        (Some(value), Some(_)) if string(value).is_err() => {
+        (Some(facts), Some(_)) if facts.kind != ValueKind::String => {
             return Err(CommandError::text_static("ERR Key should be of string type if conditions are specified"));
         }
-        (value, Some(option)) => {
+        (_, Some(option)) => {
             let unknown = CommandError::text_static("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
-            Comparison::named(option).ok_or(unknown)?.holds(value, &args[3])?
+            Comparison::named(option).ok_or(unknown)?.holds(cx.keyspace.peek(cx.db(), key), &args[3])?
         }
     };
     remove_if(cx, &args[1], removes);

@@ -18,7 +18,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::{Disposal, Entry, StringValue, Value, ValueKind};
+use crate::keyspace::{Disposal, Entry, Lookup, StringValue, Value, ValueKind};
 use crate::resp::{Args, Reply};
 
 /// GET key.
@@ -248,7 +248,7 @@ fn msetnx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     check_pairs(args, "msetnx")?;
     for name in args.iter().skip(1).step_by(2) {
         let key = cx.key(name);
-        if cx.keyspace.peek(cx.db(), key).is_some() {
+        if cx.keyspace.inspect(cx.db(), key, Lookup::Quiet).is_some() {
             cx.reply.integer(0);
             return Ok(());
         }
@@ -271,7 +271,7 @@ fn msetex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if options.nx || options.xx {
         for index in (2..end).step_by(2) {
             let key = cx.key(&args[index]);
-            if cx.keyspace.peek(cx.db(), key).is_some() != options.xx {
+            if cx.keyspace.inspect(cx.db(), key, Lookup::Quiet).is_some() != options.xx {
                 cx.reply.integer(0);
                 return Ok(());
             }

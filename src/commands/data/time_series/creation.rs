@@ -9,10 +9,10 @@ use crate::config::{Config, DuplicatePolicy, SeriesEncoding};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
-use crate::keyspace::Key;
 use crate::keyspace::modules::time_series::{
     Grid, LABEL_BYTES_MAX, LABELS_MAX, Labels, Rule, Settings, TimeSeries, find_word, wrong_arity,
 };
+use crate::keyspace::{Key, Lookup};
 use crate::resp::Args;
 
 const fn error(text: &'static str) -> CommandError {
@@ -23,7 +23,7 @@ const fn error(text: &'static str) -> CommandError {
 pub fn create(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (settings, labels) = parse_options("ts.create", &args.skip(2), defaults(cx.config))?;
     let key = cx.key(&args[1]);
-    if cx.keyspace.peek(cx.db(), key).is_some() {
+    if cx.keyspace.inspect(cx.db(), key, Lookup::Quiet).is_some() {
         return Err(error("ERR TSDB: key already exists"));
     }
     store(cx, key, settings, labels.unwrap_or_default());
@@ -67,7 +67,7 @@ pub fn create_for_sample(cx: &mut DataContext<'_>, command: &str, key: Key<'_>, 
     store(cx, key, settings, labels);
     for (name, labels, DefaultRule { aggregator, bucket_ms, retention_ms, alignment_ms }) in destinations {
         let destination = Key::new(&name);
-        if cx.keyspace.peek(cx.db(), destination).is_none() {
+        if cx.keyspace.inspect(cx.db(), destination, Lookup::Quiet).is_none() {
             store(cx, destination, Settings { retention_ms, ..defaults(cx.config) }, labels);
             links::link(cx, key, Rule::new(&name, aggregator, Grid { bucket_ms, alignment_ms }));
         }

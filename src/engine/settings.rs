@@ -73,7 +73,6 @@ impl Core {
             let data_bytes = memory_limit::counted_bytes(self);
             self.keyspace.packing.set_budget(compression::budget(self, data_bytes));
         }
-        self.keyspace.packing.set_counter(self.memory.counter);
         self.observed.command_logs.trim(&self.config);
         self.observed.slot_usage.measure(slot_usage::is_wanted(&self.config));
         self.update_thresholds();

@@ -176,9 +176,9 @@ pub fn retained_bytes(keyspace: &Keyspace) -> u64 {
     keyspace.kept_for_snapshot_bytes() + in_indexes as u64
 }
 
-/// About the memory of a key with its value, or 0 if it does not exist. Changes nothing.
+/// About the memory of a key with its plain value, or 0 if it does not exist. Changes nothing.
 pub fn stored_bytes(keyspace: &Keyspace, db: usize, key: Key<'_>) -> usize {
-    keyspace.live_entry(db, key).map_or(0, |entry| entry_bytes(entry) as usize)
+    keyspace.live_entry(db, key).map_or(0, |entry| entry_bytes(entry) as usize + super::packing::saved_bytes(entry))
 }
 
 /// Memory of an entry. A large collection is judged by some of its elements, the same ones each time.

@@ -10,6 +10,8 @@
 //! - `refit` makes data fit again that have lost their dictionaries.
 //! - `estimate` tells what compression would save on a sample.
 //!
+//! Only entries are data (`base::account`). Copies, queues, samples and dictionaries are work.
+//!
 //! Packing is no change of a key: it counts nothing, notes nothing and leaves the access word. Packed bytes never leave the
 //! process, and nothing outside of the keyspace sees them.
 
@@ -46,7 +48,7 @@ use super::entry::{EntryBox, EntryRef, Stored, packed_entry_bytes};
 use super::garbage::entry_bytes;
 use super::table::{EntryPlace, SlotTable};
 use super::{Object, Value};
-use crate::base::block_size::Counter;
+use crate::base::account::Account;
 use crate::base::clock::UnixMillis;
 use crate::base::immutable::Immutable;
 
@@ -131,6 +133,11 @@ impl PackStats {
     }
 }
 
+/// How much more memory an entry would take with a plain value.
+pub(super) fn saved_bytes(entry: EntryRef<'_>) -> usize {
+    if let Stored::Packed(packed) = entry.stored() { packed.origin.saved_bytes } else { 0 }
+}
+
 /// One keyspace's state of packing.
 #[derive(Default)]
 pub struct Packing {
@@ -160,11 +167,6 @@ impl Packing {
             self.note_news();
             self.forget_sweeps();
         }
-    }
-
-    /// Sets the function with which the copies of reads are taken out of the thread's balance of memory.
-    pub fn set_counter(&mut self, counter: Counter) {
-        self.unpacker.set_counter(counter);
     }
 
     #[inline]
@@ -325,6 +327,7 @@ impl Packing {
                 if self.promotes(entry.borrow(), is_hot)
                     && let Stored::Packed(packed) = entry.borrow().stored()
                 {
+                    let _scope = Account::Data.enter();
                     self.unpacker.unpack(packed).store(entry);
                     self.note_plain(address_of(entry.borrow().key()), entry.borrow());
                 }
@@ -337,6 +340,7 @@ impl Packing {
     #[inline(never)]
     pub(super) fn unpack_if(&self, entry: &mut EntryBox, is_wanted: fn(&Object) -> bool) -> bool {
         let Stored::Packed(packed) = entry.borrow().stored() else { return false };
+        let _scope = Account::Data.enter();
         let copy = self.unpacker.unpack(packed);
         let is_wanted = matches!(&copy, Unpacked::Object(object) if is_wanted(object));
         if is_wanted {
@@ -384,6 +388,7 @@ impl Packing {
     /// Compresses the value of a candidate, if that saves enough. Returns the bytes that this has freed.
     #[inline(never)]
     fn pack(&mut self, entry: &mut EntryBox) -> usize {
+        let _scope = Account::Work.enter();
         let mut body = std::mem::take(&mut self.body);
         body.clear();
         let saved_bytes = match entry.borrow().stored() {
@@ -434,6 +439,7 @@ impl Packing {
         }
         let origin: Immutable<Origin> =
             self.origins.get(compressed.dictionary, uncompressed_bytes.saturating_sub(new_bytes));
+        let _scope = Account::Data.enter();
         entry.pack(compressed.body, origin);
         old_bytes.saturating_sub(new_bytes)
     }

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 
+use crate::base::account::Account;
 use crate::base::slot::Slot;
 use crate::keyspace::Seeded;
 use crate::keyspace::database::Database;
@@ -98,6 +99,7 @@ impl KeyQueue {
         let bytes = entry_bytes(entry) as usize + LISTING_BYTES;
         let listing = Listing { bytes: bytes as u32, is_on_probation };
         self.bytes += bytes;
+        let _scope = Account::Work.enter();
         match self.listings.entry(address) {
             Entry::Occupied(mut old) => self.bytes -= old.insert(listing).bytes as usize,
             Entry::Vacant(place) => {

@@ -10,7 +10,7 @@ use super::copies::Copies;
 use super::dictionary::Dictionary;
 use super::form::{PackedValue, Unpacked};
 use super::{Effort, VALUE_BYTES_MAX};
-use crate::base::block_size::Counter;
+use crate::base::account::Account;
 use crate::base::clock::NanoClock;
 use crate::base::immutable::Immutable;
 use crate::keyspace::Value;
@@ -77,6 +77,7 @@ impl Unpacker {
 
     #[inline(never)]
     fn keep_copy(&self, packed: PackedValue<'_>) -> Value<'_> {
+        let _scope = Account::Work.enter();
         self.copies.get(packed, || self.unpack(packed))
     }
 
@@ -99,11 +100,6 @@ impl Unpacker {
         if !self.copies.is_empty() {
             self.copies.clear();
         }
-    }
-
-    pub(super) fn set_counter(&mut self, counter: Counter) {
-        self.clear();
-        self.copies.counter = counter;
     }
 
     /// Gives up the dictionary of the last value, so that it can be freed.
@@ -136,6 +132,7 @@ impl Unpacker {
             .decompress_using_ddict(content, packed.content(), &origin.dictionary.tables)
             .expect("this process has compressed the value with this dictionary");
         *dictionary = (content.len() >= REMEMBERED_BYTES_MIN).then(|| {
+            let _scope = Account::Work.enter();
             packed.content().clone_into(frame);
             origin.dictionary.clone()
         });
@@ -150,6 +147,7 @@ impl Unpacker {
 
     fn decoder(&self) -> &RefCell<Decoder> {
         self.decoder.get_or_init(|| {
+            let _scope = Account::Work.enter();
             let mut context = DCtx::create();
             context.set_parameter(DParameter::Format(FrameFormat::Magicless)).expect("zstd has this parameter");
             let content = Vec::with_capacity(VALUE_BYTES_MAX);

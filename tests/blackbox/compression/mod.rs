@@ -49,6 +49,8 @@ fn wait_until_packed(client: &mut Client, count: usize) {
 
 /// Sets `maxmemory` so that the node is so many percent full.
 fn fill_to(client: &mut Client, percent: i64) -> i64 {
+    // A limit adds a reserve to what counts.
+    client.must("CONFIG SET maxmemory 1gb");
     let limit_bytes =
         (client.info_number("used_memory") - client.info_number("mem_not_counted_for_evict")) * 100 / percent;
     client.must(&format!("CONFIG SET maxmemory {limit_bytes}"));

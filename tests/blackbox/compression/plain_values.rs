@@ -87,3 +87,21 @@ fn commands_that_need_no_value_decompress_none() {
     }
     assert!(faults.is_empty(), "these lack an example, fail, or decompress: {faults:#?}");
 }
+
+#[test]
+fn entries_are_data_in_both_forms_and_the_means_of_compression_are_not() {
+    const COUNT: usize = 2000;
+    let server = Server::slotcore(&[]);
+    let mut client = server.connect();
+    let rest_bytes = |client: &mut Client| {
+        (0..COUNT).fold(client.info_number("used_memory_data"), |rest, at| rest - usage(client, &format!("k{at}")))
+    };
+    set_records(&mut client, 0..COUNT);
+    let before_bytes = rest_bytes(&mut client);
+    client.must("CONFIG SET value-compression yes");
+    wait_until_packed(&mut client, COUNT);
+    assert!(holds_within(SOON, || rest_bytes(&mut client).abs_diff(before_bytes) < 100_000));
+    for_each(&mut client, 0..8 * COUNT, |number| vec!["STRLEN".into(), format!("k{}", number / 8)]);
+    assert!(client.info_number("compressed_values") < 100);
+    assert!(rest_bytes(&mut client).abs_diff(before_bytes) < 100_000);
+}

@@ -47,13 +47,15 @@ pub use walk::{Packer, Progress};
 use super::entry::{EntryBox, EntryRef, Stored, packed_entry_bytes};
 use super::garbage::entry_bytes;
 use super::table::{EntryPlace, SlotTable};
-use super::{Object, Value};
+use super::{Key, Keyspace, Object, Value};
 use crate::base::account::Account;
 use crate::base::clock::UnixMillis;
 use crate::base::immutable::Immutable;
 
 /// Values with this many bytes or more are never compressed: that would take longer than a request should wait.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
+/// About the most that the copies of one command take at a time.
+const HELD_BYTES_MAX: usize = 1 << 20;
 /// Shorter values cannot pay for the 16 bytes that a compressed one needs beside its content.
 const COMPRESSED_BYTES_MIN: usize = 48;
 /// Compression must save at least this fraction of an entry's memory.
@@ -136,6 +138,18 @@ impl PackStats {
 /// How much more memory an entry would take with a plain value.
 pub(super) fn saved_bytes(entry: EntryRef<'_>) -> usize {
     if let Stored::Packed(packed) = entry.stored() { packed.origin.saved_bytes } else { 0 }
+}
+
+/// Whether a command must read these keys one at a time, because the copies of their values would take too much memory.
+#[inline]
+pub fn are_too_large_to_hold(keyspace: &Keyspace, db: usize, keys: &[Key<'_>]) -> bool {
+    let copy_bytes = |key: &Key<'_>| match keyspace.live_entry(db, *key).map(EntryRef::stored) {
+        Some(Stored::Packed(packed)) => packed.body.len() + packed.origin.saved_bytes,
+        _ => 0,
+    };
+    keys.len() > HELD_BYTES_MAX / VALUE_BYTES_MAX
+        && keyspace.packing.has_ever_compressed
+        && keys.iter().map(copy_bytes).sum::<usize>() > HELD_BYTES_MAX
 }
 
 /// One keyspace's state of packing.
@@ -347,6 +361,13 @@ impl Packing {
             copy.store(entry);
         }
         is_wanted
+    }
+
+    /// Packs a value again that has been plain only for one change.
+    pub(super) fn repack(&mut self, entry: &mut EntryBox) {
+        if self.is_candidate(entry.borrow(), true) {
+            self.pack(entry);
+        }
     }
 
     /// Packs a value that has just been loaded, if the node compresses.

@@ -149,10 +149,13 @@ fn restore(keyspace: &mut Keyspace, step: Step) {
         let place = place.expect("the later steps have brought the key back");
         keyspace.keep(db, slot, place);
         keyspace.databases[db].edit(slot.index(), |table| {
-            table.with_entry(place, |entry| keyspace.packing.unpack_if(entry, |_| true));
+            let was_packed = table.with_entry(place, |entry| keyspace.packing.unpack_if(entry, |_| true));
             table
                 .with_entry(place, |entry| entry.edit(|object| part.restore(object)))
                 .expect("only collections have parts");
+            if was_packed {
+                table.with_entry(place, |entry| keyspace.packing.repack(entry));
+            }
             table.set_expiry(place, expiry_ms);
         });
         return;

@@ -105,3 +105,49 @@ fn entries_are_data_in_both_forms_and_the_means_of_compression_are_not() {
     assert!(client.info_number("compressed_values") < 100);
     assert!(rest_bytes(&mut client).abs_diff(before_bytes) < 100_000);
 }
+
+#[test]
+fn sets_that_are_too_many_to_decompress_at_once_give_the_same_results() {
+    const COUNT: usize = 400;
+    let server = Server::slotcore(&[]);
+    let mut client = server.connect();
+    for (command, prefix) in [("SADD", "s"), ("ZADD", "z")] {
+        for_each(&mut client, 0..COUNT, |number| {
+            let mut words = vec![command.to_owned(), format!("{{t}}{prefix}{number}")];
+            for member in (0..60).chain(100 + number..105 + number + number % 7) {
+                words.extend((command == "ZADD").then(|| format!("0.{}", member * number)));
+                words.push(if member % 10 == 0 { member.to_string() } else { format!("{member:060}") });
+            }
+            words
+        });
+    }
+    let [sets, sorted] =
+        ["s", "z"].map(|prefix| (0..COUNT).map(|at| format!(" {{t}}{prefix}{at}")).collect::<String>());
+    let weights: String = (0..COUNT).map(|at| format!(" 1.{at}")).collect();
+    let mut lines =
+        vec![format!("ZINTERCARD {COUNT}{sets} LIMIT 70"), format!("ZUNION {COUNT}{sets} AGGREGATE COUNT WITHSCORES")];
+    for operation in ["INTER", "UNION", "DIFF"] {
+        let weights = if operation == "DIFF" { String::new() } else { format!(" WEIGHTS{weights}") };
+        lines.extend([
+            format!("S{operation}CARD {COUNT}{sets}"),
+            format!("S{operation}STORE {{t}}out {{t}}none{sets}"),
+            format!("S{operation}STORE {{t}}out{sets}"),
+            "SORT {t}out ALPHA".to_owned(),
+            format!("Z{operation} {COUNT}{sorted}{weights} WITHSCORES"),
+            format!("Z{operation}STORE {{t}}out {}{sorted} {{t}}none", COUNT + 1),
+        ]);
+    }
+    let plain: Vec<_> = lines.iter().map(|line| client.must(line)).collect();
+    client.must("CONFIG SET value-compression yes");
+    wait_until_packed(&mut client, 2 * COUNT);
+    client.must("CLIENT NO-TOUCH ON");
+    for (line, expected) in lines.iter().zip(plain) {
+        assert_eq!(client.must(line), expected, "{line:.30}");
+    }
+    // Copies stay until the end of the turn.
+    let before_bytes = client.info_number("used_memory");
+    let replies = client.pipeline(&["MULTI", &lines[0], "INFO memory", "EXEC"]);
+    let info = replies[3].value.items()[1].text();
+    let used_bytes: i64 = info.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse().ok()).unwrap();
+    assert!(used_bytes < before_bytes + (1 << 20), "{before_bytes} {used_bytes}");
+}

@@ -1,6 +1,7 @@
 //! Sets: members added, removed, asked for, moved, listed and drawn. What works on several sets is in `set_operations`.
 
 pub mod operations;
+mod sources;
 
 use hashbrown::HashSet;
 

@@ -3,6 +3,7 @@
 //! A key that is not there is an empty set. Which form a stored result has follows from how Redis makes it, so the steps here
 //! are its steps: where they begin with an intset, so do these.
 
+use super::sources::{Operation, Sources};
 use super::{limits, reply_members};
 use crate::base::hash::HashSet;
 use crate::commands::data::elements::{Member, reply_element};
@@ -11,9 +12,9 @@ use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::keyspace::Key;
 use crate::keyspace::listpack::Element;
 use crate::keyspace::set::{Set, SetForm, SetLimits};
-use crate::keyspace::{Key, Keyspace, Value};
 use crate::resp::Args;
 
 /// So many searches in a listpack cost about as much as hashing its members.
@@ -22,7 +23,8 @@ const SEARCHES_MAX: usize = 4;
 /// SINTER key [key ...].
 fn sinter(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let keys = keys_from(cx, args, 1);
-    let sets = sources(cx.keyspace, cx.db(), &keys)?;
+    let sources = Sources::look_up(cx, &keys, Operation::Intersection)?;
+    let sets = sources.sets(cx.keyspace);
     let Some(sets) = smallest_first(sets) else {
         cx.reply.set(0);
         return Ok(());
@@ -44,7 +46,8 @@ fn sinter(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// SINTERCARD numkeys key [key ...] [LIMIT limit]: counts no further than the limit, 0 being none.
 fn sintercard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (keys, limit) = parse_counting(cx, args, false)?;
-    let sets = sources(cx.keyspace, cx.db(), &keys)?;
+    let sources = Sources::look_up(cx, &keys, Operation::Intersection)?;
+    let sets = sources.sets(cx.keyspace);
     let count = smallest_first(sets).map_or(0, |sets| intersection(&sets).take(limit).count());
     cx.reply.integer(count as i64);
     Ok(())
@@ -53,7 +56,8 @@ fn sintercard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// SUNIONCARD numkeys key [key ...] [APPROX] [LIMIT limit]. The count is exact also with APPROX.
 fn sunioncard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (keys, limit) = parse_counting(cx, args, true)?;
-    let mut sets: Vec<&Set> = sources(cx.keyspace, cx.db(), &keys)?.into_iter().flatten().collect();
+    let sources = Sources::look_up(cx, &keys, Operation::Union)?;
+    let mut sets: Vec<&Set> = sources.sets(cx.keyspace).into_iter().flatten().collect();
     sets.sort_by_key(|set| set.len());
     let count = sets.split_last().map_or(0, |(largest, others)| {
         let mut seen: HashSet<Member<'_>> = HashSet::default();
@@ -69,7 +73,8 @@ fn sunioncard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// SDIFFCARD numkeys key [key ...] [LIMIT limit].
 fn sdiffcard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (keys, limit) = parse_counting(cx, args, false)?;
-    let sets = sources(cx.keyspace, cx.db(), &keys)?;
+    let sources = Sources::look_up(cx, &keys, Operation::Difference)?;
+    let sets = sources.sets(cx.keyspace);
     let others: Vec<&Set> = sets[1..].iter().flatten().copied().collect();
     let count = sets[0].map_or(0, |first| only_in(first, &others).take(limit).count());
     cx.reply.integer(count as i64);
@@ -117,7 +122,8 @@ fn parse_limit(args: &Args<'_>, mut index: usize, takes_approx: bool) -> Result<
 fn sinterstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let limits = limits(cx.config);
     let keys = keys_from(cx, args, 2);
-    let sets = sources(cx.keyspace, cx.db(), &keys)?;
+    let sources = Sources::look_up(cx, &keys, Operation::Intersection)?;
+    let sets = sources.sets(cx.keyspace);
     let result = smallest_first(sets).map_or_else(Set::default, |sets| {
         if let Some(common) = sets[0].filter_integers(&sets[1..], true, limits) {
             return common;
@@ -140,7 +146,8 @@ fn sinterstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn sunion(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let limits = limits(cx.config);
     let keys = keys_from(cx, args, 1);
-    let sets = sources(cx.keyspace, cx.db(), &keys)?;
+    let sources = Sources::look_up(cx, &keys, Operation::Union)?;
+    let sets = sources.sets(cx.keyspace);
     let mut there: Vec<&Set> = sets.into_iter().flatten().collect();
     if let Some(union) = Set::union_of_integers(&there, limits) {
         reply_members(&mut cx.reply, &union);
@@ -175,7 +182,8 @@ fn sunion(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn sunionstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let limits = limits(cx.config);
     let keys = keys_from(cx, args, 2);
-    let sets = sources(cx.keyspace, cx.db(), &keys)?;
+    let sources = Sources::look_up(cx, &keys, Operation::Union)?;
+    let sets = sources.sets(cx.keyspace);
     let there: Vec<&Set> = sets.into_iter().flatten().collect();
     let result = union_of(&there, limits);
     store(cx, args, result, "sunionstore");
@@ -186,7 +194,8 @@ fn sunionstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn sdiff(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let limits = limits(cx.config);
     let keys = keys_from(cx, args, 1);
-    let sets = sources(cx.keyspace, cx.db(), &keys)?;
+    let sources = Sources::look_up(cx, &keys, Operation::Difference)?;
+    let sets = sources.sets(cx.keyspace);
     let plan = Difference::plan(&sets);
     if let Difference::Ask { first, others } = &plan
         && matches!(first.form(), SetForm::Large(_))
@@ -209,7 +218,8 @@ fn sdiff(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn sdiffstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let limits = limits(cx.config);
     let keys = keys_from(cx, args, 2);
-    let sets = sources(cx.keyspace, cx.db(), &keys)?;
+    let sources = Sources::look_up(cx, &keys, Operation::Difference)?;
+    let sets = sources.sets(cx.keyspace);
     let result = Difference::plan(&sets).result(limits);
     store(cx, args, result, "sdiffstore");
     Ok(())
@@ -217,19 +227,6 @@ fn sdiffstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 fn keys_from<'a>(cx: &DataContext<'_>, args: &Args<'a>, first: usize) -> Vec<Key<'a>> {
     args.iter().skip(first).map(|name| cx.key(name)).collect()
-}
-
-/// The sets at these keys, looked up to be read; `None` for a key that is not there.
-///
-/// # Errors
-/// `WrongType`: one of the values is no set.
-fn sources<'k>(keyspace: &'k mut Keyspace, db: usize, keys: &[Key<'_>]) -> Result<Vec<Option<&'k Set>>, CommandError> {
-    for key in keys {
-        keyspace.read_as::<Set>(db, *key)?;
-    }
-    let keyspace = &*keyspace;
-    let sets = keys.iter().map(|key| keyspace.glance(db, *key).map(Value::collection).transpose());
-    Ok(sets.collect::<Result<_, _>>()?)
 }
 
 /// The sets in order of their size, `None` when one of them is not there.

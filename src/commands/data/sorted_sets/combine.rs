@@ -14,7 +14,8 @@ use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::Key;
-use crate::keyspace::listpack::Digits;
+use crate::keyspace::listpack::{Digits, Element};
+use crate::keyspace::packing::are_too_large_to_hold;
 use crate::keyspace::sorted_set::SortedSet;
 use crate::resp::Args;
 
@@ -156,8 +157,20 @@ fn combine(cx: &mut DataContext<'_>, args: &Args<'_>, form: Form) -> CommandResu
     let keys: Vec<Key<'_>> = args.iter().skip(first).take(keys_count).map(|name| cx.key(name)).collect();
     let (db, limits) = (cx.db(), limits(cx));
     let budget = cx.work_budget().filter(|_| result == ResultKind::Members);
-    let sources = look_up(cx.keyspace, db, &keys)?;
-    let options = Options::parse(args, first + keys_count, keys_count, form)?;
+    let parse_options = || Options::parse(args, first + keys_count, keys_count, form);
+    let combined;
+    let (sources, options, aggregate) = if are_too_large_to_hold(cx.keyspace, db, &keys) {
+        let lens = keys.iter().map(|key| Source::of(cx.keyspace.read(db, *key)).map(Source::len));
+        let lens = lens.collect::<Result<Vec<_>, _>>()?;
+        let options = parse_options()?;
+        combined = combine_singly(cx, &keys, &lens, operation, &options)?;
+        (vec![Source::Sorted(&combined)], Options { weights: Vec::new(), ..options }, Aggregate::Sum)
+    } else {
+        let sources = look_up(cx.keyspace, db, &keys)?;
+        let options = parse_options()?;
+        let aggregate = options.aggregate;
+        (sources, options, aggregate)
+    };
     let weights = options.weights.iter().copied().chain(std::iter::repeat(1.0));
     let mut inputs: Vec<Input<'_>> =
         sources.into_iter().zip(weights).map(|(source, weight)| Input { source, weight }).collect();
@@ -166,7 +179,7 @@ fn combine(cx: &mut DataContext<'_>, args: &Args<'_>, form: Form) -> CommandResu
     }
     if result == ResultKind::Count {
         let mut count = 0;
-        intersection(&inputs, options.aggregate, &mut |_| {
+        intersection(&inputs, aggregate, &mut |_| {
             count += 1;
             count < options.limit
         });
@@ -178,11 +191,11 @@ fn combine(cx: &mut DataContext<'_>, args: &Args<'_>, form: Form) -> CommandResu
         budget.check(2 * largest.source.len() * size_of::<Entry<'_>>())?;
     }
     let mut entries = match operation {
-        Operation::Union => union(&inputs, options.aggregate),
+        Operation::Union => union(&inputs, aggregate),
         Operation::Difference => difference(&inputs),
         Operation::Intersection => {
             let mut entries = Vec::new();
-            intersection(&inputs, options.aggregate, &mut |entry| {
+            intersection(&inputs, aggregate, &mut |entry| {
                 entries.push(entry);
                 true
             });
@@ -201,6 +214,54 @@ fn combine(cx: &mut DataContext<'_>, args: &Args<'_>, form: Form) -> CommandResu
         reply_entries(&mut cx.reply, sorted, entries.len(), options.with_scores);
     }
     Ok(())
+}
+
+/// Makes the result from one input at a time, because the copies of compressed ones are too many to hold. The inputs have
+/// `lens` members.
+#[cold]
+fn combine_singly(
+    cx: &mut DataContext<'_>,
+    keys: &[Key<'_>],
+    lens: &[usize],
+    operation: Operation,
+    options: &Options,
+) -> Result<SortedSet, CommandError> {
+    let (db, budget, aggregate) = (cx.db(), cx.work_budget(), options.aggregate);
+    let mut order: Vec<usize> = (0..keys.len()).collect();
+    if operation != Operation::Difference {
+        order.sort_by_key(|index| lens[*index]);
+    }
+    let mut scores: HashMap<Vec<u8>, f64, ahash::RandomState> = HashMap::default();
+    let (mut members_bytes, mut digits) = (0, Digits::new());
+    for (step, index) in order.into_iter().enumerate() {
+        let source = Source::of(cx.keyspace.peek(db, keys[index]))?;
+        let weighted = |score| aggregate.weighted(score, options.weights.get(index).copied().unwrap_or(1.0));
+        let score_of = |member: &[u8]| source.score(Member::of(Element::Bytes(member)));
+        if step == 0 || operation == Operation::Union {
+            for (member, score) in source.iter() {
+                let (member, score) =
+                    (member.as_element().as_bytes(&mut digits).to_vec(), number_or_zero(weighted(score)));
+                scores.entry(member).and_modify(|sum| *sum = aggregate.of(*sum, score)).or_insert_with_key(|member| {
+                    members_bytes += member.len();
+                    score
+                });
+            }
+            // The table, and the sorted set that is made of it.
+            budget.map_or(Ok(()), |budget| budget.check(2 * (members_bytes + scores.allocation_size())))?;
+        } else if operation == Operation::Intersection {
+            scores.retain(|member, sum| {
+                score_of(member).inspect(|score| *sum = aggregate.of(*sum, weighted(*score))).is_some()
+            });
+        } else if source.len() < scores.len() {
+            source.iter().for_each(|(member, _)| _ = scores.remove(member.as_element().as_bytes(&mut digits)));
+        } else {
+            scores.retain(|member, _| score_of(member).is_none());
+        }
+    }
+    let mut entries: Vec<_> =
+        scores.iter().map(|(member, score)| (Member::of(Element::Bytes(member)), *score)).collect();
+    sort(&mut entries);
+    Ok(SortedSet::from_sorted(entries.iter().map(|(member, score)| (member.as_element(), *score)), limits(cx)))
 }
 
 /// Sorts by score, and then each run of equal scores by member. Comparing integers is several times faster than the whole order.

@@ -32,7 +32,9 @@ pub fn look_up<'k>(keyspace: &'k mut Keyspace, db: usize, keys: &[Key<'_>]) -> R
 }
 
 impl<'a> Source<'a> {
-    fn of(value: Option<Value<'a>>) -> Result<Source<'a>, CommandError> {
+    /// # Errors
+    /// As [`look_up`].
+    pub fn of(value: Option<Value<'a>>) -> Result<Source<'a>, CommandError> {
         let Some(value) = value else { return Ok(Source::Missing) };
         if let Ok(set) = value.collection() {
             return Ok(Source::Plain(set));

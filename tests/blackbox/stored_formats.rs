@@ -428,3 +428,18 @@ fn streams_open_with_their_released_entries_and_idempotent_ids() {
         fs::remove_dir_all(&dir).expect("the folder can be removed");
     }
 }
+
+/// Format 16 says whether the node compresses its values: in a field of the snapshot, and in an annotation.
+#[test]
+fn the_files_of_format_16_turn_compression_on() {
+    for appendonly in ["yes", "no"] {
+        let dir = dir_with("format-16");
+        fs::rename(dir.join("appendonlydir/dump.rdb"), dir.join("dump.rdb")).expect("the fixture has a snapshot");
+        let server = Server::slotcore(&["--dir", dir.to_str().expect("a path of text"), "--appendonly", appendonly]);
+        wait_until_loaded(&server);
+        check(&mut server.connect(), &[("MGET before after", "['1', '2']")]);
+        assert_eq!(server.connect().info_number("value_compression"), 1);
+        drop(server);
+        fs::remove_dir_all(&dir).expect("the folder can be removed");
+    }
+}

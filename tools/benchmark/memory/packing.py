@@ -1,4 +1,4 @@
-"""Waits for what a node does to idle values in the background: it packs small collections, and may compress values."""
+"""Waits for what a node does to idle values in the background: it may compress them."""
 
 import time
 from collections.abc import Sequence

@@ -7,7 +7,7 @@ use crate::keyspace::packing::Budget;
 /// New and hot values may stay plain in these fractions of the node's data. Each core allows at least so many bytes for
 /// each, if the limit is large enough.
 const NEW_DIVISOR: i64 = 16;
-const HOT_DIVISOR: i64 = 8;
+const HOT_DIVISOR: i64 = 4;
 const QUEUE_BYTES_MIN: i64 = 256 << 10;
 /// Any number of values may become plain while this fraction of the limit stays free.
 const ROOMY_DIVISOR: i64 = 8;

@@ -37,7 +37,7 @@ struct Assigned {
 #[derive(Default)]
 pub struct Tasks {
     queue: VecDeque<Assigned>,
-    /// The last job for which a task here has become large.
+    /// The last job whose task has taken more than a waiting one should, while memory was short.
     last_large_job: u64,
     pace: Option<Pace>,
 }
@@ -108,12 +108,11 @@ impl Tasks {
     }
 
     /// No task sees half of a script, and none deletes while writes are held. A large one may have to wait for memory. So does
-    /// any task once large ones have nearly used that up, because its first step may be large too.
+    /// a small one behind `last_large_job`, because its next step may be as large.
     fn may_run(&self, core: &Core, assigned: &Assigned) -> bool {
         let work = &core.memory.work;
         let oldest_job = core.ledger.oldest_query();
-        let is_used_up = work.free_bytes() < work.limit_bytes() / 3 && self.last_large_job > oldest_job;
-        let bytes = if is_used_up { usize::MAX } else { assigned.memory_bytes };
+        let bytes = if self.last_large_job > oldest_job { usize::MAX } else { assigned.memory_bytes };
         !(core.is_busy() || assigned.task.deletes() && core.holds_late_writes())
             && work.may_grow(bytes, || assigned.job == oldest_job)
     }
@@ -146,7 +145,10 @@ pub fn run(host: &mut impl Host) -> bool {
             assigned.memory_bytes = assigned.memory_bytes.saturating_add_signed(grown_bytes);
             memory_limit::note_growth(core, grown_bytes);
         }
-        if assigned.memory_bytes >= LARGE_WORK_BYTES {
+        let work = &core.memory.work;
+        let is_used_up = work.free_bytes() < work.limit_bytes() / 3;
+        let bytes_max = if is_used_up { LARGE_WORK_BYTES } else { 2 * LARGE_WORK_BYTES };
+        if may_run && work.is_short() && assigned.memory_bytes >= bytes_max {
             own.tasks.last_large_job = own.tasks.last_large_job.max(job);
         }
         match result {

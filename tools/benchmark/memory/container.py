@@ -1,7 +1,8 @@
 """Whether a full cache stays within its container: `tools/bench --only container`.
 
 `maxmemory` is the advised 70 % of 256 MiB. The node has append-only files with rewrites, and a replica. All loads run
-at once. The container is only assumed: the table shows the peak of the resident size, with the program's own files.
+at once. The container is only assumed. The table shows the peak of the resident size, and how much of that is the
+program's own file, which the kernel can drop.
 """
 
 import argparse
@@ -95,7 +96,7 @@ def run_loads(server: Server, seconds: float) -> int:
 
 
 def table(options: argparse.Namespace, slotcore: str) -> Report:
-    report: Report = ([("Active cores", "Peak, MiB", "Of the replica", "Requests", "Rewrites")], [])
+    report: Report = ([("Active cores", "Peak, MiB", "Of the replica", "Program file", "Requests", "Rewrites")], [])
     for cores_count in options.cores:
         template = f"{programs.with_all_cores_active(slotcore)} --cores {cores_count} {SETTINGS}"
         with Server("slotcore", template, cluster=True) as server, replica_of(server, template) as replica:
@@ -104,7 +105,8 @@ def table(options: argparse.Namespace, slotcore: str) -> Report:
             if errors := server.info_section("errorstats"):
                 raise Failure(f"requests have failed: {errors}")
             peaks = [node.resident_bytes("VmHWM") // MIB for node in (server, replica)]
+            file_mib = server.resident_bytes("RssFile") // MIB
             rewrites = server.info_section("persistence")["aof_rewrites"]
-        report[0].append(tuple(map(str, (cores_count, *peaks, requests_count, rewrites))))
+        report[0].append(tuple(map(str, (cores_count, *peaks, file_mib, requests_count, rewrites))))
         report[1].append({"test": "container", "parameter": cores_count, "peaks_mib": peaks})
     return report

@@ -1,7 +1,7 @@
 //! Finds the account of a block by its address.
 //!
 //! The allocator keeps the accounts on separate pages, so one flag for each 64 KiB serves all small blocks. A large block
-//! has a record of its own. The tables take at most 0.05 % of the memory that they describe, and are never freed.
+//! has a record of its own. The tables take at most 0.05 % of the memory that they describe.
 //!
 //! A thread that uses a block has got it from the thread that allocated it, which orders their accesses here too.
 
@@ -19,6 +19,8 @@ pub const LARGE_BYTES_MIN: usize = 16 << 10;
 /// Each page of the allocator is a multiple of this size, and aligned to it.
 const PAGE_BYTES: usize = 64 << 10;
 const REGION_BYTES: usize = 2 << 30;
+/// The allocator maps memory at multiples of this size.
+const SEGMENT_BYTES: usize = 32 << 20;
 /// Linux gives a process higher addresses only if it asks for them.
 const REGIONS_COUNT: usize = (1 << 48) / REGION_BYTES;
 
@@ -131,24 +133,53 @@ fn record_of(address: usize) -> &'static AtomicU64 {
 
 #[inline(always)]
 fn region_of(address: usize) -> &'static Region {
-    let entry = &REGIONS[address / REGION_BYTES % REGIONS_COUNT];
+    let index = address / REGION_BYTES % REGIONS_COUNT;
     // SAFETY: an entry is null, or points to a region that is never freed.
-    unsafe { entry.load(Acquire).as_ref() }.unwrap_or_else(|| add_region(entry))
+    unsafe { REGIONS[index].load(Acquire).as_ref() }.unwrap_or_else(|| add_region(index))
 }
 
-/// Takes the tables from the C library, which maps them: only the parts in use become resident.
+/// New tables come from the C library, which maps them: only the parts in use become resident.
 #[cold]
-fn add_region(entry: &AtomicPtr<Region>) -> &'static Region {
+#[inline(never)]
+fn add_region(index: usize) -> &'static Region {
     let layout = Layout::new::<Region>();
-    // SAFETY: the layout is not empty, and all zeros are a valid region. It is freed only if no other thread has seen it.
-    unsafe {
-        let new = System.alloc_zeroed(layout);
-        if new.is_null() {
-            handle_alloc_error(layout);
-        }
-        if entry.compare_exchange(null_mut(), new.cast(), AcqRel, Acquire).is_err() {
-            System.dealloc(new, layout);
-        }
-        &*entry.load(Acquire)
+    // SAFETY: the layout is not empty, and all zeros are a valid region.
+    let new = take_unused(index).unwrap_or_else(|| unsafe { System.alloc_zeroed(layout) }.cast());
+    if new.is_null() {
+        handle_alloc_error(layout);
+    }
+    let install = |entry: &AtomicPtr<Region>| entry.compare_exchange(null_mut(), new, AcqRel, Acquire).is_ok();
+    // If another thread was quicker, the tables serve a later range.
+    _ = REGIONS[index..].iter().any(install);
+    region_of(index * REGION_BYTES)
+}
+
+/// Takes the tables of a range well below `index` that the allocator has left. Under `ulimit -d` or `-v` it cannot reserve
+/// addresses, and maps each segment behind the last one. Such tables have no records, and a new block sets its flag.
+fn take_unused(index: usize) -> Option<*mut Region> {
+    const RECENT_COUNT: usize = 2;
+    let is_unmapped = |address: usize| {
+        // SAFETY: with this flag, the call only checks the address.
+        let result = unsafe { libc::msync(std::ptr::without_provenance_mut(address), 1, libc::MS_ASYNC) };
+        result != 0 && std::io::Error::last_os_error().raw_os_error() == Some(libc::ENOMEM)
+    };
+    let is_left = |old: &usize| {
+        !REGIONS[*old].load(Relaxed).is_null()
+            && (old * REGION_BYTES..(old + 1) * REGION_BYTES).step_by(SEGMENT_BYTES).all(is_unmapped)
+    };
+    let left = (0..index.saturating_sub(RECENT_COUNT)).filter(is_left);
+    left.map(|old| REGIONS[old].swap(null_mut(), AcqRel)).find(|region| !region.is_null())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_that_move_on_for_ever_need_few_tables() {
+        // The allocator begins above 2 TiB.
+        let ranges = 600..700;
+        ranges.clone().for_each(|index| note_allocated(index * REGION_BYTES, 8, Account::Work));
+        assert!(REGIONS[ranges].iter().filter(|entry| !entry.load(Relaxed).is_null()).count() <= 3);
     }
 }

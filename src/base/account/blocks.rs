@@ -117,6 +117,7 @@ pub(super) fn add_holders(address: usize, count: i64) {
 }
 
 #[cold]
+#[inline(never)]
 fn replace_record(address: usize, new: Record) {
     let old = Record(record_of(address).swap(new.0, Relaxed));
     count_data(new.data_bytes() - old.data_bytes());

@@ -17,6 +17,7 @@ use std::marker::PhantomData;
 pub use blocks::{account_of, note_allocated, note_freed};
 pub use buffer::DataBuffer;
 
+// These are used through `try_with`, which is inlined in every profile. It cannot fail, because they need no drop.
 thread_local! {
     static CURRENT: Cell<Account> = const { Cell::new(Account::Work) };
     static DATA_BYTES: Cell<i64> = const { Cell::new(0) };
@@ -35,13 +36,13 @@ impl Account {
     /// The account of the blocks that this thread allocates now.
     #[inline(always)]
     pub fn current() -> Account {
-        CURRENT.get()
+        CURRENT.try_with(Cell::get).unwrap_or(Account::Work)
     }
 
     /// Makes this the current account until the result is dropped. No computation may pause meanwhile.
     #[inline(always)]
     pub fn enter(self) -> Scope {
-        Scope { outer: CURRENT.replace(self), thread: PhantomData }
+        Scope { outer: CURRENT.try_with(|current| current.replace(self)).unwrap_or(Account::Work), thread: PhantomData }
     }
 }
 
@@ -55,7 +56,7 @@ pub struct Scope {
 impl Drop for Scope {
     #[inline(always)]
     fn drop(&mut self) {
-        CURRENT.set(self.outer);
+        _ = CURRENT.try_with(|current| current.set(self.outer));
     }
 }
 
@@ -63,11 +64,11 @@ impl Drop for Scope {
 /// result may be negative, and only the sum of all threads is the size of the data.
 #[inline(always)]
 pub fn data_bytes() -> i64 {
-    DATA_BYTES.get()
+    DATA_BYTES.try_with(Cell::get).unwrap_or_default()
 }
 
 /// Adds to [`data_bytes`].
 #[inline(always)]
 pub fn count_data(bytes: i64) {
-    DATA_BYTES.set(DATA_BYTES.get() + bytes);
+    _ = DATA_BYTES.try_with(|total| total.set(total.get().wrapping_add(bytes)));
 }

@@ -53,7 +53,7 @@ const fn counted_layout(layout: Layout) -> i64 {
 pub fn count(bytes: i64) -> i64 {
     // After the thread's locals are gone nobody asks any more.
     let counted = ALLOCATED_BYTES.try_with(|total| {
-        total.set(total.get() + bytes);
+        total.set(total.get().wrapping_add(bytes));
         total.get()
     });
     counted.unwrap_or_default()
@@ -65,12 +65,14 @@ pub(super) fn heap_of(account: Account) -> *mut mi_heap_t {
     match account {
         // SAFETY: takes no arguments.
         Account::Work => unsafe { mi_heap_get_default() },
-        Account::Data if DATA_HEAP.get().is_null() => new_data_heap(),
-        Account::Data => DATA_HEAP.get(),
+        Account::Data => {
+            DATA_HEAP.try_with(Cell::get).ok().filter(|heap| !heap.is_null()).unwrap_or_else(new_data_heap)
+        }
     }
 }
 
 #[cold]
+#[inline(never)]
 fn new_data_heap() -> *mut mi_heap_t {
     // mimalloc gives the pages of a thread that has ended to a heap with the same tag. The default heap has 0.
     const TAG: c_int = 1;
@@ -88,8 +90,9 @@ fn new_data_heap() -> *mut mi_heap_t {
 #[inline(always)]
 fn count_allocated(block: *mut c_void, layout: Layout, account: Account) -> *mut u8 {
     if !block.is_null() {
-        count(counted_layout(layout));
-        account::note_allocated(block.addr(), counted_layout(layout) as usize, account);
+        let bytes = counted_layout(layout);
+        count(bytes);
+        account::note_allocated(block.addr(), bytes as usize, account);
     }
     block.cast()
 }
@@ -97,8 +100,9 @@ fn count_allocated(block: *mut c_void, layout: Layout, account: Account) -> *mut
 /// Counts a block before it is freed. After that, another thread may have its address.
 #[inline(always)]
 fn count_freed(block: *mut u8, layout: Layout) {
-    count(-counted_layout(layout));
-    account::note_freed(block.addr(), counted_layout(layout) as usize);
+    let bytes = counted_layout(layout);
+    count(-bytes);
+    account::note_freed(block.addr(), bytes as usize);
 }
 
 // SAFETY: every call is passed on to mimalloc, with a heap of this thread, for at least the size and the alignment that are
@@ -143,7 +147,11 @@ unsafe impl GlobalAlloc for CountingAllocator {
             let block = match layout.align() {
                 // mimalloc would keep a block of up to twice the size, which would waste what no count shows.
                 align if layout.size() <= SHRUNK_BYTES_MAX && counted_layout(new) < counted_layout(layout) => {
-                    let smaller = mi_heap_malloc_aligned(heap, new.size(), align);
+                    let smaller = if align <= PLAIN_ALIGN {
+                        mi_heap_malloc(heap, new.size())
+                    } else {
+                        mi_heap_malloc_aligned(heap, new.size(), align)
+                    };
                     if !smaller.is_null() {
                         smaller.cast::<u8>().copy_from_nonoverlapping(pointer, new_size);
                         mi_free(pointer.cast());
@@ -240,7 +248,7 @@ pub fn measure<R>(work: impl FnOnce() -> R) -> (R, i64) {
 
 /// This thread's balance.
 pub fn figures() -> MemoryFigures {
-    MemoryFigures { allocated_bytes: ALLOCATED_BYTES.with(Cell::get), data_bytes: account::data_bytes() }
+    MemoryFigures { allocated_bytes: count(0), data_bytes: account::data_bytes() }
 }
 
 #[cfg(test)]

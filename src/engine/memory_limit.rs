@@ -26,7 +26,7 @@ mod work;
 
 use account::{bytes_to_evict, excess_bytes};
 pub use account::{counted_bytes, publish, reserve_for_idle_work};
-pub use admission::{is_large_call, may_exceed, may_queue};
+pub use admission::{is_large_call, may_exceed};
 pub use by_core::HeldMemory;
 pub use clients::{CHARGED_REPLY_BYTES_MIN, Charge, TurnReplies, clients_limit_bytes, limits_clients};
 pub use ledger::{CutContents, Ledger};

@@ -58,6 +58,8 @@ pub struct Transaction {
     pub queue: Vec<Queued>,
     /// The size of all queued requests. `client-query-buffer-limit` bounds it.
     pub requests_bytes: usize,
+    /// The size of the largest one. As outside of a transaction, `maxmemory-work` does not limit that.
+    pub largest_bytes: usize,
     /// A request was refused: EXEC will be, too.
     pub failed: bool,
     /// Whether it may run depends on which keys are here (set by `plan`).
@@ -76,7 +78,9 @@ impl Transaction {
         if let Some(db) = queued.selected_db(databases_count) {
             self.selected_db = Some(db);
         }
-        self.requests_bytes += queued.args.as_args().total_bytes();
+        let bytes = queued.args.as_args().total_bytes();
+        self.requests_bytes += bytes;
+        self.largest_bytes = self.largest_bytes.max(bytes);
         self.queue.push(queued);
     }
 

@@ -242,9 +242,9 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     let client = &core.clients[index as usize];
     if let Some(transaction) = &client.transaction
         && spec.run.is_for_owner()
-        && !memory_limit::may_queue(core, transaction.memory_bytes())
+        && let Err(error) = core.memory.work.check(transaction.memory_bytes() - transaction.largest_bytes)
     {
-        return Verdict::Refused { error: core.memory.work.refusal(), command: Some(command) };
+        return Verdict::Refused { error, command: Some(command) };
     }
     let asked = Asked { spec, args, queue: queue_of_exec(client, spec) };
     if client.routing.follows_redirects()

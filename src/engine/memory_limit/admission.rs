@@ -53,15 +53,6 @@ pub fn may_exceed<'a>(
     values_bytes.saturating_mul(GROWTH_FACTOR) > free_bytes.max(LARGE_REQUEST_BYTES)
 }
 
-/// Whether a transaction whose queue has so many bytes may add to it. Waiting would free nothing, so large queues fail when
-/// the clients alone exceed the limit.
-#[inline]
-pub fn may_queue(core: &Core, queue_bytes: usize) -> bool {
-    let work = &core.memory.work;
-    let is_overrun = || work.free_bytes() == 0 && core.ledger.clients_bytes() > work.limit_bytes() as i64;
-    queue_bytes < work.limit_bytes() / 16 || queue_bytes <= work.limit_bytes() && !is_overrun()
-}
-
 /// Runs the handler of a read, and drops its reply. That counts nothing, announces nothing and removes no expired key.
 fn has_large_reply(core: &mut Core, call: &Call<'_>, handler: DataHandler) -> bool {
     let keyspace = &mut core.keyspace;

@@ -48,7 +48,6 @@ pub struct WorkBudget {
     /// The node's figures at the last [`update_budget`].
     limit_bytes: usize,
     used_bytes: usize,
-    transit_bytes: usize,
     level: Level,
     /// This core's part of the bytes in transit, and its replies since the last update. The former may be negative.
     own_transit_bytes: i64,
@@ -161,13 +160,11 @@ impl WorkBudget {
         if self.client_id == client_id { self.client_bytes } else { 0 }
     }
 
-    /// Whether this client's replies have taken the node beyond the limit. Its requests could not wait, then: they are
+    /// Whether this client's replies of this turn exceed the limit alone. Its requests could not wait, then: they are
     /// those of a transaction, or have their place in the order of several cores.
     #[inline]
     pub(super) fn is_overrun_by(&self, client_id: u64) -> bool {
-        self.is_congested()
-            && self.transit_bytes > self.limit_bytes
-            && self.recent_bytes_of(client_id) > self.limit_bytes / 2
+        self.recent_bytes_of(client_id) > self.limit_bytes()
     }
 
     /// Comes before each command of a transaction or a script.
@@ -219,14 +216,14 @@ pub fn update_budget(core: &mut Core) {
     let size = |bytes: i64| usize::try_from(bytes).unwrap_or(0);
     let work = &mut core.memory.work;
     work.own_transit_bytes += std::mem::take(&mut work.new_reply_bytes) as i64;
-    work.transit_bytes = size(core.ledger.settle_transit(work.own_transit_bytes));
+    let transit_bytes = size(core.ledger.settle_transit(work.own_transit_bytes));
     // An argument that has been announced is in transit before it is allocated.
-    work.used_bytes = size(used_bytes).max(work.transit_bytes);
+    work.used_bytes = size(used_bytes).max(transit_bytes);
     let unused_bytes = (core.config.maxmemory.bytes as usize).saturating_sub(size(counted_bytes));
     work.limit_bytes = work.budget_bytes.saturating_add(unused_bytes);
     work.level = match work.limit_bytes() {
         limit_bytes if work.used_bytes <= limit_bytes / 2 => Level::Roomy,
-        limit_bytes if work.transit_bytes <= limit_bytes / 4 => Level::Short,
+        limit_bytes if transit_bytes <= limit_bytes / 4 => Level::Short,
         _ => Level::Congested,
     };
     let has_waiters = work.has_waiters() && work.is_congested();

@@ -37,7 +37,7 @@ fn a_reply_that_can_never_fit_is_an_error_and_changes_nothing() {
             let reply = cache.last_reply(request);
             assert!(reply.starts_with('-') && reply.contains(REFUSAL), "{request:.50}: {reply}");
             assert_eq!(cache.must("DBSIZE").integer(), 2);
-            assert!(cache.peak_bytes - cache.limit_bytes < BUDGET_BYTES * 3 / 2, "{request:.50}");
+            assert!(cache.peak_bytes - cache.limit_bytes < BUDGET_BYTES * 3 / 2, "{request:.50}: {}", cache.peak_bytes);
         }
     }
 }
@@ -158,6 +158,20 @@ fn a_transaction_whose_queue_exceeds_the_budget_is_discarded() {
         assert!(cache.last_reply(&requests).contains(REFUSAL));
         assert!(cache.last_reply("EXEC").starts_with("-EXECABORT"));
         assert_eq!(cache.must("DBSIZE").integer(), 1);
+    }
+}
+
+#[test]
+fn a_transaction_fails_neither_for_other_clients_nor_for_one_large_argument() {
+    for mut cache in full_caches(&["set"]) {
+        let stuck = cache.connect(1)[0];
+        cache.node.send(stuck, "EVAL \"return string.rep('x', 9e6)\" 0");
+        cache.run();
+        for (bytes, count) in [(10_000, 100), (BUDGET_BYTES as usize * 2, 1)] {
+            let queue = format!("EXISTS {}\n", "x".repeat(bytes)).repeat(count);
+            assert!(!cache.last_reply(&format!("MULTI\n{queue}SCARD set\nEXEC")).starts_with('-'));
+            cache.node.break_connection(stuck);
+        }
     }
 }
 

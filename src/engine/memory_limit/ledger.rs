@@ -35,11 +35,11 @@ pub trait Ledger {
     /// As `settle`, for the large requests and replies in transit (`work`).
     fn settle_transit(&self, own_bytes: i64) -> i64;
 
-    /// Enters since when work of this core waits for memory, in monotonic milliseconds.
-    fn enter_work_wait(&self, since_ms: Option<u64>);
+    /// Enters since when work of this core waits for memory, in monotonic milliseconds, and the id of its only client, or 0.
+    fn enter_work_wait(&self, wait: Option<(u64, u64)>);
 
-    /// The earliest such time of all cores.
-    fn earliest_work_wait_ms(&self) -> Option<u64>;
+    /// The earliest such time of all cores on which another client than this one waits.
+    fn earliest_work_wait_ms(&self, client_id: u64) -> Option<u64>;
 
     /// Enters the number of the query that goes on while memory is short (core 0).
     fn set_oldest_query(&self, number: u64);

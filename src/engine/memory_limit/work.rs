@@ -25,6 +25,8 @@ use crate::engine::stalls::Stall;
 pub const LARGE_WORK_BYTES: usize = 64 << 10;
 /// The same for one request, or for the replies to consecutive requests of one client.
 pub const LARGE_REQUEST_BYTES: usize = 256 << 10;
+/// Stands for several clients, or for a query. No client has this id.
+const ANY_CLIENT: u64 = 0;
 /// The smallest budget that a percentage gives, and that a number of bytes does.
 const SHARE_BYTES_MIN: u64 = 16 << 20;
 const BYTES_MIN: u64 = 1 << 20;
@@ -55,8 +57,9 @@ pub struct WorkBudget {
     /// The client of the last reply that was noted, and the sum of its consecutive replies in this turn.
     client_id: u64,
     client_bytes: usize,
-    /// Work of this core has had to wait in this congestion.
-    has_waiters: Cell<bool>,
+    /// Whose work has had to wait on this core in this congestion, and since when, in monotonic milliseconds.
+    waiter_id: Cell<Option<u64>>,
+    wait_since_ms: u64,
     /// The running command of a transaction or a script may fail for lack of memory, because no write depends on it.
     may_refuse_part: bool,
     has_refused_part: Cell<bool>,
@@ -114,7 +117,7 @@ impl WorkBudget {
             _ if own_bytes < LARGE_WORK_BYTES => true,
             Level::Short => is_oldest(),
             Level::Congested => {
-                self.note_waiter();
+                self.note_waiter(ANY_CLIENT);
                 false
             }
         }
@@ -126,15 +129,16 @@ impl WorkBudget {
         if self.is_short() { LARGE_WORK_BYTES } else { self.limit_bytes() / 32 }
     }
 
-    /// Notes that work waits for the end of the congestion.
-    pub fn note_waiter(&self) {
-        self.has_waiters.set(true);
+    /// Notes that work of a client waits for the end of the congestion.
+    pub fn note_waiter(&self, client_id: u64) {
+        let is_alone = self.waiter_id.get().is_none_or(|id| id == client_id);
+        self.waiter_id.set(Some(if is_alone { client_id } else { ANY_CLIENT }));
     }
 
     /// Whether work of this core has had to wait in this congestion. No other core tells this one when that ends.
     #[inline]
     pub fn has_waiters(&self) -> bool {
-        self.has_waiters.get()
+        self.waiter_id.get().is_some()
     }
 
     /// Takes the runtime's count of this core's bytes in transit, which includes all replies so far.
@@ -226,10 +230,14 @@ pub fn update_budget(core: &mut Core) {
         limit_bytes if transit_bytes <= limit_bytes / 4 => Level::Short,
         _ => Level::Congested,
     };
-    let has_waiters = work.has_waiters() && work.is_congested();
-    work.has_waiters.set(has_waiters);
-    if core.stalls.set(Stall::WorkMemory, has_waiters) {
-        core.ledger.enter_work_wait(has_waiters.then(|| core.clock.monotonic_us() / 1000));
+    let waiter_id = work.waiter_id.get().filter(|_| work.is_congested());
+    work.waiter_id.set(waiter_id);
+    let has_changed = core.stalls.set(Stall::WorkMemory, waiter_id.is_some());
+    if has_changed {
+        work.wait_since_ms = core.clock.monotonic_us() / 1000;
+    }
+    if has_changed || waiter_id.is_some() {
+        core.ledger.enter_work_wait(waiter_id.map(|id| (work.wait_since_ms, id)));
     }
 }
 

@@ -38,8 +38,7 @@ struct CoreLine {
     /// Bytes that it is asked to free.
     asked_bytes: AtomicI64,
     removed: Removed,
-    /// Since when its work waits for memory, in monotonic milliseconds. 0 if none does.
-    work_wait_ms: AtomicU64,
+    work_wait: WorkWait,
     /// The largest of its clients that may be closed.
     largest_client_bytes: AtomicU64,
     /// Changes since its start.
@@ -52,6 +51,14 @@ struct CoreLine {
     module_kinds: AtomicU16,
     cut_uses_other_databases: AtomicBool,
     cut_module_kinds: AtomicU16,
+}
+
+/// The work of one core that waits for memory.
+#[derive(Default)]
+struct WorkWait {
+    /// In monotonic milliseconds. 0 if none waits.
+    since_ms: AtomicU64,
+    client_id: AtomicU64,
 }
 
 /// The memory of one core's removed keys.
@@ -180,12 +187,17 @@ impl Ledger for CoreLedger {
         self.transit.settle(&self.node.transit_bytes, own_bytes, STEP_BYTES)
     }
 
-    fn enter_work_wait(&self, since_ms: Option<u64>) {
-        self.line(self.id).work_wait_ms.store(since_ms.map_or(0, |ms| ms.max(1)), Ordering::Relaxed);
+    fn enter_work_wait(&self, wait: Option<(u64, u64)>) {
+        let (since_ms, client_id) = wait.unwrap_or_default();
+        let own = &self.line(self.id).work_wait;
+        own.client_id.store(client_id, Ordering::Relaxed);
+        own.since_ms.store(since_ms, Ordering::Relaxed);
     }
 
-    fn earliest_work_wait_ms(&self) -> Option<u64> {
-        self.node.cores.iter().map(|line| line.work_wait_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0).min()
+    fn earliest_work_wait_ms(&self, client_id: u64) -> Option<u64> {
+        let of_others =
+            self.node.cores.iter().filter(|line| line.work_wait.client_id.load(Ordering::Relaxed) != client_id);
+        of_others.map(|line| line.work_wait.since_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0).min()
     }
 
     fn set_oldest_query(&self, number: u64) {

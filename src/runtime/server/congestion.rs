@@ -38,9 +38,17 @@ pub fn holds(core: &mut Core, waits: &Waits, work: &Work) -> bool {
         Work::Call { .. } | Work::Exec { .. } | Work::Share { .. } => false,
     };
     if is_large {
-        core.memory.work.note_waiter();
+        core.memory.work.note_waiter(work.client().id);
     }
     is_large
+}
+
+/// Whether the next client of the line may go on. Otherwise notes who is left waiting.
+pub fn has_room(work: &WorkBudget, waits: &Waits) -> bool {
+    if work.is_congested() {
+        waits.line(Until::WorkHasRoom).take(2).for_each(|wait| work.note_waiter(wait.client.id));
+    }
+    !work.is_congested()
 }
 
 /// Whether the shares of a request are the names of all keys, or of many. No share can wait, so the request does.
@@ -98,7 +106,7 @@ pub fn wait_after_run(work: &WorkBudget, client: &mut Client, connection: &Conne
         return None;
     }
     if has_upload && !client.charge.may_upload {
-        work.note_waiter();
+        work.note_waiter(client.id);
         return Some(Until::WorkHasRoom);
     }
     must_read_first(work, connection).then_some(Until::OutputIsRead)
@@ -132,16 +140,18 @@ pub fn victim(core: &Core, connections: &Connections, indexes: impl Iterator<Ite
     let work = &core.memory.work;
     let half_bytes = work.limit_bytes() / 2;
     let is_overrun = work.free_bytes() == 0 && core.ledger.clients_bytes() > half_bytes as i64;
-    let since_ms = work.is_congested().then(|| core.ledger.earliest_work_wait_ms()).flatten();
-    let waited_ms = since_ms.map_or(0, |since_ms| (core.clock.monotonic_us() / 1000).saturating_sub(since_ms));
-    if !is_overrun && waited_ms < PATIENCE_MS {
+    let now_ms = core.clock.monotonic_us() / 1000;
+    let waited_ms = |client: &Client| {
+        core.ledger.earliest_work_wait_ms(client.id).map_or(0, |since_ms| now_ms.saturating_sub(since_ms))
+    };
+    if !(is_overrun || work.is_congested()) {
         return None;
     }
     let is_in_the_way = |client: &Client, connection: &Connection| {
         let is_silent = core.clock.monotonic().since(client.last_interaction) >= SILENCE_MS;
         client.charge.transit_bytes > 0
             && (connection.is_stalled || client.charge.may_upload)
-            && waited_ms >= if is_silent { PATIENCE_MS } else { WAIT_MS_MAX }
+            && waited_ms(client) >= if is_silent { PATIENCE_MS } else { WAIT_MS_MAX }
     };
     let hoards = |client: &Client, connection: &Connection| {
         let gets_pushes = !asks_for_output(client) || client.tracking.is_some();

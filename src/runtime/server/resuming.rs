@@ -44,7 +44,7 @@ impl CoreServer {
             });
             resume_in_turn(self, Until::WorkHasRoom, |server| {
                 limits::measure_work(server);
-                server.core.memory.work.may_grow(usize::MAX, || true)
+                congestion::has_room(&server.core.memory.work, &server.waits)
             });
             resume_in_turn(self, Until::KeysAreListed, |server| congestion::may_list_keys(server));
             self.waits.end_all(|until| until == Until::NextTurn);

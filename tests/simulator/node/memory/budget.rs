@@ -142,6 +142,17 @@ fn a_client_that_does_not_read_delays_only_large_requests_and_is_closed_for_them
 }
 
 #[test]
+fn a_client_that_keeps_only_itself_waiting_stays() {
+    for mut cache in full_caches(&["set"]) {
+        for client in cache.connect(2) {
+            cache.node.send(client, &"SRANDMEMBER set -13000\n".repeat(2));
+            cache.node.advance(Duration::from_secs(8));
+            assert_eq!(cache.read(&[client], 2)[0].items().len(), 13000);
+        }
+    }
+}
+
+#[test]
 fn subscribers_that_do_not_read_are_closed_at_the_budget() {
     for mut cache in full_caches(&["list"]) {
         cache.connect(6).into_iter().for_each(|client| _ = cache.node.call(client, "SUBSCRIBE news"));

@@ -34,6 +34,7 @@ use super::codec::{Reader, put_bytes, put_list, put_number};
 use super::error::{SearchError, SearchResult, refuse};
 use super::schema::{Definition, Field, FieldKind};
 use super::words::Words;
+use crate::base::account::Account;
 use crate::base::immutable::Immutable;
 use crate::base::sorting::CompactSort;
 use crate::resp::{Args, ArgsBuf};
@@ -271,6 +272,7 @@ impl Catalog {
     /// Takes the entries of an update that are later than the own ones. Returns an encoded update with just these, or `None`
     /// if nothing has changed. Without `keeps_dropped`, no empty entry stays.
     pub fn apply(&mut self, update: Update, keeps_dropped: bool) -> Option<Vec<u8>> {
+        let _scope = Account::Data.enter();
         let mut news = header(update.replaces_all);
         let mut has_changed = update.replaces_all && !self.is_empty();
         let mut has_other_indexes = has_changed;
@@ -286,7 +288,8 @@ impl Catalog {
             }
             entry.encode(kind, &name, &mut news);
             has_dropped[kind as usize] |= entry.content.is_empty();
-            self.put(kind, name, Entry { revision: self.revision + 1, ..entry });
+            // The name of the update was allocated as work.
+            self.put(kind, name[..].into(), Entry { revision: self.revision + 1, ..entry });
             has_changed = true;
             has_other_indexes |= kind == Kind::Index;
         }

@@ -101,6 +101,14 @@ fn an_index_is_data() {
 }
 
 #[test]
+fn the_words_of_a_dictionary_are_data() {
+    let mut cache = Cache::new(1, "");
+    let words: Vec<String> = (0..1000).map(|number| format!("{number:0200}")).collect();
+    cache.must(&format!("FT.DICTADD words {}", words.join(" ")));
+    assert!(cache.info("used_memory_data") > 200_000);
+}
+
+#[test]
 fn a_removed_value_is_work_while_a_reply_has_it() {
     let mut cache = Cache::new(1, "");
     cache.must("SETRANGE large 9999999 x");

@@ -43,6 +43,13 @@ impl Packing {
         self.count_misfit(usize::MAX);
     }
 
+    /// Notes that the data fit with room to spare. What fills the node later is no reason for a refit.
+    pub fn note_fit(&mut self) {
+        if self.refit == Refit::Due {
+            self.refit = Refit::default();
+        }
+    }
+
     /// A cache that evicts anyway counts nothing.
     pub(super) fn count_misfit(&mut self, bytes: usize) {
         if let (Refit::Counting(old_bytes), false) = (self.refit, self.turnover.is_full()) {
@@ -106,5 +113,19 @@ impl Packer<'_> {
             }
         }
         sample
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_that_fit_end_only_a_refit_that_has_not_begun() {
+        for (before, after) in [(Refit::Due, Refit::default()), (Refit::Awaited, Refit::Awaited)] {
+            let mut packing = Packing { refit: before, ..Packing::default() };
+            packing.note_fit();
+            assert_eq!(packing.refit, after);
+        }
     }
 }

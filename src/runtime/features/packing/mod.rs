@@ -128,6 +128,9 @@ impl Feature for PackingDriver {
         }
         let (old_changes_count, ticked_ms) = std::mem::replace(&mut own.ticked, (stats.dirty, now_ms));
         packing.configure(settings);
+        if budget.room_bytes > 0 && core.migration.hidden.is_none() {
+            packing.note_fit();
+        }
         packing.set_budget(budget);
         packing.pass_time(now_ms.saturating_sub(ticked_ms), keys_count);
         packing.free_unused();

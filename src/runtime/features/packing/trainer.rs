@@ -88,7 +88,10 @@ impl Trainer {
 
 /// Frees the sample too, so that the thread's balance has that.
 fn train(sample: Sample) -> Training {
-    priority::lower();
+    // Writes wait for a survey.
+    if !sample.is_survey() {
+        priority::lower();
+    }
     let clock = NanoClock::new();
     let begun_ns = clock.now_ns();
     let encoder = sample.train().unwrap_or_else(|reason| {

@@ -299,7 +299,7 @@ impl Config {
         match self.value_compression {
             ValueCompression::Yes => true,
             ValueCompression::No => false,
-            ValueCompression::Auto => self.are_data_compressed,
+            ValueCompression::Auto => self.are_data_compressed || self.is_primary_compressed,
         }
     }
 

@@ -76,6 +76,8 @@ macro_rules! directives {
             pub own_secret: Vec<u8>,
             /// What the files and the replication stream last said of `value-compression`.
             pub are_data_compressed: bool,
+            /// The primary of this node compresses its values.
+            pub is_primary_compressed: bool,
         }
 
         impl Default for Config {
@@ -91,6 +93,7 @@ macro_rules! directives {
                     started_in: working_directory(),
                     own_secret: Vec::new(),
                     are_data_compressed: false,
+                    is_primary_compressed: false,
                 }
             }
         }

@@ -46,7 +46,9 @@ pub fn note_loaded(core: &mut FirstCore<'_>, is_on: bool) -> bool {
 
 /// Follows the primary, or the source of a slot, unless the directive says otherwise.
 pub fn follow(core: &mut FirstCore<'_>, is_on: bool) {
-    let config = &core.node().config;
+    let is_replica = core.replication.role.is_replica();
+    let config = &mut core.node_mut().config;
+    config.is_primary_compressed = is_on && is_replica;
     match config.value_compression {
         ValueCompression::Auto if config.are_data_compressed != is_on => {
             note_loaded(core, is_on);
@@ -60,7 +62,9 @@ pub fn follow(core: &mut FirstCore<'_>, is_on: bool) {
 /// Tells the files and the replicas of the directive, if the data say something else and the files can take it now.
 pub fn record_directive(core: &mut FirstCore<'_>) {
     let can_record = !core.disk.loading && (core.journal.has_file() || !core.config.appendonly);
+    let is_replica = core.replication.role.is_replica();
     let config = &mut core.node_mut().config;
+    config.is_primary_compressed &= is_replica;
     let is_on = config.compresses();
     if can_record && std::mem::replace(&mut config.are_data_compressed, is_on) != is_on {
         record(core, is_on);

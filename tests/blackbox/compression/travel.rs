@@ -70,6 +70,8 @@ fn replicas_follow_their_primary_unless_they_are_told_otherwise() {
     assert_eq!(client.must("WAIT 4 60000").integer(), 4);
     [&early, &late].into_iter().for_each(|replica| wait_until_packed(&mut replica.connect(), 500));
     assert!(!compresses(&told));
+    told.connect().must("CONFIG SET value-compression auto");
+    assert!(compresses(&told));
     assert_eq!(redis.connect().info_number("unexpected_error_replies"), 0);
     early.connect().must("REPLICAOF NO ONE");
     client.must("CONFIG SET value-compression no");

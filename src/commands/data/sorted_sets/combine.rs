@@ -261,7 +261,10 @@ fn combine_singly(
     let mut entries: Vec<_> =
         scores.iter().map(|(member, score)| (Member::of(Element::Bytes(member)), *score)).collect();
     sort(&mut entries);
-    Ok(SortedSet::from_sorted(entries.iter().map(|(member, score)| (member.as_element(), *score)), limits(cx)))
+    // A listpack would lose the sign of a zero.
+    let mut limits = limits(cx);
+    limits.entries = 0;
+    Ok(SortedSet::from_sorted(entries.iter().map(|(member, score)| (member.as_element(), *score)), limits))
 }
 
 /// Sorts by score, and then each run of equal scores by member. Comparing integers is several times faster than the whole order.

@@ -9,12 +9,14 @@ use crate::base::core_id::CoreId;
 use crate::base::immutable::Immutable;
 use crate::base::trie::Adopt;
 use crate::engine::core::Core;
-use crate::engine::pubsub::Subscriptions;
+use crate::engine::pubsub::{Kind, Subscriptions};
 use crate::runtime::cores::census::Census;
 use crate::runtime::cores::mesh::Mesh;
 
 /// An offer is due at once when `Subscriptions::changed_bytes` has grown by this much. Otherwise it waits for the tick.
 const URGENT_BYTES: u64 = 8 << 10;
+/// With many names, all cores together may change so many bytes for each, which is about a quarter of their memory.
+const URGENT_BYTES_PER_NAME: usize = 48;
 
 /// One core's offers.
 #[derive(Default)]
@@ -32,7 +34,12 @@ impl Offers {
     pub fn after_change(&mut self, core: &Core, mesh: &mut Mesh<Message>, census: &Census) {
         // The changes after an offer must copy their nodes again. The copy of the standby core alone is not worth that.
         if core.active_cores > 1 || census.used_cores_count(1) > CoreId::STANDBY.index() + 1 {
-            self.make(core, mesh, census, URGENT_BYTES);
+            let names_count: usize = [Kind::Channel, Kind::Pattern, Kind::Shard]
+                .map(|kind| core.subscriptions.names_count(kind))
+                .iter()
+                .sum();
+            let share_bytes = names_count * URGENT_BYTES_PER_NAME / census.used_cores_count(core.active_cores);
+            self.make(core, mesh, census, URGENT_BYTES.max(share_bytes as u64));
         }
     }
 

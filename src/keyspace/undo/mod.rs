@@ -175,6 +175,8 @@ pub fn is_cheap_to_copy(value: Value<'_>, room: &mut Room) -> bool {
         Value::Object(object) if object.free_effort() > CHEAP_PARTS_MAX => false,
         Value::Object(Object::Module(value)) => value.memory_bytes() <= CHEAP_BYTES_MAX,
         Value::Object(object) if let Some(inline) = object.as_inline() => room.take(inline.bytes.len()).is_some(),
+        // Commands remove the nodes of a stream, but change only a few.
+        Value::Object(Object::Stream(_)) => true,
         // One command may change all the parts that the copy shares.
         Value::Object(object) => room.take(object.memory_bytes(SAMPLES_COUNT)).is_some(),
     }

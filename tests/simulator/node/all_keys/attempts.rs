@@ -165,7 +165,7 @@ fn a_script_whose_undo_log_would_be_large_runs_with_all_keys() {
         ("'RPUSH', k, v", "'LTRIM', k, 0, 0", 1, 1),
         ("'RPUSH', k, v", "'LINSERT', k, 'BEFORE', v, 1", 1, 1),
         ("'ZADD', k, i, v", "'ZREMRANGEBYRANK', k, 1, -1", 1, 1),
-        ("'XADD', k, '*', 'f', v", "'XTRIM', k, 'MAXLEN', 1", 1, 1),
+        ("'XADD', k, '*', 'f', v", "'XTRIM', k, 'MAXLEN', 1", 1, 0),
         ("'HSET', k, i, v", "'HSET', k, 1, v", 200, 1),
         ("'SET', k .. i, v", "'SET', k .. i, v", 200, 1),
         ("'SET', k, v", "'SET', k, v", 200, 0),

@@ -92,7 +92,7 @@ impl Input {
     /// Frees the buffer if it is empty.
     pub fn release(&mut self) {
         if !self.has_requests() {
-            (self.buffer, self.parsed) = Default::default();
+            (self.buffer, self.parsed, self.parser) = Default::default();
         }
     }
 }
@@ -100,6 +100,17 @@ impl Input {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_released_input_keeps_no_table_of_arguments() {
+        let mut input = Input::default();
+        let limits = crate::resp::RequestLimits { bulk_bytes_max: 100, authenticated: true };
+        _ = input.parser.parse(format!("*999\r\n{}", "$1\r\nk\r\n".repeat(999)).as_bytes(), &limits);
+        input.parser.next();
+        assert!(input.memory_bytes() > 999);
+        input.release();
+        assert_eq!(input.memory_bytes(), 0);
+    }
 
     #[test]
     fn used_bytes_are_removed_when_they_are_the_larger_part() {

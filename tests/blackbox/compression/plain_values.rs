@@ -126,6 +126,7 @@ fn sets_that_are_too_many_to_decompress_at_once_give_the_same_results() {
     let weights: String = (0..COUNT).map(|at| format!(" 1.{at}")).collect();
     let mut lines =
         vec![format!("ZINTERCARD {COUNT}{sets} LIMIT 70"), format!("ZUNION {COUNT}{sets} AGGREGATE COUNT WITHSCORES")];
+    lines.push(format!("ZINTER {COUNT}{sorted} WEIGHTS{} WITHSCORES", " -0".repeat(COUNT as _)));
     for operation in ["INTER", "UNION", "DIFF"] {
         let weights = if operation == "DIFF" { String::new() } else { format!(" WEIGHTS{weights}") };
         lines.extend([

@@ -34,7 +34,9 @@ pub use replies::{allowance_of, charge_reply, handle_overrun};
 pub use room::Room;
 pub use shares::ExcessTrend;
 use shares::{Contender, Shares, headroom_bytes, tolerance_bytes};
-pub use work::{LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, WorkBudget, budget_bytes, note_growth, update_budget};
+pub use work::{
+    LARGE_REQUEST_BYTES, LARGE_WORK_BYTES, WorkBudget, budget_bytes, hard_limit_bytes, note_growth, update_budget,
+};
 
 use super::core::{Core, Effect};
 use super::execute::Call;

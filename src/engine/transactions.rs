@@ -18,6 +18,7 @@ use super::execute::{self, Call};
 use super::fieldsets::Fieldsets;
 use super::gate::{self, Place, Placed};
 use super::loans;
+use super::memory_limit::hard_limit_bytes;
 use super::monitor;
 use super::routing::{self, Standing};
 use super::scripting::{attempt, reach};
@@ -429,7 +430,8 @@ pub fn go_on(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran 
 }
 
 /// A read whose reply exceeds `maxmemory-work` aborts the transaction while that `has_only_read`. After the last write it
-/// fails alone. Between two writes it gets its memory, because the second one may remove what it has read.
+/// fails alone, and only beyond the hard limit. Between two writes it gets its memory, because the second one may remove
+/// what it has read.
 fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has_only_read: bool) -> Ran {
     let last_write = exec.queue.iter().rposition(|queued| queued.command.spec().may_write());
     let mut is_aborted = false;
@@ -439,7 +441,8 @@ fn run_queue(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer, mut has
     let stands_at = exec.queue.iter().enumerate().position(|(place, queued)| {
         core.scripting.follows_writes = exec.has_written || core.keyspace.stats.dirty != dirty_before;
         has_only_read &= queued.command.spec().flags.has(Flags::READONLY);
-        core.memory.work.begin_part(has_only_read || last_write < Some(place));
+        let is_overrun = last_write < Some(place) && output.len_bytes() > hard_limit_bytes(core);
+        core.memory.work.begin_part(has_only_read || is_overrun);
         run_queued(core, exec, queued, output);
         is_aborted = core.memory.work.end_part() && has_only_read;
         if execute::reply_bytes_max(core, &exec.caller).is_some_and(|max_bytes| output.len_bytes() > max_bytes) {

@@ -41,6 +41,10 @@ pub trait Ledger {
     /// The earliest such time of all cores on which another client than this one waits.
     fn earliest_work_wait_ms(&self, client_id: u64) -> Option<u64>;
 
+    /// Takes or returns the right to receive a pipeline whose client does not read. One core has it at a time. Returns
+    /// true if that has succeeded.
+    fn set_pipeline_turn(&self, is_taken: bool) -> bool;
+
     /// Enters the number of the query that goes on while memory is short (core 0).
     fn set_oldest_query(&self, number: u64);
 

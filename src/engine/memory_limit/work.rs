@@ -206,6 +206,14 @@ impl WorkBudget {
     }
 }
 
+/// The limit for work that cannot fail cleanly, because some of its writes have run. It is higher, by up to `maxmemory`, if
+/// the machine or the container has ample room.
+pub fn hard_limit_bytes(core: &Core) -> usize {
+    let maxmemory_bytes = core.config.maxmemory.bytes;
+    let spare_bytes = core.memory.system_bytes.saturating_sub(maxmemory_bytes.saturating_mul(2)) / 4;
+    core.memory.work.limit_bytes().saturating_add(spare_bytes.min(maxmemory_bytes) as usize)
+}
+
 /// Takes note of a step of a query, which has allocated so many bytes.
 pub fn note_growth(core: &mut Core, bytes: isize) {
     if core.memory.work.is_on() && bytes >= LARGE_WORK_BYTES as isize / 4 {

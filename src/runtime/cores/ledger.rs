@@ -23,6 +23,7 @@ pub struct NodeLedger {
     counted_bytes: AtomicI64,
     transit_bytes: AtomicI64,
     oldest_query: AtomicU64,
+    is_pipeline_turn_taken: AtomicBool,
     cores: Vec<CoreLine>,
 }
 
@@ -108,6 +109,7 @@ impl NodeLedger {
             counted_bytes: AtomicI64::new(0),
             transit_bytes: AtomicI64::new(0),
             oldest_query: AtomicU64::new(0),
+            is_pipeline_turn_taken: AtomicBool::new(false),
             cores: (0..cores_count).map(|_| CoreLine::default()).collect(),
         }
     }
@@ -198,6 +200,10 @@ impl Ledger for CoreLedger {
         let of_others =
             self.node.cores.iter().filter(|line| line.work_wait.client_id.load(Ordering::Relaxed) != client_id);
         of_others.map(|line| line.work_wait.since_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0).min()
+    }
+
+    fn set_pipeline_turn(&self, is_taken: bool) -> bool {
+        self.node.is_pipeline_turn_taken.swap(is_taken, Ordering::Relaxed) != is_taken
     }
 
     fn set_oldest_query(&self, number: u64) {

@@ -2,6 +2,7 @@
 
 use super::CoreServer;
 use super::connections::Connections;
+use super::unread_pipelines::{has_stopped_reading, is_held_back};
 use super::waits::{Until, Waits};
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
@@ -85,7 +86,7 @@ pub fn is_large(client: &Client, connection: &Connection) -> bool {
 /// The memory of a client that others may wait for: it is freed without any further work of the node, or else by closing
 /// the client.
 pub fn transit_bytes(client: &Client, connection: &Connection) -> usize {
-    if client.no_evict || !asks_for_output(client) {
+    if client.no_evict || !asks_for_output(client) || is_held_back(client, connection) {
         return 0;
     }
     // The memory of a large output is freed with its last byte.
@@ -109,33 +110,22 @@ pub fn wait_after_run(work: &WorkBudget, client: &mut Client, connection: &Conne
         work.note_waiter(client.id);
         return Some(Until::WorkHasRoom);
     }
-    must_read_first(work, connection).then_some(Until::OutputIsRead)
+    must_read_first(work, client, connection).then_some(Until::OutputIsRead)
 }
 
 /// Ends the waits of the clients that have read enough of their output.
 pub fn end_waits_for_reading(core: &Core, connections: &Connections, waits: &mut Waits) {
-    let may_go_on =
-        |client: &ClientRef| connections.get(client.index).is_none_or(|own| !must_read_first(&core.memory.work, own));
+    let may_go_on = |client: &ClientRef| {
+        connections
+            .get(client.index)
+            .is_none_or(|own| !must_read_first(&core.memory.work, &core.clients[client.index as usize], own))
+    };
     let clients: Vec<ClientRef> = waits.line(Until::OutputIsRead).map(|wait| wait.client).filter(may_go_on).collect();
     clients.into_iter().for_each(|client| waits.end(client.id));
 }
 
-/// Receives again from the clients that send before they read. Returns the [`victim`] among all clients.
-pub fn tick(core: &Core, connections: &mut Connections) -> Option<ClientRef> {
-    if !core.memory.work.is_on() {
-        return None;
-    }
-    for place in 0..connections.dirty.len() {
-        let index = connections.dirty[place];
-        if connections.get(index).is_some_and(|connection| connection.is_stalled && connection.is_waiting) {
-            connections.resume_receiving(index);
-        }
-    }
-    victim(core, connections, core.clients.iter().map(|(_, client)| client.index))
-}
-
 /// The largest of these clients that must be closed now: it keeps others waiting, or it grows although it cannot be made
-/// to wait.
+/// to wait. Logs the reason.
 pub fn victim(core: &Core, connections: &Connections, indexes: impl Iterator<Item = u32>) -> Option<ClientRef> {
     let work = &core.memory.work;
     let half_bytes = work.limit_bytes() / 2;
@@ -157,14 +147,22 @@ pub fn victim(core: &Core, connections: &Connections, indexes: impl Iterator<Ite
         let gets_pushes = !asks_for_output(client) || client.tracking.is_some();
         let names_bytes = client.memory_bytes() - client.buffer_bytes();
         let waiting_bytes = connection.input.len_bytes() - connection.input.parser.memory_bytes();
+        let bytes_max = memory_limit::hard_limit_bytes(core);
+        // The pipeline that has the turn, or else the clients that are held back.
+        let is_too_much = || {
+            waiting_bytes > LARGE_REQUEST_BYTES && waiting_bytes + unread_bytes(connection) > bytes_max
+                || core.ledger.clients_bytes().unsigned_abs() / 3 > bytes_max as u64
+                    && unread_bytes(connection) > LARGE_REQUEST_BYTES
+        };
         gets_pushes && connection.is_stalled && is_large(client, connection)
             || names_bytes > work.limit_bytes()
-            || connection.is_stalled && waiting_bytes > half_bytes
+            || has_stopped_reading(client, connection) && is_too_much()
     };
     let clients = indexes.filter_map(|index| core.clients.get(index as usize).zip(connections.get(index)));
     let closable = clients.filter(|(client, _)| !(client.no_evict || client.is_node() || client.is_gone()));
     let due = closable.filter(|(client, own)| is_in_the_way(client, own) || is_overrun && hoards(client, own));
     let (client, _) = due.max_by_key(|(client, _)| client.charge.limited_bytes.max(client.charge.transit_bytes))?;
+    tracing::warn!("Client id={} addr={} takes too much of 'maxmemory-work'", client.id, client.peer);
     Some(ClientRef { core: core.id, index: client.index, id: client.id })
 }
 
@@ -174,8 +172,9 @@ fn asks_for_output(client: &Client) -> bool {
 }
 
 /// Whether a client has so much unread output that its next request waits. That saves nothing once its input is larger.
-fn must_read_first(work: &WorkBudget, connection: &Connection) -> bool {
-    let bytes_max = if work.is_congested() { LARGE_WORK_BYTES } else { work.limit_bytes() / 8 };
+fn must_read_first(work: &WorkBudget, client: &Client, connection: &Connection) -> bool {
+    let is_tight = work.is_congested() || work.is_short() && has_stopped_reading(client, connection);
+    let bytes_max = if is_tight { LARGE_WORK_BYTES } else { work.limit_bytes() / 8 };
     connection.output_bytes() > bytes_max && unread_bytes(connection) > bytes_max.max(connection.input.len_bytes())
 }
 

@@ -2,6 +2,7 @@
 
 use std::os::fd::RawFd;
 
+use super::unread_pipelines;
 use crate::base::client_ref::ClientRef;
 use crate::base::hash::HashSet;
 use crate::engine::client::{Client, CloseReason};
@@ -27,6 +28,8 @@ pub struct Connections {
     pub resumed: Vec<u32>,
     /// Connections to stop receiving from for now.
     pub paused: Vec<u32>,
+    /// The client that has the turn of `unread_pipelines`, if it is on this core.
+    pub pipeline_turn: Option<ClientRef>,
     /// The former indexes of Unix sockets that have gone to another core. The backend still waits for their end.
     pub moved_away: Vec<u32>,
     /// Clients whose `closing` is set.
@@ -106,13 +109,12 @@ impl Connections {
     }
 
     /// Whether the core may receive more from a client. It always does from one that may be blocked, as Redis does:
-    /// it would not see the client leave otherwise. Nor does it stop one that may wait for memory until it has read its
-    /// output: many libraries read only when they have sent their whole pipeline.
+    /// it would not see the client leave otherwise. For one that does not read, see `unread_pipelines`.
     pub fn may_receive(&self, core: &Core, index: u32) -> bool {
         let is_full = |found: &Connection| found.is_waiting && found.input.len_bytes() > waiting_input_max_bytes(core);
         self.get(index).is_some_and(|found| {
             !is_full(found)
-                || found.is_stalled && core.memory.work.is_on()
+                || unread_pipelines::may_send(core, self.pipeline_turn, &core.clients[index as usize], found)
                 || core.clients[index as usize].may_be_blocked()
         })
     }

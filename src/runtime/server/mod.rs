@@ -61,6 +61,7 @@ mod state_updates;
 mod subscriptions;
 mod tick;
 mod turn_progress;
+mod unread_pipelines;
 mod upkeep;
 mod waiting;
 mod waits;

@@ -1,7 +1,7 @@
 //! The periodic work of one core that is not about a single request: expiry, idle clients, buffers that have grown.
 
 use super::waits::Until;
-use super::{CoreServer, congestion, limits};
+use super::{CoreServer, congestion, limits, unread_pipelines};
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::client_figures::{ClientFigures, MANY_CLIENTS, TickSums};
@@ -71,6 +71,9 @@ impl CoreServer {
         for (index, client) in &mut self.core.clients {
             let connection = self.connections.at(index as u32);
             report(client, connection);
+            if self.core.memory.work.is_on() {
+                unread_pipelines::note_progress(client, connection);
+            }
             if let Some(sums) = &mut sums {
                 sums.count_in(client);
             }
@@ -101,7 +104,9 @@ impl CoreServer {
         let kept = |sums| Box::new(TickSums { sums, clients_count, made_us: self.core.clock.monotonic_us() });
         self.core.memory.client_sums = sums.filter(|_| clients_count >= MANY_CLIENTS).map(kept);
         self.limits.account_all(&mut self.core, &self.connections);
-        if let Some(client) = congestion::tick(&self.core, &mut self.connections) {
+        unread_pipelines::tick(&self.core, &mut self.connections);
+        let indexes = self.core.clients.iter().map(|(_, client)| client.index);
+        if let Some(client) = congestion::victim(&self.core, &self.connections, indexes) {
             limits::evict_client(self, client);
         }
         self.mesh.release_spares();

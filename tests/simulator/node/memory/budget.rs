@@ -56,8 +56,9 @@ fn a_command_that_would_copy_too_large_a_value_fails_before_it_does() {
 }
 
 #[test]
-fn a_read_between_two_writes_gets_its_reply() {
+fn a_read_after_a_write_gets_its_reply() {
     for mut cache in full_caches(&["set"]) {
+        assert!(cache.last_reply("MULTI\nEXPIRE set 99\nSRANDMEMBER set -30000\nEXEC").contains("xxxx"));
         let reply = cache.last_reply("MULTI\nEXPIRE set 99\nSRANDMEMBER set -30000\nDEL set\nEXEC");
         assert!(reply.contains("xxxx") && !reply.contains("OOM"), "{reply}");
     }
@@ -121,6 +122,31 @@ fn a_pipeline_whose_replies_exceed_the_budget_runs_as_they_are_read() {
             assert_eq!(cache.fault(), None);
         }
     }
+}
+
+#[test]
+fn a_client_that_reads_is_not_received_from_while_it_waits() {
+    let mut cache = full_caches(&["list"]).next().unwrap();
+    let client = cache.connect(1)[0];
+    let uploads = format!("EXISTS {}\n", "x".repeat(20_000)).repeat(600);
+    cache.node.send(client, &("LRANGE list 0 -1\n".repeat(20) + &uploads));
+    cache.read(&[client], 620);
+    assert_eq!(cache.fault(), None);
+}
+
+#[test]
+fn pipelines_that_are_not_read_are_received_one_at_a_time() {
+    let mut cache = full_caches(&["list"]).next().unwrap();
+    let clients = cache.connect(8);
+    let pipeline = format!("ECHO {}\n", "x".repeat(10_000)).repeat(400);
+    clients.iter().for_each(|client| cache.node.send(*client, &pipeline));
+    cache.node.advance(Duration::from_millis(800));
+    let is_received = |client: &&str| {
+        let bytes = client.split(' ').find_map(|field| field.strip_prefix("tot-net-in="));
+        bytes.unwrap().parse::<usize>().unwrap() > pipeline.len()
+    };
+    assert_eq!(cache.must("CLIENT LIST").text().lines().filter(is_received).count(), 1);
+    cache.read(&clients, 400);
 }
 
 #[test]

@@ -44,7 +44,7 @@ use super::flush;
 use super::loans;
 use super::spec::Flags;
 use super::stalls::Stall;
-use crate::base::account::data_bytes;
+use crate::base::account::{DataBuffer, data_bytes};
 use crate::base::core_id::CoreId;
 use crate::base::slot::key_slot;
 use crate::base::system_memory::{MAXMEMORY_ADVISED_PERCENT, is_maxmemory_unsafe};
@@ -83,7 +83,29 @@ pub fn refuses(core: &mut Core, flags: Flags) -> bool {
 #[inline(never)]
 pub fn admits(core: &mut Core, call: &Call<'_>) -> bool {
     // A transaction is refused as a whole.
-    call.caller.must_not_wait || !refuses(core, call.command.spec().flags)
+    if call.caller.must_not_wait {
+        return true;
+    }
+    let flags = call.command.spec().flags;
+    if !call.args.shared_buffers().is_empty()
+        && flags.has(Flags::DENYOOM)
+        && let Some(arguments) = arguments_as_data(core, call)
+    {
+        let is_refused = refuses(core, flags);
+        drop(arguments);
+        counted_bytes(core);
+        return !is_refused;
+    }
+    !refuses(core, flags)
+}
+
+/// Counts the large arguments of a write as data, so that it is refused if they do not fit. `None` if eviction will surely
+/// make room: that is better done after the write, which may replace a value.
+#[cold]
+fn arguments_as_data(core: &Core, call: &Call<'_>) -> Option<Vec<DataBuffer>> {
+    let evicts_any = eviction_rule(core).is_some_and(|rule| !rule.volatile_only);
+    let will_fit = evicts_any && (call.args.total_bytes() as u64) < core.config.maxmemory.bytes;
+    (!will_fit).then(|| call.args.shared_buffers().iter().cloned().map(DataBuffer::new).collect())
 }
 
 /// Makes room, if the node is above its limit, and says whether it still lacks memory. Never within a transaction or a script: their

@@ -38,7 +38,7 @@ enum Level {
     #[default]
     Roomy,
     Short,
-    /// Memory is short, and more than a quarter of the limit is in transit.
+    /// Memory is short, and more than a quarter of the limit is in transit. An eighth will do if little is free.
     Congested,
 }
 
@@ -235,6 +235,7 @@ pub fn update_budget(core: &mut Core) {
     work.limit_bytes = work.budget_bytes.saturating_add(unused_bytes);
     work.level = match work.limit_bytes() {
         limit_bytes if work.used_bytes <= limit_bytes / 2 => Level::Roomy,
+        limit_bytes if work.free_bytes() < limit_bytes / 4 && transit_bytes > limit_bytes / 8 => Level::Congested,
         limit_bytes if transit_bytes <= limit_bytes / 4 => Level::Short,
         _ => Level::Congested,
     };

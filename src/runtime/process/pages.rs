@@ -48,15 +48,52 @@ pub fn configure() {
 /// Runs `work`, and returns each page that it empties to the system at once. Thousands of them at a later moment would
 /// stall the core.
 pub fn releasing_at_once(work: impl FnOnce()) {
+    set_release_delay(false);
+    work();
+    set_release_delay(true);
+}
+
+/// Sets for all threads whether empty pages stay for a moment, as they usually do.
+pub fn set_release_delay(has_delay: bool) {
     static USUAL_DELAY_MS: OnceLock<c_long> = OnceLock::new();
     // SAFETY: an option is one aligned word, which mimalloc reads anew for each page. Other threads may see either value
-    // meanwhile. Both are valid, and the last one that is stored is the usual one.
+    // meanwhile. Both are valid, and the last one that each thread stores is the usual one.
     unsafe {
         let usual_ms = *USUAL_DELAY_MS.get_or_init(|| mi_option_get(PURGE_DELAY_MS));
         // A negative delay means never.
-        mi_option_set(PURGE_DELAY_MS, usual_ms.min(0));
-        work();
-        mi_option_set(PURGE_DELAY_MS, usual_ms);
+        mi_option_set(PURGE_DELAY_MS, if has_delay { usual_ms } else { usual_ms.min(0) });
+    }
+}
+
+/// Returns the empty pages of a core at once while work is congested, and for a moment longer. Otherwise each core would keep
+/// the pages of its largest work, and all together several times the budget.
+#[derive(Default)]
+pub struct EagerRelease {
+    /// Monotonic microseconds. The end is 0 while the usual delay applies.
+    end_us: u64,
+    collect_at_us: u64,
+}
+
+impl EagerRelease {
+    /// Comes at the end of each turn.
+    #[inline]
+    pub fn follow(&mut self, is_congested: bool, now_us: u64) {
+        const LINGER_US: u64 = 2_000_000;
+        const COLLECT_INTERVAL_US: u64 = 10_000;
+        if is_congested {
+            self.end_us = now_us + LINGER_US;
+        } else if self.end_us == 0 {
+            return;
+        } else if now_us > self.end_us {
+            self.end_us = 0;
+            return set_release_delay(true);
+        }
+        set_release_delay(false);
+        if now_us >= self.collect_at_us {
+            self.collect_at_us = now_us + COLLECT_INTERVAL_US;
+            // SAFETY: the heap is this thread's own.
+            unsafe { mi_heap_collect(heap_of(Account::Work), false) }
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use crate::engine::core::{Core, Effect};
 use crate::engine::memory_limit::{self, Charge};
 use crate::engine::stalls::{self, Stall};
 use crate::resp::SHARED_BYTES_MIN;
+use crate::runtime::process::pages::EagerRelease;
 
 /// One core's state of the memory limits.
 #[derive(Default)]
@@ -27,6 +28,7 @@ pub struct Limits {
     largest_bytes: u64,
     /// What the core had allocated when it last applied `maxmemory-clients`.
     checked_bytes: i64,
+    release: EagerRelease,
 }
 
 impl Limits {
@@ -152,6 +154,7 @@ impl CoreServer {
                 evict_client(self, client);
             }
         }
+        self.limits.release.follow(self.core.memory.work.is_congested(), self.core.clock.monotonic_us());
         self.limits.is_evicting = false;
         let has_awaited_packing = self.core.stalls.set(Stall::Compression, false);
         // What is being loaded is all loaded.

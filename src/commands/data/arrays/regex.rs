@@ -67,7 +67,7 @@ impl Regex {
         if translation.has_back_reference {
             return Err(CommandError::text_static("ERR regular expression backreferences are not supported"));
         }
-        if ignores_case && translation.shape.is_only_texts() {
+        if ignores_case && translation.shape.has_only_texts() {
             translation.out = translation.out.replace(EXACT_BYTE, "(?:");
         }
         let bytes = syntax::Config::new().unicode(false).utf8(false).dot_matches_new_line(true);

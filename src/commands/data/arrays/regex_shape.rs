@@ -51,7 +51,7 @@ impl Shape {
     }
 
     /// Judges the whole pattern. All its groups must be closed.
-    pub fn is_only_texts(mut self) -> bool {
+    pub fn has_only_texts(mut self) -> bool {
         self.close_group();
         let pieces = self.pieces.strip_prefix(&[Piece::Start]).unwrap_or(&self.pieces);
         is_text_or_choice(pieces.strip_suffix(&[Piece::End]).unwrap_or(pieces))

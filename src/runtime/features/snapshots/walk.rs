@@ -15,6 +15,8 @@ use crate::runtime::process::allocator::Uncounted;
 const SPARE_BYTES_MAX: usize = 2 * CHUNK_BYTES;
 /// Encoded bytes of one core that wait to be written. The walk stops there; what writes hand out cannot.
 pub const WINDOW_BYTES: usize = 2 << 20;
+/// The windows of all cores take at most this fraction of `maxmemory`, unless that leaves a core less than two chunks.
+const MAXMEMORY_DIVISOR: usize = 64;
 /// Encoded bytes between two looks at the clock.
 const STEP_BYTES: usize = 8 << 10;
 /// How long the walk goes on at the end of a short turn. Requests that come meanwhile wait for it.
@@ -30,6 +32,7 @@ pub struct CoreWalk {
     pace: Pace,
     /// Sent off and not yet written.
     unwritten_bytes: usize,
+    window_bytes: usize,
     /// Buffers that have come back.
     spare: Vec<Uncounted>,
     /// With `rdb-key-save-delay`: when the walk began.
@@ -49,7 +52,12 @@ impl CoreWalk {
         if cut.plan.is_hurried {
             pace.hurry();
         }
-        *self = CoreWalk { number: cut.number, is_under_way: true, pace, begun_us, ..CoreWalk::default() };
+        let window_bytes = match core.config.maxmemory.bytes as usize {
+            0 => WINDOW_BYTES,
+            bytes => (bytes / MAXMEMORY_DIVISOR / core.owners.cores_count()).clamp(2 * CHUNK_BYTES, WINDOW_BYTES),
+        };
+        *self =
+            CoreWalk { number: cut.number, is_under_way: true, window_bytes, pace, begun_us, ..CoreWalk::default() };
         core.keyspace.begin_snapshot(Box::new(Recorder::new(&cut.plan)));
         AtCut::of(&core.keyspace)
     }
@@ -61,7 +69,7 @@ impl CoreWalk {
     /// Whether a slice would get on, now or when there is time for it.
     #[inline]
     pub fn has_work(&self) -> bool {
-        self.is_under_way && !self.is_delayed && self.unwritten_bytes < WINDOW_BYTES
+        self.is_under_way && !self.is_delayed && self.unwritten_bytes < self.window_bytes
     }
 
     /// Whether there is time for a slice now.
@@ -85,7 +93,7 @@ impl CoreWalk {
         if self.number == number {
             self.unwritten_bytes = self.unwritten_bytes.saturating_sub(buffer.len());
             let is_usual = (CHUNK_BYTES..=SPARE_BYTES_MAX).contains(&buffer.capacity());
-            if self.is_under_way && is_usual && self.spare.len() < WINDOW_BYTES / CHUNK_BYTES {
+            if self.is_under_way && is_usual && self.spare.len() < self.window_bytes / CHUNK_BYTES {
                 buffer.change(Vec::clear);
                 self.spare.push(buffer);
             }

@@ -452,7 +452,10 @@ pub(super) fn note_cut_reply(core: &mut Core, caller: &Caller) -> Result<(), Com
 /// Observes a call whose reply is the last `reply_bytes` of `output`, and applies the limits of memory to that reply.
 #[inline(never)]
 fn observe_reply(core: &mut Core, call: &Call<'_>, duration_ns: u64, output: &mut ReplyBuffer, reply_bytes: usize) {
-    observe(core, call, duration_ns, reply_bytes);
+    if core.observed.reply_bytes == 0 || reply_bytes as u64 >= core.config.commandlog_reply_larger_than.cast_unsigned()
+    {
+        observe(core, call, duration_ns, reply_bytes);
+    }
     if let Err(error) = memory_limit::charge_reply(core, call, output, reply_bytes) {
         output.drop_last(reply_bytes);
         write_error(core, &error, true, output);

@@ -92,10 +92,12 @@ impl Core {
         let bytes = |setting: i64| usize::try_from(setting).map_or(OFF, |bytes| bytes.min(OFF));
         let measures_all = self.observed.slot_usage.is_measured() || hot_keys::is_active(self);
         self.observed.slow_threshold_ns = slow_threshold_ns(&self.config);
-        let is_charged =
-            memory_limit::limits_clients(&self.config) || memory_limit::budget_bytes(&self.config).is_some();
-        let charged_bytes = if is_charged { memory_limit::CHARGED_REPLY_BYTES_MIN } else { OFF };
-        self.observed.limits_replies = is_charged || self.config.client_output_buffer_limit.normal.hard_bytes != 0;
+        let charged_bytes = match memory_limit::limits_clients(&self.config) {
+            true => memory_limit::CHARGED_REPLY_BYTES_MIN,
+            false => memory_limit::budget_bytes(&self.config).map_or(OFF, |_| memory_limit::NOTED_REPLY_BYTES_MIN),
+        };
+        self.observed.limits_replies =
+            charged_bytes != OFF || self.config.client_output_buffer_limit.normal.hard_bytes != 0;
         self.observed.reply_bytes =
             if measures_all { 0 } else { bytes(self.config.commandlog_reply_larger_than).min(charged_bytes) };
         self.observed.large_request_bytes = bytes(self.config.commandlog_request_larger_than);

@@ -32,6 +32,13 @@ struct Region {
     records: [AtomicU64; REGION_BYTES / LARGE_BYTES_MIN],
 }
 
+impl Region {
+    #[inline(always)]
+    fn flag(&self, address: usize) -> &AtomicBool {
+        &self.has_data[address % REGION_BYTES / PAGE_BYTES]
+    }
+}
+
 /// What is known of a large block, or 0 if there is none.
 ///
 /// ```text
@@ -72,18 +79,24 @@ impl Record {
 /// Notes a new block. `bytes` is its `block_size::block_bytes`, and its page has blocks of no other account.
 #[inline(always)]
 pub fn note_allocated(address: usize, bytes: usize, account: Account) {
+    let is_data = account == Account::Data;
+    // A store would take the line out of the caches of other threads.
+    if bytes >= LARGE_BYTES_MIN || known_flag(address) != Some(is_data) {
+        store_account(address, bytes, account);
+    } else if is_data {
+        count_data(bytes as i64);
+    }
+}
+
+/// Notes a large block, or the first one of its account on a page.
+#[cold]
+#[inline(never)]
+fn store_account(address: usize, bytes: usize, account: Account) {
     if bytes >= LARGE_BYTES_MIN {
         return replace_record(address, Record::new(address, bytes, account));
     }
-    let is_data = account == Account::Data;
-    let flag = flag_of(address);
-    // A store would take the line out of the caches of other threads.
-    if flag.load(Relaxed) != is_data {
-        flag.store(is_data, Relaxed);
-    }
-    if is_data {
-        count_data(bytes as i64);
-    }
+    region_of(address).flag(address).store(account == Account::Data, Relaxed);
+    count_data(if account == Account::Data { bytes as i64 } else { 0 });
 }
 
 /// Notes that a block is about to be freed.
@@ -91,7 +104,7 @@ pub fn note_allocated(address: usize, bytes: usize, account: Account) {
 pub fn note_freed(address: usize, bytes: usize) {
     if bytes >= LARGE_BYTES_MIN {
         replace_record(address, Record(0));
-    } else if flag_of(address).load(Relaxed) {
+    } else if known_flag(address) == Some(true) {
         count_data(-(bytes as i64));
     }
 }
@@ -100,7 +113,7 @@ pub fn note_freed(address: usize, bytes: usize) {
 #[inline]
 pub fn account_of(address: usize, bytes: usize) -> Account {
     let is_data = match bytes {
-        ..LARGE_BYTES_MIN => flag_of(address).load(Relaxed),
+        ..LARGE_BYTES_MIN => known_flag(address) == Some(true),
         _ => record_of(address).load(Relaxed) & Record::IS_DATA != 0,
     };
     if is_data { Account::Data } else { Account::Work }
@@ -123,9 +136,10 @@ fn replace_record(address: usize, new: Record) {
     count_data(new.data_bytes() - old.data_bytes());
 }
 
+/// Whether the small blocks at this address are data. `None` if its range has no tables yet.
 #[inline(always)]
-fn flag_of(address: usize) -> &'static AtomicBool {
-    &region_of(address).has_data[address % REGION_BYTES / PAGE_BYTES]
+fn known_flag(address: usize) -> Option<bool> {
+    Some(known_region(address)?.flag(address).load(Relaxed))
 }
 
 fn record_of(address: usize) -> &'static AtomicU64 {
@@ -133,10 +147,13 @@ fn record_of(address: usize) -> &'static AtomicU64 {
 }
 
 #[inline(always)]
-fn region_of(address: usize) -> &'static Region {
-    let index = address / REGION_BYTES % REGIONS_COUNT;
+fn known_region(address: usize) -> Option<&'static Region> {
     // SAFETY: an entry is null, or points to a region that is never freed.
-    unsafe { REGIONS[index].load(Acquire).as_ref() }.unwrap_or_else(|| add_region(index))
+    unsafe { REGIONS[address / REGION_BYTES % REGIONS_COUNT].load(Acquire).as_ref() }
+}
+
+fn region_of(address: usize) -> &'static Region {
+    known_region(address).unwrap_or_else(|| add_region(address / REGION_BYTES % REGIONS_COUNT))
 }
 
 /// New tables come from the C library, which maps them: only the parts in use become resident.
@@ -180,7 +197,7 @@ mod tests {
     fn addresses_that_move_on_for_ever_need_few_tables() {
         // The allocator begins above 2 TiB.
         let ranges = 600..700;
-        ranges.clone().for_each(|index| note_allocated(index * REGION_BYTES, 8, Account::Work));
+        ranges.clone().for_each(|index| _ = region_of(index * REGION_BYTES));
         assert!(REGIONS[ranges].iter().filter(|entry| !entry.load(Relaxed).is_null()).count() <= 3);
     }
 }

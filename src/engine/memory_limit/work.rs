@@ -25,6 +25,8 @@ use crate::engine::stalls::Stall;
 pub const LARGE_WORK_BYTES: usize = 64 << 10;
 /// The same for one request, or for the replies to consecutive requests of one client.
 pub const LARGE_REQUEST_BYTES: usize = 256 << 10;
+/// Replies from this size on count as they are made, and the others at the end of the turn.
+pub const NOTED_REPLY_BYTES_MIN: usize = 4 << 10;
 /// Stands for several clients, or for a query. No client has this id.
 const ANY_CLIENT: u64 = 0;
 /// The smallest budget that a percentage gives, and that a number of bytes does.

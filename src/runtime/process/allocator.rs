@@ -17,7 +17,7 @@ use std::ptr::null_mut;
 
 use libmimalloc_sys::{
     mi_free, mi_heap_get_default, mi_heap_malloc, mi_heap_malloc_aligned, mi_heap_realloc, mi_heap_realloc_aligned,
-    mi_heap_t, mi_heap_zalloc_aligned, mi_malloc,
+    mi_heap_t, mi_heap_zalloc_aligned, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc_aligned,
 };
 
 use crate::base::account::{self, Account};
@@ -86,6 +86,21 @@ fn new_data_heap() -> *mut mi_heap_t {
     heap
 }
 
+/// Takes a block from the heap of an account. mimalloc finds the default heap faster than `heap_of` does.
+#[inline(always)]
+fn allocate(layout: Layout, account: Account) -> *mut c_void {
+    let size = layout.pad_to_align().size();
+    // SAFETY: the alignment is a power of two, and the heap is this thread's own.
+    unsafe {
+        match (layout.align(), account) {
+            (..=PLAIN_ALIGN, Account::Work) => mi_malloc(size),
+            (..=PLAIN_ALIGN, Account::Data) => mi_heap_malloc(heap_of(account), size),
+            (align, Account::Work) => mi_malloc_aligned(size, align),
+            (align, Account::Data) => mi_heap_malloc_aligned(heap_of(account), size, align),
+        }
+    }
+}
+
 /// Counts the result of an allocation, unless that has failed.
 #[inline(always)]
 fn count_allocated(block: *mut c_void, layout: Layout, account: Account) -> *mut u8 {
@@ -111,16 +126,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let account = Account::current();
-        let size = layout.pad_to_align().size();
-        // SAFETY: the caller's contract is mimalloc's.
-        let block = unsafe {
-            match (layout.align(), account) {
-                (..=PLAIN_ALIGN, Account::Work) => mi_malloc(size),
-                (..=PLAIN_ALIGN, Account::Data) => mi_heap_malloc(heap_of(account), size),
-                (align, _) => mi_heap_malloc_aligned(heap_of(account), size, align),
-            }
-        };
-        count_allocated(block, layout, account)
+        count_allocated(allocate(layout, account), layout, account)
     }
 
     #[inline]
@@ -133,33 +139,35 @@ unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         let account = Account::current();
         // SAFETY: the caller's contract is mimalloc's.
-        let block = unsafe { mi_heap_zalloc_aligned(heap_of(account), layout.pad_to_align().size(), layout.align()) };
+        let block = unsafe {
+            match account {
+                Account::Work => mi_zalloc_aligned(layout.pad_to_align().size(), layout.align()),
+                Account::Data => mi_heap_zalloc_aligned(heap_of(account), layout.pad_to_align().size(), layout.align()),
+            }
+        };
         count_allocated(block, layout, account)
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         let account = account::account_of(pointer.addr(), counted_layout(layout) as usize);
-        let heap = heap_of(account);
         count_freed(pointer, layout);
         // SAFETY: the caller vouches that the new size makes a layout. The rest of its contract is mimalloc's.
         unsafe {
             let new = Layout::from_size_align_unchecked(new_size, layout.align()).pad_to_align();
-            let block = match layout.align() {
+            let block = match (layout.align(), account) {
                 // mimalloc would keep a block of up to twice the size, which would waste what no count shows.
-                align if layout.size() <= SHRUNK_BYTES_MAX && counted_layout(new) < counted_layout(layout) => {
-                    let smaller = if align <= PLAIN_ALIGN {
-                        mi_heap_malloc(heap, new.size())
-                    } else {
-                        mi_heap_malloc_aligned(heap, new.size(), align)
-                    };
+                _ if layout.size() <= SHRUNK_BYTES_MAX && counted_layout(new) < counted_layout(layout) => {
+                    let smaller = allocate(new, account);
                     if !smaller.is_null() {
                         smaller.cast::<u8>().copy_from_nonoverlapping(pointer, new_size);
                         mi_free(pointer.cast());
                     }
                     smaller
                 }
-                ..=PLAIN_ALIGN => mi_heap_realloc(heap, pointer.cast(), new.size()),
-                align => mi_heap_realloc_aligned(heap, pointer.cast(), new.size(), align),
+                (..=PLAIN_ALIGN, Account::Work) => mi_realloc(pointer.cast(), new.size()),
+                (..=PLAIN_ALIGN, Account::Data) => mi_heap_realloc(heap_of(account), pointer.cast(), new.size()),
+                (align, Account::Work) => mi_realloc_aligned(pointer.cast(), new.size(), align),
+                (align, Account::Data) => mi_heap_realloc_aligned(heap_of(account), pointer.cast(), new.size(), align),
             };
             if block.is_null() {
                 count_allocated(pointer.cast(), layout, account);

@@ -53,7 +53,7 @@ pub fn has_room(work: &WorkBudget, waits: &Waits) -> bool {
 }
 
 /// Whether the shares of a request are the names of all keys, or of many. No share can wait, so the request does.
-#[inline]
+#[inline(always)]
 pub fn lists_keys(spec: &CommandSpec, args: &Args<'_>) -> bool {
     let is_large_count = |(name, count)| is_word(name, "COUNT") && parse_i64(count) >= Some(MANY_KEYS_COUNT);
     spec.flags.has(Flags::READONLY.and(Flags::BY_CORE))

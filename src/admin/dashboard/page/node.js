@@ -118,9 +118,9 @@ function facts(node, shard, isCluster) {
     const known = nodesOf(shard).find((other) => other.id === id);
     return known ? nodeLink(known) : h("code", { title: id }, id.slice(0, 12));
   };
-  /** @type {[string, Child][]} */
   const accounts = stats?.memory_accounts;
   const budget = accounts?.work_max_bytes ? `, budget ${bytes(accounts.work_max_bytes)}` : "";
+  /** @type {[string, Child][]} */
   const rows = [
     ["Server", stats?.server],
     ["Id", isCluster && h("code", { title: node.id }, node.id.slice(0, 12))],

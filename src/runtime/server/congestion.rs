@@ -171,11 +171,14 @@ fn asks_for_output(client: &Client) -> bool {
     !(client.is_node() || client.is_listening() || client.monitor || client.is_receiver)
 }
 
-/// Whether a client has so much unread output that its next request waits. That saves nothing once its input is larger.
+/// Whether a client has so much unread output that its next request waits. If it only sends, that saves nothing once its
+/// input is larger.
 fn must_read_first(work: &WorkBudget, client: &Client, connection: &Connection) -> bool {
-    let is_tight = work.is_congested() || work.is_short() && has_stopped_reading(client, connection);
+    let only_sends = has_stopped_reading(client, connection);
+    let is_tight = work.is_congested() || work.is_short() && only_sends;
+    let input_bytes = if only_sends { connection.input.len_bytes() } else { 0 };
     let bytes_max = if is_tight { LARGE_WORK_BYTES } else { work.limit_bytes() / 8 };
-    connection.output_bytes() > bytes_max && unread_bytes(connection) > bytes_max.max(connection.input.len_bytes())
+    connection.output_bytes() > bytes_max && unread_bytes(connection) > bytes_max.max(input_bytes)
 }
 
 /// The output that waits for no earlier reply, without the values that it shares with keys.

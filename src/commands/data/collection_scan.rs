@@ -5,7 +5,7 @@ use crate::base::number::parse_unsigned;
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::error::CommandError;
 use crate::keyspace::listpack::{Digits, Element};
-use crate::resp::{Args, Reply};
+use crate::resp::{Args, Reply, ReplyBuffer};
 
 /// Elements looked at when the client does not say how many.
 const COUNT_DEFAULT: usize = 10;
@@ -98,23 +98,27 @@ impl<'a> ScanOptions<'a> {
 }
 
 /// Elements found by a call: they are known before the cursor, which stands in front of them.
-#[derive(Default)]
 pub struct Found {
-    bulks: Vec<u8>,
+    bulks: ReplyBuffer,
     count: usize,
 }
 
 impl Found {
+    /// Has the same limits of memory as `reply`.
+    pub fn for_reply(reply: &Reply<'_>) -> Found {
+        Found { bulks: reply.new_buffer(), count: 0 }
+    }
+
     pub fn push(&mut self, element: Element<'_>) {
-        Reply::append_bulk(&mut self.bulks, element.as_bytes(&mut Digits::new()));
+        self.bulks.append(|tail| Reply::append_bulk(tail, element.as_bytes(&mut Digits::new())));
         self.count += 1;
     }
 
     /// Writes the cursor and the elements.
-    pub fn reply(self, cursor: u64, reply: &mut Reply<'_>) {
+    pub fn reply(mut self, cursor: u64, reply: &mut Reply<'_>) {
         reply.array(2);
         reply.bulk(Digits::new().format(cursor).as_bytes());
         reply.array(self.count);
-        reply.raw(&self.bulks);
+        reply.append(&mut self.bulks);
     }
 }

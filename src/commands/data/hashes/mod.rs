@@ -202,7 +202,7 @@ fn hdel(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn hscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let cursor = parse_cursor(&args[2])?;
     let key = cx.key(&args[1]);
-    let mut found = Found::default();
+    let mut found = Found::for_reply(&cx.reply);
     let mut next = 0;
     if let Some(hash) = cx.keyspace.read_hash(cx.db(), key)? {
         let options = ScanOptions::parse_with(args, NamesOnly::NoValues)?;

@@ -155,7 +155,7 @@ pub(super) fn reply_members(reply: &mut Reply<'_>, set: &Set) {
 fn sscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let cursor = parse_cursor(&args[2])?;
     let key = cx.key(&args[1]);
-    let mut found = Found::default();
+    let mut found = Found::for_reply(&cx.reply);
     let mut next = 0;
     if let Some(set) = cx.keyspace.read_as::<Set>(cx.db(), key)? {
         let options = ScanOptions::parse(args)?;

@@ -70,7 +70,7 @@ fn one(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn zscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let cursor = parse_cursor(&args[2])?;
     let (key, db) = (cx.key(&args[1]), cx.db());
-    let mut found = Found::default();
+    let mut found = Found::for_reply(&cx.reply);
     let Some(set) = cx.keyspace.read_as::<SortedSet>(db, key)? else {
         found.reply(0, &mut cx.reply);
         return Ok(());

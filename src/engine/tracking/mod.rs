@@ -32,6 +32,8 @@ const FORGOTTEN_AT_ONCE: usize = 256;
 const FREED_AT_ONCE: usize = 1024;
 /// About what a prefix takes in the tables of one core, beside its bytes.
 const PREFIX_BYTES: usize = 384;
+/// About what one reader of one key takes.
+const PAIR_BYTES: usize = 128;
 
 /// What CLIENT TRACKING ON has set.
 #[derive(Clone, Debug, Default)]
@@ -182,12 +184,26 @@ fn invalidate_all_here(core: &mut Core) {
 fn excess(core: &Core) -> usize {
     let (count, max) = (core.keyspace.readers().keys_count() as u64, core.config.tracking_table_max_keys);
     core.ledger.enter_tracked_keys(core.keys_owner(), count);
-    if count == 0 || max == 0 {
+    if count == 0 {
         return 0;
+    }
+    let unfit_count = excess_of_budget(core);
+    if unfit_count > 0 || max == 0 {
+        return unfit_count;
     }
     // The shares of all cores add up to the limit.
     let share = max.saturating_sub(core.keys_owner().index() as u64).div_ceil(core.owners.cores_count() as u64);
     if count <= share { 0 } else { (count - share).min(core.ledger.tracked_keys().saturating_sub(max)) as usize }
+}
+
+/// How many keys this core must forget so that the tables of all cores take at most half of the limit for work.
+fn excess_of_budget(core: &Core) -> usize {
+    let readers = core.keyspace.readers();
+    let pairs_max = core.memory.work.limit_bytes() / 2 / PAIR_BYTES / core.owners.cores_count();
+    match readers.pairs_count().saturating_sub(pairs_max) {
+        0 => 0,
+        excess => (excess * readers.keys_count()).div_ceil(readers.pairs_count()),
+    }
 }
 
 /// Makes clients forget keys that are too many, but only a few at a time. [`tidy`] does the rest.

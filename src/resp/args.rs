@@ -173,7 +173,7 @@ impl ArgsBuf {
 
     /// Removes all arguments. Up to `kept_bytes` of memory stay for the next ones.
     pub fn clear(&mut self, kept_bytes: usize) {
-        if self.allocations().sum::<usize>() > kept_bytes {
+        if !self.large.is_empty() || self.data.capacity() + self.spans.capacity() * size_of::<Span>() > kept_bytes {
             *self = ArgsBuf::default();
         }
         self.data.clear();

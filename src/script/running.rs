@@ -23,6 +23,7 @@ pub struct Inputs {
 
 impl Inputs {
     /// Copies the words of a request from `first` on. The first `keys_count` of them are keys.
+    #[inline]
     pub fn new(request: &Args<'_>, first: usize, keys_count: usize) -> Inputs {
         let words = ArgsBuf::from(&request.skip(first));
         assert!(keys_count <= words.as_args().len(), "the number of keys was checked");

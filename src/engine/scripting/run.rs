@@ -75,6 +75,7 @@ pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
     outcome
 }
 
+#[inline(always)]
 fn take_machine(core: &mut Core) -> Result<Interpreter, CommandError> {
     core.scripting.take_machine(|| Engine::new(core.random.next_u64() as u32, core.memory.counter))
 }

@@ -7,6 +7,8 @@ use crate::resp::{ArgsBuf, RequestParser};
 
 /// `shrink` keeps buffers up to this size.
 const KEPT_BYTES: usize = 4 * 1024;
+/// A larger buffer grows only by half, because its free room counts against `maxmemory-work`.
+const DOUBLED_BYTES_MAX: usize = 512 * 1024;
 
 /// First come the requests in `parsed`, then the bytes in the buffer.
 #[derive(Default)]
@@ -35,6 +37,10 @@ impl Input {
 
     #[inline]
     pub fn append(&mut self, bytes: &[u8]) {
+        let length = self.buffer.len();
+        if length > DOUBLED_BYTES_MAX && self.buffer.capacity() - length < bytes.len() {
+            self.buffer.reserve_exact(bytes.len().max(length / 2));
+        }
         self.buffer.extend_from_slice(bytes);
     }
 

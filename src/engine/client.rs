@@ -363,7 +363,6 @@ pub struct Traffic {
 }
 
 impl Client {
-    #[inline]
     pub fn new(id: u64, index: u32, descriptor: i32, peer: Endpoint, local: Endpoint, now: MonotonicMillis) -> Client {
         Client {
             id,

@@ -25,8 +25,8 @@ pub(super) struct Interpreter {
 /// The machine that a core uses, and what it knows of those that are away.
 #[derive(Default)]
 pub(super) struct Machines {
-    /// Made for the first script; away while one runs.
-    pub idle: Option<Interpreter>,
+    /// Made for the first script; away while one runs. It is in a box because each script moves it several times.
+    pub idle: Option<Box<Interpreter>>,
     /// The number of the newest machine: an older one does not come back.
     newest: u64,
     /// Scripts or libraries have gone while the machine was away, and it may still have them.
@@ -41,26 +41,27 @@ impl Scripting {
     pub(super) fn take_machine(
         &mut self,
         new: impl FnOnce() -> std::io::Result<Engine>,
-    ) -> Result<Interpreter, CommandError> {
+    ) -> Result<Box<Interpreter>, CommandError> {
         if let Some(machine) = self.machines.idle.take() {
             return Ok(machine);
         }
         let engine = new()
             .map_err(|error| CommandError::formatted(format!("ERR no memory for the machine of scripts: {error}")))?;
         self.machines.newest += 1;
-        Ok(Interpreter {
+        Ok(Box::new(Interpreter {
             engine,
             number: self.machines.newest,
             compiled: HashSet::default(),
             loaded: HashSet::default(),
             has_run: true,
-        })
+        }))
     }
 
     /// Takes a machine back, unless there is a newer one.
-    pub(super) fn put_back(&mut self, machine: Interpreter) {
+    pub(super) fn put_back(&mut self, mut machine: Box<Interpreter>) {
         if machine.number == self.machines.newest {
-            self.machines.idle = Some(Interpreter { has_run: true, ..machine });
+            machine.has_run = true;
+            self.machines.idle = Some(machine);
             if self.machines.is_stale {
                 self.forget_gone();
             }
@@ -150,7 +151,7 @@ impl Scripting {
 mod tests {
     use super::*;
 
-    fn take(scripting: &mut Scripting) -> Interpreter {
+    fn take(scripting: &mut Scripting) -> Box<Interpreter> {
         scripting.take_machine(|| Engine::new(1, |_| 0)).ok().unwrap()
     }
 

@@ -75,8 +75,7 @@ pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
     outcome
 }
 
-#[inline(always)]
-fn take_machine(core: &mut Core) -> Result<Interpreter, CommandError> {
+fn take_machine(core: &mut Core) -> Result<Box<Interpreter>, CommandError> {
     core.scripting.take_machine(|| Engine::new(core.random.next_u64() as u32, core.memory.counter))
 }
 
@@ -105,7 +104,7 @@ pub(super) enum Came {
 
 /// A script under way.
 pub(super) struct Script {
-    pub machine: Interpreter,
+    pub machine: Box<Interpreter>,
     pub run: Run,
     /// The call in which it waits for other cores.
     pub detour: Option<Box<Detour>>,

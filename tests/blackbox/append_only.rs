@@ -438,9 +438,7 @@ fn info_tells_of_the_files() {
 }
 
 pub fn rewrites(client: &mut Client) -> bool {
-    holds_within(LONG, || {
-        client.info_number("aof_rewrite_in_progress") == 0 && client.info_number("aof_rewrite_scheduled") == 0
-    })
+    holds_within(LONG, || !client.has_rewrite())
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn write_and_flush(model: &mut Model, client: &mut [Client]) {
 }
 
 fn wait_for_snapshot(client: &mut Client) {
-    let fields = ["rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled"];
+    let fields = ["rdb_bgsave_in_progress", "aof_rewrite_scheduled", "aof_rewrite_in_progress"];
     assert!(holds_within(LIMIT, || fields.iter().all(|field| client.info_number(field) == 0)));
 }
 

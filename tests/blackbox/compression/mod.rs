@@ -244,9 +244,7 @@ fn data_of_twice_the_limit_fit_after_a_restart_and_on_a_new_replica() {
         if rewrites {
             let mut client = primary.connect();
             client.must("BGREWRITEAOF");
-            assert!(holds_within(SOON, || client.info_number("aof_rewrite_in_progress")
-                + client.info_number("aof_rewrite_scheduled")
-                == 0));
+            assert!(holds_within(SOON, || !client.has_rewrite()));
         }
         primary.restart();
         assert!(holds_within(SOON, || primary.connect().info_number("loading") == 0));

@@ -110,7 +110,7 @@ fn write_randomly(server: &Server, mixed: &mut Mixed, rewrites: bool) {
             sent += batch.len();
         }
     }
-    let is_rewritten = || own.info_number("aof_rewrite_in_progress") + own.info_number("aof_rewrite_scheduled") == 0;
+    let is_rewritten = || !own.has_rewrite();
     assert!(holds_within(LIMIT, is_rewritten));
 }
 

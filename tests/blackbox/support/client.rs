@@ -261,6 +261,12 @@ impl Client {
         info_field(&text, field).map(str::to_owned)
     }
 
+    /// Whether a rewrite runs or is scheduled. Two INFOs would miss one that begins between them.
+    pub fn has_rewrite(&mut self) -> bool {
+        let text = self.cmd(&["INFO", "persistence"]).text();
+        ["aof_rewrite_in_progress", "aof_rewrite_scheduled"].iter().any(|field| info_field(&text, field) != Some("0"))
+    }
+
     pub fn info_number(&mut self, field: &str) -> i64 {
         let value = self.info(field).unwrap_or_else(|| panic!("INFO has no {field}"));
         value.parse().unwrap_or_else(|_| panic!("INFO {field} is not a number: {value}"))

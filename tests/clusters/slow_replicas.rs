@@ -159,6 +159,8 @@ fn a_replica_that_reads_nothing_evicts_no_keys() {
         (0..20).for_each(|number| assert_eq!(client.ask(&format!("SETRANGE {number} 100000 x")), ":100001"));
         (0..10).for_each(|_| assert_eq!(client.ask(&write), "+OK"));
         let bytes = |field| primary.info(field).parse::<u64>().unwrap();
+        // The work that a limit sets aside counts only once there is a limit.
+        primary.must("CONFIG SET maxmemory 1gb");
         let limit_bytes = bytes("used_memory") - bytes("mem_not_counted_for_evict") + (200 << 10);
         primary.must(&format!("CONFIG SET maxmemory {limit_bytes}"));
         (0..2000).for_each(|_| assert_eq!(client.ask(&write), "+OK"));

@@ -40,6 +40,7 @@ mod entry_layout;
 mod eviction;
 mod expiry;
 mod export;
+mod facts;
 mod field_expiry;
 mod flushed;
 mod garbage;
@@ -99,6 +100,7 @@ pub use attention::{Happening, Note, NotesWanted};
 pub use defragmentation::MoveCounts;
 pub use eviction::{Evicted, EvictionOrder, EvictionRule, KeySample, NoVictim, SAMPLED_KEYS};
 pub use export::SlotPlace;
+pub use facts::KeyFacts;
 pub use garbage::{Disposal, LazyFree, retained_bytes, stored_bytes};
 pub use inline::Editable;
 pub use load::LoadedValue;
@@ -162,16 +164,6 @@ pub struct KeyspaceStats {
     pub lazyfreed_objects: u64,
     /// Keys that were removed to free memory.
     pub evicted_keys: u64,
-}
-
-/// What can be said of a key without a look at its value.
-#[derive(Clone, Copy, Debug)]
-pub struct KeyFacts {
-    pub kind: ValueKind,
-    pub expiry: Option<UnixMillis>,
-    /// As in [`KeyInfo`].
-    pub idle_seconds: u64,
-    pub frequency: u8,
 }
 
 /// What [`Keyspace::inspect`] does beside finding the key.
@@ -397,7 +389,7 @@ impl Keyspace {
 
     /// Finds a key for a command that does not need its value, which may be compressed. Removes the key if it has expired.
     #[inline]
-    pub fn inspect(&mut self, db: usize, key: Key<'_>, lookup: Lookup) -> Option<KeyFacts> {
+    pub fn inspect(&mut self, db: usize, key: Key<'_>, lookup: Lookup) -> Option<KeyFacts<'_>> {
         let holder = self.holder_mut(key.slot);
         let hash = holder.hasher.hash(key.bytes);
         let place = holder.look(db, key, hash);
@@ -413,10 +405,11 @@ impl Keyspace {
             expiry: entry.expiry().map(UnixMillis),
             idle_seconds: holder.access.idle_seconds(entry.access()),
             frequency: holder.access.frequency(entry.access()),
+            entry,
         })
     }
 
-    /// Like [`Keyspace::peek`], with the properties of the key (OBJECT, DEBUG OBJECT).
+    /// Like [`Keyspace::peek`], with the properties of the key (MIGRATE, DEBUG OBJECT).
     pub fn peek_info(&mut self, db: usize, key: Key<'_>) -> Option<KeyInfo<'_>> {
         let holder = self.holder_mut(key.slot);
         let hash = holder.hasher.hash(key.bytes);

@@ -171,10 +171,14 @@ impl<'a> StringValue<'a> {
     fn encoding_name(&self, key_bytes: usize, raw: bool) -> &'static str {
         match self {
             StringValue::Integer(_) => "int",
-            _ if raw || key_bytes + self.len() > EMBSTR_MAX_BYTES => "raw",
-            _ => "embstr",
+            _ => string_encoding_name(key_bytes + self.len(), raw),
         }
     }
+}
+
+/// The encoding of a string that is not stored as an integer, and has so many bytes together with its key.
+pub(super) fn string_encoding_name(bytes: usize, raw: bool) -> &'static str {
+    if raw || bytes > EMBSTR_MAX_BYTES { "raw" } else { "embstr" }
 }
 
 fn decimal_len(integer: i64) -> usize {

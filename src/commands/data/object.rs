@@ -8,13 +8,9 @@ use crate::resp::Args;
 
 /// OBJECT ENCODING key.
 fn encoding(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let (db, key) = (cx.db(), cx.key(&args[2]));
-    match look(cx, args).and_then(|_| cx.keyspace.peek_info(db, key)) {
+    match look(cx, args, |facts| facts.encoding_name()) {
         None => cx.reply.null(),
-        Some(info) => {
-            let name = info.encoding_name;
-            cx.reply.bulk(name.as_bytes());
-        }
+        Some(name) => cx.reply.bulk(name.as_bytes()),
     }
     Ok(())
 }
@@ -22,7 +18,7 @@ fn encoding(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// OBJECT FREQ key.
 fn freq(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let tracked = matches!(cx.keyspace.access_policy(), AccessPolicy::Lfu { .. });
-    match look(cx, args).map(|info| info.frequency) {
+    match look(cx, args, |info| info.frequency) {
         None => cx.reply.null(),
         Some(_) if !tracked => {
             return Err(CommandError::text_static(
@@ -38,7 +34,7 @@ fn freq(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// OBJECT IDLETIME key, in seconds.
 fn idletime(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let tracked = !matches!(cx.keyspace.access_policy(), AccessPolicy::Lfu { .. });
-    match look(cx, args).map(|info| info.idle_seconds) {
+    match look(cx, args, |info| info.idle_seconds) {
         None => cx.reply.null(),
         Some(_) if !tracked => {
             return Err(CommandError::text_static(
@@ -53,9 +49,9 @@ fn idletime(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// OBJECT REFCOUNT key. Every value has one owner.
 fn refcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    match look(cx, args) {
+    match look(cx, args, |_| 1) {
         None => cx.reply.null(),
-        Some(_) => cx.reply.integer(1),
+        Some(count) => cx.reply.integer(count),
     }
     Ok(())
 }
@@ -79,9 +75,9 @@ fn help(cx: &mut DataContext<'_>, _: &Args<'_>) -> CommandResult {
 }
 
 /// Counts a hit or a miss, but publishes no `keymiss`.
-fn look(cx: &mut DataContext<'_>, args: &Args<'_>) -> Option<KeyFacts> {
+fn look<T>(cx: &mut DataContext<'_>, args: &Args<'_>, pick: impl FnOnce(KeyFacts<'_>) -> T) -> Option<T> {
     let key = cx.key(&args[2]);
-    let facts = cx.keyspace.inspect(cx.db(), key, Lookup::Quiet);
+    let facts = cx.keyspace.inspect(cx.db(), key, Lookup::Quiet).map(pick);
     cx.keyspace.stats.hits += u64::from(facts.is_some());
     cx.keyspace.stats.misses += u64::from(facts.is_none());
     facts

@@ -69,10 +69,26 @@ impl Encoder {
 pub(super) fn new_context() -> CCtx<'static> {
     use CParameter::{ContentSizeFlag, DictIdFlag, Format};
     let mut context = CCtx::create();
-    for parameter in [Format(FrameFormat::Magicless), DictIdFlag(false), ContentSizeFlag(false)] {
+    for parameter in [Format(FrameFormat::Magicless), DictIdFlag(false), ContentSizeFlag(true)] {
         context.set_parameter(parameter).expect("zstd has these parameters");
     }
     context
+}
+
+/// The size of the content of such a frame, from its header (RFC 8878, section 3.1.1.1).
+///
+/// ```text
+/// descriptor (1), window (1, unless the frame is a single segment), size (1, or 2 for the size less 256)
+/// ```
+pub(super) fn content_bytes(frame: &[u8]) -> usize {
+    const SINGLE_SEGMENT: u8 = 0x20;
+    const WIDE_SIZE: u8 = 0x40;
+    const BOTH: u8 = SINGLE_SEGMENT | WIDE_SIZE;
+    match *frame {
+        [SINGLE_SEGMENT, size, ..] => size.into(),
+        [BOTH, low, high, ..] | [WIDE_SIZE, _, low, high, ..] => usize::from(u16::from_le_bytes([low, high])) + 256,
+        _ => unreachable!("a frame has a size below 64 KiB, no checksum and no dictionary id"),
+    }
 }
 
 /// The contents of some values, from which a dictionary can be made.

@@ -19,6 +19,7 @@
 
 use bytes::Bytes;
 
+use super::dictionary::content_bytes;
 use super::{Origin, VALUE_BYTES_MAX};
 use crate::base::clock::UnixMillis;
 use crate::keyspace::entry::{EntryBox, EntryRef, NewValue, is_best_embedded};
@@ -31,6 +32,7 @@ use crate::keyspace::modules::{ModuleKind, ModuleValue};
 use crate::keyspace::packed_map::PackedMap;
 use crate::keyspace::set::{Set, SetForm};
 use crate::keyspace::sorted_set::SortedSet;
+use crate::keyspace::value::string_encoding_name;
 use crate::keyspace::{Collection, Object, StringValue, Value, ValueKind};
 
 pub const BODY_HEADER_BYTES: usize = 2;
@@ -212,6 +214,22 @@ impl<'a> PackedValue<'a> {
 
     pub fn content(self) -> &'a [u8] {
         &self.body[BODY_HEADER_BYTES..]
+    }
+
+    /// The size of the content without compression.
+    pub fn plain_bytes(self) -> usize {
+        content_bytes(self.content())
+    }
+
+    /// What OBJECT ENCODING answers for the plain value.
+    pub fn encoding_name(self, key_bytes: usize, is_raw: bool) -> &'static str {
+        match self.form() {
+            Form::String => string_encoding_name(key_bytes + self.plain_bytes(), is_raw),
+            Form::List | Form::Set | Form::Hash | Form::SortedSet => "listpack",
+            Form::IntSet => "intset",
+            Form::SetTable | Form::HashTable => "hashtable",
+            Form::Json | Form::JsonText => "raw",
+        }
     }
 
     pub fn kind(self) -> ValueKind {

@@ -120,7 +120,7 @@ fn a_full_cache_compresses_first_and_loses_no_key_to_reads_or_to_the_directive()
     let limit_bytes = client.info_number("used_memory") + (512 << 10);
     client.must(&format!("CONFIG SET maxmemory {limit_bytes} value-compression no"));
     // Each key is read often enough to be hot.
-    for_each(&mut client, 0..5 * RECORDS_COUNT, |number| vec!["STRLEN".into(), format!("k{}", number / 5)]);
+    for_each(&mut client, 0..5 * RECORDS_COUNT, |number| vec!["BITCOUNT".into(), format!("k{}", number / 5)]);
     client.must("SAVE");
     assert_eq!((client.must("DBSIZE").integer(), client.info_number("evicted_keys")), (RECORDS_COUNT as i64, 0));
     assert!(client.info_number("used_memory") - client.info_number("mem_not_counted_for_evict") <= limit_bytes);

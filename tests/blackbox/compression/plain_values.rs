@@ -55,8 +55,8 @@ const WITHOUT_VALUE: &str = "COPY a b; COPY a b REPLACE; DBSIZE; DEL a; DELEX a;
     RENAMENX a b; RESTORE a 0 x; RESTORE-ASKING a 0 x; SCAN 0 TYPE hash; SWAPDB 0 1; TOUCH a; TTL a; TYPE a; UNLINK a; WATCH a; \
     MEMORY USAGE a; SET a 1; SET a 1 NX; SET a 1 XX KEEPTTL; SETNX a 1; SETEX a 900 1; PSETEX a 900000 1; MSET a 1; MSETNX a 1; \
     MSETEX 1 a 1 NX; SUNIONSTORE a none; SINTERSTORE a none; SDIFFSTORE a none; ZUNIONSTORE a 1 none; ZINTERSTORE a 1 none; \
-    ZDIFFSTORE a 1 none; ZRANGESTORE a none 0 1; BITOP OR a none; SORT none STORE a; TS.CREATE a";
-const WITH_VALUE: [&str; 3] = ["dump", "migrate", "object|encoding"];
+    ZDIFFSTORE a 1 none; ZRANGESTORE a none 0 1; BITOP OR a none; SORT none STORE a; TS.CREATE a; OBJECT ENCODING a";
+const WITH_VALUE: [&str; 2] = ["dump", "migrate"];
 /// These need a cluster, and take the ways of SCAN and of a flush.
 const OF_SLOTS: [&str; 3] = ["clusterscan", "cluster|flushslot", "trimslots"];
 
@@ -89,6 +89,29 @@ fn commands_that_need_no_value_decompress_none() {
 }
 
 #[test]
+fn a_compressed_value_tells_its_length_and_encoding_as_it_is() {
+    let long = "x".repeat(100);
+    let others = format!(
+        "RPUSH a x; SADD a 1; SADD a x; SADD a {long}; HSET a f x; HSET a f {long}; ZADD a 1 x; JSON.SET a $ [1]; \
+         SETRANGE a 1 x"
+    );
+    let strings = [1, 40, 41, 255, 256, 257, 5000, 65_535].map(|bytes| format!("SET a {}", "x".repeat(bytes)));
+    let servers = ["no", "yes"].map(|value| Server::slotcore(&["--debug-compress-all", value]));
+    let [mut plain, mut packed] = servers.each_ref().map(Server::connect);
+    for write in others.split("; ").chain(strings.iter().map(String::as_str)) {
+        let [expected, answers] = [&mut plain, &mut packed].map(|client| {
+            for line in ["FLUSHALL SYNC", write, "CONFIG RESETSTAT"] {
+                client.must(line);
+            }
+            client.pipeline(&["STRLEN a", "OBJECT ENCODING a"]).iter().map(ToString::to_string).collect::<Vec<_>>()
+        });
+        assert_eq!(answers, expected, "{write:.50}");
+        let fields = ["compressed_values", "total_decompressions", "keyspace_hits"];
+        assert_eq!(fields.map(|field| packed.info_number(field)), [1, 0, 2], "{write:.50}");
+    }
+}
+
+#[test]
 fn entries_are_data_in_both_forms_and_the_means_of_compression_are_not() {
     const COUNT: usize = 2000;
     let server = Server::slotcore(&[]);
@@ -101,7 +124,7 @@ fn entries_are_data_in_both_forms_and_the_means_of_compression_are_not() {
     client.must("CONFIG SET value-compression yes");
     wait_until_packed(&mut client, COUNT);
     assert!(holds_within(SOON, || rest_bytes(&mut client).abs_diff(before_bytes) < 100_000));
-    for_each(&mut client, 0..8 * COUNT, |number| vec!["STRLEN".into(), format!("k{}", number / 8)]);
+    for_each(&mut client, 0..8 * COUNT, |number| vec!["BITCOUNT".into(), format!("k{}", number / 8)]);
     assert!(client.info_number("compressed_values") < 100);
     assert!(rest_bytes(&mut client).abs_diff(before_bytes) < 100_000);
 }

@@ -6,7 +6,7 @@ use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::{Digits, StringValue};
+use crate::keyspace::{Digits, Lookup, StringValue};
 use crate::resp::Args;
 
 /// APPEND key value: the new length.
@@ -33,8 +33,8 @@ fn append(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// STRLEN key: 0 for a key that is not there.
 fn strlen(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let length = match cx.keyspace.read(cx.db(), key) {
-        Some(value) => string(value)?.len(),
+    let length = match cx.keyspace.inspect(cx.db(), key, Lookup::Touching) {
+        Some(facts) => facts.string_len()?,
         None => 0,
     };
     cx.reply.integer(length as i64);

@@ -15,7 +15,7 @@ use crate::engine::execute::{self, Call};
 use crate::engine::scripting::libraries;
 use crate::engine::scripting::replayed::{self, Replayed, ReplayedScript};
 use crate::engine::search;
-use crate::keyspace::{Disposal, Key, LoadedValue, Object};
+use crate::keyspace::{Disposal, Key, LoadedValue, Lookup, Object};
 use crate::persistence::rdb::{LoadLimits, Sliced, active_times, decode_value, form_name};
 use crate::resp::{Args, ReplyBuffer};
 
@@ -236,7 +236,7 @@ impl Part {
         }
         if self.rules.drops_expired && item.expiry.is_some_and(|expiry| expiry < core.keyspace.now()) {
             // With DEBUG RELOAD NOFLUSH there may be another.
-            if core.keyspace.peek_info(db, key).is_none() {
+            if core.keyspace.inspect(db, key, Lookup::Quiet).is_none() {
                 core.journal.record_left_out(item.db, key.bytes, core.config.lazyfree_lazy_expire);
             }
             return Fate::Expired;

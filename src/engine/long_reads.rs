@@ -15,7 +15,7 @@ use super::execute::Call;
 use super::memory_limit::{self, WorkBudget};
 use super::spec::CommandResult;
 use super::table::CommandId;
-use crate::base::clock::monotonic_us;
+use crate::base::clock::{NanoClock, monotonic_us};
 use crate::base::steps;
 use crate::keyspace::{Collection, Object};
 use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer, RespVersion};
@@ -92,19 +92,27 @@ pub(super) fn try_at_once(read: impl Future<Output = CommandResult>) -> Option<C
     }
 }
 
+impl Running {
+    fn is_overdue(&self, now_ns: u64) -> bool {
+        (1..=now_ns.saturating_sub(self.begun_ns) / 1_000_000).contains(&self.read.timeout_ms)
+    }
+}
+
 impl LongReads {
     /// Whether [`run_slice`] has anything to do.
     #[inline]
-    pub fn has_work(&self, budget: &WorkBudget) -> bool {
-        !self.running.is_empty() && self.next(budget).is_some() || !self.garbage.is_empty()
+    pub fn has_work(&self, budget: &WorkBudget, clock: &NanoClock) -> bool {
+        !self.running.is_empty() && self.next(budget, clock.now_ns()).is_some() || !self.garbage.is_empty()
     }
 
-    /// The place of the first read that need not wait for memory.
+    /// The place of the first read that is overdue, or need not wait for memory.
     #[inline(never)]
-    fn next(&self, budget: &WorkBudget) -> Option<usize> {
+    fn next(&self, budget: &WorkBudget, now_ns: u64) -> Option<usize> {
         let oldest = self.running.iter().map(|running| (running.begun_ns, running.caller.client.id)).min()?;
         let is_oldest = |running: &Running| running.caller.client.id == oldest.1;
-        self.running.iter().position(|running| budget.may_grow(running.memory_bytes, || is_oldest(running)))
+        self.running.iter().position(|running| {
+            running.is_overdue(now_ns) || budget.may_grow(running.memory_bytes, || is_oldest(running))
+        })
     }
 
     /// Takes the read that the handler of this call has left.
@@ -144,9 +152,13 @@ pub fn run_slice(core: &mut Core) {
             return;
         }
     }
-    let Some(mut running) = reads.next(&memory.work).and_then(|place| reads.running.remove(place)) else { return };
+    let place = reads.next(&memory.work, slice_begun_ns);
+    let Some(mut running) = place.and_then(|place| reads.running.remove(place)) else { return };
     let before_bytes = memory.work_bytes();
     let (result, now_ns) = loop {
+        if running.is_overdue(slice_begun_ns) {
+            break (None, slice_begun_ns);
+        }
         let (result, now_ns) = (steps::resume(running.read.computation.as_mut()), nanos.now_ns());
         let has_grown = memory.work_bytes() >= before_bytes.saturating_add_unsigned(memory.work.step_bytes());
         if result.is_some() || has_grown || now_ns.saturating_sub(slice_begun_ns) >= SLICE_NS {
@@ -155,7 +167,7 @@ pub fn run_slice(core: &mut Core) {
     };
     running.memory_bytes = running.memory_bytes.saturating_add_signed(memory.work_bytes() - before_bytes);
     stats.add_time(running.command, now_ns.saturating_sub(slice_begun_ns));
-    let is_overdue = (1..=now_ns.saturating_sub(running.begun_ns) / 1_000_000).contains(&running.read.timeout_ms);
+    let is_overdue = running.is_overdue(now_ns);
     let failure = || memory.work.check(running.memory_bytes).err().or(is_overdue.then_some(TIMED_OUT));
     let Some(result) = result.or_else(|| failure().map(Err)) else { return reads.running.push_back(running) };
     reads.discard(running.read);

@@ -23,6 +23,6 @@ impl Feature for LongReadsDriver {
 
     #[inline]
     fn has_work(host: &impl Host) -> bool {
-        host.core().long_reads.has_work(&host.core().memory.work)
+        host.core().long_reads.has_work(&host.core().memory.work, &host.core().nanos)
     }
 }

@@ -135,6 +135,23 @@ fn a_client_that_reads_is_not_received_from_while_it_waits() {
 }
 
 #[test]
+fn a_long_read_times_out_while_it_waits_for_memory() {
+    let mut cache = Cache::new(1, "search-timeout 300");
+    cache.create("set");
+    let add = "r('VADD', 'VALUES', 2, math.sin(i), math.cos(i), i .. string.rep('x', 200), 'NOQUANT', 'EF', 8, 'M', 4)";
+    cache.run_code("vectors", &format!("for i = 1, 5000 do {add} end"));
+    let [reader, stuck] = cache.connect(2)[..] else { unreachable!() };
+    cache.fill_up();
+    cache.node.send(stuck, "SRANDMEMBER set -13000");
+    cache.run();
+    cache.node.send(reader, "VSIM vectors VALUES 2 1 1 COUNT 4500");
+    cache.node.advance(Duration::from_millis(200));
+    assert!(cache.node.frames(reader).is_empty() && cache.must("INFO").text().contains("work_memory"));
+    cache.node.advance(Duration::from_millis(200));
+    assert_eq!(cache.node.frames(reader), ["-ERR Timeout limit was reached"]);
+}
+
+#[test]
 fn pipelines_that_are_not_read_are_received_one_at_a_time() {
     let mut cache = full_caches(&["list"]).next().unwrap();
     let clients = cache.connect(8);

@@ -1,7 +1,7 @@
 //! The limits of a reply while it grows: `client-output-buffer-limit`, `maxmemory-clients` and `maxmemory-work`.
 
 use super::clients::{CHARGED_REPLY_BYTES_MIN, clients_limit_bytes, keeps_reply};
-use super::work::update_budget;
+use super::work::{pipeline_limit_bytes, update_budget};
 use crate::engine::client::Caller;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
@@ -54,13 +54,21 @@ pub fn charge_reply(
         return Err(EVICTED);
     }
     let client_id = call.caller.client.id;
-    if core.memory.work.is_overrun_by(client_id) && may_refuse(core, call) {
+    if is_overrun_by(core, &call.caller) && may_refuse(core, call) {
         return handle_overrun(core, &call.caller, Overrun::Memory);
     }
     if core.memory.work.is_on() && core.memory.work.note_reply(client_id, output.own_bytes_of_last(reply_bytes)) {
         update_budget(core);
     }
     Ok(())
+}
+
+/// Whether this caller's replies of this turn are too much alone. Its requests could not wait, then: they are those of a
+/// transaction, or have their place in the order of several cores.
+#[inline]
+fn is_overrun_by(core: &Core, caller: &Caller) -> bool {
+    let bytes = core.memory.work.recent_bytes_of(caller.client.id);
+    bytes > core.memory.work.limit_bytes() && (caller.must_not_wait || bytes > pipeline_limit_bytes(core))
 }
 
 /// Whether nothing is lost if a call gets an error in place of its reply.

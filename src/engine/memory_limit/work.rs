@@ -53,6 +53,9 @@ pub struct WorkBudget {
     limit_bytes: usize,
     used_bytes: usize,
     level: Level,
+    /// Work takes more than half of what data leave of the machine or container. The other half is for waste, and for the
+    /// copy of a buffer that grows.
+    is_system_short: bool,
     /// This core's part of the bytes in transit, and its replies since the last update. The former may be negative.
     own_transit_bytes: i64,
     new_reply_bytes: usize,
@@ -166,13 +169,6 @@ impl WorkBudget {
         if self.client_id == client_id { self.client_bytes } else { 0 }
     }
 
-    /// Whether this client's replies of this turn exceed the limit alone. Its requests could not wait, then: they are
-    /// those of a transaction, or have their place in the order of several cores.
-    #[inline]
-    pub(super) fn is_overrun_by(&self, client_id: u64) -> bool {
-        self.recent_bytes_of(client_id) > self.limit_bytes()
-    }
-
     /// Comes before each command of a transaction or a script.
     #[inline]
     pub fn begin_part(&mut self, may_refuse: bool) {
@@ -216,6 +212,16 @@ pub fn hard_limit_bytes(core: &Core) -> usize {
     core.memory.work.limit_bytes().saturating_add(spare_bytes.min(maxmemory_bytes) as usize)
 }
 
+/// The limit for a pipeline that cannot wait: its client does not read yet, or it has its place in the order of several
+/// cores. Redis serves both, so they fail only for a budget in bytes, or to save the process.
+pub fn pipeline_limit_bytes(core: &Core) -> usize {
+    match core.config.maxmemory_work {
+        _ if core.memory.work.is_system_short => core.memory.work.limit_bytes(),
+        BytesOrPercent::Bytes(_) => hard_limit_bytes(core),
+        BytesOrPercent::Percent(_) => usize::MAX,
+    }
+}
+
 /// Takes note of a step of a query, which has allocated so many bytes.
 pub fn note_growth(core: &mut Core, bytes: isize) {
     if core.memory.work.is_on() && bytes >= LARGE_WORK_BYTES as isize / 4 {
@@ -233,6 +239,8 @@ pub fn update_budget(core: &mut Core) {
     let transit_bytes = size(core.ledger.settle_transit(work.own_transit_bytes));
     // An argument that has been announced is in transit before it is allocated.
     work.used_bytes = size(used_bytes).max(transit_bytes);
+    work.is_system_short =
+        work.used_bytes > (core.memory.system_bytes as usize).saturating_sub(size(counted_bytes)) / 2;
     let unused_bytes = (core.config.maxmemory.bytes as usize).saturating_sub(size(counted_bytes));
     work.limit_bytes = work.budget_bytes.saturating_add(unused_bytes);
     work.level = match work.limit_bytes() {

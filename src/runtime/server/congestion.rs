@@ -147,7 +147,7 @@ pub fn victim(core: &Core, connections: &Connections, indexes: impl Iterator<Ite
         let gets_pushes = !asks_for_output(client) || client.tracking.is_some();
         let names_bytes = client.memory_bytes() - client.buffer_bytes();
         let waiting_bytes = connection.input.len_bytes() - connection.input.parser.memory_bytes();
-        let bytes_max = memory_limit::hard_limit_bytes(core);
+        let bytes_max = memory_limit::pipeline_limit_bytes(core);
         // The pipeline that has the turn, or else the clients that are held back.
         let is_too_much = || {
             waiting_bytes > LARGE_REQUEST_BYTES && waiting_bytes + unread_bytes(connection) > bytes_max

@@ -323,6 +323,11 @@ impl Node {
         self.cores.iter().map(|core| core.balance.allocated_bytes).sum()
     }
 
+    /// Lets the node act as if its machine had so much memory.
+    pub fn set_system_bytes(&mut self, bytes: u64) {
+        self.cores.iter_mut().for_each(|core| core.worker.server.core.memory.system_bytes = bytes);
+    }
+
     /// Names what the node still keeps for clients. Nothing may be left when all have gone.
     pub fn leftovers(&self) -> Vec<String> {
         let open = self.clients.iter().filter(|client| !sockets::with(client.socket, |socket| socket.is_closed));

@@ -3,6 +3,7 @@
 mod accounts;
 mod budget;
 pub mod peak;
+mod pipelines;
 mod sweep;
 mod values;
 

@@ -85,6 +85,14 @@ impl Context {
         self.0.version.get()
     }
 
+    /// Asks the core how many bytes the script's reply may take.
+    pub fn reply_budget_bytes(&self) -> usize {
+        match self.0.edge.ask(Demand::ReplyBudget) {
+            Supply::Bytes(bytes) => bytes,
+            _ => usize::MAX,
+        }
+    }
+
     pub fn begin_loading(&self) {
         self.0.is_loading.set(true);
     }

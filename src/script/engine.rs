@@ -25,6 +25,8 @@ pub enum Demand {
     Log { level: u8, line: Vec<u8> },
     /// The script has done some work (`watchdog`): supply `GoOn` or `Kill`.
     Tick,
+    /// The script has returned a large value: supply `Bytes` for the most that its reply may take, or `GoOn`.
+    ReplyBudget,
     /// The job is done, and the next one may come. `memory_bytes`: what the machine takes now.
     Done { outcome: Outcome, memory_bytes: usize },
 }
@@ -61,6 +63,7 @@ pub enum Supply {
     /// The command was not run, for this reason (without an error code).
     Refused(Vec<u8>),
     Flag(bool),
+    Bytes(usize),
     GoOn,
     /// End the script with an error of this text, which it cannot catch.
     Kill(Vec<u8>),

@@ -56,6 +56,8 @@ pub enum Outcome {
     Reply { reply: ReplyBuffer, failed: bool, is_counted: bool },
     /// The script has ended, but its reply is longer than its `ReplyFormat` allows.
     ReplyTooLong,
+    /// The same for the answer to `Demand::ReplyBudget`.
+    ReplyOverBudget,
 }
 
 /// Whatever Rust holds of the machine's values takes a place on one stack of 8000. So what there can be any number of stands in tables of
@@ -238,9 +240,10 @@ impl LuaState {
     fn call_and_reply(&self, format: ReplyFormat, name: &[u8], callee: Callee<'_>) -> mlua::Result<Outcome> {
         let ended = self.runner.run(&self.lua, callee)?;
         if ended.has_returned {
-            let reply = match ended.reply(self.apart.watchdog(), self.context.version(), format) {
+            let reply = match ended.reply(self.apart.watchdog(), &self.context, format) {
                 Ok(reply) => reply,
-                Err(Stopped) => return Ok(Outcome::ReplyTooLong),
+                Err(Stopped::OverBudget) => return Ok(Outcome::ReplyOverBudget),
+                Err(Stopped::TooLong | Stopped::Killed) => return Ok(Outcome::ReplyTooLong),
             };
             let failed = reply.slices(1).next().is_some_and(|bytes| bytes.first() == Some(&b'-'));
             let is_counted = failed && api::error_line(&self.lua, &ended.value()?)?.1;

@@ -7,6 +7,7 @@ use std::ffi::c_int;
 
 use mlua::ffi::{self, LUA_TNUMBER, LUA_TSTRING, LUA_TTABLE, lua_State};
 
+use super::api::Context;
 use super::native::{to_i64, until_nul};
 use super::values::{LEVEL_PLACES, push_text, text_at};
 use super::watchdog::{BYTES_PER_WORK, Killed, Watchdog};
@@ -33,36 +34,50 @@ pub struct ReplyFormat {
     pub bytes_max: Option<usize>,
 }
 
-/// The reply was given up, because it is too long or because the script was killed.
-pub struct Stopped;
+/// Why a reply was given up.
+pub enum Stopped {
+    Killed,
+    /// For its [`ReplyFormat`].
+    TooLong,
+    /// For the memory that the core allows it.
+    OverBudget,
+}
 
 impl From<Killed> for Stopped {
     fn from(_: Killed) -> Stopped {
-        Stopped
+        Stopped::Killed
     }
 }
 
-/// Writes the value on top of the stack, and leaves it there. `script_version` is the one that the script has chosen
-/// with `redis.setresp`, which decides about booleans.
+/// Writes the value on top of the stack, and leaves it there. The version that the script has chosen with
+/// `redis.setresp` decides about booleans.
 ///
 /// # Safety
 /// The stack has a value.
-pub unsafe fn write(
+pub(super) unsafe fn write(
     state: *mut lua_State,
     watchdog: &Watchdog,
-    script_version: RespVersion,
+    context: &Context,
     format: ReplyFormat,
 ) -> Result<ReplyBuffer, Stopped> {
     let mut buffer = ReplyBuffer::new();
     buffer.append(|bytes| bytes.reserve(ROOM_BYTES));
     let bytes_max = match format.bytes_max {
-        Some(bytes) => bytes.max(UNCHECKED_BYTES),
+        Some(bytes) => bytes,
         // SAFETY: as above. This only reads a counter, in KiB.
         None => UNLIMITED_BYTES_MAX + 2 * 1024 * unsafe { ffi::lua_gc(state, ffi::LUA_GCCOUNT, 0) } as usize,
     };
     let version = format.version;
-    let mut writer =
-        Writer { state, watchdog, script_version, version, bytes_max, buffer: &mut buffer, too_deep_count: 0 };
+    let mut writer = Writer {
+        state,
+        watchdog,
+        context,
+        version,
+        bytes_max,
+        budget_bytes: None,
+        buffer: &mut buffer,
+        too_deep_count: 0,
+    };
     // SAFETY: as above. A writer that stops leaves values on the stack, above those that were there.
     unsafe {
         let top = ffi::lua_gettop(state);
@@ -75,9 +90,11 @@ pub unsafe fn write(
 struct Writer<'a> {
     state: *mut lua_State,
     watchdog: &'a Watchdog,
-    script_version: RespVersion,
+    context: &'a Context,
     version: RespVersion,
     bytes_max: usize,
+    /// The core is asked for this once the reply is large.
+    budget_bytes: Option<usize>,
     buffer: &'a mut ReplyBuffer,
     /// How many tables were nested too deeply.
     too_deep_count: usize,
@@ -93,10 +110,19 @@ impl Writer<'_> {
     fn reply_for(&mut self, bytes: usize) -> Result<Reply<'_>, Stopped> {
         self.watchdog.spend_instruction()?;
         self.watchdog.spend(bytes / BYTES_PER_WORK)?;
-        if self.buffer.len_bytes() + bytes > self.bytes_max {
-            return Err(Stopped);
+        if self.buffer.len_bytes() + bytes > UNCHECKED_BYTES {
+            self.check_length(self.buffer.len_bytes() + bytes)?;
         }
         Ok(self.reply())
+    }
+
+    #[cold]
+    fn check_length(&mut self, bytes: usize) -> Result<(), Stopped> {
+        if bytes > self.bytes_max {
+            return Err(Stopped::TooLong);
+        }
+        let budget_bytes = *self.budget_bytes.get_or_insert_with(|| self.context.reply_budget_bytes());
+        if bytes > budget_bytes { Err(Stopped::OverBudget) } else { Ok(()) }
     }
 
     /// # Safety
@@ -112,7 +138,7 @@ impl Writer<'_> {
                     self.reply_for(text.len())?.bulk(text);
                 }
                 LUA_TNUMBER => self.reply_for(0)?.integer(to_i64(ffi::lua_tonumber(state, -1))),
-                ffi::LUA_TBOOLEAN if self.script_version == RespVersion::V3 => {
+                ffi::LUA_TBOOLEAN if self.context.version() == RespVersion::V3 => {
                     self.reply_for(0)?.boolean(ffi::lua_toboolean(state, -1) != 0);
                 }
                 ffi::LUA_TBOOLEAN if ffi::lua_toboolean(state, -1) != 0 => self.reply_for(0)?.integer(1),

@@ -8,11 +8,12 @@ use std::ops::Range;
 
 use mlua::{Function, Lua, RegistryKey, Table, Value, ffi};
 
+use super::api::Context;
 use super::memory::{PUSHED_BYTES_MAX, PUSHED_ELEMENTS_MAX};
 use super::reply::{self, ReplyFormat, Stopped};
 use super::values;
 use super::watchdog::Watchdog;
-use crate::resp::{Args, ArgsBuf, ReplyBuffer, RespVersion};
+use crate::resp::{Args, ArgsBuf, ReplyBuffer};
 
 /// The keys and the other arguments of a script or function.
 #[derive(Default)]
@@ -126,15 +127,10 @@ impl Runner {
 }
 
 impl Ended<'_> {
-    /// Writes the value as a reply. `version` is the one that the script speaks.
-    pub fn reply(
-        &self,
-        watchdog: &Watchdog,
-        version: RespVersion,
-        format: ReplyFormat,
-    ) -> Result<ReplyBuffer, Stopped> {
+    /// Writes the value as a reply.
+    pub fn reply(&self, watchdog: &Watchdog, context: &Context, format: ReplyFormat) -> Result<ReplyBuffer, Stopped> {
         // SAFETY: the value is on top of the stack.
-        unsafe { reply::write(self.machine, watchdog, version, format) }
+        unsafe { reply::write(self.machine, watchdog, context, format) }
     }
 
     pub fn value(&self) -> mlua::Result<Value> {

@@ -40,7 +40,7 @@ impl Bench {
                     Reply::new(&mut command.reply, command.version).integer(1);
                     Supply::Reply(command)
                 }
-                Demand::Check(_) | Demand::Log { .. } => Supply::GoOn,
+                Demand::Check(_) | Demand::Log { .. } | Demand::ReplyBudget => Supply::GoOn,
             };
         }
     }

@@ -39,7 +39,7 @@ fn run(engine: &mut Engine, job: Job, ticks_max: usize, on_call: &dyn Fn(&Args<'
                 Supply::Reply(command)
             }
             Demand::Check(_) => Supply::Flag(true),
-            Demand::Log { .. } => Supply::GoOn,
+            Demand::Log { .. } | Demand::ReplyBudget => Supply::GoOn,
         };
     }
 }

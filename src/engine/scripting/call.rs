@@ -193,6 +193,11 @@ impl Run {
         self.has_written || self.unit == Unit::AfterWrites
     }
 
+    /// Whether it may still fail for lack of memory, because no write depends on it.
+    pub fn may_be_refused(&self) -> bool {
+        self.unit == Unit::Own && !self.has_written
+    }
+
     /// For whom the script runs.
     pub fn caller(&self) -> &Caller {
         &self.caller
@@ -259,7 +264,7 @@ impl Run {
         core.scripting.has_muted_calls |= is_muted;
         let db = self.db(core);
         let call = Call { command, caller: Caller { db, resp: version, is_muted, ..self.caller }, slot, args };
-        core.memory.work.begin_part(self.unit == Unit::Own && !self.has_written);
+        core.memory.work.begin_part(self.may_be_refused());
         match command.spec().run {
             Where::OnEveryCore { .. } | Where::OnFirstCoreAfterAll { .. } => execute::run_alone(core, &call, reply),
             _ => execute::run(core, &call, reply),

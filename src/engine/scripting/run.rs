@@ -67,7 +67,7 @@ pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
                 Supply::GoOn
             }
             Demand::Tick if !obeys && is_late() => Supply::Kill(timeout.to_vec()),
-            Demand::Tick => Supply::GoOn,
+            Demand::Tick | Demand::ReplyBudget => Supply::GoOn,
             Demand::Call(_) | Demand::Check(_) => Supply::Refused(b"there are no commands here".to_vec()),
         };
     };
@@ -162,6 +162,8 @@ impl Script {
                         Supply::GoOn
                     }
                 },
+                Demand::ReplyBudget if self.run.may_be_refused() => Supply::Bytes(core.memory.work.limit_bytes()),
+                Demand::ReplyBudget => Supply::GoOn,
                 Demand::Check(args) => self.run.check(core, &args),
                 Demand::Call(command) => match self.run.call(core, command) {
                     Ok(supply) => supply,
@@ -187,7 +189,7 @@ impl Script {
         loop {
             supply = match self.machine.engine.resume(supply) {
                 Demand::Done { outcome, .. } => break Came::ToAnEnd(outcome),
-                Demand::Log { .. } => Supply::GoOn,
+                Demand::Log { .. } | Demand::ReplyBudget => Supply::GoOn,
                 Demand::Tick => Supply::Kill(text.to_vec()),
                 Demand::Call(_) | Demand::Check(_) => Supply::Refused(text.to_vec()),
             };
@@ -307,6 +309,7 @@ pub(super) fn reply_of(core: &mut Core, caller: &Caller, outcome: Outcome) -> Re
             let noted = if has_limit { execute::note_cut_reply(core, caller) } else { Ok(()) };
             Err(Failure { error: noted.err().unwrap_or(error), is_counted: false })
         }
+        Outcome::ReplyOverBudget => Err(Failure { error: core.memory.work.refusal(), is_counted: false }),
         Outcome::Done | Outcome::Loaded(_) => unreachable!("a script that was run has a reply"),
     }
 }

@@ -65,6 +65,22 @@ fn a_read_after_a_write_gets_its_reply() {
 }
 
 #[test]
+fn the_reply_of_a_script_must_fit_unless_it_has_written() {
+    let table = "local all, text = {}, string.rep('x', 10000) for i = 1, ARGV[1] do all[i] = text end return all";
+    for mut cache in full_caches(&["set"]) {
+        assert!(cache.last_reply(&format!("EVAL \"{table}\" 0 100")).contains("xxxx"));
+        for command in ["EVAL", "EVAL_RO"] {
+            assert!(cache.last_reply(&format!("{command} \"{table}\" 0 3000")).contains(REFUSAL));
+            assert!(cache.peak_bytes - cache.limit_bytes < BUDGET_BYTES * 3 / 2, "{}", cache.peak_bytes);
+        }
+        assert!(
+            cache.last_reply(&format!("EVAL \"redis.call('EXPIRE', KEYS[1], 99) {table}\" 1 set 800")).contains("xxxx")
+        );
+        assert!(cache.last_reply(&format!("MULTI\nEXPIRE set 99\nEVAL \"{table}\" 0 800\nEXEC")).contains("xxxx"));
+    }
+}
+
+#[test]
 fn work_may_use_what_data_leave_free_and_has_no_limit_without_maxmemory() {
     for setting in ["maxmemory 50mb", "maxmemory 0", "maxmemory-work 0"] {
         let mut cache = full_caches(&["set"]).next().unwrap();
@@ -219,7 +235,7 @@ fn a_transaction_whose_queue_exceeds_the_budget_is_discarded() {
 fn a_transaction_fails_neither_for_other_clients_nor_for_one_large_argument() {
     for mut cache in full_caches(&["set"]) {
         let stuck = cache.connect(1)[0];
-        cache.node.send(stuck, "EVAL \"return string.rep('x', 9e6)\" 0");
+        cache.node.send(stuck, "EVAL \"redis.call('DEL', 'none') return string.rep('x', 9e6)\" 0");
         cache.run();
         for (bytes, count) in [(10_000, 100), (BUDGET_BYTES as usize * 2, 1)] {
             let queue = format!("EXISTS {}\n", "x".repeat(bytes)).repeat(count);

@@ -63,6 +63,8 @@ pub struct Transaction {
     pub largest_bytes: usize,
     /// A request was refused: EXEC will be, too.
     pub failed: bool,
+    /// It has failed for `maxmemory-work`, and its queue has been freed.
+    pub is_over_budget: bool,
     /// Whether it may run depends on which keys are here (set by `plan`).
     pub is_slot_open: bool,
     /// The database of the next command, if SELECT has been queued.
@@ -74,6 +76,12 @@ pub struct Transaction {
 }
 
 impl Transaction {
+    /// What replaces a transaction for which `maxmemory-work` has no room.
+    #[cold]
+    pub fn over_budget() -> Box<Transaction> {
+        Box::new(Transaction { failed: true, is_over_budget: true, ..Transaction::default() })
+    }
+
     /// Queues a request, on a node with this many databases.
     pub fn add(&mut self, queued: Queued, databases_count: u32) {
         if let Some(db) = queued.selected_db(databases_count) {

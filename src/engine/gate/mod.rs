@@ -240,11 +240,9 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         return Verdict::Refused { error: CommandError::OutOfMemory, command: Some(command) };
     }
     let client = &core.clients[index as usize];
-    if let Some(transaction) = &client.transaction
-        && spec.run.is_for_owner()
-        && let Err(error) = core.memory.work.check(transaction.memory_bytes() - transaction.largest_bytes)
-    {
-        return Verdict::Refused { error, command: Some(command) };
+    if memory_limit::is_queue_full(core, client, args) && queues(spec) {
+        core.clients[index as usize].transaction = Some(transactions::Transaction::over_budget());
+        return Verdict::Refused { error: core.memory.work.refusal(), command: Some(command) };
     }
     let asked = Asked { spec, args, queue: queue_of_exec(client, spec) };
     if client.routing.follows_redirects()

@@ -17,6 +17,8 @@ pub struct Charge {
     pub limited_bytes: i64,
     /// Its large replies and arguments that are in transit (`work`).
     pub transit_bytes: i64,
+    /// Its large transaction (`queues`).
+    pub queued_bytes: i64,
     /// The large argument that it sends has been let in.
     pub may_upload: bool,
     /// The bytes that had been sent to it at each of the last two ticks that found its socket full.

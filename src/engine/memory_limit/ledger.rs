@@ -35,6 +35,12 @@ pub trait Ledger {
     /// As `settle`, for the large requests and replies in transit (`work`).
     fn settle_transit(&self, own_bytes: i64) -> i64;
 
+    /// Enters what the large transactions of this core's clients have queued (`queues`).
+    fn enter_queued(&self, own_bytes: i64);
+
+    /// The sum of that for all cores.
+    fn queued_bytes(&self) -> i64;
+
     /// Enters since when work of this core waits for memory, in monotonic milliseconds, and the id of its only client, or 0.
     fn enter_work_wait(&self, wait: Option<(u64, u64)>);
 

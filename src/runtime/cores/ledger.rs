@@ -22,6 +22,7 @@ pub struct NodeLedger {
     clients_bytes: AtomicI64,
     counted_bytes: AtomicI64,
     transit_bytes: AtomicI64,
+    queued_bytes: AtomicI64,
     oldest_query: AtomicU64,
     is_pipeline_turn_taken: AtomicBool,
     cores: Vec<CoreLine>,
@@ -108,6 +109,7 @@ impl NodeLedger {
             clients_bytes: AtomicI64::new(0),
             counted_bytes: AtomicI64::new(0),
             transit_bytes: AtomicI64::new(0),
+            queued_bytes: AtomicI64::new(0),
             oldest_query: AtomicU64::new(0),
             is_pipeline_turn_taken: AtomicBool::new(false),
             cores: (0..cores_count).map(|_| CoreLine::default()).collect(),
@@ -128,6 +130,7 @@ pub struct CoreLedger {
     allocated: Entered,
     counted: Entered,
     transit: Entered,
+    queued: Entered,
     clients: Entered,
     excess_trend: ExcessTrend,
 }
@@ -140,6 +143,7 @@ impl CoreLedger {
             allocated: Entered::default(),
             counted: Entered::default(),
             transit: Entered::default(),
+            queued: Entered::default(),
             clients: Entered::default(),
             excess_trend: ExcessTrend::default(),
         }
@@ -187,6 +191,14 @@ impl Ledger for CoreLedger {
 
     fn settle_transit(&self, own_bytes: i64) -> i64 {
         self.transit.settle(&self.node.transit_bytes, own_bytes, STEP_BYTES)
+    }
+
+    fn enter_queued(&self, own_bytes: i64) {
+        self.queued.settle(&self.node.queued_bytes, own_bytes, STEP_BYTES);
+    }
+
+    fn queued_bytes(&self) -> i64 {
+        self.node.queued_bytes.load(Ordering::Relaxed)
     }
 
     fn enter_work_wait(&self, wait: Option<(u64, u64)>) {

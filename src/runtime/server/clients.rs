@@ -99,7 +99,7 @@ impl CoreServer {
         let connection = self.connections.remove_if(index, is_done)?;
         let own = self.core.clients.remove(index as usize);
         let client = ClientRef { core: self.core.id, index, id: own.id };
-        self.limits.account_gone(&own);
+        self.limits.account_gone(&self.core, &own);
         if own.monitor {
             self.departures().monitor_left(client);
         }

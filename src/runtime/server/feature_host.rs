@@ -228,7 +228,7 @@ impl Clients for CoreServer {
         let connection = self.connections.remove_if(index, Connection::is_idle)?;
         let client = self.core.clients.remove(index as usize);
         self.connections.moved_away.extend(client.is_on_unix_socket().then_some(index));
-        self.limits.account_gone(&client);
+        self.limits.account_gone(&self.core, &client);
         self.census.move_client(self.core.id, to);
         Some(MovingClient { client, connection: connection.take_apart() })
     }

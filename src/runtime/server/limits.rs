@@ -57,6 +57,7 @@ impl Limits {
         };
         self.clients_limit_bytes.is_some()
             || client.charge.transit_bytes != 0
+            || client.charge.queued_bytes != 0
             || congestion::is_large(client, connection)
     }
 
@@ -89,8 +90,8 @@ impl Limits {
     }
 
     /// A client has left this core, and its memory with it.
-    pub fn account_gone(&mut self, client: &Client) {
-        self.replace(client.charge, Charge::default());
+    pub fn account_gone(&mut self, core: &Core, client: &Client) {
+        self.replace(core, client.charge, Charge::default());
     }
 
     /// Whether this turn has allocated so much that `maxmemory-clients` cannot wait for its end.
@@ -112,20 +113,26 @@ impl Limits {
             charge = Charge {
                 limited_bytes: client.memory_bytes() as i64,
                 transit_bytes: congestion::transit_bytes(client, connection) as i64,
+                queued_bytes: memory_limit::queued_bytes(&core.memory.work, client) as i64,
                 ..client.charge
             };
         }
-        self.replace(std::mem::replace(&mut client.charge, charge), charge);
+        let old = std::mem::replace(&mut client.charge, charge);
         // Before the sum of the node grows. Otherwise another core would close a smaller client for this one.
         let closable_bytes = if client.no_evict { 0 } else { charge.limited_bytes.unsigned_abs() };
         if self.clients_limit_bytes.is_some() && closable_bytes > self.largest_bytes {
             self.offer_largest(core, closable_bytes);
         }
+        self.replace(core, old, charge);
     }
 
-    fn replace(&mut self, old: Charge, new: Charge) {
+    fn replace(&mut self, core: &Core, old: Charge, new: Charge) {
         self.charged.limited_bytes += new.limited_bytes - old.limited_bytes;
         self.charged.transit_bytes += new.transit_bytes - old.transit_bytes;
+        if new.queued_bytes != old.queued_bytes {
+            self.charged.queued_bytes += new.queued_bytes - old.queued_bytes;
+            core.ledger.enter_queued(self.charged.queued_bytes);
+        }
     }
 
     #[inline]

@@ -130,6 +130,23 @@ fn a_query_or_a_long_read_that_can_never_fit_is_an_error() {
 }
 
 #[test]
+fn a_long_read_times_out_while_it_waits_for_memory() {
+    let mut cache = Cache::new(1, "search-timeout 300");
+    cache.create("set");
+    let add = "r('VADD', 'VALUES', 2, math.sin(i), math.cos(i), i .. string.rep('x', 200), 'NOQUANT', 'EF', 8, 'M', 4)";
+    cache.run_code("vectors", &format!("for i = 1, 5000 do {add} end"));
+    let [reader, stuck] = cache.connect(2)[..] else { unreachable!() };
+    cache.fill_up();
+    cache.node.send(stuck, "SRANDMEMBER set -13000");
+    cache.run();
+    cache.node.send(reader, "VSIM vectors VALUES 2 1 1 COUNT 4500");
+    cache.node.advance(Duration::from_millis(200));
+    assert!(cache.node.frames(reader).is_empty() && cache.must("INFO").text().contains("work_memory"));
+    cache.node.advance(Duration::from_millis(200));
+    assert_eq!(cache.node.frames(reader), ["-ERR Timeout limit was reached"]);
+}
+
+#[test]
 fn a_pipeline_whose_replies_exceed_the_budget_runs_as_they_are_read() {
     for mut cache in full_caches(&["list"]) {
         for client in cache.connect(3) {
@@ -148,23 +165,6 @@ fn a_client_that_reads_is_not_received_from_while_it_waits() {
     cache.node.send(client, &("LRANGE list 0 -1\n".repeat(20) + &uploads));
     cache.read(&[client], 620);
     assert_eq!(cache.fault(), None);
-}
-
-#[test]
-fn a_long_read_times_out_while_it_waits_for_memory() {
-    let mut cache = Cache::new(1, "search-timeout 300");
-    cache.create("set");
-    let add = "r('VADD', 'VALUES', 2, math.sin(i), math.cos(i), i .. string.rep('x', 200), 'NOQUANT', 'EF', 8, 'M', 4)";
-    cache.run_code("vectors", &format!("for i = 1, 5000 do {add} end"));
-    let [reader, stuck] = cache.connect(2)[..] else { unreachable!() };
-    cache.fill_up();
-    cache.node.send(stuck, "SRANDMEMBER set -13000");
-    cache.run();
-    cache.node.send(reader, "VSIM vectors VALUES 2 1 1 COUNT 4500");
-    cache.node.advance(Duration::from_millis(200));
-    assert!(cache.node.frames(reader).is_empty() && cache.must("INFO").text().contains("work_memory"));
-    cache.node.advance(Duration::from_millis(200));
-    assert_eq!(cache.node.frames(reader), ["-ERR Timeout limit was reached"]);
 }
 
 #[test]
@@ -228,6 +228,28 @@ fn a_transaction_whose_queue_exceeds_the_budget_is_discarded() {
         assert!(cache.last_reply(&requests).contains(REFUSAL));
         assert!(cache.last_reply("EXEC").starts_with("-EXECABORT"));
         assert_eq!(cache.must("DBSIZE").integer(), 1);
+    }
+}
+
+#[test]
+fn the_queues_of_all_transactions_share_the_hard_limit() {
+    let queue = format!("MULTI\n{}", format!("ECHO {}\n", "x".repeat(10_000)).repeat(200));
+    for mut cache in full_caches(&["list"]) {
+        // Without spare memory, the hard limit is the budget.
+        cache.node.set_system_bytes(cache.limit_bytes.unsigned_abs() * 2);
+        // Each way to end a transaction returns its room for the next round.
+        for end in ["DISCARD", "RESET", "QUIT", "EXEC", "DISCARD"] {
+            let clients = cache.connect(4);
+            for (number, client) in clients.iter().enumerate() {
+                cache.node.send(*client, &queue);
+                let reply = cache.read(&[*client], 201)[0].to_string();
+                assert!(reply.contains(if number < 2 { "QUEUED" } else { REFUSAL }), "{end}, {number}: {reply}");
+            }
+            assert!(cache.last_reply("MULTI\nLLEN list\nEXEC").contains("2000"));
+            assert!(cache.node.call(clients[3], "EXEC").to_string().starts_with("-EXECABORT"));
+            clients[..2].iter().for_each(|client| _ = cache.node.call(*client, end));
+        }
+        assert_eq!(cache.info("evicted_keys"), 0);
     }
 }
 

@@ -37,6 +37,7 @@ mod defragmentation;
 mod dropped;
 mod entry;
 mod entry_layout;
+mod entry_ref;
 mod eviction;
 mod expiry;
 mod export;

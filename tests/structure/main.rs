@@ -54,6 +54,7 @@ const UNSAFE_FILES: &[&str] = &[
     "keyspace/block.rs",
     "keyspace/bucket.rs",
     "keyspace/entry.rs",
+    "keyspace/entry_ref.rs",
     "keyspace/inline/views.rs",
     "search/vectors/avx2.rs",
     "runtime/cores/mailbox.rs",

@@ -5,7 +5,7 @@
 
 use slab::Slab;
 
-use super::{ReplicationDriver, ReplicationMessage, state, state_mut, step, stream, throttle, waits};
+use super::{ReplicationDriver, ReplicationMessage, step, stream, throttle, waits};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::CoreId;
@@ -20,19 +20,6 @@ use crate::replication::replicas::{Replica, ReplicaState};
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::host::ClientOutputs;
 use crate::runtime::features::{Driver, FirstHost, Host, snapshots};
-
-/// A send is put off only within so many microseconds of the last one, so that a slow disk does not delay the replicas.
-const PUT_OFF_MAX_US: u64 = 1000;
-
-/// When the replicas were last given the log.
-#[derive(Default)]
-pub(super) struct LastSend {
-    /// Monotonic microseconds.
-    at_us: u64,
-    /// That of core 0's journal.
-    position: u64,
-    pub is_next_put_off: bool,
-}
 
 /// Gives the log what this core has recorded since the last time. This ends its batch of writes.
 #[inline]
@@ -117,26 +104,9 @@ pub(super) fn flush_passed(host: &mut impl FirstHost, core: CoreId, term: u64, d
 #[inline]
 pub(super) fn send_to_replicas(host: &mut impl FirstHost) {
     let books = &host.node().replication;
-    let is_wanted = !books.replicas.list.is_empty() || books.log.is_kept() || throttle::is_on(host);
-    let is_put_off = is_wanted && can_send_later(host);
-    state_mut(host).last_send.is_next_put_off = is_put_off;
-    if is_wanted && !is_put_off {
-        let (core, ReplicationDriver { last_send, .. }) = host.split();
-        last_send.at_us = core.clock.monotonic_us();
-        last_send.position = core.journal.position();
+    if !books.replicas.list.is_empty() || books.log.is_kept() || throttle::is_on(host) {
         send_to_replicas_now(host);
     }
-}
-
-/// Whether the new writes can go to the replicas when they go to the file, in one send with those that come until then. The
-/// replicas still have them before their clients have the replies.
-fn can_send_later(host: &impl FirstHost) -> bool {
-    let (core, last) = (host.core(), &state(host).last_send);
-    let replicas = &host.node().replication.replicas;
-    writer::is_gathering_behind(host, last.position)
-        && core.clock.monotonic_us() < last.at_us + PUT_OFF_MAX_US
-        && core.journal.ordering.route() == Route::Direct
-        && !(core.replication.role.is_replica() || core.commits.is_on || replicas.must_be_asked)
 }
 
 fn send_to_replicas_now(host: &mut impl FirstHost) {

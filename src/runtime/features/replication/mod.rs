@@ -112,7 +112,6 @@ pub struct ReplicationDriver {
     /// Core 0 only.
     machines: Machines,
     transfers: replicas::Transfers,
-    last_send: feed::LastSend,
     link: primary::Link,
     dealer: stream::Dealer,
     /// The first commit point of a term has been entered, and the cluster has not been told.
@@ -225,10 +224,7 @@ impl Feature for ReplicationDriver {
 
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
-        throttle::is_on(host)
-            || state(host).dealer.has_queued()
-            || state(host).last_send.is_next_put_off
-            || host.core().stalls.has(Stall::SlowCore)
+        throttle::is_on(host) || state(host).dealer.has_queued() || host.core().stalls.has(Stall::SlowCore)
     }
 
     fn pauses_receiving(host: &impl Host, index: u32) -> bool {

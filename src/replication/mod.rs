@@ -6,7 +6,7 @@
 //! - `history`: the names of what a node has written, by which a replica is recognised. `role`: when they change
 //! - `intake`: what several cores record, in one order
 //! - `log`: the last bytes of it, from which replicas read on. `screen`: what a replica must not get of them
-//! - `throttle`: how fast the node may write while a replica is behind
+//! - `throttle`: how fast the node may write while a replica is behind. `sync_meter`: and during a full synchronisation
 //! - `handshake`, `payload`: what a replica says to its primary, and the data that it gets
 //!
 //! `commands::replication` has the commands. `runtime::features::replication` serves the connections.
@@ -26,5 +26,6 @@ pub mod replicas;
 mod role;
 pub mod screen;
 pub mod state;
+pub mod sync_meter;
 pub mod throttle;
 pub mod upstream;

@@ -6,6 +6,7 @@
 
 use super::modules::PeerModules;
 use super::screen::ReplicaKind;
+use super::sync_meter::SyncMeter;
 use super::throttle::{DrainMeter, WriteLimit};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
@@ -121,6 +122,8 @@ pub struct Replica {
     /// When it last said so.
     pub heard: MonotonicMillis,
     pub drain: DrainMeter,
+    /// `None` unless its full synchronisation may slow writers down.
+    pub sync: Option<SyncMeter>,
 }
 
 impl Replica {
@@ -145,6 +148,7 @@ impl Replica {
             safe: None,
             heard: now,
             drain: DrainMeter::default(),
+            sync: None,
         }
     }
 
@@ -176,6 +180,11 @@ impl Replica {
     /// Whether it has everything up to `place`. Any replica that is online has everything up to `None`.
     pub fn has(&self, having: Having, place: Option<u64>) -> bool {
         self.state.is_online() && place <= if having == Having::Applied { self.acked } else { self.acked_durable }
+    }
+
+    /// Whether writers are slowed down for it if need be, so that the soft output limit does not apply.
+    pub fn is_protected(&self, now: MonotonicMillis) -> bool {
+        self.drain.is_catching_up(now) || self.sync.is_some_and(|sync| sync.is_protected(now))
     }
 
     /// Whether it counts for `min-replicas-to-write`.

@@ -21,8 +21,10 @@ const STALL_MS: i64 = 1000;
 const ACKED_STALL_MS: i64 = 1500;
 /// The shortest time over which a rate is measured.
 const WINDOW_MS: i64 = 100;
-/// Writers always get this many bytes a second. A replica that reads less loses its link in the end.
+/// A replica that reads the stream leaves writers this many bytes a second. One that reads less loses its link in the end.
 const RATE_MIN: u64 = 256 << 10;
+/// The lowest rate. It holds all but light writers, however little the core owes.
+pub const RATE_HOLD: u64 = 1;
 /// A core can save up the budget of this long a time, and owes at most that of `DEBT_MAX_US`.
 const CREDIT_MAX_US: i64 = 10_000;
 const DEBT_MAX_US: i64 = 1_000_000;
@@ -153,7 +155,7 @@ pub struct WriteBudget {
 impl WriteBudget {
     /// A budget without debt, for a core that has recorded `position` bytes so far.
     pub fn new(rate: u64, now_us: u64, position: u64) -> WriteBudget {
-        WriteBudget { rate: rate.max(1), paid_at_us: now_us.cast_signed(), position }
+        WriteBudget { rate: rate.max(RATE_HOLD), paid_at_us: now_us.cast_signed(), position }
     }
 
     /// Changes the rate, in bytes a second. The debt keeps its size in bytes.
@@ -161,7 +163,7 @@ impl WriteBudget {
         let debt_us = (self.paid_at_us - now_us.cast_signed()).max(0);
         let debt_bytes = debt_us.unsigned_abs().saturating_mul(self.rate) / 1_000_000;
         self.paid_at_us -= debt_us;
-        self.rate = rate.max(1);
+        self.rate = rate.max(RATE_HOLD);
         self.charge(debt_bytes, now_us);
     }
 
@@ -173,13 +175,13 @@ impl WriteBudget {
             self.position = position;
             self.charge(bytes, now_us);
         }
-        self.paid_at_us > now_us.cast_signed()
+        self.rate == RATE_HOLD || self.paid_at_us > now_us.cast_signed()
     }
 
     /// Whether the core owes so much that it is not enough to let clients wait after their writes. That happens if each
     /// connection writes only once.
     pub fn is_deep_in_debt(&self, now_us: u64) -> bool {
-        self.paid_at_us > now_us.cast_signed() + DEEP_DEBT_US
+        self.rate == RATE_HOLD || self.paid_at_us > now_us.cast_signed() + DEEP_DEBT_US
     }
 
     fn charge(&mut self, bytes: u64, now_us: u64) {

@@ -1,6 +1,7 @@
 //! Whole clusters on a simulated Linux. docs/internals/simulation.md says how to run, replay and shrink a seed.
 
 mod availability;
+mod busy_syncs;
 #[path = "../blackbox/history/checker.rs"]
 #[allow(dead_code, reason = "the black-box tests use the rest")]
 mod checker;

@@ -2,8 +2,7 @@
 //!
 //! A connection holds only a window of the log, which grows with what the turn has written. So a replica gets the writes
 //! of a turn of core 0 before their clients get the replies, unless its socket is full.
-//! If it stays behind, writers are slowed down
-//! (`throttle`).
+//! If it stays behind, writers are slowed down (`throttle`, `sync_meter`).
 
 use super::serving::say;
 use crate::base::client_ref::ClientRef;
@@ -14,6 +13,7 @@ use crate::replication::modules::PeerModules;
 use crate::replication::replicas::{Gap, Replica, ReplicaState};
 use crate::replication::screen::{Obstacle, screen};
 use crate::replication::state::Replication;
+use crate::replication::sync_meter::SyncMeter;
 use crate::replication::throttle::Reading;
 
 /// The window of an idle node. This is enough to keep a socket busy.
@@ -28,6 +28,9 @@ pub trait Outputs {
 
     /// The bytes that have been sent to a replica, and that its host has not received yet.
     fn socket_bytes(&self, replica: ClientRef) -> usize;
+
+    /// The bytes that wait beside the log for the replicas that receive a snapshot.
+    fn snapshot_bytes(&self) -> u64;
 
     /// Appends a piece of the log to the output of a replica.
     fn push(&mut self, replica: ClientRef, piece: Piece<'_>);
@@ -88,15 +91,38 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
             } else if let Some((command, end)) = send_screened(log, replica, until, outputs) {
                 gaps.push(Gap { kind, command, history: history.id, end, found: now });
             }
+            if let Some(sync) = replica.sync.as_mut().filter(|_| replica.place > begin) {
+                sync.note_progress(now);
+            }
             unsent_bytes += (replica.place - begin) as usize;
             least_unsent = least_unsent.into_iter().chain([replica.place.saturating_sub(unsent_bytes as u64)]).min();
         }
-        outputs.note_waiting(replica, log.end() - replica.place + unsent_bytes as u64);
+        let snapshot_bytes = if replica.state == ReplicaState::Receives { outputs.snapshot_bytes() } else { 0 };
+        let waiting_bytes = log.end() - replica.place + unsent_bytes as u64 + snapshot_bytes;
+        if throttles {
+            write_rate = write_rate.into_iter().chain(sync_rate(replica, config, now, waiting_bytes)).min();
+        } else {
+            replica.sync = None;
+        }
+        outputs.note_waiting(replica, waiting_bytes);
     }
     gaps.into_iter().for_each(|gap| replicas.note_gap(gap));
     // A connection keeps the blocks allocated of which it has unsent slices. So the log keeps them too, and counts them.
     log.trim(config.repl_backlog_size, replicas.least_place().into_iter().chain(least_unsent).min());
     replicas.write_limit.update(now, write_rate)
+}
+
+/// Returns the bytes a second that the node may write because of this replica's full synchronisation.
+#[inline]
+fn sync_rate(replica: &mut Replica, config: &Config, now: MonotonicMillis, waiting_bytes: u64) -> Option<u64> {
+    if replica.state == ReplicaState::Online {
+        replica
+            .sync
+            .take_if(|_| replica.acked.is_some() && SyncMeter::has_caught_up(waiting_bytes, output_limit(config)));
+    } else if replica.sync.is_none() && !replica.facts.rdb_only {
+        replica.sync = Some(SyncMeter::begin(now, config.repl_timeout));
+    }
+    replica.sync.as_mut()?.update(now, waiting_bytes, output_limit(config))
 }
 
 /// Gives a replica the log up to the place `until`.
@@ -162,6 +188,10 @@ mod tests {
         }
 
         fn socket_bytes(&self, _: ClientRef) -> usize {
+            0
+        }
+
+        fn snapshot_bytes(&self) -> u64 {
             0
         }
 

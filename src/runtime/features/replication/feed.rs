@@ -14,9 +14,10 @@ use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::journal::{JournalReader, Route};
 use crate::persistence::aof::orders::SwitchKind;
+use crate::persistence::snapshots::saving::SaveFor;
 use crate::replication::log::Piece;
 use crate::replication::machine::{self, Outputs};
-use crate::replication::replicas::{Replica, ReplicaState};
+use crate::replication::replicas::Replica;
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::host::ClientOutputs;
 use crate::runtime::features::{Driver, FirstHost, Host, snapshots};
@@ -127,6 +128,9 @@ fn send_to_replicas_now(host: &mut impl FirstHost) {
     let (overrun, unfit) = outputs.into_closed();
     if has_limit_changed {
         ReplicationDriver::send_to_all(host, || ReplicationMessage::LimitWrites(write_rate));
+        if write_rate.is_some() && matches!(snapshots::current(host), Some(SaveFor::Replicas | SaveFor::ReplicasFile)) {
+            ReplicationDriver::send_to_all(host, || ReplicationMessage::HurrySnapshot);
+        }
     }
     for index in unfit.into_iter().filter(|index| !overrun.contains(index)) {
         host.close(index, CloseReason::Killed);
@@ -168,6 +172,10 @@ impl<C: ClientOutputs> Outputs for ReplicaOutputs<'_, C> {
         self.connections.socket_bytes(replica.index)
     }
 
+    fn snapshot_bytes(&self) -> u64 {
+        self.ahead_bytes
+    }
+
     fn push(&mut self, replica: ClientRef, piece: Piece<'_>) {
         match piece {
             Piece::Borrowed(bytes) => self.connections.write(replica.index, bytes),
@@ -180,14 +188,12 @@ impl<C: ClientOutputs> Outputs for ReplicaOutputs<'_, C> {
     }
 
     fn note_waiting(&mut self, replica: &Replica, bytes: u64) {
-        let (index, ahead_bytes) = (replica.client.index, self.ahead_bytes);
+        let index = replica.client.index;
         // If the node is killed between two sends, clients then have no reply to a write that the replica lacks.
         self.connections.send_first(index);
-        let bytes = bytes + if replica.state == ReplicaState::Receives { ahead_bytes } else { 0 };
         let own_bytes = self.connections.unsent_bytes(index).unwrap_or(0);
         self.clients[index as usize].traffic.shared_output_bytes = (bytes as usize).saturating_sub(own_bytes);
-        // While writers are slowed down for the replica, what waits for it shrinks.
-        let soft_bytes = if replica.drain.is_catching_up(self.now) { 0 } else { self.limit.soft_bytes };
+        let soft_bytes = if replica.is_protected(self.now) { 0 } else { self.limit.soft_bytes };
         let limit = OutputLimit { soft_bytes, ..self.limit };
         if limit.is_exceeded(bytes, self.now, &mut self.clients[index as usize].output_soft_since) {
             self.overrun.push(index);

@@ -31,7 +31,7 @@ use bytes::Bytes;
 
 use super::aof::writer;
 use super::host::First;
-use super::{Driver, Feature, FirstHost, Host, bus};
+use super::{Driver, Feature, FirstHost, Host, bus, snapshots};
 use crate::base::core_id::CoreId;
 use crate::commands::replication::upstream;
 use crate::engine::client::{Client, CloseReason};
@@ -87,6 +87,8 @@ pub enum ReplicationMessage {
     Hold(HoldMessage),
     /// From now on the node may write so many bytes a second, or without a limit.
     LimitWrites(Option<u64>),
+    /// Writers are slowed down until the snapshot under way has ended.
+    HurrySnapshot,
 }
 
 /// Core 0's machines.
@@ -148,6 +150,7 @@ impl Feature for ReplicationDriver {
             ReplicationMessage::Failed { origin, halt } => host.on_first(|host| stream::fail(host, origin, *halt)),
             ReplicationMessage::Hold(message) => holds::receive(host, message),
             ReplicationMessage::LimitWrites(rate) => throttle::set_limit(host, rate),
+            ReplicationMessage::HurrySnapshot => snapshots::hurry(host),
         }
     }
 

@@ -53,8 +53,8 @@ pub(super) struct Transfers {
     /// The file that is sent when nothing else is on its way to those who wait for it.
     ready: Option<File>,
     files: Vec<FileStream>,
-    /// What threads have sent to replicas, and the statistics do not have yet.
-    sent_bytes: Arc<AtomicU64>,
+    /// What threads have sent since the last tick, by the client id of the replica.
+    sent_bytes: Vec<(u64, Arc<AtomicU64>)>,
     pub probes: Vec<probes::Probe>,
 }
 
@@ -148,9 +148,7 @@ pub fn begin_history_anew(host: &mut impl FirstHost) {
 }
 
 pub(super) fn tick(host: &mut impl FirstHost) {
-    let bytes = state_mut(host).transfers.sent_bytes.swap(0, Ordering::Relaxed);
-    host.core_mut().stats.sent_bytes += bytes;
-    host.core_mut().stats.replication_sent_bytes += bytes;
+    note_progress(host);
     probes::tick(host);
     if host.core().disk.loading {
         return;
@@ -178,6 +176,39 @@ pub(super) fn tick(host: &mut impl FirstHost) {
 }
 
 // ---- snapshots -------------------------------------------------------------------------------------------------------
+
+/// Counts what threads have sent, and tells the meters of full synchronisations which replicas get on.
+fn note_progress(host: &mut impl FirstHost) {
+    let mut advanced = Vec::new();
+    let mut total_bytes = 0;
+    state_mut(host).transfers.sent_bytes.retain_mut(|(client_id, counter)| {
+        let is_in_use = Arc::get_mut(counter).is_none();
+        let bytes = counter.swap(0, Ordering::Relaxed);
+        advanced.extend((bytes > 0).then_some(*client_id));
+        total_bytes += bytes;
+        is_in_use
+    });
+    host.core_mut().stats.sent_bytes += total_bytes;
+    host.core_mut().stats.replication_sent_bytes += total_bytes;
+    // Replicas with empty sockets wait for this node. But one that has stalled holds up all that share its stream.
+    let has_all = |replica: &Replica| host.connection(replica.client.index).is_some_and(|own| own.socket_bytes() == 0);
+    let replicas = &host.node().replication.replicas;
+    let is_stream_awaited = replicas.in_state(ReplicaState::Receives).all(has_all);
+    let streamed = replicas.in_state(ReplicaState::Receives).filter(|_| is_stream_awaited);
+    let filed = replicas.in_state(ReplicaState::WaitsForFile).filter(|replica| has_all(replica));
+    advanced.extend(streamed.chain(filed).map(|replica| replica.client.id));
+
+    let Core { node: Some(node), clients, clock, .. } = host.core_mut() else { return };
+    for replica in &mut node.replication.replicas.list {
+        let Some(sync) = &mut replica.sync else { continue };
+        let is_loading = replica.state.is_online() && replica.acked.is_none();
+        if advanced.contains(&replica.client.id) {
+            sync.note_transfer(clock.monotonic());
+        } else if is_loading && let Some(client) = clients.get(replica.client.index as usize) {
+            sync.note_loading(client.last_interaction);
+        }
+    }
+}
 
 fn begin_snapshot_if_due(host: &mut impl FirstHost) {
     let Some(delivery) = step(host, |machines, cx| machines.serving.due_snapshot(cx)) else { return };
@@ -334,7 +365,8 @@ fn sinks(host: &mut impl FirstHost, replicas: &[ClientRef]) -> Vec<Sink> {
         });
         match socket {
             Ok(socket) => {
-                let sent_bytes = state_mut(host).transfers.sent_bytes.clone();
+                let sent_bytes = Arc::<AtomicU64>::default();
+                state_mut(host).transfers.sent_bytes.push((replica.id, sent_bytes.clone()));
                 sinks.push(Sink { client_id: replica.id, socket, sent_bytes, loan: encryption::lend(host, *replica) });
             }
             Err(why) => {

@@ -390,6 +390,11 @@ pub fn is_stream_at_end(host: &impl Host) -> bool {
     matches!(&state(host).target, Some(SnapshotTarget::Replicas(stream)) if stream.is_at_end())
 }
 
+/// Gives this core's walk all the time that it can use.
+pub fn hurry(host: &mut impl Host) {
+    state_mut(host).walk.hurry();
+}
+
 /// The bytes that writes, evictions and flushes have left for the replicas that receive a snapshot. They count only while
 /// they take the node above `maxmemory`. Without that limit, they are never more than the data at the cut.
 #[inline]

@@ -78,6 +78,11 @@ impl CoreWalk {
         self.has_work() && self.pace.has_time()
     }
 
+    /// From now on somebody waits for the end.
+    pub fn hurry(&mut self) {
+        self.pace.hurry();
+    }
+
     /// The snapshot is given up: what is left to do is to clear it away, which takes slices too.
     pub fn abandon(&mut self, core: &mut Core, number: u64) {
         if self.is_under_way && self.number == number {

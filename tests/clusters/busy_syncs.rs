@@ -1,0 +1,92 @@
+//! Full synchronisations during which clients want to write more than the replica's output limit.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::cluster::script::{sleep_ms, with_cores};
+use crate::cluster::{Cluster, Node, wait_until};
+use crate::replication::{follow, settle};
+use crate::run::simulate;
+
+const CLOSED: &str = "client_output_buffer_limit_disconnections";
+/// With these, the snapshot of 200 keys and its loading take 8 seconds each.
+const SLOW_SAVE: &str = "--rdb-key-save-delay 40000";
+const SLOW_LOAD: &str = "--key-load-delay 40000";
+
+fn two_nodes(seed: u64, options: [&str; 2]) -> [Node; 2] {
+    let cluster = Cluster::unjoined(0, &with_cores(seed, "--cluster-enabled no --repl-backlog-size 16kb"));
+    let nodes = options.map(|options| cluster.start_node_with(options));
+    nodes[0].must("CONFIG SET client-output-buffer-limit \"replica 2mb 256kb 1\" rdbcompression no");
+    nodes[0].must("DEBUG POPULATE 200");
+    nodes
+}
+
+/// Writes up to 50 values a second until `is_done`. Returns how long that took.
+fn write_until(primary: &Node, value_bytes: usize, is_done: impl Fn() -> bool) -> Duration {
+    let begun = Instant::now();
+    let mut client = primary.client();
+    client.set_timeout(Duration::from_secs(60)).unwrap();
+    let writes = [format!("SET hot {}", "x".repeat(value_bytes)), "INCR count".to_owned()];
+    while !is_done() {
+        assert_eq!(client.ask_all(&writes)[0], "+OK");
+        assert!(begun.elapsed() < Duration::from_secs(60), "{} synchronisations", primary.info("sync_full"));
+        sleep_ms(20);
+    }
+    begun.elapsed()
+}
+
+fn synchronise_under_writes(primary: &Node, replica: &Node, value_bytes: usize) {
+    follow(replica, primary.host);
+    write_until(primary, value_bytes, || replica.info("master_link_status") == "up");
+    settle(primary, replica);
+    assert_eq!([primary.info("sync_full"), primary.info(CLOSED)], ["1", "0"]);
+    assert_eq!(replica.ask("GET count").text(), primary.ask("GET count").text());
+}
+
+#[test]
+fn heavy_writers_are_slowed_down_so_that_the_first_synchronisation_ends() {
+    simulate(4, |seed| {
+        let options = format!("{SLOW_SAVE} --repl-diskless-sync {}", ["yes", "no"][seed as usize % 2]);
+        let [primary, replica] = two_nodes(seed, [&options, SLOW_LOAD]);
+        let mut client = primary.client();
+        let light_writer = thread::spawn(move || {
+            for _ in 0..30 {
+                sleep_ms(500);
+                let begun = Instant::now();
+                assert_eq!(client.ask("SET lock 1"), "+OK");
+                assert!(begun.elapsed() < Duration::from_millis(10), "a client that hardly writes has waited");
+            }
+        });
+        // One of the larger values a second would be too much.
+        synchronise_under_writes(&primary, &replica, [20_000, 200_000][seed as usize / 2 % 2]);
+        light_writer.join().unwrap();
+        assert_ne!(primary.info("repl_writes_throttled_ms"), "0");
+        wait_until("the limit ends", || primary.info("write_stalls") == "none");
+    });
+}
+
+#[test]
+fn a_replica_that_stops_during_its_snapshot_or_its_loading_soon_slows_nobody() {
+    simulate(2, |seed| {
+        let [primary, _] = two_nodes(seed, ["", ""]);
+        if seed % 2 == 0 {
+            primary.must("DEBUG POPULATE 100 large 100000");
+        }
+        let mut link = TcpStream::connect(primary.address()).unwrap();
+        link.write_all(b"REPLCONF capa eof\r\nPSYNC ? -1\r\n").unwrap();
+        let took = write_until(&primary, 20_000, || primary.info(CLOSED) == "1");
+        assert!(took < Duration::from_secs(8), "{took:?}");
+    });
+}
+
+#[test]
+fn a_replica_that_lives_and_never_ends_its_loading_is_given_up() {
+    simulate(1, |seed| {
+        let [primary, replica] = two_nodes(seed, ["--repl-timeout 10", "--key-load-delay 10000000"]);
+        follow(&replica, primary.host);
+        let took = write_until(&primary, 20_000, || primary.info(CLOSED) == "1");
+        assert!((10..20).contains(&took.as_secs()), "{took:?}");
+    });
+}

@@ -165,6 +165,7 @@ impl Feature for ReplicationDriver {
     fn begin_turn(host: &mut impl Host) {
         throttle::begin_turn(host);
         lag::watch(host);
+        stream::take_arrived(host);
     }
 
     #[inline]
@@ -227,7 +228,10 @@ impl Feature for ReplicationDriver {
 
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
-        throttle::is_on(host) || state(host).dealer.has_queued() || host.core().stalls.has(Stall::SlowCore)
+        throttle::is_on(host)
+            || state(host).dealer.has_queued()
+            || state(host).dealer.is_batching()
+            || host.core().stalls.has(Stall::SlowCore)
     }
 
     fn pauses_receiving(host: &impl Host, index: u32) -> bool {

@@ -389,10 +389,11 @@ pub fn is_behind(host: &impl Host) -> bool {
     following(host).applying.is_behind()
 }
 
-/// Whether this connection is the primary's, and nothing must be received from it for now.
+/// Whether this connection is the primary's, and the backend must not receive from it for now.
 pub(super) fn is_paused(host: &impl Host, index: u32) -> bool {
     let following = following(host);
-    following.applying.is_paused() && following.client().is_some_and(|client| client.index == index)
+    let is_held = following.applying.is_paused() || state(host).dealer.is_batching();
+    is_held && following.client().is_some_and(|client| client.index == index)
 }
 
 /// Whether a core keeps so much for its append-only file that nothing more must be received.

@@ -3,8 +3,8 @@
 //! They outlast their link, because the primary may have failed. They are applied when their wait ends or before this node
 //! leads, unless a new link or a full synchronisation replaces them first.
 
-use super::dealer;
 use super::dealing::deal;
+use super::{dealer, take_arrived};
 use crate::runtime::features::replication::{apply, primary, state, step};
 use crate::runtime::features::{FirstHost, Host};
 
@@ -49,6 +49,7 @@ pub fn apply_before_leading(host: &mut impl Host) {
         && let Some(host) = &mut host.first()
     {
         apply::run_own(host);
+        take_arrived(host);
         dealer(host).empty_queue();
         deal_put_aside(host, false);
     }

@@ -7,8 +7,10 @@
 //! of the parsing (`indexing`).
 //!
 //! This file receives the bytes, `aside` keeps those that must wait, and `dealing` gives them to the cores.
+//! `batching` saves the wake-ups of many small writes.
 
 mod aside;
+mod batching;
 mod dealing;
 
 use aside::may_apply;
@@ -16,6 +18,7 @@ pub use aside::{
     apply_before_leading, apply_held_units, apply_if_due, apply_now, outlasts_link, wants_barrier, wants_loan,
 };
 pub(super) use aside::{is_paused_by_client, try_apply_before_leading};
+pub(super) use batching::take_arrived;
 pub(super) use dealing::has_loan;
 use dealing::{deal, hand_on};
 
@@ -65,6 +68,7 @@ pub(super) struct Dealer {
     spanning: Vec<SpanningUnit>,
     /// The offset after the primary's order that this node take over.
     takeover_offset: Option<u64>,
+    batching: batching::Batching,
 }
 
 impl Dealer {
@@ -82,6 +86,12 @@ impl Dealer {
     #[inline]
     pub fn has_queued(&self) -> bool {
         !self.queue.is_empty()
+    }
+
+    /// Whether core 0 reads the link itself in each turn, and no bytes wake it.
+    #[inline]
+    pub fn is_batching(&self) -> bool {
+        self.batching.is_on()
     }
 
     /// Whether few enough blocks wait for their indexes that more may be received.
@@ -121,6 +131,7 @@ pub(super) fn begin(host: &mut impl FirstHost, link: ClientRef) {
 
 /// The link has ended. What was put aside stays. Otherwise only an incomplete unit is left, which comes again.
 pub(super) fn cut_off(host: &mut impl FirstHost) {
+    dealer(host).batching = batching::Batching::default();
     dealer(host).empty_queue();
     if dealer(host).aside_bytes > 0 { note_offsets(host) } else { discard(host) }
 }
@@ -180,8 +191,8 @@ pub fn input_in_place(host: &mut impl Host, index: u32, room: BytesMut) {
     let is_busy = length >= indexing::INDEXED_BYTES_MIN && may_index(host);
     if !std::mem::replace(&mut dealer(host).fills_queue, is_busy) {
         dealer(host).stream.return_room(room);
-        if length > 0 {
-            deal_or_put_aside(host, client, length, false);
+        if length > 0 && deal_or_put_aside(host, client, length, false) {
+            batching::note_receive(host, length);
         }
         return;
     }

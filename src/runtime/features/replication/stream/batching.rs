@@ -1,0 +1,152 @@
+//! Keeps a dense stream of small writes from waking the replica for each of them.
+//!
+//! A wake-up costs both nodes more than the write does. So while writes follow each other closely, the backend has no receive
+//! for the link. Core 0 reads the socket itself at the beginning of each turn, and has a turn at least each millisecond. The
+//! writes are on this host just as early, and a request or a promotion still comes after all that have arrived.
+//!
+//! This is only done while nobody waits for a write to be applied, and not with TLS.
+
+use std::os::fd::{AsRawFd, OwnedFd};
+
+use nix::errno::Errno;
+use nix::sys::socket::{MsgFlags, recv};
+
+use super::{dealer, has_loan, may_apply};
+use crate::base::core_id::CoreId;
+use crate::cluster::view::SyncRole;
+use crate::runtime::features::Host;
+use crate::runtime::features::replication::{ReplicationDriver, primary, state};
+
+/// The stream is dense if so many receives come within `DENSE_US`, and would fit into one read together.
+const DENSE_RECEIVES: u32 = 16;
+const DENSE_US: u64 = 8000;
+const READ_BYTES: usize = 64 << 10;
+/// It is not dense any more after so long without a byte.
+const IDLE_US: u64 = 2000;
+/// A client of the primary that has used WAIT is expected to do so again for this long.
+const AWAITED_US: u64 = 10_000_000;
+
+/// Times are monotonic microseconds.
+#[derive(Default)]
+pub(super) struct Batching {
+    /// `None` while the backend receives.
+    reader: Option<Reader>,
+    /// The receives since `counted_since_us`, and their bytes.
+    receives_count: u32,
+    received_bytes: usize,
+    counted_since_us: u64,
+    awaited_until_us: u64,
+}
+
+struct Reader {
+    /// A second descriptor of the link.
+    socket: OwnedFd,
+    heard_us: u64,
+    buffer: Vec<u8>,
+}
+
+impl Batching {
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.reader.is_some()
+    }
+
+    /// Counts a receive. Returns true if it completes a dense series.
+    fn count(&mut self, now_us: u64, bytes: usize) -> bool {
+        self.received_bytes += bytes;
+        self.receives_count = (self.receives_count + 1) % DENSE_RECEIVES;
+        if self.receives_count > 0 {
+            return false;
+        }
+        let since_us = std::mem::replace(&mut self.counted_since_us, now_us);
+        std::mem::take(&mut self.received_bytes) < READ_BYTES / 2 && now_us < since_us + DENSE_US
+    }
+}
+
+/// Notes a receive of the backend. The next one must not have been started.
+pub(super) fn note_receive(host: &mut impl Host, bytes: usize) {
+    let now_us = host.core().clock.monotonic_us();
+    if dealer(host).batching.count(now_us, bytes) && is_allowed(host) {
+        let index = dealer(host).link.index;
+        let socket = host.connection(index).and_then(|connection| connection.clone_socket().ok());
+        dealer(host).batching.reader =
+            socket.map(|socket| Reader { socket, heard_us: now_us, buffer: vec![0; READ_BYTES] });
+    }
+}
+
+/// Notes that the primary has asked for an acknowledgement.
+pub(super) fn note_question(host: &mut impl Host) {
+    dealer(host).batching.awaited_until_us = host.core().clock.monotonic_us() + AWAITED_US;
+    end(host);
+}
+
+/// Puts aside what has arrived, if the backend does not receive it. It is applied before the next request.
+#[inline]
+pub fn take_arrived(host: &mut impl Host) {
+    if state(host).dealer.batching.is_on() && !(read(host) && is_allowed(host)) {
+        end(host);
+    }
+}
+
+/// Returns false if the stream has become fast or idle, or has ended. The backend's next receive finds that end too.
+fn read(host: &mut impl Host) -> bool {
+    let has_loan = has_loan(host);
+    let (core, ReplicationDriver { dealer, .. }) = host.split();
+    // While a command of the stream runs, the routes and the stream are taken out.
+    if dealer.routes_mut(has_loan).is_none() {
+        return true;
+    }
+    let Some(reader) = &mut dealer.batching.reader else { return false };
+    let Some(client) = core
+        .clients
+        .get_mut(dealer.link.index as usize)
+        .filter(|own| own.id == dealer.link.id && own.closing.is_none())
+    else {
+        return false;
+    };
+    let length = match recv(reader.socket.as_raw_fd(), &mut reader.buffer, MsgFlags::MSG_DONTWAIT) {
+        Err(Errno::EAGAIN) => return core.clock.monotonic_us() < reader.heard_us + IDLE_US,
+        Ok(0) | Err(_) => return false,
+        Ok(length) => length,
+    };
+    reader.heard_us = core.clock.monotonic_us();
+    dealer.stream.receive(&reader.buffer[..length]);
+    dealer.aside_bytes += length;
+    client.last_interaction = core.clock.monotonic();
+    client.traffic.received_bytes += length as u64;
+    client.traffic.reads_count += 1;
+    core.stats.reads_processed += 1;
+    core.stats.received_bytes += length as u64;
+    core.stats.replication_received_bytes += length as u64;
+    length < READ_BYTES / 2
+}
+
+fn end(host: &mut impl Host) {
+    if dealer(host).batching.reader.take().is_some() {
+        let index = dealer(host).link.index;
+        host.resume_receiving(index);
+    }
+}
+
+fn is_allowed(host: &impl Host) -> bool {
+    let dealer = &state(host).dealer;
+    let following = primary::following(host);
+    let is_flowing =
+        may_apply(host) && !(dealer.awaits_barrier || dealer.has_queued() || following.applying.is_paused());
+    let mut other_cores = (1..host.core().facts.cores_count).map(CoreId::new);
+    let serves_alone = !host.core().are_slots_spread() && !other_cores.any(|core| host.has_clients(core));
+    following.client() == Some(dealer.link) && is_flowing && serves_alone && !is_awaited(host)
+}
+
+/// Whether somebody would notice a later write without sending this node a request.
+fn is_awaited(host: &impl Host) -> bool {
+    let core = host.core();
+    core.clock.monotonic_us() < state(host).dealer.batching.awaited_until_us
+        || core.cluster.sync != SyncRole::Off
+        || core.node.as_ref().is_some_and(|node| !node.replication.replicas.list.is_empty())
+        || core.subscriptions.is_anyone_listening()
+        || !core.monitors.is_empty()
+        || core.blocked.figures().keys > 0
+        || core.caching.prefixes.has_prefixes()
+        || core.ledger.tracked_keys() > 0
+}

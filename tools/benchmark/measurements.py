@@ -4,10 +4,10 @@ import dataclasses
 import enum
 from collections.abc import Callable
 
-from benchmark.cluster import failover, full_load, reshard, slot_migration
+from benchmark.cluster import failover, full_load, reshard, six_nodes, slot_migration
 from benchmark.cores import core_ports, curve, projection, scaling, slot_handover, slots_rebalance, steps
 from benchmark.costs import complexity, pauses
-from benchmark.files import backup, everysec, persistence
+from benchmark.files import backup, cost, everysec, persistence
 from benchmark.memory import compressed_cache, compression, container, hit_rates, policy_model, resident, shapes, sizes
 from benchmark.replicas import group_port, replication, stream, sync_mode
 from benchmark.rounds import Report
@@ -105,6 +105,10 @@ TABLE = (
                 sizes.of_keys, EACH_ROUND),
     Measurement("redis-benchmark", "few clients and large values, with append-only files and their rewrites", PEERS,
                 lambda run: redis_benchmark.table(run.options, run.slotcore, run.peers), page="redis-benchmark"),
+    Measurement("file-cost", "SET with append-only files and without, from 1 to 50 clients", PEERS,
+                lambda run: cost.table(run.options, run.slotcore, run.peers), page="file-cost"),
+    Measurement("six-nodes", "SET on three primaries and three replicas with append-only files", PEERS,
+                lambda run: six_nodes.table(run.options, run.slotcore, run.peers), page="six-nodes"),
     Measurement("shards", "a cluster node with append-only files and a replica", PEERS,
                 lambda run: shards.table(run.options, run.slotcore, run.peers), page="shards"),
     Measurement("snapshot-latency", "latency of that node at a fixed --rate, during snapshots of --save-keys", PEERS,

@@ -179,6 +179,10 @@ class Server:
         """CPU time of all threads, user and system, in nanoseconds."""
         if total := sum(used_ns for _, used_ns in self.threads_cpu_ns()):
             return total
+        return self.process_cpu_ns()
+
+    def process_cpu_ns(self) -> int:
+        """Like `cpu_ns`, with the threads that have ended, such as those of io_uring. It has steps of 10 ms."""
         with open(f"/proc/{self.process.pid}/stat") as file:
             fields = file.read().rsplit(")", 1)[1].split()
         return (int(fields[11]) + int(fields[12])) * 1_000_000_000 // os.sysconf("SC_CLK_TCK")

@@ -38,8 +38,6 @@ const RDMA: Applies = Never("there is no RDMA");
 const MPTCP: Applies = Never("connections use plain TCP, to which the other end falls back");
 const LOOKAHEAD: Applies = Never("a core always reads up to 16 requests ahead");
 const SHARED_REPLIES: Applies = Never("the size from which a reply shares a value is fixed");
-const ONE_CHANNEL: Applies =
-    Never("a full synchronisation uses one connection, and the primary keeps the stream meanwhile");
 const CHILD: Applies = Never("threads beside the cores use all CPUs of the process");
 
 /// Makes the struct, its defaults and the rows out of the table.
@@ -387,9 +385,9 @@ directives! {
     repl_diskless_sync_delay: u32 = 5; "repl-diskless-sync-delay", integer(0, INT), [], Now;
     repl_diskless_sync_max_replicas: u32 = 0; "repl-diskless-sync-max-replicas", integer(0, INT), [], Now;
     repl_diskless_load: DisklessLoad = DisklessLoad::Disabled; "repl-diskless-load", choice(), [DEBUG, DENY_LOADING], Now;
-    dual_channel_replication_enabled: bool = false; "dual-channel-replication-enabled", YesNo, [], ONE_CHANNEL;
-    repl_rdb_channel: bool = true; "repl-rdb-channel", YesNo, [], ONE_CHANNEL;
-    replica_full_sync_buffer_limit: u64 = 0; "replica-full-sync-buffer-limit", memory(0, LONG), [], ONE_CHANNEL;
+    dual_channel_replication_enabled: bool = false; "dual-channel-replication-enabled", YesNo, [], Now;
+    repl_rdb_channel: bool = true; "repl-rdb-channel", YesNo, [], Now;
+    replica_full_sync_buffer_limit: u64 = 0; "replica-full-sync-buffer-limit", memory(0, LONG), [], Now;
     propagation_error_behavior: PropagationErrorBehavior = PropagationErrorBehavior::Ignore; "propagation-error-behavior", choice(), [], Now;
 
     // Cluster.

@@ -22,6 +22,7 @@
 
 use std::collections::VecDeque;
 
+use super::second_channel::SecondChannel;
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::base::user_data;
@@ -32,10 +33,9 @@ pub const LINE_BYTES_MAX: usize = 64 * 1024;
 
 /// A primary of Valkey sends the expiries of fields only to replicas with at least this version. It hands over at its
 /// shutdown only if all its replicas have it.
-const VALKEY_VERSION: &[u8] = b"9.0.0";
+pub(super) const VALKEY_VERSION: &[u8] = b"9.0.0";
 
-const ABILITIES: &[&[u8]] =
-    &[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"slot-states", b"capa", b"field-expiry"];
+const ABILITIES: &[&[u8]] = &[b"capa", b"eof", b"capa", b"psync2", b"capa", b"slot-states", b"capa", b"field-expiry"];
 
 /// What a replica introduces itself with.
 #[derive(Clone, Debug, Default)]
@@ -55,6 +55,20 @@ pub struct Introduction {
     pub primary: Option<HexId>,
     /// This node's id in the cluster. With it, a primary that shuts down can ask this node to take over.
     pub node_id: Option<HexId>,
+    /// Whether the snapshot may come over a `second_channel`: that of Redis, and that of Valkey.
+    pub takes_rdb_channel: bool,
+    pub takes_dual_channel: bool,
+}
+
+impl Introduction {
+    /// The request with which a connection logs in, if there is a password.
+    pub(super) fn login(&self) -> Option<Vec<&[u8]>> {
+        match (self.user.is_empty(), self.password.is_empty()) {
+            (_, true) => None,
+            (true, false) => Some(vec![b"AUTH", &self.password]),
+            (false, false) => Some(vec![b"AUTH", &self.user, &self.password]),
+        }
+    }
 }
 
 /// What comes next.
@@ -66,6 +80,8 @@ pub enum Next {
     Send(Vec<u8>),
     /// All data will come, as of this place in this history.
     Full { id: HexId, place: u64 },
+    /// All data will come over another connection.
+    FullOver(SecondChannel),
     /// The stream goes on where the replica is. The id is there if the primary's history has another name by now.
     Continue { id: Option<HexId> },
     /// No way on: why, as the log has it.
@@ -156,13 +172,10 @@ impl Handshake {
     }
 
     fn introduce(&mut self) -> Vec<u8> {
-        let Introduction { user, password, port, address, node_id, .. } = self.introduction.clone();
+        let own = self.introduction.clone();
+        let Introduction { port, address, node_id, .. } = &own;
         let port = port.to_string();
-        let auth: Vec<&[u8]> = match (user.is_empty(), password.is_empty()) {
-            (_, true) => Vec::new(),
-            (true, false) => vec![b"AUTH", &password],
-            (false, false) => vec![b"AUTH", &user, &password],
-        };
+        let auth = own.login().unwrap_or_default();
         let mut lines: Vec<(Asked, &[&[u8]])> = Vec::new();
         let port_line: [&[u8]; 3] = [b"REPLCONF", b"listening-port", port.as_bytes()];
         let address_line: [&[u8]; 3] = [b"REPLCONF", b"ip-address", address.as_bytes()];
@@ -173,7 +186,15 @@ impl Handshake {
         if !address.is_empty() {
             lines.push((Asked::Address, &address_line));
         }
-        let abilities: Vec<&[u8]> = ABILITIES.iter().copied().chain(super::modules::capabilities()).collect();
+        let mut abilities: Vec<&[u8]> = vec![b"REPLCONF"];
+        // A primary of slotcore takes this for a sign of Redis 8, unless `field-expiry` follows.
+        if self.introduction.takes_rdb_channel {
+            abilities.extend(words(b"capa rdb-channel-repl"));
+        }
+        if self.introduction.takes_dual_channel {
+            abilities.extend(words(b"capa dual-channel"));
+        }
+        abilities.extend(ABILITIES.iter().copied().chain(super::modules::capabilities()));
         lines.push((Asked::Abilities, &abilities));
         lines.push((Asked::Version, &[b"REPLCONF", b"version", VALKEY_VERSION]));
         let id_line = node_id.as_ref().map(|id| [&b"REPLCONF"[..], b"set-cluster-node-id", id.as_bytes()]);
@@ -225,15 +246,16 @@ fn not_understood(what: &str, line: &[u8]) {
 fn psync_answered(line: &[u8]) -> Next {
     if let Some(rest) = line.strip_prefix(b"+FULLRESYNC") {
         let mut words = words(rest);
-        let id = words.next().and_then(HexId::parse);
-        let place = words.next().and_then(parse_i64).and_then(|place| u64::try_from(place).ok());
-        return match (id, place) {
-            (Some(id), Some(place)) => {
+        return match history_place(words.next(), words.next()) {
+            Some((id, place)) => {
                 tracing::info!("Full resync from master: {id}:{place}");
                 Next::Full { id, place }
             }
-            _ => Next::Failed("Master replied with wrong +FULLRESYNC syntax.".to_owned()),
+            None => Next::Failed("Master replied with wrong +FULLRESYNC syntax.".to_owned()),
         };
+    }
+    if let Some(channel) = SecondChannel::parse(line) {
+        return Next::FullOver(channel);
     }
     if let Some(rest) = line.strip_prefix(b"+CONTINUE") {
         return Next::Continue { id: words(rest).next().and_then(HexId::parse) };
@@ -250,12 +272,17 @@ fn psync_answered(line: &[u8]) -> Next {
     Next::Failed(format!("Unexpected reply to PSYNC from master: {}", shown(line)))
 }
 
-fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+/// Parses a replication id and an offset.
+pub(super) fn history_place(id: Option<&[u8]>, place: Option<&[u8]>) -> Option<(HexId, u64)> {
+    Some((HexId::parse(id?)?, u64::try_from(parse_i64(place?)?).ok()?))
+}
+
+pub(super) fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(|byte| *byte == b' ').filter(|word| !word.is_empty())
 }
 
 /// The beginning of a line, for the log.
-fn shown(line: &[u8]) -> String {
+pub(super) fn shown(line: &[u8]) -> String {
     let line = line.get(..256).unwrap_or(line);
     user_data::peer_reply(&String::from_utf8_lossy(line).replace(char::is_control, "?"))
 }
@@ -295,9 +322,7 @@ mod tests {
             port: 7001,
             address: "10.0.0.1".to_owned(),
             known,
-            hands_over: false,
-            primary: None,
-            node_id: None,
+            ..Introduction::default()
         };
         let mut handshake = Handshake::new(introduction);
         assert_eq!(lines(&handshake.begin()), "PING");

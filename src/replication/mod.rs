@@ -7,7 +7,7 @@
 //! - `intake`: what several cores record, in one order
 //! - `log`: the last bytes of it, from which replicas read on. `screen`: what a replica must not get of them
 //! - `throttle`: how fast the node may write while a replica is behind. `sync_meter`: and during a full synchronisation
-//! - `handshake`, `payload`: what a replica says to its primary, and the data that it gets
+//! - `handshake`, `second_channel`, `payload`: what a replica says to its primary, and the data that it gets
 //!
 //! `commands::replication` has the commands. `runtime::features::replication` serves the connections.
 
@@ -25,6 +25,7 @@ pub mod payload;
 pub mod replicas;
 mod role;
 pub mod screen;
+pub mod second_channel;
 pub mod state;
 pub mod sync_meter;
 pub mod throttle;

@@ -245,6 +245,16 @@ pub struct SyncCounts {
     pub full: u64,
     pub partial: u64,
     pub partial_refused: u64,
+    /// What this node keeps of its primary's stream during its own full synchronisation, and the most that it has kept.
+    pub buffered_bytes: u64,
+    pub buffered_peak_bytes: u64,
+}
+
+impl SyncCounts {
+    pub fn note_buffered(&mut self, bytes: u64) {
+        self.buffered_bytes = bytes;
+        self.buffered_peak_bytes = self.buffered_peak_bytes.max(bytes);
+    }
 }
 
 impl Replicas {

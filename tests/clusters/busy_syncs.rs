@@ -13,7 +13,7 @@ use crate::run::simulate;
 const CLOSED: &str = "client_output_buffer_limit_disconnections";
 /// With these, the snapshot of 200 keys and its loading take 8 seconds each.
 const SLOW_SAVE: &str = "--rdb-key-save-delay 40000";
-const SLOW_LOAD: &str = "--key-load-delay 40000";
+const SLOW_LOAD: &str = "--key-load-delay 40000 --replica-full-sync-buffer-limit 1";
 
 fn two_nodes(seed: u64, options: [&str; 2]) -> [Node; 2] {
     let cluster = Cluster::unjoined(0, &with_cores(seed, "--cluster-enabled no --repl-backlog-size 16kb"));
@@ -88,5 +88,20 @@ fn a_replica_that_lives_and_never_ends_its_loading_is_given_up() {
         follow(&replica, primary.host);
         let took = write_until(&primary, 20_000, || primary.info(CLOSED) == "1");
         assert!((10..20).contains(&took.as_secs()), "{took:?}");
+    });
+}
+
+/// Behind a file, the primary sends the stream without waiting for the replica.
+#[test]
+fn a_replica_keeps_the_stream_while_it_loads_up_to_its_limit() {
+    simulate(4, |seed| {
+        let has_room = seed % 2 == 0;
+        let options = format!("{SLOW_LOAD} --replica-full-sync-buffer-limit {}", if has_room { "0" } else { "1mb" });
+        let [primary, replica] = two_nodes(seed, ["--repl-diskless-sync no", &options]);
+        synchronise_under_writes(&primary, &replica, 20_000);
+        let peak_mb = replica.info("replica_full_sync_buffer_peak").parse::<u64>().unwrap() >> 20;
+        assert!(if has_room { peak_mb > 2 } else { peak_mb == 1 }, "{peak_mb} MB");
+        assert_eq!(primary.info("repl_writes_throttled_ms") == "0", has_room);
+        wait_until("the buffer is freed", || replica.info("replica_full_sync_buffer_size") == "0");
     });
 }

@@ -192,7 +192,6 @@ const fn lines(section: Section, name: &'static str, value: fn(&Figures<'_>) -> 
 
 const NO_FORK: &str = "no process is forked";
 const NO_IO_THREADS: &str = "cores are not I/O threads";
-const ONE_CHANNEL: &str = "the primary keeps the stream during a full synchronisation";
 const NO_SHARED_BUFFER: &str = "reply buffers have no fixed part that could shrink or expand";
 
 /// All fields.
@@ -314,8 +313,8 @@ pub const FIELDS: &[Field] = &[
     integer(Memory, "mem_cluster_slot_export", |f, n| n.format(f.clients.export_bytes)),
     integer(Memory, "mem_cluster_slot_migration_input_buffer", |f, n| n.format(f.clients.import_bytes)),
     integer(Memory, "mem_cluster_slot_migration_output_buffer", |f, n| n.format(f.clients.export_bytes)),
-    always(Memory, "mem_replicas_repl_buffer", "0", ONE_CHANNEL),
-    always(Memory, "mem_replica_full_sync_buffer", "0", ONE_CHANNEL),
+    integer(Memory, "mem_replicas_repl_buffer", |f, n| n.format(f.replication.syncs.buffered_bytes)),
+    integer(Memory, "mem_replica_full_sync_buffer", |f, n| n.format(f.replication.syncs.buffered_bytes)),
     always(Memory, "mem_overhead_db_hashtable_rehashing", "0", "no table is rehashed as a whole"),
     integer(Memory, "mem_aof_buffer", |f, n| n.format(f.append.buffer_bytes)),
     always(Memory, "mem_allocator", "mimalloc", "the only one built in"),
@@ -526,11 +525,11 @@ pub const FIELDS: &[Field] = &[
         let replicas = f.replication.replicas.iter().enumerate();
         replicas.map(|(number, line)| format!("slave{number}:{line}")).collect()
     }),
-    always(Replicas, "replicas_waiting_psync", "0", ONE_CHANNEL),
-    always(Replicas, "replicas_repl_buffer_size", "0", ONE_CHANNEL),
-    always(Replicas, "replicas_repl_buffer_peak", "0", ONE_CHANNEL),
-    always(Replicas, "replica_full_sync_buffer_size", "0", ONE_CHANNEL),
-    always(Replicas, "replica_full_sync_buffer_peak", "0", ONE_CHANNEL),
+    always(Replicas, "replicas_waiting_psync", "0", "a replica of this node has one connection"),
+    integer(Replicas, "replicas_repl_buffer_size", |f, n| n.format(f.replication.syncs.buffered_bytes)),
+    integer(Replicas, "replicas_repl_buffer_peak", |f, n| n.format(f.replication.syncs.buffered_peak_bytes)),
+    integer(Replicas, "replica_full_sync_buffer_size", |f, n| n.format(f.replication.syncs.buffered_bytes)),
+    integer(Replicas, "replica_full_sync_buffer_peak", |f, n| n.format(f.replication.syncs.buffered_peak_bytes)),
     is(Replicas, "master_failover_state", |f| f.replication.failover_state.to_owned()),
     is(Replicas, "master_replid", |f| f.replication.id.to_string()),
     is(Replicas, "master_replid2", |f| f.replication.second.0.to_string()),

@@ -24,6 +24,8 @@ use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{LoadLimits, RdbError, ReaderOptions, RecordReader, Survey};
 use crate::replication::handshake::{Handshake, Introduction, LINE_BYTES_MAX, Next};
 use crate::replication::payload::{Form, Payload, Taken};
+use crate::replication::second_channel::Channel;
+use crate::resp::write_request;
 use crate::runtime::features::loading::{Location, Surveyor};
 use crate::runtime::features::retired::Retired;
 use crate::runtime::features::{Host, disk};
@@ -79,7 +81,10 @@ pub enum Report {
     Connected,
     /// All data of this history will come.
     Full(HexId),
-    /// They are in a file, and the stream follows.
+    /// The stream behind them comes over this link. With `awaits_ack`, the primary sends nothing before it hears that its data
+    /// have come.
+    Stream { link: Made, awaits_ack: bool },
+    /// They are in a file. This follows `Stream`.
     Received(Box<Received>),
     /// The stream goes on where this node is.
     Continues { id: Option<HexId>, link: Made },
@@ -100,7 +105,7 @@ pub struct Made {
     pub rest: Vec<u8>,
 }
 
-/// The primary's data, and the link over which the rest comes.
+/// The primary's data.
 pub struct Received {
     pub location: Location,
     pub bytes: u64,
@@ -111,7 +116,6 @@ pub struct Received {
     /// The history and the place in it at which the data are.
     pub id: HexId,
     pub place: u64,
-    pub link: Made,
 }
 
 /// How far an attempt is.
@@ -238,19 +242,9 @@ impl Attempt {
     }
 
     fn make(&self) -> Result<Report, String> {
-        let socket = self.connect()?;
-        let ready = socket.socket().set_read_timeout(Some(READ_TIMEOUT));
-        ready.map_err(|error| format!("Error condition on socket for SYNC: {}", reason(&error)))?;
+        let mut peer = self.open()?;
         self.say(Report::Connected);
         tracing::info!("Non blocking connect for SYNC fired the event.");
-        let mut peer = Peer {
-            socket,
-            shared: &self.shared,
-            timeout_line: HANDSHAKE_TIMED_OUT,
-            buffer: vec![0; READ_BYTES],
-            begin: 0,
-            end: 0,
-        };
         let mut handshake = Handshake::new(self.settings.introduction.clone());
         peer.send(&handshake.begin())?;
         loop {
@@ -262,32 +256,48 @@ impl Attempt {
                 Next::Continue { id } => return peer.into_made().map(|link| Report::Continues { id, link }),
                 Next::Full { id, place } => {
                     self.say(Report::Full(id));
-                    peer.timeout_line = TRANSFER_TIMED_OUT;
-                    let target = self.target()?;
-                    let (target, by_mark, libraries) = match self.receive(&mut peer, target) {
-                        Ok(received) => received,
-                        Err(report) => {
-                            let _ = fs::remove_file(&self.temporary);
-                            return Ok(report);
-                        }
-                    };
-                    let (bytes, link) = (target.bytes, peer.into_made()?);
-                    let location = match self.settings.in_memory {
-                        true => Location::Memory(Arc::new(target.file)),
-                        false => Location::Path(self.temporary.clone()),
-                    };
-                    return Ok(Report::Received(Box::new(Received {
-                        location,
-                        bytes,
-                        by_mark,
-                        libraries,
-                        id,
-                        place,
-                        link,
-                    })));
+                    let report = self.receive_snapshot(&mut peer, id, place)?;
+                    if let Report::Received(received) = &report {
+                        self.say(Report::Stream { link: peer.into_made()?, awaits_ack: received.by_mark });
+                    }
+                    return Ok(report);
+                }
+                Next::FullOver(channel) => {
+                    let mut second = self.open()?;
+                    let (id, place) = channel.open(&self.settings.introduction, &mut peer, &mut second)?;
+                    tracing::info!("Full resync from master over a second channel: {id}:{place}");
+                    self.say(Report::Full(id));
+                    self.say(Report::Stream { link: peer.into_made()?, awaits_ack: false });
+                    return self.receive_snapshot(&mut second, id, place);
                 }
             }
         }
+    }
+
+    /// Opens a connection for a handshake.
+    fn open(&self) -> Result<Peer<'_>, String> {
+        let socket = self.connect()?;
+        let ready = socket.socket().set_read_timeout(Some(READ_TIMEOUT));
+        ready.map_err(|error| format!("Error condition on socket for SYNC: {}", reason(&error)))?;
+        let buffer = vec![0; READ_BYTES];
+        Ok(Peer { socket, shared: &self.shared, timeout_line: HANDSHAKE_TIMED_OUT, buffer, begin: 0, end: 0 })
+    }
+
+    /// Returns `Received`, `Broken` or `Unusable`.
+    fn receive_snapshot(&self, peer: &mut Peer<'_>, id: HexId, place: u64) -> Result<Report, String> {
+        peer.timeout_line = TRANSFER_TIMED_OUT;
+        let (target, by_mark, libraries) = match self.receive(peer, self.target()?) {
+            Ok(received) => received,
+            Err(report) => {
+                let _ = fs::remove_file(&self.temporary);
+                return Ok(report);
+            }
+        };
+        let location = match self.settings.in_memory {
+            true => Location::Memory(Arc::new(target.file)),
+            false => Location::Path(self.temporary.clone()),
+        };
+        Ok(Report::Received(Box::new(Received { location, bytes: target.bytes, by_mark, libraries, id, place })))
     }
 
     /// Connects, with everything set that a link needs.
@@ -422,6 +432,21 @@ struct Peer<'a> {
     /// What was read and not used.
     begin: usize,
     end: usize,
+}
+
+impl Channel for Peer<'_> {
+    fn ask(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, String> {
+        let mut request = Vec::new();
+        write_request(&mut request, words.iter().copied());
+        self.send(&request)?;
+        while !self.shared.is_cancelled.load(Ordering::Acquire) {
+            let line = self.line()?;
+            if !line.is_empty() {
+                return Ok(line);
+            }
+        }
+        Err("The attempt was cancelled".to_owned())
+    }
 }
 
 impl Peer<'_> {

@@ -5,6 +5,7 @@
 //! - `probes`: asks replicas for their modules
 //! - `waits`: what the replicas have of the writes of clients. `commit`: what the in-sync set has
 //! - `primary`: the link to this node's primary. `stream`: what comes over it. `apply`: how a core runs that
+//! - `sync_buffer`: what comes of that stream before the snapshot is loaded
 //! - `indexing`: other cores parse that stream for core 0. `lists`: its commands by core
 //! - `holds`: writes that stop for a failover or the end of the node. `throttle`: writes that a slow replica limits
 //! - `lag`: writes that wait for a slow core
@@ -24,6 +25,7 @@ pub mod primary;
 mod probes;
 pub mod replicas;
 pub mod stream;
+mod sync_buffer;
 pub mod throttle;
 pub mod waits;
 
@@ -116,6 +118,7 @@ pub struct ReplicationDriver {
     transfers: replicas::Transfers,
     link: primary::Link,
     dealer: stream::Dealer,
+    batching: stream::Batching,
     /// The first commit point of a term has been entered, and the cluster has not been told.
     is_term_new: bool,
 }
@@ -221,6 +224,7 @@ impl Feature for ReplicationDriver {
             || host.core().stamps.has_open_batch()
             || own.arrivals.has_work()
             || own.dealer.has_work()
+            || stream::has_buffered_work(host)
             || holds::have_moves_ended(host)
             || holds::is_still(host)
             || commit::has_news(host)
@@ -230,7 +234,8 @@ impl Feature for ReplicationDriver {
     fn needs_short_timer(host: &impl Host) -> bool {
         throttle::is_on(host)
             || state(host).dealer.has_queued()
-            || state(host).dealer.is_batching()
+            || state(host).batching.is_on()
+            || state(host).link.is_buffering()
             || host.core().stalls.has(Stall::SlowCore)
     }
 

@@ -1,10 +1,9 @@
 //! The link to this node's primary (core 0). A thread makes each attempt (`link`). Its socket then
 //! becomes a connection of this core, whose input is the `stream`.
 
-use std::io::Write;
-
 use super::link::{LinkSettings, Made, PrimaryAttempt, Received, Report};
-use super::{state, state_mut, step, stream};
+use super::sync_buffer::{SyncBuffer, WaitingLink};
+use super::{ReplicationDriver, state, state_mut, step, stream};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
@@ -35,8 +34,18 @@ pub(super) struct Link {
     received: Option<Box<Received>>,
     /// This node was without its primary's data already when their loading was announced.
     lacked_data: bool,
-    /// When the primary was last shown that this node is still loading, in seconds.
-    comforted_s: i64,
+    /// The link of the stream that follows those data.
+    waiting: Option<Box<WaitingLink>>,
+    /// A full synchronisation from this primary has begun before. Only then is a second channel worth its memory.
+    repeats_sync: bool,
+}
+
+impl Link {
+    /// Whether the stream comes before its snapshot is loaded. Its bytes do not wake the core.
+    #[inline]
+    pub fn is_buffering(&self) -> bool {
+        self.waiting.as_ref().is_some_and(|waiting| !waiting.buffer.is_empty())
+    }
 }
 
 pub(super) fn following(host: &impl Host) -> &Following {
@@ -54,6 +63,7 @@ pub fn follow(host: &mut impl Host, order: FollowOrder) {
         FollowOrder::End => stream::discard(host),
         _ => stream::apply_now(host),
     }
+    state_mut(host).link.repeats_sync = false;
     step(host, |machines, cx| machines.following.follow(cx, order));
     if order == FollowOrder::End && host.core().disk.replaces_files {
         host.publish_disk(DiskView { replaces_files: false, ..host.core().disk.clone() });
@@ -100,6 +110,10 @@ fn poll_now(host: &mut impl FirstHost) -> bool {
         worked = true;
         reported(host, report);
     }
+    let (core, own) = host.split::<ReplicationDriver>();
+    if let Some(waiting) = &mut own.link.waiting {
+        waiting.read(&core.config);
+    }
     // When all cores have the new role, the log has what they have recorded as those of a primary.
     let may_connect = || !host.core().disk.loading && !host.is_publishing() && !Condition::ShuttingDown.holds(host);
     if following(host).awaits_attempt() && may_connect() && !awaits_disk(host) {
@@ -133,16 +147,15 @@ pub(super) fn tick(host: &mut impl FirstHost) {
         attempt.set_timeout_s(host.core().config.repl_timeout);
     }
     let now = host.core().clock.monotonic();
-    let link = &mut state_mut(host).link;
-    // A primary that hears nothing for long takes its replica for gone.
-    if std::mem::replace(&mut link.comforted_s, now.seconds()) != now.seconds()
-        && let Some(received) = &mut link.received
-    {
-        // A broken socket is found out when the stream is read.
-        let _ = received.link.socket.write(b"\n");
+    let own = state_mut(host);
+    let mut buffered_bytes = own.dealer.buffer.len_bytes();
+    if let Some(waiting) = &mut own.link.waiting {
+        waiting.tick(now);
+        buffered_bytes += waiting.buffer.len_bytes();
     }
+    host.node_mut().replication.replicas.syncs.note_buffered(buffered_bytes);
     // It is no silence of the primary if this node does not receive.
-    let is_busy = host.core().is_under_script() || following(host).applying.is_paused();
+    let is_busy = host.core().is_under_script() || following(host).applying.is_paused() || buffered_bytes > 0;
     let client = following(host).client().filter(|_| !is_busy);
     let heard =
         client.and_then(|client| host.core_mut().own_client(client)).map_or(now, |client| client.last_interaction);
@@ -180,6 +193,8 @@ pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
             hands_over: upstream.takes_over,
             primary: node.cluster.as_deref().and_then(|cluster| cluster.machine().state().primary_id()),
             node_id: node.cluster.as_deref().map(|cluster| cluster.state().myself().id),
+            takes_rdb_channel: config.repl_rdb_channel && state(host).link.repeats_sync,
+            takes_dual_channel: config.dual_channel_replication_enabled && state(host).link.repeats_sync,
         },
         folder: config.dir.clone().into(),
         file_name: config.dbfilename.clone(),
@@ -197,19 +212,28 @@ pub(super) fn connect(host: &mut impl FirstHost, known: Option<(HexId, u64)>) {
 }
 
 pub(super) fn cancel_attempt(host: &mut impl Host) {
+    state_mut(host).link.waiting = None;
     let thread = state_mut(host).link.attempt.take().map(|attempt| attempt.cancel(host));
     retired::join_later(host, thread);
 }
 
 fn reported(host: &mut impl FirstHost, report: Report) {
-    if !matches!(report, Report::Connected | Report::Full(_)) {
+    if !matches!(report, Report::Connected | Report::Full(_) | Report::Stream { .. }) {
+        state_mut(host).link.waiting.take_if(|_| !matches!(report, Report::Received(_)));
         note_transfer(host);
         let attempt = state_mut(host).link.attempt.take();
         retired::join_later(host, attempt.map(PrimaryAttempt::retire));
     }
     match report {
         Report::Connected => step(host, |machines, cx| machines.following.connected(cx)),
-        Report::Full(id) => step(host, |machines, cx| machines.following.full_sync_begins(cx, id)),
+        Report::Full(id) => {
+            state_mut(host).link.repeats_sync = true;
+            step(host, |machines, cx| machines.following.full_sync_begins(cx, id));
+        }
+        Report::Stream { link, awaits_ack } => {
+            let now = host.core().clock.monotonic();
+            state_mut(host).link.waiting = Some(Box::new(WaitingLink::new(link, awaits_ack, now)));
+        }
         Report::Received(received) => {
             let own = state_mut(host);
             own.machines.following.received(FullSync { id: received.id, place: received.place });
@@ -217,11 +241,15 @@ fn reported(host: &mut impl FirstHost, report: Report) {
         }
         Report::Continues { id, link } => {
             step(host, |machines, cx| machines.following.continues(cx, id));
-            take_link_up(host, link, false);
+            take_link_up(host, link, SyncBuffer::default(), false);
         }
         Report::Broken(line) => step(host, |machines, cx| machines.following.transfer_broke(cx, &line)),
         Report::Unusable(line) => step(host, |machines, cx| machines.following.not_received(cx, &line)),
-        Report::Failed(line) => failed(host, &line),
+        Report::Failed(line) => {
+            // The second channel may be what has failed, as behind a proxy.
+            state_mut(host).link.repeats_sync = false;
+            failed(host, &line);
+        }
         Report::Refused(line) => step(host, |machines, cx| machines.following.refused(cx, &line)),
     }
 }
@@ -245,14 +273,15 @@ fn note_transfer(host: &mut impl FirstHost) {
 }
 
 /// From now on the stream is received and applied. With `awaits_ack`, the primary sends nothing before it hears that its
-/// data have come.
-fn take_link_up(host: &mut impl FirstHost, mut link: Made, awaits_ack: bool) {
+/// data have come. The stream begins with `buffer`.
+fn take_link_up(host: &mut impl FirstHost, mut link: Made, buffer: SyncBuffer, awaits_ack: bool) {
     let client = match host.add_link(link.socket, &mut link.rest, |client| client.is_upstream = true) {
         Ok(client) => client,
         Err(error) => return failed(host, &format!("The link to the master is gone: {error}")),
     };
     stream::begin(host, client);
     step(host, |machines, cx| machines.following.linked(cx, client, awaits_ack));
+    stream::begin_with(host, buffer);
     if !link.rest.is_empty() {
         host.handle_input(client.index, &link.rest);
     }
@@ -281,6 +310,7 @@ pub fn lacked_data(host: &impl Host) -> bool {
 }
 
 pub(super) fn discard_data(host: &mut impl Host) {
+    state_mut(host).link.waiting = None;
     state_mut(host).link.received.take().inspect(|received| received.discard(host));
 }
 
@@ -361,10 +391,11 @@ fn check_libraries(host: &mut impl Host) -> Result<(), String> {
 
 /// Begins to read the stream once the primary's data are loaded. The error is a line for the log.
 pub fn on_loaded(host: &mut impl FirstHost, outcome: Result<HistoryFacts, String>) {
-    let Some(received) = state_mut(host).link.received.take() else { return };
+    let link = &mut state_mut(host).link;
+    let Some((received, waiting)) = link.received.take().zip(link.waiting.take()) else { return };
     match outcome {
         Ok(facts) if step(host, |machines, cx| machines.following.loaded(cx, facts)) => {
-            take_link_up(host, received.link, received.by_mark);
+            take_link_up(host, waiting.link, waiting.buffer, received.by_mark);
         }
         Ok(_) => {}
         Err(line) => {
@@ -392,7 +423,8 @@ pub fn is_behind(host: &impl Host) -> bool {
 /// Whether this connection is the primary's, and the backend must not receive from it for now.
 pub(super) fn is_paused(host: &impl Host, index: u32) -> bool {
     let following = following(host);
-    let is_held = following.applying.is_paused() || state(host).dealer.is_batching();
+    let ReplicationDriver { dealer, batching, .. } = state(host);
+    let is_held = following.applying.is_paused() || batching.is_on() || !dealer.buffer.is_empty();
     is_held && following.client().is_some_and(|client| client.index == index)
 }
 

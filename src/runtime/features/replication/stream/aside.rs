@@ -4,7 +4,7 @@
 //! leads, unless a new link or a full synchronisation replaces them first.
 
 use super::dealing::deal;
-use super::{dealer, take_arrived};
+use super::{buffered, dealer, take_arrived};
 use crate::runtime::features::replication::{apply, primary, state, step};
 use crate::runtime::features::{FirstHost, Host};
 
@@ -50,7 +50,7 @@ pub fn apply_before_leading(host: &mut impl Host) {
     {
         apply::run_own(host);
         take_arrived(host);
-        dealer(host).empty_queue();
+        buffered::put_aside(host);
         deal_put_aside(host, false);
     }
 }

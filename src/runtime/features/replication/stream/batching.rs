@@ -11,11 +11,11 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, recv};
 
-use super::{dealer, has_loan, may_apply};
+use super::{dealer, is_dealing, may_apply};
 use crate::base::core_id::CoreId;
 use crate::cluster::view::SyncRole;
 use crate::runtime::features::Host;
-use crate::runtime::features::replication::{ReplicationDriver, primary, state};
+use crate::runtime::features::replication::{ReplicationDriver, primary, state, state_mut};
 
 /// The stream is dense if so many receives come within `DENSE_US`, and would fit into one read together.
 const DENSE_RECEIVES: u32 = 16;
@@ -28,7 +28,7 @@ const AWAITED_US: u64 = 10_000_000;
 
 /// Times are monotonic microseconds.
 #[derive(Default)]
-pub(super) struct Batching {
+pub struct Batching {
     /// `None` while the backend receives.
     reader: Option<Reader>,
     /// The receives since `counted_since_us`, and their bytes.
@@ -46,6 +46,7 @@ struct Reader {
 }
 
 impl Batching {
+    /// Whether core 0 reads the link itself in each turn, and no bytes wake it.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.reader.is_some()
@@ -66,37 +67,35 @@ impl Batching {
 /// Notes a receive of the backend. The next one must not have been started.
 pub(super) fn note_receive(host: &mut impl Host, bytes: usize) {
     let now_us = host.core().clock.monotonic_us();
-    if dealer(host).batching.count(now_us, bytes) && is_allowed(host) {
+    if state_mut(host).batching.count(now_us, bytes) && is_allowed(host) {
         let index = dealer(host).link.index;
         let socket = host.connection(index).and_then(|connection| connection.clone_socket().ok());
-        dealer(host).batching.reader =
+        state_mut(host).batching.reader =
             socket.map(|socket| Reader { socket, heard_us: now_us, buffer: vec![0; READ_BYTES] });
     }
 }
 
 /// Notes that the primary has asked for an acknowledgement.
 pub(super) fn note_question(host: &mut impl Host) {
-    dealer(host).batching.awaited_until_us = host.core().clock.monotonic_us() + AWAITED_US;
+    state_mut(host).batching.awaited_until_us = host.core().clock.monotonic_us() + AWAITED_US;
     end(host);
 }
 
 /// Puts aside what has arrived, if the backend does not receive it. It is applied before the next request.
 #[inline]
 pub fn take_arrived(host: &mut impl Host) {
-    if state(host).dealer.batching.is_on() && !(read(host) && is_allowed(host)) {
+    if state(host).batching.is_on() && !(read(host) && is_allowed(host)) {
         end(host);
     }
 }
 
 /// Returns false if the stream has become fast or idle, or has ended. The backend's next receive finds that end too.
 fn read(host: &mut impl Host) -> bool {
-    let has_loan = has_loan(host);
-    let (core, ReplicationDriver { dealer, .. }) = host.split();
-    // While a command of the stream runs, the routes and the stream are taken out.
-    if dealer.routes_mut(has_loan).is_none() {
+    if is_dealing(host) {
         return true;
     }
-    let Some(reader) = &mut dealer.batching.reader else { return false };
+    let (core, ReplicationDriver { dealer, batching, .. }) = host.split();
+    let Some(reader) = &mut batching.reader else { return false };
     let Some(client) = core
         .clients
         .get_mut(dealer.link.index as usize)
@@ -122,7 +121,7 @@ fn read(host: &mut impl Host) -> bool {
 }
 
 fn end(host: &mut impl Host) {
-    if dealer(host).batching.reader.take().is_some() {
+    if state_mut(host).batching.reader.take().is_some() {
         let index = dealer(host).link.index;
         host.resume_receiving(index);
     }
@@ -141,7 +140,7 @@ fn is_allowed(host: &impl Host) -> bool {
 /// Whether somebody would notice a later write without sending this node a request.
 fn is_awaited(host: &impl Host) -> bool {
     let core = host.core();
-    core.clock.monotonic_us() < state(host).dealer.batching.awaited_until_us
+    core.clock.monotonic_us() < state(host).batching.awaited_until_us
         || core.cluster.sync != SyncRole::Off
         || core.node.as_ref().is_some_and(|node| !node.replication.replicas.list.is_empty())
         || core.subscriptions.is_anyone_listening()

@@ -7,10 +7,11 @@
 //! of the parsing (`indexing`).
 //!
 //! This file receives the bytes, `aside` keeps those that must wait, and `dealing` gives them to the cores.
-//! `batching` saves the wake-ups of many small writes.
+//! `batching` saves the wake-ups of many small writes. `buffered` applies what has come during a full synchronisation.
 
 mod aside;
 mod batching;
+mod buffered;
 mod dealing;
 
 use aside::may_apply;
@@ -18,7 +19,8 @@ pub use aside::{
     apply_before_leading, apply_held_units, apply_if_due, apply_now, outlasts_link, wants_barrier, wants_loan,
 };
 pub(super) use aside::{is_paused_by_client, try_apply_before_leading};
-pub(super) use batching::take_arrived;
+pub(super) use batching::{Batching, take_arrived};
+pub(super) use buffered::{begin_with, has_buffered_work};
 pub(super) use dealing::has_loan;
 use dealing::{deal, hand_on};
 
@@ -27,6 +29,7 @@ use bytes::BytesMut;
 use super::apply::{ApplyBatch, Origin, SpanningUnit};
 use super::indexing::{self, Index, Job, Queue};
 use super::lists::Lists;
+use super::sync_buffer::SyncBuffer;
 use super::{ReplicationDriver, ReplicationMessage, primary, state, state_mut, step};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -43,6 +46,8 @@ use crate::runtime::io::backend::RECEIVE_BUFFER_BYTES;
 /// What has come of the stream, and has not gone to the cores.
 #[derive(Default)]
 pub(super) struct Dealer {
+    /// What follows the bytes of `queue`, after a full synchronisation.
+    pub buffer: SyncBuffer,
     /// What follows the bytes of `stream`.
     queue: Queue,
     stream: Stream,
@@ -68,7 +73,6 @@ pub(super) struct Dealer {
     spanning: Vec<SpanningUnit>,
     /// The offset after the primary's order that this node take over.
     takeover_offset: Option<u64>,
-    batching: batching::Batching,
 }
 
 impl Dealer {
@@ -86,12 +90,6 @@ impl Dealer {
     #[inline]
     pub fn has_queued(&self) -> bool {
         !self.queue.is_empty()
-    }
-
-    /// Whether core 0 reads the link itself in each turn, and no bytes wake it.
-    #[inline]
-    pub fn is_batching(&self) -> bool {
-        self.batching.is_on()
     }
 
     /// Whether few enough blocks wait for their indexes that more may be received.
@@ -117,6 +115,12 @@ fn dealer(host: &mut impl Host) -> &mut Dealer {
     &mut state_mut(host).dealer
 }
 
+/// Whether a command of the stream is running. The dealer then lacks its routes and its stream, and must get no bytes.
+fn is_dealing(host: &mut impl Host) -> bool {
+    let has_loan = has_loan(host);
+    dealer(host).routes_mut(has_loan).is_none()
+}
+
 /// A stream begins, or goes on, over the connection `link`. It replaces what was put aside of an earlier link.
 pub(super) fn begin(host: &mut impl FirstHost, link: ClientRef) {
     discard(host);
@@ -131,8 +135,9 @@ pub(super) fn begin(host: &mut impl FirstHost, link: ClientRef) {
 
 /// The link has ended. What was put aside stays. Otherwise only an incomplete unit is left, which comes again.
 pub(super) fn cut_off(host: &mut impl FirstHost) {
-    dealer(host).batching = batching::Batching::default();
-    dealer(host).empty_queue();
+    state_mut(host).batching = Batching::default();
+    buffered::put_aside(host);
+    dealer(host).buffer = SyncBuffer::default();
     if dealer(host).aside_bytes > 0 { note_offsets(host) } else { discard(host) }
 }
 
@@ -141,6 +146,7 @@ pub(super) fn discard(host: &mut impl FirstHost) {
     let (mut core, ReplicationDriver { dealer, .. }) = host.split_first();
     dealer.stream = Stream::new(dealer.stream.db());
     dealer.queue.clear();
+    dealer.buffer = SyncBuffer::default();
     (dealer.aside_bytes, dealer.awaits_barrier, dealer.overrides_pause) = (0, false, false);
     core.node_mut().replication.upstream.iter_mut().for_each(|upstream| upstream.aside_bytes = 0);
 }
@@ -177,7 +183,8 @@ fn link_at(host: &impl Host, index: u32) -> Option<ClientRef> {
 /// Lends memory for the next receive of a connection, if that is the link to the primary. It comes back with
 /// [`input_in_place`]. Its capacity is not 0, and may be more or less than `wanted_bytes`.
 pub fn lend_room(host: &mut impl Host, index: u32, wanted_bytes: usize) -> Option<BytesMut> {
-    link_at(host, index)?;
+    // The first receive of a link with a buffer is cancelled at once.
+    link_at(host, index).filter(|_| state(host).dealer.buffer.is_empty())?;
     let dealer = dealer(host);
     dealer.fills_queue |= !dealer.queue.is_empty();
     Some(if dealer.fills_queue { dealer.queue.lend_room(wanted_bytes) } else { dealer.stream.lend_room(wanted_bytes) })
@@ -216,6 +223,10 @@ fn may_index(host: &impl Host) -> bool {
 pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
     let Some(client) = link_at(host, index) else { return };
     let Some(host) = &mut host.require_first() else { return };
+    if dealer(host).buffer.is_empty() { take_copy(host, client, chunk) } else { dealer(host).buffer.push(chunk) }
+}
+
+fn take_copy(host: &mut impl FirstHost, client: ClientRef, chunk: &[u8]) {
     // Behind a full receive buffer more is likely to come in this turn, and fewer and larger batches cost less.
     let expects_more = chunk.len() >= RECEIVE_BUFFER_BYTES;
     let cores_count = host.core().owners.cores_count();
@@ -250,6 +261,10 @@ pub(super) fn block_indexed(host: &mut impl Host, job: Job) {
 /// Deals what has waited for an index, or for more input in this turn or the one before. Returns true if anything is queued.
 #[inline]
 pub(super) fn poll(host: &mut impl FirstHost) -> bool {
+    let is_buffered = has_buffered_work(host);
+    if is_buffered {
+        buffered::apply_block(host);
+    }
     let is_queued = !dealer(host).queue.is_empty();
     if is_queued {
         let now_ms = host.now_ms();
@@ -258,7 +273,7 @@ pub(super) fn poll(host: &mut impl FirstHost) -> bool {
         dealer(host).queue.expect_more(false);
         primary::resume_if_caught_up(host);
     }
-    is_queued
+    is_queued || is_buffered
 }
 
 fn deal_queued(host: &mut impl FirstHost) {

@@ -543,11 +543,13 @@ fn reads_and_a_promotion_follow_all_that_has_arrived_of_a_dense_stream() {
         let before = reads_count();
         write(500);
         assert!(reads_count() - before < 250, "{} reads", reads_count() - before);
-        for round in 1..=10 {
-            write(50);
-            assert_eq!(reader.ask("GET count").text(), (500 + 50 * round).to_string());
-        }
         write(50);
+        assert_eq!(reader.ask("GET count"), "'550'");
+        let before = reads_count();
+        write(200);
+        assert!(reads_count() - before > 100, "a replica with readers takes each write at once");
+        std::thread::sleep(Duration::from_secs(11));
+        write(300);
         assert_eq!(reader.ask("REPLICAOF NO ONE"), "+OK");
         assert_eq!(reader.ask("GET count"), "'1050'");
     });

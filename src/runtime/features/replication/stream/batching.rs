@@ -1,10 +1,11 @@
 //! Keeps a dense stream of small writes from waking the replica for each of them.
 //!
 //! A wake-up costs both nodes more than the write does. So while writes follow each other closely, the backend has no receive
-//! for the link. Core 0 reads the socket itself at the beginning of each turn, and has a turn at least each millisecond. The
-//! writes are on this host just as early, and a request or a promotion still comes after all that have arrived.
+//! for the link. Core 0 reads the socket itself at the beginning of each turn, and has a turn at least each millisecond. So a
+//! request or a promotion still comes after all writes that have arrived. But TCP acknowledges small segments only when they are
+//! read, and the primary's kernel may hold further ones until then.
 //!
-//! This is only done while nobody waits for a write to be applied, and not with TLS.
+//! So this is only done while nobody reads keys here or waits for a write. It is not done with TLS.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 
@@ -23,7 +24,7 @@ const DENSE_US: u64 = 8000;
 const READ_BYTES: usize = 64 << 10;
 /// It is not dense any more after so long without a byte.
 const IDLE_US: u64 = 2000;
-/// A client of the primary that has used WAIT is expected to do so again for this long.
+/// A client of the primary that has used WAIT, or one that has read a key here, is expected to do so again for this long.
 const AWAITED_US: u64 = 10_000_000;
 
 /// Times are monotonic microseconds.
@@ -36,6 +37,8 @@ pub struct Batching {
     received_bytes: usize,
     counted_since_us: u64,
     awaited_until_us: u64,
+    /// The hits and misses of the keyspace at the last look.
+    lookups_count: u64,
 }
 
 struct Reader {
@@ -43,6 +46,22 @@ struct Reader {
     socket: OwnedFd,
     heard_us: u64,
     buffer: Vec<u8>,
+}
+
+impl Reader {
+    /// Reads until the socket is empty, because a read can release what the primary's kernel has held. Returns the number of
+    /// bytes, or `None` if the stream has ended without any.
+    fn fill(&mut self) -> Option<usize> {
+        let mut length = 0;
+        while length < READ_BYTES {
+            match recv(self.socket.as_raw_fd(), &mut self.buffer[length..], MsgFlags::MSG_DONTWAIT) {
+                Err(Errno::EAGAIN) => break,
+                Ok(0) | Err(_) => return (length > 0).then_some(length),
+                Ok(count) => length += count,
+            }
+        }
+        Some(length)
+    }
 }
 
 impl Batching {
@@ -103,11 +122,10 @@ fn read(host: &mut impl Host) -> bool {
     else {
         return false;
     };
-    let length = match recv(reader.socket.as_raw_fd(), &mut reader.buffer, MsgFlags::MSG_DONTWAIT) {
-        Err(Errno::EAGAIN) => return core.clock.monotonic_us() < reader.heard_us + IDLE_US,
-        Ok(0) | Err(_) => return false,
-        Ok(length) => length,
-    };
+    let Some(length) = reader.fill() else { return false };
+    if length == 0 {
+        return core.clock.monotonic_us() < reader.heard_us + IDLE_US;
+    }
     reader.heard_us = core.clock.monotonic_us();
     dealer.stream.receive(&reader.buffer[..length]);
     dealer.aside_bytes += length;
@@ -127,7 +145,16 @@ fn end(host: &mut impl Host) {
     }
 }
 
-fn is_allowed(host: &impl Host) -> bool {
+fn note_lookups(host: &mut impl Host) {
+    let (core, ReplicationDriver { batching, .. }) = host.split();
+    let count = core.keyspace.stats.hits + core.keyspace.stats.misses;
+    if std::mem::replace(&mut batching.lookups_count, count) != count {
+        batching.awaited_until_us = core.clock.monotonic_us() + AWAITED_US;
+    }
+}
+
+fn is_allowed(host: &mut impl Host) -> bool {
+    note_lookups(host);
     let dealer = &state(host).dealer;
     let following = primary::following(host);
     let is_flowing =
@@ -137,7 +164,7 @@ fn is_allowed(host: &impl Host) -> bool {
     following.client() == Some(dealer.link) && is_flowing && serves_alone && !is_awaited(host)
 }
 
-/// Whether somebody would notice a later write without sending this node a request.
+/// Whether somebody would notice that writes are applied later.
 fn is_awaited(host: &impl Host) -> bool {
     let core = host.core();
     core.clock.monotonic_us() < state(host).batching.awaited_until_us

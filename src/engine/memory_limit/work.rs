@@ -27,6 +27,8 @@ pub const LARGE_WORK_BYTES: usize = 64 << 10;
 pub const LARGE_REQUEST_BYTES: usize = 256 << 10;
 /// Replies from this size on count as they are made, and the others at the end of the turn.
 pub const NOTED_REPLY_BYTES_MIN: usize = 4 << 10;
+/// About how much freed memory a core with large work keeps for a moment.
+const KEPT_BYTES_PER_CORE: usize = 8 << 20;
 /// Stands for several clients, or for a query. No client has this id.
 const ANY_CLIENT: u64 = 0;
 /// The smallest budget that a percentage gives, and that a number of bytes does.
@@ -112,6 +114,12 @@ impl WorkBudget {
     #[inline]
     pub fn is_congested(&self) -> bool {
         self.level == Level::Congested
+    }
+
+    /// Whether the limit has no room for the empty pages that so many cores would keep after large work.
+    #[inline]
+    pub fn is_tight(&self, cores_count: usize) -> bool {
+        self.is_congested() || self.limit_bytes() < cores_count * KEPT_BYTES_PER_CORE
     }
 
     /// Whether a query or a long read that has so many bytes may go on now.

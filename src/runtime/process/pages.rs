@@ -65,7 +65,7 @@ pub fn set_release_delay(has_delay: bool) {
     }
 }
 
-/// Returns the empty pages of a core at once while work is congested, and for a moment longer. Otherwise each core would keep
+/// Returns the empty pages of a core at once while memory is tight, and for a moment longer. Otherwise each core would keep
 /// the pages of its largest work, and all together several times the budget.
 #[derive(Default)]
 pub struct EagerRelease {
@@ -77,10 +77,10 @@ pub struct EagerRelease {
 impl EagerRelease {
     /// Comes at the end of each turn.
     #[inline]
-    pub fn follow(&mut self, is_congested: bool, now_us: u64) {
+    pub fn follow(&mut self, is_tight: bool, now_us: u64) {
         const LINGER_US: u64 = 2_000_000;
         const COLLECT_INTERVAL_US: u64 = 10_000;
-        if is_congested {
+        if is_tight {
             self.end_us = now_us + LINGER_US;
         } else if self.end_us == 0 {
             return;

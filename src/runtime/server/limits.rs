@@ -161,7 +161,8 @@ impl CoreServer {
                 evict_client(self, client);
             }
         }
-        self.limits.release.follow(self.core.memory.work.is_congested(), self.core.clock.monotonic_us());
+        let is_tight = self.core.memory.work.is_tight(self.core.active_cores);
+        self.limits.release.follow(is_tight, self.core.clock.monotonic_us());
         self.limits.is_evicting = false;
         let has_awaited_packing = self.core.stalls.set(Stall::Compression, false);
         // What is being loaded is all loaded.

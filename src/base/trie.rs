@@ -10,6 +10,9 @@ const LEVEL_BITS: u32 = 3;
 const CHILDREN_COUNT: usize = 1 << LEVEL_BITS;
 /// A node with more items is a branch, unless they all have one hash.
 const LEAF_ITEMS_MAX: usize = 24;
+/// A *section* is a subtree at this depth.
+const SECTION_DEPTH: u32 = 2;
+pub const SECTIONS_COUNT: usize = CHILDREN_COUNT.pow(SECTION_DEPTH);
 
 /// A value that can give up its own memory for that of an equal one.
 pub trait Adopt: Clone {
@@ -143,6 +146,25 @@ impl<T: Clone> Trie<T> {
         });
         Trie(Node::Branch(Immutable::new(Branch { items_count, children })))
     }
+}
+
+impl<T: Adopt> Trie<T> {
+    /// Like `adopt`, but only for the items of one section ([`section_of`]). Does nothing if either trie is small.
+    pub fn adopt_section(&mut self, other: &Self, section: usize) {
+        let hash = (section as u64) << (u64::BITS - SECTION_DEPTH * LEVEL_BITS);
+        let mut pair = (self, other);
+        for depth in 0..SECTION_DEPTH {
+            let (Trie(Node::Branch(own)), Trie(Node::Branch(other))) = pair else { return };
+            let index = child_index(hash, depth);
+            pair = (&mut own.make_mut().children[index], &other.children[index]);
+        }
+        pair.0.adopt(pair.1);
+    }
+}
+
+/// The section of a trie that a hash belongs to. It is below [`SECTIONS_COUNT`].
+pub fn section_of(hash: u64) -> usize {
+    (hash >> (u64::BITS - SECTION_DEPTH * LEVEL_BITS)) as usize
 }
 
 /// It visits only the nodes that the two do not share yet.

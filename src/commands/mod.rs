@@ -13,7 +13,7 @@ mod hash_import;
 mod keyspace;
 mod monitor;
 mod persistence;
-mod pubsub;
+pub mod pubsub;
 pub mod replication;
 pub mod scripting;
 mod search;

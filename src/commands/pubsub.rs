@@ -46,22 +46,41 @@ fn spublish(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-/// One line of the answer to a (un)subscription: the name, if there was one, and how many are left.
+/// One line of the answer to an unsubscription: the name, if there was one, and how many are left.
 type Confirmation = (Option<Vec<u8>>, usize);
+
+/// A core's share of a subscription: how many the client had before, and for each argument whether it has added one.
+type Additions = (usize, Vec<bool>);
+
+/// What a command subscribes to, if anything.
+pub fn subscribed_kind(spec: &CommandSpec) -> Option<Kind> {
+    match spec.name {
+        "subscribe" => Some(Kind::Channel),
+        "psubscribe" => Some(Kind::Pattern),
+        "ssubscribe" => Some(Kind::Shard),
+        _ => None,
+    }
+}
 
 fn subscribe(cx: &mut Context<'_>, args: &Args<'_>, kind: Kind) -> Result<Part, CommandError> {
     let client = cx.caller.client;
-    let confirmations = args.iter().skip(1).map(|name| {
-        // The slot may have left since the client's core did its share. That core then ends the subscription.
-        let has_left = kind == Kind::Shard && !cx.core.cluster.is_closed && !routing::hears_channel(cx.core, name);
-        if !has_left {
-            cx.core.subscriptions.add(kind, name, client);
-        }
-        (Some(name.to_vec()), left(&cx.core.subscriptions, kind, client.id))
-    });
-    let confirmations: Vec<Confirmation> = confirmations.collect();
+    // The slot may have left since the client's core did its share. That core then ends the subscription.
+    let has_left = |name| kind == Kind::Shard && !cx.core.cluster.is_closed && !routing::hears_channel(cx.core, name);
+    let positions: Vec<usize> = (1..args.len()).filter(|at| !has_left(&args[*at])).collect();
+    let count = left(&cx.core.subscriptions, kind, client.id);
+    let additions: Additions = (count, cx.core.subscriptions.add_all(kind, args, &positions, client));
     note_subscriptions(cx);
-    Ok(Part::new(confirmations))
+    Ok(Part::new(additions))
+}
+
+/// Like `confirm`, for a subscription.
+fn confirm_additions(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>, word: &str) -> CommandResult {
+    let (mut count, are_new): Additions = parts.into_iter().nth(cx.core.id.index()).map(Part::take).unwrap_or_default();
+    for (name, is_new) in args.iter().zip(are_new).skip(1) {
+        count += usize::from(is_new);
+        write_confirmation(&mut cx.reply, word, Some(name), count);
+    }
+    Ok(())
 }
 
 /// Without names: from all of that kind.
@@ -194,7 +213,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Listens to channels.",
         run: Run::OnEveryCore {
             part: |cx, args| subscribe(cx, args, Kind::Channel),
-            merge: |cx, _, parts| confirm(cx, parts, "subscribe"),
+            merge: |cx, args, parts| confirm_additions(cx, args, parts, "subscribe"),
         },
         ..LISTENING
     },
@@ -215,7 +234,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "pattern [pattern ...]",
         run: Run::OnEveryCore {
             part: |cx, args| subscribe(cx, args, Kind::Pattern),
-            merge: |cx, _, parts| confirm(cx, parts, "psubscribe"),
+            merge: |cx, args, parts| confirm_additions(cx, args, parts, "psubscribe"),
         },
         ..LISTENING
     },
@@ -238,7 +257,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "shardchannel [shardchannel ...]",
         run: Run::OnEveryCore {
             part: |cx, args| subscribe(cx, args, Kind::Shard),
-            merge: |cx, _, parts| confirm(cx, parts, "ssubscribe"),
+            merge: |cx, args, parts| confirm_additions(cx, args, parts, "ssubscribe"),
         },
         ..LISTENING
     },

@@ -12,7 +12,8 @@ use crate::base::client_ref::ClientRef;
 use crate::base::glob;
 use crate::base::hash::SeededState;
 use crate::base::immutable::Immutable;
-use crate::base::trie::{Adopt, Trie};
+use crate::base::trie::{Adopt, SECTIONS_COUNT, Trie, section_of};
+use crate::resp::Args;
 
 /// The three kinds of subscriptions, each with its own names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +39,8 @@ pub struct Subscriptions {
     /// It is the same on all cores.
     hasher: SeededState,
     changed_bytes: u64,
+    /// About what this table will be after the next [`Subscriptions::add_all`].
+    preview: Option<Immutable<Subscriptions>>,
 }
 
 #[derive(Clone)]
@@ -65,6 +68,43 @@ impl Subscriptions {
         is_new
     }
 
+    /// Subscribes a client to the arguments at these positions. Returns for each argument whether that was new.
+    ///
+    /// With a preview, it adds the names by sections, and adopts each section before the next. So it takes little memory.
+    pub fn add_all(&mut self, kind: Kind, args: &Args<'_>, positions: &[usize], client: ClientRef) -> Vec<bool> {
+        let mut are_new = vec![false; args.len()];
+        let Some(preview) = self.preview.take() else {
+            positions.iter().for_each(|at| are_new[*at] = self.add(kind, &args[*at], client));
+            return are_new;
+        };
+        let mut sections = vec![Vec::new(); SECTIONS_COUNT];
+        positions.iter().for_each(|at| sections[section_of(self.hasher.hash_one(&args[*at]))].push(*at));
+        for (section, positions) in sections.into_iter().enumerate() {
+            positions.into_iter().for_each(|at| are_new[at] = self.add(kind, &args[at], client));
+            self.topics[kind as usize].adopt_section(&preview.topics[kind as usize], section);
+            let adopt = |mut own: Option<Subscriber>| {
+                if let Some((own, other)) = own.as_mut().zip(preview.subscriber(client.id)) {
+                    own.names[kind as usize].adopt_section(&other.names[kind as usize], section);
+                }
+                own
+            };
+            self.subscribers.update(self.hasher.hash_one(client.id), |own| own.id == client.id, adopt);
+        }
+        are_new
+    }
+
+    /// A copy of this table in which a client has also subscribed to the names of a request.
+    pub fn preview(&self, kind: Kind, args: &Args<'_>, client: ClientRef) -> Immutable<Subscriptions> {
+        let mut copy = Subscriptions { preview: None, ..self.clone() };
+        args.iter().skip(1).for_each(|name| _ = copy.add(kind, name, client));
+        Immutable::new(copy)
+    }
+
+    /// Keeps a preview for the next [`Subscriptions::add_all`]. A wrong one only saves no memory.
+    pub fn expect(&mut self, preview: Immutable<Subscriptions>) {
+        self.preview = Some(preview);
+    }
+
     /// False when the client had not subscribed to it.
     pub fn remove(&mut self, kind: Kind, name: &[u8], client_id: u64) -> bool {
         let exists = self.includes(self.topic(kind, name), client_id);
@@ -84,6 +124,7 @@ impl Subscriptions {
 
     /// The client has gone.
     pub fn remove_client(&mut self, client_id: u64) {
+        self.preview = None;
         if self.set_in_all_topics(client_id, None) {
             self.subscribers.update(self.hasher.hash_one(client_id), |own| own.id == client_id, |_| None);
         }
@@ -271,6 +312,7 @@ impl Adopt for ClientRef {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::resp::ArgsBuf;
     use crate::runtime::process::allocator;
 
     fn client(id: u64) -> ClientRef {
@@ -307,6 +349,26 @@ mod tests {
         (2..12).for_each(|id| table.remove_client(id));
         assert!(allocator::count(0) < before + 10_000, "{}", allocator::count(0) - before);
         assert_eq!(table.subscribers_count(Kind::Channel, b"stays"), 1);
+    }
+
+    #[test]
+    fn a_copy_with_a_preview_takes_little_memory_and_keeps_its_own_content() {
+        let names: Vec<String> = (0..=20_001).map(|number| format!("user:{}", number % 20_000)).collect();
+        let request = ArgsBuf::from_iter(&names);
+        let args = request.as_args();
+        let mut table = Subscriptions::default();
+        let (preview, preview_bytes) = allocator::measure(|| table.preview(Kind::Channel, &args, client(1)));
+        table.add(Kind::Channel, b"user:7", client(2));
+        table.expect(preview.clone());
+        let positions: Vec<usize> = (1..args.len()).filter(|at| *at != 9).collect();
+        let (are_new, bytes) = allocator::measure(|| table.add_all(Kind::Channel, &args, &positions, client(1)));
+        assert!(bytes < preview_bytes / 20, "{bytes} of {preview_bytes}");
+        assert_eq!([are_new[1], are_new[9], are_new[20_001]], [true, false, false]);
+        assert_eq!(
+            [b"user:7", b"user:8", b"user:9"].map(|name| table.subscribers_count(Kind::Channel, name)),
+            [2, 1, 0]
+        );
+        assert_eq!(table.counts_of(1), [19_999, 0, 0]);
     }
 
     #[test]

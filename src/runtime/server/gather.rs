@@ -8,7 +8,7 @@ use super::replies::scope_of_call;
 use super::resting::{Audience, Question, RestingFigures};
 use super::state_updates::take_state_updates;
 use super::work::Work;
-use super::{CoreServer, tick};
+use super::{CoreServer, subscriptions, tick};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::hash::HashMap;
@@ -99,6 +99,7 @@ impl CoreServer {
         let (spec, target) = (call.command.spec(), ReplyTarget { client: call.caller.client, sequence });
         let is_order = spec.name == "debug" && debug::is_order(&call.args);
         let reach = Reach::of(spec, &call.args);
+        subscriptions::send_preview(&mut self.core, &mut self.mesh, &self.census, call);
         let sharers = Sharers::of(self, call, reach);
         let cores_count = sharers.count;
         let is_alone = is_order || call.is_for_own_core() || cores_count == 1 && self.core.id == CoreId::FIRST;

@@ -163,6 +163,7 @@ impl CoreServer {
             Message::RerunEnded(client) => reruns::on_ended(self, client),
             Message::ToMerge(_) | Message::CatchUp(_) => unreachable!("these are sent with a place"),
             Message::Listener { client_id, is_listener } => self.listeners.set(client_id, is_listener),
+            Message::SubscriptionsPreview(preview) => self.core.subscriptions.expect(preview),
             Message::Subscriptions(offer) => self.listeners.offers.receive(&mut self.core.subscriptions, offer),
             Message::Listeners(copy) => self.take_listeners(from, copy),
             Message::CaughtUp(client) => self.on_caught_up(client),

@@ -82,6 +82,8 @@ pub enum Message {
     MergeIsBehind(bool),
     /// Core 0's subscriptions, whose memory the receiver may share.
     Subscriptions(Immutable<Subscriptions>),
+    /// About what the subscriptions will be after the sender's next request.
+    SubscriptionsPreview(Immutable<Subscriptions>),
     /// A value from core 0 for every core. The receiver takes it over and sends `Published`.
     Publish {
         ticket: u32,
@@ -240,6 +242,7 @@ impl Mail for Message {
             Message::Work(Work::Share { gather: None, .. })
                 | Message::Listener { .. }
                 | Message::Subscriptions(_)
+                | Message::SubscriptionsPreview(_)
                 | Message::EndWait { .. }
                 | Message::QuietDeparture(..)
                 | Message::ReceiverQuits(_)

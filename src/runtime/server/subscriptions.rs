@@ -2,13 +2,17 @@
 //!
 //! After changes, core 0 *offers* its copy to the other cores in use. They adopt the parts that equal their own, and free
 //! those. An offer never changes what a core sees, so it needs no place in the order and wakes nobody.
+//!
+//! For a request with many names, the offer would come too late. So its core sends a *preview* of the result ahead.
 
 use super::message::Message;
 use super::resting::Audience;
 use crate::base::core_id::CoreId;
 use crate::base::immutable::Immutable;
 use crate::base::trie::Adopt;
+use crate::commands::pubsub::subscribed_kind;
 use crate::engine::core::Core;
+use crate::engine::execute::Call;
 use crate::engine::pubsub::{Kind, Subscriptions};
 use crate::runtime::cores::census::Census;
 use crate::runtime::cores::mesh::Mesh;
@@ -17,6 +21,21 @@ use crate::runtime::cores::mesh::Mesh;
 const URGENT_BYTES: u64 = 8 << 10;
 /// With many names, all cores together may change so many bytes for each, which is about a quarter of their memory.
 const URGENT_BYTES_PER_NAME: usize = 48;
+
+/// A request with so many names has a preview.
+const PREVIEW_NAMES_MIN: usize = 1000;
+
+/// Gives all cores in use a preview, if this request subscribes to many names.
+pub fn send_preview(core: &mut Core, mesh: &mut Mesh<Message>, census: &Census, call: &Call<'_>) {
+    if call.args.len() > PREVIEW_NAMES_MIN
+        && core.active_cores > 1
+        && let Some(kind) = subscribed_kind(call.command.spec())
+    {
+        let preview = core.subscriptions.preview(kind, &call.args, call.caller.client);
+        mesh.multicast(Audience::of(core, census).others(|| Message::SubscriptionsPreview(preview.clone())));
+        core.subscriptions.expect(preview);
+    }
+}
 
 /// One core's offers.
 #[derive(Default)]

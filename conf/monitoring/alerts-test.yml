@@ -292,6 +292,8 @@ tests:
       - {series: 'slotcore_rdb_last_save_ok{job="slotcore", instance="healthy"}', values: 1x40}
       - {series: 'slotcore_aof_last_write_ok{job="slotcore", instance="failing"}', values: 0x40}
       - {series: 'slotcore_aof_last_write_ok{job="slotcore", instance="healthy"}', values: 1x40}
+      - {series: 'slotcore_aof_unsynced_age_seconds{job="slotcore", instance="failing"}', values: 5x40}
+      - {series: 'slotcore_aof_unsynced_age_seconds{job="slotcore", instance="healthy"}', values: 1x4 9 1x30}
       - {series: 'slotcore_aof_last_rewrite_ok{job="slotcore", instance="failing"}', values: 0x40}
       - {series: 'slotcore_aof_last_rewrite_ok{job="slotcore", instance="healthy"}', values: 1x40}
       - {series: 'slotcore_aof_last_rewrite_ok{job="slotcore", instance="off"}', values: 0x40}
@@ -304,6 +306,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="SlotcoreSaveFailed", instance="failing"}', value: 1}
           - {labels: '{alertname="SlotcoreAofWriteFailed", instance="failing"}', value: 1}
+          - {labels: '{alertname="SlotcoreAofFsyncSlow", instance="failing"}', value: 1}
           - {labels: '{alertname="SlotcoreAofRewriteFailed", instance="failing"}', value: 1}
 
   - name: certificates expire

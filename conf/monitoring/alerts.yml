@@ -283,6 +283,14 @@ groups:
           summary: "{{ $labels.instance }} cannot write its append-only file"
           description: "The node refuses writes. Check its disk and its log."
 
+      - alert: SlotcoreAofFsyncSlow
+        expr: max_over_time(slotcore_aof_unsynced_age_seconds[2m]) > 3
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "The fsyncs of {{ $labels.instance }} are {{ $value | humanizeDuration }} behind"
+          description: "A loss of power would take the writes of that time. Check the disk, or set aof-max-unsynced-ms."
+
       - alert: SlotcoreAofRewriteFailed
         expr: slotcore_aof_last_rewrite_ok == 0 and slotcore_aof_enabled == 1
         for: 5m

@@ -350,6 +350,8 @@ directives! {
     aof_load_corrupt_tail_max_size: u64 = 0; "aof-load-corrupt-tail-max-size", integer(0, LONG), [], Now;
     aof_use_rdb_preamble: bool = true; "aof-use-rdb-preamble", YesNo, [], Never("the base that a rewrite makes is always an RDB file");
     aof_timestamp_enabled: bool = false; "aof-timestamp-enabled", YesNo, [], Now;
+    aof_tail: bool = true; "aof-tail", YesNo, [], Now;
+    aof_max_unsynced_ms: u64 = 0; "aof-max-unsynced-ms", integer(0, LONG), [], Now;
     aof_rewrite_incremental_fsync: bool = true; "aof-rewrite-incremental-fsync", YesNo, [], Now;
     aof_disable_auto_gc: bool = false; "aof-disable-auto-gc", YesNo, [HIDDEN], Now;
 

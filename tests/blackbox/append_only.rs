@@ -216,8 +216,8 @@ fn with_everysec_and_no_nobody_waits() {
 }
 
 #[test]
-fn with_everysec_writes_wait_while_the_disk_does_not_keep_up() {
-    let server = server("everysec", &[]);
+fn with_everysec_and_a_limit_writes_wait_while_the_disk_does_not_keep_up() {
+    let server = server("everysec", &["--aof-max-unsynced-ms", "2000"]);
     let (mut client, mut other) = (server.connect(), server.connect());
     client.must("DEBUG DISK-FAULT FSYNC HOLD");
     client.must("SET a 1");

@@ -1,5 +1,5 @@
 //! kill -9 at random moments under load: what was acknowledged is there after the restart, and no transaction is there by
-//! half.
+//! half. Some starts have another number of cores, and some are killed too.
 //!
 //! `SLOTCORE_CRASH_ROUNDS` is the number of rounds for each policy of `appendfsync`. The default is 5.
 //! A killed process leaves to the kernel what it has written, so that these rounds show what is written when, and
@@ -111,6 +111,7 @@ fn rounds(policy: &str, round_ms: std::ops::Range<u64>) {
         wait_for_slots(&mut client);
         let tags: Vec<String> = (0..WRITERS).map(|writer| format!("writer-{writer}")).collect();
         let mut known = vec![Known::default(); WRITERS];
+        let mut cores_count = cores();
         for round in 0..count {
             known = thread::scope(|scope| {
                 let _saturation = Saturation::start_if_wanted(&server);
@@ -129,7 +130,7 @@ fn rounds(policy: &str, round_ms: std::ops::Range<u64>) {
                     1 => _ = client.line("BGREWRITEAOF"),
                     2 if kind.is_slotcore() => {
                         let slot = client.must(&format!("CLUSTER KEYSLOT {}", tags[random.index(WRITERS)])).integer();
-                        _ = client.line(&format!("DEBUG SLOT-CORE {slot} {}", random.below(cores())));
+                        _ = client.line(&format!("DEBUG SLOT-CORE {slot} {}", random.below(cores_count)));
                     }
                     _ => {}
                 }
@@ -138,6 +139,11 @@ fn rounds(policy: &str, round_ms: std::ops::Range<u64>) {
                 writers.into_iter().map(|writer| writer.join().expect("a writer")).collect()
             });
             server.wait_for_exit();
+            if kind.is_slotcore() && round % 2 == 1 {
+                cores_count = 1 + random.below(4);
+                server.add_args(&["--cores", &cores_count.to_string()]);
+                (0..3).for_each(|_| server.kill_in_start(Duration::from_micros(random.below(40_000))));
+            }
             server.restart();
             client = server.connect();
             wait_until_loaded(&mut client);

@@ -79,6 +79,7 @@ mod stream_waits;
 mod streams;
 mod strings;
 mod system;
+mod tails;
 mod tls;
 mod top;
 mod tracking;

@@ -12,7 +12,7 @@ use crate::support::server::fresh_dir;
 use crate::support::{Kind, Server, check, holds_within};
 
 /// Returns a new folder for a node, with the append-only files of a fixture.
-fn dir_with(fixture: &str) -> PathBuf {
+pub fn dir_with(fixture: &str) -> PathBuf {
     let dir = fresh_dir();
     let folder = dir.join("appendonlydir");
     fs::create_dir_all(&folder).expect("a folder");

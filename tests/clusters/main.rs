@@ -44,6 +44,7 @@ mod slow_scripts;
 mod standalone;
 mod sync_availability;
 mod sync_mode;
+mod tails;
 mod torn_units;
 mod units;
 mod waits;

@@ -72,6 +72,7 @@ const UNSAFE_FILES: &[&str] = &[
     "runtime/io/epoll/waiters.rs",
     "runtime/features/aof/writer.rs",
     "runtime/io/disk.rs",
+    "runtime/io/mapping.rs",
     "runtime/process/priority.rs",
     "runtime/io/ring.rs",
     "runtime/server/worker.rs",

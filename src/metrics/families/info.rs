@@ -235,7 +235,12 @@ pub(super) const FAMILIES: &[Family] = &[
     counter(
         "aof_delayed_fsyncs_total",
         field("aof_delayed_fsync"),
-        "Times that replies waited for the disk with everysec.",
+        "Times that the fsyncs of everysec fell two seconds behind.",
+    ),
+    gauge(
+        "aof_unsynced_age_seconds",
+        milliseconds("aof_unsynced_age_ms"),
+        "Age of the oldest write that waits for an fsync.",
     ),
     gauge("aof_rewrite_in_progress", field("aof_rewrite_in_progress"), "Whether the files are being rewritten."),
     gauge("aof_rewrite_scheduled", field("aof_rewrite_scheduled"), "Whether a rewrite waits to begin."),

@@ -72,9 +72,27 @@ impl<'a> Iterator for Slices<'a> {
     }
 }
 
+/// All bytes that are not written, while they belong to one file.
+pub struct Unwritten<'a, F> {
+    pub file: &'a AppendFile<F>,
+    /// Their offsets in that file.
+    pub offsets: std::ops::Range<u64>,
+    backlog: &'a Backlog<F>,
+}
+
+impl<'a, F> Unwritten<'a, F> {
+    /// The bytes from one of these offsets to the end.
+    pub fn slices_from(&self, offset: u64) -> Slices<'a> {
+        let Backlog { slices, gathered, .. } = self.backlog;
+        let count = gathered.count - (self.offsets.end - offset);
+        let first = slices.len() - slices.iter().rev().take_while(|(end, _)| end.count > count).count();
+        Slices { head: &[], rest: slices.range(first..), counts: count..gathered.count }
+    }
+}
+
 /// A write.
 pub struct Piece<'a, F> {
-    pub file: &'a F,
+    pub file: &'a AppendFile<F>,
     pub slices: Slices<'a>,
     pub offset: u64,
     pub reach: Reach,
@@ -93,6 +111,8 @@ pub struct Backlog<F> {
     /// What stands before is not written again.
     kept_from: Reach,
     written: Reach,
+    /// Up to this position, the tail has what is not written.
+    copied_position: u64,
     gathered: Reach,
     durable: Reach,
     /// The files that are done with. Closing one may wait for the disk.
@@ -109,6 +129,7 @@ impl<F> Backlog<F> {
             slices: VecDeque::new(),
             kept_from: begin,
             written: begin,
+            copied_position: position,
             gathered: begin,
             durable: begin,
             ended_files: Vec::new(),
@@ -128,6 +149,23 @@ impl<F> Backlog<F> {
 
     pub fn written_position(&self) -> u64 {
         self.written.position
+    }
+
+    /// Up to here everything survives a kill: it is written, or copied.
+    pub fn kernel_position(&self) -> u64 {
+        self.written.position.max(self.copied_position)
+    }
+
+    /// Offers the unwritten bytes to `copy`, if they could be written now. It returns true if they survive a kill.
+    pub fn copy_unwritten(&mut self, copy: impl FnOnce(&Unwritten<'_, F>) -> bool) {
+        if let Some(part @ Part { file: Some(file), .. }) = self.parts.back()
+            && self.kernel_position() < self.gathered.position
+            && (part.begin.count..self.gathered.count).contains(&self.written.count)
+            && part.head_written_bytes == part.head.len()
+            && copy(&Unwritten { file, offsets: part.length_at(self.written.count)..self.end_offset(), backlog: self })
+        {
+            self.copied_position = self.gathered.position;
+        }
     }
 
     /// Up to here an fsync has covered everything.
@@ -289,7 +327,7 @@ impl<F> Backlog<F> {
     pub fn next_piece(&self) -> Option<Piece<'_, F>> {
         let index = self.part_at(self.written.count);
         let part = &self.parts[index];
-        let file = &part.file.as_ref().filter(|_| self.written.count < self.gathered.count)?.file;
+        let file = part.file.as_ref().filter(|_| self.written.count < self.gathered.count)?;
         let head = &part.head.as_bytes()[part.head_written_bytes..];
         let rest = self.slices.range(self.index_at(self.written.count)..);
         let limit = self.end_of_part(index).count.min(self.written.count + WRITE_BYTES_MAX);
@@ -392,7 +430,7 @@ mod tests {
     use super::*;
 
     fn file() -> AppendFile<()> {
-        AppendFile { file: (), sequence: 1, length_bytes: 0, before_bytes: 0 }
+        AppendFile { sequence: 1, ..AppendFile::<()>::default() }
     }
 
     /// A backlog with its first file that has these bytes.

@@ -1,11 +1,10 @@
 //! Decides when the next write to an append-only file begins. Most file systems need a kernel thread for it, which costs as
 //! much as several requests, so each write should carry many. A lone client never waits for others.
 
-/// So many bytes are worth a write in any case.
-const ENOUGH_BYTES: u64 = 256 << 10;
-/// While each turn brings more writers, the first one waits so long at most.
-const GATHER_MAX_US: u64 = 200;
-/// The time between two writes for which nobody waits, as on a replica. Each one wakes the core twice, and a kernel thread.
+/// So many bytes are worth a write in any case. The tail has room for at least as many again.
+const ENOUGH_BYTES: u64 = 128 << 10;
+/// The time between two writes for which nobody waits: behind the tail, or on a replica.
+/// Each one wakes the core twice, and a kernel thread.
 const UNAWAITED_EVERY_US: u64 = 10_000;
 /// The longest wait for the clients of the last fsync. It is never longer than that fsync.
 const GROUP_WAIT_MAX_US: u64 = 1000;
@@ -27,8 +26,6 @@ pub struct Facts {
 pub enum Due {
     #[default]
     Now,
-    /// The core first looks for more requests, without sleeping.
-    NextTurn,
     /// At this monotonic microsecond, unless the facts change.
     At(u64),
 }
@@ -40,8 +37,6 @@ pub struct Batching {
     began: (u64, u64),
     /// How many clients that write was for.
     group_count: u64,
-    /// Since when the next write is put off, and `Facts::waits_count` in the last turn.
-    gathering: Option<(u64, u64)>,
     /// Until when the next write waits for `Facts::waits_count` to reach this number.
     expected: (u64, u64),
 }
@@ -50,17 +45,13 @@ impl Batching {
     /// Says when the write begins. After [`Due::Now`] the caller must begin it.
     pub fn decide(&mut self, facts: Facts) -> Due {
         let Facts { now_us, waits_count, .. } = facts;
-        let (since_us, seen_count) = self.gathering.unwrap_or((now_us, self.began.1));
         let next_unawaited_us = self.began.0 + UNAWAITED_EVERY_US;
-        let has_company = self.group_count > 1 || waits_count > self.began.1 + 1;
         let due = match () {
             () if facts.unwritten_bytes >= ENOUGH_BYTES => Due::Now,
             () if !facts.is_awaited && now_us < next_unawaited_us => Due::At(next_unawaited_us),
             () if now_us < self.expected.0 && waits_count < self.expected.1 => Due::At(self.expected.0),
-            () if has_company && waits_count > seen_count && now_us < since_us + GATHER_MAX_US => Due::NextTurn,
             () => Due::Now,
         };
-        self.gathering = (due != Due::Now).then_some((since_us, waits_count));
         if due == Due::Now {
             self.group_count = waits_count - self.began.1;
             self.began = (now_us, waits_count);
@@ -94,20 +85,12 @@ mod tests {
     }
 
     #[test]
-    fn a_write_waits_while_turns_bring_more_writers_but_not_for_long() {
-        let mut batching = Batching::default();
-        let turns = [(0, 5), (20, 9), (40, 9), (60, 12), (60 + GATHER_MAX_US, 30)];
-        let expected = [Due::NextTurn, Due::NextTurn, Due::Now, Due::NextTurn, Due::Now];
-        assert_eq!(turns.map(|(now_us, count)| batching.decide(at(now_us, count))), expected);
-    }
-
-    #[test]
     fn the_clients_of_one_fsync_join_those_that_have_come_meanwhile() {
         let mut batching = Batching::default();
-        assert_eq!([0, 1].map(|now_us| batching.decide(at(now_us, 10))), [Due::NextTurn, Due::Now]);
+        assert_eq!(batching.decide(at(1, 10)), Due::Now);
         batching.on_group_synced(401, 15);
-        let turns = [(401, 15), (450, 24), (460, 25), (461, 25)];
-        let expected = [Due::At(801), Due::At(801), Due::NextTurn, Due::Now];
+        let turns = [(401, 15), (450, 24), (460, 25)];
+        let expected = [Due::At(801), Due::At(801), Due::Now];
         assert_eq!(turns.map(|(now_us, count)| batching.decide(at(now_us, count))), expected);
     }
 

@@ -2,7 +2,7 @@
 
 use crate::base::clock::Clock;
 use crate::base::core_id::{CoreId, CoreSet};
-use crate::config::Config;
+use crate::config::{AppendFsync, Config};
 
 /// After one failure the next rewrite that is due by itself waits twice as long, and so on.
 const RETRY_DELAY_S: i64 = 30;
@@ -11,6 +11,33 @@ const RETRY_DOUBLINGS: u64 = 7;
 
 /// As `RETRY_DELAY_S`, for a rewrite that repairs the files.
 const REPAIR_DELAY_S: i64 = 3;
+
+/// Whether a core has a tail, or why not. A node shows the last of these that any core has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TailStatus {
+    /// No writes have needed one.
+    #[default]
+    Idle,
+    InUse,
+    UnsupportedFileSystem,
+    LowDiskSpace,
+    Failed,
+}
+
+impl TailStatus {
+    /// The value of `aof_tail` in INFO.
+    pub fn name(self, config: &Config) -> &'static str {
+        match self {
+            _ if !config.aof_tail => "disabled",
+            _ if config.appendfsync == AppendFsync::Always => "appendfsync-always",
+            TailStatus::Idle => "idle",
+            TailStatus::InUse => "in-use",
+            TailStatus::UnsupportedFileSystem => "unsupported-file-system",
+            TailStatus::LowDiskSpace => "low-disk-space",
+            TailStatus::Failed => "failed",
+        }
+    }
+}
 
 /// What one core tells of its append-only file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,11 +56,14 @@ pub struct AppendFigures {
     pub journal_bytes: u64,
     /// 1 while an fsync is under way.
     pub syncs_pending: u64,
-    /// How often the disk was so slow that replies had to wait although `appendfsync` is `everysec`.
+    /// How often the disk has fallen two seconds behind with `appendfsync everysec`.
     pub syncs_delayed: u64,
+    /// The age of the oldest write for which an fsync is owed, or 0.
+    pub unsynced_ms: u64,
+    pub tail: TailStatus,
     /// The last write, or the last fsync, failed.
     pub is_failing: bool,
-    /// A reply has waited for the disk for a second, or an fsync is overdue.
+    /// A reply has waited for the disk for a second, or writes wait for an fsync.
     pub is_stalled: bool,
 }
 
@@ -48,6 +78,8 @@ impl AppendFigures {
         self.journal_bytes += other.journal_bytes;
         self.syncs_pending += other.syncs_pending;
         self.syncs_delayed += other.syncs_delayed;
+        self.unsynced_ms = self.unsynced_ms.max(other.unsynced_ms);
+        self.tail = self.tail.max(other.tail);
         self.is_failing |= other.is_failing;
     }
 }

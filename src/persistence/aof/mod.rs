@@ -22,6 +22,7 @@ pub mod format;
 pub mod hang;
 pub mod orders;
 pub mod recorder;
+mod sync_lag;
 mod timestamps;
 pub mod waits;
 mod writer;

@@ -1,6 +1,7 @@
 //! What core 0 and the recorder of a core tell each other.
 
 use std::fs::File;
+use std::path::PathBuf;
 
 use bytes::Bytes;
 
@@ -15,9 +16,11 @@ pub struct Asker {
 }
 
 /// An incremental file that a core writes to. A simulation has another `F`.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct AppendFile<F = File> {
     pub file: F,
+    /// Its folder and `appendfilename`.
+    pub prefix: PathBuf,
     /// Its number in the manifest.
     pub sequence: u64,
     /// What is in it already; bytes are appended behind.

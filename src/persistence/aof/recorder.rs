@@ -4,13 +4,14 @@
 //! [`Recorder::next_action`].
 //!
 //! The recorder says when a [`Place`] of the journal is *safe*, so that replies to its writes may leave: when it is written to
-//! the file. With `appendfsync always`, and with `everysec` while the disk does not keep up, it must be durable.
+//! the file, or copied to its tail. With `appendfsync always`, and beyond `aof-max-unsynced-ms`, it must be durable.
 //!
 //! After a flush, and after slots have come from another core, replies also wait for the next file. Until that has come,
 //! a start would not find the data as they are now.
 
 use std::collections::VecDeque;
 
+pub use super::backlog::Unwritten;
 pub use super::orders::Asker;
 pub use super::writer::{Conditions, Operation, Source};
 
@@ -259,14 +260,30 @@ impl<F> Recorder<F> {
 
     /// Returns what the disk must do now. The caller must report its end, and ask again until there is nothing.
     /// `can_link`: the disk can do a write and an fsync as one operation. `may_write` is asked before a write, with the bytes
-    /// that wait.
-    pub fn next_operation(&mut self, can_link: bool, may_write: impl FnOnce(u64) -> bool) -> Option<Operation<'_, F>> {
-        self.writer.next_operation(can_link, may_write)
+    /// that wait, and whether anybody waits for their fsync.
+    pub fn next_operation(
+        &mut self,
+        can_link: bool,
+        may_write: impl FnOnce(u64, bool) -> bool,
+    ) -> Option<Operation<'_, F>> {
+        // Otherwise the next fsync could leave out what an asker waits for.
+        let is_asked = self.askers.back().is_some_and(|(position, _)| *position > self.writer.written_position());
+        self.writer.next_operation(can_link, |unwritten_bytes| may_write(unwritten_bytes, is_asked))
     }
 
-    /// The position of the journal up to which all is written, or is being written.
-    pub fn submitted_position(&self) -> u64 {
-        self.writer.submitted_position()
+    /// Offers the unwritten bytes to the tail: `copy` returns true if they survive a kill. Returns true if no reply must wait
+    /// for a write now.
+    pub fn copy_unwritten(&mut self, copy: impl FnOnce(&Unwritten<'_, F>) -> bool) -> bool {
+        let is_released = self.writer.copy_unwritten(copy);
+        if is_released {
+            self.released_position = self.writer.released_position();
+        }
+        is_released
+    }
+
+    /// Whether an fsync has covered all that was recorded.
+    pub fn is_all_durable(&self) -> bool {
+        self.writer.is_all_durable()
     }
 
     pub fn next_action(&mut self) -> Option<Action<F>> {
@@ -407,7 +424,7 @@ mod tests {
 
     #[test]
     fn a_flush_is_durable_only_if_its_file_has_come() {
-        let file = || Box::new(AppendFile { file: (), sequence: 1, length_bytes: 0, before_bytes: 0 });
+        let file = || Box::new(AppendFile { sequence: 1, ..AppendFile::<()>::default() });
         let node = Conditions { spares_disk: false, budget: Budget::new(0, 1) };
         for (order, is_expected) in
             [(Order::File { file: file(), succession: Succession::Replaces }, true), (Order::End, false)]

@@ -15,27 +15,24 @@
 //! A writer that was given an end ([`Writer::begin_end`], [`Writer::close`]) tries a few times more to bring all to the disk. Then it
 //! gives up, so that the node ends on a full disk, too.
 //!
-//! Two numbers matter to others, both positions of the journal: up to where everything is written, and up to where it is
+//! Two numbers matter to others, both positions of the journal: up to where everything is in the kernel, and up to where it is
 //! *durable*, that is covered by an fsync that succeeded.
 
 use std::io;
 
 use bytes::Bytes;
 
-use super::backlog::{Backlog, Piece, Reach, Slices};
+use super::backlog::{Backlog, Piece, Reach, Slices, Unwritten};
 use super::books::AppendFigures;
 use super::boundaries::Boundaries;
 use super::budget::Budget;
 use super::orders::{AppendFile, Boundary, FileReport, Succession};
+use super::sync_lag::SyncLag;
 use super::timestamps::Timestamps;
 use crate::base::clock::Clock;
 use crate::base::folder::reason;
 use crate::config::{AppendFsync, Config};
 
-/// `everysec`: the oldest byte that waits is at most this old when an fsync begins.
-const SYNC_EVERY_MS: u64 = 1000;
-/// When it is older than this, the disk does not keep up, and replies wait for the fsync.
-const LATE_AFTER_MS: u64 = 2000;
 /// After a failure the next attempt comes so much later.
 const RETRY_AFTER_MS: u64 = 1000;
 /// An end gives up after so many failures, and makes such a pause after each.
@@ -87,7 +84,7 @@ pub enum Operation<'a, F> {
     /// Write `slices` at `offset` of the file. They stay where they are until the recorder hears that the write has ended.
     /// With `then_sync` the write syncs its bytes too. The end of that sync must be reported after that of the write, even if it
     /// was cancelled.
-    Write { file: &'a F, slices: Slices<'a>, offset: u64, then_sync: bool },
+    Write { file: &'a AppendFile<F>, slices: Slices<'a>, offset: u64, then_sync: bool },
     /// Bring the file's data to the disk. The file stays open until the recorder hears that this has ended.
     Sync { file: &'a F },
 }
@@ -141,7 +138,7 @@ pub struct Writer<F> {
     failure: Option<Failure>,
     /// How many more failures the end bears.
     tries_left: u32,
-    is_late: bool,
+    lag: SyncLag,
     budget: Budget,
     boundaries: Boundaries,
     doubt: Option<Doubt>,
@@ -169,7 +166,7 @@ impl<F> Writer<F> {
             oldest_ms: None,
             failure: None,
             tries_left: 0,
-            is_late: false,
+            lag: SyncLag::default(),
             budget: Budget::new(0, 1),
             boundaries: Boundaries::default(),
             doubt: None,
@@ -311,9 +308,24 @@ impl<F> Writer<F> {
             (_, AppendFsync::Always) => self.durable_position(),
             (AppendFsync::Always, _) => self.backlog.written_position(),
             _ if self.failure.is_some() => self.backlog.gathered_position(),
-            _ if self.is_late => self.backlog.durable_position(),
-            _ => self.backlog.written_position(),
+            _ if self.lag.holds_writes() => self.backlog.durable_position(),
+            _ => self.backlog.kernel_position(),
         }
+    }
+
+    /// Offers the unwritten bytes to the tail, if replies need nothing more than that. Returns true if no reply must wait
+    /// for a write now.
+    pub fn copy_unwritten(&mut self, copy: impl FnOnce(&Unwritten<'_, F>) -> bool) -> bool {
+        if self.duty == Duty::Records && self.setting != AppendFsync::Always && self.failure.is_none() {
+            self.backlog.copy_unwritten(copy);
+            return self.released_position() == self.backlog.gathered_position();
+        }
+        false
+    }
+
+    /// Whether an fsync has covered all that was recorded.
+    pub fn is_all_durable(&self) -> bool {
+        self.durable_position() == self.backlog.gathered_position()
     }
 
     /// Whether replies wait for the fsync, as with `appendfsync always`.
@@ -333,7 +345,7 @@ impl<F> Writer<F> {
 
     /// Whether what is recorded now must wait for more than a write: for another file, or for a disk that is behind.
     pub fn is_delayed(&self) -> bool {
-        self.is_open() && (self.is_late || self.backlog.awaits_file())
+        self.is_open() && (self.lag.holds_writes() || self.backlog.awaits_file())
     }
 
     /// Whether the buffer has reached its limit, because the disk does not keep up.
@@ -346,9 +358,9 @@ impl<F> Writer<F> {
         self.budget.kept_bytes_max().saturating_sub(self.backlog.memory_bytes())
     }
 
-    /// When the oldest operation began that writes must wait for, in monotonic milliseconds.
+    /// When the oldest operation began that writes must wait for or that is overdue, in monotonic milliseconds.
     pub fn blocked_since_ms(&self) -> Option<u64> {
-        let sync = self.syncing.filter(|_| self.is_late || self.policy == AppendFsync::Always);
+        let sync = self.syncing.filter(|_| self.lag.is_overdue() || self.policy == AppendFsync::Always);
         self.writing.into_iter().chain(sync).map(|operation| operation.began_ms).min()
     }
 
@@ -368,7 +380,9 @@ impl<F> Writer<F> {
             syncs_pending: u64::from(self.syncing.is_some()),
             syncs_delayed: self.syncs_delayed,
             is_failing: self.failure.is_some(),
-            is_stalled: self.is_late && self.duty == Duty::Records,
+            is_stalled: self.lag.holds_writes() && self.duty == Duty::Records,
+            unsynced_ms: self.unsynced_ms(),
+            ..AppendFigures::default()
         }
     }
 
@@ -378,6 +392,7 @@ impl<F> Writer<F> {
         self.setting = config.appendfsync;
         self.policy = if node.spares_disk { AppendFsync::No } else { config.appendfsync };
         self.budget = node.budget;
+        self.lag.limit_ms = config.aof_max_unsynced_ms;
         self.tick_ms = 1000 / u64::from(config.hz.clamp(1, 500));
         let must_annotate = self.duty == Duty::Records && self.timestamps.must_begin(config.aof_timestamp_enabled);
         if must_annotate && journal.position() == self.backlog.gathered_position() {
@@ -411,7 +426,7 @@ impl<F> Writer<F> {
     fn advance(&mut self, mut news: News) -> News {
         self.settle(&mut news);
         if !self.rests() {
-            self.look_whether_late();
+            self.update_lag();
         }
         news
     }
@@ -475,9 +490,9 @@ impl<F> Writer<F> {
         if writes { self.begin_write(commits_groups && can_link && self.failure.is_none()) } else { None }
     }
 
-    /// Up to here the journal is written, or is being written.
-    pub fn submitted_position(&self) -> u64 {
-        self.writing.map_or(self.backlog.written_position(), |write| write.reach.position)
+    /// Up to here the journal is written.
+    pub fn written_position(&self) -> u64 {
+        self.backlog.written_position()
     }
 
     fn is_sync_due(&self) -> bool {
@@ -502,7 +517,7 @@ impl<F> Writer<F> {
             AppendFsync::Always => true,
             AppendFsync::No => false,
             AppendFsync::EverySecond => {
-                self.oldest_ms.is_some_and(|oldest| self.now_ms + self.tick_ms >= oldest + SYNC_EVERY_MS)
+                self.oldest_ms.is_some_and(|oldest| self.now_ms + self.tick_ms >= oldest + self.lag.interval_ms())
             }
         }
     }
@@ -642,18 +657,22 @@ impl<F> Writer<F> {
         }
     }
 
-    /// A disk that does not keep up: more than two seconds would be at risk.
-    fn look_whether_late(&mut self) {
-        let since_ms = self.oldest_ms.filter(|_| self.policy == AppendFsync::EverySecond);
-        let is_late = since_ms.is_some_and(|since_ms| self.now_ms.saturating_sub(since_ms) > LATE_AFTER_MS);
-        if is_late && !self.is_late && self.failure.is_none() {
+    /// The age of the oldest byte for which an fsync is owed, or 0.
+    fn unsynced_ms(&self) -> u64 {
+        self.oldest_ms.map_or(0, |oldest_ms| self.now_ms.saturating_sub(oldest_ms))
+    }
+
+    /// Notices fsyncs that do not keep up with `everysec`.
+    fn update_lag(&mut self) {
+        let was_overdue = self.lag.is_overdue();
+        self.lag.age_ms = if self.policy == AppendFsync::EverySecond { self.unsynced_ms() } else { 0 };
+        if self.lag.is_overdue() && !was_overdue && self.failure.is_none() {
             self.syncs_delayed += 1;
             tracing::warn!(
                 "Asynchronous AOF fsync is taking too long (disk is busy?). Writing the AOF buffer without waiting for \
                  fsync to complete, this may slow down Redis."
             );
         }
-        self.is_late = is_late;
     }
 
     /// The node ends: everything is to become durable now, whatever `appendfsync` says.

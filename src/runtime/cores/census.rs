@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
+use super::last_stop::LastStop;
 use super::ledger::NodeLedger;
 use super::stamps::NodeStamps;
 use crate::base::core_id::CoreId;
@@ -12,6 +13,7 @@ use crate::base::core_id::CoreId;
 pub struct Census {
     pub ledger: Arc<NodeLedger>,
     pub stamps: Arc<NodeStamps>,
+    pub last_stop: LastStop,
     connected: Vec<AtomicU32>,
     changes: Vec<AtomicU64>,
     next_client_id: AtomicU64,
@@ -27,6 +29,7 @@ impl Census {
             changes: (0..cores_count).map(|_| AtomicU64::new(0)).collect(),
             ledger: Arc::new(NodeLedger::new(cores_count)),
             stamps: Arc::new(NodeStamps::new(cores_count)),
+            last_stop: LastStop::new(cores_count),
             next_client_id: AtomicU64::new(1),
             links_count: AtomicU32::new(0),
             used_count: AtomicUsize::new(1 + CoreId::STANDBY.index()),

@@ -4,6 +4,7 @@ pub mod barrier;
 pub mod batch;
 pub mod census;
 pub mod heartbeat;
+pub mod last_stop;
 pub mod ledger;
 pub mod loans;
 mod mailbox;

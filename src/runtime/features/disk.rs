@@ -24,7 +24,7 @@ pub enum Queue {
     Cluster,
     /// The names of data files, manifests, markers, and the snapshot of `FLUSHALL`.
     Data,
-    /// Closing and removing files. To free a large one can take seconds.
+    /// Closing and removing files, and creating tails. To free a large one can take seconds.
     Cleanup,
     /// The files of CONFIG, ACL and TLS.
     Settings,
@@ -33,7 +33,8 @@ pub enum Queue {
 /// By [`Queue`].
 const THREAD_NAMES: [&str; 4] = ["disk-cluster", "disk-data", "disk-cleanup", "disk-settings"];
 
-type Job = Box<dyn FnOnce() + Send>;
+/// File calls for another thread.
+pub type Job = Box<dyn FnOnce() + Send>;
 
 /// Core 0's state.
 #[derive(Default)]
@@ -139,6 +140,11 @@ pub fn run<T: Send + 'static>(
     };
     host.split::<DiskDriver>().1.push(queue, Box::new(job));
     Task { result, kind: PhantomData }
+}
+
+/// Runs a job of any core in [`Queue::Cleanup`].
+pub fn run_detached(host: &mut impl Host, job: Job) {
+    DiskDriver::send(host, CoreId::FIRST, job);
 }
 
 /// Drops a value that has open files. The last close of a removed file frees its blocks.

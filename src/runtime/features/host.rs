@@ -20,6 +20,7 @@ use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::cores::last_stop::LastStop;
 use crate::runtime::cores::sleepers::SleepingKeys;
 use crate::runtime::io::wake::{Waker, Wakers};
 use crate::runtime::net::connection::{Connection, ConnectionParts};
@@ -111,6 +112,9 @@ pub trait Cores {
 
     /// Whether some core has not applied all updates yet (core 0).
     fn is_publishing(&self) -> bool;
+
+    /// The work for the core that stops last.
+    fn last_stop(&self) -> &LastStop;
 
     /// The last cut that this core has begun.
     fn cut(&self) -> Cut;

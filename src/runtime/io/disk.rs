@@ -65,7 +65,8 @@ impl Disk {
                     FaultKind::Hold | FaultKind::None => self.set_pieces(slices),
                 }
                 self.is_linked |= then_sync;
-                let write = FileWrite { file: file.as_raw_fd(), pieces: self.pieces.as_slice(), offset, then_sync };
+                let write =
+                    FileWrite { file: file.file.as_raw_fd(), pieces: self.pieces.as_slice(), offset, then_sync };
                 // SAFETY: the caller keeps the bytes, and the list stays until the next write.
                 unsafe {
                     if self.lacks_threads() {

@@ -5,6 +5,7 @@
 pub mod backend;
 pub mod disk;
 pub mod epoll;
+pub mod mapping;
 pub mod preflight;
 pub mod ring;
 pub mod socket;

@@ -22,6 +22,7 @@ use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::cores::last_stop::LastStop;
 use crate::runtime::cores::sleepers::SleepingKeys;
 use crate::runtime::features::host::{
     Announcements, ClientOutputs, Clients, Cores, Host, MovingClient, Pending, Requests,
@@ -104,6 +105,10 @@ impl Cores for CoreServer {
 
     fn waker(&self) -> Waker {
         self.mesh.waker()
+    }
+
+    fn last_stop(&self) -> &LastStop {
+        &self.census.last_stop
     }
 
     fn wakers(&self) -> Wakers {

@@ -343,6 +343,19 @@ impl Server {
         }
     }
 
+    /// Adds directives for the next starts.
+    pub fn add_args(&mut self, args: &[&str]) {
+        self.args.extend(args.iter().map(ToString::to_string));
+    }
+
+    /// Starts a server that has ended, and kills it after this time.
+    pub fn kill_in_start(&self, after: Duration) {
+        let mut command = Self::command(self.kind, self.config_file.as_deref(), self.port, &self.dir, &self.args);
+        let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the server starts");
+        std::thread::sleep(after);
+        child.kill().and_then(|()| child.wait()).expect("the server ends");
+    }
+
     /// CPU time used by all threads, user and system, in clock ticks of 10 ms.
     pub fn cpu_ticks(&self) -> u64 {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("the server's stat");

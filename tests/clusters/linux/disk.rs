@@ -29,6 +29,8 @@ pub struct Disk {
     pub sync_error_chance: f64,
     /// By how many bytes files may still grow before writes fail with ENOSPC.
     pub free_bytes: Option<u64>,
+    /// Writes beyond this size of a file fail with EFBIG.
+    pub file_bytes_max: Option<usize>,
     /// Writes and fsyncs block their threads until the host gets another disk.
     pub is_hung: bool,
 }
@@ -42,6 +44,7 @@ impl Default for Disk {
             write_error_chance: 0.0,
             sync_error_chance: 0.0,
             free_bytes: None,
+            file_bytes_max: None,
             is_hung: false,
         }
     }
@@ -80,6 +83,15 @@ pub struct File {
     unsynced: VecDeque<(u64, Change)>,
     /// A file of `memfd_create`, which the faults of the disk do not concern.
     pub is_in_memory: bool,
+    /// The memory that it shares with a process that has mapped it.
+    pub mapping: Option<&'static [u8]>,
+}
+
+impl File {
+    /// Takes in what a process has stored to its mapping. A file is not mapped and written to at the same time.
+    pub fn follow_mapping(&mut self) {
+        self.mapping.iter().for_each(|mapping| self.content.copy_from_slice(mapping));
+    }
 }
 
 pub enum Inode {
@@ -223,6 +235,9 @@ impl FileSystem {
             if random.happens(self.disk.write_error_chance) {
                 return Err(Errno::EIO);
             }
+            if self.disk.file_bytes_max.is_some_and(|bytes_max| offset + bytes.len() > bytes_max) {
+                return Err(Errno::EFBIG);
+            }
             if random.happens(self.disk.short_write_chance) {
                 bytes = &bytes[..=random.up_to(bytes.len() - 1)];
             }
@@ -282,7 +297,7 @@ impl FileSystem {
         for inode in &mut self.inodes {
             match inode {
                 Inode::Folder { entries, durable, .. } => entries.clone_from(durable),
-                Inode::File(File { content, durable, unsynced, .. }) => {
+                Inode::File(File { content, durable, unsynced, mapping, .. }) => {
                     let count = kept_count(unsynced.len(), random);
                     unsynced.drain(..count).for_each(|(_, change)| change.apply(durable));
                     if let Some((_, Change::Write { offset, mut bytes })) = unsynced.drain(..).next()
@@ -290,6 +305,14 @@ impl FileSystem {
                     {
                         bytes.truncate(random.up_to(bytes.len()));
                         Change::Write { offset, bytes }.apply(durable);
+                    }
+                    // The pages of a mapping reach the disk in any order.
+                    for (stored, page) in
+                        durable.chunks_exact_mut(4096).zip(mapping.take().unwrap_or_default().chunks(4096))
+                    {
+                        if stored != page && random.happens(0.7) {
+                            stored.copy_from_slice(page);
+                        }
                     }
                     content.clone_from(durable);
                 }

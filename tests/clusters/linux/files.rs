@@ -109,6 +109,7 @@ impl Kernel {
             }
             found => found?,
         };
+        self.files().file(inode).into_iter().for_each(|file| file.follow_mapping());
         if has(libc::O_DIRECTORY) {
             self.files().entries(inode)?;
         }

@@ -369,6 +369,8 @@ pub const FIELDS: &[Field] = &[
     maybe(Saved, "aof_buffer_length", |f| appended(f, f.append.buffer_bytes)),
     maybe(Saved, "aof_pending_bio_fsync", |f| appended(f, f.append.syncs_pending)),
     maybe(Saved, "aof_delayed_fsync", |f| appended(f, f.append.syncs_delayed)),
+    maybe(Saved, "aof_unsynced_age_ms", |f| appended(f, f.append.unsynced_ms)),
+    maybe(Saved, "aof_tail", |f| f.config.appendonly.then(|| f.append.tail.name(f.config).to_owned())),
     maybe(Saved, "loading_start_time", |f| f.loading.progress.map(|progress| progress.started.seconds().to_string())),
     maybe(Saved, "loading_total_bytes", |f| f.loading.progress.map(|progress| progress.total_bytes.to_string())),
     maybe(Saved, "loading_rdb_used_mem", |f| {

@@ -113,7 +113,7 @@ fn a_taker_gets_its_file_when_the_givers_are_safe() {
     assert_eq!(bench.report(cores()[1], FileReport::IsDurable(Boundary::Switch(1))), None);
     let job = bench.report(cores()[0], FileReport::IsDurable(Boundary::SlotsLeft(7)));
     assert_eq!(job, Some(FolderJob::Add { cores: vec![cores()[1]], is_named: true }));
-    let file = AppendFile { file: (), sequence: 3, length_bytes: 0, before_bytes: 0 };
+    let file = AppendFile { sequence: 3, ..AppendFile::<()>::default() };
     bench.step(|files, cx| files.job_ended(cx, FolderFacts::default(), Ok(Made { files: vec![file], base_bytes: 0 })));
     assert!(!bench.files.does_taker_wait());
 }

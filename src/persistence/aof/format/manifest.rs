@@ -16,6 +16,9 @@
 //! While cores go on to new files, the line `# switching from <number>` follows. Any file may end in the middle of a command
 //! then, and the files from that number on may name `predecessors`.
 //!
+//! With several writers, the history has an empty file, the *canary*. Redis, Valkey and earlier releases delete all history when
+//! they start. So while the manifest names the canary, no other server has gone on with the files.
+//!
 //! What an editor adds when it saves the file does not count, nor for the checksum: another encoding, other line ends,
 //! blanks at the end of a line, and empty lines.
 
@@ -36,6 +39,8 @@ const SEAL_WORDS: [&[u8]; 2] = [b"slotcore", b"crc64"];
 const SEAL_BROKEN: &str = "The checksum of slotcore's own line does not match the manifest, which was damaged or edited. \
                            If its other lines are as they should be, remove this line, or run 'slotcore check-aof --fix' on it";
 const SWITCHING: &str = "# switching from ";
+/// The canary's name is `appendfilename` and this.
+const CANARY: &str = ".canary";
 const NO_LINE_END: &str =
     "The last line has no line end, so the manifest may be cut off. If it is whole, add the line end";
 
@@ -55,6 +60,8 @@ pub struct Manifest {
     pub increments: Vec<FileEntry>,
     /// Files that are no longer needed and wait to be deleted.
     pub history: Vec<FileEntry>,
+    /// It is not in `history`, although its line says so.
+    pub canary: Option<FileEntry>,
     /// How many of the last incremental files are one for each core; 0 when that is not known. None when there is no seal: a stock server has
     /// one writer.
     pub writers: Option<usize>,
@@ -144,6 +151,7 @@ impl Manifest {
         match kind {
             b"b" if self.base.is_some() => return Err("Found duplicate base file information"),
             b"b" => self.base = Some(entry),
+            b"h" if entry.name.ends_with(CANARY.as_bytes()) => self.canary = Some(entry),
             b"h" => self.history.push(entry),
             b"i" if self.increments.last().is_some_and(|last| entry.sequence <= last.sequence) => {
                 return Err("Found a non-monotonic sequence number");
@@ -165,7 +173,7 @@ impl Manifest {
         }
         // Redis's order.
         let base = self.base.iter().map(|entry| (entry, 'b'));
-        let history = self.history.iter().map(|entry| (entry, 'h'));
+        let history = self.history.iter().chain(&self.canary).map(|entry| (entry, 'h'));
         let increments = self.increments.iter().map(|entry| (entry, 'i'));
         for (entry, kind) in base.chain(history).chain(increments) {
             out.extend_from_slice(b"file ");
@@ -179,6 +187,11 @@ impl Manifest {
         head.extend_from_slice(digits.as_bytes());
         head.append(&mut out);
         head
+    }
+
+    /// The canary that this manifest must have, if any. `file_name` is `appendfilename`.
+    pub fn due_canary(&self, file_name: &str) -> Option<FileEntry> {
+        (self.writers > Some(1)).then(|| FileEntry { name: format!("{file_name}{CANARY}").into_bytes(), sequence: 1 })
     }
 
     /// The greatest numbers of a base and of an incremental file, needed or not.
@@ -312,6 +325,7 @@ mod tests {
             base: Some(entry("a.1.base.rdb", 1)),
             increments: vec![entry("a.1.incr.aof", 1), entry("with blank", 2)],
             history: vec![entry("h", 1)],
+            canary: None,
             writers: Some(2),
             switching_from: Some(2),
         };
@@ -395,6 +409,7 @@ mod tests {
             base: Some(entry("appendonly.aof.2.base.rdb", 2)),
             increments: vec![entry("appendonly.aof.3.incr.aof", 3), entry("appendonly.aof.4.incr.aof", 4)],
             history: vec![entry("appendonly.aof.1.base.rdb", 1)],
+            canary: None,
             writers: Some(2),
             switching_from: Some(4),
         };

@@ -3,7 +3,7 @@
 //! Says what redis-check-aof says. With `--fix` a file that does not end with a whole command or transaction is trimmed to where it
 //! was whole last, each core's last file like the only one of a stock server: a truncated file that is not the last one keeps a
 //! stock server from starting. The RDB part of a base is never trimmed. A manifest that was edited by hand gets a checksum that matches.
-//! `rewind` has `--truncate-to-timestamp`.
+//! Before all that, `--fix` completes the files from their tails. `rewind` has `--truncate-to-timestamp`.
 
 mod rewind;
 
@@ -16,6 +16,7 @@ use super::folder::replace_manifest;
 use super::lock::FilesLock;
 use super::marker::{Gap, Marker};
 use super::successors;
+use super::tail::recovery::Tails;
 use super::torn_units::TornUnits;
 use crate::base::folder::reason;
 use crate::base::number::parse_i64;
@@ -48,6 +49,7 @@ pub fn check(path: &Path, fix: bool, said: &mut dyn FnMut(String)) -> Result<(),
         Err(_) if fix => (Manifest::parse_unsealed(&text).map_err(not_valid)?, false),
         read => (read.map_err(not_valid)?, true),
     };
+    check_tails(path, &manifest, fix, said)?;
     let path_of = |entry: &FileEntry| folder.join(String::from_utf8_lossy(&entry.name).into_owned());
     if let Some(base) = &manifest.base {
         let path = path_of(base);
@@ -83,6 +85,22 @@ pub fn check(path: &Path, fix: bool, said: &mut dyn FnMut(String)) -> Result<(),
         said(format!("Successfully mended the checksum of the AOF manifest {}", path.display()));
     }
     said("All AOF files and manifest are valid".to_owned());
+    Ok(())
+}
+
+/// Looks for writes that only the tails have. With `fix`, the files get them. `path` is that of the manifest.
+fn check_tails(path: &Path, manifest: &Manifest, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
+    let (folder, _) = locate(path)?;
+    let file_name = appendfilename_of(path);
+    let tails = Tails::read(folder, &file_name, manifest)?;
+    if fix {
+        return tails.complete_files(said, &mut || Marker::read(folder.to_owned(), &file_name).set(Gap::LastWrites));
+    }
+    if let bytes @ 1.. = tails.missing_bytes() {
+        said(format!(
+            "The last {bytes} bytes are only in AOF tails. Use the --fix option before another server reads the files."
+        ));
+    }
     Ok(())
 }
 

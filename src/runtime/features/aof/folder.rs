@@ -4,6 +4,7 @@
 //! Called when the node starts and when files change, by a thread that is no core. What it does is rare and waits for
 //! the disk; bytes of commands never pass through here.
 
+mod durable_ends;
 mod spares;
 mod torn_ends;
 
@@ -16,7 +17,9 @@ use std::path::{Path, PathBuf};
 
 use self::spares::SpareFiles;
 use super::lock::FilesLock;
-use super::{owner, tail};
+use super::marker::{Gap, Marker};
+use super::owner;
+use super::tail::recovery::Tails;
 use crate::base::core_id::CoreId;
 use crate::base::folder::{self, reason};
 use crate::config::Config;
@@ -80,13 +83,17 @@ pub struct Loaded {
 }
 
 impl Folder {
-    /// Makes the folder if there is none, locks the node's files in it, and reads the manifest. A single file of a version before 7
-    /// becomes the base, also when an earlier start was interrupted at that.
+    /// Makes the folder if there is none, locks the node's files in it, reads the manifest, and completes the files from
+    /// their tails. A single file of a version before 7 becomes the base, also when an earlier start was interrupted at that.
     ///
     /// # Errors
     /// One line for the operator.
     pub fn open(config: &Config) -> Result<Folder, String> {
         let mut folder = Folder::lock(Path::new(""), config)?;
+        Tails::read(&folder.path, &folder.file_name, &folder.manifest)?
+            .complete_files(&mut |line| tracing::warn!("{line}"), &mut || {
+                Marker::of(config).iter_mut().for_each(|marker| marker.set(Gap::LastWrites))
+            })?;
         folder.adopt_single_file()?;
         (folder.last_base, folder.last_increment) = folder.manifest.last_numbers();
         folder.delete_unfinished_bases();
@@ -309,9 +316,9 @@ impl Folder {
         let writers = self.manifest.writers.unwrap_or(1);
         let paths = || self.manifest.increments.iter().map(|entry| self.path_of(entry));
         let long = paths().filter(|path| fs::metadata(path).is_ok_and(|file| file.len() >= OWN_THREAD_BYTES_MIN));
-        let mut tails = Pool::new("tail", long.take(writers).count());
-        paths().for_each(|path| tails.submit(0, move || tail::make_durable(&path, writers)));
-        tails.collect::<io::Result<()>>()?;
+        let mut ends = Pool::new("file-end", long.take(writers).count());
+        paths().for_each(|path| ends.submit(0, move || durable_ends::make_durable(&path, writers)));
+        ends.collect::<io::Result<()>>()?;
         folder::sync_open(self.lock.folder())?;
         match folder::sync(self.path.parent().unwrap_or(&self.path)) {
             // A node that may not read `dir` has not created the folder in it.
@@ -322,7 +329,9 @@ impl Folder {
 
     /// The files that are there already. A manifest that another server has written becomes our own.
     fn go_on_in(&mut self, entries: &[FileEntry]) -> io::Result<Vec<AppendFile>> {
-        if self.manifest.writers != Some(entries.len()) {
+        if self.manifest.writers != Some(entries.len())
+            || self.manifest.canary != self.manifest.due_canary(&self.file_name)
+        {
             self.commit(Manifest { writers: Some(entries.len()), ..self.manifest.clone() })?;
         }
         self.written_to = entries.iter().map(|entry| entry.sequence).collect();
@@ -508,7 +517,7 @@ impl Folder {
             file.sync_all()?;
             tracing::info!("Creating AOF incr file {}", String::from_utf8_lossy(&entry.name));
             entries.push(entry);
-            files.push(AppendFile { file, sequence: self.last_increment, length_bytes: 0, before_bytes: 0 });
+            files.push(self.append_file(file, self.last_increment, 0));
         }
         Ok((entries, files))
     }
@@ -516,7 +525,11 @@ impl Folder {
     fn open_increment(&self, entry: &FileEntry) -> io::Result<AppendFile> {
         let file = OpenOptions::new().write(true).open(self.path_of(entry))?;
         let length_bytes = file.metadata()?.len();
-        Ok(AppendFile { file, sequence: entry.sequence, length_bytes, before_bytes: 0 })
+        Ok(self.append_file(file, entry.sequence, length_bytes))
+    }
+
+    fn append_file(&self, file: File, sequence: u64, length_bytes: u64) -> AppendFile {
+        AppendFile { file, prefix: self.path.join(&self.file_name), sequence, length_bytes, before_bytes: 0 }
     }
 
     /// Cuts off what is no whole command, so that a stock server reads all files, too.
@@ -540,12 +553,20 @@ impl Folder {
     }
 
     /// Makes `manifest` the folder's: after a crash it has this one or the one before.
-    fn commit(&mut self, manifest: Manifest) -> io::Result<()> {
+    fn commit(&mut self, mut manifest: Manifest) -> io::Result<()> {
+        manifest.canary = manifest.due_canary(&self.file_name);
+        if let Some(canary) = manifest.canary.as_ref().filter(|_| self.manifest.canary.is_none()) {
+            // The file is only for tools that copy all that a manifest names.
+            _ = File::create(self.path_of(canary));
+        }
         let temporary = write_manifest(&self.path, &self.manifest_name(), &manifest)?;
         fs::rename(temporary, self.manifest_path())?;
         self.is_uncertain = true;
         folder::sync_open(self.lock.folder())?;
         self.is_uncertain = false;
+        if let Some(canary) = self.manifest.canary.as_ref().filter(|_| manifest.canary.is_none()) {
+            _ = fs::remove_file(self.path_of(canary));
+        }
         self.manifest = manifest;
         Ok(())
     }

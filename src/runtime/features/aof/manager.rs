@@ -1,6 +1,7 @@
 //! The driver of core 0's `Files` (`persistence::aof`). It connects them with the folder, the snapshots and the
 //! recorders. Every call on the folder is a job of `disk`.
 
+use std::mem::ManuallyDrop;
 use std::path::PathBuf;
 
 use super::marker::{self, Gap, Marker};
@@ -96,18 +97,23 @@ impl Feature for ManagerDriver {
         files(host).have_ended()
     }
 
-    /// Notes the clean stop. Keeps the lock on the folder until the process has ended, because other cores may still write.
+    /// Notes the clean stop, once all cores have their writes on the disk. Keeps the lock on the folder until the process has
+    /// ended, because other cores may still write.
     fn after_stop(host: &mut impl Host) {
         let is_needed = host.core().config.has_bus() && files(host).are_on() && !are_pending(host);
         let cluster = host.core().node.as_ref().and_then(|node| node.cluster.as_deref());
         let is_member = cluster.is_some_and(|cluster| cluster.machine().in_sync().has_stopped_beside_others());
-        let write = |folder| {
-            clean_stop::write(folder).and_then(|()| if is_member { clean_stop::expect(folder) } else { Ok(()) })
-        };
-        if let Some(Err(error)) = open_folder(host).filter(|_| is_needed).map(write) {
-            tracing::warn!("Can't note that the append-only files are synced: {error}");
+        if let Some(folder) = state_mut(host).folder.take().map(ManuallyDrop::new).filter(|_| is_needed) {
+            host.last_stop().set_work(move || {
+                let expect = |()| if is_member { clean_stop::expect(&folder) } else { Ok(()) };
+                if let Err(error) = clean_stop::write(&folder).and_then(expect) {
+                    tracing::warn!("Can't note that the append-only files are synced: {error}");
+                }
+            });
         }
-        std::mem::forget(state_mut(host).folder.take());
+        if writer::is_all_durable(host) {
+            host.last_stop().report_clean_stop();
+        }
     }
 }
 

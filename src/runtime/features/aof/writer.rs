@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::offset_marks::{self, OffsetMarks};
 use super::receipts::FileReceipts;
+use super::tail::Tail;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::cluster::machine::Event as ClusterEvent;
 use crate::cluster::view::SyncRole;
@@ -21,6 +22,7 @@ use crate::engine::{blocking, spanning_units};
 use crate::persistence::aof::batching::{Batching, Due, Facts};
 use crate::persistence::aof::budget::Budget;
 use crate::persistence::aof::fault::DiskFault;
+use crate::persistence::aof::format::FileEnd;
 use crate::persistence::aof::hang::HangDetector;
 use crate::persistence::aof::orders::{Boundary, FileReport, RecorderMessage, SwitchKind};
 use crate::persistence::aof::recorder::{self, Action, Asker, Conditions, Place, Recorder};
@@ -40,9 +42,8 @@ const STALL_MS: u64 = 1000;
 #[derive(Default)]
 pub struct WriterDriver {
     recorder: Recorder<File>,
-    /// Who is answered when these places are safe, in their order.
-    await_safe: VecDeque<(Place, Asker)>,
     disk: Disk,
+    tail: Tail,
     batching: Batching,
     /// What it has last decided.
     due: Due,
@@ -68,6 +69,8 @@ pub struct WriterDriver {
 struct LateAnswers {
     /// This core's answers to itself: the ticket, and whether there are files.
     own: Vec<(u32, bool)>,
+    /// Who is answered when these places are safe, in their order.
+    await_safe: VecDeque<(Place, Asker)>,
     /// Who is answered when there is a base, and whether the fsync for that is urgent (core 0 only).
     await_base: Vec<(Asker, bool)>,
 }
@@ -94,6 +97,9 @@ impl Feature for WriterDriver {
         blocking::recount_copies(host.core_mut());
         host.carry_out_effects();
         detect_hang(host);
+        if !host.core().config.aof_tail {
+            state_mut(host).tail.remove_if_written();
+        }
         host.first().iter_mut().for_each(offset_marks::tick);
         let figures = host.core().append_figures;
         let (size_bytes, base_bytes) = (figures.size_bytes, figures.base_bytes);
@@ -125,7 +131,6 @@ impl Feature for WriterDriver {
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
         own.recorder.has_orders()
-            || own.due == Due::NextTurn
             || !own.faults.is_empty()
             || !own.answers.own.is_empty()
             || !host.core().stamps.for_file.is_empty()
@@ -177,6 +182,14 @@ impl Feature for WriterDriver {
         if let Some(reason) = state(host).recorder.failure().filter(|_| state(host).is_stopping) {
             tracing::error!("Fail to fsync the AOF file: {reason}. The last writes may be lost.");
         }
+        // A tail with bytes that the disk has refused stays for the next start.
+        let WriterDriver { tail, recorder, .. } = state_mut(host);
+        if recorder.is_all_durable() {
+            tail.remove()
+        } else {
+            tail.remove_if_written()
+        }
+        std::iter::from_fn(|| tail.next_job()).for_each(|job| job());
     }
 }
 
@@ -331,7 +344,7 @@ fn take_batches(host: &mut impl Host) {
 /// Lets all cores know which writes of clients are safe in this core's file, and which are on the disk.
 fn enter_receipts(host: &mut impl Host) {
     let now_ms = host.now_ms();
-    let (core, WriterDriver { recorder, receipts, .. }) = host.split();
+    let (core, WriterDriver { recorder, receipts, tail, .. }) = host.split();
     core.stamps.to_wake.extend(receipts.enter_safe(&*core.stamps.board, |place| recorder.is_safe(place)));
     core.follow_safe_batches();
     let waited_ms = receipts.waiting_since_ms().map(|since_ms| now_ms.saturating_sub(since_ms));
@@ -340,6 +353,7 @@ fn enter_receipts(host: &mut impl Host) {
     let is_slow = waited_ms.is_some_and(|waited_ms| waited_ms >= SLOW_MS || is_delayed);
     core.stamps.to_wake.extend(core.stamps.board.enter_slow(is_slow));
     core.append_figures = recorder.figures();
+    core.append_figures.tail = tail.status();
     core.append_figures.is_stalled |= waited_ms >= Some(STALL_MS);
     if let Some(position) = recorder.recoverable_position() {
         receipts.enter_synced(&*core.stamps.board, position);
@@ -375,6 +389,11 @@ fn detect_hang(host: &mut impl Host) {
     emit(host, Event::FileChanged(FileReport::IsHung(is_hung)));
 }
 
+/// Whether an fsync has covered all that this core has recorded.
+pub(super) fn is_all_durable(host: &impl Host) -> bool {
+    state(host).recorder.is_all_durable()
+}
+
 /// Whether replies wait for an operation on this core's file.
 pub fn awaits_disk(host: &impl Host) -> bool {
     state(host).recorder.blocked_since_ms().is_some()
@@ -389,20 +408,18 @@ pub fn awaits_fsync(host: &impl Host) -> bool {
 fn use_disk(host: &mut impl Host, backend: &mut dyn Backend) {
     let was_due = std::mem::take(&mut state_mut(host).due);
     let now_us = host.core().clock.monotonic_us();
+    let is_awaited = is_file_awaited(host) && !copy_to_tail(host);
     loop {
-        let (core, WriterDriver { recorder, disk, sync_begun_ns, batching, due, receipts, await_safe, .. }) =
-            host.split();
-        let may_write = |unwritten_bytes| {
-            let is_awaited = receipts.has_pending_up_to(last_awaited_batch(core)) || !await_safe.is_empty();
-            *due = batching.decide(Facts {
-                now_us,
-                unwritten_bytes,
-                waits_count: core.stamps.files.waits_count,
-                is_awaited,
-            });
+        let (core, WriterDriver { recorder, disk, tail, sync_begun_ns, batching, due, .. }) = host.split();
+        let may_write = |unwritten_bytes, is_asked| {
+            let waits_count = core.stamps.files.waits_count;
+            *due = batching.decide(Facts { now_us, unwritten_bytes, waits_count, is_awaited: is_awaited || is_asked });
             *due == Due::Now
         };
         let Some(operation) = recorder.next_operation(disk.can_link(), may_write) else { break };
+        if let recorder::Operation::Write { file, offset, .. } = operation {
+            tail.on_write_begun(FileEnd { sequence: file.sequence, length_bytes: offset });
+        }
         if !matches!(operation, recorder::Operation::Write { then_sync: false, .. }) {
             *sync_begun_ns = core.nanos.now_ns();
         }
@@ -419,6 +436,18 @@ fn use_disk(host: &mut impl Host, backend: &mut dyn Backend) {
     conclude(host);
 }
 
+/// Whether anybody waits for records of this core to be safe.
+fn is_file_awaited(host: &impl Host) -> bool {
+    let own = state(host);
+    own.receipts.has_pending_up_to(last_awaited_batch(host.core())) || !own.answers.await_safe.is_empty()
+}
+
+/// Returns true if the tail has all that is not written.
+fn copy_to_tail(host: &mut impl Host) -> bool {
+    let (core, WriterDriver { recorder, tail, .. }) = host.split();
+    core.config.aof_tail && recorder.copy_unwritten(|unwritten| tail.copy(unwritten, core.clock.monotonic_us()))
+}
+
 /// The last batch that output may wait for. Core 0 of a read-only replica knows that, because it sends the acknowledgements.
 fn last_awaited_batch(core: &Core) -> u64 {
     let has_no_waiting_clients =
@@ -426,23 +455,13 @@ fn last_awaited_batch(core: &Core) -> u64 {
     if has_no_waiting_clients && core.id == CoreId::FIRST { core.stamps.files.acknowledged } else { u64::MAX }
 }
 
-/// Whether all that this core has recorded behind `position` waits for a write that has not begun. No reply to it can leave
-/// in this turn then.
-pub fn is_gathering_behind(host: &impl Host, position: u64) -> bool {
-    let (core, recorder) = (host.core(), &state(host).recorder);
-    core.journal.has_file()
-        && core.journal.position() > position
-        && recorder.submitted_position() <= position
-        && recorder.failure().is_none()
-}
-
 /// Tells all who wait how far the recorder has come.
 fn conclude(host: &mut impl Host) {
     enter_receipts(host);
     enter_pressure(host);
     act(host);
-    while let WriterDriver { recorder, await_safe, .. } = state_mut(host)
-        && let Some((_, asker)) = await_safe.pop_front_if(|(place, _)| recorder.is_safe(*place))
+    while let WriterDriver { recorder, answers, .. } = state_mut(host)
+        && let Some((_, asker)) = answers.await_safe.pop_front_if(|(place, _)| recorder.is_safe(*place))
     {
         tell_durable(host, asker, true);
     }
@@ -451,7 +470,7 @@ fn conclude(host: &mut impl Host) {
 
 /// Gives the recorder the result of a write or an fsync.
 fn on_ended(host: &mut impl Host, ended: Ended) {
-    let (core, WriterDriver { recorder, sync_begun_ns, batching, .. }) = host.split();
+    let (core, WriterDriver { recorder, tail, sync_begun_ns, batching, .. }) = host.split();
     if let Ended::Sync(0) = ended {
         core.stats.fsyncs.record(core.nanos.now_ns().saturating_sub(*sync_begun_ns));
         if core.config.appendfsync == AppendFsync::Always {
@@ -459,7 +478,10 @@ fn on_ended(host: &mut impl Host, ended: Ended) {
         }
     }
     match ended {
-        Ended::Write(result) => recorder.wrote(result, &core.journal, &core.clock),
+        Ended::Write(result) => {
+            tail.on_write_ended(result, core.clock.monotonic_us());
+            recorder.wrote(result, &core.journal, &core.clock);
+        }
         Ended::Sync(result) => recorder.synced(result, &core.journal, &core.clock),
     }
 }
@@ -469,7 +491,12 @@ fn act(host: &mut impl Host) {
         match action {
             Action::Close(file) => disk::discard(host, file),
             Action::Tell { asker, is_durable } => tell_durable(host, asker, is_durable),
-            Action::Report(report) => emit(host, Event::FileChanged(report)),
+            Action::Report(report) => {
+                if let FileReport::Closed = report {
+                    state_mut(host).tail.remove();
+                }
+                emit(host, Event::FileChanged(report));
+            }
             Action::StopRecording => {
                 set_recording(host, false);
                 // There will be no base.
@@ -484,6 +511,9 @@ fn act(host: &mut impl Host) {
                 }
             }
         }
+    }
+    while let Some(job) = state_mut(host).tail.next_job() {
+        disk::run_detached(host, job);
     }
 }
 
@@ -512,11 +542,11 @@ fn tell_when_safe(host: &mut impl Host, asker: Asker) {
         emit(host, Event::JournalBoundary);
         WriterDriver::send_in_order(host, CoreId::FIRST, RecorderMessage::AwaitSafe(asker));
     } else {
-        let (core, WriterDriver { recorder, await_safe, .. }) = host.split();
+        let (core, WriterDriver { recorder, answers, .. }) = host.split();
         let place = recorder.place(core.journal.position());
         match recorder.is_safe(place) {
             true => tell_durable(host, asker, true),
-            false => await_safe.push_back((place, asker)),
+            false => answers.await_safe.push_back((place, asker)),
         }
     }
 }

@@ -21,6 +21,7 @@ use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::persistence::state::DiskView;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::cores::last_stop::LastStop;
 use crate::runtime::cores::sleepers::SleepingKeys;
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{Driver, FeatureMessage, Features};
@@ -127,6 +128,7 @@ impl<H: Host> Cores for First<'_, H> {
         fn multicast(&mut self, messages: Vec<(CoreId, FeatureMessage)>);
         fn receive_messages(&mut self);
         fn is_publishing(&self) -> bool;
+        fn last_stop(&self) -> &LastStop;
         fn cut(&self) -> Cut;
         fn begin_cut(&mut self, cut: Cut);
         fn is_heartbeat_missing(&self) -> bool;

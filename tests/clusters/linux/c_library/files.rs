@@ -112,6 +112,30 @@ replace! {
         }))
     }
 
+    fn fstatfs64(_descriptor: c_int, into: *mut libc::statfs64) -> c_int {
+        let mut facts: libc::statfs64 = unsafe { std::mem::zeroed() };
+        facts.f_type = libc::EXT4_SUPER_MAGIC;
+        facts.f_bsize = 1;
+        facts.f_bavail = kernel::with(|kernel| kernel.files().disk.free_bytes.unwrap_or(u64::MAX));
+        unsafe { into.write(facts) };
+        0
+    }
+
+    // A file is mapped whole. It keeps a second mapping of the same memory, so `munmap` stays real, as `mmap` does.
+    fn mmap64(at: *mut c_void, count: usize, rights: c_int, flags: c_int, descriptor: c_int, _offset: i64) -> *mut c_void {
+        let memory = unsafe { libc::mmap(at, count, rights, flags | libc::MAP_ANONYMOUS, -1, 0) };
+        if flags & libc::MAP_ANONYMOUS == 0 {
+            let second = unsafe { bytes_mut(libc::mremap(memory, 0, count, libc::MREMAP_MAYMOVE), count) };
+            on_inode(descriptor, |files, inode| {
+                second.copy_from_slice(&files.file(inode)?.content);
+                files.file(inode)?.mapping = Some(second);
+                Ok(())
+            })
+            .expect("an open file");
+        }
+        memory
+    }
+
     fn rename(from: *const c_char, to: *const c_char) -> c_int {
         unsafe { renameat2(AT_FDCWD, from, AT_FDCWD, to, 0) }
     }

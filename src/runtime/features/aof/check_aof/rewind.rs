@@ -37,6 +37,7 @@ pub fn truncate_to_timestamp(path: &Path, time_s: i64, said: &mut dyn FnMut(Stri
     let (folder, found) = locate(path)?;
     let _lock = lock(path, folder, &found, said)?;
     let manifest = is_manifest(path).then(|| read_manifest(path)).transpose()?;
+    manifest.iter().try_for_each(|manifest| super::check_tails(path, manifest, true, said))?;
     let paths = manifest.as_ref().map_or_else(
         || vec![path.to_owned()],
         |manifest| {

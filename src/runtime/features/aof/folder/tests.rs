@@ -21,7 +21,7 @@ fn cores(numbers: &[usize]) -> Vec<CoreId> {
 fn state(folder: &Folder) -> (u64, Vec<u64>, Option<usize>) {
     let manifest = folder.read_manifest().unwrap().unwrap();
     assert_eq!(&manifest, folder.manifest());
-    let entries = manifest.base.iter().chain(&manifest.increments).chain(&folder.unnamed);
+    let entries = manifest.base.iter().chain(&manifest.increments).chain(&manifest.canary).chain(&folder.unnamed);
     let mut named: Vec<PathBuf> = entries.map(|entry| folder.path_of(entry)).collect();
     named.push(folder.manifest_path());
     named.sort();

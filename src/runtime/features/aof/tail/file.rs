@@ -1,0 +1,104 @@
+//! The file of a tail: `<appendfilename>.<number>-<number>.tail`. No name is used twice, so a late removal harms no other tail.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use nix::sys::statfs::{self, FsType};
+
+use super::segments::{self, Segments};
+use crate::persistence::aof::format::FileEnd;
+use crate::persistence::aof::recorder::Unwritten;
+use crate::runtime::io::mapping::FileMapping;
+
+const SUFFIX: &str = ".tail";
+/// Each of the two segments holds so many bytes.
+pub const SEGMENT_BYTES: usize = 256 << 10;
+/// A tail must not take the last room of the disk.
+const FREE_BYTES_MIN: u64 = 16 << 20;
+/// Elsewhere a page fault may wait for the network, or for a copy on write.
+const FILE_SYSTEMS: [FsType; 4] =
+    [statfs::EXT4_SUPER_MAGIC, FsType(libc::XFS_SUPER_MAGIC as _), statfs::TMPFS_MAGIC, statfs::OVERLAYFS_SUPER_MAGIC];
+
+/// A mapped tail. Dropping it removes the file, unless that has unwritten bytes.
+pub struct TailFile {
+    path: PathBuf,
+    mapping: FileMapping,
+    segments: Segments,
+}
+
+impl TailFile {
+    /// Creates, fills and maps the file. This waits for the disk.
+    ///
+    /// # Errors
+    /// `Unsupported` for a file system that was never tried, `StorageFull` if it has little room, or an error of the disk.
+    pub fn create(path: PathBuf) -> io::Result<TailFile> {
+        let mut file = File::options().read(true).write(true).create_new(true).open(&path)?;
+        let mapped = check_file_system(&file)
+            .and_then(|()| file.write_all(&segments::empty_tail(SEGMENT_BYTES)))
+            .and_then(|()| FileMapping::new(&file));
+        let mapping = mapped.inspect_err(|_| _ = fs::remove_file(&path))?;
+        Ok(TailFile { path, mapping, segments: Segments::default() })
+    }
+
+    /// See [`Segments::copy`].
+    pub fn copy(&mut self, unwritten: &Unwritten<'_, File>) -> bool {
+        let TailFile { mapping, segments, .. } = self;
+        let slices_from = |offset| unwritten.slices_from(offset);
+        !mapping.has_failed()
+            && mapping.change(|tail| segments.copy(tail, unwritten.file.sequence, &unwritten.offsets, slices_from))
+                == Some(true)
+    }
+
+    /// Notes that an append-only file is written up to here.
+    pub fn note_written(&mut self, end: FileEnd) {
+        self.mapping.change(|tail| self.segments.note_written(tail, end));
+    }
+
+    pub fn has_unwritten(&self) -> bool {
+        self.segments.has_unwritten()
+    }
+
+    /// Whether the file takes nothing more.
+    pub fn has_failed(&self) -> bool {
+        self.mapping.has_failed()
+    }
+
+    /// Removes the file, whatever it holds.
+    pub fn remove(mut self) {
+        self.segments = Segments::default();
+    }
+}
+
+impl Drop for TailFile {
+    fn drop(&mut self) {
+        if !self.has_unwritten() {
+            _ = fs::remove_file(&self.path);
+        }
+    }
+}
+
+/// The path of a new tail for the core that writes the file with this `sequence`. `prefix` ends with `appendfilename`.
+pub fn new_path(prefix: &Path, sequence: u64, now_us: u64) -> PathBuf {
+    let mut path = prefix.as_os_str().to_owned();
+    path.push(format!(".{sequence}-{now_us}{SUFFIX}"));
+    path.into()
+}
+
+/// Whether a node whose `appendfilename` is `file_name` gives such a name to a tail.
+pub fn is_tail(name: &OsStr, file_name: &str) -> bool {
+    let numbers = || name.to_str()?.strip_prefix(file_name)?.strip_prefix('.')?.strip_suffix(SUFFIX)?.split_once('-');
+    numbers().is_some_and(|(sequence, time)| sequence.parse::<u64>().is_ok() && time.parse::<u64>().is_ok())
+}
+
+fn check_file_system(file: &File) -> io::Result<()> {
+    let found = statfs::fstatfs(file)?;
+    if !FILE_SYSTEMS.contains(&found.filesystem_type()) {
+        return Err(io::Error::new(ErrorKind::Unsupported, "it needs ext4, XFS, tmpfs or overlayfs"));
+    }
+    if found.blocks_available().saturating_mul(found.block_size() as u64) < FREE_BYTES_MIN {
+        return Err(io::Error::new(ErrorKind::StorageFull, "the disk is nearly full"));
+    }
+    Ok(())
+}

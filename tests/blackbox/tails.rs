@@ -1,0 +1,115 @@
+//! What becomes of the tails of append-only files: at a start, in `check-aof`, and when something else has changed them.
+//!
+//! Format 17 adds the tails and the canary. For its fixture, a cluster node with two cores was killed when it had acknowledged
+//! 1000 times `INCR b`. The file of core 0 lacks the last ones.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::append_only::{LONG, server};
+use crate::cluster::nodes::wait_until_loaded;
+use crate::stored_formats::dir_with;
+use crate::support::{Kind, Server, holds_within};
+
+const ACKNOWLEDGED: i64 = 1000;
+
+fn tails(dir: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir.join("appendonlydir")).unwrap().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.extension().is_some_and(|end| end == "tail")).collect()
+}
+
+/// Starts a server on the folder, and returns its counter and its log.
+fn load(kind: Kind, dir: &Path) -> (i64, String) {
+    let server = Server::start(kind, &["--dir", dir.to_str().unwrap(), "--appendonly", "yes"]);
+    wait_until_loaded(&server);
+    (server.connect().must("INCRBY b 0").integer(), server.log())
+}
+
+fn with_fixture(test: impl FnOnce(&Path)) {
+    let dir = dir_with("format-17");
+    test(&dir);
+    assert!(tails(&dir).is_empty());
+    fs::remove_dir_all(dir).unwrap();
+}
+
+fn cut(path: &Path, kept_bytes: impl FnOnce(u64) -> u64) {
+    let file = File::options().write(true).open(path).unwrap();
+    file.set_len(kept_bytes(file.metadata().unwrap().len())).unwrap();
+}
+
+#[test]
+fn the_files_of_format_17_open_whole_with_their_tail() {
+    with_fixture(|dir| assert_eq!([0; 2].map(|_| load(Kind::Slotcore, dir).0), [ACKNOWLEDGED; 2]));
+}
+
+#[test]
+fn check_aof_completes_the_files_for_redis() {
+    with_fixture(|dir| {
+        for (words, part) in [(&["check-aof"][..], "only in AOF tails"), (&["check-aof", "--fix"], "Completed the AOF")]
+        {
+            let manifest = dir.join("appendonlydir/appendonly.aof.manifest");
+            let output = Command::new(env!("CARGO_BIN_EXE_slotcore")).args(words).arg(manifest).output().unwrap();
+            assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains(part), "{output:?}");
+        }
+        assert_eq!(load(Kind::Redis, dir).0, ACKNOWLEDGED);
+    });
+}
+
+#[test]
+fn a_tail_adds_nothing_after_another_server_has_run() {
+    for kind in [Kind::Redis].into_iter().chain(Kind::newer_peers("a_tail_adds_nothing_after_another_server_has_run")) {
+        with_fixture(|dir| {
+            let (seen, _) = load(kind, dir);
+            let (count, log) = load(Kind::Slotcore, dir);
+            assert!(count == seen && seen < ACKNOWLEDGED && log.contains("the files have changed"), "{kind:?}: {log}");
+        });
+    }
+}
+
+#[test]
+fn a_tail_adds_nothing_if_it_or_its_file_was_cut() {
+    for reason in ["the files have changed", "which is damaged"] {
+        with_fixture(|dir| {
+            match reason {
+                "which is damaged" => cut(&tails(dir)[0], |_| 100),
+                _ => cut(&dir.join("appendonlydir/appendonly.aof.1.incr.aof"), |bytes| bytes - 5),
+            }
+            let (count, log) = load(Kind::Slotcore, dir);
+            assert!(count < ACKNOWLEDGED && log.contains(reason), "{count}: {log}");
+        });
+    }
+}
+
+#[test]
+fn a_tail_goes_when_it_fails_is_turned_off_or_the_node_stops() {
+    let mut server = server("everysec", &[]);
+    let mut count = 0;
+    let mut write_while = |server: &Server, status: &str| {
+        let mut client = server.connect();
+        let has_changed = || {
+            count += client.pipeline(&["INCR b"]).len();
+            client.info("aof_tail").unwrap() != status
+        };
+        assert!(holds_within(LONG, has_changed));
+        client.info("aof_tail").unwrap()
+    };
+    if write_while(&server, "idle") == "unsupported-file-system" {
+        return assert!(tails(&server.dir).is_empty());
+    }
+    server.connect().must("CONFIG SET aof-tail no");
+    assert!(holds_within(LONG, || tails(&server.dir).is_empty()));
+    server.connect().must("CONFIG SET aof-tail yes");
+    assert_eq!(write_while(&server, "idle"), "in-use");
+    server.stop();
+    assert!(tails(&server.dir).is_empty());
+    server.restart();
+    wait_until_loaded(&server);
+    assert_eq!(write_while(&server, "idle"), "in-use");
+    cut(&tails(&server.dir)[0], |_| 0);
+    assert_eq!(write_while(&server, "in-use"), "failed");
+    assert!(holds_within(LONG, || tails(&server.dir).is_empty()));
+    server.restart();
+    wait_until_loaded(&server);
+    assert_eq!(server.connect().must("GET b").text(), count.to_string());
+}

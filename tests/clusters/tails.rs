@@ -1,0 +1,154 @@
+//! Replies that have left when only the tail had their writes, and disks that are slow or full.
+
+use std::time::Duration;
+
+use crate::cluster::script::{sleep_ms, with_cores};
+use crate::cluster::{Cluster, Node, wait_until};
+use crate::linux::{self, Disk};
+use crate::run::simulate;
+
+/// A cluster of one node, whose tail is in use. The key `a` is 100.
+fn node_with_tail(seed: u64) -> Node {
+    let [node] = Cluster::joined(1, &[], &with_cores(seed, "--appendonly yes --save \"\"")).first();
+    for _ in 0..100 {
+        node.must("INCR a");
+        sleep_ms(1);
+    }
+    assert_eq!(node.info("aof_tail"), "in-use");
+    node
+}
+
+fn restart(node: &Node) {
+    node.restart();
+    wait_until("the node serves", || !node.ask("GET a").is_error());
+}
+
+fn is_answered(node: &Node, command: &str) -> bool {
+    let mut client = node.client();
+    client.set_timeout(Duration::from_millis(50)).unwrap();
+    client.try_ask(command).is_ok()
+}
+
+#[test]
+fn a_reply_waits_for_no_write_until_the_disk_seems_hung_and_a_kill_loses_nothing() {
+    simulate(3, |seed| {
+        let node = node_with_tail(seed);
+        node.host.set_disk(Disk { is_hung: true, ..Disk::default() });
+        assert!(is_answered(&node, "INCR a"));
+        sleep_ms(200);
+        assert!(!is_answered(&node, "INCR a"));
+        node.kill();
+        node.host.set_disk(Disk { write_delay_max: Duration::from_millis(2), ..Disk::default() });
+        for after_ms in 0..12 {
+            node.start();
+            sleep_ms(after_ms);
+            node.kill();
+        }
+        restart(&node);
+        assert_eq!(node.ask("GET a"), "'101'");
+    });
+}
+
+#[test]
+fn with_the_tail_off_or_with_always_a_reply_waits_for_the_write() {
+    simulate(2, |seed| {
+        let node = node_with_tail(seed);
+        for (settings, status) in
+            [("aof-tail no", "disabled"), ("aof-tail yes appendfsync always", "appendfsync-always")]
+        {
+            node.must(&format!("CONFIG SET {settings}"));
+            node.must("INCR a");
+            node.host.set_disk(Disk { is_hung: true, ..Disk::default() });
+            assert!(!is_answered(&node, "INCR a"));
+            node.host.set_disk(Disk::default());
+            assert_eq!(node.info("aof_tail"), status);
+        }
+    });
+}
+
+#[test]
+fn a_tail_outlasts_a_stop_on_a_full_disk() {
+    simulate(2, |seed| {
+        let node = node_with_tail(seed);
+        node.host.set_disk(Disk { free_bytes: Some(0), ..Disk::default() });
+        assert_eq!(node.ask("INCR a"), ":101");
+        wait_until("the write fails", || node.info("aof_last_write_status") == "err");
+        assert!(node.try_ask("SHUTDOWN FORCE").is_err());
+        node.wait_until_stopped();
+        // nodes.conf needs some room.
+        node.host.set_disk(Disk { free_bytes: Some(1 << 20), ..Disk::default() });
+        restart(&node);
+        assert_eq!(node.ask("GET a"), "'101'");
+    });
+}
+
+#[test]
+fn a_node_starts_with_all_writes_on_a_disk_that_is_still_full() {
+    simulate(1, |_| {
+        let node = Node::new(0, "--dir /data --bind 0.0.0.0 --protected-mode no --cores 1 --appendonly yes");
+        restart(&node);
+        (0..200).for_each(|_| _ = node.must("INCR a"));
+        node.host.set_disk(Disk { free_bytes: Some(0), ..Disk::default() });
+        assert_eq!(node.ask("INCR a"), ":201");
+        node.kill();
+        restart(&node);
+        assert_eq!(node.ask("GET a"), "'201'");
+        (0..200).for_each(|_| _ = node.must("INCR a"));
+        assert_eq!(node.info("aof_tail"), "low-disk-space");
+    });
+}
+
+#[test]
+fn after_a_loss_of_power_a_list_has_no_gap_and_nothing_of_an_earlier_run() {
+    simulate(4, |seed| {
+        let node = node_with_tail(seed);
+        let mut sent: Vec<String> = Vec::new();
+        for round in 0..3 {
+            let mut client = node.client();
+            for number in 0..20 + (seed * 7 + round * 31) % 60 {
+                client.ask(&format!("RPUSH list {round}.{number}"));
+                sent.push(format!("'{round}.{number}'"));
+            }
+            node.lose_power();
+            restart(&node);
+            sent.truncate(node.ask("LLEN list").integer() as usize);
+            assert_eq!(node.ask("LRANGE list 0 -1").to_string(), format!("[{}]", sent.join(", ")));
+        }
+    });
+}
+
+#[test]
+fn a_slow_fsync_holds_a_writer_only_beyond_the_limit_that_is_set() {
+    simulate(2, |seed| {
+        let node = node_with_tail(seed);
+        node.host.set_disk(Disk { sync_delay_max: Duration::from_secs(100_000_000), ..Disk::default() });
+        node.must("CONFIG SET cluster-node-timeout 15000");
+        let began = linux::now();
+        while linux::now() - began < Duration::from_secs(8) {
+            assert!(is_answered(&node, "INCR a"));
+            sleep_ms(50);
+        }
+        assert!(node.info("aof_unsynced_age_ms").parse::<u64>().unwrap() > 7000);
+        node.must("CONFIG SET aof-max-unsynced-ms 2000");
+        assert!(!is_answered(&node, "INCR a"));
+    });
+}
+
+#[test]
+fn a_stop_on_a_full_disk_keeps_no_half_of_a_script() {
+    simulate(4, |_| {
+        let [node] = Cluster::joined(1, &[], "--cores 2 --active-cores all --appendonly yes --save \"\"").first();
+        let transfer = "EVAL \"redis.call('SET', '{a}receipt', string.rep('r', 2e6)) redis.call('INCR', 'a') \
+                        redis.call('INCR', 'b')\" 0";
+        node.must(transfer);
+        node.host.set_disk(Disk { file_bytes_max: Some(3_000_000), ..Disk::default() });
+        let mut client = node.client();
+        client.send(&[transfer]).unwrap();
+        wait_until("the write fails", || node.info("aof_last_write_status") == "err");
+        assert!(node.try_ask("SHUTDOWN FORCE").is_err());
+        node.wait_until_stopped();
+        node.host.set_disk(Disk::default());
+        restart(&node);
+        assert_eq!(["GET a", "GET b"].map(|get| node.ask(get).to_string()), ["'1'", "'1'"]);
+    });
+}

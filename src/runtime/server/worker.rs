@@ -42,6 +42,8 @@ use crate::runtime::net::stream_share::StreamShare;
 /// Longest sleep of a core that has work to continue. Examples are a snapshot that has used up its share of the time,
 /// and a send that found its socket full.
 const NAP: Duration = Duration::from_millis(1);
+/// Sends that are further apart than this start no nap.
+const RARE_SENDS_US: u64 = 250;
 /// How often core 0 looks for the records of other cores while they keep coming. Replicas get a write so much later at most.
 const RECORDS_POLL: Duration = Duration::from_micros(100);
 /// How often a core that is stopping checks whether its append-only file can be written again.
@@ -85,6 +87,8 @@ struct TurnSends {
 struct RunningTimers {
     /// Whether the nap timer is running.
     is_napping: bool,
+    /// The last turn with sends, in monotonic microseconds.
+    sent_at_us: u64,
     /// The earliest deadline for which a timer is running, in monotonic milliseconds.
     deadline_ms: Option<u64>,
 }
@@ -330,8 +334,14 @@ impl<B: Backend> Worker<B> {
     fn submit(&mut self, is_busy: bool) -> io::Result<()> {
         self.start_deadline_timer();
         let sends = std::mem::take(&mut self.sends);
+        // A send may find its socket full, so the core must soon look at the results. Frequent sends share a nap for that.
+        // A rare one gets another turn at once, which costs less than a wake-up.
+        let now_us = self.server.core.clock.monotonic_us();
+        let is_rare =
+            sends.count > 0 && now_us > std::mem::replace(&mut self.timers.sent_at_us, now_us) + RARE_SENDS_US;
+        let is_busy = is_busy || is_rare && !self.timers.is_napping;
         if !self.timers.is_napping
-            && (sends.count > 0
+            && (sends.count > 0 && !is_rare
                 || features::needs_short_timer(&self.server)
                 || self.server.wants_loan()
                 || congestion::has_waiters(&self.server))

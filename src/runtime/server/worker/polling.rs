@@ -25,6 +25,9 @@ const YIELD_MAX_NS: u64 = 8_000;
 /// Polling may lose one in so many parts of the time to other threads. It may be so far ahead of that.
 const LOST_PARTS: u64 = 32;
 const LOST_AHEAD_NS: u64 = 20_000_000;
+/// A thread that keeps the CPU for so long is busy, and will take it at the next offer too. That loss counts several times.
+const TIME_SLICE_NS: u64 = 1_000_000;
+const TIME_SLICE_WEIGHT: u64 = 8;
 
 /// What one core has seen of its waits. Times are monotonic nanoseconds.
 #[derive(Default)]
@@ -39,6 +42,12 @@ pub(super) struct Polling {
 }
 
 impl Polling {
+    /// Notes input for which no client waits. The core does not poll for more of that.
+    #[inline]
+    pub fn note_unawaited_input(&mut self) {
+        self.has_few_clients = false;
+    }
+
     /// Notes that the connection with this index has received something.
     #[inline]
     pub fn note_receive(&mut self, index: u32) {
@@ -57,6 +66,7 @@ impl Polling {
 
     /// Notes that another thread has had the CPU for so long. A core that had slept could have interrupted it.
     fn note_lost(&mut self, now_ns: u64, lost_ns: u64) {
+        let lost_ns = if lost_ns < TIME_SLICE_NS { lost_ns } else { lost_ns * TIME_SLICE_WEIGHT };
         self.lost_until_ns = self.lost_until_ns.max(now_ns) + lost_ns.min(LOST_AHEAD_NS) * LOST_PARTS;
     }
 
@@ -147,7 +157,7 @@ mod tests {
     fn a_core_pauses_its_polling_when_other_threads_take_the_cpu() {
         let mut polling = Polling::default();
         polling.note_lost(0, 3_000_000);
-        assert_eq!([50, 100].map(|now_ms| polling.pays(now_ms * 1_000_000, LIMIT_NS)), [false, true]);
+        assert_eq!([500, 700].map(|now_ms| polling.pays(now_ms * 1_000_000, LIMIT_NS)), [false, true]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The receives of the turn loop: when they start and stop, and which turn takes their bytes.
 
 use super::Worker;
+use crate::cluster::view::SyncRole;
 use crate::engine::client::Client;
 use crate::runtime::features;
 use crate::runtime::io::backend::{Backend, Completion, Operation, RECEIVE_BUFFER_BYTES};
@@ -11,8 +12,13 @@ impl<B: Backend> Worker<B> {
     /// Handles a completion of the receive of connection `index`.
     #[inline]
     pub(super) fn handle_receive(&mut self, index: u32, completion: Completion) {
-        self.idle.polling.note_receive(index);
-        match self.is_stream(index, completion) {
+        let is_stream = self.is_stream(index, completion);
+        // Only in sync mode does each write wait for the replica.
+        match is_stream && self.server.core.cluster.sync == SyncRole::Off {
+            true => self.idle.polling.note_unawaited_input(),
+            false => self.idle.polling.note_receive(index),
+        }
+        match is_stream {
             true => self.receive_stream(index, completion),
             false => self.receive(index, completion, completion.result.max(0) as u32),
         }

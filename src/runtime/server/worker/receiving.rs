@@ -12,13 +12,15 @@ impl<B: Backend> Worker<B> {
     /// Handles a completion of the receive of connection `index`.
     #[inline]
     pub(super) fn handle_receive(&mut self, index: u32, completion: Completion) {
-        let is_stream = self.is_stream(index, completion);
+        let core = &self.server.core;
+        let is_of_primary = core.replication.role.is_replica()
+            && core.clients.get(index as usize).is_some_and(|client| client.is_upstream);
         // Only in sync mode does each write wait for the replica.
-        match is_stream && self.server.core.cluster.sync == SyncRole::Off {
+        match is_of_primary && core.cluster.sync == SyncRole::Off {
             true => self.idle.polling.note_unawaited_input(),
             false => self.idle.polling.note_receive(index),
         }
-        match is_stream {
+        match self.is_stream(index, completion) {
             true => self.receive_stream(index, completion),
             false => self.receive(index, completion, completion.result.max(0) as u32),
         }

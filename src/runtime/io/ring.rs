@@ -30,6 +30,8 @@ const NO_IOWAIT: u32 = 1 << 7;
 const BUFFER_GROUP: u16 = 0;
 /// The kernel gets so many receive buffers at first. It uses them in turn, so each one that it gets becomes resident.
 const FIRST_BUFFERS_COUNT: u16 = 16;
+/// XFS writes on the core's thread unless it is told otherwise. Beyond this size, that costs more than waking a kernel thread.
+const INLINE_WRITE_BYTES_MAX: usize = 32 << 10;
 const SUBMISSION_ENTRIES: u32 = 1024;
 const COMPLETION_ENTRIES: u32 = 8192;
 /// The kernel's memory for one ring, rounded up: both queues and the table of buffers. Since Linux 6.14 it counts against
@@ -178,13 +180,15 @@ impl Backend for Ring {
     /// A linked fsync would go from the kernel's thread to the core and back. `RWF_DSYNC` saves these two wake-ups.
     unsafe fn write_file(&mut self, FileWrite { file, pieces, offset, then_sync }: FileWrite) {
         let write = opcode::Writev::new(Fd(file), pieces.cast(), pieces.len() as u32).offset(offset);
+        // SAFETY: the caller keeps the list in place.
+        let bytes: usize = unsafe { &*pieces }.iter().map(|piece| piece.iov_len).sum();
         let entry = match then_sync {
             // Without `ASYNC`, XFS would write at once, and wait for the disk on the core's thread.
             true => write.rw_flags(libc::RWF_DSYNC).build().flags(squeue::Flags::ASYNC),
+            false if bytes > INLINE_WRITE_BYTES_MAX => write.build().flags(squeue::Flags::ASYNC),
             false => write.build(),
         };
-        // SAFETY: the caller keeps the list in place.
-        self.synced_write_bytes = then_sync.then(|| unsafe { &*pieces }.iter().map(|piece| piece.iov_len).sum());
+        self.synced_write_bytes = then_sync.then_some(bytes);
         self.push(entry.user_data(encode(Operation::DiskWrite)));
     }
 

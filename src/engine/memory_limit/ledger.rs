@@ -51,6 +51,12 @@ pub trait Ledger {
     /// true if that has succeeded.
     fn set_pipeline_turn(&self, is_taken: bool) -> bool;
 
+    /// Enters that a query or a long read waits for memory at this monotonic millisecond.
+    fn enter_job_wait(&self, now_ms: u64);
+
+    /// The last such time of any core, or 0.
+    fn last_job_wait_ms(&self) -> u64;
+
     /// Enters the number of the query that goes on while memory is short (core 0).
     fn set_oldest_query(&self, number: u64);
 

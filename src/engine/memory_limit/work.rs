@@ -9,6 +9,9 @@
 //! | Short | Runs | Only the oldest one goes on |
 //! | Congested | Waits (`admission`) | Waits |
 //!
+//! Requests that have waited would take all memory as soon as it is free. So while *jobs*, which are queries and long reads,
+//! wait too, the two kinds have the memory in turn.
+//!
 //! Work that stays, such as subscriptions or the replication backlog, can make memory short for ever. Congestion always
 //! ends: it takes requests and replies *in transit*, and the runtime closes a client that keeps others waiting.
 
@@ -29,6 +32,8 @@ pub const LARGE_REQUEST_BYTES: usize = 256 << 10;
 pub const NOTED_REPLY_BYTES_MIN: usize = 4 << 10;
 /// About how much freed memory a core with large work keeps for a moment.
 const KEPT_BYTES_PER_CORE: usize = 8 << 20;
+/// Requests and jobs have the memory for so long in turn.
+const TURN_MS: u64 = 50;
 /// Stands for several clients, or for a query. No client has this id.
 const ANY_CLIENT: u64 = 0;
 /// The smallest budget that a percentage gives, and that a number of bytes does.
@@ -67,6 +72,8 @@ pub struct WorkBudget {
     /// Whose work has had to wait on this core in this congestion, and since when, in monotonic milliseconds.
     waiter_id: Cell<Option<u64>>,
     wait_since_ms: u64,
+    /// A job has had to wait since the last update.
+    has_job_waited: Cell<bool>,
     /// The running command of a transaction or a script may fail for lack of memory, because no write depends on it.
     may_refuse_part: bool,
     has_refused_part: Cell<bool>,
@@ -131,6 +138,7 @@ impl WorkBudget {
             Level::Short => is_oldest(),
             Level::Congested => {
                 self.note_waiter(ANY_CLIENT);
+                self.has_job_waited.set(true);
                 false
             }
         }
@@ -230,6 +238,19 @@ pub fn pipeline_limit_bytes(core: &Core) -> usize {
     }
 }
 
+/// Whether a request that has waited for memory may run now. If memory is tight, the other cores must then assume a large reply
+/// until this core's next update, or each would begin one.
+pub fn admit_waiting_request(core: &Core) -> bool {
+    let work = &core.memory.work;
+    let now_ms = core.clock.monotonic_us() / 1000;
+    let is_turn_of_jobs = (now_ms / TURN_MS).is_multiple_of(2) && now_ms < core.ledger.last_job_wait_ms() + 2 * TURN_MS;
+    let may_run = !(work.is_congested() || is_turn_of_jobs);
+    if may_run && work.is_tight(core.active_cores) {
+        core.ledger.settle_transit(work.own_transit_bytes + work.limit_bytes as i64 / 8);
+    }
+    may_run
+}
+
 /// Takes note of a step of a query, which has allocated so many bytes.
 pub fn note_growth(core: &mut Core, bytes: isize) {
     if core.memory.work.is_on() && bytes >= LARGE_WORK_BYTES as isize / 4 {
@@ -257,6 +278,9 @@ pub fn update_budget(core: &mut Core) {
         limit_bytes if transit_bytes <= limit_bytes / 4 => Level::Short,
         _ => Level::Congested,
     };
+    if work.has_job_waited.take() {
+        core.ledger.enter_job_wait(core.clock.monotonic_us() / 1000);
+    }
     let waiter_id = work.waiter_id.get().filter(|_| work.is_congested());
     work.waiter_id.set(waiter_id);
     let has_changed = core.stalls.set(Stall::WorkMemory, waiter_id.is_some());

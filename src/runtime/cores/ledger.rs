@@ -24,6 +24,7 @@ pub struct NodeLedger {
     transit_bytes: AtomicI64,
     queued_bytes: AtomicI64,
     oldest_query: AtomicU64,
+    last_job_wait_ms: AtomicU64,
     is_pipeline_turn_taken: AtomicBool,
     cores: Vec<CoreLine>,
 }
@@ -111,6 +112,7 @@ impl NodeLedger {
             transit_bytes: AtomicI64::new(0),
             queued_bytes: AtomicI64::new(0),
             oldest_query: AtomicU64::new(0),
+            last_job_wait_ms: AtomicU64::new(0),
             is_pipeline_turn_taken: AtomicBool::new(false),
             cores: (0..cores_count).map(|_| CoreLine::default()).collect(),
         }
@@ -216,6 +218,14 @@ impl Ledger for CoreLedger {
 
     fn set_pipeline_turn(&self, is_taken: bool) -> bool {
         self.node.is_pipeline_turn_taken.swap(is_taken, Ordering::Relaxed) != is_taken
+    }
+
+    fn enter_job_wait(&self, now_ms: u64) {
+        self.node.last_job_wait_ms.fetch_max(now_ms, Ordering::Relaxed);
+    }
+
+    fn last_job_wait_ms(&self) -> u64 {
+        self.node.last_job_wait_ms.load(Ordering::Relaxed)
     }
 
     fn set_oldest_query(&self, number: u64) {

@@ -45,11 +45,12 @@ pub fn holds(core: &mut Core, waits: &Waits, work: &Work) -> bool {
 }
 
 /// Whether the next client of the line may go on. Otherwise notes who is left waiting.
-pub fn has_room(work: &WorkBudget, waits: &Waits) -> bool {
+pub fn has_room(core: &Core, waits: &Waits) -> bool {
+    let work = &core.memory.work;
     if work.is_congested() {
         waits.line(Until::WorkHasRoom).take(2).for_each(|wait| work.note_waiter(wait.client.id));
     }
-    !work.is_congested()
+    memory_limit::admit_waiting_request(core)
 }
 
 /// Whether the shares of a request are the names of all keys, or of many. No share can wait, so the request does.

@@ -44,7 +44,7 @@ impl CoreServer {
             });
             resume_in_turn(self, Until::WorkHasRoom, |server| {
                 limits::measure_work(server);
-                congestion::has_room(&server.core.memory.work, &server.waits)
+                congestion::has_room(&server.core, &server.waits)
             });
             resume_in_turn(self, Until::KeysAreListed, |server| congestion::may_list_keys(server));
             self.waits.end_all(|until| until == Until::NextTurn);

@@ -102,6 +102,32 @@ fn a_string_that_is_larger_than_the_budget_can_be_read_and_replaced() {
 }
 
 #[test]
+fn a_query_and_a_long_read_end_beside_endless_large_reads() {
+    for cores_count in [1, 3] {
+        let mut cache = Cache::new(cores_count, "");
+        cache.create_all();
+        let readers = cache.connect(20);
+        cache.fill_up();
+        readers.iter().for_each(|reader| cache.node.send(*reader, "LRANGE list 0 -1"));
+        cache.run();
+        for request in ["FT.AGGREGATE index * GROUPBY 1 @user REDUCE COUNT 0 AS n", "TS.RANGE series - +"] {
+            cache.node.send(cache.control, request);
+            let reply = (0..200).find_map(|_| {
+                cache.node.jump(Duration::from_millis(5));
+                for reader in &readers {
+                    if cache.node.try_frame(*reader).is_some() {
+                        cache.node.send(*reader, "LRANGE list 0 -1");
+                    }
+                }
+                cache.run();
+                cache.node.try_frame(cache.control)
+            });
+            assert!(reply.is_some_and(|reply| !reply.to_string().starts_with('-')), "{request}");
+        }
+    }
+}
+
+#[test]
 fn large_arguments_take_turns() {
     for cores_count in [1, 3] {
         let mut cache = Cache::new(cores_count, "maxmemory-work 32mb");

@@ -5,11 +5,12 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 
 use crate::append_only::{LONG, server};
 use crate::cluster::nodes::wait_until_loaded;
 use crate::stored_formats::dir_with;
+use crate::support::client::encode;
 use crate::support::{Kind, Server, holds_within};
 
 const ACKNOWLEDGED: i64 = 1000;
@@ -33,6 +34,12 @@ fn with_fixture(test: impl FnOnce(&Path)) {
     fs::remove_dir_all(dir).unwrap();
 }
 
+/// Runs `slotcore check-aof` behind a command of the shell.
+fn check_aof(dir: &Path, before: &str, flag: &str) -> Output {
+    let line = format!("trap '' XFSZ; {before}; \"$0\" check-aof {flag} appendonlydir/appendonly.aof.manifest");
+    Command::new("sh").args(["-c", &line, env!("CARGO_BIN_EXE_slotcore")]).current_dir(dir).output().unwrap()
+}
+
 fn cut(path: &Path, kept_bytes: impl FnOnce(u64) -> u64) {
     let file = File::options().write(true).open(path).unwrap();
     file.set_len(kept_bytes(file.metadata().unwrap().len())).unwrap();
@@ -46,10 +53,9 @@ fn the_files_of_format_17_open_whole_with_their_tail() {
 #[test]
 fn check_aof_completes_the_files_for_redis() {
     with_fixture(|dir| {
-        for (words, part) in [(&["check-aof"][..], "only in AOF tails"), (&["check-aof", "--fix"], "Completed the AOF")]
-        {
-            let manifest = dir.join("appendonlydir/appendonly.aof.manifest");
-            let output = Command::new(env!("CARGO_BIN_EXE_slotcore")).args(words).arg(manifest).output().unwrap();
+        assert!(!check_aof(dir, "ulimit -f 1", "--fix").status.success() && tails(dir).len() == 1);
+        for (flag, part) in [("", "only in AOF tails"), ("--fix", "Completed the AOF")] {
+            let output = check_aof(dir, ":", flag);
             assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains(part), "{output:?}");
         }
         assert_eq!(load(Kind::Redis, dir).0, ACKNOWLEDGED);
@@ -82,6 +88,24 @@ fn a_tail_adds_nothing_if_it_or_its_file_was_cut() {
 }
 
 #[test]
+fn a_tail_shows_that_whole_commands_were_cut_off() {
+    with_fixture(|dir| {
+        cut(&dir.join("appendonlydir/appendonly.aof.1.incr.aof"), |bytes| bytes - encode(&["INCR", "b"]).len() as u64);
+        assert!(check_aof(dir, ":", "--fix").status.success());
+        assert!(dir.join("appendonlydir/appendonly.aof.incomplete").exists());
+    });
+}
+
+#[test]
+fn a_tail_adds_nothing_without_the_seal_of_the_manifest() {
+    with_fixture(|dir| {
+        let path = dir.join("appendonlydir/appendonly.aof.manifest");
+        fs::write(&path, fs::read_to_string(&path).unwrap().split_once('\n').unwrap().1).unwrap();
+        assert!(load(Kind::Slotcore, dir).0 < ACKNOWLEDGED);
+    });
+}
+
+#[test]
 fn a_tail_goes_when_it_fails_is_turned_off_or_the_node_stops() {
     let mut server = server("everysec", &[]);
     let mut count = 0;
@@ -101,6 +125,10 @@ fn a_tail_goes_when_it_fails_is_turned_off_or_the_node_stops() {
     assert!(holds_within(LONG, || tails(&server.dir).is_empty()));
     server.connect().must("CONFIG SET aof-tail yes");
     assert_eq!(write_while(&server, "idle"), "in-use");
+    fs::remove_file(&tails(&server.dir)[0]).unwrap();
+    let mut client = server.connect();
+    client.must("BGREWRITEAOF");
+    assert!(holds_within(LONG, || client.must("INCR other").integer() > 0 && !tails(&server.dir).is_empty()));
     server.stop();
     assert!(tails(&server.dir).is_empty());
     server.restart();

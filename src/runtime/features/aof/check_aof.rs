@@ -16,7 +16,7 @@ use super::folder::replace_manifest;
 use super::lock::FilesLock;
 use super::marker::{Gap, Marker};
 use super::successors;
-use super::tail::recovery::Tails;
+use super::tail::recovery::{IfFull, Tails};
 use super::torn_units::TornUnits;
 use crate::base::folder::reason;
 use crate::base::number::parse_i64;
@@ -94,7 +94,9 @@ fn check_tails(path: &Path, manifest: &Manifest, fix: bool, said: &mut dyn FnMut
     let file_name = appendfilename_of(path);
     let tails = Tails::read(folder, &file_name, manifest)?;
     if fix {
-        return tails.complete_files(said, &mut || Marker::read(folder.to_owned(), &file_name).set(Gap::LastWrites));
+        return tails.complete_files(IfFull::Fail, said, &mut || {
+            Marker::read(folder.to_owned(), &file_name).set(Gap::LastWrites)
+        });
     }
     if let bytes @ 1.. = tails.missing_bytes() {
         said(format!(

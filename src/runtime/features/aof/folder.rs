@@ -19,7 +19,7 @@ use self::spares::SpareFiles;
 use super::lock::FilesLock;
 use super::marker::{Gap, Marker};
 use super::owner;
-use super::tail::recovery::Tails;
+use super::tail::recovery::{IfFull, Tails};
 use crate::base::core_id::CoreId;
 use crate::base::folder::{self, reason};
 use crate::config::Config;
@@ -90,10 +90,11 @@ impl Folder {
     /// One line for the operator.
     pub fn open(config: &Config) -> Result<Folder, String> {
         let mut folder = Folder::lock(Path::new(""), config)?;
-        Tails::read(&folder.path, &folder.file_name, &folder.manifest)?
-            .complete_files(&mut |line| tracing::warn!("{line}"), &mut || {
-                Marker::of(config).iter_mut().for_each(|marker| marker.set(Gap::LastWrites))
-            })?;
+        Tails::read(&folder.path, &folder.file_name, &folder.manifest)?.complete_files(
+            IfFull::MakeRoom,
+            &mut |line| tracing::warn!("{line}"),
+            &mut || Marker::of(config).iter_mut().for_each(|marker| marker.set(Gap::LastWrites)),
+        )?;
         folder.adopt_single_file()?;
         (folder.last_base, folder.last_increment) = folder.manifest.last_numbers();
         folder.delete_unfinished_bases();

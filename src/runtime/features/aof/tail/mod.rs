@@ -44,6 +44,8 @@ impl Default for State {
 #[derive(Default)]
 pub struct Tail {
     state: State,
+    /// The number of the append-only file that it was created for.
+    sequence: u64,
     /// Where the write under way begins.
     writing: Option<FileEnd>,
     /// Monotonic microseconds.
@@ -63,6 +65,7 @@ impl Tail {
                 let path = file::new_path(&unwritten.file.prefix, unwritten.file.sequence, now_us);
                 let (sender, created) = sync_channel(1);
                 self.jobs.push(Box::new(move || _ = sender.send(TailFile::create(path).map(Box::new))));
+                self.sequence = unwritten.file.sequence;
                 self.state = State::Creating(created);
             }
             State::Absent(..) | State::Creating(_) => {}
@@ -81,6 +84,8 @@ impl Tail {
         end.length_bytes += result as u64;
         self.alive_until_us = now_us + DISK_ALIVE_US;
         match &mut self.state {
+            // Each file gets a new tail, so that a rewrite also replaces one that somebody has deleted.
+            State::Mapped(_) if end.sequence > self.sequence => self.remove(),
             State::Mapped(file) => {
                 file.note_written(end);
                 if file.has_failed() && !file.has_unwritten() {
@@ -130,7 +135,7 @@ impl Tail {
     fn give_up(&mut self, error: &io::Error, now_us: u64) {
         let status = match error.kind() {
             ErrorKind::Unsupported => TailStatus::UnsupportedFileSystem,
-            _ if is_lack_of_space(error) => TailStatus::LowDiskSpace,
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => TailStatus::LowDiskSpace,
             _ => TailStatus::Failed,
         };
         if !std::mem::replace(&mut self.was_warned, true) {
@@ -139,8 +144,4 @@ impl Tail {
         self.remove();
         self.state = State::Absent(status, now_us + RETRY_AFTER_US);
     }
-}
-
-fn is_lack_of_space(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge)
 }

@@ -11,7 +11,6 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::file::{SEGMENT_BYTES, is_tail};
-use super::is_lack_of_space;
 use super::segments::{Damaged, Excerpt};
 use crate::base::folder::{self, reason};
 use crate::persistence::aof::format::Manifest;
@@ -21,7 +20,9 @@ enum Finding {
     Nothing,
     Missing(Addition),
     Damaged,
-    /// Something else has changed the files.
+    /// The file lacks bytes that it has had.
+    Shortened,
+    /// Another server has gone on with the files, or they are others.
     Stale,
 }
 
@@ -29,6 +30,14 @@ struct Addition {
     path: PathBuf,
     offset: u64,
     bytes: Vec<u8>,
+}
+
+/// What happens if the disk has no room for the bytes of a tail.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum IfFull {
+    Fail,
+    /// The tails are removed first, which risks their bytes. A node must start without an operator.
+    MakeRoom,
 }
 
 /// The tails of one node.
@@ -68,16 +77,28 @@ impl<'a> Tails<'a> {
     /// the lock. `said` gets lines for the operator, and `note_loss` is called before acknowledged writes may be lost.
     ///
     /// # Errors
-    /// A line for the operator. A full disk is no error, because the node must start then too.
-    pub fn complete_files(&self, said: &mut dyn FnMut(String), note_loss: &mut dyn FnMut()) -> Result<(), String> {
+    /// A line for the operator. The tails with missing bytes are still there.
+    pub fn complete_files(
+        &self,
+        if_full: IfFull,
+        said: &mut dyn FnMut(String),
+        note_loss: &mut dyn FnMut(),
+    ) -> Result<(), String> {
         let mut refused = Vec::new();
         for (tail, addition) in self.additions() {
             match addition.apply(said) {
-                Err(error) if is_lack_of_space(&error) => refused.push(addition),
+                Err(error)
+                    if if_full == IfFull::MakeRoom
+                        && matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
+                {
+                    refused.push(addition)
+                }
                 result => result.map_err(|error| failure(tail, &error))?,
             }
         }
-        if !refused.is_empty() || self.found.iter().any(|(_, finding)| matches!(finding, Finding::Damaged)) {
+        if !refused.is_empty()
+            || self.found.iter().any(|(_, finding)| matches!(finding, Finding::Damaged | Finding::Shortened))
+        {
             note_loss();
         }
         self.remove(said)?;
@@ -104,7 +125,9 @@ impl<'a> Tails<'a> {
                 Finding::Damaged => said(format!(
                     "Ignoring the AOF tail {name}, which is damaged, as after a loss of power. The last writes may be lost."
                 )),
-                Finding::Stale => said(format!("Ignoring the AOF tail {name}: the files have changed since.")),
+                Finding::Shortened | Finding::Stale => {
+                    said(format!("Ignoring the AOF tail {name}: the files have changed since."))
+                }
                 Finding::Nothing | Finding::Missing(_) => {}
             }
             if let Some(error) = fs::remove_file(tail).err().filter(|error| error.kind() != ErrorKind::NotFound) {
@@ -141,12 +164,15 @@ fn examine(tail: &Path, folder: &Path, manifest: &Manifest) -> io::Result<Findin
     };
     let path = folder.join(OsStr::from_bytes(&entry.name));
     let found = read_part(&path, excerpt.start, excerpt.bytes.len())?;
+    // Another server would have removed the seal or the canary, or appended to the only file in use.
+    let is_only_file = manifest.writers <= Some(1) && manifest.increments.last() == Some(entry);
+    let is_own = manifest.writers.is_some() && (manifest.canary.is_some() || is_only_file);
     Ok(match excerpt.missing_after(&found) {
         Some([]) => Finding::Nothing,
-        // Another server would have removed the canary, and appended to the last file.
-        Some(bytes) if manifest.canary.is_some() || manifest.increments.last() == Some(entry) => {
+        Some(bytes) if is_own => {
             Finding::Missing(Addition { path, offset: excerpt.start + found.len() as u64, bytes: bytes.to_vec() })
         }
+        None if is_own && excerpt.bytes.starts_with(&found) => Finding::Shortened,
         _ => Finding::Stale,
     })
 }

@@ -86,7 +86,7 @@ pub(super) struct Run {
     is_demoted: bool,
     allows_oom: bool,
     allows_cross_slot: bool,
-    has_written: bool,
+    impact: Impact,
     /// The node was above `maxmemory` when the script or its transaction began, and nothing could go.
     lacks_memory: bool,
     /// There are other cores, and the script can wait for them. That of a file or of another node cannot.
@@ -105,6 +105,14 @@ enum Unit {
     BeforeWrites,
     /// Earlier commands of its transaction have changed data.
     AfterWrites,
+}
+
+/// The most that a script has done so far.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Impact {
+    None,
+    Messages,
+    Writes,
 }
 
 impl Run {
@@ -137,7 +145,7 @@ impl Run {
             is_demoted: false,
             allows_oom: has(FunctionFlags::ALLOW_OOM),
             allows_cross_slot: !core.cluster.enabled || flags.is_none() || has(FunctionFlags::ALLOW_CROSS_SLOT),
-            has_written: false,
+            impact: Impact::None,
             lacks_memory,
             may_wait: core.facts.cores_count > 1 && core.scripting.may_park && !core.obeys(),
             attempt_slot,
@@ -185,17 +193,17 @@ impl Run {
     }
 
     pub fn has_written(&self) -> bool {
-        self.has_written
+        self.impact == Impact::Writes
     }
 
     /// Whether the script or its transaction has written. Nobody must see that before both have ended.
     pub fn is_half_done(&self) -> bool {
-        self.has_written || self.unit == Unit::AfterWrites
+        self.has_written() || self.unit == Unit::AfterWrites
     }
 
-    /// Whether it may still fail for lack of memory, because no write depends on it.
+    /// Whether it may still fail for lack of memory, because it has neither written nor published.
     pub fn may_be_refused(&self) -> bool {
-        self.unit == Unit::Own && !self.has_written
+        self.unit == Unit::Own && self.impact == Impact::None
     }
 
     /// For whom the script runs.
@@ -319,7 +327,7 @@ impl Run {
         if let Err(text) = self.judge_rights(core, command, args).and_then(|()| self.judge_write(core, spec)) {
             return refused(text);
         }
-        let is_full = self.lacks_memory && !self.allows_oom && !self.has_written && !core.obeys();
+        let is_full = self.lacks_memory && !self.allows_oom && !self.has_written() && !core.obeys();
         if is_full && spec.flags.has(Flags::DENYOOM) {
             return refused(format!("-{}", CommandError::OutOfMemory.text()));
         }
@@ -349,7 +357,11 @@ impl Run {
             return refused("-TRYAGAIN the script reads a slot that is on its way to another node".to_owned());
         }
         // Only now: a script whose writes were all refused can still be killed.
-        self.has_written |= spec.flags.has(Flags::WRITE);
+        if spec.flags.has(Flags::WRITE) {
+            self.impact = Impact::Writes;
+        } else if spec.flags.has(Flags::PUBSUB.and(Flags::MAY_REPLICATE)) {
+            self.impact = self.impact.max(Impact::Messages);
+        }
         Ok(slot)
     }
 
@@ -372,7 +384,7 @@ impl Run {
         if self.is_demoted && may_write {
             return Err(format!("-{}", CommandError::ReadOnly.text()));
         }
-        if !spec.flags.has(Flags::WRITE) || self.has_written || core.obeys() {
+        if !spec.flags.has(Flags::WRITE) || self.has_written() || core.obeys() {
             return Ok(());
         }
         let refusal = rules::script_write_refusal(core, self.unit == Unit::AfterWrites);

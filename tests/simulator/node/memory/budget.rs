@@ -76,6 +76,7 @@ fn the_reply_of_a_script_must_fit_unless_it_has_written() {
         assert!(
             cache.last_reply(&format!("EVAL \"redis.call('EXPIRE', KEYS[1], 99) {table}\" 1 set 800")).contains("xxxx")
         );
+        assert!(cache.last_reply(&format!("EVAL \"redis.call('PUBLISH', 'a', 'b') {table}\" 0 800")).contains("xxxx"));
         assert!(cache.last_reply(&format!("MULTI\nEXPIRE set 99\nEVAL \"{table}\" 0 800\nEXEC")).contains("xxxx"));
     }
 }

@@ -34,9 +34,9 @@ fn with_fixture(test: impl FnOnce(&Path)) {
     fs::remove_dir_all(dir).unwrap();
 }
 
-/// Runs `slotcore check-aof` behind a command of the shell.
-fn check_aof(dir: &Path, before: &str, flag: &str) -> Output {
-    let line = format!("trap '' XFSZ; {before}; \"$0\" check-aof {flag} appendonlydir/appendonly.aof.manifest");
+/// Runs `slotcore check-aof` behind a command of the shell, on the file whose name has this end.
+fn check_aof(dir: &Path, before: &str, flag: &str, end: &str) -> Output {
+    let line = format!("trap '' XFSZ; {before}; \"$0\" check-aof {flag} appendonlydir/appendonly.aof.{end}");
     Command::new("sh").args(["-c", &line, env!("CARGO_BIN_EXE_slotcore")]).current_dir(dir).output().unwrap()
 }
 
@@ -53,9 +53,9 @@ fn the_files_of_format_17_open_whole_with_their_tail() {
 #[test]
 fn check_aof_completes_the_files_for_redis() {
     with_fixture(|dir| {
-        assert!(!check_aof(dir, "ulimit -f 1", "--fix").status.success() && tails(dir).len() == 1);
+        assert!(!check_aof(dir, "ulimit -f 1", "--fix", "manifest").status.success() && tails(dir).len() == 1);
         for (flag, part) in [("", "only in AOF tails"), ("--fix", "Completed the AOF")] {
-            let output = check_aof(dir, ":", flag);
+            let output = check_aof(dir, ":", flag, "manifest");
             assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains(part), "{output:?}");
         }
         assert_eq!(load(Kind::Redis, dir).0, ACKNOWLEDGED);
@@ -91,7 +91,7 @@ fn a_tail_adds_nothing_if_it_or_its_file_was_cut() {
 fn a_tail_shows_that_whole_commands_were_cut_off() {
     with_fixture(|dir| {
         cut(&dir.join("appendonlydir/appendonly.aof.1.incr.aof"), |bytes| bytes - encode(&["INCR", "b"]).len() as u64);
-        assert!(check_aof(dir, ":", "--fix").status.success());
+        assert!(check_aof(dir, ":", "--fix", "1.incr.aof").status.success());
         assert!(dir.join("appendonlydir/appendonly.aof.incomplete").exists());
     });
 }

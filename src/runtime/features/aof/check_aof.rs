@@ -22,7 +22,7 @@ use crate::base::folder::reason;
 use crate::base::number::parse_i64;
 use crate::config::{Config, RdbVersionCheck};
 use crate::persistence::aof::format::{
-    CommandReader, Coverage, FileEntry, Manifest, ManifestError, Step, Units, timestamp_in,
+    CommandReader, Coverage, FileEntry, Manifest, ManifestError, Step, Units, manifest_name, timestamp_in,
 };
 use crate::persistence::rdb::{ChecksumVerdict, LoadLimits, ReaderOptions, Record, RecordReader, decode_value};
 
@@ -40,6 +40,10 @@ pub fn check(path: &Path, fix: bool, said: &mut dyn FnMut(String)) -> Result<(),
     let _lock = fix.then(|| lock(path, folder, &found, said)).transpose()?;
     if !is_manifest(path) {
         said("Start checking Old-Style AOF".to_owned());
+        let beside = folder.join(manifest_name(&appendfilename_of(path)));
+        if let Some(manifest) = fs::read(&beside).ok().and_then(|text| Manifest::parse(&text).ok()) {
+            check_tails(&beside, &manifest, fix, said)?;
+        }
         return check_file(path, "AOF", fix, true, said);
     }
     said("Start checking Multi Part AOF".to_owned());

@@ -527,30 +527,3 @@ fn a_writable_replica_skips_a_command_that_fails_on_its_own_key() {
         assert_eq!([replica.info("master_link_status"), replica.info("unexpected_error_replies")], ["up", "1"]);
     });
 }
-
-/// Such a stream does not wake the replica. A packet takes at most 0.2 ms here.
-#[test]
-fn reads_and_a_promotion_follow_all_that_has_arrived_of_a_dense_stream() {
-    on_two_nodes(["--active-cores 1", "--active-cores 1"], |primary, replica| {
-        follow(replica, primary.host);
-        settle(primary, replica);
-        let [mut writer, mut reader] = [primary, replica].map(Node::client);
-        let mut write = |count| {
-            (0..count).for_each(|_| _ = writer.ask("INCR count"));
-            std::thread::sleep(Duration::from_micros(200));
-        };
-        let reads_count = || replica.info("total_reads_processed").parse::<u64>().unwrap();
-        let before = reads_count();
-        write(500);
-        assert!(reads_count() - before < 250, "{} reads", reads_count() - before);
-        write(50);
-        assert_eq!(reader.ask("GET count"), "'550'");
-        let before = reads_count();
-        write(200);
-        assert!(reads_count() - before > 100, "a replica with readers takes each write at once");
-        std::thread::sleep(Duration::from_secs(11));
-        write(300);
-        assert_eq!(reader.ask("REPLICAOF NO ONE"), "+OK");
-        assert_eq!(reader.ask("GET count"), "'1050'");
-    });
-}

@@ -118,7 +118,6 @@ pub struct ReplicationDriver {
     transfers: replicas::Transfers,
     link: primary::Link,
     dealer: stream::Dealer,
-    batching: stream::Batching,
     /// The first commit point of a term has been entered, and the cluster has not been told.
     is_term_new: bool,
 }
@@ -168,7 +167,6 @@ impl Feature for ReplicationDriver {
     fn begin_turn(host: &mut impl Host) {
         throttle::begin_turn(host);
         lag::watch(host);
-        stream::take_arrived(host);
     }
 
     #[inline]
@@ -234,7 +232,6 @@ impl Feature for ReplicationDriver {
     fn needs_short_timer(host: &impl Host) -> bool {
         throttle::is_on(host)
             || state(host).dealer.has_queued()
-            || state(host).batching.is_on()
             || state(host).link.is_buffering()
             || host.core().stalls.has(Stall::SlowCore)
     }

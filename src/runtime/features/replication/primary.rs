@@ -420,11 +420,10 @@ pub fn is_behind(host: &impl Host) -> bool {
     following(host).applying.is_behind()
 }
 
-/// Whether this connection is the primary's, and the backend must not receive from it for now.
+/// Whether this connection is the primary's, and nothing must be received from it for now.
 pub(super) fn is_paused(host: &impl Host, index: u32) -> bool {
     let following = following(host);
-    let ReplicationDriver { dealer, batching, .. } = state(host);
-    let is_held = following.applying.is_paused() || batching.is_on() || !dealer.buffer.is_empty();
+    let is_held = following.applying.is_paused() || !state(host).dealer.buffer.is_empty();
     is_held && following.client().is_some_and(|client| client.index == index)
 }
 

@@ -4,7 +4,7 @@
 //! leads, unless a new link or a full synchronisation replaces them first.
 
 use super::dealing::deal;
-use super::{buffered, dealer, take_arrived};
+use super::{buffered, dealer};
 use crate::runtime::features::replication::{apply, primary, state, step};
 use crate::runtime::features::{FirstHost, Host};
 
@@ -49,7 +49,6 @@ pub fn apply_before_leading(host: &mut impl Host) {
         && let Some(host) = &mut host.first()
     {
         apply::run_own(host);
-        take_arrived(host);
         buffered::put_aside(host);
         deal_put_aside(host, false);
     }

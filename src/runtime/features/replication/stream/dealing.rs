@@ -4,7 +4,7 @@
 //! apply their parts there. With append-only files each part gets a mark, so that a start finds all parts or none.
 //! Without cluster mode core 0 applies it, and all that has come behind it, with the keys on loan.
 
-use super::{Dealer, batching, dealer, discard, fail, needs_one_core, note_offsets, pause_if_full};
+use super::{Dealer, dealer, discard, fail, needs_one_core, note_offsets, pause_if_full};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::engine::arguments::is_word;
@@ -251,7 +251,6 @@ fn run_item(
         Action::Acknowledge => {
             state_mut(host).machines.following.ack_is_wanted(begin + item.start as u64);
             offset_marks::hurry(host);
-            batching::note_question(host);
         }
         Action::TakeOver(id) => {
             if host.node().cluster.as_deref().is_some_and(|cluster| cluster.state().myself().id == **id) {

@@ -7,10 +7,9 @@
 //! of the parsing (`indexing`).
 //!
 //! This file receives the bytes, `aside` keeps those that must wait, and `dealing` gives them to the cores.
-//! `batching` saves the wake-ups of many small writes. `buffered` applies what has come during a full synchronisation.
+//! `buffered` applies what has come during a full synchronisation.
 
 mod aside;
-mod batching;
 mod buffered;
 mod dealing;
 
@@ -19,7 +18,6 @@ pub use aside::{
     apply_before_leading, apply_held_units, apply_if_due, apply_now, outlasts_link, wants_barrier, wants_loan,
 };
 pub(super) use aside::{is_paused_by_client, try_apply_before_leading};
-pub(super) use batching::{Batching, take_arrived};
 pub(super) use buffered::{begin_with, has_buffered_work};
 pub(super) use dealing::has_loan;
 use dealing::{deal, hand_on};
@@ -135,7 +133,6 @@ pub(super) fn begin(host: &mut impl FirstHost, link: ClientRef) {
 
 /// The link has ended. What was put aside stays. Otherwise only an incomplete unit is left, which comes again.
 pub(super) fn cut_off(host: &mut impl FirstHost) {
-    state_mut(host).batching = Batching::default();
     buffered::put_aside(host);
     dealer(host).buffer = SyncBuffer::default();
     if dealer(host).aside_bytes > 0 { note_offsets(host) } else { discard(host) }
@@ -198,8 +195,8 @@ pub fn input_in_place(host: &mut impl Host, index: u32, room: BytesMut) {
     let is_busy = length >= indexing::INDEXED_BYTES_MIN && may_index(host);
     if !std::mem::replace(&mut dealer(host).fills_queue, is_busy) {
         dealer(host).stream.return_room(room);
-        if length > 0 && deal_or_put_aside(host, client, length, false) {
-            batching::note_receive(host, length);
+        if length > 0 {
+            deal_or_put_aside(host, client, length, false);
         }
         return;
     }

@@ -105,3 +105,20 @@ fn a_replica_keeps_the_stream_while_it_loads_up_to_its_limit() {
         wait_until("the buffer is freed", || replica.info("replica_full_sync_buffer_size") == "0");
     });
 }
+
+#[test]
+fn a_replica_applies_its_whole_buffer_although_the_primary_has_died_during_the_load() {
+    simulate(2, |seed| {
+        let options = format!("{SLOW_LOAD} --replica-full-sync-buffer-limit 64mb");
+        let [primary, replica] = two_nodes(seed, ["--repl-diskless-sync no", &options]);
+        follow(&replica, primary.host);
+        wait_until("the replica loads", || replica.info("loading") == "1");
+        write_until(&primary, 300_000, || primary.ask("GET count") == "'70'");
+        sleep_ms(200);
+        primary.kill();
+        assert_eq!(replica.info("loading"), "1");
+        wait_until("the load has ended", || replica.info("loading") == "0");
+        replica.must("REPLICAOF NO ONE");
+        assert_eq!(replica.ask("GET count"), "'70'");
+    });
+}

@@ -53,14 +53,16 @@ impl CoreServer {
     /// arrived already is appended to `rest`, which the caller must give to `input`.
     ///
     /// # Errors
-    /// The socket is not connected any more.
+    /// The socket has no address.
     pub(super) fn add_link(
         &mut self,
         link: Transport,
         rest: &mut Vec<u8>,
         prepare: impl FnOnce(&mut Client),
     ) -> io::Result<ClientRef> {
-        let (peer, local) = (Endpoint::Tcp(link.socket().peer_addr()?), Endpoint::Tcp(link.socket().local_addr()?));
+        let local = Endpoint::Tcp(link.socket().local_addr()?);
+        // A socket that was reset has no peer. What has come before still counts, and the next receive ends the link.
+        let peer = Endpoint::Tcp(link.socket().peer_addr().unwrap_or_else(|_| ([0; 4], 0).into()));
         let (connection, opened) = link.into_connection();
         rest.extend(opened);
         let (id, now) = (self.census.enter(self.core.id), self.core.clock.monotonic());

@@ -31,11 +31,10 @@ pub(super) fn apply_block(host: &mut impl FirstHost) {
     }
 }
 
-/// Puts the queue aside, and as much of the buffer as may wait there. More would hold the core for too long.
+/// Puts the queue and the buffer aside. Applying them at once holds the core, but the primary may never send them again.
 pub(super) fn put_aside(host: &mut impl Host) {
     dealer(host).empty_queue();
     while !is_dealing(host)
-        && !primary::following(host).applying.is_full(state(host).dealer.aside_bytes)
         && let Some(block) = pop(host)
     {
         dealer(host).stream.receive(&block);

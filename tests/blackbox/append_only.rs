@@ -10,7 +10,7 @@ use crate::cluster_one_node::own_all_slots;
 use crate::support::client::{encode, split_line};
 use crate::support::ports::free_port;
 use crate::support::server::fresh_dir;
-use crate::support::{Client, Kind, Server, check, holds_within};
+use crate::support::{Client, Kind, Server, aof, check, holds_within};
 
 pub const LONG: Duration = Duration::from_secs(10);
 /// Long enough for a reply that does not wait, short enough for a test.
@@ -49,12 +49,15 @@ pub fn check_aof(server: &Server) {
 
 /// A redis-server that has loaded a copy of the node's files.
 pub fn read_by_redis(server: &Server) -> Server {
+    aof::wait_until_written(server);
     let dir = fresh_dir();
     fs::create_dir_all(dir.join("appendonlydir")).expect("a folder");
     for file in fs::read_dir(server.dir.join("appendonlydir")).expect("the node's folder") {
         let file = file.expect("a file");
-        if file.file_name().to_string_lossy().starts_with("temp-") {
-            continue; // about to be deleted
+        if file.file_name().to_string_lossy().starts_with("temp-")
+            || file.path().extension().is_some_and(|end| end == "tail")
+        {
+            continue; // may be deleted at any moment
         }
         fs::copy(file.path(), dir.join("appendonlydir").join(file.file_name())).expect("a copy");
     }
@@ -460,7 +463,8 @@ fn a_rewrite_puts_the_data_into_a_new_base_and_goes_on_behind_it() {
             assert!(rewrites(&mut client));
             assert_eq!(client.info("aof_last_bgrewrite_status").as_deref(), Some("ok"));
             let count = || fs::read_dir(server.dir.join("appendonlydir")).expect("the folder").count();
-            assert!(holds_within(LONG, || count() == if is_cluster { 5 } else { 4 }), "old files stay");
+            // A second core adds its file and the canary.
+            assert!(holds_within(LONG, || count() == if is_cluster { 6 } else { 4 }), "old files stay");
             assert!(manifest(&server).contains(&format!("appendonly.aof.{round}.base.rdb seq {round} type b")));
             assert!(round > 2 || client.info_number("aof_current_size") < size + 20_000);
         }

@@ -287,6 +287,7 @@ fn dies_with_half_a_command(server: &mut Server, lines: &[&str]) -> Client {
         let before: Vec<(std::path::PathBuf, u64)> =
             files().into_iter().map(|path| (path.clone(), size(&path))).collect();
         client.must(line);
+        crate::support::aof::wait_until_written(server);
         written.extend(before.into_iter().filter(|(path, old)| size(path) > *old).map(|(path, _)| path));
     }
     assert!(written.len() == lines.len(), "each went to one file: {written:?}");

@@ -147,9 +147,9 @@ fn a_change_below_a_name_with_an_escape_in_a_large_object_is_recorded_as_a_patch
         (r#"JSON.SET k $["b\\"].new 1.0"#, true),
         (r#"JSON.SET k $["b\\"].o {"y":null}"#, false),
     ] {
-        let before_bytes = aof::bytes(&server).len();
+        let before_bytes = client.info_number("aof_current_size");
         client.must(change);
-        assert_eq!(aof::bytes(&server).len() - before_bytes < 500, is_short, "{change}");
+        assert_eq!(client.info_number("aof_current_size") - before_bytes < 500, is_short, "{change}");
         let document = client.must("JSON.GET k");
         client.must("DEBUG LOADAOF");
         assert_eq!(client.must("JSON.GET k"), document, "{change}");

@@ -21,6 +21,14 @@ pub fn files(server: &Server) -> Vec<PathBuf> {
     files
 }
 
+/// Waits until the files of a running server have what so far only its tails have.
+pub fn wait_until_written(server: &Server) {
+    if server.is_started() {
+        let mut client = server.connect();
+        assert!(holds_within(WRITTEN_LIMIT, || client.info("aof_buffer_length").is_none_or(|bytes| bytes == "0")));
+    }
+}
+
 /// All bytes of the incremental files.
 pub fn bytes(server: &Server) -> Vec<u8> {
     files(server).iter().flat_map(|path| fs::read(path).expect("an append-only file")).collect()

@@ -343,6 +343,11 @@ impl Server {
         }
     }
 
+    /// False once the test has seen the server end.
+    pub fn is_started(&self) -> bool {
+        self.child.is_some()
+    }
+
     /// Adds directives for the next starts.
     pub fn add_args(&mut self, args: &[&str]) {
         self.args.extend(args.iter().map(ToString::to_string));

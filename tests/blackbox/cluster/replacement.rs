@@ -129,7 +129,9 @@ fn replace(kind: Kind, test: &str, way: Way) {
     load.end(primaries);
     for (primary, replica) in primaries.iter().zip(replicas) {
         settle(primary, replica);
-        assert_eq!(primary.connect().must("DEBUG DIGEST"), replica.connect().must("DEBUG DIGEST"));
+        // The last fields with a short life may expire between two digests.
+        let digest = |node: &Server| node.connect().must("DEBUG DIGEST");
+        assert!(holds_within(LIMIT, || digest(primary) == digest(replica)), "the replica has other data");
     }
 }
 

@@ -357,7 +357,8 @@ fn info_says_how_long_ago_the_other_was_heard_of() {
     for (primary, replica) in pairs() {
         let (primary, replica) = pair(*primary, *replica, &[]);
         wait_for_replicas(&primary, 1);
-        let lag = || super::nodes::part_of(&Info::of(&primary), 0, "lag").and_then(|lag| lag.parse::<u64>().ok());
+        let lag = || super::nodes::part_of(&Info::of(&primary), 0, "lag").and_then(|lag| lag.parse::<i64>().ok());
+        // Redis compares two clocks, so it can show -1 as a second begins.
         assert!(lag().is_some_and(|lag| lag <= 2), "{:?}", lag());
         assert!(Info::of(&replica).number("master_last_io_seconds_ago") <= 2);
         replica.signal(nix::sys::signal::Signal::SIGSTOP);

@@ -242,6 +242,7 @@ pub(super) const FAMILIES: &[Family] = &[
         milliseconds("aof_unsynced_age_ms"),
         "Age of the oldest write that waits for an fsync.",
     ),
+    gauge("aof_tail_in_use", is("aof_tail", "in-use"), "Whether replies wait only for a copy in a mapped file."),
     gauge("aof_rewrite_in_progress", field("aof_rewrite_in_progress"), "Whether the files are being rewritten."),
     gauge("aof_rewrite_scheduled", field("aof_rewrite_scheduled"), "Whether a rewrite waits to begin."),
     gauge("aof_rewrite_elapsed_seconds", field("aof_current_rewrite_time_sec"), "Age of the rewrite under way."),
@@ -398,6 +399,11 @@ pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
         "a detail of defragmentation",
         "active_defrag_running active_defrag_misses active_defrag_key_hits active_defrag_key_misses \
          current_active_defrag_time",
+    ),
+    (
+        "it concerns only a full synchronisation",
+        "mem_replica_full_sync_buffer mem_replicas_repl_buffer replica_full_sync_buffer_peak \
+         replica_full_sync_buffer_size replicas_repl_buffer_peak replicas_repl_buffer_size",
     ),
     ("it lasts for seconds only", "shutdown_in_milliseconds master_failover_state packing_in_progress"),
     ("it is always 0 or empty", "aof_pending_rewrite used_cpu_sys_children used_cpu_user_children module"),

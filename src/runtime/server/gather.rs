@@ -99,7 +99,9 @@ impl CoreServer {
         let (spec, target) = (call.command.spec(), ReplyTarget { client: call.caller.client, sequence });
         let is_order = spec.name == "debug" && debug::is_order(&call.args);
         let reach = Reach::of(spec, &call.args);
-        subscriptions::send_preview(&mut self.core, &mut self.mesh, &self.census, call);
+        if let Some(preview) = subscriptions::send_preview(&self.core, &mut self.mesh, &self.census, call) {
+            self.core.subscriptions.expect(preview);
+        }
         let sharers = Sharers::of(self, call, reach);
         let cores_count = sharers.count;
         let is_alone = is_order || call.is_for_own_core() || cores_count == 1 && self.core.id == CoreId::FIRST;

@@ -25,16 +25,19 @@ const URGENT_BYTES_PER_NAME: usize = 48;
 /// A request with so many names has a preview.
 const PREVIEW_NAMES_MIN: usize = 1000;
 
-/// Gives all cores in use a preview, if this request subscribes to many names.
-pub fn send_preview(core: &mut Core, mesh: &mut Mesh<Message>, census: &Census, call: &Call<'_>) {
-    if call.args.len() > PREVIEW_NAMES_MIN
-        && core.active_cores > 1
-        && let Some(kind) = subscribed_kind(call.command.spec())
-    {
-        let preview = core.subscriptions.preview(kind, &call.args, call.caller.client);
-        mesh.multicast(Audience::of(core, census).others(|| Message::SubscriptionsPreview(preview.clone())));
-        core.subscriptions.expect(preview);
+/// If this request subscribes to many names, sends a preview to the other cores in use, and returns it for this one.
+pub fn send_preview(
+    core: &Core,
+    mesh: &mut Mesh<Message>,
+    census: &Census,
+    call: &Call<'_>,
+) -> Option<Immutable<Subscriptions>> {
+    if call.args.len() <= PREVIEW_NAMES_MIN || core.active_cores == 1 {
+        return None;
     }
+    let preview = core.subscriptions.preview(subscribed_kind(call.command.spec())?, &call.args, call.caller.client);
+    mesh.multicast(Audience::of(core, census).others(|| Message::SubscriptionsPreview(preview.clone())));
+    Some(preview)
 }
 
 /// One core's offers.

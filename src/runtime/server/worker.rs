@@ -42,8 +42,9 @@ use crate::runtime::net::stream_share::StreamShare;
 /// Longest sleep of a core that has work to continue. Examples are a snapshot that has used up its share of the time,
 /// and a send that found its socket full.
 const NAP: Duration = Duration::from_millis(1);
-/// Sends that are further apart than this start no nap.
+/// Sends are rare if their turns are further apart than this, and have at most so many: a reply, and two replicas.
 const RARE_SENDS_US: u64 = 250;
+const RARE_SENDS_COUNT: usize = 3;
 /// How often core 0 looks for the records of other cores while they keep coming. Replicas get a write so much later at most.
 const RECORDS_POLL: Duration = Duration::from_micros(100);
 /// How often a core that is stopping checks whether its append-only file can be written again.
@@ -337,8 +338,9 @@ impl<B: Backend> Worker<B> {
         // A send may find its socket full, so the core must soon look at the results. Frequent sends share a nap for that.
         // A rare one gets another turn at once, which costs less than a wake-up.
         let now_us = self.server.core.clock.monotonic_us();
-        let is_rare =
-            sends.count > 0 && now_us > std::mem::replace(&mut self.timers.sent_at_us, now_us) + RARE_SENDS_US;
+        let is_rare = sends.count > 0
+            && now_us > std::mem::replace(&mut self.timers.sent_at_us, now_us) + RARE_SENDS_US
+            && sends.count <= RARE_SENDS_COUNT;
         let is_busy = is_busy || is_rare && !self.timers.is_napping;
         if !self.timers.is_napping
             && (sends.count > 0 && !is_rare

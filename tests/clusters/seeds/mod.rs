@@ -169,7 +169,10 @@ fn the_same_seed_gives_the_same_log() {
     let cores_count = |seed: &u64| Plan::draw(Life::Data, *seed, "").cores_count();
     for cores in fixed_seeds(3).map(|power| 1 << power) {
         let seed = (0..).find(|seed| cores_count(seed) == cores).expect("some seed has so many cores");
-        let (first, second) = (simulation.run(seed, "").log, simulation.run(seed, "").log);
+        // The count of memory differs by about a kilobyte between runs, which shows when it is rounded.
+        let without_memory = |line: &str| line.split("usage when created").next().unwrap_or_default().to_owned() + "\n";
+        let [first, second]: [String; 2] =
+            [(); 2].map(|()| simulation.run(seed, "").log.lines().map(without_memory).collect());
         assert!(first.contains("Ready to accept connections"), "the nodes have not run:\n{first}");
         assert_eq!(first.lines().zip(second.lines()).find(|(one, other)| one != other), None, "seed {seed}");
         assert_eq!(first.len(), second.len(), "seed {seed}");

@@ -63,7 +63,7 @@ pub use group::GroupFailoverRefusal;
 pub use in_sync::{LeaveRefusal, ReplicaFacts, SyncObstacle, SyncProgress, SyncStatus};
 pub use orders::{ForgetRefusal, ReplicateRefusal};
 pub use ownership::{ClaimRefusal, Grant, SetSlot, SetSlotRefusal};
-pub use peers::{BusFaults, Link, MeetRefusal, PacketFilter, standstill_ms};
+pub use peers::{BusFaults, Link, MeetRefusal, PacketFilter, harmless_standstill_ms, standstill_ms};
 pub use step::Ready;
 pub use views::{DataView, FailoverView, GroupView, InSyncView, OwnershipView, PeersView, StoringView};
 

@@ -22,6 +22,11 @@ pub const fn standstill_ms(node_timeout_ms: u64) -> u64 {
     if part_ms > STANDSTILL_MIN_MS { part_ms } else { STANDSTILL_MIN_MS }
 }
 
+/// After a standstill of at most this long, no node that can reach this one has taken it for failed.
+pub const fn harmless_standstill_ms(node_timeout_ms: u64) -> u64 {
+    node_timeout_ms / 10 * 9
+}
+
 impl Peers {
     /// Whether this node has sent signs of life since its last tick, with no gap that counts as a standstill.
     fn has_shown_life(&self, state: &ClusterState, now: Now) -> bool {
@@ -85,7 +90,9 @@ pub fn notice_standstill(scope: &mut Scope<'_, Peers>, now: Now) {
     if scope.own.ticks > 0 && slept_ms > standstill_ms(scope.state.timeout_ms()) {
         let has_shown_life = scope.state.is_in_group() && scope.own.has_shown_life(scope.state, now);
         scope.own.ticked_ms = now.ms;
-        if slept_ms <= scope.state.timeout_ms() / 10 * 9 || has_shown_life && slept_ms <= scope.state.timeout_ms() {
+        if slept_ms <= harmless_standstill_ms(scope.state.timeout_ms())
+            || has_shown_life && slept_ms <= scope.state.timeout_ms()
+        {
             // Nobody has taken it for failed, unless it is cut off. The node timeout is early enough to find that out.
             return scope.outbox.effects.push(Effect::StoodStill { now, is_long: false });
         }

@@ -15,7 +15,7 @@ mod presence;
 mod sending;
 
 pub use faults::{BusFaults, PacketFilter};
-pub use links::standstill_ms;
+pub use links::{harmless_standstill_ms, standstill_ms};
 pub use meetings::MeetRefusal;
 
 pub(super) use failure::{handle_fail, note_pong, reports_count};

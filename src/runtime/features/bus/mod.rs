@@ -31,7 +31,9 @@ use super::host::Announcements;
 use super::{Driver, Feature, FirstHost, Host};
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
-use crate::cluster::machine::{Action, Ends, Event as ClusterEvent, LinkId, Machine, Now, SetSlot, standstill_ms};
+use crate::cluster::machine::{
+    Action, Ends, Event as ClusterEvent, LinkId, Machine, Now, SetSlot, harmless_standstill_ms, standstill_ms,
+};
 use crate::cluster::membership::{Durability, Membership, Requester, Step};
 use crate::cluster::message::{Damage, Message};
 use crate::cluster::migration::GRANT_MS;
@@ -292,11 +294,12 @@ fn listen_to_first(host: &mut impl Host) {
 
 #[cold]
 fn stood_still(host: &mut impl Host) {
-    state_mut(host).ticked_ms = host.now_ms();
+    let now_ms = host.now_ms();
+    let late_ms = now_ms.saturating_sub(std::mem::replace(&mut state_mut(host).ticked_ms, now_ms));
     if host.core().id == CoreId::FIRST {
         step(host, ClusterEvent::Woken);
-    } else if host.is_heartbeat_fresh() {
-        // Only this core was busy: what core 0 has said meanwhile holds.
+    } else if host.is_heartbeat_fresh() || late_ms <= harmless_standstill_ms(host.core().config.cluster_node_timeout) {
+        // Only this core was busy, or not for long: what core 0 has said meanwhile holds.
         host.receive_messages();
     } else if !host.core().cluster.is_alone() || host.core().cluster.group == GroupRole::Serving {
         // Core 0 has judged by now, or will when it wakes, and says what holds.

@@ -30,7 +30,7 @@ pub enum Form {
 pub fn nodes_text(state: &ClusterState, form: Form) -> String {
     let mut text = String::new();
     for node in state.nodes() {
-        if form == Form::File && node.flags.has(NodeFlags::HANDSHAKE) {
+        if form == Form::File && node.flags().has(NodeFlags::HANDSHAKE) {
             continue;
         }
         describe_node(state, node, form, &mut text);
@@ -72,8 +72,8 @@ pub(super) fn identity(state: &ClusterState, node: &ClusterNode, form: Form, tex
         _ if node.hostname.is_empty() => {}
         _ => _ = write!(text, ",{}", node.hostname),
     }
-    let primary = node.primary.map_or("-", |primary| state.node(primary).id.as_str());
-    let _ = write!(text, " {} {primary}", node.flags);
+    let primary = node.primary().map_or("-", |primary| state.node(primary).id.as_str());
+    let _ = write!(text, " {} {primary}", node.flags());
 }
 
 /// The middle of the line: how this node and the other are in touch.

@@ -38,7 +38,7 @@ pub enum NodeState {
 
 impl NodeState {
     pub(super) fn of(node: &ClusterNode) -> NodeState {
-        match (node.has_failed(), node.flags.has(NodeFlags::PFAIL)) {
+        match (node.has_failed(), node.flags().has(NodeFlags::PFAIL)) {
             (true, _) => NodeState::Fail,
             (false, true) => NodeState::Pfail,
             (false, false) => NodeState::Ok,

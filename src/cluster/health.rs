@@ -112,7 +112,7 @@ pub(super) enum Doubt {
 /// Whether a member of a group knows of a later primary than `myself`, which may never have met that one.
 fn knows_successor(member: &ClusterNode, myself: &ClusterNode) -> bool {
     let primary = member.contact.group.as_ref().and_then(|group| group.primary);
-    myself.slots_count > 0 && primary.is_some_and(|(id, epoch)| id != myself.id && epoch > myself.config_epoch)
+    myself.slots_count() > 0 && primary.is_some_and(|(id, epoch)| id != myself.id && epoch > myself.config_epoch())
 }
 
 impl ClusterState {
@@ -123,7 +123,11 @@ impl ClusterState {
 
     /// Whether a node is one of those whose majority decides: a member of the group, or else a primary with slots.
     pub fn is_voter(&self, node: &ClusterNode) -> bool {
-        if self.is_in_group() { self.map().group.contains(&node.id) } else { node.is_primary() && node.slots_count > 0 }
+        if self.is_in_group() {
+            self.map().group.contains(&node.id)
+        } else {
+            node.is_primary() && node.slots_count() > 0
+        }
     }
 
     /// Votes that make a majority of the voters.
@@ -137,7 +141,7 @@ impl ClusterState {
         match (self.map().is_group(), self.outlook.starting_role) {
             _ if !self.is_in_group() => GroupRole::Outside,
             (true, _) if self.myself().is_replica() => GroupRole::Replica,
-            (true, _) if self.myself().slots_count > 0 && is_confirmed => GroupRole::Serving,
+            (true, _) if self.myself().slots_count() > 0 && is_confirmed => GroupRole::Serving,
             (_, StartingRole::Following) => GroupRole::Replica,
             _ => GroupRole::Fenced,
         }
@@ -200,7 +204,7 @@ impl ClusterState {
             self.outlook.returned = Some(Return::Coming);
         }
         // Whoever has never answered this node was no member together with it.
-        let has_met = |node: &ClusterNode| !node.is_myself() && node.slots_count > 0 && node.pong_received.0 != 0;
+        let has_met = |node: &ClusterNode| !node.is_myself() && node.slots_count() > 0 && node.pong_received.0 != 0;
         if self.leads_data() && (self.is_in_group() || self.nodes.iter().any(has_met)) {
             self.outlook.doubted_ms = Some(now_ms);
         }
@@ -337,8 +341,7 @@ mod tests {
         });
         state.set_owner(Slot::new(100), Some(first));
         state.set_owner(Slot::new(101), Some(second));
-        (state.node_mut(replica).flags, state.node_mut(replica).primary) =
-            (NodeFlags::REPLICA, Some(NodeIndex::MYSELF));
+        state.nodes.make_replica(replica, Some(NodeIndex::MYSELF));
         state.node_mut(first).contact.sees_me_failed = true;
         state.node_mut(second).contact.sees_me_failed = true;
         state.evaluate(0);

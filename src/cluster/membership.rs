@@ -197,7 +197,7 @@ impl Membership {
 
     /// The address of this node's primary, if it has one. The port is 0 while the address is unknown.
     pub fn primary_address(&self) -> Option<(String, u16)> {
-        let address = &self.state().node(self.state().myself().primary?).address;
+        let address = &self.state().node(self.state().myself().primary()?).address;
         Some((address.ip.clone(), address.port_for_replica(self.state().settings.tls_replication).unwrap_or(0)))
     }
 
@@ -415,7 +415,8 @@ impl Membership {
         if !self.machine.is_unpublished() && self.state().map().is_group() {
             return;
         }
-        let own_epoch = (self.state().group_role() == GroupRole::Serving).then_some(self.state().myself().config_epoch);
+        let own_epoch =
+            (self.state().group_role() == GroupRole::Serving).then_some(self.state().myself().config_epoch());
         let progress = self.machine.group().group_status().map(|status| (status.progress, own_epoch));
         match &progress {
             _ if progress == self.reported_group => {}

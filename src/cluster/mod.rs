@@ -8,8 +8,10 @@
 //! uses the disk.
 
 pub mod announced;
+mod contact;
 pub mod core_ports;
 pub mod describe;
+mod epochs;
 pub mod figures;
 pub mod file;
 pub mod group;

@@ -1,16 +1,14 @@
 //! One node of the cluster as this node knows it: identity, addresses, role, epoch.
 //!
-//! Plain data inside `ClusterState`, which alone decides what may change.
+//! Plain data inside `ClusterState`. The role, the config epoch and the slots are private, and only `table` changes them.
+
+pub(super) mod table;
 
 use std::fmt;
 
 use super::announced::{Announced, ClientKind};
+pub use super::contact::{Acquaintance, Contact, Meeting, SyncContact};
 use super::core_ports::CorePorts;
-use super::group::GroupContact;
-use super::machine::{LinkId, Now};
-use super::message::Header;
-use super::standing::{Lifecycle, MENDING_REVISION, RESERVES_REVISION, SYNC_REVISION, Standing};
-use super::sync::map::Version;
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::base::leadership::DataCopy;
@@ -65,6 +63,8 @@ impl NodeFlags {
     /// Valkey 8 and later set this in their packets, to say that they read PUBLISH with a short header. Redis does not.
     pub const VALKEY: NodeFlags = NodeFlags(2048);
 
+    const ROLES: NodeFlags = NodeFlags::PRIMARY.and(NodeFlags::REPLICA);
+
     /// Names in the order in which they are written.
     const NAMES: [(NodeFlags, &'static str); 8] = [
         (NodeFlags::MYSELF, "myself"),
@@ -93,6 +93,11 @@ impl NodeFlags {
 
     pub const fn without(self, other: NodeFlags) -> NodeFlags {
         NodeFlags(self.0 & !other.0)
+    }
+
+    /// The role among these flags. Flags that name both roles name none.
+    pub const fn role(self) -> NodeFlags {
+        if self.has(NodeFlags::ROLES) { NodeFlags::NONE } else { NodeFlags(self.0 & NodeFlags::ROLES.0) }
     }
 
     /// The flags that a comma-separated list names; `None` for an unknown name.
@@ -150,6 +155,11 @@ pub struct NodeIndex(pub u16);
 
 impl NodeIndex {
     pub const MYSELF: NodeIndex = NodeIndex(0);
+
+    /// What this index becomes when the `last` node takes the place of the `removed` one.
+    pub(super) fn after_removal(self, removed: NodeIndex, last: NodeIndex) -> Option<NodeIndex> {
+        (self != removed).then_some(if self == last { removed } else { self })
+    }
 }
 
 /// A node of the cluster.
@@ -169,157 +179,18 @@ pub struct ClusterNode {
     pub announced: Announced,
     /// Fields of nodes.conf (`name=value`) that this version does not know; kept for whoever does.
     pub unknown_fields: Vec<String>,
-    pub flags: NodeFlags,
-    /// The primary of a replica.
-    pub primary: Option<NodeIndex>,
+    flags: NodeFlags,
+    primary: Option<NodeIndex>,
     /// When the ping was sent that is still without an answer; 0 for none.
     pub ping_sent: UnixMillis,
     /// When it last answered; 0 for never.
     pub pong_received: UnixMillis,
-    /// Of a primary; a replica shows its primary's.
-    pub config_epoch: Epoch,
+    config_epoch: Epoch,
     /// The link to its bus is up.
     pub is_connected: bool,
-    /// The slots that it serves; `None` for none. `ClusterState` keeps them in step with its table of owners.
-    pub(super) slots: Option<Box<SlotSet>>,
-    pub(super) slots_count: usize,
+    slots: Option<Box<SlotSet>>,
+    slots_count: usize,
     pub contact: Contact,
-}
-
-/// Whether another member knows this node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Acquaintance {
-    /// It has shown that it does, or it comes from nodes.conf.
-    #[default]
-    Mutual,
-    /// This node knows it from gossip, and it has not shown that yet.
-    Heard,
-    /// This node has met it, and it has not shown that yet.
-    Met(Meeting),
-}
-
-/// A meeting that may be one-sided.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Meeting {
-    /// When it began or was last repeated, in monotonic milliseconds.
-    pub since_ms: u64,
-    pub repeats_count: u8,
-    /// The other node's current epoch, as long as it has not changed and that node has named no other node.
-    pub lone_epoch: Option<Epoch>,
-    /// No link to the other node has broken since, so it has not been reset or told to forget this one.
-    pub is_unbroken: bool,
-}
-
-/// What this node has of another besides what is kept in nodes.conf: links, and when it was last heard. Moments are monotonic
-/// milliseconds.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Contact {
-    /// When it became known.
-    pub created_ms: u64,
-    /// The connection that this node has opened to it, and the one that it has opened to this node.
-    pub link: Option<LinkId>,
-    pub inbound: Option<LinkId>,
-    /// When the ping was sent that is still without an answer.
-    pub ping_sent_ms: Option<u64>,
-    /// When the last ping was sent, whether or not one was awaited already.
-    pub pinged_ms: u64,
-    /// Of the last ping that it has answered: when that was sent.
-    pub answered_ms: u64,
-    /// When it last answered, as far as this node knows.
-    pub pong_ms: u64,
-    /// When anything last came from it.
-    pub data_ms: u64,
-    /// When gossip last said that it has answered all pings of another node.
-    pub vouched_ms: u64,
-    /// When it was first heard to be a primary, after it was a replica.
-    pub leads_since_ms: Option<u64>,
-    /// When it was found failing.
-    pub failed_ms: u64,
-    /// Of a replica that this node has voted for: until when it may take over. Its siblings get no vote before.
-    pub backed_until_ms: u64,
-    /// How far its data are, as clients are shown it; 0 when it never said.
-    pub offset: u64,
-    /// The latest epoch that it knows of, as it said last.
-    pub current_epoch: Epoch,
-    /// What it says of them.
-    pub standing: Standing,
-    /// Since when it, a primary with slots, has had no replica that works.
-    pub orphaned_ms: Option<u64>,
-    /// Primaries that say that it does not answer, each with the moment of its last word.
-    pub reports: Vec<(HexId, u64)>,
-    /// The number of the last ping whose gossip named it.
-    pub gossiped_in: u64,
-    /// When it was let in by order: what others were told before, to forget it, does not count.
-    pub let_in_ms: Option<u64>,
-    pub acquaintance: Acquaintance,
-    /// What its last packet said of its start and its end.
-    pub lifecycle: Lifecycle,
-    /// Its last ping or pong said that this node has the flag FAIL there.
-    pub sees_me_failed: bool,
-    /// It is a slotcore node.
-    pub is_kin: bool,
-    /// Whether it is a slotcore node with at least [`MENDING_REVISION`]. `None` before its first packet since the start.
-    pub has_mending_rules: Option<bool>,
-    /// What it has said about `replication-mode sync`. `None` if it does not know that mode, or has not spoken yet.
-    pub sync: Option<SyncContact>,
-    /// What it has said as a member of this node's failover group. `None` before its first ping or pong.
-    pub group: Option<GroupContact>,
-    /// It is Valkey 8 or later.
-    pub is_valkey: bool,
-    /// It understands extensions of pings.
-    pub takes_extensions: bool,
-}
-
-/// What another node has said about `replication-mode sync`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SyncContact {
-    /// The version of its shard map.
-    pub version: Version,
-    /// It has the setting.
-    pub is_wanted: bool,
-    /// Its release knows the reserves of a set.
-    pub knows_reserves: bool,
-    /// The version that this node last told it of, and when, in monotonic milliseconds.
-    pub told: (Version, u64),
-}
-
-impl Contact {
-    /// From now on it is given the time to answer that others are.
-    pub fn begin(&mut self, now_ms: u64) {
-        (self.created_ms, self.pong_ms, self.data_ms) = (now_ms, now_ms, now_ms);
-    }
-
-    /// Whether its pings use Valkey's numbers for extensions. Redis 8 gives the same numbers another meaning.
-    pub(super) fn has_valkey_extensions(&self) -> bool {
-        self.is_kin || self.is_valkey
-    }
-
-    /// Whether it follows a failover in a shard without slots, as the old primary or as the source of a move.
-    /// `None` while that is not known.
-    pub(super) fn follows_empty_shards(&self) -> Option<bool> {
-        self.has_mending_rules.map(|has_rules| has_rules || self.is_valkey)
-    }
-
-    /// Notes which kind of server a packet comes from.
-    pub(super) fn note_server(&mut self, header: &Header) {
-        (self.is_kin, self.is_valkey) = (header.kin.is_some(), header.flags.has(NodeFlags::VALKEY));
-        self.has_mending_rules = Some(header.kin.is_some_and(|kin| kin.revision >= MENDING_REVISION));
-        let told = self.sync.unwrap_or_default().told;
-        let kin = header.kin.filter(|kin| kin.revision >= SYNC_REVISION);
-        self.sync = kin.map(|kin| SyncContact {
-            version: kin.map_version,
-            is_wanted: kin.wants_sync,
-            knows_reserves: kin.revision >= RESERVES_REVISION,
-            told,
-        });
-        self.takes_extensions |= self.has_valkey_extensions();
-    }
-
-    /// This process stood still and has not looked: what the node owes it, it owes from now on.
-    pub(super) fn hear_anew(&mut self, now_ms: u64) {
-        self.ping_sent_ms = self.ping_sent_ms.map(|_| now_ms);
-        (self.pong_ms, self.data_ms) = (now_ms, now_ms);
-    }
 }
 
 impl ClusterNode {
@@ -339,7 +210,7 @@ impl ClusterNode {
             human_name: String::new(),
             announced: Announced::default(),
             unknown_fields: Vec::new(),
-            flags,
+            flags: flags.without(NodeFlags::ROLES).and(flags.role()),
             primary: None,
             ping_sent: UnixMillis(0),
             pong_received: UnixMillis(0),
@@ -377,6 +248,37 @@ impl ClusterNode {
         }
     }
 
+    pub fn flags(&self) -> NodeFlags {
+        self.flags
+    }
+
+    /// Sets flags that name no role.
+    pub(super) fn add_flags(&mut self, flags: NodeFlags) {
+        self.remove_flags(flags);
+        self.flags = self.flags.and(flags);
+    }
+
+    /// Clears flags that name no role.
+    pub(super) fn remove_flags(&mut self, flags: NodeFlags) {
+        assert!(!flags.has_any(NodeFlags::ROLES.and(NodeFlags::MYSELF)), "only the table of nodes changes roles");
+        self.flags = self.flags.without(flags);
+    }
+
+    /// The primary of a replica, if it is known.
+    pub fn primary(&self) -> Option<NodeIndex> {
+        self.primary
+    }
+
+    /// The epoch of a primary's claims. A replica shows its primary's.
+    pub fn config_epoch(&self) -> Epoch {
+        self.config_epoch
+    }
+
+    /// A copy of the slots that it serves; `None` for none.
+    pub(super) fn cloned_slots(&self) -> Option<Box<SlotSet>> {
+        self.slots.clone()
+    }
+
     pub fn slots_count(&self) -> usize {
         self.slots_count
     }
@@ -384,15 +286,6 @@ impl ClusterNode {
     /// The slots that it serves; `None` for none.
     pub fn slots(&self) -> Option<&SlotSet> {
         self.slots.as_deref()
-    }
-
-    /// A ping has been sent, or something that would have been one; the time of an earlier one without an answer stays.
-    pub(super) fn note_ping(&mut self, now: Now) {
-        self.contact.pinged_ms = now.ms;
-        if self.contact.ping_sent_ms.is_none() {
-            self.contact.ping_sent_ms = Some(now.ms);
-            self.ping_sent = now.unix;
-        }
     }
 
     /// A link to this node is up, or has failed. In a handshake, every link begins with MEET. For a member only one does,

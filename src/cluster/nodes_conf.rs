@@ -6,7 +6,9 @@
 //! would harm the others.
 
 use super::describe::{self, Form};
+use super::epochs::Epochs;
 use super::group_users::{GroupUsers, UserChange};
+use super::node::table::{NodeTable, StoredNode};
 use super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use super::settings::{BUS_PORT_OFFSET, ClusterSettings};
 use super::standing::StoredData;
@@ -51,7 +53,7 @@ const OWN_IP_DROPPED: &str = "This node's address in nodes.conf is not valid, an
 /// The state as the file's text.
 pub fn format(state: &ClusterState) -> String {
     let mut text = describe::nodes_text(state, Form::File);
-    text.push_str(&format!("vars currentEpoch {} lastVoteEpoch {}", state.current_epoch, state.last_vote_epoch));
+    text.push_str(&format!("vars currentEpoch {} lastVoteEpoch {}", state.current_epoch(), state.last_vote_epoch()));
     if !state.unclaimed.is_empty() {
         text.push_str(&format!(" {UNCLAIMED} {}", state.unclaimed.text()));
     }
@@ -148,6 +150,8 @@ fn parse_lines(
 /// A node's line whose shard may still be unknown.
 struct Draft {
     node: ClusterNode,
+    primary: Option<usize>,
+    config_epoch: Epoch,
     shard: Option<HexId>,
     /// Only mentioned so far.
     is_mentioned_only: bool,
@@ -197,8 +201,8 @@ impl NodesConfReader {
                 if !std::mem::take(&mut self.drafts[index].is_mentioned_only) {
                     return Err(format!("node {} stands twice", shown(id)));
                 }
-                self.address(index, address)?;
                 self.flags(index, flags)?;
+                self.address(index, address)?;
                 self.role(index, primary)?;
                 self.times(index, ping, pong, epoch)?;
                 slots.iter().try_for_each(|word| self.slots(index, word))
@@ -249,7 +253,7 @@ impl NodesConfReader {
             return Err("too many nodes".to_owned());
         }
         let node = ClusterNode::new(id, HexId::ZEROS, NodeFlags::NONE);
-        self.drafts.push(Draft { node, shard: None, is_mentioned_only: true });
+        self.drafts.push(Draft { node, primary: None, config_epoch: Epoch(0), shard: None, is_mentioned_only: true });
         self.by_id.insert(id, self.drafts.len() - 1);
         Ok(self.drafts.len() - 1)
     }
@@ -279,12 +283,14 @@ impl NodesConfReader {
         parts.try_for_each(|field| draft.field(field))
     }
 
+    /// Begins the node anew, so it comes before the other fields.
     fn flags(&mut self, index: usize, word: &[u8]) -> Result<(), String> {
         let flags = NodeFlags::parse(word).ok_or_else(|| format!("unknown flags '{}'", shown(word)))?;
         if flags.has(NodeFlags::MYSELF) && self.myself.replace(index).is_some() {
             return Err("a second node is 'myself'".to_owned());
         }
-        self.drafts[index].node.flags = flags;
+        let node = &mut self.drafts[index].node;
+        *node = ClusterNode::new(node.id, node.shard, flags);
         Ok(())
     }
 
@@ -296,7 +302,7 @@ impl NodesConfReader {
         if primary == index {
             return Err("a node replicates itself".to_owned());
         }
-        self.drafts[index].node.primary = Some(node_index(primary));
+        self.drafts[index].primary = Some(primary);
         Ok(())
     }
 
@@ -306,9 +312,7 @@ impl NodesConfReader {
         let node = &mut self.drafts[index].node;
         node.ping_sent = time(ping, "a ping's time")?;
         node.pong_received = time(pong, "a pong's time")?;
-        let epoch = Epoch(number(epoch, "a configuration epoch")?);
-        // A replica's line shows its primary's epoch, which is not its own.
-        node.config_epoch = if node.is_replica() && node.primary.is_some() { Epoch(0) } else { epoch };
+        self.drafts[index].config_epoch = Epoch(number(epoch, "a configuration epoch")?);
         Ok(())
     }
 
@@ -355,23 +359,27 @@ impl NodesConfReader {
             0 => node_index(myself),
             _ => node_index(index),
         };
-        let mut nodes: Vec<ClusterNode> = self.drafts.into_iter().map(|draft| draft.node).collect();
-        nodes.swap(0, myself);
-        if !announced_ip::is_valid(&nodes[0].address.ip) {
+        let line =
+            |Draft { node, primary, config_epoch, .. }| StoredNode { node, primary: primary.map(place), config_epoch };
+        let mut lines: Vec<StoredNode> = self.drafts.into_iter().map(line).collect();
+        lines.swap(0, myself);
+        if !announced_ip::is_valid(&lines[0].node.address.ip) {
             tracing::warn!("{OWN_IP_DROPPED}");
-            nodes[0].address.ip.clear();
+            lines[0].node.address.ip.clear();
         }
-        for node in &mut nodes {
-            node.primary = node.primary.map(|primary| place(usize::from(primary.0)));
-        }
+        let mut nodes = NodeTable::new(lines);
         // The file does not have this flag.
-        for primary in nodes.iter().filter_map(|node| node.primary).collect::<Vec<_>>() {
-            let node = &mut nodes[usize::from(primary.0)];
+        for primary in nodes.iter().filter_map(ClusterNode::primary).collect::<Vec<_>>() {
+            let node = nodes.node_mut(primary);
             if node.is_primary() {
-                node.flags = node.flags.and(NodeFlags::MIGRATE_TO);
+                node.add_flags(NodeFlags::MIGRATE_TO);
             }
         }
-        let mut state = ClusterState::with_nodes(nodes, settings.clone());
+        let (current, last_vote) = self.epochs.unzip();
+        let current = nodes.iter().map(ClusterNode::config_epoch).fold(current.unwrap_or_default(), Epoch::max);
+        // Without the variables, this node may have voted in any epoch that it knows.
+        let epochs = Epochs::stored(current, last_vote.unwrap_or(current));
+        let mut state = ClusterState::with_nodes(nodes, epochs, settings.clone());
         for (slot, owner) in Slot::all().zip(self.owners.iter()) {
             state.set_owner(slot, owner.map(place));
         }
@@ -385,10 +393,6 @@ impl NodesConfReader {
         unowned.iter().for_each(|slot| state.unclaimed.remove(slot));
         // Whoever was granted them may have taken them since.
         state.uncertain = state.unclaimed.slots().common(&own);
-        state.current_epoch = self.epochs.map_or(Epoch(0), |(current, _)| current);
-        state.current_epoch = state.max_epoch();
-        // Without the variables, this node may have voted in any epoch that it knows.
-        state.last_vote_epoch = self.epochs.map_or(state.current_epoch, |(_, last_vote)| last_vote);
         state.announce(settings, "");
         Ok(state)
     }
@@ -399,8 +403,8 @@ impl NodesConfReader {
             draft.node.shard = draft.shard.unwrap_or_else(|| HexId::random(random));
         }
         for index in 0..self.drafts.len() {
-            if let Some(primary) = self.drafts[index].node.primary {
-                self.drafts[index].node.shard = self.drafts[usize::from(primary.0)].node.shard;
+            if let Some(primary) = self.drafts[index].primary {
+                self.drafts[index].node.shard = self.drafts[primary].node.shard;
             }
         }
     }
@@ -483,7 +487,7 @@ mod tests {
         assert_eq!(format(&state), text);
         assert_eq!(state.nodes().len(), 3);
         assert_eq!(state.owner(Slot::new(6)), None);
-        assert_eq!(state.node(NodeIndex(2)).config_epoch, Epoch(0));
+        assert_eq!(state.node(NodeIndex(2)).config_epoch(), Epoch(0));
         assert_eq!(state.node(NodeIndex(2)).address.ip, "::1");
     }
 
@@ -501,7 +505,7 @@ mod tests {
         assert_eq!((myself.shard, replica.shard), (primary.shard, primary.shard));
         assert_eq!(state.myself().id, myself.id);
         assert_eq!(state.shown_epoch(replica), Epoch(2));
-        assert_eq!(myself.primary.map(|index| state.node(index).id), Some(primary.id));
+        assert_eq!(myself.primary().map(|index| state.node(index).id), Some(primary.id));
         assert_eq!(replica.hostname, "host.c");
     }
 
@@ -509,7 +513,7 @@ mod tests {
     fn a_node_that_is_only_mentioned_is_known() {
         let state = read(&format!("{A} :7000@17000 myself,slave {B} 0 0 0 connected\n{VARS}")).unwrap();
         assert_eq!(state.nodes().len(), 2);
-        assert_eq!(state.node(NodeIndex(1)).flags, NodeFlags::NONE);
+        assert_eq!(state.node(NodeIndex(1)).flags(), NodeFlags::NONE);
         assert!(format(&state).contains(&format!("{B} :0@0,,tls-port=0,shard-id=")));
         assert!(read(&format(&state)).is_ok());
     }
@@ -576,7 +580,7 @@ mod tests {
     #[test]
     fn replicas_may_migrate_to_a_primary_that_had_one() {
         let text = format!("{B} :3@4 myself,slave {A} 0 0 1 connected\n{A} :1@2 master - 0 0 1 connected 0-5\n{VARS}");
-        let flags = |node: &ClusterNode| node.flags.has(NodeFlags::MIGRATE_TO);
+        let flags = |node: &ClusterNode| node.flags().has(NodeFlags::MIGRATE_TO);
         assert_eq!(read(&text).unwrap().nodes().iter().map(flags).collect::<Vec<_>>(), [false, true]);
     }
 
@@ -625,7 +629,7 @@ mod tests {
             let own = format!("{A} {ip}:7000@17000,,tls-port=0,shard-id={A} myself,master - 0 0 3 connected 0-9\n");
             let state = read(&format!("{own}{VARS}")).unwrap();
             let myself = state.myself();
-            assert_eq!((myself.id.as_str(), myself.address.ip.as_str(), myself.config_epoch), (A, "", Epoch(3)));
+            assert_eq!((myself.id.as_str(), myself.address.ip.as_str(), myself.config_epoch()), (A, "", Epoch(3)));
             assert_eq!(myself.slots().map(SlotSet::count), Some(10));
         }
     }

@@ -34,7 +34,7 @@ impl ClusterState {
 
     /// The node that this one should copy, if it is a replica.
     pub fn primary_id(&self) -> Option<HexId> {
-        self.myself().primary.map(|primary| self.node(primary).id)
+        self.myself().primary().map(|primary| self.node(primary).id)
     }
 
     pub(super) fn leader_slots_count(&self) -> usize {
@@ -88,5 +88,5 @@ pub(super) fn find_member(state: &ClusterState, id: &HexId) -> Option<NodeIndex>
 
 /// Whether a replica is up, and willing to take over.
 pub(super) fn may_take_over(replica: &ClusterNode) -> bool {
-    is_up(replica) && !replica.flags.has(NodeFlags::NO_FAILOVER) && !replica.contact.lifecycle.is_leaving
+    is_up(replica) && !replica.flags().has(NodeFlags::NO_FAILOVER) && !replica.contact.lifecycle.is_leaving
 }

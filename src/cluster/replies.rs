@@ -48,7 +48,7 @@ impl Shown<'_> {
         let generation = self.generation?;
         let nodes_mark = self.state.nodes().iter().fold(0, |mark: u64, node| {
             let (head, _) = node.id.as_bytes().as_chunks::<8>();
-            let state = u64::from(node.flags.0) << 1 | u64::from(self.offset(node) != 0);
+            let state = u64::from(node.flags().0) << 1 | u64::from(self.offset(node) != 0);
             ((mark ^ u64::from_le_bytes(head[0])).wrapping_mul(MIX).rotate_left(29) ^ state).wrapping_mul(MIX)
         });
         Some(Edition { generation, nodes_mark })
@@ -155,7 +155,7 @@ fn slots(shown: &Shown<'_>, version: RespVersion) -> Vec<u8> {
     let state = shown.state;
     let mut replicas: BTreeMap<NodeIndex, Vec<&ClusterNode>> = BTreeMap::new();
     for node in state.nodes().iter().filter(|node| node.is_replica() && is_readable(shown, node)) {
-        if let Some(primary) = node.primary {
+        if let Some(primary) = node.primary() {
             replicas.entry(primary).or_default().push(node);
         }
     }
@@ -377,9 +377,9 @@ mod tests {
         for flags in [NodeFlags::PRIMARY, NodeFlags::REPLICA] {
             let mut node = ClusterNode::new(HexId::random(&mut random), shard, flags);
             (node.address.ip, node.address.port) = ("10.0.0.9".into(), 7001);
-            node.primary = flags.has(NodeFlags::REPLICA).then_some(NodeIndex(1));
             state.add(node);
         }
+        state.nodes.make_replica(NodeIndex(2), Some(NodeIndex(1)));
         for (slot, owner) in [(1, 0), (2, 0), (3, 1), (9, 0)] {
             state.set_owner(Slot::new(slot), Some(NodeIndex(owner)));
         }
@@ -424,7 +424,7 @@ mod tests {
         check(&mut replies, &shown(&state));
         state.node_mut(NodeIndex(2)).contact.offset = 9;
         check(&mut replies, &shown(&state));
-        state.node_mut(NodeIndex(2)).flags = NodeFlags::REPLICA.and(NodeFlags::FAIL);
+        state.node_mut(NodeIndex(2)).add_flags(NodeFlags::FAIL);
         check(&mut replies, &shown(&state));
         let mut random = Random::new(3);
         state.add(ClusterNode::new(HexId::random(&mut random), HexId::ZEROS, NodeFlags::HANDSHAKE));
@@ -442,8 +442,7 @@ mod tests {
             |state: &ClusterState| text(RespVersion::V2, |reply| Replies::default().shards(&shown(state), reply));
         let range = |slot: u16| format!("slots\r\n*2\r\n:{slot}\r\n:{slot}\r\n");
         // The replica has taken over from a primary that is down, and stands behind it in the list.
-        let successor = state.node_mut(NodeIndex(2));
-        (successor.flags, successor.primary) = (NodeFlags::PRIMARY, None);
+        state.nodes.make_primary(NodeIndex(2));
         state.set_owner(Slot::new(3), Some(NodeIndex(2)));
         let replaced = shards(&state);
         assert!(replaced.starts_with("*2\r\n") && replaced.contains(&range(3)), "{replaced}");
@@ -503,7 +502,7 @@ mod tests {
         assert!(!lists(&state, &mut replies));
         state.node_mut(NodeIndex(2)).contact.offset = 1;
         assert!(lists(&state, &mut replies));
-        state.node_mut(NodeIndex(2)).flags = NodeFlags::REPLICA.and(NodeFlags::FAIL);
+        state.node_mut(NodeIndex(2)).add_flags(NodeFlags::FAIL);
         assert!(!lists(&state, &mut replies));
     }
 
@@ -518,7 +517,7 @@ mod tests {
         assert_eq!(health(&state, &mut replies), [2, 1, 0]);
         state.node_mut(NodeIndex(2)).contact.offset = 1;
         assert_eq!(health(&state, &mut replies), [3, 0, 0]);
-        state.node_mut(NodeIndex(1)).flags = NodeFlags::PRIMARY.and(NodeFlags::FAIL);
+        state.node_mut(NodeIndex(1)).add_flags(NodeFlags::FAIL);
         assert_eq!(health(&state, &mut replies), [2, 0, 1]);
     }
 }

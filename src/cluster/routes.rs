@@ -38,7 +38,9 @@ impl ClusterState {
         }
         let mut outside = self.clone();
         outside.release_own_slots();
-        outside.myself_mut().primary = None;
+        if outside.myself().is_replica() {
+            outside.nodes.make_replica(NodeIndex::MYSELF, None);
+        }
         outside.migrating_to.clear();
         outside.importing_from.clear();
         let mut view = Box::new(outside.view());
@@ -72,7 +74,7 @@ impl ClusterState {
         view.ok = self.health() == Health::Ok;
         (view.has_lost_data, view.sync) = (self.outlook.has_lost_data, sync);
         let mut known: HashMap<(NodeIndex, [u16; 2]), ViewNode> = HashMap::default();
-        let primary = self.myself().primary;
+        let primary = self.myself().primary();
         // A node is as many entries as it has ports.
         let mut number = |view: &mut ClusterView, index: NodeIndex, slot: Slot| {
             if index == NodeIndex::MYSELF {
@@ -92,7 +94,7 @@ impl ClusterState {
         let first = |index: NodeIndex| self.node(index).slots().and_then(|slots| slots.iter().next());
         let names: Vec<Option<ViewNode>> =
             self.indexes().map(|index| first(index).map(|slot| number(&mut view, index, slot))).collect();
-        view.assign_all(&self.owners, &names);
+        view.assign_all(self.nodes.owners(), &names);
         for index in self.indexes().filter(|index| self.node(*index).core_ports.is_some()) {
             for slot in self.node(index).slots().into_iter().flat_map(SlotSet::iter) {
                 let core = number(&mut view, index, slot);
@@ -143,7 +145,7 @@ mod tests {
         ] {
             settings.endpoint_type = endpoint_type;
             state.follow(&settings);
-            state.nodes[1].hostname = hostname.into();
+            state.node_mut(NodeIndex(1)).hostname = hostname.into();
             let expected = Serving::Elsewhere { address: &expected.into(), is_primary: false };
             assert_eq!(state.view().serving(Slot::new(3)), expected);
         }
@@ -175,9 +177,8 @@ mod tests {
         assert_eq!(view.serving(Slot::new(65)), elsewhere(&at(7101), false));
         assert_eq!(view.serving(Slot::new(66)), Serving::Here);
         assert_eq!(view.open(Slot::new(66)), Some(Open::MigratingTo(&at(7102))));
-        let myself = state.myself_mut();
-        myself.flags = NodeFlags::MYSELF.and(NodeFlags::REPLICA);
-        myself.primary = Some(NodeIndex(1));
+        state.release_own_slots();
+        state.nodes.make_replica(NodeIndex::MYSELF, Some(NodeIndex(1)));
         let view = state.view();
         assert_eq!(view.serving(Slot::new(3)), elsewhere(&at(7101), true));
         assert_eq!(view.serving(Slot::new(64)), elsewhere(&at(7102), true));
@@ -197,7 +198,7 @@ mod tests {
             assert_eq!(state.view().serving(Slot::new(3)), Serving::Elsewhere { address, is_primary: false });
         };
         check(&state, ["192.0.2.9:7101", "192.0.2.9:7002", "10.0.0.9:7101", "10.0.0.9:7002"]);
-        let announced = &mut state.nodes[1].announced;
+        let announced = &mut state.node_mut(NodeIndex(1)).announced;
         (announced.ipv6, announced.port, announced.tls_port) = ("::9".into(), 1, 2);
         check(&state, ["192.0.2.9:1", "192.0.2.9:2", "::9:1", "::9:2"]);
     }
@@ -223,9 +224,8 @@ mod tests {
         }
         state.set_owner(Slot::new(1), Some(NodeIndex(1)));
         state.set_owner(Slot::new(2), Some(NodeIndex(2)));
-        let myself = state.myself_mut();
-        myself.flags = NodeFlags::MYSELF.and(NodeFlags::REPLICA);
-        myself.primary = Some(NodeIndex(2));
+        state.release_own_slots();
+        state.nodes.make_replica(NodeIndex::MYSELF, Some(NodeIndex(2)));
         let view = state.view();
         assert_eq!(
             view.serving(Slot::new(1)),

@@ -1,15 +1,18 @@
 //! The cluster as this node knows it: its nodes, the owner of each slot, and the epochs.
 //!
 //! This is plain data. The time and random ids come in as arguments, and nothing here sends or writes. Each method is
-//! one event. The caller saves and publishes what it changes (see `membership`). The owner table decides who serves a
-//! slot, and the nodes' sets of slots follow it.
+//! one event. The caller saves and publishes what it changes (see `membership`). Roles, owners and epochs change only
+//! through `node::table` and `epochs`, which assert their invariants.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use super::epochs::Epochs;
 use super::group_users::GroupUsers;
 use super::health::Outlook;
 pub use super::health::{Health, Outage};
+pub use super::node::table::NODES_MAX;
+use super::node::table::{NodeTable, StoredNode};
 use super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use super::settings::ClusterSettings;
 use super::standing::StoredData;
@@ -17,14 +20,9 @@ use super::sync::StoredSync;
 use super::sync::map::{Shard, ShardMap};
 use super::unclaimed::Unclaimed;
 use super::view::ClusterView;
-use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
-use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
+use crate::base::slot::{Slot, SlotSet};
 use crate::config::EndpointType;
-
-/// Most nodes that a cluster can have. One number is reserved for slots without an owner.
-pub const NODES_MAX: usize = UNASSIGNED as usize;
-const UNASSIGNED: u16 = u16::MAX;
 
 /// What an operator wants to do with slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,11 +60,7 @@ pub enum EpochRefusal {
 /// The cluster state of one node.
 #[derive(Clone)]
 pub struct ClusterState {
-    /// All known nodes. This node is the first.
-    pub(super) nodes: Vec<ClusterNode>,
-    by_id: HashMap<HexId, NodeIndex>,
-    /// The index into `nodes` of each slot's owner.
-    pub(super) owners: Box<[u16; SLOTS_COUNT]>,
+    pub(super) nodes: NodeTable,
     /// Slots that move to another node key by key.
     pub(super) migrating_to: BTreeMap<Slot, NodeIndex>,
     /// Slots that come from another node key by key.
@@ -77,8 +71,7 @@ pub struct ClusterState {
     pub group_users: GroupUsers,
     /// Slots of this node that another may have taken without this one having heard of it. It does not serve them.
     pub(super) uncertain: SlotSet,
-    pub(super) current_epoch: Epoch,
-    pub(super) last_vote_epoch: Epoch,
+    pub(super) epochs: Epochs,
     pub(super) sync: StoredSync,
     /// Whether the cluster is healthy, and how sure this node can be of it.
     pub(super) outlook: Outlook,
@@ -91,29 +84,23 @@ impl ClusterState {
     /// Creates the state of a node that knows no other nodes and serves no slots.
     pub fn new(id: HexId, shard: HexId, settings: ClusterSettings) -> ClusterState {
         let flags = NodeFlags::MYSELF.and(NodeFlags::PRIMARY);
-        let mut state = ClusterState::with_nodes(vec![ClusterNode::new(id, shard, flags)], settings.clone());
+        let myself = StoredNode { node: ClusterNode::new(id, shard, flags), primary: None, config_epoch: Epoch(0) };
+        let mut state = ClusterState::with_nodes(NodeTable::new(vec![myself]), Epochs::NEW, settings.clone());
         state.announce(&settings, "");
         state
     }
 
-    /// Creates a state with known nodes, of which this node must be the first. The caller then sets the slots and the
-    /// epochs.
-    pub(super) fn with_nodes(nodes: Vec<ClusterNode>, settings: ClusterSettings) -> ClusterState {
-        assert!(nodes.first().is_some_and(|node| node.flags.has(NodeFlags::MYSELF)), "this node comes first");
-        assert!(nodes.len() <= NODES_MAX, "nodes are counted in 16 bits");
-        let by_id = nodes.iter().zip(0..).map(|(node, index)| (node.id, NodeIndex(index))).collect();
+    /// Creates a state with known nodes. The caller then sets the slots.
+    pub(super) fn with_nodes(nodes: NodeTable, epochs: Epochs, settings: ClusterSettings) -> ClusterState {
         ClusterState {
             nodes,
-            by_id,
-            owners: Box::new([UNASSIGNED; SLOTS_COUNT]),
             migrating_to: BTreeMap::new(),
             importing_from: BTreeMap::new(),
             unclaimed: Unclaimed::default(),
             data: StoredData::default(),
             group_users: GroupUsers::default(),
             uncertain: SlotSet::new(),
-            current_epoch: Epoch(0),
-            last_vote_epoch: Epoch(0),
+            epochs,
             sync: StoredSync::default(),
             outlook: Outlook::default(),
             settings,
@@ -126,7 +113,7 @@ impl ClusterState {
     }
 
     pub(super) fn myself_mut(&mut self) -> &mut ClusterNode {
-        &mut self.nodes[0]
+        self.nodes.node_mut(NodeIndex::MYSELF)
     }
 
     /// All known nodes. This node is the first.
@@ -139,7 +126,7 @@ impl ClusterState {
     }
 
     pub(super) fn node_mut(&mut self, index: NodeIndex) -> &mut ClusterNode {
-        &mut self.nodes[usize::from(index.0)]
+        self.nodes.node_mut(index)
     }
 
     /// The indexes of all known nodes. This node's index is the first.
@@ -148,52 +135,25 @@ impl ClusterState {
     }
 
     pub fn find(&self, id: &HexId) -> Option<NodeIndex> {
-        self.by_id.get(id).copied()
+        self.nodes.find(id)
     }
 
     /// Adds a new node. Returns `None` if there is no room.
     pub(super) fn add(&mut self, node: ClusterNode) -> Option<NodeIndex> {
-        assert!(!self.by_id.contains_key(&node.id), "a node is known once");
-        if self.nodes.len() == NODES_MAX {
-            return None;
-        }
-        let index = NodeIndex(self.nodes.len() as u16);
-        self.by_id.insert(node.id, index);
-        self.nodes.push(node);
+        let index = self.nodes.add(node)?;
         self.former_view = None;
         Some(index)
-    }
-
-    /// Gives a node its real id, when this is known.
-    pub(super) fn rename(&mut self, index: NodeIndex, id: HexId) {
-        let before = std::mem::replace(&mut self.node_mut(index).id, id);
-        self.by_id.remove(&before);
-        self.by_id.insert(id, index);
     }
 
     /// Removes a node. Its slots lose their owner, and its replicas lose their primary. The last node in the list gets
     /// the index of the removed one. So the caller must correct every index that is stored elsewhere.
     pub(super) fn remove(&mut self, index: NodeIndex) -> ClusterNode {
-        assert!(index != NodeIndex::MYSELF, "a node does not forget itself");
         self.release_slots_of(index);
-        let last = NodeIndex(self.nodes.len() as u16 - 1);
-        let removed = self.nodes.swap_remove(usize::from(index.0));
-        self.by_id.remove(&removed.id);
-        if index != last {
-            let id = self.node(index).id;
-            self.by_id.insert(id, index);
-        }
-        let place = |at: NodeIndex| match at {
-            _ if at == index => None,
-            _ if at == last => Some(index),
-            _ => Some(at),
-        };
-        for node in &mut self.nodes {
-            node.primary = node.primary.and_then(place);
+        let removed = self.nodes.remove(index);
+        let last = NodeIndex(self.nodes.len() as u16);
+        let place = |at: NodeIndex| at.after_removal(index, last);
+        for node in self.nodes.iter_mut() {
             node.contact.reports.retain(|(id, _)| *id != removed.id);
-        }
-        for owner in self.owners.iter_mut().filter(|owner| **owner == last.0) {
-            *owner = index.0;
         }
         for list in [&mut self.migrating_to, &mut self.importing_from] {
             *list = std::mem::take(list).into_iter().filter_map(|(slot, at)| Some((slot, place(at)?))).collect();
@@ -205,7 +165,7 @@ impl ClusterState {
     pub fn replicas_of(&self, primary: NodeIndex) -> impl Iterator<Item = NodeIndex> + '_ {
         self.indexes().filter(move |index| {
             let node = self.node(*index);
-            node.is_replica() && node.primary == Some(primary)
+            node.is_replica() && node.primary() == Some(primary)
         })
     }
 
@@ -217,16 +177,16 @@ impl ClusterState {
     /// Returns a replica's primary, or the node itself if it is a primary.
     pub fn leader_of(&self, index: NodeIndex) -> Option<NodeIndex> {
         let node = self.node(index);
-        if node.is_primary() { Some(index) } else { node.primary }
+        if node.is_primary() { Some(index) } else { node.primary() }
     }
 
     pub fn current_epoch(&self) -> Epoch {
-        self.current_epoch
+        self.epochs.current()
     }
 
     /// The epoch of this node's last vote.
     pub fn last_vote_epoch(&self) -> Epoch {
-        self.last_vote_epoch
+        self.epochs.last_vote()
     }
 
     /// The latest shard map of `replication-mode sync` that this node knows.
@@ -257,7 +217,7 @@ impl ClusterState {
 
     /// Whether this node is a primary that clients can write to: it has slots, or imports one key by key.
     pub fn leads_data(&self) -> bool {
-        self.myself().is_primary() && (self.myself().slots_count > 0 || self.has_importing())
+        self.myself().is_primary() && (self.myself().slots_count() > 0 || self.has_importing())
     }
 
     /// Whether any slot leaves this node key by key.
@@ -277,38 +237,20 @@ impl ClusterState {
     }
 
     pub fn owner(&self, slot: Slot) -> Option<NodeIndex> {
-        let owner = self.owners[slot.index()];
-        (owner != UNASSIGNED).then_some(NodeIndex(owner))
+        self.nodes.owner(slot)
     }
 
     pub(super) fn set_owner(&mut self, slot: Slot, owner: Option<NodeIndex>) {
-        let number = owner.map_or(UNASSIGNED, |index| index.0);
-        assert!(number == UNASSIGNED || usize::from(number) < self.nodes.len(), "an owner is a known node");
-        let before = std::mem::replace(&mut self.owners[slot.index()], number);
-        if before == number {
-            return;
-        }
-        self.former_view = None;
-        self.unclaimed.remove(slot);
-        _ = self.uncertain.remove(slot);
-        if before != UNASSIGNED {
-            let node = &mut self.nodes[usize::from(before)];
-            node.slots_count -= 1;
-            match &mut node.slots {
-                Some(slots) if node.slots_count > 0 => _ = slots.remove(slot),
-                slots => *slots = None,
-            }
-        }
-        if let Some(owner) = owner {
-            let node = self.node_mut(owner);
-            node.slots_count += 1;
-            node.slots.get_or_insert_default().insert(slot);
+        if self.nodes.replace_owner(slot, owner) {
+            self.former_view = None;
+            self.unclaimed.remove(slot);
+            _ = self.uncertain.remove(slot);
         }
     }
 
     /// Makes a node's slots lose their owner.
     pub(super) fn release_slots_of(&mut self, index: NodeIndex) {
-        let Some(slots) = self.node(index).slots.clone() else { return };
+        let Some(slots) = self.node(index).cloned_slots() else { return };
         slots.iter().for_each(|slot| self.set_owner(slot, None));
     }
 
@@ -366,26 +308,31 @@ impl ClusterState {
 
     /// The largest epoch that any known node has.
     pub fn max_epoch(&self) -> Epoch {
-        self.nodes.iter().map(|node| node.config_epoch).fold(self.current_epoch, Epoch::max)
+        self.nodes.iter().map(|node| node.config_epoch()).fold(self.current_epoch(), Epoch::max)
     }
 
     /// The epoch to show for a node. For a replica, this is its primary's.
     pub fn shown_epoch(&self, node: &ClusterNode) -> Epoch {
-        match node.primary {
-            Some(primary) if node.is_replica() => self.node(primary).config_epoch,
-            _ => node.config_epoch,
+        match node.primary() {
+            Some(primary) if node.is_replica() => self.node(primary).config_epoch(),
+            _ => node.config_epoch(),
         }
+    }
+
+    /// Makes this the config epoch of this node, unless it has a later one.
+    pub(super) fn take_epoch(&mut self, epoch: Epoch) {
+        self.epochs.observe(epoch);
+        self.nodes.raise_own_epoch(epoch, self.epochs);
     }
 
     /// CLUSTER BUMPEPOCH: takes a new epoch without asking other nodes, unless this node already has the largest one.
     /// Returns true if it has taken one.
     pub fn bump_epoch(&mut self) -> bool {
-        let own = self.myself().config_epoch;
+        let own = self.myself().config_epoch();
         if own != Epoch(0) && own == self.max_epoch() {
             return false;
         }
-        self.current_epoch = self.current_epoch.next();
-        self.myself_mut().config_epoch = self.current_epoch;
+        self.take_epoch(self.current_epoch().next());
         true
     }
 
@@ -397,17 +344,15 @@ impl ClusterState {
         if self.nodes.len() > 1 {
             return Err(EpochRefusal::NodesKnown);
         }
-        if self.myself().config_epoch != Epoch(0) {
+        if self.myself().config_epoch() != Epoch(0) {
             return Err(EpochRefusal::AlreadySet);
         }
-        self.myself_mut().config_epoch = epoch;
-        self.current_epoch = self.current_epoch.max(epoch);
+        self.take_epoch(epoch);
         Ok(())
     }
 
     /// CLUSTER RESET: forgets all slots and all other nodes. A replica becomes a primary.
     pub fn reset(&mut self, reset: Reset) {
-        self.owners.fill(UNASSIGNED);
         self.migrating_to.clear();
         self.importing_from.clear();
         self.uncertain = SlotSet::new();
@@ -417,22 +362,19 @@ impl ClusterState {
         self.former_view = None;
         self.sync = StoredSync::default();
         self.outlook.end_doubt();
-        self.nodes.truncate(1);
-        let myself = self.myself_mut();
-        (myself.slots, myself.slots_count) = (None, 0);
-        let was_replica = myself.is_replica();
-        myself.flags = myself.flags.without(NodeFlags::REPLICA).and(NodeFlags::PRIMARY);
-        myself.primary = None;
         match reset {
-            Reset::Soft { shard } if was_replica => myself.shard = shard,
-            Reset::Soft { .. } => {}
+            Reset::Soft { shard } => {
+                if self.myself().is_replica() {
+                    self.myself_mut().shard = shard;
+                }
+                self.nodes.reset(None);
+            }
             Reset::Hard { id, shard } => {
-                (myself.id, myself.shard) = (id, shard);
-                myself.config_epoch = Epoch(0);
-                (self.current_epoch, self.last_vote_epoch) = (Epoch(0), Epoch(0));
+                self.myself_mut().shard = shard;
+                self.nodes.reset(Some(id));
+                self.epochs = Epochs::NEW;
             }
         }
-        self.by_id = [(self.myself().id, NodeIndex::MYSELF)].into_iter().collect();
     }
 
     /// Takes over changed settings. Returns true if something has changed that is saved or published.
@@ -448,7 +390,7 @@ impl ClusterState {
     /// Copies the announced settings into this node's entry. An IP address that this node has learned stays until the
     /// announced one changes.
     pub(super) fn announce(&mut self, settings: &ClusterSettings, announced_before: &str) {
-        let myself = &mut self.nodes[0];
+        let myself = self.nodes.node_mut(NodeIndex::MYSELF);
         if settings.announce_ip != announced_before {
             myself.address.ip.clone_from(&settings.announce_ip);
         }
@@ -458,10 +400,10 @@ impl ClusterState {
         myself.hostname.clone_from(&settings.hostname);
         myself.human_name.clone_from(&settings.human_name);
         myself.announced.clone_from(&settings.announced);
-        myself.flags = match settings.no_failover {
-            true => myself.flags.and(NodeFlags::NO_FAILOVER),
-            false => myself.flags.without(NodeFlags::NO_FAILOVER),
-        };
+        match settings.no_failover {
+            true => myself.add_flags(NodeFlags::NO_FAILOVER),
+            false => myself.remove_flags(NodeFlags::NO_FAILOVER),
+        }
     }
 }
 
@@ -469,6 +411,7 @@ impl ClusterState {
 mod tests {
     use super::*;
     use crate::base::random::Random;
+    use crate::base::slot::SLOTS_COUNT;
     use crate::config::Config;
     use proptest::prelude::*;
 
@@ -507,7 +450,7 @@ mod tests {
     #[test]
     fn an_epoch_is_bumped_until_it_is_the_largest() {
         let mut state = state();
-        assert!(state.bump_epoch() && state.myself().config_epoch == Epoch(1));
+        assert!(state.bump_epoch() && state.myself().config_epoch() == Epoch(1));
         assert!(!state.bump_epoch());
         assert_eq!(state.set_config_epoch(Epoch(7)), Err(EpochRefusal::AlreadySet));
         let other = HexId::ZEROS;
@@ -515,7 +458,7 @@ mod tests {
         assert_eq!(state.current_epoch(), Epoch(1));
         state.reset(Reset::Hard { id: other, shard: other });
         assert_eq!(
-            (state.myself().id, state.current_epoch(), state.myself().config_epoch),
+            (state.myself().id, state.current_epoch(), state.myself().config_epoch()),
             (other, Epoch(0), Epoch(0))
         );
         assert_eq!(state.set_config_epoch(Epoch(7)), Ok(()));
@@ -528,8 +471,7 @@ mod tests {
         let (own, new) = (state.myself().shard, HexId::ZEROS);
         state.reset(Reset::Soft { shard: new });
         assert_eq!(state.myself().shard, own);
-        let myself = state.myself_mut();
-        myself.flags = myself.flags.without(NodeFlags::PRIMARY).and(NodeFlags::REPLICA);
+        state.nodes.make_replica(NodeIndex::MYSELF, None);
         state.reset(Reset::Soft { shard: new });
         assert_eq!((state.myself().shard, state.myself().is_primary()), (new, true));
     }
@@ -537,7 +479,7 @@ mod tests {
     #[test]
     fn an_announced_address_is_shown_and_a_learned_one_stays() {
         let mut state = state();
-        state.nodes[0].address.ip = "10.0.0.1".into();
+        state.myself_mut().address.ip = "10.0.0.1".into();
         let mut settings = ClusterSettings { port: 7777, ..state.settings.clone() };
         assert!(state.follow(&settings));
         assert_eq!((state.myself().address.ip.as_str(), state.myself().address.port), ("10.0.0.1", 7777));
@@ -548,7 +490,7 @@ mod tests {
         settings.no_failover = true;
         state.follow(&settings);
         assert_eq!(state.myself().address.ip, "");
-        assert_eq!(state.myself().flags.to_string(), "myself,master,nofailover");
+        assert_eq!(state.myself().flags().to_string(), "myself,master,nofailover");
     }
 
     proptest! {
@@ -561,13 +503,13 @@ mod tests {
             }
             let ranges = state.owned_ranges();
             let mut counts = vec![0; 2];
-            let mut rebuilt = [UNASSIGNED; SLOTS_COUNT];
+            let mut rebuilt = [u16::MAX; SLOTS_COUNT];
             for (owner, first, last) in &ranges {
                 counts[usize::from(owner.0)] += usize::from(last.get() - first.get()) + 1;
                 rebuilt[first.index()..=last.index()].fill(owner.0);
             }
             prop_assert_eq!(state.slot_counts(), counts);
-            prop_assert!(rebuilt == *state.owners);
+            prop_assert!(rebuilt == *state.nodes.owners() && state.nodes.has_one_owner_per_slot());
             let maximal = ranges.windows(2).all(|pair| pair[0].0 != pair[1].0 || pair[0].2.get() + 1 < pair[1].1.get());
             prop_assert!(maximal);
         }

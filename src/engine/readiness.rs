@@ -182,7 +182,7 @@ fn machine_of(node: &Node) -> Option<&Machine> {
 }
 
 fn primary_of(machine: &Machine) -> Option<&ClusterNode> {
-    Some(machine.state().node(machine.state().myself().primary?))
+    Some(machine.state().node(machine.state().myself().primary()?))
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ fn add_node(core: &Core, node: &Node, verdict: &mut Verdict) {
         node.cluster.as_deref().map(|cluster| cluster.machine()).filter(|one| !one.group().takes_replicaof())
     {
         let (state, myself) = (machine.state(), machine.state().myself());
-        if myself.primary.map_or(myself, |primary| state.node(primary)).slots_count() == 0 && !state.is_in_group() {
+        if myself.primary().map_or(myself, |primary| state.node(primary)).slots_count() == 0 && !state.is_in_group() {
             verdict.add_to_requests(Reason::NoSlots);
         }
         is_replica = myself.is_replica();

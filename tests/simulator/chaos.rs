@@ -101,7 +101,7 @@ pub fn disagreement(world: &World) -> String {
     let epochs: BTreeSet<u64> = agreed
         .iter()
         .filter_map(|(id, ..)| world.state(first).find(&(*id)?))
-        .map(|at| world.state(first).node(at).config_epoch.0)
+        .map(|at| world.state(first).node(at).config_epoch().0)
         .collect();
     let serving = agreed.iter().map(|(id, ..)| *id).collect::<BTreeSet<_>>().len();
     if epochs.len() != serving {
@@ -124,14 +124,14 @@ pub fn disagreement(world: &World) -> String {
             }
             let Some(index) = world.index_of(&peer.id) else { continue };
             let truth = world.state(index);
-            let told = peer.primary.map(|at| state.node(at).id);
-            let real = truth.myself().primary.map(|at| truth.node(at).id);
+            let told = peer.primary().map(|at| state.node(at).id);
+            let real = truth.myself().primary().map(|at| truth.node(at).id);
             if told != real || peer.is_primary() != truth.myself().is_primary() {
                 return format!("node {node} has {} as replica of {told:?}, it is of {real:?}", peer.id);
             }
         }
         let myself = state.myself();
-        if myself.is_replica() && !myself.primary.is_some_and(|at| state.node(at).is_primary()) {
+        if myself.is_replica() && !myself.primary().is_some_and(|at| state.node(at).is_primary()) {
             return format!("node {node} is no primary's replica");
         }
     }
@@ -255,7 +255,7 @@ pub fn bound_ms(plan: &Plan) -> u64 {
 /// A replica comes back without its disk, as a stranger, and is taken in again by the operator.
 pub fn lose_a_disk(world: &mut World) {
     let Some(node) = world.up().find(|node| world.state(*node).myself().is_replica()) else { return };
-    let (old, primary) = (world.id(node), world.state(node).myself().primary.map(|at| world.state(node).node(at).id));
+    let (old, primary) = (world.id(node), world.state(node).myself().primary().map(|at| world.state(node).node(at).id));
     world.kill(node);
     world.wipe(node);
     world.start(node);

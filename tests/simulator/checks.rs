@@ -56,7 +56,7 @@ impl Checks {
         let seen = self.seen.entry(node).or_default();
         assert!(state.current_epoch() >= seen.current, "the epoch of node {node} went back");
         assert!(state.last_vote_epoch() >= seen.last_vote, "the last vote of node {node} went back");
-        assert!(state.current_epoch() >= state.myself().config_epoch, "node {node} is ahead of the cluster's epoch");
+        assert!(state.current_epoch() >= state.myself().config_epoch(), "node {node} is ahead of the cluster's epoch");
         (seen.current, seen.last_vote) = (state.current_epoch(), state.last_vote_epoch());
         self.check_claim(node, state);
     }
@@ -70,15 +70,15 @@ impl Checks {
         };
         let before = self.claims.get(&node);
         let is_known = before.is_some_and(|before| {
-            before.id == myself.id && before.epoch == myself.config_epoch && before.slots == *slots
+            before.id == myself.id && before.epoch == myself.config_epoch() && before.slots == *slots
         });
         if is_known {
             return;
         }
         if let Some(before) = before.filter(|before| before.id == myself.id) {
-            assert!(myself.config_epoch >= before.epoch, "the config epoch of node {node} went back");
+            assert!(myself.config_epoch() >= before.epoch, "the config epoch of node {node} went back");
         }
-        let claim = Claim { id: myself.id, epoch: myself.config_epoch, slots: slots.clone() };
+        let claim = Claim { id: myself.id, epoch: myself.config_epoch(), slots: slots.clone() };
         for (other, theirs) in self.claims.iter().filter(|(other, _)| **other != node) {
             if theirs.epoch != claim.epoch {
                 continue;
@@ -101,7 +101,7 @@ impl Checks {
     pub fn check_outcome(&self, state: &ClusterState) {
         for (epoch, slots) in &self.won {
             for slot in slots.iter() {
-                let owner = state.owner(slot).map(|owner| state.node(owner).config_epoch.0);
+                let owner = state.owner(slot).map(|owner| state.node(owner).config_epoch().0);
                 assert!(owner >= Some(*epoch), "slot {slot} was won in epoch {epoch}, and ends with {owner:?}");
             }
         }

@@ -73,7 +73,7 @@ impl Moves {
 
     fn leader_of(&self, shard: usize) -> usize {
         let nodes = (shard..self.world.nodes.len()).step_by(PRIMARIES).filter(|node| self.leads(*node));
-        nodes.max_by_key(|node| self.world.state(*node).myself().config_epoch).expect("a shard has a primary")
+        nodes.max_by_key(|node| self.world.state(*node).myself().config_epoch()).expect("a shard has a primary")
     }
 
     /// What the source has granted, as its jobs say.

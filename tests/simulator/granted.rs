@@ -32,7 +32,7 @@ fn leaders(world: &World) -> impl Iterator<Item = usize> {
 fn leader_of(world: &World, shard: HexId) -> usize {
     leaders(world)
         .filter(|node| shard_of(world, *node) == shard)
-        .max_by_key(|node| world.state(*node).myself().config_epoch)
+        .max_by_key(|node| world.state(*node).myself().config_epoch())
         .unwrap_or_else(|| panic!("shard {shard} has no primary\n{}", chaos::portrait(world)))
 }
 
@@ -81,7 +81,7 @@ fn live(seed: u64) {
         };
         let target_id = world.id(target);
         let knows_epoch = |world: &World| {
-            let epoch = world.state(source).myself().config_epoch;
+            let epoch = world.state(source).myself().config_epoch();
             world.state(target).current_epoch() >= epoch
         };
         world.run_until(10_000, knows_epoch).expect("epochs go round");

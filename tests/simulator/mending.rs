@@ -52,7 +52,7 @@ fn all_give(world: &World, slot: Slot, to: usize) -> bool {
 
 fn follows(world: &World, node: usize, primary: usize) -> bool {
     let state = world.state(node);
-    state.myself().primary.is_some_and(|index| state.node(index).id == world.id(primary))
+    state.myself().primary().is_some_and(|index| state.node(index).id == world.id(primary))
 }
 
 fn cut(world: &mut World, one: usize, other: usize) {
@@ -353,7 +353,7 @@ fn of_two_takeovers_with_one_epoch_the_node_that_was_away_loses() {
         isolate(&mut world, away);
         [away, staying].into_iter().for_each(|node| world.order(node, Order::FailOver(FailoverKind::Takeover)));
         world.run(100);
-        assert_eq!(world.state(away).myself().config_epoch, world.state(staying).myself().config_epoch);
+        assert_eq!(world.state(away).myself().config_epoch(), world.state(staying).myself().config_epoch());
         world.kill(away);
         world.cut.clear();
         world.run(TIMEOUT_MS * 2);

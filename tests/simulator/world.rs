@@ -502,7 +502,7 @@ impl World {
         let node = &mut self.nodes[index];
         let (now, data) = (node.now(world_ms), node.replica.facts(world_ms));
         let Some(machine) = &mut node.machine else { return };
-        let primary = machine.state().myself().primary.map(|primary| machine.state().node(primary).id);
+        let primary = machine.state().myself().primary().map(|primary| machine.state().node(primary).id);
         machine.note_data(data);
         let ((), Ready { must_save, mut actions, .. }) = machine.step_with(now, event);
         let is_due = world_ms - node.written_ms >= SAVE_INTERVAL_MS;

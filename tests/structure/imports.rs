@@ -160,19 +160,27 @@ fn the_parts_of_the_cluster_machine_know_only_earlier_parts() {
 
 /// `ClusterState` cannot hide these setters from the other parts, because the reader of nodes.conf needs them too.
 #[test]
-fn only_one_part_of_the_cluster_machine_sets_owners() {
+fn only_one_part_of_the_cluster_machine_sets_owners_and_roles() {
     let is_other_part = |source: &&Source| {
         source.path.starts_with("cluster/machine/") && !source.path.starts_with("cluster/machine/ownership/")
     };
     let mut wrong = Vec::new();
     for source in sources().iter().filter(is_other_part) {
-        for word in ["set_owner", "release_slots_of", "release_own_slots"] {
+        for word in [
+            "set_owner",
+            "replace_owner",
+            "release_slots_of",
+            "release_own_slots",
+            "make_primary",
+            "make_replica",
+            "note_config_epoch",
+        ] {
             wrong.extend(
                 lines_with(&source.code, word).iter().map(|line| format!("src/{}:{line}: {word}", source.path)),
             );
         }
     }
-    assert_none("owners that are set outside of `ownership`", &wrong);
+    assert_none("owners and roles that are set outside of `ownership`", &wrong);
 }
 
 #[test]

@@ -86,7 +86,7 @@ impl<Part> Scope<'_, Part> {
         let mut missing = Vec::new();
         for index in self.state.indexes().skip(1) {
             let node = self.state.node(index);
-            let is_out_of_reach = node.flags.has_any(NodeFlags::NO_ADDRESS.and(NodeFlags::HANDSHAKE));
+            let is_out_of_reach = node.flags().has_any(NodeFlags::NO_ADDRESS.and(NodeFlags::HANDSHAKE));
             if node.contact.answered_ms >= since_ms {
                 voters += usize::from(node.is_primary() && node.slots_count() > 0);
             } else if !node.is_replica() && !node.has_failed() && !is_out_of_reach {
@@ -109,7 +109,7 @@ fn connected(state: &ClusterState) -> impl Iterator<Item = (&ClusterNode, LinkId
 /// The header of this node's packets, without the report on its data. `peers` adds that.
 pub(super) fn header(state: &ClusterState) -> Header {
     let (myself, settings) = (state.myself(), &state.settings);
-    let leader = myself.primary.map_or(myself, |primary| state.node(primary));
+    let leader = myself.primary().map_or(myself, |primary| state.node(primary));
     let (mut port, mut other_port) = (myself.address.port, myself.address.tls_port);
     if settings.tls_cluster {
         std::mem::swap(&mut port, &mut other_port);
@@ -120,11 +120,11 @@ pub(super) fn header(state: &ClusterState) -> Header {
         other_port,
         bus_port: myself.address.bus_port,
         ip: announced_ip::for_bus(&settings.announce_ip).to_owned(),
-        flags: myself.flags,
-        current_epoch: state.current_epoch,
-        config_epoch: leader.config_epoch,
+        flags: myself.flags(),
+        current_epoch: state.current_epoch(),
+        config_epoch: leader.config_epoch(),
         slots: claimed_slots(state),
-        primary: myself.primary.map(|primary| state.node(primary).id),
+        primary: myself.primary().map(|primary| state.node(primary).id),
         offset: 0,
         is_ok: state.health() == Health::Ok,
         is_paused: false,
@@ -141,10 +141,10 @@ pub(super) fn header(state: &ClusterState) -> Header {
 /// The slots that this node, or the primary that it copies, says it serves.
 pub(super) fn claimed_slots(state: &ClusterState) -> Box<SlotSet> {
     let myself = state.myself();
-    let leader = myself.primary.map_or(myself, |primary| state.node(primary));
-    let slots = leader.slots.clone().unwrap_or_default();
+    let leader = myself.primary().map_or(myself, |primary| state.node(primary));
+    let slots = leader.cloned_slots().unwrap_or_default();
     if state.unclaimed.is_empty() {
         return slots;
     }
-    Box::new(slots.without(&state.unclaimed.before(leader.config_epoch)))
+    Box::new(slots.without(&state.unclaimed.before(leader.config_epoch())))
 }

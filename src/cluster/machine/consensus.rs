@@ -11,6 +11,7 @@ use super::storing::Intention;
 use super::{Action, LinkId, Now, group, in_sync, ownership};
 use crate::base::hex::HexId;
 use crate::base::member::{CopyId, Member};
+use crate::base::slot::Slot;
 use crate::cluster::message::Body;
 use crate::cluster::node::{ClusterNode, NodeIndex};
 use crate::cluster::state::ClusterState;
@@ -160,7 +161,7 @@ fn wanted_shards(reader: Reader<'_, Consensus>, sets: Reader<'_, SyncState>, now
 
 /// The map that turns the mode on. It only names the voters. The owner of the first slot proposes it.
 fn first_map(state: &ClusterState) -> Option<ShardMap> {
-    let is_first = state.settings.wants_sync && state.owners[0] == NodeIndex::MYSELF.0;
+    let is_first = state.settings.wants_sync && state.owner(Slot::new(0)) == Some(NodeIndex::MYSELF);
     if !is_first || sync_obstacle(state).is_some() {
         return None;
     }
@@ -172,7 +173,7 @@ fn first_map(state: &ClusterState) -> Option<ShardMap> {
         let members = vec![Member { node: node.id, copy: CopyId::NONE }];
         let shard =
             |slots| Shard { id: node.shard, version: map.version, since_s: 0, members, reserves: Vec::new(), slots };
-        map.shards.extend(node.slots.clone().map(shard));
+        map.shards.extend(node.cloned_slots().map(shard));
     }
     Some(map)
 }

@@ -158,7 +158,7 @@ impl OwnData {
 
     /// Takes a packet of a node that may be this one's primary. Where there is a link, that knows better.
     pub fn note_history_of(&mut self, state: &ClusterState, sender: NodeIndex, told: &Standing) {
-        let Some(place) = told.place.filter(|_| state.myself().primary == Some(sender)) else { return };
+        let Some(place) = told.place.filter(|_| state.myself().primary() == Some(sender)) else { return };
         if !self.is_linked_to_primary() {
             // A successor's offsets go on from this node's. Those of a later history may not count all writes.
             let is_later = self.primary_history.replace(place.history).is_some_and(|known| known != place.history);
@@ -306,7 +306,7 @@ impl OwnData {
 /// that one still writes must not be confirmed: another sibling may take over without it.
 pub(super) fn holds_acknowledgements(state: &ClusterState) -> bool {
     let myself = state.myself();
-    let primary = myself.primary.filter(|_| myself.is_replica());
+    let primary = myself.primary().filter(|_| myself.is_replica());
     let has_failed = primary.is_some_and(|primary| state.node(primary).has_failed());
     // With an in-sync set, every sibling that can take over has all that is confirmed.
     has_failed && rivals(state).next().is_some() && state.shard_set().is_none()
@@ -319,7 +319,7 @@ pub(super) fn has_lost_data(state: &ClusterState, is_recovering: bool) -> bool {
 
 /// The other replicas of this node's primary.
 fn all_siblings(state: &ClusterState) -> impl Iterator<Item = &ClusterNode> {
-    let replicas = state.myself().primary.into_iter().flat_map(|primary| state.replicas_of(primary));
+    let replicas = state.myself().primary().into_iter().flat_map(|primary| state.replicas_of(primary));
     replicas.map(|index| state.node(index)).filter(|node| !node.is_myself())
 }
 
@@ -330,12 +330,12 @@ fn siblings(state: &ClusterState) -> impl Iterator<Item = &ClusterNode> {
 
 /// Siblings that could take over as well.
 pub(super) fn rivals(state: &ClusterState) -> impl Iterator<Item = &ClusterNode> {
-    all_siblings(state).filter(|node| !node.flags.has(NodeFlags::NO_FAILOVER))
+    all_siblings(state).filter(|node| !node.flags().has(NodeFlags::NO_FAILOVER))
 }
 
 /// Whether this member of a group stops while its primary goes on, so that its files may lack any number of writes.
 pub(super) fn is_outlived(state: &ClusterState) -> bool {
-    let primary = state.myself().primary.map(|primary| state.node(primary));
+    let primary = state.myself().primary().map(|primary| state.node(primary));
     let serves = |node: &ClusterNode| is_up(node) && !node.contact.lifecycle.is_leaving;
     state.is_in_group() && (state.data.is_outlived || primary.is_some_and(serves))
 }
@@ -345,7 +345,7 @@ pub(super) fn is_outlived(state: &ClusterState) -> bool {
 fn has_majority_restarted(state: &ClusterState) -> bool {
     // A primary that is loading its files accepts connections.
     let is_away = |index| state.node(index).has_failed() && !state.node(index).is_connected;
-    if !(state.is_in_group() && state.myself().primary.is_some_and(is_away)) || state.data.is_outlived {
+    if !(state.is_in_group() && state.myself().primary().is_some_and(is_away)) || state.data.is_outlived {
         return false;
     }
     let voters = || siblings(state).filter(|node| state.is_voter(node));

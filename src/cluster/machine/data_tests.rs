@@ -43,9 +43,8 @@ impl Case {
         let own_shard = if was_in_shard { shard } else { other_shard };
         let mut state = ClusterState::new(own, own_shard, ClusterSettings::of(&config));
         let primary = state.add(ClusterNode::new(primary, shard, NodeFlags::PRIMARY)).expect("there is room");
-        let mut node = ClusterNode::new(sibling, shard, NodeFlags::REPLICA);
-        node.primary = Some(primary);
-        let sibling = state.add(node).expect("there is room");
+        let sibling = state.add(ClusterNode::new(sibling, shard, NodeFlags::REPLICA)).expect("there is room");
+        state.nodes.make_replica(sibling, Some(primary));
         let slots: SlotSet = [Slot::new(7)].into_iter().collect();
         slots.iter().for_each(|slot| state.set_owner(slot, Some(primary)));
         let mut machine = Machine::new(state, random, now(0));
@@ -66,7 +65,7 @@ impl Case {
     fn asks_at_ms(&mut self, failed_ms: u64) -> Option<u64> {
         (failed_ms..failed_ms + 10_000).step_by(10).find(|ms| {
             step::settle(&mut self.machine, now(*ms));
-            self.machine.state.current_epoch.0 > 0
+            self.machine.state.current_epoch().0 > 0
         })
     }
 }
@@ -188,11 +187,11 @@ fn an_ordered_failover_without_votes_does_not_hold_up_the_next_election() {
     case.machine.saved();
     step::settle(&mut case.machine, now(6_000));
     assert!(!case.machine.failover.is_in_manual_failover());
-    let epoch = case.machine.state.current_epoch;
+    let epoch = case.machine.state.current_epoch();
     case.fail_primary(7_000);
     let mut asks = |ms: &u64| {
         step::settle(&mut case.machine, now(*ms));
-        case.machine.state.current_epoch > epoch
+        case.machine.state.current_epoch() > epoch
     };
     assert!((7_000..8_010).step_by(10).any(|ms| asks(&ms)));
 }

@@ -55,8 +55,8 @@ impl Position {
         let myself = state.myself();
         Position {
             member: Member { node: myself.id, copy: state.sync.copy },
-            primary: myself.primary.map(|primary| state.node(primary).id),
-            config_epoch: myself.config_epoch,
+            primary: myself.primary().map(|primary| state.node(primary).id),
+            config_epoch: myself.config_epoch(),
             slots: myself.slots().cloned(),
             map: state.map().clone(),
         }
@@ -289,7 +289,7 @@ fn carry_out(machine: &mut Machine, now: Now, intention: Intention) {
         Intention::FollowPrimaryOfGroup => machine.apply(|scope| group::follow_primary_of_group(scope, now)),
         Intention::LeaveEpoch { old, new } => {
             let myself = machine.state.myself();
-            if myself.is_primary() && myself.config_epoch == old && !machine.state.may_be_replaced(now.ms) {
+            if myself.is_primary() && myself.config_epoch() == old && !machine.state.may_be_replaced(now.ms) {
                 machine.apply::<ownership::Ownership, _>(|scope| ownership::take_epoch(scope, new));
             }
         }
@@ -306,7 +306,7 @@ fn carry_out(machine: &mut Machine, now: Now, intention: Intention) {
 
 /// Whether an order must be on the disk at once, because it has changed an epoch or a vote on the shard map.
 pub(super) fn must_sync(machine: &Machine) -> bool {
-    let epochs = |state: &ClusterState| (state.current_epoch(), state.myself().config_epoch);
+    let epochs = |state: &ClusterState| (state.current_epoch(), state.myself().config_epoch());
     let differs = |copy: &Copy| epochs(&copy.state) != epochs(&machine.state) || copy.state.sync != machine.state.sync;
     machine.copy.as_deref().is_none_or(differs)
 }

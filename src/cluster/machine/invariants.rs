@@ -1,7 +1,8 @@
-//! What must hold after every step. Tests and the simulators check it; a release does not, so that no check can end a node.
+//! What must hold between the parts after every step. Tests and the simulators check it.
+//!
+//! A release asserts what holds for roles, owners and epochs at each change (`node::table`, `epochs`).
 
 use super::Machine;
-use crate::base::slot::SLOTS_COUNT;
 use crate::cluster::node::{Epoch, NodeIndex};
 use crate::cluster::state::ClusterState;
 
@@ -10,11 +11,16 @@ use crate::cluster::state::ClusterState;
 pub(super) struct Floor {
     current_epoch: Epoch,
     last_vote_epoch: Epoch,
+    owner_changes_count: u64,
 }
 
 impl Floor {
     pub fn of(state: &ClusterState) -> Floor {
-        Floor { current_epoch: state.current_epoch, last_vote_epoch: state.last_vote_epoch }
+        Floor {
+            current_epoch: state.current_epoch(),
+            last_vote_epoch: state.last_vote_epoch(),
+            owner_changes_count: state.nodes.owner_changes_count(),
+        }
     }
 }
 
@@ -22,7 +28,7 @@ impl Floor {
 pub(super) fn violation(machine: &Machine, before: Floor) -> Option<&'static str> {
     let Machine { state, failover, in_sync, .. } = machine;
     let (myself, is_reset) = (state.myself(), state.nodes().len() == 1);
-    let owned_count: usize = state.nodes().iter().map(|node| node.slots_count()).sum();
+    let has_same_owners = state.nodes.owner_changes_count() == before.owner_changes_count;
     let is_awaited = |member| in_sync.awaited_members().any(|awaited| awaited == member);
     let members = state.own_set().map_or(&[][..], |shard| &shard.members[1..]);
     let is_leading = machine.data.files().is_some() && myself.is_primary() && !failover.has_lost_data(state);
@@ -33,10 +39,10 @@ pub(super) fn violation(machine: &Machine, before: Floor) -> Option<&'static str
         ),
         (myself.is_primary() != myself.is_replica(), "this node is either a primary or a replica"),
         (myself.is_primary() || myself.slots_count() == 0, "a replica has no slots"),
-        (myself.primary != Some(NodeIndex::MYSELF), "this node does not follow itself"),
-        (owned_count <= SLOTS_COUNT, "a slot has at most one owner"),
-        (is_reset || state.current_epoch >= before.current_epoch, "the current epoch never falls"),
-        (is_reset || state.last_vote_epoch >= before.last_vote_epoch, "no vote is forgotten"),
+        (myself.primary() != Some(NodeIndex::MYSELF), "this node does not follow itself"),
+        (has_same_owners || state.nodes.has_one_owner_per_slot(), "a slot has at most one owner"),
+        (is_reset || state.current_epoch() >= before.current_epoch, "the current epoch never falls"),
+        (is_reset || state.last_vote_epoch() >= before.last_vote_epoch, "no vote is forgotten"),
         (!failover.is_elected() || myself.is_replica() || state.own_set().is_some(), "only a replica is elected"),
         (!is_leading || members.iter().copied().all(is_awaited), "a primary waits for every member of its set"),
         (

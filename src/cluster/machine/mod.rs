@@ -228,7 +228,7 @@ pub struct Machine {
 impl Machine {
     /// Creates the machine with a state that is new or comes from nodes.conf.
     pub fn new(mut state: ClusterState, mut random: Random, now: Now) -> Machine {
-        for node in &mut state.nodes {
+        for node in state.nodes.iter_mut() {
             node.contact.begin(now.ms);
         }
         state.begin(now.ms);

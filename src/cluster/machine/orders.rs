@@ -69,7 +69,7 @@ impl Machine {
         if index == NodeIndex::MYSELF {
             return Err(ForgetRefusal::Myself);
         }
-        if self.state.myself().primary == Some(index) {
+        if self.state.myself().primary() == Some(index) {
             return Err(ForgetRefusal::MyPrimary);
         }
         if self.ownership.awaited_claimants(&self.state).contains(id) {

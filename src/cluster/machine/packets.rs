@@ -51,7 +51,7 @@ pub(super) fn handle_packet(machine: &mut Machine, now: Now, link: LinkId, messa
         (Body::Update { node, config_epoch, slots }, Some(_)) => {
             machine.apply(|scope| ownership::handle_update(scope, now, node, config_epoch, &slots));
         }
-        (Body::ManualFailoverStart, Some(sender)) if machine.state.myself().primary == Some(sender) => {
+        (Body::ManualFailoverStart, Some(sender)) if machine.state.myself().primary() == Some(sender) => {
             machine.apply(|scope| failover::handle_takeover_request(scope, now, sender));
         }
         (Body::ManualFailoverStart, Some(sender)) => {
@@ -106,7 +106,7 @@ fn handle_ping(machine: &mut Machine, now: Now, link: LinkId, kind: PingKind, he
     }
     machine.apply(|scope| peers::note_sender(scope, (link, kind), sender, header, gossip));
     if !is_late {
-        let former_primary = machine.state.node(sender).primary;
+        let former_primary = machine.state.node(sender).primary();
         machine.apply(|scope| ownership::note_role(scope, now, sender, header));
         machine.apply::<Ownership, _>(|scope| {
             ownership::note_shard(scope, now, sender, former_primary, header, gossip.extensions.shard);
@@ -164,7 +164,7 @@ pub(super) fn handle_sync_message(
             machine.storing.keep_early(&machine.state, link, header, message)
         }
         SyncMessage::AskLease { .. }
-            if machine.storing.is_early(header) && machine.state.myself().primary != Some(sender) =>
+            if machine.storing.is_early(header) && machine.state.myself().primary() != Some(sender) =>
         {
             machine.storing.keep_early(&machine.state, link, header, message);
         }

@@ -195,9 +195,9 @@ fn old_claims_are_corrected_before_their_sender_is_answered() {
     let slot = Slot::new(7);
     let mut state = ClusterState::new(own, own, ClusterSettings::of(&Config::default()));
     state.add(ClusterNode::new(returned, returned, NodeFlags::PRIMARY)).expect("there is room");
-    let mut node = ClusterNode::new(successor, returned, NodeFlags::PRIMARY);
-    node.config_epoch = Epoch(5);
+    let node = ClusterNode::new(successor, returned, NodeFlags::PRIMARY);
     let successor = state.add(node).expect("there is room");
+    state.nodes.note_config_epoch(successor, Epoch(5));
     state.set_owner(slot, Some(successor));
     let now = Now { ms: 1_000, unix: UnixMillis(1_700_000_000_000) };
     let mut machine = Machine::new(state, random, now);
@@ -234,7 +234,7 @@ fn an_epoch_counts_with_the_claims_that_go_with_it_only() {
     for (body, known) in [(Body::Fail(own), (Epoch(0), None)), (Body::Ping(Gossip::default()), (Epoch(5), Some(node)))]
     {
         packets::handle_packet(&mut machine, now, link, Message { header: header.clone(), body });
-        assert_eq!((machine.state.node(node).config_epoch, machine.state.owner(Slot::new(7))), known);
+        assert_eq!((machine.state.node(node).config_epoch(), machine.state.owner(Slot::new(7))), known);
     }
 }
 
@@ -284,13 +284,13 @@ fn an_epoch_has_one_vote_whoever_asks() {
         let failed = NodeFlags::PRIMARY.and(NodeFlags::FAIL);
         let primary = state.add(ClusterNode::new(primary, primary, failed)).expect("there is room");
         state.set_owner(Slot::new(slot), Some(primary));
-        let mut node = ClusterNode::new(replica, replica, NodeFlags::REPLICA);
-        node.primary = Some(primary);
-        (slot, state.add(node).expect("there is room"))
+        let replica = state.add(ClusterNode::new(replica, replica, NodeFlags::REPLICA)).expect("there is room");
+        state.nodes.make_replica(replica, Some(primary));
+        (slot, replica)
     });
     let now = Now { ms: 1_000, unix: UnixMillis(1_700_000_000_000) };
     let mut machine = Machine::new(state, Random::new(1), now);
-    machine.state.current_epoch = Epoch(5);
+    machine.state.epochs.observe(Epoch(5));
     let mut rogue = Rogue { random, ids: vec![own; IDS] };
     let votes = shards.map(|(slot, replica)| {
         let mut header = rogue.message(&machine).header;

@@ -331,7 +331,7 @@ fn key_slot_of(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 /// CLUSTER BUMPEPOCH: `BUMPED epoch`, or `STILL epoch` when this node's is the largest already.
 fn bump_epoch(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     let bumped = order(cx, |machine, now| machine.order_epoch(now))?;
-    let epoch = membership(cx)?.state().myself().config_epoch;
+    let epoch = membership(cx)?.state().myself().config_epoch();
     cx.reply.simple(&format!("{} {epoch}", if bumped { "BUMPED" } else { "STILL" }));
     Ok(())
 }

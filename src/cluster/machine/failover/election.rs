@@ -117,7 +117,7 @@ pub(super) enum Next {
     BeginRound,
     /// Ask for votes under the same epoch.
     AskAgain,
-    /// Store the vote of [`Election::cast_own_vote`], and take another step.
+    /// Store this node's vote, call [`Election::count_own_vote`], and take another step.
     VoteForMyself,
     /// The votes are there. This node takes over when a version of the shard map names it.
     AwaitMap,
@@ -135,7 +135,7 @@ impl Election {
 
     /// Whether this node has enough votes.
     pub fn is_won(&self, state: &ClusterState) -> bool {
-        let has_own_vote = self.has_own_vote && state.last_vote_epoch >= self.epoch;
+        let has_own_vote = self.has_own_vote && state.last_vote_epoch() >= self.epoch;
         self.votes.len() + usize::from(has_own_vote) >= state.quorum()
     }
 
@@ -161,7 +161,7 @@ impl Election {
 
     /// For how many milliseconds this replica's primary has been down. `None` if the replica has no reason to stand.
     pub fn vacancy_ms(&mut self, state: &ClusterState, now_ms: u64, is_ordered: bool, is_leaving: bool) -> Option<u64> {
-        let primary = state.myself().primary?;
+        let primary = state.myself().primary()?;
         let node = state.node(primary);
         // The primary of an in-sync set that has restarted without its data answers, but only a replica can lead.
         let is_out_of_set = node.contact.lifecycle.has_lost_data && state.map().led_by(&node.id).is_some();
@@ -216,8 +216,8 @@ impl Election {
     fn collect_votes(&mut self, state: &ClusterState, is_ordered: bool, now_ms: u64) -> (Next, Option<Obstacle>) {
         let Some(asked_ms) = self.asked_ms else { return (Next::BeginRound, None) };
         // A vote is for the epoch that the voter has, so an election of an older one is over.
-        let is_over = state.current_epoch != self.epoch;
-        if state.votes() && !is_over && state.last_vote_epoch < self.epoch && self.votes.len() + 1 == state.quorum() {
+        let is_over = state.current_epoch() != self.epoch;
+        if state.votes() && !is_over && state.epochs.may_vote() && self.votes.len() + 1 == state.quorum() {
             return (Next::VoteForMyself, None);
         }
         if self.is_won(state) {
@@ -247,10 +247,8 @@ impl Election {
         tracing::info!("Starting a failover election for epoch {epoch}.");
     }
 
-    /// Counts this candidate's own vote, and returns its epoch.
-    pub fn cast_own_vote(&mut self) -> Epoch {
+    pub fn count_own_vote(&mut self) {
         self.has_own_vote = true;
-        self.epoch
     }
 
     fn schedule(&mut self, state: &ClusterState, candidacy: Candidacy, random: &mut Random, now_ms: u64) {
@@ -293,7 +291,7 @@ impl Election {
     fn say(&mut self, state: &ClusterState, now_ms: u64, obstacle: Obstacle) {
         let is_new =
             self.said.is_none_or(|(said, at_ms)| said != obstacle || now_ms.saturating_sub(at_ms) >= SAY_AGAIN_MS);
-        let failed_ms = state.myself().primary.map(|primary| state.node(primary).contact.failed_ms);
+        let failed_ms = state.myself().primary().map(|primary| state.node(primary).contact.failed_ms);
         let is_usual = failed_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < state.timeout_ms() + USUAL_MS);
         if !is_new {
             return;
@@ -380,9 +378,9 @@ fn is_failover_followed(state: &ClusterState, primary: NodeIndex) -> bool {
 /// Since when this replica's primary counts as down without the flag FAIL: it has lost its address, and is silent.
 /// After the node timeout the others have one more round of pings, to find it failing or to tell its new address.
 pub(super) fn displaced_ms(state: &ClusterState, now_ms: u64) -> Option<u64> {
-    let primary = state.node(state.myself().primary?);
+    let primary = state.node(state.myself().primary()?);
     let since_ms = primary.contact.data_ms.max(primary.contact.pong_ms) + state.timeout_ms() * 3 / 2;
-    (primary.flags.has(NodeFlags::NO_ADDRESS) && !primary.has_failed() && now_ms >= since_ms).then_some(since_ms)
+    (primary.flags().has(NodeFlags::NO_ADDRESS) && !primary.has_failed() && now_ms >= since_ms).then_some(since_ms)
 }
 
 /// How long a replica may win with the votes that it has asked for.
@@ -394,13 +392,13 @@ pub(super) fn election_ms(state: &ClusterState) -> u64 {
 fn shards_ahead(state: &ClusterState) -> usize {
     // Shards without slots come last.
     let order = |primary: NodeIndex| (state.node(primary).slots_count() == 0, state.node(primary).id);
-    let Some(own) = state.myself().primary.map(order) else { return 0 };
+    let Some(own) = state.myself().primary().map(order) else { return 0 };
     let is_ahead = |primary: &NodeIndex| {
         let node = state.node(*primary);
         node.is_unreachable() && node.is_primary() && order(*primary) < own
     };
     let candidates = state.nodes().iter().filter(|node| node.is_replica() && !node.is_unreachable());
-    let mut ahead: Vec<NodeIndex> = candidates.filter_map(|node| node.primary).filter(is_ahead).collect();
+    let mut ahead: Vec<NodeIndex> = candidates.filter_map(|node| node.primary()).filter(is_ahead).collect();
     ahead.compact_sort();
     ahead.dedup();
     ahead.len().min(SHARDS_AHEAD_MAX)

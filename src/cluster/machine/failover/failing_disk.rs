@@ -59,7 +59,7 @@ pub fn handle_takeover_order(scope: &mut Scope<'_, Failover>, now: Now, sender: 
     if scope.others.data.is_disk_failing() || scope.own.is_in_manual_failover() {
         return;
     }
-    if scope.state.myself().primary == Some(sender) {
+    if scope.state.myself().primary() == Some(sender) {
         // The primary is up, also if this node has not cleared the flag of an earlier failure yet.
         begin_manual_failover(scope, now, FailoverKind::Ordered);
     } else if scope.state.is_in_group() {

@@ -149,7 +149,7 @@ pub fn begin_manual_failover(scope: &mut Scope<'_, Failover>, now: Now, kind: Fa
     match kind {
         FailoverKind::Takeover => {
             tracing::info!("Taking over the master (user request).");
-            ownership::take_epoch(scope, scope.state.current_epoch.of_election());
+            ownership::take_epoch(scope, scope.state.current_epoch().of_election());
             scope.outbox.effects.push(Effect::ReplacePrimary(now));
         }
         FailoverKind::Force => tracing::info!("Forced failover user request accepted."),
@@ -163,7 +163,7 @@ pub fn begin_manual_failover(scope: &mut Scope<'_, Failover>, now: Now, kind: Fa
 /// A replica of this node asks it to hold writes back.
 pub fn begin_handing_over(scope: &mut Scope<'_, Failover>, now: Now, sender: NodeIndex) {
     let node = scope.state.node(sender);
-    if scope.state.myself().is_replica() || node.primary != Some(NodeIndex::MYSELF) {
+    if scope.state.myself().is_replica() || node.primary() != Some(NodeIndex::MYSELF) {
         return;
     }
     let (replica, name) = (node.id, node.log_name());
@@ -213,7 +213,7 @@ pub fn note_paused_place(
     sender: NodeIndex,
     primary: &Standing,
 ) {
-    if scope.state.myself().primary != Some(sender)
+    if scope.state.myself().primary() != Some(sender)
         || !matches!(scope.own.stage(), Some(Stage::Asking | Stage::Catching { .. }))
     {
         return;
@@ -326,7 +326,7 @@ fn ask_for_outcome(scope: &mut Scope<'_, Failover>, now: Now, replica: HexId, si
 
 /// Asks the primary to stand still, if it has not said that it does. It may not have heard, or could not then.
 pub fn ask_to_hand_over(scope: &mut Scope<'_, Failover>) {
-    if let Some(primary) = scope.state.myself().primary.filter(|_| scope.own.stage() == Some(Stage::Asking)) {
+    if let Some(primary) = scope.state.myself().primary().filter(|_| scope.own.stage() == Some(Stage::Asking)) {
         scope.send_to(primary, Body::ManualFailoverStart);
     }
 }

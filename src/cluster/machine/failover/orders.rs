@@ -14,7 +14,7 @@ pub fn fail_over(scope: &mut Scope<'_, Failover>, now: Now, kind: FailoverKind) 
     if myself.is_primary() {
         return Err(FailoverRefusal::Primary);
     }
-    let primary = myself.primary.ok_or(FailoverRefusal::PrimaryUnknown)?;
+    let primary = myself.primary().ok_or(FailoverRefusal::PrimaryUnknown)?;
     let leader = scope.state.node(primary);
     // The bus link may be a moment late, or be reopened. The request to the primary is repeated until it arrives.
     let is_reachable = leader.is_connected || scope.others.data.is_linked_to_primary();
@@ -47,7 +47,7 @@ pub(super) fn take_over_by_order(scope: &mut Scope<'_, Failover>, now: Now) -> R
     let is_gone = |primary: &ClusterNode| {
         primary.has_failed() && now.ms.saturating_sub(primary.contact.answered_ms) > scope.state.timeout_ms() / 2
     };
-    match scope.state.myself().primary.is_some_and(|primary| is_gone(scope.state.node(primary))) {
+    match scope.state.myself().primary().is_some_and(|primary| is_gone(scope.state.node(primary))) {
         _ if scope.own.is_in_manual_failover() => Ok(()),
         true => fail_over(scope, now, FailoverKind::Force),
         false => fail_over(scope, now, FailoverKind::Ordered),

@@ -20,7 +20,7 @@ use crate::cluster::view::GroupRole;
 pub fn tend_election(scope: &mut Scope<'_, Failover>, now: Now) {
     scope.own.is_elected = false;
     let myself = scope.state.myself();
-    let Some(primary) = myself.primary.filter(|_| myself.is_replica()) else { return };
+    let Some(primary) = myself.primary().filter(|_| myself.is_replica()) else { return };
     if scope.own.election.must_give_last_word(scope.state) {
         tell_siblings(scope, primary);
     }
@@ -43,14 +43,15 @@ pub fn tend_election(scope: &mut Scope<'_, Failover>, now: Now) {
         Next::TellSiblings => tell_siblings(scope, primary),
         Next::BeginRound => {
             scope.pledge();
-            scope.state.current_epoch = scope.state.current_epoch.of_election();
-            scope.own.election.begin_round(scope.state.current_epoch, scope.random, now.ms);
+            scope.state.epochs.observe(scope.state.current_epoch().of_election());
+            scope.own.election.begin_round(scope.state.current_epoch(), scope.random, now.ms);
             ask_for_votes(scope, now, is_ordered);
         }
         Next::AskAgain => ask_for_votes(scope, now, is_ordered),
         Next::VoteForMyself => {
             scope.pledge();
-            scope.state.last_vote_epoch = scope.own.election.cast_own_vote();
+            scope.state.epochs.vote();
+            scope.own.election.count_own_vote();
             tend_election(scope, now);
         }
         Next::AwaitMap => scope.own.is_elected = true,
@@ -59,7 +60,7 @@ pub fn tend_election(scope: &mut Scope<'_, Failover>, now: Now) {
 }
 
 fn tell_siblings(scope: &mut Scope<'_, Failover>, primary: NodeIndex) {
-    scope.broadcast_pong(&|node| node.is_replica() && node.primary == Some(primary));
+    scope.broadcast_pong(&|node| node.is_replica() && node.primary() == Some(primary));
 }
 
 fn ask_for_votes(scope: &mut Scope<'_, Failover>, now: Now, is_ordered: bool) {
@@ -79,9 +80,8 @@ fn win(scope: &mut Scope<'_, Failover>, now: Now) {
     tracing::info!("Failover election won: I'm the new master.");
     // A set that its primary was about to enter must not count on data that this node changes from now on.
     in_sync::renew_copy(scope);
-    let myself = scope.state.myself_mut();
-    if myself.config_epoch < epoch {
-        myself.config_epoch = epoch;
+    if scope.state.myself().config_epoch() < epoch {
+        scope.state.take_epoch(epoch);
         tracing::info!("configEpoch set to {epoch} after successful failover");
     }
     scope.outbox.effects.push(Effect::ReplacePrimary(now));
@@ -103,7 +103,7 @@ pub fn consider_vote(scope: &mut Scope<'_, Failover>, now: Now, link: LinkId, se
         // If its claims are out of date, its next request has the right ones.
         return ownership::correct(scope, link, sender, header);
     }
-    tracing::info!("Failover auth granted to {} ({}) for epoch {}", node.id, node.log_name(), state.current_epoch);
+    tracing::info!("Failover auth granted to {} ({}) for epoch {}", node.id, node.log_name(), state.current_epoch());
     scope.pledge();
     votes::cast(scope.state, now.ms, sender, header.is_ordered);
     if scope.own.election.has_asked() && scope.state.myself().is_replica() {

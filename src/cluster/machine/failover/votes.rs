@@ -27,11 +27,11 @@ pub(super) fn may_vote(
     sender: NodeIndex,
     header: &Header,
 ) -> Result<(), String> {
-    let current = state.current_epoch;
+    let current = state.current_epoch();
     if header.current_epoch < current {
         return Err(format!("reqEpoch ({}) < curEpoch({current})", header.current_epoch));
     }
-    if state.last_vote_epoch >= current {
+    if !state.epochs.may_vote() {
         return Err(format!("already voted for epoch {current}"));
     }
     let node = state.node(sender);
@@ -42,7 +42,7 @@ pub(super) fn may_vote(
     if (map.is_on() || map.is_group()) && node.contact.sync.is_none_or(|sync| sync.version < map.version) {
         return Err("it does not know the latest shard map".to_owned());
     }
-    match node.primary {
+    match node.primary() {
         Some(primary) => may_be_replaced(state, voter, primary, header)?,
         // This node has joined after that primary had lost its address, so nobody has introduced the two.
         None if are_unserved(state, &header.slots) => {}
@@ -60,8 +60,8 @@ pub(super) fn may_vote(
     }
     let newer = header.slots.iter().find_map(|slot| {
         let owner = state.node(state.owner(slot)?);
-        let is_newer = owner.config_epoch > header.config_epoch && !state.unclaimed.contains(slot);
-        is_newer.then_some((slot, owner.config_epoch))
+        let is_newer = owner.config_epoch() > header.config_epoch && !state.unclaimed.contains(slot);
+        is_newer.then_some((slot, owner.config_epoch()))
     });
     match newer {
         Some((slot, epoch)) => Err(format!("slot {slot} epoch ({epoch}) > reqEpoch ({})", header.config_epoch)),
@@ -96,7 +96,7 @@ fn are_unserved(state: &ClusterState, slots: &SlotSet) -> bool {
 /// Notes this node's vote. The candidate's siblings get none until it has taken over, or can do so no more. If two were elected
 /// one after the other, the writes of the first would be lost.
 pub(super) fn cast(state: &mut ClusterState, now_ms: u64, candidate: NodeIndex, is_ordered: bool) {
-    state.last_vote_epoch = state.current_epoch;
+    state.epochs.vote();
     let lasts_ms = if is_ordered { state.settings.manual_failover_ms } else { election_ms(state) };
     let backed_until_ms = &mut state.node_mut(candidate).contact.backed_until_ms;
     // A candidate without an order may ask again and again in vain. Its siblings have their turn all the same.
@@ -111,8 +111,8 @@ pub(super) fn siblings_backed_ms(state: &ClusterState, now_ms: u64, candidate: N
     if state.map().shard(&state.node(candidate).shard).is_some() {
         return 0;
     }
-    let primary = state.node(candidate).primary;
-    let is_sibling = |node: &ClusterNode| node.is_replica() && node.primary == primary;
+    let primary = state.node(candidate).primary();
+    let is_sibling = |node: &ClusterNode| node.is_replica() && node.primary() == primary;
     let siblings = state.indexes().filter(|index| *index != candidate && is_sibling(state.node(*index)));
     let left_ms = siblings.map(|sibling| state.node(sibling).contact.backed_until_ms.saturating_sub(now_ms));
     left_ms.max().unwrap_or(0)

@@ -76,7 +76,7 @@ impl GroupState {
 pub fn is_needed_for_data(state: &ClusterState, index: NodeIndex) -> bool {
     let node = state.node(index);
     node.slots_count() > 0
-        || state.myself().primary == Some(index)
+        || state.myself().primary() == Some(index)
         || state.map().members().any(|member| member.node == node.id)
 }
 
@@ -108,7 +108,7 @@ pub fn own_group_contact(state: &ClusterState) -> Option<GroupContact> {
         is_serving: voters::serving_member(state) == Some(NodeIndex::MYSELF),
         port: settings.port,
         sentinel_port: settings.sentinel_port,
-        primary: primary.map(|primary| (primary.id, primary.config_epoch)),
+        primary: primary.map(|primary| (primary.id, primary.config_epoch())),
         is_announced: settings.is_announced,
         is_handing_over: state.outlook.is_handing_over,
         deletions_digest: Some(state.group_users.deletions_digest()),

@@ -96,7 +96,7 @@ pub fn group_status(reader: Reader<'_, GroupState>, ip_of: IpOf<'_>) -> Option<G
     Some(GroupStatus {
         name: settings.name.clone(),
         progress,
-        epoch: primary.map(|primary| reader.state.node(primary).config_epoch).unwrap_or_default(),
+        epoch: primary.map(|primary| reader.state.node(primary).config_epoch()).unwrap_or_default(),
         node_timeout_ms: reader.state.timeout_ms(),
         voters_count: reader.state.map().group.len(),
         reachable_count,
@@ -151,7 +151,8 @@ fn data_of(reader: Reader<'_, GroupState>, node: &ClusterNode) -> (Standing, Lif
 /// Whether a member is a replica that is up, and would stand for election.
 fn is_electable(reader: Reader<'_, GroupState>, node: &ClusterNode) -> bool {
     let is_willing = if node.is_myself() { !reader.state.settings.no_failover } else { may_take_over(node) };
-    let follows = node.is_replica() && node.primary.is_some() && node.primary == voters::primary_of_group(reader.state);
+    let follows =
+        node.is_replica() && node.primary().is_some() && node.primary() == voters::primary_of_group(reader.state);
     follows && is_willing && !data_of(reader, node).0.stands_back
 }
 

@@ -57,7 +57,7 @@ impl GroupState {
         }
         let with =
             |role| members.iter().filter(move |(_, own)| *own == role).map(|(node, _)| *node).collect::<Vec<_>>();
-        let order = |node: &&ClusterNode| (node.flags.has(NodeFlags::NO_FAILOVER), node.id);
+        let order = |node: &&ClusterNode| (node.flags().has(NodeFlags::NO_FAILOVER), node.id);
         let founder = match (&with(StartingRole::Promoted)[..], &with(StartingRole::HasKeys)[..]) {
             ([promoted], _) => Ok(*promoted),
             ([_, _, ..], _) => Err("several members were promoted. Send all but one REPLICAOF"),
@@ -165,7 +165,7 @@ pub fn wanted_voters(state: &ClusterState, now: Now) -> Option<ShardMap> {
     }
     let has_joined = |node: &&ClusterNode| {
         let is_witness = node.contact.group.as_ref().is_some_and(|told| told.starting_role == StartingRole::Witness);
-        let has_place = is_witness || node.primary == Some(NodeIndex::MYSELF);
+        let has_place = is_witness || node.primary() == Some(NodeIndex::MYSELF);
         let knows_map = node.contact.sync.is_some_and(|sync| sync.version == map.version);
         !state.is_voter(node) && (node.is_myself() || is_up(node) && has_place && knows_map)
     };

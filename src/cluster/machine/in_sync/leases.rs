@@ -169,7 +169,7 @@ pub fn grant_lease(
     for_ms: u64,
 ) {
     let for_ms = for_ms.min(promise_ms(scope.state)).min(scope.own.promises.stored_ms);
-    if scope.state.myself().primary == Some(sender) && scope.state.map().is_on() && for_ms > 0 {
+    if scope.state.myself().primary() == Some(sender) && scope.state.map().is_on() && for_ms > 0 {
         let copy = scope.state.sync.copy;
         scope.own.promises.add(scope.state.primary_id(), now.ms + for_ms + 1);
         scope.send(link, Body::Sync(Box::new(SyncMessage::GrantLease { asked_ms, for_ms, copy })));

@@ -198,7 +198,7 @@ pub struct ReplicaFacts {
 
 /// Whether this replica is a member, and its primary does not answer or has lost its data. It may be the last copy.
 fn may_be_last_member(state: &ClusterState) -> bool {
-    let primary = state.myself().primary.map(|primary| state.node(primary));
+    let primary = state.myself().primary().map(|primary| state.node(primary));
     let is_sound =
         |node: &ClusterNode| node.is_connected && !node.is_unreachable() && !node.contact.lifecycle.has_lost_data;
     state.myself().is_replica()
@@ -364,7 +364,7 @@ pub(super) fn shard_of_own(state: &ClusterState, version: Version) -> Option<Sha
         Some(shard) => shard.slots.clone(),
         None => {
             let leader = state.node(state.leader_of(NodeIndex::MYSELF)?);
-            let slots = leader.slots.clone().unwrap_or_default();
+            let slots = leader.cloned_slots().unwrap_or_default();
             (!slots.overlaps(&state.map().governed_slots())).then_some(slots)?
         }
     };

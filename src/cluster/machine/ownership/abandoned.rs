@@ -95,7 +95,7 @@ impl Ownership {
                 // A source that has given its last slot away has become a replica, or has been replaced by this
                 // node. One that has taken over after the move has never claimed the slot.
                 None => {
-                    source.primary == Some(NodeIndex::MYSELF)
+                    source.primary() == Some(NodeIndex::MYSELF)
                         || source.is_myself()
                         || source.is_primary() && is_up(source)
                 }
@@ -114,7 +114,7 @@ pub(super) fn offer_unclaimed(scope: &mut Scope<'_, Ownership>, link: LinkId, ow
     let is_offered = |slot: &Slot| own.contains(*slot) && !scope.state.is_importing(*slot);
     let slots: SlotSet = scope.state.unclaimed.slots().iter().filter(is_offered).collect();
     if !slots.is_empty() {
-        scope.send(link, Body::Update { node: node.id, config_epoch: node.config_epoch, slots: Box::new(slots) });
+        scope.send(link, Body::Update { node: node.id, config_epoch: node.config_epoch(), slots: Box::new(slots) });
     }
 }
 

@@ -52,7 +52,7 @@ pub fn may_claim(reader: Reader<'_, Ownership>, now: Now, slots: &SlotSet, sourc
 
 /// Takes these slots with a new epoch, and tells all nodes.
 pub fn claim_slots(scope: &mut Scope<'_, Ownership>, slots: &SlotSet) {
-    slots::take_epoch(scope, scope.state.current_epoch.next());
+    slots::take_epoch(scope, scope.state.current_epoch().next());
     for slot in slots.iter() {
         scope.state.importing_from.remove(&slot);
         scope.own.give_to(scope.state, slot, NodeIndex::MYSELF);
@@ -65,7 +65,7 @@ pub fn claim_slots(scope: &mut Scope<'_, Ownership>, slots: &SlotSet) {
 /// unless it is replaced.
 pub fn reclaim_slots<Part>(scope: &mut Scope<'_, Part>) {
     if scope.state.myself().is_primary() {
-        slots::take_epoch(scope, Epoch(scope.state.current_epoch.0.saturating_add(RECLAIM_BEYOND)));
+        slots::take_epoch(scope, Epoch(scope.state.current_epoch().0.saturating_add(RECLAIM_BEYOND)));
         scope.outbox.has_news = true;
     }
 }

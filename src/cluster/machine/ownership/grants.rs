@@ -77,7 +77,7 @@ pub fn note_grants(scope: &mut Scope<'_, Ownership>, grants: Vec<Grant>) {
     let back = before.without(&granted).common(&own).without(&scope.state.uncertain);
     back.iter().for_each(|slot| scope.state.unclaimed.remove(slot));
     scope.outbox.has_news |= !back.is_empty();
-    let config_epoch = scope.state.myself().config_epoch;
+    let config_epoch = scope.state.myself().config_epoch();
     scope.state.unclaimed.leave_out(&granted.common(&own), config_epoch);
     scope.outbox.is_unsaved |= before != granted;
 }
@@ -85,7 +85,7 @@ pub fn note_grants(scope: &mut Scope<'_, Ownership>, grants: Vec<Grant>) {
 /// Whether a node knows this one's epoch, as it has said itself. What it claims then, it claims with a later one.
 pub fn knows_own_epoch(state: &ClusterState, id: &HexId) -> bool {
     let known = state.find(id).map(|index| state.node(index).contact.current_epoch);
-    known >= Some(state.myself().config_epoch)
+    known >= Some(state.myself().config_epoch())
 }
 
 /// Periodic work: finds out whether slots that others may have taken are still this node's. Then it claims them with an epoch beyond any

@@ -64,11 +64,10 @@ fn take_place_in(scope: &mut Scope<'_, Ownership>, now: Now, shard: &Shard) {
         Some(NodeIndex::MYSELF) if scope.state.myself().is_replica() => {
             tracing::info!("Failover election won: I'm the new master.");
             // The old primary may have restarted and taken a later epoch while this node waited for the map.
-            let before = scope.state.myself().primary.map(|primary| scope.state.node(primary).config_epoch);
+            let before = scope.state.myself().primary().map(|primary| scope.state.node(primary).config_epoch());
             let won = scope.others.won_epoch.filter(|won| before.is_none_or(|before| *won > before));
-            let epoch = won.unwrap_or(scope.state.current_epoch.max(before.unwrap_or_default()).of_election());
-            scope.state.current_epoch = scope.state.current_epoch.max(epoch);
-            scope.state.myself_mut().config_epoch = epoch;
+            let epoch = won.unwrap_or(scope.state.current_epoch().max(before.unwrap_or_default()).of_election());
+            scope.state.take_epoch(epoch);
             roles::replace_primary(scope, now);
             // Its primary may have been forgotten.
             roles::set_as_primary(scope, NodeIndex::MYSELF);
@@ -91,7 +90,7 @@ fn assign_slots_of(scope: &mut Scope<'_, Ownership>, now: Now, shard: &Shard) ->
         roles::note_new_leader(scope, now, primary);
         shards::set_shard(scope, primary, shard.id);
     }
-    let known = primary.and_then(|primary| scope.state.node(primary).slots.clone()).unwrap_or_default();
+    let known = primary.and_then(|primary| scope.state.node(primary).cloned_slots()).unwrap_or_default();
     let new = shard.slots.without(&known);
     let is_of_leader = |slot: &Slot| leader.is_some() && scope.state.owner(*slot) == leader;
     let lost: SlotSet = new.iter().filter(is_of_leader).collect();

@@ -119,7 +119,7 @@ pub(super) fn drop_lost_slots(scope: &mut Scope<'_, Ownership>) {
 /// Copies whom this node should, or nobody.
 pub(super) fn follow_primary(scope: &mut Scope<'_, Ownership>) {
     let myself = scope.state.myself();
-    let wanted = match myself.primary.map(|primary| scope.state.node(primary)) {
+    let wanted = match myself.primary().map(|primary| scope.state.node(primary)) {
         Some(primary) => {
             // Without an address the last one is kept. If there is none, the node is a replica all the same.
             let port = primary.address.port_for_replica(scope.state.settings.tls_replication);

@@ -185,7 +185,7 @@ pub(super) fn assign_by_order(scope: &mut Scope<'_, Ownership>, now: Now, slot: 
         return;
     }
     scope.own.give_to(scope.state, slot, owner);
-    if scope.state.myself().primary == Some(owner) {
+    if scope.state.myself().primary() == Some(owner) {
         return;
     }
     scope.own.note_unheard(scope.state, now, slot);
@@ -207,10 +207,10 @@ pub(super) fn take_slot(scope: &mut Scope<'_, Ownership>, now: Now, slot: Slot, 
         scope.own.note_unheard(scope.state, now, slot);
     }
     scope.own.give_to(scope.state, slot, NodeIndex::MYSELF);
-    let own_epoch = scope.state.myself().config_epoch;
+    let own_epoch = scope.state.myself().config_epoch();
     // A replica that has this node's vote may claim with that epoch.
-    let has_voted = scope.state.last_vote_epoch >= own_epoch;
-    let collides = source.is_some_and(|source| scope.state.node(source).config_epoch == own_epoch);
+    let has_voted = scope.state.last_vote_epoch() >= own_epoch;
+    let collides = source.is_some_and(|source| scope.state.node(source).config_epoch() == own_epoch);
     if let Some(unheard) = scope.own.unheard_epoch(slot).filter(|epoch| *epoch >= own_epoch) {
         // The source got the slot by an order whose epoch is not known here. This order must be the later one.
         taken::claim_beyond(scope, unheard);

@@ -15,7 +15,7 @@ const ORPHANED_MIN_MS: u64 = 5000;
 /// Whether this node, a replica, is to go to a primary that has none.
 pub fn consider_migration(scope: &mut Scope<'_, Ownership>, now: Now) {
     let myself = scope.state.myself();
-    let Some(own) = myself.primary.filter(|_| myself.is_replica()) else { return };
+    let Some(own) = myself.primary().filter(|_| myself.is_replica()) else { return };
     if !scope.state.settings.allow_replica_migration || in_sync::is_needed_in_set(scope.state) {
         return;
     }
@@ -30,7 +30,7 @@ pub fn consider_migration(scope: &mut Scope<'_, Ownership>, now: Now) {
             && replicas == 0
             && node.slots_count() > 0
             && !node.contact.lifecycle.has_lost_data
-            && node.flags.has(NodeFlags::MIGRATE_TO)
+            && node.flags().has(NodeFlags::MIGRATE_TO)
             && index != NodeIndex::MYSELF;
         let orphaned_ms = &mut scope.state.node_mut(index).contact.orphaned_ms;
         match is_orphaned {

@@ -7,18 +7,17 @@ use crate::cluster::machine::outbox::Effect;
 use crate::cluster::machine::scope::Scope;
 use crate::cluster::machine::{Action, Now, in_sync};
 use crate::cluster::message::{Body, Header};
-use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
+use crate::cluster::node::{NodeFlags, NodeIndex};
 
 /// Takes over the role that the sender of a ping or pong has.
 pub fn note_role(scope: &mut Scope<'_, Ownership>, now: Now, sender: NodeIndex, header: &Header) {
     let Some(primary) = header.primary else { return note_new_leader(scope, now, sender) };
     scope.own.note_replica(scope.state, sender);
     if scope.state.node(sender).is_primary() {
-        scope.state.release_slots_of(sender);
         set_as_replica(scope, sender);
     }
     let Some(primary) = scope.state.find(&primary).filter(|primary| *primary != sender) else { return };
-    if scope.state.node(sender).primary == Some(primary) {
+    if scope.state.node(sender).primary() == Some(primary) {
         return;
     }
     if scope.state.is_one_shard(sender, primary) {
@@ -42,27 +41,29 @@ pub(super) fn note_new_leader(scope: &mut Scope<'_, Ownership>, now: Now, index:
 pub(super) fn set_as_primary(scope: &mut Scope<'_, Ownership>, index: NodeIndex) {
     let node = scope.state.node_mut(index);
     node.contact.backed_until_ms = 0;
-    if node.is_primary() && node.primary.is_none() {
+    if node.is_primary() {
         return;
     }
-    if node.primary.take().is_some() && index != NodeIndex::MYSELF {
-        node.flags = node.flags.and(NodeFlags::MIGRATE_TO);
+    if node.primary().is_some() && index != NodeIndex::MYSELF {
+        node.add_flags(NodeFlags::MIGRATE_TO);
     }
-    node.flags = node.flags.without(NodeFlags::REPLICA).and(NodeFlags::PRIMARY);
+    scope.state.nodes.make_primary(index);
     scope.outbox.changed();
 }
 
+/// A primary steps down. Slots that it still has lose their owner.
 fn set_as_replica(scope: &mut Scope<'_, Ownership>, index: NodeIndex) {
-    let node = scope.state.node_mut(index);
-    node.flags = node.flags.without(NodeFlags::PRIMARY.and(NodeFlags::MIGRATE_TO)).and(NodeFlags::REPLICA);
+    scope.state.release_slots_of(index);
+    scope.state.nodes.make_replica(index, None);
+    scope.state.node_mut(index).remove_flags(NodeFlags::MIGRATE_TO);
     scope.outbox.changed();
 }
 
 /// Puts a replica into a primary's shard. Other replicas may migrate to that primary when it has none left.
 fn set_primary_of(scope: &mut Scope<'_, Ownership>, replica: NodeIndex, primary: NodeIndex) {
-    scope.state.node_mut(replica).primary = Some(primary);
+    scope.state.nodes.make_replica(replica, Some(primary));
     let node = scope.state.node_mut(primary);
-    node.flags = node.flags.and(NodeFlags::MIGRATE_TO);
+    node.add_flags(NodeFlags::MIGRATE_TO);
     let shard = node.shard;
     shards::set_shard(scope, replica, shard);
     scope.outbox.changed();
@@ -70,6 +71,10 @@ fn set_primary_of(scope: &mut Scope<'_, Ownership>, replica: NodeIndex, primary:
 
 /// This node, which has no slots, follows `primary` from now on.
 pub fn become_replica_of(scope: &mut Scope<'_, Ownership>, now: Now, primary: NodeIndex) {
+    // A primary's stream may name this node as the new owner of its last slot.
+    if primary == NodeIndex::MYSELF {
+        return;
+    }
     // Open slots stay with the shard's data. But only a slotcore primary reports when they are closed.
     if !scope.state.is_one_shard(NodeIndex::MYSELF, primary) || !scope.state.node(primary).contact.is_kin {
         scope.own.close_all_slots(scope.state);
@@ -96,15 +101,16 @@ pub fn become_replica_of(scope: &mut Scope<'_, Ownership>, now: Now, primary: No
 /// Tells all nodes who has this node's slots now. A node that heard first that this one is a replica would take
 /// the slots for unassigned, and refuse its clients until the successor's own packet arrives.
 fn announce_successor(scope: &mut Scope<'_, Ownership>, successor: NodeIndex) {
-    let ClusterNode { id, config_epoch, .. } = *scope.state.node(successor);
-    if let Some(slots) = scope.state.node(successor).slots.clone() {
+    let id = scope.state.node(successor).id;
+    let config_epoch = scope.state.node(successor).config_epoch();
+    if let Some(slots) = scope.state.node(successor).cloned_slots() {
         scope.broadcast(Body::Update { node: id, config_epoch, slots }, &|node| node.id != id);
     }
 }
 
 /// If this node's primary has become a replica itself, this node follows the primary at the top of that chain.
 pub fn leave_sub_replica(scope: &mut Scope<'_, Ownership>, now: Now) {
-    let chain = std::iter::successors(scope.state.myself().primary, |index| scope.state.node(*index).primary);
+    let chain = std::iter::successors(scope.state.myself().primary(), |index| scope.state.node(*index).primary());
     // During a failover, each of two nodes may seem to be the other's replica.
     let mut above = chain.take(scope.state.nodes().len()).skip(1);
     let Some(top) = above.find(|index| scope.state.node(*index).is_primary()) else { return };
@@ -119,10 +125,10 @@ pub fn leave_sub_replica(scope: &mut Scope<'_, Ownership>, now: Now) {
 
 /// This node becomes a primary and takes its primary's slots; everybody is told.
 pub fn replace_primary(scope: &mut Scope<'_, Ownership>, now: Now) {
-    let Some(primary) = scope.state.myself().primary else { return };
+    let Some(primary) = scope.state.myself().primary() else { return };
     scope.note_stored_change();
     scope.own.note_replaced(scope.state, now, primary);
-    let slots = scope.state.node(primary).slots.clone();
+    let slots = scope.state.node(primary).cloned_slots();
     note_new_leader(scope, now, NodeIndex::MYSELF);
     for slot in slots.iter().flat_map(|slots| slots.iter()) {
         scope.own.inherit(scope.state, slot);

@@ -49,7 +49,7 @@ pub fn note_shard(
         }
     }
     let node = scope.state.node(sender);
-    let shard = match node.primary {
+    let shard = match node.primary() {
         // A new replica may not have heard its primary's id yet.
         Some(primary) => Some(scope.state.node(primary).shard),
         None if told.is_some() || node.contact.takes_extensions || node.is_replica() => told,
@@ -79,7 +79,7 @@ fn infer_shard(
     let was_away = owner.is_unreachable() || owner.is_myself() && scope.state.may_be_replaced(now.ms);
     // The slots may have moved instead, and a successor would replace the keys that this shard has imported.
     let has_other_keys = owner.shard == scope.state.myself().shard && slots::has_imported(scope.state);
-    let has_taken_all = owner.slots() == Some(&*header.slots) && owner.config_epoch < header.config_epoch;
+    let has_taken_all = owner.slots() == Some(&*header.slots) && owner.config_epoch() < header.config_epoch;
     (was_away && has_taken_all && !has_other_keys).then_some(owner.shard)
 }
 
@@ -88,12 +88,12 @@ fn infer_shard(
 /// claimant itself.
 pub(super) fn note_failover_of_primary(scope: &mut Scope<'_, Ownership>, now: Now, sender: NodeIndex, header: &Header) {
     let Some((id, primary)) = header.primary.and_then(|id| Some((id, scope.state.find(&id)?))) else { return };
-    if header.config_epoch <= scope.state.node(primary).config_epoch {
+    if header.config_epoch <= scope.state.node(primary).config_epoch() {
         return;
     }
     let was_in_shard = |owner: NodeIndex| {
         let is_replaced = owner == sender || scope.state.is_one_shard(owner, primary);
-        is_replaced && scope.state.node(owner).config_epoch < header.config_epoch
+        is_replaced && scope.state.node(owner).config_epoch() < header.config_epoch
     };
     let slots: SlotSet =
         header.slots.iter().filter(|slot| scope.state.owner(*slot).is_some_and(was_in_shard)).collect();
@@ -142,7 +142,7 @@ pub fn follow_successor(scope: &mut Scope<'_, Ownership>, now: Now, successor: N
 /// Whether `other` is a primary without slots whose place `successor` has taken.
 pub fn has_replaced(state: &ClusterState, successor: NodeIndex, other: NodeIndex) -> bool {
     let (new, old) = (state.node(successor), state.node(other));
-    let is_ahead = old.slots_count() == 0 && (new.slots_count() > 0 || new.config_epoch > old.config_epoch);
+    let is_ahead = old.slots_count() == 0 && (new.slots_count() > 0 || new.config_epoch() > old.config_epoch());
     // A replica of Redis 7.2 keeps its shard id in a soft reset. So the id alone must not cost a working primary its
     // replicas or its imported keys.
     let is_certain = new.contact.leads_since_ms > old.contact.leads_since_ms
@@ -166,7 +166,7 @@ pub fn follow_new_primary(scope: &mut Scope<'_, Ownership>, now: Now, primary: N
 pub fn leave_shared_shard(scope: &mut Scope<'_, Ownership>, now: Now) {
     let myself = scope.state.myself();
     let is_rival = |node: &ClusterNode| {
-        let keeps_id = node.config_epoch > myself.config_epoch || !node.contact.is_kin;
+        let keeps_id = node.config_epoch() > myself.config_epoch() || !node.contact.is_kin;
         node.shard == myself.shard && node.slots_count() > 0 && is_up(node) && keeps_id
     };
     let is_settled = !scope.others.may_have_lost_slots(scope.state)

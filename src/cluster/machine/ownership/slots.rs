@@ -49,7 +49,7 @@ impl Ownership {
         claimant: NodeIndex,
         epoch: Epoch,
     ) -> bool {
-        let is_latest = state.node(claimant).config_epoch <= epoch;
+        let is_latest = state.node(claimant).config_epoch() <= epoch;
         let granted_in = state.unclaimed.epoch(slot).filter(|_| is_latest && !state.is_one_shard(owner, claimant));
         let is_free = match granted_in {
             None => false,
@@ -60,7 +60,7 @@ impl Ownership {
             Some(_) => true,
         };
         is_free
-            || state.node(owner).config_epoch < epoch
+            || state.node(owner).config_epoch() < epoch
             || owner == NodeIndex::MYSELF && loses_tie(state, now, claimant, epoch)
     }
 }
@@ -70,10 +70,10 @@ impl Ownership {
 /// counts, which may be older.
 pub fn note_epoch(scope: &mut Scope<'_, Ownership>, now: Now, sender: NodeIndex, header: &Header) {
     shards::note_failover_of_primary(scope, now, sender, header);
-    let node = scope.state.node_mut(sender);
+    let node = scope.state.node(sender);
     let leads_now = node.is_replica() && header.flags.has(NodeFlags::PRIMARY);
-    if header.config_epoch > node.config_epoch || leads_now && header.config_epoch != node.config_epoch {
-        node.config_epoch = header.config_epoch;
+    if header.config_epoch > node.config_epoch() || leads_now && header.config_epoch != node.config_epoch() {
+        scope.state.nodes.note_config_epoch(sender, header.config_epoch);
         scope.outbox.changed();
     }
 }
@@ -95,7 +95,7 @@ pub fn note_claims(scope: &mut Scope<'_, Ownership>, now: Now, link: LinkId, sen
     }
     // A replica that has missed the last epoch of its primary gets no votes, and a dead primary cannot tell it.
     let primary = scope.state.node(leader);
-    let has_old_epoch = primary.is_unreachable() && header.config_epoch < primary.config_epoch;
+    let has_old_epoch = primary.is_unreachable() && header.config_epoch < primary.config_epoch();
     if !is_known || has_old_epoch {
         correct(scope, link, sender, header);
     }
@@ -129,7 +129,7 @@ fn take_claims(scope: &mut Scope<'_, Ownership>, now: Now, owner: NodeIndex, epo
 /// does not hear the target would claim the empty slots after a failover, and the target would delete its keys too.
 fn pass_claim_to_replicas(scope: &mut Scope<'_, Ownership>, target: NodeIndex, config_epoch: Epoch, claimed: &SlotSet) {
     let body = Body::Update { node: scope.state.node(target).id, config_epoch, slots: Box::new(claimed.clone()) };
-    scope.broadcast(body, &|node| node.primary == Some(NodeIndex::MYSELF));
+    scope.broadcast(body, &|node| node.primary() == Some(NodeIndex::MYSELF));
 }
 
 /// Whether this node may have keys of slots that are still on their way to it: as a replica it would lose them.
@@ -149,10 +149,10 @@ fn rebind(
 ) -> usize {
     let mut taken = 0;
     let (mut has_changed, mut is_refused, mut doubted, mut replaced) = (false, false, Vec::new(), None);
-    let own = scope.state.node(owner).slots.clone().unwrap_or_default();
+    let own = scope.state.node(owner).cloned_slots().unwrap_or_default();
     // What it said before it took its epoch may come late, by its other connection.
     // It may be late, or repeated (`claim_before_grant`).
-    let is_latest = scope.state.node(owner).config_epoch <= epoch;
+    let is_latest = scope.state.node(owner).config_epoch() <= epoch;
     if is_latest && !scope.state.unclaimed.is_empty() {
         scope.own.abandoned.forget(claimed);
         claimed.common(&own).iter().for_each(|slot| scope.state.unclaimed.remove(slot));
@@ -160,7 +160,7 @@ fn rebind(
     let governed = scope.state.map().governed_slots();
     // A server that does not know the map yields only to a higher epoch.
     let is_rival = scope.state.own_set().is_some_and(|shard| shard.slots.overlaps(claimed));
-    if is_rival && scope.state.node(owner).contact.sync.is_none() && epoch >= scope.state.myself().config_epoch {
+    if is_rival && scope.state.node(owner).contact.sync.is_none() && epoch >= scope.state.myself().config_epoch() {
         taken::outbid(scope, epoch);
     }
     for slot in claimed.without(&own).without(&governed).iter() {
@@ -219,7 +219,7 @@ fn rebind(
 /// epoch. But if it has been away, the other one has the writes since then, so it gives way instead.
 fn loses_tie(state: &ClusterState, now: Now, claimant: NodeIndex, epoch: Epoch) -> bool {
     let myself = state.myself();
-    let is_tie = epoch == myself.config_epoch && state.is_one_shard(NodeIndex::MYSELF, claimant);
+    let is_tie = epoch == myself.config_epoch() && state.is_one_shard(NodeIndex::MYSELF, claimant);
     is_tie && myself.id < state.node(claimant).id && state.may_be_replaced(now.ms)
 }
 
@@ -227,7 +227,7 @@ fn loses_tie(state: &ClusterState, now: Now, claimant: NodeIndex, epoch: Epoch) 
 /// has come: a connection to a node that was away for a while may take seconds to come about.
 pub fn correct<Part>(scope: &mut Scope<'_, Part>, link: LinkId, sender: NodeIndex, header: &Header) {
     let mut told: Vec<NodeIndex> = Vec::new();
-    let own = scope.state.node(sender).slots.clone().unwrap_or_default();
+    let own = scope.state.node(sender).cloned_slots().unwrap_or_default();
     // Without those that others may be about to take.
     let own_claims = bus::claimed_slots(scope.state);
     let is_claimed = |slot: Slot, owner: NodeIndex| match owner {
@@ -236,17 +236,17 @@ pub fn correct<Part>(scope: &mut Scope<'_, Part>, link: LinkId, sender: NodeInde
     };
     for slot in header.slots.without(&own).iter() {
         let Some(owner) = scope.state.owner(slot) else { continue };
-        let is_older = scope.state.node(owner).config_epoch > header.config_epoch;
+        let is_older = scope.state.node(owner).config_epoch() > header.config_epoch;
         if is_older && is_claimed(slot, owner) && !told.contains(&owner) {
             told.push(owner);
         }
     }
     for owner in told {
         let node = scope.state.node(owner);
-        let (id, config_epoch) = (node.id, node.config_epoch);
+        let (id, config_epoch) = (node.id, node.config_epoch());
         let slots = match owner {
             NodeIndex::MYSELF => own_claims.clone(),
-            _ => Box::new(node.slots.clone().unwrap_or_default().without(&scope.state.unclaimed.slots())),
+            _ => Box::new(node.cloned_slots().unwrap_or_default().without(&scope.state.unclaimed.slots())),
         };
         tracing::debug!("Node {} has old slots configuration, sending an UPDATE about {id}", header.sender);
         scope.send(link, Body::Update { node: id, config_epoch, slots });
@@ -257,11 +257,11 @@ pub fn correct<Part>(scope: &mut Scope<'_, Part>, link: LinkId, sender: NodeInde
 pub fn handle_update(scope: &mut Scope<'_, Ownership>, now: Now, id: HexId, epoch: Epoch, slots: &SlotSet) {
     let Some(index) = scope.state.find(&id).filter(|index| *index != NodeIndex::MYSELF) else { return };
     let node = scope.state.node(index);
-    if node.config_epoch >= epoch || scope.state.governs_any(slots) {
+    if node.config_epoch() >= epoch || scope.state.governs_any(slots) {
         return;
     }
     roles::note_new_leader(scope, now, index);
-    scope.state.node_mut(index).config_epoch = epoch;
+    scope.state.nodes.note_config_epoch(index, epoch);
     scope.outbox.changed();
     take_claims(scope, now, index, epoch, slots);
 }
@@ -270,14 +270,14 @@ pub fn handle_update(scope: &mut Scope<'_, Ownership>, now: Now, id: HexId, epoc
 /// heard.
 fn resolve_collision(scope: &mut Scope<'_, Ownership>, now: Now, sender: NodeIndex, epoch: Epoch) {
     let (myself, other) = (scope.state.myself(), scope.state.node(sender));
-    let collides = myself.is_primary() && other.is_primary() && epoch == myself.config_epoch;
+    let collides = myself.is_primary() && other.is_primary() && epoch == myself.config_epoch();
     // The members of a group claim slots only with the epoch of an election.
     let is_harmless = scope.state.is_in_group() && myself.slots_count() == 0;
     if !collides || is_harmless || other.id <= myself.id || scope.state.may_be_replaced(now.ms) {
         return;
     }
     tracing::debug!("configEpoch collision with node {} ({})", other.id, other.log_name());
-    let new = scope.state.current_epoch.next();
+    let new = scope.state.current_epoch().next();
     if scope.storing.may_carry_out(Intention::LeaveEpoch { old: epoch, new }) {
         take_epoch(scope, new);
     }
@@ -286,8 +286,7 @@ fn resolve_collision(scope: &mut Scope<'_, Ownership>, now: Now, sender: NodeInd
 /// A new epoch for this node, later than all that it knows of, without asking anybody.
 pub fn take_epoch<Part>(scope: &mut Scope<'_, Part>, epoch: Epoch) {
     scope.note_stored_change();
-    scope.state.current_epoch = scope.state.current_epoch.max(epoch);
-    scope.state.myself_mut().config_epoch = epoch;
+    scope.state.take_epoch(epoch);
     tracing::info!("New configEpoch set to {epoch}");
     scope.outbox.changed();
 }

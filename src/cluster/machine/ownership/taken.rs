@@ -143,13 +143,13 @@ impl Ownership {
     /// A slot of another node has come by SETSLOT.
     pub(super) fn note_taken(&mut self, state: &ClusterState, now: Now, slot: Slot, source: Option<NodeIndex>) {
         let from_shard = source.map(|source| state.node(source).shard);
-        let epoch = state.myself().config_epoch;
+        let epoch = state.myself().config_epoch();
         self.taken.by_order.insert(slot, Taken::new(from_shard, now, epoch));
     }
 
     /// SETSLOT has named another node as the slot's owner or source, and that node's claim has not arrived.
     pub(super) fn note_unheard(&mut self, state: &ClusterState, now: Now, slot: Slot) {
-        self.taken.unheard.insert(slot, (state.current_epoch, now.ms));
+        self.taken.unheard.insert(slot, (state.current_epoch(), now.ms));
     }
 
     /// An epoch that the claim of the slot's last owner does not exceed, if that claim has not arrived.
@@ -255,7 +255,7 @@ impl Ownership {
 
     /// This node takes over from its primary.
     pub(super) fn note_replaced(&mut self, state: &ClusterState, now: Now, primary: NodeIndex) {
-        let (node, epoch) = (state.node(primary), state.myself().config_epoch);
+        let (node, epoch) = (state.node(primary), state.myself().config_epoch());
         self.taken.replaced = Some(Replaced { id: node.id, at_ms: now.ms, epoch, history: history_of(node) });
     }
 
@@ -326,7 +326,7 @@ impl Ownership {
 
 /// BUMPEPOCH: slots that were assigned before are to stay.
 pub(super) fn note_assigned(scope: &mut Scope<'_, Ownership>, now: Now) {
-    let epoch = scope.state.myself().config_epoch;
+    let epoch = scope.state.myself().config_epoch();
     let before = std::mem::take(&mut scope.own.taken.assigned_before);
     let latest = std::mem::take(&mut scope.own.taken.assigned);
     let assigned = before.iter().flat_map(|(_, slots)| slots.iter()).chain(latest.iter());
@@ -364,8 +364,8 @@ pub fn resolve_doubts(scope: &mut Scope<'_, Ownership>, now: Now) {
             scope.ask_since(now, claimant, now.ms.saturating_sub(ASK_AGAIN_MS));
         } else if !scope.state.may_be_replaced(now.ms) {
             scope.own.taken.doubts.remove(&slot);
-            let epoch = scope.state.node(claimant).config_epoch;
-            if epoch >= scope.state.myself().config_epoch {
+            let epoch = scope.state.node(claimant).config_epoch();
+            if epoch >= scope.state.myself().config_epoch() {
                 outbid(scope, epoch);
             }
         }
@@ -381,6 +381,6 @@ pub(super) fn outbid(scope: &mut Scope<'_, Ownership>, epoch: Epoch) {
 
 /// Has everybody know that this node's claims are newer than those of `epoch`.
 pub fn claim_beyond(scope: &mut Scope<'_, Ownership>, epoch: Epoch) {
-    slots::take_epoch(scope, scope.state.current_epoch.max(epoch).next());
+    slots::take_epoch(scope, scope.state.current_epoch().max(epoch).next());
     scope.outbox.has_news = true;
 }

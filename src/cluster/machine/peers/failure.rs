@@ -62,12 +62,12 @@ fn log_report(state: &ClusterState, index: NodeIndex, sender: NodeIndex, what: &
 /// A node has not answered for the node timeout.
 pub(super) fn suspect(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     let node = scope.state.node_mut(index);
-    node.flags = node.flags.and(NodeFlags::PFAIL);
+    node.add_flags(NodeFlags::PFAIL);
     tracing::debug!("*** NODE {} possibly failing", node.id);
     let is_primary = node.is_primary();
     scope.outbox.changed();
     if is_primary && scope.state.votes() {
-        scope.broadcast_pong(&|node| node.is_replica() && node.primary == Some(index));
+        scope.broadcast_pong(&|node| node.is_replica() && node.primary() == Some(index));
     }
     fail_if_agreed(scope, now, index);
 }
@@ -75,7 +75,7 @@ pub(super) fn suspect(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) 
 /// Declares a node failing that this one and a majority do not reach.
 pub(super) fn fail_if_agreed(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     let node = scope.state.node(index);
-    if !node.flags.has(NodeFlags::PFAIL) || node.has_failed() || scope.own.is_checking_suspicions() {
+    if !node.flags().has(NodeFlags::PFAIL) || node.has_failed() || scope.own.is_checking_suspicions() {
         return;
     }
     if count_failures(scope.state, now, index) + usize::from(scope.state.votes()) < scope.state.quorum() {
@@ -91,7 +91,7 @@ pub(super) fn fail_if_agreed(scope: &mut Scope<'_, Peers>, now: Now, index: Node
 /// may never be a majority, because other nodes do not learn of a node without an address.
 pub(super) fn fail_if_unused(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     let node = scope.state.node(index);
-    let is_lost = node.flags.has(NodeFlags::PFAIL) && node.flags.has(NodeFlags::NO_ADDRESS);
+    let is_lost = node.flags().has(NodeFlags::PFAIL) && node.flags().has(NodeFlags::NO_ADDRESS);
     if is_lost && node.slots_count() == 0 && scope.state.replicas_of(index).next().is_none() {
         tracing::info!("Marking node {} as failing: it has no address, no slots and no replicas.", node.id);
         set_failed(scope, now, index);
@@ -111,7 +111,8 @@ fn count_failures(state: &ClusterState, now: Now, index: NodeIndex) -> usize {
 
 fn set_failed(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     let node = scope.state.node_mut(index);
-    node.flags = node.flags.without(NodeFlags::PFAIL).and(NodeFlags::FAIL);
+    node.remove_flags(NodeFlags::PFAIL);
+    node.add_flags(NodeFlags::FAIL);
     node.contact.failed_ms = now.ms;
     scope.outbox.changed();
 }
@@ -120,7 +121,7 @@ fn set_failed(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
 pub fn handle_fail(scope: &mut Scope<'_, Peers>, now: Now, sender: NodeIndex, failing: NodeIndex) {
     if sender == failing {
         // It may not reach its replicas.
-        scope.broadcast(Body::Fail(scope.state.node(failing).id), &|node| node.primary == Some(failing));
+        scope.broadcast(Body::Fail(scope.state.node(failing).id), &|node| node.primary() == Some(failing));
     }
     let node = scope.state.node(failing);
     if failing == NodeIndex::MYSELF || node.has_failed() {
@@ -139,8 +140,8 @@ pub fn note_pong(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
         node.contact.answered_ms = sent_ms;
     }
     node.ping_sent.0 = 0;
-    if node.flags.has(NodeFlags::PFAIL) {
-        node.flags = node.flags.without(NodeFlags::PFAIL);
+    if node.flags().has(NodeFlags::PFAIL) {
+        node.remove_flags(NodeFlags::PFAIL);
         scope.outbox.changed();
     } else if node.has_failed() {
         undo_failure_if_due(scope, now, index);
@@ -151,7 +152,8 @@ pub fn note_pong(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
 fn undo_failure_if_due(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     // Its replicas may reach a primary that is cut off from the others. They are needed as long as a majority says so; and nobody
     // counts what they say themselves, so that this ends.
-    if scope.state.myself().primary == Some(index) && count_failures(scope.state, now, index) >= scope.state.quorum() {
+    if scope.state.myself().primary() == Some(index) && count_failures(scope.state, now, index) >= scope.state.quorum()
+    {
         return;
     }
     let undo_ms = scope.state.timeout_ms() * UNDO_AFTER;
@@ -166,6 +168,6 @@ fn undo_failure_if_due(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex)
         (false, false) => "master without slots is reachable again",
     };
     tracing::info!("Clear FAIL state for node {} ({}): {why}.", node.id, node.log_name());
-    node.flags = node.flags.without(NodeFlags::FAIL);
+    node.remove_flags(NodeFlags::FAIL);
     scope.outbox.changed();
 }

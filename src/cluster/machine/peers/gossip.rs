@@ -59,7 +59,7 @@ fn gossip_nodes(scope: &mut Scope<'_, Peers>, to: Option<NodeIndex>) -> Vec<Goss
         let is_passed_over = index == NodeIndex::MYSELF
             || Some(index) == to
             || node.contact.gossiped_in == scope.own.pings
-            || node.flags.has_any(NodeFlags::PFAIL.and(NodeFlags::HANDSHAKE))
+            || node.flags().has_any(NodeFlags::PFAIL.and(NodeFlags::HANDSHAKE))
             // A node that has missed the FAIL message needs the reports, also of a node without an address.
             || !node.has_address() && !node.has_failed()
             || node.has_address() && node.contact.link.is_none() && node.slots_count() == 0;
@@ -69,7 +69,7 @@ fn gossip_nodes(scope: &mut Scope<'_, Peers>, to: Option<NodeIndex>) -> Vec<Goss
         }
     }
     let is_suspected = |index: &NodeIndex| {
-        let flags = scope.state.node(*index).flags;
+        let flags = scope.state.node(*index).flags();
         flags.has(NodeFlags::PFAIL) && !flags.has(NodeFlags::HANDSHAKE)
     };
     let suspected: Vec<NodeIndex> = scope.state.indexes().skip(1).filter(is_suspected).collect();
@@ -94,7 +94,7 @@ fn gossip_about(state: &ClusterState, node: &ClusterNode) -> GossipNode {
         port,
         other_port,
         bus_port: address.bus_port,
-        flags: node.flags,
+        flags: node.flags(),
     }
 }
 
@@ -192,7 +192,7 @@ fn handle_known_node(
         }
         let node = scope.state.node_mut(index);
         node.address = address;
-        node.flags = node.flags.without(NodeFlags::NO_ADDRESS);
+        node.remove_flags(NodeFlags::NO_ADDRESS);
         scope.outbox.changed();
     }
 }
@@ -210,7 +210,7 @@ fn handle_new_node(scope: &mut Scope<'_, Peers>, now: Now, told: &GossipNode) {
         }
         return;
     }
-    let role = NodeFlags(told.flags.0 & NodeFlags::PRIMARY.and(NodeFlags::REPLICA).0);
+    let role = told.flags.role();
     // What else it is this node finds out by itself. Its shard it will say itself, if it knows shards.
     let mut node = ClusterNode::new(told.id, HexId::random(scope.random), role);
     node.address = address_told(scope.state, told);
@@ -275,7 +275,7 @@ pub fn handle_bans(scope: &mut Scope<'_, Peers>, now: Now, extensions: &Extensio
     for (id, seconds) in &extensions.forgotten {
         let Some(index) = scope.state.find(id) else { continue };
         let until_ms = now.ms + seconds.saturating_mul(1000).min(ban_ms.max(BAN_DEFAULT_MS));
-        let is_needed = index == NodeIndex::MYSELF || scope.state.myself().primary == Some(index);
+        let is_needed = index == NodeIndex::MYSELF || scope.state.myself().primary() == Some(index);
         // It may serve slots of this node already. Without it, this node would take them back, with older data.
         let is_needed = is_needed || claimants.contains(id);
         // This node has let it in since, and the sender has not heard of that.

@@ -123,7 +123,7 @@ pub fn reconnect(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
 pub(super) fn connect_if_needed(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     let node = scope.state.node(index);
     let address = &node.address;
-    let is_known = !node.flags.has(NodeFlags::NO_ADDRESS) && !address.ip.is_empty() && address.bus_port != 0;
+    let is_known = !node.flags().has(NodeFlags::NO_ADDRESS) && !address.ip.is_empty() && address.bus_port != 0;
     if !is_known || node.contact.link.is_some() || scope.own.faults.is_reconnection_disabled {
         return;
     }
@@ -144,7 +144,7 @@ pub fn link_up(scope: &mut Scope<'_, Peers>, now: Now, id: LinkId, ends: Ends) {
     let node = scope.state.node_mut(index);
     node.is_connected = true;
     scope.outbox.is_unjudged |= node.contact.sees_me_failed;
-    let introduces = node.flags.has(NodeFlags::MEET);
+    let introduces = node.flags().has(NodeFlags::MEET);
     node.end_greeting();
     let kind = if introduces { GossipKind::Meet } else { GossipKind::FirstPing };
     scope.outbox.packets.push(Packet::Gossip { link: id, to: node.id, kind });
@@ -304,7 +304,8 @@ fn watch(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     // Whatever it sends shows that it lives: under much traffic a pong may be late.
     let node = scope.state.node(index);
     // A node whose address another one has taken cannot be pinged. It fails like any other, unless it reports back.
-    let is_awaited = node.flags.has(NodeFlags::NO_ADDRESS) || waited_ms.is_some_and(|waited_ms| waited_ms > timeout_ms);
+    let is_awaited =
+        node.flags().has(NodeFlags::NO_ADDRESS) || waited_ms.is_some_and(|waited_ms| waited_ms > timeout_ms);
     if is_awaited && silent_ms > timeout_ms && !node.is_unreachable() {
         failure::suspect(scope, now, index);
     }

@@ -66,7 +66,7 @@ pub(super) fn handle_stranger_ping(scope: &mut Scope<'_, Peers>, now: Now, id: L
     let link = &scope.own.links[&id];
     let is_member_there = link.pings_count > 1 && now.ms.saturating_sub(link.created_ms) > handshake_ms(scope.state);
     let is_new =
-        scope.state.current_epoch == Epoch(0) && scope.state.myself().slots_count() == 0 && is_alone(scope.state);
+        scope.state.current_epoch() == Epoch(0) && scope.state.myself().slots_count() == 0 && is_alone(scope.state);
     if is_member_there && is_new && !scope.own.banned.contains_key(&header.sender) {
         handle_meet(scope, now, id, header);
     }
@@ -122,10 +122,9 @@ pub(super) fn complete_handshake(scope: &mut Scope<'_, Peers>, now: Now, index: 
     // A node that forgot this in a loss of power would take the cluster's pings for a stranger's, and never return.
     scope.storing.pledge_member(scope.outbox, header.sender);
     drop_fallback(scope.state);
-    scope.state.rename(index, header.sender);
+    scope.state.nodes.identify(index, header.sender, header.flags);
     let node = scope.state.node_mut(index);
-    let role = NodeFlags(header.flags.0 & NodeFlags::PRIMARY.and(NodeFlags::REPLICA).0);
-    node.flags = node.flags.without(NodeFlags::HANDSHAKE.and(NodeFlags::MEET)).and(role);
+    node.remove_flags(NodeFlags::HANDSHAKE.and(NodeFlags::MEET));
     let meeting =
         Meeting { since_ms: now.ms, repeats_count: 0, lone_epoch: Some(header.current_epoch), is_unbroken: true };
     node.contact.acquaintance = Acquaintance::Met(meeting);
@@ -230,7 +229,7 @@ fn repeat_meeting(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex, meet
         node.id,
         node.log_name()
     );
-    node.flags = node.flags.and(NodeFlags::MEET);
+    node.add_flags(NodeFlags::MEET);
     // Some servers accept MEET only as the first packet of a link.
     links::reconnect(scope, now, index);
 }

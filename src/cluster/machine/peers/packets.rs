@@ -65,7 +65,7 @@ pub fn note_inbound(scope: &mut Scope<'_, Peers>, id: LinkId, sender: NodeIndex)
 
 /// Takes over what every packet of a member says.
 pub fn note_header(state: &mut ClusterState, outbox: &mut Outbox, now: Now, sender: NodeIndex, header: &Header) {
-    state.current_epoch = state.current_epoch.max(header.current_epoch);
+    state.epochs.observe(header.current_epoch);
     let standing = Standing::told(header);
     let contact = &mut state.node_mut(sender).contact;
     contact.data_ms = now.ms;
@@ -143,7 +143,7 @@ pub fn is_late(state: &ClusterState, now: Now, sender: NodeIndex, header: &Heade
     let has_just_won = || {
         let is_new = node.contact.leads_since_ms.is_some_and(|since_ms| now.ms < since_ms + state.timeout_ms());
         let has_slots = || node.slots().is_some_and(|slots| slots.overlaps(&header.slots));
-        is_new && node.is_primary() && header.config_epoch < node.config_epoch && has_slots()
+        is_new && node.is_primary() && header.config_epoch < node.config_epoch() && has_slots()
     };
     header.current_epoch < node.contact.current_epoch || header.primary.is_some() && has_just_won()
 }
@@ -217,8 +217,8 @@ pub fn confirm_identity(
 /// Another node has answered at a node's address. Where the one that was meant is, others may know.
 fn lose_address(scope: &mut Scope<'_, Peers>, link: LinkId, index: NodeIndex) {
     let node = scope.state.node_mut(index);
-    tracing::info!("PONG contains mismatching sender ID. About node {}, having flags {}", node.id, node.flags);
-    node.flags = node.flags.and(NodeFlags::NO_ADDRESS);
+    tracing::info!("PONG contains mismatching sender ID. About node {}, having flags {}", node.id, node.flags());
+    node.add_flags(NodeFlags::NO_ADDRESS);
     node.address = Default::default();
     links::close(scope, link);
     scope.outbox.changed();
@@ -228,9 +228,9 @@ fn lose_address(scope: &mut Scope<'_, Peers>, link: LinkId, index: NodeIndex) {
 fn note_flags(scope: &mut Scope<'_, Peers>, sender: NodeIndex, header: &Header) {
     let node = scope.state.node_mut(sender);
     let said = NodeFlags(header.flags.0 & NodeFlags::NO_FAILOVER.0);
-    let flags = node.flags.without(NodeFlags::NO_FAILOVER).and(said);
-    if flags != node.flags {
-        node.flags = flags;
+    if said.has(NodeFlags::NO_FAILOVER) != node.flags().has(NodeFlags::NO_FAILOVER) {
+        node.remove_flags(NodeFlags::NO_FAILOVER);
+        node.add_flags(said);
         scope.outbox.changed();
     }
 }
@@ -257,6 +257,6 @@ fn update_address(scope: &mut Scope<'_, Peers>, link: LinkId, sender: NodeIndex,
         address.port_for_client(false)
     );
     node.address = address;
-    node.flags = node.flags.without(NodeFlags::NO_ADDRESS);
+    node.remove_flags(NodeFlags::NO_ADDRESS);
     scope.outbox.changed();
 }

@@ -51,7 +51,7 @@ fn send_gossip(
 fn claim_before_grant(state: &ClusterState) -> Option<Header> {
     let myself = state.myself();
     let own = myself.slots().filter(|_| myself.is_primary() && !state.unclaimed.is_empty())?;
-    let left_out = state.unclaimed.before(myself.config_epoch).common(own);
+    let left_out = state.unclaimed.before(myself.config_epoch()).common(own);
     let config_epoch = left_out.iter().filter_map(|slot| state.unclaimed.epoch(slot)).min()?;
     Some(Header { config_epoch, slots: Box::new(own.clone()), ..bus::header(state) })
 }
@@ -91,7 +91,7 @@ fn send(scope: &mut Scope<'_, Peers>, links: &[LinkId], mut message: Message, la
 /// Whether the receiver is this node's primary while the disk may have a won election. After a manual failover's time, the
 /// primary would take a replica's pong for proof that it has not won, and accept writes that a restart of it would lose.
 fn would_deny_win(scope: &Scope<'_, Peers>, receiver: Option<NodeIndex>) -> bool {
-    scope.storing.intends(&Intention::Win) && receiver.is_some() && receiver == scope.state.myself().primary
+    scope.storing.intends(&Intention::Win) && receiver.is_some() && receiver == scope.state.myself().primary()
 }
 
 /// Sends a client's message to the subscribers on the other nodes. A sharded one goes only to this node's shard.

@@ -348,7 +348,7 @@ fn missing_replica(node: &Node, confirms: impl Fn(&Replica) -> bool) -> Option<H
         return Some(member.id);
     }
     // Another node has taken the address of a member that has none. The cluster may never declare that member failed.
-    let may_be_elected = |member: &&ClusterNode| !member.has_failed() && !member.flags.has(NodeFlags::NO_ADDRESS);
+    let may_be_elected = |member: &&ClusterNode| !member.has_failed() && !member.flags().has(NodeFlags::NO_ADDRESS);
     let members = state.replicas_of(NodeIndex::MYSELF).map(|index| state.node(index)).filter(may_be_elected);
     let mut unconfirmed = members.map(|member| member.id).filter(|id| confirming().all(|other| other != Some(*id)));
     // Redis does not say its id, so each link without one stands for any member.

@@ -5,7 +5,7 @@ use crate::cluster::machine::ownership::orders::SetSlot;
 use crate::cluster::machine::ownership::slots::tests::{NOW, id, machine, slots};
 use crate::cluster::machine::ownership::{open_slots, roles, shards, slots};
 use crate::cluster::machine::{Action, Machine, step};
-use crate::cluster::node::{Epoch, NodeFlags, NodeIndex};
+use crate::cluster::node::{Epoch, NodeIndex};
 use crate::cluster::slot_changes::SlotChanges;
 use crate::cluster::state::SlotOrder;
 
@@ -25,9 +25,8 @@ fn replica(primary_of_fourth: u8) -> (Machine, NodeIndex) {
     machine.apply(|scope| slots::handle_update(scope, NOW, id(2), Epoch(1), &slots(&[7, 8])));
     machine.apply(|scope| slots::handle_update(scope, NOW, id(3), Epoch(2), &slots(&[9])));
     machine.apply(|scope| shards::set_shard(scope, fourth, id(100 + primary_of_fourth)));
-    let node = machine.state.node_mut(fourth);
-    (node.flags, node.contact.is_kin) = (NodeFlags::REPLICA, true);
-    node.primary = Some(if primary_of_fourth == 2 { primary } else { target });
+    machine.state.node_mut(fourth).contact.is_kin = true;
+    machine.state.nodes.make_replica(fourth, Some(if primary_of_fourth == 2 { primary } else { target }));
     machine.apply(|scope| roles::become_replica_of(scope, NOW, primary));
     machine
         .apply(|scope| open_slots::apply_slot_changes(scope, NOW, &SlotChanges::one(SLOT, SetSlot::Migrating(id(3)))));
@@ -73,7 +72,7 @@ fn the_whole_set_closes_the_slots_that_it_does_not_list() {
 fn a_replica_keeps_its_open_slots_when_a_sibling_takes_over() {
     let (mut machine, sibling) = replica(2);
     machine.apply(|scope| slots::handle_update(scope, NOW, id(4), Epoch(5), &slots(&[7, 8])));
-    assert_eq!(machine.state.myself().primary, Some(sibling));
+    assert_eq!(machine.state.myself().primary(), Some(sibling));
     assert_eq!(open_slots::open_slots(&machine.state), [(SLOT, SetSlot::Migrating(id(3)))]);
     machine.replicate(NOW, &id(3), true).unwrap();
     assert_eq!(open_slots::open_slots(&machine.state), [], "they belong to the other shard");
@@ -85,8 +84,7 @@ fn the_stream_does_not_bring_back_a_target_that_was_replaced() {
         let (mut machine, heir) = replica(3);
         machine.apply(|scope| slots::handle_update(scope, NOW, id(4), Epoch(5), &slots(&[9])));
         if is_old_target_alive {
-            let node = machine.state.node_mut(machine.state.find(&id(3)).unwrap());
-            (node.flags, node.primary) = (NodeFlags::REPLICA, Some(heir));
+            machine.state.nodes.make_replica(machine.state.find(&id(3)).unwrap(), Some(heir));
         }
         machine.apply(|scope| {
             open_slots::apply_slot_changes(scope, NOW, &SlotChanges::whole_set(vec![(SLOT, SetSlot::Migrating(id(3)))]))

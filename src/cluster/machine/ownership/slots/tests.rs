@@ -84,8 +84,7 @@ fn a_replica_that_hears_late_of_a_slot_gives_it_to_whoever_has_taken_over() {
     let mut machine = machine(&[2, 3, 4]);
     let [primary, old, new] = [2, 3, 4].map(|number| machine.state.find(&id(number)).expect("known"));
     machine.apply(|scope| roles::become_replica_of(scope, NOW, primary));
-    let node = machine.state.node_mut(old);
-    (node.flags, node.primary) = (NodeFlags::REPLICA, Some(new));
+    machine.state.nodes.make_replica(old, Some(new));
     machine.apply(|scope| {
         open_slots::apply_slot_changes(scope, NOW, &SlotChanges::one(Slot::new(7), SetSlot::Node(id(3))))
     });
@@ -123,7 +122,7 @@ fn a_slot_that_nobody_claimed_any_more_is_not_lost_to_the_primary_that_was() {
     // The source has given it away; by the stream this replica hears to whom, and takes over.
     machine.apply(|scope| slots::take_claims(scope, NOW, source, Epoch(1), &slots(&[8])));
     machine.apply(|scope| open_slots::apply_slot_changes(scope, NOW, &SlotChanges::one(slot, SetSlot::Node(id(2)))));
-    machine.state.myself_mut().config_epoch = Epoch(3);
+    machine.state.take_epoch(Epoch(3));
     machine.begin_order();
     machine.apply(|scope| roles::replace_primary(scope, NOW));
     machine.apply(|scope| slots::take_claims(scope, NOW, primary, Epoch(2), &slots(&[1, 7])));
@@ -136,7 +135,7 @@ fn a_slot_that_is_not_claimed_does_not_go_back_to_who_was_replaced() {
     let [heir, replaced, target] = [2, 3, 4].map(|number| machine.state.find(&id(number)).expect("known"));
     machine.apply(|scope| shards::set_shard(scope, replaced, id(102)));
     machine.apply(|scope| slots::take_claims(scope, NOW, heir, Epoch(9), &slots(&[7, 9])));
-    machine.state.node_mut(heir).config_epoch = Epoch(10);
+    machine.state.nodes.note_config_epoch(heir, Epoch(10));
     machine.apply(|scope| slots::take_claims(scope, NOW, heir, Epoch(10), &slots(&[9])));
     machine.apply(|scope| slots::take_claims(scope, NOW, replaced, Epoch(5), &slots(&[7, 9])));
     assert_eq!(machine.state.owner(Slot::new(7)), Some(heir));
@@ -150,7 +149,7 @@ fn what_a_primary_said_before_its_epoch_claims_nothing_again() {
     let [source, target] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
     machine.apply(|scope| slots::take_claims(scope, NOW, source, Epoch(5), &slots(&[1, 7])));
     // It has granted slot 7 to the other, and says nothing of it with its new epoch.
-    machine.state.node_mut(source).config_epoch = Epoch(8);
+    machine.state.nodes.note_config_epoch(source, Epoch(8));
     machine.apply(|scope| slots::take_claims(scope, NOW, source, Epoch(8), &slots(&[1, 9])));
     machine.apply(|scope| slots::take_claims(scope, NOW, source, Epoch(5), &slots(&[1, 7])));
     machine.apply(|scope| slots::take_claims(scope, NOW, target, Epoch(6), &slots(&[7, 9])));
@@ -191,7 +190,7 @@ fn a_primary_that_imports_follows_its_own_replica() {
     let shard = machine.state.myself().shard;
     machine.apply(|scope| shards::set_shard(scope, heir, shard));
     machine.apply(|scope| slots::take_claims(scope, NOW, heir, Epoch(5), &slots(&[7])));
-    assert_eq!(machine.state.myself().primary, Some(heir));
+    assert_eq!(machine.state.myself().primary(), Some(heir));
 }
 
 /// A machine that has just taken slot 7 by hand from node 2, with an epoch of its own; node 3 is of the same shard.
@@ -208,7 +207,7 @@ fn machine_with_a_taken_slot() -> (Machine, [NodeIndex; 2]) {
 #[test]
 fn a_slot_that_has_just_come_is_not_lost_to_a_shard_that_has_not_heard_of_it() {
     let (machine, claimants) = machine_with_a_taken_slot();
-    let own = machine.state.myself().config_epoch;
+    let own = machine.state.myself().config_epoch();
     assert_eq!(own, Epoch(1));
     for claimant in claimants {
         let (mut machine, _) = machine_with_a_taken_slot();
@@ -216,12 +215,12 @@ fn a_slot_that_has_just_come_is_not_lost_to_a_shard_that_has_not_heard_of_it() {
         assert_eq!(machine.state.owner(Slot::new(7)), Some(NodeIndex::MYSELF));
         assert_eq!((machine.state.owner(Slot::new(9)), machine.ownership.lost_slots.is_none()), (Some(claimant), true));
         store(&mut machine);
-        assert!(machine.state.myself().config_epoch > Epoch(5) && machine.outbox.has_news);
+        assert!(machine.state.myself().config_epoch() > Epoch(5) && machine.outbox.has_news);
         // Said again before it has heard.
-        let epoch = machine.state.myself().config_epoch;
+        let epoch = machine.state.myself().config_epoch();
         machine.apply(|scope| slots::take_claims(scope, NOW, claimant, Epoch(5), &slots(&[7, 9])));
         store(&mut machine);
-        assert_eq!(machine.state.myself().config_epoch, epoch);
+        assert_eq!(machine.state.myself().config_epoch(), epoch);
     }
 }
 
@@ -273,7 +272,7 @@ fn a_slot_that_leaves_again_goes_back_only_when_the_claimant_confirms_it_on_a_ne
         {
             let (mut machine, source) = machine_with_a_claim_of_a_leaving_slot(2, is_by_hand);
             store(&mut machine);
-            assert_eq!(machine.state.myself().config_epoch, Epoch(1), "the claim may be right");
+            assert_eq!(machine.state.myself().config_epoch(), Epoch(1), "the claim may be right");
             machine.ownership.note_answer(&machine.state, source, LinkId(link), Epoch(5), &answer);
             machine.apply(|scope| slots::take_claims(scope, NOW, source, Epoch(5), &slots(&[7, 9])));
             assert_eq!(machine.state.owner(Slot::new(7)) == Some(source), is_confirmed);
@@ -286,7 +285,7 @@ fn a_slot_that_leaves_for_a_third_node_does_not_go_back() {
     for is_by_hand in [false, true] {
         let (mut machine, _) = machine_with_a_claim_of_a_leaving_slot(4, is_by_hand);
         store(&mut machine);
-        assert!(machine.state.myself().config_epoch > Epoch(5));
+        assert!(machine.state.myself().config_epoch() > Epoch(5));
     }
 }
 
@@ -302,7 +301,7 @@ fn a_claim_that_is_never_confirmed_takes_no_slot_and_is_outbid_when_the_move_is_
     machine.set_slot(NOW, Slot::new(7), SetSlot::Stable, true).expect("it is a primary");
     machine.apply(|scope| taken::resolve_doubts(scope, NOW));
     store(&mut machine);
-    assert!(machine.state.myself().config_epoch > Epoch(5));
+    assert!(machine.state.myself().config_epoch() > Epoch(5));
 }
 
 #[test]
@@ -383,7 +382,7 @@ fn the_later_order_wins_although_a_ping_cannot_name_all_its_slots() {
     let scattered: SlotSet = (0..300).map(|number| Slot::new(2 * number)).collect();
     let ordered_after = |epoch| {
         let mut machine = machine(&[2]);
-        machine.state.current_epoch = Epoch(epoch);
+        machine.state.epochs.observe(Epoch(epoch));
         machine.order_slots(SlotOrder::Assign, &scattered);
         machine.order_epoch(NOW);
         machine
@@ -420,10 +419,10 @@ fn a_slot_that_comes_back_before_its_claim_has_arrived_comes_with_an_epoch_beyon
 #[test]
 fn a_slot_that_comes_behind_a_vote_comes_with_an_epoch_beyond_it() {
     let (mut machine, _) = machine_with_a_taken_slot();
-    machine.state.last_vote_epoch = machine.state.current_epoch;
+    machine.state.epochs.vote();
     machine.set_slot(NOW, Slot::new(9), SetSlot::Importing(id(2)), false).expect("it is the source's");
     machine.set_slot(NOW, Slot::new(9), SetSlot::Node(id(1)), false).expect("it may be taken");
-    assert!(machine.state.myself().config_epoch > machine.state.last_vote_epoch);
+    assert!(machine.state.myself().config_epoch() > machine.state.last_vote_epoch());
 }
 
 #[test]
@@ -444,8 +443,7 @@ fn a_primary_tells_its_replicas_who_has_taken_over_from_the_source() {
 fn a_replica_is_in_the_shard_that_its_primary_turns_out_to_be_in() {
     let mut machine = machine(&[2, 3]);
     let [primary, replica] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
-    let node = machine.state.node_mut(replica);
-    (node.flags, node.primary) = (NodeFlags::REPLICA, Some(primary));
+    machine.state.nodes.make_replica(replica, Some(primary));
     machine.apply(|scope| shards::set_shard(scope, primary, id(50)));
     assert_eq!(machine.state.node(replica).shard, id(50));
     assert_eq!(machine.state.myself().shard, id(101));
@@ -467,16 +465,16 @@ fn a_sibling_follows_the_successor_of_a_primary_that_tells_no_shard_id() {
     let header = Header { config_epoch: Epoch(2), slots: Box::new(slots(&[7])), ..bus::header(&machine.state) };
     machine.apply(|scope| shards::note_shard(scope, NOW, successor, Some(primary), &header, Some(id(60))));
     machine.apply(|scope| slots::take_claims(scope, NOW, successor, Epoch(2), &header.slots));
-    assert_eq!(machine.state.myself().primary, Some(successor));
+    assert_eq!(machine.state.myself().primary(), Some(successor));
 }
 
 #[test]
 fn a_node_without_a_shard_id_succeeds_only_a_primary_that_is_away() {
-    for flags in [NodeFlags::PRIMARY, NodeFlags::PRIMARY.and(NodeFlags::FAIL)] {
+    for flags in [NodeFlags::NONE, NodeFlags::FAIL] {
         let mut machine = machine(&[2, 3]);
         let [owner, claimant] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
         machine.apply(|scope| slots::take_claims(scope, NOW, owner, Epoch(1), &slots(&[7])));
-        machine.state.node_mut(owner).flags = flags;
+        machine.state.node_mut(owner).add_flags(flags);
         let header = Header { config_epoch: Epoch(2), slots: Box::new(slots(&[7])), ..bus::header(&machine.state) };
         machine.apply(|scope| shards::note_shard(scope, NOW, claimant, None, &header, None));
         assert_eq!(machine.state.is_one_shard(owner, claimant), flags.has(NodeFlags::FAIL));
@@ -501,7 +499,7 @@ fn a_shard_without_slots_fails_over_only_if_its_primary_and_its_source_would_fol
         });
         machine.fail_over(NOW, FailoverKind::Force).expect("it is a replica");
         step::settle(&mut machine, NOW);
-        assert_eq!(machine.state.current_epoch > Epoch(0), stands);
+        assert_eq!(machine.state.current_epoch() > Epoch(0), stands);
     }
 }
 
@@ -512,15 +510,14 @@ fn a_primary_takes_no_slot_by_hand_while_its_replica_takes_over() {
     machine.apply(|scope| slots::take_claims(scope, NOW, source, Epoch(1), &slots(&[7])));
     let slot = Slot::new(7);
     machine.set_slot(NOW, slot, SetSlot::Importing(id(2)), false).expect("it is the source's");
-    let node = machine.state.node_mut(replica);
-    (node.flags, node.primary) = (NodeFlags::REPLICA, Some(NodeIndex::MYSELF));
+    machine.state.nodes.make_replica(replica, Some(NodeIndex::MYSELF));
     machine.apply(|scope| failover::begin_handing_over(scope, NOW, replica));
-    let epoch = machine.state.current_epoch;
+    let epoch = machine.state.current_epoch();
     let order = SetSlot::Node(id(1));
     assert_eq!(machine.set_slot(NOW, slot, order, true), Err(SetSlotRefusal::HandingOver));
-    assert_eq!((machine.state.owner(slot), machine.state.current_epoch), (Some(source), epoch));
+    assert_eq!((machine.state.owner(slot), machine.state.current_epoch()), (Some(source), epoch));
     machine.apply(failover::end_manual_failover);
     machine.set_slot(NOW, slot, order, true).expect("nobody takes over");
     assert_eq!(machine.state.owner(slot), Some(NodeIndex::MYSELF));
-    assert!(machine.state.current_epoch > epoch);
+    assert!(machine.state.current_epoch() > epoch);
 }

@@ -12,17 +12,17 @@ use super::client::Caller;
 use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::Call;
-use super::memory_limit::{self, WorkBudget};
+use super::memory_limit::{self, LARGE_WORK_BYTES, Ledger, WorkBudget};
 use super::spec::CommandResult;
 use super::table::CommandId;
-use crate::base::clock::{NanoClock, monotonic_us};
+use crate::base::clock::monotonic_us;
 use crate::base::steps;
 use crate::keyspace::{Collection, Object};
 use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer, RespVersion};
 
 /// How long a handler tries a read, before it pays for a copy and begins again.
 const TRY_US: u64 = 2000;
-/// How long all reads of a core run in one turn.
+/// How long all reads of a core run in a short turn.
 const SLICE_NS: u64 = 250_000;
 /// So many small blocks of a copy are freed in one step.
 const FREE_EFFORT_PER_STEP: usize = 2000;
@@ -43,6 +43,8 @@ pub struct LongRead {
 /// A read whose client waits.
 struct Running {
     read: LongRead,
+    /// Its place among the jobs of the node.
+    number: u64,
     command: CommandId,
     caller: Caller,
     sequence: u32,
@@ -101,24 +103,37 @@ impl Running {
 impl LongReads {
     /// Whether [`run_slice`] has anything to do.
     #[inline]
-    pub fn has_work(&self, budget: &WorkBudget, clock: &NanoClock) -> bool {
-        !self.running.is_empty() && self.next(budget, clock.now_ns()).is_some() || !self.garbage.is_empty()
+    pub fn has_work(&self, core: &Core) -> bool {
+        self.has_reads() && self.next(&core.memory.work, &*core.ledger, core.nanos.now_ns()).is_some()
+            || !self.garbage.is_empty()
+    }
+
+    /// Whether any read runs, or waits for memory.
+    #[inline]
+    pub fn has_reads(&self) -> bool {
+        !self.running.is_empty()
     }
 
     /// The place of the first read that is overdue, or need not wait for memory.
     #[inline(never)]
-    fn next(&self, budget: &WorkBudget, now_ns: u64) -> Option<usize> {
-        let oldest = self.running.iter().map(|running| (running.begun_ns, running.caller.client.id)).min()?;
-        let is_oldest = |running: &Running| running.caller.client.id == oldest.1;
+    fn next(&self, budget: &WorkBudget, ledger: &dyn Ledger, now_ns: u64) -> Option<usize> {
         self.running.iter().position(|running| {
-            running.is_overdue(now_ns) || budget.may_grow(running.memory_bytes, || is_oldest(running))
+            running.is_overdue(now_ns)
+                || memory_limit::may_job_grow(budget, ledger, running.number, running.memory_bytes)
         })
     }
 
+    /// Tells the other cores of the oldest large read. Must follow each change of the reads.
+    fn publish(&self, ledger: &dyn Ledger) {
+        let large = self.running.iter().filter(|running| running.memory_bytes >= LARGE_WORK_BYTES);
+        ledger.set_oldest_read(large.map(|running| running.number).min().unwrap_or(0));
+    }
+
     /// Takes the read that the handler of this call has left.
-    pub(super) fn admit(&mut self, read: LongRead, call: &Call<'_>, sequence: u32, begun_ns: u64) {
+    pub(super) fn admit(&mut self, read: LongRead, number: u64, call: &Call<'_>, sequence: u32, begun_ns: u64) {
         self.running.push_back(Running {
             read,
+            number,
             command: call.command,
             caller: call.caller,
             sequence,
@@ -128,14 +143,15 @@ impl LongReads {
     }
 
     /// Ends the read of a client that has gone.
-    pub(super) fn forget(&mut self, client_id: u64) {
+    pub(super) fn forget(&mut self, client_id: u64, ledger: &dyn Ledger) {
         let position = self.running.iter().position(|running| running.caller.client.id == client_id);
         if let Some(running) = position.and_then(|position| self.running.remove(position)) {
-            self.discard(running.read);
+            self.discard(running.read, ledger);
         }
     }
 
-    fn discard(&mut self, read: LongRead) {
+    fn discard(&mut self, read: LongRead, ledger: &dyn Ledger) {
+        self.publish(ledger);
         drop(read.computation);
         self.garbage.extend(Rc::into_inner(read.value));
     }
@@ -143,25 +159,27 @@ impl LongReads {
 
 /// Runs the next read of a core for one slice. If it ends, its answer is among the core's effects.
 pub fn run_slice(core: &mut Core) {
-    let Core { long_reads: reads, nanos, memory, stats, .. } = core;
+    let slice_ns = memory_limit::job_slice_ns(core, SLICE_NS);
+    let Core { long_reads: reads, nanos, memory, stats, ledger, .. } = core;
     let slice_begun_ns = nanos.now_ns();
     // No read ends while a copy waits, so copies cannot pile up.
     while !reads.garbage.is_empty() {
         reads.garbage.pop_if(|value| value.dismantle(&mut { FREE_EFFORT_PER_STEP }));
-        if nanos.now_ns().saturating_sub(slice_begun_ns) >= SLICE_NS {
+        if nanos.now_ns().saturating_sub(slice_begun_ns) >= slice_ns {
             return;
         }
     }
-    let place = reads.next(&memory.work, slice_begun_ns);
+    let place = reads.next(&memory.work, &**ledger, slice_begun_ns);
     let Some(mut running) = place.and_then(|place| reads.running.remove(place)) else { return };
     let before_bytes = memory.work_bytes();
+    let end_bytes = before_bytes.saturating_add_unsigned(memory.work.step_bytes(running.memory_bytes));
     let (result, now_ns) = loop {
         if running.is_overdue(slice_begun_ns) {
             break (None, slice_begun_ns);
         }
         let (result, now_ns) = (steps::resume(running.read.computation.as_mut()), nanos.now_ns());
-        let has_grown = memory.work_bytes() >= before_bytes.saturating_add_unsigned(memory.work.step_bytes());
-        if result.is_some() || has_grown || now_ns.saturating_sub(slice_begun_ns) >= SLICE_NS {
+        let has_grown = memory.work_bytes() >= end_bytes;
+        if result.is_some() || has_grown || now_ns.saturating_sub(slice_begun_ns) >= slice_ns {
             break (result, now_ns);
         }
     };
@@ -169,8 +187,11 @@ pub fn run_slice(core: &mut Core) {
     stats.add_time(running.command, now_ns.saturating_sub(slice_begun_ns));
     let is_overdue = running.is_overdue(now_ns);
     let failure = || memory.work.check(running.memory_bytes).err().or(is_overdue.then_some(TIMED_OUT));
-    let Some(result) = result.or_else(|| failure().map(Err)) else { return reads.running.push_back(running) };
-    reads.discard(running.read);
+    let Some(result) = result.or_else(|| failure().map(Err)) else {
+        reads.running.push_back(running);
+        return reads.publish(&**ledger);
+    };
+    reads.discard(running.read, &**ledger);
     let result = result.and_then(|mut reply| match reply.end_allowance() {
         Some(overrun) => memory_limit::handle_overrun(core, &running.caller, overrun).map(|()| reply),
         None => Ok(reply),

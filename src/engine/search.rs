@@ -278,7 +278,8 @@ pub fn run_task(
 ) -> Option<Result<Share, Failure>> {
     let (is_down, is_replica) = (routing::is_down_for(core, false), core.replication.role.is_replica());
     loop {
-        let end_bytes = core.memory.work_bytes().saturating_add_unsigned(core.memory.work.step_bytes());
+        let step_bytes = core.memory.work.step_bytes(task.memory_bytes());
+        let end_bytes = core.memory.work_bytes().saturating_add_unsigned(step_bytes);
         let is_over = || core.nanos.now_ns() >= end_ns || core.memory.work_bytes() > end_bytes;
         let slots = || slot_view((&core.cluster, &core.owners, &core.migration), owner, is_down, is_replica);
         let progress = match task {

@@ -66,7 +66,7 @@ pub fn run(core: &mut Core, call: &Call<'_>, sequence: u32, output: &mut ReplyBu
     execute::run(core, call, output);
     core.running.may_read_long = false;
     if let Some(read) = core.running.long_read.take() {
-        core.long_reads.admit(read, call, sequence, core.nanos.now_ns());
+        core.long_reads.admit(read, core.ledger.next_job_number(), call, sequence, core.nanos.now_ns());
         return false;
     }
     if core.key_moves.admit(call, sequence) {

@@ -57,10 +57,24 @@ pub trait Ledger {
     /// The last such time of any core, or 0.
     fn last_job_wait_ms(&self) -> u64;
 
-    /// Enters the number of the query that goes on while memory is short (core 0).
+    /// Enters the number of the oldest query that works on this node, or 0 (core 0).
     fn set_oldest_query(&self, number: u64);
 
     fn oldest_query(&self) -> u64;
+
+    /// A number for a new query or long read. It is above 0, and above those of all earlier ones.
+    fn next_job_number(&self) -> u64;
+
+    /// Enters the number of this core's oldest large read, or 0.
+    fn set_oldest_read(&self, number: u64);
+
+    /// The lowest number of the oldest query and the oldest reads.
+    fn oldest_job(&self) -> Option<u64>;
+
+    /// Enters the number of the job that may end although the node is congested.
+    fn set_job_with_turn(&self, number: u64);
+
+    fn job_with_turn(&self) -> u64;
 
     /// What waits to be freed on the other cores.
     fn waste_elsewhere(&self) -> i64;

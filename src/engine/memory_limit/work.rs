@@ -6,8 +6,8 @@
 //! | Level | A request with a large reply or argument | A query or a long read |
 //! |---|---|---|
 //! | Roomy | Runs | Runs beside the others |
-//! | Short | Runs | Only the oldest one goes on |
-//! | Congested | Waits (`admission`) | Waits |
+//! | Short | Runs | Only the oldest one of the node goes on (`jobs`) |
+//! | Congested | Waits (`admission`) | That one ends, and the next one waits |
 //!
 //! Requests that have waited would take all memory as soon as it is free. So while *jobs*, which are queries and long reads,
 //! wait too, the two kinds have the memory in turn.
@@ -129,25 +129,20 @@ impl WorkBudget {
         self.is_congested() || self.limit_bytes() < cores_count * KEPT_BYTES_PER_CORE
     }
 
-    /// Whether a query or a long read that has so many bytes may go on now.
+    /// Whether a large job may begin. If not, notes that it waits.
     #[inline]
-    pub fn may_grow(&self, own_bytes: usize, is_oldest: impl FnOnce() -> bool) -> bool {
-        match self.level {
-            Level::Roomy => true,
-            _ if own_bytes < LARGE_WORK_BYTES => true,
-            Level::Short => is_oldest(),
-            Level::Congested => {
-                self.note_waiter(ANY_CLIENT);
-                self.has_job_waited.set(true);
-                false
-            }
+    pub fn admits_job(&self) -> bool {
+        if self.is_congested() {
+            self.note_waiter(ANY_CLIENT);
+            self.has_job_waited.set(true);
         }
+        !self.is_congested()
     }
 
-    /// How much a query or a long read may allocate before it asks again.
+    /// How much a query or a long read that has `own_bytes` may allocate before it asks again.
     #[inline]
-    pub fn step_bytes(&self) -> usize {
-        if self.is_short() { LARGE_WORK_BYTES } else { self.limit_bytes() / 32 }
+    pub fn step_bytes(&self, own_bytes: usize) -> usize {
+        if self.is_short() && own_bytes < LARGE_WORK_BYTES { LARGE_WORK_BYTES } else { self.limit_bytes() / 32 }
     }
 
     /// Notes that work of a client waits for the end of the congestion.
@@ -310,5 +305,22 @@ mod tests {
             config.maxmemory.bytes = maxmemory_bytes;
             assert_eq!(budget_bytes(&config), expected);
         }
+    }
+
+    #[test]
+    fn the_oldest_job_keeps_its_turn_in_a_congestion_and_the_next_one_waits() {
+        use crate::base::core_id::CoreId;
+        use crate::engine::memory_limit::{Ledger, may_job_grow};
+        use crate::runtime::cores::ledger::{CoreLedger, NodeLedger};
+        let ledger = CoreLedger::new(NodeLedger::new(1).into(), CoreId::FIRST);
+        let [read, query] = [(); 2].map(|()| ledger.next_job_number());
+        ledger.set_oldest_read(read);
+        ledger.set_oldest_query(query);
+        let may_grow = |level, job| may_job_grow(&WorkBudget { level, ..WorkBudget::default() }, &ledger, job, 1 << 20);
+        let levels = [Level::Roomy, Level::Congested, Level::Short, Level::Congested];
+        assert_eq!(levels.map(|level| may_grow(level, read)), [true, false, true, true]);
+        assert_eq!(levels.map(|level| may_grow(level, query)), [true, false, false, false]);
+        ledger.set_oldest_read(0);
+        assert_eq!(levels.map(|level| may_grow(level, query)), [true, false, true, true]);
     }
 }

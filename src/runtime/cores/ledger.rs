@@ -23,10 +23,19 @@ pub struct NodeLedger {
     counted_bytes: AtomicI64,
     transit_bytes: AtomicI64,
     queued_bytes: AtomicI64,
-    oldest_query: AtomicU64,
-    last_job_wait_ms: AtomicU64,
+    jobs: JobNumbers,
     is_pipeline_turn_taken: AtomicBool,
     cores: Vec<CoreLine>,
+}
+
+/// The order of queries and long reads.
+#[derive(Default)]
+#[repr(align(128))]
+struct JobNumbers {
+    last: AtomicU64,
+    oldest_query: AtomicU64,
+    with_turn: AtomicU64,
+    last_wait_ms: AtomicU64,
 }
 
 /// One core's counters, on cache lines of their own.
@@ -62,6 +71,8 @@ struct WorkWait {
     /// In monotonic milliseconds. 0 if none waits.
     since_ms: AtomicU64,
     client_id: AtomicU64,
+    /// The number of its oldest large read, or 0.
+    oldest_read: AtomicU64,
 }
 
 /// The memory of one core's removed keys.
@@ -111,8 +122,7 @@ impl NodeLedger {
             counted_bytes: AtomicI64::new(0),
             transit_bytes: AtomicI64::new(0),
             queued_bytes: AtomicI64::new(0),
-            oldest_query: AtomicU64::new(0),
-            last_job_wait_ms: AtomicU64::new(0),
+            jobs: JobNumbers::default(),
             is_pipeline_turn_taken: AtomicBool::new(false),
             cores: (0..cores_count).map(|_| CoreLine::default()).collect(),
         }
@@ -221,21 +231,42 @@ impl Ledger for CoreLedger {
     }
 
     fn enter_job_wait(&self, now_ms: u64) {
-        self.node.last_job_wait_ms.fetch_max(now_ms, Ordering::Relaxed);
+        self.node.jobs.last_wait_ms.fetch_max(now_ms, Ordering::Relaxed);
     }
 
     fn last_job_wait_ms(&self) -> u64 {
-        self.node.last_job_wait_ms.load(Ordering::Relaxed)
+        self.node.jobs.last_wait_ms.load(Ordering::Relaxed)
     }
 
     fn set_oldest_query(&self, number: u64) {
         if self.oldest_query() != number {
-            self.node.oldest_query.store(number, Ordering::Relaxed);
+            self.node.jobs.oldest_query.store(number, Ordering::Relaxed);
         }
     }
 
+    fn next_job_number(&self) -> u64 {
+        self.node.jobs.last.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    fn set_oldest_read(&self, number: u64) {
+        self.line(self.id).work_wait.oldest_read.store(number, Ordering::Relaxed);
+    }
+
+    fn oldest_job(&self) -> Option<u64> {
+        let reads = self.node.cores.iter().map(|line| line.work_wait.oldest_read.load(Ordering::Relaxed));
+        reads.chain([self.oldest_query()]).filter(|number| *number != 0).min()
+    }
+
+    fn set_job_with_turn(&self, number: u64) {
+        self.node.jobs.with_turn.store(number, Ordering::Relaxed);
+    }
+
+    fn job_with_turn(&self) -> u64 {
+        self.node.jobs.with_turn.load(Ordering::Relaxed)
+    }
+
     fn oldest_query(&self) -> u64 {
-        self.node.oldest_query.load(Ordering::Relaxed)
+        self.node.jobs.oldest_query.load(Ordering::Relaxed)
     }
 
     fn waste_elsewhere(&self) -> i64 {

@@ -23,6 +23,12 @@ impl Feature for LongReadsDriver {
 
     #[inline]
     fn has_work(host: &impl Host) -> bool {
-        host.core().long_reads.has_work(&host.core().memory.work, &host.core().nanos)
+        host.core().long_reads.has_work(host.core())
+    }
+
+    /// No other core tells this one that its read has the turn.
+    #[inline]
+    fn needs_short_timer(host: &impl Host) -> bool {
+        host.core().long_reads.has_reads()
     }
 }

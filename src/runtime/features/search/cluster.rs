@@ -71,7 +71,7 @@ pub fn tick(host: &mut impl FirstHost) {
         return;
     }
     let has_news = std::mem::take(&mut host.node_mut().search.has_news);
-    let SearchDriver { gossip, jobs, .. } = state_mut(host);
+    let (core, SearchDriver { gossip, jobs, .. }) = host.split();
     let alive: BTreeSet<HexId> = members.iter().filter(|member| !member.is_failing).map(|member| member.id).collect();
     let mut due: Vec<HexId> = alive.iter().filter(|id| has_news || !gossip.told.contains(id)).copied().collect();
     if due.is_empty() && now_ms >= gossip.routine.1 + ROUTINE_MS {
@@ -80,7 +80,7 @@ pub fn tick(host: &mut impl FirstHost) {
     }
     gossip.told = alive;
     if has_news || !due.is_empty() {
-        jobs.add_own(Job::exchange(Some(due)));
+        jobs.add_own(core.ledger.next_job_number(), Job::exchange(Some(due)));
     }
 }
 

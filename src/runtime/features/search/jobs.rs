@@ -68,7 +68,6 @@ pub struct Jobs {
     ready: VecDeque<u64>,
     /// Some job waits for a time, or has a deadline. This is at most the earliest of these.
     next_ms: Option<u64>,
-    last_number: u64,
     /// The sum of the jobs' bytes.
     memory_bytes: usize,
 }
@@ -94,7 +93,8 @@ impl Jobs {
     /// The place in the line of the first job that need not wait for memory.
     fn next_ready(&self, core: &Core) -> Option<usize> {
         let bytes_of = |job: &u64| self.running.get(job).map_or(0, |running| running.memory_bytes);
-        self.ready.iter().position(|job| core.memory.work.may_grow(bytes_of(job), || *job == self.oldest()))
+        let may_grow = |job: &u64| memory_limit::may_job_grow(&core.memory.work, &*core.ledger, *job, bytes_of(job));
+        self.ready.iter().position(may_grow)
     }
 
     /// The bytes of the jobs' rows, about.
@@ -102,9 +102,9 @@ impl Jobs {
         self.memory_bytes
     }
 
-    /// Whether some job waits for a time.
+    /// Whether some job waits for a time, or for memory.
     pub fn waits(&self) -> bool {
-        !self.running.is_empty() && self.next_ms.is_some()
+        !self.running.is_empty() && self.next_ms.is_some() || !self.ready.is_empty()
     }
 
     /// Whether an exchange without a command is under way.
@@ -113,15 +113,18 @@ impl Jobs {
     }
 
     /// Begins a job without a command.
-    pub fn add_own(&mut self, job: Job) {
-        let number = self.add(Running {
-            job,
-            requester: None,
-            deadline_ms: None,
-            state: State::Ready(Supply::Nothing),
-            memory_bytes: 0,
-            tasks_count: 0,
-        });
+    pub fn add_own(&mut self, number: u64, job: Job) {
+        self.add(
+            number,
+            Running {
+                job,
+                requester: None,
+                deadline_ms: None,
+                state: State::Ready(Supply::Nothing),
+                memory_bytes: 0,
+                tasks_count: 0,
+            },
+        );
         self.ready.push_back(number);
     }
 
@@ -144,11 +147,9 @@ impl Jobs {
         }
     }
 
-    fn add(&mut self, running: Running) -> u64 {
-        self.last_number += 1;
+    fn add(&mut self, number: u64, running: Running) {
         self.note_time(running.deadline_ms);
-        self.running.insert(self.last_number, running);
-        self.last_number
+        self.running.insert(number, running);
     }
 
     fn attempts_count(&self, job: u64) -> u32 {
@@ -198,10 +199,10 @@ pub fn take_deferred(host: &mut impl FirstHost, call: &Call<'_>, target: ReplyTa
         timeout_ms.map(|timeout_ms| (host.now_ms() + 1).saturating_add(timeout_ms.saturating_sub(spent_ms)));
     let requester = Some(Requester { call: OwnedCall::new(call), target, attempt, forwarded_in });
     let in_round = State::InRound(Answers::default(), 1, host.node().search.layouts_count);
+    let number = host.core().ledger.next_job_number();
     let own = state_mut(host);
     own.is_used = true;
-    let number =
-        own.jobs.add(Running { job, requester, deadline_ms, state: in_round, memory_bytes: 0, tasks_count: 1 });
+    own.jobs.add(number, Running { job, requester, deadline_ms, state: in_round, memory_bytes: 0, tasks_count: 1 });
     match stand {
         Halt::InTask(task) => own.tasks.add(number, *task, target.client, memory_bytes),
         Halt::At(stand) => {
@@ -226,7 +227,7 @@ pub fn run(host: &mut impl FirstHost) -> bool {
     if state(host).jobs.ready.is_empty() {
         return has_woken;
     }
-    let end_ns = host.core().nanos.now_ns() + SLICE_NS;
+    let end_ns = host.core().nanos.now_ns() + memory_limit::job_slice_ns(host.core(), SLICE_NS);
     while let Some(place) = state(host).jobs.next_ready(host.core()) {
         let number = state_mut(host).jobs.ready.remove(place).expect("the place is in the line");
         resume(host, number);

@@ -31,7 +31,7 @@ use crate::search::index::{GraphName, GraphRequest};
 use crate::search::job::Order;
 use crate::search::scan::{Failure, Share};
 
-/// How long a core runs tasks or jobs in one turn.
+/// How long a core runs tasks or jobs in a short turn.
 const SLICE_NS: u64 = 400_000;
 
 /// What the cores tell each other about search. A number is that of a job.

@@ -114,7 +114,7 @@ impl Tasks {
         let oldest_job = core.ledger.oldest_query();
         let bytes = if self.last_large_job > oldest_job { usize::MAX } else { assigned.memory_bytes };
         !(core.is_busy() || assigned.task.deletes() && core.holds_late_writes())
-            && work.may_grow(bytes, || assigned.job == oldest_job)
+            && memory_limit::may_job_grow(work, &*core.ledger, assigned.job, bytes)
     }
 }
 
@@ -124,7 +124,7 @@ pub fn run(host: &mut impl Host) -> bool {
     if count == 0 {
         return false;
     }
-    let end_ns = host.core().nanos.now_ns() + SLICE_NS;
+    let end_ns = host.core().nanos.now_ns() + memory_limit::job_slice_ns(host.core(), SLICE_NS);
     for _ in 0..count {
         let (core, own) = host.split::<SearchDriver>();
         let Some(mut assigned) = own.tasks.queue.pop_front() else { break };

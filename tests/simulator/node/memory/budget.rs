@@ -129,6 +129,18 @@ fn a_query_and_a_long_read_end_beside_endless_large_reads() {
 }
 
 #[test]
+fn long_reads_on_different_cores_take_turns() {
+    let mut cache = Cache::new(4, "");
+    let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    keys.iter().for_each(|key| cache.run_code(key, "for i = 1, 60000 do r('TS.ADD', i, i / 7) end"));
+    let clients = cache.connect(keys.len());
+    cache.fill_up();
+    clients.iter().zip(keys).for_each(|(client, key)| cache.node.send(*client, &format!("TS.RANGE {key} - +")));
+    assert!(cache.read(&clients, 1).iter().all(|reply| reply.items().len() == 60000));
+    assert!(cache.peak_bytes - cache.limit_bytes < BUDGET_BYTES * 3 / 2, "{}", cache.peak_bytes - cache.limit_bytes);
+}
+
+#[test]
 fn large_arguments_take_turns() {
     for cores_count in [1, 3] {
         let mut cache = Cache::new(cores_count, "maxmemory-work 32mb");

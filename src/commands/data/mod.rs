@@ -13,6 +13,7 @@ pub mod hashes;
 pub mod hyperloglog;
 pub mod json;
 pub mod keys;
+mod lengths;
 pub mod lists;
 pub mod object;
 mod sample;

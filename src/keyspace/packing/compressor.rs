@@ -8,7 +8,7 @@ use zstd::zstd_safe::CCtx;
 
 use super::Effort;
 use super::dictionary::{Dictionary, Encoder, Sample, new_context};
-use super::form::BODY_HEADER_BYTES;
+use super::form;
 use crate::base::clock::NanoClock;
 use crate::base::immutable::Immutable;
 
@@ -147,7 +147,7 @@ impl Compressor {
     pub fn offer(&mut self, body: &[u8], sample_bytes: usize) {
         let Some(sample) = &mut self.sample else { return };
         let sample_bytes = sample_bytes.max(SAMPLE_BYTES_MIN);
-        sample.add(&body[BODY_HEADER_BYTES..], sample_bytes);
+        sample.add(form::content_of(body), sample_bytes);
         self.is_sample_complete = sample.bytes_count() >= sample_bytes;
         if sample.bytes_count() >= FIRST_SAMPLE_BYTES {
             self.end_first_sample();
@@ -164,7 +164,7 @@ impl Compressor {
     /// `None` while there is no dictionary. Only a value that `is_new` can be the reason for a sample.
     pub fn compress(&mut self, body: &[u8], is_new: bool, effort: &mut Effort) -> Option<Compressed<'_>> {
         let (encoder, begun_ns) = (self.encoder.as_ref()?, self.clock.now_ns());
-        let (header, content) = body.split_at(BODY_HEADER_BYTES);
+        let (header, content) = form::split_body(body);
         self.output.clear();
         self.output.extend_from_slice(header);
         encoder.compress(&mut self.context, content, &mut self.output);

@@ -1,7 +1,7 @@
 //! What compression would save, judged by a sample of values. The dashboard shows it.
 
 use super::dictionary::Sample;
-use super::form::{self, BODY_HEADER_BYTES, Form};
+use super::form::{self, Form};
 use super::{COMPRESSED_BYTES_MIN, PackMode, PackSettings, Packing};
 use crate::keyspace::entry::EntryBox;
 use crate::keyspace::garbage::entry_bytes;
@@ -52,8 +52,8 @@ fn trained_without(entries: &[EntryBox], part: usize) -> Packing {
     for (_, entry) in entries.iter().enumerate().filter(|(index, _)| index % PARTS_COUNT != part) {
         body.clear();
         let form = packing.unpacker.with_value(entry.borrow(), |value| form::write_body(value, &mut body));
-        if form.is_some() && body.len() - BODY_HEADER_BYTES >= COMPRESSED_BYTES_MIN {
-            sample.add(&body[BODY_HEADER_BYTES..], SAMPLE_BYTES_MAX);
+        if form.is_some() && form::content_of(&body).len() >= COMPRESSED_BYTES_MIN {
+            sample.add(form::content_of(&body), SAMPLE_BYTES_MAX);
         }
     }
     packing.configure(PackSettings { mode: PackMode::Compress, sample_bytes: 0 });

@@ -4,7 +4,8 @@
 //! offset  size  field
 //!      0     1  form
 //!      1     1  reads: the period of the last one (5 bits), and how many that period has had (3 bits)
-//!      2     n  content, compressed
+//!      2     2  lists, sets, hashes and sorted sets only: the number of elements
+//!      +     n  content, compressed
 //!
 //! form                       content
 //! String                     its bytes
@@ -36,6 +37,7 @@ use crate::keyspace::value::string_encoding_name;
 use crate::keyspace::{Collection, Object, StringValue, Value, ValueKind};
 
 pub const BODY_HEADER_BYTES: usize = 2;
+const LENGTH_BYTES: usize = size_of::<u16>();
 /// Each read of a packed table inserts all of its entries again.
 const TABLE_ENTRIES_MAX: usize = 128;
 /// Each read of a packed text parses it.
@@ -135,6 +137,9 @@ pub fn write_body(value: Value<'_>, out: &mut Vec<u8>) -> Option<Form> {
     Form::of(value)?;
     let (form, source) = source_of(value)?;
     out.extend([form as u8, 0]);
+    if let Some(length) = collection_len(value) {
+        out.extend(u16::try_from(length).ok()?.to_le_bytes());
+    }
     match source {
         Source::Bytes(bytes) => out.extend_from_slice(bytes),
         Source::Listpack(listpack) => listpack.write_bare(out),
@@ -151,10 +156,32 @@ pub fn write_body(value: Value<'_>, out: &mut Vec<u8>) -> Option<Form> {
         Source::Document(document) => {
             document.view().write(out);
             // Unpacking cannot fail, so the parser must accept the text.
-            json::parse(&out[BODY_HEADER_BYTES..], Strictness::Stored).ok()?;
+            json::parse(content_of(out), Strictness::Stored).ok()?;
         }
     }
-    (out.len() - BODY_HEADER_BYTES < VALUE_BYTES_MAX).then_some(form)
+    (content_of(out).len() < VALUE_BYTES_MAX).then_some(form)
+}
+
+fn collection_len(value: Value<'_>) -> Option<usize> {
+    match value {
+        Value::Object(Object::List(list)) => Some(list.len()),
+        Value::Object(Object::Set(set)) => Some(set.len()),
+        Value::Object(Object::Hash(hash)) => Some(hash.len()),
+        Value::Object(Object::SortedSet(set)) => Some(set.len()),
+        Value::String(_) | Value::Object(Object::Stream(_) | Object::Module(_)) => None,
+    }
+}
+
+/// Splits a body into the fields that are never compressed, and the content.
+pub fn split_body(body: &[u8]) -> (&[u8], &[u8]) {
+    match FORMS[usize::from(body[0])] {
+        Form::String | Form::Json | Form::JsonText => body.split_at(BODY_HEADER_BYTES),
+        _ => body.split_at(BODY_HEADER_BYTES + LENGTH_BYTES),
+    }
+}
+
+pub fn content_of(body: &[u8]) -> &[u8] {
+    split_body(body).1
 }
 
 fn write_with_length(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
@@ -213,7 +240,12 @@ impl<'a> PackedValue<'a> {
     }
 
     pub fn content(self) -> &'a [u8] {
-        &self.body[BODY_HEADER_BYTES..]
+        content_of(self.body)
+    }
+
+    /// The number of elements, if the value is a collection.
+    pub fn collection_len(self) -> Option<u16> {
+        split_body(self.body).0[BODY_HEADER_BYTES..].try_into().ok().map(u16::from_le_bytes)
     }
 
     /// The size of the content without compression.

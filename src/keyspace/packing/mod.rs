@@ -37,7 +37,7 @@ use dictionary::Origins;
 pub use dictionary::{Encoder, Sample};
 pub use estimate::{Footprint, compressible_bytes, estimate};
 pub(super) use form::PackedValue;
-use form::{BODY_HEADER_BYTES, Form, Unpacked};
+use form::{Form, Unpacked};
 pub(super) use queue::KeyAddress;
 pub use recent::Budget;
 pub(super) use recent::note_use;
@@ -47,7 +47,7 @@ pub use walk::{Packer, Progress};
 use super::entry::{EntryBox, EntryRef, Stored, packed_entry_bytes};
 use super::garbage::entry_bytes;
 use super::table::{EntryPlace, SlotTable};
-use super::{Key, Keyspace, Object, Value};
+use super::{Key, Keyspace, Object, Value, ValueKind};
 use crate::base::account::Account;
 use crate::base::clock::UnixMillis;
 use crate::base::immutable::Immutable;
@@ -150,6 +150,18 @@ pub fn are_too_large_to_hold(keyspace: &Keyspace, db: usize, keys: &[Key<'_>]) -
     keys.len() > HELD_BYTES_MAX / VALUE_BYTES_MAX
         && keyspace.packing.has_ever_compressed
         && keys.iter().map(copy_bytes).sum::<usize>() > HELD_BYTES_MAX
+}
+
+/// The number of elements of a key's value, if that is a packed collection of this kind. This is no use of the key.
+#[inline]
+pub fn packed_len(keyspace: &Keyspace, db: usize, key: Key<'_>, kind: ValueKind) -> Option<u16> {
+    if !keyspace.packing.has_ever_compressed {
+        return None;
+    }
+    match keyspace.live_entry(db, key)?.stored() {
+        Stored::Packed(packed) if packed.kind() == kind => packed.collection_len(),
+        _ => None,
+    }
 }
 
 /// One keyspace's state of packing.
@@ -420,7 +432,7 @@ impl Packing {
                 Some(packed.origin.saved_bytes)
             }
         };
-        let freed_bytes = match saved_bytes.filter(|_| self.is_long_enough(body.len() - BODY_HEADER_BYTES)) {
+        let freed_bytes = match saved_bytes.filter(|_| self.is_long_enough(form::content_of(&body).len())) {
             Some(saved_bytes) => self.compress(entry, &body, saved_bytes),
             None => {
                 entry.set_tried(self.generation());

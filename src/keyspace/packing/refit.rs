@@ -9,7 +9,7 @@ use hashbrown::HashSet;
 
 use super::Packing;
 use super::dictionary::{Encoder, Sample};
-use super::form::BODY_HEADER_BYTES;
+use super::form;
 use super::walk::Packer;
 use crate::base::random::Random;
 use crate::keyspace::database::Database;
@@ -107,7 +107,7 @@ impl Packer<'_> {
                     {
                         body.clear();
                         packing.unpacker.write_body(packed, &mut body);
-                        sample.add(&body[BODY_HEADER_BYTES..], bytes);
+                        sample.add(form::content_of(&body), bytes);
                     }
                 }
             }

@@ -117,6 +117,7 @@ impl Unpacker {
     /// Appends the body of a packed value to the empty `out`, without compression.
     pub(super) fn write_body(&self, packed: PackedValue<'_>, out: &mut Vec<u8>) {
         out.extend([packed.form() as u8, 0]);
+        out.extend(packed.collection_len().into_iter().flat_map(u16::to_le_bytes));
         self.with_content(packed, |content| out.extend_from_slice(content));
     }
 

@@ -89,6 +89,30 @@ fn commands_that_need_no_value_decompress_none() {
 }
 
 #[test]
+fn a_compressed_collection_tells_its_number_of_elements_as_it_is() {
+    let long = "x".repeat(100);
+    let server = Server::slotcore(&["--debug-compress-all", "yes"]);
+    let mut client = server.connect();
+    for (write, read, count) in [
+        (format!("RPUSH a {}", "x ".repeat(300)).as_str(), "LLEN a", 300),
+        ("SADD a 1 2 3", "SCARD a", 3),
+        ("SADD a x y", "SCARD a", 2),
+        (&format!("SADD a x {long}"), "SCARD a", 2),
+        ("HSET a f x g y", "HLEN a", 2),
+        (&format!("HSET a f {long}"), "HLEN a", 1),
+        ("ZADD a 1 x 2 y", "ZCARD a", 2),
+    ] {
+        for line in ["FLUSHALL SYNC", write, "CONFIG RESETSTAT"] {
+            client.must(line);
+        }
+        assert_eq!(client.must(read).integer(), count, "{write:.50}");
+        let fields = ["compressed_values", "total_decompressions", "keyspace_hits"];
+        assert_eq!(fields.map(|field| client.info_number(field)), [1, 0, 1], "{write:.50}");
+    }
+    assert!(client.pipeline(&["HLEN a"])[0].to_string().contains("WRONGTYPE"));
+}
+
+#[test]
 fn a_compressed_value_tells_its_length_and_encoding_as_it_is() {
     let long = "x".repeat(100);
     let others = format!(

@@ -10,6 +10,7 @@ use super::collection_scan::{Found, NamesOnly, ScanOptions, parse_cursor};
 use super::elements::{reply_element, reply_element_or_null};
 use super::sample::{SampleCount, choose, draw, is_sparse, while_wanted};
 use crate::base::random::Random;
+use crate::commands::data::lengths::hlen;
 use crate::config::{Config, NotifyFlags};
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
@@ -145,14 +146,6 @@ fn reply_one_side(
     let hash = cx.keyspace.read_hash(cx.db(), key)?;
     cx.reply.array(hash.map_or(0, LiveHash::count));
     hash.into_iter().flat_map(LiveHash::iter).for_each(|pair| reply_element(&mut cx.reply, side(pair)));
-    Ok(())
-}
-
-/// HLEN key: how many fields there are.
-fn hlen(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let key = cx.key(&args[1]);
-    let hash = cx.keyspace.read_hash(cx.db(), key)?;
-    cx.reply.integer(hash.map_or(0, LiveHash::count) as i64);
     Ok(())
 }
 

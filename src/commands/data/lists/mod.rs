@@ -7,6 +7,7 @@ pub mod pops;
 pub mod positions;
 
 use super::elements::reply_element;
+use crate::commands::data::lengths::llen;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, negatable};
 use crate::engine::context::DataContext;
@@ -117,14 +118,6 @@ fn linsert(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 // ---- reading ------------------------------------------------------------------------------------------------------------
-
-/// LLEN key.
-fn llen(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let (db, key) = (cx.db(), cx.key(&args[1]));
-    let length = cx.keyspace.read_as::<List>(db, key)?.map_or(0, List::len);
-    cx.reply.integer(length as i64);
-    Ok(())
-}
 
 /// LINDEX key index: null when there is no such element. A missing key is answered before the index is looked at.
 fn lindex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {

@@ -11,6 +11,7 @@ use super::collection_scan::{Found, ScanOptions, parse_cursor};
 use super::elements::{reply_element, reply_element_or_null};
 use super::sample::{SampleCount, choose, draw, is_sparse, while_wanted};
 use crate::base::random::Random;
+use crate::commands::data::lengths::scard;
 use crate::config::{Config, NotifyFlags};
 use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
@@ -124,14 +125,6 @@ fn smismember(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     for member in args.iter().skip(2) {
         cx.reply.integer(i64::from(set.is_some_and(|set| set.contains(Element::Bytes(member)))));
     }
-    Ok(())
-}
-
-/// SCARD key: how many members there are.
-fn scard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let key = cx.key(&args[1]);
-    let set = cx.keyspace.read_as::<Set>(cx.db(), key)?;
-    cx.reply.integer(set.map_or(0, Set::len) as i64);
     Ok(())
 }
 

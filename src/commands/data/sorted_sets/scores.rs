@@ -1,17 +1,13 @@
 //! Looking at scores and ranks of members, and counting: ZSCORE, ZMSCORE, ZRANK, ZREVRANK, ZCARD, ZCOUNT, ZLEXCOUNT.
 
 use super::bounds::{lex_range, score_range};
+use crate::commands::data::lengths::zcard;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::sorted_set::SortedSet;
 use crate::resp::Args;
-
-/// ZCARD key.
-fn zcard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    reply_count(cx, args, SortedSet::len)
-}
 
 /// ZCOUNT key min max.
 fn zcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {

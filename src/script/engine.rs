@@ -23,8 +23,8 @@ pub enum Demand {
     Check(ArgsBuf),
     /// A line for the log, of a level from 0 (debug) to 3 (warning).
     Log { level: u8, line: Vec<u8> },
-    /// The script has done some work (`watchdog`): supply `GoOn` or `Kill`.
-    Tick,
+    /// The script has done some work (`watchdog`), and has enlarged the machine by so much in all: supply `GoOn` or `Kill`.
+    Tick { grown_bytes: usize },
     /// The script has returned a large value: supply `Bytes` for the most that its reply may take, or `GoOn`.
     ReplyBudget,
     /// The job is done, and the next one may come. `memory_bytes`: what the machine takes now.

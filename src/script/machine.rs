@@ -57,7 +57,7 @@ pub enum Outcome {
     /// The script has ended, but its reply is longer than its `ReplyFormat` allows.
     ReplyTooLong,
     /// The same for the answer to `Demand::ReplyBudget`.
-    ReplyOverBudget,
+    OverBudget,
 }
 
 /// Whatever Rust holds of the machine's values takes a place on one stack of 8000. So what there can be any number of stands in tables of
@@ -88,7 +88,7 @@ impl LuaState {
     fn build(edge: &Edge, seed: u32, counter: Counter) -> mlua::Result<LuaState> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
         let tick_edge = edge.clone();
-        let watchdog = Rc::new(Watchdog::new(move || match tick_edge.ask(Demand::Tick) {
+        let watchdog = Rc::new(Watchdog::new(move |grown_bytes| match tick_edge.ask(Demand::Tick { grown_bytes }) {
             Supply::Kill(text) => Some(text),
             _ => None,
         }));
@@ -242,7 +242,7 @@ impl LuaState {
         if ended.has_returned {
             let reply = match ended.reply(self.apart.watchdog(), &self.context, format) {
                 Ok(reply) => reply,
-                Err(Stopped::OverBudget) => return Ok(Outcome::ReplyOverBudget),
+                Err(Stopped::OverBudget) => return Ok(Outcome::OverBudget),
                 Err(Stopped::TooLong | Stopped::Killed) => return Ok(Outcome::ReplyTooLong),
             };
             let failed = reply.slices(1).next().is_some_and(|bytes| bytes.first() == Some(&b'-'));

@@ -2,7 +2,7 @@
 //!
 //! As in Redis, a script's memory is no part of `used_memory`. mlua takes what Lua wants from the program's allocator, which counts
 //! it. [`Apart`] stands between the two and takes it off again. It also keeps small blocks that Lua has freed, because each script
-//! allocates the same sizes as the one before. It refuses huge blocks, and reports large ones to the watchdog.
+//! allocates the same sizes as the one before. It refuses huge blocks, and reports the others to the watchdog.
 
 use std::cell::Cell;
 use std::ffi::c_void;
@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use mlua::{Lua, ffi};
 
-use super::watchdog::{Kill, LARGE_BLOCK_BYTES, Watchdog};
+use super::watchdog::{Kill, Watchdog};
 use crate::base::block_size::Counter;
 
 /// The longest string that a function of Lua's library makes, and the longest code that is compiled.
@@ -58,12 +58,10 @@ impl Allocator {
     /// As for `allocate`.
     #[inline(never)]
     unsafe fn pass_on(&self, block: *mut c_void, old_bytes: usize, new_bytes: usize) -> *mut c_void {
-        if old_bytes.max(new_bytes) >= LARGE_BLOCK_BYTES {
-            if new_bytes > BLOCK_BYTES_MAX {
-                return ptr::null_mut();
-            }
-            self.watchdog.on_large_block(old_bytes, new_bytes);
+        if new_bytes > BLOCK_BYTES_MAX {
+            return ptr::null_mut();
         }
+        self.watchdog.on_block(old_bytes, new_bytes);
         let before = (self.counter)(0);
         // SAFETY: as above.
         let block = unsafe { (self.allocate)(self.state, block, old_bytes, new_bytes) };
@@ -204,7 +202,7 @@ mod tests {
     fn what_a_machine_takes_is_counted_neither_while_it_lives_nor_after() {
         let before = allocator::count(0);
         let lua = Lua::new();
-        let apart = Apart::new(&lua, allocator::count, Rc::new(Watchdog::new(|| None))).unwrap();
+        let apart = Apart::new(&lua, allocator::count, Rc::new(Watchdog::new(|_| None))).unwrap();
         let with_machine = allocator::count(0);
         lua.load("all = {} for number = 1, 10000 do all[number] = 'text ' .. number end").exec().unwrap();
         assert!(lua.used_memory() > 500_000, "{}", lua.used_memory());

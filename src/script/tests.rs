@@ -32,7 +32,7 @@ impl Bench {
                 Demand::Done { outcome: Outcome::ReplyTooLong, .. } => return "too long".to_owned(),
                 Demand::Done { .. } => return "done".to_owned(),
                 _ if self.ticks_count >= kill_at => panic!("the script goes on after the kill"),
-                Demand::Tick => {
+                Demand::Tick { .. } => {
                     self.ticks_count += 1;
                     if self.ticks_count == kill_at { Supply::Kill(b"killed".to_vec()) } else { Supply::GoOn }
                 }

@@ -27,7 +27,9 @@ const BYTES_PER_TICK: usize = 2 << 30;
 const WORK_PER_TICK: usize = 100_000;
 /// Copying so many bytes counts as one unit of work.
 pub const BYTES_PER_WORK: usize = 8;
-/// Smaller blocks of memory have no influence on ticks.
+/// A machine ticks each time that it has grown by so much.
+const GROWN_BYTES_PER_TICK: isize = 1 << 20;
+/// Smaller blocks of memory have no influence on the instructions between ticks.
 pub const LARGE_BLOCK_BYTES: usize = 256 << 10;
 /// How many calls are searched for a line of the script. Each tail call counts, so there can be billions.
 const LEVELS_MAX: c_int = 1000;
@@ -56,8 +58,10 @@ pub struct Position {
 
 /// The ticks of one Lua machine.
 pub struct Watchdog {
-    /// Gives control to the core. Returns the text of an error if the script must end.
-    on_tick: Box<dyn Fn() -> Option<Vec<u8>>>,
+    /// See [`Watchdog::new`].
+    on_tick: Box<dyn Fn(usize) -> Option<Vec<u8>>>,
+    /// What the running script has allocated, less what the machine has freed meanwhile.
+    grown_bytes: Cell<isize>,
     /// The Lua thread (the main one or a coroutine) that runs now. Null while no script runs.
     thread: Cell<*mut lua_State>,
     /// The instructions between two ticks, and the work that one of them counts as.
@@ -71,10 +75,12 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// `on_tick` returns the text of an error if the script must end.
-    pub fn new(on_tick: impl Fn() -> Option<Vec<u8>> + 'static) -> Watchdog {
+    /// `on_tick` gives control to the core. It gets the bytes by which the script has enlarged the machine, and returns the
+    /// text of an error if the script must end.
+    pub fn new(on_tick: impl Fn(usize) -> Option<Vec<u8>> + 'static) -> Watchdog {
         Watchdog {
             on_tick: Box::new(on_tick),
+            grown_bytes: Cell::new(0),
             thread: Cell::new(ptr::null_mut()),
             interval: Cell::new(INSTRUCTIONS_MAX as c_int),
             instruction_work: Cell::new(WORK_PER_TICK / INSTRUCTIONS_MAX),
@@ -92,6 +98,7 @@ impl Watchdog {
     #[inline]
     pub unsafe fn watch<R>(&self, main: *mut lua_State, job: impl FnOnce() -> R) -> (R, Option<Kill>) {
         self.thread.set(main);
+        self.grown_bytes.set(0);
         self.work_left.set(WORK_PER_TICK);
         self.tick_after(self.interval.get());
         let result = job();
@@ -140,7 +147,7 @@ impl Watchdog {
         let thread = self.thread.get();
         if !thread.is_null()
             && !self.is_killed.get()
-            && let Some(text) = (self.on_tick)()
+            && let Some(text) = (self.on_tick)(self.grown_bytes.get().try_into().unwrap_or(0))
         {
             // SAFETY: `thread` is the running thread.
             self.kill.set(Some(Kill { text, position: unsafe { position_in(thread) } }));
@@ -169,8 +176,19 @@ impl Watchdog {
     }
 
     /// Records that a block of the machine has changed its size. A size of 0 means that there is no block.
+    #[inline]
+    pub fn on_block(&self, old_bytes: usize, new_bytes: usize) {
+        let before_bytes = self.grown_bytes.get();
+        self.grown_bytes.set(before_bytes + new_bytes.cast_signed() - old_bytes.cast_signed());
+        if old_bytes.max(new_bytes) >= LARGE_BLOCK_BYTES {
+            self.on_large_block(old_bytes, new_bytes);
+        } else if self.grown_bytes.get() / GROWN_BYTES_PER_TICK > before_bytes / GROWN_BYTES_PER_TICK {
+            self.tick_soon();
+        }
+    }
+
     #[cold]
-    pub fn on_large_block(&self, old_bytes: usize, new_bytes: usize) {
+    fn on_large_block(&self, old_bytes: usize, new_bytes: usize) {
         for (bytes, change) in [(old_bytes, -1), (new_bytes, 1)] {
             if bytes >= LARGE_BLOCK_BYTES {
                 let count = &self.large_blocks[bytes.next_power_of_two().ilog2() as usize];

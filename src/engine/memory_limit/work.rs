@@ -233,6 +233,17 @@ pub fn pipeline_limit_bytes(core: &Core) -> usize {
     }
 }
 
+/// The most that a script may allocate in Lua before its first write. Redis has no such limit, so a script fails only for a
+/// budget in bytes, or to save the process.
+pub fn lua_limit_bytes(core: &Core) -> usize {
+    let spare_bytes = core.memory.system_bytes.saturating_sub(core.config.maxmemory.bytes) / 2;
+    match core.config.maxmemory_work {
+        _ if core.obeys() => usize::MAX,
+        BytesOrPercent::Bytes(_) => hard_limit_bytes(core),
+        BytesOrPercent::Percent(_) => hard_limit_bytes(core).max(spare_bytes as usize),
+    }
+}
+
 /// Whether a request that has waited for memory may run now. If memory is tight, the other cores must then assume a large reply
 /// until this core's next update, or each would begin one.
 pub fn admit_waiting_request(core: &Core) -> bool {

@@ -14,7 +14,7 @@ use crate::engine::client::Caller;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
-use crate::engine::execute;
+use crate::engine::{execute, memory_limit};
 use crate::resp::{Args, ArgsBuf, ReplyBuffer};
 use crate::script::{Demand, Digest, Engine, FunctionFlags, Job, Outcome, ReplyFormat, Supply};
 
@@ -66,8 +66,8 @@ pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
                 log(level, &line);
                 Supply::GoOn
             }
-            Demand::Tick if !obeys && is_late() => Supply::Kill(timeout.to_vec()),
-            Demand::Tick | Demand::ReplyBudget => Supply::GoOn,
+            Demand::Tick { .. } if !obeys && is_late() => Supply::Kill(timeout.to_vec()),
+            Demand::Tick { .. } | Demand::ReplyBudget => Supply::GoOn,
             Demand::Call(_) | Demand::Check(_) => Supply::Refused(b"there are no commands here".to_vec()),
         };
     };
@@ -146,11 +146,16 @@ impl Script {
                     }
                     Supply::GoOn
                 }
-                Demand::Tick if core.scripting.attempt.is_overdue() => {
+                Demand::Tick { .. } if core.scripting.attempt.is_overdue() => {
                     core.scripting.attempt.fail();
                     Supply::Kill(UNDONE.to_vec())
                 }
-                Demand::Tick => match until_us {
+                Demand::Tick { grown_bytes }
+                    if grown_bytes > memory_limit::lua_limit_bytes(core) && self.run.may_be_refused() =>
+                {
+                    break self.kill_for_memory();
+                }
+                Demand::Tick { .. } => match until_us {
                     Some(until_us) if now_us() >= until_us && self.run.may_be_suspended(core) => {
                         if self.run.is_half_done() {
                             core.journal.put_unit_aside();
@@ -185,12 +190,23 @@ impl Script {
     /// Only a tick can kill a script. Until the next one, its calls fail, and it logs nothing.
     #[cold]
     fn kill_in_call(&mut self, text: &[u8]) -> Came {
-        let mut supply = Supply::Refused(text.to_vec());
+        self.run_until_killed(Supply::Refused(text.to_vec()), text)
+    }
+
+    /// Kills the script in a tick, and frees its memory.
+    #[cold]
+    fn kill_for_memory(&mut self) -> Came {
+        self.run_until_killed(Supply::Kill(Vec::new()), &[]);
+        self.machine.engine.resume(Supply::Start(Box::new(Job::Collect)));
+        Came::ToAnEnd(Outcome::OverBudget)
+    }
+
+    fn run_until_killed(&mut self, mut supply: Supply, text: &[u8]) -> Came {
         loop {
             supply = match self.machine.engine.resume(supply) {
                 Demand::Done { outcome, .. } => break Came::ToAnEnd(outcome),
                 Demand::Log { .. } | Demand::ReplyBudget => Supply::GoOn,
-                Demand::Tick => Supply::Kill(text.to_vec()),
+                Demand::Tick { .. } => Supply::Kill(text.to_vec()),
                 Demand::Call(_) | Demand::Check(_) => Supply::Refused(text.to_vec()),
             };
         }
@@ -309,7 +325,7 @@ pub(super) fn reply_of(core: &mut Core, caller: &Caller, outcome: Outcome) -> Re
             let noted = if has_limit { execute::note_cut_reply(core, caller) } else { Ok(()) };
             Err(Failure { error: noted.err().unwrap_or(error), is_counted: false })
         }
-        Outcome::ReplyOverBudget => Err(Failure { error: core.memory.work.refusal(), is_counted: false }),
+        Outcome::OverBudget => Err(Failure { error: core.memory.work.refusal(), is_counted: false }),
         Outcome::Done | Outcome::Loaded(_) => unreachable!("a script that was run has a reply"),
     }
 }

@@ -34,7 +34,7 @@ struct Machines {
 
 impl Machines {
     fn new() -> Machines {
-        let ours = Apart::new(&Lua::new(), |_| 0, Rc::new(Watchdog::new(|| None))).unwrap();
+        let ours = Apart::new(&Lua::new(), |_| 0, Rc::new(Watchdog::new(|_| None))).unwrap();
         super::install(&ours, &ours.lua().create_table().unwrap()).unwrap();
         let machines = Machines { stock: Lua::new(), ours };
         [&machines.stock, machines.ours.lua()].iter().for_each(|lua| lua.load(HELPERS).exec().unwrap());

@@ -82,6 +82,23 @@ fn the_reply_of_a_script_must_fit_unless_it_has_written() {
 }
 
 #[test]
+fn the_memory_of_a_script_must_fit_unless_it_has_written() {
+    let hoard =
+        "local all, text = {}, string.rep('x', 100000) pcall(function() for i = 1, 300 do all[i] = i .. text end end)";
+    let script = |before: &str| format!("EVAL \"{before} {hoard} return redis.call('EXPIRE', KEYS[1], 99)\" 1 set");
+    for mut cache in full_caches(&["set"]) {
+        assert!(cache.last_reply(&script("")).contains(REFUSAL));
+        assert!(cache.must("TTL set").integer() == -1 && cache.info("used_memory_lua") < 2 << 20);
+        assert_eq!(cache.must(&script("redis.call('EXPIRE', KEYS[1], 9)")).integer(), 1);
+        cache.must("CONFIG SET maxmemory-work 15%");
+        assert_eq!(cache.must(&script("")).integer(), 1);
+        cache.must("SCRIPT FLUSH");
+        cache.node.set_system_bytes(32 << 20);
+        assert!(cache.last_reply(&script("")).contains("'maxmemory-work'"));
+    }
+}
+
+#[test]
 fn work_may_use_what_data_leave_free_and_has_no_limit_without_maxmemory() {
     for setting in ["maxmemory 50mb", "maxmemory 0", "maxmemory-work 0"] {
         let mut cache = full_caches(&["set"]).next().unwrap();

@@ -16,8 +16,9 @@ use std::ops::Deref;
 use std::ptr::null_mut;
 
 use libmimalloc_sys::{
-    mi_free, mi_heap_get_default, mi_heap_malloc, mi_heap_malloc_aligned, mi_heap_realloc, mi_heap_realloc_aligned,
-    mi_heap_t, mi_heap_zalloc_aligned, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc_aligned,
+    mi_free, mi_heap_get_default, mi_heap_malloc, mi_heap_malloc_aligned, mi_heap_malloc_small, mi_heap_realloc,
+    mi_heap_realloc_aligned, mi_heap_t, mi_heap_zalloc_aligned, mi_malloc, mi_malloc_aligned, mi_malloc_small,
+    mi_realloc, mi_realloc_aligned, mi_zalloc_aligned,
 };
 
 use crate::base::account::{self, Account};
@@ -42,10 +43,28 @@ const PLAIN_ALIGN: usize = 8;
 /// A block of up to this size is copied when it shrinks to a smaller size class.
 const SHRUNK_BYTES_MAX: usize = 64 << 10;
 
+/// What a small block counts as, by its size in words. mimalloc has quicker functions for these sizes.
+const SMALL_BLOCK_BYTES: [u16; 129] = {
+    let mut table = [0; _];
+    let mut words = 0;
+    while words < table.len() {
+        table[words] = block_bytes(words * PLAIN_ALIGN) as u16;
+        words += 1;
+    }
+    table
+};
+
+/// The size of the block for a layout, if that is small and needs no special alignment.
+#[inline(always)]
+fn small_block_bytes(layout: Layout) -> Option<usize> {
+    let bytes = SMALL_BLOCK_BYTES.get(layout.size().wrapping_add(PLAIN_ALIGN - 1) / PLAIN_ALIGN)?;
+    (layout.align() <= PLAIN_ALIGN).then_some(usize::from(*bytes))
+}
+
 /// What a layout counts as. Its size is padded to its alignment, which gives it a block that is aligned.
-#[inline]
-const fn counted_layout(layout: Layout) -> i64 {
-    block_bytes(layout.pad_to_align().size()) as i64
+#[inline(always)]
+fn counted_layout(layout: Layout) -> usize {
+    small_block_bytes(layout).unwrap_or_else(|| block_bytes(layout.pad_to_align().size()))
 }
 
 /// Adds to this thread's balance, and returns it.
@@ -101,13 +120,19 @@ fn allocate(layout: Layout, account: Account) -> *mut c_void {
     }
 }
 
+/// Takes a block of any layout from the current account, and counts it.
+#[inline(never)]
+fn allocate_any(layout: Layout) -> *mut u8 {
+    let account = Account::current();
+    count_allocated(allocate(layout, account), counted_layout(layout), account)
+}
+
 /// Counts the result of an allocation, unless that has failed.
 #[inline(always)]
-fn count_allocated(block: *mut c_void, layout: Layout, account: Account) -> *mut u8 {
+fn count_allocated(block: *mut c_void, bytes: usize, account: Account) -> *mut u8 {
     if !block.is_null() {
-        let bytes = counted_layout(layout);
-        count(bytes);
-        account::note_allocated(block.addr(), bytes as usize, account);
+        count(bytes as i64);
+        account::note_allocated(block.addr(), bytes, account);
     }
     block.cast()
 }
@@ -116,8 +141,8 @@ fn count_allocated(block: *mut c_void, layout: Layout, account: Account) -> *mut
 #[inline(always)]
 fn count_freed(block: *mut u8, layout: Layout) {
     let bytes = counted_layout(layout);
-    count(-bytes);
-    account::note_freed(block.addr(), bytes as usize);
+    count((bytes as i64).wrapping_neg());
+    account::note_freed(block.addr(), bytes);
 }
 
 // SAFETY: every call is passed on to mimalloc, with a heap of this thread, for at least the size and the alignment that are
@@ -125,8 +150,16 @@ fn count_freed(block: *mut u8, layout: Layout) {
 unsafe impl GlobalAlloc for CountingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        let account = Account::current();
-        count_allocated(allocate(layout, account), layout, account)
+        let Some(bytes) = small_block_bytes(layout) else { return allocate_any(layout) };
+        // SAFETY: the size is small, and the heap is this thread's own.
+        unsafe {
+            match Account::current() {
+                Account::Work => count_allocated(mi_malloc_small(bytes), bytes, Account::Work),
+                Account::Data => {
+                    count_allocated(mi_heap_malloc_small(heap_of(Account::Data), bytes), bytes, Account::Data)
+                }
+            }
+        }
     }
 
     #[inline]
@@ -145,11 +178,11 @@ unsafe impl GlobalAlloc for CountingAllocator {
                 Account::Data => mi_heap_zalloc_aligned(heap_of(account), layout.pad_to_align().size(), layout.align()),
             }
         };
-        count_allocated(block, layout, account)
+        count_allocated(block, counted_layout(layout), account)
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        let account = account::account_of(pointer.addr(), counted_layout(layout) as usize);
+        let account = account::account_of(pointer.addr(), counted_layout(layout));
         count_freed(pointer, layout);
         // SAFETY: the caller vouches that the new size makes a layout. The rest of its contract is mimalloc's.
         unsafe {
@@ -170,9 +203,9 @@ unsafe impl GlobalAlloc for CountingAllocator {
                 (align, Account::Data) => mi_heap_realloc_aligned(heap_of(account), pointer.cast(), new.size(), align),
             };
             if block.is_null() {
-                count_allocated(pointer.cast(), layout, account);
+                count_allocated(pointer.cast(), counted_layout(layout), account);
             }
-            count_allocated(block, new, account)
+            count_allocated(block, counted_layout(new), account)
         }
     }
 }

@@ -353,7 +353,7 @@ impl Core {
     /// Forgets everything about a client of any core that has gone.
     pub fn client_left(&mut self, client: ClientRef) {
         super::blocking::forget(self, client.id);
-        self.long_reads.forget(client.id, &*self.ledger);
+        self.long_reads.forget(client.id);
         self.watches.end(&mut self.keyspace, client.id);
         self.subscriptions.remove_client(client.id);
         self.caching.prefixes.remove_client(client.id);

@@ -123,10 +123,11 @@ impl LongReads {
         })
     }
 
-    /// Tells the other cores of the oldest large read. Must follow each change of the reads.
-    fn publish(&self, ledger: &dyn Ledger) {
+    /// The number of the oldest read that must wait for its turn while memory is short, or 0.
+    #[inline]
+    pub(super) fn oldest_large_number(&self) -> u64 {
         let large = self.running.iter().filter(|running| running.memory_bytes >= LARGE_WORK_BYTES);
-        ledger.set_oldest_read(large.map(|running| running.number).min().unwrap_or(0));
+        large.map(|running| running.number).min().unwrap_or(0)
     }
 
     /// Takes the read that the handler of this call has left.
@@ -143,15 +144,14 @@ impl LongReads {
     }
 
     /// Ends the read of a client that has gone.
-    pub(super) fn forget(&mut self, client_id: u64, ledger: &dyn Ledger) {
+    pub(super) fn forget(&mut self, client_id: u64) {
         let position = self.running.iter().position(|running| running.caller.client.id == client_id);
         if let Some(running) = position.and_then(|position| self.running.remove(position)) {
-            self.discard(running.read, ledger);
+            self.discard(running.read);
         }
     }
 
-    fn discard(&mut self, read: LongRead, ledger: &dyn Ledger) {
-        self.publish(ledger);
+    fn discard(&mut self, read: LongRead) {
         drop(read.computation);
         self.garbage.extend(Rc::into_inner(read.value));
     }
@@ -187,11 +187,8 @@ pub fn run_slice(core: &mut Core) {
     stats.add_time(running.command, now_ns.saturating_sub(slice_begun_ns));
     let is_overdue = running.is_overdue(now_ns);
     let failure = || memory.work.check(running.memory_bytes).err().or(is_overdue.then_some(TIMED_OUT));
-    let Some(result) = result.or_else(|| failure().map(Err)) else {
-        reads.running.push_back(running);
-        return reads.publish(&**ledger);
-    };
-    reads.discard(running.read, &**ledger);
+    let Some(result) = result.or_else(|| failure().map(Err)) else { return reads.running.push_back(running) };
+    reads.discard(running.read);
     let result = result.and_then(|mut reply| match reply.end_allowance() {
         Some(overrun) => memory_limit::handle_overrun(core, &running.caller, overrun).map(|()| reply),
         None => Ok(reply),

@@ -26,6 +26,9 @@ pub mod process;
 mod server;
 pub mod simulation;
 
+#[cfg(test)]
+pub(crate) use cores::ledger::{CoreLedger, NodeLedger};
+
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 

@@ -56,7 +56,7 @@ pub enum Outcome {
     Reply { reply: ReplyBuffer, failed: bool, is_counted: bool },
     /// The script has ended, but its reply is longer than its `ReplyFormat` allows.
     ReplyTooLong,
-    /// The same for the answer to `Demand::ReplyBudget`.
+    /// The reply exceeds the answer to `Demand::ReplyBudget`, or the core has killed the script for its memory.
     OverBudget,
 }
 

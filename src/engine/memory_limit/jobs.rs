@@ -13,17 +13,16 @@ const SLICE_NS_MAX: u64 = 5_000_000;
 /// Whether the job with this number, which has `own_bytes`, may take its next step.
 #[inline]
 pub fn may_job_grow(work: &WorkBudget, ledger: &dyn Ledger, number: u64, own_bytes: usize) -> bool {
-    if !work.is_short() || own_bytes < LARGE_WORK_BYTES {
-        return true;
+    let may_grow = !work.is_short() || own_bytes < LARGE_WORK_BYTES || ledger.job_with_turn() == number;
+    if !may_grow {
+        work.note_job_wait();
     }
-    let is_oldest = ledger.oldest_job().is_none_or(|oldest| number <= oldest);
-    if is_oldest && ledger.job_with_turn() != number {
-        if !work.admits_job() {
-            return false;
-        }
-        ledger.set_job_with_turn(number);
-    }
-    is_oldest
+    may_grow
+}
+
+/// Acts for a job that waits. `work` must have just been measured, so that it includes the reply of the last job.
+pub(super) fn handle_wait(work: &WorkBudget, ledger: &dyn Ledger, now_ms: u64) {
+    if work.is_congested() { ledger.enter_job_wait(now_ms) } else { ledger.give_turn_to_oldest_job() }
 }
 
 /// How long jobs run in this turn: `usual_ns`, or half as long as its requests have taken. With a fixed slice, their share

@@ -68,12 +68,10 @@ pub trait Ledger {
     /// Enters the number of this core's oldest large read, or 0.
     fn set_oldest_read(&self, number: u64);
 
-    /// The lowest number of the oldest query and the oldest reads.
-    fn oldest_job(&self) -> Option<u64>;
+    /// Lets the oldest of that query and those reads go on while memory is short.
+    fn give_turn_to_oldest_job(&self);
 
-    /// Enters the number of the job that may end although the node is congested.
-    fn set_job_with_turn(&self, number: u64);
-
+    /// The number of that job, or 0.
     fn job_with_turn(&self) -> u64;
 
     /// What waits to be freed on the other cores.

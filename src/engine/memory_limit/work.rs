@@ -18,6 +18,7 @@
 use std::cell::Cell;
 
 use super::account::counted_bytes;
+use super::jobs;
 use crate::config::{BytesOrPercent, Config};
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
@@ -129,14 +130,12 @@ impl WorkBudget {
         self.is_congested() || self.limit_bytes() < cores_count * KEPT_BYTES_PER_CORE
     }
 
-    /// Whether a large job may begin. If not, notes that it waits.
-    #[inline]
-    pub fn admits_job(&self) -> bool {
+    /// Notes that a job waits for its turn, or for the end of the congestion.
+    pub fn note_job_wait(&self) {
+        self.has_job_waited.set(true);
         if self.is_congested() {
             self.note_waiter(ANY_CLIENT);
-            self.has_job_waited.set(true);
         }
-        !self.is_congested()
     }
 
     /// How much a query or a long read that has `own_bytes` may allocate before it asks again.
@@ -284,8 +283,9 @@ pub fn update_budget(core: &mut Core) {
         limit_bytes if transit_bytes <= limit_bytes / 4 => Level::Short,
         _ => Level::Congested,
     };
+    core.ledger.set_oldest_read(core.long_reads.oldest_large_number());
     if work.has_job_waited.take() {
-        core.ledger.enter_job_wait(core.clock.monotonic_us() / 1000);
+        jobs::handle_wait(work, &*core.ledger, core.clock.monotonic_us() / 1000);
     }
     let waiter_id = work.waiter_id.get().filter(|_| work.is_congested());
     work.waiter_id.set(waiter_id);
@@ -322,12 +322,19 @@ mod tests {
     fn the_oldest_job_keeps_its_turn_in_a_congestion_and_the_next_one_waits() {
         use crate::base::core_id::CoreId;
         use crate::engine::memory_limit::{Ledger, may_job_grow};
-        use crate::runtime::cores::ledger::{CoreLedger, NodeLedger};
+        use crate::runtime::{CoreLedger, NodeLedger};
         let ledger = CoreLedger::new(NodeLedger::new(1).into(), CoreId::FIRST);
         let [read, query] = [(); 2].map(|()| ledger.next_job_number());
         ledger.set_oldest_read(read);
         ledger.set_oldest_query(query);
-        let may_grow = |level, job| may_job_grow(&WorkBudget { level, ..WorkBudget::default() }, &ledger, job, 1 << 20);
+        let may_grow = |level, job| {
+            let work = WorkBudget { level, ..WorkBudget::default() };
+            may_job_grow(&work, &ledger, job, 1 << 20);
+            if work.has_job_waited.get() {
+                jobs::handle_wait(&work, &ledger, 1);
+            }
+            may_job_grow(&work, &ledger, job, 1 << 20)
+        };
         let levels = [Level::Roomy, Level::Congested, Level::Short, Level::Congested];
         assert_eq!(levels.map(|level| may_grow(level, read)), [true, false, true, true]);
         assert_eq!(levels.map(|level| may_grow(level, query)), [true, false, false, false]);

@@ -249,15 +249,15 @@ impl Ledger for CoreLedger {
     }
 
     fn set_oldest_read(&self, number: u64) {
-        self.line(self.id).work_wait.oldest_read.store(number, Ordering::Relaxed);
+        let entered = &self.line(self.id).work_wait.oldest_read;
+        if entered.load(Ordering::Relaxed) != number {
+            entered.store(number, Ordering::Relaxed);
+        }
     }
 
-    fn oldest_job(&self) -> Option<u64> {
+    fn give_turn_to_oldest_job(&self) {
         let reads = self.node.cores.iter().map(|line| line.work_wait.oldest_read.load(Ordering::Relaxed));
-        reads.chain([self.oldest_query()]).filter(|number| *number != 0).min()
-    }
-
-    fn set_job_with_turn(&self, number: u64) {
+        let number = reads.chain([self.oldest_query()]).filter(|number| *number != 0).min().unwrap_or(0);
         self.node.jobs.with_turn.store(number, Ordering::Relaxed);
     }
 

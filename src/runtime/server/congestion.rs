@@ -67,7 +67,13 @@ pub fn may_list_keys(server: &CoreServer) -> bool {
     let is_alone = || {
         !server.gathers.iter().any(|(_, gather)| lists_keys(gather.call.command.spec(), &gather.call.args.as_args()))
     };
-    !work.is_on() || server.core.running.is_at_barrier || work.admits_job() && is_alone()
+    if !work.is_on() || server.core.running.is_at_barrier {
+        return true;
+    }
+    if work.is_congested() {
+        work.note_job_wait();
+    }
+    !work.is_congested() && is_alone()
 }
 
 /// Whether anything on this core waits for memory. The core then only naps, because no other one tells it of free memory.

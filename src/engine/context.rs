@@ -267,7 +267,8 @@ impl<'a> DataContext<'a> {
             return steps::complete(read(value, args, &mut self.reply));
         }
         let mut buffer = self.reply.new_buffer();
-        let tried = long_reads::try_at_once(read(value, args, &mut Reply::new(&mut buffer, self.reply.version())));
+        let tried =
+            long_reads::try_at_once(self.memory, read(value, args, &mut Reply::new(&mut buffer, self.reply.version())));
         if let Some(result) = tried {
             return result.map(|()| self.reply.append(&mut buffer));
         }

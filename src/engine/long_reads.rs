@@ -10,6 +10,7 @@ use std::rc::Rc;
 
 use super::client::Caller;
 use super::core::{Core, Effect};
+use super::core_parts::CoreMemory;
 use super::error::CommandError;
 use super::execute::Call;
 use super::memory_limit::{self, LARGE_WORK_BYTES, Ledger, WorkBudget};
@@ -83,12 +84,13 @@ impl LongRead {
     }
 }
 
-/// Runs a read, unless it takes too long for a handler.
-pub(super) fn try_at_once(read: impl Future<Output = CommandResult>) -> Option<CommandResult> {
+/// Runs a read, unless it takes too long for a handler, or so much memory that it may have to wait its turn.
+pub(super) fn try_at_once(memory: &CoreMemory, read: impl Future<Output = CommandResult>) -> Option<CommandResult> {
     let (mut read, end_us) = (pin!(read), monotonic_us() + TRY_US);
+    let end_bytes = memory.work_bytes().saturating_add_unsigned(memory.work.step_bytes(LARGE_WORK_BYTES));
     loop {
         let result = steps::resume(read.as_mut());
-        if result.is_some() || monotonic_us() >= end_us {
+        if result.is_some() || monotonic_us() >= end_us || memory.work_bytes() >= end_bytes {
             return result;
         }
     }

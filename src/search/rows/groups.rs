@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::Row;
 use super::reducers::{Reducer, State};
+use crate::search::codec::Reader;
 use crate::search::error::{SearchError, SearchResult};
 use crate::search::value::Value;
 
@@ -17,12 +18,23 @@ pub struct Grouping {
     pub reducers: Vec<Reducer>,
 }
 
+impl Grouping {
+    /// The values of a group's columns, from their encoded form, with room for the results of the reducers.
+    fn begin_row(&self, encoded: &[u8]) -> Vec<Value> {
+        let mut reader = Reader(encoded);
+        let mut values = Vec::with_capacity(self.columns.len() + self.reducers.len());
+        values.extend(
+            self.columns.iter().map(|_| Value::decode(&mut reader, usize::MAX).expect("this node has encoded it")),
+        );
+        values
+    }
+}
+
 #[derive(Debug)]
 struct Group {
     /// The lowest of its rows.
     sequence: u64,
-    values: Vec<Value>,
-    states: Vec<State>,
+    states: Box<[State]>,
 }
 
 /// Groups by their encoded values. A tree grows without a pause, and has the same order everywhere.
@@ -69,17 +81,22 @@ impl Groups {
     /// rows. Returns false if there is no group.
     pub fn drain_some(&mut self, grouping: &Grouping, is_final: bool, rows: &mut VecDeque<Row>) -> bool {
         let Some(mut last) = self.groups.last_entry() else { return false };
-        let Group { sequence, values, states } = last.get_mut();
-        if states.iter().any(State::is_large) {
-            if is_final {
-                states.iter_mut().zip(&grouping.reducers).for_each(|(state, reducer)| state.finish_some(reducer));
-            } else {
-                let values = values.iter().cloned().chain(states.iter_mut().map(State::take_partial)).collect();
-                rows.push_front(Row { sequence: *sequence, values, ..Row::default() });
-            }
+        if is_final && last.get().states.iter().any(State::is_large) {
+            last.get_mut()
+                .states
+                .iter_mut()
+                .zip(&grouping.reducers)
+                .for_each(|(state, reducer)| state.finish_some(reducer));
             return true;
         }
-        let Group { sequence, mut values, states } = last.remove();
+        let mut values = grouping.begin_row(last.key());
+        let Group { sequence, states } = last.get_mut();
+        if states.iter().any(State::is_large) {
+            values.extend(states.iter_mut().map(State::take_partial));
+            rows.push_front(Row { sequence: *sequence, values, ..Row::default() });
+            return true;
+        }
+        let Group { sequence, states } = last.remove();
         let results = states.into_iter().zip(&grouping.reducers);
         values.extend(
             results.map(|(state, reducer)| if is_final { state.finish(reducer) } else { state.into_partial() }),
@@ -92,22 +109,18 @@ impl Groups {
     fn change<'a>(
         &mut self,
         grouping: &Grouping,
-        values: impl Iterator<Item = &'a Value> + Clone,
+        values: impl Iterator<Item = &'a Value>,
         sequence: u64,
         update: &mut dyn FnMut(usize, &mut State) -> usize,
     ) {
         self.name.clear();
-        values.clone().for_each(|value| value.encode(&mut self.name));
+        values.for_each(|value| value.encode(&mut self.name));
         let group = match self.groups.get_mut(&self.name[..]) {
             Some(group) => group,
             None => {
-                let states: Vec<State> = grouping.reducers.iter().map(State::new).collect();
+                let states: Box<[State]> = grouping.reducers.iter().map(State::new).collect();
                 self.memory_bytes += 2 * (self.name.len() + size_of::<Group>()) + size_of_val(&states[..]);
-                self.groups.entry(self.name[..].into()).or_insert(Group {
-                    sequence,
-                    values: values.cloned().collect(),
-                    states,
-                })
+                self.groups.entry(self.name[..].into()).or_insert(Group { sequence, states })
             }
         };
         group.sequence = group.sequence.min(sequence);

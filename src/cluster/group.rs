@@ -8,6 +8,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use super::announced::ClientKind;
+use super::group_users::UsersSummary;
 use super::node::{Epoch, NodeAddress};
 use crate::base::hex::HexId;
 use crate::base::member::CopyId;
@@ -88,13 +89,18 @@ pub struct GroupContact {
     pub is_handing_over: bool,
     /// As `GroupUsers::deletions_digest`. `None` from earlier releases.
     pub deletions_digest: Option<u64>,
+    /// `None` from releases that take users only from the replication stream.
+    pub users: Option<UsersSummary>,
 }
 
 impl GroupContact {
     /// Reads what `Display` writes, and passes over the words that later releases add. `None` if the text is damaged.
     pub fn parse(text: &str) -> Option<GroupContact> {
-        let words: Vec<&str> = text.split(' ').take(12).collect();
+        let words: Vec<&str> = text.split(' ').take(15).collect();
         let [name, origin, role, is_serving, port, sentinel_port, primary, epoch, ..] = words[..] else { return None };
+        let number = |place: usize| words.get(place)?.parse::<u64>().ok();
+        let users =
+            || Some(UsersSummary { changes_digest: number(12)?, files_digest: number(13)?, joined_ms: number(14)? });
         Some(GroupContact {
             name: name.to_owned(),
             origin: CopyId::parse(origin)?,
@@ -105,7 +111,8 @@ impl GroupContact {
             primary: HexId::parse(primary.as_bytes()).zip(epoch.parse().ok().map(Epoch)),
             is_announced: words.get(8) != Some(&"0"),
             is_handing_over: words.get(10) == Some(&"1"),
-            deletions_digest: words.get(11).and_then(|word| word.parse().ok()),
+            deletions_digest: number(11),
+            users: users(),
         })
     }
 }
@@ -121,7 +128,8 @@ impl fmt::Display for GroupContact {
         }
         // Earlier releases read a tenth word as the time of this node's files, and 0 as none.
         write!(out, " {} 0 {}", u8::from(self.is_announced), u8::from(self.is_handing_over))?;
-        self.deletions_digest.iter().try_for_each(|digest| write!(out, " {digest}"))
+        let users = self.users.iter().flat_map(|users| [users.changes_digest, users.files_digest, users.joined_ms]);
+        self.deletions_digest.into_iter().chain(users).try_for_each(|number| write!(out, " {number}"))
     }
 }
 
@@ -315,6 +323,7 @@ mod tests {
                     is_announced: primary.is_none(),
                     is_handing_over: primary.is_some(),
                     deletions_digest: primary.map(|_| 5),
+                    users: primary.map(|_| UsersSummary { changes_digest: 6, files_digest: 7, joined_ms: 8 }),
                 };
                 assert_eq!(GroupContact::parse(&format!("{contact} later")), Some(contact));
             }

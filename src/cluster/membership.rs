@@ -16,7 +16,7 @@ use super::announced::ClientKind;
 use super::core_ports::CorePorts;
 use super::file::NodesFile;
 use super::group::GroupProgress;
-use super::group_users::UserChange;
+use super::group_users::UserEvent;
 use super::machine::{Action, DataFacts, Draft, Event, Fact, LinkId, Machine, Now, Ready};
 use super::node::Epoch;
 use super::nodes_conf;
@@ -235,9 +235,9 @@ impl Membership {
         self.machine.note(Fact::CorePorts(ports));
     }
 
-    /// Stores changes of the group's users, and returns those that are not outdated.
-    pub fn merge_users(&mut self, changes: Vec<UserChange>) -> Vec<UserChange> {
-        self.machine.merge_users(changes)
+    /// As [`Fact::Users`]. What follows comes with the next step.
+    pub fn note_users(&mut self, clock: &Clock, event: UserEvent) {
+        self.machine.note(Fact::Users { event, at_ms: u64::try_from(clock.unix().get()).unwrap_or(0) });
     }
 
     /// As [`Fact::ListedAddresses`]. What follows comes with the next tick.

@@ -7,7 +7,7 @@
 
 use super::describe::{self, Form};
 use super::epochs::Epochs;
-use super::group_users::{GroupUsers, UserChange};
+use super::group_users::GroupUsers;
 use super::node::table::{NodeTable, StoredNode};
 use super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use super::settings::{BUS_PORT_OFFSET, ClusterSettings};
@@ -45,9 +45,6 @@ const LAST_HISTORY: &str = "last-history";
 /// The variable that is 1 if this replica has stopped while its primary went on.
 const OUTLIVED: &str = "outlived";
 
-/// The variable with the users that were changed through `group-port`.
-const GROUP_USERS: &str = "group-users";
-
 const OWN_IP_DROPPED: &str = "This node's address in nodes.conf is not valid, and is dropped";
 
 /// The state as the file's text.
@@ -63,9 +60,7 @@ pub fn format(state: &ClusterState) -> String {
     if state.data.is_outlived {
         text.push_str(&format!(" {OUTLIVED} 1"));
     }
-    if !state.group_users.is_empty() {
-        text.push_str(&format!(" {GROUP_USERS} {}", state.group_users.text()));
-    }
+    text.push_str(&state.group_users.variables());
     text.push_str(&state.sync.variables());
     text.push('\n');
     text
@@ -232,9 +227,8 @@ impl NodesConfReader {
                     Some(HistoryMark(mark.ok_or_else(|| format!("'{}' is no history", shown(value)))?));
             } else if name.eq_ignore_ascii_case(OUTLIVED.as_bytes()) {
                 self.data.is_outlived = *value != b"0";
-            } else if name.eq_ignore_ascii_case(GROUP_USERS.as_bytes()) {
-                let changes = std::str::from_utf8(value).ok().and_then(UserChange::parse_all);
-                self.group_users.merge(changes.ok_or_else(|| format!("the value of {GROUP_USERS} is damaged"))?);
+            } else if self.group_users.read_variable(name, value).is_none() {
+                return Err(format!("the value of {} is damaged", shown(name)));
             } else if self.sync.read_variable(name, value).is_none() {
                 return Err(format!("'{}' is no value of {}", shown(value), shown(name)));
             }

@@ -127,8 +127,8 @@ pub fn start(
     let cannot_watch = |error| format!("Can't watch the listening sockets: {error}");
     let bus = config.has_bus().then(|| Bus::new(bus_listeners)).transpose().map_err(cannot_watch)?;
     let unix_paths: Vec<String> = listeners.iter().filter_map(|listener| listener.unix_path.clone()).collect();
-    if let Some(group) = membership.as_deref().filter(|_| config.is_in_group()) {
-        accounts::group::apply_stored(&group.state().group_users, &mut users, &mut config);
+    if let Some(group) = membership.as_deref_mut().filter(|_| config.is_in_group()) {
+        accounts::group::start(group, &Clock::read(), &mut users, &mut config);
     }
     let mut setup = NodeSetup::new(config, users, tls, facts, cluster, &mut random);
     if !metrics_listeners.is_empty() {

@@ -38,13 +38,6 @@ fn others_of<const N: usize>(group: &Cluster, node: &Node) -> [Node; N] {
     std::array::from_fn(|index| others[index].clone())
 }
 
-fn isolate(group: &Cluster, node: &Node, is_down: bool) {
-    for other in group.nodes().iter().filter(|other| *other != node) {
-        node.host.set_link_to(other.host, Link { is_down, ..Link::default() });
-        other.host.set_link_to(node.host, Link { is_down, ..Link::default() });
-    }
-}
-
 fn wait_for(node: &Node, field: &str, value: &str) {
     wait_until(&format!("{node} says {field}:{value}"), || node.info(field) == value);
 }
@@ -111,7 +104,7 @@ fn writes_resume_through_any_member_soon_after_the_node_timeout() {
         sleep_ms(100);
         let began = linux::now();
         if is_cut_off {
-            isolate(&group, &primary, true)
+            group.isolate(&primary, true)
         } else {
             primary.kill()
         }
@@ -176,7 +169,6 @@ fn users_that_were_changed_through_the_group_port_stay_changed() {
         away.kill();
         to_primary(&present).check(&[("ACL DELUSER old", ":1"), ("ACL SETUSER new on >secret ~a* +get", "+OK")]);
         let wanted = primary.ask("ACL LIST");
-        primary.must("ACL SETUSER local on");
         away.restart();
         for member in [&present, &away] {
             wait_until("a replica has the users", || member.ask("ACL LIST") == wanted);
@@ -194,7 +186,8 @@ fn nopass_through_the_group_port_ends_requirepass_on_all_members() {
     on_three_members("", |_, primary, [replica, _]| {
         let (mut client, mut local) = (to_primary(primary), replica.client());
         local.check(&[("CONFIG SET requirepass secret", "+OK")]);
-        client.check(&[("ACL SETUSER default nopass", "+OK")]);
+        wait_until("the primary has the password", || primary.refuses("GET a", "NOAUTH"));
+        client.check(&[("AUTH secret", "+OK"), ("ACL SETUSER default nopass", "+OK")]);
         wait_until("the replica has no password", || local.ask("CONFIG GET requirepass") == "['requirepass', '']");
     });
 }
@@ -358,12 +351,12 @@ fn the_commands_of_a_client_that_has_given_up_waiting_do_not_run() {
     on_three_members("", |group, _, _| {
         // A new member that has not met its group knows no primary, so its clients wait.
         let fresh = group.start_node_with("");
-        isolate(group, &fresh, true);
+        group.isolate(&fresh, true);
         to_primary(&fresh).send(&["INCR a"]).unwrap();
         let mut patient = to_primary(&fresh);
         patient.send(&["INCR a"]).unwrap();
         sleep_ms(200);
-        isolate(group, &fresh, false);
+        group.isolate(&fresh, false);
         assert_eq!(patient.receive().unwrap(), ":1");
         assert_eq!(group.wait_for_group().ask("GET a"), "'1'");
     });

@@ -14,6 +14,7 @@ mod failovers;
 mod file_switches;
 mod files;
 mod full_syncs;
+mod group_users;
 mod groups;
 mod handovers;
 mod host_names;

@@ -585,7 +585,7 @@ impl World {
             Action::ReleaseWrites => self.nodes[index].holds_writes = false,
             Action::DropKeys(slots) if self.state(index).myself().is_primary() => self.dropped.push((index, *slots)),
             Action::ReportSlots(changes) => self.reported.push((index, changes)),
-            Action::DropKeys(_) | Action::DeleteUsers(_) | Action::Publish { .. } | Action::MapChanged => {}
+            Action::DropKeys(_) | Action::ApplyUsers(_) | Action::Publish { .. } | Action::MapChanged => {}
         }
     }
 

@@ -7,14 +7,14 @@ use super::in_sync::{ReplicaFacts, SyncState};
 use super::ownership::Grant;
 use super::peers::Peers;
 use super::{
-    BusBytes, DataFacts, Ends, LinkId, Machine, Now, data, drafts, failover, in_sync, orders, ownership, packets,
-    peers, step,
+    BusBytes, DataFacts, Ends, LinkId, Machine, Now, data, drafts, failover, group, in_sync, orders, ownership,
+    packets, peers, step,
 };
 use crate::base::hex::HexId;
 use crate::base::leadership::Files;
 use crate::base::slot::SlotSet;
 use crate::cluster::core_ports::CorePorts;
-use crate::cluster::group_users::UserChange;
+use crate::cluster::group_users::UserEvent;
 use crate::cluster::message::Message;
 use crate::cluster::settings::ClusterSettings;
 use crate::cluster::slot_changes::SlotChanges;
@@ -109,6 +109,8 @@ pub enum Fact<'a> {
     DraftOvertaken(&'a Draft),
     /// nodes.conf may have the result of an order that was not carried out. It must be synced again at once.
     FileAhead,
+    /// Something has happened to the users of this member of a group, at this Unix time.
+    Users { event: UserEvent, at_ms: u64 },
     /// CONFIG RESETSTAT has run.
     StatsReset,
 }
@@ -177,12 +179,6 @@ impl Machine {
         failover::is_paused_place_reached(self.read())
     }
 
-    /// Stores changes of the group's users, and returns those that are not outdated.
-    pub fn merge_users(&mut self, changes: Vec<UserChange>) -> Vec<UserChange> {
-        self.outbox.is_unsaved = true;
-        self.state.group_users.merge(changes)
-    }
-
     /// Takes note of a fact, within a step or between two.
     pub fn note(&mut self, fact: Fact<'_>) {
         match fact {
@@ -207,6 +203,7 @@ impl Machine {
             }
             Fact::DraftOvertaken(draft) => drafts::release_pledges(self, draft.last_pledge),
             Fact::FileAhead => self.storing.pledge(&mut self.outbox),
+            Fact::Users { event, at_ms } => self.apply(|scope| group::record_users(scope, event, at_ms)),
             Fact::StatsReset => self.peers.reset_stats(),
         }
     }

@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `data` | What this node has of its shard's data |
 //! | `storing` | What waits for nodes.conf |
-//! | `group` | The listed members of a failover group, and its founding |
+//! | `group` | The listed members of a failover group, its founding, and the exchange of its users |
 //! | `peers` | Links, meetings, gossip, bans, failure detection |
 //! | `in_sync` | Followers, leases, and moves between in-sync sets |
 //! | `ownership` | Claims, grants and open slots. It gives slots their owners, and members their roles |
@@ -144,8 +144,8 @@ pub enum Action {
     SyncFiles,
     /// Delete the keys of these slots, which belong to another node now.
     DropKeys(Box<SlotSet>),
-    /// Delete these users, if this node has them. Another member of its group has told of that.
-    DeleteUsers(Vec<Vec<u8>>),
+    /// Set the users with these names as the group has them now.
+    ApplyUsers(Vec<Vec<u8>>),
     /// The shard map has a new version, which may decide on slots that are moving.
     MapChanged,
     /// Write these changes of open slots to the replication stream.

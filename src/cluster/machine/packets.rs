@@ -180,7 +180,8 @@ pub(super) fn handle_sync_message(
             machine.in_sync.take_lease(Member { node: header.sender, copy }, asked_ms.min(now.ms), for_ms);
         }
         SyncMessage::TakeOver => machine.apply(|scope| failover::handle_takeover_order(scope, now, sender)),
-        SyncMessage::DeletedUsers(text) => group::merge_deletions(&mut machine.state, &mut machine.outbox, &text),
+        SyncMessage::Users(text) => machine.apply(|scope| group::merge_users(scope, &text)),
+        SyncMessage::DeletedUsers(text) => machine.apply(|scope| group::merge_deletions(scope, &text)),
         SyncMessage::Map(_) | SyncMessage::Version => {}
         _ if !is_same_version => {}
         SyncMessage::AskConfirmation(asked_ms) => machine.apply(|scope| in_sync::confirm(scope, link, asked_ms)),

@@ -227,6 +227,10 @@ impl GroupView<'_> {
         group::group_route(self.0.read(), &|node| self.0.peers.ip_of(node))
     }
 
+    pub fn needs_users_in_stream(self) -> bool {
+        group::needs_users_in_stream(&self.0.state)
+    }
+
     pub fn takes_replicaof(self) -> bool {
         group::takes_replicaof(&self.0.state)
     }

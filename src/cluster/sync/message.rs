@@ -36,7 +36,9 @@ pub enum SyncMessage {
     Confirmation(u64),
     /// In a failover group, in both modes: an operator has ordered a failover, and the receiver is to take over.
     TakeOver,
-    /// In a failover group: the deletions of `cluster::group_users`, as its text.
+    /// In a failover group: changes of `cluster::group_users`, as its text.
+    Users(String),
+    /// The same from or for an earlier release, which exchanges only deletions.
     DeletedUsers(String),
 }
 
@@ -48,6 +50,7 @@ impl SyncMessage {
         Some(match words[..] {
             ["map", map] => SyncMessage::Map(ShardMap::parse(map)?),
             ["take-over"] => SyncMessage::TakeOver,
+            ["users", text] => SyncMessage::Users(text.to_owned()),
             ["deleted-users", text] => SyncMessage::DeletedUsers(text.to_owned()),
             ["version"] => SyncMessage::Version,
             ["prepare", ballot] => SyncMessage::Prepare(number(ballot)?),
@@ -75,6 +78,7 @@ impl fmt::Display for SyncMessage {
         match self {
             SyncMessage::Map(map) => write!(out, "map {map}"),
             SyncMessage::TakeOver => write!(out, "take-over"),
+            SyncMessage::Users(text) => write!(out, "users {text}"),
             SyncMessage::DeletedUsers(text) => write!(out, "deleted-users {text}"),
             SyncMessage::Version => write!(out, "version"),
             SyncMessage::Prepare(ballot) => write!(out, "prepare {ballot}"),

@@ -3,8 +3,7 @@
 use crate::acl::{self, DEFAULT_USER, Notation, RuleError, RuleFault, Selector, User};
 use crate::base::whole_file;
 use crate::engine::accounts::check_rule;
-use crate::engine::accounts::group::{change_for, end_needless_requirepass, is_of_group};
-use crate::engine::client::ClientPort;
+use crate::engine::accounts::group::{self, change_for, end_needless_requirepass};
 use crate::engine::context::{Context, FirstContext};
 use crate::engine::error::CommandError;
 use crate::engine::spec::CommandResult;
@@ -122,7 +121,7 @@ pub(super) fn load(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     }
     let node = cx.core.node_mut();
     let config = node.config.clone();
-    let mut loaded = node.disk_waits.run(move || config.users(check_rule))?.map_err(|error| {
+    let (loaded, has_default) = node.disk_waits.run(move || config.reread_users(check_rule))?.map_err(|error| {
         let place =
             error.file.filter(|file| *file == cx.core.config.aclfile).map(|file| format!("{file}:{}: ", error.line));
         CommandError::formatted(format!(
@@ -131,17 +130,7 @@ pub(super) fn load(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
             error.reason
         ))
     })?;
-    let (mut changes, is_for_all) = (Vec::new(), cx.caller.port == ClientPort::Group);
-    for account in cx.core.accounts.all() {
-        let new = loaded.remove(&account.name);
-        // Other members of a group may have another version. The default user stays with `requirepass` unless it changes.
-        if new.as_ref() != Some(&account.user) || is_for_all && account.name != DEFAULT_USER {
-            changes.push((account.name.clone(), new));
-        }
-    }
-    changes.extend(loaded.into_iter().map(|(name, user)| (name, Some(user))));
-    changes.retain(|(name, _)| is_for_all || !is_of_group(&cx.core, name));
-    change_for(&mut cx.core, changes, &cx.caller)?;
+    group::load(&mut cx.core, loaded, has_default, &cx.caller)?;
     cx.reply.ok();
     Ok(())
 }
@@ -156,14 +145,16 @@ pub(super) fn save(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
         text.extend(acl::write_line(&account.name, &account.user, Notation::AclFile));
         text.push(b'\n');
     }
+    let users = cx.core.accounts.users();
     let node = cx.core.node_mut();
     let path = node.config.aclfile.clone();
-    node.disk_waits.run(move || whole_file::replace(&path, &text))?.map_err(|error| {
+    let saved = node.disk_waits.run(move || whole_file::replace(&path, &text).map(|()| users))?.map_err(|error| {
         tracing::warn!("Writing ACL file for ACL SAVE: {error}");
         CommandError::text_static(
             "ERR There was an error trying to save the ACLs. Please check the server logs for more information",
         )
     })?;
+    group::note_save(&mut cx.core, &saved);
     cx.reply.ok();
     Ok(())
 }

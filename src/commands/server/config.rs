@@ -3,7 +3,7 @@
 //! Core 0 has the settings that count. CONFIG SET checks all of them, applies what reaches beyond the process's own
 //! data (ports, folder, limits, log), and publishes the new snapshot, which every core has before the reply leaves.
 
-use crate::acl::{DEFAULT_USER, PasswordDigest};
+use crate::acl::{DEFAULT_USER, PasswordDigest, Users};
 use crate::base::whole_file;
 use crate::cluster::machine::SyncObstacle;
 use crate::cluster::membership::{Durability, SYNC_NEEDS_CLUSTER};
@@ -134,6 +134,10 @@ pub fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
         && *password == node.config.requirepass
         && (password.is_empty() || cx.core.accounts.default_user().accepts(&PasswordDigest::of(password)))
     {
+        if password.is_empty() && config.is_in_group() && cx.core.accounts.default_user().passwords.is_some() {
+            let reason = "the group's default user has its passwords from elsewhere. Use ACL SETUSER default nopass";
+            return Err(refusal(SetError::failed("requirepass", reason)));
+        }
         changed.retain(|name| *name != "requirepass");
         config.file_rows.clone_from(&cx.core.config.file_rows);
     }
@@ -165,7 +169,7 @@ pub fn set(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     if changed.contains(&"requirepass") {
         let user = cx.core.accounts.default_user().with_requirepass(&cx.core.config.requirepass);
-        // Settings are never for all members of a group.
+        // The setting has changed already, so a handover must not refuse this.
         let caller = Caller { port: ClientPort::Node, ..cx.caller };
         accounts::group::change_for(&mut cx.core, vec![(DEFAULT_USER.to_vec(), Some(user))], &caller)?;
     }
@@ -300,18 +304,23 @@ fn reason(error: &std::io::Error) -> String {
 /// CONFIG REWRITE.
 fn rewrite(cx: &mut FirstContext<'_>, _: &Args<'_>) -> CommandResult {
     let job = rewrite_job(&cx.core)?;
-    cx.core.node_mut().disk_waits.run(job)??;
+    let saved = cx.core.node_mut().disk_waits.run(job)??;
+    accounts::group::note_rewrite(&mut cx.core, &saved);
     cx.reply.ok();
     Ok(())
 }
 
 /// As CONFIG REWRITE, but the core waits for the disk.
-pub fn rewrite_file(core: &FirstCore<'_>) -> CommandResult {
-    core.node().disk_waits.run_now(rewrite_job(core)?)
+pub fn rewrite_file(core: &mut FirstCore<'_>) -> CommandResult {
+    let saved = core.node().disk_waits.run_now(rewrite_job(core)?)?;
+    accounts::group::note_rewrite(core, &saved);
+    Ok(())
 }
 
-/// The job that writes the settings in effect to the file that the node was started with.
-fn rewrite_job(core: &FirstCore<'_>) -> Result<impl FnOnce() -> CommandResult + Send + use<>, CommandError> {
+/// The job that writes the settings in effect to the file that the node was started with. It returns the users of then.
+fn rewrite_job(
+    core: &FirstCore<'_>,
+) -> Result<impl FnOnce() -> Result<Users, CommandError> + Send + use<>, CommandError> {
     let path = core.facts.config_file.clone();
     if path.is_empty() {
         return Err(CommandError::text_static("ERR The server is running without a config file"));
@@ -330,7 +339,7 @@ fn rewrite_job(core: &FirstCore<'_>) -> Result<impl FnOnce() -> CommandResult + 
             CommandError::formatted(format!("ERR Rewriting config file: {reason}"))
         })?;
         tracing::info!("CONFIG REWRITE executed with success.");
-        Ok(())
+        Ok(users)
     })
 }
 

@@ -128,7 +128,7 @@ fn shutdown(cx: &mut FirstContext<'_>, args: &Args<'_>) -> CommandResult {
 ///
 /// # Errors
 /// The node is ending already, or would lose data or settings.
-pub fn prepare_restart(core: &FirstCore<'_>, options: ShutdownOptions) -> CommandResult {
+pub fn prepare_restart(core: &mut FirstCore<'_>, options: ShutdownOptions) -> CommandResult {
     if core.node().persistence.saving.is_shutting_down() {
         return Err(CommandError::text_static("ERR A shutdown is in progress"));
     }

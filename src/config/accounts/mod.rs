@@ -37,13 +37,21 @@ impl Config {
     /// # Errors
     /// The first line that is wrong, or the `aclfile` cannot be read again.
     pub fn users(&self, check_command: CommandCheck) -> Result<Users, ConfigError> {
+        self.reread_users(check_command).map(|(users, _)| users)
+    }
+
+    /// As [`Config::users`], and whether the `aclfile` has a line for the default user.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn reread_users(&self, check_command: CommandCheck) -> Result<(Users, bool), ConfigError> {
         if self.aclfile_is_piped() {
             return Err(ConfigError::whole(&format!("'{}' is no file, and cannot be read again", self.aclfile)));
         }
         let rows = self.rows_of_aclfile()?;
         let users = self.users_with(&rows, check_command)?;
         self.warnings_about_users(&rows, &users).iter().for_each(|warning| tracing::warn!("{warning}"));
-        Ok(users)
+        Ok((users, has_default(&rows)))
     }
 
     /// The users of the configuration and of these lines of the `aclfile`. The default user is always among them: without
@@ -90,8 +98,7 @@ impl Config {
             ))
         };
         let mut warnings: Vec<String> = self.user_rows().chain(in_file).filter_map(about_invisible).collect();
-        let has_default = in_file.iter().any(|row| row.words.get(1).is_some_and(|name| name == DEFAULT_USER));
-        if !self.aclfile.is_empty() && !has_default && users[DEFAULT_USER].is_open() {
+        if !self.aclfile.is_empty() && !has_default(in_file) && users[DEFAULT_USER].is_open() {
             let lack = if in_file.is_empty() { "is empty" } else { "has no line for the user default" };
             warnings.push(format!(
                 "The aclfile '{}' {lack}, so this node is open: clients may run all commands without a password. Add \
@@ -227,6 +234,10 @@ impl Config {
         // ACL SAVE writes the aclfile.
         if self.aclfile.is_empty() && next.users != *users { Err(OTHER_USERS) } else { Ok(()) }
     }
+}
+
+fn has_default(rows: &[FileRow]) -> bool {
+    rows.iter().any(|row| row.words.get(1).is_some_and(|name| name == DEFAULT_USER))
 }
 
 /// The name and the user that a line defines.

@@ -1,161 +1,98 @@
-//! Users that were changed through `group-port`, which all members of the group must have (core 0).
+//! Connects the users of this node with those of its failover group (core 0).
 //!
-//! The primary writes each change to its replication stream, and all of them for each replica that connects. So
-//! a member that is new or was away gets them too. Only digests of passwords are sent. Each member keeps them in nodes.conf
-//! (`cluster::group_users`), and a start puts them in place of the configured users with these names.
-//!
-//! They are two arguments of `REPLCONF capa`, which other servers ignore. Earlier releases know only the first:
-//!
-//! ```text
-//! slotcore-users
-//! user <name> <rule>...       as in a configuration file
-//! deleted <name>
-//!
-//! <version>,<version>...      one for each of these lines
-//! ```
+//! Commands and files report to `cluster::group_users`, which decides what counts, and [`apply`] follows it.
 
+use super::group_stream;
 use crate::acl::{self, DEFAULT_USER, Notation, User, Users};
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
-use crate::base::number::parse_i64;
-use crate::cluster::group_users::{GroupUsers, UserChange};
+use crate::base::clock::Clock;
+use crate::cluster::group_users::{Change, GroupUsers, NamedLines, UserEvent, UserLines};
+use crate::cluster::membership::Membership;
 use crate::config::Config;
 use crate::engine::client::{Caller, ClientPort};
-use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::node::FirstCore;
-use crate::replication::state::Hold;
-use crate::resp::write_request;
-
-const HEADER: &[u8] = b"slotcore-users\n";
-const DELETED: &[u8] = b"deleted ";
 
 /// A name and its user, or `None` if that is deleted.
-type Change = (Vec<u8>, Option<User>);
+type NamedUser = (Vec<u8>, Option<User>);
 
-/// Changes users on this node. They change on all members if the caller has come through `group-port`, or if they are the group's
-/// users already and this node is the primary.
+/// Changes users at a command: on this node, and on all members if it is in a group.
 ///
 /// # Errors
-/// Those of [`super::change`], or the other members cannot be told now. Nothing is changed.
-pub fn change_for(core: &mut FirstCore<'_>, users: Vec<Change>, caller: &Caller) -> Result<(), CommandError> {
-    let (is_for_all, is_primary) = (caller.port == ClientPort::Group, may_write_stream(core));
-    let now_ms = u64::try_from(core.clock.unix().get()).unwrap_or(0);
-    let stored_change = |(name, user): &Change| {
-        let known = stored(core)?.version_of(name);
-        // A change on a replica keeps the version, so the primary's user replaces it.
-        let version = if is_primary { now_ms.max(known + 1) } else { known };
-        let line = user.as_ref().map(|user| acl::write_line(name, user, Notation::Configuration));
-        let is_stored = is_for_all || known > 0 && (is_primary || line.is_some());
-        (is_stored && acl::is_valid_name(name)).then(|| UserChange { name: name.clone(), version, line })
-    };
-    let changes: Vec<UserChange> = users.iter().filter_map(stored_change).collect();
-    if is_for_all && !is_primary {
-        return Err(CommandError::text_static("TRYAGAIN The group is changing its master"));
+/// Those of [`super::change`], or the caller has come through `group-port` during a handover. Nothing is changed.
+pub fn change_for(core: &mut FirstCore<'_>, users: Vec<NamedUser>, caller: &Caller) -> Result<(), CommandError> {
+    change_and_report(core, users, caller, UserEvent::Changed)
+}
+
+/// ACL LOAD: makes `loaded` the only users. In a group, the default user stays unless the file `has_default`: this
+/// member's `requirepass` may be older than the group's password.
+///
+/// # Errors
+/// As [`change_for`].
+pub fn load(core: &mut FirstCore<'_>, loaded: Users, has_default: bool, caller: &Caller) -> Result<(), CommandError> {
+    let mut gone: Vec<Vec<u8>> = core.accounts.all().map(|account| account.name.clone()).collect();
+    // Also those that a command has deleted before: the group must know that they have left the file.
+    if let Some(group) = stored(core) {
+        gone.extend(
+            group.names_in_files().into_iter().filter(|name| core.accounts.find(name).is_none()).map(Vec::from),
+        );
     }
-    super::change(core, users, caller.client)?;
-    let changes = store(core, changes);
-    write_to_stream(core, changes);
-    Ok(())
+    gone.retain(|name| !loaded.contains_key(name));
+    let mut users: Vec<NamedUser> = gone.into_iter().map(|name| (name, None)).collect();
+    users.extend(loaded.into_iter().map(|(name, user)| (name, Some(user))));
+    users.retain(|(name, _)| name != DEFAULT_USER || has_default || !core.config.is_in_group());
+    change_and_report(core, users, caller, UserEvent::Loaded)
 }
 
-/// Whether this name has been changed through `group-port`. No file of one member changes such a user.
-pub fn is_of_group(core: &FirstCore<'_>, name: &[u8]) -> bool {
-    stored(core).is_some_and(|users| users.version_of(name) > 0)
+/// ACL SAVE has written these users. The next start must not take them for an edit.
+pub fn note_save(core: &mut FirstCore<'_>, users: &Users) {
+    report(core, UserEvent::Saved(lines_of(users)));
 }
 
-fn stored<'a>(core: &'a FirstCore<'_>) -> Option<&'a GroupUsers> {
-    core.node().cluster.as_deref().map(|group| &group.state().group_users)
-}
-
-/// Returns the changes that are not outdated.
-fn store(core: &mut FirstCore<'_>, changes: Vec<UserChange>) -> Vec<UserChange> {
-    let group = core.node_mut().cluster.as_deref_mut().filter(|_| !changes.is_empty());
-    group.map_or_else(Vec::new, |group| group.merge_users(changes))
-}
-
-/// Writes all users of the group to the replication stream, if this node is a primary.
-pub fn tell_replicas(core: &mut FirstCore<'_>) {
-    let all = stored(core).iter().flat_map(|users| users.latest()).collect();
-    write_to_stream(core, all);
-}
-
-fn write_to_stream(core: &mut FirstCore<'_>, changes: Vec<UserChange>) {
-    if changes.is_empty() || !may_write_stream(core) {
-        return;
+/// The same for CONFIG REWRITE. Beside an `aclfile`, it writes only the passwords of the default user.
+pub fn note_rewrite(core: &mut FirstCore<'_>, users: &Users) {
+    if core.config.aclfile.is_empty() {
+        return note_save(core, users);
     }
-    let entry =
-        |UserChange { name, version, line }| (line.unwrap_or_else(|| [DELETED, &name].concat()), version.to_string());
-    let (lines, versions): (Vec<Vec<u8>>, Vec<String>) = changes.into_iter().map(entry).unzip();
-    let (list, versions, mut bytes) = ([HEADER, &lines.join(&b'\n')].concat(), versions.join(","), Vec::new());
-    write_request(&mut bytes, [&b"REPLCONF"[..], b"capa", &list, b"capa", versions.as_bytes()].into_iter());
-    core.node_mut().replication.say(CoreId::FIRST.index(), &bytes);
+    let mut lines = stored(core).map(GroupUsers::configured).unwrap_or_default();
+    let Some((name, before)) = lines.get(DEFAULT_USER).and_then(|line| parse_line(line)) else { return };
+    let line = line_of(&name, &User { passwords: users[DEFAULT_USER].passwords.clone(), ..before });
+    lines.insert(name, line);
+    report(core, UserEvent::Saved(lines));
 }
 
-/// Gives a node that starts the users of its group.
-pub fn apply_stored(stored: &GroupUsers, users: &mut Users, config: &mut Config) {
-    for UserChange { name, line, .. } in stored.latest() {
-        match line.map(|line| parse_line(&line)) {
-            None if name == DEFAULT_USER => {}
-            None => _ = users.remove(&name),
-            Some(Some((name, Some(user)))) => {
-                if name == DEFAULT_USER && user.passwords.is_none() {
-                    config.requirepass.clear();
-                }
-                if users.get(&name).is_some_and(|configured| *configured != user) {
-                    tracing::info!("The user {} of the group replaces the configured one.", name.escape_ascii());
-                }
-                users.insert(name, user);
-            }
-            Some(_) => {
-                tracing::warn!("nodes.conf has a user that this release cannot read. The user is left as configured.")
-            }
+/// Reports the configured `users` of a member that starts, and replaces them by those of its group.
+pub fn start(group: &mut Membership, clock: &Clock, users: &mut Users, config: &mut Config) {
+    group.note_users(clock, UserEvent::Started(lines_of(users)));
+    for (name, user) in group.state().group_users.latest().filter_map(|(name, change)| user_after(name, change)) {
+        if users.get(&name).is_some_and(|configured| Some(configured) != user.as_ref()) {
+            tracing::info!("The user {} is not as configured: the group has a later change.", name.escape_ascii());
         }
-    }
-}
-
-/// Deletes the users that another member has told of.
-pub fn delete(core: &mut FirstCore<'_>, names: Vec<Vec<u8>>) {
-    let deletions = names.into_iter().filter(|name| name != DEFAULT_USER).map(|name| (name, None));
-    apply_changes(core, deletions.collect(), ClientRef::default());
-}
-
-/// Whether an argument of `REPLCONF capa` lists users.
-pub fn is_list(text: &[u8]) -> bool {
-    text.starts_with(HEADER)
-}
-
-/// Applies the list of the primary, whose connection is `link`. A replica outside of the group keeps its own users.
-pub fn follow(core: &mut FirstCore<'_>, text: &[u8], versions: Option<&[u8]>, link: ClientRef) {
-    let Some(lines) = text.strip_prefix(HEADER).filter(|_| core.config.is_in_group()) else { return };
-    let mut versions = versions.unwrap_or_default().split(|byte| *byte == b',').map(parse_i64);
-    let mut changes = Vec::new();
-    for line in lines.split(|byte| *byte == b'\n') {
-        let version = versions.next().flatten().and_then(|version| u64::try_from(version).ok());
-        let Some((name, user)) = parse_line(line) else {
-            tracing::warn!("The master has sent a user that this release cannot read. The user is left unchanged.");
-            continue;
+        match user {
+            Some(user) => users.insert(name, user),
+            None => users.remove(&name),
         };
-        // What an earlier release sends counts as new.
-        let version = version.unwrap_or_else(|| stored(core).map_or(0, |users| users.version_of(&name)) + 1);
-        changes.push(UserChange { name, version, line: user.map(|_| line.to_vec()) });
     }
-    let change = |UserChange { name, line, .. }| line.map_or(Some((name, None)), |line| parse_line(&line));
-    let changes = store(core, changes).into_iter().filter_map(change).collect();
-    apply_changes(core, changes, link);
+    if users[DEFAULT_USER].passwords.is_none() {
+        config.requirepass.clear();
+    }
 }
 
-/// Makes the changes of another member, as far as this node's users differ.
-fn apply_changes(core: &mut FirstCore<'_>, mut changes: Vec<Change>, link: ClientRef) {
-    changes.retain(|(name, user)| user_of(core, name) != user.as_ref());
-    if changes.is_empty() {
+/// Sets the users with these names as the group has them.
+pub fn apply(core: &mut FirstCore<'_>, names: &[Vec<u8>]) {
+    group_stream::pass_on(core, names);
+    let of_group = |name: &Vec<u8>| user_after(name, stored(core)?.latest_of(name)?);
+    let users: Vec<NamedUser> = names.iter().filter_map(of_group).filter(|user| differs(core, user)).collect();
+    if users.is_empty() {
         return;
     }
-    let changes_default = changes.iter().any(|(name, _)| name == DEFAULT_USER);
-    match super::change(core, changes, link) {
-        Ok(()) if changes_default => end_needless_requirepass(core),
-        Ok(()) => {}
-        Err(error) => tracing::warn!("Can't apply the users of the master: {}", error.text()),
+    for (name, user) in &users {
+        let verb = if user.is_some() { "set" } else { "deleted" };
+        tracing::info!("The group has {verb} the user {}.", name.escape_ascii());
+    }
+    match super::change(core, users, ClientRef::default()) {
+        Ok(()) => end_needless_requirepass(core),
+        Err(error) => tracing::warn!("Can't apply the users of the group: {}", error.text()),
     }
 }
 
@@ -167,21 +104,58 @@ pub fn end_needless_requirepass(core: &mut FirstCore<'_>) {
     }
 }
 
-fn parse_line(line: &[u8]) -> Option<Change> {
-    match line.strip_prefix(DELETED) {
-        Some(name) => (name != DEFAULT_USER).then(|| (name.to_vec(), None)),
-        None => {
-            acl::user_in(&acl::read_line(line, Notation::Configuration)).map(|(name, user)| (name.to_vec(), Some(user)))
-        }
+fn change_and_report(
+    core: &mut FirstCore<'_>,
+    mut users: Vec<NamedUser>,
+    caller: &Caller,
+    event: fn(NamedLines) -> UserEvent,
+) -> Result<(), CommandError> {
+    if caller.port == ClientPort::Group && !group_stream::may_write_stream(core) {
+        return Err(CommandError::text_static("TRYAGAIN The group is changing its master"));
+    }
+    // A user that stays as it is here is reported too: a member out of reach may have changed it before.
+    let reported = users.iter().filter(|(name, _)| core.config.is_in_group() && acl::is_valid_name(name));
+    let lines = reported.map(|(name, user)| (name.clone(), user.as_ref().map(|user| line_of(name, user)))).collect();
+    users.retain(|user| differs(core, user));
+    super::change(core, users, caller.client)?;
+    report(core, event(lines));
+    Ok(())
+}
+
+/// The other members are told at the end of this turn. Does nothing outside of a group.
+pub(super) fn report(core: &mut FirstCore<'_>, event: UserEvent) {
+    let clock = core.clock;
+    if let Some(group) = core.node_mut().cluster.as_deref_mut().filter(|one| one.state().is_in_group()) {
+        group.note_users(&clock, event);
     }
 }
 
-fn user_of<'a>(core: &'a Core, name: &[u8]) -> Option<&'a User> {
-    core.accounts.find(name).map(|id| &core.accounts.get(id).user)
+pub(super) fn stored<'a>(core: &'a FirstCore<'_>) -> Option<&'a GroupUsers> {
+    core.node().cluster.as_deref().map(|group| &group.state().group_users)
 }
 
-/// The stream of a replica is its primary's, and a replica that takes over has been told where this one ends.
-pub fn may_write_stream(core: &FirstCore<'_>) -> bool {
-    let replication = &core.node().replication;
-    replication.upstream.is_none() && !replication.are_writes_held_for(Hold::Cluster)
+fn differs(core: &FirstCore<'_>, (name, user): &NamedUser) -> bool {
+    core.accounts.find(name).map(|id| &core.accounts.get(id).user) != user.as_ref()
+}
+
+/// `None` if the change cannot be made.
+fn user_after(name: &[u8], change: &Change) -> Option<NamedUser> {
+    let Some(line) = &change.line else { return (name != DEFAULT_USER).then(|| (name.to_vec(), None)) };
+    let parsed = parse_line(line).filter(|(in_line, _)| in_line == name);
+    if parsed.is_none() {
+        tracing::warn!("The group has a user that this release cannot read. The user is left unchanged.");
+    }
+    parsed.map(|(name, user)| (name, Some(user)))
+}
+
+pub(super) fn parse_line(line: &[u8]) -> Option<(Vec<u8>, User)> {
+    acl::user_in(&acl::read_line(line, Notation::Configuration)).map(|(name, user)| (name.to_vec(), user))
+}
+
+fn line_of(name: &[u8], user: &User) -> Vec<u8> {
+    acl::write_line(name, user, Notation::Configuration)
+}
+
+fn lines_of(users: &Users) -> UserLines {
+    users.iter().map(|(name, user)| (name.clone(), line_of(name, user))).collect()
 }

@@ -6,6 +6,7 @@
 
 mod commands;
 pub mod group;
+pub mod group_stream;
 pub mod log;
 mod patterns;
 pub mod rights;

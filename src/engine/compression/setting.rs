@@ -11,7 +11,7 @@
 
 use crate::base::core_id::CoreId;
 use crate::config::ValueCompression;
-use crate::engine::accounts::group::may_write_stream;
+use crate::engine::accounts::group_stream::may_write_stream;
 use crate::engine::node::FirstCore;
 use crate::persistence::aof::format::compression_annotation;
 use crate::resp::write_request;

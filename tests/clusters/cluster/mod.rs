@@ -75,6 +75,14 @@ impl Cluster {
         node
     }
 
+    /// Adds a node on a new host, and does not start it.
+    pub fn add_host(&self) -> Node {
+        let mut nodes = self.nodes.lock().unwrap();
+        let node = Node::new(nodes.len(), &self.options);
+        nodes.push(node.clone());
+        node
+    }
+
     pub fn node(&self, index: usize) -> Node {
         self.nodes.lock().unwrap()[index].clone()
     }

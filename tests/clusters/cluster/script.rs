@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use slotcore::base::slot::SLOTS_COUNT;
 
 use super::{Client, Cluster, Node, OPTIONS, PORT, Value, wait_until};
+use crate::linux::Link;
 
 /// What is acknowledged is on the disk, and comes back with the node.
 pub const DURABLE: &str = "--appendonly yes --appendfsync always";
@@ -17,7 +18,22 @@ pub fn with_cores(seed: u64, options: &str) -> String {
     format!("--cores {} --active-cores all {options}", 1 << (seed % 3))
 }
 
+/// The options for one replication mode and one `appendfsync`. Six seeds in a row have all pairs.
+pub fn with_durability(seed: u64, options: &str) -> String {
+    let mode = ["async", "sync"][seed as usize % 2];
+    let policy = ["no", "everysec", "always"][seed as usize % 3];
+    format!("--replication-mode {mode} --appendonly yes --appendfsync {policy} {options}")
+}
+
 impl Cluster {
+    /// Cuts all links between `node` and the other nodes, or mends them.
+    pub fn isolate(&self, node: &Node, is_down: bool) {
+        for other in self.nodes().iter().filter(|other| *other != node) {
+            node.host.set_link_to(other.host, Link { is_down, ..Link::default() });
+            other.host.set_link_to(node.host, Link { is_down, ..Link::default() });
+        }
+    }
+
     /// Starts nodes that do not know each other.
     pub fn unjoined(nodes_count: usize, options: &str) -> Cluster {
         let cluster = Cluster { options: format!("{OPTIONS} {options}"), nodes: Mutex::default() };

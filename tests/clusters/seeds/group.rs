@@ -35,6 +35,7 @@ pub const ACTIONS: &[Action] = &[
     Action { name: "add-member", run: |stage, _, _| change_members(stage, |_| add_member(stage)) },
     Action { name: "remove-member", run: remove_member },
     Action { name: "replace-member", run: replace_member },
+    Action { name: "change-user", run: change_user },
 ];
 
 const OPERATIONS: &[&str] = &[
@@ -45,6 +46,8 @@ const OPERATIONS: &[&str] = &[
     "remove-member",
     "remove-member",
     "replace-member",
+    "change-user",
+    "change-user",
     "resync",
     "rewrite",
     "save",
@@ -108,6 +111,7 @@ pub fn live(plan: Plan) {
     let mut has_lost = false;
     play_and_recover(&stage, clients::start_all(&stage), |stage| has_lost = recover(stage));
     check_epochs();
+    check_users(&stage);
     checks::check_group_outcome(&stage, &stage.cluster.wait_for_group(), stage.plan.has("sync") && !has_lost);
 }
 
@@ -136,6 +140,24 @@ fn hand_over(_: &Stage, node: &Node, random: &mut Random) {
             linux::note(format_args!("SENTINEL FAILOVER on {node}: {reply:?}"));
         }
     }
+}
+
+fn change_user(_: &Stage, node: &Node, random: &mut Random) {
+    let name = random.pick(&["ann", "bob"]);
+    match random.chance(70) {
+        true => _ = order(node, &format!("ACL SETUSER {name} on resetpass >{}", random.next())),
+        false => _ = order(node, &format!("ACL DELUSER {name}")),
+    }
+}
+
+/// All members come to the same users.
+fn check_users(stage: &Stage) {
+    eventually(stage.plan.node_timeout() * 2, || {
+        let mut lists: Vec<String> =
+            stage.cluster.nodes().iter().map(|node| node.ask("ACL LIST").to_string()).collect();
+        lists.dedup();
+        if lists.len() == 1 { Ok(()) } else { Err(format!("the members have different users: {lists:?}")) }
+    });
 }
 
 /// Runs a change of members once the group has settled, as the manual asks. It gets a function that waits for that.

@@ -110,7 +110,7 @@ pub fn consider_vote(scope: &mut Scope<'_, Failover>, now: Now, link: LinkId, se
         scope.own.forget_election();
     }
     // The candidate must know the deleted users before it takes clients.
-    for body in group::deletions_for(scope.state, sender).into_iter().chain([Body::Vote]) {
+    for body in group::users_for(scope.state, sender).into_iter().chain([Body::Vote]) {
         scope.send_to(sender, body);
     }
 }

@@ -112,5 +112,6 @@ pub fn own_group_contact(state: &ClusterState) -> Option<GroupContact> {
         is_announced: settings.is_announced,
         is_handing_over: state.outlook.is_handing_over,
         deletions_digest: Some(state.group_users.deletions_digest()),
+        users: Some(state.group_users.summary()),
     })
 }

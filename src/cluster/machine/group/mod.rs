@@ -1,28 +1,22 @@
 //! The part `group`: what only the members of a failover group do. They find each other (`meetings`), found the group and
-//! choose its voters (`voters`), and describe it to clients (`status`).
+//! choose its voters (`voters`), agree on its `users`, and describe it to clients (`status`).
 
 mod meetings;
 mod status;
+mod users;
 mod voters;
 
 pub use status::GroupFailoverRefusal;
 
 pub(super) use meetings::{is_needed_for_data, is_of_own_group, own_group_contact};
 pub(super) use status::{choose_replica, group_route, group_status};
+pub(super) use users::{merge_deletions, merge_users, needs_users_in_stream, record_users, tick_users, users_for};
 pub(super) use voters::{
     follow_primary_of_group, note_new_voters, note_starting_role, plan_takeover, takes_replicaof, wanted_voters,
 };
 
 use crate::base::hex::HexId;
 use crate::cluster::node::NodeAddress;
-
-use super::Action;
-use super::outbox::Outbox;
-use crate::cluster::group_users::UserChange;
-use crate::cluster::message::Body;
-use crate::cluster::node::NodeIndex;
-use crate::cluster::state::ClusterState;
-use crate::cluster::sync::message::SyncMessage;
 
 /// What a member knows of its group beside nodes.conf.
 #[derive(Clone, Debug, Default)]
@@ -61,24 +55,5 @@ impl GroupState {
     /// Whether this node was sent REPLICAOF NO ONE before its group had formed.
     pub(super) fn is_promoted(&self) -> bool {
         self.is_promoted
-    }
-}
-
-/// The message with the deleted users that this node knows, if a member has told that it knows other ones.
-pub(super) fn deletions_for(state: &ClusterState, member: NodeIndex) -> Option<Body> {
-    let digest = state.node(member).contact.group.as_ref()?.deletions_digest?;
-    let text = (digest != state.group_users.deletions_digest()).then(|| state.group_users.deletions_text())?;
-    (!text.is_empty()).then(|| Body::Sync(Box::new(SyncMessage::DeletedUsers(text))))
-}
-
-/// Takes over the deleted users that another member knows.
-pub(super) fn merge_deletions(state: &mut ClusterState, outbox: &mut Outbox, text: &str) {
-    let Some(mut changes) = UserChange::parse_all(text).filter(|_| state.is_in_group()) else { return };
-    changes.retain(|change| change.line.is_none());
-    let digest = state.group_users.deletions_digest();
-    let names = state.group_users.merge(changes).into_iter().map(|change| change.name).collect();
-    if digest != state.group_users.deletions_digest() {
-        outbox.is_unsaved = true;
-        outbox.actions.push(Action::DeleteUsers(names));
     }
 }

@@ -247,7 +247,7 @@ pub fn handle_extensions(scope: &mut Scope<'_, Peers>, sender: NodeIndex, extens
         node.contact.group.clone_from(&extensions.group);
         (scope.outbox.is_unjudged, scope.outbox.is_unpublished) = (true, true);
     }
-    if let Some(body) = group::deletions_for(scope.state, sender) {
+    if let Some(body) = group::users_for(scope.state, sender) {
         scope.send_to(sender, body);
     }
     let node = scope.state.node_mut(sender);

@@ -601,8 +601,8 @@ pub fn act(host: &mut impl Host, actions: Vec<Action>) {
             Action::ReleaseWrites => emit_on_first(host, NodeEvent::FailoverEnded),
             Action::SyncFiles => emit_on_first(host, NodeEvent::FailoverCaughtUp),
             Action::MapChanged => emit_on_first(host, NodeEvent::MapChanged),
-            Action::DeleteUsers(names) => {
-                accounts::group::delete(&mut host.first_core(), names);
+            Action::ApplyUsers(names) => {
+                accounts::group::apply(&mut host.first_core(), &names);
                 host.publish_effects();
             }
             Action::DropKeys(slots) => dropped = Some(slots),

@@ -317,7 +317,7 @@ fn carry_out(host: &mut impl FirstHost, action: Action) {
         Action::ReplicasChanged => bus::beat(host),
         Action::TellState => {
             cluster::tell_open_slots(host);
-            crate::engine::accounts::group::tell_replicas(&mut host.first_core());
+            crate::engine::accounts::group_stream::tell_replicas(&mut host.first_core());
             crate::engine::compression::setting::tell_replicas(&mut host.first_core());
         }
         Action::RenewReceipts => state_mut(host).machines.waits.are_receipts_stale = true,

@@ -237,7 +237,7 @@ pub fn request_restart(host: &mut impl Host, client: ReplyTarget, options: Shutd
 }
 
 fn restart(host: &mut impl FirstHost, client: ReplyTarget, options: ShutdownOptions) {
-    match shutdown::prepare_restart(&host.first_core(), options) {
+    match shutdown::prepare_restart(&mut host.first_core(), options) {
         Ok(()) => begin(host, options, Some((client, Box::new(ReplyBuffer::new())))),
         Err(error) => host.answer(client, error_reply(&error)),
     }

@@ -243,10 +243,7 @@ fn run_item(
             compression::setting::follow(&mut host.first_core(), *is_on);
             host.publish_effects();
         }
-        Action::Users => {
-            accounts::group::follow(&mut host.first_core(), &args[2], args.get(4), client);
-            host.publish_effects();
-        }
+        Action::Users => accounts::group_stream::follow(&mut host.first_core(), &args[2], args.get(4)),
         // As in Redis, what is acknowledged ends where the question begins.
         Action::Acknowledge => {
             state_mut(host).machines.following.ack_is_wanted(begin + item.start as u64);

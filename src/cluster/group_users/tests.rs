@@ -1,0 +1,70 @@
+use super::*;
+
+fn file(line: &str) -> UserLines {
+    UserLines::from([(b"a".to_vec(), line.into())])
+}
+
+fn user(line: &str) -> NamedLines {
+    vec![(b"a".to_vec(), Some(line.into()))]
+}
+
+fn member() -> GroupUsers {
+    let mut users = GroupUsers::default();
+    users.record(UserEvent::Started(file("first")), 10);
+    users.merge(users.first_versions());
+    users
+}
+
+/// Lets two members exchange their changes, and returns the line on which they agree.
+fn exchange(one: &mut GroupUsers, other: &mut GroupUsers) -> Vec<u8> {
+    one.merge(parse_changes(&format_changes(other.all())).unwrap());
+    other.merge(parse_changes(&format_changes(one.all())).unwrap());
+    assert_eq!((&one.histories, one.changes_digest), (&other.histories, other.changes_digest));
+    one.latest_of(b"a").unwrap().line.clone().unwrap()
+}
+
+#[test]
+fn an_edit_counts_once_however_many_members_read_it() {
+    let [mut one, mut other] = [member(), member()];
+    one.record(UserEvent::Loaded(user("edited")), 20);
+    one.record(UserEvent::Changed(user("ordered")), 30);
+    one.record(UserEvent::Saved(file("ordered")), 40);
+    other.record(UserEvent::Started(file("edited")), 50);
+    assert_eq!(exchange(&mut one, &mut other), b"ordered");
+    one.record(UserEvent::Started(file("edited")), 60);
+    assert_eq!(exchange(&mut one, &mut other), b"edited");
+}
+
+#[test]
+fn a_member_whose_clock_is_behind_still_changes_a_user() {
+    let [mut one, mut other] = [member(), member()];
+    other.merge(one.record(UserEvent::Changed(user("earlier")), 5000));
+    other.record(UserEvent::Changed(user("later")), 20);
+    assert_eq!(exchange(&mut one, &mut other), b"later");
+}
+
+#[test]
+fn the_variables_are_read_as_they_were_written() {
+    let mut users = member();
+    users.read_variable(b"group-users", b"2:61,2:622c3a,3:61:6e6577").unwrap();
+    assert_eq!(users.deletions_text(), "2:622c3a");
+    users.record(UserEvent::Saved(file("new")), 20);
+    users.record(UserEvent::Started(file("edited")), 30);
+    let mut read = GroupUsers::default();
+    for pair in users.variables().split_whitespace().collect::<Vec<_>>().chunks(2) {
+        read.read_variable(pair[0].as_bytes(), pair[1].as_bytes()).unwrap();
+    }
+    assert_eq!(read, users);
+    for damaged in ["1", "-1:61", "1:6", "1:aé0", "x/1:61", "18446744073709551615:61"] {
+        assert_eq!(parse_changes(damaged), None);
+    }
+}
+
+#[test]
+fn only_the_latest_deletions_and_those_of_configured_users_are_kept() {
+    let mut users = member();
+    users.record(UserEvent::Changed(vec![(b"a".to_vec(), None)]), 0);
+    let deletion = |version: u64| (version.to_string().into(), Change { version, source: Source::Command, line: None });
+    users.merge((2..DELETIONS_MAX as u64 + 2).map(deletion).collect());
+    assert_eq!([b"a", b"2", b"3"].map(|name| users.latest_of(name).is_some()), [true, false, true]);
+}

@@ -1,0 +1,118 @@
+//! How the members of a failover group come to the same users (`cluster::group_users`).
+//!
+//! A member sends its own changes to all others at once, and all that it knows to a member whose ping has another digest.
+//! That needs no primary and no replication link, which a changed password may have broken. Members of earlier releases
+//! exchange only deletions here.
+
+use super::{GroupState, voters};
+use crate::cluster::group::StartingRole;
+use crate::cluster::group_users::{Changes, UserEvent, UsersSummary, format_changes, parse_changes};
+use crate::cluster::machine::Action;
+use crate::cluster::machine::scope::Scope;
+use crate::cluster::message::Body;
+use crate::cluster::node::{ClusterNode, NodeIndex};
+use crate::cluster::queries::is_up;
+use crate::cluster::state::ClusterState;
+use crate::cluster::sync::message::SyncMessage;
+
+/// The files of every member have this user.
+const DEFAULT_USER: &[u8] = b"default";
+
+/// Takes note of what has happened to this member's users at this Unix time.
+pub fn record_users(scope: &mut Scope<'_, GroupState>, event: UserEvent, now_ms: u64) {
+    let changes = scope.state.group_users.record(event, now_ms);
+    scope.outbox.is_unsaved = true;
+    // A node that still loads has no links, and has made its own changes already.
+    if scope.others.data.files().is_some() {
+        announce(scope, changes);
+    }
+}
+
+/// Takes over the changes that another member has sent.
+pub fn merge_users(scope: &mut Scope<'_, GroupState>, text: &str) {
+    let Some(changes) = parse_changes(text).filter(|_| scope.state.is_in_group()) else { return };
+    let changes = scope.state.group_users.merge(changes);
+    apply(scope, changes);
+}
+
+/// Takes over the deletions that a member of an earlier release has sent.
+pub fn merge_deletions(scope: &mut Scope<'_, GroupState>, text: &str) {
+    let Some(changes) = parse_changes(text).filter(|_| scope.state.is_in_group()) else { return };
+    let changes = scope.state.group_users.record(UserEvent::ToldByEarlierRelease(changes), 0);
+    apply(scope, changes);
+}
+
+/// The message for a member whose ping or pong has shown that it knows other changes than this node.
+pub fn users_for(state: &ClusterState, member: NodeIndex) -> Option<Body> {
+    let own = &state.group_users;
+    let told = state.node(member).contact.group.as_ref()?;
+    let message = match told.users {
+        Some(summary) if summary.changes_digest == own.summary().changes_digest => return None,
+        Some(_) => SyncMessage::Users(format_changes(own.all())),
+        None if told.deletions_digest? == own.deletions_digest() => return None,
+        None => SyncMessage::DeletedUsers(own.deletions_text()),
+    };
+    Some(Body::Sync(Box::new(message)))
+}
+
+/// Periodic work: brings in what this member's files have although no edit was noticed. The first primary goes first,
+/// so its users win where the files of a new group differ.
+pub fn tick_users(scope: &mut Scope<'_, GroupState>) {
+    let users = &scope.state.group_users;
+    let own = users.summary();
+    let Some(primary) = voters::serving_member(scope.state) else { return };
+    let differs = |told: UsersSummary| told.changes_digest != own.changes_digest;
+    let may_lack_changes = other_members(scope.state).filter(|node| is_up(node)).filter_map(summary_of).any(differs);
+    let is_primary = primary == NodeIndex::MYSELF;
+    if may_lack_changes || !is_primary && !users.was_in_files(DEFAULT_USER) {
+        return;
+    }
+    let mut changes = users.first_versions();
+    if let Some(joined_ms) = first_join_with_same_files(scope.state).filter(|_| is_primary) {
+        changes.extend(users.edits_by_replacement(joined_ms));
+    }
+    let changes = scope.state.group_users.merge(changes);
+    announce(scope, changes);
+}
+
+/// Whether a member may run a release that takes users only from the replication stream.
+pub fn needs_users_in_stream(state: &ClusterState) -> bool {
+    state.is_in_group() && other_members(state).any(|node| summary_of(node).is_none())
+}
+
+/// When the oldest member with data has joined, if all of them answer and have the same users in their files.
+fn first_join_with_same_files(state: &ClusterState) -> Option<u64> {
+    let own = state.group_users.summary();
+    let has_data = |node: &&ClusterNode| {
+        node.contact.group.as_ref().is_none_or(|told| told.starting_role != StartingRole::Witness)
+    };
+    other_members(state).filter(has_data).try_fold(own.joined_ms, |first_ms, node| {
+        let told = summary_of(node).filter(|told| is_up(node) && told.files_digest == own.files_digest)?;
+        Some(first_ms.min(told.joined_ms))
+    })
+}
+
+fn other_members(state: &ClusterState) -> impl Iterator<Item = &ClusterNode> {
+    state.nodes().iter().skip(1).filter(|node| !node.is_in_handshake())
+}
+
+fn summary_of(node: &ClusterNode) -> Option<UsersSummary> {
+    node.contact.group.as_ref()?.users
+}
+
+fn announce(scope: &mut Scope<'_, GroupState>, changes: Changes) {
+    if !changes.is_empty() {
+        let text = format_changes(changes.iter().map(|(name, change)| (&name[..], change)));
+        scope.broadcast(Body::Sync(Box::new(SyncMessage::Users(text))), &|node| summary_of(node).is_some());
+    }
+    apply(scope, changes);
+}
+
+fn apply(scope: &mut Scope<'_, GroupState>, changes: Changes) {
+    if !changes.is_empty() {
+        let mut names: Vec<Vec<u8>> = changes.into_iter().map(|(name, _)| name).collect();
+        names.dedup();
+        scope.outbox.is_unsaved = true;
+        scope.outbox.actions.push(Action::ApplyUsers(names));
+    }
+}

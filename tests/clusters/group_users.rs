@@ -1,0 +1,235 @@
+//! The users of a failover group: an operator changes them by commands and in files, while members fail and are replaced.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::time::Duration;
+
+use slotcore::acl::PasswordDigest;
+
+use crate::cluster::group::GROUP_PORT;
+use crate::cluster::script::{sleep_ms, with_durability};
+use crate::cluster::{Cluster, Node, eventually, wait_until};
+use crate::linux;
+use crate::random::Random;
+use crate::run::simulate;
+
+const NAMES: &[&str] = &["ann", "bob", "eve"];
+const STEPS_COUNT: usize = 12;
+/// Two node timeouts.
+const AGREEMENT_LIMIT: Duration = Duration::from_secs(2);
+
+/// The password of each user but the default one.
+type Passwords = BTreeMap<&'static str, u64>;
+
+struct Operator {
+    group: Cluster,
+    random: Random,
+    /// What the `aclfile` of all members has.
+    in_files: Passwords,
+    /// What all members must have.
+    wanted: Passwords,
+}
+
+type Step = fn(&mut Operator, &Node);
+
+const STEPS: &[(&str, Step)] = &[
+    ("a command", Operator::command),
+    ("a command on a member that is cut off", |operator, member| {
+        operator.group.isolate(member, true);
+        operator.command(member);
+        sleep_ms(100 + operator.random.below(2500));
+        operator.command(&operator.other_than(member));
+        operator.group.isolate(member, false);
+    }),
+    ("an edit and ACL LOAD", |operator, member| {
+        operator.edit();
+        operator.load(member);
+    }),
+    ("ACL LOAD of an unchanged file", Operator::load),
+    ("an edit and a restart", |operator, member| {
+        // Otherwise the member may never see the version that the edit undoes.
+        operator.load(member);
+        member.shut_down();
+        operator.edit();
+        member.restart();
+    }),
+    ("an edit and a command that a member misses", |operator, member| {
+        member.kill();
+        let other = operator.other_than(member);
+        operator.edit();
+        operator.load(&other);
+        operator.command(&other);
+        sleep_ms(10);
+        member.restart();
+    }),
+    ("ACL SAVE, whose file is copied to all", |operator, member| {
+        member.must("ACL SAVE");
+        operator.in_files = operator.wanted.clone();
+        operator.write_files();
+    }),
+    ("a failover", |_, member| {
+        member.ask("FAILOVER");
+        sleep_ms(300);
+    }),
+    ("a loss of power", |operator, member| {
+        member.lose_power();
+        sleep_ms(operator.random.below(2500));
+        member.restart();
+    }),
+    ("a restart of all", |operator, _| {
+        operator.group.nodes().iter().for_each(Node::kill);
+        operator.group.nodes().iter().for_each(Node::restart);
+    }),
+    ("a new member", Operator::replace),
+];
+
+impl Operator {
+    fn new(seed: u64) -> Operator {
+        let group = Cluster::empty_group(3, &with_durability(seed, "--aclfile /data/users.acl"));
+        let members = [(); 3].map(|()| group.add_host());
+        let in_files = Passwords::from([("ann", 1), ("bob", 2)]);
+        let operator = Operator { group, random: Random::new(seed), wanted: in_files.clone(), in_files };
+        operator.write_files();
+        members.iter().for_each(Node::restart);
+        operator.check();
+        operator
+    }
+
+    fn other_than(&self, member: &Node) -> Node {
+        self.group.node((member.index + 1) % 3)
+    }
+
+    fn command(&mut self, member: &Node) {
+        let name = self.random.pick(NAMES);
+        if self.random.chance(65) {
+            self.wanted.insert(name, self.random.next());
+            member.must(&format!("ACL SETUSER {name} on resetpass >{}", self.wanted[name]));
+        } else {
+            self.wanted.remove(name);
+            member.must(&format!("ACL DELUSER {name}"));
+        }
+    }
+
+    /// Changes one user in all files.
+    fn edit(&mut self) {
+        let name = self.random.pick(NAMES);
+        if self.random.chance(40) && self.in_files.remove(name).is_some() {
+            self.wanted.remove(name);
+        } else {
+            self.in_files.insert(name, self.random.next());
+            self.wanted.insert(name, self.in_files[name]);
+        }
+        self.write_files();
+    }
+
+    fn load(&mut self, member: &Node) {
+        member.must("ACL LOAD");
+        self.wanted = self.in_files.clone();
+    }
+
+    fn replace(&mut self, member: &Node) {
+        member.shut_down();
+        member.host.run(|| std::fs::remove_file("/data/nodes.conf").unwrap());
+        member.restart();
+    }
+
+    fn write_files(&self) {
+        let lines: Vec<String> = self.in_files.iter().map(|(name, word)| format!("user {name} on >{word}\n")).collect();
+        self.group.nodes().iter().for_each(|member| write_file(member, "/data/users.acl", lines.concat()));
+    }
+
+    /// The group serves, and all members have the wanted users.
+    fn check(&self) {
+        self.group.wait_for_group();
+        let has_wanted = |member: &Node| {
+            let list = member.ask("ACL LIST");
+            let is_listed = |(name, password): (&&str, &u64)| {
+                let digest = String::from_utf8(PasswordDigest::of(password.to_string().as_bytes()).text()).unwrap();
+                list.to_string().contains(&format!("user {name} on sanitize-payload #{digest} reset"))
+            };
+            let is_right = list.items().len() == self.wanted.len() + 1 && self.wanted.iter().all(is_listed);
+            is_right.then_some(()).ok_or_else(|| format!("{member} has other users than {:?}: {list}", self.wanted))
+        };
+        eventually(AGREEMENT_LIMIT, || self.group.nodes().iter().try_for_each(has_wanted));
+        // They stay, and reach the disks.
+        sleep_ms(1200);
+        self.group.nodes().iter().try_for_each(has_wanted).unwrap();
+    }
+}
+
+fn write_file(member: &Node, path: &'static str, text: String) {
+    member.host.run(move || {
+        let mut file = std::fs::File::create(path).unwrap();
+        file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).unwrap();
+        std::fs::File::open("/data").and_then(|folder| folder.sync_all()).unwrap();
+    });
+}
+
+#[test]
+fn random_changes_reach_all_members_and_the_last_one_wins() {
+    simulate(12, |seed| {
+        let mut operator = Operator::new(seed);
+        for _ in 0..STEPS_COUNT {
+            let (name, step) = STEPS[operator.random.index(STEPS.len())];
+            let member = operator.group.node(operator.random.index(3));
+            linux::note(format_args!("{name}, on {member}"));
+            step(&mut operator, &member);
+            operator.check();
+        }
+    });
+}
+
+#[test]
+fn the_files_of_new_members_count_when_all_members_are_replaced() {
+    simulate(2, |seed| {
+        let mut operator = Operator::new(seed);
+        operator.group.node(0).must("ACL SETUSER eve on >3");
+        operator.wanted.insert("eve", 3);
+        operator.in_files = Passwords::from([("ann", 4)]);
+        operator.write_files();
+        for member in operator.group.nodes() {
+            operator.check();
+            operator.replace(&member);
+        }
+        operator.wanted = Passwords::from([("ann", 4), ("eve", 3)]);
+        operator.check();
+    });
+}
+
+#[test]
+fn a_new_password_in_the_files_replaces_a_default_user_that_a_command_has_changed() {
+    simulate(2, |seed| {
+        let group = Cluster::empty_group(3, &with_durability(seed, "--include /data/password.conf"));
+        let members = [(); 3].map(|()| group.add_host());
+        for password in ["old", "new"] {
+            let login = format!("AUTH {password}");
+            for member in &members {
+                write_file(member, "/data/password.conf", format!("requirepass {password}\nmasterauth {password}\n"));
+                member.start();
+            }
+            let is_linked = |member: &&Node| {
+                let replies = member.try_ask_all(&[&login, "INFO replication"]);
+                replies.is_ok_and(|replies| replies[1].to_string().contains("master_link_status:up"))
+            };
+            wait_until("the replicas follow", || members.iter().filter(is_linked).count() == 2);
+            assert!(members.iter().all(|member| member.refuses("AUTH old", "WRONGPASS") == (password == "new")));
+            let mut client = members[0].client_at(GROUP_PORT, Duration::from_secs(10)).unwrap();
+            client.check(&[(&login, "+OK"), ("ACL SETUSER default -flushall", "+OK")]);
+            sleep_ms(200);
+            members.iter().for_each(Node::kill);
+        }
+    });
+}
+
+#[test]
+fn a_member_without_requirepass_keeps_the_password_of_its_group() {
+    simulate(1, |seed| {
+        let [one, other] = Operator::new(seed).group.first();
+        one.must("CONFIG SET requirepass word");
+        wait_until("the other wants the password", || other.refuses("PING", "NOAUTH"));
+        let mut client = other.client();
+        client.check(&[("AUTH word", "+OK"), ("ACL LOAD", "+OK")]);
+        assert!(client.ask("CONFIG SET requirepass \"\"").is_error());
+        assert!(other.refuses("PING", "NOAUTH"));
+    });
+}

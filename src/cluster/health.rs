@@ -26,6 +26,8 @@ pub enum Health {
 /// Why the cluster is down for this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outage {
+    /// Another process has this node's id.
+    Duplicate,
     /// This primary has restarted, and a replica may have newer data.
     LostData,
     /// This primary has restarted without all its data, so it is no member of its in-sync set.
@@ -42,6 +44,7 @@ impl Outage {
     /// For the log.
     pub fn explanation(self) -> &'static str {
         match self {
+            Outage::Duplicate => "Another process has the id of this node",
             Outage::LostData => "This master has restarted, and a replica may have newer data",
             Outage::NotInSync => {
                 "This master has restarted without all its data. Only a replica of the in-sync set may take over"
@@ -82,6 +85,8 @@ pub(super) struct Outlook {
     pub(super) is_unconfirmed: bool,
     /// This primary of a group holds its writes for a successor, or is shutting down.
     pub(super) is_handing_over: bool,
+    /// Another process has this node's id, so this one has left the bus for good.
+    pub(super) is_duplicate: bool,
     /// What this node brings to a failover group that has not formed yet.
     pub(super) starting_role: StartingRole,
 }
@@ -140,6 +145,7 @@ impl ClusterState {
         let is_confirmed = self.health() == Health::Ok && !self.outlook.has_lost_data;
         match (self.map().is_group(), self.outlook.starting_role) {
             _ if !self.is_in_group() => GroupRole::Outside,
+            _ if self.outlook.is_duplicate => GroupRole::Fenced,
             (true, _) if self.myself().is_replica() => GroupRole::Replica,
             (true, _) if self.myself().slots_count() > 0 && is_confirmed => GroupRole::Serving,
             (_, StartingRole::Following) => GroupRole::Replica,
@@ -269,6 +275,7 @@ impl ClusterState {
             outage = self.is_about_to_be_replaced().then_some(Outage::Deposed).or(outage);
         }
         match (self.outlook.has_lost_data, self.own_set().is_some()) {
+            _ if self.outlook.is_duplicate => Some(Outage::Duplicate),
             (true, true) => Some(Outage::NotInSync),
             (true, false) => Some(Outage::LostData),
             (false, has_set) => outage.or((has_set && self.outlook.is_unconfirmed).then_some(Outage::Unconfirmed)),

@@ -63,6 +63,7 @@ impl ClusterState {
         if self.is_in_group() {
             let (mut view, group) = (ClusterView::disabled(), self.group_role());
             (view.ok, view.sync, view.group) = (group != GroupRole::Fenced, sync, group);
+            view.is_duplicate = self.outlook.is_duplicate;
             return view;
         }
         let address = |node: &ClusterNode, ports: [u16; 2]| {
@@ -73,6 +74,7 @@ impl ClusterState {
         let mut view = ClusterView::unassigned(address(self.myself(), own_ports));
         view.ok = self.health() == Health::Ok;
         (view.has_lost_data, view.sync) = (self.outlook.has_lost_data, sync);
+        view.is_duplicate = self.outlook.is_duplicate;
         let mut known: HashMap<(NodeIndex, [u16; 2]), ViewNode> = HashMap::default();
         let primary = self.myself().primary();
         // A node is as many entries as it has ports.

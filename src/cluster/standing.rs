@@ -3,6 +3,8 @@
 //! An offset counts the bytes of one history (`replication::history`). The same number in another history says nothing, so an offset
 //! never stands alone here: it comes with the mark of its history, or it is one that its node has in common with its primary.
 
+use std::num::NonZeroU16;
+
 use super::message::Header;
 use super::sync::map::Version;
 use crate::base::leadership::{Condition, DataCopy, HistoryMark, HistoryPlace};
@@ -23,7 +25,12 @@ pub struct Kin {
     pub map_version: Version,
     /// It has the setting `replication-mode sync`.
     pub wants_sync: bool,
+    /// `None` from earlier releases.
+    pub process: Option<ProcessMark>,
 }
+
+/// A random number that tells two processes with one node id apart. The header has no room for a longer one.
+pub type ProcessMark = NonZeroU16;
 
 /// From this revision on, a node pings a new member twice, and follows the successor of a primary without slots.
 pub const MENDING_REVISION: u8 = 1;

@@ -217,6 +217,8 @@ pub struct ClusterView {
     pub ok: bool,
     /// This primary has started from files that may lack writes, and waits for a replica that has them.
     pub has_lost_data: bool,
+    /// Another process has this node's id. No setting lets this one serve reads.
+    pub is_duplicate: bool,
     pub sync: SyncRole,
     pub group: GroupRole,
     /// The open slots are those of this node's primary.
@@ -246,6 +248,7 @@ impl ClusterView {
             is_closed: false,
             ok: false,
             has_lost_data: false,
+            is_duplicate: false,
             sync: SyncRole::Off,
             group: GroupRole::Outside,
             is_replica: false,

@@ -26,6 +26,7 @@ pub enum ProbeFailure {
     Stalled { core: usize, seconds: u64 },
     BusyScript { core: usize },
     FailingDisk,
+    Duplicate,
     NoCluster,
     NoGroup,
     NoMajority,
@@ -46,6 +47,7 @@ impl fmt::Display for ProbeFailure {
             Self::Stalled { core, seconds } => write!(out, "core {core} has been blocked for {seconds} seconds"),
             Self::BusyScript { core } => write!(out, "core {core} is busy with a slow script"),
             Self::FailingDisk => write!(out, "the node cannot write its files"),
+            Self::Duplicate => write!(out, "another process has the id of this node"),
             Self::NoCluster => write!(out, "the node is not part of a cluster that has slots"),
             Self::NoGroup => write!(out, "the node is no voter of its group yet"),
             Self::NoMajority => write!(out, "no majority of the group answers"),
@@ -118,6 +120,9 @@ pub fn check(core: &Core, node: &Node, verdict: Verdict) -> Result<(), ProbeFail
     }
     if verdict.reason(Question::Reads) == Some(Reason::Loading) {
         return Err(ProbeFailure::Loading);
+    }
+    if core.cluster.is_duplicate {
+        return Err(ProbeFailure::Duplicate);
     }
     if core.disk.refusal.is_some() {
         return Err(ProbeFailure::FailingDisk);

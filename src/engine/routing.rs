@@ -165,7 +165,9 @@ fn judge_health(core: &Core, standing: Standing<'_>) -> Result<(), CommandError>
 
 /// Whether the state of the cluster refuses reads of keys, or with `writes` their changes.
 pub fn is_down_for(core: &Core, writes: bool) -> bool {
-    core.cluster.enabled && !core.cluster.ok && (writes || !core.config.cluster_allow_reads_when_down)
+    core.cluster.enabled
+        && !core.cluster.ok
+        && (writes || !core.config.cluster_allow_reads_when_down || core.cluster.is_duplicate)
 }
 
 /// The owner of a slot serves it. Its replicas serve reads if the client allows that.

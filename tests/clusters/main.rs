@@ -6,6 +6,7 @@ mod busy_syncs;
 #[allow(dead_code, reason = "the black-box tests use the rest")]
 mod checker;
 mod clocks;
+mod clones;
 mod cluster;
 mod defragmentation;
 mod discovery;

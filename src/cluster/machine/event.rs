@@ -120,6 +120,7 @@ impl Machine {
     pub fn handle(&mut self, now: Now, event: Event<'_>) {
         match event {
             Event::Idle => {}
+            Event::Tick | Event::Woken if self.state.outlook.is_duplicate => {}
             Event::Tick => step::tick(self, now),
             Event::Woken => self.apply(|scope| peers::notice_standstill(scope, now)),
             Event::Packet { link, message } => packets::handle_packet(self, now, link, message),
@@ -168,6 +169,9 @@ impl Machine {
             Event::Replicaof { is_promoted } => self.group.note_replicaof(is_promoted),
             Event::DraftStored(draft) => drafts::draft_stored(self, now, draft),
             Event::DraftFailed => drafts::draft_failed(self),
+        }
+        while let Some((link, message)) = self.apply(|scope| peers::next_released_packet(scope, now)) {
+            packets::handle_packet(self, now, link, message);
         }
     }
 

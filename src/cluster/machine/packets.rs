@@ -16,6 +16,7 @@ use crate::cluster::sync::message::SyncMessage;
 
 /// Handles a packet that has come over a link.
 pub(super) fn handle_packet(machine: &mut Machine, now: Now, link: LinkId, message: Message) {
+    let Some(message) = machine.apply(|scope| peers::screen_packet(scope, now, link, message)) else { return };
     if !machine.apply(|scope| peers::accept_packet(scope, now, link, &message)) {
         return;
     }
@@ -183,6 +184,8 @@ pub(super) fn handle_sync_message(
         SyncMessage::Users(text) => machine.apply(|scope| group::merge_users(scope, &text)),
         SyncMessage::DeletedUsers(text) => machine.apply(|scope| group::merge_deletions(scope, &text)),
         SyncMessage::Map(_) | SyncMessage::Version => {}
+        // `peers` has taken these before.
+        SyncMessage::AskUptime { .. } | SyncMessage::Uptime { .. } | SyncMessage::Duplicate { .. } => {}
         _ if !is_same_version => {}
         SyncMessage::AskConfirmation(asked_ms) => machine.apply(|scope| in_sync::confirm(scope, link, asked_ms)),
         SyncMessage::Confirmation(asked_ms) => {

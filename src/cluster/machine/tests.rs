@@ -87,6 +87,7 @@ impl Rogue {
                 revision: self.below(2) as u8,
                 map_version: 0,
                 wants_sync: false,
+                process: None,
                 place: self.place(),
                 is_last_word: self.below(2) == 0,
                 stands_back: self.below(4) == 0,

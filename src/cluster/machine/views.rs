@@ -73,6 +73,10 @@ impl<'m> PeersView<'m> {
         peers::is_rejoining(self.0.read(), now_ms)
     }
 
+    pub fn may_replicate(self) -> bool {
+        peers::may_replicate(&self.0.state)
+    }
+
     pub fn is_cold_start(self) -> bool {
         self.0.peers.is_cold_start(&self.0.state)
     }
@@ -104,7 +108,8 @@ impl FailoverView<'_> {
     }
 
     pub fn reason_against_replicas(self) -> Option<&'static str> {
-        failover::reason_against_replicas(self.0.read(), self.0.group.is_promoted())
+        let as_duplicate = self.0.state.outlook.is_duplicate.then_some("another process has my node id");
+        as_duplicate.or_else(|| failover::reason_against_replicas(self.0.read(), self.0.group.is_promoted()))
     }
 
     pub fn has_data_of_shard(self) -> bool {

@@ -27,7 +27,7 @@ use crate::base::words::is_bare;
 use crate::cluster::core_ports::{CorePorts, MOVED_TOLD_MAX};
 use crate::cluster::group::GroupContact;
 use crate::cluster::node::{Epoch, NodeFlags};
-use crate::cluster::standing::{Kin, Lifecycle};
+use crate::cluster::standing::{Kin, Lifecycle, ProcessMark};
 use crate::cluster::sync::message::SyncMessage;
 
 /// Why bytes are no packet.
@@ -136,7 +136,8 @@ fn header(fields: &mut Fields<'_>) -> Result<(Header, Frame), Damage> {
     let other_port = fields.u16()?;
     let bus_port = fields.u16()?;
     let node_flags = NodeFlags(fields.u16()?);
-    let [state, flags, _, _] = *fields.array()?;
+    let [state, flags] = *fields.array()?;
+    let process = ProcessMark::new(fields.u16()?);
     let header = Header {
         sender,
         port,
@@ -152,7 +153,7 @@ fn header(fields: &mut Fields<'_>) -> Result<(Header, Frame), Damage> {
         is_ok: state == STATE_OK,
         is_paused: flags & PAUSED != 0,
         is_ordered: flags & ORDERED != 0,
-        kin,
+        kin: kin.map(|kin| Kin { process, ..kin }),
     };
     Ok((header, Frame { kind, nodes_count, has_extensions: flags & HAS_EXTENSIONS != 0, extensions_count }))
 }
@@ -176,7 +177,7 @@ fn kin(mut reserved: Fields<'_>) -> Result<Option<Kin>, Damage> {
     let (is_last_word, stands_back) = (flags & LAST_WORD != 0, flags & STANDS_BACK != 0);
     let sync = reserved.u32()?;
     let (map_version, wants_sync) = (sync & !WANTS_SYNC, sync & WANTS_SYNC != 0);
-    Ok(Some(Kin { place, is_last_word, stands_back, lifecycle, revision, map_version, wants_sync }))
+    Ok(Some(Kin { place, is_last_word, stands_back, lifecycle, revision, map_version, wants_sync, process: None }))
 }
 
 fn primary(bytes: &[u8]) -> Result<Option<HexId>, Damage> {

@@ -164,7 +164,8 @@ fn write_header(header: &Header, frame: &Frame, out: &mut BytesMut) {
     let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
     let flags =
         flag(header.is_paused, PAUSED) | flag(header.is_ordered, ORDERED) | flag(frame.has_extensions, HAS_EXTENSIONS);
-    out.put_slice(&[flags, 0, 0]);
+    out.put_u8(flags);
+    out.put_u16(header.kin.and_then(|kin| kin.process).map_or(0, u16::from));
 }
 
 fn write_kin(kin: &Kin, out: &mut BytesMut) {

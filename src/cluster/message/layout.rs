@@ -27,7 +27,8 @@
 //! 2248     2  port of the bus
 //! 2250     2  flags of the sender
 //! 2252     1  state of the cluster: 0 ok, 1 fail
-//! 2253     3  flags of the packet: 1 paused, 2 the vote is ordered, 4 there may be extensions; two zero bytes
+//! 2253     1  flags of the packet: 1 paused, 2 the vote is ordered, 4 there may be extensions
+//! 2254     2  zero bytes, or from slotcore the mark of the sender's process
 //!
 //! ping, pong, meet: each node of the gossip section, 104 bytes
 //!    0    40  id

@@ -40,6 +40,19 @@ pub enum SyncMessage {
     Users(String),
     /// The same from or for an earlier release, which exchanges only deletions.
     DeletedUsers(String),
+    /// In all modes: a node has heard two processes with one id, and asks whether the first still runs.
+    AskUptime {
+        probe: u64,
+    },
+    Uptime {
+        probe: u64,
+        uptime_ms: u64,
+    },
+    /// Another process has the receiver's id. It has run for so long, and clients reach it at this address.
+    Duplicate {
+        uptime_ms: u64,
+        address: String,
+    },
 }
 
 impl SyncMessage {
@@ -52,6 +65,13 @@ impl SyncMessage {
             ["take-over"] => SyncMessage::TakeOver,
             ["users", text] => SyncMessage::Users(text.to_owned()),
             ["deleted-users", text] => SyncMessage::DeletedUsers(text.to_owned()),
+            ["ask-uptime", probe] => SyncMessage::AskUptime { probe: number(probe)? },
+            ["uptime", probe, uptime_ms] => {
+                SyncMessage::Uptime { probe: number(probe)?, uptime_ms: number(uptime_ms)? }
+            }
+            ["duplicate", uptime_ms, address] => {
+                SyncMessage::Duplicate { uptime_ms: number(uptime_ms)?, address: address.to_owned() }
+            }
             ["version"] => SyncMessage::Version,
             ["prepare", ballot] => SyncMessage::Prepare(number(ballot)?),
             ["promise", acceptor] => SyncMessage::Promise(Acceptor::parse(acceptor)?),
@@ -80,6 +100,9 @@ impl fmt::Display for SyncMessage {
             SyncMessage::TakeOver => write!(out, "take-over"),
             SyncMessage::Users(text) => write!(out, "users {text}"),
             SyncMessage::DeletedUsers(text) => write!(out, "deleted-users {text}"),
+            SyncMessage::AskUptime { probe } => write!(out, "ask-uptime {probe}"),
+            SyncMessage::Uptime { probe, uptime_ms } => write!(out, "uptime {probe} {uptime_ms}"),
+            SyncMessage::Duplicate { uptime_ms, address } => write!(out, "duplicate {uptime_ms} {address}"),
             SyncMessage::Version => write!(out, "version"),
             SyncMessage::Prepare(ballot) => write!(out, "prepare {ballot}"),
             SyncMessage::Promise(acceptor) => write!(out, "promise {acceptor}"),

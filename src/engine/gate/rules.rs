@@ -146,7 +146,8 @@ pub(super) fn fence_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandErro
     if !is_fenced(core) || core.hides_data() {
         return None;
     }
-    let may_read = core.config.cluster_allow_reads_when_down && !core.config.group_witness;
+    let may_read =
+        core.config.cluster_allow_reads_when_down && !core.config.group_witness && !core.cluster.is_duplicate;
     let runs_script = asked.spec.runs_script() || asked.queue.iter().any(|queued| queued.command.spec().runs_script());
     match () {
         // Nobody would get the message, and a witness never gets one.

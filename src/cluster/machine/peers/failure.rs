@@ -8,7 +8,7 @@
 //! Redis gossips suspicions with the next pings, which takes up to half the node timeout. Here whoever suspects a primary tells its
 //! replicas at once: they count the reports themselves, and they are the ones who act on it.
 
-use super::Peers;
+use super::{Peers, duplicates};
 use crate::cluster::machine::Now;
 use crate::cluster::machine::scope::Scope;
 use crate::cluster::message::Body;
@@ -134,6 +134,7 @@ pub fn handle_fail(scope: &mut Scope<'_, Peers>, now: Now, sender: NodeIndex, fa
 
 /// A node has answered.
 pub fn note_pong(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
+    duplicates::note_acceptance(scope, index);
     let node = scope.state.node_mut(index);
     (node.contact.pong_ms, node.pong_received) = (now.ms, now.unix);
     if let Some(sent_ms) = node.contact.ping_sent_ms.take() {

@@ -1,6 +1,6 @@
 //! Connections to the other nodes, pings, and what becomes of nodes that do not answer.
 
-use super::{Link, Peers, failure, meetings};
+use super::{Link, Peers, duplicates, failure, meetings};
 use crate::cluster::health::Doubt;
 use crate::cluster::machine::outbox::{Effect, GossipKind, Packet};
 use crate::cluster::machine::scope::Scope;
@@ -13,7 +13,7 @@ const PING_DRAWS: usize = 5;
 /// A tick that is late by less is late, whatever the node timeout.
 const STANDSTILL_MIN_MS: u64 = 500;
 /// `tick` is called ten times a second.
-const TICKS_PER_SECOND: u64 = 10;
+pub(super) const TICKS_PER_SECOND: u64 = 10;
 
 /// Who stood still for so long may have been replaced. That takes the node timeout from a ping that was sent just before; the rest
 /// is for what this node's own clock has missed.
@@ -40,6 +40,8 @@ impl Peers {
         let link = Link {
             node,
             stranger: None,
+            process: None,
+            connect_ms: 0,
             is_heard: false,
             pings_count: 0,
             is_inbound,
@@ -136,11 +138,21 @@ pub(super) fn connect_if_needed(scope: &mut Scope<'_, Peers>, now: Now, index: N
     scope.outbox.actions.push(Action::Connect { link, ip, port });
 }
 
+/// Opens one more connection to a node's address, which does not count as the link to that node.
+pub(super) fn connect_aside(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) -> LinkId {
+    let link = scope.own.next_link(now, Some(index), Ends::default());
+    scope.own.links.entry(link).and_modify(|link| link.node = None);
+    let address = &scope.state.node(index).address;
+    scope.outbox.actions.push(Action::Connect { link, ip: address.ip.clone(), port: address.bus_port });
+    link
+}
+
 /// A connection that was asked for is open. The first packet is a ping, or what introduces this node.
 pub fn link_up(scope: &mut Scope<'_, Peers>, now: Now, id: LinkId, ends: Ends) {
     let Some(link) = scope.own.links.get_mut(&id) else { return };
+    link.connect_ms = now.ms.saturating_sub(link.created_ms);
     (link.is_up, link.ends, link.created_ms, link.created) = (true, ends, now.ms, now.unix);
-    let Some(index) = link.node else { return };
+    let Some(index) = link.node else { return duplicates::ask(scope, id, id) };
     let node = scope.state.node_mut(index);
     node.is_connected = true;
     scope.outbox.is_unjudged |= node.contact.sees_me_failed;

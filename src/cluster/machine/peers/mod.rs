@@ -2,8 +2,9 @@
 //!
 //! `links` opens connections and pings, `packets` finds out who has sent a packet, and `sending` encodes those of this
 //! node. `meetings` and `gossip` add and remove members, and `failure` finds out which of them are down. `grace` delays
-//! that after a partition.
+//! that after a partition. `duplicates` keeps a second process with a member's id out.
 
+mod duplicates;
 mod failure;
 mod faults;
 mod gossip;
@@ -18,6 +19,7 @@ pub use faults::{BusFaults, PacketFilter};
 pub use links::{harmless_standstill_ms, standstill_ms};
 pub use meetings::MeetRefusal;
 
+pub(super) use duplicates::{may_replicate, next_released_packet, screen_packet};
 pub(super) use failure::{handle_fail, note_pong, reports_count};
 pub(super) use faults::kill_links;
 pub(super) use gossip::{handle_bans, handle_member_gossip};
@@ -45,7 +47,9 @@ use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::cluster::node::{ClusterNode, NodeIndex};
+use crate::cluster::standing::ProcessMark;
 use crate::cluster::state::ClusterState;
+use duplicates::Duplicates;
 use presence::Presence;
 
 /// The links, and what this node keeps about the bus as a whole. What it knows of one node is in that node's `Contact`.
@@ -57,6 +61,7 @@ pub(super) struct Peers {
     /// Forgotten nodes that must not come back yet (CLUSTER FORGET).
     banned: BTreeMap<HexId, Ban>,
     presence: Presence,
+    duplicates: Duplicates,
     ticks: u64,
     ticked_ms: u64,
     /// Until when this node has sent signs of life without a long gap since its last tick, in monotonic milliseconds.
@@ -78,6 +83,10 @@ pub struct Link {
     pub node: Option<NodeIndex>,
     /// The id that the other end gave when it was not a member.
     stranger: Option<HexId>,
+    /// The process at the other end, if it has told its mark.
+    process: Option<ProcessMark>,
+    /// How long this node has waited for the connection to open.
+    connect_ms: u64,
     /// Whether a packet has arrived.
     is_heard: bool,
     /// How many PINGs and MEETs have arrived, at most 255. A node sends the second one after an answer from the node that
@@ -112,6 +121,7 @@ impl Peers {
             last_link: 0,
             banned: BTreeMap::new(),
             presence: Presence::default(),
+            duplicates: Duplicates::new(now, first_ping),
             ticks: 0,
             ticked_ms: now.ms,
             shown_life_ms: 0,

@@ -67,6 +67,7 @@ fn send(scope: &mut Scope<'_, Peers>, links: &[LinkId], mut message: Message, la
         is_last_word: standing.is_last_word,
         stands_back: standing.stands_back,
         lifecycle,
+        process: Some(scope.own.duplicates.own_mark()),
         ..kin
     });
     // Only one replica is told that writes have stopped. Others that have asked must not begin an election too.

@@ -116,7 +116,7 @@ fn poll_now(host: &mut impl FirstHost) -> bool {
     }
     // When all cores have the new role, the log has what they have recorded as those of a primary.
     let may_connect = || !host.core().disk.loading && !host.is_publishing() && !Condition::ShuttingDown.holds(host);
-    if following(host).awaits_attempt() && may_connect() && !awaits_disk(host) {
+    if following(host).awaits_attempt() && may_connect() && is_accepted(host) && !awaits_disk(host) {
         step(host, |machines, cx| machines.following.begin_if_due(cx));
     }
     worked |= stream::apply_if_due(host);
@@ -141,7 +141,18 @@ fn awaits_disk(host: &impl Host) -> bool {
     core.disk.refusal.is_some() && core.config.has_bus() && !core.config.replica_ignore_disk_write_errors
 }
 
+/// Whether the cluster lets this process speak for its node id.
+fn is_accepted(host: &impl FirstHost) -> bool {
+    host.node().cluster.as_deref().is_none_or(|cluster| cluster.machine().peers().may_replicate())
+}
+
 pub(super) fn tick(host: &mut impl FirstHost) {
+    if host.core().cluster.is_duplicate
+        && host.node().replication.upstream.is_some()
+        && !following(host).awaits_attempt()
+    {
+        disconnect(host);
+    }
     note_transfer(host);
     if let Some(attempt) = &state(host).link.attempt {
         attempt.set_timeout_s(host.core().config.repl_timeout);

@@ -245,6 +245,11 @@ impl Membership {
         self.machine.note(Fact::ListedAddresses { addresses, are_names_resolved });
     }
 
+    /// Tells the machine a fact. What follows from it comes with the next step.
+    pub fn note(&mut self, fact: Fact<'_>) {
+        self.machine.note(fact);
+    }
+
     /// Says what the data are like, whether there are any, and whether they can be stored. True when a manual failover has
     /// waited for them: a step goes on with it.
     pub fn note_data(&mut self, data: DataFacts, lacks_data: bool, is_disk_failing: bool) -> bool {

@@ -125,9 +125,15 @@ impl OwnData {
         self.is_lacking = is_lacking;
     }
 
-    /// Notes whether this node refuses writes because it cannot write its files.
-    pub fn note_disk(&mut self, is_failing: bool) {
-        self.is_disk_failing = is_failing;
+    /// Notes whether this node refuses writes because it cannot write its files. Returns true if all nodes must be told:
+    /// a replica stands back for so long.
+    pub fn note_disk(&mut self, state: &ClusterState, is_failing: bool) -> bool {
+        std::mem::replace(&mut self.is_disk_failing, is_failing) != is_failing && state.myself().is_replica()
+    }
+
+    /// This replica has closed its link before a write that its disk would not take.
+    pub fn note_refused_write(&mut self) {
+        self.has_missed_writes = true;
     }
 
     pub fn note_files(&mut self, files: Files) {

@@ -103,6 +103,8 @@ pub enum Fact<'a> {
     LacksData(bool),
     /// Whether this node refuses writes because it cannot write its files.
     DiskFails(bool),
+    /// For that reason this replica has closed its link before a write.
+    WriteRefused,
     /// The node ends. On a primary, `data_end` is the replication offset without its last pings.
     Stop { data_end: Option<u64> },
     /// A draft is on the disk, but the present state is about to replace it.
@@ -198,7 +200,8 @@ impl Machine {
             }
             Fact::LoadedLibraries => self.group.note_loaded_libraries(),
             Fact::LacksData(is_lacking) => self.data.note_lack_of_data(is_lacking),
-            Fact::DiskFails(is_failing) => self.data.note_disk(is_failing),
+            Fact::DiskFails(is_failing) => self.outbox.has_news |= self.data.note_disk(&self.state, is_failing),
+            Fact::WriteRefused => self.data.note_refused_write(),
             Fact::Stop { data_end } => {
                 self.apply(|scope| in_sync::note_stop(scope, data_end));
                 let is_outlived = data::is_outlived(&self.state);

@@ -273,7 +273,7 @@ fn full_disk(stage: &Stage, node: &Node, random: &mut Random) {
     break_disk(stage, node, random, Disk { free_bytes, ..Disk::default() });
 }
 
-/// A replica may exit because of its disk, and a start may fail. Such a node is started again afterwards.
+/// A start may fail because of the disk. Such a node is started again afterwards.
 fn break_disk(stage: &Stage, node: &Node, random: &mut Random, disk: Disk) {
     let began = linux::now();
     spoil_disk(stage, node, disk, duration(stage, random));
@@ -287,10 +287,7 @@ fn break_disk(stage: &Stage, node: &Node, random: &mut Random, disk: Disk) {
     if node.is_running() || node.is_retired() || !stage.state().down.insert(node.index) {
         return;
     }
-    let output = node.process().output();
-    // The roles in the log would count a takeover that the node could not save.
-    let was_replica = output.contains("Replica was unable to write");
-    let may_exit = was_replica && !stage.plan.has("replica-ignores-disk") || !output.contains("Ready to accept");
+    let may_exit = !node.process().output().contains("Ready to accept");
     assert!(may_exit, "a node has exited because of its disk: {node}");
     start_again(stage, node, began, Ending::Kill);
 }

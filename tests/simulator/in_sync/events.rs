@@ -79,10 +79,6 @@ impl Life {
             7 if self.plan.persistence != Persistence::Snapshots => {
                 self.note(format_args!("the disk of node {node} is full"));
                 self.world.nodes[node].disk_fails = true;
-                // A replica exits at the next write.
-                if self.is_linked(node) {
-                    self.crash(node, false);
-                }
             }
             8 => {
                 let (lag_ms, load_ms) = (self.draw(LAG_MAX_MS), self.draw(4 * timeout_ms));

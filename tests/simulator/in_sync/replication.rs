@@ -124,7 +124,13 @@ impl Life {
         if !self.world.are_connected(node, primary) || self.world.is_up(primary) && !self.world.is_running(primary) {
             return;
         }
-        let is_served = self.world.is_up(primary)
+        // A replica closes its link before a write that its disk would not take.
+        let own = &mut self.world.nodes[node];
+        if own.disk_fails && own.replica.link == Link::Up && !self.is_idle {
+            own.machine.as_mut().unwrap().note(Fact::WriteRefused);
+        }
+        let is_served = !own.disk_fails
+            && self.world.is_up(primary)
             && !self.hosts[node].process.is_starved
             && self.world.nodes[primary].replica.following.is_none()
             && self.world.machine(primary).failover().reason_against_replicas().is_none();

@@ -13,7 +13,7 @@ use crate::cluster::sync::map::Version;
 
 /// A replica that has not joined although it keeps up is tried again after so many node timeouts.
 const REJOIN_TIMEOUTS: u64 = 1;
-/// A member that is shutting down, or whose connections have all closed, may hold writes back for so long.
+/// A member that is shutting down, whose disk fails, or whose connections have all closed, may hold writes back for so long.
 const DEPARTURE_WAIT_MS: u64 = 200;
 
 /// A replica that this primary waits for.
@@ -116,7 +116,8 @@ impl SyncState {
             follower.note_offset(now, offset, end);
             // While nothing is written, such a replica has all writes and stays electable.
             let has_died = |node: &ClusterNode| link.is_none() && !node.is_connected && self.is_serving;
-            let is_departing = node.is_some_and(|node| is_leaving(node) || has_died(node));
+            let is_unfit = |node: &ClusterNode| follower.stage == Stage::Member && stands_back_as_member(state, node);
+            let is_departing = node.is_some_and(|node| is_leaving(node) || has_died(node) || is_unfit(node));
             let holds_writes = follower.behind_since_ms.is_some_and(|since_ms| now.ms >= since_ms + DEPARTURE_WAIT_MS);
             follower.has_other_data |= has_other_data;
             follower.is_failing |= has_other_data || is_late || has_left || is_departing && holds_writes;
@@ -179,6 +180,12 @@ impl SyncState {
         }
         self.followers = followers;
     }
+}
+
+/// Whether a replica that knows this primary's set would not stand for election, as with a failing disk.
+fn stands_back_as_member(state: &ClusterState, node: &ClusterNode) -> bool {
+    let knows_set = state.own_set().zip(node.contact.sync).is_some_and(|(shard, sync)| sync.version >= shard.version);
+    knows_set && node.contact.standing.stands_back
 }
 
 /// Whether a node is known, and answers.

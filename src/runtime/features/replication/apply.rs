@@ -317,12 +317,19 @@ pub(super) fn note_failure(host: &mut impl Host, command: &[u8], error: &[u8]) -
     Box::new(halt)
 }
 
+/// Whether an item of the stream changes keys.
+pub(super) fn is_write(action: &Action) -> bool {
+    let Action::Data(Destination::Core { command, .. } | Destination::EveryCore(command)) = action else {
+        return false;
+    };
+    command.spec().flags.has(Flags::WRITE)
+}
+
 /// The primary sends this while the node's disk takes no writes: `replica-ignore-disk-write-errors`.
 #[cold]
 pub(super) fn without_disk(host: &mut impl Host, action: &Action) {
-    let Action::Data(Destination::Core { command, .. } | Destination::EveryCore(command)) = action else { return };
     // A hung disk has lost nothing. The stream stops when the buffer of the file is full.
-    if !command.spec().flags.has(Flags::WRITE) || host.core().disk.is_hung {
+    if !is_write(action) || host.core().disk.is_hung {
         return;
     }
     if !host.core().config.replica_ignore_disk_write_errors {

@@ -8,7 +8,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
 use crate::base::user_data;
-use crate::cluster::machine::Event as ClusterEvent;
+use crate::cluster::machine::{Event as ClusterEvent, Fact};
 use crate::cluster::view::SyncRole;
 use crate::config::DisklessLoad;
 use crate::engine::scripting::libraries;
@@ -135,8 +135,19 @@ fn poll_now(host: &mut impl FirstHost) -> bool {
     worked
 }
 
-/// Whether the first write of a primary would end this node. A cluster may have demoted it just because its disk fails.
-fn awaits_disk(host: &impl Host) -> bool {
+/// Closes the link before a write that the disk would not take. The node stays, because its group may need it for a majority.
+#[cold]
+pub(super) fn leave_for_disk(host: &mut impl FirstHost) {
+    if following(host).client().is_some() {
+        tracing::warn!("This replica cannot write its files. It stops replicating until its disk works again.");
+        step(host, |machines, cx| machines.following.disconnect(cx));
+    }
+    host.node_mut().cluster.iter_mut().for_each(|cluster| cluster.note(Fact::WriteRefused));
+}
+
+/// Whether this node of a cluster or a group takes no writes of a primary, because its disk fails.
+#[inline]
+pub(super) fn awaits_disk(host: &impl Host) -> bool {
     let core = host.core();
     core.disk.refusal.is_some() && core.config.has_bus() && !core.config.replica_ignore_disk_write_errors
 }

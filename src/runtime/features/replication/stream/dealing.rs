@@ -50,8 +50,15 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool)
     dealer(host).aside_bytes = 0;
     let (mut halt, mut scratch) = (None, ReplyBuffer::new());
     let mut is_readable = true;
+    let lacks_disk = primary::awaits_disk(host) && !host.core().disk.is_hung;
+    let mut refuses_write = false;
     loop {
         match stream.read(&routes) {
+            Ok(_) if lacks_disk && stream.runnable_items().any(|item| apply::is_write(&item.action)) => {
+                stream.rewind();
+                refuses_write = true;
+                break;
+            }
             Ok(group) if all_wait || flush_waits && group.has_flush || unit_waits && stream.spans_cores(&routes) => {
                 stream.rewind();
                 let dealer = dealer(host);
@@ -85,11 +92,13 @@ pub(super) fn deal(host: &mut impl FirstHost, client: ClientRef, may_wait: bool)
     let dealer = dealer(host);
     dealer.stream = stream;
     *dealer.routes_mut(has_loan) = Some(routes);
-    let (origin, goes_on) = (dealer.origin, is_readable && !is_too_long && halt.is_none());
+    let (origin, goes_on) = (dealer.origin, is_readable && !is_too_long && !refuses_write && halt.is_none());
     if !goes_on {
         discard(host);
     }
-    if !is_readable {
+    if refuses_write {
+        primary::leave_for_disk(host);
+    } else if !is_readable {
         give_link_up(host, client, CloseReason::Killed);
     } else if is_too_long {
         tracing::warn!("The master sends more than {limit} bytes without an end: the link is given up");
@@ -170,7 +179,7 @@ fn deal_group(
     }
     let mut is_open = false;
     for item in stream.runnable_items() {
-        if host.core().disk.refusal.is_some() {
+        if host.core().disk.refusal.is_some() && !primary::awaits_disk(host) {
             apply::without_disk(host, &item.action);
         }
         if item.in_transaction && !is_open {

@@ -125,17 +125,57 @@ impl Candidate {
     }
 }
 
-/// The files from which a primary has started.
+/// The range of offsets within which a node's files end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Extent {
+    pub history: HistoryMark,
+    /// The files have all writes up to this offset.
+    pub least: u64,
+    /// The node has come at least so far, so the files may have any write up to here.
+    pub reached: u64,
+    /// The node had not passed this offset when the files ended. `None` if they do not tell.
+    pub limit: Option<u64>,
+}
+
+impl Extent {
+    /// Files that end at `place`, and do not tell whether their node has gone on.
+    pub fn at(HistoryPlace { history, offset }: HistoryPlace) -> Extent {
+        Extent { history, least: offset, reached: offset, limit: None }
+    }
+
+    /// Whether a copy at `place` has followed the stream beyond the whole range.
+    pub fn ends_before(&self, place: &HistoryPlace) -> bool {
+        self.history == place.history && self.limit.is_some_and(|limit| place.offset > limit)
+    }
+}
+
+/// The files from which a node has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Files {
     /// There were none. `are_expected`: the node keeps files, so it has lost them or had not written them yet.
     Absent { are_expected: bool },
     /// A snapshot, with its place if it names one.
     Snapshot(Option<HistoryPlace>),
-    /// Append-only files that may lack their last writes, with a place that they have reached if they name one.
-    Incomplete(Option<HistoryPlace>),
-    /// Append-only files with every write that the node has acknowledged.
-    Complete,
+    /// Append-only files that may lack their last writes, with their extent if they name one.
+    Incomplete(Option<Extent>),
+    /// Append-only files with every write that the node has acknowledged, unless the whole volume is an older one.
+    Complete(Option<Extent>),
+}
+
+impl Files {
+    /// Where the files end, if they tell.
+    pub fn extent(self) -> Option<Extent> {
+        match self {
+            Files::Absent { .. } => None,
+            Files::Snapshot(place) => place.map(Extent::at),
+            Files::Incomplete(extent) | Files::Complete(extent) => extent,
+        }
+    }
+
+    /// The last place that the files are known to have.
+    pub fn place(self) -> Option<HistoryPlace> {
+        self.extent().map(|extent| HistoryPlace { history: extent.history, offset: extent.least })
+    }
 }
 
 /// The primary that a copy would replace.
@@ -210,25 +250,28 @@ impl DataCopy {
     fn has_more_than(&self, files: Files, has_keys: bool, last_history: Option<HistoryMark>) -> Result<(), Objection> {
         let newer_if = |is_newer: bool| if is_newer { Ok(()) } else { Err(Objection::NotNewer) };
         let is_last = |place: HistoryPlace| Some(place.history) == last_history;
+        let has_missed_last = last_history.is_some() && !self.place.is_some_and(is_last);
         match (files, self.place) {
-            (Files::Complete, _) => Err(Objection::NotNewer),
+            (Files::Complete(Some(saved)), Some(own)) => newer_if(is_last(own) && saved.ends_before(&own)),
+            (Files::Complete(_), _) => Err(Objection::NotNewer),
             // Within one history, the offsets are proof.
-            (Files::Snapshot(Some(saved)) | Files::Incomplete(Some(saved)), Some(own))
-                if own.history == saved.history =>
-            {
-                newer_if(!saved.covers(&own))
+            (Files::Snapshot(Some(saved)), Some(own)) if own.history == saved.history => newer_if(!saved.covers(&own)),
+            (Files::Incomplete(Some(saved)), Some(own)) if saved.ends_before(&own) => Ok(()),
+            // Within the range, the replica must have followed the primary to the last offset that the files know of.
+            (Files::Incomplete(Some(saved)), Some(own)) if own.history == saved.history => {
+                newer_if(own.offset > saved.least && own.offset >= saved.reached).and(self.needs(Condition::Current))
             }
             // The files are from before the primary's last history. The replica has that history, if only from a file.
             (Files::Snapshot(saved), Some(own)) if is_last(own) => {
                 newer_if(saved.is_none_or(|saved| own.offset > saved.offset))
             }
             (Files::Incomplete(Some(_)), Some(own)) if is_last(own) => Ok(()),
-            // The replica has never followed the history that the files have.
-            (Files::Incomplete(Some(saved)), _) if is_last(saved) => Err(Objection::NotNewer),
-            // Offsets go on counting when a node starts from a snapshot or is promoted. So a replica that has followed
-            // the primary beyond the snapshot's offset has what was written after the snapshot.
+            // The two histories may have parted, and then each has writes that the other lacks.
+            (Files::Snapshot(_) | Files::Incomplete(Some(_)), _) if has_missed_last => Err(Objection::NotNewer),
+            (Files::Incomplete(None), _) if has_missed_last && has_keys => Err(Objection::NotNewer),
+            // The primary had just begun to lead, and has noted no history. Offsets go on counting at a promotion.
             (Files::Snapshot(Some(saved)), _) => {
-                self.needs(Condition::Outdated).and(newer_if(self.primary_offset > saved.offset))
+                self.needs(Condition::Current).and(newer_if(self.primary_offset > saved.offset))
             }
             (Files::Absent { are_expected: true }, _) if !has_keys => Ok(()),
             // The primary may be empty by right. A replica's old data would bring deleted keys back.
@@ -337,31 +380,42 @@ mod tests {
         let after =
             |last, files| Predecessor::Restarted { files, has_keys: true, last_history: Some(HistoryMark(last)) };
         let snapshot = |history, offset| Files::Snapshot(Some(place(history, offset)));
-        let marked = |history, offset| Files::Incomplete(Some(place(history, offset)));
+        let range =
+            |history, least, reached, limit| Some(Extent { history: HistoryMark(history), least, reached, limit });
+        let marked = |history, offset| Files::Incomplete(range(history, offset, offset, Some(offset)));
         // The least condition of a copy at offset 100 that is in step, and of one that is not.
         for (predecessor, expected) in [
             (down(false, false), [Some(Current); 2]),
             (down(true, false), [Some(Unsynchronised); 2]),
-            (with_keys(Files::Complete), [None; 2]),
-            (empty(Files::Complete), [None; 2]),
+            (with_keys(Files::Complete(None)), [None; 2]),
+            (empty(Files::Complete(None)), [None; 2]),
+            (after(2, Files::Complete(range(2, 50, 50, Some(99)))), [Some(Unsynchronised); 2]),
+            (after(2, Files::Complete(range(2, 50, 50, Some(100)))), [None; 2]),
+            (after(2, Files::Complete(range(2, 50, 50, None))), [None; 2]),
+            (after(3, Files::Complete(range(2, 50, 50, Some(99)))), [None; 2]),
+            (after(2, Files::Incomplete(range(2, 50, 100, Some(200)))), [Some(Current); 2]),
+            (after(2, Files::Incomplete(range(2, 50, 101, Some(200)))), [None; 2]),
+            (after(3, snapshot(3, 99)), [None; 2]),
+            (after(3, Files::Snapshot(None)), [None; 2]),
+            (after(3, Files::Incomplete(None)), [None; 2]),
             (with_keys(snapshot(2, 99)), [Some(Unsynchronised); 2]),
             (with_keys(snapshot(2, 100)), [None; 2]),
             (empty(snapshot(2, 100)), [None; 2]),
-            (with_keys(snapshot(1, 99)), [Some(Outdated), None]),
+            (with_keys(snapshot(1, 99)), [Some(Current), None]),
             (with_keys(snapshot(1, 100)), [None; 2]),
             (after(2, snapshot(1, 99)), [Some(Unsynchronised); 2]),
             (after(2, snapshot(1, 100)), [None; 2]),
             (after(2, snapshot(2, 100)), [None; 2]),
             (after(2, Files::Snapshot(None)), [Some(Unsynchronised); 2]),
-            (after(3, snapshot(1, 99)), [Some(Outdated), None]),
+            (after(3, snapshot(1, 99)), [None; 2]),
             (with_keys(Files::Snapshot(None)), [Some(Current), None]),
             (with_keys(Files::Incomplete(None)), [Some(Current), None]),
             (with_keys(marked(2, 99)), [Some(Unsynchronised); 2]),
             (with_keys(marked(2, 100)), [None; 2]),
             (after(2, marked(1, 5000)), [Some(Unsynchronised); 2]),
             (after(3, marked(3, 0)), [None; 2]),
-            (after(3, marked(1, 99)), [Some(Current), None]),
-            (empty(snapshot(1, 99)), [Some(Outdated), None]),
+            (after(3, marked(1, 99)), [None; 2]),
+            (empty(snapshot(1, 99)), [Some(Current), None]),
             (empty(snapshot(1, 100)), [None; 2]),
             (empty(Files::Snapshot(None)), [Some(Outdated), None]),
             (empty(Files::Incomplete(None)), [Some(Outdated), None]),

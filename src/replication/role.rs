@@ -61,6 +61,11 @@ impl Replication {
         self.lineage.files_reach.filter(|_| self.place_of_all() == 0)
     }
 
+    /// The end of the log. A crashed node goes on from the offset of its files, so that the offsets of a shard never fall.
+    pub fn highest_offset(&self) -> u64 {
+        self.log.end().max(self.lineage.files_reach.map_or(0, |(_, offset)| offset))
+    }
+
     /// The node has loaded its files at the start, and they say this about their history.
     pub fn take_history_up(&mut self, facts: HistoryFacts, now: MonotonicMillis) {
         let (Some(id), Some(place)) = (facts.id, facts.place) else {

@@ -134,6 +134,7 @@ impl Replication {
         if !self.log.is_kept() && self.upstream.is_none() {
             // Nobody has read what came before, so it needs no name.
             self.history.replace(random);
+            self.log.restart_at(self.highest_offset());
             let (id, second) = (self.history.id, HexId::ZEROS);
             tracing::info!("Replication backlog created, my new replication IDs are '{id}' and '{second}'");
         }

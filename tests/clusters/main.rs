@@ -49,4 +49,5 @@ mod sync_mode;
 mod tails;
 mod torn_units;
 mod units;
+mod volumes;
 mod waits;

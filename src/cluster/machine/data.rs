@@ -79,6 +79,8 @@ pub(super) struct OwnData {
     has_missed_writes: bool,
     /// The files that this node has started from. `None` until it has judged them, and so may announce a history.
     files: Option<Files>,
+    /// They look whole, but another copy may still show that they are old (`failover::comparison`).
+    is_uncompared: bool,
 }
 
 impl OwnData {
@@ -140,6 +142,11 @@ impl OwnData {
         self.files = Some(files);
     }
 
+    /// The comparison of the files with the other copies begins or ends.
+    pub fn note_comparison(&mut self, is_open: bool) {
+        self.is_uncompared = is_open;
+    }
+
     /// This node has started with keys of these slots. If none of them belongs to its shard, it is not elected before it has
     /// synchronised. This holds for a primary too: it may have been replaced.
     pub fn note_start(&mut self, state: &ClusterState, with_keys: &SlotSet) {
@@ -192,6 +199,11 @@ impl OwnData {
     /// The files that this node has started from. `None` until it has judged them.
     pub fn files(&self) -> Option<Files> {
         self.files
+    }
+
+    /// The same files, while another copy may still show that they are old.
+    pub fn uncompared_files(&self) -> Option<Files> {
+        self.files.filter(|_| self.is_uncompared)
     }
 
     /// Whether this node has started without a key of its shard, and has not synchronised since.
@@ -273,10 +285,12 @@ impl OwnData {
     /// What this node says of its data.
     pub fn report(&self, state: &ClusterState, circumstances: Circumstances) -> Report {
         let Circumstances { is_leaving, has_lost_data, has_seen_all_primaries } = circumstances;
+        // What a primary has added to its stream before it gave way must not make its files look newer.
+        let stored = self.uncompared_files().and_then(Files::place).filter(|_| state.myself().is_replica());
         let standing = Standing {
             offset: self.offset(state),
             // The replicas of a restarted primary must go on telling how far they are in its earlier history.
-            place: self.own_place(state).filter(|_| !has_lost_data),
+            place: self.own_place(state).filter(|_| !has_lost_data).map(|place| stored.unwrap_or(place)),
             is_last_word: holds_acknowledgements(state),
             stands_back: state.myself().is_replica() && (is_leaving || self.may_be_elected(state).is_err()),
         };
@@ -294,7 +308,7 @@ impl OwnData {
 
     fn to_store(&self, state: &ClusterState, has_lost_data: bool) -> StoredData {
         let StoredData { mut last_history, is_outlived } = state.data;
-        if self.files.is_none() || has_lost_data {
+        if self.files.is_none() || has_lost_data || self.is_uncompared && state.myself().is_primary() {
             return state.data;
         }
         let history = self.own_place(state).filter(|_| state.leads_data()).map(|place| place.history);

@@ -169,12 +169,13 @@ impl Machine {
     pub fn not_saved(&mut self) -> bool {
         let Some(copy) = take_copy(self) else { return false };
         // Data that were lost stay lost.
-        let StoredSync { copy: own_copy, stopped_at, delays_fsync, boot_id, lease_ms, .. } = self.state.sync;
+        let StoredSync { copy: own_copy, stopped_at, delays_fsync, boot_id, lease_ms, series, .. } = self.state.sync;
         self.state = copy.state;
         self.ownership.restore(copy.ownership);
         (self.state.sync.copy, self.state.sync.stopped_at) = (own_copy, stopped_at);
         (self.state.sync.delays_fsync, self.state.sync.boot_id) = (delays_fsync, boot_id);
         self.state.sync.lease_ms = lease_ms;
+        self.state.sync.series = series;
         self.in_sync.restore(copy.in_sync);
         self.consensus.restore(copy.consensus);
         self.storing.abandon();

@@ -11,7 +11,7 @@ use super::{
     packets, peers, step,
 };
 use crate::base::hex::HexId;
-use crate::base::leadership::Files;
+use crate::base::leadership::{Files, HistoryPlace};
 use crate::base::slot::SlotSet;
 use crate::cluster::core_ports::CorePorts;
 use crate::cluster::group_users::UserEvent;
@@ -105,6 +105,8 @@ pub enum Fact<'a> {
     DiskFails(bool),
     /// For that reason this replica has closed its link before a write.
     WriteRefused,
+    /// The append-only files name this place as safely as they have acknowledged writes.
+    StoredOffset(HistoryPlace),
     /// The node ends. On a primary, `data_end` is the replication offset without its last pings.
     Stop { data_end: Option<u64> },
     /// A draft is on the disk, but the present state is about to replace it.
@@ -201,6 +203,7 @@ impl Machine {
             Fact::LoadedLibraries => self.group.note_loaded_libraries(),
             Fact::LacksData(is_lacking) => self.data.note_lack_of_data(is_lacking),
             Fact::DiskFails(is_failing) => self.outbox.has_news |= self.data.note_disk(&self.state, is_failing),
+            Fact::StoredOffset(place) => self.in_sync.note_stored_offset(&self.state, place),
             Fact::WriteRefused => self.data.note_refused_write(),
             Fact::Stop { data_end } => {
                 self.apply(|scope| in_sync::note_stop(scope, data_end));

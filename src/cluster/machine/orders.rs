@@ -266,6 +266,10 @@ impl Machine {
         {
             return self.fail_over(now, kind);
         }
+        if self.state.own_set().is_some() && self.failover.is_recovering() {
+            // It yields to a member, and now leaves that set for one of its own.
+            self.apply(in_sync::renew_copy::<in_sync::SyncState>);
+        }
         if !is_replica && self.state.is_in_sync() != Some(false) {
             return Err(FailoverRefusal::Primary);
         }

@@ -25,6 +25,11 @@ pub(super) fn handle_packet(machine: &mut Machine, now: Now, link: LinkId, messa
     if let Some(sender) = sender {
         handle_header(machine, now, link, sender, &header);
         machine.apply(|scope| peers::note_inbound(scope, link, sender));
+        if machine.peers.link(link).is_some_and(|link| link.is_inbound)
+            && let Some(reminder) = machine.in_sync.take_reminder(link, &header.sender)
+        {
+            machine.apply::<Peers, _>(|scope| scope.send(link, reminder));
+        }
     }
     match (body, sender) {
         (Body::Ping(gossip), _) => handle_ping(machine, now, link, PingKind::Ping, &header, &gossip),
@@ -174,6 +179,8 @@ pub(super) fn handle_sync_message(
             let body = Body::Sync(Box::new(SyncMessage::Map(machine.state.map().clone())));
             machine.apply::<Consensus, _>(|scope| scope.send(link, body));
         }
+        SyncMessage::MyFloor(floor) => machine.in_sync.remember_floor(link, header.sender, floor),
+        SyncMessage::YourFloor(floor) => machine.apply(|scope| in_sync::check_floor(scope, floor)),
         SyncMessage::AskLease { asked_ms, for_ms } => {
             machine.apply(|scope| in_sync::grant_lease(scope, now, (link, sender), asked_ms, for_ms));
         }

@@ -54,6 +54,11 @@ pub(super) fn settle(machine: &mut Machine, now: Now) {
     }
     machine.apply(|scope| failover::tend_manual_failover(scope, now));
     machine.apply(|scope| failover::tend_election(scope, now));
+    if let Some(files) = machine.data.uncompared_files() {
+        let is_serving = in_sync::is_serving(machine.read(), now);
+        let is_over = machine.apply(|scope| failover::compare_copies(scope, now, files, is_serving));
+        machine.data.note_comparison(!is_over);
+    }
     maps::tend(machine, now);
     machine.apply(|scope| group::follow_primary_of_group(scope, now));
     drafts::step_down_without_disk(machine, now);
@@ -86,8 +91,10 @@ pub(super) fn start(machine: &mut Machine, now: Now, files: Files) {
         drafts::keep_copy(machine);
     }
     orders::note_fsync_policy(machine);
-    machine.apply(|scope| in_sync::note_start(scope, now, judgement.is_whole));
-    if files != Files::Complete && machine.state.own_set().is_none() {
+    machine.apply(|scope| in_sync::note_start(scope, now, files, judgement.is_whole));
+    let is_complete = matches!(files, Files::Complete(_));
+    machine.data.note_comparison(is_complete || judgement.is_whole);
+    if !is_complete && machine.state.own_set().is_none() {
         machine.apply(|scope| failover::look_for_newer_data(scope, now, files));
     }
 }
@@ -112,6 +119,7 @@ pub(super) fn tick(machine: &mut Machine, now: Now) {
     machine.apply(failover::ask_to_hand_over);
     let may_run = replicas_that_may_run(machine, now);
     machine.apply(|scope| failover::tick_recovery(scope, now, &may_run));
+    machine.apply(|scope| in_sync::tick_floors(scope, now));
     machine.apply(|scope| failover::tick_handover(scope, now));
     machine.apply(|scope| failover::tick_failing_disk(scope, now));
     machine.apply(|scope| failover::tick_step_down(scope, now));

@@ -112,6 +112,10 @@ impl FailoverView<'_> {
         as_duplicate.or_else(|| failover::reason_against_replicas(self.0.read(), self.0.group.is_promoted()))
     }
 
+    pub fn may_have_more(self, id: &HexId) -> bool {
+        failover::may_have_more(self.0.read(), id)
+    }
+
     pub fn has_data_of_shard(self) -> bool {
         failover::has_data_of_shard(self.0.read())
     }

@@ -5,6 +5,7 @@
 use std::fmt;
 
 use super::consensus::{Acceptor, Ballot, Proposal};
+use super::floor::Floor;
 use super::map::ShardMap;
 use crate::base::member::CopyId;
 
@@ -14,6 +15,10 @@ pub enum SyncMessage {
     Map(ShardMap),
     /// Has only its header to say: which version the sender knows.
     Version,
+    /// The receiver must remember how far the sender's files are.
+    MyFloor(Floor),
+    /// What the sender remembers of the receiver's files.
+    YourFloor(Floor),
     Prepare(Ballot),
     Promise(Acceptor),
     Accept(Proposal),
@@ -74,6 +79,8 @@ impl SyncMessage {
             }
             ["version"] => SyncMessage::Version,
             ["prepare", ballot] => SyncMessage::Prepare(number(ballot)?),
+            ["my-floor", floor] => SyncMessage::MyFloor(Floor::parse(floor)?),
+            ["your-floor", floor] => SyncMessage::YourFloor(Floor::parse(floor)?),
             ["promise", acceptor] => SyncMessage::Promise(Acceptor::parse(acceptor)?),
             ["accept", proposal] => SyncMessage::Accept(Proposal::parse(proposal)?),
             ["accepted", ballot] => SyncMessage::Accepted(number(ballot)?),
@@ -105,6 +112,8 @@ impl fmt::Display for SyncMessage {
             SyncMessage::Duplicate { uptime_ms, address } => write!(out, "duplicate {uptime_ms} {address}"),
             SyncMessage::Version => write!(out, "version"),
             SyncMessage::Prepare(ballot) => write!(out, "prepare {ballot}"),
+            SyncMessage::MyFloor(floor) => write!(out, "my-floor {floor}"),
+            SyncMessage::YourFloor(floor) => write!(out, "your-floor {floor}"),
             SyncMessage::Promise(acceptor) => write!(out, "promise {acceptor}"),
             SyncMessage::Accept(proposal) => write!(out, "accept {proposal}"),
             SyncMessage::Accepted(ballot) => write!(out, "accepted {ballot}"),

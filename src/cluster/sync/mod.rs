@@ -2,14 +2,17 @@
 //! has the protocol and its invariants. `machine::{in_sync, consensus, ownership::map_roles}` run it.
 
 pub mod consensus;
+pub mod floor;
 pub mod map;
 pub mod message;
 #[cfg(test)]
 mod tests;
 
 use consensus::Acceptor;
+use floor::Floor;
 use map::ShardMap;
 
+use crate::base::hex::HexId;
 use crate::base::leadership::{HistoryMark, HistoryPlace};
 use crate::base::member::CopyId;
 
@@ -20,6 +23,8 @@ const COPY: &str = "sync-copy";
 const FSYNC: &str = "sync-fsync";
 const BOOT: &str = "sync-boot";
 const LEASE: &str = "sync-lease";
+const SERIES: &str = "sync-series";
+const FLOORS: &str = "sync-floors";
 const STOPPED_AT: &str = "sync-stopped-at";
 
 /// What a node keeps in nodes.conf for this mode.
@@ -39,6 +44,10 @@ pub struct StoredSync {
     pub lease_ms: u64,
     /// Where the data were when the node was shut down. A snapshot from there has all of them.
     pub stopped_at: Option<HistoryPlace>,
+    /// Names the offsets of this node for as long as they have only grown. Files without an offset end a series.
+    pub series: CopyId,
+    /// The floors of other nodes.
+    pub floors: Vec<(HexId, Floor)>,
 }
 
 impl StoredSync {
@@ -50,6 +59,9 @@ impl StoredSync {
             text += &format!(" {MAP} {} {COPY} {} {FSYNC} {fsync}", self.map, self.copy);
             text.extend(self.boot_id.map(|id| format!(" {BOOT} {id:032x}")));
             text.extend((self.lease_ms > 0).then(|| format!(" {LEASE} {}", self.lease_ms)));
+            text.extend((self.series != CopyId::NONE).then(|| format!(" {SERIES} {}", self.series)));
+            let floors: Vec<String> = self.floors.iter().map(|(node, floor)| format!("{node}:{floor}")).collect();
+            text.extend((!floors.is_empty()).then(|| format!(" {FLOORS} {}", floors.join("+"))));
         }
         if self.acceptor != Acceptor::default() {
             text += &format!(" {ACCEPTOR} {}", self.acceptor);
@@ -70,6 +82,14 @@ impl StoredSync {
             FSYNC => self.delays_fsync = value != b"always",
             BOOT => self.boot_id = Some(u128::from_str_radix(text()?, 16).ok()?),
             LEASE => self.lease_ms = text()?.parse::<u32>().ok()?.into(),
+            SERIES => self.series = CopyId::parse(text()?)?,
+            FLOORS => {
+                let entry = |text: &str| {
+                    let (node, floor) = text.split_once(':')?;
+                    HexId::parse(node.as_bytes()).zip(Floor::parse(floor))
+                };
+                self.floors = text()?.split('+').map(entry).collect::<Option<_>>()?;
+            }
             STOPPED_AT => {
                 let (history, offset) = text()?.split_once(':')?;
                 let history = HistoryMark(u64::from_str_radix(history, 16).ok()?);

@@ -20,6 +20,8 @@ pub enum Waiter {
     Failover,
     /// The next mark of the replication offset.
     OffsetMark,
+    /// The offset that this member of an in-sync set tells other nodes as its floor.
+    Floor,
 }
 
 /// The waits of one core.

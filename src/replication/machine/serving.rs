@@ -50,8 +50,16 @@ pub struct Serving {
 impl Serving {
     // ---- replicas come and go ----------------------------------------------------------------------------------------
 
-    /// A client asks to be a replica, in its request with this sequence number.
-    pub fn asks(&mut self, cx: &mut Context<'_>, mut replica: Replica, sequence: u32, request: &SyncRequest) {
+    /// A client asks to be a replica, in its request with this sequence number. If it `may_have_more` than this
+    /// node, it gets no full synchronisation.
+    pub fn asks(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut replica: Replica,
+        sequence: u32,
+        request: &SyncRequest,
+        may_have_more: bool,
+    ) {
         let client = replica.client;
         let answer = |line: &str| Action::Answer { client, sequence, bytes: line.into() };
         if cx.books.failover.is_some() {
@@ -71,10 +79,14 @@ impl Serving {
             return cx.actions.push(answer(&line));
         }
         tracing::info!("Replica {} asks for synchronization", replica.name());
+        let place = place_to_continue(cx.books, &replica, request);
+        if place.is_none() && may_have_more {
+            return cx.actions.push(answer("-NOMASTERLINK Can't SYNC while this replica may have newer data\r\n"));
+        }
         cx.books.history.note_use();
         replica.is_old = *request == SyncRequest::Sync;
         cx.actions.push(Action::AdoptReplica(client));
-        let Some(place) = place_to_continue(cx.books, &replica, request) else {
+        let Some(place) = place else {
             let replicas = &mut cx.books.replicas;
             replicas.syncs.full += 1;
             let is_refused = matches!(request, SyncRequest::Psync { id_text, .. } if id_text != b"?");

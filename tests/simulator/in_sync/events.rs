@@ -1,6 +1,6 @@
 //! What happens to the nodes. An episode has a few events that overlap, then time to serve despite them, and then repairs.
 
-use slotcore::base::leadership::Files;
+use slotcore::base::leadership::{Extent, Files};
 use slotcore::cluster::machine::{Event, Fact, FailoverKind, ReplicaFacts};
 use slotcore::cluster::nodes_conf;
 
@@ -37,15 +37,15 @@ impl Life {
         self.wait_until_whole();
     }
 
-    fn draw(&mut self, limit: u64) -> u64 {
+    pub fn draw(&mut self, limit: u64) -> u64 {
         self.world.random.below(limit)
     }
 
-    fn pick(&mut self, nodes: &[usize]) -> usize {
+    pub fn pick(&mut self, nodes: &[usize]) -> usize {
         nodes[self.draw(nodes.len() as u64) as usize]
     }
 
-    fn shuffled(&mut self, mut nodes: Vec<usize>) -> Vec<usize> {
+    pub fn shuffled(&mut self, mut nodes: Vec<usize>) -> Vec<usize> {
         nodes.sort_by_cached_key(|_| self.world.random.next_u64());
         nodes
     }
@@ -152,7 +152,7 @@ impl Life {
     }
 
     /// Ends all faults. A lag above 0.4 times the shortest node timeout is one, because it keeps a replica out of its set.
-    fn repair(&mut self) {
+    pub fn repair(&mut self) {
         self.note(format_args!("all faults end"));
         self.world.cut.clear();
         self.is_idle = false;
@@ -166,7 +166,7 @@ impl Life {
     }
 
     /// Without faults, every shard that has kept a copy of its data gets all its members back.
-    fn wait_until_whole(&mut self) {
+    pub fn wait_until_whole(&mut self) {
         for shard in 0..self.plan.shards_count() {
             if self.nodes_of(shard).into_iter().any(|node| self.has_data_of_shard(node)) || !self.plan.is_sync {
                 let is_whole = self.run_until(6 * self.plan.timeout_ms, |life| life.is_whole(shard));
@@ -200,7 +200,7 @@ impl Life {
     // ---- processes -------------------------------------------------------------------------------------------------
 
     /// SIGTERM with a handover. If all was well, writes must go on at once.
-    fn stop(&mut self, node: usize) {
+    pub fn stop(&mut self, node: usize) {
         if !self.world.is_running(node) {
             return;
         }
@@ -284,14 +284,15 @@ impl Life {
         }
         let (host, own) = (&mut self.hosts[node], &mut self.world.nodes[node]);
         let (settings, place) = (&own.settings, own.replica.data.place());
+        let extent = place.map(|place| Extent { limit: Some(place.offset), ..Extent::at(place) });
         let files = match () {
             () if std::mem::take(&mut own.replica.is_lacking) || place.is_none() => {
                 Files::Absent { are_expected: true }
             }
             () if !settings.has_files => Files::Snapshot(place),
             // The runtime goes by the policy that it has now.
-            () if host.has_lost_writes && !settings.fsyncs_always => Files::Incomplete(place),
-            () => Files::Complete,
+            () if host.has_lost_writes && !settings.fsyncs_always => Files::Incomplete(extent),
+            () => Files::Complete(extent),
         };
         // After a crash, the offset in append-only files is only a lower bound, from which no replica can go on.
         host.process.backlog_start = own.replica.data.end() + u64::from(settings.has_files && !host.has_stopped);

@@ -68,7 +68,7 @@ impl Life {
             let is_member = set.electable().any(|member| *member == self.world.state(node).own_member());
             let has_all = self.world.nodes[node].replica.data.has(&acknowledged);
             assert!(
-                has_all || !is_member,
+                has_all || !is_member || self.hosts[node].has_older_volume,
                 "node {node} is a member in version {}, without {acknowledged:?}",
                 set.version
             );

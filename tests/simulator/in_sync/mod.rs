@@ -5,6 +5,7 @@
 //! | `life` | Founds the nodes, runs the world, and has each step checked |
 //! | `replication` | Models the stream, the commit point and the files |
 //! | `events` | What happens to the nodes |
+//! | `volumes` | Lives in which volumes go back, and the disks of replicas fill up |
 //! | `invariants` | Checks the invariants of docs/internals/sync-protocol.md, and which copy is chosen without a set |
 //! | `availability` | Checks that shards serve whenever they can |
 
@@ -14,6 +15,7 @@ mod invariants;
 mod life;
 mod replication;
 mod scripts;
+mod volumes;
 
 use std::sync::Mutex;
 

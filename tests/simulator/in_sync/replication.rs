@@ -25,6 +25,8 @@ pub struct Host {
     pub has_stopped: bool,
     /// The files lack some of the data that the process had.
     pub has_lost_writes: bool,
+    /// Its volume has gone back, which the node cannot know by itself.
+    pub has_older_volume: bool,
     pub process: Process,
 }
 
@@ -84,6 +86,7 @@ impl Life {
             let machine = own.machine.as_mut().unwrap();
             machine.note(Fact::LacksData(own.replica.is_lacking));
             machine.note(Fact::DiskFails(own.disk_fails));
+            own.replica.data.place().into_iter().for_each(|place| machine.note(Fact::StoredOffset(place)));
         }
     }
 
@@ -141,6 +144,9 @@ impl Life {
             return;
         }
         self.synchronise(node, primary);
+        if self.world.nodes[node].replica.link == Link::Down {
+            return;
+        }
         let (machine, own) = (self.world.machine(node), &self.world.nodes[node]);
         let is_linked = own.replica.link == Link::Up;
         let may_acknowledge = is_linked && !own.disk_fails && !machine.data().holds_acknowledgements();
@@ -162,7 +168,11 @@ impl Life {
                 let goes_on = is_in_backlog && own.data.is_beginning_of(&theirs);
                 self.hosts[primary].process.links.remove(&node);
                 self.hosts[node].process.arriving.clear();
-                if goes_on { Link::Up } else { Link::Waits { until_ms } }
+                match () {
+                    () if goes_on => Link::Up,
+                    () if self.world.machine(primary).failover().may_have_more(&self.world.id(node)) => Link::Down,
+                    () => Link::Waits { until_ms },
+                }
             }
             Link::Waits { until_ms: due_ms } if now_ms >= due_ms && !self.world.nodes[node].disk_fails => {
                 self.destroyed.push(self.world.state(node).own_member());

@@ -1,8 +1,9 @@
 //! The part `failover`: when a replica takes its primary's place.
 //!
 //! That follows a failure (`election`, `votes`), an order (`manual_failover`), a shutdown (`handover`), a restart without the latest
-//! data (`recovery`), or a primary that cannot serve (`failing_disk`, `step_down`). This part only decides. `ownership` changes the roles and the owners.
+//! data (`comparison`, `recovery`), or a primary that cannot serve (`failing_disk`, `step_down`). This part only decides. `ownership` changes the roles and the owners.
 
+mod comparison;
 mod election;
 mod failing_disk;
 mod handover;
@@ -16,6 +17,7 @@ mod votes;
 pub use handover::Heir;
 pub use manual_failover::FailoverKind;
 
+pub(super) use comparison::{compare_copies, may_have_more};
 pub(super) use failing_disk::{handle_takeover_order, tick_failing_disk};
 pub(super) use handover::{
     ask_to_take_over, handle_takeover_request, heir, note_new_primary, set_leaving, tick_handover,
@@ -38,6 +40,7 @@ use super::data;
 use crate::cluster::message::Header;
 use crate::cluster::node::{Epoch, NodeIndex};
 use crate::cluster::state::ClusterState;
+use comparison::Comparison;
 use election::Election;
 use failing_disk::FailingDisk;
 use handover::Handover;
@@ -58,6 +61,7 @@ pub(super) struct Failover {
     asked_again_ms: Option<u64>,
     handover: Handover,
     recovery: Option<Recovery>,
+    comparison: Comparison,
     disk: FailingDisk,
     /// From when on this primary may declare itself failed again. In monotonic milliseconds.
     may_step_down_ms: u64,
@@ -102,9 +106,9 @@ impl Failover {
         data::has_lost_data(state, self.is_recovering())
     }
 
-    /// Whether this primary has restarted without a set, and looks for a replica with newer data.
+    /// Whether this primary has restarted, and looks for a replica with newer data or yields to one.
     pub(super) fn is_recovering(&self) -> bool {
-        self.recovery.is_some()
+        self.recovery.is_some() || self.comparison.is_yielding
     }
 
     /// Whether this primary holds its writes for a successor, or is shutting down.

@@ -96,7 +96,7 @@ impl Recovery {
     }
 
     /// The replica with the most data among those that can take over and have more than this node.
-    fn successor(&self, state: &ClusterState) -> Option<HexId> {
+    pub fn successor(&self, state: &ClusterState) -> Option<HexId> {
         own_replicas(state)
             .filter(|node| node.contact.is_kin && may_take_over(node))
             .filter(|node| leadership::may_lead(Candidate::of(node.data_copy()), self.own_data, []).is_ok())

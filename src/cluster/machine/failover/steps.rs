@@ -140,7 +140,8 @@ pub fn tick_recovery(scope: &mut Scope<'_, Failover>, now: Now, may_run: &[HexId
 }
 
 pub fn end_recovery(scope: &mut Scope<'_, Failover>) {
-    if scope.own.recovery.take().is_some() {
+    let has_yielded = std::mem::take(&mut scope.own.comparison).is_yielding;
+    if scope.own.recovery.take().is_some() || has_yielded {
         (scope.outbox.is_unjudged, scope.outbox.is_unpublished) = (true, true);
     }
     scope.state.outlook.has_lost_data = scope.own.has_lost_data(scope.state);

@@ -8,10 +8,11 @@
 //! ```
 //!
 //! So a primary always waits for every replica that could be elected. `leases` lets it answer reads, `reserves` keeps the last
-//! replica electable while it misses nothing, and `map_moves` moves slots between sets.
+//! replica electable while it misses nothing, and `map_moves` moves slots between sets. `floors` finds older volumes.
 //! This part never changes the shard map: `consensus` asks it what to propose.
 
 mod candidates;
+mod floors;
 mod followers;
 mod leases;
 mod map_moves;
@@ -20,6 +21,7 @@ mod status;
 
 pub use status::{SyncObstacle, SyncProgress, SyncStatus};
 
+pub(super) use floors::{check_floor, tick_floors};
 pub(super) use leases::{confirm, copy_to_acknowledge, grant_lease, lease_until_ms};
 pub(super) use map_moves::{may_grant, revoke_grant, take_move_outcomes};
 pub(super) use status::{sync_obstacle, sync_status};
@@ -34,6 +36,7 @@ use crate::cluster::queries::is_up;
 use crate::cluster::state::ClusterState;
 use crate::cluster::sync::map::{Shard, ShardMap, Version};
 use candidates::Candidates;
+use floors::Floors;
 use followers::{Follower, Stage};
 use leases::Promises;
 use map_moves::Moves;
@@ -61,6 +64,7 @@ pub(super) struct SyncState {
     /// Since when this primary could have entered its first set, in monotonic milliseconds.
     ready_since_ms: Option<u64>,
     candidates: Candidates,
+    floors: Floors,
 }
 
 /// What is restored with the map if nodes.conf cannot be written.
@@ -244,7 +248,7 @@ pub(super) fn judge_copy(reader: Reader<'_, SyncState>, files: Files) -> Judgeme
     let stopped_at = reader.state.sync.stopped_at;
     let is_whole = match files {
         // After a reboot the files were judged by today's `appendfsync`, which may be stricter than that of the last run.
-        Files::Complete => {
+        Files::Complete(_) => {
             let is_stricter = reader.state.sync.delays_fsync && reader.state.settings.fsyncs_always;
             stopped_at.is_some() || !is_stricter || reader.own.has_rebooted(reader.state) == Some(false)
         }
@@ -252,11 +256,13 @@ pub(super) fn judge_copy(reader: Reader<'_, SyncState>, files: Files) -> Judgeme
         _ => false,
     };
     let is_in_doubt = !is_whole || reader.own.has_rebooted(reader.state) != Some(false);
-    Judgement { is_whole, must_save: stopped_at.is_some() || reader.state.map().is_on() && is_in_doubt }
+    let is_outdated = stopped_at.is_some() || floors::ends_series(reader.state, files);
+    Judgement { is_whole, must_save: is_outdated || reader.state.map().is_on() && is_in_doubt }
 }
 
 /// This node has started. It stays a member only if its files have all its data.
-pub(super) fn note_start(scope: &mut Scope<'_, SyncState>, now: Now, is_whole: bool) {
+pub(super) fn note_start(scope: &mut Scope<'_, SyncState>, now: Now, files: Files, is_whole: bool) {
+    scope.own.floors = Floors::begin(scope.state, now, files);
     (scope.state.sync.stopped_at, scope.state.sync.boot_id) = (None, scope.own.boot_id);
     if !is_whole {
         renew_copy(scope);
@@ -274,6 +280,9 @@ pub(super) fn must_store_fsync_policy(reader: Reader<'_, SyncState>, fsyncs_alwa
 /// The node ends. Notes where its data are, so that it stays a member if it starts from a snapshot of them.
 /// On a primary, `data_end` is the replication offset without its last pings.
 pub(super) fn note_stop(scope: &mut Scope<'_, SyncState>, data_end: Option<u64>) {
+    if scope.others.data.files().is_some() {
+        floors::store_floors(scope);
+    }
     // It may be a member in a version that it has not heard of.
     if scope.state.is_in_sync().is_some() && scope.others.data.files().is_some() {
         scope.state.sync.stopped_at = scope
@@ -291,7 +300,7 @@ fn require_fence(scope: &mut Scope<'_, SyncState>) {
 }
 
 /// Whether this primary answers requests under its set now.
-fn is_serving(reader: Reader<'_, SyncState>, now: Now) -> bool {
+pub(super) fn is_serving(reader: Reader<'_, SyncState>, now: Now) -> bool {
     reader.own.is_serving && now.ms < leases::lease_until_ms(reader, now.ms)
 }
 
@@ -422,6 +431,10 @@ fn follow_own_set(scope: &mut Scope<'_, SyncState>, now: Now) {
     let version = scope.state.own_set().map(|shard| shard.version);
     scope.own.fence.take_if(|fence| version.is_none_or(|version| version > *fence));
     let has_lost_data = scope.others.has_lost_data(scope.state);
+    if has_lost_data && scope.own.followers.iter().any(|follower| matches!(follower.stage, Stage::Proposed(_))) {
+        // It forgets these followers now, and may lead again.
+        require_fence(scope);
+    }
     let is_unconfirmed = scope.state.outlook.is_unconfirmed && scope.own.fence.is_some();
     let outlook = &mut scope.state.outlook;
     if (outlook.has_lost_data, outlook.is_unconfirmed) != (has_lost_data, is_unconfirmed) {

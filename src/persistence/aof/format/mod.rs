@@ -11,7 +11,7 @@ pub mod spanning;
 pub mod values;
 
 pub use manifest::{FileEntry, Manifest, ManifestError};
-pub use offset_mark::OffsetMark;
+pub use offset_mark::{LastMarks, OffsetMark, ReachMark};
 pub use predecessors::FileEnd;
 pub use reader::{CommandReader, Damage, Mark, Step, Units};
 pub use spanning::{PartsTally, UnitMark};

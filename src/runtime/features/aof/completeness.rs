@@ -14,9 +14,9 @@ use nix::time::{ClockId, clock_gettime};
 use super::clean_stop::Note;
 use super::marker::{Gap, Marker};
 use super::{Folder, Loaded, clean_stop};
-use crate::base::leadership::{Files, HistoryMark, HistoryPlace};
+use crate::base::leadership::Files;
 use crate::config::{AppendFsync, Config};
-use crate::persistence::aof::format::OffsetMark;
+use crate::persistence::aof::format::LastMarks;
 
 /// When a process is killed within a `write`, Linux stops at a multiple of this size.
 const PAGE_BYTES: u64 = 4096;
@@ -64,8 +64,8 @@ impl Inspection {
     }
 
     /// Judges the files after they have been loaded. If they may lack writes, marks them, because the evidence is gone
-    /// once the node has cut their ends off or written to them. Also returns their last offset mark, if that holds.
-    pub fn judge(mut self, folder: &Folder, loaded: &Loaded) -> (Files, Option<OffsetMark>) {
+    /// once the node has cut their ends off or written to them. Also returns the marks that hold.
+    pub fn judge(mut self, folder: &Folder, loaded: &Loaded) -> (Files, LastMarks) {
         let note = clean_stop::take(folder);
         let is_changed =
             note == Note::Shortened || note == Note::Missing && self.expects_note || loaded.had_corrupt_tail;
@@ -75,12 +75,14 @@ impl Inspection {
             false => self.seem_shortened(loaded).then_some(Gap::Damage),
         };
         self.marker.iter_mut().zip(found).for_each(|(marker, gap)| marker.set(gap));
-        let place_of = |OffsetMark { id, offset }| HistoryPlace { history: HistoryMark::of(&id), offset };
+        let whole = loaded.marks.completed();
+        // A node writes no marks while it shuts down.
+        let whole = loaded.exact_marks.unwrap_or(if note == Note::Right { whole.without_limit() } else { whole });
         match self.marker.as_ref().and_then(Marker::gap).max(found) {
-            None => (Files::Complete, loaded.offset_mark),
-            Some(Gap::LastWrites) => (Files::Incomplete(loaded.offset_mark.map(place_of)), loaded.offset_mark),
-            Some(Gap::Damage) => (Files::Incomplete(None), None),
-            Some(Gap::Everything) => (Files::Absent { are_expected: true }, None),
+            None => (Files::Complete(whole.extent()), whole),
+            Some(Gap::LastWrites) => (Files::Incomplete(loaded.marks.extent()), loaded.marks),
+            Some(Gap::Damage) => (Files::Incomplete(None), LastMarks::default()),
+            Some(Gap::Everything) => (Files::Absent { are_expected: true }, LastMarks::default()),
         }
     }
 

@@ -24,7 +24,7 @@ use crate::base::core_id::CoreId;
 use crate::base::folder::{self, reason};
 use crate::config::Config;
 use crate::persistence::aof::files::FolderJob;
-use crate::persistence::aof::format::{self, FileEntry, Manifest, OffsetMark, UnitMark};
+use crate::persistence::aof::format::{self, FileEntry, LastMarks, Manifest, UnitMark};
 use crate::persistence::aof::orders::AppendFile;
 use crate::runtime::process::threads::Pool;
 
@@ -72,8 +72,10 @@ pub struct Loaded {
     pub torn_bytes: Vec<(u64, u64)>,
     /// The marks that must be appended, because units that lack a part stay.
     pub settlements: Vec<UnitMark>,
-    /// The last mark of the replication offset.
-    pub offset_mark: Option<OffsetMark>,
+    /// The last marks of the replication offset.
+    pub marks: LastMarks,
+    /// What the offset file says in their place.
+    pub exact_marks: Option<LastMarks>,
     /// Each core's last file has only keys of that core (a stock server may have gone on with one of them).
     pub may_continue: bool,
     /// In some core's last file, a timestamp would apply to the next command.

@@ -2,12 +2,15 @@
 //!
 //! Only members of a cluster or group do so, because only they compare copies. While one core records everything, the mark
 //! follows its writes in the same file. Otherwise it is written when the files of all cores are durable up to its offset.
+//! The upper end of the range waits for nothing. Its limit leaves room for about two ticks of the present load.
 
 use super::writer;
 use crate::base::hex::HexId;
-use crate::base::leadership::HistoryMark;
+use crate::base::leadership::{HistoryMark, HistoryPlace};
+use crate::cluster::machine::Fact;
+use crate::cluster::view::SyncRole;
 use crate::engine::journal::Route;
-use crate::persistence::aof::format::OffsetMark;
+use crate::persistence::aof::format::{OffsetMark, ReachMark};
 use crate::persistence::aof::waits::Waiter;
 use crate::runtime::features::events::Condition;
 use crate::runtime::features::{FirstHost, Host};
@@ -27,6 +30,22 @@ pub(super) struct OffsetMarks {
     is_hurried: bool,
     /// The files have changed since the start. Until then they name their offset, perhaps exactly, which a mark would end.
     have_files_changed: bool,
+    reach: Option<Reach>,
+    /// The replication offset at the last tick, and at the last turn that has looked whether a mark is due.
+    tick_offset: u64,
+    turn_offset: u64,
+    /// The last upper end that was to become the floor, and whether it still waits for the files.
+    floor: Option<(ReachMark, bool)>,
+}
+
+/// The last upper end in this file.
+#[derive(Clone, Copy)]
+struct Reach {
+    mark: ReachMark,
+    /// The last batch of writes that had begun by then.
+    batch: u64,
+    /// The stream was standing still. So the next write gets a mark at once, and no tick does before it.
+    is_idle: bool,
 }
 
 impl OffsetMarks {
@@ -48,12 +67,76 @@ pub(super) fn end_turn(host: &mut impl Host) {
     let marks = writer::offset_marks(host);
     if has_writes && now_ms >= marks.next_ms || marks.is_hurried {
         (marks.next_ms, marks.is_hurried) = (now_ms + INTERVAL_MS, false);
-        host.first().iter_mut().filter(|host| records_alone(*host)).for_each(tick);
+        host.first().iter_mut().filter(|host| records_alone(*host)).for_each(mark_lower_end);
+    }
+    if let Some(reach) = writer::offset_marks(host).reach
+        && let Some(host) = &mut host.first()
+    {
+        let offset = stream_offset(host);
+        let has_moved = std::mem::replace(&mut writer::offset_marks(host).turn_offset, offset) != offset;
+        if has_moved && (reach.is_idle || offset > reach.mark.limit) {
+            mark_upper_end(host);
+        }
     }
 }
 
-/// Begins a mark if there have been writes since the last one, or if the history has another id.
+/// Periodic work of core 0.
 pub(super) fn tick(host: &mut impl FirstHost) {
+    mark_lower_end(host);
+    mark_upper_end(host);
+    let offset = stream_offset(host);
+    let is_sync = host.core().cluster.sync != SyncRole::Off;
+    let marks = writer::offset_marks(host);
+    marks.tick_offset = offset;
+    if let Some(Reach { mark, .. }) = marks.reach.filter(|_| is_sync)
+        && marks.floor.is_none_or(|(last, is_waiting)| last != mark && !is_waiting)
+    {
+        marks.floor = Some((mark, true));
+        writer::await_safe(host, Waiter::Floor);
+    }
+}
+
+/// Writes the upper end, unless only PINGs have moved the stream since the last one, within its limit.
+fn mark_upper_end(host: &mut impl FirstHost) {
+    let present = present_mark(host);
+    let batch = host.core().stamps.board.last_for_file();
+    let replication = &host.node().replication;
+    let stream_end = replication.place_of_all();
+    let own_data_end = if replication.upstream.is_none() { replication.place_of_data() } else { 0 };
+    let marks = writer::offset_marks(host);
+    let Some(OffsetMark { id, offset }) = present.filter(|_| marks.have_files_changed) else {
+        return marks.reach = None;
+    };
+    let last = marks.reach.filter(|last| last.mark.id == id);
+    let has_writes = |last: Reach| last.batch != batch || own_data_end > last.mark.offset;
+    if last.is_some_and(|last| last.is_idle && !has_writes(last) && offset <= last.mark.limit) {
+        return;
+    }
+    let recent_bytes = last.map_or(0, |_| offset.min(stream_end).saturating_sub(marks.tick_offset));
+    let mark = ReachMark { id, offset, limit: offset.saturating_add(ReachMark::HEADROOM_MIN_BYTES + 2 * recent_bytes) };
+    marks.reach = Some(Reach { mark, batch, is_idle: recent_bytes == 0 && offset >= stream_end });
+    if last.is_none_or(|last| last.mark != mark) {
+        host.core_mut().journal.annotate(mark.to_string());
+    }
+}
+
+/// Tells the cluster that the files name an offset as safely as they have acknowledged writes.
+pub(super) fn on_files_safe(host: &mut impl FirstHost, has_files: bool) {
+    let Some((mark, is_waiting)) = &mut writer::offset_marks(host).floor else { return };
+    let place = HistoryPlace { history: HistoryMark::of(&mark.id), offset: mark.offset };
+    if std::mem::take(is_waiting) && has_files && present_mark(host).is_some() {
+        host.node_mut().cluster.iter_mut().for_each(|cluster| cluster.note(Fact::StoredOffset(place)));
+    }
+}
+
+#[inline]
+fn stream_offset(host: &impl FirstHost) -> u64 {
+    let replication = &host.node().replication;
+    replication.upstream.as_ref().map_or(replication.log.end(), |upstream| upstream.applied)
+}
+
+/// Begins a mark if there have been writes since the last one, or if the history has another id.
+fn mark_lower_end(host: &mut impl FirstHost) {
     let is_linked = host.node().replication.upstream.as_ref().is_none_or(|upstream| upstream.is_linked());
     let (mark, is_alone, batch) = (present_mark(host), records_alone(host), host.core().stamps.board.last_for_file());
     let marks = writer::offset_marks(host);
@@ -96,7 +179,7 @@ fn present_mark(host: &impl FirstHost) -> Option<OffsetMark> {
             .crash_place()
             .or((upstream.has_synced || upstream.applied > 0).then_some((id, upstream.applied))),
         // The mark of an earlier history must stay the last one while this primary looks for newer data.
-        None => (state.data.last_history == Some(HistoryMark::of(&id))).then(|| (id, replication.log.end())),
+        None => (state.data.last_history == Some(HistoryMark::of(&id))).then(|| (id, replication.highest_offset())),
     }?;
     let has_files = core.records_in_files() && core.has_whole_data() && !core.awaits_base();
     // A later mark would make the offset file void.

@@ -607,6 +607,7 @@ fn on_core_fsynced(host: &mut impl Host, ticket: u32, has_files: bool) {
         Some(Waiter::Set) => emit(host, Event::StreamSafe),
         Some(Waiter::Failover) => _ = bus::step(host, ClusterEvent::FilesSynced),
         Some(Waiter::Import(job)) => emit(host, Event::ImportFsynced(job)),
+        Some(Waiter::Floor) => host.on_first(|host| offset_marks::on_files_safe(host, has_files)),
         Some(Waiter::OffsetMark) => host.on_first(|host| offset_marks::on_files_synced(host)),
         None => {}
     }

@@ -4,7 +4,7 @@ use super::section::{self, Content, Section};
 use super::window::Window;
 use crate::engine::replay::{Destination, Routes};
 use crate::persistence::aof::format::{
-    CommandReader, Coverage, Damage, OffsetMark, Step, UnitMark, Units, compression_in, import_fact,
+    CommandReader, Coverage, Damage, LastMarks, Step, UnitMark, Units, compression_in, import_fact,
 };
 use crate::resp::Args;
 
@@ -39,8 +39,8 @@ pub struct Findings {
     pub has_corrupt_tail: bool,
     /// What follows these is a unit of which another file lacks its part, or builds on one.
     pub has_torn_unit: bool,
-    /// The last mark of the replication offset.
-    pub offset_mark: Option<OffsetMark>,
+    /// The last marks of the replication offset.
+    pub marks: LastMarks,
     /// What it has last said of `value-compression`.
     pub compression: Option<bool>,
 }
@@ -131,7 +131,7 @@ impl<'r> CommandCutter<'r> {
                 }
                 Ok(Step::Annotation { bytes }) if self.is_torn(&data[..bytes])? => self.findings.has_torn_unit = true,
                 Ok(Step::Annotation { bytes }) => {
-                    self.findings.offset_mark = OffsetMark::parse(&data[..bytes]).or(self.findings.offset_mark);
+                    self.findings.marks.read(&data[..bytes]);
                     self.findings.compression = compression_in(&data[..bytes]).or(self.findings.compression);
                     self.findings.coverage.annotation(&data[..bytes]);
                     self.findings.imports.extend(import_fact(&data[..bytes]).map(str::to_owned));

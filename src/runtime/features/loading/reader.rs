@@ -18,7 +18,7 @@ use super::section::{Section, Sorted};
 use super::window::{self, CHUNK_BYTES, Window};
 use crate::config::{Config, RdbVersionCheck};
 use crate::engine::replay::Routes;
-use crate::persistence::aof::format::OffsetMark;
+use crate::persistence::aof::format::LastMarks;
 use crate::persistence::loading::interleaving::interleave;
 use crate::runtime::features::aof::completeness::Inspection;
 use crate::runtime::features::aof::{Folder, Loaded, offset_file};
@@ -105,6 +105,7 @@ impl FileReader {
         if self.plan.source == Source::AppendOnly {
             // A base may name an offset, but the incremental files have gone on from there.
             let at_end = self.folder.as_ref().map(|(folder, _)| offset_file::read(folder)).unwrap_or_default();
+            self.found.exact_marks = at_end.id.zip(at_end.place).map(|(id, offset)| LastMarks::exactly(id, offset));
             self.dealer.shared.note_history(|history| *history = at_end);
         }
         let torn_units = files.iter().find_map(|file| file.torn_units.as_ref());
@@ -144,8 +145,8 @@ impl FileReader {
                 }
             }
             _ => {
-                let (files, mark) = self.inspection.take().map(|it| it.judge(&folder, &self.found)).unzip();
-                let at_least = mark.flatten().map(|OffsetMark { id, offset }| (id, offset));
+                let (files, marks) = self.inspection.take().map(|it| it.judge(&folder, &self.found)).unzip();
+                let at_least = marks.and_then(LastMarks::at_least);
                 self.dealer.shared.note_history(|history| (history.append_only, history.at_least) = (files, at_least));
                 folder.begin(writers, &self.found).map_err(Failure::Fatal)?
             }
@@ -267,7 +268,7 @@ impl FileReader {
     fn conclude(&mut self, file: &PlannedFile, findings: Findings, begun: Instant) -> Result<(), Failure> {
         findings.imports.into_iter().for_each(|fact| self.dealer.shared.note_import(fact));
         self.found.is_stamping |= file.writer.is_some() && findings.coverage.is_stamping;
-        self.found.offset_mark = findings.offset_mark.or(self.found.offset_mark);
+        self.found.marks.append(findings.marks);
         match findings.whole_bytes {
             Some(whole_bytes) if findings.has_torn_unit => self.drop_torn_unit(file, whole_bytes)?,
             Some(whole_bytes) if findings.has_corrupt_tail => self.drop_corrupt_tail(file, whole_bytes)?,

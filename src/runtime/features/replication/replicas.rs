@@ -117,7 +117,9 @@ pub(super) fn asks_with(
         lead(host);
         tracing::warn!("MASTER MODE enabled (failover request)");
     }
-    step(host, |machines, cx| machines.serving.asks(cx, replica, target.sequence, request));
+    let member = host.node().cluster.as_deref().zip(replica.facts.node_id);
+    let may_have_more = member.is_some_and(|(cluster, id)| cluster.machine().failover().may_have_more(&id));
+    step(host, |machines, cx| machines.serving.asks(cx, replica, target.sequence, request, may_have_more));
     begin_snapshot_if_due(host);
 }
 

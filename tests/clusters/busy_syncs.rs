@@ -1,7 +1,7 @@
 //! Full synchronisations during which clients want to write more than the replica's output limit.
 
-use std::io::Write;
-use std::net::TcpStream;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -120,5 +120,31 @@ fn a_replica_applies_its_whole_buffer_although_the_primary_has_died_during_the_l
         wait_until("the load has ended", || replica.info("loading") == "0");
         replica.must("REPLICAOF NO ONE");
         assert_eq!(replica.ask("GET count"), "'70'");
+    });
+}
+
+#[test]
+fn a_replica_offers_a_second_channel_only_until_its_link_has_lasted() {
+    simulate(2, |seed| {
+        let [primary, replica] = two_nodes(seed, ["--repl-ping-replica-period 1", "--repl-timeout 5"]);
+        follow(&replica, primary.host);
+        settle(&primary, &replica);
+        let has_lasted = seed % 2 == 0;
+        sleep_ms(if has_lasted { 6000 } else { 0 });
+        replica.process().pause();
+        primary.kill();
+        let address = primary.address();
+        let introduction = primary.host.run(move || {
+            let listener = TcpListener::bind(address).unwrap();
+            replica.process().resume();
+            let (mut link, _) = listener.accept().unwrap();
+            link.write_all(b"+PONG\r\n").unwrap();
+            sleep_ms(500);
+            let mut bytes = [0; 4096];
+            let count = link.read(&mut bytes).unwrap();
+            String::from_utf8_lossy(&bytes[..count]).into_owned()
+        });
+        assert!(introduction.contains("psync2"), "{introduction}");
+        assert_eq!(introduction.contains("rdb-channel-repl"), !has_lasted);
     });
 }

@@ -36,7 +36,8 @@ pub(super) struct Link {
     lacked_data: bool,
     /// The link of the stream that follows those data.
     waiting: Option<Box<WaitingLink>>,
-    /// A full synchronisation from this primary has begun before. Only then is a second channel worth its memory.
+    /// A full synchronisation from this primary has begun, and no link has lasted for `repl-timeout` since. Only then is a
+    /// second channel worth its memory.
     repeats_sync: bool,
 }
 
@@ -169,7 +170,11 @@ pub(super) fn tick(host: &mut impl FirstHost) {
         attempt.set_timeout_s(host.core().config.repl_timeout);
     }
     let now = host.core().clock.monotonic();
+    let upstream = host.node().replication.upstream.as_ref().filter(|upstream| upstream.is_linked());
+    let linked_ms = upstream.and_then(|upstream| upstream.history.up_since).map_or(0, |since| now.since(since));
+    let has_lasted = linked_ms > i64::from(host.core().config.repl_timeout) * 1000;
     let own = state_mut(host);
+    own.link.repeats_sync &= !has_lasted;
     let mut buffered_bytes = own.dealer.buffer.len_bytes();
     if let Some(waiting) = &mut own.link.waiting {
         waiting.tick(now);

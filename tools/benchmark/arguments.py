@@ -32,7 +32,7 @@ WITH_OPTIONS = (
     page,
 )
 # The measurements that have a column for `--before`.
-WITH_BEFORE = ("redis-benchmark", "file-cost", "six-nodes", "shards", "mixes", "commands", "scaling")
+WITH_BEFORE = ("redis-benchmark", "file-cost", "six-nodes", "slow-disks", "shards", "mixes", "commands", "scaling")
 POSITIVE = "rounds seconds clients keyspace io_threads load_threads cycles steady_seconds cache_mib".split()
 POSITIVE += "search_cores search_documents search_wait_documents record_keys record_cache_mib".split()
 POSITIVE += ["record_pipeline"]

@@ -19,6 +19,7 @@ from benchmark.resp import request
 from benchmark.server import VALUE, Failure, Server, wait_until
 from benchmark.workload import Command, Workload, load_file
 
+GENERATOR = pathlib.Path(__file__).with_suffix(".rs")
 COUNT_TO_8000 = "local sum = 0 for i = 1, 8000 do sum = sum + 1 end"
 # Adds a job and takes one, as the scripts of a job queue do.
 QUEUE_SCRIPT = (
@@ -132,16 +133,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 @functools.cache
-def generator_program() -> pathlib.Path:
-    """Compiles load.rs, unless this version of it is compiled already."""
-    source = pathlib.Path(__file__).with_suffix(".rs")
-    program = TARGET / "bench" / f"load-{hashlib.sha256(source.read_bytes()).hexdigest()[:16]}"
+def compiled(source: pathlib.Path, *options: str) -> pathlib.Path:
+    """Compiles one file of Rust, unless this version of it is compiled already."""
+    program = TARGET / "bench" / f"{source.stem}-{hashlib.sha256(source.read_bytes()).hexdigest()[:16]}"
     if not program.exists():
         if shutil.which("rustc") is None:
-            raise Failure("rustc is not installed; the load generator needs it")
+            raise Failure(f"rustc is not installed; {source.name} needs it")
         program.parent.mkdir(parents=True, exist_ok=True)
         unfinished = program.with_name(f"{program.name}-{os.getpid()}")
-        if subprocess.run(["rustc", "-O", "--edition", "2024", "-o", unfinished, source], cwd=ROOT).returncode != 0:
+        command = ["rustc", "-O", "--edition", "2024", *options, "-o", str(unfinished), str(source)]
+        if subprocess.run(command, cwd=ROOT).returncode != 0:
             raise Failure(f"rustc cannot compile {source}")
         unfinished.replace(program)
     return program
@@ -169,7 +170,7 @@ class Generator:
     ) -> None:
         self.title, self.nodes = f"{load} on {nodes[0].name}", nodes
         command: list[object] = [] if pin is None else ["taskset", "-c", pin]
-        command += [generator_program(), "--connections", load.connections, *load.options]
+        command += [compiled(GENERATOR), "--connections", load.connections, *load.options]
         command += ["--threads", threads, "--limit-s", int(planned_s) + GRACE_S]
         command += [word for node in nodes for word in ("--port", node.port)]
         command += [] if pause_us is None else ["--pause-us", pause_us]

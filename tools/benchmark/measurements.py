@@ -4,7 +4,7 @@ import dataclasses
 import enum
 from collections.abc import Callable
 
-from benchmark.cluster import failover, full_load, reshard, six_nodes, slot_migration
+from benchmark.cluster import failover, full_load, reshard, six_nodes, slot_migration, slow_disks
 from benchmark.cores import core_ports, curve, projection, scaling, slot_handover, slots_rebalance, steps
 from benchmark.costs import complexity, pauses
 from benchmark.files import backup, cost, everysec, persistence
@@ -162,6 +162,8 @@ TABLE = (
                 lambda run: steps.table(run.options, run.slotcore)),
     Measurement("full-load", "the README's cluster under redis-benchmark: lag, and what a failover loses", PEERS,
                 lambda run: full_load.table(run.options, run.slotcore, run.peers)),
+    Measurement("slow-disks", "six nodes: failovers with fsyncs of 1 ms to 2 s", PEERS,
+                lambda run: slow_disks.table(run.options, run.slotcore, run.peers)),
     Measurement("group-port", "a member of a failover group that passes bytes on, beside HAProxy", NOTHING,
                 lambda run: group_port.table(run.options, run.slotcore)),
     Measurement("sync-mode", "replication-mode sync beside async and Redis, each with a replica", PEERS,

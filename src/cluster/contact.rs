@@ -47,6 +47,8 @@ pub struct Contact {
     pub pinged_ms: u64,
     /// Of the last ping that it has answered: when that was sent.
     pub answered_ms: u64,
+    /// How many milliseconds its last two answers have taken.
+    pub round_trips_ms: [u64; 2],
     /// When it last answered, as far as this node knows.
     pub pong_ms: u64,
     /// When anything last came from it.
@@ -109,6 +111,11 @@ impl Contact {
     /// From now on it is given the time to answer that others are.
     pub fn begin(&mut self, now_ms: u64) {
         (self.created_ms, self.pong_ms, self.data_ms) = (now_ms, now_ms, now_ms);
+    }
+
+    /// How many milliseconds its answers take. A single late one says nothing about the link.
+    pub(super) fn round_trip_ms(&self) -> u64 {
+        self.round_trips_ms[0].min(self.round_trips_ms[1])
     }
 
     /// Whether its pings use Valkey's numbers for extensions. Redis 8 gives the same numbers another meaning.

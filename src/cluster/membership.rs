@@ -5,8 +5,10 @@
 //! What an operator orders is done once it is on disk, or not at all (`orders`).
 
 mod orders;
+mod pace;
 
 pub use orders::{Durability, Requester};
+pub use pace::SAVE_INTERVAL_MS;
 
 use std::io;
 
@@ -18,7 +20,7 @@ use super::file::NodesFile;
 use super::group::GroupProgress;
 use super::group_users::UserEvent;
 use super::machine::{Action, DataFacts, Draft, Event, Fact, LinkId, Machine, Now, Ready};
-use super::node::Epoch;
+use super::node::{ClusterNode, Epoch};
 use super::nodes_conf;
 use super::replies::{Replies, Shown};
 use super::settings::ClusterSettings;
@@ -32,12 +34,7 @@ use crate::base::slot::SlotSet;
 use crate::base::text;
 use crate::config::{Config, ReplicationMode};
 use orders::Orders;
-
-/// The file is brought to the disk this often at most, but for what nobody may know before: a large cluster
-/// brings much news at once. In between it is written without an fsync, for a process that is killed.
-pub const SAVE_INTERVAL_MS: u64 = 100;
-/// What moves slots key by key is on the disk so much later at most, as the keys are that come with them (`appendfsync everysec`).
-const SYNC_INTERVAL_MS: u64 = 1_000;
+use pace::Pace;
 
 /// Why a standalone node refuses `replication-mode sync`.
 pub const SYNC_NEEDS_CLUSTER: &str =
@@ -69,11 +66,8 @@ pub struct Membership {
     /// Where the bus has listened since the start.
     bus_port: u16,
     store: Store,
-    /// When it was last written, or was to be, in monotonic milliseconds.
-    written_ms: Option<u64>,
+    pace: Pace,
     orders: Orders,
-    /// Since when the file has what may not be on the disk, in monotonic milliseconds.
-    noted_ms: Option<u64>,
     /// What was logged last of the file: it could not be written.
     has_failed: bool,
     reported: Option<Health>,
@@ -162,9 +156,8 @@ impl Membership {
             machine,
             bus_port: ClusterSettings::bus_port(config),
             store: Store::new(file),
-            written_ms: None,
+            pace: Pace::default(),
             orders: Orders::default(),
-            noted_ms: None,
             has_failed: false,
             reported: None,
             reported_outage: None,
@@ -275,33 +268,33 @@ impl Membership {
     pub fn next_save(&mut self, clock: &Clock) -> Option<Save> {
         let is_outdated = self.machine.is_unsaved()
             || self.machine.storing().awaits_disk()
-            || self.noted_ms.is_some()
+            || self.pace.is_unsynced()
             || !self.orders.is_empty();
         if is_outdated && !self.store.is_busy() { self.begin_save(now(clock)) } else { None }
     }
 
     #[cold]
     fn begin_save(&mut self, now: Now) -> Option<Save> {
-        let may_sync = self.written_ms.is_none_or(|ms| now.ms.saturating_sub(ms) >= SAVE_INTERVAL_MS);
-        let is_late = self.noted_ms.is_some_and(|ms| now.ms.saturating_sub(ms) >= SYNC_INTERVAL_MS);
-        let may_retry = may_sync || !self.has_failed;
+        let has_rested = self.pace.has_rested(now.ms);
+        let may_retry = has_rested || !self.has_failed;
         let (text, draft, is_synced) = if let Some(order) = self.orders.begin_save(may_retry) {
-            (order.text.clone(), order.draft(), order.must_sync || is_late)
+            (order.text.clone(), order.draft(), order.must_sync || self.pace.is_order_late(now.ms))
         } else {
             let is_urgent = self.machine.take_removal() | self.machine.storing().awaits_disk();
+            let is_overdue = self.pace.is_overdue(now.ms);
             // The text of the next order will have the other changes too.
-            let is_due = self.orders.is_empty() && (self.machine.is_unsaved() || is_late && may_sync);
+            let is_due = self.orders.is_empty() && (self.machine.is_unsaved() || is_overdue && has_rested);
             if !(may_retry && (is_urgent || is_due)) {
                 return None;
             }
             self.orders.overtake();
             let (text, draft) = self.machine.draft(now);
-            (text, draft, is_urgent || may_sync)
+            let expects_votes = self.machine.failover().is_handing_over()
+                || self.state().nodes().iter().any(ClusterNode::is_unreachable);
+            let is_put_off = (expects_votes || self.pace.is_disk_slow()) && !is_overdue && !self.has_failed;
+            (text, draft, is_urgent || has_rested && !is_put_off)
         };
-        match is_synced {
-            true => (self.written_ms, self.noted_ms) = (Some(now.ms), None),
-            false => _ = self.noted_ms.get_or_insert(now.ms),
-        }
+        self.pace.begin(now.ms, is_synced);
         self.store.begin(text, draft, is_synced)
     }
 
@@ -312,8 +305,9 @@ impl Membership {
 
     /// The outcome of the save under way, if it has ended. It must be the next event of the machine.
     #[inline]
-    pub fn ended_save(&mut self) -> Option<Result<Draft, io::ErrorKind>> {
+    pub fn ended_save(&mut self, clock: &Clock) -> Option<Result<Draft, io::ErrorKind>> {
         let outcome = self.store.poll()?;
+        self.pace.end(now(clock).ms);
         self.note_outcome(&outcome);
         Some(self.orders.end_save(outcome))
     }
@@ -367,7 +361,7 @@ impl Membership {
         match written {
             Ok(()) => {
                 self.machine.saved();
-                self.noted_ms = None;
+                self.pace.note_synced();
             }
             Err(_) => {
                 self.machine.not_saved();

@@ -41,6 +41,7 @@ mod run;
 mod search;
 mod seeds;
 mod slow_disks;
+mod slow_failovers;
 mod slow_replicas;
 mod slow_scripts;
 mod standalone;

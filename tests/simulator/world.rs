@@ -13,7 +13,7 @@ use slotcore::base::hex::HexId;
 use slotcore::base::random::Random;
 use slotcore::base::slot::{Slot, SlotSet};
 use slotcore::cluster::machine::{
-    Action, Ends, Event as ClusterEvent, FailoverKind, LinkId, Machine, Now, Ready, SetSlot,
+    Action, Draft, Ends, Event as ClusterEvent, FailoverKind, LinkId, Machine, Now, Ready, SetSlot,
 };
 use slotcore::cluster::membership::SAVE_INTERVAL_MS;
 use slotcore::cluster::message::{self, Body, Message};
@@ -77,6 +77,11 @@ enum Event {
         node: usize,
         boot: u64,
     },
+    /// A write of nodes.conf ends.
+    Stored {
+        node: usize,
+        boot: u64,
+    },
     Order {
         node: usize,
         order: Order,
@@ -132,6 +137,10 @@ pub struct Node {
     /// nodes.conf; `None` before the first save.
     pub disk: Option<String>,
     pub disk_fails: bool,
+    /// How long an fsync takes. With 0, nodes.conf is stored within the step.
+    pub fsync_ms: u64,
+    /// The write under way. It has no text if an order has overtaken it.
+    writing: Option<(Option<String>, Draft)>,
     written_ms: u64,
     boot: u64,
     peers: BTreeMap<LinkId, End>,
@@ -297,6 +306,11 @@ impl World {
     pub fn kill(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         node.machine = None;
+        if let Some((Some(text), _)) = node.writing.take()
+            && self.random.below(2) == 0
+        {
+            node.disk = Some(text);
+        }
         let peers: Vec<End> = std::mem::take(&mut node.peers).into_values().collect();
         for peer in peers {
             self.tell_closed(index, peer);
@@ -369,9 +383,10 @@ impl World {
     /// The node that an event happens to, with the start of the process that it is meant for.
     fn whom(event: &Event) -> (usize, Option<u64>) {
         match event {
-            Event::Tick { node, boot } | Event::Held { node, boot } | Event::FilesSynced { node, boot } => {
-                (*node, Some(*boot))
-            }
+            Event::Tick { node, boot }
+            | Event::Held { node, boot }
+            | Event::FilesSynced { node, boot }
+            | Event::Stored { node, boot } => (*node, Some(*boot)),
             Event::Connect { to, .. } => (*to, None),
             Event::Connected { from, .. } | Event::Refused { from } => (from.node, Some(from.boot)),
             Event::Packet { to, .. } => (to.node, Some(to.boot)),
@@ -425,6 +440,7 @@ impl World {
             }
             Event::Held { node, .. } => self.step(node, ClusterEvent::WritesHeld),
             Event::FilesSynced { node, .. } => self.step(node, ClusterEvent::FilesSynced),
+            Event::Stored { node, .. } => self.end_write(node),
             Event::Order { node, order } => self.carry_out(node, &order),
         }
     }
@@ -511,12 +527,13 @@ impl World {
             match node.disk_fails {
                 true => _ = machine.not_saved(),
                 false => {
+                    node.writing.iter_mut().for_each(|(text, _)| *text = None);
                     node.disk = Some(nodes_conf::format(machine.state()));
                     machine.saved();
                 }
             }
         }
-        while machine.storing().awaits_disk() {
+        while machine.storing().awaits_disk() && node.fsync_ms == 0 && node.writing.is_none() {
             let (text, draft) = machine.draft(now);
             if node.disk_fails {
                 machine.handle(now, ClusterEvent::DraftFailed);
@@ -539,6 +556,32 @@ impl World {
         }
         for action in actions {
             self.act(index, action);
+        }
+        self.begin_write(index);
+    }
+
+    /// Begins to store a draft on a slow disk, if the machine waits for one. That takes two fsyncs: the file, and its folder.
+    fn begin_write(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        let now = node.now(self.now_ms);
+        let Some(machine) = node.machine.as_mut().filter(|machine| machine.storing().awaits_disk()) else { return };
+        if node.fsync_ms > 0 && node.writing.is_none() {
+            let (text, draft) = machine.draft(now);
+            node.writing = Some((Some(text), draft));
+            let Node { fsync_ms, boot, .. } = *node;
+            self.push(2 * fsync_ms, Event::Stored { node: index, boot });
+        }
+    }
+
+    fn end_write(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        match node.writing.take() {
+            Some((Some(_), _)) if node.disk_fails => self.step(index, ClusterEvent::DraftFailed),
+            Some((Some(text), draft)) => {
+                node.disk = Some(text);
+                self.step(index, ClusterEvent::DraftStored(&draft));
+            }
+            _ => self.step(index, ClusterEvent::Idle),
         }
     }
 
@@ -579,7 +622,7 @@ impl World {
                 self.push(delay_ms, Event::Held { node: index, boot });
             }
             Action::SyncFiles => {
-                let delay_ms = self.random.below(20);
+                let delay_ms = self.nodes[index].fsync_ms + self.random.below(20);
                 self.push(delay_ms, Event::FilesSynced { node: index, boot });
             }
             Action::ReleaseWrites => self.nodes[index].holds_writes = false,
@@ -664,6 +707,8 @@ impl Node {
             settings: ClusterSettings { announce_ip: ip(index), ..ClusterSettings::of(&config) },
             disk: None,
             disk_fails: false,
+            fsync_ms: 0,
+            writing: None,
             written_ms: 0,
             boot: 0,
             peers: BTreeMap::new(),

@@ -8,6 +8,7 @@ use crate::cluster::message::{Body, Header, Message};
 use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
 use crate::cluster::standing::{Kin, RESERVES_REVISION};
 use crate::cluster::state::{ClusterState, Health};
+use crate::cluster::sync::message::SyncMessage;
 use crate::config::announced_ip;
 
 impl<Part> Scope<'_, Part> {
@@ -43,6 +44,16 @@ impl<Part> Scope<'_, Part> {
     pub fn broadcast_pong(&mut self, is_meant: &dyn Fn(&ClusterNode) -> bool) {
         for (node, link) in connected(self.state).filter(|(node, _)| is_meant(node)) {
             self.outbox.packets.push(Packet::Gossip { link, to: node.id, kind: GossipKind::Pong });
+        }
+    }
+
+    /// Says STORING to the slotcore nodes whose answers wait for this node's disk.
+    pub fn announce_storing(&mut self, now: Now) {
+        let links = self.storing.waiting_links();
+        if !links.is_empty() && self.storing.waits.is_storing(now.ms) {
+            self.broadcast(Body::Sync(Box::new(SyncMessage::Storing)), &|ClusterNode { contact, .. }| {
+                contact.sync.is_some() && contact.link.iter().chain(&contact.inbound).any(|link| links.contains(link))
+            });
         }
     }
 

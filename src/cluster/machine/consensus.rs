@@ -2,18 +2,23 @@
 //!
 //! A wish is never stored as a map. It is worked out anew from the latest version, so each change holds only if its
 //! conditions hold in the version right before it.
+//!
+//! A round has no deadline while it waits for disks (`waits`). Its proposer says PROPOSING meanwhile, and its voters refuse
+//! other proposers. Otherwise each would outbid the other before any answer is stored.
 
 use super::group::GroupState;
 use super::in_sync::{SyncState, shard_of_own, sync_obstacle};
 use super::outbox::Effect;
 use super::scope::{Reader, Scope};
 use super::storing::Intention;
+use super::waits::{DiskWaits, NOTICE_MS, round_trip_ms};
 use super::{Action, LinkId, Now, group, in_sync, ownership};
 use crate::base::hex::HexId;
 use crate::base::member::{CopyId, Member};
 use crate::base::slot::Slot;
 use crate::cluster::message::Body;
 use crate::cluster::node::{ClusterNode, NodeIndex};
+use crate::cluster::queries::is_up;
 use crate::cluster::state::ClusterState;
 use crate::cluster::sync::consensus::{Acceptor, Ballot, Proposal, Round};
 use crate::cluster::sync::map::{Shard, ShardMap, Version};
@@ -21,6 +26,8 @@ use crate::cluster::sync::message::SyncMessage;
 
 /// The first round at a version may take so long, and each later one twice as long, up to the node timeout.
 const ROUND_MIN_MS: u64 = 200;
+/// Slow links give a round the time of so many round trips. It needs two.
+const ROUND_TRIPS_COUNT: u64 = 3;
 /// A proposer that was outbid waits up to so long, and twice as long after each further round.
 const BACKOFF_MS: u64 = 25;
 /// A node that has another version is told this node's at most so often.
@@ -33,6 +40,9 @@ pub(super) struct Consensus {
     override_until_ms: u64,
     /// When this node last answered a request as a voter. In monotonic milliseconds.
     voted_ms: u64,
+    /// The proposer whose request it has last granted, and until when that one's round counts as under way.
+    backed: Option<HexId>,
+    backed_until_ms: u64,
     /// A map has been learned in this step.
     is_map_new: bool,
 }
@@ -69,9 +79,18 @@ impl Consensus {
         self.proposer.give_up_round();
     }
 
-    /// Whether the last round, and the pause after it, are over.
-    pub(super) fn may_begin_round(&self, now: Now) -> bool {
-        now.ms >= self.proposer.until_ms
+    /// Whether the last round, the pause after it, and the round of any other proposer are over.
+    pub(super) fn may_begin_round(&self, now: Now, waits: &DiskWaits) -> bool {
+        let is_under_way = self.proposer.round.is_some() && waits.is_waiting(now.ms);
+        now.ms >= self.proposer.until_ms.max(self.backed_until_ms) && !is_under_way
+    }
+
+    /// A proposer says that its round waits for disks.
+    pub(super) fn note_proposing(&mut self, state: &ClusterState, now: Now, proposer: HexId) {
+        if self.backed == Some(proposer) {
+            self.voted_ms = now.ms;
+            self.backed_until_ms = now.ms + NOTICE_MS + round_trip_ms(state);
+        }
     }
 
     /// The map that a voter of this round has accepted before. No other may be proposed then.
@@ -225,11 +244,30 @@ pub(super) fn begin_round(scope: &mut Scope<'_, Consensus>, now: Now, wanted: Op
     let quorum = if is_first { voters.len() } else { voters.len() / 2 + 1 };
     let (timeout_ms, proposer) = (scope.state.timeout_ms(), &mut scope.own.proposer);
     proposer.ballot = proposer.ballot.max(scope.state.sync.acceptor.promised).saturating_add(1);
-    proposer.until_ms = now.ms + (ROUND_MIN_MS << proposer.rounds_count.min(8)).min(timeout_ms.max(ROUND_MIN_MS));
+    let lasts_ms = (ROUND_MIN_MS << proposer.rounds_count.min(8)).min(timeout_ms.max(ROUND_MIN_MS));
+    proposer.until_ms = now.ms + lasts_ms.max(ROUND_TRIPS_COUNT * round_trip_ms(scope.state));
     proposer.rounds_count += 1;
     let ballot = proposer.ballot;
     proposer.round = Some(Round::new(ballot, voters, quorum));
     ask_voters(scope, now, SyncMessage::Prepare(ballot));
+}
+
+/// Periodic work: moves the deadlines by the time that was spent waiting for disks, and tells the voters of a round.
+pub(super) fn excuse(scope: &mut Scope<'_, Consensus>, now: Now, excused_ms: u64) {
+    if excused_ms == 0 {
+        return;
+    }
+    let Consensus { proposer, override_until_ms, .. } = &mut *scope.own;
+    for until_ms in [&mut proposer.until_ms, override_until_ms] {
+        if *until_ms > now.ms.saturating_sub(excused_ms) {
+            *until_ms += excused_ms;
+        }
+    }
+    let Some(voters) = proposer.round.as_ref().map(|round| round.voters.clone()) else { return };
+    proposer.until_ms = proposer.until_ms.max(now.ms + ROUND_MIN_MS + round_trip_ms(scope.state));
+    scope.own.note_proposing(scope.state, now, scope.state.myself().id);
+    let is_voter = |node: &ClusterNode| node.contact.sync.is_some() && voters.contains(&node.id);
+    scope.broadcast(Body::Sync(Box::new(SyncMessage::Proposing)), &is_voter);
 }
 
 /// The map that this voter has accepted, if it adds a replica to a set and its proposer has gone silent. It may be chosen
@@ -281,11 +319,17 @@ fn vote_on_map(
     request: SyncMessage,
 ) -> Option<SyncMessage> {
     scope.own.voted_ms = now.ms;
+    let id = scope.state.node(proposer).id;
+    let is_storing_answer = scope.storing.has_unstored_pledge() && scope.storing.waits.is_storing(now.ms);
+    let is_taken = scope.own.backed.is_some_and(|backed| backed != id)
+        && (now.ms < scope.own.backed_until_ms || is_storing_answer);
     let acceptor = &scope.state.sync.acceptor;
     match request {
         SyncMessage::Prepare(_) if may_be_replaced_without_map(scope.state, now, proposer) => None,
+        SyncMessage::Prepare(ballot) if is_taken => Some(SyncMessage::Outbid(ballot.max(acceptor.promised))),
         SyncMessage::Prepare(ballot) if acceptor.may_promise(ballot) => {
             scope.pledge();
+            scope.own.backed = Some(id);
             scope.state.sync.acceptor.promised = ballot;
             Some(SyncMessage::Promise(scope.state.sync.acceptor.clone()))
         }
@@ -293,6 +337,7 @@ fn vote_on_map(
         SyncMessage::Accept(proposal) if acceptor.may_accept(proposal.ballot) => {
             let ballot = proposal.ballot;
             scope.pledge();
+            scope.own.backed = Some(id);
             scope.state.sync.acceptor = Acceptor { promised: ballot, accepted: Some(proposal) };
             Some(SyncMessage::Accepted(ballot))
         }
@@ -335,8 +380,16 @@ pub(super) fn count_answer(scope: &mut Scope<'_, Consensus>, now: Now, voter: He
             }
         }
         SyncMessage::Outbid(ballot) if ballot >= round.ballot => {
-            (proposer.round, proposer.ballot) = (None, ballot);
-            proposer.until_ms = now.ms + scope.random.below(BACKOFF_MS << proposer.rounds_count.min(6));
+            proposer.ballot = proposer.ballot.max(ballot);
+            let state = &*scope.state;
+            let may_answer =
+                |id: &HexId| state.find(id).is_some_and(|at| at == NodeIndex::MYSELF || is_up(state.node(at)));
+            if round.count_refusal(voter, may_answer) {
+                let pause_ms =
+                    (BACKOFF_MS << proposer.rounds_count.min(6)).max(2 * ROUND_TRIPS_COUNT * round_trip_ms(state));
+                proposer.until_ms = now.ms + scope.random.below(pause_ms);
+                proposer.give_up_round();
+            }
         }
         _ => {}
     }
@@ -397,6 +450,8 @@ pub(super) fn replace_map(scope: &mut Scope<'_, Consensus>, map: ShardMap) -> Sh
     }
     scope.state.sync.acceptor = Acceptor::default();
     scope.own.proposer.begin_next_version();
+    scope.own.backed = None;
+    scope.own.backed_until_ms = 0;
     scope.own.is_map_new = true;
     if before.is_on() != scope.state.map().is_on() {
         tracing::info!("The cluster replicates {}.", if before.is_on() { "asynchronously" } else { "synchronously" });

@@ -194,6 +194,8 @@ impl Machine {
 
 /// The draft is on the disk. This must be the first event of a step.
 pub(super) fn draft_stored(machine: &mut Machine, now: Now, draft: &Draft) {
+    let was_awaited = !(machine.storing.is_stored(draft.last_pledge) && draft.intentions.is_empty());
+    machine.storing.waits.note_stored(now.ms, was_awaited);
     release_pledges(machine, draft.last_pledge);
     machine.storing.set_draft_failed(false);
     if machine.storing.must_save() {

@@ -15,7 +15,7 @@ pub(super) fn tend(machine: &mut Machine, now: Now) {
         return;
     }
     machine.apply(|scope| in_sync::tend_before_round(scope, now));
-    if machine.consensus.may_begin_round(now) && !machine.storing.awaits_disk() {
+    if machine.consensus.may_begin_round(now, &machine.storing.waits) && !machine.storing.awaits_disk() {
         let wanted = wanted_map(machine, now);
         machine.apply(|scope| consensus::begin_round(scope, now, wanted));
     }

@@ -11,7 +11,7 @@
 //! | Part | Owns |
 //! |---|---|
 //! | `data` | What this node has of its shard's data |
-//! | `storing` | What waits for nodes.conf |
+//! | `storing` | What waits for nodes.conf, and for how long (`waits`) |
 //! | `group` | The listed members of a failover group, its founding, and the exchange of its users |
 //! | `peers` | Links, meetings, gossip, bans, failure detection |
 //! | `in_sync` | Followers, leases, and moves between in-sync sets |
@@ -54,6 +54,7 @@ mod scope;
 mod step;
 mod storing;
 mod views;
+mod waits;
 
 pub use data::{DataFacts, UpstreamFacts};
 pub use drafts::{Draft, Rehearsal};

@@ -184,6 +184,16 @@ pub(super) fn handle_sync_message(
         SyncMessage::AskLease { asked_ms, for_ms } => {
             machine.apply(|scope| in_sync::grant_lease(scope, now, (link, sender), asked_ms, for_ms));
         }
+        SyncMessage::Storing => {
+            machine.storing.waits.note_peer(now.ms);
+            machine.in_sync.await_storing_member(&machine.state, now, header.sender, machine.storing.waits.last_ms());
+        }
+        SyncMessage::AskTime { asked_ms, for_ms } => {
+            machine.apply(|scope| failover::handle_time_request(scope, now, (link, sender), asked_ms, for_ms));
+        }
+        SyncMessage::GrantTime { asked_ms, for_ms } => {
+            machine.failover.take_granted_time(&machine.state, sender, asked_ms.saturating_add(for_ms));
+        }
         SyncMessage::GrantLease { asked_ms, for_ms, copy } => {
             machine.in_sync.take_lease(Member { node: header.sender, copy }, asked_ms.min(now.ms), for_ms);
         }
@@ -194,6 +204,7 @@ pub(super) fn handle_sync_message(
         // `peers` has taken these before.
         SyncMessage::AskUptime { .. } | SyncMessage::Uptime { .. } | SyncMessage::Duplicate { .. } => {}
         _ if !is_same_version => {}
+        SyncMessage::Proposing => machine.consensus.note_proposing(&machine.state, now, header.sender),
         SyncMessage::AskConfirmation(asked_ms) => machine.apply(|scope| in_sync::confirm(scope, link, asked_ms)),
         SyncMessage::Confirmation(asked_ms) => {
             machine.in_sync.count_confirmation(&machine.state, header.sender, asked_ms.min(now.ms));

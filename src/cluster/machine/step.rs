@@ -80,6 +80,7 @@ pub(super) fn settle(machine: &mut Machine, now: Now) {
     if std::mem::take(&mut machine.outbox.has_news) {
         machine.apply::<Peers, _>(|scope| scope.broadcast_pong(&|_| true));
     }
+    machine.storing.watch(now.ms);
 }
 
 /// This node has started from `files`, and its keys are known. If it is a primary and the files may lack writes, it first
@@ -104,6 +105,11 @@ pub(super) fn tick(machine: &mut Machine, now: Now) {
     machine.state.outlook.note_return(now.ms);
     machine.apply(|scope| peers::notice_standstill(scope, now));
     machine.peers.note_tick(now);
+    machine.storing.watch(now.ms);
+    let excused_ms = machine.storing.waits.tick(now.ms);
+    machine.apply::<Peers, _>(|scope| scope.announce_storing(now));
+    machine.apply(|scope| failover::tick_overtime(scope, now, excused_ms));
+    machine.apply(|scope| consensus::excuse(scope, now, excused_ms));
     machine.apply(|scope| ownership::resolve_doubts(scope, now));
     machine.ownership.forget_taken(&machine.state, now);
     machine.apply(|scope| peers::tick_meetings(scope, now));

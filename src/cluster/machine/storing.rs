@@ -2,7 +2,7 @@
 //!
 //! | Kind | Examples | Until it is on the disk |
 //! |---|---|---|
-//! | A *pledge* | A vote, the epoch of an election, a promise, a new member | It holds here. The packets that tell of it wait |
+//! | A *pledge* | A vote, a promise, a new member | It holds here. The packets that tell of it wait |
 //! | An [`Intention`] | A won election, a chosen map, a new epoch | It has not happened |
 //! | An order | `CLUSTER ADDSLOTS`, the claim of a migration | The same. Whoever has given it waits, and gives it again |
 //!
@@ -14,6 +14,7 @@ use bytes::Bytes;
 
 use super::LinkId;
 use super::outbox::Outbox;
+use super::waits::DiskWaits;
 use crate::base::hex::HexId;
 use crate::cluster::message::{Body, Header};
 use crate::cluster::node::{Epoch, NodeIndex};
@@ -68,6 +69,7 @@ pub(super) struct Storing {
     unanswered: Vec<(LinkId, HexId)>,
     /// Whether the last draft could not be stored.
     has_failed: bool,
+    pub waits: DiskWaits,
 }
 
 impl Storing {
@@ -111,6 +113,20 @@ impl Storing {
 
     pub(super) fn intends(&self, intention: &Intention) -> bool {
         self.intentions.contains(intention)
+    }
+
+    pub(super) fn is_learning_map(&self) -> bool {
+        self.intentions.iter().any(|intention| matches!(intention, Intention::LearnMap { .. }))
+    }
+
+    /// Notes after a step whether anything waits for a disk that works.
+    pub(super) fn watch(&mut self, now_ms: u64) {
+        self.waits.watch(now_ms, self.awaits_disk() && !self.has_failed);
+    }
+
+    /// The links whose answers wait for this node's disk.
+    pub(super) fn waiting_links(&self) -> Vec<LinkId> {
+        self.held.iter().map(|(_, link, _)| *link).chain(self.early.iter().map(|(link, ..)| *link)).collect()
     }
 
     /// Whether a packet's sender has the map that is being stored here.
@@ -187,6 +203,10 @@ impl Storing {
         self.last_pledge
     }
 
+    pub(super) fn is_stored(&self, pledge: u64) -> bool {
+        pledge <= self.last_stored_pledge
+    }
+
     /// Has the state synced at once. Must be called before a pledge is made.
     pub(super) fn pledge(&mut self, outbox: &mut Outbox) {
         self.last_pledge += 1;
@@ -217,9 +237,11 @@ impl Storing {
         use SyncMessage::{Accept, Accepted, Prepare, Promise};
         let tells_pledge = match body {
             Body::Sync(message) => matches!(**message, Prepare(_) | Promise(_) | Accept(_) | Accepted(_)),
-            _ => matches!(body, Body::Vote | Body::VoteRequest),
+            // A request binds nobody, so its epoch is stored while the voters store their votes.
+            Body::VoteRequest => self.has_failed,
+            _ => matches!(body, Body::Vote),
         };
-        if !tells_pledge || last <= self.last_stored_pledge {
+        if !tells_pledge || self.is_stored(last) {
             return Some(packet);
         }
         if has_room_beside(state, self.held.len()) {

@@ -99,6 +99,10 @@ impl FailoverView<'_> {
         self.0.failover.is_asked_to_stand_still()
     }
 
+    pub fn is_successor_delayed(self, now_ms: u64) -> bool {
+        self.0.failover.is_successor_delayed(now_ms)
+    }
+
     pub fn heir(self, id: Option<HexId>) -> Option<Heir> {
         failover::heir(&self.0.state, id)
     }

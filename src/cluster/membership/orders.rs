@@ -183,7 +183,7 @@ impl Membership {
         } else {
             let text = nodes_conf::format(self.machine.state());
             self.file().replace(text.as_bytes()).inspect_err(|_| _ = self.machine.not_saved())?;
-            self.noted_ms.get_or_insert(now(clock).ms);
+            self.pace.begin(now(clock).ms, false);
             self.machine.noted();
         }
         Ok((outcome, self.end_step()))

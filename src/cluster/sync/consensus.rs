@@ -79,6 +79,7 @@ pub struct Round {
     /// So many of them must answer in each phase.
     quorum: usize,
     answered: Vec<HexId>,
+    refused: Vec<HexId>,
     phase: Phase,
 }
 
@@ -91,7 +92,7 @@ enum Phase {
 
 impl Round {
     pub fn new(ballot: Ballot, voters: Vec<HexId>, quorum: usize) -> Round {
-        Round { ballot, voters, quorum, answered: Vec::new(), phase: Phase::Preparing(None) }
+        Round { ballot, voters, quorum, answered: Vec::new(), refused: Vec::new(), phase: Phase::Preparing(None) }
     }
 
     /// Counts a promise. Returns true for the one that completes the quorum: call [`Round::propose`] then.
@@ -117,6 +118,7 @@ impl Round {
     /// Begins the second phase. `map` must be the [`Round::binding_map`], if there is one.
     pub fn propose(&mut self, map: ShardMap) {
         self.answered.clear();
+        self.refused.clear();
         self.phase = Phase::Accepting(map);
     }
 
@@ -127,6 +129,15 @@ impl Round {
         };
         self.answered.push(voter);
         (self.answered.len() == self.quorum).then(|| map.clone())
+    }
+
+    /// Counts a refusal. Returns true if the voters that have agreed, or that still `may_answer`, are no quorum.
+    pub fn count_refusal(&mut self, voter: HexId, may_answer: impl Fn(&HexId) -> bool) -> bool {
+        if self.is_awaited(voter) && !self.refused.contains(&voter) {
+            self.refused.push(voter);
+        }
+        let may_agree = |id: &&HexId| self.answered.contains(id) || !self.refused.contains(id) && may_answer(id);
+        self.voters.iter().filter(may_agree).count() < self.quorum
     }
 
     fn is_awaited(&self, voter: HexId) -> bool {

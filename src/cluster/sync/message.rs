@@ -25,6 +25,20 @@ pub enum SyncMessage {
     Accepted(Ballot),
     /// The voter has promised this ballot, and refuses lower ones.
     Outbid(Ballot),
+    /// The sender's round waits for disks, and no other one should begin.
+    Proposing,
+    /// In both modes: an answer to the receiver waits for the sender's disk.
+    Storing,
+    /// In both modes: a candidate waits for disks, and may take over for `for_ms` more. With 0 it withdraws.
+    AskTime {
+        asked_ms: u64,
+        for_ms: u64,
+    },
+    /// Its primary takes no writes for that time. `asked_ms` is the candidate's monotonic time.
+    GrantTime {
+        asked_ms: u64,
+        for_ms: u64,
+    },
     /// A primary asks its replica not to serve in its place for `for_ms`. `asked_ms` is the primary's monotonic time.
     AskLease {
         asked_ms: u64,
@@ -84,6 +98,14 @@ impl SyncMessage {
             ["promise", acceptor] => SyncMessage::Promise(Acceptor::parse(acceptor)?),
             ["accept", proposal] => SyncMessage::Accept(Proposal::parse(proposal)?),
             ["accepted", ballot] => SyncMessage::Accepted(number(ballot)?),
+            ["proposing"] => SyncMessage::Proposing,
+            ["storing"] => SyncMessage::Storing,
+            ["ask-time", asked_ms, for_ms] => {
+                SyncMessage::AskTime { asked_ms: number(asked_ms)?, for_ms: number(for_ms)? }
+            }
+            ["grant-time", asked_ms, for_ms] => {
+                SyncMessage::GrantTime { asked_ms: number(asked_ms)?, for_ms: number(for_ms)? }
+            }
             ["outbid", ballot] => SyncMessage::Outbid(number(ballot)?),
             ["ask-confirmation", asked_ms] => SyncMessage::AskConfirmation(number(asked_ms)?),
             ["confirmation", asked_ms] => SyncMessage::Confirmation(number(asked_ms)?),
@@ -117,6 +139,10 @@ impl fmt::Display for SyncMessage {
             SyncMessage::Promise(acceptor) => write!(out, "promise {acceptor}"),
             SyncMessage::Accept(proposal) => write!(out, "accept {proposal}"),
             SyncMessage::Accepted(ballot) => write!(out, "accepted {ballot}"),
+            SyncMessage::Proposing => write!(out, "proposing"),
+            SyncMessage::Storing => write!(out, "storing"),
+            SyncMessage::AskTime { asked_ms, for_ms } => write!(out, "ask-time {asked_ms} {for_ms}"),
+            SyncMessage::GrantTime { asked_ms, for_ms } => write!(out, "grant-time {asked_ms} {for_ms}"),
             SyncMessage::Outbid(ballot) => write!(out, "outbid {ballot}"),
             SyncMessage::AskConfirmation(asked_ms) => write!(out, "ask-confirmation {asked_ms}"),
             SyncMessage::Confirmation(asked_ms) => write!(out, "confirmation {asked_ms}"),

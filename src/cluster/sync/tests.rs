@@ -31,6 +31,10 @@ fn messages_read_as_they_were_written() {
         "accept 3/8.e",
         "accepted 3",
         "outbid 4",
+        "proposing",
+        "storing",
+        "ask-time 10 1000",
+        "grant-time 10 1000",
         "ask-lease 10 1000",
         "grant-lease 10 1000 1f",
     ];

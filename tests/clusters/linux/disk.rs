@@ -18,7 +18,8 @@ pub const ROOT: usize = 0;
 pub struct Disk {
     /// The longest time that a write blocks its thread.
     pub write_delay_max: Duration,
-    /// The longest time that an fsync takes.
+    /// An fsync takes this time, and up to `sync_delay_max` more.
+    pub sync_time: Duration,
     pub sync_delay_max: Duration,
     /// The probability that a write takes only some of its bytes.
     pub short_write_chance: f64,
@@ -33,12 +34,15 @@ pub struct Disk {
     pub file_bytes_max: Option<usize>,
     /// Writes and fsyncs block their threads until the host gets another disk.
     pub is_hung: bool,
+    /// Whether two names can be exchanged. Otherwise, as on NFS, each write of nodes.conf is synced.
+    pub can_exchange: bool,
 }
 
 impl Default for Disk {
     fn default() -> Disk {
         Disk {
             write_delay_max: Duration::ZERO,
+            sync_time: Duration::ZERO,
             sync_delay_max: Duration::from_millis(1),
             short_write_chance: 0.0,
             write_error_chance: 0.0,
@@ -46,6 +50,7 @@ impl Default for Disk {
             free_bytes: None,
             file_bytes_max: None,
             is_hung: false,
+            can_exchange: false,
         }
     }
 }
@@ -206,6 +211,7 @@ impl FileSystem {
     pub fn rename(&mut self, from: (usize, &[u8]), to: (usize, &[u8]), flags: u32) -> Result<()> {
         let (moved, replaced) = (self.child(from.0, from.1)?, self.child(to.0, to.1).ok());
         let left_behind = match (flags, replaced) {
+            (libc::RENAME_EXCHANGE, _) if !self.disk.can_exchange => return Err(Errno::EINVAL),
             (libc::RENAME_EXCHANGE, None) => return Err(Errno::ENOENT),
             (libc::RENAME_EXCHANGE, _) => replaced,
             (libc::RENAME_NOREPLACE, Some(_)) => return Err(Errno::EEXIST),

@@ -249,7 +249,7 @@ fn spoil_disk(stage: &Stage, node: &Node, disk: Disk, duration: Duration) {
 fn slow_disk(stage: &Stage, node: &Node, random: &mut Random) {
     let began = linux::now();
     let write_delay_max = spread(random, MILLISECOND / 10, 50 * MILLISECOND);
-    let sync_delay_max = spread(random, 10 * MILLISECOND, 1500 * MILLISECOND);
+    let sync_delay_max = spread(random, MILLISECOND, 3000 * MILLISECOND);
     let disk = Disk { write_delay_max, sync_delay_max, short_write_chance: 0.2, ..Disk::default() };
     spoil_disk(stage, node, disk, 2 * duration(stage, random));
     stage.record(began, IncidentKind::SlowDisk(node.index));

@@ -8,6 +8,7 @@
 //! | `volumes` | Lives in which volumes go back, and the disks of replicas fill up |
 //! | `invariants` | Checks the invariants of docs/internals/sync-protocol.md, and which copy is chosen without a set |
 //! | `availability` | Checks that shards serve whenever they can |
+//! | `slow` | Lives on slow disks and links, whose bounds count fsyncs and round trips |
 
 mod availability;
 mod events;
@@ -15,6 +16,7 @@ mod invariants;
 mod life;
 mod replication;
 mod scripts;
+mod slow;
 mod volumes;
 
 use std::sync::Mutex;

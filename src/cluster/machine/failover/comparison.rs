@@ -37,8 +37,11 @@ pub(super) struct Comparison {
 pub fn compare_copies(scope: &mut Scope<'_, Failover>, now: Now, files: Files, is_serving: bool) -> bool {
     let state = &*scope.state;
     if state.own_set().is_some() {
+        // An election that waits for disks may take longer.
+        let is_in_overtime = scope.own.has_granted_time(now.ms);
         let comparison = &mut scope.own.comparison;
-        let waited_ms = comparison.yielded_ms.map_or(0, |since_ms| now.ms.saturating_sub(since_ms));
+        let waited_ms =
+            comparison.yielded_ms.filter(|_| !is_in_overtime).map_or(0, |since_ms| now.ms.saturating_sub(since_ms));
         let rival = rival(state, files, scope.others.data.own_place(state), waited_ms);
         if let Some(rival) = rival.filter(|_| !comparison.is_yielding) {
             comparison.yielded_ms.get_or_insert(now.ms);

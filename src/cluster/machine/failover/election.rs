@@ -1,7 +1,7 @@
 //! Failover: a replica asks for votes, primaries vote, the winner takes its primary's place.
 //!
 //! ```text
-//! primary FAIL (or a manual failover may start) -> when is it my turn? -> ask all primaries, under a new epoch that is on disk
+//! primary FAIL (or a manual failover may start) -> when is it my turn? -> ask all primaries, under a new epoch
 //! a primary with slots votes once per epoch, on disk before it says so
 //! votes of a majority -> config epoch := the election's, slots := the primary's, on disk -> everybody is told
 //! ```
@@ -13,7 +13,8 @@
 //! or far away, the wait is Redis's. Requests are repeated under the same epoch while votes are missing; votes are counted by voter.
 //!
 //! A voter has one vote per epoch, for all shards. Where several primaries have failed together, their replicas ask one shard after the
-//! other; whoever still finds that the votes of its epoch are gone asks under another.
+//! other; whoever still finds that the votes of its epoch are gone asks under another. It never does so while votes may be on
+//! their way: the time in which it waits for disks does not count (`overtime`), and slow links get two round trips.
 //!
 //! In a failover group the candidates are voters too. A candidate gives itself only the last vote that it needs. Until
 //! then it can still vote for a better rival, so two candidates that need each other do not both fail.
@@ -29,6 +30,7 @@ use crate::base::leadership::{Condition, DataCopy, Objection};
 use crate::base::random::Random;
 use crate::base::sorting::CompactSort;
 use crate::cluster::machine::data::{holds_acknowledgements, rivals};
+use crate::cluster::machine::waits::round_trip_ms;
 use crate::cluster::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use crate::cluster::state::ClusterState;
 
@@ -49,6 +51,8 @@ const SHARDS_AHEAD_MAX: usize = 10;
 const ASK_AGAIN_MS: u64 = 250;
 /// Asked under another epoch after so long, and up to as much again at random. Doubled each time: votes may be slow.
 const RENEW_MS: u64 = 500;
+/// From a vote to the news of the new primary: three round trips with a shard map, and one to spare.
+pub(super) const TAKEOVER_ROUND_TRIPS: u64 = 4;
 /// What holds an election up is said again after so long, and at first only when it has lasted longer than is usual.
 const SAY_AGAIN_MS: u64 = 10_000;
 const USUAL_MS: u64 = 5000;
@@ -67,6 +71,8 @@ pub(super) struct Election {
     /// When it last did.
     asked_ms: Option<u64>,
     epoch: Epoch,
+    /// From when on all answers to its first request under that epoch may have come.
+    answered_ms: u64,
     /// When this node gives up on that epoch, and how often it has asked under a new one.
     renews_ms: u64,
     rounds: u32,
@@ -102,7 +108,12 @@ pub(super) struct Candidacy {
     pub is_in_step: bool,
     /// A manual failover may start.
     pub is_ordered: bool,
-    pub has_unstored_pledge: bool,
+    /// A pledge or a shard map is not in nodes.conf yet.
+    pub is_file_behind: bool,
+    /// It waits for its own disk, or for that of a voter.
+    pub awaits_disks: bool,
+    /// A sibling has asked for votes, and waits for disks or links.
+    pub is_sibling_taking_over: bool,
     /// For how long its primary has been down.
     pub down_ms: u64,
 }
@@ -113,7 +124,7 @@ pub(super) enum Next {
     Wait,
     /// Tell the siblings again how far this node is.
     TellSiblings,
-    /// Store a new epoch, call [`Election::begin_round`], and ask for votes.
+    /// Take a new epoch, call [`Election::begin_round`], and ask for votes.
     BeginRound,
     /// Ask for votes under the same epoch.
     AskAgain,
@@ -153,6 +164,14 @@ impl Election {
         is_asking && own.compare(&rival.data_copy()).then(rival.id.cmp(&state.myself().id)).is_gt()
     }
 
+    /// Whether this node has won, and only waits for disks, or for the two round trips of the shard map.
+    pub fn is_taking_over(&self, state: &ClusterState, now_ms: u64, awaits_disks: bool) -> bool {
+        let awaits_links = |asked_ms| now_ms < asked_ms + TAKEOVER_ROUND_TRIPS * round_trip_ms(state);
+        self.is_won(state)
+            && self.age_ms(state, now_ms).is_some()
+            && (awaits_disks || self.asked_ms.is_some_and(awaits_links))
+    }
+
     /// Returns true once when the primary has failed. The siblings must then be told how far this node is.
     pub fn must_give_last_word(&mut self, state: &ClusterState) -> bool {
         let is_due = holds_acknowledgements(state);
@@ -175,12 +194,35 @@ impl Election {
 
     /// Takes the next step of this node's candidacy.
     pub fn advance(&mut self, state: &ClusterState, candidacy: Candidacy, random: &mut Random, now_ms: u64) -> Next {
+        if candidacy.is_sibling_taking_over && !candidacy.is_ordered && !self.has_asked() {
+            // If that sibling fails, the others take their turns anew.
+            self.begins_ms = None;
+            return Next::Wait;
+        }
+        // Data that were recent enough for the request do not grow too old while the votes are stored.
+        let has_aged = candidacy.verdict == Err(Objection::Unfit(Condition::Outdated));
+        let is_under_way = self.has_asked() && self.age_ms(state, now_ms).is_some();
+        let candidacy = if has_aged && is_under_way { Candidacy { verdict: Ok(()), ..candidacy } } else { candidacy };
         let (next, obstacle) = match obstacle_to_standing(state, candidacy, now_ms) {
             Some(obstacle) => (Next::Wait, Some(obstacle)),
             None => self.stand(state, candidacy, random, now_ms),
         };
         obstacle.into_iter().for_each(|obstacle| self.say(state, now_ms, obstacle));
         next
+    }
+
+    /// For how many milliseconds it has been this node's turn. `None` before that, and when the election has expired.
+    fn age_ms(&self, state: &ClusterState, now_ms: u64) -> Option<u64> {
+        now_ms.checked_sub(self.begins_ms?).filter(|age_ms| *age_ms <= election_ms(state))
+    }
+
+    /// Takes so many milliseconds off the age of the election. Returns how many it has left, if this node has asked for votes.
+    pub fn excuse(&mut self, state: &ClusterState, now_ms: u64, excused_ms: u64) -> Option<u64> {
+        let age_ms = self.age_ms(state, now_ms)?;
+        let excused_ms = excused_ms.min(age_ms);
+        let moments = [&mut self.scheduled_ms, &mut self.renews_ms].into_iter();
+        moments.chain(&mut self.begins_ms).chain(&mut self.heard_all_ms).for_each(|at_ms| *at_ms += excused_ms);
+        self.has_asked().then_some(election_ms(state) - age_ms + excused_ms)
     }
 
     /// Waits for this node's turn, and then for the votes.
@@ -191,6 +233,10 @@ impl Election {
         random: &mut Random,
         now_ms: u64,
     ) -> (Next, Option<Obstacle>) {
+        if candidacy.is_ordered && self.is_won(state) {
+            // These votes count for as long as the manual failover lasts.
+            return self.collect_votes(state, candidacy, now_ms);
+        }
         let (lasts_ms, is_first) = (election_ms(state), self.begins_ms.is_none());
         // The pause between two elections is the siblings' turn. With an in-sync set, a candidate holds no sibling up.
         let period_ms = if state.is_in_sync().is_some() { lasts_ms } else { lasts_ms * 2 };
@@ -207,13 +253,15 @@ impl Election {
         match now_ms.checked_sub(self.begins_ms.unwrap_or(now_ms)) {
             None => (Next::Wait, Some(Obstacle::Delay)),
             Some(age_ms) if age_ms > lasts_ms => (Next::Wait, Some(Obstacle::Expired)),
-            // A node whose disk stalls or fails must not raise the epoch again and again.
-            Some(_) if candidacy.has_unstored_pledge && !self.is_won(state) => (Next::Wait, None),
-            Some(_) => self.collect_votes(state, candidacy.is_ordered, now_ms),
+            Some(_) => match self.collect_votes(state, candidacy, now_ms) {
+                // A node whose disk stalls or fails must not raise the epoch again and again. And a map may name a winner.
+                (Next::BeginRound, _) if candidacy.is_file_behind => (Next::Wait, None),
+                step => step,
+            },
         }
     }
 
-    fn collect_votes(&mut self, state: &ClusterState, is_ordered: bool, now_ms: u64) -> (Next, Option<Obstacle>) {
+    fn collect_votes(&mut self, state: &ClusterState, candidacy: Candidacy, now_ms: u64) -> (Next, Option<Obstacle>) {
         let Some(asked_ms) = self.asked_ms else { return (Next::BeginRound, None) };
         // A vote is for the epoch that the voter has, so an election of an older one is over.
         let is_over = state.current_epoch() != self.epoch;
@@ -225,10 +273,11 @@ impl Election {
             return if awaits_map { (Next::AwaitMap, Some(Obstacle::Map)) } else { (Next::Win, None) };
         }
         let is_late = now_ms >= self.renews_ms && has_kin_voters(state);
+        let may_get_votes = candidacy.awaits_disks || now_ms < self.answered_ms;
         let next = match () {
             () if now_ms - asked_ms < ASK_AGAIN_MS => Next::Wait,
             // After an order the primary holds its writes, and there are no rivals. Slots that move may have changed the epoch.
-            () if is_over && is_ordered || is_late => Next::BeginRound,
+            () if (is_over && candidacy.is_ordered || is_late) && !may_get_votes => Next::BeginRound,
             () if is_over => Next::Wait,
             () => {
                 self.asked_ms = Some(now_ms);
@@ -238,8 +287,10 @@ impl Election {
         (next, Some(Obstacle::Votes))
     }
 
-    /// This node is about to ask for votes under a new epoch.
-    pub fn begin_round(&mut self, epoch: Epoch, random: &mut Random, now_ms: u64) {
+    /// This node is about to ask for votes under its current epoch, which is new.
+    pub fn begin_round(&mut self, state: &ClusterState, random: &mut Random, now_ms: u64) {
+        let epoch = state.current_epoch();
+        self.answered_ms = now_ms + 2 * round_trip_ms(state);
         let wait_ms = RENEW_MS << self.rounds.min(10);
         (self.epoch, self.votes, self.has_own_vote) = (epoch, Vec::new(), false);
         (self.asked_ms, self.renews_ms) = (Some(now_ms), now_ms + wait_ms + random.below(wait_ms));

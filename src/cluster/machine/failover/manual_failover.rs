@@ -3,12 +3,13 @@
 //! ```text
 //! replica  order -> it is in step with its primary -> MFSTART, with each tick until it is heard -> primary
 //! primary  lets keys arrive that MIGRATE moves, then holds writes back; once all cores do, and what they had written is in the log, says its offset, marked as standing still
-//! replica  has that offset of the same history -> syncs its files -> asks for votes, marked as ordered -> wins as in any election
+//! replica  has that offset of the same history -> asks for votes, marked as ordered, and syncs its files -> wins as in any election
 //! primary  sees its slots claimed -> becomes a replica, releases the writes, which are redirected
 //! ```
 //!
 //! If the time runs out, the replica may have won without the primary hearing of it. So the primary holds its writes until
-//! the replica or a majority has answered new pings, and so would have told it of the new owner.
+//! the replica or a majority has answered new pings, and so would have told it of the new owner. Time in which the replica waits for
+//! disks does not count (`overtime`).
 
 use super::Failover;
 use crate::base::hex::HexId;
@@ -20,9 +21,12 @@ use crate::cluster::machine::{Action, LinkId, Now, ownership};
 use crate::cluster::message::Body;
 use crate::cluster::node::NodeIndex;
 use crate::cluster::standing::Standing;
+use crate::cluster::state::ClusterState;
 
 /// If the action that releases writes is dropped, the runtime releases them after so many times `cluster-manual-failover-timeout`.
 const HOLD_TIMES: u64 = 2;
+/// Slow disks prolong one attempt by so much at most, because clients wait for it.
+const OVERTIME_MAX_MS: u64 = 120_000;
 
 /// CLUSTER FAILOVER's kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,10 +51,20 @@ enum Part {
     /// Of the primary: who takes over, and how far the pause of writes is.
     Primary { replica: HexId, pause: Pause },
     /// Of the replica: where the primary's data stand still.
-    Replica { stage: Stage },
+    Replica { stage: Stage, allowance: Allowance },
 }
 
-/// How far a primary is. Each of these lasts at most `cluster-manual-failover-timeout`.
+/// The time that a replica would like to have. Moments are monotonic milliseconds.
+#[derive(Clone, Copy, Debug)]
+struct Allowance {
+    /// The end of the attempt if waits for disks do not count, and the latest one in any case.
+    wanted_ms: u64,
+    limit_ms: u64,
+    /// Its primary pauses for it.
+    is_helped: bool,
+}
+
+/// How far a primary is. Each of these lasts at most `cluster-manual-failover-timeout`, and the time that it grants.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Pause {
     /// Some cores may still write.
@@ -77,10 +91,10 @@ enum Stage {
     Asking,
     /// It does, here.
     Catching { primary: Standing },
-    /// It has the primary's data, and waits for its append-only files at most until this monotonic time. Otherwise a crash
-    /// right after the election would lose writes that the primary's files had.
+    /// It has the primary's data, and asks for votes. It wins only when its append-only files are synced, or at this monotonic
+    /// time. Otherwise a crash right after the election would lose writes that the primary's files had.
     SyncingFiles { until_ms: u64 },
-    /// The vote may be asked for.
+    /// It may win.
     Ready,
 }
 
@@ -108,31 +122,68 @@ impl Failover {
 
     fn stage(&self) -> Option<Stage> {
         match self.manual.as_ref()?.part {
-            Part::Replica { stage } => Some(stage),
+            Part::Replica { stage, .. } => Some(stage),
             Part::Primary { .. } => None,
         }
     }
 
     /// Whether the vote may be asked for.
     pub fn may_start_manual(&self) -> bool {
-        self.stage() == Some(Stage::Ready)
+        self.stage() == Some(Stage::Ready) || self.is_syncing_files()
+    }
+
+    pub(super) fn is_syncing_files(&self) -> bool {
+        matches!(self.stage(), Some(Stage::SyncingFiles { .. }))
     }
 
     /// All cores have carried out the last [`Action::SyncFiles`].
     pub fn files_are_synced(&mut self) {
-        if matches!(self.stage(), Some(Stage::SyncingFiles { .. })) {
-            self.become_ready();
+        if self.is_syncing_files() {
+            self.enter(Stage::Ready);
         }
     }
 
-    fn become_ready(&mut self) {
-        self.enter(Stage::Ready);
+    /// Keeps an announced pause at least until this monotonic time.
+    pub(super) fn prolong_pause(&mut self, until_ms: u64) {
+        if let Some(ManualFailover { part: Part::Primary { pause: Pause::Announced, .. }, ends_ms }) = &mut self.manual
+        {
+            *ends_ms = until_ms.max(*ends_ms);
+        }
+    }
+
+    /// This replica has waited for disks. Returns how many milliseconds it wants from now on, if it stands by order.
+    pub(super) fn excuse_manual_failover(&mut self, state: &ClusterState, now_ms: u64, excused_ms: u64) -> Option<u64> {
+        let is_standing = self.may_start_manual();
+        let ManualFailover { part, ends_ms } = self.manual.as_mut().filter(|_| is_standing)?;
+        let Part::Replica { allowance, .. } = part else { return None };
+        let fresh_ms = now_ms + state.settings.manual_failover_ms;
+        allowance.wanted_ms = (allowance.wanted_ms + excused_ms).min(fresh_ms).min(allowance.limit_ms);
+        let primary = state.node(state.myself().primary()?);
+        let is_recovering =
+            primary.contact.lifecycle.has_lost_data && !primary.has_failed() && state.shard_set().is_none();
+        if !allowance.is_helped && !is_recovering {
+            *ends_ms = allowance.wanted_ms.max(*ends_ms);
+        }
+        Some(allowance.wanted_ms.saturating_sub(now_ms))
+    }
+
+    /// A node says that it takes no writes before this monotonic time. That counts if it is this replica's primary.
+    pub fn take_granted_time(&mut self, state: &ClusterState, sender: NodeIndex, until_ms: u64) {
+        if let Some(ManualFailover { part: Part::Replica { allowance, .. }, ends_ms }) = &mut self.manual
+            && state.myself().primary() == Some(sender)
+        {
+            *ends_ms = until_ms.min(allowance.wanted_ms).max(*ends_ms);
+        }
+    }
+
+    fn begin_election(&mut self, stage: Stage) {
+        self.enter(stage);
         self.forget_election();
         tracing::info!("All master replication stream processed, manual failover can start.");
     }
 
     fn enter(&mut self, next: Stage) {
-        if let Some(ManualFailover { part: Part::Replica { stage }, .. }) = &mut self.manual {
+        if let Some(ManualFailover { part: Part::Replica { stage, .. }, .. }) = &mut self.manual {
             *stage = next;
         }
     }
@@ -142,8 +193,10 @@ impl Failover {
 pub fn begin_manual_failover(scope: &mut Scope<'_, Failover>, now: Now, kind: FailoverKind) {
     end_manual_failover(scope);
     let stage = if kind == FailoverKind::Force { Stage::Ready } else { Stage::Synchronising };
-    let part = Part::Replica { stage };
-    scope.own.manual = Some(ManualFailover { ends_ms: now.ms + scope.state.settings.manual_failover_ms, part });
+    let ends_ms = now.ms + scope.state.settings.manual_failover_ms;
+    let is_helped = kind == FailoverKind::Ordered;
+    let allowance = Allowance { wanted_ms: ends_ms, limit_ms: ends_ms + OVERTIME_MAX_MS, is_helped };
+    scope.own.manual = Some(ManualFailover { ends_ms, part: Part::Replica { stage, allowance } });
     // It has no delay and no rank, whatever election there was before.
     scope.own.forget_election();
     match kind {
@@ -179,7 +232,7 @@ pub fn begin_handing_over(scope: &mut Scope<'_, Failover>, now: Now, sender: Nod
         }
         // The replica may have got a new order, so the pause must outlast that attempt too.
         Some(ManualFailover { part: Part::Primary { pause, .. }, ends_ms: end }) if *pause != Pause::Requested => {
-            (*pause, *end) = (Pause::Announced, ends_ms);
+            (*pause, *end) = (Pause::Announced, ends_ms.max(*end));
         }
         Some(_) => {}
         None => {
@@ -198,7 +251,8 @@ pub fn writes_are_held(scope: &mut Scope<'_, Failover>, now: Now) {
         return;
     };
     // Longer than the replica tries.
-    (*pause, *ends_ms) = (Pause::Announced, now.ms + scope.state.settings.manual_failover_ms);
+    *pause = Pause::Announced;
+    *ends_ms = (now.ms + scope.state.settings.manual_failover_ms).max(*ends_ms);
     let replica = *replica;
     if let Some(index) = scope.state.find(&replica) {
         scope.ping(now, index);
@@ -228,7 +282,7 @@ pub fn note_paused_place(
         }
         return;
     }
-    if let Some(ManualFailover { part: Part::Replica { stage }, .. }) = &mut scope.own.manual {
+    if let Some(ManualFailover { part: Part::Replica { stage, .. }, .. }) = &mut scope.own.manual {
         if *stage == Stage::Asking {
             tracing::info!("Received replication offset for paused master manual failover: {}", primary.offset);
         }
@@ -270,13 +324,13 @@ pub fn tend_manual_failover(scope: &mut Scope<'_, Failover>, now: Now) {
         scope.own.enter(Stage::Asking);
         ask_to_hand_over(scope);
     } else if is_paused_place_reached(scope.reader()) && scope.state.settings.has_files {
-        scope.own.enter(Stage::SyncingFiles { until_ms: now.ms + (ends_ms - now.ms) / 2 });
+        scope.own.begin_election(Stage::SyncingFiles { until_ms: now.ms + (ends_ms - now.ms) / 2 });
         scope.outbox.actions.push(Action::SyncFiles);
     } else if is_paused_place_reached(scope.reader()) {
-        scope.own.become_ready();
+        scope.own.begin_election(Stage::Ready);
     } else if matches!(scope.own.stage(), Some(Stage::SyncingFiles { until_ms }) if now.ms >= until_ms) {
         tracing::warn!("The AOF is not synced yet. The manual failover goes on without waiting for the disk.");
-        scope.own.become_ready();
+        scope.own.enter(Stage::Ready);
     }
 }
 

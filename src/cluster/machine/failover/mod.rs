@@ -9,6 +9,7 @@ mod failing_disk;
 mod handover;
 mod manual_failover;
 mod orders;
+mod overtime;
 mod recovery;
 mod step_down;
 mod steps;
@@ -27,6 +28,7 @@ pub(super) use manual_failover::{
     note_paused_place, tend_manual_failover, writes_are_held,
 };
 pub(super) use orders::{fail_over, order_replica};
+pub(super) use overtime::{handle_time_request, tick_overtime};
 pub(super) use step_down::tick_step_down;
 pub(super) use steps::{
     consider_vote, end_recovery, has_data_of_shard, look_for_newer_data, reason_against_replicas, tend_election,
@@ -45,6 +47,7 @@ use election::Election;
 use failing_disk::FailingDisk;
 use handover::Handover;
 use manual_failover::ManualFailover;
+use overtime::Overtime;
 use recovery::Recovery;
 
 /// The failovers that this node takes part in.
@@ -59,6 +62,7 @@ pub(super) struct Failover {
     /// Whether this node has ever asked a primary to hold its writes, and when it last did so again.
     has_asked_for_pause: bool,
     asked_again_ms: Option<u64>,
+    overtime: Overtime,
     handover: Handover,
     recovery: Option<Recovery>,
     comparison: Comparison,

@@ -35,7 +35,9 @@ pub fn tend_election(scope: &mut Scope<'_, Failover>, now: Now) {
         copy: scope.others.report(scope.state).copy(),
         is_in_step: data.place_in_step(state).is_some(),
         is_ordered,
-        has_unstored_pledge: scope.storing.has_unstored_pledge(),
+        is_file_behind: scope.storing.has_unstored_pledge() || scope.storing.is_learning_map(),
+        awaits_disks: scope.storing.waits.is_waiting(now.ms),
+        is_sibling_taking_over: scope.own.is_successor_delayed(now.ms),
         down_ms,
     };
     match scope.own.election.advance(scope.state, candidacy, scope.random, now.ms) {
@@ -44,7 +46,7 @@ pub fn tend_election(scope: &mut Scope<'_, Failover>, now: Now) {
         Next::BeginRound => {
             scope.pledge();
             scope.state.epochs.observe(scope.state.current_epoch().of_election());
-            scope.own.election.begin_round(scope.state.current_epoch(), scope.random, now.ms);
+            scope.own.election.begin_round(scope.state, scope.random, now.ms);
             ask_for_votes(scope, now, is_ordered);
         }
         Next::AskAgain => ask_for_votes(scope, now, is_ordered),
@@ -54,6 +56,7 @@ pub fn tend_election(scope: &mut Scope<'_, Failover>, now: Now) {
             scope.own.election.count_own_vote();
             tend_election(scope, now);
         }
+        Next::AwaitMap | Next::Win if scope.own.is_syncing_files() => {}
         Next::AwaitMap => scope.own.is_elected = true,
         Next::Win => win(scope, now),
     }
@@ -92,11 +95,15 @@ fn win(scope: &mut Scope<'_, Failover>, now: Now) {
 /// A replica asks this node for its vote.
 pub fn consider_vote(scope: &mut Scope<'_, Failover>, now: Now, link: LinkId, sender: NodeIndex, header: &Header) {
     let (state, failover) = (&*scope.state, &*scope.own);
-    if !state.votes() {
+    // A candidate repeats its request while the vote for it waits for the disk.
+    let is_being_answered = header.current_epoch == state.last_vote_epoch()
+        && state.node(sender).contact.link.is_some_and(|link| scope.storing.waiting_links().contains(&link));
+    if !state.votes() || is_being_answered {
         return;
     }
     let (node, own) = (state.node(sender), scope.others.report(scope.state).copy());
-    let is_better_candidate = failover.election.is_better_than(state, own, node, now.ms);
+    let is_taking_over = failover.election.is_taking_over(state, now.ms, scope.storing.waits.is_waiting(now.ms));
+    let is_better_candidate = is_taking_over || failover.election.is_better_than(state, own, node, now.ms);
     let voter = Voter { has_lost_data: failover.has_lost_data(state), is_better_candidate };
     if let Err(reason) = votes::may_vote(state, voter, now.ms, sender, header) {
         tracing::warn!("Failover auth denied to {} ({}): {reason}", node.id, node.log_name());
@@ -106,6 +113,9 @@ pub fn consider_vote(scope: &mut Scope<'_, Failover>, now: Now, link: LinkId, se
     tracing::info!("Failover auth granted to {} ({}) for epoch {}", node.id, node.log_name(), state.current_epoch());
     scope.pledge();
     votes::cast(scope.state, now.ms, sender, header.is_ordered);
+    if scope.state.myself().is_replica() {
+        scope.own.await_successor(scope.state, now.ms);
+    }
     if scope.own.election.has_asked() && scope.state.myself().is_replica() {
         scope.own.forget_election();
     }
@@ -129,6 +139,9 @@ pub fn look_for_newer_data(scope: &mut Scope<'_, Failover>, now: Now, files: Fil
 pub fn tick_recovery(scope: &mut Scope<'_, Failover>, now: Now, may_run: &[HexId]) {
     // The state may have been restored to an earlier one, because nodes.conf could not be written.
     scope.state.outlook.has_lost_data = scope.own.has_lost_data(scope.state);
+    if scope.own.has_granted_time(now.ms) {
+        return;
+    }
     let Some(recovery) = &mut scope.own.recovery else { return };
     match recovery.tick(scope.state, now.ms, |node| may_run.contains(&node.id)) {
         recovery::Next::Wait => {}

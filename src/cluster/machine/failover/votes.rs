@@ -105,6 +105,14 @@ pub(super) fn cast(state: &mut ClusterState, now_ms: u64, candidate: NodeIndex, 
     }
 }
 
+/// A candidate that has this node's vote may take over for so many milliseconds more. With 0 it has withdrawn.
+pub(super) fn prolong_backing(state: &mut ClusterState, now_ms: u64, candidate: NodeIndex, for_ms: u64) {
+    let until_ms = &mut state.node_mut(candidate).contact.backed_until_ms;
+    if *until_ms > now_ms {
+        *until_ms = if for_ms == 0 { now_ms } else { (now_ms + for_ms).max(*until_ms) };
+    }
+}
+
 /// How long the siblings of a replica may still take over with this node's vote. With an in-sync set the map lets only
 /// one of them take over, so a candidate that cannot win holds nobody up.
 pub(super) fn siblings_backed_ms(state: &ClusterState, now_ms: u64, candidate: NodeIndex) -> u64 {

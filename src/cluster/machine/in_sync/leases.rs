@@ -20,6 +20,8 @@ use crate::cluster::sync::message::SyncMessage;
 const RENEWALS_PER_TIMEOUT: u64 = 16;
 /// A shorter node timeout acts as this one here: a lease must last for several ticks.
 const TIMEOUT_MIN_MS: u64 = 500;
+/// A new map takes so many writes of nodes.conf in a row: the promises, the acceptances, and the map itself.
+const WRITES_PER_ROUND: u64 = 3;
 
 /// To whom this node has promised not to serve, and until which monotonic time.
 #[derive(Clone, Debug, Default)]
@@ -60,6 +62,18 @@ impl SyncState {
             follower.is_failing |= follower.member != granter;
             (follower.granted_ms, follower.lease_ms) = (follower.granted_ms.max(asked_ms), for_ms);
             follower.lease_until_ms = follower.lease_until_ms.max(asked_ms.saturating_add(for_ms / 10 * 9));
+        }
+    }
+
+    /// A member cannot follow this new primary before it has stored the map. It gets that time if a set without it would come
+    /// no sooner, because a write of this node's own file takes `write_ms`.
+    pub fn await_storing_member(&mut self, state: &ClusterState, now: Now, node: HexId, write_ms: u64) {
+        if self.is_serving || write_ms * WRITES_PER_ROUND < patience_ms(state) {
+            return;
+        }
+        for follower in self.followers.iter_mut().filter(|follower| follower.member.node == node) {
+            follower.target.1 = now.ms;
+            follower.granted_ms = now.ms;
         }
     }
 

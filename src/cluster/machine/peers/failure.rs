@@ -139,6 +139,7 @@ pub fn note_pong(scope: &mut Scope<'_, Peers>, now: Now, index: NodeIndex) {
     (node.contact.pong_ms, node.pong_received) = (now.ms, now.unix);
     if let Some(sent_ms) = node.contact.ping_sent_ms.take() {
         node.contact.answered_ms = sent_ms;
+        node.contact.round_trips_ms = [now.ms.saturating_sub(sent_ms), node.contact.round_trips_ms[0]];
     }
     node.ping_sent.0 = 0;
     if node.flags().has(NodeFlags::PFAIL) {

@@ -30,8 +30,9 @@ pub fn begin(host: &mut impl FirstHost) {
 /// Does what has waited for a write that has ended. Returns true if one has.
 #[inline]
 pub fn poll(host: &mut impl FirstHost) -> bool {
+    let clock = host.core().clock;
     let Some(cluster) = &mut host.node_mut().cluster else { return false };
-    let has_stepped = match cluster.ended_save() {
+    let has_stepped = match cluster.ended_save(&clock) {
         Some(Ok(draft)) => step(host, ClusterEvent::DraftStored(&draft)),
         Some(Err(_)) => step(host, ClusterEvent::DraftFailed),
         // The write of an order has taken the outcome.

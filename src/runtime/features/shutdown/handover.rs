@@ -31,6 +31,8 @@ const COUNT_EVERY_MS: u64 = 100;
 pub(super) struct Handover {
     stage: Stage,
     deadline_ms: u64,
+    /// When it was last advanced. `None` if it must not wait for slow disks.
+    advanced_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy)]
@@ -65,13 +67,15 @@ pub(super) enum Progress {
 
 impl Handover {
     /// Asks the replicas how far they are. The handover takes `timeout_ms` at most, or a second if that is more.
+    /// Unless that is 0, the time does not count in which the replica's election waits for disks.
     pub fn begin(host: &mut impl FirstHost, timeout_ms: u64) -> Handover {
+        let advanced_ms = (timeout_ms > 0).then_some(host.now_ms());
         let (now_ms, timeout_ms) = (host.now_ms(), timeout_ms.max(TIMEOUT_MIN_MS));
         let replication = &mut host.node_mut().replication;
         replication.replicas.must_be_asked = true;
         let offset = replication.place_of_all();
         let stage = Stage::Choosing { offset, asked: host.core().clock.monotonic(), until_ms: now_ms + timeout_ms / 2 };
-        Handover { stage, deadline_ms: now_ms + timeout_ms }
+        Handover { stage, deadline_ms: now_ms + timeout_ms, advanced_ms }
     }
 
     /// Takes the next step if it is due.
@@ -80,6 +84,7 @@ impl Handover {
         let failover_ms = u64::from(host.core().config.cluster_manual_failover_timeout);
         let node = host.node();
         let Some(machine) = node.cluster.as_deref().map(|cluster| cluster.machine()) else { return Progress::Failed };
+        self.excuse_disks(now_ms, machine);
         let obstacle = match self.stage {
             Stage::Redirecting { .. } => return self.redirect(host),
             _ if machine.state().myself().is_replica() => {
@@ -113,6 +118,18 @@ impl Handover {
         tracing::warn!("No failover before the shutdown: {obstacle}.");
         bus::step(host, ClusterEvent::HeirChosen(None));
         Progress::Failed
+    }
+
+    /// Moves the deadlines while the replica's election waits for disks.
+    fn excuse_disks(&mut self, now_ms: u64, machine: &Machine) {
+        let Some(advanced_ms) = &mut self.advanced_ms else { return };
+        let passed_ms = now_ms.saturating_sub(std::mem::replace(advanced_ms, now_ms));
+        if let Stage::Asked { until_ms, .. } = &mut self.stage
+            && machine.failover().is_successor_delayed(now_ms)
+        {
+            *until_ms += passed_ms;
+            self.deadline_ms += passed_ms;
+        }
     }
 
     fn redirect(&mut self, host: &mut impl FirstHost) -> Progress {

@@ -262,10 +262,10 @@ fn wait_while_hung(descriptor: c_int) {
 
 /// Makes durable what was written before the call began.
 fn sync(descriptor: c_int) -> Result<()> {
-    let (inode, serial, longest) =
-        on_inode(descriptor, |files, inode| Ok((inode, files.serial, files.disk.sync_delay_max)))?;
+    let (inode, serial, disk) = on_inode(descriptor, |files, inode| Ok((inode, files.serial, files.disk.clone())))?;
     wait_while_hung(descriptor);
-    scheduler::sleep(kernel::with(|kernel| kernel.random.delay_ns(longest)));
+    let delay_ns = kernel::with(|kernel| kernel.random.delay_ns(disk.sync_delay_max));
+    scheduler::sleep(disk.sync_time.as_nanos() as u64 + delay_ns);
     kernel::with(|kernel| {
         let host = kernel.process().host;
         kernel.hosts[host].files.sync(inode, serial, &mut kernel.random)

@@ -69,6 +69,7 @@ replace! {
         match number {
             libc::SYS_futex => length(unsafe { futex(a as *const u32, b as c_int, c as u32, (d as *const timespec).as_ref()) }) as c_long,
             libc::SYS_getrandom => (unsafe { libc::getrandom(a as *mut c_void, b, 0) }) as c_long,
+            libc::SYS_renameat2 => c_long::from(unsafe { libc::renameat2(a as c_int, b as *const _, c as c_int, d as *const _, e as u32) }),
             _ => kernel::outside(|| unsafe { syscall(number, a, b, c, d, e, f) }),
         }
     }

@@ -15,6 +15,7 @@
 //!
 //! Only this module is generic over the backend. `CoreServer` does not know the backend, and is compiled once.
 
+mod deadlines;
 mod polling;
 mod receiving;
 mod sleeping;
@@ -24,6 +25,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use self::deadlines::DeadlineTimers;
 use self::polling::Polling;
 use super::CoreServer;
 use super::accepting::StandbyAcceptor;
@@ -90,8 +92,7 @@ struct RunningTimers {
     is_napping: bool,
     /// The last turn with sends, in monotonic microseconds.
     sent_at_us: u64,
-    /// The earliest deadline for which a timer is running, in monotonic milliseconds.
-    deadline_ms: Option<u64>,
+    deadlines: DeadlineTimers,
 }
 
 /// How a core waits for work.
@@ -409,7 +410,7 @@ impl<B: Backend> Worker<B> {
                 self.server.tick();
             }
             Operation::Timer(Timer::Deadline) => {
-                self.timers.deadline_ms = None;
+                self.timers.deadlines.end();
                 self.server.time_out();
             }
             Operation::Signal => self.handle_signals(),
@@ -423,9 +424,7 @@ impl<B: Backend> Worker<B> {
         let core = &self.server.core;
         let next = core.blocked.next_deadline_ms().into_iter().chain(features::deadline_ms(&self.server)).min();
         let Some(next_ms) = next else { return };
-        if self.timers.deadline_ms.is_none_or(|started_ms| next_ms < started_ms) {
-            let delay_ms = next_ms.saturating_sub(self.server.now_ms());
-            self.timers.deadline_ms = Some(next_ms);
+        if let Some(delay_ms) = self.timers.deadlines.start(next_ms, self.server.now_ms()) {
             self.backend.start_timer(Timer::Deadline, Duration::from_millis(delay_ms));
         }
     }

@@ -218,7 +218,16 @@ impl Script {
 /// # Errors
 /// Why it may not run, or [`CommandError::Undone`].
 pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<(), CommandError> {
-    let unproven = match cx.core.are_slots_spread() && !cx.core.obeys() {
+    // A habit must fade while all slots are on one core too, because it keeps them there.
+    let has_habit = || {
+        cx.core.facts.cores_count > 1
+            && cx
+                .core
+                .scripting
+                .profile_by_name(order.name, order.is_function)
+                .is_some_and(|profile| profile.habit.needs_all_keys)
+    };
+    let unproven = match (cx.core.are_slots_spread() || cx.core.has_all_keys() && has_habit()) && !cx.core.obeys() {
         true => unproven_slot(cx, args, &order)?,
         false => None,
     };

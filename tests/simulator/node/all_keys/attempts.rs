@@ -61,6 +61,17 @@ fn a_script_gets_all_keys_only_while_most_of_its_calls_need_them() {
 }
 
 #[test]
+fn a_habit_fades_while_all_slots_are_on_one_core() {
+    let (mut node, [client, ..], [_, b, c, _]) = started("");
+    (0..50).for_each(|_| _ = node.call(client, &format!("{} {b} 0 INCR {c}", script())));
+    node.expect(client, "CONFIG SET active-cores 1", &["+OK"]);
+    node.advance(std::time::Duration::from_secs(2));
+    let before = info(&mut node, client, "all_keys_requests")[0];
+    (0..50).for_each(|_| _ = node.call(client, &format!("{} {b} 0 INCR {b}", script())));
+    assert_eq!(info(&mut node, client, "all_keys_requests")[0] - before, 8);
+}
+
+#[test]
 fn a_pipeline_keeps_its_order_around_a_script_that_leaves_its_slot() {
     for (core, duration_ms) in [(0, 0), (1, 0), (2, 0), (0, 20), (1, 20), (2, 20)] {
         let (mut node, clients, [_, b, c, _]) = started("busy-reply-threshold 5");

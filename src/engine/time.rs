@@ -4,12 +4,13 @@
 //! or an expiry never counts from a time before its request was sent. Within a script or a transaction the time stands
 //! still, as in Redis.
 //!
-//! While the slots are spread, a request sees the time of its place in the order, on which all cores agree. Two rules go
+//! While the slots are spread, a request sees the time of its place in the order, on which all cores agree. Three rules go
 //! before that agreement:
 //!
 //! - A request that runs late sees the present time, so that its relative expiries count from then. If it is pinned, it
 //!   still finds the keys that were alive at its place, as its connection does on other cores.
 //! - Time passes during a slow turn. No later request of that core finds a key that has expired meanwhile.
+//! - No request sees an earlier time than the last one that could use its keys, which may have been late.
 //!
 //! Each call is timed anyway, so one comparison after a request tells whether the clock must be set again.
 
@@ -35,12 +36,20 @@ pub struct OrderTime {
     is_pinned: bool,
     /// Until when slow work has last used this core's keys. No later place has an earlier time.
     pub slow_until: UnixMillis,
+    /// The latest time that a request has seen with this core's keys, as of this `Core::activity_count`.
+    seen: UnixMillis,
+    activity_count: u64,
 }
 
 impl OrderTime {
     /// Notes that slow work has used this core's keys until `end`.
     pub fn pass(&mut self, end: UnixMillis) {
         self.slow_until = self.slow_until.max(end);
+    }
+
+    /// Notes that a request has seen this time with keys that this core uses next.
+    pub fn note_seen(&mut self, time: UnixMillis) {
+        self.seen = self.seen.max(time);
     }
 }
 
@@ -123,7 +132,8 @@ impl Core {
     pub fn set_order_time(&mut self, time: UnixMillis, is_pinned: bool) {
         // The wall clock may have been set back.
         let slow_until = self.order_time.map_or(UnixMillis(0), |last| last.slow_until.min(self.clock.unix()));
-        self.order_time = Some(OrderTime { time, is_pinned, slow_until });
+        let activity_count = self.activity_count();
+        self.order_time = Some(OrderTime { time, is_pinned, slow_until, seen: self.seen_time(), activity_count });
         if !self.running.is_at_barrier {
             self.reset_time_of_keys();
         }
@@ -133,13 +143,33 @@ impl Core {
     #[inline]
     pub fn reset_time_of_keys(&mut self) {
         let now = self.clock.unix();
-        let Some(order) = self.order_time else { return self.set_time_of_keys(now) };
+        let (seen, activity_count) = (self.seen_time(), self.activity_count());
+        let Some(order) = &mut self.order_time else { return self.set_time_of_keys(now) };
+        // The wall clock may have been set back. That of another core may be slightly ahead.
+        order.seen = if seen.since(now) > LAG_MAX_MS { now } else { seen };
+        order.activity_count = activity_count;
         let time = order.time.max(order.slow_until);
         let is_late = now.since(time) > LAG_MAX_MS;
-        self.set_time_of_keys(if is_late { now } else { time });
-        if is_late && order.is_pinned {
-            self.keyspace.expire_as_of(time);
+        let expiry_time = if is_late && !order.is_pinned { now } else { time };
+        let request_time = order.seen.max(if is_late { now } else { time });
+        self.set_time_of_keys(request_time);
+        self.keyspace.expire_as_of(expiry_time);
+    }
+
+    /// The latest time that a request has seen with this core's keys since the slots were spread, or 0.
+    #[inline]
+    pub fn seen_time(&self) -> UnixMillis {
+        match self.order_time {
+            Some(order) if order.activity_count == self.activity_count() => order.seen,
+            Some(order) => order.seen.max(self.keyspace.now()),
+            None => UnixMillis(0),
         }
+    }
+
+    /// Grows with each command, and with each part of a split write.
+    #[inline]
+    fn activity_count(&self) -> u64 {
+        self.stats.commands_processed.wrapping_add(self.keyspace.stats.dirty)
     }
 
     /// Sets the time by which keys expire.

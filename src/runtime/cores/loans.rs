@@ -44,6 +44,8 @@ pub struct Parcel {
     pub limit_ns: u64,
     /// The end of its last slow turn (`engine::time`).
     pub slow_until: UnixMillis,
+    /// The latest time that its requests have seen.
+    pub seen_time: UnixMillis,
 }
 
 /// The state of a core's suspended script. News with a higher number are later.

@@ -160,7 +160,10 @@ impl CoreServer {
             Turn::Run(lenders, parcels) => self.run_with_loans(stamp + 1, lenders, parcels),
             Turn::TakeBack(borrower, parcel) => {
                 parcel.loan.put_back(&mut self.core);
-                self.core.order_time.iter_mut().for_each(|time| time.pass(parcel.slow_until));
+                if let Some(time) = &mut self.core.order_time {
+                    time.pass(parcel.slow_until);
+                    time.note_seen(parcel.seen_time);
+                }
                 self.enter_place(stamp + 1, false);
                 self.enter(Timestamp::after(stamp + 1), None);
                 if let Some(borrower) = borrower {
@@ -177,7 +180,14 @@ impl CoreServer {
     fn parcel(&self, loan: Loan) -> Parcel {
         let (script, state_version) = (self.busy_script.news(&self.core), self.mesh.state_version());
         let slow_until = self.core.order_time.map_or(UnixMillis(0), |time| time.slow_until);
-        Parcel { loan, script, state_version, limit_ns: self.backlog.limit_ns(), slow_until }
+        Parcel {
+            loan,
+            script,
+            state_version,
+            limit_ns: self.backlog.limit_ns(),
+            slow_until,
+            seen_time: self.core.seen_time(),
+        }
     }
 
     /// Runs what waits for the keys of `lenders`, at the place `ns`, and gives these back.
@@ -188,6 +198,9 @@ impl CoreServer {
         let is_outdated = parcels.iter().any(|parcel| parcel.state_version > self.mesh.state_version());
         // The stream has gone on since the loan was asked for, so its last units come later in the order.
         let is_early = replication::stream::wants_loan(self) && !self.lending.is_for_stream;
+        if let Some(time) = &mut self.core.order_time {
+            parcels.iter().for_each(|parcel| time.note_seen(parcel.seen_time));
+        }
         let mut loans: Vec<Loan> = parcels.into_iter().map(|parcel| parcel.loan).collect();
         if !(is_outdated || is_early) {
             self.core.begin_requests();

@@ -71,6 +71,25 @@ fn a_relative_expiry_counts_from_when_a_late_core_runs_its_write() {
 }
 
 #[test]
+fn the_time_of_a_key_does_not_go_back_after_a_late_request() {
+    for form in PIPELINES {
+        let mut node = TestNode::new(2, "cluster-enabled no");
+        let clients = [0, 0].map(|core| node.client(core));
+        let key = node.key(1, "k");
+        node.hold(1);
+        for (client, form, write) in
+            [(clients[0], PIPELINES[0], "SET $k 1 PX 9000"), (clients[1], form, "PEXPIRE $k 9001 GT")]
+        {
+            node.send(client, &pipeline(&node, form, &write.replace("$k", &key)));
+            node.advance(Duration::from_millis(7));
+        }
+        node.release(1);
+        let replies: Vec<String> = form.lines().map(|_| node.reply(clients[1]).to_string()).collect();
+        assert!(replies.concat().contains(":1"), "{form}: {replies:?}");
+    }
+}
+
+#[test]
 fn time_passes_during_the_slow_commands_of_a_pipeline_for_several_cores() {
     for (count, length_ms) in [(1, 50), (25, 2)] {
         let mut node = TestNode::new(2, "");

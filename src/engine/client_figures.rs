@@ -3,25 +3,25 @@
 use super::client::{Client, MigrationEnd};
 use super::core::Core;
 
-/// From so many clients on a core, INFO does not visit them. The tick does that in any case.
+/// From so many clients on a core, INFO does not visit them. The ticks do that in any case, in rounds of a second.
 pub const MANY_CLIENTS: usize = 1000;
-/// For so long the sums of a tick are used, in microseconds.
-const RECENT_US: u64 = 250_000;
+/// For so long the sums of a round are used, in microseconds.
+const RECENT_US: u64 = 1_500_000;
 
-/// The sums that a tick has made.
+/// The sums that a round has made.
 #[derive(Clone, Copy, Debug)]
-pub struct TickSums {
+pub struct RoundSums {
     pub sums: ClientFigures,
-    /// All connections at that time, those of replicas included.
+    /// All connections that it has visited, those of replicas included.
     pub clients_count: usize,
     /// Monotonic microseconds.
     pub made_us: u64,
 }
 
-/// The sums of the last tick, if INFO shows these.
-pub fn recent(core: &Core) -> Option<&TickSums> {
+/// The sums of the last round, if INFO shows these.
+pub fn recent(core: &Core) -> Option<&RoundSums> {
     let is_usable =
-        |last: &&TickSums| core.clients.len() >= MANY_CLIENTS && core.clock.monotonic_us() < last.made_us + RECENT_US;
+        |last: &&RoundSums| core.clients.len() >= MANY_CLIENTS && core.clock.monotonic_us() < last.made_us + RECENT_US;
     core.memory.client_sums.as_deref().filter(is_usable)
 }
 
@@ -48,7 +48,7 @@ pub struct ClientFigures {
 }
 
 impl ClientFigures {
-    /// The sums of a core. With many clients, they are those of its last tick, except for the number of clients.
+    /// The sums of a core. With many clients, they are those of its last round, except for the number of clients.
     pub fn of(core: &Core) -> ClientFigures {
         if let Some(recent) = recent(core) {
             let count = (recent.sums.count + core.clients.len() as u64).saturating_sub(recent.clients_count as u64);

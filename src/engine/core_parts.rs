@@ -8,7 +8,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::hash::HashMap;
 use crate::engine::blocking::Wait;
 use crate::engine::client::Client;
-use crate::engine::client_figures::TickSums;
+use crate::engine::client_figures::RoundSums;
 use crate::engine::command_log::CommandLogs;
 use crate::engine::hot_keys::Session;
 use crate::engine::latency::LatencyEvents;
@@ -59,7 +59,7 @@ pub struct CoreMemory {
     /// What this turn has charged against `maxmemory-clients`.
     pub replies: Option<Box<TurnReplies>>,
     /// What the clients took at the last tick, if they were many.
-    pub client_sums: Option<Box<TickSums>>,
+    pub client_sums: Option<Box<RoundSums>>,
     /// Whether this core has ever lent or borrowed keys.
     pub has_shared_keys: bool,
     /// Memory that other cores have allocated and sent here, minus the reverse, as reported by the runtime.

@@ -22,6 +22,8 @@ pub struct Connections {
     table: Vec<Option<Box<Connection>>>,
     /// Connections with output to send.
     pub dirty: Vec<u32>,
+    /// Connections that the next tick must visit, one bit each.
+    watched: Vec<u64>,
     /// New connections, with their descriptors.
     pub added: Vec<(u32, RawFd)>,
     /// Connections to receive from again.
@@ -43,6 +45,33 @@ pub struct Connections {
 }
 
 impl Connections {
+    /// All indexes are below this.
+    pub fn indexes_end(&self) -> usize {
+        self.table.len()
+    }
+
+    /// Lets the next tick visit a connection (`client_walk`).
+    #[inline]
+    pub fn watch(&mut self, index: u32) {
+        let word = (index / u64::BITS) as usize;
+        if word >= self.watched.len() {
+            self.watched.resize(word + 1, 0);
+        }
+        self.watched[word] |= 1 << (index % u64::BITS);
+    }
+
+    /// The indexes that were watched since the last call. Their clients may have gone.
+    pub fn take_watched(&mut self) -> Vec<u32> {
+        let mut indexes = Vec::new();
+        for (number, word) in (0..).zip(&mut self.watched) {
+            while *word != 0 {
+                indexes.push(number * u64::BITS + word.trailing_zeros());
+                *word &= *word - 1;
+            }
+        }
+        indexes
+    }
+
     #[inline]
     pub fn get(&self, index: u32) -> Option<&Connection> {
         self.table.get(index as usize)?.as_deref()

@@ -26,6 +26,8 @@ pub struct Limits {
     charged: Charge,
     /// No client of this core that may be closed takes more. Other cores compare their clients with it.
     largest_bytes: u64,
+    /// The most that one of them has taken in this round of `client_walk`.
+    round_largest_bytes: u64,
     /// What the core had allocated when it last applied `maxmemory-clients`.
     checked_bytes: i64,
     release: EagerRelease,
@@ -49,7 +51,7 @@ impl Limits {
         }
     }
 
-    /// Whether the charge of a client cannot wait for the next tick. The budget for work concerns only large clients.
+    /// Whether the charge of a client cannot wait for its next visit. The budget for work concerns only large clients.
     #[inline]
     fn concerns(&self, core: &Core, connections: &Connections, index: u32) -> bool {
         let Some((client, connection)) = core.clients.get(index as usize).zip(connections.get(index)) else {
@@ -73,13 +75,11 @@ impl Limits {
         }
     }
 
-    /// As `account`, for all clients of this core.
-    pub fn account_all(&mut self, core: &mut Core, connections: &Connections) {
-        if self.is_charging {
-            (0..core.clients.capacity()).for_each(|index| self.account_one(core, connections, index));
-        }
+    /// Comes when each client has been charged since the last call. The largest one may have shrunk or gone.
+    pub fn end_round(&mut self, core: &Core) {
+        let bytes = std::mem::take(&mut self.round_largest_bytes);
         if self.clients_limit_bytes.is_some() {
-            self.offer_largest(core, closable_clients(core).map(|(bytes, _)| bytes).max().unwrap_or(0));
+            self.offer_largest(core, bytes);
             core.ledger.settle_clients(self.charged.limited_bytes);
         }
     }
@@ -100,7 +100,8 @@ impl Limits {
             .is_some_and(|bytes| core.allocated_bytes() - self.checked_bytes > (bytes / 2).cast_signed())
     }
 
-    fn account_one(&mut self, core: &mut Core, connections: &Connections, index: usize) {
+    /// As `account`, however small the client is. Clients must be charged.
+    pub fn account_one(&mut self, core: &mut Core, connections: &Connections, index: usize) {
         let Some(client) = core.clients.get_mut(index) else { return };
         let Some(connection) = connections.get(index as u32) else { return };
         // A replica is not charged, and its output can have many pieces.
@@ -120,6 +121,7 @@ impl Limits {
         let old = std::mem::replace(&mut client.charge, charge);
         // Before the sum of the node grows. Otherwise another core would close a smaller client for this one.
         let closable_bytes = if client.no_evict { 0 } else { charge.limited_bytes.unsigned_abs() };
+        self.round_largest_bytes = self.round_largest_bytes.max(closable_bytes);
         if self.clients_limit_bytes.is_some() && closable_bytes > self.largest_bytes {
             self.offer_largest(core, closable_bytes);
         }
@@ -141,7 +143,10 @@ impl Limits {
         if settings != (self.clients_limit_bytes, self.has_budget) {
             (self.clients_limit_bytes, self.has_budget) = settings;
             self.is_charging = settings != (None, false);
-            self.account_all(core, connections);
+            if self.is_charging {
+                (0..connections.indexes_end()).for_each(|index| self.account_one(core, connections, index));
+                core.ledger.settle_clients(self.charged.limited_bytes);
+            }
         }
     }
 }

@@ -27,6 +27,7 @@ mod accepting;
 pub mod at_barrier;
 mod backlog;
 mod busy_script;
+mod client_walk;
 mod clients;
 mod congestion;
 mod connections;
@@ -136,8 +137,7 @@ pub struct CoreServer {
     tallies: Vec<Tally>,
     limits: Limits,
     maintenance: Maintenance,
-    /// When the last tick ran, in monotonic milliseconds. 0 before the first one.
-    ticked_ms: u64,
+    client_walk: client_walk::ClientWalk,
     /// Set when the core must stop. Core 0 has the options of the shutdown here.
     stopped: Option<Option<ShutdownOptions>>,
     /// Only in a simulation: the id of the client of each request that has begun, in that order.
@@ -174,7 +174,7 @@ impl CoreServer {
             busy_script: BusyScript::default(),
             limits: Limits::default(),
             maintenance: Maintenance::default(),
-            ticked_ms: 0,
+            client_walk: Default::default(),
             stopped: None,
             begun_requests: None,
         }

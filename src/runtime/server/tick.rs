@@ -1,10 +1,11 @@
 //! The periodic work of one core that is not about a single request: expiry, idle clients, buffers that have grown.
 
+use super::client_walk::{self, Visited};
 use super::waits::Until;
 use super::{CoreServer, congestion, limits, unread_pipelines};
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Client, CloseReason};
-use crate::engine::client_figures::{ClientFigures, MANY_CLIENTS, TickSums};
+use crate::engine::client_figures::ClientFigures;
 use crate::engine::core::Core;
 use crate::engine::hot_keys;
 use crate::engine::own_expiries::{self, OwnExpiries};
@@ -21,18 +22,12 @@ const LOOKS_PER_TICK: u64 = 20_000;
 const ONE_DEAD_IN: u64 = 10;
 /// Looks between two at the clock.
 const LOOKS_AT_ONCE: usize = 500;
-/// A connection quiet for so long gives its buffers back.
-const SHRINK_AFTER_MS: i64 = 2_000;
-/// Any other gives its output buffers back this often, if they take more than `KEPT_OUTPUT_BYTES`. To allocate them again costs
-/// less than to note with each send how much of them is used.
-const SHRINK_EVERY_MS: u64 = 2_000;
-const KEPT_OUTPUT_BYTES: usize = 4 << 10;
 
 impl CoreServer {
     /// Does the periodic work, `hz` times a second.
     pub fn tick(&mut self) {
         let now_ms = self.core.clock.monotonic_us() / 1000;
-        let unheard_ms = now_ms - std::mem::replace(&mut self.ticked_ms, now_ms);
+        let unheard_ms = self.client_walk.note_tick(now_ms);
         if self.core.id == CoreId::FIRST {
             self.census.note_first_tick(now_ms);
         }
@@ -60,53 +55,9 @@ impl CoreServer {
         self.carry_out_effects();
         super::maintenance::begin_compacting(&mut self.core);
         hot_keys::stop_if_due(&mut self.core);
-        let now = self.core.clock.monotonic();
-        let timeout_ms = i64::from(self.core.config.timeout) * 1000;
-        // What clients have sent since the last tick may not have been read: this core may have been busy.
-        let idle_ms = timeout_ms.saturating_add_unsigned(unheard_ms);
-        let mut idle = Vec::new();
-        // The sums for the metrics and for INFO are made here, so that they need no walk of their own through the clients.
-        let (are_metrics_due, clients_count) = (metrics::is_due(self), self.core.clients.len());
-        let mut sums = (are_metrics_due || clients_count >= MANY_CLIENTS).then(ClientFigures::default);
-        for (index, client) in &mut self.core.clients {
-            let connection = self.connections.at(index as u32);
-            report(client, connection);
-            if self.core.memory.work.is_on() {
-                unread_pipelines::note_progress(client, connection);
-            }
-            if let Some(sums) = &mut sums {
-                sums.count_in(client);
-            }
-            connection.input.shrink();
-            if now.since(client.last_interaction) > SHRINK_AFTER_MS {
-                connection.input.release();
-                connection.shrink();
-            } else if is_shrink_due(index, now_ms, unheard_ms)
-                && connection.output_memory_bytes() + connection.pending.spare_bytes() > KEPT_OUTPUT_BYTES
-            {
-                connection.shrink();
-            }
-            let may_time_out = may_time_out(client, connection);
-            connection.is_overdue = connection.has_output();
-            if client.traffic.output_bytes > 0 && !std::mem::replace(&mut connection.is_dirty, true) {
-                // `check_output` must measure a slow client's time above the soft limit even if there is no new output.
-                self.connections.dirty.push(index as u32);
-            }
-            // A client has a tick more, in which a reply leaves that has just been made.
-            let is_idle = timeout_ms > 0
-                && !self.connections.is_output_held
-                && now.since(client.last_interaction) > idle_ms
-                && may_time_out;
-            if std::mem::replace(&mut client.was_idle, is_idle) && is_idle {
-                idle.push(index as u32);
-            }
-        }
-        let kept = |sums| Box::new(TickSums { sums, clients_count, made_us: self.core.clock.monotonic_us() });
-        self.core.memory.client_sums = sums.filter(|_| clients_count >= MANY_CLIENTS).map(kept);
-        self.limits.account_all(&mut self.core, &self.connections);
+        let Visited { indexes, idle } = client_walk::visit_some(self, unheard_ms);
         unread_pipelines::tick(&self.core, &mut self.connections);
-        let indexes = self.core.clients.iter().map(|(_, client)| client.index);
-        if let Some(client) = congestion::victim(&self.core, &self.connections, indexes) {
+        if let Some(client) = congestion::victim(&self.core, &self.connections, indexes.into_iter()) {
             limits::evict_client(self, client);
         }
         self.mesh.release_spares();
@@ -124,16 +75,12 @@ impl CoreServer {
             follow_role_with_oom_score(&self.core);
             self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));
         }
-        if let Some(sums) = sums.filter(|_| are_metrics_due) {
+        if metrics::is_due(self) {
+            let sums = ClientFigures::of(&self.core);
             metrics::publish(self, sums);
         }
         self.core.stats.ticks_ns += self.core.nanos.now_ns().saturating_sub(begun_ns);
     }
-}
-
-/// Whether the turn of the connection at `index` has come in the last `elapsed_ms`. The turns are spread over the ticks.
-fn is_shrink_due(index: usize, now_ms: u64, elapsed_ms: u64) -> bool {
-    (now_ms + index as u64) % SHRINK_EVERY_MS < elapsed_ms
 }
 
 /// Applies `oom-score-adj` at the start, and after each change of the node's role.
@@ -187,15 +134,4 @@ pub fn report(client: &mut Client, connection: &Connection) {
     traffic.elsewhere_count = connection.pending.len();
     traffic.largest_query_buffer_bytes = traffic.largest_query_buffer_bytes.max(traffic.query_buffer_bytes);
     traffic.largest_output_bytes = traffic.largest_output_bytes.max(traffic.output_bytes);
-}
-
-/// `timeout` spares other nodes, clients that only listen, and clients that wait.
-fn may_time_out(client: &Client, connection: &Connection) -> bool {
-    !client.monitor
-        && !client.is_node()
-        && !client.is_listening()
-        && !connection.is_waiting
-        && connection.pending.is_empty()
-        && !connection.has_held_output()
-        && client.closing.is_none()
 }

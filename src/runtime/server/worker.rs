@@ -460,6 +460,9 @@ impl<B: Backend> Worker<B> {
             }
             Err(_) => self.on_send_failed(index),
         }
+        if self.server.connections.get(index).is_some_and(|connection| connection.is_stalled) {
+            self.server.connections.watch(index);
+        }
         self.server.remove_if_finished(index);
     }
 
@@ -500,6 +503,7 @@ impl<B: Backend> Worker<B> {
             if (is_behind || connection.awaits_more_output()) && connection.output_bytes() < GATHERED_BYTES {
                 // The reply from another core makes the connection dirty again.
                 connection.is_dirty = is_behind;
+                self.server.connections.watch(index);
                 return is_behind;
             }
             self.flush_connection(index);

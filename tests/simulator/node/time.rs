@@ -136,6 +136,16 @@ fn time_stands_still_within_a_split_transaction_on_a_late_core() {
 }
 
 #[test]
+fn each_of_many_idle_clients_times_out() {
+    let mut node = TestNode::new(1, "timeout 5");
+    let clients: Vec<_> = (0..300).map(|_| node.client(0)).collect();
+    for closed_count in [0, clients.len()] {
+        node.advance(Duration::from_secs(3));
+        assert_eq!(clients.iter().filter(|client| node.is_closed(**client)).count(), closed_count);
+    }
+}
+
+#[test]
 fn debug_sleep_takes_its_time_once() {
     let mut node = TestNode::new(3, "");
     let client = node.client(1);

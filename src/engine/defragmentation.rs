@@ -25,6 +25,8 @@ const PAUSE_FACTOR: u64 = 20;
 /// The floor is forgotten after so long, plus so many times the length of its round. Its blocks may be able to move by then.
 const FLOOR_MS: u64 = 300_000;
 const FLOOR_FACTOR: u64 = 100;
+/// New waste may take one part in so many of the spare memory.
+const SPARE_DIVISOR: u64 = 4;
 /// One in so many is next to nothing.
 const FEW_DIVISOR: u64 = 64;
 
@@ -35,6 +37,8 @@ pub struct Reading {
     pub now_ms: u64,
     pub used_bytes: u64,
     pub waste_bytes: u64,
+    /// What the process leaves of the machine or container, if that is known.
+    pub spare_bytes: Option<u64>,
     /// How many changes of keys there have been.
     pub changes_count: u64,
 }
@@ -224,8 +228,11 @@ impl Defragmenter {
     }
 }
 
+/// Waste must not take the last of a container's memory, so the threshold falls with that.
 fn threshold_bytes(reading: Reading, config: &Config) -> u64 {
-    config.active_defrag_ignore_bytes.max(reading.used_bytes / 100 * u64::from(config.active_defrag_threshold_lower))
+    let share_bytes = reading.used_bytes / 100 * u64::from(config.active_defrag_threshold_lower);
+    let most_bytes = reading.spare_bytes.map_or(u64::MAX, |bytes| bytes / SPARE_DIVISOR);
+    share_bytes.min(most_bytes).max(config.active_defrag_ignore_bytes)
 }
 
 #[cfg(test)]
@@ -234,7 +241,13 @@ mod tests {
 
     /// Of 1000 MiB in use. Few keys change between two different readings.
     fn wasted(mebibytes: u64) -> Reading {
-        Reading { now_ms: 0, used_bytes: 1000 << 20, waste_bytes: mebibytes << 20, changes_count: mebibytes % 16 }
+        Reading {
+            now_ms: 0,
+            used_bytes: 1000 << 20,
+            waste_bytes: mebibytes << 20,
+            spare_bytes: None,
+            changes_count: mebibytes % 16,
+        }
     }
 
     fn begun(mebibytes: u64) -> (Defragmenter, Config) {
@@ -258,6 +271,14 @@ mod tests {
         assert_eq!(machine.on_reading(wasted(90), &config), None);
         assert_eq!(machine.on_reading(wasted(500), &config), Some(Order::Release));
         assert_eq!(machine.advance(Some(wasted(5)), &config), None);
+    }
+
+    #[test]
+    fn a_nearly_full_container_lowers_the_threshold() {
+        for (spare_mebibytes, order) in [(400, None), (100, Some(Order::Release))] {
+            let reading = Reading { spare_bytes: Some(spare_mebibytes << 20), ..wasted(50) };
+            assert_eq!(Defragmenter::default().on_reading(reading, &Config::default()), order);
+        }
     }
 
     #[test]

@@ -216,6 +216,7 @@ fn read(host: &mut impl Host) -> Option<Reading> {
         now_ms: core.clock.monotonic_us() / 1000,
         used_bytes,
         waste_bytes,
+        spare_bytes: core.memory.system_bytes.checked_sub(resident_bytes),
         changes_count: core.ledger.changes(),
     })
 }

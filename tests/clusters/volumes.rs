@@ -261,6 +261,18 @@ fn pings_do_not_make_a_replica_newer_than_complete_files() {
 }
 
 #[test]
+fn the_primary_of_a_quiet_set_keeps_its_role_after_a_crash() {
+    simulate(4, |seed| {
+        let mut shard = Shard::new(seed, false, true, "--appendonly yes --repl-ping-replica-period 1");
+        let [primary, _] = shard.pair();
+        shard.count_up(&primary, seed % 2 * 3);
+        sleep_ms(2);
+        primary.restart();
+        assert!(shard.check() == primary);
+    });
+}
+
+#[test]
 fn a_primary_outlives_the_full_disks_of_its_replicas() {
     simulate(SETUPS_COUNT, |seed| {
         let (mut shard, _) = Shard::drawn(seed);

@@ -17,6 +17,9 @@ use crate::runtime::features::{FirstHost, Host};
 
 /// Marks follow each other at most so often, unless a client waits for replicas. A mark has about 70 bytes.
 const INTERVAL_MS: u64 = 20;
+/// The primary of an in-sync set yields after a crash unless its files name the end of the stream. So it marks every step of the
+/// stream, PINGs too, up to so many in a tick.
+const EXACT_MARKS_PER_TICK: u8 = 4;
 
 /// Core 0's state.
 #[derive(Default)]
@@ -34,6 +37,8 @@ pub(super) struct OffsetMarks {
     /// The replication offset at the last tick, and at the last turn that has looked whether a mark is due.
     tick_offset: u64,
     turn_offset: u64,
+    exact_marks_left: u8,
+    is_urgent: bool,
     /// The last upper end that was to become the floor, and whether it still waits for the files.
     floor: Option<(ReachMark, bool)>,
 }
@@ -49,6 +54,12 @@ struct Reach {
 }
 
 impl OffsetMarks {
+    /// Whether a primary has recorded an upper end since the last call. That must outlast a kill like an acknowledged write.
+    #[inline]
+    pub fn take_urgency(&mut self) -> bool {
+        std::mem::take(&mut self.is_urgent)
+    }
+
     /// Core 0 goes on in another file, and the earlier ones may be deleted.
     pub fn on_switch(&mut self) {
         *self = OffsetMarks { have_files_changed: true, ..OffsetMarks::default() };
@@ -73,8 +84,10 @@ pub(super) fn end_turn(host: &mut impl Host) {
         && let Some(host) = &mut host.first()
     {
         let offset = stream_offset(host);
-        let has_moved = std::mem::replace(&mut writer::offset_marks(host).turn_offset, offset) != offset;
-        if has_moved && (reach.is_idle || offset > reach.mark.limit) {
+        let marks = writer::offset_marks(host);
+        let has_moved = std::mem::replace(&mut marks.turn_offset, offset) != offset;
+        if has_moved && (reach.is_idle || offset > reach.mark.limit || marks.exact_marks_left > 0) {
+            marks.exact_marks_left = marks.exact_marks_left.saturating_sub(1);
             mark_upper_end(host);
         }
     }
@@ -85,10 +98,11 @@ pub(super) fn tick(host: &mut impl FirstHost) {
     mark_lower_end(host);
     mark_upper_end(host);
     let offset = stream_offset(host);
-    let is_sync = host.core().cluster.sync != SyncRole::Off;
+    let role = host.core().cluster.sync;
     let marks = writer::offset_marks(host);
     marks.tick_offset = offset;
-    if let Some(Reach { mark, .. }) = marks.reach.filter(|_| is_sync)
+    marks.exact_marks_left = if role == SyncRole::Primary { EXACT_MARKS_PER_TICK } else { 0 };
+    if let Some(Reach { mark, .. }) = marks.reach.filter(|_| role != SyncRole::Off)
         && marks.floor.is_none_or(|(last, is_waiting)| last != mark && !is_waiting)
     {
         marks.floor = Some((mark, true));
@@ -96,26 +110,31 @@ pub(super) fn tick(host: &mut impl FirstHost) {
     }
 }
 
-/// Writes the upper end, unless only PINGs have moved the stream since the last one, within its limit.
+/// Writes the upper end, if the last one no longer holds.
 fn mark_upper_end(host: &mut impl FirstHost) {
     let present = present_mark(host);
+    let is_exact = host.core().cluster.sync == SyncRole::Primary;
     let batch = host.core().stamps.board.last_for_file();
     let replication = &host.node().replication;
     let stream_end = replication.place_of_all();
-    let own_data_end = if replication.upstream.is_none() { replication.place_of_data() } else { 0 };
+    let is_primary = replication.upstream.is_none();
+    let own_data_end = if is_primary { replication.place_of_data() } else { 0 };
     let marks = writer::offset_marks(host);
     let Some(OffsetMark { id, offset }) = present.filter(|_| marks.have_files_changed) else {
         return marks.reach = None;
     };
     let last = marks.reach.filter(|last| last.mark.id == id);
     let has_writes = |last: Reach| last.batch != batch || own_data_end > last.mark.offset;
-    if last.is_some_and(|last| last.is_idle && !has_writes(last) && offset <= last.mark.limit) {
+    let quiet = last.filter(|last| last.is_idle && !has_writes(*last));
+    if quiet.is_some_and(|last| offset <= if is_exact { last.mark.offset } else { last.mark.limit }) {
         return;
     }
-    let recent_bytes = last.map_or(0, |_| offset.min(stream_end).saturating_sub(marks.tick_offset));
+    let recent_bytes =
+        last.filter(|_| quiet.is_none()).map_or(0, |_| offset.min(stream_end).saturating_sub(marks.tick_offset));
     let mark = ReachMark { id, offset, limit: offset.saturating_add(ReachMark::HEADROOM_MIN_BYTES + 2 * recent_bytes) };
     marks.reach = Some(Reach { mark, batch, is_idle: recent_bytes == 0 && offset >= stream_end });
     if last.is_none_or(|last| last.mark != mark) {
+        marks.is_urgent = is_primary;
         host.core_mut().journal.annotate(mark.to_string());
     }
 }

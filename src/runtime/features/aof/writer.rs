@@ -408,7 +408,7 @@ pub fn awaits_fsync(host: &impl Host) -> bool {
 fn use_disk(host: &mut impl Host, backend: &mut dyn Backend) {
     let was_due = std::mem::take(&mut state_mut(host).due);
     let now_us = host.core().clock.monotonic_us();
-    let is_awaited = is_file_awaited(host) && !copy_to_tail(host);
+    let is_awaited = (offset_marks(host).take_urgency() || is_file_awaited(host)) && !copy_to_tail(host);
     loop {
         let (core, WriterDriver { recorder, disk, tail, sync_begun_ns, batching, due, .. }) = host.split();
         let may_write = |unwritten_bytes, is_asked| {

@@ -66,8 +66,10 @@ fn fail_over(seed: u64, cause: Cause) {
     let fsync_ms = FSYNCS_MS[seed as usize % FSYNCS_MS.len()];
     let mode = if is_sync { "sync" } else { "async" };
     let files = format!("--appendonly yes --appendfsync {policy}");
+    // A member that holds a write for a node timeout leaves its set, and such a write takes two fsyncs.
+    let timeout_ms = if is_sync && policy == "always" { TIMEOUT_MS.max(3 * fsync_ms) } else { TIMEOUT_MS };
     let options =
-        with_cores(seed / 12, &format!("{files} --replication-mode {mode} --cluster-node-timeout {TIMEOUT_MS}"));
+        with_cores(seed / 12, &format!("{files} --replication-mode {mode} --cluster-node-timeout {timeout_ms}"));
     let (cluster, primary, replicas) = if is_group {
         let group = Cluster::group(3, 0, &options);
         let primary = group.wait_for_group();
@@ -81,7 +83,7 @@ fn fail_over(seed: u64, cause: Cause) {
     wait_until("the set is whole", || !is_sync || primary.info("sync_set_size") == "3");
     primary.client().check(&[("INCR b", ":1"), ("WAIT 2 0", ":2")]);
     // The news of the founding reach the disks.
-    sleep_ms(TIMEOUT_MS);
+    sleep_ms(timeout_ms);
     let mut random = Random::new(seed);
     let are_alike = seed < 4 || random.below(2) == 0;
     cluster.nodes().iter().filter(|_| are_alike || random.below(2) == 0).for_each(|node| set_fsync(node, fsync_ms));
@@ -96,7 +98,7 @@ fn fail_over(seed: u64, cause: Cause) {
     let rounds_count = if is_sync { 2 } else { 0 };
     let data_fsyncs = if policy == "always" { 2 } else { 0 };
     let fsyncs_count = ELECTION_FSYNCS + rounds_count * ROUND_FSYNCS + data_fsyncs;
-    let detection_ms = if cause == Cause::Crash { TIMEOUT_MS } else { 0 };
+    let detection_ms = if cause == Cause::Crash { timeout_ms } else { 0 };
     assert_eq!(write_within(detection_ms + fsyncs_count * fsync_ms + SLACK_MS, &replicas), 3);
     assert_eq!(elections_count(&replicas), 1);
     if cause == Cause::Stop {
@@ -158,5 +160,21 @@ fn three_primaries_that_propose_at_once_take_turns() {
         // Each may need a second round, for its reserve.
         let limit = Duration::from_millis(2 * SLACK_MS + 6 * ROUND_FSYNCS * fsync_ms);
         eventually(limit, || have_sets_of("1").then_some(()).ok_or("a set still has its dead replica".to_owned()));
+    });
+}
+
+#[test]
+fn a_planned_failover_waits_for_the_round_of_another_shard() {
+    simulate(2, |seed| {
+        let cluster =
+            Cluster::joined(3, &[0, 1], &with_cores(seed, "--replication-mode sync --cluster-node-timeout 5000"));
+        let [first, second, _, heir, other] = cluster.first::<5>();
+        wait_until("the sets are whole", || [&first, &second].iter().all(|node| node.info("sync_set_size") == "2"));
+        sleep_ms(TIMEOUT_MS);
+        cluster.nodes().iter().for_each(|node| set_fsync(node, 3000));
+        other.kill();
+        sleep_ms(TIMEOUT_MS);
+        heir.must("CLUSTER FAILOVER");
+        assert_eq!(write_within((ELECTION_FSYNCS + 3 * ROUND_FSYNCS) * 3000 + SLACK_MS, &[heir]), 1);
     });
 }

@@ -252,7 +252,7 @@ pub(super) fn begin_round(scope: &mut Scope<'_, Consensus>, now: Now, wanted: Op
     ask_voters(scope, now, SyncMessage::Prepare(ballot));
 }
 
-/// Periodic work: moves the deadlines by the time that was spent waiting for disks, and tells the voters of a round.
+/// Periodic work: moves the deadlines by the time that was spent waiting for disks, and tells the other nodes of a round.
 pub(super) fn excuse(scope: &mut Scope<'_, Consensus>, now: Now, excused_ms: u64) {
     if excused_ms == 0 {
         return;
@@ -263,11 +263,12 @@ pub(super) fn excuse(scope: &mut Scope<'_, Consensus>, now: Now, excused_ms: u64
             *until_ms += excused_ms;
         }
     }
-    let Some(voters) = proposer.round.as_ref().map(|round| round.voters.clone()) else { return };
+    if proposer.round.is_none() {
+        return;
+    }
     proposer.until_ms = proposer.until_ms.max(now.ms + ROUND_MIN_MS + round_trip_ms(scope.state));
     scope.own.note_proposing(scope.state, now, scope.state.myself().id);
-    let is_voter = |node: &ClusterNode| node.contact.sync.is_some() && voters.contains(&node.id);
-    scope.broadcast(Body::Sync(Box::new(SyncMessage::Proposing)), &is_voter);
+    scope.broadcast(Body::Sync(Box::new(SyncMessage::Proposing)), &|node| node.contact.sync.is_some());
 }
 
 /// The map that this voter has accepted, if it adds a replica to a set and its proposer has gone silent. It may be chosen

@@ -204,7 +204,10 @@ pub(super) fn handle_sync_message(
         // `peers` has taken these before.
         SyncMessage::AskUptime { .. } | SyncMessage::Uptime { .. } | SyncMessage::Duplicate { .. } => {}
         _ if !is_same_version => {}
-        SyncMessage::Proposing => machine.consensus.note_proposing(&machine.state, now, header.sender),
+        SyncMessage::Proposing => {
+            machine.storing.waits.note_round(now.ms);
+            machine.consensus.note_proposing(&machine.state, now, header.sender);
+        }
         SyncMessage::AskConfirmation(asked_ms) => machine.apply(|scope| in_sync::confirm(scope, link, asked_ms)),
         SyncMessage::Confirmation(asked_ms) => {
             machine.in_sync.count_confirmation(&machine.state, header.sender, asked_ms.min(now.ms));

@@ -106,10 +106,10 @@ pub(super) fn tick(machine: &mut Machine, now: Now) {
     machine.apply(|scope| peers::notice_standstill(scope, now));
     machine.peers.note_tick(now);
     machine.storing.watch(now.ms);
-    let excused_ms = machine.storing.waits.tick(now.ms);
+    let excused = machine.storing.waits.tick(now.ms);
     machine.apply::<Peers, _>(|scope| scope.announce_storing(now));
-    machine.apply(|scope| failover::tick_overtime(scope, now, excused_ms));
-    machine.apply(|scope| consensus::excuse(scope, now, excused_ms));
+    machine.apply(|scope| failover::tick_overtime(scope, now, excused.for_failover_ms));
+    machine.apply(|scope| consensus::excuse(scope, now, excused.for_round_ms));
     machine.apply(|scope| ownership::resolve_doubts(scope, now));
     machine.ownership.forget_taken(&machine.state, now);
     machine.apply(|scope| peers::tick_meetings(scope, now));

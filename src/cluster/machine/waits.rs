@@ -20,7 +20,16 @@ pub(super) struct DiskWaits {
     last_ms: u64,
     /// Until when another node counts as storing an answer to this one.
     peer_until_ms: u64,
+    /// Until when the round of another proposer counts as waiting for disks.
+    round_until_ms: u64,
     ticked_ms: u64,
+}
+
+/// How many milliseconds since the last tick do not count.
+pub(super) struct Excused {
+    pub for_round_ms: u64,
+    /// A failover may also wait behind the round of another proposer. Two rounds must not excuse each other.
+    pub for_failover_ms: u64,
 }
 
 impl DiskWaits {
@@ -39,6 +48,11 @@ impl DiskWaits {
     /// Another node has said STORING.
     pub fn note_peer(&mut self, now_ms: u64) {
         self.peer_until_ms = now_ms + NOTICE_MS;
+    }
+
+    /// Another node has said PROPOSING.
+    pub fn note_round(&mut self, now_ms: u64) {
+        self.round_until_ms = now_ms + NOTICE_MS;
     }
 
     /// How many milliseconds this node has waited for its last write.
@@ -61,9 +75,10 @@ impl DiskWaits {
     }
 
     /// Returns how many milliseconds since the last tick are excused. A standstill of the process is not.
-    pub fn tick(&mut self, now_ms: u64) -> u64 {
-        let passed_ms = now_ms.saturating_sub(std::mem::replace(&mut self.ticked_ms, now_ms));
-        if self.is_waiting(now_ms) { passed_ms.min(NOTICE_MS) } else { 0 }
+    pub fn tick(&mut self, now_ms: u64) -> Excused {
+        let passed_ms = now_ms.saturating_sub(std::mem::replace(&mut self.ticked_ms, now_ms)).min(NOTICE_MS);
+        let for_round_ms = if self.is_waiting(now_ms) { passed_ms } else { 0 };
+        Excused { for_round_ms, for_failover_ms: if now_ms < self.round_until_ms { passed_ms } else { for_round_ms } }
     }
 }
 
@@ -80,7 +95,7 @@ mod tests {
     /// How much is excused of a write that begins and ends at these times.
     fn excused_ms(waits: &mut DiskWaits, begin_ms: u64, end_ms: u64) -> u64 {
         waits.watch(begin_ms, true);
-        let sum_ms = (begin_ms + 100..=end_ms).step_by(100).map(|now_ms| waits.tick(now_ms)).sum();
+        let sum_ms = (begin_ms + 100..=end_ms).step_by(100).map(|now_ms| waits.tick(now_ms).for_round_ms).sum();
         waits.note_stored(end_ms, true);
         sum_ms
     }
@@ -90,6 +105,6 @@ mod tests {
         let mut waits = DiskWaits::default();
         assert_eq!(excused_ms(&mut waits, 0, 30_000), HUNG_MIN_MS);
         assert_eq!(excused_ms(&mut waits, 30_000, 60_000), 30_000);
-        assert_eq!(waits.tick(60_100), 0);
+        assert_eq!(waits.tick(60_100).for_round_ms, 0);
     }
 }

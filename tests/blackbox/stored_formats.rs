@@ -443,3 +443,22 @@ fn the_files_of_format_16_turn_compression_on() {
         fs::remove_dir_all(&dir).expect("the folder can be removed");
     }
 }
+
+/// Format 18 adds the range of offsets to append-only files, and floors and the edits of a group's users to nodes.conf.
+#[test]
+fn the_files_of_format_18_open_whole() {
+    let dir = dir_with("format-18");
+    fs::rename(dir.join("appendonlydir/nodes.conf"), dir.join("nodes.conf")).expect("the fixture has it");
+    let options = "--group-name jobs --group-members dns:127.0.0.1 --appendonly yes --appendfsync always \
+        --replication-mode sync --user configured on >edited --dir";
+    let server = Server::slotcore(&options.split(' ').chain(dir.to_str()).collect::<Vec<_>>());
+    wait_until_loaded(&server);
+    for login in ["AUTH added second", "AUTH configured edited"] {
+        assert!(holds_within(Duration::from_secs(20), || !server.connect().line(login).is_error()), "{login}");
+    }
+    check(&mut server.connect(), &[("ACL GETUSER gone", "nil"), ("FAILOVER TAKEOVER ACCEPT-DATA-LOSS", "+OK")]);
+    let values = || server.connect().line("MGET k0 k1 k2").to_string();
+    assert!(holds_within(Duration::from_secs(20), || values() == "['0', '1', '2']"));
+    drop(server);
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
+}

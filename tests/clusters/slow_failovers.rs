@@ -1,6 +1,7 @@
 //! Failovers on disks whose fsync takes from 1 ms to 3 s, in all modes and with each `appendfsync`.
 //!
-//! Each one needs a single election, keeps the writes, and ends within a number of fsyncs that does not depend on their time.
+//! Each one keeps the writes, and ends within a number of fsyncs that does not depend on their time. It needs a single election,
+//! unless the candidate gives way to a sibling with a quicker disk.
 
 use std::time::Duration;
 
@@ -100,7 +101,8 @@ fn fail_over(seed: u64, cause: Cause) {
     let fsyncs_count = ELECTION_FSYNCS + rounds_count * ROUND_FSYNCS + data_fsyncs;
     let detection_ms = if cause == Cause::Crash { timeout_ms } else { 0 };
     assert_eq!(write_within(detection_ms + fsyncs_count * fsync_ms + SLACK_MS, &replicas), 3);
-    assert_eq!(elections_count(&replicas), 1);
+    let may_give_way = cause == Cause::Crash && !are_alike;
+    assert!((1..=1 + usize::from(may_give_way)).contains(&elections_count(&replicas)));
     if cause == Cause::Stop {
         primary.wait_for_log("A replica has taken over");
     }
@@ -142,7 +144,7 @@ fn a_candidate_whose_disk_hangs_leaves_the_election_to_its_sibling() {
         replicas.sort_by_key(Node::id);
         set_fsync(&replicas[0], 1_000_000);
         primary.kill();
-        assert_eq!(write_within(20_000, &replicas[1..]), 2);
+        assert_eq!(write_within(TIMEOUT_MS + 3 * SLACK_MS, &replicas[1..]), 2);
     });
 }
 

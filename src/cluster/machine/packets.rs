@@ -191,6 +191,9 @@ pub(super) fn handle_sync_message(
         SyncMessage::AskTime { asked_ms, for_ms } => {
             machine.apply(|scope| failover::handle_time_request(scope, now, (link, sender), asked_ms, for_ms));
         }
+        SyncMessage::StandBy(write_ms) => {
+            machine.apply(|scope| failover::handle_stand_by(scope, now, sender, write_ms))
+        }
         SyncMessage::GrantTime { asked_ms, for_ms } => {
             machine.failover.take_granted_time(&machine.state, sender, asked_ms.saturating_add(for_ms));
         }

@@ -60,6 +60,11 @@ impl DiskWaits {
         self.last_ms
     }
 
+    /// For how many milliseconds this node has waited for its own disk, and for no other.
+    pub fn alone_ms(&self, now_ms: u64) -> u64 {
+        self.since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms.max(self.peer_until_ms)))
+    }
+
     pub fn is_hung(&self, now_ms: u64) -> bool {
         self.since_ms.is_some_and(|since_ms| now_ms > since_ms + HUNG_MIN_MS.max(2 * self.last_ms))
     }

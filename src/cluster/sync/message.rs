@@ -39,6 +39,8 @@ pub enum SyncMessage {
         asked_ms: u64,
         for_ms: u64,
     },
+    /// Its sibling could take over, and has just written nodes.conf in so many milliseconds.
+    StandBy(u64),
     /// A primary asks its replica not to serve in its place for `for_ms`. `asked_ms` is the primary's monotonic time.
     AskLease {
         asked_ms: u64,
@@ -99,6 +101,7 @@ impl SyncMessage {
             ["accept", proposal] => SyncMessage::Accept(Proposal::parse(proposal)?),
             ["accepted", ballot] => SyncMessage::Accepted(number(ballot)?),
             ["proposing"] => SyncMessage::Proposing,
+            ["stand-by", write_ms] => SyncMessage::StandBy(number(write_ms)?),
             ["storing"] => SyncMessage::Storing,
             ["ask-time", asked_ms, for_ms] => {
                 SyncMessage::AskTime { asked_ms: number(asked_ms)?, for_ms: number(for_ms)? }
@@ -140,6 +143,7 @@ impl fmt::Display for SyncMessage {
             SyncMessage::Accept(proposal) => write!(out, "accept {proposal}"),
             SyncMessage::Accepted(ballot) => write!(out, "accepted {ballot}"),
             SyncMessage::Proposing => write!(out, "proposing"),
+            SyncMessage::StandBy(write_ms) => write!(out, "stand-by {write_ms}"),
             SyncMessage::Storing => write!(out, "storing"),
             SyncMessage::AskTime { asked_ms, for_ms } => write!(out, "ask-time {asked_ms} {for_ms}"),
             SyncMessage::GrantTime { asked_ms, for_ms } => write!(out, "grant-time {asked_ms} {for_ms}"),

@@ -28,7 +28,7 @@ pub(super) use manual_failover::{
     note_paused_place, tend_manual_failover, writes_are_held,
 };
 pub(super) use orders::{fail_over, order_replica};
-pub(super) use overtime::{handle_time_request, tick_overtime};
+pub(super) use overtime::{handle_stand_by, handle_time_request, tick_overtime};
 pub(super) use step_down::tick_step_down;
 pub(super) use steps::{
     consider_vote, end_recovery, has_data_of_shard, look_for_newer_data, reason_against_replicas, tend_election,

@@ -45,6 +45,7 @@ pub fn tend_election(scope: &mut Scope<'_, Failover>, now: Now) {
         Next::TellSiblings => tell_siblings(scope, primary),
         Next::BeginRound => {
             scope.pledge();
+            scope.own.overtime.epoch_pledge = scope.storing.last_pledge();
             scope.state.epochs.observe(scope.state.current_epoch().of_election());
             scope.own.election.begin_round(scope.state, scope.random, now.ms);
             ask_for_votes(scope, now, is_ordered);

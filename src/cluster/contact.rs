@@ -4,7 +4,7 @@ use super::group::GroupContact;
 use super::machine::{LinkId, Now};
 use super::message::Header;
 use super::node::{ClusterNode, Epoch, NodeFlags};
-use super::standing::{Lifecycle, MENDING_REVISION, RESERVES_REVISION, SYNC_REVISION, Standing};
+use super::standing::{Lifecycle, MENDING_REVISION, OVERTIME_REVISION, RESERVES_REVISION, SYNC_REVISION, Standing};
 use super::sync::map::Version;
 use crate::base::hex::HexId;
 
@@ -103,6 +103,8 @@ pub struct SyncContact {
     pub is_wanted: bool,
     /// Its release knows the reserves of a set.
     pub knows_reserves: bool,
+    /// Its release knows that a candidate can give its votes back.
+    pub knows_overtime: bool,
     /// The version that this node last told it of, and when, in monotonic milliseconds.
     pub told: (Version, u64),
 }
@@ -139,6 +141,7 @@ impl Contact {
             version: kin.map_version,
             is_wanted: kin.wants_sync,
             knows_reserves: kin.revision >= RESERVES_REVISION,
+            knows_overtime: kin.revision >= OVERTIME_REVISION,
             told,
         });
         self.takes_extensions |= self.has_valkey_extensions();

@@ -38,6 +38,8 @@ pub const MENDING_REVISION: u8 = 1;
 pub const SYNC_REVISION: u8 = 2;
 /// From this revision on, a node knows the reserves of an in-sync set.
 pub const RESERVES_REVISION: u8 = 3;
+/// From this revision on, a node knows that a candidate can ask for time, and can give its votes back.
+pub const OVERTIME_REVISION: u8 = 4;
 
 /// What nodes.conf says of this node's data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

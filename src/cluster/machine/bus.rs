@@ -6,7 +6,7 @@ use super::{LinkId, Now};
 use crate::base::slot::SlotSet;
 use crate::cluster::message::{Body, Header, Message};
 use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
-use crate::cluster::standing::{Kin, RESERVES_REVISION};
+use crate::cluster::standing::{Kin, OVERTIME_REVISION};
 use crate::cluster::state::{ClusterState, Health};
 use crate::cluster::sync::message::SyncMessage;
 use crate::config::announced_ip;
@@ -141,7 +141,7 @@ pub(super) fn header(state: &ClusterState) -> Header {
         is_paused: false,
         is_ordered: false,
         kin: Some(Kin {
-            revision: RESERVES_REVISION,
+            revision: OVERTIME_REVISION,
             map_version: state.map().version,
             wants_sync: settings.wants_sync,
             ..Kin::default()

@@ -7,6 +7,8 @@ use crate::base::hex::HexId;
 use crate::base::leadership::{HistoryMark, HistoryPlace};
 use crate::base::random::Random;
 use crate::base::slot::{Slot, SlotSet};
+use crate::cluster::contact::SyncContact;
+use crate::cluster::message::Body;
 use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
 use crate::cluster::settings::ClusterSettings;
 use crate::cluster::standing::Standing;
@@ -278,4 +280,19 @@ fn a_later_word_of_the_paused_primary_counts() {
         .apply(|scope| failover::note_paused_place(scope, now(20), LinkId(0), case.primary, &paused(10, PRESENT)));
     step::settle(&mut case.machine, now(30));
     assert!(case.machine.failover.may_start_manual());
+}
+
+#[test]
+fn a_request_for_votes_that_cannot_be_given_back_waits_for_the_disk() {
+    for knows_overtime in [false, true] {
+        let Case { mut machine, primary, sibling } = Case::new(true);
+        for (node, knows_overtime) in [(primary, knows_overtime), (sibling, true)] {
+            machine.state.node_mut(node).contact.sync = Some(SyncContact { knows_overtime, ..SyncContact::default() });
+        }
+        machine.storing.pledge(&mut machine.outbox);
+        let pledge = machine.storing.last_pledge();
+        let link = Others::of(&machine).next_link;
+        let sent = machine.storing.pass(&machine.state, link, &Body::VoteRequest, bytes::Bytes::new(), pledge);
+        assert_eq!(sent.is_some(), knows_overtime);
+    }
 }

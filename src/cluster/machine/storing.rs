@@ -17,7 +17,7 @@ use super::outbox::Outbox;
 use super::waits::DiskWaits;
 use crate::base::hex::HexId;
 use crate::cluster::message::{Body, Header};
-use crate::cluster::node::{Epoch, NodeIndex};
+use crate::cluster::node::{ClusterNode, Epoch, NodeIndex};
 use crate::cluster::state::ClusterState;
 use crate::cluster::sync::map::ShardMap;
 use crate::cluster::sync::message::SyncMessage;
@@ -78,6 +78,11 @@ impl Storing {
         self.held.clear();
         self.intentions.clear();
         self.early.clear();
+    }
+
+    /// Drops the packets that wait for this pledge, and for no later one.
+    pub(super) fn drop_packets_of(&mut self, pledge: u64) {
+        self.held.retain(|(awaited, ..)| *awaited != pledge);
     }
 
     /// Whether anything waits for a draft to be stored.
@@ -237,8 +242,8 @@ impl Storing {
         use SyncMessage::{Accept, Accepted, Prepare, Promise};
         let tells_pledge = match body {
             Body::Sync(message) => matches!(**message, Prepare(_) | Promise(_) | Accept(_) | Accepted(_)),
-            // A request binds nobody, so its epoch is stored while the voters store their votes.
-            Body::VoteRequest => self.has_failed,
+            // Its epoch is stored while the voters store their votes, unless this node must first show that its disk works.
+            Body::VoteRequest => self.has_failed || !self.is_stored(last) && would_votes_block_sibling(state),
             _ => matches!(body, Body::Vote),
         };
         if !tells_pledge || self.is_stored(last) {
@@ -255,6 +260,15 @@ impl Storing {
         self.last_stored_pledge = last;
         self.held.extract_if(.., move |(pledge, ..)| *pledge <= last).map(|(_, link, packet)| (link, packet))
     }
+}
+
+/// Whether votes that this replica cannot use would keep a sibling from being elected. Other servers and earlier releases
+/// neither take a vote back nor stand by.
+fn would_votes_block_sibling(state: &ClusterState) -> bool {
+    let is_sibling = |node: &ClusterNode| node.is_replica() && node.primary() == state.myself().primary();
+    let is_other_kind = |node: &ClusterNode| !node.contact.sync.is_some_and(|sync| sync.knows_overtime);
+    let others = || state.nodes().iter().skip(1).filter(|node| !node.is_unreachable());
+    others().any(is_sibling) && others().any(|node| is_other_kind(node) && (state.is_voter(node) || is_sibling(node)))
 }
 
 fn has_room_beside(state: &ClusterState, packets_count: usize) -> bool {

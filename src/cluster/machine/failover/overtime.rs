@@ -100,6 +100,8 @@ fn withdraw(scope: &mut Scope<'_, Failover>, now: Now) {
 
 fn give_votes_back(scope: &mut Scope<'_, Failover>, now: Now) {
     scope.own.forget_election();
+    // Requests that left later would take the votes again.
+    scope.storing.drop_packets_of(scope.own.overtime.epoch_pledge);
     ask_for_time(scope, now, 0);
 }
 

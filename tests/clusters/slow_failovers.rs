@@ -149,6 +149,22 @@ fn a_candidate_whose_disk_hangs_leaves_the_election_to_its_sibling() {
 }
 
 #[test]
+fn data_do_not_grow_too_old_while_a_replica_waits_for_its_sibling() {
+    simulate(1, |seed| {
+        let options = "--cluster-node-timeout 2000 --cluster-replica-validity-factor 2 --repl-ping-replica-period 1";
+        let cluster = Cluster::joined(3, &[0, 0], &with_cores(seed, options));
+        let [primary, _, _, mut replicas @ ..] = cluster.first::<5>();
+        primary.client().check(&[("INCR b", ":1"), ("WAIT 2 0", ":2")]);
+        replicas.sort_by_key(Node::id);
+        set_fsync(&replicas[0], 1_000_000);
+        // It is too slow for the first one to give way early.
+        set_fsync(&replicas[1], 1500);
+        primary.kill();
+        assert_eq!(write_within(30_000, &replicas[1..]), 2);
+    });
+}
+
+#[test]
 fn three_primaries_that_propose_at_once_take_turns() {
     simulate(5, |seed| {
         let fsync_ms = FSYNCS_MS[seed as usize % FSYNCS_MS.len()];

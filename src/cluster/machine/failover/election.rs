@@ -83,6 +83,8 @@ pub(super) struct Election {
     said: Option<(Obstacle, u64)>,
     /// Siblings have been given this node's last word.
     has_told: bool,
+    /// Until when its data count as recent, because they were when it began to wait for a sibling.
+    recent_until_ms: u64,
 }
 
 /// Why there is no failover yet.
@@ -194,15 +196,24 @@ impl Election {
 
     /// Takes the next step of this node's candidacy.
     pub fn advance(&mut self, state: &ClusterState, candidacy: Candidacy, random: &mut Random, now_ms: u64) -> Next {
+        let was_recent = now_ms < self.recent_until_ms;
         if candidacy.is_sibling_taking_over && !candidacy.is_ordered && !self.has_asked() {
             // If that sibling fails, the others take their turns anew.
             self.begins_ms = None;
+            if candidacy.verdict.is_ok() || was_recent {
+                // Enough for an election in which that sibling still has the votes, the pause, and another one.
+                self.recent_until_ms = now_ms + 3 * election_ms(state);
+            }
             return Next::Wait;
         }
         // Data that were recent enough for the request do not grow too old while the votes are stored.
         let has_aged = candidacy.verdict == Err(Objection::Unfit(Condition::Outdated));
         let is_under_way = self.has_asked() && self.age_ms(state, now_ms).is_some();
-        let candidacy = if has_aged && is_under_way { Candidacy { verdict: Ok(()), ..candidacy } } else { candidacy };
+        let candidacy = if has_aged && (is_under_way || was_recent) {
+            Candidacy { verdict: Ok(()), ..candidacy }
+        } else {
+            candidacy
+        };
         let (next, obstacle) = match obstacle_to_standing(state, candidacy, now_ms) {
             Some(obstacle) => (Next::Wait, Some(obstacle)),
             None => self.stand(state, candidacy, random, now_ms),
@@ -309,6 +320,7 @@ impl Election {
             patience_ms,
             said: self.said,
             has_told: self.has_told,
+            recent_until_ms: self.recent_until_ms,
             ..Election::default()
         };
         let (delay_ms, rank) = if candidacy.is_ordered { (0, 0) } else { self.turn(state, candidacy.copy, now_ms) };

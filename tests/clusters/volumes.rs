@@ -273,6 +273,27 @@ fn the_primary_of_a_quiet_set_keeps_its_role_after_a_crash() {
 }
 
 #[test]
+fn marks_from_before_a_relocation_do_not_make_a_volume_look_older() {
+    simulate(2, |seed| {
+        let options = "--appendonly yes --cluster-replica-no-failover yes --cores 2 --active-cores 1";
+        let mut shard = Shard::new(seed, false, true, options);
+        let [primary, _] = shard.pair();
+        // Core 0 gets the last file of the manifest, and writes only marks into it.
+        for count in ["2", "1"] {
+            primary.must(&format!("CONFIG SET active-cores {count}"));
+            wait_until("the slots have moved", || primary.field("INFO cores", "slot_cores").as_deref() == Some(count));
+            sleep_ms(500);
+        }
+        for _ in 0..2 {
+            primary.restart();
+            assert!(shard.check() == primary);
+            // The other nodes hear its floor.
+            sleep_ms(2500);
+        }
+    });
+}
+
+#[test]
 fn a_primary_outlives_the_full_disks_of_its_replicas() {
     simulate(SETUPS_COUNT, |seed| {
         let (mut shard, _) = Shard::drawn(seed);

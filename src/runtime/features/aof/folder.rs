@@ -77,6 +77,7 @@ pub struct Loaded {
     /// What the offset file says in their place.
     pub exact_marks: Option<LastMarks>,
     /// Each core's last file has only keys of that core (a stock server may have gone on with one of them).
+    /// Among these files, only that of core 0 names the replication offset or `value-compression`.
     pub may_continue: bool,
     /// In some core's last file, a timestamp would apply to the next command.
     pub is_stamping: bool,

@@ -269,6 +269,10 @@ impl FileReader {
         findings.imports.into_iter().for_each(|fact| self.dealer.shared.note_import(fact));
         self.found.is_stamping |= file.writer.is_some() && findings.coverage.is_stamping;
         self.found.marks.append(findings.marks);
+        // After a relocation, the file of core 0 may stand in another core's place. Its annotations would hide later ones.
+        let follows_first_core = file.writer.is_some_and(|writer| writer > 0);
+        let has_annotations = findings.marks.extent().is_some() || findings.compression.is_some();
+        self.found.may_continue &= !(follows_first_core && has_annotations);
         match findings.whole_bytes {
             Some(whole_bytes) if findings.has_torn_unit => self.drop_torn_unit(file, whole_bytes)?,
             Some(whole_bytes) if findings.has_corrupt_tail => self.drop_corrupt_tail(file, whole_bytes)?,

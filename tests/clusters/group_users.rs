@@ -233,3 +233,23 @@ fn a_member_without_requirepass_keeps_the_password_of_its_group() {
         assert!(other.refuses("PING", "NOAUTH"));
     });
 }
+
+#[test]
+fn the_files_of_a_witness_change_no_user_of_the_group() {
+    simulate(1, |_| {
+        let group = Cluster::empty_group(3, "--include /data/own.conf");
+        let members = [(); 3].map(|()| group.add_host());
+        for (member, is_witness) in members.iter().zip(["no", "no", "yes"]) {
+            write_file(member, "/data/own.conf", format!("group-witness {is_witness}\nuser ann on >1\n"));
+            member.start();
+        }
+        let primary = group.wait_for_group();
+        members[2].kill();
+        write_file(&members[2], "/data/own.conf", "group-witness yes\nuser eve on >3\n".to_owned());
+        members[2].start();
+        group.wait_for_group();
+        sleep_ms(2000);
+        primary.must("AUTH ann 1");
+        assert!(primary.refuses("AUTH eve 3", "WRONGPASS"));
+    });
+}

@@ -63,7 +63,10 @@ pub fn note_rewrite(core: &mut FirstCore<'_>, users: &Users) {
 
 /// Reports the configured `users` of a member that starts, and replaces them by those of its group.
 pub fn start(group: &mut Membership, clock: &Clock, users: &mut Users, config: &mut Config) {
-    group.note_users(clock, UserEvent::Started(lines_of(users)));
+    // A witness needs no users, so its files often lack them or are out of date.
+    if !config.group_witness {
+        group.note_users(clock, UserEvent::Started(lines_of(users)));
+    }
     for (name, user) in group.state().group_users.latest().filter_map(|(name, change)| user_after(name, change)) {
         if users.get(&name).is_some_and(|configured| Some(configured) != user.as_ref()) {
             tracing::info!("The user {} is not as configured: the group has a later change.", name.escape_ascii());

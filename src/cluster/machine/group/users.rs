@@ -64,7 +64,8 @@ pub fn tick_users(scope: &mut Scope<'_, GroupState>) {
     let differs = |told: UsersSummary| told.changes_digest != own.changes_digest;
     let may_lack_changes = other_members(scope.state).filter(|node| is_up(node)).filter_map(summary_of).any(differs);
     let is_primary = primary == NodeIndex::MYSELF;
-    if may_lack_changes || !is_primary && !users.was_in_files(DEFAULT_USER) {
+    let is_witness = scope.state.outlook.starting_role == StartingRole::Witness;
+    if is_witness || may_lack_changes || !is_primary && !users.was_in_files(DEFAULT_USER) {
         return;
     }
     let mut changes = users.first_versions();
